@@ -99,8 +99,8 @@ function makeStateDirectory(path: string): void {
 }
 
 /**
- * Waits while another agent runs on the state directory: usually that is being restarted. False when a signal ends this
- * one meanwhile. Throws a ConfigError if a directory belongs to another agent, or cannot be locked.
+ * Waits while another agent holds the state directory, usually because that agent is being restarted. Returns false if
+ * a signal arrives meanwhile. Throws a ConfigError if a directory belongs to another agent, or cannot be locked.
  * Spec: ID-7
  */
 async function lockDirectories(config: AgentConfig, log: Logger): Promise<boolean> {
@@ -119,7 +119,8 @@ async function lockDirectories(config: AgentConfig, log: Logger): Promise<boolea
   const { data_directory: data } = server;
   const former = undoExchange(server.data_directory);
   if (former !== null) log.warn({ former }, "the data directory was put back: its exchange for a copy had not ended");
-  // Agents of two dataservices have state directories of their own, and must not both control one server.
+  // Agents of two dataservices have separate state directories, so the data directory is locked too. They must not both
+  // control one server.
   if (await naming("server.data_directory", data, async () => lockData(data))) return true;
   throw new ConfigError([
     `server.data_directory = "${data}": another agent uses it: stop that agent, or name another data directory`,
@@ -135,8 +136,8 @@ async function naming<T>(key: string, directory: string, lock: () => Promise<T>)
 }
 
 /**
- * Makes the next start of a writable server read-only: a predecessor may have died in a promotion before it did that.
- * Sessions notice nothing. Whether a lease still covers the server is judged afterwards.
+ * Ensures that a writable server's next start is read-only, because the previous agent may have died during a promotion
+ * before it arranged that. Sessions are not affected. Whether a lease still covers the server is checked afterwards.
  */
 async function startReadOnlyNext(engine: Engine, view: ServerView, log: Logger): Promise<void> {
   if (view.report.state !== "running" || !view.report.writable) return;
@@ -153,7 +154,7 @@ function refuseForeign(kept: MemberDurable | null, { state_directory, dataservic
 }
 
 /**
- * Counts this start, on disk before the first poll. By this number the coordinator recognises the new process.
+ * Increments the start count, on disk before the first poll. The coordinator recognises the new process by this number.
  * Spec: ID-2
  */
 function countStart(file: StateFile, config: AgentConfig): MemberDurable {
@@ -165,7 +166,7 @@ function countStart(file: StateFile, config: AgentConfig): MemberDurable {
     ]);
   }
   const before = kept ?? freshDurable({ dataservice: config.dataservice, host: config.host }, randomUUID());
-  // What an agent has noted that only watched need not be the system that it is to manage.
+  // A system id that was recorded while only watching may not belong to the system that the agent will manage.
   const systemId = before.founded ? before.systemId : null;
   const durable = { ...before, systemId, startCount: before.startCount + 1 };
   file.write(durable, true);

@@ -1,4 +1,7 @@
-/** One connection attempt, up to the server's first answer. Until then another server can be tried instead. */
+/**
+ * One attempt to connect a client to a server, up to the server's first response. Until that response arrives, the
+ * client can still be sent to another server.
+ */
 import type { LookupFunction, Socket } from "node:net";
 import type { Upstream } from "#shared/domain/messages.ts";
 import { KeptBufferSocket } from "./socket-io.ts";
@@ -7,7 +10,7 @@ import { KEEP_ALIVE_SOON_MS, keepAlive } from "./keepalive.ts";
 
 export interface AttemptOptions {
   target: Upstream;
-  /** Names the client to a server that expects the PROXY protocol; null for any other. */
+  /** The PROXY protocol header with the client's address, or null if the server does not expect one. */
   proxyHeader: Buffer | null;
   dialTimeoutMs: number;
   protocol: WireProtocol;
@@ -15,11 +18,12 @@ export interface AttemptOptions {
   lookup?: LookupFunction | undefined;
   /** The server's kernel has accepted the connection. */
   onConnected: () => void;
-  /** The server has answered. The answer is kept until `handOver`. */
+  /** The server has sent its first response, which is buffered until `handOver`. */
   onAnswer: () => void;
   /**
-   * No answer will come: refused, timed out, closed too early, or "not now". Called at most once. `isDown`: nothing
-   * listens there, or the server is starting or stopping.
+   * The attempt has failed: the connection was refused, timed out or closed early, or the server is not ready for
+   * clients. Called at most once. `isDown` is true if nothing listens on the port, or the server is starting or
+   * stopping.
    */
   onFailed: (why: string, isDown: boolean) => void;
 }
@@ -123,10 +127,10 @@ export class Attempt {
 }
 
 /**
- * Resets a server's socket, so that bytes still buffered for the server are not delivered. Without any it is closed as usual: PostgreSQL
- * logs each reset, and load balancers that check a connector's port only connect and close.
- * `hasForwarded`: whether a flow has written to it, which the socket does not count.
- * Spec: DOOR-3
+ * Closes a server socket with a TCP reset, so that bytes still buffered for the server are not delivered. If nothing
+ * was ever written, it closes normally: PostgreSQL logs each reset, and the health checks of load balancers only
+ * connect and close. `hasForwarded` says whether a flow has written to the socket, because `bytesWritten` does not
+ * count those writes. Spec: DOOR-3
  */
 export function resetServer(server: Socket, hasForwarded = false): void {
   if (server.connecting || (server.bytesWritten === 0 && !hasForwarded)) server.destroy();

@@ -1,13 +1,13 @@
-/** Bytes that wait for more. */
+/** A buffer for bytes that cannot be processed until more arrive. */
 
 export const NOTHING: Buffer = Buffer.alloc(0);
 
 /**
- * Collects chunks in linear time, and in at most twice their size, also if each has one byte. What `bytes` has returned is never
- * overwritten. Spec: KEEP-5
+ * Collects chunks in linear time and uses at most twice their total size, even if each chunk is one byte. A buffer
+ * returned by `bytes` is never overwritten. Spec: KEEP-5
  */
 export class ByteQueue {
-  /** Begins with the bytes; the rest is room. */
+  /** The first `#length` bytes are data, and the rest is spare capacity. */
   #memory = NOTHING;
   #length = 0;
 
@@ -27,8 +27,9 @@ export class ByteQueue {
   }
 
   /**
-   * Has `scan` read the waiting bytes and then `chunk`, and keeps what it leaves. `scan` adds to `passed`, and returns how many bytes are
-   * dealt with. Returns the bytes that have passed, possibly in the memory of `chunk`.
+   * Runs `scan` over the queued bytes followed by `chunk`, and queues whatever it does not consume. `scan` appends its
+   * output to `passed`, and returns the number of bytes consumed. Returns that output, which may share memory with
+   * `chunk`.
    */
   feed(chunk: Buffer, scan: (bytes: Buffer, passed: Buffer[]) => number): Buffer {
     const hasKept = this.#length > 0;

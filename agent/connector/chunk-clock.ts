@@ -1,15 +1,18 @@
 /**
- * A clock that a connector can ask before each chunk. Node reaches the boot clock only through a file of the kernel, which takes as
- * long as passing a small chunk on. So this one reads it a hundred times a second at most, and adds what has passed since by the
- * process's own clock.
+ * A boot clock that is cheap enough to read before every chunk. Node can read the boot clock only through a kernel
+ * file, which costs as much as forwarding a small chunk. So this clock reads it at most 100 times a second, and adds
+ * the time elapsed since on the monotonic clock.
  *
- * That one does not advance while the machine sleeps. Then the wall clock tells: after a sleep the kernel sets it forward together with
- * the boot clock.
+ * The monotonic clock stops while the machine is suspended. The wall clock reveals that, because on resume the kernel
+ * advances it together with the boot clock.
  */
 
 const READING_MS = 10;
 
-/** As `readMs`, and no further behind the true time than that. Never goes back. Spec: DOOR-2 */
+/**
+ * Returns a clock that follows `readMs`, and lags the true time no more than `readMs` does. It never goes backward.
+ * Spec: DOOR-2
+ */
 export function chunkClock(readMs: () => number): () => number {
   let read = { monoMs: Number.NEGATIVE_INFINITY, wallMs: 0, bootMs: 0 };
   let latestMs = Number.NEGATIVE_INFINITY;

@@ -1,14 +1,16 @@
 /**
- * One client from accept to close.
+ * The state machine of one client connection, from accept to close.
  *
- * `held` waits for a server. `opening` has dialled a server that has not answered yet. `session` belongs to one server
- * for good. `cancelling` takes a request to cancel a statement to the servers. `refusing` tells the client why it cannot
- * be served. Until the server's first byte has been passed on, the client's bytes are kept and another server can be
- * tried. After that the session depends on its destination: it pauses without a proof, and is cut when the destination is
- * superseded.
+ * In `held` the client waits for a server. In `opening` a server has been dialled but has not responded. In `session`
+ * the client is bound to one server. In `cancelling` a cancel request is relayed to the servers. In `refusing` the
+ * client is told why it cannot be served.
  *
- * With `keep_sessions`, the client's keeper is `talking` before each session, and after one that is to leave its server. Once it is saved
- * the client is `held` again, and restored on the next server. A client whose TLS ends here may be `received` before it is `held`.
+ * Until the server's first byte is forwarded, the client's bytes are buffered and another server can be tried. After
+ * that, the session pauses while its destination has no valid proof, and is cut when the destination is superseded.
+ *
+ * With `keep_sessions` there is also `talking`, in which the keeper exchanges its own messages with the server to log
+ * in, save or restore the session. A saved client is `held` again, and then restored on the next server. If the
+ * connector terminates TLS, a client may start in `received`, for the handshake.
  */
 import type { LookupFunction, Socket } from "node:net";
 import { NOT_KEPT } from "#shared/domain/cut-forecast.ts";
@@ -35,13 +37,18 @@ import { resetLink, Session } from "./session.ts";
 import { BeginAgain, CannotMove, LoginRefused, ServerUnavailable } from "./keep/errors.ts";
 import { reportFault } from "../process/faults.ts";
 
-/** Whether servers are told the client's address by the PROXY protocol. A number: on this port of their hosts. */
+/**
+ * Whether to send servers the client's address with the PROXY protocol. A number means yes, and gives the port to
+ * connect to on their hosts.
+ */
 export type SendProxy = boolean | number;
 
-/** How much longer a saved session waits for a server while its client asks for nothing: others may still have to be saved. */
+/**
+ * Extra hold time for a saved session whose client has sent nothing, because other sessions may still have to be saved.
+ */
 const DORMANT_MS = 60_000;
 
-/** What a connection asks of the listener that accepted it, and reports to it. */
+/** The queries and notifications that a connection directs at the listener that accepted it. */
 export interface ConnectionContext {
   protocol: WireProtocol;
   now: () => number;
@@ -51,41 +58,47 @@ export interface ConnectionContext {
   sendProxy: SendProxy;
   acceptProxy: boolean;
   isForReaders: boolean;
-  /** The carrier to which a new session may be lent; null without one. */
+  /** Returns the carrier to which a new session may be lent, or null if there is none. */
   nextCarrier: () => Carrier | null;
   /** Null without `keep_sessions`. */
   moves: Moves | null;
-  /** Where to dial now, without the members in `tried`; null when there is nothing to dial. `isMoving`: for a saved session. */
+  /**
+   * Returns the server to dial now, skipping the members in `tried`, or null if there is none. `isMoving` is true for a
+   * saved session.
+   */
   nextDestination: (tried: ReadonlySet<MemberName>, isMoving: boolean) => Destination | null;
   /** Whether a switch is about to end the sessions on this destination. */
   isVacated: (destination: Destination) => boolean;
-  /** Whether idle sessions are being saved for a switch that holds nobody yet. */
+  /** Whether idle sessions are being saved ahead of a switch that does not hold any clients yet. */
   isPreparing: () => boolean;
-  /** Whether a session that has left `from` may continue on `to` without being told. */
+  /** Whether a session saved on `from` may continue on `to` without its client noticing. */
   mayMove: (from: Destination, to: Destination) => boolean;
-  /** The client of a saved session has sent a request: it should not wait for idle ones. */
+  /** Moves a saved session ahead of the idle ones, because its client has sent a request. */
   hurry: (connection: Connection) => void;
   /** The servers where a session of this port may be open now. */
   reachable: () => Destination[];
-  /** Whether bytes may pass on this destination at this moment. */
+  /** Whether a valid proof allows bytes to be forwarded to and from this destination right now. */
   covers: (destination: Destination) => boolean;
-  /** For how long from now on `covers` is true at least, unless a route arrives. */
+  /** Returns for how many more milliseconds `covers` stays true, unless a new route arrives. */
   coveredForMs: (destination: Destination) => number;
   isSuperseded: (destination: Destination) => boolean;
   refusal: () => ClientError;
   /** A server could not be reached, or ended a session that its client had not ended. */
   failed: (member: MemberName, why: string) => void;
-  /** No server runs on this destination. */
+  /** Reports that no server is running at this destination. */
   foundDown: (destination: Destination) => void;
-  /** A server ended a session in good order that had just begun: it has refused the login, or was killed at that moment. */
+  /** The server closed a brand-new session cleanly. It either refused the login, or was killed at that moment. */
   endedEarly: () => void;
   openingBegan: (member: MemberName) => void;
   openingEnded: (member: MemberName) => void;
-  /** How much longer this client may wait, after its hold time, because others are saved or let in before it. */
+  /**
+   * Returns how much longer the client may wait after its hold timeout, because other clients are being saved or
+   * admitted first.
+   */
   turnWaitMs: (connection: Connection) => number;
   /**
-   * A client that dialled has its session, waits again or is gone: the next waiting clients may dial. `answerMs` is how long the server
-   * took to answer it, and null if that did not.
+   * A client that dialled now has a session, is held again or has gone, so the next waiting clients may dial.
+   * `responseMs` is the server's response time, or null if it did not respond.
    */
   turnEnded: (answerMs: number | null) => void;
   sessionBegan: (member: MemberName) => void;
@@ -96,9 +109,9 @@ export interface ConnectionContext {
 
 type Phase =
   | { kind: "received"; reception: Reception }
-  /** `retry` is null while there is no server to dial: then only the next route starts an attempt. */
+  /** `retry` is null while there is no server to dial. In that case only a new route starts an attempt. */
   | { kind: "held"; retry: NodeJS.Timeout | null }
-  /** The first `sent` early bytes have gone to the server, changed by `filter`. */
+  /** `sent` is the number of early bytes already written to the server, through `filter`. */
   | {
       kind: "opening";
       destination: Destination;
@@ -107,10 +120,10 @@ type Phase =
       filter: ReadOnlyFilter | null;
       sinceMs: number;
     }
-  /** `dialledMs` is null once the client's turn has ended. */
+  /** `dialledMs` is null once the client's admission turn has ended. */
   | { kind: "talking"; destination: Destination; talk: Talk; kept: KeptSession; dialledMs: number | null }
   | { kind: "session"; destination: Destination; session: Session }
-  /** For each server that has not dealt with the request yet, what ends the wait for it. */
+  /** `waits` maps each server that has not handled the cancel request yet to a function that stops waiting for it. */
   | { kind: "cancelling"; waits: Map<Destination, () => void> }
   | { kind: "refusing" }
   | { kind: "closed" };
@@ -118,17 +131,17 @@ type Phase =
 type PhaseOf<K extends Phase["kind"]> = Extract<Phase, { kind: K }>;
 
 const RETRY_MS = 100;
-/** How long a login may take from the server's first answer on. */
+/** The time that a login is assumed to take at most, from the server's first response. */
 const LOGIN_MS = 1_000;
 const STOPPING = "the connector is stopping, or was set offline";
-/** More than any startup packet. A client that sends more before it is answered is not read until then. */
+/** Larger than any startup packet. If a client sends more than this before the server responds, reading pauses. */
 const EARLY_BYTES = 65_536;
 
 export class Connection {
-  /** Its stream changes when its TLS ends here. */
+  /** Replaced when the connector terminates the client's TLS. */
   #link: Link;
   readonly #context: ConnectionContext;
-  /** For servers that expect the PROXY protocol; null for others. */
+  /** Null unless the servers expect the PROXY protocol. */
   readonly #proxyHeader: Buffer | null;
   readonly #kept: KeptSession | null;
   #holdTimer: NodeJS.Timeout;
@@ -136,12 +149,12 @@ export class Connection {
   #early: Buffer = NOTHING;
   #isHoldOver = false;
   #isOverdue = false;
-  /** Members that have failed since the last pause: the next dial leaves them out. */
+  /** Members that have failed in this round of attempts, and that the next attempt skips. */
   readonly #tried = new Set<MemberName>();
 
   /**
-   * Takes over `client`, which must allow half-open connections and must not have been read yet, but for the PROXY header in which a
-   * load balancer has named the client.
+   * Takes ownership of `client`, which must allow half-open connections. Nothing may have been read from it yet, except
+   * a load balancer's PROXY header, which is passed as `received`.
    */
   constructor(client: Socket, context: ConnectionContext, received: Buffer | null = null) {
     this.#link = { raw: client, stream: client };
@@ -156,7 +169,10 @@ export class Connection {
     this.#dial();
   }
 
-  /** Returns false if TLS does not end here, or cannot begin without a server. Spec: TLS-2 */
+  /**
+   * Starts the TLS negotiation with the client. Returns false if the connector does not terminate TLS, or if the
+   * protocol needs a server first. Spec: TLS-2
+   */
   #receive(): boolean {
     const { moves } = this.#context;
     if (!moves?.clientTls || !moves.protocol.receive) return false;
@@ -185,7 +201,7 @@ export class Connection {
     this.#closeWith(error.last);
   }
 
-  /** All of the client's bytes pass through it. */
+  /** The stream for all client traffic: the TLS stream if there is one, otherwise the raw socket. */
   get #client(): Socket {
     return this.#link.stream;
   }
@@ -200,24 +216,24 @@ export class Connection {
     return this.#phase.kind;
   }
 
-  /** Whether the client has asked a server to let it in, and that has not answered yet. */
+  /** Whether the client's login has been sent to a server that has not responded yet. */
   get awaitsAnswer(): boolean {
     const phase = this.#phase;
     if (phase.kind === "talking") return phase.talk.purpose === "login" && phase.dialledMs !== null;
     return phase.kind === "opening" && phase.sent > 0;
   }
 
-  /** Whether its session is saved, and not restored yet. */
+  /** Whether the session is saved and not yet restored. */
   get isParked(): boolean {
     return this.#kept !== null && this.#kept.from !== null;
   }
 
-  /** Whether it is parked, and its client does not wait for anything. */
+  /** Whether the session is parked and its client has sent nothing since. */
   get isDormant(): boolean {
     return this.isParked && this.#early.length === 0;
   }
 
-  /** The lower, the longer its session has been idle. */
+  /** When the session last forwarded bytes. */
   get lastPassMs(): number {
     return this.#kept?.lastPassMs ?? 0;
   }
@@ -230,7 +246,10 @@ export class Connection {
     return this.#isOverdue && this.#phase.kind === "session";
   }
 
-  /** It takes effect only on a reader in a transaction or statement, and ends with that. Spec: KEEP-7 */
+  /**
+   * Only a reader inside a transaction or statement can be overdue, and it stops being overdue when it becomes idle.
+   * Spec: KEEP-7
+   */
   setOverdue(isSo: boolean): void {
     this.#isOverdue = isSo && this.#context.isForReaders && this.#kept?.passesFor === null && !this.#kept.keeper.isIdle;
   }
@@ -240,7 +259,10 @@ export class Connection {
     return key && `${this.destination?.target.member} ${key}`;
   }
 
-  /** On another connection to its server, so that the client continues. If that fails, the first save reads it. Spec: KEEP-7 */
+  /**
+   * Reads the catalog ahead of a switch, on a separate connection so that the client is not blocked. If this fails, the
+   * first save reads the catalog. Spec: KEEP-7
+   */
   async readCatalog(signal: AbortSignal): Promise<void> {
     const [{ destination, catalogKey }, kept] = [this, this.#kept];
     if (!destination || !kept || catalogKey === null) return;
@@ -257,37 +279,40 @@ export class Connection {
     );
   }
 
-  /** A session that is known not to arrive is left alone: the switch may still be undone. Spec: KEEP-7 */
+  /** A session that is known to be unmovable is left alone, because the switch may still be cancelled. Spec: KEEP-7 */
   async saveIfIdle(lacksPassword: LacksPassword): Promise<void> {
     if (this.obstacle(lacksPassword) === null) await this.#save().catch(this.#fail);
   }
 
-  /** Whether its session is to leave its server, and may still do so. */
+  /** Whether a switch wants the session off its server, and the session may still be able to move. */
   get isLeaving(): boolean {
     const phase = this.#phase;
     if ((phase.kind !== "talking" && phase.kind !== "session") || this.isOverdue) return false;
     return this.#context.isVacated(phase.destination) && (phase.kind === "talking" || this.#kept?.mayLeave === true);
   }
 
-  /** Why a switch would cut its session, as far as that is known without asking; null also while it has none. Spec: KEEP-6 */
+  /**
+   * Returns why a switch would cut the session, as far as is known without querying the server. Returns null if no
+   * reason is known, or there is no session. Spec: KEEP-6
+   */
   obstacle(lacksPassword: LacksPassword): CutReason | typeof NOT_KEPT | null {
     const [phase, kept] = [this.#phase, this.#kept];
     if (phase.kind !== "session" || !phase.session.isClientThere) return null;
     if (!kept?.moves.keepsSessions) return NOT_KEPT;
     const { obstacle } = kept;
-    // A switch gives a session time to become idle.
+    // Being busy is no blocker, because a switch gives sessions time to become idle.
     if (obstacle !== null && obstacle !== "busy") return obstacle;
     const account = kept.keeper.filedAccount;
     return account && lacksPassword(account, phase.destination.target) ? "no-password" : null;
   }
 
-  /** The server that is being opened or in use; null without one. */
+  /** The server that is being dialled or used, or null if there is none. */
   get destination(): Destination | null {
     const phase = this.#phase;
     return "destination" in phase ? phase.destination : null;
   }
 
-  /** A new route has arrived, or its proof runs longer. Spec: DOOR-3 */
+  /** Called when the route has changed, or its proof has been extended. Spec: DOOR-3 */
   routeArrived(change: Exclude<RouteChange, "ignored">): void {
     this.#contain(() => this.#followRoute(change));
   }
@@ -319,21 +344,27 @@ export class Connection {
     }
   }
 
-  /** A saved session counts as one of the primary that has all its commits: the next switch may come before its turn. Spec: KEEP-4 */
+  /**
+   * Reassigns a saved session to the new primary if that has all its commits, because the next switch may begin before
+   * the session is restored. Spec: KEEP-4
+   */
   followHandover(): void {
     const [kept, { reachable, mayMove }] = [this.#kept, this.#context];
     const from = kept?.from;
     if (from) kept.from = reachable().find((to) => mayMove(from, to)) ?? from;
   }
 
-  /** No proof came for the whole hold timeout: cuts a session, refuses a waiting client. Spec: DOOR-5 */
+  /**
+   * Called when no proof has arrived for the whole hold timeout. Cuts a session, or refuses a waiting client.
+   * Spec: DOOR-5
+   */
   proofStayedAway(): void {
     if (this.#phase.kind === "session") this.destroy();
     else if (this.#phase.kind === "talking") this.#phase.talk.interrupt("no proof came");
     else if (this.#phase.kind === "opening") this.#refuse();
   }
 
-  /** A switch has begun. Spec: KEEP-2 */
+  /** Called when a switch begins. Spec: KEEP-2 */
   vacate(): void {
     if (this.#kept) this.#kept.staysFor = null;
     if (this.isDormant) this.#holdParked();
@@ -366,7 +397,10 @@ export class Connection {
     }
   }
 
-  /** After an unexpected error nothing is known of the session, so the client only loses its connection. Spec: PROC-1 */
+  /**
+   * After an unexpected error the session's state is unknown, so the connection is closed without a message. Other
+   * clients are not affected. Spec: PROC-1
+   */
   readonly #fail = (error: unknown): void => {
     reportFault("a session, which is closed", error);
     this.#client.destroy();
@@ -448,8 +482,8 @@ export class Connection {
   }
 
   /**
-   * Takes the client's request to cancel a statement to every server that may have the session. Only the right one knows its key, and
-   * the others ignore it. Returns false if the client asks for something else, or if no server can be reached now.
+   * Sends the client's cancel request to every server that may have the session. Only the right server knows the key,
+   * and the others ignore it. Returns false if this is not a cancel request, or if no server is reachable now.
    * Spec: DOOR-4
    */
   #cancel(): boolean {
@@ -463,7 +497,8 @@ export class Connection {
     const waits = new Map<Destination, () => void>();
     this.#phase = { kind: "cancelling", waits };
     for (const destination of destinations) {
-      // A server closes the connection when it has cancelled. Drivers wait for that, so that the request cannot hit their next statement.
+      // A server closes the connection once it has handled the cancel request. Drivers wait for that close, so that the
+      // request cannot hit their next statement.
       let abandon = (): void => attempt.abandon();
       const end = (): void => {
         abandon();
@@ -486,7 +521,7 @@ export class Connection {
     return true;
   }
 
-  /** Tries another server at once. Only when all have failed does the client wait a moment. */
+  /** Tries another server immediately. The client waits for `RETRY_MS` only after all servers have failed. */
   #attemptFailed(member: MemberName, why: string, hasTurn = true): void {
     this.#phase = { kind: "held", retry: null };
     this.#context.openingEnded(member);
@@ -504,7 +539,9 @@ export class Connection {
 
   readonly #feed = (): void => this.#contain(() => this.#advanceOpening());
 
-  /** Advances an opening as far as the proof, the client's bytes and the server's answer allow. Spec: DOOR-4 */
+  /**
+   * Advances the `opening` phase as far as the proof, the client's bytes and the server's response allow. Spec: DOOR-4
+   */
   #advanceOpening(): void {
     if (this.#cancel()) return;
     const phase = this.#phase;
@@ -533,7 +570,7 @@ export class Connection {
     this.#pass(destination, { server: { raw: server, stream: server }, fromServer: answer, edits: filter });
   }
 
-  /** `dialledMs`: when the client's turn began; null if that has ended. */
+  /** `dialledMs` is when the client's admission turn began, or null if the turn has already ended. */
   #opened({ target: { member } }: Destination, dialledMs: number | null): void {
     clearTimeout(this.#holdTimer);
     this.#context.openingEnded(member);
@@ -541,7 +578,10 @@ export class Connection {
     if (dialledMs !== null) this.#context.turnEnded(this.#context.now() - dialledMs);
   }
 
-  /** Lets bytes pass, beginning with those that were read so far. `own` is the connector's word to the client. Spec: DOOR-2 */
+  /**
+   * Starts forwarding, beginning with the bytes that are already buffered. `own` holds the connector's own messages to
+   * the client, which go first. Spec: DOOR-2
+   */
   #pass(
     destination: Destination,
     passed: { server: Link; fromServer: Buffer; own?: Buffer; edits: ReadOnlyFilter | null },
@@ -551,7 +591,7 @@ export class Connection {
     const { toServer, toClient, isHolding } = edits ?? {};
     this.#stopReadingEarly();
     let [greeting, first]: [Buffer, Buffer] = [NOTHING, NOTHING];
-    // After a fault the session still begins, so that it ends and is counted like any other.
+    // If a filter throws, the session is still created, so that it is closed and counted like any other.
     this.#contain(() => {
       greeting = Buffer.concat([own, toClient?.(fromServer) ?? fromServer]);
       first = toServer?.(this.#early) ?? this.#early;
@@ -566,7 +606,7 @@ export class Connection {
       toClient: { first: greeting, edit: toClient },
       hasLoggedIn: this.#kept?.passesFor === null,
       mayForward: () => covers(destination),
-      // In a switch the connector must see a session's last words itself.
+      // During a switch the flow is taken back from the carrier, because the connector must see how the session ends.
       lending: carrier && { carrier, provedForMs: () => (isVacated(destination) ? 0 : coveredForMs(destination)) },
       onPassed: this.#kept?.passesFor === null ? this.#passed : undefined,
       parting: (why) => (this.#kept?.passesFor === null ? this.#kept.keeper.parting(why) : null),
@@ -583,9 +623,10 @@ export class Connection {
   }
 
   /**
-   * A server closes in good order also when it is killed: the kernel does that. After a refused login the server is well, but the
-   * connector cannot read the refusal behind TLS. So it judges by the session's age. If a server is killed during a login, everybody else
-   * notices at once: older sessions, and whoever connects next.
+   * A clean close does not show that the server is healthy, because the kernel also closes the sockets of a killed
+   * process. A healthy server closes after refusing a login, but under TLS the connector cannot read that refusal, so
+   * it decides by the session's age. If a server is killed during a login, older sessions and the next new connection
+   * reveal that at once.
    */
   #serverLeft(destination: Destination, { how, ageMs }: { how: "closed" | "reset"; ageMs: number }): void {
     this.#countCut(destination);
@@ -647,7 +688,7 @@ export class Connection {
       wasEncrypted: kept.wasEncrypted,
       moves: kept.moves,
       mayPass: () => covers(destination),
-      // The rest of a login takes as long as its client likes.
+      // The turn ends at the first response, because the client controls how long the rest of the login takes.
       onAnswer: () => {
         const sinceMs = phase.dialledMs;
         if (purpose !== "login" || sinceMs === null) return;
@@ -683,11 +724,11 @@ export class Connection {
     if (talk.purpose !== "save") this.#opened(destination, dialledMs);
     const edits = kept.passesFor === null ? kept.keeper : (kept.keeper.filter ?? null);
     this.#pass(destination, { server, fromServer, own: kept.arrive(!this.#context.isPreparing()), edits });
-    // The route or the socket has changed while the keeper finished.
+    // The route may have changed, or the socket closed, while the keeper was finishing.
     if (this.#context.isSuperseded(destination) || server.stream.destroyed) this.destroy();
   }
 
-  /** The hold time counts from when the client waits for an answer. */
+  /** Restarts the hold timer of a saved session. The normal timeout counts from when the client sends a request. */
   #holdParked(): void {
     clearTimeout(this.#holdTimer);
     this.#isHoldOver = false;
@@ -717,7 +758,7 @@ export class Connection {
     this.#cut(error instanceof CannotMove ? error.reason : "failed", talk.purpose === "login" ? why : null);
   }
 
-  /** Ends a kept session between two servers, or a login that failed for `loginFailure`. Spec: KEEP-3 */
+  /** Ends a kept session that is between two servers, or a failed login if `loginFailure` is given. Spec: KEEP-3 */
   #cut(reason: CutReason, loginFailure: string | null = null): void {
     const kept = this.#kept;
     if (!kept) return;
@@ -770,7 +811,10 @@ export class Connection {
     this.#feed();
   };
 
-  /** A client that closes before it was answered has given up, unless what it sent needs no answer, or goes to a session. */
+  /**
+   * A client that half-closes before any response has given up, unless its bytes need no response or belong to a kept
+   * session.
+   */
   readonly #earlyEnd = (): void => {
     const isSession = this.#kept?.passesFor === null;
     const isWanted = isSession ? this.#early.length > 0 : this.#context.protocol.resendable(this.#early) === "never";
@@ -788,8 +832,8 @@ export class Connection {
   }
 
   /**
-   * A connected server under a valid proof is only slow. The client decides how long it waits for that.
-   * Spec: DOOR-5
+   * If the server is connected and the proof is valid, the server is merely slow. The client then decides how long to
+   * wait. Spec: DOOR-5
    */
   readonly #holdOver = (): void => {
     const moreMs = this.#context.turnWaitMs(this);

@@ -1,9 +1,10 @@
 /**
  * The listeners for applications: one for writers, and one for readers if it is configured.
  *
- * They forward bytes, and read only a client's first packets. Bytes pass only under a proof that the primary still
- * reigns, or that a replica is fit to be read from. So a second writer gets no traffic through a connector, even after
- * this process or its whole machine hung. A client that finds no server waits without an error, up to a limit.
+ * They forward bytes, and parse only a client's first packets. Bytes are forwarded only under a proof: a time-limited
+ * assurance that the primary still reigns, or that a replica is fit to serve reads. So a second writer gets no traffic
+ * through a connector, even after this process or its whole machine has hung. If there is no server, a client is held
+ * without an error until a timeout.
  */
 import type { LookupFunction, Socket } from "node:net";
 import type { SessionMoves } from "#shared/domain/kept-sessions.ts";
@@ -25,38 +26,47 @@ import type { ReadWriteRoute } from "#shared/core/connector/route-rules.ts";
 import { SpacedSignal } from "../os/spaced-signal.ts";
 
 export interface ConnectorOptions {
-  /** Named in refusals. */
+  /** Appears in the error messages for refused clients. */
   dataservice: DataserviceName;
   listenHost: string;
   /** The port for writers; 0 lets the system choose. */
   listenPort: number;
   /** The port for readers; 0 lets the system choose. Without it there is no listener for readers. */
   readOnlyPort?: number | undefined;
-  /** Whether readers are led to the primary when no replica can serve them. */
+  /** Whether readers are sent to the primary when no replica can serve them. */
   readOnlyFallback?: boolean | undefined;
   /** Whether the readers of one client address go to one replica. */
   readOnlySticky?: boolean | undefined;
   /** How long a client waits for a server, counted from its accept, and how long a session waits for a new proof. */
   holdTimeoutMs?: number;
-  /** How long one TCP connection to a server may take. */
+  /** The timeout for establishing one TCP connection to a server. */
   dialTimeoutMs: number;
-  /** What clients and servers speak; PostgreSQL's protocol by default. */
+  /** The wire protocol of clients and servers. The default is PostgreSQL's. */
   protocol?: WireProtocol;
   /** Resolves a server's name; the system's resolver by default. */
   lookup?: LookupFunction;
-  /** Whether each client comes through a load balancer that names it by the PROXY protocol. */
+  /** Whether every client comes through a load balancer that sends a PROXY protocol header. */
   acceptProxy?: boolean;
-  /** Whether servers are told the client's address by the PROXY protocol. A number: on this port of their hosts. */
+  /**
+   * Whether to send servers the client's address with the PROXY protocol. A number means yes, and gives the port to
+   * connect to on their hosts.
+   */
   sendProxy?: SendProxy;
-  /** They take busy sessions by turns, and count their proofs down by the boot clock, so `now` must keep pace with that. */
+  /**
+   * Busy sessions are assigned to these round-robin. Carriers expire proofs by the boot clock, so `now` must run at the
+   * same rate.
+   */
   carriers?: readonly Carrier[];
-  /** With it, idle sessions move to their next server in a switch. */
+  /** If set, idle sessions move to the next server in a switch. */
   keeping?: Keeping | undefined;
-  /** A monotonic clock in ms: the same that gives the sending times for `setRoute`. */
+  /** A monotonic clock in ms. The send times passed to `setRoute` must come from the same clock. */
   now: () => number;
   /** A dial failed or a server ended a session: a failover may be under way. Called at most once in 50 ms. */
   onTrouble: () => void;
-  /** A route with `hold` has taken effect: new writers wait from now on, or kept sessions have left or arrived. `report` says so. */
+  /**
+   * Called when a route with `hold` has taken effect, so that new writers wait, and when kept sessions have all left or
+   * arrived. `report` has the details.
+   */
   onHeld: () => void;
   log: ConnectorLog;
 }
@@ -65,7 +75,9 @@ const DEFAULT_HOLD_TIMEOUT_MS = 30_000;
 const TROUBLE_SPACING_MS = 50;
 
 export class Connector {
-  /** Whether the last reply said that the dataservice is only watched. Refusals then say so. */
+  /**
+   * Whether the coordinator's last reply said that the dataservice is only watched. Refused clients are then told so.
+   */
   isWatched = false;
   readonly #options: ConnectorOptions;
   readonly #trouble: SpacedSignal;
@@ -73,15 +85,15 @@ export class Connector {
   readonly #readOnly: Listener<FallbackState, Route> | null;
   /** Null unless the connector takes part in logins. */
   readonly #logins: Moves | null;
-  /** The same, if it also keeps sessions. */
+  /** The same object as `#logins` if the connector also keeps sessions, otherwise null. */
   readonly #moves: Moves | null;
   readonly #forecast = new Forecast(() => this.#fates());
-  /** The latest switch that has moved sessions; `isHolding` until writers are let in again. */
+  /** The latest switch that moved sessions. `isHolding` is true until writers are admitted again. */
   #switch: { epoch: number; isHolding: boolean; preparedFor?: number } | null = null;
-  /** Lasts from the first route that asks for it until writers are held, or the switch is given up. */
+  /** Set from the first route with `prepareFor` until writers are held or the switch is cancelled. */
   #preparation: { op: number; ended: AbortController } | null = null;
   #newestRouteMs = -Infinity;
-  /** What the coordinator waits for, as it was at the last change. */
+  /** The session counts that the coordinator is waiting on, as of the last change. */
   #awaited = { leaving: 0, parked: 0 };
   #isEnabled = true;
 
@@ -119,9 +131,9 @@ export class Connector {
   }
 
   /**
-   * Listens on each port. If one is not available, rejects with the system's error, which names the port. The other one
-   * serves, and another call tries the missing one again. `readOnlyPort` is null without a listener for readers.
-   * `passed`: sockets that listen on `listenHost` already, by their port.
+   * Listens on each port. If one is unavailable, this rejects with the system error, which names the port. The other
+   * port still serves, and calling again retries the missing one. `readOnlyPort` is null without a listener for
+   * readers. `passed` maps ports to sockets that already listen on `listenHost`.
    */
   async start(passed?: ReadonlyMap<number, Socket>): Promise<{ port: number; readOnlyPort: number | null }> {
     const starting = this.#listeners().map((listener) => listener.start(passed));
@@ -131,9 +143,8 @@ export class Connector {
   }
 
   /**
-   * Takes the routes of one answer. Lists of replicas come first, because readers are led to the primary only when no
-   * replica can serve them.
-   * Spec: READ-3
+   * Applies the routes of one reply. Replica lists come first, because readers fall back to the primary only when no
+   * replica can serve them. Spec: READ-3
    */
   setRoutes(routes: readonly Route[], sentMonoMs: number): void {
     const isForWriters = ({ service }: Route): number => (service === "read-write" ? 1 : 0);
@@ -142,10 +153,9 @@ export class Connector {
   }
 
   /**
-   * Takes a route from the answer to a request that was sent at `sentMonoMs` of `now`. Late routes are ignored. A
-   * higher epoch, or another target in the same epoch, cuts all writers' sessions before this returns. A list of
-   * replicas cuts the readers' sessions on servers that it does not name.
-   * Spec: POLL-1
+   * Applies a route from the reply to a request that was sent at `sentMonoMs`, on the `now` clock. Outdated routes are
+   * ignored. A higher epoch, or another target in the same epoch, cuts all writers' sessions before this returns. A
+   * replica list cuts the readers' sessions on servers that it does not include. Spec: POLL-1
    */
   setRoute(route: Route, sentMonoMs: number): void {
     const sentMs = Math.min(sentMonoMs, this.#options.now());
@@ -167,7 +177,10 @@ export class Connector {
     if (change === "changed" && route.hold) this.#readWrite.onceHeld(this.#options.onHeld);
   }
 
-  /** Writers leave the primary, and readers its successor, until writers are let in again. Spec: KEEP-2 */
+  /**
+   * During a switch, moves writers off the primary and readers off its successor, until writers are admitted again.
+   * Spec: KEEP-2
+   */
   #followSwitch({ epoch, target, switchTo }: ReadWriteRoute): void {
     if (!this.#moves) return;
     const { isAccepting } = this.#readWrite;
@@ -220,12 +233,12 @@ export class Connector {
     if ((leaving === 0 && before.leaving > 0) || (parked === 0 && before.parked > 0)) this.#options.onHeld();
   }
 
-  /** What has become of sessions in all switches since the start; null without `keep_sessions`. */
+  /** The counts of moved and cut sessions over all switches since the start. Null without `keep_sessions`. */
   get moveTotals(): MoveCounts | null {
     return this.#moves?.totals ?? null;
   }
 
-  /** Carries out what operators have ordered. The sessions on a replica that is drained continue. Spec: ROUTER-1, ROUTER-2 */
+  /** Applies the operators' orders. Existing sessions on a draining replica continue. Spec: ROUTER-1, ROUTER-2 */
   obey({ order, draining, remote }: ConnectorOrders): void {
     this.setEnabled(order === "online");
     if (order === "offline") for (const listener of this.#listeners()) listener.endSessions();
@@ -267,7 +280,7 @@ export class Connector {
     return { epoch, ...(preparedFor !== undefined && { preparedFor }), ...this.#moving(), moved, cut };
   }
 
-  /** Of the listening sockets. */
+  /** The file descriptors of the listening sockets. */
   get descriptors(): number[] {
     return this.#listeners()
       .map(({ descriptor }) => descriptor)
@@ -278,7 +291,7 @@ export class Connector {
     return this.#listeners().some(({ hasClients }) => hasClients);
   }
 
-  /** Leaves new clients to another process. Those that it has are served as before. */
+  /** Leaves new clients to another process. Existing clients are served as before. */
   stopAccepting(): void {
     for (const listener of this.#listeners()) listener.stopAccepting();
   }
@@ -313,7 +326,7 @@ function nobodyToRead({ readOnlyFallback }: ConnectorOptions): string {
   return readOnlyFallback ? "neither a replica within max_latency nor a primary" : "no replica within max_latency";
 }
 
-/** `nobody` names the kind of server that is missing, as in "no primary". */
+/** `missing` describes the server that is unavailable, such as "no primary". */
 function refusalsOf(
   { dataservice, holdTimeoutMs }: { dataservice: DataserviceName; holdTimeoutMs: number },
   nobody: string,

@@ -1,10 +1,10 @@
 /**
- * Reads a client's first packet, as far as two questions need it: which bytes may be sent again when a server goes away
- * before it answers, and in which form a client can be refused.
+ * Parses a PostgreSQL client's first packet, just enough to decide which bytes may be resent if a server fails before
+ * it responds, and how to refuse the client.
  *
- * Nothing behind the first packet may reach a server that has not answered. A client may send its first statement
- * together with the startup packet, and a server whose answers are lost on the way may execute it. Sent again to the
- * next primary, the statement would be executed twice.
+ * Nothing after the first packet may reach a server that has not responded. A client may send its first statement
+ * together with the startup packet, and a server whose responses are lost may still execute it. If it were resent to
+ * the next primary, the statement would run twice.
  */
 
 export type FirstPacket =
@@ -12,7 +12,7 @@ export type FirstPacket =
   | { kind: "incomplete" }
   /** `length` is in bytes, including the length word. The packet may not have arrived completely. */
   | { kind: "startup" | "ssl-request" | "gss-request"; length: number }
-  /** Asks the server to cancel a statement. The server closes the connection without an answer. */
+  /** A CancelRequest. The server closes the connection without a response. */
   | { kind: "cancel" }
   /** TLS without an SSLRequest before it. */
   | { kind: "tls-hello" }
@@ -27,7 +27,7 @@ const SSL_REQUEST = 80877103;
 const GSS_REQUEST = 80877104;
 const TLS_HANDSHAKE = 0x16;
 
-/** Tells what a client's first bytes are. */
+/** Classifies a client's first bytes. */
 export function readFirstPacket(bytes: Buffer): FirstPacket {
   if (bytes.length < 4) return { kind: "incomplete" };
   if (bytes[0] === TLS_HANDSHAKE && bytes[1] === 3) return { kind: "tls-hello" };
@@ -42,9 +42,8 @@ export function readFirstPacket(bytes: Buffer): FirstPacket {
 }
 
 /**
- * How many of a client's first `available` bytes may go to a server that has not answered yet, and again to the next
- * one if it never does; `never` when these bytes may be sent only once.
- * Spec: DOOR-4
+ * Returns how many of a client's first `available` bytes may go to a server that has not responded yet, and be resent
+ * to the next server if it never does. Returns `never` if the bytes may be sent only once. Spec: DOOR-4
  */
 export function resendableBytes(packet: FirstPacket, available: number): number | "never" {
   switch (packet.kind) {

@@ -1,10 +1,11 @@
 /**
- * One direction of a session: passes chunks from `source` to `destination`, and asks `mayForward` before each of them.
+ * One direction of a session. It forwards chunks from `source` to `destination`, and checks `mayForward` before each
+ * one.
  *
- * At most one chunk is under way. Bytes in a stream's queue would be written later without another check of the proof.
- * So if the kernel has not taken a whole chunk, reading stops until it has.
+ * At most one chunk is in flight, because bytes in a stream's queue would be written later without another check of the
+ * proof. So if the kernel has not accepted a whole chunk, reading stops until it has.
  *
- * A flow of small chunks is lent to the carrier, which keeps the same rules.
+ * A flow of small chunks is lent to the carrier thread, which follows the same rules.
  */
 import type { Socket } from "node:net";
 import { NOTHING } from "./bytes.ts";
@@ -13,14 +14,14 @@ import { writeAtOnce, KeptBufferSocket, readChunks } from "./socket-io.ts";
 import { crash } from "../process/faults.ts";
 
 /**
- * A flow is lent after so many small chunks in a row. A session that ends with its first statement would gain nothing, and large chunks
- * fill the kernel's buffer, which ends a loan.
+ * A flow is lent after this many consecutive small chunks. A session that ends after its first statement would gain
+ * nothing, and large chunks fill the send buffer, which ends a loan.
  */
 const LEND_AFTER = { chunks: 8, belowBytes: 16_384 };
 
 export interface Lending {
   carrier: Carrier;
-  /** For how long from now on `mayForward` is true at least, unless a route arrives. */
+  /** Returns for how many more milliseconds `mayForward` stays true, unless a new route arrives. */
   provedForMs: () => number;
 }
 
@@ -31,12 +32,12 @@ export interface FlowOptions {
   first: Buffer;
   /** Changes each chunk before it goes to the destination. */
   edit?: ((chunk: Buffer) => Buffer) | undefined;
-  /** While `edit` holds bytes back, no more are read, and the source's end is not passed on. `wake` asks it again. */
+  /** While `edit` holds bytes back, reading pauses and the source's EOF is not forwarded. `wake` runs `edit` again. */
   isHolding?: (() => boolean) | undefined;
   mayForward: () => boolean;
-  /** Of no effect beside `edit`. */
+  /** Ignored if `edit` is set. */
   lending?: Lending | null;
-  /** All that was read has been forwarded. Called once at the beginning, and then after each chunk. */
+  /** Called when everything read has been forwarded: once at the start, and then after each chunk. */
   onPassed?: (() => void) | undefined;
   /** `edit` has thrown. Nothing more is forwarded. */
   onFault?: (error: unknown) => void;
@@ -54,7 +55,7 @@ export class Flow {
   #isStopped = false;
   #isFlushing = false;
   #hasForwarded = false;
-  /** Whether `onPassed` is due. A proof alone must not make an idle session look busy. */
+  /** Whether `onForwarded` is due. A renewed proof alone must not make an idle session look busy. */
   #hasNews = true;
   #sourceEnded: boolean;
   #smallChunks = 0;
@@ -100,19 +101,19 @@ export class Flow {
     source.once("end", this.#ended);
   }
 
-  /** Whether no byte that was read is still to be forwarded. */
+  /** Whether everything that was read has been forwarded. */
   get isEmpty(): boolean {
     return this.#waiting === null && !this.#isFlushing && this.#isHolding?.() !== true;
   }
 
-  /** Pauses the source, and leaves it to somebody else. For an empty flow that is not lent. */
+  /** Pauses the source and stops reading it, so that the caller can take over. The flow must be empty and not lent. */
   stop(): void {
     this.#isStopped = true;
     this.#stopReading();
     this.#source.off("end", this.#ended).pause();
   }
 
-  /** Shows `watcher` each chunk that is forwarded here: all of them while the lending's proof is 0. */
+  /** Passes `watcher` each chunk that this thread forwards. That is every chunk while `provedForMs` returns 0. */
   watch(watcher: (chunk: Buffer) => void): void {
     this.#watcher = watcher;
     this.#loan?.renew();
@@ -124,7 +125,7 @@ export class Flow {
   }
 
   /**
-   * Forwards the waiting chunk if allowed, and reads on. Called for each chunk, and when a proof has come.
+   * Forwards the pending chunk if allowed, and resumes reading. Called for each chunk, and when a proof arrives.
    * Spec: DOOR-2
    */
   advance(): void {
@@ -135,7 +136,7 @@ export class Flow {
       return;
     }
     if (this.#isHolding?.()) return void this.#source.pause();
-    // An end carries no bytes and acknowledges nothing, so it needs no proof.
+    // EOF carries no data and acknowledges nothing, so forwarding it needs no proof.
     if (this.#sourceEnded) this.#destination.end();
     else if (this.#source.isPaused()) this.#source.resume();
     if (!this.#hasNews) return;
@@ -143,20 +144,21 @@ export class Flow {
     this.#onPassed?.();
   }
 
-  /** Forwards what `edit` has held back, if it lets that pass now. */
+  /** Forwards the bytes that `edit` held back, if it now releases them. */
   wake(): void {
     this.#waiting = Buffer.concat([this.#waiting ?? NOTHING, this.#edit?.(NOTHING) ?? NOTHING]);
     this.advance();
   }
 
-  /** Writes `chunk` if that is allowed; true if the kernel has taken all of it. Spec: DOOR-2 */
+  /** Writes `chunk` if allowed. Returns true if the kernel has accepted all of it. Spec: DOOR-2 */
   #forward(chunk: Buffer): boolean {
     if (!this.#mayForward()) return false;
     this.#waiting = null;
     this.#hasForwarded = this.#hasNews = true;
     this.#watcher?.(chunk);
     if (chunk.length > 0 && "encrypted" in this.#destination) {
-      // TLS reports every write in a later turn. Asking for the report by an empty write would cost a system call.
+      // A TLS socket completes every write asynchronously. The callback goes on this write, because an extra empty
+      // write would cost a system call.
       this.#isFlushing = true;
       this.#destination.write(chunk, this.#flushed);
       return false;
@@ -165,7 +167,8 @@ export class Flow {
     if (taken === chunk.length) return true;
     this.#destination.write(chunk.subarray(taken));
     this.#isFlushing = this.#destination.writableLength > 0;
-    // The kernel takes most chunks at once. Node would report each of them in a turn of its own.
+    // The kernel accepts most chunks at once. A callback is requested only for the others, because each costs an extra
+    // tick.
     if (this.#isFlushing) this.#destination.write(NOTHING, this.#flushed);
     return !this.#isFlushing;
   }

@@ -1,29 +1,34 @@
-/** Counts the open sessions that a switch would cut, in a small share of the connector's time. Spec: KEEP-6 */
+/**
+ * Counts the open sessions that a switch would cut, using only a small share of the connector's CPU time. Spec: KEEP-6
+ */
 import { MAX_FORECAST, type WouldCut } from "#shared/domain/cut-forecast.ts";
 
-/** Sessions wait for so long at most while others are counted. */
+/** Counting blocks traffic for at most this long at a time. */
 const SLICE_MS = 2;
-/** A pause is so many times as long as the counting before it. */
+/** Each pause lasts this many times as long as the slice of counting before it. */
 const PAUSE_FACTOR = 50;
-/** On a busy host a slice can take long without having used the processor. */
+/** Caps the pause, because on a busy host a slice can take long without using much CPU time. */
 const MAX_PAUSE_MS = 1_000;
 
-/** Why a switch would cut one session; null if nothing of the kind is known. */
+/** Why a switch would cut one session, or null if no reason is known. */
 export type Fate = Omit<WouldCut, "count"> | null;
 
 export class Forecast {
   readonly #fates: () => Iterator<Fate>;
   #latest: WouldCut[] = [];
   #restsUntilMs = 0;
-  /** While a count is under way. */
+  /** Set while a count is in progress. */
   #timer: NodeJS.Timeout | null = null;
 
-  /** `fates` goes through the sessions, and looks at each only when its turn comes. */
+  /** `predictCuts` iterates over the sessions lazily, so that the work can be spread over several slices. */
   constructor(fates: () => Iterator<Fate>) {
     this.#fates = fates;
   }
 
-  /** The latest whole count. Begins the next one if that is due; of a few sessions it is done at once. */
+  /**
+   * Returns the latest complete count, and starts the next one if it is due. With few sessions, the new count finishes
+   * at once.
+   */
   read(): WouldCut[] {
     if (this.#timer === null && performance.now() >= this.#restsUntilMs) this.#count(this.#fates(), new Map());
     return this.#latest;

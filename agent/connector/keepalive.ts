@@ -1,24 +1,29 @@
 /**
- * TCP keepalive for idle sessions. Node has the kernel give up after ten probes, one a second, so a network that is dead for 10 s would
- * cut them. Here keepalive is due only for a moment every 5 s, which sends one probe. The kernel counts the unanswered ones as usual.
+ * TCP keepalive for idle sessions. Node makes the kernel give up after ten probes, one second apart, so a network
+ * outage of 10 s would cut the sessions. To space the probes out, this makes keepalive due only briefly every 5 s,
+ * which sends one probe. The kernel counts unanswered probes as usual.
  */
 import type { Socket } from "node:net";
 
 export const KEEP_ALIVE_MS = 30_000;
 /**
- * Where a living server answers at once: before its first answer, and when the client has ended the session. If its
- * lease firewall was closed in that moment, the server's end of the connection may be gone without a word.
+ * Used when a healthy server would respond at once: before its first response, and after the client has ended the
+ * session. If the server's lease firewall was closed at that moment, its side of the connection may have vanished
+ * without a FIN or RST.
  */
 export const KEEP_ALIVE_SOON_MS = 1_000;
 const NOT_DUE_MS = 7_200_000;
 const TURN_MS = 250;
 
-/** They take turns, so that thousands of sockets hold nobody up. Keepalive is due for the last. */
+/**
+ * The groups rotate, so that updating thousands of sockets never blocks the event loop. Keepalive is due for the last
+ * group.
+ */
 const groups = Array.from({ length: 20 }, () => new Set<Socket>());
 let added = 0;
 let turns: NodeJS.Timeout | null = null;
 
-/** Ends `socket` when its peer has been gone for about 80 s. */
+/** Closes `socket` when its peer has been unreachable for about 80 s. */
 export function keepAlive(socket: Socket): void {
   const group = groups[added++ % groups.length];
   group?.add(socket.setKeepAlive(true, KEEP_ALIVE_MS));

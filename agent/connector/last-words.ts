@@ -1,24 +1,31 @@
 /**
- * Tells whether a server has ended a session in a switch although the client closed first, as a client does that is quicker than the
- * server's exit. It only decides what is counted as cut. Spec: KEEP-3
+ * Detects that the server terminated a session during a switch even though the client closed first, which happens when
+ * the client reacts faster than the server process exits. The result only affects which sessions are counted as cut.
+ * Spec: KEEP-3
  */
 
 /** PostgreSQL's error for a session that it terminates. MariaDB and MySQL close without one. */
 const ADMIN_SHUTDOWN = Buffer.from("\0C57P01\0", "latin1");
-/** The headers of a record with an alert: of TLS 1.3, and of TLS 1.2 with AES-GCM and with ChaCha20. */
+/** The record headers of a TLS alert: for TLS 1.3, for TLS 1.2 with AES-GCM, and for TLS 1.2 with ChaCha20. */
 const ALERTS = ["1703030013", "150303001a", "1503030012"].map((hex) => Buffer.from(hex, "hex"));
-/** After this silence, a server's bytes are no rest of an answer. A switch ends no session so soon after it began (`settling`). */
+/**
+ * Server bytes that follow a silence this long are not the rest of a response. A switch never terminates sessions this
+ * soon after it begins (see `settling`).
+ */
 const SILENCE_MS = 25;
 
 export class LastWords {
-  /** Whether the server has said that it ends the session. */
+  /** Whether the server has announced that it is terminating the session. */
   areServers = false;
   readonly #isEncrypted: boolean;
   readonly #now: () => number;
   #speaker: "client" | "server" | null = null;
   #spokeMs: number;
 
-  /** `isEncrypted`: by the client, so that only the order and the records of the bytes show. */
+  /**
+   * `isEncrypted` means that the client's TLS runs end to end, so only the order of chunks and the TLS record headers
+   * are visible.
+   */
   constructor(isEncrypted: boolean, now: () => number) {
     this.#isEncrypted = isEncrypted;
     this.#now = now;
@@ -35,14 +42,14 @@ export class LastWords {
 
   #endsTls(chunk: Buffer): boolean {
     const alertBytes = alertAtEndOf(chunk);
-    // A client's own goodbye is answered with an alert alone.
+    // When the client ends the session itself, the server responds with an alert and nothing else.
     if (alertBytes > 0) return this.areServers || this.#speaker === "server" || chunk.length > alertBytes;
     if (this.#speaker === "client") return false;
     return this.areServers || this.#now() - this.#spokeMs >= SILENCE_MS;
   }
 }
 
-/** Its length; 0 without one. */
+/** Returns the length of the TLS alert at the end of the chunk, or 0 if there is none. */
 function alertAtEndOf(chunk: Buffer): number {
   for (const header of ALERTS) {
     const at = chunk.length - header.length - header.readUInt16BE(3);

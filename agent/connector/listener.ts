@@ -25,11 +25,14 @@ import {
 import { SpacedSignal } from "../os/spaced-signal.ts";
 import { type Choose, Sticky } from "./sticky.ts";
 
-/** A forecast is made often, and each account costs it a search of the password file. */
+/**
+ * Limits the accounts that a forecast checks, because forecasts are frequent and each account costs a search of the
+ * password file.
+ */
 const FORECAST_ACCOUNTS = 100;
 
 export interface ListenerOptions<State, AnyRoute extends Route> {
-  /** Named in the log. */
+  /** Appears in log entries. */
   service: Route["service"];
   rules: RouteRules<State, AnyRoute>;
   listenHost: string;
@@ -37,47 +40,59 @@ export interface ListenerOptions<State, AnyRoute extends Route> {
   listenPort: number;
   /** How long a client waits for a server, counted from its accept, and how long a session waits for a new proof. */
   holdTimeoutMs: number;
-  /** How long one TCP connection to a server may take. */
+  /** The timeout for establishing one TCP connection to a server. */
   dialTimeoutMs: number;
   protocol: WireProtocol;
   /** Resolves a server's name; the system's resolver by default. */
   lookup?: LookupFunction | undefined;
-  /** Whether each client comes through a load balancer that names it by the PROXY protocol. */
+  /** Whether every client comes through a load balancer that sends a PROXY protocol header. */
   acceptProxy: boolean;
   sendProxy: SendProxy;
   /** Whether the connections of one client address go to one server. */
   isSticky?: boolean | undefined;
   nextCarrier: ConnectionContext["nextCarrier"];
   moves: ConnectionContext["moves"];
-  /** `unavailable` is for a client that waited in vain, `offline` for one that finds the connector offline, `unproxied` for one
-   * that was to come through a load balancer. */
+  /**
+   * The errors for refused clients: `unavailable` after the hold timeout, `offline` while the connector is offline, and
+   * `unproxied` if the required PROXY header is missing.
+   */
   refusals: { unavailable: ClientError; offline: ClientError; unproxied: ClientError };
-  /** A monotonic clock in ms: the same that gives the sending times for `setRoute`. */
+  /** A monotonic clock in ms. The send times passed to `setRoute` must come from the same clock. */
   now: () => number;
   /** A dial failed or a server ended a session. */
   onTrouble: () => void;
   log: ConnectorLog;
 }
 
-/** A member's sessions: all since the start, and those that are open. */
+/** A member's session counts: the total since the start, and those open now. */
 export interface Served {
   created: number;
   active: number;
 }
 
-/** How many waiting clients are let in at first when a server is available again. `LetInPace` says how many follow. */
+/**
+ * How many waiting clients are admitted at first when a server becomes available. `AdmissionPacer` decides how many
+ * follow.
+ */
 const LET_IN_AT_A_TIME = 6;
-/** More restores of idle sessions would only slow down the clients that work. */
+/** Restoring more idle sessions at once would only slow down the active clients. */
 const UNASKED_AT_A_TIME = 6;
 /**
- * How many clients may connect while the connector is busy, as when it cuts all sessions of a dead primary and their pools come back at
- * once. The kernel lowers this to its own limit, `net.core.somaxconn`. It drops those who find no room, and they try again after a second.
+ * The listen backlog. It must absorb bursts, as when all sessions of a dead primary are cut and their pools reconnect
+ * at once. The kernel caps it at `net.core.somaxconn` and drops the excess connections, whose clients retry after a
+ * second.
  */
 const BACKLOG = 65_535;
 const REFUSALS_SPACING_MS = 10_000;
-/** Polls after sessions that their server ended early: the first comes at once, the next ones after ever longer pauses. */
+/**
+ * Rate limit for the polls that are triggered when a server closes sessions early. The first is immediate, and later
+ * ones back off.
+ */
 const EARLY_ENDS_SPACING_MS = { first: 100, longest: 10_000 };
-/** A switch waits for so long at most until the last connections before the hold have their server's first answer. */
+/**
+ * The longest time that a switch waits for connections opened just before the hold to get their server's first
+ * response.
+ */
 const LAST_OPENINGS_MS = 1_000;
 
 export class Listener<State, AnyRoute extends Route> {
@@ -91,13 +106,15 @@ export class Listener<State, AnyRoute extends Route> {
   readonly #leastLoaded: Choose = (destinations) => this.#spread.take(destinations, this.#options.now());
   readonly #sticky = new Sticky(this.#leastLoaded);
   readonly #served = new Map<MemberName, Served>();
-  /** Clients that waited when the route changed and have not been let in yet, in the order of their arrival. */
+  /** Clients that were held when the route changed and have not been admitted yet, in order of arrival. */
   #waiting = new Set<Connection>();
-  /** Those of them that go first: all but saved sessions whose clients have sent nothing. */
+  /** The waiting clients that go first: all except saved sessions whose clients have sent nothing. */
   #urgent = new Set<Connection>();
-  /** Clients whose turn has come. If their time ends while they dial, they get that of one dial more. */
+  /**
+   * Clients that have been admitted. If their hold timeout expires while they dial, it is extended by one dial timeout.
+   */
   readonly #admitted = new WeakSet<Connection>();
-  /** Sessions that are being restored although their clients wait for nothing. */
+  /** Sessions that are being restored although their clients have sent nothing. */
   readonly #unasked = new Set<Connection>();
   #pace: LetInPace;
   #route: State;
@@ -108,14 +125,17 @@ export class Listener<State, AnyRoute extends Route> {
   /** Whether saved sessions stay saved until their clients send something. */
   #isPreparing = false;
   #isListening = false;
-  /** Since when new clients have had to wait; Infinity while they need not. */
+  /** When new clients began to be held, or Infinity if they are not held. */
   #heldSinceMs = Number.POSITIVE_INFINITY;
-  /** Is called when that begins, and the clients before it have been let in. */
+  /** Called once new clients are held and all earlier clients have been admitted. */
   #onHeld: (() => void) | null = null;
   #created = 0;
   #lastRoute = "";
   #lastFailure = "";
-  /** Clients refused since the last log line about it: anybody who reaches the port can cause many. */
+  /**
+   * Clients refused since the last log line. They are logged in batches, because anybody who can reach the port can
+   * cause many refusals.
+   */
   #refused = 0;
   readonly #refusals = new SpacedSignal(REFUSALS_SPACING_MS, () => this.#tellRefusals());
   readonly #missingHeaders = new SpacedSignal(REFUSALS_SPACING_MS, () =>
@@ -148,7 +168,9 @@ export class Listener<State, AnyRoute extends Route> {
     return this.#destinations().length > 0 || this.#isLettingIn() ? "online" : "on-hold";
   }
 
-  /** Whether clients that came before the hold still wait for their server's first answer. Spec: SWITCH-2 */
+  /**
+   * Whether clients that connected before the hold are still waiting for their server's first response. Spec: SWITCH-2
+   */
   #isLettingIn(): boolean {
     const isOpening = [...this.#connections].some(({ awaitsAnswer }) => awaitsAnswer);
     return isOpening && this.#options.now() - this.#heldSinceMs < LAST_OPENINGS_MS;
@@ -183,7 +205,7 @@ export class Listener<State, AnyRoute extends Route> {
     return (this.#server.address() as AddressInfo).port;
   }
 
-  /** -1 while it does not listen. */
+  /** The file descriptor of the listening socket, or -1 if it is not listening. */
   get descriptor(): number {
     return descriptorOf(this.#server);
   }
@@ -196,7 +218,7 @@ export class Listener<State, AnyRoute extends Route> {
     this.#server.close();
   }
 
-  /** Takes a route. Every session that it supersedes is cut before this returns. */
+  /** Applies a route. Every session that the route supersedes is cut before this returns. */
   setRoute(route: AnyRoute, sentMs: number): RouteChange {
     const { state, change } = this.#options.rules.accept(this.#route, route, sentMs);
     if (change === "ignored") return change;
@@ -236,7 +258,10 @@ export class Listener<State, AnyRoute extends Route> {
     this.#letIn(LET_IN_AT_A_TIME);
   }
 
-  /** Has the sessions on this member move as soon as they are idle, and sends no new ones there. Null ends that. Spec: KEEP-2 */
+  /**
+   * Moves the sessions on this member away as soon as they are idle, and sends it no new ones. Pass null to stop.
+   * Spec: KEEP-2
+   */
   vacate(member: MemberName | null): void {
     this.#vacated = member;
     const leaving = member === null ? [] : this.#idlestFirst();
@@ -245,12 +270,15 @@ export class Listener<State, AnyRoute extends Route> {
     this.#letIn(LET_IN_AT_A_TIME);
   }
 
-  /** Returns the sessions that a switch is going to move from `member`. Until `signal` is aborted, none is restored unasked. Spec: KEEP-7 */
+  /**
+   * Returns the sessions that a switch will move from `member`. Until `signal` is aborted, a saved session is restored
+   * only if its client sends something. Spec: KEEP-7
+   */
   prepare(member: MemberName, signal: AbortSignal, readersMs = Infinity): Connection[] {
     this.#isPreparing = true;
     signal.addEventListener("abort", () => {
       this.#isPreparing = false;
-      // A report that has begun meanwhile may have had its time too.
+      // A long read query that started during the preparation may also have used up its grace period.
       for (const connection of this.#connections) if (connection.idleMs >= readersMs) connection.setOverdue(true);
       this.#queueHeld();
       this.#letIn(LET_IN_AT_A_TIME);
@@ -267,7 +295,7 @@ export class Listener<State, AnyRoute extends Route> {
     return this.#options.rules.dialable(this.#route, this.#options.now()).length > 0;
   }
 
-  /** How many sessions are still to leave their server, and how many are between two. */
+  /** How many sessions still have to leave their server, and how many are saved but not yet restored. */
   get moving(): { leaving: number; parked: number } {
     const moving = { leaving: 0, parked: 0 };
     for (const { isLeaving, isParked } of this.#connections) {
@@ -277,11 +305,14 @@ export class Listener<State, AnyRoute extends Route> {
     return moving;
   }
 
-  /** What a switch would do to each connection. It ends readers on a replica only by promoting that. Spec: KEEP-6 */
+  /**
+   * Yields what a switch would do to each connection. Readers on a replica are cut only if that replica is promoted, so
+   * their entries name it as `target`. Spec: KEEP-6
+   */
   *fates(): Generator<Fate> {
     const isForReaders = this.#options.service === "read-only";
     const lacksPassword = lacksPasswordIn(this.#options.moves?.passwordFor, FORECAST_ACCOUNTS);
-    // A copy: the count would never end while clients connect faster than they are counted.
+    // Iterates over a copy, or the count would never finish while clients connect faster than they are counted.
     for (const connection of Array.from(this.#connections)) {
       const [reason, { destination }] = [connection.obstacle(lacksPassword), connection];
       if (reason === null || destination === null) yield null;
@@ -294,7 +325,7 @@ export class Listener<State, AnyRoute extends Route> {
       if (connection.phase === "session" || connection.phase === "talking" || connection.isParked) connection.destroy();
   }
 
-  /** All clients that wait for a server wait for their turn from now on. */
+  /** Puts all held clients into the admission queue. */
   #queueHeld(): void {
     const held = [...this.#connections].filter(({ phase }) => phase === "held");
     this.#waiting = new Set(held);
@@ -302,7 +333,10 @@ export class Listener<State, AnyRoute extends Route> {
     this.#pace = new LetInPace(this.#options.now());
   }
 
-  /** How much longer a client may wait because others are saved or let in before it; 0 if it waits for a server. Spec: DOOR-5 */
+  /**
+   * Returns how much longer a client may wait because others are being saved or admitted first. Returns 0 if it is
+   * waiting only for a server. Spec: DOOR-5
+   */
   #turnWaitMs(connection: Connection): number {
     if (connection.phase === "opening" && this.#admitted.delete(connection)) return this.#options.dialTimeoutMs;
     const { moves, holdTimeoutMs, now } = this.#options;
@@ -351,7 +385,7 @@ export class Listener<State, AnyRoute extends Route> {
     });
   }
 
-  /** `header`: the PROXY header that names the client, if a load balancer has sent one. */
+  /** `header` is the load balancer's PROXY header for this client, if there is one. */
   #serve(client: Socket, header: Buffer | null): void {
     const connection = new Connection(client, this.#contextFor(client, header), header);
     this.#connections.add(connection);
@@ -388,7 +422,7 @@ export class Listener<State, AnyRoute extends Route> {
   #choosing(choose: Choose): ConnectionContext["nextDestination"] {
     return (tried, isMoving) => {
       const untried = this.#destinations().filter(({ target }) => !tried.has(target.member));
-      // A restored session would not be read-only there.
+      // A restored session would not be read-only on the primary, so it cannot use the fallback.
       return choose(isMoving ? untried.filter(({ isFallback }) => !isFallback) : untried);
     };
   }
@@ -440,7 +474,7 @@ export class Listener<State, AnyRoute extends Route> {
       turnWaitMs: (connection) => this.#turnWaitMs(connection),
       turnEnded: (answerMs) => {
         this.#letIn(answerMs === null ? 1 : this.#pace.answered(answerMs, now()));
-        // The connection leaves its phase only after this call.
+        // This is deferred because the connection changes its phase only after this call returns.
         queueMicrotask(() => this.#tellHeld());
       },
       sessionBegan: (member) => this.#sessionBegan(member),
@@ -473,7 +507,10 @@ export class Listener<State, AnyRoute extends Route> {
     this.#served.set(member, { created: created + by.created, active: active + by.active });
   }
 
-  /** Logs a route once. While its server refuses connections, each confirmation counts as a change. */
+  /**
+   * Logs each distinct route once. This filter is needed because every renewal counts as a change while the server
+   * refuses connections.
+   */
   #logRoute(route: AnyRoute): void {
     const { log, service } = this.#options;
     const timeless = JSON.stringify({ ...route, validMs: 0, heardMsAgo: 0 });
@@ -503,9 +540,8 @@ export class Listener<State, AnyRoute extends Route> {
   }
 
   /**
-   * Cuts sessions for which no proof comes any more: a paused session cannot see its server die, and would wait for
-   * ever. Proofs that ended at `afterMs` or before have been dealt with.
-   * Spec: DOOR-5
+   * Cuts sessions whose proof is no longer renewed: a paused session cannot notice that its server has died, and would
+   * wait forever. Proofs that expired at or before `afterMs` have already been handled. Spec: DOOR-5
    */
   #watchProof(afterMs = Number.NEGATIVE_INFINITY): void {
     if (this.#stayedAwayTimer) clearTimeout(this.#stayedAwayTimer);

@@ -1,13 +1,18 @@
 /**
- * The PROXY protocol, version 2: a header in front of a connection's first byte, in which a proxy names the client that it speaks for.
- * Load balancers send it to the connector, and the connector sends it to servers, each where the configuration says so.
+ * The PROXY protocol, version 2: a header before a connection's first byte, in which a proxy passes on the real
+ * client's address. If configured, load balancers send it to the connector, and the connector sends it to servers.
  */
 import { isIPv6, type Socket } from "node:net";
 
 const SIGNATURE = Buffer.from("\r\n\r\n\0\r\nQUIT\n", "latin1");
-/** The signature, the version with the command, the family, and the length of the rest. */
+/**
+ * The fixed part of the header: the signature, the version and command, the address family, and the length of the rest.
+ */
 const FIXED_BYTES = 16;
-/** Version 2. `LOCAL`: the proxy speaks for itself, as in a health check. `PROXY`: for a client. */
+/**
+ * The version 2 commands. `LOCAL` is for the proxy's own connections, such as health checks, and `PROXY` for a
+ * client's.
+ */
 const LOCAL = 0x20;
 const PROXY = 0x21;
 const TCP_OVER_IPV4 = 0x11;
@@ -25,12 +30,15 @@ const ADDRESS_BYTES: Record<number, number> = {
 
 export type ReceivedHeader =
   | { kind: "incomplete" }
-  /** No header of version 2. */
+  /** The bytes do not start with a valid version 2 header. */
   | { kind: "missing" }
-  /** `namesClient`: it has a client's TCP addresses. Without them the connection's own count. */
+  /**
+   * `namesClient` is true if the header carries a client's TCP addresses. Otherwise the connection's own addresses
+   * apply.
+   */
   | { kind: "header"; length: number; namesClient: boolean };
 
-/** Tells what the first bytes of a load balancer are. */
+/** Parses the first bytes that a load balancer has sent. */
 export function readProxyHeader(bytes: Buffer): ReceivedHeader {
   const begun = Math.min(bytes.length, SIGNATURE.length);
   if (!bytes.subarray(0, begun).equals(SIGNATURE.subarray(0, begun))) return { kind: "missing" };
@@ -46,16 +54,16 @@ export function readProxyHeader(bytes: Buffer): ReceivedHeader {
   return { kind: "header", length, namesClient: command === PROXY && isTcp };
 }
 
-/** The client's address in a header that names one, in hexadecimal digits. */
+/** Returns the client's address in hexadecimal. The header must name a client. */
 export function clientIn(header: Buffer): string {
   return header.toString("hex", FIXED_BYTES, FIXED_BYTES + (header[13] === TCP_OVER_IPV4 ? 4 : 16));
 }
 
 type Ends = Pick<Socket, "remoteAddress" | "remotePort" | "localAddress" | "localPort">;
 
-/** The header for a client whose connection has these ends. */
+/** Builds the header for a client connection with these addresses. */
 export function proxyHeader({ remoteAddress, remotePort = 0, localAddress, localPort = 0 }: Ends): Buffer {
-  // A client that has gone already has no address any more.
+  // A socket that has already closed no longer has addresses.
   if (remoteAddress === undefined || localAddress === undefined) return encode(LOCAL, 0, []);
   const addresses = [remoteAddress, localAddress].map((address) => addressBytes(address));
   const ports = Buffer.alloc(4);
@@ -73,11 +81,15 @@ function encode(command: number, family: number, rest: readonly Buffer[]): Buffe
   return Buffer.concat([fixed, ...rest]);
 }
 
-/** An address as the system writes it. A listener on `::` sees IPv4 clients as `::ffff:10.0.0.1`. */
+/**
+ * Converts a socket address to bytes. A listener on `::` sees IPv4 clients as `::ffff:10.0.0.1`, so that prefix is
+ * removed.
+ */
 function addressBytes(address: string): Buffer {
   const plain = address.replace(/^::ffff:(?=[\d.]+$)/i, "");
   if (!isIPv6(plain)) return Buffer.from(plain.split(".").map(Number));
-  // A URL writes an address in groups of hexadecimal digits. It knows no zone, as in `fe80::1%eth0`.
+  // `URL` normalizes the address to hexadecimal groups. It rejects a zone, as in `fe80::1%eth0`, so that is removed
+  // first.
   const text = new URL(`http://[${plain.replace(/%.*$/, "")}]`).hostname.slice(1, -1);
   const [head = [], tail = []] = text.split("::").map((half) => half.split(":").filter(Boolean));
   const zeros = Array.from({ length: 8 - head.length - tail.length }, () => "0");
@@ -89,13 +101,16 @@ function addressBytes(address: string): Buffer {
 const HEADER_MS = 5_000;
 
 export interface HeaderEvents {
-  /** The header as it came, or null if it names no client. The socket is paused, and holds what follows the header. */
+  /**
+   * Receives the raw header, or null if it names no client. The socket is paused, and any bytes after the header are
+   * pushed back.
+   */
   onHeader: (header: Buffer | null) => void;
-  /** The client began with `early` instead. The socket is paused, and without listeners for data. */
+  /** The client sent `early` instead of a header. The socket is paused and has no `data` listeners. */
   onMissing: (early: Buffer) => void;
 }
 
-/** Calls one of these once, or none if the client closes or says nothing for too long. */
+/** Calls one of the callbacks once, or neither if the client closes or times out. */
 export function receiveProxyHeader(client: Socket, { onHeader, onMissing }: HeaderEvents): void {
   let early: Buffer = Buffer.alloc(0);
   const giveUp = (): void => void client.destroy();

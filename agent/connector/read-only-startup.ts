@@ -1,19 +1,18 @@
 /**
- * Makes a reader's session on the primary start read-only, so that a write sent to the readers' port fails there as it
- * does on a replica.
+ * Makes a reader's session on a PostgreSQL primary start read-only, so that a write sent to the readers' port fails as
+ * it does on a replica.
  *
- * The last setting in a startup packet overrides the earlier ones, `options` and the server's own. It is a default,
- * which the session may change. Behind TLS or GSS encryption the connector cannot see the startup packet, and the
- * session can write.
+ * The last setting in a startup packet overrides earlier ones, `options` and the server's configuration. It is only a
+ * default, which the session may change. Under end-to-end TLS or GSS encryption the connector cannot see the startup
+ * packet, so the session can write.
  */
 import { LONGEST_STARTUP_BYTES, readFirstPacket } from "./first-packet.ts";
 
 const SETTING = Buffer.from("default_transaction_read_only\0on\0", "latin1");
 
 /**
- * Takes the bytes of one client in the order in which it sent them, and returns what the server gets instead. An
- * incomplete packet is held back until the rest has arrived.
- * Spec: READ-3
+ * Returns a filter that takes one client's bytes in order, and returns the bytes to send to the server. It buffers an
+ * incomplete packet until the rest arrives. Spec: READ-3
  */
 export function readOnlyStartup(): (bytes: Buffer) => Buffer {
   let kept: Buffer = Buffer.alloc(0);
@@ -41,7 +40,9 @@ export function readOnlyStartup(): (bytes: Buffer) => Buffer {
   };
 }
 
-/** Leaves a packet as it is if it does not end as the protocol says, or would become too long for the server. */
+/**
+ * Appends the setting. The packet is left unchanged if it lacks the final NUL, or would become too long for the server.
+ */
 function withSetting(startup: Buffer): Buffer {
   const length = startup.length + SETTING.length;
   if (startup.at(-1) !== 0 || length > LONGEST_STARTUP_BYTES) return startup;

@@ -30,14 +30,20 @@ export function encodeRefusal(refusal: ClientError, sqlState = CANNOT_CONNECT_NO
   return Buffer.concat([head, body]);
 }
 
-/** `said` bytes of the client are dealt with. `close` ends the connection after the answer, `hang-up` at once. */
+/**
+ * One step in refusing a client. `consumed` is the number of client bytes handled. `close` ends the connection after
+ * the response, and `hang-up` ends it at once.
+ */
 export interface Utterance {
   answer: Buffer;
   said: number;
   next: "listen" | "close" | "hang-up";
 }
 
-/** The answer to a client that has sent `bytes` so far: encryption is declined, the startup refused. */
+/**
+ * Computes the response to a client that has sent `bytes` so far. Encryption requests are declined, and the startup
+ * packet is refused.
+ */
 export function converse(bytes: Buffer, refusal: ClientError): Utterance {
   const packet = readFirstPacket(bytes);
   switch (packet.kind) {
@@ -58,8 +64,8 @@ export function converse(bytes: Buffer, refusal: ClientError): Utterance {
 }
 
 /**
- * Refuses `client`, which has sent `early` so far, and closes it. Owns the socket from now on: the caller has removed
- * its own `data` and `end` listeners, and learns of the end by `close`.
+ * Refuses `client`, which has sent `early` so far, and closes it. This takes ownership of the socket: the caller must
+ * have removed its `data` and `end` listeners, and learns of the end from `close`.
  */
 export function refuse(client: Socket, early: Buffer, refusal: ClientError): void {
   let heard = early;
@@ -87,10 +93,13 @@ export function refuse(client: Socket, early: Buffer, refusal: ClientError): voi
   client.resume();
 }
 
-/** How long a client whose session has ended may take to make room for its last bytes. */
+/** How long to wait for a client to accept the final bytes of its session. */
 const PARTING_MS = 1_000;
 
-/** Sends a client the end of its session, and closes at once, as a server does: an idle client may not look for hours. */
+/**
+ * Sends the final bytes of a session and closes without waiting for the client, as a server does. An idle client may
+ * not read for hours.
+ */
 export function partWith(client: Socket, last: Buffer): void {
   const deadline = setTimeout(() => client.destroy(), PARTING_MS);
   client.once("close", () => clearTimeout(deadline));
@@ -98,7 +107,7 @@ export function partWith(client: Socket, last: Buffer): void {
   client.destroySoon();
 }
 
-/** Sends a client its last bytes, in any protocol. Owns the socket from now on. */
+/** Sends a client its final bytes, in any protocol, and waits for it to close. This takes ownership of the socket. */
 export function closeWith(client: Socket, last: Buffer): void {
   const deadline = setTimeout(() => client.destroy(), CONVERSATION_MS);
   client.once("close", () => clearTimeout(deadline));

@@ -1,4 +1,4 @@
-/** A client's connection to one server, while bytes pass between them. */
+/** An established session: it forwards bytes in both directions between a client and one server. */
 import type { Socket } from "node:net";
 import { resetServer } from "./attempt.ts";
 import { keepAliveSoon } from "./keepalive.ts";
@@ -14,13 +14,16 @@ export interface SessionOptions extends Pick<FlowOptions, "mayForward" | "lendin
   server: Link;
   toServer: Direction;
   toClient: Direction;
-  /** Whether the server has let the client in before these bytes. */
+  /** Whether the client had already logged in before the session began forwarding. */
   hasLoggedIn: boolean;
-  /** The server has ended the session after it had sent data, and the client had not: the server may have failed. */
+  /** The server ended the session before the client did, after it had sent data. The server may have failed. */
   onServerLeft: (how: "closed" | "reset") => void;
   onServerClosed: () => void;
   onFault: (error: unknown) => void;
-  /** The error that tells the client why its session ends, if one can follow the bytes that it has got. */
+  /**
+   * Builds the error that tells the client why its session ends. Returns null if no error can follow the bytes already
+   * sent.
+   */
   parting?: ((why: string) => Buffer | null) | undefined;
 }
 
@@ -32,7 +35,7 @@ export class Session {
   readonly #up: Flow;
   readonly #down: Flow;
   #lastWords: LastWords | null = null;
-  /** Before its client. */
+  /** Whether the server ended the session before the client did. */
   #hasServerLeft = false;
   #isParting = false;
 
@@ -45,7 +48,7 @@ export class Session {
     this.#up = new Flow({ source: client, destination: server.stream, ...toServer, ...rules });
     this.#down = new Flow({ source: server.stream, destination: client, ...toClient, ...rules });
     client.once("end", this.#clientEnded);
-    // Before the flow passes the end on.
+    // The listener is prepended so that it runs before the flow forwards the EOF.
     server.stream.prependOnceListener("end", this.#serverEnded).once("close", this.#serverClosed);
   }
 
@@ -59,12 +62,12 @@ export class Session {
     return !client.readableEnded && !client.destroyed && !this.#isParting;
   }
 
-  /** Whether both sides are open, and nothing is under way between them. */
+  /** Whether both sides are open, and no bytes are in flight. */
   get isQuiet(): boolean {
     return this.isClientThere && this.server.stream.readable && this.#up.isEmpty && this.#down.isEmpty;
   }
 
-  /** Whether the server has ended the session, or has said so since `watch` was called. */
+  /** Whether the server has ended the session, or has announced that since `watch` was called. */
   get isDismissed(): boolean {
     return this.#hasServerLeft || this.#lastWords?.areServers === true;
   }
@@ -80,7 +83,7 @@ export class Session {
     this.#down.advance();
   }
 
-  /** Forwards what the client's edit has held back. */
+  /** Forwards the client bytes that the filter has held back. */
   wakeClient(): void {
     this.#up.wake();
   }
@@ -90,7 +93,7 @@ export class Session {
     resetLink(this.server, this.#up.hasForwarded);
   }
 
-  /** Closes the client's side, and tells it `why` if that can be done. Spec: DOOR-8 */
+  /** Closes the client's side, and sends it `why` as an error if possible. Spec: DOOR-8 */
   closeClient(why: string): void {
     if (this.#isParting) return;
     const last = this.#parting(why);
@@ -106,7 +109,10 @@ export class Session {
     return parting && this.isClientThere && client.writable && this.#down.isEmpty ? parting(why) : null;
   }
 
-  /** Leaves both sockets open and paused. For a quiet session that was never lent. */
+  /**
+   * Stops forwarding, and leaves both sockets open and paused. The session must be quiet, and must never have been
+   * lent.
+   */
   detach(): void {
     this.#up.stop();
     this.#down.stop();
@@ -124,7 +130,7 @@ export class Session {
 
   readonly #serverClosed = (hadError: boolean): void => {
     const { readableEnded } = this.server.stream;
-    // What a client still sends to a server that has closed is answered with a reset, which says nothing new.
+    // A server that has closed responds to further client bytes with a reset, so a reset after EOF is no new failure.
     if (hadError && !readableEnded) this.#serverLeft("reset");
     if (hadError || !readableEnded) this.closeClient(SERVER_LEFT);
     this.#options.onServerClosed();

@@ -1,18 +1,21 @@
 /**
- * Sockets that read into one buffer, which they keep. Others allocate 64 KiB for each chunk and leave them to the garbage collector,
- * which takes as long as passing the chunk on.
+ * Sockets that reuse one read buffer. An ordinary socket allocates 64 KiB for each chunk, and collecting that garbage
+ * costs as much as forwarding the chunk.
  */
 import { Socket, type SocketConstructorOpts, type Server } from "node:net";
 import { writeSync } from "node:fs";
 
-/** A socket gets the larger one when a chunk has filled the first. V8 collects all garbage the more often, the more is allocated. */
+/**
+ * A socket switches to the large buffer once a chunk fills the first. Starting small matters because V8 runs more full
+ * collections the more memory is allocated.
+ */
 const BUFFER_BYTES = { first: 4_096, large: 65_536 };
 
 /** Allows half-open connections. Emits `closing` before it closes its descriptor. */
 export class KeptBufferSocket extends Socket {
   /**
-   * Gets each chunk instead of the listeners for `data`. The next chunk overwrites it, so whoever still needs it afterwards must pause
-   * the socket.
+   * Receives each chunk instead of the `data` listeners. The next read overwrites the chunk, so a callback that needs
+   * it longer must pause the socket.
    */
   onChunk: (chunk: Buffer) => void = (chunk) => void this.emit("data", Buffer.from(chunk));
 
@@ -35,9 +38,9 @@ export class KeptBufferSocket extends Socket {
 }
 
 /**
- * Moves an accepted connection to such a socket, which Node offers only for connections that it opens. `accepted` must have been paused
- * by its server. It stays until the connection is closed, because the server counts it. Where a later Node keeps the connection
- * elsewhere, `accepted` itself is returned, and read as usual.
+ * Moves an accepted connection to a `KeptBufferSocket`, because Node offers `onread` only for outgoing connections. The
+ * server must have paused `accepted`, which stays alive until the connection closes because the server counts it. If a
+ * future Node version has no `_handle`, this returns `accepted` itself, which is read as usual.
  */
 export function withKeptBuffer(accepted: Socket): Socket {
   const inside = accepted as unknown as { _handle?: NonNullable<SocketConstructorOpts["handle"]> | null };
@@ -50,8 +53,8 @@ export function withKeptBuffer(accepted: Socket): Socket {
 }
 
 /**
- * Passes each chunk of a paused socket to `onChunk`, which must pause the socket if it needs the chunk any longer. Returns what ends
- * that.
+ * Passes each chunk of a paused socket to `onChunk`, which must pause the socket if it needs the chunk after returning.
+ * Returns a function that stops this.
  */
 export function readChunks(source: Socket, onChunk: (chunk: Buffer) => void): () => void {
   if (!(source instanceof KeptBufferSocket)) {
@@ -64,12 +67,12 @@ export function readChunks(source: Socket, onChunk: (chunk: Buffer) => void): ()
 }
 
 /**
- * Gives the kernel as much of `chunk` as it takes at once, and returns how many bytes that was. The rest is for the socket's own `write`,
- * which also reports what is wrong with the connection. Returns 0 where a later Node keeps the descriptor elsewhere. The socket's
- * `bytesWritten` does not count these bytes.
+ * Writes as much of `chunk` as the kernel accepts without blocking, and returns that number of bytes. The caller passes
+ * the rest to `socket.write`, which also reports connection errors. Returns 0 if a future Node version hides the
+ * descriptor. `bytesWritten` does not count these bytes.
  */
 export function writeAtOnce(socket: Socket, chunk: Buffer): number {
-  // Its descriptor is that of the connection below the encryption.
+  // Writing to a TLS socket's descriptor would bypass the encryption.
   if ("encrypted" in socket) return 0;
   const descriptor = descriptorOf(socket);
   if (descriptor < 0 || !socket.writable || socket.writableLength > 0) return 0;
@@ -80,7 +83,10 @@ export function writeAtOnce(socket: Socket, chunk: Buffer): number {
   }
 }
 
-/** -1 without one. After the socket's end the number may belong to another file. */
+/**
+ * Returns the file descriptor, or -1 if there is none. After the socket closes, the number may be reused for another
+ * file.
+ */
 export function descriptorOf(socket: Socket | Server): number {
   return (socket as unknown as { _handle?: { fd?: number } | null })._handle?.fd ?? -1;
 }

@@ -1,7 +1,7 @@
 /**
- * Spreads connections over servers: the server with the fewest gets the next one, and among equals the one whose last
- * turn was longest ago. A server that failed a client lately comes after the others, because a dead server has no
- * connections and would attract every new client. The primary comes after every replica.
+ * Balances connections over servers. The server with the fewest connections gets the next one, and ties go to the least
+ * recently chosen. A server that recently failed a client ranks last, because a dead server has no connections and
+ * would attract every new client. The primary ranks after every replica.
  */
 import type { MemberName } from "#shared/domain/names.ts";
 import type { Destination } from "#shared/core/connector/route-rules.ts";
@@ -9,23 +9,23 @@ import type { Destination } from "#shared/core/connector/route-rules.ts";
 interface Load {
   /** Connections that are being opened or are open. */
   connections: number;
-  /** The number of the server's last turn. */
+  /** The sequence number of the last time that this server was chosen. */
   turn: number;
-  /** When the server failed a client, if it has served none since; ms of the connector's clock. */
+  /** When the server last failed a client, on the connector's clock. Reset when it serves one. */
   failedMs: number;
 }
 
-/** A poll at rest needs less than this to bring a list without the dead server. */
+/** Longer than an idle poll takes to bring a replica list without the dead server. */
 const LATELY_MS = 2_000;
 const UNUSED: Load = { connections: 0, turn: 0, failedMs: Number.NEGATIVE_INFINITY };
 
 export class Spread {
-  /** The members in other sites. They come after those that serve in this one. Spec: SITE-5 */
+  /** The members in other sites. They rank after the working members of this site. Spec: SITE-5 */
   remote: ReadonlySet<MemberName> = new Set();
   readonly #loads = new Map<MemberName, Load>();
   #turn = 0;
 
-  /** The destination for the next connection at `nowMs`; null when there is nothing to choose from. Spec: READ-1 */
+  /** Chooses the destination for the next connection. Returns null if there is none. Spec: READ-1 */
   take(destinations: Destination[], nowMs: number): Destination | null {
     const chosen = destinations.toSorted((a, b) => this.#order(a, b, nowMs))[0];
     if (!chosen) return null;
@@ -72,30 +72,30 @@ export class Spread {
   }
 }
 
-// How many waiting clients are let in after one that its server has answered.
+// Decides how many waiting clients are admitted each time that the server responds to one.
 //
-// A server that has just opened answers a few clients at once, but a whole crowd only late. A distant server answers everybody late, so
-// its number grows: two clients follow each one that was answered about as soon as the fastest. Where more clients only make the answers
-// slower, one follows one.
+// A server that has just opened responds quickly to a few clients, but slowly to a crowd. A distant server is slow for
+// everybody, so concurrency must be able to grow: two clients follow each one whose response was about as fast as the
+// fastest. If more clients only slow the responses down, one client follows each.
 
-/** Times the fastest answer. */
+/** A response counts as fast if it takes at most this multiple of the fastest one. */
 const AS_SOON = 1.5;
 
 export class LetInPace {
   #fastestMs = Number.POSITIVE_INFINITY;
   #latestMs: number;
 
-  /** The first clients are let in at `nowMs`. */
+  /** `nowMs` is when the first clients are admitted. */
   constructor(nowMs: number) {
     this.#latestMs = nowMs;
   }
 
-  /** When a client was let in or answered for the last time. */
+  /** The last time that a client was admitted or got a response. */
   get latestMs(): number {
     return this.#latestMs;
   }
 
-  /** A server has answered a client, `tookMs` after that dialled. Returns how many may follow. */
+  /** Records a server response that came `tookMs` after the client dialled. Returns how many clients to admit next. */
   answered(tookMs: number, nowMs: number): number {
     this.#latestMs = nowMs;
     this.#fastestMs = Math.min(this.#fastestMs, tookMs);

@@ -9,12 +9,12 @@ export class Sticky {
   readonly #clients = new Map<string, { connections: number; member: MemberName | null }>();
   readonly #spread: Choose;
 
-  /** `spread` chooses for a client that has no replica, or cannot have its own. */
+  /** `spread` chooses for a client that has no replica yet, or whose replica is unavailable. */
   constructor(spread: Choose) {
     this.#spread = spread;
   }
 
-  /** For one connection, which calls `leave` when it closes. */
+  /** Registers one connection, which must call `leave` when it closes. */
   join(address: string): { choose: Choose; leave: () => void } {
     const client = this.#clients.get(address) ?? { connections: 0, member: null };
     this.#clients.set(address, client);
@@ -23,7 +23,8 @@ export class Sticky {
       choose: (all) => {
         const own = all.find(({ target, isFallback }) => !isFallback && target.member === client.member);
         if (own || all.length === 0) return own ?? null;
-        // Most connectors have one client. They must not all begin with the same replica.
+        // Most connectors have a single client address, so without a random start they would all choose the same
+        // replica.
         const first = randomInt(all.length);
         const chosen = this.#spread([...all.slice(first), ...all.slice(0, first)]);
         if (chosen && !chosen.isFallback) client.member = chosen.target.member;

@@ -1,10 +1,9 @@
-/** What an agent does when one of its invariants is broken: it can no longer trust what it knows. */
+/** What an agent does when one of its invariants is violated, and it can no longer trust its own state. */
 import type { Engine } from "../engine/engine.ts";
 
 /**
- * Tries once to make the server unable to write, and settles after that. The server of a member that was never bootstrapped
- * is left alone: its agent only observes.
- * Spec: ID-11
+ * Tries once to fence the server, and then resolves. The server of a member that was never bootstrapped is left alone,
+ * because its agent only observes it. Spec: ID-11
  */
 export async function breakDown(parts: {
   error: unknown;

@@ -12,21 +12,21 @@ import { compileCache } from "../process/compile-cache.ts";
 import { type Message, MessageSocket } from "../process/message-socket.ts";
 import type { Vitals } from "../process/vitals.ts";
 
-/** Without a message for so long a child is reported, and then killed. */
+/** A child that sends no message for `SILENT_MS` is reported, and after `HUNG_MS` it is killed. */
 const SILENT_MS = 5_000;
 export const HUNG_MS = 30_000;
-/** A killed process exits at once, unless it waits for a disk. */
+/** A killed process exits at once, unless it is blocked on disk I/O. */
 const EXIT_TIMEOUT_MS = 5_000;
-/** For so long after the event a problem is shown. */
+/** How long each kind of problem stays in the report after the event. */
 const SHOWN_MS = { restarted: 60_000, fault: 600_000 };
 const RESTART_DELAY_MS = { first: 100, longest: 5_000 };
 const KEPT_STDERR_CHARS = 4_000;
 
-/** A connector reads what strangers send, so its messages are not trusted. */
+/** A connector parses untrusted network input, so its messages are validated. */
 const zVitals = z.object({ loopDelayMs: z.number(), faults: z.int().min(0), residentBytes: z.number() });
 const zLogLine = z.object({ level: z.enum(LOG_LEVELS), fields: z.record(z.string(), z.unknown()), text: z.string() });
 
-/** What is known of one kind of process, across its restarts. */
+/** The health of one kind of child process, tracked across restarts. */
 export class ProcessHealth {
   readonly name: ProcessName;
   readonly running = new Set<{ isSilent: boolean; silentMs: number; vitals: Vitals | null }>();
@@ -73,12 +73,15 @@ interface Spawning {
   program: string;
   env: NodeJS.ProcessEnv;
   cwd: string;
-  /** They become its descriptors from 4 on. */
+  /** These become the child's descriptors 4 and up. */
   inherited?: (Socket | number | "ignore")[];
   rank?: "tool";
 }
 
-/** Throws if the process cannot be started. Its stderr is not the agent's, which Node would switch to blocking writes. */
+/**
+ * Throws if the process cannot be started. The child does not share the agent's stderr, because Node would switch that
+ * to blocking writes.
+ */
 export function spawnChild({ program, env, inherited = [], ...options }: Spawning, log: Logger): Connected {
   const child = startProcess(
     { file: process.execPath, args: [program], env: { ...env, NODE_COMPILE_CACHE: compileCache() } },
@@ -123,7 +126,7 @@ export class Child<In extends Message, Out extends Message> {
     });
   }
 
-  /** Time in which the agent stood still does not count. */
+  /** Time during which the agent itself was stalled does not count. */
   get silentMs(): number {
     return awakeMs() - this.#heardMs;
   }
@@ -136,7 +139,7 @@ export class Child<In extends Message, Out extends Message> {
     this.#messages.send(message);
   }
 
-  /** While the connection is open, the pid is this process's. */
+  /** Only signals while the connection is open, because afterwards the pid may belong to another process. */
   kill(why: string): void {
     const { health, log } = this.#options;
     if (this.#isKilled || this.#messages.socket.destroyed) return;

@@ -1,4 +1,4 @@
-/** Runs the operator's program when the role of this host's server has changed. Nothing waits for it. */
+/** Runs the operator's hook when the role of this host's server changes. Nothing waits for the hook. */
 import { PassThrough } from "node:stream";
 import type { Logger } from "pino";
 import { checkPrimary, whyNoStandby } from "#shared/core/member/health-checks.ts";
@@ -17,14 +17,14 @@ type HookOptions = NonNullable<AgentConfig["hooks"]> & Pick<AgentConfig, "datase
 
 const MAX_LOGGED_CHARS = 2_000;
 /**
- * A shell starts the program, because `spawn` blocks while a program's file system hangs. It leaves a process that kills the
- * group when stdin closes, so that the hook of a killed agent cannot overtake that of the next.
+ * A shell starts the program, because `spawn` blocks if the program's file system hangs. The shell leaves a watcher
+ * that kills the process group when stdin closes, so that a killed agent's hook cannot finish after the next agent's.
  */
 const LAUNCHER = 'exec 3<&0 </dev/null; ( (read -r _ <&3; kill -KILL 0) & ); exec "$@" 3<&-';
 
 /**
- * A replica stays one while its role is undecided. A new agent waits for the decision too, unless its member follows nobody: that
- * may be a former primary whose hook has not run yet.
+ * Computes the role to announce. A replica keeps its role while its state is undecided. A newly started agent also
+ * waits for the decision, unless its member has no upstream: that may be an old primary whose hook has not run yet.
  */
 export function roleOf(state: MemberState, clocks: Clocks, before: Role): Role {
   const { kind } = state.phase;
@@ -36,7 +36,7 @@ export function roleOf(state: MemberState, clocks: Clocks, before: Role): Role {
   return isFollowing && whyNoStandby(state) === null ? "replica" : "none";
 }
 
-/** Whether the server is being opened or pointed at a primary, or has left a probe unanswered. */
+/** Whether the server is being opened or pointed at a primary, or has not responded to a probe. */
 function isUndecided({ phase, live }: MemberState): boolean {
   if (phase.kind !== "closed") return phase.kind === "opening";
   return phase.running?.kind === "follow" || live.view.report.state === "unresponsive";
@@ -48,7 +48,7 @@ export class RoleHook {
   readonly #log: Pick<Logger, "info" | "error">;
   #observed: Role = "unknown";
   #announced: Role = "unknown";
-  /** Only the newest change waits for a running hook. */
+  /** While the hook runs, only the newest change is queued. */
   #pending: { role: Role; epoch: number } | null = null;
   #isRunning = false;
   #failure: string | null = null;
@@ -67,11 +67,14 @@ export class RoleHook {
     if (role === this.#observed) return;
     this.#observed = role;
     this.#pending = { role, epoch };
-    // The effects of the step that has changed the role go first.
+    // Deferred, so that the effects of the step that changed the role run first.
     setImmediate(() => void this.#runPending());
   }
 
-  /** Adds the failure of the last run. The program's output stays on this host: it may hold secrets. */
+  /**
+   * Adds the last run's failure to the server's health. The hook's output is not included, because it may contain
+   * secrets.
+   */
   withFailure(view: ServerView): ServerView {
     if (this.#failure === null) return view;
     const troubles = [...view.health.troubles, { code: "hook-failed", detail: this.#failure }];

@@ -1,6 +1,7 @@
 /**
- * The keys of `agent.toml` that a host which replaces this one takes over. They are stored at the coordinator, so none holds a
- * secret or runs a program: whoever may make an agent's token could otherwise run code on the next host. Spec: HOSTS-3
+ * The keys of `agent.toml` that a replacement for this host inherits. They are stored at the coordinator, so none of
+ * them may hold a secret or name a program to run. Otherwise anybody who can create an agent token could run code on
+ * the next host. Spec: HOSTS-3
  */
 import { readFileSync } from "node:fs";
 import { dirname, resolve } from "node:path";
@@ -15,7 +16,7 @@ const PASSED = [
   /^(?:connector|monitoring|peer)\.\w+$/,
 ];
 
-/** Only their names are told. */
+/** For these keys only the name is reported, not the value. */
 const NAMED = /^(?:server\.(?:\w+_command|config_allow)|hooks\.\w+)$/;
 const PATH = /_(?:file|directory)$/;
 
@@ -23,7 +24,7 @@ export function isPassedOn(key: string): boolean {
   return PASSED.some((pattern) => pattern.test(key));
 }
 
-/** Of a file that the agent has accepted. */
+/** `file` must be a configuration that the agent has already validated. */
 export function keysToPassOn(file: string): AgentKeys {
   const entries = Object.entries(parseToml(readFileSync(file, "utf8"))).flatMap(([name, value]): [string, unknown][] =>
     typeof value === "object" && value !== null
@@ -40,7 +41,10 @@ export function keysToPassOn(file: string): AgentKeys {
   return Object.fromEntries([...stanzaKeys(), ...told].slice(0, MAX_AGENT_KEYS.count));
 }
 
-/** Not of `agent.toml`: where the stanza of `rex agent setup --backups` has its repository, and for how many days. */
+/**
+ * These keys come from pgBackRest's configuration, not from `agent.toml`: the repository path and the retention days of
+ * the stanza that `rex agent setup --backups` created.
+ */
 export const STANZA_KEYS = { directory: "pgbackrest.directory", days: "pgbackrest.days" };
 
 function stanzaKeys(): [string, string | number][] {

@@ -1,4 +1,7 @@
-/** What the agent does for its server when hosts of the dataservice move, or this one is replaced or has lost its state. */
+/**
+ * What the agent does to its server when other hosts change their addresses, or when this host has been replaced or has
+ * lost its state.
+ */
 import type { Logger } from "pino";
 import type { MemberState } from "#shared/core/member/state.ts";
 import type { Reply } from "#shared/domain/messages.ts";
@@ -15,7 +18,7 @@ export class Membership {
   readonly #server: ServerConfig;
   readonly #engine: Engine;
   readonly #log: Logger;
-  /** The addresses that the server's rules were last compared with. */
+  /** The member addresses that pg_hba.conf was last checked against. */
   #known = new Map<string, string | null>();
   #pause = new Deadline(0);
 
@@ -23,7 +26,7 @@ export class Membership {
     [this.#server, this.#engine, this.#log] = [server, engine, log];
   }
 
-  /** Never waits, and never throws. */
+  /** Never blocks, and never throws. */
   hear(outcome: PollOutcome, state: MemberState | undefined): void {
     if (!this.#pause.isOver) return;
     if (outcome.kind === "reply") void this.#admit(outcome.reply);
@@ -31,7 +34,7 @@ export class Membership {
     else if (outcome.kind === "problem" && outcome.mustFence && state?.phase.kind === "observing") void this.#fence();
   }
 
-  /** This releases no epoch, because the agent knows of none. Spec: ID-3 */
+  /** This fence releases no epoch, because an agent that has lost its state knows of none. Spec: ID-3 */
   async #fence(): Promise<void> {
     this.#pause = new Deadline(FENCE_LIMITS.deadlineMs);
     const outcome = await this.#engine.fence(FENCE_LIMITS);
@@ -40,7 +43,10 @@ export class Membership {
     else this.#log.error(outcome, `${why}: stop the server`);
   }
 
-  /** Its stream would acknowledge commits under the name of the host that has replaced it. Spec: HOSTS-3 */
+  /**
+   * Stops replication on a replaced host, because its stream would acknowledge commits under the name of its
+   * replacement. Spec: HOSTS-3
+   */
   async #stopReceiving({ phase, live }: MemberState): Promise<void> {
     const { receiver, report } = live.view;
     if (phase.kind !== "closed" || report.state !== "running" || report.writable) return;
@@ -57,7 +63,8 @@ export class Membership {
     const addresses = logNeeds.map(
       ({ member }) => [member, peers.find(({ host }) => host === member)?.endpoint.host ?? null] as const,
     );
-    // A member that falls silent changes nothing, so no failover waits for these files.
+    // A member that stops reporting keeps its last address, so that a failover never waits for these files to be
+    // rewritten.
     const known = new Map(addresses.map(([member, address]) => [member, address ?? this.#known.get(member) ?? null]));
     if ([...known].join(" ") === [...this.#known].join(" ")) return;
     this.#known = known;

@@ -1,4 +1,4 @@
-/** Opens a port of the agent's own, which another process may have taken. */
+/** Opens one of the agent's own ports, which another process may have taken. */
 import type { Logger } from "pino";
 import { ConfigError } from "../config/config.ts";
 import { pause, until } from "../os/wait.ts";
@@ -8,18 +8,18 @@ const AGAIN_MS = 1_000;
 export interface PortOptions {
   /** Listens. Rejects with the system's error if that is not possible. */
   open: () => Promise<unknown>;
-  /** What is wrong, and its remedy. */
+  /** Describes the error and its remedy. */
   complaintOf: (error: NodeJS.ErrnoException & { port?: number }) => string;
   /** Whether the agent may run without this port. */
   mayWait: boolean;
-  /** Ends the attempts. */
+  /** Stops the retries. */
   ending: AbortSignal;
   log: Pick<Logger, "info" | "error">;
 }
 
 /**
- * Settles after the first attempt. If that fails, throws a ConfigError, or with `mayWait` logs the error and tries again
- * in the background. An agent that ended for want of a port would cost its host a healthy primary.
+ * Resolves after the first attempt. If that fails, this throws a ConfigError, or with `mayWait` logs the error and
+ * retries in the background. An agent that exited over a port would take a healthy primary out of service.
  */
 export async function openPort(options: PortOptions): Promise<void> {
   const { open, complaintOf, mayWait, log } = options;

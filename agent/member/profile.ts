@@ -1,4 +1,4 @@
-/** Reads the server's profile when the coordinator asks, and now and then, and reports it. Spec: ALIKE-1 */
+/** Reads the server's profile when the coordinator asks for it and periodically, and reports it. Spec: ALIKE-1 */
 import { createHash, createHmac } from "node:crypto";
 import { canHoldSecret } from "#shared/domain/host-settings.ts";
 import type { Reply } from "#shared/domain/messages.ts";
@@ -14,9 +14,12 @@ import {
 import { zServerProfile } from "#shared/protocol/server-profile.ts";
 import type { Reading } from "../engine/reading.ts";
 
-/** A reading costs the server a login and some milliseconds. */
+/** Each read costs the server a login and a few milliseconds. */
 const READ_EVERY_MS = 30_000;
-/** After a poll with the profile got no reply. It may be too large for a proxy, and the lease needs polls that arrive. */
+/**
+ * The wait before resending a profile whose poll got no reply. The profile may be too large for a proxy, and the lease
+ * depends on polls that get through.
+ */
 const RESEND_AFTER_MS = 10_000;
 const PLAIN_OPTION =
   /^(?:map|clientcert|clientname|include_realm|krb_realm|pamservice|ldap(?:server|port|scheme|tls))=/;
@@ -35,13 +38,13 @@ export class ProfileWatch {
   #isWanted = false;
   #sent = { digest: "", ms: -Infinity };
 
-  /** `onNews` is called when the coordinator should hear of a reading. */
+  /** `onNews` is called when there is a new result for the coordinator. */
   constructor(engine: Readable, onNews: () => void) {
     this.#engine = engine;
     this.#onNews = onNews;
   }
 
-  /** For the next poll. */
+  /** Returns the report for the next poll. It includes the full profile only if the coordinator does not have it. */
   report(): ProfileReport {
     const { profile: _, ...head } = this.#last;
     const nowMs = performance.now();
@@ -88,8 +91,8 @@ export class ProfileWatch {
 }
 
 /**
- * Replaces what can hold a secret by its HMAC under a key that all agents share, so that equal values can be recognised, and none
- * guessed. Throws if a poll with the result would be refused.
+ * Replaces values that may be secret with their HMAC under the key that all agents share, so that they can be compared
+ * but not guessed. Throws if the coordinator would reject a poll with the result.
  */
 export function profileOf({ engine, version, values, chosen, needed, rules }: Reading, key: string): ServerProfile {
   const hash = (...words: string[]) =>

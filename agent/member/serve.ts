@@ -41,7 +41,7 @@ import { surviveFaults } from "../process/faults.ts";
 import { ServerExitWatch } from "./server-exit.ts";
 import { IN_EFFECT_TIMEOUT_MS, noteInEffect } from "./state/loaded.ts";
 
-/** A guardian starts in a fraction of a second. Without one the agent continues, and logs that. */
+/** A guardian normally starts in a fraction of a second. If it does not, the agent logs that and continues. */
 const GUARDIAN_TIMEOUT_MS = 2_000;
 
 /** Closing usually takes no time. */
@@ -51,7 +51,10 @@ export const CONNECTOR_TIMEOUT_MS = 1_000;
 
 type Waiting = Pick<PortOptions, "mayWait" | "ending"> & { log: Logger };
 
-/** The server, unless the agent only watches it. Whatever can act on a server is made for this one alone. Spec: FOUND-13 */
+/**
+ * Returns the server's configuration, unless the agent only watches the server. Everything that can act on a server is
+ * created only from this result. Spec: FOUND-13
+ */
 export function managedServer({ server }: AgentConfig): ServerConfig | undefined {
   return server?.watch_only ? undefined : server;
 }
@@ -122,10 +125,10 @@ export async function serve(parts: {
       readable: (question) => shell?.readable(question) ?? null,
     },
   });
-  // A server that is open needs its lease renewed, or must be fenced: neither waits for a guardian.
+  // An open server needs its lease renewed or must be fenced, and neither can wait for a guardian.
   const isUrgent = first.state.phase.kind === "open" || first.state.phase.kind === "fencing";
   const guardian = await meetGuardian(config, log, { isUrgent, onLook: () => shell?.lookAtTheTime() });
-  // So that the first poll does not call it offline.
+  // Waits for the connector, so that the first poll does not report it as offline.
   if (!isUrgent) await connector?.untilStarted(CONNECTOR_TIMEOUT_MS);
   const tell = tellOutcomes(log);
   const connectorReport = () => connector?.report() ?? null;
@@ -150,7 +153,7 @@ export async function serve(parts: {
     end = resolve;
   });
   let endsConnector = false;
-  /** The connector outlives a restart, but not a stop: its clients should then try another host. */
+  /** The connector survives a restart of the agent, but not a stop, after which its clients should try another host. */
   const stop = (isForGood: boolean): void => {
     endsConnector = isForGood;
     end(0);
@@ -198,7 +201,7 @@ export async function serve(parts: {
         if (outcome.kind === "reply") secrets.hear(outcome.reply);
         membership?.hear(outcome, shell?.state);
         monitoring?.recordPoll(outcome);
-        // What the reply asks for comes first.
+        // Deferred, so that the reply's orders are handled first.
         if (!hasPolled) setImmediate(() => staySmall("agent"));
         hasPolled = true;
       },
@@ -214,7 +217,8 @@ export async function serve(parts: {
   if (server) listenToOperator(config.state_directory, shell, log);
   const terminate = async (running: AgentShell): Promise<void> => {
     const job = connector || running.state.phase.kind === "open" ? await unitJob() : null;
-    // After a stop no agent returns, and a long lease would only delay the failover.
+    // The lease is prolonged only for a restart. After a stop no agent returns, and a long lease would only delay the
+    // failover.
     const why = job === "restart" ? await prolongLease(config, running).catch(String) : null;
     if (why !== null) log.warn({ why }, "the primary is stopped if this restart takes longer than its lease");
     stop(job === "stop");
@@ -239,7 +243,7 @@ export async function serve(parts: {
   guardian?.stop();
   client.close();
   names.close();
-  // The lease runs on for the next start, so an open connection delays the end no longer than this.
+  // The lease keeps running until the next start, so an open connection must not delay the exit beyond this timeout.
   const closing = Promise.all([peers.channel?.close(), engine?.close(), jobs.close(), file.flush()]);
   await Promise.all([
     Promise.race([closing, pause(CLOSE_TIMEOUT_MS)]),
@@ -249,7 +253,10 @@ export async function serve(parts: {
   return status;
 }
 
-/** A server allows one copy at a time, and commits may be waiting for the replica that asks for this one. */
+/**
+ * A copy cancels a running backup, because a server allows only one at a time and commits may be waiting for the
+ * replica that needs the copy.
+ */
 async function copySourceOf(config: AgentConfig, jobs: JobRunner, log: Logger): Promise<CopySource | null> {
   const server = managedServer(config);
   const source = server ? await makeCopySource(server, config.host, log) : null;
@@ -271,7 +278,10 @@ async function meetGuardian(
   return guardian;
 }
 
-/** The log on this disk beyond the successor's; null when it may not be read out. Spec: PEER-2 */
+/**
+ * Reads a piece of the local log that the successor is missing. Returns null if the log may not be handed out.
+ * Spec: PEER-2
+ */
 async function tailOf(engine: Engine, state: MemberState, wanted: TailRequest): Promise<Buffer | null> {
   if (!mayGiveTail(state, wanted)) return null;
   const { until, from, bytes, offset } = wanted;

@@ -1,4 +1,6 @@
-/** Finds out why the primary's server has ended, for the report of the incident. Nothing waits for it. Spec: INCIDENT-3 */
+/**
+ * Finds out why the primary's server exited, for the incident report. Nothing waits for the result. Spec: INCIDENT-3
+ */
 import { subscribe } from "node:diagnostics_channel";
 import { open, stat } from "node:fs/promises";
 import { constants } from "node:os";
@@ -11,14 +13,14 @@ import { isAlive, parentOf, serverProcesses } from "../os/processes.ts";
 import { askProgram, SERVER_EXITS } from "../os/programs.ts";
 import { pause, repeat } from "../os/wait.ts";
 
-/** What was logged up to twice this long before counts. */
+/** How often the log's size and the server's pid are sampled. Log lines up to twice this old are examined. */
 const MARK_EVERY_MS = 5_000;
-/** The failover goes first. */
+/** The investigation is delayed so that the failover goes first. */
 const DELAY_MS = 500;
 const DMESG_TIMEOUT_MS = 2_000;
 const MAX_LOG_BYTES = 65_536;
 
-/** Levels that no ordinary statement can cause. */
+/** Log levels that no ordinary statement can cause. */
 const FATAL = String.raw`(?:PANIC|FATAL|\[ERROR\]).{0,300}`;
 const LOGGED: [ExitSign, RegExp][] = [
   ["no-space", new RegExp(`${FATAL}No space left on device`)],
@@ -31,9 +33,9 @@ const SIGNAL = /(?:\(PID \d+\) was terminated by|(?:mysqld|mariadbd) got) signal
 export class ServerExitWatch {
   report: ServerExit | undefined;
   readonly #server: ServerConfig;
-  /** The log's sizes at the last two marks. */
+  /** The log's size at the last two samples. */
   #sizes = [0, 0];
-  /** The server's main process at the last two marks. */
+  /** The pid of the server's main process at the last two samples. */
   #pids: (number | null)[] = [];
   #exit = { signal: null as string | null, atMs: -Infinity };
 
@@ -52,7 +54,10 @@ export class ServerExitWatch {
       void this.#investigate(event.releases, event.cause === "server-died");
   }
 
-  /** `isGone`: the server had ended before the fence, whose own signals therefore reach nothing. */
+  /**
+   * `isGone` means that the server exited before the fence, so a signal or shutdown request cannot have come from the
+   * fence.
+   */
   async #investigate(epoch: number, isGone: boolean): Promise<void> {
     const pids = this.#pids;
     const log = await readFrom(logFileOf(this.#server), this.#sizes[0] ?? 0).catch(() => "");
@@ -70,7 +75,9 @@ export class ServerExitWatch {
   }
 }
 
-/** Whether the kernel's log names this server's main process, or a child whose death the server has logged. */
+/**
+ * Whether the kernel log shows an OOM kill of the server's main process, or of a child whose death the server logged.
+ */
 export function isOomKilled(
   kernelLog: string,
   { log, pids, programs }: { log: string; pids: readonly (number | null)[]; programs: readonly string[] },
@@ -81,7 +88,9 @@ export function isOomKilled(
   );
 }
 
-/** The process table is searched only when `known` has ended. Null if no server is seen. */
+/**
+ * Returns the server's main pid, or null if none is found. The process table is searched only if `known` has exited.
+ */
 function mainProcess(dataDirectory: string, known: number | null): number | null {
   try {
     if (known !== null && isAlive(known)) return known;
@@ -102,7 +111,7 @@ async function readFrom(path: string, from: number): Promise<string> {
   const file = await open(path, "r");
   try {
     const { size } = await file.stat();
-    // A shorter file was rotated.
+    // If the file has shrunk, it was rotated.
     const position = Math.max(size < from ? 0 : from, size - MAX_LOG_BYTES);
     const { buffer, bytesRead } = await file.read({ buffer: Buffer.alloc(MAX_LOG_BYTES), position });
     return buffer.toString("latin1", 0, bytesRead);

@@ -1,8 +1,7 @@
 /**
- * Runs the agent's shell on a real host: with its clocks and timers, its disk, its server, the coordinator and the
- * other agents. `shared/core/shell/` decides in which order they are used; the simulator runs that code as well.
+ * Runs the agent's shell on a real host, by connecting it to the clocks, timers, disk, server, coordinator and peers.
+ * `shared/core/shell/` decides in which order they are used, and the simulator runs that same code.
  */
-import { type RoutePorts, Routes } from "#shared/core/shell/routes.ts";
 import type { ConnectorOrders, ConnectorReport, Poll, Reply } from "#shared/domain/messages.ts";
 import type { MemberLogEvent, MemberState, MemberStep, Task } from "#shared/core/member/state.ts";
 import { nextDeadlineMs, step } from "#shared/core/member/step.ts";
@@ -20,9 +19,11 @@ import { ordersOf } from "../engine/conditions.ts";
 import type { RoleHook } from "./hooks.ts";
 import type { JobRunner } from "./jobs/runner.ts";
 import type { PeerPort } from "./peer/port.ts";
+import { routesOf } from "./coordinator/routes.ts";
 import type { ServiceLink } from "./service/link.ts";
 import { StateFileError } from "./state/state-file.ts";
 import { ProfileWatch } from "./profile.ts";
+import { withoutOrders } from "./watch/orders.ts";
 import type { ManagerWatch } from "./watch/other-manager.ts";
 import type { PollOutcome } from "./coordinator/failures.ts";
 import { contain, crash } from "../process/faults.ts";
@@ -30,7 +31,7 @@ import { contain, crash } from "../process/faults.ts";
 const NO_SERVER: EngineOutcome = { ok: false, code: "no-server", detail: "this host carries no server" };
 const NO_FIREWALL: EngineOutcome = { ok: false, code: "no-door", detail: "this host has no lease firewall" };
 
-/** What this host gives the shell. `engine` is null on a host that has only a connector. */
+/** What this host provides to the shell. `engine` is null on a host that has only a connector. */
 export interface HostPorts {
   engine: Engine | null;
   rebuilds?: Rebuilds | undefined;
@@ -44,11 +45,11 @@ export interface HostPorts {
   service?: Pick<ServiceLink, "order" | "hear"> | null;
   hook?: RoleHook | undefined;
   managers?: ManagerWatch | undefined;
-  /** The agent takes no orders, and logs in to no other server. */
+  /** If true, the agent takes no orders, and logs in to no other server. */
   watchesOnly?: boolean;
-  /** `isAlone`: the coordinator has not answered for a while, so the poll also goes through peers. */
+  /** `isAlone` means that the coordinator has not replied for a while, so the poll also goes through peers. */
   poll: (poll: Poll, isAlone: boolean, onLate: OnLate) => Promise<PollOutcome>;
-  /** Of the coordinators' addresses that are stored. */
+  /** The id of the stored list of coordinator addresses. */
   coordinatorsId?: () => number | undefined;
   /** The agents on other hosts; null while there is no peer channel. */
   readonly peers: PeerPort | null;
@@ -59,7 +60,7 @@ export interface HostPorts {
   connectorReport: () => ConnectorReport | null;
   serverExit?: () => Poll["serverExit"];
   processTroubles?: () => Poll["processes"];
-  /** The routes of a reply; `sentBootMs` is when its poll was sent, by the clock that includes sleep. */
+  /** Receives the routes of a reply. `sentBootMs` is when its poll was sent, on the boot clock. */
   onRoutes: (routes: Reply["routes"], sentBootMs: number) => void;
   onConnectorOrders: (orders: ConnectorOrders, isWatched: boolean) => void;
   onLogEvent: (reason: MemberLogEvent) => void;
@@ -168,7 +169,7 @@ export function startShell(ports: HostPorts, first: MemberStep): AgentShell {
     }
     const reply = ports.watchesOnly === true ? withoutOrders(outcome.reply) : outcome.reply;
     ({ diverged } = reply);
-    // Before the routes, so that no client is let in whom an operator keeps out.
+    // Orders are applied before the routes, so that no client gets in whom an operator has locked out.
     ports.onConnectorOrders(reply.connector ?? NO_ORDERS, reply.watched === true);
     ports.peers?.learn(reply);
     routes.hear(reply.routes, poll.clocks);
@@ -176,7 +177,7 @@ export function startShell(ports: HostPorts, first: MemberStep): AgentShell {
     if (reply.installation?.decides !== false) contain("a job", () => ports.jobs?.obey(reply.jobs));
     contain("the server's profile", () => profile?.hear(reply));
     const { logNeeds } = reply;
-    // Before the bootstrap a server belongs to its owner.
+    // Before the bootstrap, the agent must not change the server.
     if (logNeeds && shell.state.durable.founded) contain("the retention of the log", () => engine?.keepLog(logNeeds));
   };
   engine?.onHint(() => shell.observe());
@@ -184,7 +185,10 @@ export function startShell(ports: HostPorts, first: MemberStep): AgentShell {
   return shell;
 }
 
-/** After an error here the shell would wait for ever, and lose its lease. A new agent keeps that. Spec: PROC-1 */
+/**
+ * Crashes the agent if `work` throws. The shell would otherwise wait forever and lose its lease, whereas a restarted
+ * agent keeps the lease. Spec: PROC-1
+ */
 function essential(work: () => void): () => void {
   return () => {
     try {
@@ -219,7 +223,9 @@ function isKept({ keep, onKeepFailure }: HostPorts, durable: MemberState["durabl
   }
 }
 
-/** Only AUTOMATIC restarts a replica by itself. Before the bootstrap a server belongs to its owner. */
+/**
+ * Only the AUTOMATIC policy restarts a replica on its own. Before the bootstrap, the agent must not touch the server.
+ */
 function mayRestart({ durable, phase }: MemberState): boolean {
   return durable.founded && durable.policy === "automatic" && phase.kind === "closed";
 }
@@ -245,33 +251,4 @@ async function run(
   };
   const work = () => carryOut(engine, task, means);
   return jobs ? jobs.giveWayTo(task.kind, work) : work();
-}
-
-interface RouteHost extends Pick<RoutePorts, "onRoutes"> {
-  readonly peers: PeerPort | null;
-  connectorReport: () => ConnectorReport | null;
-}
-
-/** Gives the shell's routes this host's clocks and peer channel. */
-function routesOf(host: RouteHost, shell: AgentShell): Routes {
-  const ports: RoutePorts = {
-    clocks: readClocks,
-    hasConnector: () => host.connectorReport() !== null,
-    storedWriters: () => host.peers?.writers ?? null,
-    askRoute: (member, then) => void Promise.resolve(host.peers?.askRoute(member) ?? null).then(then),
-    askReader: (member, question, then) =>
-      void Promise.resolve(host.peers?.askReader(member, question) ?? null).then(then),
-    onRoutes: (routes, sentBootMs) => host.onRoutes(routes, sentBootMs),
-  };
-  return new Routes(ports, shell);
-}
-
-/**
- * Removes the orders from a reply, for an agent that only watches. Its engine can do nothing to the server, but a member that has
- * taken an order counts as bootstrapped, and would fence its server when it is taken over.
- * Spec: FOUND-13
- */
-function withoutOrders(reply: Reply): Reply {
-  const { config: _config, logNeeds: _logNeeds, diverged: _diverged, reach: _reach, ...rest } = reply;
-  return { ...rest, commands: [], lease: null, leaseEnded: null, sync: null };
 }

@@ -1,9 +1,10 @@
 /**
- * Carries the chunks of a busy connector in a thread that does nothing else. For a small chunk Node's event loop adds half again to
- * the kernel's time.
+ * Forwards the traffic of a busy connector in a dedicated thread, the carrier. For small chunks, Node's event loop adds
+ * about 50% to the time spent in the kernel.
  *
- * A flow is only lent to the thread. Its sockets stay with the connector, which decides everything about them, and takes over again at
- * an end, an error, a full buffer or the end of the proof. The thread runs only while there is traffic.
+ * A flow is only lent to the thread. The connector still owns the sockets and makes every decision about them. It takes
+ * the flow back on EOF, an error, a full send buffer, or when the route's proof expires. The thread runs only while
+ * there is traffic.
  */
 import { closeSync } from "node:fs";
 import { constants } from "node:os";
@@ -17,7 +18,10 @@ import type { Leftover, ThreadData, ThreadMessage } from "./thread.ts";
 
 const PROGRAM = new URL(import.meta.url.endsWith(".ts") ? "thread.ts" : "carrier.cjs", import.meta.url);
 
-/** The thread starts when `chunks` have come within `busyMs`, and ends when it has idled for `quietMs` before so many more have come. */
+/**
+ * The thread starts when `chunks` chunks arrive within `busyMs`. It exits when it has been idle for a total of
+ * `quietMs` before that many more arrive.
+ */
 export interface Thresholds {
   chunks: number;
   busyMs: number;
@@ -26,18 +30,20 @@ export interface Thresholds {
 
 const THRESHOLDS: Thresholds = { chunks: 1_000, busyMs: 1_000, quietMs: 60_000 };
 
-/** A flow that has nothing under way. Its source must be paused as soon as it is lent. */
+/**
+ * A flow with no bytes in flight, offered to the carrier. The caller must pause the source as soon as the flow is lent.
+ */
 export interface Offer {
   source: KeptBufferSocket;
   destination: KeptBufferSocket;
-  /** For how long from now on bytes may pass. */
+  /** Returns for how many more milliseconds bytes may be forwarded. */
   provedForMs: () => number;
-  /** The flow is the connector's again. `bytes` were read and are still to be written. */
+  /** Called when the flow returns to the connector. `bytes` were read but not yet written. */
   onBack: (bytes: Buffer | null) => void;
 }
 
 export interface Loan {
-  /** To be called whenever the flow's proof has changed. */
+  /** Must be called whenever the flow's proof has changed. */
   renew: () => void;
 }
 
@@ -52,9 +58,9 @@ interface Thread {
 export class Carrier {
   readonly #log: ConnectorLog;
   readonly #thresholds: Thresholds;
-  /** By slot: what ends the loan. */
+  /** For each slot in use, the callback that returns its flow to the connector. */
   readonly #loans = new Map<number, (left: Leftover) => void>();
-  /** Slots that were used before. All from `#loans.size + #spareSlots.length` on have never been. */
+  /** Freed slots, ready for reuse. Slots from `#loans.size + #spareSlots.length` upward have never been used. */
   readonly #spareSlots: number[] = [];
   #thread: Thread | null = null;
   #isOver = false;
@@ -65,12 +71,12 @@ export class Carrier {
     this.#thresholds = thresholds;
   }
 
-  /** How many flows the thread has. */
+  /** The number of flows that are lent to the thread. */
   get lent(): number {
     return this.#loans.size;
   }
 
-  /** Counts a chunk that the connector has carried by itself, and starts the thread when there are many. */
+  /** Counts a chunk that the connector forwarded itself, and starts the thread once the rate is high enough. */
   noteChunk(): void {
     if (this.#thread || this.#isOver) return;
     const { chunks, busyMs } = this.#thresholds;
@@ -80,7 +86,7 @@ export class Carrier {
     this.#counted = { chunks: 0, sinceMs: performance.now() };
   }
 
-  /** Returns null if the flow stays with the connector. */
+  /** Lends a flow to the thread. Returns null if the thread cannot take it. */
   take({ source, destination, provedForMs, onBack }: Offer): Loan | null {
     const thread = this.#thread;
     if (!thread?.isReady) return null;
@@ -91,8 +97,9 @@ export class Carrier {
     if (system.watch(epoll, from, slot) < 0) return null;
     this.#spareSlots.pop();
 
-    // The clock is read first, so that a pause in between shortens the proof.
+    // The clock is read first, so that a stall between the two calls shortens the proof instead of extending it.
     const renew = (): void => slots.prove(slot, system.bootNowMs() + provedForMs());
+    // The flow must be withdrawn before either socket closes, because its descriptor number can then be reused.
     // Spec: DOOR-3
     const recall = (): void => {
       if (this.#thread !== thread || !this.#withdraw(thread, slot)) return;
@@ -110,7 +117,7 @@ export class Carrier {
     return { renew };
   }
 
-  /** Ends the thread for good. Sessions that it still has are cut. */
+  /** Stops the thread permanently. Sessions that are still lent to it are cut. */
   async close(): Promise<void> {
     this.#isOver = true;
     await this.#thread?.worker.terminate();
@@ -144,7 +151,7 @@ export class Carrier {
     this.#log.info({}, "a carrier thread takes busy sessions of the connector");
   }
 
-  /** If this throws, the socket that was closing keeps its descriptor for good. That is safe, whatever the thread does later. */
+  /** If this throws, the closing socket never releases its descriptor. That is safe whatever the thread does later. */
   #withdraw({ slots, worker }: Thread, slot: number): boolean {
     try {
       return slots.withdraw(slot);
@@ -164,7 +171,10 @@ export class Carrier {
     end(left);
   }
 
-  /** Node has delivered all of the thread's messages before. One that did not end by itself may have dropped a chunk. */
+  /**
+   * Node delivers all of the thread's messages before its exit event. A thread that did not exit normally may have
+   * dropped a chunk, so its sessions are aborted.
+   */
   #ended({ epoll }: Thread, status: number): void {
     this.#thread = null;
     closeSync(epoll);

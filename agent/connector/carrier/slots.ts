@@ -1,27 +1,34 @@
 /**
- * What the connector and its carrier's thread share: for each flow that is lent, two descriptors and the end of its proof.
+ * Memory shared by the connector and its carrier thread. Each lent flow has a slot with two descriptors and the time at
+ * which its proof expires.
  *
- * The connector owns the sockets. The thread uses their descriptors only between `acquire` and `release` or `giveBack`, and the connector
- * closes none before `withdraw` has returned. So no byte goes to a descriptor whose number has passed to another connection.
+ * The connector owns the sockets. The thread uses their descriptors only between `acquire` and `release` or `giveBack`,
+ * and the connector closes none before `withdraw` has returned. So no byte is written to a descriptor whose number has
+ * been reused for another connection.
  */
 
-/** To be raised with each change of the slots, or of the thread's data and messages: its file can be newer than a running agent. */
+/**
+ * Increment this whenever the slots, or the thread's data or messages, change. After an upgrade, the thread's file on
+ * disk can be newer than the running process.
+ */
 export const LAYOUT = 1;
 
-/** Further flows stay with the connector. */
+/** Flows beyond this number stay with the connector. */
 export const SLOT_COUNT = 32_768;
 
 const EMPTY = 0;
 const LENT = 1;
 const IN_USE = 2;
 
-/** The thread holds a slot for two system calls that do not wait. */
+/** The thread holds a slot only for two non-blocking system calls, so reaching this timeout means that it hangs. */
 const LONGEST_USE_MS = 10_000;
 const POLL_EVERY_MS = 0.05;
 
 export class Slots {
   readonly memory: SharedArrayBuffer;
-  /** Read and written without `Atomics`, which has no fractions. On x64 and arm64 that is one instruction. */
+  /**
+   * Accessed without `Atomics`, which does not support floats. On x64 and arm64 each access is a single instruction.
+   */
   readonly #provedUntilMs: Float64Array;
   readonly #states: Int32Array;
   readonly #sources: Int32Array;
@@ -43,7 +50,7 @@ export class Slots {
     return this.#destinations[slot] ?? -1;
   }
 
-  /** `untilMs`: the first instant of the boot clock at which no bytes may pass. */
+  /** `untilMs` is the time on the boot clock from which no more bytes may be forwarded. */
   prove(slot: number, untilMs: number): void {
     this.#provedUntilMs[slot] = untilMs;
   }
@@ -53,14 +60,17 @@ export class Slots {
     return nowMs < (this.#provedUntilMs[slot] ?? 0);
   }
 
-  /** For the connector, after `prove`. */
+  /** Called by the connector, after `prove`. */
   lend(slot: number, source: number, destination: number): void {
     this.#sources[slot] = source;
     this.#destinations[slot] = destination;
     Atomics.store(this.#states, slot, LENT);
   }
 
-  /** For the connector: waits for a chunk that is under way, and empties the slot. False if the thread has given the flow back before. */
+  /**
+   * Called by the connector. Waits for a chunk in flight, then empties the slot. Returns false if the thread has
+   * already given the flow back.
+   */
   withdraw(slot: number): boolean {
     for (let waitedMs = 0; waitedMs < LONGEST_USE_MS; waitedMs += POLL_EVERY_MS) {
       const found = Atomics.compareExchange(this.#states, slot, LENT, EMPTY);
@@ -70,17 +80,17 @@ export class Slots {
     throw new Error("the carrier's thread hangs in the middle of a chunk");
   }
 
-  /** For the thread. False if the flow has been withdrawn. */
+  /** Called by the thread. Returns false if the flow has been withdrawn. */
   acquire(slot: number): boolean {
     return Atomics.compareExchange(this.#states, slot, LENT, IN_USE) === LENT;
   }
 
-  /** For the thread, which keeps the flow. */
+  /** Called by the thread after a chunk, if it keeps the flow. */
   release(slot: number): void {
     Atomics.store(this.#states, slot, LENT);
   }
 
-  /** For the thread, which gives the flow back. */
+  /** Called by the thread to return the flow to the connector. */
   giveBack(slot: number): void {
     Atomics.store(this.#states, slot, EMPTY);
   }

@@ -1,4 +1,4 @@
-/** The few system calls of Linux that the carrier needs and Node does not offer. None of them waits, except `waitForReadable`. */
+/** The Linux system calls that the carrier needs and Node does not expose. Only `waitForReadable` blocks. */
 import { createRequire } from "node:module";
 import { constants } from "node:os";
 import { getSystemErrorName } from "node:util";
@@ -15,32 +15,34 @@ const { EINTR } = constants.errno;
 const EVENTS_AT_ONCE = 256;
 const CHUNK_BYTES = 65_536;
 
-/** `struct epoll_event` in words of 32 bits: its length, and where its data begins. On x86-64 it is packed. */
+/**
+ * The size of `struct epoll_event` and the offset of its data field, in 32-bit words. The struct is packed on x86-64.
+ */
 const EVENT_LAYOUTS: Partial<Record<NodeJS.Architecture, { words: number; dataAt: number }>> = {
   x64: { words: 3, dataAt: 1 },
   arm64: { words: 4, dataAt: 2 },
 };
 
-/** A negative result is the system's error number, as in libuv. */
+/** A negative result is a negated errno, as in libuv. */
 export interface SystemCalls {
   /** Returns the descriptor of a new epoll instance. */
   createEpoll: () => number;
-  /** `waitForReadable` names the socket by `slot` from now on. */
+  /** Adds the socket to the epoll set. `waitForReadable` reports it as `slot`. */
   watch: (epoll: number, socket: number, slot: number) => number;
   unwatch: (epoll: number, socket: number) => void;
-  /** Waits until sockets have bytes, an end or an error to report, and calls `onReadable` for each. False if the time ran out. */
+  /** Blocks until sockets have data, EOF or an error, and calls `onReadable` for each. Returns false on timeout. */
   waitForReadable: (epoll: number, timeoutMs: number, onReadable: (slot: number) => void) => boolean;
-  /** What `receive` writes to, and `send` reads from. */
+  /** The buffer that `receive` fills and `send` reads. */
   chunk: Uint8Array;
-  /** Returns the number of bytes; 0 at the end. */
+  /** Returns the number of bytes read, or 0 at EOF. */
   receive: (socket: number) => number;
-  /** Returns how many of the chunk's first `length` bytes the kernel has taken. */
+  /** Sends the first `length` bytes of `chunk`, and returns how many the kernel accepted. */
   send: (socket: number, length: number) => number;
-  /** By the clock that continues while the machine sleeps. */
+  /** Reads CLOCK_BOOTTIME, which keeps running while the machine is suspended. */
   bootNowMs: () => number;
 }
 
-/** Throws where they cannot be had: on another processor, or without the optional package `koffi`. */
+/** Throws on an unsupported CPU architecture, or if the optional package `koffi` is missing. */
 export function loadSystemCalls(): SystemCalls {
   const layout = EVENT_LAYOUTS[process.arch];
   if (!layout) throw new Error(`it runs on x64 and arm64, and this is ${process.arch}`);
@@ -56,10 +58,11 @@ export function loadSystemCalls(): SystemCalls {
   const recv = declare("int recv(int fd, uintptr_t bytes, size_t length, int flags)");
   const send = declare("int send(int fd, uintptr_t bytes, size_t length, int flags)");
   const clockGetTime = declare("int clock_gettime(int clock, uintptr_t time)");
-  // An address is passed faster than an array. The memory of an ArrayBuffer does not move, and the functions below keep it.
+  // Passing an address is faster than passing an array. It is safe because an ArrayBuffer's memory does not move, and
+  // the closures below keep it alive.
   const events = new Int32Array(new ArrayBuffer(4 * words * EVENTS_AT_ONCE));
   const chunk = new Uint8Array(new ArrayBuffer(CHUNK_BYTES));
-  /** `struct timespec`: seconds and nanoseconds of 64 bits each, of which the lower halves suffice. */
+  /** A `struct timespec`: 64-bit seconds and nanoseconds, of which the low 32 bits are enough. */
   const time = new Uint32Array(new ArrayBuffer(16));
   const [eventsAt, chunkAt, timeAt] = [events, chunk, time].map((memory) => Number(koffi.address(memory)));
 

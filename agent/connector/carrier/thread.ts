@@ -1,6 +1,6 @@
 /**
- * The carrier's thread: reads a chunk, checks the proof, and writes the chunk. It gives a flow back to the connector as soon as there is
- * anything else to do, and ends when there is little traffic.
+ * The carrier thread: it reads a chunk, checks the proof, and writes the chunk. It returns a flow to the connector as
+ * soon as anything else needs doing, and exits when there is little traffic.
  */
 import { constants } from "node:os";
 import { parentPort, workerData } from "node:worker_threads";
@@ -8,25 +8,27 @@ import { LAYOUT, Slots } from "./slots.ts";
 import { loadSystemCalls } from "./system-calls.ts";
 
 export interface ThreadData {
-  /** The connector's `LAYOUT`. */
+  /** The connector's `LAYOUT_VERSION`. */
   layout: number;
   epoll: number;
   memory: SharedArrayBuffer;
-  /** The thread ends when it has idled for `forMs` before `chunks` more have come. */
+  /** The thread exits when it has been idle for a total of `forMs` before `chunks` more chunks arrive. */
   quiet: { chunks: number; forMs: number };
 }
 
-/** What the connector has to deal with when a flow comes back. */
+/** What the connector must still handle when a flow is returned. */
 export interface Leftover {
-  /** Bytes that were read and not written: the proof has ended, or the kernel has not taken them. */
+  /** Bytes that were read but not written, because the proof expired or the kernel did not accept them. */
   bytes?: Uint8Array;
-  /** The system's number of an error in reading, negative. The kernel reports it only once. */
+  /** The negated errno of a failed read. It is passed on because the kernel reports it only once. */
   errno?: number;
 }
 
 export type ThreadMessage = { kind: "ready" } | { kind: "given-back"; slot: number; left: Leftover };
 
-/** The end of the process waits for this thread, which cannot be interrupted in a system call. */
+/**
+ * Process exit waits for this thread, which cannot be interrupted inside a system call, so it must wake up regularly.
+ */
 const WAKE_EVERY_MS = 100;
 const NOTHING: Leftover = {};
 const { EAGAIN } = constants.errno;
@@ -37,11 +39,11 @@ const system = loadSystemCalls();
 const slots = new Slots(memory);
 let chunks = 0;
 
-/** Passes one chunk on. Returns null if the flow stays here. Spec: DOOR-2 */
+/** Forwards one chunk. Returns null if the thread keeps the flow. Spec: DOOR-2 */
 function carry(slot: number): Leftover | null {
   const length = system.receive(slots.sourceOf(slot));
   if (length === -EAGAIN) return null;
-  // The connector reads an end once more by itself.
+  // EOF need not be passed on, because the connector's next read sees it again.
   if (length <= 0) return length === 0 ? NOTHING : { errno: length };
   const isProved = slots.isProved(slot, system.bootNowMs());
   const taken = isProved ? Math.max(0, system.send(slots.destinationOf(slot), length)) : 0;

@@ -1,4 +1,6 @@
-/** A connector's connection to the agent that runs now. The log waits for the next one. */
+/**
+ * A connector's connection to the current agent. While no agent is connected, log lines are buffered for the next one.
+ */
 import { awakeMs } from "../../os/standstill.ts";
 import type { ChildMessage } from "../../process/child-side.ts";
 import type { MessageSocket } from "../../process/message-socket.ts";
@@ -14,12 +16,12 @@ export class AgentLink {
   #leftMs = 0;
   readonly #waiting: ChildMessage[] = [];
 
-  /** For how long no agent has been connected; null while one is. */
+  /** How long no agent has been connected, or null if one is connected. */
   get absentMs(): number | null {
     return this.#agent ? null : awakeMs() - this.#leftMs;
   }
 
-  /** What an earlier agent has sent is no longer read. */
+  /** Replaces the current agent. Unread messages from the previous agent are discarded. */
   attach(agent: AgentSocket): void {
     this.#agent?.socket.destroy();
     this.#agent = agent;
@@ -35,7 +37,7 @@ export class AgentLink {
     else if (message.kind === "log" && this.#waiting.length < MAX_WAITING_LINES) this.#waiting.push(message);
   };
 
-  /** Asks the kernel, which knows of an agent's exit before this process has read that. */
+  /** Probes with a write, because the kernel knows that the agent has exited before this process reads the EOF. */
   isAlive(): Promise<boolean> {
     const socket = this.#agent?.socket;
     return new Promise((resolve) => (socket ? socket.write(" ", (error) => resolve(!error)) : resolve(false)));

@@ -12,13 +12,16 @@ export interface Start {
   keys: z.infer<typeof zConnector>;
   stateDirectory: string;
   files: ConnectorFiles;
-  /** The connectors that run already. */
+  /** The pids of the connectors that are already running. */
   siblings: number[];
   /** The descriptors of the sockets from systemd. */
   systemdSockets: number[];
 }
 
-/** The content of files that the connector's account may not read. Absent if one is not configured, or cannot be used. */
+/**
+ * The contents of files that the connector's account may not be allowed to read. An entry is absent if its file is not
+ * configured or is unusable.
+ */
 export interface ConnectorFiles {
   passwords?: string | undefined;
   serverCa?: string | undefined;
@@ -33,26 +36,26 @@ export type ToConnector =
   | Greeting
   | { kind: "files"; build: string; files: ConnectorFiles }
   | { kind: "orders"; orders: ConnectorOrders; isWatched: boolean }
-  /** The routes' deadlines count from `sentBootMs`, however late this is read. */
+  /** The routes' validity counts from `sentBootMs`, however late this message is read. */
   | { kind: "routes"; seq: number; routes: readonly Route[]; sentBootMs: number }
   | { kind: "stop" };
 
 export interface ConnectorStatus {
   build: string;
-  /** Of the last routes from this agent that have taken effect. */
+  /** The `seq` of the current agent's last routes message that has taken effect. */
   seq: number;
-  /** Whether a newer connector has its ports. */
+  /** Whether a newer connector has taken over the ports. */
   isDraining: boolean;
-  /** Null until all are open. */
+  /** Null until all ports are open. */
   ports: { port: number; readOnlyPort: number | null } | null;
-  /** Why one is not, with the remedy. */
+  /** Why a port could not be opened, and how to fix that. */
   listenError: string | null;
   report: ConnectorReport;
   moveTotals: Pick<SessionMoves, "moved" | "cut"> | null;
 }
 
 export type FromConnector =
-  /** `hasNews`: a switch waits for this. */
+  /** `hasNews` is true if a switch is waiting for this status. */
   | { kind: "status"; status: ConnectorStatus; hasNews: boolean }
   /** A server has failed a client: a failover may be under way. */
   | { kind: "trouble" }

@@ -1,4 +1,7 @@
-/** Listening sockets that stay open while their process changes: those of systemd, and those of the previous connector. Spec: PROC-4 */
+/**
+ * Hands listening sockets to a new connector process without closing them. They come from systemd or from the previous
+ * connector. Spec: PROC-4
+ */
 import { once } from "node:events";
 import { existsSync } from "node:fs";
 import { type AddressInfo, isIP, Socket, SocketAddress, type SocketConstructorOpts } from "node:net";
@@ -8,16 +11,16 @@ import type { ConnectorLog } from "../protocol/wire-protocol.ts";
 const HANDOVER_TIMEOUT_MS = 10_000;
 
 /**
- * Node passes descriptors only over a channel that a process has had from its start, so a short-lived process sends them. It sends
- * bare handles: a `net.Server` would accept clients.
+ * Node passes descriptors only over an IPC channel that a process has had since its start, so a short-lived helper
+ * process sends them. It sends bare handles, because a `net.Server` would accept clients.
  */
 const SENDER = `let left = process.argv.length - 1;
 for (const fd of process.argv.slice(1).map(Number))
   process.send(fd, new net.Socket({ fd, readable: false })._handle, () => --left || process.disconnect());`;
 
-/** Sends them to the process that has the other end of `channel`. Both processes then have them. */
+/** Sends the listening sockets to the process at the other end of `channel`. Both processes then share them. */
 export function sendPorts(channel: Socket, descriptors: number[], log: ConnectorLog): void {
-  // This account may not be able to reach the path.
+  // The connector's account may have no access to `process.execPath`.
   const file = existsSync(process.execPath) ? process.execPath : "/proc/self/exe";
   const args = ["-e", SENDER, ...descriptors.map((_, index) => String(4 + index))];
   startProcess(
@@ -27,7 +30,7 @@ export function sendPorts(channel: Socket, descriptors: number[], log: Connector
   channel.destroy();
 }
 
-/** What the previous connector sends. To be called before the first turn of the event loop. */
+/** Receives the listening sockets of the previous connector. Must be called before the first turn of the event loop. */
 export async function receivePorts(): Promise<Socket[]> {
   const sockets: Socket[] = [];
   if (!process.connected) return sockets;
@@ -40,7 +43,10 @@ export async function receivePorts(): Promise<Socket[]> {
   return sockets;
 }
 
-/** By their port. Those that are not configured are closed: they could let in more clients than are wanted. */
+/**
+ * Returns the inherited sockets by port. Sockets that do not match the configuration are closed, because they could
+ * admit unwanted clients.
+ */
 export function choosePorts(
   { fromSystemd, received }: { fromSystemd: number[]; received: Socket[] },
   { host, ports }: { host: string; ports: (number | undefined)[] },
@@ -50,7 +56,7 @@ export function choosePorts(
   const chosen = new Map<number, Socket>();
   for (const socket of [...fromSystemd.map((fd) => new Socket({ fd, readable: false })), ...received]) {
     const { address, port } = socket.address() as AddressInfo;
-    // Their sender has compared the host, which may be a name.
+    // For a received socket, the sender has already compared the host, which may be a name rather than an address.
     const isReceived = received.includes(socket);
     if ((isReceived || address === wanted) && ports.includes(port) && !chosen.has(port)) {
       chosen.set(port, socket);

@@ -1,4 +1,7 @@
-/** The life of a connector process: it takes the ports, obeys the agent, drains after an upgrade, and exits. Spec: PROC-3, PROC-4 */
+/**
+ * The lifecycle of a connector process: it takes over the ports, follows the agent's messages, drains after an upgrade,
+ * and exits. Spec: PROC-3, PROC-4
+ */
 import { createServer, type Socket } from "node:net";
 import { dropRoot } from "../../os/account.ts";
 import { bootNowMs } from "../../os/clocks.ts";
@@ -27,7 +30,10 @@ const DIAL_TIMEOUT_MS = 1_000;
 const TICK_MS = 250;
 const LISTEN_AGAIN_MS = 1_000;
 const CLOSE_TIMEOUT_MS = 500;
-/** As long as setup waits for an agent that it restarts. After that, clients should try another host. */
+/**
+ * Matches how long setup waits for an agent that it restarts. After that the connector exits, so that clients try
+ * another host.
+ */
 const WITHOUT_AGENT_MS = 30_000;
 
 export class ConnectorService {
@@ -38,7 +44,7 @@ export class ConnectorService {
   readonly #siblings: Siblings;
   #files: ConnectorFiles;
   #seq = 0;
-  /** Null before the first attempt. */
+  /** Null before the first attempt to listen. */
   #listening: Pick<ConnectorStatus, "ports" | "listenError"> | null = null;
   #drainTimeout: Deadline | null = null;
   #lastStatus = "";
@@ -66,21 +72,22 @@ export class ConnectorService {
       lookup: systemNames(log).lookup,
       now: chunkClock(bootNowMs),
       onTrouble: () => agent.send({ kind: "trouble" }),
-      // When all routes of the reply have taken effect.
+      // Deferred until all routes of the reply have taken effect.
       onHeld: () => queueMicrotask(() => this.#sendStatus(true)),
       log,
     });
     agent.onMessage = (message) => this.#obey(message);
   }
 
-  /** Clients that connect between two processes wait in the backlog of the sockets that both have. */
+  /** Clients that connect during the handover wait in the backlog of the sockets that both processes share. */
   async open(receiving: Promise<Socket[]>): Promise<void> {
     const { keys, stateDirectory, siblings, systemdSockets: fromSystemd } = this.#start;
     const server = createServer((socket) => this.#greet(socket)).on("error", ({ message }) =>
       this.#log.error({ error: message }, "the next agent may not find this connector"),
     );
     listenIn(server, stateDirectory, connectorSocketName(process.pid));
-    // The next agent may have looked for that socket too early, and would start a rival.
+    // If this agent has exited, the next one may have missed the socket that was just created, and would start a second
+    // connector.
     if (!(await this.#agent.isAlive())) process.exit(0);
     const wanted = { host: keys.host, ports: [keys.port, keys.read_only_port] };
     const passed = choosePorts({ fromSystemd, received: await receiving }, wanted, this.#log);
@@ -137,7 +144,7 @@ export class ConnectorService {
 
   #obey(message: ToConnector): void {
     try {
-      // An old process keeps a file that is no longer configured.
+      // After a configuration change, an old process keeps using files that the new configuration no longer names.
       if (message.kind === "files")
         this.#files = { ...(message.build !== this.#start.build && this.#files), ...message.files };
       if (message.kind === "stop") void this.#exit("its agent was stopped");
@@ -151,12 +158,12 @@ export class ConnectorService {
         this.#sendStatus();
       }
     } catch (error) {
-      // A connector that cannot obey must not forward.
+      // A connector that cannot apply the agent's messages must not keep forwarding.
       crash(error);
     }
   }
 
-  /** `timeoutMs` is that of the new configuration. */
+  /** `timeoutMs` comes from the new connector's configuration. */
   #drain(timeoutMs: number): void {
     if (this.#drainTimeout) return;
     this.#drainTimeout = new Deadline(timeoutMs);
@@ -189,7 +196,7 @@ export class ConnectorService {
       report: this.#connector.report(),
       moveTotals: totals && { moved: totals.moved, cut: totals.cut },
     };
-    // The agent needs `seq` only to believe a hold.
+    // The agent needs `seq` only to trust a hold. Otherwise a new `seq` alone is no reason to send a status.
     const text = JSON.stringify(status.report.state === "on-hold" ? status : { ...status, seq: 0 });
     if (hasNews || text !== this.#lastStatus) this.#agent.send({ kind: "status", status, hasNews });
     this.#lastStatus = text;

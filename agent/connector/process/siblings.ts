@@ -1,7 +1,6 @@
 /**
- * The other connector processes of this host, while an old one drains. A driver cancels a statement on a new connection, which
- * reaches the newest process. So each must know the others' sessions.
- * Spec: PROC-4
+ * Links the connector processes of this host while an old one drains. A driver cancels a statement over a new
+ * connection, which reaches the newest process, so each process must know the others' sessions. Spec: PROC-4
  */
 import { within } from "../../os/deadline.ts";
 import type { MessageSocket } from "../../process/message-socket.ts";
@@ -23,7 +22,10 @@ export type SiblingSocket = MessageSocket<SiblingMessage, SiblingMessage>;
 interface Sibling {
   messages: SiblingSocket;
   seats: SharedSeat[];
-  /** Both by the id of a request: this process's, and the sibling's. */
+  /**
+   * Keyed by request id: `pending` holds this process's requests, and `cancels` holds the sibling's unfinished cancel
+   * requests.
+   */
   awaited: Map<number, () => void>;
   landings: Map<number, Landing>;
 }
@@ -35,7 +37,7 @@ export class Siblings {
   #sharedVersion = -1;
   #lastId = 0;
 
-  /** `ids`: undefined if this connector does not follow its sessions. */
+  /** `ids` is undefined if this connector does not track its sessions. */
   constructor(ids: SessionIds | undefined, onDrain: (timeoutMs: number) => void) {
     this.#ids = ids;
     this.#onDrain = onDrain;
@@ -56,7 +58,9 @@ export class Siblings {
     this.shareSessions();
   }
 
-  /** Resolves when all have stopped listening. One that hangs does so when it continues. */
+  /**
+   * Resolves when all siblings have stopped listening, or on timeout. A hung sibling stops listening once it resumes.
+   */
   async drain(timeoutMs: number): Promise<void> {
     await this.#askAll({ kind: "drain", timeoutMs }, ++this.#lastId).catch(() => {});
   }

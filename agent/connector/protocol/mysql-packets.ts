@@ -20,30 +20,39 @@ export function errorPacket(sequence: number, error: { code: number; sqlState: s
 
 export interface Head {
   sequence: number;
-  /** Whether the packet before had the last number and did not end a file: then the number 0 begins no command. */
+  /**
+   * Whether the previous packet had sequence number 255 and was not the empty packet that ends a file. If so, sequence
+   * number 0 is a wraparound and does not start a command.
+   */
   isWrapped: boolean;
-  /** The payload, or its beginning. It may be changed in place. Its memory is used again afterwards. */
+  /** The payload, or its first bytes. It may be modified in place. Its memory is reused afterwards. */
   payload: Buffer;
-  /** Of the whole payload. */
+  /** The length of the whole payload. */
   length: number;
 }
 
-/** A buffer takes the place of `payload`. `hold` keeps this packet and all behind it, and has it judged again with the next call. */
+/**
+ * What to do with a packet. A buffer replaces `payload`. `hold` buffers this packet and all later ones, and the handler
+ * sees it again on the next call.
+ */
 export type Verdict = Buffer | "pass" | "drop" | "hold";
 
-/** Finds the packets in one direction. Those that continue a full one pass or are dropped with it. Spec: KEEP-5 */
+/**
+ * Splits one direction of a connection into packets. Continuation packets are forwarded or dropped together with the
+ * packet that they continue. Spec: KEEP-5
+ */
 export class PacketRelay {
   readonly #headBytes: number;
   readonly #judge: (head: Head) => Verdict;
   readonly #kept = new ByteQueue();
-  /** What is still to come of a packet that was judged. */
+  /** The bytes still to come of a packet that has already been handled. */
   #left = 0;
   #isDropping = false;
   #isContinued = false;
   #isWrapped = false;
   #isHolding = false;
 
-  /** `headBytes`: how much of a payload is waited for. The rest passes as it arrives. */
+  /** `headBytes` is how much of a payload is buffered before the handler is called. The rest is streamed. */
   constructor(headBytes: number, judge: (head: Head) => Verdict) {
     this.#headBytes = headBytes;
     this.#judge = judge;
@@ -57,12 +66,12 @@ export class PacketRelay {
     return this.#kept.length === 0 && this.#left === 0 && !this.#isContinued;
   }
 
-  /** Takes the next bytes, and returns those that pass now, possibly in the memory of `chunk`. */
+  /** Processes the next bytes, and returns those to forward now. The result may share memory with `chunk`. */
   pass(chunk: Buffer): Buffer {
     return this.#kept.feed(chunk, (bytes, passed) => this.#scan(bytes, passed));
   }
 
-  /** Adds to `passed`, and returns how many bytes are dealt with. */
+  /** Appends the bytes to forward to `passed`, and returns the number of bytes consumed. */
   #scan(bytes: Buffer, passed: Buffer[]): number {
     let from = 0;
     let at = 0;
@@ -91,7 +100,7 @@ export class PacketRelay {
     return at;
   }
 
-  /** Null until enough has arrived. */
+  /** Returns null until enough of the packet has arrived. */
   #headAt(bytes: Buffer, at: number): Head | null {
     const start = at + HEADER_BYTES;
     if (start > bytes.length) return null;

@@ -1,9 +1,10 @@
 /**
- * Keeps a reader's session on a primary of MariaDB or MySQL read-only, so that a write fails there as it does on a replica.
+ * Keeps a reader's session on a MariaDB or MySQL primary read-only, so that a write fails there as it does on a
+ * replica.
  *
- * The login carries no settings. So the client's first command waits until the server has confirmed a statement of the connector's,
- * and so does the first one after each command that resets the session. The connector must see the packets for that: its
- * greeting offers no compression, and no TLS that would end in the server.
+ * The login cannot carry settings. So the client's first command is held until the server has confirmed the connector's
+ * SET SESSION TRANSACTION READ ONLY, and the same happens after each command that resets the session. The connector
+ * must be able to read the packets for this, so it removes compression and end-to-end TLS from the server's greeting.
  */
 import { randomBytes } from "node:crypto";
 import { NOTHING } from "../bytes.ts";
@@ -17,7 +18,7 @@ const CLIENT_QUERY_ATTRIBUTES = 1 << 27;
 export const HIDE_PACKETS = CLIENT_COMPRESS | CLIENT_SSL | CLIENT_ZSTD;
 export const ASKS_TO_HIDE = "the client asks for TLS or compression";
 
-/** How much of a payload is read. */
+/** How much of each payload is inspected. */
 const HEAD_BYTES = 1_024;
 const OK_PACKET = 0x00;
 const GREETING = 0x0a;
@@ -26,9 +27,9 @@ const COM_QUERY = 0x03;
 const COM_CHANGE_USER = 0x11;
 const COM_STMT_PREPARE = 0x16;
 const COM_RESET_CONNECTION = 0x1f;
-/** No attributes, in one set. */
+/** The query attributes prefix of COM_QUERY: zero parameters, one parameter set. */
 const NO_ATTRIBUTES = "\u0000\u0001";
-/** The marker, the code and the SQLSTATE. */
+/** The bytes before the message in an ERR packet: the marker, the error code and the SQLSTATE. */
 const ERROR_HEAD_BYTES = 9;
 /** ER_NOT_SUPPORTED_YET */
 const NOT_SUPPORTED = { code: 1_235, sqlState: "42000" };
@@ -37,11 +38,11 @@ type Phase =
   | "greeting"
   /** A login or a reset is under way, and ends with OK or an error. Even one that fails may have reset the session. */
   | "resetting"
-  /** The server owes no answer, and the session could write. */
+  /** No response is outstanding, and the session is not read-only yet. */
   | "writable"
   | "setting"
   | "read-only"
-  /** A reset waits for the answers to earlier commands, which a client may have sent without waiting. */
+  /** A reset is waiting for the responses to earlier commands, which the client may have pipelined. */
   | "draining"
   | "refused";
 
@@ -50,16 +51,19 @@ export class MysqlReadOnly implements ReadOnlyFilter {
   readonly #ends: SessionEnds;
   readonly #fromClient = new PacketRelay(HEAD_BYTES, (head) => this.#judgeClient(head));
   readonly #fromServer = new PacketRelay(HEAD_BYTES, (head) => this.#judgeServer(head));
-  /** No valid statement. The syntax error that quotes it shows where the earlier answers end, without reading them. */
+  /**
+   * A deliberately invalid statement. The syntax error that quotes it marks the end of the earlier responses, so they
+   * need not be parsed.
+   */
   readonly #marker = `interrex_read_only_fallback_${randomBytes(8).toString("hex")}`;
   #phase: Phase = "greeting";
   #offered = 0;
   /** The capabilities that both sides have; null until the client has answered the greeting. */
   #agreed: number | null = null;
-  /** The connector's own statement, which follows the client's packets that pass. */
+  /** The connector's own statement, to be sent after the client packets that are being forwarded. */
   #own: Buffer = NOTHING;
 
-  /** `agreed`: the capabilities of a session whose login is over. */
+  /** Pass `agreed`, the negotiated capabilities, for a session that has already logged in. */
   constructor(ends: SessionEnds, agreed: number | null = null) {
     this.#ends = ends;
     this.#agreed = agreed;
@@ -134,7 +138,7 @@ export class MysqlReadOnly implements ReadOnlyFilter {
     }
   }
 
-  /** Sends a statement ahead of the client's packet. */
+  /** Sends a statement of the connector's own, and holds the client's packet until the server responds. */
   #ask(statement: string, phase: Phase): Verdict {
     const attributes = ((this.#agreed ?? 0) & CLIENT_QUERY_ATTRIBUTES) === 0 ? "" : NO_ATTRIBUTES;
     this.#own = packetOf(0, Buffer.concat([Buffer.of(COM_QUERY), Buffer.from(attributes + statement, "latin1")]));
@@ -154,9 +158,9 @@ export function fallbackRefusal(sequence: number, why: string): Buffer {
   return errorPacket(sequence, { ...NOT_SUPPORTED, text });
 }
 
-/** Takes TLS and compression out of a greeting, and returns the capabilities that are left. */
+/** Removes TLS and compression from the server's greeting in place, and returns the remaining capabilities. */
 function withdrawOffers(greeting: Buffer): number {
-  // The version ends with a zero. The session's number, 8 bytes of the challenge and a filler follow.
+  // The server version is NUL-terminated. The connection id, 8 bytes of the challenge and a filler follow it.
   const low = greeting.indexOf(0, 1) + 14;
   const high = low + 5;
   if (greeting.length < high + 2) return 0;
@@ -166,11 +170,14 @@ function withdrawOffers(greeting: Buffer): number {
   return offered;
 }
 
-/** Only statements without a string, so that no value is changed. */
+/** Matches only statements without quotes, so that no string value is ever changed. */
 const ABOUT_TRANSACTIONS = /^\s*(?:\/\*[^*]*\*\/\s*)?(?:set|start)\s[^'"`]*$/i;
 const READ_WRITE = /(\btransaction\s[\w\s,]*\bread\s+)write\b/gi;
 
-/** Drivers and pools say READ WRITE by themselves, as JDBC's `setReadOnly(false)` does. A replica stays read-only then. */
+/**
+ * Rewrites READ WRITE to READ ONLY. Drivers and pools send READ WRITE on their own, as JDBC's `setReadOnly(false)`
+ * does, and on a replica that would not allow writes either.
+ */
 function keepReadOnly(payload: Buffer): void {
   const start = payload.toString("latin1", 1, 3) === NO_ATTRIBUTES ? 3 : 1;
   const statement = payload.toString("latin1", start);

@@ -1,6 +1,6 @@
 /**
- * The protocol of MariaDB and MySQL: the server speaks first. So nothing of a client's can reach a server that has not
- * greeted it, and nothing can be executed twice.
+ * The protocol of MariaDB and MySQL, in which the server speaks first. No client bytes can reach a server before its
+ * greeting, so nothing can be executed twice.
  */
 import { ERROR_PACKET, errorPacket, HEADER_BYTES } from "./mysql-packets.ts";
 import { MysqlReadOnly } from "./mysql-read-only.ts";
@@ -14,14 +14,14 @@ const SQL_STATE = "08S01";
 
 export const MYSQL_PROTOCOL: WireProtocol = {
   resendable: () => 0,
-  // `KILL QUERY` is a statement like any other.
+  // There is no separate cancel request: `KILL QUERY` is an ordinary statement.
   isCancel: () => false,
   readFirstAnswer,
   refuse: (client, _early, refusal) => closeWith(client, encodeRefusal(refusal)),
   readOnly: (ends) => new MysqlReadOnly(ends),
 };
 
-/** A server that is full (error 1040) has answered: its client must know. */
+/** "Too many connections" (error 1040) counts as a response, because the client must see it. */
 function readFirstAnswer(bytes: Buffer): FirstAnswer {
   if (bytes.length <= HEADER_BYTES) return { kind: "incomplete" };
   if (bytes[HEADER_BYTES] !== ERROR_PACKET) return { kind: "answer" };
@@ -30,7 +30,7 @@ function readFirstAnswer(bytes: Buffer): FirstAnswer {
   return code === SERVER_SHUTDOWN ? { kind: "not-now", sqlState: SQL_STATE } : { kind: "answer" };
 }
 
-/** An error in the place of the server's greeting. */
+/** Builds an ERR packet to send instead of the server's greeting. */
 export function encodeRefusal({ message, hint }: ClientError): Buffer {
   return errorPacket(0, { code: SERVER_SHUTDOWN, sqlState: SQL_STATE, text: `${message}. ${hint}` });
 }

@@ -1,49 +1,48 @@
-/** What the connector must know of a database's protocol, until a client's session has begun. */
+/** What the connector needs to know about a database's wire protocol until a client's session has begun. */
 import type { Socket } from "node:net";
 import type { ClientError } from "../refusal.ts";
 
 export interface WireProtocol {
   /**
-   * How many of a client's first bytes may go to a server that has not answered yet, and again to the next one if it
-   * never does; `never` when these bytes may be sent only once.
-   * Spec: DOOR-4
+   * Returns how many of a client's first bytes may go to a server that has not responded yet, and be resent to the next
+   * server if it never does. Returns `never` if the bytes may be sent only once. Spec: DOOR-4
    */
   resendable: (early: Buffer) => number | "never";
-  /** Whether a client's first bytes are a whole request to cancel a statement of another connection. */
+  /** Whether a client's first bytes are a complete request to cancel another connection's statement. */
   isCancel: (early: Buffer) => boolean;
-  /** Tells whether a server's first bytes are an answer or only say "not now". */
+  /** Classifies a server's first bytes as a real response, or as an error that means "not ready yet". */
   readFirstAnswer: (bytes: Buffer) => FirstAnswer;
   /** Refuses `client`, which has sent `early` so far, and closes it. Owns the socket from now on. */
   refuse: (client: Socket, early: Buffer, refusal: ClientError) => void;
-  /** For one session of a reader on the primary. */
+  /** Creates the filter for one reader's session on the primary. */
   readOnly: (ends: SessionEnds) => ReadOnlyFilter;
 }
 
-/** Changes the bytes of one direction, which it gets in their order. */
+/** Transforms the bytes of one direction. It is called with the chunks in order. */
 export type Edit = (bytes: Buffer) => Buffer;
 
 /** Makes a session read-only. Spec: READ-3 */
 export interface ReadOnlyFilter {
   toServer: Edit;
   toClient?: Edit;
-  /** Whether bytes of the client wait for an answer of the server. No more are read meanwhile. */
+  /** Whether client bytes are held back until the server responds. Reading from the client pauses meanwhile. */
   isHolding?: () => boolean;
 }
 
 export interface SessionEnds {
   /** Whether the client has come through the readers' port. */
   isReader?: boolean;
-  /** Has `toServer` called again, without new bytes. */
+  /** Makes the session call `toServer` again, without new bytes. */
   wakeClient: () => void;
   /** Sends these last bytes to the client, and closes the session. */
   refuse: (error: Buffer) => void;
 }
 
-// Reads a server's first message. An error that only says "not now" does not count as an answer: the client has
-// received nothing yet, so the connection can wait for a server that is ready.
+// The classification of a server's first message. An error that only means "not ready yet" does not count as a
+// response: the client has received nothing, so it can wait for a server that is ready.
 
 export type FirstAnswer =
-  /** The bytes could still become a "not now". */
+  /** More bytes are needed to rule out `not-now`. */
   | { kind: "incomplete" }
   /** Anything else: it must reach the client. */
   | { kind: "answer" }
@@ -55,10 +54,12 @@ const NOT_NOW = new Set(["57P01", "57P02", "57P03"]);
 const ERROR_RESPONSE = 0x45;
 const SQLSTATE_FIELD = 0x43;
 const HEADER_BYTES = 5;
-/** Longer than any of these messages. A larger length word belongs to another protocol. */
+/** Longer than any of these errors. A larger length field means that the peer speaks another protocol. */
 const LONGEST_ERROR_BYTES = 8_192;
 
-/** Tells whether a server's first bytes are an answer or an ErrorResponse that means "not now". */
+/**
+ * Classifies a PostgreSQL server's first bytes as a real response, or as an ErrorResponse that means "not ready yet".
+ */
 export function readFirstAnswer(bytes: Buffer): FirstAnswer {
   if (bytes.length === 0) return { kind: "incomplete" };
   if (bytes[0] !== ERROR_RESPONSE) return { kind: "answer" };
@@ -82,7 +83,7 @@ function readSqlState(fields: Buffer): string | null {
   return null;
 }
 
-/** Where a connector says what it does. */
+/** The logger interface that the connector needs. */
 export interface ConnectorLog {
   info(fields: object, message: string): void;
   warn(fields: object, message: string): void;

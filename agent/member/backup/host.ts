@@ -1,4 +1,4 @@
-/** What a host with a backup tool reports, and the jobs that it can do. Its backup process does the work. */
+/** The backup report and the backup jobs of a host that has a backup tool. The backup process does the actual work. */
 import { statSync } from "node:fs";
 import { join } from "node:path";
 import type { Logger } from "pino";
@@ -15,10 +15,13 @@ import { meanwhile } from "../../os/wait.ts";
 import type { Rival, Work } from "../jobs/runner.ts";
 import { BackupLink } from "./link.ts";
 
-/** A timer's request outlasts an outage of the coordinator, and not the day. */
+/**
+ * How long a request from the backup timer stays valid: long enough to survive a coordinator outage, but well under a
+ * day.
+ */
 const DUE_FOR_MS = 6 * 3_600_000;
 const CHECK_DEADLINE_EVERY_MS = 1_000;
-/** Every other task ends a backup and a verification. */
+/** The tasks that may run alongside a backup or a verification. Any other task cancels them. */
 const HARMLESS: ReadonlySet<Rival> = new Set(["adopt", "ask-upstream", "sync", "reopen", "start"]);
 
 interface Parts {
@@ -41,7 +44,7 @@ export class BackupHost {
     });
   }
 
-  /** Null on a host that makes no backups. */
+  /** Returns null on a host that makes no backups. */
   static open({ server, host, state_directory: stateDirectory }: AgentConfig, log: Logger): BackupHost | null {
     const abilities = server && abilitiesOf(server);
     if (!abilities) return null;
@@ -56,7 +59,7 @@ export class BackupHost {
         yieldsTo: (rival) => !HARMLESS.has(rival),
         endSessions: async () => void (await this.link.call({ name: "end-sessions" })),
       },
-      // It leaves the member's server alone, and only competes with it for the host.
+      // A verification does not touch the member's server, and only competes with it for the host's resources.
       verify: { ...this.#work("verify"), yieldsTo: (rival) => rival !== "copy" && !HARMLESS.has(rival) },
     };
   }
@@ -88,13 +91,17 @@ export class BackupHost {
     const { label = "" } = await meanwhile(restoring, CHECK_DEADLINE_EVERY_MS, () => {
       if (task.deadline.isOver) timeout.abort(new Error("the restore has stopped: check the backups' storage"));
     }).catch((error: Error) => {
-      // The engine gives it the code which says that the data directory is unchanged.
+      // The error's code is dropped, so that the engine assigns the code that means that the data directory is
+      // unchanged.
       throw new Error(error.message);
     });
     return label;
   };
 
-  /** Called before a rebuild gives up the server's binary log. The old data directory is kept, so a failure stops nothing. */
+  /**
+   * Archives the end of the binary log before a rebuild discards it. The old data directory is kept, so a failure is
+   * only logged.
+   */
   async handOverLog(): Promise<void> {
     if (this.#parts.server.engine === "postgres") return;
     await this.link

@@ -13,7 +13,7 @@ import { Child, HUNG_MS, ProcessHealth, spawnChild } from "../child.ts";
 const IS_SOURCE = import.meta.url.endsWith(".ts");
 const PROGRAM = fileURLToPath(new URL(IS_SOURCE ? "../../backup/main.ts" : "backup.cjs", import.meta.url));
 const TICK_MS = 1_000;
-/** A process that has not killed a cancelled call's programs by then is killed with them. */
+/** If the process has not killed a cancelled call's programs within this time, it is killed together with them. */
 const CANCEL_TIMEOUT_MS = 2_000;
 
 export interface CallOptions {
@@ -25,7 +25,7 @@ type Reply = Exclude<FromBackup, { kind: "status" }>;
 
 export class BackupLink {
   readonly health = new ProcessHealth("backup");
-  /** The latest, also of a process that has exited. */
+  /** The latest status, which is kept after the process exits. */
   status: Extract<FromBackup, { kind: "status" }> | null = null;
   readonly #start: { server: ServerConfig; host: string };
   readonly #log: Logger;
@@ -37,14 +37,14 @@ export class BackupLink {
   #lastId = 0;
   #isClosed = false;
 
-  /** The process starts with the first tick or call, so that the agent's first poll has the host to itself. */
+  /** The process starts only with the first tick or call, so that it does not compete with the agent's first poll. */
   constructor(start: { server: ServerConfig; host: string }, log: Logger) {
     this.#start = start;
     this.#log = log;
     this.#timer = setInterval(() => this.#tick(), TICK_MS);
   }
 
-  /** A change of the member's role or data is sent at once, and its position with the next tick. */
+  /** Sends a change of the member's role or data at once. A new position waits for the next tick. */
   observe(state: MemberState): void {
     const isNews = this.#state === null || roleOf(state) !== roleOf(this.#state);
     this.#state = state;
@@ -87,7 +87,7 @@ export class BackupLink {
   #tick(): void {
     if (!this.#child && !this.#restartDelay.isOver) return;
     const child = this.#running();
-    // A tool may hold a lock on the server, which the process no longer watches.
+    // A backup tool may hold a lock on the server, and a hung process no longer enforces the lock timeout.
     const lockMs = this.#calls.size > 0 ? this.#start.server.backup_lock_timeout_ms : Infinity;
     if (child.isSilent && child.silentMs >= Math.min(HUNG_MS, lockMs)) child.kill("does not answer");
     this.#sendMember();

@@ -1,4 +1,4 @@
-/** Reads the files of `[connector]`, which the connector's own account may not. */
+/** Reads the files named in `[connector]` on the connector's behalf, because its own account may not have access. */
 import { readFileSync } from "node:fs";
 import type { ConnectorFiles } from "../../connector/process/messages.ts";
 import { stampOf } from "../../os/files.ts";
@@ -10,7 +10,7 @@ interface FileKeys {
   server_ca_file?: string | undefined;
 }
 
-/** The result returns the same object for as long as nothing has changed. */
+/** Returns a getter, which returns the same object as long as nothing has changed. */
 export function connectorFiles(
   keys: FileKeys,
   log: { warn: (fields: object, message: string) => void },

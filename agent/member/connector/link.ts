@@ -1,7 +1,6 @@
 /**
- * The agent's side of its connector. It adopts the processes that run, starts one if none has this build, and sends all of them
- * every route.
- * Spec: PROC-3, PROC-4
+ * The agent's side of its connector. It adopts the running connector processes, starts one if none has the current
+ * build, and sends every route to all of them. Spec: PROC-3, PROC-4
  */
 import type { Logger } from "pino";
 import type { ConnectorOrders, ConnectorReport, Route } from "#shared/domain/messages.ts";
@@ -26,9 +25,9 @@ const POLL_EVERY_MS = 5;
 
 export interface ConnectorLinkOptions extends Pick<Start, "build" | "dataservice" | "keys" | "stateDirectory"> {
   files: () => ConnectorFiles;
-  /** The connector needs routes, or has something to report. */
+  /** Called when the connector needs routes, or has something to report. */
   pollSoon: () => void;
-  /** A switch waits for its report. */
+  /** Called when a switch is waiting for the connector's report. */
   pollWithNews: () => void;
   onSpawn: (pid: number) => void;
   log: Logger;
@@ -38,9 +37,12 @@ interface ConnectorProcess {
   child: Child<FromConnector, ToConnector>;
   status: ConnectorStatus | null;
   openedSeq: number;
-  /** Null if an earlier agent has started it. */
+  /** Null if an earlier agent started the process. */
   spawnedBootMs: number | null;
-  /** A library of it had been updated when this agent started. Later updates wait for a restart: a replacement can cut old sessions. */
+  /**
+   * Whether one of the process's libraries had been updated when this agent started. Later updates wait for an agent
+   * restart, because replacing the connector can cut old sessions.
+   */
   isOutdated: boolean;
   files: ConnectorFiles | null;
   isDrained: boolean;
@@ -64,7 +66,7 @@ export class ConnectorLink {
     void this.#ensureRunning();
   }
 
-  /** Of the process with this agent's build, once it has tried to listen. */
+  /** The status of the process with this agent's build. Null until it has tried to listen. */
   get status(): ConnectorStatus | null {
     return this.#processes.find((each) => this.#isCurrent(each))?.status ?? null;
   }
@@ -96,7 +98,8 @@ export class ConnectorLink {
     const seq = ++this.#seq;
     const opens = routes.some((route) => route.service === "read-write" && route.target !== null && !route.hold);
     for (const each of this.#processes) {
-      // A new process cannot tell that a late reply was superseded.
+      // Replies to polls from before the spawn are skipped, because a new process cannot tell that they were
+      // superseded.
       if (sentBootMs < (each.spawnedBootMs ?? 0)) continue;
       if (opens) each.openedSeq = seq;
       each.child.send({ kind: "routes", seq, routes, sentBootMs });
@@ -120,14 +123,17 @@ export class ConnectorLink {
     this.close();
   }
 
-  /** Leaves them to the next agent. */
+  /** Disconnects, and leaves the processes running for the next agent. */
   close(): void {
     this.#isClosed = true;
     clearInterval(this.#timer);
     for (const { child } of this.#processes) child.disconnect();
   }
 
-  /** An adopted one that lacks a port is replaced: only a new process can open it as root. */
+  /**
+   * An adopted process that is missing a port does not count and is replaced, because only a new process can open the
+   * port as root.
+   */
   #isCurrent({ status, spawnedBootMs, isOutdated }: ConnectorProcess): boolean {
     if (status?.build !== this.#options.build || status.isDraining || isOutdated) return false;
     return spawnedBootMs !== null || status.ports !== null;
@@ -219,7 +225,7 @@ export class ConnectorLink {
     if (message.kind !== "status") return;
     const [before, status] = [from.status, zConnectorStatus.parse(message.status)];
     const { ports, listenError: complaint } = (from.status = status);
-    // Counters begin at 0 with each agent: it cannot know those of the processes that have exited before it.
+    // Counters restart at 0 with each agent, because it cannot know those of processes that exited before it started.
     if (!before && from.spawnedBootMs === null) this.#exited = sumTotals([this.#exited, countersOf(status, -1)]);
     if (complaint !== before?.listenError && this.#isCurrent(from)) {
       this.health.lacksPort = complaint !== null;
@@ -235,7 +241,8 @@ export class ConnectorLink {
     this.#processes = this.#processes.filter((each) => each !== gone);
     if (gone.status) this.#exited = sumTotals([this.#exited, countersOf(gone.status, 1)]);
     if (this.#isClosed || gone.isDrained) return;
-    // One that was found while it exited has been counted already, or had no agent.
+    // An adopted process that never sent a status was already exiting. Its exit has been counted, or it happened
+    // because there was no agent.
     if (gone.status || gone.spawnedBootMs !== null) {
       const lost = { pid: gone.child.pid, sessionsCut: gone.status?.report.active ?? 0 };
       this.#options.log.error(lost, "a connector has exited unexpectedly");

@@ -1,4 +1,6 @@
-/** All that the agent does for `[connector]`. It is loaded only on hosts that have one. */
+/**
+ * Sets up everything that the agent does for `[connector]`. This module is loaded only on hosts that have a connector.
+ */
 import { type AgentConfig, ConfigError } from "../../config/config.ts";
 import { moveToScope } from "../service/control-groups.ts";
 import type { LookupFunction } from "node:net";
@@ -9,7 +11,7 @@ import { connectorFiles } from "./files.ts";
 import { ConnectorLink, type ConnectorLinkOptions } from "./link.ts";
 import { buildOf } from "./spawn.ts";
 
-/** Well within the proof under which an older connector serves meanwhile. */
+/** Well below the lifetime of the proof under which an older connector keeps serving meanwhile. */
 const START_TIMEOUT_MS = 3_000;
 
 interface Options
@@ -20,7 +22,7 @@ interface Options
   lookup: LookupFunction;
 }
 
-/** Without `mayWait` it waits for the ports, and throws a ConfigError if one is taken. */
+/** Unless `mayWait` is set, this waits until the connector listens, and throws a ConfigError if a port is taken. */
 export async function openConnector(
   config: AgentConfig,
   { requester, lookup, ...options }: Options,
@@ -33,13 +35,14 @@ export async function openConnector(
     ...options,
     dataservice,
     stateDirectory,
-    // A connector remembers the highest epoch, and a dataservice that was created anew, with new tokens, counts from 1 again.
+    // The token is part of the build because a connector remembers the highest epoch. A recreated dataservice has new
+    // tokens, and its epochs restart at 1.
     build: buildOf({ dataservice, keys, token: configured.token, uid: process.getuid?.() }),
     files: connectorFiles(keys, log, () => certificate?.identity.pem),
     onSpawn: (pid) => moveToScope(pid, "connector", log),
   });
   const error = mayWait ? null : (await connector.untilStarted(START_TIMEOUT_MS))?.listenError;
-  // The sessions of an older process need this agent.
+  // The agent keeps running despite the error if an older process still has sessions, because they need its routes.
   if (!error || connector.report().active > 0) return { connector, certificate };
   await connector.stop(START_TIMEOUT_MS);
   throw new ConfigError([error]);

@@ -1,10 +1,10 @@
-/** What the connector demands of `password_file`. */
+/** The connector's requirements for `password_file`. */
 import { readFileSync, statSync } from "node:fs";
 
-/** It is searched at each login. */
+/** The size is limited because the file is searched at each login. */
 const MAX_FILE_BYTES = 262_144;
 
-/** Why the file is not used, with the remedy; null if it is. */
+/** Returns why the file cannot be used, with the remedy, or null if it is usable. */
 export function passwordFileFault(path: string): string | null {
   try {
     const { mode, size } = statSync(path);

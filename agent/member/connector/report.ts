@@ -1,4 +1,7 @@
-/** The coordinator knows one connector for each host. This makes its report from those of the host's processes. Spec: PROC-3 */
+/**
+ * Merges the reports of a host's connector processes into one, because the coordinator knows only one connector per
+ * host. Spec: PROC-3
+ */
 import * as z from "zod";
 import { MAX_FORECAST } from "#shared/domain/cut-forecast.ts";
 import type { SessionMoves } from "#shared/domain/kept-sessions.ts";
@@ -17,14 +20,14 @@ export const zConnectorStatus = z.object({
 });
 
 export interface ProcessView {
-  /** Null before its first. */
+  /** Null until the process has sent its first status. */
   status: ConnectorStatus | null;
   isSilent: boolean;
-  /** Of the last routes that it was sent which let writers in. */
+  /** The `seq` of the last routes message sent to the process that admits writers. */
   openedSeq: number;
 }
 
-/** Counters, which must not fall when a process exits. */
+/** Counters that must not decrease when a process exits. */
 export interface Totals {
   report: Pick<ConnectorReport, "created" | "active" | "targets">;
   moveTotals: ConnectorStatus["moveTotals"];
@@ -45,7 +48,10 @@ export function sumTotals(all: readonly Totals[]): Totals {
   };
 }
 
-/** To be added for a process that has exited, or subtracted for an adopted one, whose open sessions still count as created. */
+/**
+ * Returns a correction to the totals: `sign` 1 adds an exited process's counters, and -1 subtracts an adopted one's. An
+ * adopted process's open sessions still count as created.
+ */
 export function countersOf({ report, moveTotals: moves }: Totals, sign: 1 | -1): Totals {
   const change = ({ created, active }: { created: number; active: number }): number =>
     sign === 1 ? created : active - created;
@@ -62,10 +68,10 @@ export function countersOf({ report, moveTotals: moves }: Totals, sign: 1 | -1):
   };
 }
 
-/** `processes`: the oldest first. `exited`: the totals of those that are gone. */
+/** `processes` are ordered oldest first. `exited` has the totals of the processes that are gone. */
 export function hostReport(processes: readonly ProcessView[], exited: Totals): ConnectorReport {
   const statuses = processes.flatMap(({ status }) => status ?? []);
-  // While the ports pass to the next process, the one that had them stands for it.
+  // While the ports are being handed over, the old process reports for the new one.
   const isHandingOver = processes.some(({ status, isSilent }) => status === null && !isSilent);
   const serving =
     processes.findLast(({ status }) => status?.isDraining === false) ??
@@ -76,7 +82,7 @@ export function hostReport(processes: readonly ProcessView[], exited: Totals): C
   const reports = statuses.map(({ report }) => report);
   const isServing = !serving?.isSilent && (own?.state !== "offline" || serving?.status?.ports !== null);
   const report = { ...offline, ...counts, ...(own && isServing && servingPart(own, processes, reports)) };
-  // The coordinator would refuse the whole poll, which renews the lease.
+  // An invalid report is replaced, because the coordinator would reject the whole poll, which also renews the lease.
   return zConnectorReport.safeParse(report).success ? report : { ...offline, ...NO_TOTALS.report };
 }
 
@@ -127,7 +133,7 @@ function sum<K extends string>(rows: Record<K, number>[], key: K): number {
   return rows.reduce((total, row) => total + row[key], 0);
 }
 
-/** Joins the rows that differ only in their numbers. */
+/** Groups the rows by their string fields, and sums `keys` within each group. */
 function sumAlike<K extends string, Row extends Record<K, number>>(rows: Row[], keys: K[]): Row[] {
   const joined = new Map<string, Row>();
   for (const row of rows) {

@@ -1,4 +1,4 @@
-/** Starts a connector process, with the listening sockets that exist already. */
+/** Starts a connector process, and passes it the listening sockets that already exist. */
 import { createHash } from "node:crypto";
 import { readFileSync } from "node:fs";
 import { fileURLToPath } from "node:url";
@@ -10,18 +10,21 @@ import { type Connected, spawnChild } from "../child.ts";
 
 const IS_SOURCE = import.meta.url.endsWith(".ts");
 const PROGRAM = fileURLToPath(new URL(IS_SOURCE ? "../../connector/main.ts" : "connector.cjs", import.meta.url));
-/** The rest of the agent's environment may hold passwords. */
+/** Only these variables are passed on, because the rest of the agent's environment may hold passwords. */
 const INHERITED_VARIABLES = /^(?:PATH|TZ|LANG|LD_LIBRARY_PATH|(?:NODE|SSL_CERT|OPENSSL)_\w+)$/;
 const PREDECESSOR_DESCRIPTOR = 4;
 const FIRST_SYSTEMD_DESCRIPTOR = 3;
 
-/** Changes with the program, with Node, and with `configuration`. */
+/** Returns a hash that changes with the program, the Node version and `configuration`. */
 export function buildOf(configuration: object): string {
   const hash = createHash("sha256").update(readFileSync(PROGRAM));
   return hash.update(JSON.stringify([PROGRAM, process.version, configuration])).digest("hex");
 }
 
-/** `predecessor`: the process that has the ports. `systemdSockets` are descriptors of the new one. */
+/**
+ * `predecessor` is the pid of the process that has the ports. The returned `systemdSockets` are descriptor numbers in
+ * the new process.
+ */
 export async function spawnConnector(
   { stateDirectory, host, predecessor }: { stateDirectory: string; host: string; predecessor: number | undefined },
   log: Logger,
@@ -30,12 +33,13 @@ export async function spawnConnector(
   const count = process.env["LISTEN_PID"] === String(process.pid) ? Number(process.env["LISTEN_FDS"]) : 0;
   const descriptorsFrom = (first: number) => Array.from({ length: count }, (_, index) => first + index);
   const channel = predecessor === undefined ? null : await dialConnector(stateDirectory, predecessor);
-  // Nothing is awaited from here on, so this process never reads the answer.
+  // Nothing is awaited from here on, so this process never reads the response, which is meant for the new connector.
   try {
     channel?.write(`${JSON.stringify({ kind: "pass-ports", host } satisfies Greeting)}\n`);
     if (channel) env["NODE_CHANNEL_FD"] = String(PREDECESSOR_DESCRIPTOR);
     const inherited = [channel ?? ("ignore" as const), ...descriptorsFrom(FIRST_SYSTEMD_DESCRIPTOR)];
-    // Its memory grows with its clients. With the agent's OOM score, the kernel would kill a process of the database in its place.
+    // The connector's memory grows with its clients. If it inherited the agent's OOM score, the kernel would kill a
+    // database process instead of it.
     const connected = withOomScore(false, () =>
       spawnChild({ program: PROGRAM, env, cwd: stateDirectory, inherited }, log),
     );

@@ -1,6 +1,7 @@
 /**
- * The coordinators that this agent knows: the configured one, and those that signed replies have named. They are on disk,
- * because the configured one may be gone at the next start. The file decides nothing: members obey by number (ONE-2).
+ * The coordinators that this agent knows: the configured one, and those named in signed replies. They are stored on
+ * disk, because the configured one may be gone at the next start. The file does not decide whom to obey: members follow
+ * the highest installation number (ONE-2).
  */
 import { join } from "node:path";
 import * as z from "zod";
@@ -14,9 +15,9 @@ import { renewedCa } from "#shared/net/certificates.ts";
 
 const zKnown = z.strictObject({
   format: z.literal(1),
-  /** `coordinator` in agent.toml. When the operator changes that, the rest is void. */
+  /** The value of `coordinator` in agent.toml. If the operator changes that, the rest of this file is ignored. */
   configured: z.string(),
-  /** The one that replied last. */
+  /** The coordinator that replied last. */
   current: zAddress,
   named: zCoordinators.nullable(),
 });
@@ -32,7 +33,7 @@ export class Addresses {
   readonly #onTrouble: (complaint: string) => void;
   #known: Known;
   #stored: Known;
-  /** Named by a refusal, which has no signature. So it is stored only when it has replied. */
+  /** An address named in a refusal. Refusals are unsigned, so it is stored only after it has replied. */
   #referred: Address | null = null;
   #all: readonly Address[] | null = null;
 
@@ -50,7 +51,7 @@ export class Addresses {
     return { url: this.#configuredUrl, ca: this.#config.ca ?? null };
   }
 
-  /** A rotation has changed the configuration. */
+  /** Drops the cached list after a rotation has changed the configuration. */
   renew(): void {
     this.#all = null;
   }
@@ -59,18 +60,18 @@ export class Addresses {
     return this.#trusted(this.#known.current);
   }
 
-  /** The coordinator and its standby; empty without one. */
+  /** The coordinator and its standby, or an empty list if there is no standby. */
   get pair(): Address[] {
     const addresses = this.#known.named?.addresses ?? [];
     return addresses.length > 1 ? addresses.map((address) => this.#trusted(address)) : [];
   }
 
-  /** The current one comes first. It is the same array until an address changes. */
+  /** All known addresses, the current one first. Returns the same array until an address changes. */
   get all(): readonly Address[] {
     return (this.#all ??= this.#list());
   }
 
-  /** Of the addresses that are on disk. */
+  /** The id of the coordinator list that is stored on disk. */
   get id(): number | undefined {
     return this.#stored.named?.id;
   }
@@ -81,7 +82,10 @@ export class Addresses {
     this.#all = null;
   }
 
-  /** `current` has replied, and has perhaps named the coordinators. Never throws. Spec: STANDBY-4 */
+  /**
+   * Records that `current` has replied, along with the coordinators that its reply named, if any. Never throws.
+   * Spec: STANDBY-4
+   */
   learn(current: Address, named: Coordinators | undefined): void {
     const isNews = named?.addresses.every((address) => this.#isAllowed(address)) === true;
     const isSame = !isNews && current.url === this.#known.current.url;
@@ -109,7 +113,7 @@ export class Addresses {
     return all.filter(({ url }, index) => all.findIndex((other) => other.url === url) === index);
   }
 
-  /** For the configured address `ca_file` counts. */
+  /** Returns the address with the CA to trust for it. The configured address always uses `ca_file`. */
   #trusted(address: Address): Address {
     if (address.url === this.#configuredUrl) return this.#configured;
     const trust = this.#config.rotated?.trust;
@@ -134,7 +138,7 @@ export class Addresses {
   }
 }
 
-/** The configuration, as if it named the coordinator at this address. */
+/** Returns the configuration as if it named the coordinator at this address. */
 export function configuredFor<Config extends AddressesConfig>(config: Config, { url, ca }: Address): Config {
   return url === addressOf(new URL(config.coordinator)) ? config : { ...config, coordinator: url, ca: ca ?? undefined };
 }

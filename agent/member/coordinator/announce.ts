@@ -5,7 +5,7 @@ import type { AgentConfig } from "../../config/config.ts";
 import { Addresses, configuredFor } from "./addresses.ts";
 import { detailOf } from "./failures.ts";
 
-/** Returns why the coordinator has not taken note; null if it has. */
+/** Returns null on success, or the reason why the coordinator did not record the announcement. */
 export async function announce(
   config: AgentConfig,
   what: "restart" | "joining",

@@ -1,7 +1,7 @@
 /**
- * The agent's connection to the coordinator: one short request per poll, on a kept connection. Only a reply of this
- * protocol, to this very poll, signed with this agent's token, affects the lease. Anything else leaves the lease as it
- * is: no error can say that a reign is over, only a reply can.
+ * The agent's HTTP client for the coordinator: one short request per poll, on a keep-alive connection. A reply affects
+ * the lease only if it follows the protocol, answers this exact poll, and is signed with this agent's token. Anything
+ * else leaves the lease unchanged: an error can never end a reign, only a reply can.
  */
 import { createHmac, timingSafeEqual } from "node:crypto";
 import { type Agent, request as httpRequest, type IncomingMessage, type RequestOptions } from "node:http";
@@ -21,16 +21,16 @@ import type { Detour } from "../peer/channel.ts";
 import { BadAnswer, causeOf, detailOf, type PollOutcome } from "./failures.ts";
 import { readBody } from "../read-body.ts";
 
-/** Takes a reply that has come after its poll's timeout. */
+/** Receives a reply that arrived after its poll's timeout. */
 export type OnLate = (outcome: Extract<PollOutcome, { kind: "reply" }>) => void;
 
-/** An answer as it arrived, not checked yet. */
+/** A raw HTTP response, not yet validated. */
 interface Answer {
   status: number;
   body: string;
-  /** The signature of a reply; undefined without one. */
+  /** The reply signature header, if present. */
   signature: string | undefined;
-  /** The target of a redirect; undefined without one. */
+  /** The redirect target, if present. */
   location: string | undefined;
 }
 
@@ -40,7 +40,7 @@ interface Asked {
 }
 
 const MAX_REPLY_BYTES = 1_048_576;
-/** A poll on a new connection has this many times the timeout: TCP and TLS take two round trips before the request's own. */
+/** The timeout is multiplied by this on a new connection, because TCP and TLS add two round trips. */
 const NEW_CONNECTION_TIMES = 2;
 
 export class CoordinatorClient {
@@ -67,15 +67,15 @@ export class CoordinatorClient {
     this.#token = options.token;
     this.#timeoutMs = options.timeoutMs;
     const keep = { keepAlive: true, maxFreeSockets: 2, noDelay: true, lookup: options.lookup };
-    // A little less than the poll has, so that its error names a silent proxy.
+    // Slightly shorter than the poll's timeout, so that the error can name an unresponsive proxy.
     const connectMs = Math.floor(options.timeoutMs * NEW_CONNECTION_TIMES * 0.9);
     this.#agent = agentFor(this.#way, { ...keep, connectMs });
   }
 
   /**
-   * Sends one poll, and the same poll through each of the detours. One reply counts. Never rejects; settles
-   * within the timeout, or twice the timeout if a connection must be opened first. With `onLate` the direct request stays open after that.
-   * Spec: POLL-3, ALONE-5
+   * Sends one poll directly, and the same poll through each detour. Only one reply is used. Never rejects, and resolves
+   * within the timeout, or twice the timeout if a connection must be opened first. With `onLate`, the direct request
+   * stays open after that. Spec: POLL-3, ALONE-5
    */
   async poll(poll: Poll, detours: readonly Detour[] = [], onLate?: OnLate): Promise<PollOutcome> {
     const asked = { poll, text: JSON.stringify(poll) };
@@ -83,17 +83,20 @@ export class CoordinatorClient {
     const chosen = await this.#ways.choose([direct, ...detours.map((way) => this.#pollOn(asked, way))]);
     if (chosen.outcome.kind !== "reply") return chosen.outcome;
     this.#isDetoured = chosen.index > 0;
-    // A detour that is merely quicker is not needed.
+    // If the direct request gets an equally good reply, the detour was merely faster and is not needed.
     void direct.then((outcome) => (this.#isDetoured &&= rankOf({ outcome, index: 0 }) < rankOf(chosen)));
     return chosen.outcome;
   }
 
-  /** Whether the last reply came by a detour only. The next poll then takes the detours at once. */
+  /** Whether the last reply came only through a detour. The next poll then uses the detours from the start. */
   get isDetoured(): boolean {
     return this.#isDetoured;
   }
 
-  /** The next poll must not wait for a connection that may be dead, and the reply of a slow coordinator must not be lost. */
+  /**
+   * Resolves at the timeout but keeps the request open. The next poll must not wait for a connection that may be dead,
+   * and a slow coordinator's reply must not be lost.
+   */
   #pollPatiently(asked: Asked, onLate: OnLate): Promise<PollOutcome> {
     const timeoutMs = this.#timeoutOn(null);
     return new Promise((resolve) => {
@@ -138,7 +141,7 @@ export class CoordinatorClient {
       "content-length": Buffer.byteLength(text),
     };
     const deadline = new Deadline(timeoutMs);
-    // The peer only passes bytes on. With TLS they are encrypted up to the coordinator, and the peer can read none.
+    // The peer only relays bytes. TLS runs end to end to the coordinator, so the peer cannot read them.
     const socket = detour ? await detour(AbortSignal.timeout(timeoutMs)) : null;
     const way =
       socket === null
@@ -154,14 +157,14 @@ export class CoordinatorClient {
           })
           .catch(reject);
       });
-      // No upgrade was asked for, and nothing that follows one is waited for.
+      // No upgrade was requested, so the upgraded connection is closed without reading from it.
       request.on("upgrade", (response, upgraded) => {
         upgraded.destroy();
         resolve(answerOf(response, ""));
       });
       request.on("error", reject);
       giveUpAfter(request, deadline.remainingMs, reject);
-      // Not every end of a connection raises an error, and the agent sends no other poll before this one settles.
+      // A connection can end without an error event, and the agent sends no other poll until this one settles.
       settleAtTheEnd(request, (error) => {
         socket?.destroy();
         reject(new BadAnswer("hung-up", error.message));
@@ -171,21 +174,24 @@ export class CoordinatorClient {
   }
 }
 
-/** What became of a poll on one of its ways, and the place of that way among all. */
+/** The outcome of a poll on one path, and the index of that path. */
 interface Arrival {
   outcome: PollOutcome;
   index: number;
 }
 
 /**
- * Chooses among the ways of each poll. They may lead to different coordinators, and a near one must not keep the member from
- * hearing a higher number: so a reply that came too late still says which installation the next poll waits for.
- * Spec: ALONE-5, ONE-2
+ * Chooses among the outcomes of a poll that was sent on several paths. The paths may lead to different coordinators,
+ * and a nearby one must not hide one with a higher installation number. So even a reply that lost the race raises the
+ * number that the next poll waits for. Spec: ALONE-5, ONE-2
  */
 export class Ways {
   #highest = 0;
 
-  /** The first reply of the highest installation that still replies; without any reply, the outcome of the first way. */
+  /**
+   * Returns the first reply from the highest installation that still replies. If none replies, returns the first path's
+   * outcome.
+   */
   async choose(ways: readonly Promise<PollOutcome>[]): Promise<Arrival> {
     const arrivals = ways.map(async (way, index) => ({ outcome: await way, index }));
     try {
@@ -204,7 +210,7 @@ export class Ways {
   }
 }
 
-/** The number of the installation that has replied; -1 without a reply. */
+/** Returns the number of the installation that replied, or -1 if there was no reply. */
 function rankOf({ outcome }: Arrival): number {
   return outcome.kind === "reply" ? (outcome.reply.installation?.number ?? 0) : -1;
 }
@@ -219,7 +225,10 @@ function answerOf({ statusCode = 0, headers }: IncomingMessage, body: string): A
   };
 }
 
-/** The reply in an answer; throws a BadAnswer when it is no reply to this poll. Spec: POLL-3, POLL-5 */
+/**
+ * Parses and verifies the reply. Throws a BadAnswer if the response is not a valid reply to this poll.
+ * Spec: POLL-3, POLL-5
+ */
 function replyOf(
   { body, signature }: Answer,
   { poll, text, token }: { poll: Poll; text: string; token: string },
@@ -245,7 +254,10 @@ function isSignedWith(token: string, signed: string, signature: string | undefin
   return given.length === due.length && timingSafeEqual(given, due);
 }
 
-/** The coordinator refuses with a `code` of its own. Any other answer has only a status. Spec: POLL-5 */
+/**
+ * Classifies a response other than 200. The coordinator's own refusals carry a `code`, while other responses have only
+ * a status. Spec: POLL-5
+ */
 function refusalOf({ status, body, location }: Answer, { text, token }: { text: string; token: string }): PollOutcome {
   const { code, detail, coordinator: named, fenceOrder } = (parseJson(body) ?? {}) as Record<string, unknown>;
   if (typeof code === "string") {

@@ -1,4 +1,4 @@
-/** Polls the coordinator that replied last, and every known one while that does not. */
+/** Polls the coordinator that replied last. While that one does not reply, it polls all known coordinators. */
 import type { LookupFunction } from "node:net";
 import type { Logger } from "pino";
 import type { Poll } from "#shared/domain/messages.ts";
@@ -23,7 +23,7 @@ export class CoordinatorClients {
   readonly #log: Logger;
   readonly #ways = new Ways();
   #open: readonly Reached[] = [];
-  /** The list for which `#open` was made. */
+  /** The address list from which `#open` was built. */
   #listed: readonly Address[] = [];
 
   constructor(config: AgentConfig, lookup: LookupFunction, log: Logger) {
@@ -39,7 +39,7 @@ export class CoordinatorClients {
     return this.#clients()[0]?.client.isDetoured ?? false;
   }
 
-  /** One reply counts; without one, what became of the poll at the current coordinator. Spec: STANDBY-4 */
+  /** Returns one reply. If none arrives, returns the outcome of the poll at the current coordinator. Spec: STANDBY-4 */
   async poll(poll: Poll, detours: readonly Detour[] = [], onLate?: OnLate): Promise<PollOutcome> {
     const asked = this.#clients().slice(0, poll.unansweredMs === undefined ? 1 : undefined);
     const { outcome, index } = await this.#ways.choose(
@@ -67,7 +67,7 @@ export class CoordinatorClients {
     return outcome;
   }
 
-  /** One for each known address, in their order. An address that stays known keeps its connection. */
+  /** Returns one client for each known address, in order. An address that is still known keeps its connection. */
   #clients(): readonly Reached[] {
     const { all } = this.addresses;
     if (all === this.#listed) return this.#open;

@@ -1,8 +1,8 @@
 /**
- * Every way in which the coordinator's answer can fail.
+ * The ways in which a poll of the coordinator can fail.
  *
- * None of them says anything about a reign: the lease runs on to its end, and the agent asks for promises and polls
- * again. They are told apart only for people: each is logged once per outage, with what to look at.
+ * None of them says anything about a reign: the lease runs until it expires, while the agent asks for promises and
+ * polls again. They are distinguished only for operators. Each is logged once per outage, with what to check.
  */
 import type { Logger } from "pino";
 import { ACCOUNT_LIMIT_REMEDY } from "#shared/domain/account-limit.ts";
@@ -10,7 +10,7 @@ import { isUnknownIssuer } from "#shared/net/certificates.ts";
 import type { Reply } from "#shared/domain/messages.ts";
 import type { Address } from "#shared/domain/standby.ts";
 
-/** `means` completes "the coordinator is unreachable: ..."; `remedy` is what a person looks at first. */
+/** `means` completes the sentence "the coordinator is unreachable: ...". `remedy` is what to check first. */
 export interface Explanation {
   means: string;
   remedy: string;
@@ -103,7 +103,7 @@ export const UNREACHABLE = {
 
 export type UnreachableCause = keyof typeof UNREACHABLE;
 
-/** Error codes of the system and of Node. Those for certificates and HTTP are recognised by their beginnings. */
+/** Maps system and Node error codes to causes. Certificate and HTTP errors are matched by prefix instead. */
 const CAUSES: Record<string, UnreachableCause> = {
   ENOTFOUND: "name-unknown",
   EAI_AGAIN: "name-unknown",
@@ -140,7 +140,7 @@ const BEGINNINGS: readonly [string, UnreachableCause][] = [
   ["HPE_", "not-http"],
 ];
 
-/** An answer that cannot be used, with the cause. */
+/** A response that cannot be used, with the cause. */
 export class BadAnswer extends Error {
   readonly why: UnreachableCause;
   constructor(why: UnreachableCause, detail: string) {
@@ -149,7 +149,7 @@ export class BadAnswer extends Error {
   }
 }
 
-/** The cause of an error. Never throws, whatever was thrown. Spec: NET-1 */
+/** Classifies an error. Never throws, whatever value was thrown. Spec: NET-1 */
 export function causeOf(error: unknown): UnreachableCause {
   if (error instanceof BadAnswer) return error.why;
   if ((error as Error | null)?.name === "TimeoutError") return "timeout";
@@ -161,7 +161,7 @@ export function causeOf(error: unknown): UnreachableCause {
 /** Describes an error, even one without a message. */
 export function detailOf(error: unknown): string {
   const { message = "" } = (error ?? {}) as { message?: string };
-  // If a name has several addresses, there is an error for each, and the whole has no message.
+  // If a name has several addresses, Node throws an AggregateError with no message of its own.
   const parts = error instanceof AggregateError ? error.errors.map((part) => detailOf(part)) : [];
   return [message, parts.join("; "), codeOf(error)].find((text) => text !== "") ?? String(error);
 }
@@ -171,7 +171,10 @@ function codeOf(error: unknown): string {
   return typeof code === "string" ? code : "";
 }
 
-/** An outage ends with the first reply. ProblemReport after that is logged again. Spec: NET-1 */
+/**
+ * Returns a function that logs each kind of failure once per outage. An outage ends with the first timely reply.
+ * Spec: NET-1
+ */
 export function tellOutcomes(log: Pick<Logger, "info" | "warn" | "error">): (outcome: PollOutcome) => void {
   const logged = new Set<string>();
   let isAnswered = false;

@@ -6,8 +6,8 @@ import { causeOf, detailOf, UNREACHABLE } from "./failures.ts";
 const TIMEOUT_MS = 10_000;
 
 /**
- * The CA's certificate as PEM, taken from the TLS handshake: no request is sent. Rejects with an Error whose message says why and
- * what to do, unless that CA has the fingerprint and has signed a valid certificate for this address.
+ * Returns the CA's certificate as PEM. It is taken from the TLS handshake, and no request is sent. Rejects with the
+ * reason and the remedy, unless the CA has this fingerprint and has signed a valid certificate for this address.
  */
 export async function fetchCa(
   coordinator: string,
@@ -26,7 +26,7 @@ export async function fetchCa(
       `${coordinator} has another CA than the join line names: something else answers there, or the coordinator was set up again. Check the address, and make a new join line`,
     );
   }
-  // Anybody can send a CA's certificate along with their own.
+  // Anybody can include the CA's certificate in their chain, so a second handshake verifies the server against it.
   const { distrust } = await look(ca);
   if (distrust === null) return ca;
   const { means, remedy } = UNREACHABLE[causeOf({ code: distrust })];

@@ -17,14 +17,13 @@ import { placeOf, socketDirectoriesOf } from "../../engine/options.ts";
 
 interface FoundFirewall {
   port: FirewallPort;
-  /** The firewall state at the agent's start. Whether rules that an earlier agent has left still stand is unknown. */
+  /** The firewall state when the agent starts. It is unknown whether an earlier agent's rules are still installed. */
   asFound: FirewallState;
 }
 
 /**
- * The firewall of a server, whose last agent has stored `lease`. Throws a ConfigError if a firewall is required and
- * impossible.
- * Spec: KERNEL-3, KERNEL-5
+ * Sets up the firewall of a server. `lease` is the one that the previous agent stored. Throws a ConfigError if a
+ * firewall is required but impossible. Spec: KERNEL-3, KERNEL-5
  */
 export async function findFirewall(
   config: AgentConfig,
@@ -39,13 +38,13 @@ export async function findFirewall(
     log.warn({ why: `${why.found}: ${why.remedy}` }, "no lease firewall: continuing without");
   const isAble = why === null && server.kernel_door !== "off";
   if (isAble) firewall.keepReady();
-  // Agents of the first release have kept no record.
+  // Agents of the first release wrote no record, so their stored lease is the only sign of installed rules.
   const isOfLease = lease !== null && lease.hasLeaseDoor && lease.bootId === readBootId();
   if (recordOf(config, server).mayStand ?? isOfLease) {
     if (!canWork) log.error({ table: tableOf(config, server) }, LEFT_BEHIND);
     return { port: firewall, asFound: { ...NO_LEASE_FIREWALL, isAble, isRequired, asked: null, stands: null } };
   }
-  // Where the kernel takes rules, it is told to remove any that no record mentions.
+  // If nft works, the agent tells the kernel to remove any rules, even though no record mentions them.
   const asked = canWork ? null : NO_LEASE_FIREWALL.asked;
   return { port: firewall, asFound: { ...NO_LEASE_FIREWALL, isAble, isRequired, asked } };
 }
@@ -78,7 +77,10 @@ function tableOf(config: AgentConfig, { port }: ServerConfig): string {
   return firewallTable({ ...config, port });
 }
 
-/** `why`: the reason not to count on a firewall, or null; `canWork`: whether there can be one at all. Spec: KERNEL-5 */
+/**
+ * `why` is the reason not to rely on a firewall, or null. `canWork` is whether rules can be installed at all.
+ * Spec: KERNEL-5
+ */
 async function judge(
   config: AgentConfig,
   server: ServerConfig,
@@ -141,7 +143,10 @@ function whyOpen(directory: string, { data_directory, socket_directory, watch_on
   }
 }
 
-/** Such as that of MySQL's X protocol. PostgreSQL has none beside those of its socket directories. */
+/**
+ * Checks the server's other Unix sockets, such as that of MySQL's X protocol. PostgreSQL has none outside its socket
+ * directories.
+ */
 function whyOtherSocket(server: ServerConfig): Fault | null {
   if (server.engine === "postgres") return null;
   const open = unixListeners(server.data_directory).find(
@@ -156,7 +161,10 @@ function whyOtherSocket(server: ServerConfig): Fault | null {
   };
 }
 
-/** The rules close the port at every address of the host. Whoever requires a firewall accepts that. */
+/**
+ * The rules close the port on every address of the host, which would also hit other listeners. Setting `require`
+ * accepts that.
+ */
 function whyShared(
   { connector }: AgentConfig,
   { data_directory, kernel_door }: ServerConfig,
@@ -172,7 +180,7 @@ function whyShared(
   };
 }
 
-/** Rules in another network namespace than the server's do not reach its port. */
+/** Rules have no effect on a server in another network namespace. */
 function whyElsewhere({ data_directory: directory }: ServerConfig): Fault | null {
   const pid = processSeen(directory);
   if (pid === null) return null;
@@ -189,7 +197,7 @@ function whyElsewhere({ data_directory: directory }: ServerConfig): Fault | null
   }
 }
 
-/** False also when this is unclear. */
+/** Whether another program listens on the same port. Returns false if that cannot be determined. */
 export function hasNeighbour(port: number, dataDirectory: string): boolean {
   try {
     const listeners = tcpListeners().filter((listener) => listener.port === port);

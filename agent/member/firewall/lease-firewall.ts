@@ -26,29 +26,32 @@ import { Deadline } from "../../os/deadline.ts";
 import { pause, until } from "../../os/wait.ts";
 
 const DEADLINE_MS = 1_000;
-/** The pause after a failure, so that repeated attempts do not take the processor from the server. */
+/** The pause after a failure, so that retries do not take CPU time from the server. */
 const RETRY_MS = 100;
-/** How long the port stays closed for a dead server's unsent bytes: by then the kernel has given up sending them. */
+/**
+ * How long the port stays closed for a dead server's unsent bytes. After this time the kernel has given up sending
+ * them.
+ */
 const ORPHANS_MS = 180_000;
-/** By then the kernel has tried again to send what the port held back as it closed, which ends the socket. */
+/** Within this time the kernel retransmits what the closed port held back, which ends the orphaned socket. */
 const RETRANSMISSION_MS = 2_000;
 const ORPHANS_POLL_MS = 20;
-/** The removal is not urgent, and the successor that is promoted just then needs the processor. */
+/** The removal is delayed because it is not urgent, and the successor that is being promoted needs the CPU. */
 const REMOVE_AFTER_MS = 300;
 
 /** What the agent's loop needs of the firewall. */
 export interface FirewallPort {
-  /** Makes the kernel enforce `rule`. A newer rule replaces one that still waits. Never rejects. */
+  /** Makes the kernel enforce `rule`. A newer rule replaces one that is still queued. Never rejects. */
   set: (rule: FirewallRule) => Promise<EngineOutcome>;
 }
 
 export class LeaseFirewall implements FirewallPort {
-  /** With the other ports that the rules were last made for. */
+  /** Includes the other ports for which the rules were last installed. */
   #target: FirewallTarget;
   readonly #otherPorts: OtherPorts | null;
   readonly #now: () => Clocks;
   readonly #record: FirewallRecord | null;
-  /** This process's name in its claims. */
+  /** The name under which this process claims the table. */
   readonly #agent = `agent_${randomBytes(8).toString("hex")}`;
   readonly #extensions = new NftSession();
   #hasClaimed = false;
@@ -70,13 +73,19 @@ export class LeaseFirewall implements FirewallPort {
     this.#record = record;
   }
 
-  /** For a server that is opened behind this firewall: while it has none, an `nft` waits to make it. */
+  /**
+   * Prepares for a server that may be opened behind this firewall. While no rules are installed, a spare `nft` process
+   * waits to install them.
+   */
   keepReady(): void {
     if (this.#spare === null) this.#otherPorts?.watch();
     this.#spare ??= new SpareNft();
   }
 
-  /** Whether the kernel would take such a table; changes nothing there. Rules that rewrite packets are left out if it refuses only those. */
+  /**
+   * Checks whether the kernel would accept the table, without changing anything. If it refuses only the rules that
+   * rewrite packets, those are left out from now on.
+   */
   async probe(): Promise<EngineOutcome> {
     const whole = await this.#trial(this.#target);
     if (whole.ok || whole.code !== "nft-refused") return whole;
@@ -105,14 +114,14 @@ export class LeaseFirewall implements FirewallPort {
     const outcome = await this.#attempt(rule, isOvertaken);
     if (outcome.ok) this.#stands = rule;
     else if (outcome !== OVERTAKEN) {
-      // A transaction whose result is unknown may have been carried out.
+      // A failed transaction may still have been applied, so the installed rule is now unknown.
       this.#stands = null;
       await pause(RETRY_MS);
     }
     return outcome;
   }
 
-  /** Never throws: the requests after this one must still be carried out. */
+  /** Never throws, because the requests queued behind this one must still run. */
   async #attempt(rule: FirewallRule, isOvertaken: () => boolean): Promise<EngineOutcome> {
     try {
       return await (this.#hasClaimed ? this.#work(rule, isOvertaken) : this.#claimAndWork(rule, isOvertaken));
@@ -146,7 +155,10 @@ export class LeaseFirewall implements FirewallPort {
     }
   }
 
-  /** Whether `rule` opens a closed port for another reign, to which the last one's unsent bytes do not belong. Spec: KERNEL-2 */
+  /**
+   * Whether `rule` reopens a closed port for another reign, during which the previous reign's unsent bytes must not
+   * leave. Spec: KERNEL-2
+   */
   #reopens(rule: FirewallRule): boolean {
     const stands = this.#stands;
     if (stands?.kind !== "lease" || this.#passageOf(stands) !== null) return false;
@@ -157,7 +169,7 @@ export class LeaseFirewall implements FirewallPort {
     return [this.#target.port, ...(this.#target.otherPorts ?? [])].some((port) => orphansOf(port) > 0);
   }
 
-  /** Extends the firewall, or makes it again if it has run out, was removed, or lacks a port. */
+  /** Extends the firewall's lease, or reinstalls the rules if they have expired, were removed, or miss a port. */
   async #openFor(rule: Extract<FirewallRule, { kind: "lease" }>): Promise<EngineOutcome> {
     if (this.#stands?.kind === "lease" && this.#coversAllPorts()) {
       const passage = this.#passageOf(rule);
@@ -171,15 +183,15 @@ export class LeaseFirewall implements FirewallPort {
     return (this.#otherPorts?.current() ?? []).every((port) => this.#target.otherPorts?.includes(port));
   }
 
-  /** What is left of the lease now; null when it is over. Spec: KERNEL-1 */
+  /** Returns the remaining lease time, or null if the lease has expired. Spec: KERNEL-1 */
   #passageOf({ lease }: Extract<FirewallRule, { kind: "lease" }>): Extract<Passage, { kind: "timed" }> | null {
     const forMs = remainingMs(lease, lease.bootId, this.#now());
     return forMs <= 0 ? null : { kind: "timed", forMs, untilWallMs: lease.base.wallMs + lease.ttlMs };
   }
 
   /**
-   * If all rules were flushed, the claim is gone too. If they were restored, a table is back. So after a refusal this claims
-   * again, and replaces what is there.
+   * Installs the rules. `nft flush ruleset` also removes the claim, and restoring a saved ruleset brings an old table
+   * back. So after a refusal this claims again, and replaces whatever is there.
    */
   async #make(passageNow: () => Passage | null): Promise<EngineOutcome> {
     const otherPorts = this.#otherPorts?.current() ?? [];
@@ -201,16 +213,15 @@ export class LeaseFirewall implements FirewallPort {
       deadlineMs: DEADLINE_MS,
       spare: this.#spare,
     });
-    // Only a late transaction may have been carried out all the same.
+    // Among the failures, only a timed-out transaction may still have been applied.
     if (made.ok || made.code === "nft-late") this.#target = target;
     if (!isRecorded && !made.ok && made.code !== "nft-late") this.#record?.clear();
     return made;
   }
 
   /**
-   * Removes the firewall of a server that is dead or read-only, once the kernel holds no unsent bytes of that server.
-   * They may acknowledge a write that was carried out while the port was closed, and must not leave.
-   * Spec: KERNEL-2
+   * Removes the firewall of a dead or read-only server, once the kernel holds none of that server's unsent bytes. Those
+   * bytes may acknowledge a write that ran while the port was closed, so they must not leave. Spec: KERNEL-2
    */
   async #remove(isOvertaken: () => boolean): Promise<EngineOutcome> {
     const endMs = performance.now() + ORPHANS_MS;
@@ -227,7 +238,7 @@ export class LeaseFirewall implements FirewallPort {
     return removed;
   }
 
-  /** Whether traffic certainly passes now. Then the firewall holds nothing back that its removal could let out. */
+  /** Whether traffic certainly passes now. If so, the firewall holds nothing back that its removal could release. */
   #isOpen(): boolean {
     const stands = this.#stands;
     if (stands?.kind !== "lease") return stands !== null;
@@ -242,7 +253,7 @@ const LEASE_OVER: EngineOutcome = {
   detail: "the lease ended before the firewall was set",
 };
 
-/** The firewall tables that the kernel holds; none if this account may not list them. */
+/** Lists the lease firewall tables in the kernel. The list is empty if this account may not list them. */
 export async function listFirewalls(): Promise<string[]> {
   const outcome = await nft("list tables inet\n", { deadlineMs: DEADLINE_MS });
   if (!outcome.ok) return [];

@@ -1,4 +1,4 @@
-/** Finds what a server listens on, in the kernel's tables: no setting of any engine has to be known for that. */
+/** Finds the sockets that a server listens on by reading /proc, so that no engine's settings need to be known. */
 import { readFileSync } from "node:fs";
 import { readIfExists } from "#shared/io/read-file.ts";
 import { isServerOf, parentOf, serverProcesses } from "../../os/processes.ts";
@@ -8,7 +8,7 @@ const LISTENING = "0A";
 /** The flag of a Unix socket that accepts connections. */
 const ACCEPTS = "00010000";
 
-/** A server opens its ports one after the other, so a new one is read again after this time. */
+/** A server opens its ports one after the other, so a new server's ports are read again after this time. */
 const SETTLE_MS = 2_000;
 /** Only a plugin that is installed at run time opens another port. Reading the kernel's tables takes some 10 ms. */
 const REREAD_MS = 600_000;
@@ -25,7 +25,7 @@ export function tcpListeners(): { port: number; inode: string }[] {
   });
 }
 
-/** Only these listen. Reading the descriptors of a thousand backends would hold the agent up for seconds. */
+/** Only the main processes listen. Reading the descriptors of a thousand backends would block the agent for seconds. */
 function mainProcesses(dataDirectory: string): number[] {
   const pids = new Set(serverProcesses(dataDirectory));
   return [...pids].filter((pid) => !pids.has(parentOf(pid) ?? 0));
@@ -42,12 +42,12 @@ export function unixListeners(dataDirectory: string): string[] {
     });
 }
 
-/** The TCP ports of a server beside its configured one, such as `extra_port` or `admin_port`. Spec: KERNEL-1 */
+/** The TCP ports of a server other than its configured one, such as `extra_port` or `admin_port`. Spec: KERNEL-1 */
 export class OtherPorts {
   readonly #port: number;
   readonly #dataDirectory: string;
   #ports: readonly number[] = [];
-  /** The process that listened on the configured port, and until when `#ports` is taken to hold for it. */
+  /** The process that listened on the configured port, and until when `#ports` is cached for it. */
   #read: { pid: number; untilMs: number; isSettled: boolean } | null = null;
 
   constructor(port: number, dataDirectory: string) {
@@ -67,12 +67,12 @@ export class OtherPorts {
     return this.#ports;
   }
 
-  /** Keeps the answer ready, so that a promotion need not read the kernel's tables. */
+  /** Keeps the cache warm, so that a promotion need not read the kernel's tables. */
   watch(): void {
     try {
       this.current();
     } catch {
-      // The opening that needs the ports reports it.
+      // The error is reported when the server is opened and the ports are needed.
     }
     setTimeout(() => this.watch(), this.#read?.isSettled ? WATCH_MS : SETTLE_MS).unref();
   }
@@ -96,8 +96,8 @@ export class OtherPorts {
 const TIME_WAIT = "06";
 
 /**
- * How many sockets of the port belong to no process and still have bytes to send. Throws when that is unknown.
- * Spec: KERNEL-2
+ * Counts the port's orphaned sockets: those that belong to no process and still have unsent bytes. Throws if that
+ * cannot be determined. Spec: KERNEL-2
  */
 export function orphansOf(port: number): number {
   return readTcpTables().reduce((sum, text) => sum + countIn(text, port), 0);
@@ -108,7 +108,7 @@ export function readTcpTables(): string[] {
   return ["/proc/self/net/tcp", "/proc/self/net/tcp6"].map(readTable);
 }
 
-/** Counts such sockets in the text of one of the kernel's tables. */
+/** Counts the port's orphaned sockets in the text of one TCP table. */
 export function countIn(text: string, port: number): number {
   const suffix = `:${port.toString(16).toUpperCase().padStart(4, "0")}`;
   return text.split("\n").filter((line) => {
@@ -119,6 +119,6 @@ export function countIn(text: string, port: number): number {
 
 /** Spec: KERNEL-3 */
 function readTable(file: string): string {
-  // A kernel without IPv6 has no such table. Any other table that cannot be read may list unsent bytes.
+  // A kernel without IPv6 has no tcp6 table. Any other read error must throw, because the table may list unsent bytes.
   return readIfExists(file, "ascii") ?? "";
 }

@@ -1,27 +1,34 @@
 /**
- * An `nft` that stays, for the extensions of a lease. To start one for each takes as much processor time as all else that an agent does
- * at rest. In its interactive mode `nft` carries out each line as one transaction, and says nothing if the kernel has taken it.
+ * A long-running `nft -i` process for lease extensions. Starting a process for each extension would cost as much CPU
+ * time as everything else that an idle agent does. In interactive mode, `nft` runs each line as one transaction, and
+ * prints nothing on success.
  */
 import type { EngineOutcome } from "../../engine/engine.ts";
 import { complaintOf, ENVIRONMENT, late, nft, unref } from "./nft.ts";
 import { startProcess, type ChildProcess } from "../../os/programs.ts";
 import { afterAwake } from "../../os/standstill.ts";
 
-/** `nft` keeps each line in its history, so it is replaced after so many. One that has failed is not replaced sooner. */
+/**
+ * `nft` keeps every line in its history, so the process is replaced after this many scripts. A failed process is not
+ * replaced any sooner.
+ */
 const MAX_SCRIPTS = 150;
-/** Follows each script. It changes nothing, and its answer of one line says that the script is done. */
+/** Sent after each script. It changes nothing, and its one line of output shows that the script is done. */
 const MARK = "describe meta length\n";
 const MARKED = /^meta expression.*\n/m;
 
 export class NftSession {
   #child: ChildProcess | null = null;
-  /** Whether it has answered the last mark, and said nothing else. Some builds have no such mode, or repeat what they read. */
+  /**
+   * Whether the process responded to the last marker and printed nothing else. Some builds have no interactive mode, or
+   * echo their input.
+   */
   #isReady = false;
   #scripts = 0;
 
   /**
-   * As `nft`, for scripts with one command in each line and no output, one at a time. While no process is ready, each script gets its
-   * own.
+   * Like `nft`, for scripts that have one command per line and no output. Calls must not overlap. While no process is
+   * ready, each script gets a process of its own.
    */
   async carryOut(script: string, deadlineMs: number): Promise<EngineOutcome> {
     const child = this.#isReady ? this.#child : null;
@@ -41,7 +48,8 @@ export class NftSession {
   #start(deadlineMs: number): void {
     this.#kill();
     try {
-      // Errors and answers keep their order only in one stream. Without a home, no history is stored.
+      // Errors and output keep their order only if they share one stream. Without a home directory, no history file is
+      // written.
       const env = { ...ENVIRONMENT, HOME: "/dev/null" };
       const child = startProcess(
         { file: "/bin/sh", args: ["-c", "exec nft -i 2>&1"], env },
@@ -55,7 +63,7 @@ export class NftSession {
       this.#child = child;
       void this.#ask(child, "", deadlineMs);
     } catch {
-      // The scripts report why no program can be started.
+      // The next script reports why no process can be started.
     }
   }
 
@@ -90,12 +98,12 @@ function answerOf(child: ChildProcess, line: string, deadlineMs: number): Promis
       if (!mark) return;
       settle(mark[0] === said ? { ok: true } : complaintOf(said.slice(0, mark.index)));
     };
-    // It may have carried the line out before.
+    // The process may have applied the line before it exited.
     const ended = (): void => settle({ ok: false, code: "nft-late", detail: "nft has ended without an answer" });
     const cancel = afterAwake(deadlineMs, () => settle(late(deadlineMs)));
     child.stdout?.on("data", hear);
     child.once("exit", ended);
-    // One write, so that a killed agent leaves no part of a line.
+    // A single write, so that a killed agent cannot leave a partial line.
     child.stdin?.write(line + MARK);
   });
 }

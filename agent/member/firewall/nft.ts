@@ -1,4 +1,4 @@
-/** Hands transactions to the kernel through the `nft` program. Each is carried out whole or not at all. */
+/** Sends transactions to the kernel through the `nft` program. Each transaction is atomic. */
 import type { Socket } from "node:net";
 import type { EngineOutcome } from "../../engine/engine.ts";
 import { startProcess, type ChildProcess } from "../../os/programs.ts";
@@ -6,13 +6,13 @@ import { afterAwake } from "../../os/standstill.ts";
 
 /** `nft` is in a directory that an unprivileged account's path usually lacks. */
 export const ENVIRONMENT = { PATH: `${process.env["PATH"] ?? ""}:/usr/sbin:/sbin`, LC_ALL: "C" };
-/** The first lines of the error output say enough. */
+/** Only the start of the error output is kept, because the first lines say enough. */
 const COMPLAINT_CHARACTERS = 400;
 
 /**
- * Carries `script` out and returns its output as the value. With `isTrial` the kernel only says whether it would accept
- * the script. Never rejects. Fails with `nft-refused`, `nft-missing`, `nft-not-started` (the host is short of open
- * files or memory), or `nft-late`, after which it is unknown whether the script was carried out.
+ * Runs `script`, and returns its output as the value. With `isTrial`, the kernel only checks the script. Never rejects.
+ * Fails with `nft-refused`, `nft-missing`, `nft-not-started` (the host is short of file descriptors or memory), or
+ * `nft-late`, after which it is unknown whether the script was applied.
  */
 export function nft(
   script: string,
@@ -38,7 +38,7 @@ export function nft(
       cancel();
       resolve(status === 0 ? { ok: true, value: answer } : complaintOf(complaint));
     });
-    // If the process could not start for want of open files, it has no streams, and its `error` event follows.
+    // If the process could not start for lack of file descriptors, it has no streams, and its `error` event follows.
     child.stderr?.setEncoding("utf8").on("data", (text: string) => {
       complaint = `${complaint}${text}`.slice(0, COMPLAINT_CHARACTERS);
     });
@@ -51,13 +51,14 @@ export function nft(
 }
 
 /**
- * An `nft` that was started beforehand and waits for its script. Its start takes longer than its work, and clients wait
- * for the firewall of a new primary. It ends with the agent, when its input closes, and changes nothing then.
+ * An `nft` process that is started in advance and waits for its script. Starting `nft` takes longer than running a
+ * script, and clients are waiting for a new primary's firewall. When the agent exits, the process's input closes, and
+ * it ends without changing anything.
  */
 export class SpareNft {
   #child: ChildProcess | null = null;
 
-  /** Starts one, unless one waits. Never throws: without it a script only takes longer. */
+  /** Starts a process unless one is waiting. Never throws, because without a spare a script only takes longer. */
   prepare(): void {
     if (this.#child) return;
     try {
@@ -80,7 +81,7 @@ export class SpareNft {
   }
 }
 
-/** Lets the agent end while `child` waits. */
+/** Lets the agent exit while `child` is still running. */
 export function unref(child: ChildProcess): void {
   child.unref();
   for (const stream of child.stdio) (stream as Socket | null)?.unref();

@@ -1,9 +1,9 @@
 /**
- * Remembers that the kernel may hold a server's rules, for an agent that cannot ask the kernel: `nft` may have been
- * removed, or the host may be short of what a program needs.
+ * Records that the kernel may hold a server's rules, for an agent that cannot query the kernel because `nft` was
+ * removed or the host is out of resources.
  *
- * The rules end with the boot and with the network namespace, so the record names both. It needs no fsync: a crash
- * that loses the file ends the boot as well.
+ * The rules last only as long as the boot and the network namespace, so the record names both. It needs no fsync,
+ * because a crash that loses the file also ends the boot.
  */
 import { readlinkSync, rmSync } from "node:fs";
 import { join } from "node:path";
@@ -20,7 +20,7 @@ export class FirewallRecord {
     this.#table = table;
   }
 
-  /** Whether the kernel was given these rules, and was not seen to remove them; null without a record. */
+  /** Whether these rules were sent to the kernel, and their removal was never confirmed. Null if there is no record. */
   get mayStand(): boolean | null {
     const recorded = readIfExists(this.#path);
     return recorded === null ? null : recorded === this.#content();
@@ -31,7 +31,8 @@ export class FirewallRecord {
     try {
       writeAtomically(this.#path, { temporary: `${this.#path}.new`, content: this.#content() });
     } catch {
-      // A full disk must not cost the server its firewall. While the lease runs, that says the same.
+      // A full disk must not leave the server without its firewall. While the lease lasts, the stored lease carries the
+      // same information.
     }
   }
 

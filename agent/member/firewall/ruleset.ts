@@ -1,19 +1,22 @@
 /**
- * The rules of the lease firewall: one nftables table for each server, which lets traffic to and from the server's ports
- * pass only while a lease runs. This file only writes scripts; `nft.ts` and `nft-session.ts` hand them to the kernel.
+ * The rules of the lease firewall: one nftables table for each server, which lets traffic to and from the server's
+ * ports pass only while a lease is valid. This file only builds scripts. `nft.ts` and `nft-session.ts` send them to the
+ * kernel.
  *
- * Two bounds close the port, and the earlier one counts:
- * - The set's element has a timeout, which the kernel counts on its monotonic clock from the transaction on. It is
- *   exact to a hundredth of a second, whatever happens to agent, guardian and wall clock.
- * - A rule names the lease's end as an instant of the wall clock. So a transaction that was prepared under a lease, by
- *   a process that then hung past its end, opens nothing. The rule also closes the port of a machine that slept,
- *   whose monotonic clock did not advance. nftables takes whole seconds here, and the instant is rounded down. Within that last
- *   second the lease may still run and be extended, so packets are only dropped, and TCP sends them again.
+ * Two limits close the port, whichever comes first.
  *
- * The rules cover both directions, and loopback. A stopped server that continues carries out a COMMIT that is in its
- * socket, and only rules for outgoing packets hold back the acknowledgement. A closed port resets both ends of a session:
- * the client's, which would wait for ever, and the server's, whose kernel would send the acknowledgement again after the
- * rules are gone. Resets always pass, because they can only end a session.
+ * First, the set's element has a timeout, which the kernel counts on its monotonic clock from the transaction. It is
+ * exact to a hundredth of a second, whatever happens to the agent, the guardian and the wall clock.
+ *
+ * Second, a rule names the lease's end as a wall clock time. So a transaction opens nothing if its process prepared it
+ * under a lease and then hung past the lease's end. This rule also closes the port of a machine that was suspended,
+ * whose monotonic clock did not advance. nftables accepts only whole seconds here, so the time is rounded down. During
+ * that last second the lease may still be valid and be extended, so packets are only dropped, and TCP retransmits them.
+ *
+ * The rules cover both directions, and loopback. A frozen server that resumes executes a COMMIT that is waiting in its
+ * socket, and only rules for outgoing packets can hold back the acknowledgement. A closed port resets both ends of a
+ * session: the client's, which would otherwise wait forever, and the server's, whose kernel would retransmit the
+ * acknowledgement once the rules are gone. Resets always pass, because they can only end a session.
  */
 
 /** The firewall of one server. */
@@ -29,18 +32,18 @@ export interface FirewallTarget {
 
 /** How long the firewall lets traffic pass. */
 export type Passage =
-  /** For `forMs` from the transaction on, but never after `untilWallMs`. */
+  /** Open for `forMs` from the transaction, but never after `untilWallMs`. */
   { kind: "timed"; forMs: number; untilWallMs: number } | { kind: "endless" };
 
-/** The names of all such tables begin with it. */
+/** The prefix of every lease firewall table's name. */
 export const TABLE_PREFIX = "interrex_";
 
-/** The name of a server's table. Names of dataservices and hosts hold no character that nft refuses. */
+/** The name of a server's table. Dataservice and host names contain no character that nft rejects. */
 export function firewallTable(server: { dataservice: string; host: string; port: number }): string {
   return `${TABLE_PREFIX}${server.dataservice}_${server.host}_${server.port}`;
 }
 
-/** The table of the claim: its only chain is named after the agent whose transactions the kernel accepts. */
+/** The name of the claim table. Its only chain is named after the agent whose transactions the kernel accepts. */
 export function claimTable(table: string): string {
   return `${table}_agent`;
 }
@@ -58,9 +61,9 @@ export function claimScript({ table }: FirewallTarget, agent: string): string {
 }
 
 /**
- * Makes the firewall with this passage, and replaces any table of the same name. The kernel refuses it if `agent` has
- * not claimed the firewall, or another agent has claimed it since. With `isNew` it is refused where there is such a table:
- * after a deletion `nft` waits 20 ms for the kernel, even if there was nothing to delete.
+ * Builds the script that installs the firewall, replacing any table of the same name. The kernel refuses it unless
+ * `agent` holds the claim. With `isNew` the script deletes nothing, and is refused if the table exists. That is faster,
+ * because after a deletion `nft` waits 20 ms for the kernel even if there was nothing to delete.
  * Spec: KERNEL-1, KERNEL-2
  */
 export function makeScript(
@@ -90,8 +93,8 @@ export function makeScript(
 }
 
 /**
- * Gives an existing firewall another passage. The kernel refuses the whole script if the element has run out or the
- * table is gone. So an agent that does not know that the port has closed cannot open it.
+ * Builds the script that extends an existing firewall. The kernel refuses the whole script if the element has expired
+ * or the table is gone, so an agent that does not know that the port has closed cannot reopen it.
  */
 export function refreshScript(
   { table, port, otherPorts = [] }: FirewallTarget,
@@ -135,14 +138,15 @@ function rules(table: string, passage: Passage): string[] {
 }
 
 /**
- * Sets TCP's flags to RST and ACK; the checksum is computed afterwards. `tcp flags set` also writes the byte with the header's length,
- * and Linux 7.3 skips such a rule.
+ * Sets the TCP flags to RST and ACK. The checksum is computed afterwards. This is a raw payload write because `tcp
+ * flags set` also writes the header length byte, and Linux 7.3 skips such a rule.
  */
 const MAKE_RESET = "@th,104,8 set 0x14";
 
 /**
- * `reject` resets only a packet's sender, and a client that awaits an answer sends nothing. So the server's first packet to each
- * client is turned into a reset, whose data TCP discards. Its retransmission is rejected. New connections wait: the port may open again.
+ * `reject` resets only a packet's sender, and a client that is waiting for a response sends nothing. So the server's
+ * first packet to each client is rewritten into a reset, whose data TCP discards. Its retransmission is then rejected,
+ * which resets the server's end. New connections are dropped instead of rejected, because the port may open again.
  * Spec: KERNEL-2
  */
 function closedChains(canRewrite: boolean): string[] {

@@ -1,6 +1,6 @@
 /**
- * `rex agent --check` as a job. A process of its own does it: the agent keeps its memory and its event loop, and can cancel
- * the check at any moment.
+ * Runs `rex agent --check` as a job. It runs in a separate process, so that it uses neither the agent's memory nor its
+ * event loop, and can be cancelled at any time.
  */
 import { PassThrough } from "node:stream";
 import { fileURLToPath } from "node:url";
@@ -19,20 +19,23 @@ const PROGRAM = fileURLToPath(
 
 /** What the process reads from its standard input, as one line of JSON. It exits when that input closes. */
 export interface CheckOrder {
-  /** What the agent runs with, and the file that it has read that from. */
+  /** The agent's running configuration, and the file that it was read from. */
   config: AgentConfig;
   configPath: string;
   /** Whether the agent has its high priority, which the check does not inherit. */
   isAhead: boolean;
 }
 
-/** It holds no lock, and must run also while a task does not end: it may say why. Spec: VALIDATE-1 */
+/**
+ * The check holds no lock and yields to no task, because it may be needed to explain why a task is stuck.
+ * Spec: VALIDATE-1
+ */
 export function checkWork(order: CheckOrder): Work {
   return {
     isRepeatable: true,
     yieldsTo: () => false,
     run: async ({ signal }) => {
-      // The rest of the reply comes first.
+      // Yields first, so that the rest of the coordinator's reply is handled before the process starts.
       await pause(0);
       signal.throwIfAborted();
       const cache = compileCache();

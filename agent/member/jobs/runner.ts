@@ -1,8 +1,4 @@
-/**
- * Runs the jobs that the coordinator orders, beside the engine's tasks, and reports them.
- * Spec: JOB-1
- */
-import { join } from "node:path";
+/** Runs the jobs that the coordinator orders, alongside the engine's tasks, and reports on them. Spec: JOB-1 */
 import type { TaskCode } from "#shared/domain/task-codes.ts";
 import type { Logger } from "pino";
 import type { Task } from "#shared/core/member/state.ts";
@@ -18,16 +14,14 @@ import {
 } from "#shared/domain/jobs.ts";
 import { withoutPasswords } from "#shared/domain/secret-text.ts";
 import { withWarning } from "#shared/domain/warnings.ts";
-import { readJsonIfReadable } from "#shared/io/read-file.ts";
-import { zJobRun } from "#shared/protocol/wire.ts";
 import { Refusal } from "../../engine/refusal.ts";
 import { pause } from "../../os/wait.ts";
-import { writeDurably } from "../../os/files.ts";
+import { readRun, storeRun } from "./record.ts";
 
-/** How long a switch waits for a job's sessions to end, which it would take for long transactions. */
+/** How long a switch waits for a job's sessions to end. It would otherwise mistake them for long transactions. */
 const RELEASE_TIMEOUT_MS = 1_000;
 
-/** A task of the engine, or `copy`: that of this server for another host. */
+/** Work that may conflict with a job: an engine task, or `copy`, which sends a copy of this server to another host. */
 export type Rival = Task["kind"] | "copy";
 
 type Findings = Partial<Omit<JobRun, "id" | "state" | "code" | "warnings">>;
@@ -38,17 +32,17 @@ export interface JobTask {
   warn: (text: string) => void;
 }
 
-/** How this host does one kind of job. */
+/** How this host runs one kind of job. */
 export interface Work {
-  /** Ends at once when the signal is aborted. The code of a Refusal becomes that of the run. */
+  /** Must end promptly when the signal is aborted. The code of a thrown Refusal becomes the run's code. */
   run: (task: JobTask) => Promise<Findings>;
-  /** Whether this task ends the job, and keeps one from beginning. */
+  /** Whether this task cancels a running job, and prevents a new one from starting. */
   yieldsTo: (rival: Rival) => boolean;
-  /** Called after a Refusal: terminates its sessions on the server. */
+  /** Terminates the job's sessions on the server. Called after a Refusal. */
   endSessions?: () => Promise<void>;
-  /** Deletes what a failed job has left, also one that died with its agent. */
+  /** Deletes whatever a failed job left behind, including a job that died with its agent. */
   discard?: () => Promise<void>;
-  /** Set if it may as well be repeated. Its run is then not stored, and is reported only while it is ordered. */
+  /** Set if repeating the job is harmless. Its run is then not stored, and is reported only while it is ordered. */
   isRepeatable?: true;
 }
 
@@ -71,14 +65,14 @@ export class JobRunner {
     return runs.length === 0 ? undefined : Object.fromEntries(runs);
   }
 
-  /** `orders`: those of the newest reply. Each job runs once, and only while it is ordered. */
+  /** Applies the orders of the newest reply. Each job runs once, and only while it is ordered. */
   obey(orders: JobOrders = {}): void {
     for (const slot of this.#slots) slot.obey(orders[slot.kind]);
   }
 
   /**
-   * Kills the jobs' programs before `work` begins; their sessions are terminated meanwhile. Only `prepare` waits for that: any
-   * other task must reach the engine at once, or a later fence could overtake it.
+   * Kills the programs of conflicting jobs, and then runs `work` while their sessions are being terminated. Only
+   * `prepare` waits for the sessions. Any other task must reach the engine at once, or a later fence could overtake it.
    * Spec: BACKUP-2
    */
   async giveWayTo<T>(rival: Rival, work: () => Promise<T>): Promise<T> {
@@ -103,14 +97,14 @@ export class JobRunner {
   }
 }
 
-/** The jobs of one kind, one after the other. */
+/** Runs the jobs of one kind, one at a time. */
 class Slot {
   readonly kind: JobKind;
   readonly noun: string;
   readonly work: Work;
   readonly #surroundings: Surroundings;
   run: JobRun | undefined;
-  /** How many tasks are under way beside which no job begins. */
+  /** The number of conflicting tasks in progress. No job starts while there is one. */
   rivals = 0;
   /** Set while the job may have sessions on the server. */
   released: Promise<unknown> | null = null;
@@ -124,7 +118,8 @@ class Slot {
     this.#surroundings = surroundings;
     this.run = work.isRepeatable ? undefined : readRun(surroundings.stateDirectory, kind);
     if (this.run?.state !== "running") return;
-    // Its programs have died with the previous agent. Its sessions and files may be left.
+    // The job's programs died with the previous agent, but its sessions and files may remain, so it is cleaned up as a
+    // failure.
     const interrupted = new Refusal("interrupted", `the agent ended during the ${this.noun}: begin another`);
     void this.#carryOut(this.run, () => Promise.reject(interrupted));
   }
@@ -132,7 +127,7 @@ class Slot {
   obey(id: string | undefined): void {
     if (id === this.run?.id) return;
     this.end("cancelled", "the coordinator has withdrawn the order");
-    // A later reply repeats the order.
+    // Skipping the order is safe, because a later reply repeats it.
     if (this.#ending !== null || this.rivals > 0) return;
     if (this.work.isRepeatable) this.run = undefined;
     if (id === undefined) return;
@@ -162,7 +157,7 @@ class Slot {
       (findings): Partial<JobRun> => ({ detail: "", ...findings, state: "done" }),
       async (error: Error): Promise<Partial<JobRun>> => {
         const wasKilled = error instanceof Refusal;
-        // A server that is down has no sessions.
+        // An error is only logged, because a server that is down has no sessions.
         if (wasKilled) await endSessions?.().catch((why: unknown) => log.debug(String(why)));
         return { state: "failed", code: wasKilled ? error.code : "tool-failed", detail: error.message };
       },
@@ -193,7 +188,10 @@ class Slot {
   }
 }
 
-/** A poll with a longer text, or with a count that is none, would be refused as a whole. */
+/**
+ * Clamps the texts and counts, because the coordinator would reject a whole poll with an overlong text or an invalid
+ * count.
+ */
 function bounded({ label, code, detail, bytes, totalBytes, ...run }: JobRun): JobRun {
   const count = (value: number | null) =>
     value !== null && value >= 0 && value <= Number.MAX_SAFE_INTEGER ? Math.floor(value) : null;
@@ -205,17 +203,4 @@ function bounded({ label, code, detail, bytes, totalBytes, ...run }: JobRun): Jo
     code: code.slice(0, MAX_JOB_TEXT.code),
     detail: detail.slice(0, MAX_JOB_TEXT.detail),
   };
-}
-
-/**
- * Reads this host's newest job of a kind, which is stored so that it survives a restart of the agent.
- * A damaged file counts as none: with its content the coordinator would refuse every poll.
- */
-export function readRun(stateDirectory: string, kind: JobKind): JobRun | undefined {
-  return zJobRun.safeParse(readJsonIfReadable(join(stateDirectory, `${kind}.json`))).data;
-}
-
-/** Throws the system's error. */
-function storeRun(stateDirectory: string, kind: JobKind, run: JobRun): void {
-  writeDurably(join(stateDirectory, `${kind}.json`), JSON.stringify(run));
 }

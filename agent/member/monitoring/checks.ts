@@ -1,4 +1,4 @@
-/** The health checks of load balancers and orchestrators, under Patroni's paths. */
+/** The health check endpoints for load balancers and orchestrators. They use Patroni's paths. */
 import {
   checkAcknowledging,
   checkPrimary,
@@ -17,27 +17,29 @@ export interface HostView {
   state: MemberState;
   clocks: Clocks;
   coordinator: CoordinatorView;
-  /** Since its last reply the coordinator has said that this host was removed or replaced, or has no token. */
+  /**
+   * Whether the coordinator has said, since its last reply, that this host was removed or replaced, or has no token.
+   */
   isBarred: boolean;
   hasServer: boolean;
   connector: ConnectorReport | null;
-  /** How long ago a poll ended last, answered or not. */
+  /** The time since the last poll ended, with or without a reply. */
   polledMsAgo: number;
 }
 
-/** What a request demands of a replica. Of the primary it demands nothing more. */
+/** The conditions that a request sets for a replica. They do not apply to the primary. */
 export interface Demands {
-  /** How much of the primary's log it may lack, in the engine's unit; null for any amount. */
+  /** The maximum replication lag, in the engine's unit. Null means no limit. */
   mostLag: number | null;
-  /** Null for any. Only `streaming` is ever met. */
+  /** The required replication state, or null for any. Only `streaming` can ever match. */
   replicationState: string | null;
-  /** The demanded tags that this host does not have, as `NAME=VALUE`. */
+  /** The requested tags that this host does not have, as `NAME=VALUE`. */
   missingTags: string[];
 }
 
 type Check = (view: HostView, demands: Demands) => Verdict;
 
-/** An agent that works polls more often, also while nobody answers. */
+/** A healthy agent polls more often than this, even while the coordinator is unreachable. */
 const STUCK_MS = 10_000;
 
 const primary: Check = ({ state, clocks }) => checkPrimary(state, clocks);
@@ -52,7 +54,7 @@ const asynchronous: Check = (view, demands) =>
 const replicating: Check = ({ state, coordinator }, { mostLag }) => checkReplicating(state, coordinator, mostLag);
 
 const OF_SERVERS: Record<string, Check> = {
-  // A load balancer that was given no path asks for this one.
+  // A load balancer with no configured path requests this one.
   "/": primary,
   "/primary": primary,
   "/master": primary,
@@ -76,7 +78,7 @@ const OF_SERVERS: Record<string, Check> = {
 
 export const CHECKS = [...Object.keys(OF_SERVERS), "/connector", "/liveness"];
 
-/** The answer to a check; null where there is none of this path. Spec: CHECK-1, CHECK-2 */
+/** Evaluates the check at `path`. Returns null if there is no such check. Spec: CHECK-1, CHECK-2 */
 export function answerCheck(path: string, view: HostView, demands: Demands): Verdict | null {
   if (path === "/liveness") return checkAgent(view);
   if (path === "/connector") return checkConnector(view, ["online", "on-hold"]);
@@ -97,7 +99,7 @@ function both(first: Verdict, second: Verdict | null): Verdict {
   return first.isOk ? (second ?? first) : first;
 }
 
-/** Null if they are met. */
+/** Returns null if the tags match and no replication state is required. */
 function checkDemands({ state, coordinator }: HostView, { missingTags, replicationState }: Demands): Verdict | null {
   if (missingTags.length > 0)
     return { isOk: false, code: "tag-missing", detail: `monitoring.tags of this host lacks ${missingTags.join(",")}` };

@@ -1,4 +1,7 @@
-/** The agent's own metrics. They continue while the coordinator is away. docs/operate/monitoring.md lists them. */
+/**
+ * The agent's own metrics, which stay available while the coordinator is unreachable. docs/operate/monitoring.md lists
+ * them.
+ */
 import { logLag, writingLeftMs } from "#shared/core/member/health-checks.ts";
 import { forecastSamples } from "#shared/domain/cut-forecast.ts";
 import { CUT_REASONS, type SessionMoves } from "#shared/domain/kept-sessions.ts";
@@ -12,11 +15,11 @@ import type { PollOutcome } from "../coordinator/failures.ts";
 import type { ProcessFigures } from "../processes.ts";
 
 export interface MeasuredHost extends HostView {
-  /** How many polls ended in each way since the agent started. */
+  /** The number of polls by outcome since the agent started. */
   polls: Record<PollOutcome["kind"], number>;
-  /** With `keep_sessions`: what has become of sessions in all switches since the agent started. */
+  /** With `keep_sessions`: the sessions moved and cut in all switches since the agent started. */
   moves?: Pick<SessionMoves, "moved" | "cut"> | null | undefined;
-  /** What a connector that ends TLS shows. */
+  /** The certificate of a connector that terminates TLS. */
   identity?: ConnectorIdentity | undefined;
   processes?: ProcessFigures[] | undefined;
 }
@@ -31,7 +34,7 @@ export const METRICS: readonly Metric<MeasuredHost>[] = [
   own("gauge", "server_up", "Whether the server answers its agent.", ({ state, hasServer }) =>
     hasServer ? [{ value: Number(state.live.view.report.state === "running") }] : [],
   ),
-  // An engine whose log counts something else has metrics of other names.
+  // Engines measure their logs in different units, and the unit is part of the metric's name.
   ...LOG_UNITS.flatMap((unit) => [
     own(
       "gauge",
@@ -147,7 +150,7 @@ function byProcess(read: (figures: ProcessFigures) => number | null): (view: Mea
   return ({ processes = [] }) => processes.map((each) => ({ labels: { process: each.name }, value: read(each) }));
 }
 
-/** With the labels that say whose it is. */
+/** Defines an `interrex_agent_` metric with the `dataservice` and `host` labels. */
 function own(
   type: Metric<MeasuredHost>["type"],
   name: string,

@@ -1,4 +1,4 @@
-/** Answers load balancers and Prometheus on the port that `[monitoring]` of the configuration names. */
+/** Serves load balancers and Prometheus on the port that is configured in `[monitoring]`. */
 import type { Logger } from "pino";
 import type { AgentShell } from "#shared/core/shell/shell.ts";
 import type { ConnectorReport, OwnDatasource } from "#shared/domain/messages.ts";
@@ -14,7 +14,7 @@ import type { PollOutcome } from "../coordinator/failures.ts";
 export interface MonitoringOptions {
   host: string;
   port: number;
-  /** `NAME=VALUE`, with commas between. */
+  /** A comma-separated list of `NAME=VALUE`. */
   tags?: string | undefined;
   hasServer: boolean;
   connectorReport: () => ConnectorReport | null;
@@ -24,11 +24,14 @@ export interface MonitoringOptions {
   log: Pick<Logger, "info" | "error">;
 }
 
-/** What is asked of the agent's shell. */
+/** What monitoring reads from the agent's shell. */
 export type ShellView = Pick<AgentShell, "state" | "isStopped">;
 
 const LISTEN_AGAIN_MS = 10_000;
-/** Patroni's. Its `mode` chooses between received and applied lag: here it is always the applied, which is never less. */
+/**
+ * Patroni's query parameters. Its `mode` chooses between received and applied lag. This always uses the applied lag,
+ * which is never the smaller one.
+ */
 const PARAMETERS = ["lag", "replication_state", "mode"];
 const TAG = "tag_";
 
@@ -39,7 +42,7 @@ export class Monitoring {
   #isClosed = false;
   #isBarred = false;
   #datasource: OwnDatasource | null = null;
-  /** When the coordinator answered last, and when a poll ended last, on the clock that continues in a machine that sleeps. */
+  /** When the coordinator last replied, and when the last poll ended, on the boot clock. */
   #answeredBootMs: number | null = null;
   #polledBootMs = bootNowMs();
   readonly #polls: MeasuredHost["polls"] = { reply: 0, problem: 0, unreachable: 0 };
@@ -48,11 +51,10 @@ export class Monitoring {
     this.#options = options;
   }
 
-  /** A poll has ended. */
   recordPoll(outcome: PollOutcome): void {
     this.#polledBootMs = bootNowMs();
     this.#polls[outcome.kind] += 1;
-    // `unauthorized` does not count: a coordinator with a wrong secret says that to all hosts.
+    // `unauthorized` does not count, because a coordinator with a wrong secret returns that to every host.
     if (outcome.kind === "problem" && ["host-barred", "host-replaced"].includes(outcome.code)) this.#isBarred = true;
     if (outcome.kind !== "reply") return;
     this.#isBarred = false;
@@ -61,8 +63,8 @@ export class Monitoring {
   }
 
   /**
-   * Listens as soon as the port is free. While it is taken, the agent logs that and continues: if it ended, its server would be taken
-   * out of service.
+   * Listens as soon as the port is free. While the port is taken, the agent logs that and keeps running, because
+   * exiting would take its server out of service.
    */
   async open(shell: ShellView): Promise<void> {
     const { host, port, log } = this.#options;
@@ -134,13 +136,13 @@ export class Monitoring {
   }
 }
 
-/** What a lag must be, for whoever wrote something else. */
+/** Describes a valid `lag`, for the error message about an invalid one. */
 export const LAG_FORMS: Record<LogUnit, string> = {
   bytes: "size: write it as 10MB, or in bytes",
   transactions: "number: write how many transactions of the primary may be missing, such as 1000",
 };
 
-/** In the unit; null when the text is no such lag. */
+/** Returns the lag in `unit`, or null if the text is not a valid lag. */
 export function parseLag(text: string, unit: LogUnit): number | null {
   return VALUE_TYPES[unit === "bytes" ? "size" : "count"].parse(text);
 }

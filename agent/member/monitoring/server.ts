@@ -1,4 +1,4 @@
-/** The listener for load balancers and Prometheus. No request changes anything. */
+/** The HTTP server for load balancers and Prometheus. All of its endpoints are read-only. */
 import { createServer, type IncomingMessage, type Server, type ServerResponse } from "node:http";
 import type { AddressInfo } from "node:net";
 
@@ -8,12 +8,12 @@ export interface Response {
   body: string;
 }
 
-/** `path` is in lower case and without a slash at its end. */
+/** `path` is lower case and has no trailing slash. */
 export type Answer = (path: string, query: URLSearchParams) => Response;
 
 const MAX_CONNECTIONS = 128;
 const REQUEST_TIMEOUT_MS = 2_000;
-/** Longer than the usual interval of checks and scrapes: each then finds its connection open. */
+/** Longer than the usual interval of checks and scrapes, so that they can reuse their connection. */
 const IDLE_TIMEOUT_MS = 75_000;
 const METHODS = ["GET", "HEAD", "OPTIONS"];
 
@@ -24,14 +24,14 @@ export async function listen(address: { host: string; port: number }, answer: An
       requestTimeout: REQUEST_TIMEOUT_MS,
       headersTimeout: REQUEST_TIMEOUT_MS,
       keepAliveTimeout: IDLE_TIMEOUT_MS,
-      // The checks of HAProxy name no host.
+      // HAProxy's checks send no Host header.
       requireHostHeader: false,
     },
     (request, response) => respond(request, response, answer),
   );
   server.maxConnections = MAX_CONNECTIONS;
   await new Promise<void>((resolve, reject) => {
-    // Also later: an error that nobody listens for would end the agent.
+    // This listener stays after startup, because an unhandled error event would end the agent.
     server.on("error", reject);
     server.listen(address.port, address.host, resolve);
   });
@@ -55,7 +55,7 @@ export class MonitoringServer {
 
 function respond(request: IncomingMessage, response: ServerResponse, answer: Answer): void {
   const { method = "", url = "" } = request;
-  // No request of ours has a body: none is read, and its connection is not used again.
+  // No endpoint takes a body. A body is never read, so its connection is not reused.
   const hasBody = request.headers["content-length"] !== undefined || request.headers["transfer-encoding"] !== undefined;
   const [target = "", query = ""] = url.split("?", 2);
   const path = target.toLowerCase().replace(/\/+$/, "") || "/";

@@ -1,10 +1,10 @@
 /**
- * The peers that this agent can reach, on disk. Without this file an agent that restarts while the coordinator is away
- * knows no peers, and a primary without its peers' promises stops when its lease ends.
+ * Stores the addresses of this agent's peers on disk. Without this file, an agent that restarts during a coordinator
+ * outage knows no peers, and a primary without its peers' promises stops when its lease ends.
  *
- * This file decides nothing. Whom a primary must ask is its electorate, which is in its state file, and a peer's
- * answer counts only with a MAC over the question. So an old address costs one question. A damaged or missing file is
- * ignored, and written again with the next reply.
+ * Safety does not depend on this file. The members that a primary must ask are its electorate, which is in its state
+ * file, and a peer's response counts only with a MAC over the request. So a stale address costs only one failed
+ * request. A damaged or missing file is ignored, and rewritten after the next reply.
  */
 import { join } from "node:path";
 import * as z from "zod";
@@ -13,7 +13,7 @@ import { readIfExists } from "#shared/io/read-file.ts";
 import { zEndpoint, zName } from "#shared/protocol/wire.ts";
 import { writeDurably } from "../../os/files.ts";
 
-/** Beyond this number, the oldest hosts that no reply names any more are dropped. */
+/** Beyond this number, the oldest hosts that replies no longer name are dropped. */
 const MAX_PEERS = 256;
 
 const zPort = z.int().min(1).max(65_535);
@@ -21,9 +21,9 @@ const zBook = z.strictObject({
   format: z.literal(1),
   /** The key with which the dataservice's agents authenticate each other. */
   key: z.string().min(1).max(128),
-  /** The port on which this agent listened: the others look for it there. */
+  /** The port on which this agent listened, and where its peers expect it. */
   port: zPort.nullable(),
-  /** Those that the newest reply names come first. */
+  /** The peers named in the newest reply come first. */
   peers: z.array(z.strictObject({ host: zName, endpoint: zEndpoint })).max(MAX_PEERS),
   /** The member that the newest route for writers named. */
   writers: zName.nullable(),
@@ -31,7 +31,7 @@ const zBook = z.strictObject({
 
 export type Acquaintance = Omit<z.infer<typeof zBook>, "format">;
 
-/** Stores what the peer channel has learnt. */
+/** Stores what the peer channel has learned. */
 export interface AddressBookPort {
   read: () => Acquaintance | null;
   keep: (known: Acquaintance) => void;
@@ -47,7 +47,9 @@ export class AddressBook implements AddressBookPort {
     this.#onTrouble = onTrouble;
   }
 
-  /** What was stored; null if there is nothing, or if it cannot be used, which is reported. Never throws. */
+  /**
+   * Returns the stored data, or null if there is none or it is unusable. An unusable file is reported. Never throws.
+   */
   read(): Acquaintance | null {
     try {
       const text = readIfExists(this.#path);
@@ -63,13 +65,13 @@ export class AddressBook implements AddressBookPort {
   }
 
   /**
-   * Stores what has changed, whole and durably. What cannot be written is reported and counts in memory. Never throws.
-   * Spec: NET-3
+   * Writes the file atomically and durably if anything has changed. A failed write is reported, and the data still
+   * applies in memory. Never throws. Spec: NET-3
    */
   keep(known: Acquaintance): void {
     const text = textOf(known);
     if (text === this.#kept) return;
-    // A failed write is not repeated before something changes: only a restart in an outage depends on it.
+    // A failed write is not retried until something changes, because only a restart during an outage needs the file.
     this.#kept = text;
     try {
       writeDurably(this.#path, text);
@@ -84,7 +86,7 @@ function textOf(known: Acquaintance): string {
   return `${JSON.stringify({ format: 1, ...known })}\n`;
 }
 
-/** The peers that a reply names, and after them all that were known before. */
+/** Returns the peers named in a reply, followed by the other known peers. */
 export function withNewest(named: readonly Peer[], known: readonly Peer[]): Peer[] {
   const newest = new Set(named.map(({ host }) => host));
   return [...named, ...known.filter(({ host }) => !newest.has(host))].slice(0, MAX_PEERS);

@@ -1,6 +1,6 @@
 /**
- * Requests to a peer whose answer counts. The answer carries a MAC over itself and over this very request. So an answer
- * from a host that has taken over the address since, or to an earlier request, proves nothing.
+ * Signed requests to a peer whose response must be trusted. The response carries a MAC over itself and over this exact
+ * request. So a response from a host that has since taken over the address, or to an earlier request, is rejected.
  */
 import { type Agent, type ClientRequest, request } from "node:http";
 import type { Endpoint } from "#shared/domain/messages.ts";
@@ -10,7 +10,7 @@ import { ANSWER_HEADER, isAnswerSigned, readClaim, sign, SIGNATURE_HEADER } from
 
 const MAX_ANSWER_BYTES = 65_536;
 
-/** The sender and the receiver of a request, where the receiver listens, and the key that both hold. */
+/** The sender and the receiver of a request, the receiver's endpoint, and their shared key. */
 export interface Addressed {
   from: string;
   to: string;
@@ -18,14 +18,14 @@ export interface Addressed {
   key: string;
 }
 
-/** The request for a tunnel. It names no address: only the peer knows where its coordinator is. */
+/** The request for a tunnel. It names no real address, because the peer connects only to its own coordinator. */
 export const TUNNEL = { method: "CONNECT", path: "coordinator:0" } as const;
 
 export interface Asking {
   agent: Agent;
   timeoutMs: number;
   signal?: AbortSignal | undefined;
-  /** The longest answer; a longer one counts as none. */
+  /** The size limit for the response. A larger one is treated as a failure. */
   maxBytes?: number;
 }
 
@@ -35,7 +35,7 @@ export interface Question {
   body: string;
 }
 
-/** A kept connection turned out to be closed at the other end. */
+/** A keep-alive connection turned out to be closed at the other end. */
 export class StaleConnection extends Error {}
 
 /** The headers of a signed request. */
@@ -47,7 +47,7 @@ export function headersOf({ from, to, key }: Addressed, { method, path, body }: 
   };
 }
 
-/** Rejects when the peer is not reached within `timeoutMs`, or the answer is not authentic. Spec: NET-2 */
+/** Rejects if the peer does not respond within `timeoutMs`, or its response is not authentic. Spec: NET-2 */
 export function askPeer(
   peer: Addressed,
   question: Question,
@@ -78,7 +78,10 @@ export function askPeer(
   });
 }
 
-/** Ends a request whose whole answer has not come after `ms`. An `AbortSignal` would double the processor time of a request. */
+/**
+ * Aborts a request whose complete response has not arrived after `ms`. An `AbortSignal` would double a request's CPU
+ * time.
+ */
 export function giveUpAfter(outgoing: ClientRequest, ms: number, reject: (error: Error) => void): void {
   const timer = setTimeout(() => {
     reject(new DOMException("no whole answer in time", "TimeoutError"));
@@ -87,8 +90,11 @@ export function giveUpAfter(outgoing: ClientRequest, ms: number, reject: (error:
   outgoing.once("close", () => clearTimeout(timer));
 }
 
-/** Not every end of a connection raises an error, and a caller that waits for this request sends no other. */
+/**
+ * Rejects when the connection closes. A connection can end without an error event, and a caller that waits for this
+ * request sends no other.
+ */
 export function settleAtTheEnd(outgoing: ClientRequest, reject: (error: Error) => void): void {
-  // An answer that has just arrived whole is reported in this turn.
+  // Deferred, so that a response that has just arrived completely resolves first.
   outgoing.once("close", () => setImmediate(() => reject(new Error("the connection was closed without an answer"))));
 }

@@ -1,4 +1,7 @@
-/** This agent on the peer channel: what it has learnt of the others, how it answers them, and what it asks them. */
+/**
+ * This agent's end of the peer channel: what it knows about its peers, how it serves their requests, and the requests
+ * that it sends them.
+ */
 import type { LookupFunction, Socket } from "node:net";
 import type {
   Endpoint,
@@ -28,14 +31,17 @@ import { LONGEST_ANSWER_BYTES, TAIL, type TailRequest } from "./tail.ts";
 import { Carrier, type Destination } from "./tunnel.ts";
 import { pause, repeat } from "../../os/wait.ts";
 
-/** However many nudges arrive, the agent polls for them no more often than this. */
+/** The minimum interval between polls that are triggered by nudges. */
 const NUDGE_SPACING_MS = 20;
-/** A promise is asked for again sooner; an answer that takes longer counts from its own request. */
+/**
+ * A promise is requested again before this expires. A slow response is still valid, counted from when its own request
+ * was sent.
+ */
 const ASK_TIMEOUT_MS = 1_000;
 const ROUTE_TIMEOUT_MS = 500;
-/** After this share of its time, a peer that has not sent a tail is asked whether it is there. */
+/** After this fraction of the timeout, a peer that has not sent the tail yet is checked for liveness. */
 const HELLO_SHARE = 0.1;
-/** Through how many peers a poll goes at once. */
+/** The number of peers through which one poll is tunnelled in parallel. */
 const MAX_TUNNELS = 3;
 
 export interface PeerChannelOptions {
@@ -44,31 +50,31 @@ export interface PeerChannelOptions {
   host: string;
   /** 0 lets the system choose. */
   port: number;
-  /** Where the others reach this agent, if not at the address that it listens on. */
+  /** The address at which peers reach this agent, if it differs from the listening address. */
   reachedAt?: string | undefined;
   /** A peer hints that something has happened. */
   onNudge: () => void;
   onFailure: (peer: string, error: Error) => void;
-  /** Answers what peers may ask besides; without it this agent promises, proves and gives nothing. */
+  /** Handlers for the other peer requests. Without them, this agent gives no promises, routes or tails. */
   handlers?: Partial<Omit<PeerHandlers, "onNudge">>;
-  /** Makes copies of this host's server; null, or without it, this agent gives none. */
+  /** Makes copies of this host's server. If it is null or absent, this agent serves no copies. */
   copySource?: CopySource | null;
-  /** The same for its configuration. */
+  /** Reads the server's configuration for joining hosts. If it is null or absent, this agent serves none. */
   configuration?: ConfigurationSource | null;
-  /** The peers to which a connection is kept open before it is needed; by default none. */
+  /** The peers to which a connection is kept open in advance. The default is none. */
   staysConnectedTo?: "all" | "primary";
-  /** This agent's coordinator, to which it carries the polls of peers; without it, it carries none. */
+  /** This agent's coordinator, to which it relays its peers' polls. Without it, no polls are relayed. */
   coordinator?: () => Destination;
-  /** Accepted beside the key of the newest reply, while that is being replaced. */
+  /** Keys that are accepted besides that of the newest reply, during a key rotation. */
   otherKeys?: () => readonly string[];
-  /** Stores what was learnt for the next start; without it a start knows no peers. */
+  /** Stores the peers for the next start. Without it, a restarted agent knows no peers. */
   book?: AddressBookPort;
   /** Resolves the name of a peer or of the coordinator; the system's resolver by default. */
   lookup?: LookupFunction;
 }
 
 interface Learnt {
-  /** The peers that the newest reply names. A coordinator that has just started has heard few. */
+  /** The peers that the newest reply names. A coordinator that has just started knows only a few. */
   peers: readonly Peer[];
   /** The last known address of each peer, the newest first. */
   known: readonly Peer[];
@@ -77,7 +83,7 @@ interface Learnt {
   writers: string | null;
 }
 
-/** A way to the coordinator through a peer. */
+/** Opens a tunnel to the coordinator through a peer. */
 export type Detour = (signal: AbortSignal) => Promise<Socket>;
 
 const NO_HANDLERS: Omit<PeerHandlers, "onNudge"> = {
@@ -143,7 +149,7 @@ export class PeerChannel {
       carry,
       configuration: options.configuration,
     };
-    // The others look for this agent at its old port until a coordinator tells them another.
+    // Tries the previous port first, because peers keep using it until a coordinator tells them another.
     const before = port === 0 ? (kept?.port ?? null) : null;
     const server = await (before === null
       ? listenToPeers({ host, port }, listening)
@@ -167,7 +173,7 @@ export class PeerChannel {
     }
     const { known, key, writers } = learnt;
     if (key !== null) this.#book?.keep({ key, port: this.endpoint.port, peers: [...known], writers });
-    // What the reply asks for comes first.
+    // Deferred, so that the reply's orders are handled first.
     if (this.#staysConnectedTo) setImmediate(() => this.#stayConnected());
   }
 
@@ -182,13 +188,13 @@ export class PeerChannel {
     return this.#learnt.writers;
   }
 
-  /** Sends a nudge to those of these hosts that are known. Nothing waits for it. */
+  /** Sends a nudge to each of these hosts that is known. Nothing waits for it. */
   nudge(hosts: readonly string[]): void {
     const called = this.#learnt.peers.filter(({ host }) => hosts.includes(host));
     this.#sender.nudge(called.flatMap(({ host }) => this.#addressOf(host) ?? []));
   }
 
-  /** Asks each of these members for a promise. `onPromise` is called for each that is given, and only then. */
+  /** Asks each of these members for a promise. `onPromise` is called only for promises that are given. */
   askPromises(
     of: readonly string[],
     request: PromiseRequest,
@@ -208,27 +214,26 @@ export class PeerChannel {
     }
   }
 
-  /** An agent before protocol version 5 rejects `asker`, and is asked again for an ordinary promise. */
+  /** An agent older than protocol version 5 rejects `asker`, so it is asked again for an ordinary promise. */
   async #askPromise(to: string, request: PromiseRequest): Promise<{ status: number; body: string }> {
     const answer = await this.#ask(to, { ...PROMISE, body: JSON.stringify(request) }, ASK_TIMEOUT_MS);
     const { asker, ...ordinary } = request;
     return answer.status === 400 && asker !== undefined ? this.#askPromise(to, ordinary) : answer;
   }
 
-  /** The route that the agent of `member` proves for its own reign; null when it proves none. */
+  /** Asks the agent of `member` for the route to its own reign. Returns null if it proves none. */
   askRoute(member: string): Promise<Route | null> {
     return this.#wordOf(member, { ...ROUTE, body: "" }, readRoute);
   }
 
-  /** Where the server of `member` may be read from, according to its own agent; null when it may not. */
+  /** Asks the agent of `member` for the address at which its server may be read. Returns null if it may not be read. */
   askReader(member: string, question: ReaderQuestion): Promise<Upstream | null> {
     return this.#wordOf(member, { ...READER, body: JSON.stringify(question) }, readReader);
   }
 
   /**
-   * Asks a peer for a piece of its dead server's log. Rejects when the peer has been silent for `withinMs`. One that answers
-   * other requests meanwhile is still reading, and has `BUSY_TIMES` as long.
-   * Spec: PEER-2, CHOOSE-10
+   * Fetches a piece of the log of a peer's dead server. Rejects when the peer has been silent for `withinMs`. A peer
+   * that responds to other requests meanwhile is still reading, and gets `BUSY_TIMES` as long. Spec: PEER-2, CHOOSE-10
    */
   async fetchTail({ host: to, endpoint }: Peer, wanted: TailRequest, withinMs: number): Promise<Buffer> {
     const { key } = this.#learnt;
@@ -245,7 +250,7 @@ export class PeerChannel {
     return Buffer.from(body, "base64");
   }
 
-  /** Rejects when a peer has answered nothing for `ms`, or the signal is aborted. */
+  /** Rejects when the peer has not responded to any request for `ms`, or when the signal is aborted. */
   async #untilSilent(peer: Addressed, ms: number, signal: AbortSignal): Promise<never> {
     const deadline = new Deadline(ms);
     await pause(ms * HELLO_SHARE, { signal });
@@ -258,14 +263,14 @@ export class PeerChannel {
     throw signal.reason;
   }
 
-  /** Has the agent of `member` send a copy of its server. Spec: PEER-5 */
+  /** Fetches a copy of the server of `member` from its agent. Spec: PEER-5 */
   async fetchCopy(member: string, request: CopyRequest): Promise<void> {
     const addressed = this.#addressOf(member);
     if (!addressed) throw new Error(`no address of the agent of '${member}' is known: check [peer] in its agent.toml`);
     await fetchCopy(addressed, request, this.#lookup);
   }
 
-  /** Ways to the coordinator through other agents. */
+  /** Returns tunnels to the coordinator through other agents. */
   detours(): Detour[] {
     return this.#reachable(this.#learnt.known)
       .slice(0, MAX_TUNNELS)
@@ -275,7 +280,7 @@ export class PeerChannel {
       });
   }
 
-  /** What a member's agent says of itself; null without an answer in time. */
+  /** Queries a member's agent about its own server. Returns null on a refusal, an error or a timeout. */
   async #wordOf<T>(member: string, question: Question, read: (body: string) => T | null): Promise<T | null> {
     try {
       const { status, body } = await this.#ask(member, question, ROUTE_TIMEOUT_MS);

@@ -1,7 +1,6 @@
 /**
- * A server's configuration, on its way from its agent to a host that joins. As for a copy, both ends prove that they know the
- * password of replicas, because hosts with only a connector hold the peer key as well.
- * Spec: PEER-6
+ * Transfers a server's configuration from its agent to a joining host. As with a copy, both ends prove that they know
+ * the replication password, because connector-only hosts also hold the peer key. Spec: PEER-6
  */
 import { type IncomingMessage, request, type ServerResponse } from "node:http";
 import { TLSSocket } from "node:tls";
@@ -17,13 +16,13 @@ export const CONFIGURATION = { method: "POST", path: "/configuration" } as const
 
 const PROOF_HEADER = "interrex-proof";
 const CONNECT_TIMEOUT_MS = 10_000;
-/** The source looks into every database. */
+/** This is long because the source inspects every database. */
 const ANSWER_TIMEOUT_MS = 120_000;
 const MAX_ANSWER_BYTES = 64 * 2 ** 20;
 
 const zQuestion = z.object({ user: z.string(), proof: z.string() });
 
-/** Answers an authentic request. Never rejects. */
+/** Handles an authenticated request. Never rejects. */
 export async function giveConfiguration(
   source: ConfigurationSource | null | undefined,
   body: string,
@@ -45,7 +44,7 @@ export async function giveConfiguration(
   }
 }
 
-/** Null if the agent is too old to give it. Rejects with words for people. */
+/** Returns null if the peer's agent is too old to support this. Rejects with a message for the operator. */
 export async function fetchConfiguration(
   peer: Addressed,
   { user, password }: { user: string; password: string },

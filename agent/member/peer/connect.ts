@@ -1,7 +1,6 @@
 /**
- * Opens connections to peers. Each is encrypted, unless the peer has just proved that it is too old for that. A failed
- * handshake proves nothing, because anybody on the wire can cause one.
- * Spec: PEER-4
+ * Opens connections to peers. Each uses TLS, unless the peer has just proved that it is too old for that. A failed
+ * handshake alone is no reason to fall back, because anybody on the network path can cause one. Spec: PEER-4
  */
 import { randomUUID } from "node:crypto";
 import { once } from "node:events";
@@ -14,12 +13,12 @@ import { secure } from "./tls.ts";
 export const CONNECT_TIMEOUT_MS = 3_000;
 
 export interface Connecting {
-  /** Ends the attempt. It has no effect on a connection that was returned. */
+  /** Aborts the attempt. It has no effect once the connection has been returned. */
   signal: AbortSignal;
   lookup?: LookupFunction | undefined;
 }
 
-/** A `TLSSocket`, or a plain one to an agent of protocol version 1 or 2. */
+/** Returns a `TLSSocket`, or a plain socket for an agent of protocol version 1 or 2. */
 export async function connectTo(peer: Addressed, connecting: Connecting): Promise<Socket> {
   const socket = await dial(peer, connecting);
   try {
@@ -34,7 +33,7 @@ export async function connectTo(peer: Addressed, connecting: Connecting): Promis
   }
 }
 
-/** Only an agent that does not know this request signs a 404 for it. The request holds nothing worth reading. */
+/** Only an agent too old to know `HELLO` signs a 404 for it. The request contains nothing confidential. */
 export async function isTooOld(peer: Addressed, agent: Agent, signal?: AbortSignal): Promise<boolean> {
   const asking = { agent, timeoutMs: CONNECT_TIMEOUT_MS, signal };
   const { status } = await askPeer(peer, { ...HELLO, body: randomUUID() }, asking);
@@ -43,7 +42,7 @@ export async function isTooOld(peer: Addressed, agent: Agent, signal?: AbortSign
 
 async function dial({ endpoint }: Addressed, { signal, lookup }: Connecting): Promise<Socket> {
   const socket = connect({ ...endpoint, lookup, noDelay: true });
-  // Whoever uses the connection learns of its end by `close`.
+  // The connection's user learns of a failure from the `close` event.
   socket.on("error", () => {});
   await closedOnAbort(socket, signal, once(socket, "connect", { signal }));
   return socket;
@@ -60,7 +59,7 @@ async function closedOnAbort<T>(socket: Socket, signal: AbortSignal, work: Promi
   }
 }
 
-/** A connection to the coordinator through a peer, which passes the bytes on without reading them. */
+/** Opens a connection to the coordinator through a peer, which relays the bytes without reading them. */
 export async function tunnelThrough(peer: Addressed, connecting: Connecting): Promise<Socket> {
   const connection = await connectTo(peer, connecting);
   const { signal } = connecting;

@@ -1,9 +1,8 @@
 /**
- * A copy of a server, on its way from its agent to another host: one long answer on a TLS connection of its own. Hosts with
- * only a connector hold the peer key as well, so both ends also prove that they know the replication account's password.
- * While the asker waits for its turn it gets `102 Processing`. Trailers say whether the copy is whole, and what the
- * tool has warned of.
- * Spec: PEER-5
+ * Transfers a copy of a server from its agent to another host, as one long HTTP response on a dedicated TLS connection.
+ * Connector-only hosts also hold the peer key, so both ends additionally prove that they know the replication account's
+ * password. While the requester waits for its turn, it receives `102 Processing`. Trailers say whether the copy is
+ * complete, and carry the tool's warnings. Spec: PEER-5
  */
 import { createHmac, timingSafeEqual } from "node:crypto";
 import { type IncomingMessage, request, type ServerResponse } from "node:http";
@@ -16,12 +15,12 @@ import { type Addressed, headersOf } from "./asking.ts";
 import { connectTo } from "./connect.ts";
 
 export const COPY = { method: "POST", path: "/copy" } as const;
-/** Whether a copy would be whole. Agents of version 0.3 do not know it. */
+/** Asks whether a copy would be complete. Agents of version 0.3 do not support this request. */
 export const COPY_QUESTION = { method: "POST", path: "/copy-question" } as const;
 
 const PROOF_HEADER = "interrex-copy-proof";
 const SIZE_HEADER = "interrex-copy-bytes";
-/** A header or a trailer: why there is no copy, or `WHOLE`. */
+/** A header or trailer with the reason why there is no copy, or `COMPLETE`. */
 const OUTCOME = "interrex-copy-outcome";
 const WARNINGS = "interrex-copy-warnings";
 const WHOLE = "whole";
@@ -31,10 +30,13 @@ const CONNECT_TIMEOUT_MS = 10_000;
 const QUESTION_TIMEOUT_MS = 30_000;
 const HEARTBEAT_MS = 2_000;
 const KEEPALIVE_MS = 10_000;
-/** How long an asker may take no byte. A backup blocks the server's commits near its end, and others wait for their turn. */
+/**
+ * How long the requester may go without reading. A backup blocks the server's commits near its end, and other
+ * requesters are waiting.
+ */
 const STALL_TIMEOUT_MS = 20_000;
 
-/** Holds only on this connection, so whoever sits between two connections cannot pass it on. */
+/** The proof is bound to this TLS connection, so a man in the middle cannot replay it on another one. */
 export function proofOf(role: "asker" | "source", password: string, socket: TLSSocket): string {
   const binding = socket.exportKeyingMaterial(32, "EXPERIMENTAL interrex copy", Buffer.from(role));
   return createHmac("sha256", password).update(binding).digest("base64url");
@@ -49,7 +51,7 @@ function messageOf(error: unknown): string {
   return error instanceof Error ? error.message : String(error);
 }
 
-/** Gives copies, one at a time: a server makes no two backups at once. */
+/** Serves copies one at a time, because a server cannot run two backups at once. */
 export class CopyGiver {
   readonly #source: CopySource | null;
   #last: Promise<unknown> = Promise.resolve();
@@ -58,7 +60,7 @@ export class CopyGiver {
     this.#source = source;
   }
 
-  /** Answers an authentic request, whose body is the asker's proof. Never rejects. */
+  /** Handles an authenticated request, whose body is the requester's password proof. Never rejects. */
   async give({ from, body }: { from: string; body: string }, response: ServerResponse): Promise<void> {
     const gone = new AbortController();
     response.once("close", () => gone.abort());
@@ -79,7 +81,10 @@ export class CopyGiver {
     response.end();
   }
 
-  /** Answers an authentic `COPY_QUESTION`. Never rejects: a server that cannot be asked is no reason to refuse. */
+  /**
+   * Handles an authenticated `COPY_PRECHECK`. Never rejects, because a failure to query the server is no reason to
+   * refuse.
+   */
   async answer(response: ServerResponse): Promise<void> {
     const isPrivate = response.socket instanceof TLSSocket;
     const obstacle = isPrivate ? await this.#source?.obstacle().catch(() => null) : null;
@@ -122,7 +127,7 @@ async function send(
   return source.write(from, response, signal).finally(() => clearInterval(watch));
 }
 
-/** Rejects, with a sentence for people, unless the copy has arrived whole. */
+/** Rejects with a message for the operator unless the copy has arrived completely. */
 export async function fetchCopy(peer: Addressed, wanted: CopyRequest, lookup?: LookupFunction): Promise<void> {
   if (wanted.into === null) return askAboutCopy(peer, wanted, lookup);
   const { password, into, signal, onWait, onBytes, onWarning } = wanted;

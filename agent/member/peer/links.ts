@@ -1,4 +1,6 @@
-/** The connections that an agent keeps to its peers, so that no request of a failover waits for a handshake. */
+/**
+ * The keep-alive connections from an agent to its peers, so that no request during a failover waits for a handshake.
+ */
 import { Agent } from "node:http";
 import type { LookupFunction, Socket } from "node:net";
 import { TLSSocket } from "node:tls";
@@ -7,16 +9,16 @@ import { Deadline } from "../../os/deadline.ts";
 import { type Addressed, askPeer, type Question, StaleConnection } from "./asking.ts";
 import { CONNECT_TIMEOUT_MS, connectTo, isTooOld } from "./connect.ts";
 
-/** A request that needs a new connection has this many times its timeout: TCP and TLS take two round trips before its own. */
+/** The timeout is multiplied by this on a new connection, because TCP and TLS add two round trips. */
 const NEW_CONNECTION_TIMES = 3;
-/** How often a kept connection is used at least: firewalls forget idle ones, and so does the peer. */
+/** An idle connection is used at least this often, because firewalls and the peer drop idle ones. */
 const REFRESH_MS = 30_000;
-/** After an attempt to connect that has failed, this pause doubles up to `REFRESH_MS`. */
+/** The pause after a failed connection attempt. It doubles up to `REFRESH_MS`. */
 const FIRST_PAUSE_MS = 500;
 
 interface Limits {
   timeoutMs: number;
-  /** Whether the timeout also holds for a request that needs a new connection. */
+  /** Whether the timeout applies unchanged even if the request needs a new connection. */
   isStrict?: boolean;
   maxBytes?: number;
 }
@@ -30,7 +32,7 @@ export class Links {
     this.#lookup = lookup;
   }
 
-  /** As `askPeer`. No request does harm when it is repeated, so one that meets a stale connection is. */
+  /** Like `requestPeer`, but retries on a stale connection. That is safe because every peer request may be repeated. */
   async ask(peer: Addressed, question: Question, { timeoutMs, isStrict = false, ...limits }: Limits) {
     const link = this.#linkTo(peer);
     const deadline = new Deadline(timeoutMs * (isStrict || link.hasIdle ? 1 : NEW_CONNECTION_TIMES));
@@ -115,7 +117,8 @@ class Link extends Agent {
     this.#pauseMs = Math.min(2 * this.#pauseMs, REFRESH_MS);
     const isOld = await isTooOld(this.#peer, this).catch(() => null);
     if (isOld !== null) this.#pauseMs = FIRST_PAUSE_MS;
-    // An upgrade of the peer ends its plain connections, unless somebody on the wire keeps them open.
+    // Plain connections are closed unless the peer is still too old for TLS. An upgrade normally ends them, but an
+    // attacker on the path could keep them open.
     if (isOld !== true) for (const socket of this.#open) if (!(socket instanceof TLSSocket)) socket.destroy();
   }
 

@@ -5,7 +5,7 @@ import { zPromiseRequest, zReaderQuestion, zUpstream, zRoute } from "#shared/pro
 import { TAIL, type TailRequest, zTailRequest } from "./tail.ts";
 import { readJson } from "../../os/json.ts";
 
-/** An authentic request. */
+/** A request that has been authenticated. */
 export interface PeerRequest {
   method: string;
   path: string;
@@ -19,21 +19,24 @@ export interface PeerAnswer {
   body?: string;
 }
 
-/** What peers' requests can do in this agent. */
+/** The actions that peers' requests can trigger in this agent. */
 export interface PeerHandlers {
   /** Poll at once: something may have happened. */
   onNudge: () => void;
   /** Resolves once the promise is stored or refused. Rejects if it cannot be stored. */
   onPromise: (request: PromiseRequest) => Promise<string | { extraMs: number } | null>;
-  /** Where this host's server may be written to, and for how long that is certain; null when it may not. */
+  /**
+   * Returns the route for writing to this host's server, with how long it is guaranteed. Null if the server may not be
+   * written to.
+   */
   route: (asker: string) => Route | null;
-  /** Where this host's server may be read from; null when it may not. */
+  /** Returns the address for reading from this host's server, or null if it may not be read. */
   readable: (question: ReaderQuestion) => Upstream | null;
-  /** A piece of this host's log; null when it may not be read out. */
+  /** Returns a piece of this host's log, or null if the log may not be handed out. */
   giveTail: (wanted: TailRequest) => Promise<Buffer | null>;
 }
 
-/** Answers a request, which must be authentic. */
+/** Dispatches a request, which must already be authenticated. */
 export async function answerPeer(request: PeerRequest, handlers: PeerHandlers): Promise<PeerAnswer> {
   if (request.method !== "POST") return { status: 404 };
   switch (request.path) {
@@ -54,14 +57,14 @@ export async function answerPeer(request: PeerRequest, handlers: PeerHandlers): 
   }
 }
 
-/** Does nothing. Its answer shows that this agent encrypts: older ones do not know it. */
+/** A no-op. Its response shows that this agent supports TLS, because older agents do not know this path. */
 export const HELLO = { method: "POST", path: "/hello" } as const;
 
 export const NUDGE = { method: "POST", path: "/nudge", body: "" } as const;
 
 export async function answerNudge({ onNudge }: Pick<PeerHandlers, "onNudge">): Promise<PeerAnswer> {
   onNudge();
-  // A poll that is ready leaves first: clients may wait for that, and nobody waits for this answer.
+  // Lets a pending poll go out first, because clients may be waiting for that poll and nobody waits for this response.
   await setImmediate();
   return { status: 204 };
 }
@@ -70,7 +73,7 @@ export const PROMISE = { method: "POST", path: "/promise" } as const;
 
 export async function answerPromise({ from, body }: PeerRequest, { onPromise }: PeerHandlers): Promise<PeerAnswer> {
   const request = readJson(body, zPromiseRequest);
-  // A member asks only for itself.
+  // A member may request a promise only for itself.
   if (!request || request.holder !== from) return { status: 400 };
   const answer = await onPromise(request);
   if (typeof answer === "string") return { status: 409, body: JSON.stringify({ refusal: answer }) };
@@ -90,7 +93,7 @@ export function answerReader(
   return target ? { status: 200, body: JSON.stringify(target) } : { status: 404 };
 }
 
-/** The server in an answer; null when it names none. */
+/** Parses the server's address from a response. Returns null if the body is invalid. */
 export function readReader(body: string): Upstream | null {
   return readJson(body, zUpstream);
 }
@@ -103,7 +106,7 @@ export function answerRoute({ from }: Pick<PeerRequest, "from">, { route }: Pick
   return known ? { status: 200, body: JSON.stringify(known) } : { status: 404 };
 }
 
-/** The route in an answer; null when there is none. */
+/** Parses the route from a response. Returns null if the body is invalid. */
 export function readRoute(body: string): Route | null {
   return readJson(body, zRoute);
 }

@@ -5,13 +5,13 @@ import { NUDGE } from "./requests.ts";
 
 const TIMEOUT_MS = 300;
 
-/** A nudge did not reach its peer; for a log at its lowest level. */
+/** Called when a nudge did not reach its peer. Meant for debug logging. */
 type OnFailure = (peer: string, error: Error) => void;
 
 export class PeerSender {
   readonly #links: Links;
   readonly #onFailure: OnFailure;
-  /** The peers to which a nudge is under way, each with the one that must follow it. */
+  /** The peers with a nudge in flight, each mapped to the follow-up nudge to send next, if any. */
   readonly #underWay = new Map<string, Addressed | null>();
 
   constructor(links: Links, onFailure: OnFailure) {
@@ -19,7 +19,9 @@ export class PeerSender {
     this.#onFailure = onFailure;
   }
 
-  /** Sends a nudge to each. All that are wanted while one is under way to a peer become a single one after it. */
+  /**
+   * Sends a nudge to each peer. Nudges that are requested while one is in flight are merged into a single follow-up.
+   */
   nudge(peers: readonly Addressed[]): void {
     for (const addressed of peers) {
       const { to } = addressed;

@@ -1,4 +1,4 @@
-/** The listening side of the peer channel. A request that is not authentic learns nothing and changes nothing. */
+/** The listening side of the peer channel. An unauthenticated request learns nothing and changes nothing. */
 import { createServer, type IncomingMessage, type Server, type ServerResponse } from "node:http";
 import type { AddressInfo, Socket } from "node:net";
 import { TLSSocket } from "node:tls";
@@ -20,13 +20,13 @@ const CHECK_EVERY_MS = 1_000;
 export interface PeerServerOptions {
   /** This host's name: requests for other hosts are refused. */
   self: string;
-  /** That of the newest reply comes first. Empty before the first reply. */
+  /** The accepted peer keys, that of the newest reply first. Empty before the first reply. */
   keys: () => readonly string[];
   nowWallMs: () => number;
   handlers: PeerHandlers;
   copies: CopyGiver;
   configuration?: ConfigurationSource | null | undefined;
-  /** Connects an authentic peer to the coordinator. */
+  /** Connects an authenticated peer to the coordinator. */
   carry: (asker: Socket, head: Buffer) => void;
 }
 
@@ -46,7 +46,7 @@ export async function listenToPeers(
     (request, response) => receive(request, response, options),
   );
   server.maxConnections = MAX_CONNECTIONS;
-  // The server's own listener gets a connection only when it is known what is spoken on it.
+  // The HTTP server's own listener gets a connection only once it is known whether that uses TLS.
   const [serveHttp] = server.listeners("connection") as [(socket: Socket) => void];
   const serve = (socket: Socket): void => serveHttp.call(server, socket);
   server.removeAllListeners("connection");
@@ -65,7 +65,10 @@ export async function listenToPeers(
   return { port: (server.address() as AddressInfo).port, close: () => close(server, sockets) };
 }
 
-/** Node's server forgets a connection that became a tunnel, but still waits for its end. Spec: PEER-3 */
+/**
+ * Node's server stops tracking a connection that became a tunnel, but still waits for it to end, so all sockets are
+ * destroyed here. Spec: PEER-3
+ */
 function close(server: Server, sockets: ReadonlySet<Socket>): Promise<void> {
   return new Promise((resolve) => {
     server.close(() => resolve());
@@ -73,7 +76,7 @@ function close(server: Server, sockets: ReadonlySet<Socket>): Promise<void> {
   });
 }
 
-/** Nobody without the key can repeat a request inside TLS, so there the hosts' clocks need not agree. Spec: PEER-1 */
+/** Inside TLS nobody without the key can replay a request, so there the hosts' clocks need not agree. Spec: PEER-1 */
 function isCurrent(claim: Claim, { socket }: IncomingMessage, { self, nowWallMs }: PeerServerOptions): boolean {
   return socket instanceof TLSSocket ? claim.to === self : isTimely(claim, self, nowWallMs());
 }

@@ -1,12 +1,12 @@
 /**
- * Authenticates the peer channel: a MAC over everything that counts, with the key that all agents of a dataservice
- * share. It proves that an agent of this dataservice wrote the request for this receiver, and when by its own clock. It
- * does not prove that the request is new. So a request must do no harm when repeated, or carry a number of its own.
+ * Authenticates the peer channel with a MAC over all relevant fields, using the key that all agents of a dataservice
+ * share. The MAC proves that an agent of this dataservice wrote the request for this receiver, and when by its own
+ * clock. It does not prevent replays, so every request must be harmless when repeated, or carry its own number.
  */
 import { createHmac, timingSafeEqual } from "node:crypto";
 
 export const SIGNATURE_HEADER = "interrex-peer";
-/** On an answer: the MAC of the agent that gave it. */
+/** The response header with the responding agent's MAC. */
 export const ANSWER_HEADER = "interrex-peer-answer";
 /** How far the clocks of two hosts may be apart on a connection without TLS. */
 export const TOLERANCE_MS = 60_000;
@@ -21,7 +21,7 @@ export interface Signed {
   body: string;
 }
 
-/** The value of the header. */
+/** Returns the value for `SIGNATURE_HEADER`. */
 export function sign(key: string, signed: Signed): string {
   const { from, to, atWallMs } = signed;
   return `v1 ${from} ${to} ${atWallMs} ${macOf(key, signed).toString("base64url")}`;
@@ -29,7 +29,7 @@ export function sign(key: string, signed: Signed): string {
 
 export type Claim = Pick<Signed, "from" | "to" | "atWallMs"> & { mac: string };
 
-/** What a header claims; null when it has another form. It proves nothing yet. */
+/** Parses a signature header without verifying it. Returns null if it is malformed. */
 export function readClaim(header: string | string[] | undefined): Claim | null {
   if (typeof header !== "string") return null;
   const match = /^v1 ([a-z0-9.-]{1,63}) ([a-z0-9.-]{1,63}) (\d{1,15}) ([A-Za-z0-9_-]{43})$/.exec(header);
@@ -43,19 +43,19 @@ export function isTimely({ to, atWallMs }: Claim, self: string, nowWallMs: numbe
   return to === self && Math.abs(nowWallMs - atWallMs) <= TOLERANCE_MS;
 }
 
-/** Whether a holder of the key has signed exactly this. Takes the same time for every wrong MAC. Spec: PEER-1 */
+/** Whether a holder of the key has signed exactly this request. The comparison takes constant time. Spec: PEER-1 */
 export function isSigned(key: string, claim: Claim, request: Pick<Signed, "method" | "path" | "body">): boolean {
   const { from, to, atWallMs } = claim;
   return timingSafeEqual(macOf(key, { ...request, from, to, atWallMs }), Buffer.from(claim.mac, "base64url"));
 }
 
-/** The value of an answer's header; `askedMac` is the MAC of the request that it answers. */
+/** Returns the value for `RESPONSE_SIGNATURE_HEADER`. `requestMac` is the MAC of the request that it responds to. */
 export function signAnswer(key: string, askedMac: string, { status, body }: { status: number; body: string }): string {
   const signed = JSON.stringify(["interrex-peer-answer-1", askedMac, status, body]);
   return createHmac("sha256", key).update(signed).digest("base64url");
 }
 
-/** Whether a holder of the key gave exactly this answer to exactly that request. Spec: NET-2 */
+/** Whether a holder of the key sent exactly this response to exactly that request. Spec: NET-2 */
 export function isAnswerSigned(
   key: string,
   askedMac: string,

@@ -1,7 +1,7 @@
 /**
- * The end of a dead primary's log, on its way from its agent to the successor's: raw bytes of the segments, piece by
- * piece. It is only read, and only from a server that is dead and whose epoch is released. The answer is signed,
- * because it goes into a server's log.
+ * Transfers the tail of a dead primary's log from its agent to the successor's, as raw segment bytes in pieces. The log
+ * is only read, and only from a dead server whose epoch is released. The response is signed, because it is written into
+ * the successor's log.
  */
 import * as z from "zod";
 import type { LogPoint } from "#shared/domain/messages.ts";
@@ -10,20 +10,20 @@ import type { Lsn } from "#shared/domain/position.ts";
 export const TAIL = { method: "POST", path: "/tail" } as const;
 
 const LONGEST_PIECE_BYTES = 4 * 1_024 * 1_024;
-/** A piece travels in base64. */
+/** A piece is sent as base64. */
 export const LONGEST_ANSWER_BYTES = Math.ceil(LONGEST_PIECE_BYTES / 3) * 4;
 
 const zLsn = z.string().regex(/^[0-9A-Fa-f]{1,8}\/[0-9A-Fa-f]{1,8}$/);
 export const zTailRequest = z.strictObject({
   epoch: z.int().min(1),
-  /** The point up to which the log is wanted in all. */
+  /** The end point of the whole transfer. */
   until: z.strictObject({ timeline: z.int().min(1), lsn: zLsn }),
   from: zLsn,
   bytes: z.int().min(1).max(LONGEST_PIECE_BYTES),
   offset: z.int().min(0).optional(),
 });
 
-/** Asks for one piece. */
+/** A request for one piece. */
 export interface TailRequest {
   epoch: number;
   until: LogPoint;

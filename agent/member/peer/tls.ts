@@ -1,13 +1,16 @@
 /**
- * Encrypts the peer channel: TLS 1.3 with a pre-shared key that is derived from the peer key, so there are no certificates
- * to issue or renew. Each connection also makes an ephemeral key exchange: a peer key that is stolen later opens no recording.
- * Spec: PEER-4
+ * Encrypts the peer channel with TLS 1.3 and a pre-shared key derived from the peer key, so there are no certificates
+ * to issue or renew. Each connection also does an ephemeral key exchange, so a peer key that is stolen later cannot
+ * decrypt recorded traffic. Spec: PEER-4
  */
 import { createHmac } from "node:crypto";
 import type { Socket } from "node:net";
 import { connect, createSecureContext, createServer, type SecureContext, type TLSSocket } from "node:tls";
 
-/** OpenSSL takes a pre-shared key only for a cipher with SHA-256. With one curve on both sides no handshake needs a second try. */
+/**
+ * OpenSSL accepts a pre-shared key only with a SHA-256 cipher. Using one curve on both sides avoids a
+ * HelloRetryRequest.
+ */
 const PROTOCOL = { minVersion: "TLSv1.3", ciphers: "TLS_AES_128_GCM_SHA256", ecdhCurve: "prime256v1" } as const;
 /** The first byte of a TLS handshake. No HTTP request begins with it. */
 const HANDSHAKE = 0x16;
@@ -20,14 +23,16 @@ function sharedKey(peerKey: string, listener: string): Buffer {
     .digest();
 }
 
-/** Says which of two keys a connection uses. Agents of earlier versions neither send nor read that. */
+/**
+ * The PSK identity, which says which key a connection uses during a rotation. Older agents neither send nor read it.
+ */
 function identityOf(peerKey: string): string {
   return `interrex ${createHmac("sha256", peerKey).update("interrex-peer-identity-1").digest("hex").slice(0, 16)}`;
 }
 
 /** Rejects, and closes the connection, unless the other end has proved that it holds the key for `to`. */
 export function secure(socket: Socket, { to, key }: { to: string; key: string }): Promise<TLSSocket> {
-  // No authority is trusted: a certificate must not take the key's place.
+  // No CA is trusted, so that a certificate can never substitute for the key.
   clientContext ??= createSecureContext({ ...PROTOCOL, ca: [] });
   const secured = connect({
     socket,
@@ -50,13 +55,13 @@ export interface Accepting {
   self: string;
   /** The key in use comes first. */
   keys: () => readonly string[];
-  /** For the first byte and the whole handshake, however slowly they trickle in. */
+  /** The total time allowed for the first byte and the whole handshake, however slowly they arrive. */
   timeoutMs: number;
-  /** Takes a connection on which HTTP follows, encrypted or not. */
+  /** Receives a connection that is ready for HTTP, encrypted or not. */
   serve: (socket: Socket) => void;
 }
 
-/** Returns the listener for new connections. It tells TLS from the plain HTTP of older agents by the first byte. */
+/** Returns the listener for new connections. It distinguishes TLS from older agents' plain HTTP by the first byte. */
 export function acceptBoth({ self, keys, timeoutMs, serve }: Accepting): (socket: Socket) => void {
   const pskCallback = (_: TLSSocket, identity: string): Buffer | null => {
     const held = keys().find((key) => identityOf(key) === identity) ?? keys()[0];
@@ -88,7 +93,7 @@ export function acceptBoth({ self, keys, timeoutMs, serve }: Accepting): (socket
   };
 }
 
-/** All that a connection and the TLS on top of it have in common. */
+/** Identifies a connection by its addresses, which are all that a raw socket and its TLS socket share. */
 function addressOf({ remoteAddress, remotePort, localAddress }: Socket): string {
   return `${remoteAddress} ${remotePort} ${localAddress}`;
 }

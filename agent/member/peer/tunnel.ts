@@ -1,6 +1,6 @@
 /**
- * Carries a peer's poll to the coordinator. That is the one which this agent polls itself, never one
- * that the request names. The bytes are passed on unchanged, in both directions, for as long as one poll may take.
+ * Relays a peer's poll to the coordinator that this agent polls itself, never to one that the request names. Bytes are
+ * forwarded unchanged in both directions, for as long as one poll may take.
  */
 import type { LookupFunction, Socket } from "node:net";
 import { dial, type Destination } from "#shared/net/dial.ts";
@@ -8,13 +8,13 @@ import { wayTo } from "#shared/net/way.ts";
 
 export type { Destination };
 
-/** One poll and its answer are far smaller. */
+/** A poll and its reply are far smaller than this. */
 const MAX_BYTES = 4_194_304;
 const LIFE_MS = 5_000;
-/** How many polls are carried at one time. */
+/** The limit on concurrent tunnels. */
 const MAX_CARRIED = 16;
 
-/** `configured`: the key `proxy`. */
+/** `configured` is the value of `proxy` in agent.toml. */
 export function destinationOf(coordinator: string, configured?: string): Destination {
   const { host, port, proxy } = wayTo(coordinator, { proxy: configured });
   return { host, port, proxy };
@@ -30,7 +30,7 @@ export class Carrier {
     this.#lookup = lookup;
   }
 
-  /** Connects the asking peer to the coordinator. Spec: ALONE-5 */
+  /** Connects the requesting peer to the coordinator. Spec: ALONE-5 */
   carry(asker: Socket, head: Buffer): void {
     if (this.#carried.size >= MAX_CARRIED) return refuseTunnel(asker, "503 busy");
     this.#carried.add(asker);

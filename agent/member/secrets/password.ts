@@ -1,6 +1,6 @@
 /**
- * Changes the password with which replicas log in. A server knows only one, so the members know both: each keeps that one in its
- * file which the primary accepts. That also holds after a failover to a replica that had not received the change.
+ * Rotates the replication password. A server knows only one password, so the members know both, and each keeps the one
+ * that the primary accepts in its file. That also works after a failover to a replica that had not received the change.
  * Spec: TOKEN-7
  */
 import type { Logger } from "pino";
@@ -11,16 +11,21 @@ import { Deadline } from "../../os/deadline.ts";
 import { repeat, until } from "../../os/wait.ts";
 
 const LOOK_EVERY_MS = 500;
-/** After a rotation, for a server that is stopped or has not replayed it yet. */
+/**
+ * The longest pause between checks after a rotation, for a server that is stopped or has not replayed the change yet.
+ */
 const LONGEST_PAUSE_MS = 30_000;
-/** Streams are ended one after the other, so that synchronous commits always have a replica. A stranger's does not return. */
+/**
+ * Replication streams are terminated one at a time, so that synchronous commits always have a replica. The waits are
+ * limited because a non-member's stream will not reconnect.
+ */
 const STREAM_MS = { each: 5_000, all: 20_000, look: 100 };
 
 interface PasswordOptions {
   login: ReplicationLogin;
-  /** As the last reply has named it. */
+  /** The primary's endpoint according to the last reply. */
   primary: () => Endpoint | null;
-  /** As far as is known before the first look. */
+  /** The initial value, used until the server has been checked. */
   hasOwnLogin: boolean;
   onNews: () => void;
   log: Pick<Logger, "info">;
@@ -49,7 +54,10 @@ export class PasswordChange {
     });
   }
 
-  /** What is not done yet. Nobody waits for what a member makes up for after a rotation. */
+  /**
+   * Describes what is still pending. After the rotation has ended this is null, because nobody waits for a member that
+   * is catching up.
+   */
   get waits(): string | null {
     return this.#order.former === undefined ? null : this.#waits;
   }
@@ -77,11 +85,11 @@ export class PasswordChange {
     if (isInUse && accepted !== null && !login.isStored(accepted) && !this.#end.signal.aborted)
       await login.store(accepted);
     if (accepted !== wanted) {
-      // The operator has changed it since.
+      // The rotation is over and the primary has another password, so the operator has changed it since.
       if (former === undefined && server?.isWritable) return this.#finish();
       return "no primary accepts the new password yet: `rex ls` says whether there is one";
     }
-    // A stopped server lets nobody in, and gets the password with the log.
+    // A stopped server accepts no logins, and will get the password through replication.
     if (server === null) return null;
     if (!server.hasPassword) {
       this.#isPassedOn = false;
@@ -96,26 +104,29 @@ export class PasswordChange {
     return this.#finish();
   }
 
-  /** During a rotation a failover can still undo the change. */
+  /** Checking continues while the rotation lasts, because a failover can still undo the change. */
   #finish(): null {
     if (this.#order.former === undefined) this.stop();
     return null;
   }
 
-  /** The password that the primary has; null if that is neither, or is not known. */
+  /** Returns the password that the primary accepts, or null if it accepts neither or that is unknown. */
   async #accepted(server: Awaited<ReturnType<ReplicationLogin["look"]>>): Promise<string | null> {
     const { login } = this.#options;
     const { wanted, former } = this.#order;
     const primary = server?.isWritable ? null : this.#options.primary();
     const isAccepted = primary && (await login.isAcceptedAt(primary, wanted));
-    // Where the primary cannot be asked, this server's log says what it has.
+    // If the primary cannot be reached, this server's replicated password shows what the primary has.
     if (isAccepted ?? server?.hasPassword) return wanted;
     return primary && isAccepted === false && former !== undefined && (await login.isAcceptedAt(primary, former))
       ? former
       : null;
   }
 
-  /** A session stays open when its password is changed, and nothing says with which it began. */
+  /**
+   * Terminates all of the account's sessions. A session survives a password change, and nothing shows which password it
+   * used.
+   */
   async #endSessions(): Promise<void> {
     const { login } = this.#options;
     const { signal } = this.#end;

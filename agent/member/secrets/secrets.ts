@@ -9,13 +9,13 @@ import { inForce, rotatedFile, withToken, writeBack, writeRotated } from "../../
 import { PasswordChange } from "./password.ts";
 
 interface SecretsOptions {
-  /** Its token, its CA and `rotated` are changed in place, for everybody who asks the coordinator. */
+  /** Its token, CA and `rotated` are modified in place, so that every client of the coordinator sees them. */
   config: AgentConfig;
   /** Null on a host without a server. */
   login: ReplicationLogin | null;
   /** Null unless the connector's certificate is from the dataservice's CA. */
   renewCertificate: (() => Promise<void>) | null;
-  /** The coordinator is to be reached with another token or CA. */
+  /** Called when the token or the CA for the coordinator has changed. */
   onCredentials: () => void;
   onNews: () => void;
   ending: AbortSignal;
@@ -35,12 +35,12 @@ export class Secrets {
     options.ending.addEventListener("abort", () => this.#password?.stop());
   }
 
-  /** Nothing is reported before a reply has ordered anything. */
+  /** Adds the rotation's status to a poll. Nothing is added until a reply has carried an order. */
   reportIn(poll: Poll): Poll {
     if (this.#revision === null) return poll;
     const waits = this.#unstored ?? this.#connector.waits ?? this.#password?.waits ?? null;
     const secrets: SecretsReport = {
-      // An order that could not be stored must come again.
+      // The revision is not confirmed while the order is unfinished, so that the coordinator sends it again.
       revision: this.#unstored === null && this.#connector.waits === null ? this.#revision : "unfinished",
       ...(waits !== null && { waits: waits.slice(0, MAX_SECRETS_WAIT_CHARS) }),
       ...(this.#password?.hasOwnLogin && { hasOwnLogin: true }),
@@ -59,15 +59,16 @@ export class Secrets {
     this.#revision = order.revision;
     this.#password?.stop();
     const primary = () => this.#primary;
-    // The poll that confirms the last stage is sent before the next look at the server.
+    // The value is carried over, because the poll that confirms the last stage is sent before the server is checked
+    // again.
     const hasOwnLogin = this.#password?.hasOwnLogin ?? false;
     this.#password =
       login && order.password ? new PasswordChange(order.password, { login, primary, hasOwnLogin, onNews, log }) : null;
-    // The reply is taken in first.
+    // Deferred, so that the rest of the reply is handled first.
     setImmediate(onNews);
   }
 
-  /** Nothing is used before it is on disk: the coordinator then ends the old one. */
+  /** A new secret is used only once it is on disk, because the coordinator then revokes the old one. */
   #store({ token, trust, peerKeys }: SecretsOrder): void {
     const { config, onCredentials, log } = this.#options;
     const rotated = {

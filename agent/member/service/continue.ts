@@ -1,4 +1,7 @@
-/** How `rex agent continue` reaches the running agent: one order and one answer, as JSON. Spec: ALONE-9 */
+/**
+ * How `rex agent continue` reaches the running agent: one JSON request and one JSON response over a Unix socket.
+ * Spec: ALONE-9
+ */
 import { createServer, type Socket } from "node:net";
 import type { Logger } from "pino";
 import * as z from "zod";
@@ -10,7 +13,7 @@ import { readJson } from "../../os/json.ts";
 import { connectIn, listenIn } from "../../os/private-socket.ts";
 
 export const AGENT_SOCKET = "agent.sock";
-/** Longer than asking the members and a promotion. */
+/** Long enough to query the members and complete a promotion. */
 const ANSWER_TIMEOUT_MS = 40_000;
 
 /** Listens until the process ends. */
@@ -30,7 +33,7 @@ export function listenToOperator(stateDirectory: string, shell: AgentShell, log:
   }
 }
 
-/** Rejects if the configuration cannot be read, or the agent does not answer. */
+/** Rejects if the configuration cannot be read, or the agent does not respond. */
 export async function continueMain(configPath: string, without: string[]): Promise<ContinueAnswer> {
   const { server, state_directory: stateDirectory } = readConfig(configPath);
   if (!server || server.watch_only) return { ok: false, code: "not-the-primary", members: [] };

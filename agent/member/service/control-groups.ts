@@ -1,6 +1,7 @@
 /**
- * Moves what the agent has started out of its own unit: the server into the server's service, the guardian and the connector into scopes.
- * That happens after the start, and nothing depends on it. docs/internals/decisions/0033 gives the reasons.
+ * Moves the processes that the agent has started out of its own systemd unit: the server into the server's service, and
+ * the guardian and the connector into scopes. This happens after they have started, and nothing depends on it.
+ * docs/internals/decisions/0033 gives the reasons.
  */
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
@@ -11,22 +12,24 @@ import { OrderFiles } from "./order.ts";
 import { askProgram, outputOf } from "../../os/programs.ts";
 
 export const AGENT_UNIT = "interrex-agent.service";
-/** Drop-ins are read in the order of their names, and the last word counts. */
+/** Drop-ins are read in name order, and the last setting wins. */
 export const DROP_IN = "zz-interrex.conf";
-/** The clients of a failover go first. */
+/** The move is delayed so that it does not compete with clients during a failover. */
 const DELAY_MS = 200;
 const CALL_MS = 5_000;
 const LIST_JOBS_MS = 2_000;
 const MANAGER = ["org.freedesktop.systemd1", "/org/freedesktop/systemd1", "org.freedesktop.systemd1.Manager"];
 
-/** Returns what is to be told each state of the server. It does nothing unless the agent runs in its usual unit. */
+/**
+ * Returns a callback to call with each state of the server. It does nothing unless the agent runs in its usual unit.
+ */
 export function keepUnitTidy(server: ServerConfig, stateDirectory: string, log: Logger): (state: string) => void {
   if (unitOf(process.pid) !== AGENT_UNIT) return () => {};
   const failed = (error: unknown) => log.debug({ error: String(error) }, "systemd was not told of the server");
   const tidy = async (state: string): Promise<void> => {
     const mayRevive = state === "running" && new OrderFiles(stateDirectory).order !== "stop";
     if (mayRevive && server.unit !== undefined) await revive(server.unit).catch(failed);
-    // A second round takes the children that were born during the first.
+    // A second round catches the children that were forked during the first.
     for (let round = 0; round < 2; round += 1)
       await move(serverProcesses(server.data_directory), { unit: server.unit, scope: "server" });
     const guardian = Number(readFileSync(join(stateDirectory, "guardian.pid"), "utf8"));
@@ -40,7 +43,7 @@ export function keepUnitTidy(server: ServerConfig, stateDirectory: string, log: 
   };
 }
 
-/** Only root may. A router's connector stays in the unit, whose restart spares it. */
+/** Only root can do this. A router's connector stays in the agent's unit, whose restart leaves it running. */
 export function moveToScope(pid: number, scope: string, log: Logger): void {
   if (process.getuid?.() !== 0) return;
   move([pid], { unit: undefined, scope }).catch((error: unknown) =>
@@ -48,7 +51,10 @@ export function moveToScope(pid: number, scope: string, log: Logger): void {
   );
 }
 
-/** Whether systemd is stopping this agent's unit or restarting it. Both send the same signal. Null if that is not known. */
+/**
+ * Returns whether systemd is stopping or restarting this agent's unit, which the signal does not show. Returns null if
+ * that is unknown.
+ */
 export async function unitJob(): Promise<"stop" | "restart" | null> {
   const unit = unitOf(process.pid);
   if (unit === null) return null;
@@ -58,12 +64,12 @@ export async function unitJob(): Promise<"stop" | "restart" | null> {
   return (["stop", "restart"] as const).find((job) => words.includes(job)) ?? null;
 }
 
-/** A unit whose start has failed would neither reload nor stop the server that the agent has started since. */
+/** Starts a failed unit, which would otherwise neither reload nor stop the server that the agent has started since. */
 async function revive(unit: string): Promise<void> {
   const systemctl = (...words: string[]) =>
     outputOf({ file: "systemctl", args: [...words, unit] }, { timeoutMs: CALL_MS });
   const stdout = await systemctl("show", "--property=ActiveState,DropInPaths");
-  // Without the drop-in it would start a second server.
+  // Without the drop-in, the unit would start a second server.
   if (/^ActiveState=failed$/m.test(stdout) && stdout.includes(DROP_IN)) await systemctl("start");
 }
 
@@ -72,7 +78,8 @@ async function move(all: number[], { unit, scope }: { unit: string | undefined; 
   if (pids.length === 0) return;
   const list = [String(pids.length), ...pids];
   const name = `interrex-${scope}-${Math.min(...all)}.scope`;
-  // The host's shutdown must not end it before its time. A delegated unit is not stopped when one process is out of memory.
+  // Without default dependencies, the host's shutdown does not stop the scope too early. With delegation, the scope is
+  // not stopped when one process is OOM-killed.
   const properties = ["PIDs", "au", ...list, "DefaultDependencies", "b", "0", "Delegate", "b", "1"];
   const toScope = () =>
     call("StartTransientUnit", "ssa(sv)a(sa(sv))", name, "fail", "4", ...properties, "TasksMax", "t", NO_LIMIT, "0");

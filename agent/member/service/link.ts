@@ -1,11 +1,14 @@
-/** The agent's side of `systemctl stop` and `start`: it passes the order on to the coordinator, and answers it. */
+/**
+ * The agent's side of `systemctl stop` and `start` for the server. It passes the order to the coordinator, and
+ * acknowledges it to the unit.
+ */
 import { mkdirSync, watch, type FSWatcher } from "node:fs";
 import type { Logger } from "pino";
 import type { HostOrder, Poll } from "#shared/domain/messages.ts";
 import { OrderFiles } from "./order.ts";
 import type { PollOutcome } from "../coordinator/failures.ts";
 
-/** After so many polls in a row without a reply no switch is to be expected. */
+/** After this many consecutive polls without a reply, no switch can be expected, and the server may stop. */
 const UNANSWERED_POLLS = 3;
 
 export class ServiceLink {
@@ -14,7 +17,10 @@ export class ServiceLink {
   #watcher: FSWatcher | null = null;
   #unanswered = 0;
 
-  /** `onOrder`: there may be a new one. Where that cannot be watched, the next poll finds it. */
+  /**
+   * `onOrder` is called when there may be a new order. If the directory cannot be watched, the next poll finds the
+   * order.
+   */
   constructor(stateDirectory: string, log: Logger, onOrder: () => void) {
     this.#files = new OrderFiles(stateDirectory);
     this.#log = log;
@@ -31,7 +37,9 @@ export class ServiceLink {
     return this.#files.order;
   }
 
-  /** `isStarting`: a start is under way, whose process the unit might not find yet. Spec: SERVICE-1 */
+  /**
+   * `isStarting` means that a server start is in progress, whose process the unit might not find yet. Spec: SERVICE-1
+   */
   hear({ hostOrder: order, server }: Poll, outcome: PollOutcome, isStarting: boolean): void {
     this.#unanswered = order === undefined || outcome.kind === "reply" ? 0 : this.#unanswered + 1;
     if (order === undefined) return;

@@ -1,6 +1,7 @@
 /**
- * How the server's service unit and the agent talk: two small files in the state directory. The unit writes its order, and
- * the agent copies it into the answer once the server may stop, or has started. An order ends with its boot.
+ * How the server's service unit and the agent communicate: two small files in the state directory. The unit writes its
+ * order, and the agent copies it into the `answer` file once the server may stop, or has started. An order is valid
+ * only until the next boot.
  */
 import { mkdirSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
@@ -25,7 +26,7 @@ export class OrderFiles {
     return (["stop", "start"] as const).find((order) => text === this.#textOf(order));
   }
 
-  /** Also in an earlier boot. */
+  /** Whether the last order was `stop`, even if it was given in an earlier boot. */
   get wasStopped(): boolean {
     return readOrEmpty(this.#order).startsWith("stop ");
   }
@@ -34,7 +35,7 @@ export class OrderFiles {
     return readOrEmpty(this.#answer) === this.#textOf(order);
   }
 
-  /** Throws the system's error, as `answer` does. */
+  /** Throws the system error if a write fails, as `answer` does. */
   give(order: HostOrder): void {
     if (this.order === order) return;
     mkdirSync(this.directory, { recursive: true, mode: 0o700 });

@@ -1,4 +1,4 @@
-/** Has the coordinator give the primary's agent a lease that outlasts its restart. Spec: LEASE-11 */
+/** Asks the coordinator for a lease that outlasts a restart of the primary's agent. Spec: LEASE-11 */
 import { remainingMs } from "#shared/core/member/lease.ts";
 import type { AgentShell } from "#shared/core/shell/shell.ts";
 import { RESTART_LEASE_MS } from "#shared/domain/short-lease.ts";
@@ -8,14 +8,17 @@ import { Deadline } from "../../os/deadline.ts";
 import { until } from "../../os/wait.ts";
 import { announce } from "../coordinator/announce.ts";
 
-/** A lease is extended when a third of it is used. */
+/** A lease is extended when a third of it is used, so a long lease always has about this much left. */
 export const LONG_LEASE_MS = (RESTART_LEASE_MS * 2) / 3;
-/** systemd kills an agent that has not ended after 10 s. */
+/** systemd kills an agent that has not exited after 10 s. */
 const PROLONG_MS = 5_000;
 const ASK_EVERY_MS = 1_000;
 const LOOK_EVERY_MS = 50;
 
-/** For the running agent, which keeps polling meanwhile. Returns why it has only an ordinary lease; null if it needs no other. */
+/**
+ * Called in the running agent, which keeps polling meanwhile. Returns null once the lease is long enough or no long
+ * lease is needed, and otherwise the reason for the failure.
+ */
 export async function prolongLease(config: AgentConfig, shell: AgentShell): Promise<string | null> {
   const isEnough = (): boolean => {
     const { phase, durable, live } = shell.state;
@@ -24,7 +27,8 @@ export async function prolongLease(config: AgentConfig, shell: AgentShell): Prom
   };
   if (isEnough()) return null;
   const deadline = new Deadline(PROLONG_MS);
-  // The coordinator forgets an announcement if it restarts, or has not heard this agent's start yet.
+  // The announcement is repeated, because the coordinator forgets it if it restarts, or has not seen this agent's start
+  // yet.
   while (!deadline.isOver) {
     const why = await announce(config, "restart", Math.ceil(deadline.remainingMs));
     if (why !== null) return why;

@@ -1,4 +1,4 @@
-/** What the running agent has read from its files. Setup compares that with their present content. */
+/** Records which configuration the running agent has loaded, so that setup can compare it with the current files. */
 import { createHash } from "node:crypto";
 import { rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
@@ -6,15 +6,15 @@ import { readJsonIfReadable } from "#shared/io/read-file.ts";
 import { ConfigError, parseConfig, readText, type AgentConfig } from "../../config/config.ts";
 
 export const LOADED_FILE = "loaded.json";
-/** Setup waits so long for a new connector. */
+/** How long setup waits for a new connector. */
 export const IN_EFFECT_TIMEOUT_MS = 10_000;
 
-/** The file and the token are kept as digests. */
+/** The configuration file and the token are stored as digests. */
 interface Loaded {
   pid: number;
   file: string;
   token: string;
-  /** Whether its connector, if it has one, has replaced that of the earlier configuration. */
+  /** Whether the agent's connector, if it has one, has replaced the connector of the previous configuration. */
   isInEffect?: true;
 }
 
@@ -38,11 +38,14 @@ function writeNote(stateDirectory: string, loaded: Loaded): void {
     rmSync(path, { force: true });
     writeFileSync(path, JSON.stringify(loaded), { mode: 0o600, flag: "wx" });
   } catch {
-    // Usually the disk is full. Setup then goes by the files' times.
+    // Usually the disk is full. Setup then falls back to the files' modification times.
   }
 }
 
-/** Whether the agent `pid` runs with today's content of `file` and its token. Null if it has left no note, like those before 0.5.0. */
+/**
+ * Whether the agent `pid` runs with the current content of `file` and its current token. Returns null if the agent left
+ * no record, as those before 0.5.0 do not write one.
+ */
 export function hasLoaded(stateDirectory: string, pid: number, file: string): boolean | null {
   const loaded = readNote(stateDirectory);
   if (loaded?.pid !== pid) return null;

@@ -1,13 +1,14 @@
-/** Tells a host that has rebooted from a copy of it. Spec: ID-16 */
+/** Distinguishes a host that has rebooted from a clone of that host. Spec: ID-16 */
 import { createHash } from "node:crypto";
 import { existsSync, realpathSync, statSync } from "node:fs";
 import { readOrEmpty } from "#shared/io/read-file.ts";
 import { hardwareAddresses } from "#shared/net/hardware.ts";
 
-/** A digest of this machine and of the state directory; undefined where a copy could have the same. */
+/** Returns a digest of this machine and the state directory, or undefined if a clone could have the same digest. */
 export function readMachine(stateDirectory: string): string | undefined {
   const cards = hardwareAddresses().filter(isUnique);
-  // A system container has only virtual cards. Docker derives their addresses from the IP address, alike on every machine.
+  // A system container has only virtual network cards. Docker's MAC addresses do not count, because it derives them
+  // from the IP address in the same way on every machine.
   const isSystemContainer = cards.length === 0 && existsSync("/run/systemd/system");
   const addresses = isSystemContainer ? hardwareAddresses({ withVirtual: true }).filter(isUnique) : cards;
   if (addresses.length === 0) return undefined;

@@ -1,7 +1,7 @@
 /**
- * The agent's durable state, in two files. `state.json` is replaced as a whole, with fsync. `lease.json` holds what may
- * be lost with the kernel (the running lease, the bare version), so that an extension of the lease costs no fsync and
- * can never damage the other file.
+ * The agent's durable state, in two files. `state.json` is replaced atomically, with fsync. `lease.json` holds what may
+ * be lost in a kernel crash (the current lease, and a version that changed nothing else), so that extending the lease
+ * needs no fsync and can never damage the other file.
  */
 import { randomBytes } from "node:crypto";
 import { constants, existsSync, fsyncSync, rmSync } from "node:fs";
@@ -25,7 +25,7 @@ import {
 } from "#shared/protocol/wire.ts";
 
 const zCount = z.int().min(0);
-/** Each has room for a replaced file, until the old one's blocks are free again. */
+/** Each reserve file frees enough space for one replacement, until the old file's blocks are released. */
 const RESERVE_BYTES = 8_192;
 const RESERVES = 8;
 /**
@@ -92,12 +92,12 @@ const zLease = z.strictObject({
       hasLeaseDoor: z.boolean().default(false),
     })
     .nullable(),
-  /** The data directory to which `furthest` belongs: for another one it does not count. */
+  /** The data directory that `furthest` belongs to. The position is ignored for any other. */
   incarnation: z.string().default(""),
   furthest: zPosition.nullable().default(null),
 });
 
-/** Whether one state can hold all that: no member attempts or releases an epoch that it has not seen. */
+/** Checks the invariant that a member never attempts or releases an epoch that it has not seen. */
 function isConsistent({ attempted, ownEpoch, released, epochSeen }: z.infer<typeof zState>): boolean {
   return attempted <= epochSeen && released <= epochSeen && (ownEpoch ?? 0) <= attempted;
 }
@@ -109,7 +109,9 @@ export class StateFile {
   readonly #directory: string;
   readonly #stateJson: string;
   readonly #leaseJson: string;
-  /** They take up room that is given to the state, one at a time, when the disk is full. */
+  /**
+   * Files that reserve disk space. When the disk is full, they are deleted one at a time to make room for the state.
+   */
   readonly #reserves: string[];
   readonly #onLateFailure: (error: StateFileError) => void;
   /** What was written last, or is being written in the background. */
@@ -118,7 +120,7 @@ export class StateFile {
   #extension: string | null = null;
   #background: Promise<void> | null = null;
 
-  /** `onLateFailure` is told when an extension could not be written. */
+  /** `onLateFailure` is called when a background write of a lease extension fails. */
   constructor(directory: string, onLateFailure: (error: StateFileError) => void = () => {}) {
     this.#onLateFailure = onLateFailure;
     this.#directory = directory;
@@ -127,7 +129,9 @@ export class StateFile {
     this.#reserves = Array.from({ length: RESERVES }, (_, index) => join(directory, `reserve.${index}`));
   }
 
-  /** What was stored; null when nothing was yet. A damaged state is refused, never guessed at. Spec: ID-3 */
+  /**
+   * Returns the stored state, or null if there is none yet. A damaged state throws, and is never guessed at. Spec: ID-3
+   */
   read(): MemberDurable | null {
     const text = readStateText(this.#stateJson);
     if (text === null) return null;
@@ -165,7 +169,7 @@ export class StateFile {
       this.#extension = leaseText;
       this.#background ??= this.#extend();
     } else {
-      // Without anything new to store, the file stays readable for agents of earlier releases.
+      // The oldest format that can hold the state is written, so that the file stays readable for earlier releases.
       const earlier = wroteOutsideReign ? { format: 2, wroteOutsideReign } : { format: 1 };
       const released = installation ? { format: 3, wroteOutsideReign, installation } : earlier;
       const format =
@@ -178,14 +182,14 @@ export class StateFile {
     this.#newest = durable;
   }
 
-  /** Settles when nothing is written in the background any more. */
+  /** Resolves when all background writes have finished. */
   async flush(): Promise<void> {
     await this.#background;
   }
 
   /**
-   * Overwrites `lease.json` in place, which takes no room on a full disk. If the file is replaced meanwhile, that goes to
-   * the old one.
+   * Overwrites `lease.json` in place, which needs no space on a full disk. If the file is replaced meanwhile, this
+   * write goes to the old file.
    */
   async #extend(): Promise<void> {
     while (this.#extension !== null) {
@@ -194,7 +198,8 @@ export class StateFile {
         const file = await open(this.#leaseJson, constants.O_RDWR | constants.O_CREAT, 0o600);
         try {
           const { size } = await file.stat();
-          // One write, so that a killed agent leaves no part of it. Spaces cover the end of a longer text.
+          // A single write, so that a killed agent cannot leave partial content. The padding overwrites the rest of a
+          // longer old text.
           if (this.#extension === text) await file.write(text.padEnd(size), 0);
         } finally {
           await file.close();
@@ -229,11 +234,14 @@ export class StateFile {
     }
   }
 
-  /** Without them, an agent that restarts on a full disk could not count its start, and would cost a healthy primary. */
+  /**
+   * Without reserves, an agent that restarts on a full disk could not count its start, which would take a healthy
+   * primary out of service.
+   */
   #keepReserves(): void {
     try {
       for (const path of this.#reserves.filter((each) => !existsSync(each))) {
-        // A file system may compress anything else.
+        // The content is random, because a file system may compress anything else.
         const content = randomBytes(RESERVE_BYTES / 2).toString("hex");
         writeAtomically(path, { temporary: `${path}.new`, content });
       }

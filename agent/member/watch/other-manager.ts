@@ -1,4 +1,7 @@
-/** What an agent reports of other managers: before the adoption whether one acts, and afterwards that one is back. Spec: FOUND-13 */
+/**
+ * Detects other failover managers. Before adoption the agent reports whether one is active, and afterwards whether one
+ * has come back. Spec: FOUND-13
+ */
 import type { MemberState, ServerView } from "#shared/core/member/state.ts";
 import { MAX_TROUBLES } from "#shared/domain/messages.ts";
 import type { HostWatch, OtherManager } from "#shared/domain/watch.ts";
@@ -9,10 +12,10 @@ import { findManager, isPaused, PATRONI, processesOf, programsRunning, remedyFor
 
 export const TAKE_OVER = "rex agent setup --take-over --apply";
 
-/** Each look reads the name of every process of the host. */
+/** Each check reads the name of every process on the host. */
 const LOOK_EVERY_MS = { watched: 2_000, managed: 10_000 };
 
-/** These act from any host, and may run without acting. So their processes prove nothing either way. */
+/** These managers can act from any host, and may run without acting. So a local process proves nothing either way. */
 const FROM_ANYWHERE = [
   { name: "orchestrator", program: "orchestrator", remedy: "run `orchestrator-client -c disable-global-recoveries`" },
   { name: "MHA", program: "masterha_manager", remedy: "run `masterha_stop --conf=FILE`" },
@@ -24,7 +27,7 @@ type Server = Pick<ServerConfig, "engine" | "data_directory" | "watch_only">;
 
 interface Seen {
   manager: OtherManager;
-  /** How a manager of this host is there, and how it is ended for good; null without one. */
+  /** How a manager is present on this host, and how to disable it permanently. Null if there is none. */
   present: { how: string; remedy: string } | null;
 }
 
@@ -57,7 +60,7 @@ export class ManagerWatch {
     this.#server = server;
   }
 
-  /** For the poll. An ordinary bootstrap does not wait for it. */
+  /** Returns the report for the poll. An ordinary bootstrap does not wait for it. */
   report({ durable, live }: MemberState): HostWatch | undefined {
     const { watch_only: watchesOnly } = this.#server;
     if (durable.founded || (!watchesOnly && live.isWatched === false)) return undefined;
@@ -67,7 +70,10 @@ export class ManagerWatch {
     return { manager, lacks: isInTheWay ? [`${present.how}: run \`${TAKE_OVER}\` there`] : [] };
   }
 
-  /** Adds the problem of a manager that is back. No look is taken while a task is under way, for which clients may wait. */
+  /**
+   * Adds a problem if another manager has come back. No check runs during a task, because clients may be waiting for
+   * the task.
+   */
   withTrouble(view: ServerView, { durable, phase }: MemberState): ServerView {
     if (!durable.founded || this.#server.engine !== "postgres") return view;
     const isAtRest = (phase.kind === "open" || phase.kind === "closed") && phase.running === null;

@@ -1,4 +1,7 @@
-/** A connector's certificate with its key, from each of the three places that it can come from. */
+/**
+ * Loads a connector's certificate and key from one of three sources: the operator's files, the dataservice's CA, or
+ * self-signing.
+ */
 import { createPrivateKey, X509Certificate } from "node:crypto";
 import { join } from "node:path";
 import { readIdentity, type CertificateFiles } from "#shared/net/served.ts";
@@ -14,7 +17,7 @@ export interface ConnectorIdentity {
   certificate: X509Certificate;
 }
 
-/** Whether TLS ends in this host's connector. */
+/** Whether this host's connector terminates TLS. */
 export function endsTls({ connector }: Pick<AgentConfig, "connector">): boolean {
   return connector !== undefined && connector.client_tls !== "passthrough";
 }
@@ -36,14 +39,14 @@ export function storedFile({ state_directory }: Pick<AgentConfig, "state_directo
   return join(state_directory, "connector.pem");
 }
 
-/** `pem` has a key and its certificate. Throws if it has not. */
+/** Parses a PEM text with a key and its certificate. Throws if either is missing, or they do not match. */
 export function identityIn(pem: string, source: ConnectorIdentity["source"]): ConnectorIdentity {
   const certificate = new X509Certificate(pem);
   if (!certificate.checkPrivateKey(createPrivateKey(pem))) throw new Error("the certificate is for another key");
   return { source, pem: { cert: certificate.toString(), key: pem }, certificate };
 }
 
-/** It serves the clients that verify nothing, as most do by default. */
+/** This is enough for clients that do not verify certificates, which is the default for most. */
 export function selfSignedIdentity(): ConnectorIdentity {
   const key = newKey();
   const itself = issuerOf(key, "Interrex connector");

@@ -1,4 +1,7 @@
-/** The certificate that a connector shows, and its renewal. There always is one, and open sessions are not affected by a new one. */
+/**
+ * The certificate that a connector presents, and its renewal. There is always a certificate, and replacing it does not
+ * affect open sessions.
+ */
 import type { Logger } from "pino";
 import { readIfExists } from "#shared/io/read-file.ts";
 import { isValidNow, type CertificateFiles } from "#shared/net/served.ts";
@@ -22,9 +25,9 @@ const FIRST_RETRY_MS = 1_000;
 
 export interface CertificateOptions {
   config: Pick<AgentConfig, "host" | "server" | "connector" | "state_directory">;
-  /** Asks the dataservice's CA, as `requestCertificate` does. */
+  /** Requests a certificate from the dataservice's CA, as `requestCertificate` does. */
   certify: (names: string[]) => Promise<string>;
-  /** Whether the agent must start although the operator's files cannot be used: its server depends on it. */
+  /** Whether the agent must start even if the operator's files are unusable, because it also manages a server. */
   mayWait: boolean;
   ending: AbortSignal;
   log: Pick<Logger, "info" | "warn" | "error">;
@@ -34,14 +37,14 @@ export class ConnectorCertificate {
   readonly #options: CertificateOptions;
   readonly #files: CertificateFiles | null;
   #identity: ConnectorIdentity;
-  /** The operator's files as they were when they were last taken. */
+  /** Identifies the version of the operator's files that was last loaded. */
   #stamp = "";
   /** The last certificate that this process got from the CA. */
   #issued: { names: string[]; wallMs: number } | null = null;
   #complaint = "";
   #retryMs = FIRST_RETRY_MS;
 
-  /** Throws a ConfigError. */
+  /** Throws a ConfigError if the operator's files are unusable and `mayWait` is false. */
   constructor(options: CertificateOptions) {
     this.#options = options;
     this.#files = operatorFiles(options.config);
@@ -53,7 +56,7 @@ export class ConnectorCertificate {
     return this.#identity;
   }
 
-  /** After a change of the dataservice's CA. Rejects with the reason. */
+  /** Forces a renewal after the dataservice's CA has changed. Rejects if that fails. */
   async renewNow(): Promise<void> {
     this.#issued = null;
     if (!this.#files) await this.#renew();
@@ -107,7 +110,7 @@ export class ConnectorCertificate {
     this.#stamp = stamp;
   }
 
-  /** Each start asks, because the names or the CA may have changed. */
+  /** Every agent start requests a new certificate, because the names or the CA may have changed. */
   async #renew(): Promise<void> {
     const { config, certify, ending, log } = this.#options;
     const names = namesOf(config);

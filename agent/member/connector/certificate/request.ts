@@ -18,18 +18,21 @@ const EVERY_ADDRESS = new Set(["0.0.0.0", "::"]);
 
 export type Requester = Pick<AgentConfig, "coordinator" | "ca" | "proxy" | "dataservice" | "host" | "token">;
 
-/** The names and addresses by which clients may reach the connector. Those that the operator has given come first, and always fit. */
+/**
+ * The names and addresses by which clients may reach the connector. The operator's `tls_names` come first, so the limit
+ * never drops them.
+ */
 export function namesOf({ host, server, connector }: Pick<AgentConfig, "host" | "server" | "connector">): string[] {
   const listening = connector?.host ?? "localhost";
   const addresses = EVERY_ADDRESS.has(listening) ? [server?.host ?? "", ...ownAddresses()] : [listening];
   const given = connector?.tls_names?.match(/[^\s,]+/g) ?? [];
   const all = [...given, "localhost", "127.0.0.1", "::1", host, ...ownNames(), ...addresses];
   const names = all.map((name) => name.toLowerCase()).filter((name) => isCertificateName(name));
-  // No client names a link-local address, and a host of containers has hundreds.
+  // Clients do not connect to link-local addresses, and a container host has hundreds of them.
   return [...new Set(names)].filter((name) => !name.startsWith("fe80:")).slice(0, MAX_CERTIFICATE_NAMES);
 }
 
-/** A new key and its certificate, as one PEM text that is not checked yet. Rejects with the reason and the remedy. */
+/** Returns a new key and its certificate as one PEM text, not yet validated. Rejects with the reason and the remedy. */
 export async function requestCertificate(
   requester: Requester,
   names: string[],
@@ -46,7 +49,10 @@ export async function requestCertificate(
   throw new Error(`the coordinator answers ${status}${typeof detail === "string" ? `: ${detail}` : ""}`);
 }
 
-/** Not by `fetch`, whose code would stay in the agent's memory. No redirect is followed: it could carry the token elsewhere. */
+/**
+ * Avoids `fetch`, whose code would stay in the agent's memory. Redirects are not followed, because they could leak the
+ * token.
+ */
 async function post(
   requester: Requester,
   asked: CertificateRequest,
@@ -63,7 +69,7 @@ async function post(
   const signal = AbortSignal.timeout(REQUEST_TIMEOUT_MS);
   signal.addEventListener("abort", () => request.destroy(new Error("timed out")));
   try {
-    // After the answer has begun, its stream reports errors.
+    // Once the response has begun, errors are reported by its stream.
     request.on("error", () => {}).end(JSON.stringify(asked));
     const [answer] = (await once(request, "response", { signal })) as [IncomingMessage];
     const body = await readBody(answer, MAX_ANSWER_BYTES);
