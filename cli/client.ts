@@ -1,6 +1,6 @@
 /**
- * The client of the HTTP API. Every request has a deadline. A refusal or a missing answer becomes a Failure that says
- * what to do.
+ * The client of the coordinator's HTTP API. Every request has a timeout. An error response or a missing response
+ * becomes a Failure with a remedy.
  */
 import * as z from "zod";
 import {
@@ -82,7 +82,7 @@ import { type Incident, type Incidents, zIncident, zIncidents } from "#shared/pr
 /** The settings that a request needs. */
 export type Access = Pick<Settings, "url" | "otherUrls" | "isPinned" | "token" | "ca" | "requestTimeoutMs">;
 
-/** The body of a creation; fields with defaults may be left out. */
+/** The request body that creates a dataservice. Fields with defaults may be left out. */
 export type CreateRequest = z.input<typeof zCreate>;
 /** A command as it is sent; `force` is false by default. */
 export type CommandRequest = z.input<typeof zOperatorCommand>;
@@ -92,7 +92,10 @@ export type Client = ReturnType<typeof createClient>;
 /** The most events that the coordinator returns at once. */
 const EVENTS_PAGE = 1_000;
 
-/** `signal` aborts every request that is still under way. `onUnconfirmed` is told which hosts have not confirmed a change. */
+/**
+ * Creates a client. `signal` aborts all pending requests. `onUnconfirmed` is called with the hosts that have not
+ * confirmed a change.
+ */
 export function createClient(settings: Access, signal: AbortSignal, onUnconfirmed?: (hosts: string[]) => void) {
   const ask = (request: Request) => askJson(settings, signal, { ...request, onUnconfirmed });
   const get = (path: string) => ask({ method: "GET", path });
@@ -119,12 +122,14 @@ export function createClient(settings: Access, signal: AbortSignal, onUnconfirme
       checked(zIncident, await get(`${servicePath(service)}/incidents/${id}`)),
     differences: async (service: string): Promise<Differences> =>
       checked(zDifferences, await get(`${servicePath(service)}/differences`)),
-    /** Has every host checked again; `readiness` shows when they have reported. */
+    /** Asks every host to run its checks again. `readiness` shows when they have reported. */
     requestChecks: async (service: string): Promise<void> => void (await post(`${servicePath(service)}/checks`, {})),
-    /** The next events after the one numbered `after`, at most one page. `last` is the newest number there is. */
+    /**
+     * Returns at most one page of the events after number `after`. `last` is the number of the newest event in the log.
+     */
     events: async (service: string, after: number): Promise<Events> =>
       checked(zEvents, await get(`${servicePath(service)}/events?after=${after}&limit=${EVENTS_PAGE}`)),
-    /** The newest hundred, newest first. */
+    /** Returns the latest 100 operations, newest first. */
     operations: async (service: string): Promise<OperationStatus[]> =>
       checked(zOperations, await get(`${servicePath(service)}/operations`)).operations,
     allOperations: (service: string): Promise<OperationStatus[]> =>
@@ -132,10 +137,13 @@ export function createClient(settings: Access, signal: AbortSignal, onUnconfirme
         const page = checked(zOperations, await get(`${servicePath(service)}/operations${cursor && `?${cursor}`}`));
         return [page.operations, page.next];
       }),
-    /** With `waitMs` the answer comes when the operation has ended, or after that time. An older coordinator answers at once. */
+    /**
+     * With `waitMs`, the coordinator responds when the operation has ended or that time has passed. An older
+     * coordinator responds at once.
+     */
     operation: async (service: string, op: number, waitMs?: number): Promise<OperationStatus> =>
       checked(zOperation, await get(`${servicePath(service)}/operations/${op}${waitMs ? `?waitMs=${waitMs}` : ""}`)),
-    /** Gives a command, and returns the operation that carries it out. */
+    /** Sends a command, and returns the operation that carries it out. */
     command: async (service: string, command: CommandRequest): Promise<OperationStatus> =>
       checked(zAccepted, await post(`${servicePath(service)}/commands`, command)).operation,
     create: async (dataservice: CreateRequest): Promise<Created> =>
@@ -144,13 +152,13 @@ export function createClient(settings: Access, signal: AbortSignal, onUnconfirme
       checked(zSettingsInForce, await get(`${servicePath(service)}/settings`)),
     tolerance: async (service: string): Promise<ToleranceView> =>
       checked(zTolerance, await get(`${servicePath(service)}/tolerance`)),
-    /** Returns all settings that are then in force. */
+    /** Returns all settings as they are after the change. */
     changeSettings: async (service: string, change: SettingsChange): Promise<SettingsInForce> =>
       checked(zSettingsInForce, await ask({ method: "PATCH", path: `${servicePath(service)}/settings`, body: change })),
-    /** Newest first. */
+    /** Returns the backups, newest first. */
     backups: async (service: string): Promise<Backup[]> =>
       checked(zBackups, await get(`${servicePath(service)}/backups`)).backups,
-    /** The same, and what can be recovered. */
+    /** Returns the backups together with the times that can be recovered. */
     backupList: async (service: string): Promise<BackupList> =>
       checked(zBackups, await get(`${servicePath(service)}/backups`)),
     beginBackup: async (service: string, spec: { member?: string }): Promise<Backup> =>
@@ -163,7 +171,7 @@ export function createClient(settings: Access, signal: AbortSignal, onUnconfirme
       checked(zBackup, await post(`${servicePath(service)}/${JOB_LISTS[kind]}/cancel`, {})),
     config: async (service: string): Promise<Config> => checked(zConfig, await get(`${servicePath(service)}/config`)),
     hosts: async (service: string): Promise<Hosts> => checked(zHosts, await get(`${servicePath(service)}/hosts`)),
-    /** The token of the new host's agent is in this answer and nowhere else. */
+    /** The token of the new host's agent appears only in this response. */
     addMember: async (service: string, member: z.input<typeof zMemberToAdd>): Promise<HostAdded> =>
       checked(zHostAdded, await post(`${servicePath(service)}/members`, member)),
     changeMember: async (service: string, member: string, change: MemberChange): Promise<MemberConfiguration> =>
@@ -190,14 +198,14 @@ export function createClient(settings: Access, signal: AbortSignal, onUnconfirme
       checked(zAuthorityCertificate, await get(`${servicePath(service)}/ca`)),
     tokens: async (service: string): Promise<TokenLine[]> =>
       checked(zTokens, await get(`${servicePath(service)}/tokens`)).tokens,
-    /** The text of the token is only in this answer. */
+    /** The token itself appears only in this response. */
     createToken: async (service: string, token: TokenSpec): Promise<TokenCreated> =>
       checked(zTokenCreated, await post(`${servicePath(service)}/tokens`, token)),
     revokeToken: (service: string, id: string): Promise<void> =>
       remove(`${servicePath(service)}/tokens/${encodeURIComponent(id)}`),
     webhooks: async (service: string): Promise<WebhookLine[]> =>
       checked(zWebhooks, await get(`${servicePath(service)}/webhooks`)).webhooks,
-    /** The secret is only in this answer. */
+    /** The signing secret appears only in this response. */
     createWebhook: async (service: string, webhook: WebhookSpec): Promise<WebhookCreated> =>
       checked(zWebhookCreated, await post(`${servicePath(service)}/webhooks`, webhook)),
     deleteWebhook: (service: string, id: string): Promise<void> => remove(webhookPath(service, id)),
@@ -212,7 +220,7 @@ export function createClient(settings: Access, signal: AbortSignal, onUnconfirme
         });
       return { pending: await list("pending"), delivered: await list("delivered"), dead: await list("dead") };
     },
-    /** Sends one dead delivery again, or all of them; returns how many. */
+    /** Retries dead delivery `n`, or all dead deliveries if `n` is null. Returns how many were retried. */
     retryDeliveries: async (service: string, webhook: string, n: number | null): Promise<number> => {
       if (n === null) return checked(zRetried, await post(`${webhookPath(service, webhook)}/retry`, {})).retried;
       await post(`${webhookPath(service, webhook)}/deliveries/${n}/retry`, {});
@@ -221,7 +229,10 @@ export function createClient(settings: Access, signal: AbortSignal, onUnconfirme
   };
 }
 
-/** Reads all pages of a list. `ask` gets the query for one page, and returns that page and its `next`. */
+/**
+ * Reads all pages of a list. `fetchPage` receives the query string for one page, and returns that page and its `next`
+ * cursor.
+ */
 async function allPages<T>(ask: (cursor: string) => Promise<[T[], number | null | undefined]>): Promise<T[]> {
   const all: T[] = [];
   let cursor = "";
@@ -240,7 +251,7 @@ interface Request {
   onUnconfirmed?: ((hosts: string[]) => void) | undefined;
 }
 
-/** Throws a Failure if no coordinator is named. */
+/** Returns the route to the configured coordinator. Throws a Failure if no URL is configured. */
 export function wayOf({ url, ca }: Pick<Access, "url" | "ca">): Way {
   if (url) return wayTo(url, { ca });
   throw failure(
@@ -254,7 +265,7 @@ export async function askJson(settings: Access, signal: AbortSignal, request: Re
   return parseJson(await send(settings, signal, request), addressOf(wayOf(settings).url));
 }
 
-/** Sends one request and returns the text of a successful answer. Throws a Failure for everything else. */
+/** Sends one request and returns the body of a successful response. Throws a Failure in every other case. */
 async function send(settings: Access, signal: AbortSignal, request: Request): Promise<string> {
   const way = wayOf(settings);
   const { url } = way;
@@ -288,7 +299,7 @@ export function headersFor(token: string | null, request: Request): Record<strin
   };
 }
 
-/** The Failure for an answer that reports no success. */
+/** Converts an error response to a Failure. */
 export function refusal(status: number, text: string, url: URL): Failure {
   const problem = zProblem.safeParse(jsonOrNull(text));
   if (!problem.success) {
@@ -323,7 +334,10 @@ export function refusal(status: number, text: string, url: URL): Failure {
   });
 }
 
-/** A detail that shows a command already says what to do here, which the remedy of the code cannot know. */
+/**
+ * If the detail already quotes a command, it is more specific than the code's general remedy, so that remedy is left
+ * out.
+ */
 function remedyFor(code: ErrorCode, detail: string): string {
   return detail.includes("`") ? "" : REMEDIES[code];
 }
@@ -343,7 +357,7 @@ interface Silence {
   isLate: boolean;
 }
 
-/** The causes of failures that come before a request is sent. */
+/** With these error codes, the request has certainly not reached the coordinator. */
 const NOT_SENT: ReadonlySet<string> = new Set([
   "ECONNREFUSED",
   "ENOTFOUND",
@@ -352,7 +366,7 @@ const NOT_SENT: ReadonlySet<string> = new Set([
   "ENETUNREACH",
 ]);
 
-/** The Failure for a missing answer. A command without an answer may still have been carried out. */
+/** Builds the Failure for a request that got no response. The coordinator may still have carried out such a command. */
 export function silence(error: unknown, { settings, request, url, isInterrupted, isLate }: Silence): Failure {
   const cause = causeOf(error);
   const maybe =
@@ -382,7 +396,7 @@ export function silence(error: unknown, { settings, request, url, isInterrupted,
 
 const IN_AN_OUTAGE = "If a member is down too, run `rex agent continue` on the primary's host";
 
-/** The failures of proxies and certificates. The request was not sent then. */
+/** Explains a proxy or certificate error, or returns null for any other. These occur before the request is sent. */
 function beforeSending(error: unknown, cause: string): { detail: string; remedy: string; retryable: boolean } | null {
   if (error instanceof ProxyError) {
     const remedy = "check HTTPS_PROXY and NO_PROXY, and that the proxy allows CONNECT to this port";
@@ -409,7 +423,7 @@ function beforeSending(error: unknown, cause: string): { detail: string; remedy:
   return null;
 }
 
-/** The system's error code, which may be at the end of a chain of causes. */
+/** Returns the system error code, which may be at the end of a chain of causes. */
 function causeOf(error: unknown): string {
   if (!(error instanceof Error)) return String(error);
   if (error.cause !== undefined) return causeOf(error.cause);

@@ -1,4 +1,4 @@
-/** The event log as the console follows it. */
+/** The console's access to the event log, by pages and as a stream. */
 import type { EventLog } from "#shared/protocol/follow-events.ts";
 import { headersFor, refusal, silence, wayOf } from "./client.ts";
 import { Failure } from "./failure.ts";
@@ -8,10 +8,10 @@ import { clientOf, serviceOf, type Session } from "./session.ts";
 import { streamText } from "./stream-text.ts";
 
 const ASK_EVERY_MS = 1_000;
-/** The coordinator sends something every 15 s. */
+/** The coordinator sends data at least every 15 s, so a stream that is silent for this long is dead. */
 const SILENT_MS = 45_000;
 
-/** The events of the session's dataservice. Every wait ends when the operator interrupts it. */
+/** Returns the event log of the session's dataservice. Ctrl-C ends every wait. */
 export function eventLogOf(session: Session): EventLog {
   const service = serviceOf(session);
   const path = `/v1/dataservices/${service}/events/stream`;
@@ -22,7 +22,8 @@ export function eventLogOf(session: Session): EventLog {
     pause: () => pause(ASK_EVERY_MS, session.signal),
     isPassing: (error) => {
       if (session.signal.aborted) return false;
-      // An older coordinator has no streams. An error of another kind ends a stream that has begun.
+      // An older coordinator has no stream route, and responds with not-found. An error that is not a Failure comes
+      // from a stream that broke after it had started.
       return !(error instanceof Failure) || error.parts.retryable || error.parts.code === "not-found";
     },
   };

@@ -1,4 +1,7 @@
-/** Gives the command `failover`. One to another site may have to wait for the proof, and to ask whether its loss is accepted. */
+/**
+ * Sends the `failover` command. A failover to another site may have to wait for proof that the old primary has stopped
+ * writing, and may need the operator to accept a loss of data.
+ */
 import type { OperationStatus } from "#shared/protocol/api.ts";
 import type { CommandRequest } from "./client.ts";
 import { Failure, failure } from "./failure.ts";
@@ -11,7 +14,7 @@ import { clientOf, serviceOf, type Session } from "./session.ts";
 
 type Failover = Extract<CommandRequest, { command: "failover" }>;
 
-/** Longer than a lease of the timing `distant`. */
+/** This is longer than a lease under the timing `distant`. */
 const PROOF_TIMEOUT_MS = 15_000;
 const ASK_EVERY_MS = 1_000;
 
@@ -21,16 +24,16 @@ export async function failOver(session: Session, command: Failover): Promise<voi
   await followOperation(session, await sendWithConsent(session, service, command));
 }
 
-/** The answer covers the loss that was shown. If that has grown meanwhile, the question comes again. */
+/** The operator accepts only the loss that was shown. If the loss has grown meanwhile, the question is asked again. */
 async function sendWithConsent(session: Session, service: string, command: Failover): Promise<OperationStatus> {
   const send = () => clientOf(session).command(service, command);
   try {
     return await withProgress(session, "asking for the failover", untilProved(session, send));
   } catch (error) {
     const { ask, write } = session.screen;
-    // --yes answers no question that it has not seen.
+    // --yes does not accept a loss, because the operator gave it before seeing the loss.
     if (!isRefusal(error, "loss-not-accepted") || !ask || session.json || session.isAssumingYes) throw error;
-    // An older coordinator states the loss in its sentence only.
+    // An older coordinator states the loss only in its message, so it gets a plain `true`, and only once.
     const acceptLoss = error.parts.loss ?? (command.acceptLoss === undefined || null);
     if (acceptLoss === null) throw error;
     write(`\nWARNING: ${plain(error.parts.detail)}, or answer here.\n\n`);

@@ -1,4 +1,4 @@
-/** What can go wrong for an operator: a stable code, what happened, and what to do about it. */
+/** The errors that an operator sees. Each has a stable code, says what happened, and says what to do about it. */
 import type { ShownLoss } from "#shared/domain/commands.ts";
 import type { ContinueRefusal } from "#shared/domain/continuing.ts";
 import type { RecoveryCode } from "#shared/domain/recovery.ts";
@@ -30,7 +30,7 @@ export interface FailureParts {
   code: ErrorCode | LocalCode;
   /** One sentence that names the field or thing, and its value. */
   detail: string;
-  /** What the operator can do; empty if the detail says it. */
+  /** What the operator can do. Empty if the detail already says it. */
   remedy: string;
   /** Whether a retry can help. */
   retryable: boolean;
@@ -38,7 +38,7 @@ export interface FailureParts {
   loss?: ShownLoss;
 }
 
-/** An expected failure of a command: printed by its parts, without a stack, with exit status 1. */
+/** An expected failure of a command. It is printed without a stack trace, and the exit status is 1. */
 export class Failure extends Error {
   readonly parts: FailureParts;
 
@@ -49,17 +49,17 @@ export class Failure extends Error {
   }
 }
 
-/** A failure that the console itself detects, and that a retry cannot cure. */
+/** Builds a failure that the console itself has detected, and that a retry cannot fix. */
 export function failure(code: LocalCode, detail: string, remedy: string): Failure {
   return new Failure({ code, detail, remedy, retryable: false });
 }
 
-/** The Failure for a command with wrong words. `usage` is the command's usage line. */
+/** Builds the Failure for invalid arguments. `usage` is the command's usage line. */
 export function usageFailure(detail: string, usage: string): Failure {
   return failure("usage", detail, `usage: ${usage}`);
 }
 
-/** The remedy for each refusal by the coordinator. */
+/** The remedy for each error code of the coordinator's API. */
 export const REMEDIES: Record<ErrorCode, string> = {
   "invalid-request": "correct the named field; if you did not supply it, upgrade rex",
   "unsupported-protocol": "upgrade the coordinator first, then the agents",
@@ -122,13 +122,16 @@ export const REMEDIES: Record<ErrorCode, string> = {
   internal: "try again, and report it with the coordinator's log",
 };
 
-/** The remedy for an operation that failed with `code`, as the cluster's state machine names it. */
+/** Returns the remedy for an operation that failed with `code`, a code of the cluster's state machine. */
 export function operationRemedy(code: string, op: number): string {
   const known = Object.hasOwn(OPERATION_REMEDIES, code) ? OPERATION_REMEDIES[code] : undefined;
   return known ?? `see \`rex operations ${op}\` and \`rex events\` for what led to it`;
 }
 
-/** A code does not say whether a primary serves now. The transcript of a failed switch does. */
+/**
+ * These remedies cannot say whether a primary is serving now, because the code does not show that. The transcript of a
+ * failed switch does.
+ */
 const OPERATION_REMEDIES: Record<string, string> = {
   "no-candidate": REMEDIES["no-candidate"],
   "not-adoptable": "no server was changed: correct what the lines above name, and run `rex adopt` again",

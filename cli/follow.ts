@@ -7,15 +7,18 @@ import { startProgress } from "./progress.ts";
 import { plain } from "./render/text.ts";
 import { clientOf, serviceOf, writeJson, type Session } from "./session.ts";
 
-/** How long a request waits for the operation's end, and so how often new lines are shown. More requests would slow a switch down. */
+/**
+ * How long each long-poll request waits for the operation to end, and so how often new lines appear. More frequent
+ * requests would slow a switch down.
+ */
 const WAIT_MS = 250;
-/** For a coordinator that does not wait, or cannot be reached. */
+/** The minimum time between requests, for a coordinator that responds at once or is unreachable. */
 const MIN_INTERVAL_MS = 100;
 
 /**
- * Follows `accepted` to its end, and prints its transcript as it grows (with --json only the operation at its end).
- * Throws a Failure if the operation failed or did not end in time, or if the operator interrupted. `wanted`: the code
- * with which it is to end.
+ * Follows `accepted` to its end, and prints its transcript as it grows. With --json it prints only the final operation.
+ * Throws a Failure if the operation fails or times out, or on Ctrl-C. An operation that ends with `expectedCode` counts
+ * as a success.
  */
 export async function followOperation(session: Session, accepted: OperationStatus, wanted = ""): Promise<void> {
   const ended = await untilEnded(session, accepted, session.json ? () => {} : (lines) => printLines(session, lines));
@@ -25,12 +28,12 @@ export async function followOperation(session: Session, accepted: OperationStatu
   throw failure("operation-failed", `${nameOf(ended)} failed: ${plain(code)}`, operationRemedy(code, op));
 }
 
-/** An older coordinator names only the kind. */
+/** An older coordinator sends only the kind, and no command. */
 function nameOf({ op, kind, command = kind }: OperationStatus): string {
   return `operation ${op} (${command})`;
 }
 
-/** With how far a copy has come, if the operation makes one. */
+/** Returns the progress label. It includes how far a copy has come, if the operation makes one. */
 function progressOf(operation: OperationStatus): string {
   const { copy, unconfirmed } = operation;
   if (unconfirmed) return `${nameOf(operation)}: waiting for ${unconfirmed.join(", ")}`;
@@ -39,7 +42,7 @@ function progressOf(operation: OperationStatus): string {
   return `${nameOf(operation)}: ${copyText({ copiedBytes, totalBytes, leftMs })}`;
 }
 
-/** `onLines` gets each transcript line once, in order. */
+/** Polls the operation until it ends. `onLines` receives each transcript line once, in order. */
 async function untilEnded(
   session: Session,
   accepted: OperationStatus,
@@ -49,13 +52,13 @@ async function untilEnded(
   let deadlineMs = performance.now() + session.settings().followMs;
   const progress = startProgress(session, () => progressOf(current));
   const showChanges = (): void => {
-    // A copy that grows is followed, however long it takes.
+    // The deadline restarts whenever a copy makes progress, so that a copy of any size is followed to its end.
     if ((current.copy?.copiedBytes ?? 0) > copiedBytes) {
       copiedBytes = current.copy?.copiedBytes ?? 0;
       deadlineMs = performance.now() + session.settings().followMs;
     }
     const fresh = current.transcript.slice(seen);
-    // So is a change of the configuration, which takes longer with each member.
+    // It also restarts with each step of a configuration change, whose duration grows with the number of members.
     if (fresh.length > 0 && current.command?.startsWith("config"))
       deadlineMs = performance.now() + session.settings().followMs;
     if (fresh.length > 0) {
@@ -85,7 +88,10 @@ function printLines(session: Session, lines: string[]): void {
   session.screen.write(lines.map((line) => `${plain(line)}\n`).join(""));
 }
 
-/** Asks for the operation. If the coordinator is unreachable for a moment, the caller asks again until its deadline. */
+/**
+ * Fetches the operation. After a retryable error it returns the previous state, so that the caller retries until its
+ * deadline.
+ */
 async function ask(session: Session, current: OperationStatus): Promise<OperationStatus> {
   try {
     const waitMs = Math.min(WAIT_MS, Math.floor(session.settings().requestTimeoutMs / 2));

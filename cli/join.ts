@@ -1,4 +1,4 @@
-/** The flag `--join`: join lines in place of bare tokens. */
+/** The flag `--join`, which prints join lines instead of bare tokens. */
 import { certificatesIn, fingerprintOf, handshake } from "#shared/net/certificates.ts";
 import { isLoopback } from "#shared/net/proxy.ts";
 import { addressOf, type Way } from "#shared/net/way.ts";
@@ -25,14 +25,17 @@ const DEFAULT_EXPIRY_MS = 7 * 86_400_000;
 
 export type Joiner = (agent: Pick<Join, "dataservice" | "host" | "token">) => Promise<string>;
 
-/** Null without `--join`. Call it before a token is made: it can fail, and a token is shown only once. */
+/**
+ * Returns a function that builds join lines, or null without `--join`. Call this before creating a token, because it
+ * can fail and a token is shown only once.
+ */
 export async function joinerOf(call: Call, session: Session): Promise<Joiner | null> {
   const typed = optionText(call, "expires");
   if (call.options["join"] !== true) {
     if (typed === undefined) return null;
     throw failure("usage", "--expires belongs to --join", "add --join, or leave --expires out");
   }
-  // A program may keep the line for a host that it builds again.
+  // Join lines for programs do not expire by default, because a program may keep one to rebuild a host later.
   const isPerson = session.screen.isTerminal && !session.json;
   const expiresInMs = typed === undefined ? (isPerson ? DEFAULT_EXPIRY_MS : null) : parseExpiry(typed);
   const way = wayOf(session.settings());
@@ -56,7 +59,10 @@ function parseExpiry(text: string): number | null {
   throw failure("usage", `--expires is '${text}'`, "give a time such as 30min, 12h or 7d, or never");
 }
 
-/** A coordinator of an earlier version knows no expiry. Spec: TOKEN-8 */
+/**
+ * Sets the token's expiry. An older coordinator does not support that, which is an error only if --expires was given.
+ * Spec: TOKEN-8
+ */
 async function limit(
   session: Session,
   { dataservice, host, token }: Parameters<Joiner>[0],
@@ -83,7 +89,10 @@ async function limit(
   }
 }
 
-/** A joining host takes the CA from the handshake, so the coordinator must send it. */
+/**
+ * Returns the fingerprint of the coordinator's private CA, or null if none is needed. A joining host takes the CA
+ * certificate from the TLS handshake, so the coordinator must send it.
+ */
 async function caFingerprint(way: Way, session: Session): Promise<string | null> {
   if (way.url.protocol !== "https:" || way.ca === undefined) return null;
   const settings = session.settings();
@@ -97,7 +106,8 @@ async function caFingerprint(way: Way, session: Session): Promise<string | null>
   const { chain, distrust } = await look(undefined);
   const sent = chain.map(fingerprintOf).findLast((fingerprint) => trusted.has(fingerprint));
   if (sent !== undefined) return sent;
-  // A public CA needs no fingerprint. One that this console does not trust either fails the request, which says why.
+  // A public CA needs no fingerprint. If this console does not trust the certificate either, the API request that
+  // follows fails and says why.
   if (distrust === null || (await look(way.ca)).distrust !== null) return null;
   throw failure(
     "invalid-configuration",
@@ -106,7 +116,7 @@ async function caFingerprint(way: Way, session: Session): Promise<string | null>
   );
 }
 
-/** Prints the new token of one host's agent, or its join line. `remark` introduces it. */
+/** Prints the new token of a host's agent, or its join line. `remark` is printed before it. */
 export function showAgentToken(
   session: Session,
   made: { token: string },
@@ -118,7 +128,7 @@ export function showAgentToken(
   hintAtJoin(session, join !== undefined);
 }
 
-/** Only people get the hint. */
+/** Prints a hint about join lines, but only on a terminal. */
 export function hintAtJoin({ screen }: Session, isJoined: boolean): void {
   if (!screen.isTerminal) return;
   screen.note(

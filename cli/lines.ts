@@ -1,16 +1,19 @@
-/** One stream of typed lines for two readers: the prompt, and the questions that commands ask. */
+/** Shares one stream of input lines between two readers: the prompt, and the questions that commands ask. */
 import type { Interface } from "node:readline";
 
 export interface Lines {
   /** Shows `prompt` and returns the next line; null at the end of the input. Lines that were typed ahead come first. */
   next: (prompt: string) => Promise<string | null>;
-  /** Asks a question. Only a line typed after it counts. Null if it was interrupted or the input has ended. */
+  /**
+   * Asks a question. Only a line typed afterwards counts as the answer. Returns null if it was interrupted or the input
+   * has ended.
+   */
   ask: (question: string) => Promise<string | null>;
-  /** Ends a waiting question without an answer; false if there is none. */
+  /** Ends a pending question without an answer. Returns false if there is none. */
   dismiss: () => boolean;
 }
 
-/** Takes over the lines of `input`. */
+/** Becomes the only reader of the lines of `input`. */
 export function createLines(input: Interface): Lines {
   const ahead: string[] = [];
   let hasEnded = false;

@@ -1,4 +1,4 @@
-/** `rex`: runs one command, a script, or a session, as the command line asks. */
+/** The main function of `rex`. Depending on the arguments, it runs one command, a script or an interactive session. */
 import { isatty } from "node:tty";
 import { parseWords, type Parsed } from "./program.ts";
 import { fail, runCommand, runScript, type Console } from "./run.ts";

@@ -1,4 +1,4 @@
-/** Gives the coordinator a command, and follows its operation. */
+/** Sends a command to the coordinator, after any confirmation that it needs, and follows its operation. */
 import type { OperationStatus, Status } from "#shared/protocol/api.ts";
 import type { CommandRequest } from "./client.ts";
 import type { Call, OptionSpec } from "./commands/command.ts";
@@ -8,11 +8,11 @@ import { clientOf, serviceOf, type Session } from "./session.ts";
 import { failure } from "./failure.ts";
 import { commandRow } from "#shared/domain/commands.ts";
 
-/** A command, with the words that the confirmation question shows. */
+/** A command for the coordinator. `label` names it in confirmation questions and errors. */
 export interface Order {
   words: string;
   command: CommandRequest;
-  /** The code with which the operation is to end, if it is not to succeed. */
+  /** An operation that ends with this code counts as a success, such as `cancelled` for `cancel`. */
   wanted?: string;
 }
 
@@ -23,14 +23,15 @@ export const FORCE: OptionSpec = {
 };
 
 /**
- * Carries out an order to its end, and prints its transcript as it grows (with --json only the operation at its end).
- * Throws a Failure if the coordinator refuses it, or if it fails. Forced commands are expert-level.
+ * Sends the command, follows its operation to the end, and prints the transcript as it grows. With --json it prints
+ * only the final operation. Throws a Failure if the coordinator refuses the command, or if the operation fails. Forced
+ * commands are expert-level.
  */
 export async function carryOut(session: Session, order: Order): Promise<void> {
   await followOperation(session, await send(session, order), order.wanted);
 }
 
-/** Gives the order, after the question that it may need, and returns its operation. */
+/** Asks for any confirmation that is needed, sends the command, and returns its operation. */
 export async function send(session: Session, { words, command }: Order): Promise<OperationStatus> {
   const service = serviceOf(session);
   const isForced = session.state.isForced || ("force" in command && command.force === true);
@@ -39,7 +40,10 @@ export async function send(session: Session, { words, command }: Order): Promise
   return clientOf(session).command(service, command);
 }
 
-/** Only on a terminal. A script finds the same warning in the transcript. */
+/**
+ * Asks before a switch that would lose logical replication slots, but only on a terminal. A script finds the same
+ * warning in the transcript.
+ */
 async function confirmSlotLoss(session: Session, { words, command }: Order): Promise<void> {
   const { ask, write } = session.screen;
   if (!ask || session.json || session.isAssumingYes || session.state.isExpert) return;
@@ -50,7 +54,7 @@ async function confirmSlotLoss(session: Session, { words, command }: Order): Pro
   if (!isYes(await ask(QUESTION))) throw failure("not-confirmed", `'${words}' was not carried out`, "");
 }
 
-/** The `force` field of a command that can be forced; nothing if neither its flag nor the session sets it. */
+/** Returns the `force` field of a command. It is absent unless --force or the session's `set force` is on. */
 export function forceOf(call: Call, session: Session): { force?: true } {
   return session.state.isForced || call.options["force"] === true ? { force: true } : {};
 }
@@ -64,8 +68,8 @@ or make the cluster unavailable.
 `;
 
 /**
- * Returns in expert mode, with --yes, or if the operator agrees; throws a Failure otherwise. If nobody can be asked,
- * the command is refused.
+ * Returns in expert mode, with --yes, or if the operator agrees. Otherwise it throws a Failure, also if there is no
+ * terminal to ask on.
  */
 export async function confirmExpert(session: Session, what: string): Promise<void> {
   if (session.state.isExpert || session.isAssumingYes) return;

@@ -1,4 +1,4 @@
-/** Parses words into a command: the command table as a commander program. */
+/** Parses arguments into a command, by building a commander program from the command table. */
 import { Command, CommanderError } from "commander";
 import type { Call, CommandSpec, OptionSpec } from "./commands/command.ts";
 import type { Place } from "./commands/help.ts";
@@ -8,17 +8,17 @@ import { COMMON_OPTIONS, renderCommandHelp, renderHelp } from "./render/help.ts"
 import type { Flags } from "./settings.ts";
 import packageJson from "../package.json" with { type: "json" };
 
-/** What the words ask for. */
+/** What the arguments request. */
 export type Parsed =
   | { kind: "command"; spec: CommandSpec; call: Call; flags: Flags }
-  /** No command: a session, or the script of `-e`. */
+  /** No command was given, so a session starts, or the script of `-e` runs. */
   | { kind: "session"; script: string | null; flags: Flags }
-  /** Help or version: print it. */
+  /** The help or the version, which only needs to be printed. */
   | { kind: "text"; text: string };
 
 const EXECUTE = { flags: "-e, --execute <commands>", summary: "run the commands, separated by ; or lines" };
 
-/** Parses one command's words. Throws a Failure if they form no command. */
+/** Parses the arguments of one command. Throws a Failure if they are not a valid command. */
 export function parseWords(words: readonly string[], place: Place): Parsed {
   let parsed: Parsed | null = null;
   let text = "";
@@ -82,12 +82,14 @@ function addCommand(program: Command, spec: CommandSpec, found: (parsed: Parsed)
   });
 }
 
-/** Operators who type SQL all day also type `LS` and `Switch`. */
+/**
+ * Returns the upper-case and capitalized spellings, because operators who are used to SQL also type `LS` and `Switch`.
+ */
 function otherCases(name: string): string[] {
   return [name.toUpperCase(), name.charAt(0).toUpperCase() + name.slice(1)];
 }
 
-/** Writes the command's own words in lower case, as its usage does, and leaves names and values as they are. */
+/** Returns a function that converts the command's keywords to lower case, and leaves names and values unchanged. */
 function keywordsOf(spec: CommandSpec): (word: string) => string {
   const keywords = new Set(spec.operands.match(/\b[a-z]+(?:-[a-z]+)*\b/g));
   return (word) => (keywords.has(word.toLowerCase()) ? word.toLowerCase() : word);

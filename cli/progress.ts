@@ -1,17 +1,17 @@
-/** A line that shows that work is going on. It appears only if standard error is a terminal. */
+/** A progress line for slow commands. It appears only if standard error is a terminal. */
 import type { Session } from "./session.ts";
 
 const FIRST_AFTER_MS = 1_000;
 const ERASE_LINE = "\r\u001b[2K";
 
 export interface Progress {
-  /** Removes the line before other output. It comes back by itself. */
+  /** Erases the line to make room for other output. It reappears with the next update. */
   clear(): void;
-  /** Removes the line for good. */
+  /** Erases the line and stops updating it. */
   stop(): void;
 }
 
-/** Shows `label` with the elapsed seconds, from the first second on. The caller must stop it. */
+/** Shows `label` with the elapsed seconds, starting after one second. The caller must stop it. */
 export function startProgress(session: Session, label: string | (() => string)): Progress {
   const { screen } = session;
   if (!screen.isNoteTerminal || session.json) return { clear: () => {}, stop: () => {} };

@@ -1,4 +1,7 @@
-/** Finds the coordinator that decides, where there is a standby: among several addresses, and by the standby's refusal. */
+/**
+ * Finds the active coordinator when there is a standby. It probes the configured addresses, and follows a standby's
+ * referral.
+ */
 import { USER_AGENT } from "#shared/domain/version.ts";
 import { type Asked, fetchBy, mayFollow, type Way, wayTo } from "#shared/net/way.ts";
 import { DECIDING_HEADER } from "#shared/protocol/copies.ts";
@@ -9,12 +12,12 @@ const PROBE_TIMEOUT_MS = 2_000;
 
 type Reach = Pick<Settings, "otherUrls" | "isPinned">;
 
-/** What has answered the last request of a command. */
+/** The coordinator that last responded successfully, for each command's settings. */
 const found = new WeakMap<Reach, Way>();
 
 /**
- * Sends a request to `first`, or to the coordinator in its place. It is repeated only after a standby has refused it, so no
- * command is given twice. If no other decides, the standby answers questions from its copy.
+ * Sends a request to `first`, or to the coordinator that is active instead. A request is repeated only after a standby
+ * has refused it, so no command runs twice. If no coordinator is active, the standby serves reads from its copy.
  */
 export async function fetchDeciding(settings: Reach, first: Way, path: string, asked: Asked): Promise<Response> {
   if (settings.isPinned) return fetchBy(first, path, asked);
@@ -35,7 +38,7 @@ export async function fetchDeciding(settings: Reach, first: Way, path: string, a
   return asked.method === "DELETE" ? response : fetchBy(way, path, asked);
 }
 
-/** The coordinator that has answered last; undefined if none has. */
+/** Returns the route to the coordinator that last responded successfully, or undefined if none has. */
 export function reached(settings: Reach): Way | undefined {
   return found.get(settings);
 }

@@ -1,4 +1,4 @@
-/** What `validate` asks for: fresh checks of all hosts, and the expiry of the coordinator's certificate. */
+/** The data that `validate` collects: fresh checks of all hosts, and the expiry of the coordinator's certificate. */
 import { CHECK_TIMEOUT_MS } from "#shared/domain/host-check.ts";
 import { handshake } from "#shared/net/certificates.ts";
 import { isLoopback } from "#shared/net/proxy.ts";
@@ -12,10 +12,13 @@ import type { Settings } from "./settings.ts";
 import { counted } from "#shared/domain/plural.ts";
 
 const ASK_EVERY_MS = 300;
-/** A check that was running may have to time out first, and then the one that was asked for. */
+/** A check that is already running may have to time out first, and then the requested one may too. */
 const MAX_WAIT_MS = 2 * CHECK_TIMEOUT_MS + 10_000;
 
-/** The coordinator says which hosts it still expects, and why the others' results are old. Spec: VALIDATE-2 */
+/**
+ * Requests new checks on all hosts, and waits for the results. The coordinator reports which hosts are pending, and why
+ * the results of others are old. Spec: VALIDATE-2
+ */
 export async function freshReadiness(session: Session): Promise<Readiness> {
   const [client, service] = [clientOf(session), serviceOf(session)];
   const startedMs = performance.now();
@@ -24,7 +27,8 @@ export async function freshReadiness(session: Session): Promise<Readiness> {
   const attempt = async (): Promise<Readiness> => {
     waitedMs = performance.now() - startedMs;
     const readiness = await client.readiness(service);
-    // What is pending behind a fresh result was asked for by somebody else.
+    // If a host has a fresh result and is still pending, another client requested that check, so this one does not wait
+    // for it.
     const awaited = readiness.checks?.filter(({ isPending, ageMs }) => isPending && (ageMs ?? Infinity) > waitedMs);
     hosts = awaited?.map(({ host }) => host).join(", ") ?? "";
     return readiness;
@@ -50,7 +54,10 @@ function withTimeout(readiness: Readiness, hosts: string): Readiness {
 }
 
 const DAY_MS = 86_400_000;
-/** Certificates that renew themselves do so earlier. */
+/**
+ * The warning starts this many days before the expiry. Certificates that are renewed automatically are replaced earlier
+ * than that.
+ */
 const NEAR_DAYS = 14;
 
 interface Finding {
@@ -60,7 +67,10 @@ interface Finding {
   remedy: string;
 }
 
-/** The finding for a certificate that ends soon; null if it does not, or if the coordinator is not asked by https. */
+/**
+ * Returns a finding if the certificate expires soon. Returns null if it does not, or if the coordinator's URL is not
+ * https.
+ */
 export async function certificateFinding(
   { url, requestTimeoutMs }: Pick<Settings, "url" | "requestTimeoutMs">,
   signal: AbortSignal,
@@ -68,7 +78,7 @@ export async function certificateFinding(
 ): Promise<Finding | null> {
   if (url?.protocol !== "https:") return null;
   try {
-    // Only the date is read here. The requests of the API check whose certificate it is.
+    // Only the expiry date is read here. The API requests verify the certificate.
     const { chain } = await handshake(wayTo(url), AbortSignal.any([signal, AbortSignal.timeout(requestTimeoutMs)]));
     const leftDays = Math.floor((Date.parse(chain[0]?.validTo ?? "") - nowMs) / DAY_MS);
     if (!(leftDays < NEAR_DAYS)) return null;
@@ -79,12 +89,15 @@ export async function certificateFinding(
       remedy: "Renew it.",
     };
   } catch {
-    // The coordinator has just answered. What keeps this second connection from it says nothing about its certificate.
+    // The coordinator has just responded, so a failure of this second connection says nothing about its certificate.
     return null;
   }
 }
 
-/** The warning for a console on plain http. Each agent warns of its own connection, unless it is of an earlier version. */
+/**
+ * Returns a warning if the console uses plain http. Each agent warns about its own connection, unless it is of an older
+ * version.
+ */
 export function plainHttpWarning({ url }: Pick<Settings, "url">): Finding | null {
   if (url?.protocol !== "http:" || isLoopback(url)) return null;
   return {

@@ -1,13 +1,13 @@
-/** Whose agents still need the coordinator that is about to be removed. */
+/** Finds the hosts whose agents still need the coordinator that is about to be removed. */
 import { poll } from "./poll.ts";
 import { withProgress } from "./progress.ts";
 import { clientOf, type Session } from "./session.ts";
 
-/** An agent that has just been removed counts as reporting for `silent_ms`. */
+/** An agent that has just been removed still counts as reporting for `silent_ms`, so the check waits this long. */
 const PATIENCE_MS = 15_000;
 const ASK_EVERY_MS = 500;
 
-/** Each as `host@dataservice`. A standby, and a coordinator that another has replaced, have none. */
+/** Returns the reporting hosts as `host@dataservice`. A standby or a superseded coordinator has none. */
 export async function reportingHosts(session: Session): Promise<string[]> {
   const pinned = { ...session.settings(), isPinned: true } as const;
   const client = clientOf({ ...session, settings: () => pinned });

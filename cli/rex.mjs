@@ -1,7 +1,7 @@
 #!/usr/bin/env node
 /**
- * The entry of `rex`, in plain JavaScript so that every Node since 20 can read it. A package contains bundles, which
- * run on all of these. A checkout has the sources, for which an older Node needs tsx.
+ * The entry point of `rex`. It is plain JavaScript, so that every Node since 20 can load it. A package contains
+ * bundles, which run on all of those. A checkout has TypeScript sources, for which an older Node needs tsx.
  */
 import { existsSync, lstatSync, mkdirSync, writeFileSync } from "node:fs";
 import module from "node:module";
@@ -17,13 +17,14 @@ const bundle = join(here, "..", "dist", "cli", "console.cjs");
 const isCheckout = existsSync(sources);
 const runningMajor = Number(process.versions.node.split(".")[0]);
 
-// The youngest function of Node 20 that is needed. Node 18 got it as well.
+// `AbortSignal.any` is the newest Node 20 feature that rex needs. Node 18 has it too, so the major version is checked
+// as well.
 if (runningMajor < OLDEST_MAJOR || typeof AbortSignal.any !== "function")
   refuse(`rex needs Node ${OLDEST_MAJOR}.3 or newer; this is Node ${process.versions.node}.`);
 else if (!isCheckout && !existsSync(bundle)) {
   refuse(`${bundle} is missing.\nInstall Interrex again; from git, npm must be allowed to run its scripts.`);
 } else {
-  // A short command spends most of its time compiling.
+  // The compile cache matters, because a short command spends most of its time compiling.
   const cache = ownCache();
   if (cache !== null) module.enableCompileCache?.(cache);
   process.once("beforeExit", endUnfinished);
@@ -31,7 +32,10 @@ else if (!isCheckout && !existsSync(bundle)) {
   process.off("beforeExit", endUnfinished);
 }
 
-/** The command waits for a promise that nothing can settle any more. Node would end with status 13, and Node 20 without a word. */
+/**
+ * Called if the command still waits for a promise that can never settle. Node would exit with status 13, and Node 20
+ * would print nothing.
+ */
 function endUnfinished() {
   const detail = "rex has ended before the command was finished: it waited for something that can no longer happen";
   const remedy =
@@ -45,15 +49,15 @@ function refuse(message) {
   process.exitCode = 1;
 }
 
-/** Runs what the words ask for, and returns the exit status. */
+/** Runs the command line, and returns the exit status. */
 async function run(words) {
   const [command, option, config] = words;
-  // Hosts start their agent with these words. Its lease may be about to end, so it does not wait for the console to
-  // load.
+  // Hosts start their agent with exactly these arguments. Its lease may be about to expire, so it is started without
+  // loading the console.
   if (command === "agent" && option === "--config" && words.length === 3) {
     raisePriority();
     const { AGENT, isBundleFresh } = await import(join(here, "..", "scripts", "bundled.mjs"));
-    // The agent starts programs of its own, whose sources an older Node could not read.
+    // The agent starts child programs whose TypeScript sources an older Node could not load, so it must be bundled.
     if (isCheckout && runningMajor < FIRST_WITH_TYPESCRIPT && !isBundleFresh() && !(await buildAgent())) return 1;
     if (isBundleFresh()) {
       const { agentMain } = module.createRequire(AGENT)(AGENT);
@@ -72,19 +76,19 @@ async function run(words) {
 }
 
 /**
- * Gives this process the priority that the agent gives itself as soon as it is loaded (`agent/os/priority.ts`): on a busy host
- * loading it would take seconds.
+ * Raises this process's priority now, as the agent does once it is loaded (`agent/os/priority.ts`). On a busy host,
+ * loading would otherwise take seconds.
  */
 function raisePriority() {
   try {
     setPriority(0, -10);
     writeFileSync("/proc/self/autogroup", "-10");
   } catch {
-    // The account may not do that, or the kernel does not share the processor out by session.
+    // The account lacks the permission, or the kernel has no autogroup scheduling.
   }
 }
 
-/** The cache directory for compiled code. Only this account can write there. Null if there is none. */
+/** Returns the directory for the compile cache, or null if there is none that only this account can write to. */
 function ownCache() {
   try {
     const directory = join(process.env.XDG_CACHE_HOME || join(homedir(), ".cache"), "rex");
@@ -96,7 +100,7 @@ function ownCache() {
   }
 }
 
-/** Bundles the agent of a checkout. Returns whether that was possible, and says why not. */
+/** Bundles the agent of a checkout. Returns whether that succeeded, and prints the error if not. */
 async function buildAgent() {
   try {
     await import(join(here, "..", "scripts", "build", "agent.mjs"));
@@ -108,7 +112,7 @@ async function buildAgent() {
   }
 }
 
-/** Lets this process import TypeScript. Returns whether it can. */
+/** Registers tsx, so that this process can import TypeScript. Returns whether that succeeded. */
 async function readTypeScript() {
   try {
     const { register } = await import("tsx/esm/api");

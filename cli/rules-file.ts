@@ -1,12 +1,12 @@
-/** Reads the lines for pg_hba.conf from a file, as editors on any system write it. */
+/** Reads lines for pg_hba.conf from a file, with any common encoding and line ending. */
 import { MAX_CONFIG } from "#shared/domain/server-config.ts";
 import { type Failure, failure } from "./failure.ts";
 import { encodingOf, readUpTo } from "./input-file.ts";
 
-/** Enough for the longest document in UTF-16. */
+/** This is enough for the largest allowed configuration, even in UTF-16. */
 const MAX_BYTES = 4 * MAX_CONFIG.json;
 
-/** `-` is standard input. No Failure quotes the file, which can hold the password of a directory. */
+/** `-` is standard input. Error messages never quote the file, because it can hold an LDAP password. */
 export async function readRules(path: string): Promise<string[]> {
   const invalid = (why: string, remedy: string): Failure =>
     failure("invalid-configuration", `${path === "-" ? "standard input" : path} ${why}`, remedy);
@@ -18,7 +18,7 @@ export async function readRules(path: string): Promise<string[]> {
   const text = decoded(bytes);
   if (text === null) throw invalid("is not text in UTF-8 or UTF-16", "save it as UTF-8");
   const lines = text.trimEnd().split(/\r\n?|\n/);
-  // A command before a pipe that has failed must not remove every rule.
+  // Empty input may come from a failed command earlier in a pipeline, and must not remove every rule.
   if (lines.every((line) => /^\s*(?:#|$)/.test(line)))
     throw invalid("has no rule", "to remove all common lines, run `rex config reset hba`");
   if (lines.length > MAX_CONFIG.hbaLines) throw invalid(`has more than ${MAX_CONFIG.hbaLines} lines`, shorten);

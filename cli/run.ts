@@ -6,7 +6,7 @@ import { plain } from "./render/text.ts";
 import { NoService, onlyService, type Screen, type Session, type SessionState } from "./session.ts";
 import { resolveSettings, type Flags, type Settings } from "./settings.ts";
 
-/** What all commands of one console share. */
+/** The state that all commands of one console process share. */
 export interface Console {
   screen: Screen;
   state: SessionState;
@@ -17,7 +17,7 @@ export interface Console {
 
 type Command = Extract<Parsed, { kind: "command" }>;
 
-/** Runs what one line asks for, prints failures, and returns the exit status. */
+/** Parses and runs one command, prints failures, and returns the exit status. */
 export async function runWords(
   console: Console,
   words: readonly string[],
@@ -59,7 +59,7 @@ export async function runCommand(
       isAssumingYes: merged.yes === true,
       settings: once(() => {
         const settings = resolveSettings(merged, console.environment);
-        // With --json standard error is for scripts, which expect JSON there.
+        // With --json, scripts expect only JSON on standard error, so warnings are left out.
         if (merged.json !== true) warn(console, settings.warnings);
         const { service } = console.state;
         return service === undefined || flags.service !== undefined ? settings : { ...settings, service };
@@ -79,7 +79,7 @@ export async function runCommand(
   }
 }
 
-/** Spec: COMMAND-2 */
+/** Warns if hosts have not confirmed a change that the command made. Spec: COMMAND-2 */
 function warnOfUnconfirmed({ state, screen, flags }: Console): void {
   const unconfirmed = state.unconfirmed.splice(0);
   if (unconfirmed.length === 0) return;

@@ -1,12 +1,12 @@
-/** Scripts: commands on lines of their own, or separated by semicolons. */
+/** Parses scripts, in which line breaks or semicolons separate the commands. */
 
-/** A quote begins a word or follows `=`, so that the one in `o'brien` is a letter. */
+/** A quote counts only at the start of a word or after `=`, so the apostrophe in `o'brien` is an ordinary character. */
 const QUOTED = /(?<![^\s;=])(?:"([^"\n]*)"|'([^'\n]*)')/g;
 const TOKEN = new RegExp(String.raw`(?<![^\s;])#.*|[;\n]|(?:${QUOTED.source}|[^\s;])+`, "g");
 
 /**
- * The commands of a script, each as a list of words, without empty ones and comments (`#` to the end of the line). Quotes
- * keep spaces, `;` and `#` in a word.
+ * Splits a script into commands, each a list of arguments. Empty commands and comments (`#` to the end of the line) are
+ * dropped. Quotes keep spaces, `;` and `#` inside an argument.
  */
 export function parseScript(text: string): string[][] {
   const commands: string[][] = [[]];

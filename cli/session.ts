@@ -1,21 +1,24 @@
-/** What a command works with: the coordinator's settings, the screen, and the modes that are switched on. */
+/** The context in which a command runs: the connection settings, the screen, and the modes that are switched on. */
 import { createClient, type Client } from "./client.ts";
 import { Failure, failure } from "./failure.ts";
 import type { Settings } from "./settings.ts";
 
-/** The terminal or pipe in front of the operator. */
+/** The operator's terminal, or the pipes in its place. */
 export interface Screen {
-  /** Prints answers, for people and scripts. */
+  /** Writes results to standard output. */
   write: (text: string) => void;
-  /** Prints remarks, which scripts need not skip because they go to standard error. */
+  /** Writes warnings and hints to standard error, so that scripts need not skip them. */
   note: (text: string) => void;
   isTerminal: boolean;
-  /** Whether remarks go to a terminal. */
+  /** Whether standard error is a terminal. */
   isNoteTerminal: boolean;
-  /** How many characters fit into a line of remarks. */
+  /** The line width of standard error, in characters. */
   width: () => number;
   hasColour: boolean;
-  /** Asks a question and waits for a line; null at the end of the input. `ask` is null if nobody can be asked. */
+  /**
+   * Asks a question and waits for a line. Resolves to null at the end of the input. `ask` itself is null if there is no
+   * terminal to ask on.
+   */
   ask: ((question: string) => Promise<string | null>) | null;
 }
 
@@ -26,17 +29,16 @@ export interface SessionState {
   isForced: boolean;
   /** Set by `exit`. */
   isOver: boolean;
-  /** Set by `use`, and then replaces the configured dataservice. Null after `cd ..`. */
+  /** Set by `use`, and then overrides the configured dataservice. Null after `cd ..`. */
   service?: string | null;
   /** The members in the latest status, for completion. */
   members: string[];
   /** The warnings that were already shown. Each is shown once. */
   warned: Set<string>;
-  /** The hosts that have not confirmed a change of the present command. */
+  /** The hosts that have not confirmed a change that the current command made. */
   unconfirmed: string[];
 }
 
-/** The state in which a console starts. */
 export function freshState(): SessionState {
   return { isExpert: false, isForced: false, isOver: false, members: [], warned: new Set(), unconfirmed: [] };
 }
@@ -58,7 +60,7 @@ export function clientOf(session: Session): Client {
   return createClient(session.settings(), session.signal, (hosts) => session.state.unconfirmed.push(...hosts));
 }
 
-/** No dataservice is named. `runCommand` then looks whether there is only one. */
+/** Thrown if no dataservice is selected. `runCommand` then checks whether the coordinator has only one. */
 export class NoService extends Failure {
   constructor(known: readonly string[] = []) {
     const there = known.length === 0 ? "" : `, and there are ${known.join(", ")}`;
@@ -67,14 +69,17 @@ export class NoService extends Failure {
   }
 }
 
-/** The dataservice that commands apply to. Call it before anything is asked or printed: it can make the command begin again. */
+/**
+ * Returns the selected dataservice, or throws `NoService`. Call it before prompting or printing anything, because
+ * `runCommand` may then run the command again from the start.
+ */
 export function serviceOf(session: Session): string {
   const { service } = session.settings();
   if (service === null) throw new NoService();
   return service;
 }
 
-/** The only dataservice of the coordinator. Throws a Failure if there are more, or none. */
+/** Returns the coordinator's only dataservice. Throws a Failure if it has several, or none. */
 export async function onlyService(session: Session): Promise<string> {
   const { url, token } = session.settings();
   if (url === null || token === null) throw new NoService();
@@ -90,7 +95,7 @@ export async function onlyService(session: Session): Promise<string> {
   return only;
 }
 
-/** One machine-readable document, on a line of its own. */
+/** Prints one JSON document on a line of its own. */
 export function writeJson(session: Session, document: unknown): void {
   session.screen.write(`${JSON.stringify(document)}\n`);
 }

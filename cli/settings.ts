@@ -1,4 +1,7 @@
-/** The coordinator's address and the caller's token: from flags, then the environment, then the configuration file. */
+/**
+ * Resolves the coordinator's address and the caller's token. Flags take precedence over the environment, and that over
+ * the configuration file.
+ */
 import { existsSync, readFileSync, statSync } from "node:fs";
 import { homedir } from "node:os";
 import { join } from "node:path";
@@ -29,9 +32,9 @@ export interface Flags {
 
 export interface Settings {
   url: URL | null;
-  /** The addresses that were given after the first. They are used while that does not answer. */
+  /** The addresses after the first one. They are used while the first does not respond. */
   otherUrls?: URL[];
-  /** Requests are for the coordinator at `url` itself, also if it is a standby. */
+  /** If set, requests go only to the coordinator at `url`, even if it is a standby. */
   isPinned?: true;
   token: string | null;
   /** The certificates of the CAs that are trusted in place of the public ones, as PEM. */
@@ -47,7 +50,7 @@ export interface Settings {
 
 type Environment = Record<string, string | undefined>;
 
-/** `rex coordinator setup --tls` writes it. */
+/** The host-wide configuration file, which `rex coordinator setup --tls` writes. */
 const HOSTS_FILE = "/etc/interrex/rex.toml";
 const DEFAULT_TIMEOUT_S = 10;
 const DEFAULT_WAIT_S = 120;
@@ -106,7 +109,7 @@ function administrators(secrets: string): string {
   );
 }
 
-/** A duration in milliseconds from a flag in seconds. */
+/** Parses a flag's value, in seconds unless it has a unit, and returns milliseconds. */
 export function parseSeconds(flag: string, text: string | undefined, fallbackS: number): number {
   if (text === undefined) return fallbackS * 1_000;
   const ms = parseDuration(text, 1_000) ?? 0;
@@ -114,7 +117,7 @@ export function parseSeconds(flag: string, text: string | undefined, fallbackS: 
   throw failure("usage", `${flag} is '${text}'`, "give seconds, more than 0 and at most 86400, or a time such as 2min");
 }
 
-/** The dataservice that a token names, so that its owner need not name it again. */
+/** Returns the dataservice whose name is part of the token, so that the user need not give it. */
 export function serviceOfToken(token: string | undefined): string | undefined {
   const match = /^rex_[a-z]+_([^_]+)_[^_]+_[^_]+$/.exec(token ?? "");
   return match?.[1] !== undefined && isName(match[1]) ? match[1] : undefined;
@@ -130,7 +133,10 @@ interface ConfigFile {
 
 const CONFIG_KEYS = ["url", "token", "token_file", "service", "ca_file"] as const satisfies (keyof ConfigFile)[];
 
-/** The host's file is about one coordinator and its standby. Its token goes to no other. */
+/**
+ * The host-wide file describes one coordinator and its standby. It is ignored for any other URL, so that its token is
+ * never sent elsewhere.
+ */
 function readHostsConfig(path: string, typed: URL[], warnings: string[]): ConfigFile {
   const file = existsSync(path) ? readConfig(path, warnings) : {};
   const its = parseUrls(file.url).map(addressOf);
@@ -183,7 +189,7 @@ function fromFile(path: string | undefined, warnings: string[]): string | undefi
   return token;
 }
 
-/** The warning that a file with a token is readable by others. There is none for a pipe. */
+/** Returns a warning if other users can read a file that holds a token. A pipe gets none. */
 function exposed(path: string): string[] {
   const stat = statSync(path, { throwIfNoEntry: false });
   if (!stat?.isFile() || (stat.mode & 0o077) === 0) return [];

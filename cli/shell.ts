@@ -1,4 +1,4 @@
-/** The prompt. */
+/** The interactive prompt, with its completion and history. */
 import { createInterface, type Interface } from "node:readline";
 import { readFileSync, writeFileSync } from "node:fs";
 import { homedir } from "node:os";
@@ -87,7 +87,10 @@ function learnMembers(settings: Settings, state: SessionState): void {
     });
 }
 
-/** What can replace the last word of `line`, each with a space after it, and that word: readline expects this pair. */
+/**
+ * Returns the pair that readline expects: the completions of the last word of `line`, each followed by a space, and
+ * that word.
+ */
 export function complete(
   line: string,
   commands: readonly CommandSpec[],
@@ -115,7 +118,7 @@ function candidatesFor(before: readonly string[], last: string, { commands, memb
 
 export const HISTORY_LINES = 500;
 
-/** Newest first, as readline expects; empty if there is no readable history. */
+/** Returns the history newest first, as readline expects. Empty if the file cannot be read. */
 export function readHistory(): string[] {
   try {
     return readFileSync(historyPath(), "utf8").split("\n").filter(Boolean).toReversed();
@@ -124,7 +127,9 @@ export function readHistory(): string[] {
   }
 }
 
-/** Stores the history, newest first, without lines that contain a token. If the file cannot be written, it is lost. */
+/**
+ * Stores the history, which is given newest first, without the lines that contain a token. Write errors are ignored.
+ */
 export function writeHistory(history: readonly string[]): void {
   const kept = history.filter((line) => !/--token\b(?!-)/.test(line)).slice(0, HISTORY_LINES);
   try {

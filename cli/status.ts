@@ -6,14 +6,14 @@ import { clientOf, serviceOf, type Session } from "./session.ts";
 import { failure } from "./failure.ts";
 import { withProgress } from "./progress.ts";
 
-/** The current status. Its members are remembered for completion. */
+/** Fetches the current status, and remembers the members' names for completion. */
 export async function fetchStatus(session: Session): Promise<Status> {
   const status = await clientOf(session).status(serviceOf(session));
   session.state.members = status.datasources.map(({ member }) => member);
   return status;
 }
 
-/** Throws a Failure that names the members if this is none of them. */
+/** Returns the datasource with this name. Throws a Failure that lists the members if there is none. */
 export function datasourceOf({ dataservice, datasources }: Status, name: string): DatasourceStatus {
   const datasource = datasources.find(({ member }) => member === name);
   if (datasource) return datasource;
@@ -21,7 +21,9 @@ export function datasourceOf({ dataservice, datasources }: Status, name: string)
   throw failure("usage", `'${name}' is not a member of '${dataservice}'`, `its members are ${known}`);
 }
 
-/** Draws the status, in colour if the screen has colours. With `isPart` only the boxes of the datasources. */
+/**
+ * Renders the status, in colour if the screen supports it. With `isPart`, it renders only the boxes of the datasources.
+ */
 export function draw(status: Status, session: Session, isPart = false): string {
   const options = session.screen.hasColour ? { ...PLAIN_LS, paint: colour } : PLAIN_LS;
   if (!isPart) return renderLs(status, options);
@@ -31,14 +33,14 @@ export function draw(status: Status, session: Session, isPart = false): string {
 const ASK_EVERY_MS = 500;
 
 export interface Awaited {
-  /** What is waited for, in the line that shows progress. */
+  /** Names the awaited thing in the progress line. */
   what: string;
   isSo: (status: Status) => boolean;
-  /** By default the time for which the console follows an operation. */
+  /** The default is the time that --wait sets. */
   withinMs?: number | undefined;
 }
 
-/** The status in which it is so; null if there is none after `withinMs`. */
+/** Polls until `isDone` accepts a status, and returns that status. Returns null after `withinMs`. */
 export async function untilStatus(
   session: Session,
   { what, isSo, withinMs = session.settings().followMs }: Awaited,
@@ -57,7 +59,8 @@ export async function untilStatus(
     return isSo(status) ? status : null;
   };
   const wait = async (): Promise<Status | null> => {
-    // Agents hear of an order with their next poll, and report with the one after.
+    // Agents receive an order with their next poll and report its result with the one after, so an immediate request
+    // would be too early.
     await pause(intervalMs(), signal);
     return poll(attempt, { until: (status) => status !== null, intervalMs, endMs, signal });
   };
@@ -68,7 +71,7 @@ type Word = DatasourceStatus["status"];
 
 const SGR: Record<Word, number> = { ok: 32, diminished: 33, warn: 33, critical: 31, shunned: 35 };
 
-/** `text` in the colour of `word`, between codes that take no room on the screen. */
+/** Wraps `text` in the ANSI colour codes for the status `word`. */
 export function colour(word: Word, text: string): string {
   return `\u001b[${SGR[word]}m${text}\u001b[0m`;
 }

@@ -1,15 +1,15 @@
-/** Reading a response that continues. It runs in browsers, too: the status page reads its events with it. */
+/** Reads a streaming HTTP response. This also runs in browsers, because the status page reads its events with it. */
 
 export interface StreamDeadlines {
-  /** How long the response may take to begin. */
+  /** The timeout until the response starts. */
   answerMs: number;
-  /** How long it may say nothing after that. */
+  /** The timeout between two chunks after that. */
   silentMs: number;
 }
 
 /**
- * Yields the text of a response's body, piece by piece. `open` sends the request, and must throw for an answer that is no
- * success. Its signal ends the request when a deadline has passed.
+ * Yields the text of a response body, chunk by chunk. `open` sends the request, and must throw for an error response.
+ * Its signal aborts the request on a timeout.
  */
 export async function* streamText(
   open: (late: AbortSignal) => Promise<Response>,

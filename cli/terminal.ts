@@ -1,9 +1,9 @@
-/** The process's own terminal or pipes as a Screen. */
+/** Implements `Screen` on the process's own terminal or pipes. */
 import { createInterface } from "node:readline/promises";
 import { isatty } from "node:tty";
 import type { Screen } from "./session.ts";
 
-/** The width of the status screen, used if standard error is no terminal. */
+/** The width of the status screen. It is used if standard error is not a terminal. */
 const SCREEN_WIDTH = 83;
 
 export function processScreen(environment: Record<string, string | undefined>): Screen {
@@ -35,7 +35,7 @@ async function askOnce(question: string): Promise<string | null> {
   }
 }
 
-/** Ends the process quietly if its reader is gone, as in `rex watch | head -5`. */
+/** Exits quietly if the reader of standard output has gone, as in `rex watch | head -5`. */
 function endQuietlyWithTheReader(): void {
   process.stdout.on("error", (error: NodeJS.ErrnoException) => {
     if (error.code === "EPIPE") process.exit(0);
@@ -48,7 +48,7 @@ export function inputLines(): AsyncIterable<string> {
   return createInterface({ input: process.stdin });
 }
 
-/** Fires at the first SIGINT or SIGTERM. A second one ends the process as usual. */
+/** Returns a signal that aborts at the first SIGINT or SIGTERM. A second one ends the process as usual. */
 export function interruption(): AbortSignal {
   const controller = new AbortController();
   const abort = () => controller.abort();

@@ -1,4 +1,4 @@
-/** `rex coordinator setup` and `remove`: show what is to be done; `--apply` does it. */
+/** `rex coordinator setup` and `remove`. They show the planned changes, and make them with `--apply`. */
 import { carryOut, type How, ownHost } from "../agent/tools/setup/carry-out.ts";
 import type { Host } from "../agent/tools/setup/host.ts";
 import { planCoordinator, type CoordinatorSetup } from "./setup/plan.ts";

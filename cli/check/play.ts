@@ -1,4 +1,7 @@
-/** What the simulated agents go through: a bootstrap, a time at rest, a killed server and a lost host. */
+/**
+ * The scenario that `rex coordinator check` runs with simulated agents: a bootstrap, an idle period, a killed server
+ * and a lost host.
+ */
 import type { Observed, Opening, SimulatedAgents } from "#shared/domain/coordinator-check.ts";
 import { expiryWaitMs, type Settings } from "#shared/domain/settings.ts";
 import type { Status } from "#shared/protocol/api.ts";
@@ -13,28 +16,33 @@ export interface PlayedFailover {
   fault: Fault;
   atMs: number;
   from: Opening;
-  /** Null if no member has opened in time. */
+  /** Null if no member became writable within the time limit. */
   to: Opening | null;
 }
 
 export interface Played extends Observed {
   failovers: PlayedFailover[];
-  /** When the event stream brought the first failover, or why it did not; null if there was none. */
+  /**
+   * When the event stream delivered the first failover event, or why it did not. Null if the stream has no result yet.
+   */
   stream: { atMs: number } | { detail: string } | null;
-  /** What was waited for in vain; null if the play came to its end. */
+  /** Describes the step that timed out. Null if the scenario ran to its end. */
   missed: string | null;
 }
 
 const SETTLE_TIMEOUT_MS = 30_000;
 const MAX_FAILOVER_MS = 120_000;
-/** How long the event stream is held before anything happens. The coordinator ends it after a minute. */
+/** How long the event stream stays open before the first fault. The coordinator closes a stream after a minute. */
 const HOLD_MS = 10_000;
 const LOOK_EVERY_MS = 20;
 const ASK_EVERY_MS = 250;
 
 class Missed extends Error {}
 
-/** How long a failover may take after this fault. */
+/**
+ * Returns the longest acceptable failover time for this fault. After a lost host, it includes waiting for the lease to
+ * expire.
+ */
 export function failoverLimitMs(fault: Fault, settings: Settings): number {
   const expiryMs = expiryWaitMs({ ttlMs: settings.ttlMs, fenceMs: 0, hasLeaseDoor: true }, settings);
   return settings.failoverMs + (fault === "host-lost" ? expiryMs : 0);
@@ -59,7 +67,7 @@ export class Play {
     this.#played = { ...stage.agents.observed, failovers: [], stream: null, missed: null };
   }
 
-  /** Throws a Failure after an interrupt, and if the coordinator refuses a question. */
+  /** Runs the scenario. Throws a Failure after an interrupt, or if the coordinator refuses a request. */
   async run(restMs: number): Promise<Played> {
     const { onStep } = this.#stage;
     try {
@@ -88,7 +96,10 @@ export class Play {
     return this.#played;
   }
 
-  /** Waits until the coordinator names the member that opened last as its primary, with so many replicas that could succeed it. */
+  /**
+   * Waits until the coordinator reports the most recently opened member as its primary, with at least `replicas`
+   * replicas streaming from it.
+   */
   async #settle(replicas: number): Promise<Opening> {
     const { name, settings } = this.#stage;
     const { openings, polls } = this.#played;
@@ -102,7 +113,7 @@ export class Play {
       throw new Missed(`the dataservice ${what} within ${SETTLE_TIMEOUT_MS / 1_000} s`);
     }
     if (replicas === 0) return settled;
-    // A replica can be elected once the primary has confirmed the electorate, which takes it two polls.
+    // A replica can be elected only after the primary has confirmed the electorate, which takes two polls.
     const sinceMs = performance.now();
     const isHeard = () =>
       polls.filter((each) => each.member === settled.member && each.sentMs > sinceMs && !each.failure).length >= 2;
@@ -110,7 +121,7 @@ export class Play {
     return openings.at(-1) ?? settled;
   }
 
-  /** However short the time at rest was, no verdict goes without one. */
+  /** Waits for a lease renewal, so that the report measures at least one even after a very short idle period. */
   async #awaitRenewal(): Promise<void> {
     const { polls, openings } = this.#played;
     const isRenewed = () => polls.filter(({ leaseEpoch }) => leaseEpoch === openings.at(-1)?.epoch).length >= 2;
@@ -129,7 +140,10 @@ export class Play {
     if (!to) throw new Missed(`no member succeeded ${from.member} within ${limitMs / 1_000} s`);
   }
 
-  /** Holds one request for events, as `rex events --follow` and the status page do, until it brings a failover. Never rejects. */
+  /**
+   * Keeps an event stream open, as `rex events --follow` and the status page do, until it delivers a failover event.
+   * Never rejects.
+   */
   async #holdStream(): Promise<void> {
     const access = { ...this.#session.settings(), service: this.#stage.name };
     const log = eventLogOf({ ...this.#session, settings: () => access, signal: this.#over.signal });

@@ -1,4 +1,4 @@
-/** The report of `rex coordinator check`, for people. */
+/** Formats the report of `rex coordinator check` as text. */
 import { formatSeconds } from "#shared/domain/durations.ts";
 import { formatTable } from "../render/columns.ts";
 import { plain } from "../render/text.ts";
@@ -36,7 +36,7 @@ export function renderCheck({ url, timing, toleranceMs, like, verdict, lines, le
     "",
     ...(rows.length === 0 ? [] : [...table, ""]),
     ...told.map((line, index) => {
-      // Lines with one cause share their remedy.
+      // Consecutive lines with the same remedy show it only once, after the last of them.
       const remedy =
         line.remedy === "" || line.remedy === told[index + 1]?.remedy ? "" : `\n         -> ${line.remedy}`;
       return `${word(line)}  ${line.what}: ${plain(line.detail)}${remedy}`;

@@ -1,4 +1,6 @@
-/** The course of `rex coordinator check`: its dataservice is created, played on and deleted, whatever happens. */
+/**
+ * Runs `rex coordinator check`: creates a temporary dataservice, runs the scenario on it, and always deletes it again.
+ */
 import { randomBytes } from "node:crypto";
 import * as z from "zod";
 import { checkBeganWallMs, checkName, isOfCheck, type StartAgents } from "#shared/domain/coordinator-check.ts";
@@ -23,9 +25,12 @@ export interface Wanted extends Pick<CreateRequest, "location"> {
   restMs: number | null;
 }
 
-/** Each failover costs one member. */
+/** The scenario has two failovers, and each one loses a member. */
 const MEMBERS = ["db1", "db2", "db3"] as const;
-/** What else times a failover. The other settings of a dataservice could forbid one. */
+/**
+ * The settings outside the timing presets that affect how long a failover takes. `--like` copies no others, because
+ * they could forbid a failover.
+ */
 const BESIDE_TIMING = new Set([
   "fenceMs",
   "pollInOperationMs",
@@ -36,13 +41,13 @@ const BESIDE_TIMING = new Set([
 ]);
 const MIN_REST_MS = 5_000;
 const MAX_EXPIRY_MS = 180_000;
-/** No check runs so long. */
+/** No check runs this long, so an older temporary dataservice was left by a check that was killed. */
 const LEFTOVER_AGE_MS = 3_600_000;
-/** The agents wait longer than real ones, so that a slow poll is measured, and not merely lost. */
+/** The simulated agents use a longer timeout than real ones, so that a slow poll is measured instead of lost. */
 const PATIENCE_TIMES = 4;
 const DELETION = { maxAttempts: 3, intervalMs: 500 };
 const SIGNALS = ["SIGINT", "SIGTERM", "SIGHUP"] as const;
-/** For requests that an interrupt must not cut. They have their deadline. */
+/** A signal that never fires, for requests that Ctrl-C must not abort. They still have the request timeout. */
 const UNINTERRUPTED = new AbortController().signal;
 
 /** Prints the report, and returns the exit status. */
@@ -90,7 +95,10 @@ export async function checkCoordinator(plain: Session, wanted: Wanted, startAgen
   }
 }
 
-/** Refuses a wrong address, token or version before anything is created. Returns the dataservices of other checks. */
+/**
+ * Fails on a wrong address, token or version before anything is created. Returns the names of other checks'
+ * dataservices.
+ */
 async function preflight(session: Session): Promise<string[]> {
   const health = await askJson(session.settings(), session.signal, { method: "GET", path: "/healthz" });
   const { protocol } = checked(z.object({ protocol: z.int() }), health);
@@ -126,7 +134,10 @@ async function settingsOf(session: Session, { timing, like }: Wanted): Promise<S
   throw failure("usage", `a lease of '${like}' takes more than 3 minutes to expire`, "give --timing distant instead");
 }
 
-/** Deletes what killed checks have left. A younger dataservice may belong to one that runs. */
+/**
+ * Deletes the dataservices that killed checks have left. Recent ones are kept, because their check may still be
+ * running.
+ */
 async function sweep(session: Session, names: string[]): Promise<{ name: string; isDeleted: boolean }[]> {
   const leftovers = [];
   for (const name of names) {
@@ -143,7 +154,7 @@ async function playOn(
   const { name, wanted, settings, startAgents, onStep } = plan;
   const [primary] = MEMBERS;
   onStep(`creating the temporary dataservice ${name}`);
-  // A creation that was given up could be carried out after the deletion.
+  // This request is never aborted, because the coordinator could then carry it out after the deletion.
   const { tokens } = await createClient(session.settings(), UNINTERRUPTED).create({
     name,
     members: MEMBERS.map((member) => ({ name: member })),
@@ -162,12 +173,12 @@ async function playOn(
   }
 }
 
-/** The way to the coordinator that decides. */
+/** Returns the route to the active coordinator, or to the configured one if none has been reached yet. */
 function wayFor({ settings }: Session) {
   return reached(settings()) ?? wayOf(settings());
 }
 
-/** Null when the dataservice is gone; otherwise why it may not be. */
+/** Deletes the dataservice. Returns null if it is gone, or else the last error. */
 async function remove({ settings }: Session, name: string): Promise<Failure | null> {
   const path = `/v1/dataservices/${name}?confirm=${name}&force=true`;
   const attempt = async (): Promise<Failure | null> => {

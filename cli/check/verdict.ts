@@ -1,4 +1,4 @@
-/** Judges what a check has measured by the settings that it must fit. */
+/** Evaluates the measurements of `rex coordinator check` against the limits that the settings imply. */
 import type { TimedPoll } from "#shared/domain/coordinator-check.ts";
 import { DEFAULT_SETTINGS, type Settings } from "#shared/domain/settings.ts";
 import { TIMING_NAMES, TIMINGS } from "#shared/domain/timing.ts";
@@ -11,9 +11,9 @@ export interface Latency {
   medianMs: number;
   longestMs: number;
   limitMs: number;
-  /** The limit less the longest. */
+  /** The limit minus the longest measurement. */
   marginMs: number;
-  /** The settings from which the limit comes. */
+  /** The setting or formula that determines the limit. */
   setting: string;
 }
 
@@ -21,17 +21,17 @@ export interface Line {
   code: string;
   what: string;
   verdict: Verdict;
-  /** Null if it is no latency, or none could be measured. */
+  /** Null if this line is not about a latency, or if none could be measured. */
   latency: Latency | null;
   detail: string;
   remedy: string;
 }
 
-/** A lease outlasts a lost poll, so one in so many may be late or lost. */
+/** A lease survives a lost poll, so one poll in this many may be late or lost. */
 const TOLERATED_ONE_IN = 20;
-/** The share of its timeout that a usual poll may take. */
+/** The fraction of the poll timeout that a typical poll may take without a warning. */
 const COMFORTABLE_SHARE = 0.6;
-/** A lease firewall counts whole seconds. */
+/** The lease firewall counts in whole seconds. */
 const FIREWALL_STEP_MS = 1_000;
 const AS_ABOVE = "fix the polls first; if they are within limits, see the coordinator's log";
 
@@ -83,7 +83,10 @@ type Excess = Pick<Line, "verdict" | "detail" | "remedy">;
 
 const FINE: Excess = { verdict: "ok", detail: "", remedy: "" };
 
-/** No line without values. The verdict, detail and remedy are those for a value above the limit. */
+/**
+ * Builds the line for one latency, or no line if there are no values. The given verdict, detail and remedy apply only
+ * if a value exceeds the limit.
+ */
 function measured(
   code: string,
   what: string,
@@ -120,7 +123,7 @@ function failedOver({ fault, atMs, to }: PlayedFailover, settings: Settings): Li
   });
 }
 
-/** No agent holds a request, so this is never more than a warning. */
+/** Agents do not use long-lived requests, so a problem with the event stream is only a warning. */
 function streamed({ stream, failovers: [failover] }: Played, limit: Limit): Line[] {
   if (!stream || !failover?.to) return [];
   const [code, what] = ["event-stream", "event on a held request"];
@@ -130,7 +133,7 @@ function streamed({ stream, failovers: [failover] }: Played, limit: Limit): Line
   return measured(code, what, [stream.atMs - failover.to.atMs], { ...limit, verdict: "warning", detail, remedy });
 }
 
-/** Agents take their timeout from agent.toml, whatever the dataservice's setting is. */
+/** Warns if the agents need a longer timeout. They read it from agent.toml, regardless of the dataservice's setting. */
 function agentTimeout({ pollTimeoutMs }: Settings, usual: number): Line[] {
   const defaultMs = DEFAULT_SETTINGS.pollTimeoutMs;
   if (pollTimeoutMs <= defaultMs || usual <= COMFORTABLE_SHARE * defaultMs || usual > pollTimeoutMs) return [];
@@ -163,14 +166,15 @@ function succession({ openings, failovers, violations, missed }: Played): Line {
   return { ...head, ...FINE, detail: `${order}; never two leases at once` };
 }
 
-/** What to type so that polls of this length fit comfortably. */
+/** Returns the remedy that raises the timing settings far enough for polls that take `pollMs`. */
 function slowerTiming(settings: Settings, pollMs: number): string {
   const neededMs = Math.max(settings.pollTimeoutMs + 1, pollMs / COMFORTABLE_SHARE);
   const name = TIMING_NAMES.find(
     (each) => TIMINGS[each].pollTimeoutMs >= neededMs && TIMINGS[each].ttlMs >= settings.ttlMs,
   );
   const timeoutMs = name ? TIMINGS[name].pollTimeoutMs : Math.ceil(neededMs / 500) * 500;
-  // The tolerance stays, and a lease must outlast two timeouts by half.
+  // Each setting grows by three times the extra timeout. That keeps the tolerance, and keeps the lease 50% longer than
+  // two timeouts.
   const scaled = (key: "ttlMs" | "silentMs" | "suspicionMs") =>
     Math.max(settings[key], TIMINGS.distant[key] + 3 * (timeoutMs - TIMINGS.distant.pollTimeoutMs));
   const words = name
@@ -181,7 +185,7 @@ function slowerTiming(settings: Settings, pollMs: number): string {
   return `run \`rex set ${words}\`${agents}; or use a nearer coordinator`;
 }
 
-/** A lease counts from sending the poll that brought it, and its renewal from the reply. */
+/** Returns each lease's age when it was renewed: from sending the poll that granted it to the reply that renewed it. */
 function leaseAges(answered: readonly TimedPoll[]): number[] {
   const grants = answered.filter(({ leaseEpoch }) => leaseEpoch !== null);
   return pairsOf(grants, ({ leaseEpoch }) => leaseEpoch).map(([before, poll]) => endOf(poll) - before.sentMs);
@@ -191,7 +195,7 @@ function silences(answered: readonly TimedPoll[]): number[] {
   return pairsOf(answered, ({ member }) => member).map(([before, poll]) => endOf(poll) - endOf(before));
 }
 
-/** Each poll with the last one before it that has the same key. */
+/** Pairs each poll with the previous poll that has the same key. */
 function pairsOf(polls: readonly TimedPoll[], keyOf: (poll: TimedPoll) => unknown): [TimedPoll, TimedPoll][] {
   const last = new Map<unknown, TimedPoll>();
   return polls.flatMap((poll): [TimedPoll, TimedPoll][] => {
@@ -209,12 +213,12 @@ function tookOf(polls: readonly TimedPoll[]): number[] {
   return polls.map(({ tookMs }) => tookMs);
 }
 
-/** The longest, but for the few that are tolerated. */
+/** Returns the longest value after leaving out the tolerated outliers (the 95th percentile). */
 function usualMs(valuesMs: readonly number[]): number {
   return quantile(valuesMs, 1 - 1 / TOLERATED_ONE_IN);
 }
 
-/** In whole milliseconds; 0 without values. */
+/** Returns the quantile, rounded up to whole milliseconds, or 0 if there are no values. */
 function quantile(valuesMs: readonly number[], share: number): number {
   return Math.ceil(valuesMs.toSorted((a, b) => a - b)[Math.ceil(share * valuesMs.length) - 1] ?? 0);
 }

@@ -2,7 +2,7 @@ import { carryOut, forceOf } from "../order.ts";
 import { ORDINARY, type CommandSpec } from "./command.ts";
 import { expectNoOperands } from "./operands.ts";
 
-/** Begins to manage a watched dataservice. */
+/** `adopt`: starts managing a dataservice that has only been watched so far. */
 export const ADOPT: CommandSpec = {
   ...ORDINARY,
   name: "adopt",

@@ -1,4 +1,7 @@
-/** `rex agent continue`: the primary writes on while the coordinator and a member are both gone. Spec: ALONE-9 */
+/**
+ * `rex agent continue`: lets the primary keep accepting writes while the coordinator and a member are both down.
+ * Spec: ALONE-9
+ */
 import { type ContinueAnswer, continueCommand, type ContinueRefusal } from "#shared/domain/continuing.ts";
 import { failure, usageFailure } from "../failure.ts";
 import type { Session } from "../session.ts";

@@ -87,14 +87,14 @@ const USAGE = {
   remove: "agent remove [--purge [--force]] [--apply]",
 };
 
-/** `setup` or `remove`; null if the words ask for something else. */
+/** Returns `setup` or `remove`, or null for any other subcommand. */
 export function deedOf({ operands: [word, ...extra] }: Call): Deed | null {
   if (word !== "setup" && word !== "remove") return null;
   if (extra.length > 0) throw usageFailure(`'${extra[0]}' is not understood after 'agent ${word}'`, USAGE[word]);
   return word;
 }
 
-/** The options of `setup`, each checked by itself. */
+/** Parses the options of `setup`, and validates each one separately. */
 export function parseSetup(call: Call): Record<string, string | number | boolean | string[]> {
   mustKnow(
     call,
@@ -182,7 +182,7 @@ function parseOwnSettings(text: string, isJoining: boolean): string[] {
   );
 }
 
-/** `rehearse-upgrade VERSION`; null if the words ask for something else. */
+/** Parses `rehearse-upgrade VERSION`. Returns null for any other subcommand. */
 export function rehearsalOf(call: Call): Record<string, string | undefined> | null {
   const [word, to, ...extra] = call.operands;
   if (word !== "rehearse-upgrade") return null;
@@ -214,7 +214,7 @@ function parseKeeping(call: Call): Record<string, string | boolean> {
   };
 }
 
-/** As `pg_hba.conf` writes it. */
+/** Returns the network in the notation of `pg_hba.conf`. */
 function parseNetwork(text: string): string {
   const [address = "", bits, ...more] = text.toLowerCase().split("/");
   const most = isIP(address) === 4 ? 32 : 128;
@@ -228,14 +228,17 @@ function parseNetwork(text: string): string {
   );
 }
 
-/** `start`, `stop` or `reload`; null if the words ask for something else. */
+/** Parses `service {start | stop | reload}` and returns the verb. Returns null for any other subcommand. */
 export function serviceVerbOf({ operands: [word, verb = "", ...extra] }: Call): string | null {
   if (word !== "service") return null;
   if (["start", "stop", "reload"].includes(verb) && extra.length === 0) return verb;
   throw usageFailure("'agent service' wants start, stop or reload", "agent service {start | stop | reload}");
 }
 
-/** `container [OPTIONS] -- ARGUMENTS`: setup's options for the first start, and the server's arguments. Null for other words. */
+/**
+ * Parses `container [OPTIONS] -- ARGUMENTS` into setup's options for the first start and the server's arguments.
+ * Returns null for any other subcommand.
+ */
 export function containerCallOf(call: Call): { words: object; command: string[] } | null {
   const [word, ...command] = call.operands;
   return word === "container"
@@ -248,12 +251,12 @@ export function parseRemove(call: Call): void {
   if (call.options["force"] && !call.options["purge"]) throw usageFailure("--force belongs to --purge", USAGE.remove);
 }
 
-/** The options that one of the two words takes. */
+/** Returns the options that `setup` or `remove` accepts. */
 export function optionsOf(deed: Deed): OptionSpec[] {
   return SETUP_OPTIONS.filter(({ flags, summary }) => flags === "--apply" || summary.startsWith(`${deed}:`));
 }
 
-/** Refuses options that belong to the other word. They would otherwise be ignored silently. */
+/** Rejects options that belong to another subcommand. They would otherwise be ignored silently. */
 function mustKnow(call: Call, deed: keyof typeof USAGE, known: string[]): void {
   const other = Object.keys(call.options).find((name) => !known.includes(name));
   if (other === undefined) return;

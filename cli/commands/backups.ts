@@ -1,4 +1,4 @@
-/** Backups of the data: making one, verifying one, and the list. */
+/** The commands that take, verify and list backups of the data. */
 import type { Backup } from "#shared/protocol/backups.ts";
 import { Failure } from "../failure.ts";
 import { withProgress } from "../progress.ts";
@@ -68,7 +68,7 @@ export const BACKUPS: CommandSpec = {
   },
 };
 
-/** A coordinator of version 0.3 lacks the route. */
+/** A coordinator of version 0.3 does not have this route. */
 function noneIfOlder(error: unknown): Backup[] {
   if (error instanceof Failure && error.parts.code === "not-found") return [];
   throw error;

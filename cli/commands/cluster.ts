@@ -32,7 +32,7 @@ export const CLUSTER: CommandSpec = {
   },
 };
 
-/** Spec: REPLICATOR-3 */
+/** Waits until every online replica has applied the primary's current position. Spec: REPLICATOR-3 */
 async function awaitReplicas(session: Session, word: string): Promise<void> {
   const endMs = performance.now() + session.settings().followMs;
   const first = await withProgress(session, "asking the coordinator", fetchStatus(session));
@@ -67,7 +67,10 @@ async function awaitReplicas(session: Session, word: string): Promise<void> {
   session.screen.write(lines.map((line) => `${line}\n`).join(""));
 }
 
-/** A position that the primary's agent has read after `first` was answered: earlier reports may lack the last commits. */
+/**
+ * Waits for a position that the primary's agent read after the status `first` was fetched. Earlier reports may miss the
+ * latest commits.
+ */
 async function presentPosition(session: Session, first: Status, primary: string): Promise<Position> {
   if (datasourceOf(first, primary).observedAfterWallMs === undefined) {
     const detail = "the coordinator is of an earlier version, which does not say how old a position is";
@@ -86,7 +89,10 @@ async function presentPosition(session: Session, first: Status, primary: string)
   return position;
 }
 
-/** Positions of two terms cannot be compared by their numbers. */
+/**
+ * Throws if the primary or the epoch has changed, because positions from different epochs cannot be compared
+ * numerically.
+ */
 function assertSameTerm(first: Status, { epoch, primary }: Status): void {
   if (epoch === first.epoch && primary === first.primary) return;
   const detail = `the term of '${first.primary}' as primary has ended meanwhile`;
@@ -98,7 +104,7 @@ function whyLeftOut({ state, replicator: { order } }: DatasourceStatus): string 
   return order === "stopping" || order === "offline" ? "ITS REPLICATOR IS OFFLINE" : null;
 }
 
-/** On an idle primary only the stream shows that replication works. */
+/** The replicator must be online too: with an idle primary, the position alone does not show that replication works. */
 function hasApplied({ state, replicator, progress }: DatasourceStatus, wanted: number): boolean {
   return state === "online" && replicator.state === "online" && progress !== null && progress >= wanted;
 }

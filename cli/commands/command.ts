@@ -1,4 +1,4 @@
-/** What a command is. The command line, the shell, scripts, completion and help all read this one description. */
+/** The description of a command. The command line, the shell, scripts, completion and help all use it. */
 import type { Session } from "../session.ts";
 
 export interface OptionSpec {
@@ -17,33 +17,38 @@ export interface Call {
 export interface CommandSpec {
   name: string;
   aliases: string[];
-  /** Its heading in the help text, which the table of commands sets. */
+  /** The heading under which help lists it. The command table sets this. */
   group?: string;
   /** The operands after the name: `[to MEMBER]`. */
   operands: string;
   summary: string;
   /** Sentences for `help NAME`. */
   details: string[];
-  /** One line as it is typed; empty if the command needs no example. */
+  /** A complete example line, or empty if the command needs none. */
   example: string;
   options: OptionSpec[];
   /** Whether it asks for confirmation outside expert mode. */
   isExpert: boolean;
-  /** Where it works. Some commands need a session, others run as a process of their own. */
+  /** Where the command is available. Some commands need a session, and others run as a process of their own. */
   place: "anywhere" | "session" | "command-line";
-  /** What can follow the words `before`, for completion. */
+  /** Returns the completions that can follow the words in `before`. */
   next: (before: readonly string[], members: readonly string[]) => readonly string[];
-  /** The part of the command that a first operand names, for `help NAME OPERAND`; null if it names none. */
+  /**
+   * Returns the help of the subcommand that `operand` names, for `help NAME OPERAND`. Returns null if there is no such
+   * subcommand.
+   */
   partOf?: (
     operand: string,
   ) =>
     | (Pick<CommandSpec, "operands" | "summary" | "details" | "example"> & Partial<Pick<CommandSpec, "options">>)
     | null;
-  /** Carries out the command, or throws a Failure. A number is the exit status of a process that reports by itself. */
+  /**
+   * Runs the command, or throws a Failure. A returned number is the exit status, and means that the command has printed
+   * its own result.
+   */
   run: (call: Call, session: Session) => Promise<number | void>;
 }
 
-/** The defaults of a command. */
 export const ORDINARY = {
   aliases: [],
   operands: "",

@@ -1,4 +1,4 @@
-/** The verbs of `config` that compare the members' servers. */
+/** The subcommands of `config` that compare the configuration of the members' servers. */
 import { allowanceOf } from "#shared/domain/differences.ts";
 import type { Differences } from "#shared/protocol/differences.ts";
 import { failure, usageFailure } from "../failure.ts";
@@ -11,7 +11,7 @@ import type { Call } from "./command.ts";
 import { nearest, parseName } from "./operands.ts";
 
 const ASK_EVERY_MS = 200;
-/** The coordinator gives up earlier, unless others keep asking. */
+/** The coordinator normally stops waiting for the members sooner, unless other clients keep requesting checks. */
 const MAX_WAIT_MS = 30_000;
 
 export const DIFFERENCE_VERBS = {
@@ -77,7 +77,7 @@ async function declare({ operands }: Call, session: Session, verb: `${"allow" | 
   const entry = allowanceOf(name, member);
   const { allowed, members } = await withProgress(session, "asking the coordinator", client.differences(service));
   const isAllowing = verb === "allow-difference";
-  // Without a member, `forbid-difference` also takes back what was allowed to single ones.
+  // Without a member, `forbid-difference` also removes the allowances of individual members.
   const hosts = isAllowing || member !== null ? [member] : [null, ...members.map((each) => each.member)];
   const named = new Set(hosts.map((each) => allowanceOf(name, each).toLowerCase()));
   const others = allowed.filter((each) => !named.has(each.toLowerCase()));

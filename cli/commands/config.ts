@@ -1,4 +1,4 @@
-/** The servers' common configuration: shows it, changes it, and takes a change back. */
+/** `config`: shows, changes and reverts the configuration that all database servers share. */
 import { plainName } from "#shared/domain/config-rules.ts";
 import type { Config } from "#shared/protocol/config.ts";
 import { failure, usageFailure } from "../failure.ts";
@@ -12,12 +12,12 @@ import { type Call, type CommandSpec, ORDINARY } from "./command.ts";
 import { DIFFERENCE_VERBS } from "./config-diff.ts";
 import { nearest, parsePairs } from "./operands.ts";
 
-/** A word after `config`. `run` gets the operands after it. */
+/** A subcommand of `config`. `run` receives the operands that follow it. */
 interface ConfigVerb extends Pick<CommandSpec, "operands" | "summary" | "details" | "example"> {
   run: (call: Call, session: Session) => Promise<number | void>;
 }
 
-/** In `config reset`, the word for all lines of pg_hba.conf. */
+/** In `config reset`, this name stands for all common lines of pg_hba.conf. */
 const RULES = "hba";
 
 const VERBS: Record<string, ConfigVerb> = {
@@ -58,7 +58,8 @@ const VERBS: Record<string, ConfigVerb> = {
     run: async (call, session) => {
       const [path, extra] = call.operands;
       if (extra !== undefined) throw misused("hba", `'${extra}' is not understood`);
-      // A command is run again once the dataservice is known, and a pipe can be read only once.
+      // This throws early if no dataservice is selected. The command is then run again with one, and a pipe can be read
+      // only once.
       serviceOf(session);
       if (path !== undefined) return change(call, session, { hba: await readRules(path) });
       const { hba } = await fetchConfig(session);
@@ -109,7 +110,10 @@ export const CONFIG: CommandSpec = {
   },
 };
 
-/** A member with the newest version may have another value all the same. The comparison shows that. */
+/**
+ * Warns of settings that a host overrides. A member can have the newest version of the configuration and still use
+ * another value.
+ */
 async function noteOverrides(session: Session, { settings, change: underWay }: Config): Promise<void> {
   if (underWay || Object.keys(settings).length === 0) return;
   const { members } = await clientOf(session).differences(serviceOf(session));

@@ -1,4 +1,4 @@
-/** `rex coordinator check`: its words and its help. */
+/** The options and the help of `rex coordinator check`. */
 import type { StartAgents } from "#shared/domain/coordinator-check.ts";
 import { TIMING_NAMES } from "#shared/domain/timing.ts";
 import type { Wanted } from "../check/run.ts";
@@ -41,7 +41,7 @@ export async function runCheck(call: Call, session: Session, loadAgents: () => P
   return checkCoordinator(session, wanted, startAgents);
 }
 
-/** The options that are given, as they are typed: those of the check, or all others. */
+/** Returns the given flags as they were typed: either those that belong to the check, or all others. */
 export function givenFlags({ options }: Call, whose: "check" | "others"): string[] {
   const isOwn = (flag: string) => CHECK_OPTIONS.some(({ flags }) => flags.startsWith(`${flag} `));
   return Object.keys(options)

@@ -10,7 +10,7 @@ import { optionText } from "./operands.ts";
 
 interface Verb {
   usage: string;
-  /** How many operands it takes, at least and at most. */
+  /** The minimum and maximum number of operands. */
   operands: [number, number];
   options: string[];
   run: (session: Session, call: Call) => Promise<void>;
@@ -41,7 +41,7 @@ export const COPY_VERBS: Record<string, Verb> = {
   "remove-standby": { usage: "", operands: [0, 0], options: [], run: removeStandby },
 };
 
-/** Null if the call is none of these commands. */
+/** Runs the subcommand. Returns null if the call is none of these subcommands. */
 export function runCopyVerb(
   { operands: [word = "", ...operands], options }: Call,
   session: Session,
@@ -58,7 +58,7 @@ export function runCopyVerb(
   return verb.run(session, { operands, options });
 }
 
-/** What `--from` or `--standby` names; undefined without them. */
+/** Reads the backup file that `--from` or `--standby` names. Returns undefined if neither is given. */
 export async function typedSeed(call: Call, session: Session, isSetup: boolean): Promise<Seed | undefined> {
   if (call.options["move"]) throw failure("usage", "--move belongs to 'coordinator restore'", "leave it out");
   const [from, standby] = [optionText(call, "from"), optionText(call, "standby")];

@@ -34,7 +34,7 @@ export const COORDINATOR_OPTIONS: OptionSpec[] = [
   { flags: "--apply", summary: "setup, remove: do what was shown" },
 ];
 
-/** Only what was typed. */
+/** Holds only the options that were given, without defaults. */
 export interface TypedOptions {
   port?: number;
   host?: string;

@@ -1,4 +1,4 @@
-/** What an operator tells a coordinator that was restored or copied. */
+/** The commands for a coordinator that was restored or copied: `restored` and `takeover`. */
 import { awaitTakeover } from "../copies/takeover.ts";
 import { carryOut, FORCE, forceOf } from "../order.ts";
 import { ORDINARY, type CommandSpec } from "./command.ts";

@@ -78,7 +78,7 @@ function parseCreate(call: Call): CreateRequest {
   };
 }
 
-/** Synchronous durability if `--sync` is given. Impossible values are refused before any request is sent. */
+/** Selects synchronous durability if `--sync` is given. Invalid values are rejected before any request is sent. */
 function durabilityOf(call: Call, replicas: number): Pick<CreateRequest, "durability" | "sync"> {
   const [text, given] = [optionText(call, "sync"), optionText(call, "loss")];
   if (text === undefined) {

@@ -16,7 +16,7 @@ import { DETACH, runJob } from "./jobs.ts";
 const ROWS = Object.entries<CommandRow>(OPERATOR_COMMANDS).filter(([name]) => name.startsWith("datasource-"));
 const ACTIONS = new Map(ROWS.map(([name, row]) => [name.slice("datasource-".length), row]));
 
-/** What can be typed after a member. */
+/** The subcommands that can follow the member's name. */
 const WORDS: readonly string[] = [...ACTIONS.keys(), ...LISTED_KINDS, "drain", "connections"];
 const LONG: OptionSpec = { flags: "-l, --long", summary: "`connections`: by connector" };
 
@@ -65,7 +65,7 @@ export const DATASOURCE: CommandSpec = {
   },
 };
 
-/** Shuns a replica without ending its sessions, and waits for their end. Returns how many continue. */
+/** Shuns a replica without closing its sessions, and waits for them to end. Returns how many remain open. */
 async function drain(session: Session, member: string, seconds: string | undefined): Promise<number> {
   const drainMs = seconds === undefined ? null : parseDuration(seconds, 1_000);
   if (seconds !== undefined && drainMs === null)

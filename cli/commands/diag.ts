@@ -1,4 +1,4 @@
-/** `diag`: one file with what somebody else needs to help. */
+/** `diag`: writes one file with the diagnostics that somebody needs to help with a problem. */
 import { existsSync, rmSync, writeFileSync } from "node:fs";
 import { hostname } from "node:os";
 import { resolve } from "node:path";
@@ -16,7 +16,7 @@ import { loadDiag } from "./process.ts";
 const LAST_EVENTS = 1_000;
 const LAST_OPERATIONS = 20;
 
-/** What the coordinator is asked, after the status. A viewer may read all of it. */
+/** The requests that follow the status request. A viewer's token is enough for all of them. */
 const QUESTIONS: Record<string, (client: Client, service: string) => Promise<unknown>> = {
   validate: (client, service) => client.readiness(service),
   settings: (client, service) => client.settings(service),

@@ -1,4 +1,4 @@
-/** How `router HOST drain` and `datasource MEMBER drain` end when sessions remain. */
+/** How `router HOST drain` and `datasource MEMBER drain` report sessions that remain open. */
 import { counted } from "#shared/domain/plural.ts";
 import { failure } from "../failure.ts";
 import type { Session } from "../session.ts";
@@ -9,7 +9,7 @@ export const STRICT: OptionSpec = {
   summary: "with `drain`: exit with status 1 if sessions may remain",
 };
 
-/** Throws a Failure if `--strict` is given to another command than `drain`. */
+/** Throws a Failure if `--strict` is given to any command other than `drain`. */
 export function parseStrict({ options, operands }: Call): boolean {
   const isStrict = options["strict"] === true;
   if (isStrict && operands[1] !== "drain") throw failure("usage", "--strict belongs to `drain`", "leave it out");

@@ -52,7 +52,10 @@ export const EVENTS: CommandSpec = {
   },
 };
 
-/** Each name that was typed, with the filter for it alone: a typing error must not look like a quiet night. */
+/**
+ * Returns a separate filter for each name that was given. A name that matches nothing can then be reported, so a typo
+ * does not look as if nothing had happened.
+ */
 function namesIn(call: Call): Map<string, EventFilter> {
   const by = optionText(call, "by");
   const names = new Map<string, EventFilter>(by === undefined ? [] : [[`--by ${plain(by)}`, { by }]]);
@@ -73,7 +76,7 @@ function isTopic(kind: string): boolean {
   return TOPICS.some((topic) => topic === kind);
 }
 
-/** Prints those that were asked for, and returns how many. */
+/** Prints the events that match the options, and returns how many. */
 type Printer = (events: readonly EventLine[]) => number;
 
 function printerFor(call: Call, session: Session): Printer {
@@ -81,7 +84,7 @@ function printerFor(call: Call, session: Session): Printer {
   if (format !== "text" && format !== "raw") throw failure("usage", `--format is '${format}'`, "give text or raw");
   const isText = format === "text" && !session.json;
   const kinds = kindsIn(call);
-  // Whoever names a kind wants it, internal or not.
+  // A kind that is named explicitly is shown even if it is internal.
   const isNamed = !kinds.every(isTopic);
   const filter = {
     ...periodIn(call, session),
@@ -112,7 +115,10 @@ function expectQuotedTimes(call: Call): void {
 
 const HALF_A_DAY_MS = 43_200_000;
 
-/** An end without a date is not before the beginning. Without a beginning it is the nearer of today's and yesterday's. */
+/**
+ * Parses `--since` and `--until`. An `--until` without a date is the first such time after `--since`. Without
+ * `--since`, it is the occurrence nearest to now.
+ */
 function periodIn(call: Call, session: Session): Pick<EventFilter, "sinceWallMs" | "untilWallMs"> {
   const nowMs = Date.now();
   const since = optionTime(call, "since", { nowMs });
@@ -130,12 +136,15 @@ async function printAll(session: Session, from: number, print: Printer): Promise
     const { events, last } = await withProgress(session, "asking the coordinator", page);
     count += print(events);
     reached = events.at(-1)?.id ?? reached;
-    // No event has the number that was asked for yet: what comes next is wanted all the same.
+    // `--after` may be beyond the end of the log. `reached` is capped, so that `--follow` still shows the next event.
     if (events.length === 0 || reached >= last) return { reached: Math.min(reached, last), count };
   }
 }
 
-/** A coordinator that is away for a while has its events afterwards. */
+/**
+ * Prints new events until Ctrl-C. If the coordinator is unreachable for a while, the missed events follow when it is
+ * back.
+ */
 async function follow(session: Session, from: number, print: Printer): Promise<void> {
   try {
     for await (const events of followEvents(eventLogOf(session), from)) print(events);

@@ -6,7 +6,7 @@ import { ORDINARY, usageOf, type CommandSpec } from "./command.ts";
 /** Where a command is given: on the command line, or in a session, which is a prompt or a script. */
 export type Place = "command-line" | "session";
 
-/** The command table, as far as help needs it. */
+/** The part of the command table that help needs. */
 export interface Table {
   commandsIn: (place: Place) => CommandSpec[];
   findCommand: (word: string, place: Place) => CommandSpec | null;

@@ -4,7 +4,7 @@ import { renderIncident, renderIncidents } from "../render/incidents.ts";
 import { clientOf, serviceOf, writeJson } from "../session.ts";
 import { type CommandSpec, ORDINARY, usageOf } from "./command.ts";
 
-/** Lists the times without writes, or reports one. */
+/** Lists the incidents (periods without writes), or shows the report of one. */
 export const INCIDENTS: CommandSpec = {
   ...ORDINARY,
   name: "incidents",

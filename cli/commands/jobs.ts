@@ -1,4 +1,4 @@
-/** Begins a backup or a verification, follows it to its end, and cancels it. */
+/** Starts a backup or a verification, waits for it to end, or cancels it. */
 import { JOB_NOUNS, type ListedKind } from "#shared/domain/jobs.ts";
 import { type Backup, JOB_LISTS } from "#shared/protocol/backups.ts";
 import { Failure, failure } from "../failure.ts";
@@ -16,7 +16,7 @@ export const DETACH: OptionSpec = {
   summary: "do not wait for the end of the backup or verification",
 };
 
-/** `name` is that of the member. */
+/** Formats the output lines for a job. `name` is the quoted name of the member. */
 type Lines = (job: Backup, name: string) => string[];
 
 const TEXTS: Record<ListedKind, { begun: Lines; done: Lines }> = {
@@ -47,7 +47,10 @@ export async function runJob(call: Call, session: Session, kind: ListedKind, spe
   throw failure(`${kind}-failed`, plain(said), "`rex backups` shows the last good one");
 }
 
-/** For as long as the coordinator says that it runs: the agent times a tool out, and the coordinator a silent agent. */
+/**
+ * Polls for as long as the coordinator reports the job as running. That needs no limit here: the agent has a timeout
+ * for the tool, and the coordinator has one for the agent.
+ */
 async function untilEnded(session: Session, kind: ListedKind, begun: Backup): Promise<Backup> {
   if (begun.state !== "running") return begun;
   const name = `${JOB_NOUNS[kind]} ${begun.id}`;

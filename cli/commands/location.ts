@@ -1,4 +1,4 @@
-/** The flag `--location`: near which place Cloudflare starts a dataservice's coordinator. */
+/** Parses `--location`, which tells Cloudflare in which region to start a dataservice's coordinator. */
 import { type Create, zLocation } from "#shared/protocol/api.ts";
 import { failure } from "../failure.ts";
 import type { Session } from "../session.ts";
@@ -9,7 +9,7 @@ type Location = NonNullable<Create["location"]>;
 
 export const PLACES = zLocation.options;
 
-/** Cloudflare takes these names, and starts no Durable Object there. */
+/** Cloudflare accepts these location hints, but does not run Durable Objects in those regions. */
 const WITHOUT_OBJECTS: Partial<Record<Location, string>> = {
   sam: "South America, but in eastern North America",
   afr: "Africa, but in a region nearby",

@@ -32,7 +32,7 @@ export const LS: CommandSpec = {
     const status = await withProgress(session, "asking the coordinator", fetchStatus(session));
     const shown = name === null ? status : only(status, name);
     if (session.json) return writeJson(session, shown);
-    // Operators' transcripts have an empty line between the typed command and the screen.
+    // Tungsten prints an empty line between the typed command and the screen, as operators' transcripts show.
     session.screen.write((session.input === "prompt" ? "\n" : "") + draw(shown, session, name !== null));
     const width = session.screen.width();
     session.screen.note(
@@ -50,7 +50,7 @@ function parseMember({ operands }: Call): string | null {
   return name === undefined ? null : parseName(name, "the member");
 }
 
-/** The status without the other members and their problems. */
+/** Returns the status without the other members and their problems. */
 function only(status: Status, name: string): Status {
   const datasources = [datasourceOf(status, name)];
   const { problems, ...rest } = status;

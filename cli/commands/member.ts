@@ -12,7 +12,7 @@ import { setSite, SITE_OPTION, siteOption } from "./site.ts";
 const MAX_PRIORITY = 1_000;
 const SETTABLE = ["priority", "never-primary", "site"] as const;
 
-/** Who belongs to the dataservice, while it runs. */
+/** Lists, adds, removes, replaces and configures the members of a running dataservice. */
 export const MEMBER: CommandSpec = {
   ...ORDINARY,
   name: "member",

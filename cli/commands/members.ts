@@ -6,7 +6,6 @@ import { writeJson } from "../session.ts";
 import { ORDINARY, type CommandSpec } from "./command.ts";
 import { expectNoOperands } from "./operands.ts";
 
-/** Lists the members. */
 export const MEMBERS: CommandSpec = {
   ...ORDINARY,
   name: "members",
@@ -27,7 +26,7 @@ export const MEMBERS: CommandSpec = {
   },
 };
 
-/** Shows which hosts the coordinator hears. */
+/** Shows which hosts report to the coordinator. */
 export const PING: CommandSpec = {
   ...ORDINARY,
   name: "ping",

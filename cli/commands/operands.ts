@@ -12,28 +12,34 @@ export function expectNoOperands(call: Call, spec: CommandSpec): void {
   if (extra !== undefined) throw usageFailure(`'${extra}' is not understood after '${spec.name}'`, usageOf(spec));
 }
 
-/** A name, in lower case. `what` says in an error which one is wrong: `the member`. */
+/** Validates a name and returns it in lower case. `what` identifies it in the error message, such as `the member`. */
 export function parseName(text: string, what: string): string {
   const name = text.toLowerCase();
   if (!isName(name)) throw failure("usage", `${what} is '${text}'`, `give ${NAME_RULE}`);
   return name;
 }
 
-/** An id that the coordinator has given. Other characters could change the path of a request. */
+/**
+ * Validates an id that the coordinator issued. It becomes part of a URL, so other characters could change the request's
+ * path.
+ */
 export function parseId(text: string, what: string): string {
   if (!/^[A-Za-z0-9_-]{1,100}$/.test(text))
     throw failure("usage", `${what} is '${text}'`, "give its id, as the list shows it");
   return text;
 }
 
-/** `what` says in an error which value is wrong. */
+/** Parses a value of the given type. `what` identifies it in the error message. */
 export function parseValue<T extends ValueType>(type: T, text: string, what: string): ValueOf<T> {
   const value = VALUE_TYPES[type].parse(text);
   if (value === null) throw failure("usage", `${what} is '${text}'`, `give ${expectedFor(type, text)}`);
   return value as ValueOf<T>;
 }
 
-/** Names and their values, from `a 1`, `a=1` or `a = 1`. A unit can be a word of its own. Null if a value is missing. */
+/**
+ * Parses names and values, written as `a 1`, `a=1` or `a = 1`. A unit may follow as a separate word. Returns null if a
+ * value is missing.
+ */
 export function parsePairs(words: readonly string[]): [name: string, value: string][] | null {
   const rest = [...words];
   const pairs: [string, string][] = [];
@@ -47,13 +53,13 @@ export function parsePairs(words: readonly string[]): [name: string, value: stri
   return pairs;
 }
 
-/** The option's value; undefined if it was not given. */
+/** Returns the option's value, or undefined if it was not given. */
 export function optionText(call: Call, name: string): string | undefined {
   const value = call.options[name];
   return typeof value === "string" ? value : undefined;
 }
 
-/** The point in time that an option names; undefined if it was not given. */
+/** Parses an option as a point in time. Returns undefined if it was not given. */
 export function optionTime(call: Call, name: string, context: TimeContext): number | undefined {
   const text = optionText(call, name);
   try {
@@ -64,12 +70,15 @@ export function optionTime(call: Call, name: string, context: TimeContext): numb
   }
 }
 
-/** Names separated by commas; none if the option was not given. */
+/** Parses a comma-separated list of names. The list is empty if the option was not given. */
 export function parseNames(text: string | undefined, what: string): string[] {
   return text === undefined ? [] : text.split(",").map((name) => parseName(name.trim(), what));
 }
 
-/** The word of `known` with the fewest letters different from `word`; null if that is more than a third of them. */
+/**
+ * Returns the entry of `known` with the smallest edit distance from `word`. Returns null if that distance exceeds a
+ * third of the word's length.
+ */
 export function nearest(word: string, known: readonly string[]): string | null {
   const ranked = known
     .map((candidate) => ({ candidate, distance: distance(word, candidate) }))

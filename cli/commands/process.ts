@@ -1,4 +1,7 @@
-/** The commands that run as processes, loaded on demand: the console must start fast, and work without them. */
+/**
+ * The commands that run as processes of their own. Their modules are loaded on demand, so that the console starts fast
+ * and works without them.
+ */
 import { existsSync } from "node:fs";
 import type { StartAgents } from "#shared/domain/coordinator-check.ts";
 import type { Diagnose } from "#shared/domain/diag.ts";
@@ -36,7 +39,7 @@ const DIAG_MODULE = "../../agent/tools/diag/main.ts";
 const SIMULATED_MODULE = "../../agent/tools/simulated/main.ts";
 const SELFHOST_MODULE = "../../selfhost/main.ts";
 const COORDINATOR_MODULE = "../../selfhost/runtime/run.ts";
-/** Without it setup starts nothing. */
+/** This directory exists only if systemd is running. Without systemd, setup starts no service. */
 const SYSTEMD = "/run/systemd/system";
 const USUAL_CONFIG = "/etc/interrex/agent.toml";
 
@@ -106,7 +109,7 @@ export const AGENT: CommandSpec = {
   },
 };
 
-/** The configuration to check: the one that was named, else the one that `rex agent setup` writes. */
+/** Returns the path given by `--config`, or else the file that `rex agent setup` writes. */
 export function configOf(call: Call, usual = USUAL_CONFIG): string {
   const named = optionText(call, "config");
   if (named !== undefined) return named;

@@ -36,7 +36,10 @@ export const WHY: CommandSpec = {
   },
 };
 
-/** The agents warn of its end as well. */
+/**
+ * The name of the agents' own check of this certificate's expiry. Its warning is dropped when the console reports the
+ * same.
+ */
 const CERTIFICATE = "coordinator's certificate";
 const UNCHECKED: Readiness["findings"][number] = {
   member: null,

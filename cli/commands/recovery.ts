@@ -20,7 +20,7 @@ import { optionText, optionTime, parseValue } from "./operands.ts";
 import { loadRecovery } from "./process.ts";
 
 const USAGE = "backup restore --to TIME|latest --into DIR, or backup verify --here; `rex help backup restore` has more";
-/** How often a step that continues is reported where there is no terminal. */
+/** How often progress within one step is logged when standard error is not a terminal. */
 const LOG_EVERY_MS = 30_000;
 
 export const RECOVERY_OPTIONS: OptionSpec[] = [
@@ -65,7 +65,9 @@ export const RESTORE_HELP: Pick<CommandSpec, "operands" | "summary" | "details" 
   example: "rex backup restore --to '2026-03-14 09:26 CET' --into /var/tmp/recovered",
 };
 
-/** Throws a Failure for an option that the other forms of `backup` would ignore. */
+/**
+ * Whether this form of `backup` runs on this host. Throws a Failure if another form has an option that it would ignore.
+ */
 export function isLocal({ operands: [word], options }: Call): boolean {
   if (word === "restore" || (word === "verify" && options["here"] === true)) return true;
   const other = Object.keys(options).find((name) => RECOVERY_OPTIONS.some(({ flags }) => isFlagOf(name, flags)));
@@ -145,11 +147,14 @@ function targetIn(call: Call): RecoveryTarget | undefined {
     const remedy = "a time without a zone is in UTC: add yours, or give `latest`";
     throw failure("usage", `--to is '${typed}', and ${momentText(wallMs)} is in the future`, remedy);
   }
-  // Servers print the time of a commit in microseconds.
+  // Servers print commit times in microseconds, so the digits after the milliseconds are kept as a fraction.
   return wallMs + Number(`0.${/:\d\d:\d\d[.,]\d{3}(\d{1,3})/.exec(typed)?.[1] ?? 0}`);
 }
 
-/** Nothing goes to standard output meanwhile: a reader that has left would end this process with status 0. */
+/**
+ * Runs `work` with a progress display, and aborts it on Ctrl-C or SIGHUP. Nothing is written to standard output
+ * meanwhile, because a closed pipe would end this process with status 0.
+ */
 async function attended<T>(
   session: Session,
   to: RecoveryTarget | undefined,

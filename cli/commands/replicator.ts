@@ -10,7 +10,7 @@ import { parseName } from "./operands.ts";
 
 const WORDS = ["offline", "online", "status"] as const;
 
-/** Stops, starts and shows the server's own replication. */
+/** Stops, starts or shows the native replication of a member's server. */
 export const REPLICATOR: CommandSpec = {
   ...ORDINARY,
   name: "replicator",

@@ -8,7 +8,7 @@ import { fetchStatus } from "../status.ts";
 import { cancelJob } from "./jobs.ts";
 import { failOver } from "../failover.ts";
 
-/** Moves the primary to another member as planned. */
+/** Moves the primary role to another member in a planned switch. */
 export const SWITCH: CommandSpec = {
   ...ORDINARY,
   name: "switch",
@@ -36,7 +36,7 @@ export const SWITCH: CommandSpec = {
   },
 };
 
-/** Starts a failover by hand. */
+/** Starts a manual failover. */
 export const FAILOVER: CommandSpec = {
   ...ORDINARY,
   name: "failover",
@@ -64,7 +64,7 @@ export const FAILOVER: CommandSpec = {
   },
 };
 
-/** The member or site that the operator named; empty if the coordinator chooses. */
+/** Parses the member or site that the operator named. The result is empty if the coordinator is to choose. */
 export function parseTarget({ operands }: Call, spec: CommandSpec): { to?: string; site?: string } {
   if (operands.length === 0) return {};
   const [to, member, site = ""] = operands;
@@ -75,7 +75,7 @@ export function parseTarget({ operands }: Call, spec: CommandSpec): { to?: strin
   return { to: parseName(member, "the member") };
 }
 
-/** Completion of these operands. */
+/** Completes the operands `to MEMBER`. */
 export function nextTarget(before: readonly string[], members: readonly string[]): readonly string[] {
   if (before.length === 0) return ["to"];
   return before.length === 1 && before[0] === "to" ? members : [];
@@ -97,7 +97,7 @@ export const RECOVER: CommandSpec = {
   },
 };
 
-/** Restarts the servers of a dataservice while it serves. */
+/** Restarts all servers of a dataservice one by one, while it keeps serving clients. */
 export const RESTART: CommandSpec = {
   ...ORDINARY,
   name: "restart",
@@ -122,7 +122,7 @@ export const RESTART: CommandSpec = {
   },
 };
 
-/** Ends the operation under way. */
+/** Cancels the running operation. */
 export const CANCEL: CommandSpec = {
   ...ORDINARY,
   name: "cancel",

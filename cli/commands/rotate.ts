@@ -10,7 +10,7 @@ import { serviceOf, type Session, writeJson } from "../session.ts";
 import { type Call, type CommandSpec, ORDINARY } from "./command.ts";
 import { optionText, parseName } from "./operands.ts";
 
-/** In the order of their rotation: whoever has an earlier one could learn the later ones. */
+/** The secrets in the order in which they are rotated. Anyone who holds an earlier one could learn the later ones. */
 const SECRETS = ["admin-token", "ca", ...DATASERVICE_SECRETS] as const;
 type Secret = (typeof SECRETS)[number];
 
@@ -49,7 +49,7 @@ export const ROTATE: CommandSpec = {
 
 interface Outcome {
   rotated: Secret[];
-  /** What is not rotated, and what to do about it. */
+  /** The secrets that were not rotated, each with what to do about it. */
   left: { secret: string; remedy: string }[];
 }
 
@@ -97,7 +97,10 @@ function parseSecret(word: string): Secret {
   );
 }
 
-/** Of all secrets, those are left that this console cannot change. Named ones must be changed. */
+/**
+ * Rotates the administrator's token and the coordinator's CA. One that this console cannot change is skipped and
+ * reported if all secrets are rotated, and is an error if it was named.
+ */
 async function rotateOwn(rotating: Rotating, secrets: Secret[], isAll: boolean): Promise<void> {
   const { session, coordinators, outcome, say } = rotating;
   const own = (["admin-token", "ca"] as const).filter((secret) => secrets.includes(secret));

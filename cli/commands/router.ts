@@ -12,10 +12,10 @@ import { parseName } from "./operands.ts";
 import { SITE_OPTION, siteOption } from "./site.ts";
 
 const ORDERS = ["online", "offline", "drain"] as const;
-/** A connector hears of an order within a second or two, unless its agent is cut off. */
+/** A connector receives an order within a second or two, unless its agent is cut off. */
 const OBEYED_WITHIN_MS = 10_000;
 
-/** Connectors, and hosts that carry only one. */
+/** Manages connectors, and the hosts that run only a connector. */
 export const ROUTER: CommandSpec = {
   ...ORDINARY,
   name: "router",
@@ -90,13 +90,17 @@ async function remove(session: Session, name: string): Promise<void> {
   session.screen.write(`Router host ${name} removed\n`);
 }
 
-/** Returns the value of `isDrained`. */
+/**
+ * Sends the order to the connectors, and waits until they have carried it out. Returns the `isDrained` that `--json`
+ * prints.
+ */
 async function obey(session: Session, typed: string, order: ConnectorOrder): Promise<boolean> {
   const hosts = typed === "*" ? (await fetchStatus(session)).routers.map(({ host }) => host) : [hostOf(typed)];
   const [client, service] = [clientOf(session), serviceOf(session)];
   const ordered = Promise.all(hosts.map((host) => client.orderConnector(service, host, order)));
   await withProgress(session, "waiting for the connector", ordered);
-  // The status shows a silent connector as offline, whatever it does.
+  // The status shows a connector that does not report as offline, whatever its real state. So only hosts that confirmed
+  // the order count.
   const heard = hosts.filter((host) => !session.state.unconfirmed.includes(host));
   let connectors: Status["routers"] = [];
   const hasObeyed = (host: string): boolean =>
@@ -128,7 +132,7 @@ function obeys({ state, active }: Status["routers"][number], order: ConnectorOrd
   return state === "offline" && (order === "offline" || active === 0);
 }
 
-/** `app1`, `connector@app1` or `connector@app1[7435]` */
+/** Parses a host that is given as `app1`, `connector@app1` or `connector@app1[7435]`. */
 function hostOf(typed: string): string {
   return parseName(typed.replace(/^connector@/, "").replace(/\[\d+\]$/, ""), "the host");
 }

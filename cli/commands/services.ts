@@ -1,4 +1,4 @@
-/** The dataservices of a coordinator: listing them, choosing one, and how its members replicate. */
+/** The commands that list, select and delete a coordinator's dataservices, and show their replication topology. */
 import { Failure, usageFailure } from "../failure.ts";
 import { confirmExpert } from "../order.ts";
 import { withProgress } from "../progress.ts";
@@ -35,7 +35,10 @@ export async function showServices(session: Session): Promise<void> {
   session.screen.write(services.map((each) => `${renderService(each)}\n`).join(""));
 }
 
-/** Only the administrator and the monitor may list them. Every other token is for one dataservice. */
+/**
+ * Lists the dataservices that the token may see. Only the administrator's and the monitor's token may request the list;
+ * any other belongs to one dataservice.
+ */
 async function namesOf(session: Session): Promise<string[]> {
   const { token } = session.settings();
   const own = serviceOfToken(token ?? undefined);
@@ -81,7 +84,8 @@ export const USE: CommandSpec = {
     if (path === undefined || extra !== undefined) throw usageFailure("name one dataservice", usageOf(USE));
     const typed = path.replace(/^(?:\.\.\/|\.\.$|\/)/, "").replace(/\/$/, "");
     const service = typed === "" ? null : parseName(typed, "the dataservice");
-    // A name that does not exist, or that the token may not see, changes nothing.
+    // The status is fetched first, so that the selection stays unchanged if the dataservice does not exist or the token
+    // may not see it.
     const status =
       service && (await withProgress(session, "asking the coordinator", clientOf(session).status(service)));
     session.state.service = service;

@@ -27,7 +27,7 @@ const LOSSES = ["block", "degrade"] as const;
 const TYPED_NAMES = SETTING_KEYS.map(typedName);
 const UNITS = "Values can have units (5s, 2min, 10MB); yes and on mean true; NAME=VALUE works too.";
 
-/** What is no setting, each with its own help. */
+/** The subcommands of `set` that are not settings, each with its own help. */
 const PARTS = {
   policy: {
     operands: `policy {${POLICIES.join("|")}}`,
@@ -106,7 +106,7 @@ export const SET: CommandSpec = {
     if (setting.what === "timing") return setTiming(session, setting.value);
     if (setting.what === "settings") return changeSettings(session, setting.value);
     if (setting.what === "durability") {
-      // First, so that a wrong value changes nothing.
+      // The settings are changed before the durability, so that an invalid value changes nothing.
       if (setting.settings) await changeSettings(session, setting.settings, { isQuiet: session.json });
       return carryOut(session, { words: "set durability", command: setting.value });
     }
@@ -178,13 +178,14 @@ function settingHelp(name: string): typeof PARTS.policy | null {
   };
 }
 
-/** The setting that was typed: `auto_rejoin`, `autoRejoin` or `AUTO-REJOIN`; null if there is none. */
+/** Finds the setting that is written as `auto_rejoin`, `autoRejoin` or `AUTO-REJOIN`. Returns null if there is none. */
 function keyOf(name: string): keyof Settings | null {
   return SETTING_KEYS.find((key) => key.toLowerCase() === name.toLowerCase().replaceAll(/[_-]/g, "")) ?? null;
 }
 
 function settingOf(name: string, text: string): [keyof Settings, Value] {
-  // `ttl 5s` and `ttl 0` are clear. `ttl 5` is not.
+  // The suffix `_ms` or `_bytes` may be left out only if the value is unambiguous: `ttl 5s` and `ttl 0` are, `ttl 5` is
+  // not.
   const key = keyOf(name) ?? (/\d ?[a-z]+$|^0$/i.test(text) ? (keyOf(`${name}_ms`) ?? keyOf(`${name}_bytes`)) : null);
   const choices = key && SETTINGS[key].choices;
   if (choices) {
@@ -214,7 +215,7 @@ async function changeSettings(session: Session, change: SettingsChange, { isQuie
   else session.screen.write(keys.map((key) => `${typedName(key)} is now ${valueText(key, settings[key])}\n`).join(""));
 }
 
-/** The coordinator names settings as its API does. */
+/** Rewrites the setting names in an error from the API's spelling (`ttlMs`) to the console's (`ttl_ms`). */
 async function typed<T>(asked: Promise<T>): Promise<T> {
   try {
     return await asked;
@@ -224,7 +225,7 @@ async function typed<T>(asked: Promise<T>): Promise<T> {
   }
 }
 
-/** `async`, or `sync [K] [block|degrade]`; null for anything else. */
+/** Parses `async` or `sync [K] [block|degrade]`. Returns null for anything else. */
 function parseDurability([durability, ...rest]: readonly string[]): DurabilityRequest | null {
   const command = "set-durability";
   if (durability === "async" && rest.length === 0) return { command, durability };

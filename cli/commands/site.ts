@@ -1,4 +1,4 @@
-/** The sites of hosts. */
+/** Shows and assigns the sites of hosts. */
 import { usageFailure } from "../failure.ts";
 import { withProgress } from "../progress.ts";
 import { siteRows } from "../render/ls.ts";

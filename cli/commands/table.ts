@@ -1,4 +1,4 @@
-/** All commands, and how to find one by a typed word. */
+/** The table of all commands, and their lookup by name. */
 import { failure, type Failure } from "../failure.ts";
 import type { CommandSpec } from "./command.ts";
 import { CANCEL, FAILOVER, RECOVER, RESTART, SWITCH } from "./roles.ts";
@@ -33,7 +33,7 @@ import { ROTATE } from "./rotate.ts";
 import { ADOPT } from "./adopt.ts";
 import { INCIDENTS } from "./incidents.ts";
 
-/** In the order of the help text. */
+/** The commands by group, in the order of the help text. */
 const GROUPS: Record<string, CommandSpec[]> = {
   State: [LS, WHY, VALIDATE, WATCH, MEMBERS, PING, SHOW, SERVICES],
   History: [INCIDENTS, EVENTS, OPERATIONS, DIAG],
@@ -58,7 +58,7 @@ export function findCommand(typed: string, place: Place): CommandSpec | null {
   return commandsIn(place).find((spec) => spec.name === word || spec.aliases.includes(word)) ?? null;
 }
 
-/** The Failure for a word that is no command in this place. */
+/** Builds the Failure for a name that is not a command in this context. */
 export function noSuchCommand(typed: string, place: Place): Failure {
   const word = typed.toLowerCase();
   const elsewhere = COMMANDS.find((spec) => spec.name === word || spec.aliases.includes(word));

@@ -91,7 +91,10 @@ async function list(session: Session): Promise<void> {
   session.screen.write(tokens.map((token) => `${renderToken(token)}\n`).join(""));
 }
 
-/** Scripts are only told: they revoke the token of a stolen host as they always have. */
+/**
+ * Warns before a host's last token is revoked, and asks at a terminal. Scripts only get the warning, so that they can
+ * still revoke a stolen host's token unattended.
+ */
 async function warnOfLastToken(session: Session, id: string): Promise<void> {
   const tokens = await withProgress(session, "asking the coordinator", clientOf(session).tokens(serviceOf(session)));
   const host = tokens.find((token) => token.id === id)?.host;

@@ -1,4 +1,4 @@
-/** Commands that operators know from other consoles and that this version lacks, and what to use instead. */
+/** Commands that operators know from other consoles but that rex does not have, and what to use instead. */
 import { failure, type Failure } from "../failure.ts";
 
 const COPY = "`datasource MEMBER provision` copies another member";
@@ -32,11 +32,11 @@ const INSTEAD: Record<string, string> = {
   "datasource set": "`member set NAME priority N`",
 };
 
-/** The Failure for a known command that is not supported; null for every other word. */
+/** Returns the Failure for a known but unsupported command, or null for any other word. */
 export function notCarried(word: string): Failure | null {
   if (!Object.hasOwn(INSTEAD, word)) return null;
   return failure("not-carried", `'${word}' is not a command of this console`, INSTEAD[word] ?? "");
 }
 
-/** Those that are a single word, for suggestions. */
+/** The unsupported commands that are a single word, for spelling suggestions. */
 export const WORDS_NOT_CARRIED: readonly string[] = Object.keys(INSTEAD).filter((word) => !word.includes(" "));

@@ -35,7 +35,10 @@ export const WATCH: CommandSpec = {
   },
 };
 
-/** The drawn status, and the remarks beside it: problems, or why no newer status can be fetched. */
+/**
+ * One refresh: the rendered status, and the notes for standard error, which list problems or say why no newer status
+ * could be fetched.
+ */
 interface Frame {
   text: string;
   trouble: string;

@@ -89,7 +89,7 @@ async function create(session: Session, spec: WebhookSpec): Promise<void> {
   const asked = clientOf(session).createWebhook(serviceOf(session), spec);
   const created = await withProgress(session, "creating the webhook", asked);
   if (session.json) return writeJson(session, created);
-  // The others check no signature.
+  // Only receivers of the standard template verify a signature, so the others need no secret.
   if ((created.template ?? "standard") !== "standard") {
     return session.screen.note(`Webhook ${created.id} created. See \`webhook deliveries ${created.id}\`.\n`);
   }

@@ -1,4 +1,6 @@
-/** The file of `rex coordinator backup`: JSON, with all that another coordinator needs to take this one's place. */
+/**
+ * The file format of `rex coordinator backup`: JSON with everything that another coordinator needs to replace this one.
+ */
 import { createHash } from "node:crypto";
 import * as z from "zod";
 import { zCopy, zSecrets } from "#shared/protocol/copies.ts";
@@ -12,7 +14,7 @@ const MAX_BYTES = 256 * 1_048_576;
 const zBackup = z.object({
   interrexBackup: z.literal(BACKUP_FORMAT),
   madeAt: z.iso.datetime(),
-  /** Where it was made. */
+  /** The address of the coordinator on which the backup was taken. */
   coordinator: zAddress,
   adminToken: z.string(),
   ...zSecrets.shape,
@@ -24,7 +26,9 @@ export function backupText(backup: Backup): string {
   return `${JSON.stringify({ ...backup, sha256: digestOf(backup) })}\n`;
 }
 
-/** `-` is standard input. No Failure quotes the file, which holds secrets. */
+/**
+ * Reads and validates a backup. `-` is standard input. Error messages never quote the file, because it holds secrets.
+ */
 export async function readBackup(path: string): Promise<Backup> {
   const name = path === "-" ? "standard input" : path;
   const invalid = (why: string, remedy = "give a file of `rex coordinator backup`"): Failure =>
@@ -45,7 +49,7 @@ export async function readBackup(path: string): Promise<Backup> {
   return backup;
 }
 
-/** Whether a file is empty or a backup, of whatever version. False if it cannot be read. */
+/** Whether the file is empty or a backup of any version, and so may be overwritten. False if it cannot be read. */
 export async function isReplaceable(path: string): Promise<boolean> {
   const bytes = await readUpTo(path, MAX_BYTES).catch(() => null);
   return bytes !== null && (bytes.length === 0 || typeof jsonOf(bytes)?.interrexBackup === "number");
@@ -59,7 +63,10 @@ function jsonOf(bytes: Buffer): { interrexBackup?: unknown; sha256?: unknown } |
   }
 }
 
-/** Of the content, whatever the layout and the order of keys. The address and the token may be corrected by hand. */
+/**
+ * Hashes the content, regardless of layout and key order. The address and the token are left out, so that they can be
+ * corrected by hand.
+ */
 function digestOf({ secret, authority, dataservices }: Backup): string {
   const sorted = (_: string, value: unknown): unknown =>
     value?.constructor === Object ? Object.entries(value).toSorted(([a], [b]) => (a < b ? -1 : 1)) : value;

@@ -16,7 +16,7 @@ import { type Backup, BACKUP_FORMAT, backupText, isReplaceable, readBackup } fro
 import { accessTo, CopyClient } from "./client.ts";
 import { move } from "./move.ts";
 
-/** Spec: STORAGE-1 */
+/** Writes all dataservices and the coordinator's secrets to a file, or to standard output. Spec: STORAGE-1 */
 export async function backUp(session: Session, path: string): Promise<void> {
   if (path === "-" && session.screen.isTerminal)
     throw failure("usage", "a backup holds secrets, and standard output is a terminal", "name a file, or use a pipe");
@@ -26,7 +26,7 @@ export async function backUp(session: Session, path: string): Promise<void> {
   if (path === "-") session.screen.write(text);
   else writeSecretly(path, text);
   const dataservices = backup.dataservices.map(({ dataservice }) => dataservice);
-  // The backup is good without this record, which an earlier coordinator does not take.
+  // Errors are ignored: the backup is valid without this record, and an older coordinator does not accept it.
   const client = new CopyClient(session.settings(), session.signal);
   await Promise.allSettled(dataservices.map((name) => client.noteBackup(name)));
   if (path === "-") return;
@@ -62,7 +62,7 @@ async function mustBeReplaceable(path: string): Promise<void> {
     );
 }
 
-/** An earlier backup stays until the new one is complete. */
+/** Writes the file atomically, so that an earlier backup survives until the new one is complete. */
 function writeSecretly(typed: string, text: string): void {
   const path = existsSync(typed) ? realpathSync(typed) : typed;
   try {
@@ -78,7 +78,7 @@ function writeSecretly(typed: string, text: string): void {
 }
 
 export interface Restoring {
-  /** Only this dataservice of the backup. */
+  /** If set, only this dataservice of the backup is restored. */
   only: string | undefined;
   isMoved: boolean;
   isForced: boolean;
@@ -145,7 +145,7 @@ function chosen({ dataservices }: Backup, only: string | undefined): Copy[] {
   );
 }
 
-/** Asked first, so that a refusal leaves no dataservice restored. */
+/** Checks all dataservices before any is restored, so that a refusal does not leave a partial restore. */
 async function mustBeUnused(target: CopyClient, copies: Copy[]): Promise<void> {
   for (const { dataservice } of copies) {
     const side = await target.side(dataservice);
@@ -164,7 +164,10 @@ function pairIn({ tables: { state } }: Copy): Pair | undefined {
   return (JSON.parse(String(state?.rows[0]?.[state.columns.indexOf("body")] ?? "{}")) as { pair?: Pair }).pair;
 }
 
-/** At the address of one of a pair, the backup would supersede the other, and overwrite its newer state. */
+/**
+ * Refuses to restore at the address of one coordinator of a pair while the other still runs. The backup would supersede
+ * the other, and overwrite its newer state.
+ */
 async function mustHaveNoPartner(
   session: Session,
   copy: Copy,

@@ -1,4 +1,7 @@
-/** The administrator's requests for copies of what a coordinator stores. They throw a Failure, like those of `Client`. */
+/**
+ * The administrator's requests for copies of a coordinator's stored state. Like those of `Client`, they throw a
+ * Failure.
+ */
 import type { Address } from "#shared/domain/standby.ts";
 import { type Create, type Dataservices, zDataservices } from "#shared/protocol/api.ts";
 import {
@@ -16,7 +19,7 @@ import { Failure } from "../failure.ts";
 const REQUEST_TIMEOUT_MS = 5_000;
 const WHOLE_COPY_TIMEOUT_MS = 60_000;
 
-/** For the coordinator at this very address. */
+/** Returns the client settings for exactly this address, without falling back to another coordinator. */
 export function accessTo({ url, ca }: Address, token: string): Access {
   return { url: new URL(url), ca: ca ?? undefined, token, requestTimeoutMs: REQUEST_TIMEOUT_MS, isPinned: true };
 }
@@ -26,7 +29,7 @@ export class CopyClient {
   readonly #signal: AbortSignal;
   readonly #placed: string;
 
-  /** `location`: where Cloudflare is to start the object of a dataservice that it does not have yet. */
+  /** `location` tells Cloudflare where to start the Durable Object of a dataservice that does not exist there yet. */
   constructor(access: Access, signal: AbortSignal, location?: Create["location"]) {
     this.#placed = location === undefined ? "" : `location=${location}`;
     this.#access = access;
@@ -41,7 +44,7 @@ export class CopyClient {
     return checked(zSecrets, await this.#ask({ method: "GET", path: "/v1/secrets" }));
   }
 
-  /** Null if it has no such dataservice. */
+  /** Returns this coordinator's side of the pair, or null if it has no such dataservice. */
   async side(name: string): Promise<Side | null> {
     try {
       const path = `/v1/copies/${name}/pair${this.#placed && `?${this.#placed}`}`;
@@ -73,7 +76,7 @@ export class CopyClient {
     );
   }
 
-  /** Refused where the dataservice has a primary, unless it is only a copy. */
+  /** Deletes the dataservice. The coordinator refuses if it has a primary, unless it is only a copy. */
   async remove(name: string): Promise<void> {
     await this.#ask({ method: "DELETE", path: `/v1/dataservices/${name}?confirm=${name}` });
   }

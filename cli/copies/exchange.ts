@@ -1,6 +1,7 @@
 /**
- * One exchange between the two coordinators of a dataservice: each hears of the other, and the one that does not decide gets
- * a copy. This only carries messages. Each coordinator judges them itself (shared/core/cluster/identity/standby.ts).
+ * One exchange between the two coordinators of a dataservice: each learns the other's state, and the standby gets a
+ * copy from the active one. This code only relays messages. Each coordinator evaluates them itself
+ * (shared/core/cluster/identity/standby.ts).
  */
 import { mirrored, type Pair } from "#shared/domain/standby.ts";
 import type { Side } from "#shared/protocol/copies.ts";
@@ -14,7 +15,9 @@ export async function sidesOf({ own, other }: Both<CopyClient>, name: string): P
   return { own: sides[0], other: sides[1] };
 }
 
-/** Returns whether one of the two follows the other. Then it has waited up to `waitMs` for a change to copy. */
+/**
+ * Returns whether one coordinator follows the other. If so, the call has waited up to `waitMs` for a change to copy.
+ */
 export async function exchange(
   clients: Both<CopyClient>,
   { name, pair, sides, waitMs }: { name: string; pair: Pair; sides: Both<Side | null>; waitMs: number },
@@ -30,7 +33,7 @@ export async function exchange(
   return true;
 }
 
-/** The `id` of a pair that is to replace those of these sides. */
+/** Returns an `id` for a new pair that is higher than the ids of the pairs on these sides. */
 export function nextPairId(...sides: (Side | null)[]): number {
   return Math.max(Date.now(), ...sides.map((side) => (side?.pair?.id ?? 0) + 1));
 }

@@ -1,6 +1,7 @@
 /**
- * Moves a dataservice between two running coordinators. The new one is the standby for a moment, and then takes over. So no
- * agent is restarted, and if the members do not reach it, the old one takes over again by itself, even if this console has ended.
+ * Moves a dataservice between two running coordinators. The new one briefly becomes the standby, and then takes over.
+ * No agent has to be restarted. If the members cannot reach the new coordinator, the old one takes over again
+ * automatically, even if this console has exited.
  */
 import type { Address } from "#shared/domain/standby.ts";
 import { mayFollow } from "#shared/net/way.ts";
@@ -16,16 +17,19 @@ const FOLLOW_TIMEOUT_MS = 10_000;
 
 interface Move {
   name: string;
-  /** It says where the old coordinator is. The state is copied from there, as it is now. */
+  /** The backup supplies the old coordinator's address. The current state is copied from there, not from the backup. */
   backup: Backup;
   /** The new coordinator. */
   here: Address;
   access: Access;
-  /** It knows the location, so it must be the first to ask the new coordinator. */
+  /** The client of the new coordinator. It carries the location hint, so it must send the first request there. */
   target: CopyClient;
 }
 
-/** Returns the hosts that have not followed. None of them is a possible successor. Spec: STORAGE-2 */
+/**
+ * Moves the dataservice, and returns the hosts that do not yet report to the new coordinator. None of them is a
+ * possible successor. Spec: STORAGE-2
+ */
 export async function move(session: Session, { name, backup, here, access, target }: Move): Promise<string[]> {
   const { signal } = session;
   const there = backup.coordinator;
@@ -42,7 +46,8 @@ export async function move(session: Session, { name, backup, here, access, targe
       `${there.url} is not the active coordinator of '${name}'`,
       "take the backup on the active coordinator",
     );
-  // A restore without --move has left an older state, which would take over as it is.
+  // An earlier restore without --move has left an older state at the new coordinator. It is replaced first, or it would
+  // take over as it is.
   if (sides.own?.role === "taking-over" && sides.other?.role === "deciding")
     await clients.own.take(await clients.other.give(name), "replace");
   let pair = { id: nextPairId(sides.own, sides.other), own: here, other: there, isEnded: false };
@@ -71,7 +76,7 @@ export async function move(session: Session, { name, backup, here, access, targe
     await atNew.command(name, { command: "coordinator-takeover" });
   }
   sides = await sidesOf(clients, name);
-  // Once the old coordinator has taken over again, the new one no longer says for whom it has waited.
+  // The names are remembered, because the new coordinator no longer reports them once the old one has taken over again.
   let awaited = "the members";
   const undecided = await waitFor(
     session,
@@ -112,7 +117,10 @@ async function unheardHosts(session: Session, client: Client, name: string): Pro
   return unheard;
 }
 
-/** Agents are given both addresses, as they are written here. */
+/**
+ * Checks that the two addresses differ, and that agents may follow from the old to the new one. Agents get both exactly
+ * as written here.
+ */
 function mustBeApart(own: string, other: string): void {
   if (own === other)
     throw failure(

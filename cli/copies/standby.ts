@@ -1,4 +1,4 @@
-/** The console's part in setting a standby up, and in removing it. */
+/** The console's part in setting up and removing a standby coordinator. */
 import { isInForce } from "#shared/domain/standby.ts";
 import type { Seed } from "#shared/net/seed.ts";
 import { createClient } from "../client.ts";
@@ -10,7 +10,10 @@ import { accessTo, CopyClient } from "./client.ts";
 import { nextPairId } from "./exchange.ts";
 import { standbyLacks, waitFor } from "./waiting.ts";
 
-/** With `isChecked` the coordinator that the standby is to follow must answer now. */
+/**
+ * Reads from a backup what a new coordinator starts with. With `isChecked`, the coordinator that the standby will
+ * follow must respond now.
+ */
 export async function seedOf(
   session: Session,
   path: string,
@@ -38,7 +41,7 @@ export async function seedOf(
   return { secret, adminToken, authority, standby: { id, other: coordinator } };
 }
 
-/** Returns when every dataservice is copied, and its agents know the standby. */
+/** Waits until every dataservice is copied to the standby, and its agents know the standby's address. */
 export async function awaitStandby(session: Session, { standby, adminToken }: Seed): Promise<void> {
   if (!standby) return;
   const { isPinned: _, ...access } = accessTo(standby.other, adminToken);
@@ -60,7 +63,7 @@ export async function awaitStandby(session: Session, { standby, adminToken }: Se
     session.screen.write("\nThe standby has its copy. `rex validate` checks that every host reaches it.\n");
 }
 
-/** Ends the pair at the coordinator that decides. The other hears of it as soon as both run. */
+/** Ends the pair at the active coordinator. The standby learns of it as soon as both are running. */
 export async function removeStandby(session: Session): Promise<void> {
   const client = new CopyClient(session.settings(), session.signal);
   const removed: { dataservice: string; url: string }[] = [];

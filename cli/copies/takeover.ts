@@ -1,4 +1,4 @@
-/** Follows an operator's takeover, which goes on after the operation that begins it. */
+/** Waits for an operator's takeover, which continues after the operation that starts it has ended. */
 import type { Status } from "#shared/protocol/api.ts";
 import { Failure, failure } from "../failure.ts";
 import { clientOf, serviceOf, type Session } from "../session.ts";
@@ -10,7 +10,10 @@ const OUTCOMES: Record<Status["coordinator"]["state"], string> = {
   restored: "this coordinator is now active, and its state was outdated: `ls` says what to check",
 };
 
-/** Returns a sentence when the coordinator has taken over. Throws a Failure if it has given way again, or the time is over. */
+/**
+ * Returns a message once the coordinator has taken over. Throws a Failure on a timeout, or if another coordinator has
+ * superseded it again.
+ */
 export async function awaitTakeover(session: Session): Promise<string> {
   const [client, service, { followMs }] = [clientOf(session), serviceOf(session), session.settings()];
   let coordinator: Status["coordinator"] | undefined;

@@ -1,4 +1,4 @@
-/** Waits for coordinators and agents to do their part. */
+/** Helpers that wait for coordinators and agents during a move, a takeover or the setup of a standby. */
 import { listed } from "#shared/domain/problems/declare.ts";
 import type { Status } from "#shared/protocol/api.ts";
 import { poll } from "../poll.ts";
@@ -8,7 +8,7 @@ import type { Session } from "../session.ts";
 const ASK_EVERY_MS = 200;
 export const WAIT_TIMEOUT_MS = 30_000;
 
-/** `lacking` says what is still missing, or null. Returns its last answer: null, unless the time is over. */
+/** Polls `describeMissing` until it returns null. Returns null on success, or what is still missing at the timeout. */
 export async function waitFor(
   session: Session,
   lacking: () => Promise<string | null>,
@@ -28,14 +28,14 @@ export async function waitFor(
   }
 }
 
-/** The members that have not confirmed a takeover; null if none is under way. */
+/** Names the members that have not confirmed a takeover. Returns null if no takeover is in progress. */
 export function unconfirmedBy({ coordinator, problems = [] }: Status): string | null {
   if (coordinator.standing !== "taking-over") return null;
   const awaited = problems.find(({ code }) => code === "coordinator-taking-over")?.facts?.["awaited"];
   return Array.isArray(awaited) && awaited.length > 0 ? listed(awaited) : "the members";
 }
 
-/** What keeps the standby from taking over when it is needed; null if nothing does. */
+/** Says why the standby could not take over yet, or returns null if it is ready. */
 export function standbyLacks({ coordinator: { standby }, dataservice }: Status): string | null {
   if (standby?.state !== "online") return `${dataservice} is not copied yet`;
   return standby.unknownTo.length === 0 ? null : `the new address is unknown to ${standby.unknownTo.join(", ")}`;

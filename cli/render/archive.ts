@@ -1,4 +1,4 @@
-/** From when to when every moment can be recovered. */
+/** Renders the time ranges to which a point-in-time recovery is possible. */
 import { type ArchiveSummary, windowText } from "#shared/domain/archive.ts";
 import { formatDuration } from "#shared/domain/durations.ts";
 import { plain } from "./text.ts";

@@ -2,9 +2,9 @@
 import { wrap } from "./text.ts";
 
 export interface TableOptions {
-  /** Put before each row. */
+  /** The text before each row. */
   indent?: string;
-  /** Put between two cells. The default is two spaces. */
+  /** The text between two cells. The default is two spaces. */
   separator?: string;
   /** The minimum width of each column, from the left. */
   minWidths?: readonly number[];

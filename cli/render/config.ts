@@ -1,4 +1,4 @@
-/** What `config` shows. */
+/** Renders the output of `config`. */
 import type { Config } from "#shared/protocol/config.ts";
 import { formatTable } from "./columns.ts";
 import { logTime, plain } from "./text.ts";
@@ -31,7 +31,7 @@ export function renderConfig({ number, wallMs, settings, hba, change, members }:
   return `${parts.flatMap((lines) => lines.join("\n") || []).join("\n\n")}\n`;
 }
 
-/** As a file that `config hba` reads again. */
+/** Renders the lines of pg_hba.conf in a form that `config hba FILE` can read back. */
 export function renderRules(hba: readonly string[]): string {
   return hba.map((line) => `${shown(line)}\n`).join("");
 }

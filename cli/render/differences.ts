@@ -1,4 +1,4 @@
-/** What `config diff` shows. */
+/** Renders the output of `config diff`. */
 import type { Effect } from "#shared/domain/differences.ts";
 import type { Differences } from "#shared/protocol/differences.ts";
 import { formatTable } from "./columns.ts";

@@ -7,17 +7,23 @@ export function renderEvent(event: EventLine): string {
   return [String(event.id), logTime(event.wallMs), plain(event.kind), ...particularsOf(event)].join(" ");
 }
 
-/** `2025-01-27 13:51:23.042 UTC  db1 is FAILED: its server has stopped.` An older coordinator sends no sentence. */
+/**
+ * Renders an event as a sentence: `2025-01-27 13:51:23.042 UTC db1 is FAILED: its server has stopped.` Falls back to
+ * `key=value` for an older coordinator, which sends no sentence.
+ */
 export function renderSentence(event: EventLine): string {
   return event.text === undefined ? renderEvent(event) : `${logTime(event.wallMs)}  ${plain(event.text)}`;
 }
 
-/** The particulars of an event, as `key=value`. */
+/** Formats the event's data as `key=value` pairs. */
 export function particularsOf({ data }: EventLine): string[] {
   return sortedEntries(data).map(([key, value]) => `${plain(key)}=${renderValue(value)}`);
 }
 
-/** A typed reason by its kind, as in `failed-over-to(to=db3)`. Other objects stand in braces, words without quotes. */
+/**
+ * An object with a `kind` is written like a call: `failed-over-to(to=db3)`. Other objects are written in braces, and
+ * simple strings without quotes.
+ */
 function renderValue(value: unknown): string {
   if (typeof value === "string") return renderText(value);
   if (Array.isArray(value)) return `[${value.map(renderValue).join(",")}]`;

@@ -10,7 +10,7 @@ export function renderFailure(parts: FailureParts): string {
   return `ERROR: ${plain(detail)} (${code})\n${advice}`;
 }
 
-/** The same as one line of JSON. */
+/** Renders the failure as one line of JSON. */
 export function renderFailureJson(parts: FailureParts): string {
   return `${JSON.stringify({ error: told(parts) })}\n`;
 }

@@ -2,7 +2,7 @@
 import { usageOf, type CommandSpec, type OptionSpec } from "../commands/command.ts";
 import { formatTable, hangingIndent } from "./columns.ts";
 
-/** Each command on a line. The command line's help also says how to call the console. */
+/** Lists the commands, one per line. On the command line, the help also shows how to invoke rex. */
 export function renderHelp(commands: readonly CommandSpec[], place: "command-line" | "session"): string {
   const listed = columns(commands.map((spec) => [briefly(spec), spec.summary])).flatMap((line, index) =>
     commands[index]?.group === commands[index - 1]?.group ? [line] : ["", `${commands[index]?.group}:`, line],
@@ -46,7 +46,10 @@ export function renderCommandHelp(spec: CommandSpec): string {
   ].join("\n");
 }
 
-/** A line with two spaces after its first words is a term and its meaning. */
+/**
+ * Splits a line of help into a term and its meaning, which two or more spaces separate. Returns null for any other
+ * line.
+ */
 export function termIn(line: string): [term: string, meaning: string] | null {
   const [, term, meaning] = /^(\S.{0,22}?) {2,}(.*)$/.exec(line) ?? [];
   return term === undefined || meaning === undefined ? null : [term, meaning];

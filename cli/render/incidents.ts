@@ -1,4 +1,4 @@
-/** Incidents as plain text, to be pasted into a post-mortem. Times are in UTC. */
+/** Renders incidents as plain text that can be pasted into a post-mortem. Times are in UTC. */
 import { utcDateAndTime } from "#shared/domain/utc.ts";
 import {
   availabilityText,

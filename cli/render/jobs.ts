@@ -1,4 +1,4 @@
-/** Backups and their verifications, as `backups` lists them. */
+/** Renders backups and their verifications for `backups`. */
 import { copyText } from "#shared/domain/copy-progress.ts";
 import { formatSecondsWithMillis } from "#shared/domain/durations.ts";
 import type { Backup } from "#shared/protocol/backups.ts";
@@ -12,7 +12,7 @@ export function renderBackup(backup: Backup): string {
   return lineOf(backup, [`epoch ${epoch}`, tool, sizeOf(backup), verified === "passed" ? "verified" : ""]);
 }
 
-/** `verifications` are newest first. */
+/** `verifications` must be sorted newest first. */
 export function renderVerifications(verifications: readonly Backup[]): string {
   if (verifications.length === 0) return "";
   const proved = verifications.find(({ state }) => state === "done");

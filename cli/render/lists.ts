@@ -37,7 +37,10 @@ export function renderHostAdded(name: string): string {
   return `${plain(name)} added. The token of its agent is shown this once:\n`;
 }
 
-/** `7 failover automatic succeeded 2025-01-27 13:51:23.042 UTC (0.412 s)`. An operator's ends in `by NAME`. */
+/**
+ * `7 failover automatic succeeded 2025-01-27 13:51:23.042 UTC (0.412 s)`. If an operator started it, the line ends in
+ * `by NAME`.
+ */
 export function renderOperation(operation: OperationStatus): string {
   const { op, kind, command = kind, requestedBy, state, code, startedWallMs, endedWallMs, by } = operation;
   const took = endedWallMs === null ? "" : ` (${formatSecondsWithMillis(endedWallMs - startedWallMs)})`;
@@ -45,20 +48,26 @@ export function renderOperation(operation: OperationStatus): string {
   return `${op} ${plain(command)} ${requestedBy} ${state}${code ? `(${plain(code)})` : ""} ${logTime(startedWallMs)}${took}${asker}`;
 }
 
-/** The line, with the transcript below it. Ends in a newline. */
+/** Renders the operation's line with its transcript below it. Ends in a newline. */
 export function renderOperationWhole(operation: OperationStatus): string {
   return [renderOperation(operation), ...operation.transcript.map((line) => `  ${plain(line)}`)]
     .map((line) => `${line}\n`)
     .join("");
 }
 
-/** `k1 agent db1 2025-01-27 13:51:23.042 UTC`: an agent's token with its host, a person's with its label. */
+/**
+ * `k1 agent db1 2025-01-27 13:51:23.042 UTC`. The third field is the host for an agent's token, and the label for any
+ * other.
+ */
 export function renderToken({ id, kind, host, label, createdWallMs, expiresWallMs }: TokenLine): string {
   const expiry = expiresWallMs === undefined ? [] : ["expires", logTime(expiresWallMs)];
   return [plain(id), kind, plain(host ?? label ?? "-"), logTime(createdWallMs), ...expiry].join(" ");
 }
 
-/** `w1 https://example.com/hook all 2025-01-27 13:51:23.042 UTC`: the third word is the kinds of events, or the template. */
+/**
+ * `w1 https://example.com/hook all 2025-01-27 13:51:23.042 UTC`. The third field is the event kinds, or the template if
+ * it is not the standard one.
+ */
 export function renderWebhook({
   id,
   url,
@@ -79,7 +88,7 @@ export function renderDelivery({ n, type, state, createdWallMs, tries, lastError
   return `${n} ${plain(type)} ${state} ${logTime(createdWallMs)}${trouble}`;
 }
 
-/** Each token with its host. The tokens are never shown again. */
+/** Lists each host with its token. The tokens are never shown again. */
 export function renderCreated(created: Created): string {
   const rows = created.tokens.map(({ host, token }) => [host, token]);
   return [

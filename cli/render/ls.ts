@@ -1,6 +1,6 @@
 /**
- * The status screen. A pure function from a status to the screen's bytes. Only here primary and replica become the
- * `master` and `slave` that operators' scripts look for.
+ * Renders the status screen, as a pure function of the status. Only here do primary and replica become the `master` and
+ * `slave` that operators' scripts look for.
  */
 import type { DatasourceStatus, Status } from "#shared/protocol/api.ts";
 import { box, plain, statusTime } from "./text.ts";
@@ -12,11 +12,11 @@ export interface LsOptions {
   blankLineBetweenBoxes: boolean;
   /** An IANA time zone. */
   timeZone: string;
-  /** Colours the word in a STATUS row. It may only add bytes that take no room on the screen. */
+  /** Colours the word in a STATUS row. It may add only zero-width escape sequences. */
   paint: (word: DatasourceStatus["status"], text: string) => string;
 }
 
-/** The screen as scripts know it: 81 characters wide, joined boxes, UTC, no colours. */
+/** The layout that scripts expect: 81 characters wide, joined boxes, UTC, no colours. */
 export const PLAIN_LS: LsOptions = {
   width: 81,
   blankLineBetweenBoxes: false,
@@ -86,7 +86,7 @@ function headRow(datasource: DatasourceStatus, dataservice: string): string {
   return `${datasource.member}(${[`${roleWord(datasource.role)}:${state}`, ...progressParts(datasource)].join(", ")})`;
 }
 
-/** Without a reachable replicator nothing is shown. -1 is what scripts expect for a stopped one. */
+/** Shows nothing if the replicator is unreachable. For a stopped one, scripts expect -1. */
 function progressParts(datasource: DatasourceStatus): string[] {
   const label = datasource.role === "primary" ? "THL latency" : "latency";
   const { progress, latencyMs } = datasource;

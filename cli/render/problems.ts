@@ -1,4 +1,4 @@
-/** The problems and their remedies, below the status screen. */
+/** Renders the problems and their remedies, which appear below the status screen. */
 import { forecastSentences } from "#shared/domain/cut-forecast.ts";
 import { formatDuration } from "#shared/domain/durations.ts";
 import type { Status } from "#shared/protocol/api.ts";
@@ -13,12 +13,12 @@ type Problem = NonNullable<Status["problems"]>[number];
 const NARROWEST = 40;
 const BULLET = "* ";
 
-/** Each problem in a sentence, with its remedy below it; empty if there is none. */
+/** Renders each problem as a sentence with its remedy below it. Empty if there are no problems. */
 export function renderProblems(problems: readonly Problem[], width: number): string {
   return problems.length === 0 ? "" : ["", "PROBLEMS:", ...bulleted(problems, width), ""].join("\n");
 }
 
-/** Lines of sentences, each with its remedy below it. */
+/** Renders a bulleted list of sentences, each with its remedy below it. */
 export function bulleted(
   sentences: readonly Pick<Problem, "detail" | "remedy">[],
   width: number,
@@ -35,7 +35,7 @@ export function bulleted(
 /** A command in backticks or an SQL literal counts as one word. */
 const WORD = /(?:`[^`]*`|(?<=[ (=])'[^']*'|(?<=[ (=])"[^"]*"|\S)+/g;
 
-/** Breaks `text` into lines of that width. A longer word stays whole, so that it can be copied. */
+/** Wraps `text` at `width`. A longer word is not split, so that it can be copied. */
 function folded(text: string, width: number): string[] {
   const lines: string[] = [];
   for (const word of plain(text).match(WORD) ?? []) {
@@ -48,13 +48,13 @@ function folded(text: string, width: number): string[] {
 
 type Outlook = Omit<Readiness, "findings" | "ready">;
 
-/** What a failover would do now, then each member on its own. */
+/** Renders what a failover would do now, followed by one entry for each member. */
 export function renderOutlook({ detail, remedy, members }: Outlook, width: number): string {
   const summary = bulleted([{ detail, remedy }], width, "");
   return [...summary, ...(members.length === 0 ? [] : [""]), ...bulleted(members, width), ""].join("\n");
 }
 
-/** The findings, or that there are none, and then the warnings. */
+/** Renders the findings, or says that there are none, and then the warnings. */
 export function renderReadiness(
   { dataservice, detail, findings, standby, backups, tolerance, warnings = [], isWatched }: Readiness,
   width: number,
@@ -75,7 +75,7 @@ export function renderReadiness(
   return [...verdict, ...(warnings.length === 0 ? [] : ["", "WARNINGS:", ...linesOf(warnings, width)]), ""].join("\n");
 }
 
-/** The remedy of a host's check is printed as `rex agent --check` prints it: on one line, so that it can be copied. */
+/** The remedy of a host check is printed on one line, as `rex agent --check` does, so that it can be copied. */
 function linesOf(findings: Readiness["findings"], width: number): string[] {
   return findings.flatMap(({ check, detail, remedy }) =>
     check === undefined || remedy === ""
@@ -84,10 +84,13 @@ function linesOf(findings: Readiness["findings"], width: number): string[] {
   );
 }
 
-// The text below the status screen. Scripts rely on the screen's exact bytes, so this is separate. Empty if nothing is
-// wrong or unusual.
+// The text below the status screen is rendered separately, because scripts rely on the screen's exact bytes. It is
+// empty if nothing is wrong or unusual.
 
-/** The operation under way, the problems, the sessions that a switch would cut, and what durability promises, unless that is nothing. `width` is the length of a line. */
+/**
+ * Renders the running operation, the problems, the sessions that a switch would cut, and the durability guarantee
+ * unless it is plain async. `width` is the line length.
+ */
 export function renderBeside(status: Status, width: number): string {
   const { founding, durability, problems } = status;
   // An older coordinator reports no problems, but does say what the bootstrap waits for.
@@ -95,13 +98,16 @@ export function renderBeside(status: Status, width: number): string {
     problems === undefined && founding !== null
       ? `Not founded yet: ${plain(founding.detail)}.\n`
       : renderProblems(problems ?? [], width);
-  // Before the bootstrap there is no commit for which anything could be promised.
+  // Before the bootstrap there are no commits, so no guarantee is shown.
   const promised = founding !== null || isPlain(durability) ? "" : `Durability: ${promiseOf(durability)}.\n`;
   const above = renderWatch(status, width) + renderUnderWay(status, width) + wrong + renderForecast(status, width);
   return above + (above !== "" && promised !== "" ? "\n" : "") + promised;
 }
 
-/** Empty without an operation, and at a coordinator that does not decide: what that has stored may have ended long ago. */
+/**
+ * Empty if there is no operation, or if this coordinator is not the active one: its stored operation may have ended
+ * long ago.
+ */
 export function renderUnderWay({ operation, coordinator }: Status, width: number): string {
   if (operation === null || coordinator.standing) return "";
   const { sentence, sessions } = describeOperation(operation);

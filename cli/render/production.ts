@@ -1,9 +1,9 @@
-/** The part of `validate --production` below the findings. */
+/** Renders the part of `validate --production` that follows the findings. */
 import { allCommands, type ProductionItem, type ShellCommand } from "#shared/domain/production.ts";
 import { bulleted } from "./problems.ts";
 import { plain } from "./text.ts";
 
-/** The host is a comment, so that the whole line can be pasted. */
+/** The host is shown as a shell comment, so that the whole line can be pasted. */
 export const shellLine = ({ host, line }: ShellCommand): string =>
   plain(host === null ? line : `${line}   # on ${host}`);
 

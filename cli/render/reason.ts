@@ -1,13 +1,16 @@
-/** Words the reasons of states as operators and their scripts know them. */
+/** Formats the reasons for a datasource's state in the wording that operators and their scripts know. */
 import type { DatasourceStatus } from "#shared/protocol/api.ts";
 
-/** Reasons that the first release did not have. `reason` replaces them with older ones, for older consoles. */
+/**
+ * The reasons that were added after the first release. They arrive in `cause`, while `reason` holds an older substitute
+ * for older consoles.
+ */
 const NEWER: Record<string, string> = {
   "not-replicating": "NOT REPLICATING",
   "log-removed": "LOG REMOVED FROM THE MASTER",
 };
 
-/** The text in the parentheses after a state; null if there is none. */
+/** Returns the text in parentheses after a state, or null if there is none. */
 export function reasonText(datasource: DatasourceStatus, dataservice: string): string | null {
   const { reason, cause = "", member } = datasource;
   if (Object.hasOwn(NEWER, cause)) return NEWER[cause] ?? null;
@@ -39,7 +42,7 @@ export function reasonText(datasource: DatasourceStatus, dataservice: string): s
   }
 }
 
-/** The text of the REASON row; null if the status needs none. */
+/** Returns the text of the REASON row, or null if the status needs none. */
 export function reasonRow(datasource: DatasourceStatus, dataservice: string): string | null {
   switch (datasource.status) {
     case "critical":

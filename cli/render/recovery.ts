@@ -1,4 +1,4 @@
-/** What a recovery on this host says while it works, and at its end. */
+/** Renders the progress and the result of a recovery on this host. */
 import { copyText } from "#shared/domain/copy-progress.ts";
 import { formatDuration } from "#shared/domain/durations.ts";
 import {

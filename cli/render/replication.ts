@@ -5,7 +5,7 @@ import { formatTable } from "./columns.ts";
 import { roleWord } from "./ls.ts";
 import { plain } from "./text.ts";
 
-/** `stored` and `applied` are the numbers that `ls` calls progress. Null: not known. */
+/** `stored` and `applied` are log positions, in the numbers that `ls` shows as progress. Null means unknown. */
 export interface Replicator extends Pick<DatasourceStatus, "member" | "latencyMs"> {
   dataservice: string;
   role: DatasourceStatus["role"];
@@ -13,7 +13,7 @@ export interface Replicator extends Pick<DatasourceStatus, "member" | "latencyMs
   upstream: string | null;
   stored: number | null;
   applied: number | null;
-  /** What is wrong with the member, as `ls` says it. */
+  /** The member's problems, as `ls` words them. */
   problems: string[];
 }
 
@@ -25,7 +25,7 @@ export function replicatorOf({ dataservice, problems = [] }: Status, datasource:
   return { dataservice, member, role, state, upstream, stored, applied, latencyMs, problems: own };
 }
 
-/** With the names that scripts look for in the status of Tungsten's replicator. There -1 is an unknown number. */
+/** Uses the field names that scripts look for in the status of Tungsten's replicator. As there, -1 means unknown. */
 export function renderReplicator(replicator: Replicator): string {
   const { dataservice, member, role, state, upstream, stored, applied, latencyMs, problems } = replicator;
   const rows = {
@@ -61,7 +61,7 @@ export function topologyOf({ dataservice, primary, datasources }: Status): Topol
   return { dataservice, primary, members };
 }
 
-/** The primary, below it those that follow it, and then all others. */
+/** Lists the primary first, then its replicas, and then all other members. */
 export function renderTopology({ dataservice, primary, members }: Topology): string {
   const rank = ({ member, upstream }: Topology["members"][number]): number =>
     member === primary ? 0 : primary !== null && upstream === primary ? 1 : 2;

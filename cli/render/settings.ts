@@ -1,4 +1,4 @@
-/** The settings in force, each with its meaning. */
+/** Renders the current settings, each with its meaning. */
 import { findConflicts, SETTINGS, type Settings, typedName } from "#shared/domain/settings.ts";
 import { timingOf } from "#shared/domain/timing.ts";
 import type { SettingsInForce } from "#shared/protocol/api.ts";
@@ -7,7 +7,7 @@ import { formatTable } from "./columns.ts";
 import { bulleted } from "./problems.ts";
 import { plain } from "./text.ts";
 
-/** A coordinator before version 0.5 states no tolerance. */
+/** `tolerance` is undefined for a coordinator before version 0.5. */
 export function renderSettings(
   settings: SettingsInForce,
   tolerance: ToleranceView | undefined,
@@ -35,14 +35,16 @@ export function valueText(key: keyof Settings, value: unknown): string {
   return unit ? `${ms} (${ms / unit[1]}${unit[0]})` : String(value);
 }
 
-/** The settings that contradict others, each with its remedy: a dataservice can be created with them. */
+/**
+ * Warns of settings that contradict each other. That can happen, because creating a dataservice does not reject them.
+ */
 export function renderConflicts(settings: SettingsInForce): string {
   return findConflicts(settings)
     .map(({ key, value, remedy }) => `WARNING: ${typedName(key)} is ${value}: ${withTypedNames(remedy)}\n`)
     .join("");
 }
 
-/** A text of the coordinator, with each setting named as it is typed. */
+/** Rewrites the setting names in a message of the coordinator to the console's spelling. */
 export function withTypedNames(text: string): string {
   return text.replaceAll(/\b[a-z]+(?:[A-Z][a-z]+)+\b/g, (word) =>
     Object.hasOwn(SETTINGS, word) ? typedName(word) : word,

@@ -1,8 +1,8 @@
-/** Text for a terminal: foreign text made safe, times, wrapped lines and boxes. */
+/** Text helpers for the terminal: escaping untrusted text, formatting times, wrapping lines and drawing boxes. */
 
 /**
- * `text` without control and formatting characters. A server's error message or a name from the network must not move
- * the cursor, change colours or forge another line.
+ * Escapes control and formatting characters. A server's error message or a name from the network must not be able to
+ * move the cursor, change colours or forge another line.
  */
 export function plain(text: string): string {
   return text.replaceAll(/[\p{Cc}\p{Cf}\p{Zl}\p{Zp}]/gu, (character) => {
@@ -44,7 +44,7 @@ export function wrap(text: string, width: number): string[] {
   return [text.slice(0, space), ...wrap(text.slice(space + 1), width)];
 }
 
-/** The line above, between and below the rows. */
+/** The horizontal line above, between and below the rows of a box. */
 export function border(width: number): string {
   return `+${"-".repeat(width)}+`;
 }
@@ -54,7 +54,7 @@ export function row(text: string, width: number): string[] {
   return wrap(text, width).map((line) => `|${line.padEnd(width)}|`);
 }
 
-/** Groups of rows, with a border around each. Neighbours share a border. */
+/** Draws groups of rows with a border around each. Adjacent groups share a border. */
 export function box(groups: readonly (readonly string[])[], width: number): string[] {
   const line = border(width);
   return [line, ...groups.flatMap((rows) => [...rows.flatMap((text) => row(text, width)), line])];

@@ -3,7 +3,9 @@ import type { Status } from "#shared/protocol/api.ts";
 import { agentVersions } from "#shared/protocol/versions.ts";
 import { plain } from "./text.ts";
 
-/** Ends in a newline. Empty with an older coordinator, and where all run one version, unless `isWanted`. */
+/**
+ * Ends in a newline. Empty with an older coordinator. Also empty if all versions are equal, unless `showAlways` is set.
+ */
 export function renderVersions(status: Status, isWanted: boolean): string {
   const { version: own } = status.coordinator;
   const agents = [...agentVersions(status)];

@@ -1,4 +1,6 @@
-/** Waits until the hosts of a dataservice have confirmed their secrets, and says what to do about those that cannot. */
+/**
+ * Waits until the hosts of a dataservice have confirmed their new secrets, and says what to do about those that cannot.
+ */
 import { listed } from "#shared/domain/problems/declare.ts";
 import type { Rotation } from "#shared/protocol/rotation.ts";
 import { waitFor } from "../copies/waiting.ts";
@@ -6,7 +8,7 @@ import { Failure, failure } from "../failure.ts";
 import type { Session } from "../session.ts";
 import type { Coordinators } from "./coordinators.ts";
 
-/** With `isAboutHosts: false` only the end of the rotation counts. */
+/** With `isAboutHosts: false`, it waits only for the rotation to end, not for every host's confirmation. */
 export async function awaitHosts(
   session: Session,
   coordinators: Coordinators,

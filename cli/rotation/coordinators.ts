@@ -1,4 +1,4 @@
-/** The coordinator and its standby, as a rotation reaches them while their token and their CA change. */
+/** Keeps access to the coordinator and its standby during a rotation, while their token and their CA change. */
 import { isInForce } from "#shared/domain/standby.ts";
 import { addressOf } from "#shared/net/way.ts";
 import {
@@ -31,7 +31,7 @@ export class Coordinators {
     return this.#access.token ?? "";
   }
 
-  /** For whichever decides. */
+  /** A client for whichever coordinator is active. */
   get client(): Client {
     return createClient(this.#access, this.#signal);
   }
@@ -44,7 +44,7 @@ export class Coordinators {
     this.#access = { ...this.#access, token };
   }
 
-  /** Beside those that it trusts already. */
+  /** Adds `ca` to the CAs that are already trusted. */
   trust(ca: string): void {
     if (this.#access.ca !== undefined) this.#access = { ...this.#access, ca: this.#access.ca + ca };
   }
@@ -59,7 +59,7 @@ export class Coordinators {
     }
   }
 
-  /** The coordinator that this console names, or both of each pair. Throws if one does not answer. */
+  /** Returns the configured coordinator, or both coordinators of each pair. Throws if one does not respond. */
   async all(): Promise<Reached[]> {
     const sides = await Promise.all((await this.client.dataservices()).map((name) => this.copies.side(name)));
     const addresses = sides.flatMap((side) => (isInForce(side?.pair) ? [side.pair.own, side.pair.other] : []));
@@ -73,7 +73,7 @@ export class Coordinators {
     return checked(zOwnSecrets, await askJson(access, this.#signal, { method: "PATCH", path: "/v1/secrets", body }));
   }
 
-  /** Whether this very coordinator refuses `token`. */
+  /** Whether the coordinator at exactly this URL rejects `token`. */
   async refuses(url: string, token: string): Promise<boolean> {
     const access = { ...this.#access, url: new URL(url), token, isPinned: true } as const;
     try {

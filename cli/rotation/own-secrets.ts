@@ -1,6 +1,6 @@
 /**
- * Replaces the administrator's token and the CA of a self-hosted coordinator, and of its standby. After each request everybody
- * still trusts everybody else, so it can be interrupted anywhere. It is then begun again, with newer ones.
+ * Replaces the administrator's token and the CA of a self-hosted coordinator and of its standby. After each request all
+ * parties still trust each other, so the rotation can be interrupted anywhere. A rerun starts over with fresh secrets.
  * Spec: TOKEN-9
  */
 import { randomBytes } from "node:crypto";
@@ -16,7 +16,10 @@ import type { Session } from "../session.ts";
 import { awaitHosts } from "./confirmation.ts";
 import type { Coordinators, Reached } from "./coordinators.ts";
 
-/** The one of these files that is on this host, and holds `text`. Elsewhere the console would lock itself out. */
+/**
+ * Returns the first of `paths` that exists on this host and contains `text`. On any other host, a rotation would lock
+ * the console out.
+ */
 export function fileWith(text: string | null, paths: (string | null)[]): string | undefined {
   if (text === null) return undefined;
   return paths.filter((path) => path !== null).find((path) => readIfReadable(path)?.includes(text.trim()));
@@ -28,7 +31,7 @@ async function changeAll(coordinators: Coordinators, all: Reached[], change: Own
 
 export async function rotateAdminToken(coordinators: Coordinators, all: Reached[]): Promise<void> {
   const [old, next] = [coordinators.token, randomBytes(24).toString("hex")];
-  // A former standby must not be shown the new one.
+  // `isAlone` makes the coordinator forget a former standby, which must not be sent the new token.
   await changeAll(coordinators, all, { adminTokens: [old, next], ...(all.length === 1 && { isAlone: true }) });
   coordinators.use(next);
   await changeAll(coordinators, all, { adminTokens: [next, old] });
@@ -39,7 +42,7 @@ export async function rotateAdminToken(coordinators: Coordinators, all: Reached[
   }
 }
 
-/** `all`: the coordinators that have a CA of their own. It signs for all their dataservices. */
+/** `all` holds the coordinators that have their own CA. That CA signs for all their dataservices. */
 export async function rotateCa(session: Session, coordinators: Coordinators, all: Reached[]): Promise<void> {
   const services = await coordinators.client.dataservices();
   for (const service of services) await awaitHosts(session, coordinators, { service });

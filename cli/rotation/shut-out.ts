@@ -1,4 +1,4 @@
-/** Before a rotation: stolen hosts are shut out, so that they learn none of the new secrets. */
+/** Shuts stolen hosts out before a rotation, so that they learn none of the new secrets. */
 import { isInForce } from "#shared/domain/standby.ts";
 import { CopyClient } from "../copies/client.ts";
 import { nextPairId } from "../copies/exchange.ts";
@@ -6,7 +6,7 @@ import { failure } from "../failure.ts";
 import type { Session } from "../session.ts";
 import type { Coordinators } from "./coordinators.ts";
 
-/** Changes nothing. `standby`: what the operator has said of it. */
+/** Throws unless `hosts` can be shut out safely. It changes nothing. `standby` is the value of --standby. */
 export async function mustBeDispensable(
   { client }: Coordinators,
   { service, hosts, standby }: { service: string; hosts: string[]; standby: string | undefined },
@@ -38,11 +38,14 @@ export async function mustBeDispensable(
 
 export async function revokeTokensOf({ client }: Coordinators, service: string, hosts: string[]): Promise<void> {
   const theirs = async () => (await client.tokens(service)).filter(({ host }) => host !== null && hosts.includes(host));
-  // An agent may be exchanging its token for another just now.
+  // The list is fetched again after each revocation, because an agent may be exchanging its token for a new one.
   for (let [token] = await theirs(); token; [token] = await theirs()) await client.revokeToken(service, token.id);
 }
 
-/** Ends the pairs at the very coordinator that the console names first: the other may be the stolen one. Returns the other's addresses. */
+/**
+ * Ends the pairs at exactly the first configured coordinator, because the other may be the stolen one. Returns the
+ * other's addresses.
+ */
 export async function removeOther(session: Session): Promise<string[]> {
   const client = new CopyClient({ ...session.settings(), isPinned: true }, session.signal);
   const names = (await client.list()).dataservices.map(({ name }) => name);

@@ -1,6 +1,6 @@
 /**
- * The coordinator's own CA, and the server's certificate that it signs. Both are kept in the data folder. A backup or a move
- * carries the CA.
+ * The coordinator's own CA, and the server certificate that it signs. Both are stored in the data folder. A backup or a
+ * move includes the CA.
  */
 import { createPrivateKey, X509Certificate, type KeyObject } from "node:crypto";
 import { existsSync, readFileSync } from "node:fs";
@@ -18,7 +18,10 @@ import { CannotStart } from "./config.ts";
 import { writeWhole } from "./whole-file.ts";
 
 const DAY_MS = 86_400_000;
-/** Hosts whose clocks are behind must accept it too. Apple's systems accept at most 825 days in all. */
+/**
+ * The certificate is backdated, so that hosts whose clocks are behind accept it. Apple's systems accept a total
+ * validity of at most 825 days.
+ */
 const SERVER_MS = { backdated: 365 * DAY_MS, ahead: 365 * DAY_MS, renewedBefore: 90 * DAY_MS };
 /** The server's key and certificate. */
 const SERVER_FILE = "server.pem";
@@ -47,13 +50,16 @@ function authorityOf(folder: string): Keyed {
   } catch (error) {
     throw new CannotStart(`${secret} cannot be read (${(error as NodeJS.ErrnoException).code}): ${remedy}`);
   }
-  // During a rotation the file has two.
+  // During a rotation, ca.pem holds both the old and the new CA, so it only has to include this one.
   const pem = authority.certificate.toString();
   if (!readOrEmpty(published).trim().includes(pem.trim())) writeWhole(published, pem, { isNew: false });
   return authority;
 }
 
-/** Returns the former CA, if it was replaced. Throws, and changes nothing, unless ca.pem would have the CA that signs. */
+/**
+ * Replaces the signing CA, the list of trusted CAs, or both. Returns the previous CA if it was replaced. Throws without
+ * changing anything if ca.pem would not include the signing CA.
+ */
 export function replaceAuthority(folder: string, { trusted, authority }: OwnSecretsChange): string | null {
   const [secret, published] = [join(folder, AUTHORITY_FILE), join(folder, CA_FILE)];
   const former = readOrEmpty(secret).trim();
@@ -70,8 +76,9 @@ export function replaceAuthority(folder: string, { trusted, authority }: OwnSecr
 }
 
 /**
- * A certificate for this host and for `more` names. The CA's is sent along, for hosts that join. It stays the same as long as it
- * can, because a browser's exception is for one certificate. Its key changes only with the CA. Throws `CannotStart`.
+ * Returns a server certificate for this host and for `extraNames`. The chain includes the CA's certificate, for hosts
+ * that join. The stored certificate is reused as long as possible, because a browser's security exception applies to
+ * one certificate. Its key changes only with the CA. Throws `CannotStart`.
  */
 export function issueIdentity(folder: string, more: readonly string[]): Identity {
   const authority = authorityOf(folder);
@@ -92,7 +99,7 @@ export function issueIdentity(folder: string, more: readonly string[]): Identity
   try {
     if (certificate === fresh) writeWhole(join(folder, SERVER_FILE), pemOf(key) + fresh.toString(), { isNew: false });
   } catch {
-    // On a full disk it is served from memory.
+    // If the disk is full, the certificate is served from memory.
   }
   const chain = [certificate, authority.certificate];
   return { cert: chain.join(""), key: pemOf(key), chain };

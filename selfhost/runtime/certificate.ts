@@ -1,4 +1,4 @@
-/** The certificate that the coordinator shows, and its renewal. Open connections are not affected by one. */
+/** The certificate that the coordinator presents, and its renewal. A renewal does not affect open connections. */
 import { createSecureContext, type SecureContext } from "node:tls";
 import { isValidNow, readIdentity, type Identity, type TlsOptions } from "#shared/net/served.ts";
 import { issueIdentity } from "./authority.ts";
@@ -6,7 +6,10 @@ import { CannotStart } from "./config.ts";
 import type { Log } from "./log.ts";
 
 const READ_FILES_EVERY_MS = 10_000;
-/** Far sooner than it expires: a new address of the host, or a clock that was set, is followed too. */
+/**
+ * This is far more often than expiry requires, so that the certificate also follows a new address of the host or a
+ * corrected clock.
+ */
 const ISSUE_EVERY_MS = 3_600_000;
 
 export class ServedCertificate {
@@ -32,12 +35,15 @@ export class ServedCertificate {
     setInterval(() => this.renew(false), this.isOwn ? ISSUE_EVERY_MS : READ_FILES_EVERY_MS).unref();
   }
 
-  /** The root of its chain, as PEM; null if that is left to the public CAs. */
+  /** The root certificate of the chain, as PEM. Null if the chain has none, and so relies on the public CAs. */
   get ca(): string | null {
     return this.#identity.chain.findLast(({ issuer, subject }) => issuer === subject)?.toString() ?? null;
   }
 
-  /** Keeps the present certificate if the new one cannot be used. */
+  /**
+   * Reloads the certificate, and keeps the current one if the new one is unusable. `isRequested` logs the result even
+   * if nothing has changed.
+   */
   renew(isAsked: boolean): void {
     try {
       const next = this.#load();

@@ -10,33 +10,34 @@ import { hardwareAddresses } from "#shared/net/hardware.ts";
 export interface ServeOptions {
   host: string;
   port: number;
-  /** The folder with the objects' databases. */
+  /** The folder with the databases of the Durable Objects. */
   objects: string;
-  /** Tells this coordinator from its copies. */
+  /** A digest of this machine and folder, which distinguishes this coordinator from copies of it. */
   place: string;
   /** Lets webhooks use plain HTTP and private addresses. */
   allowInsecureWebhooks: boolean;
   logFormat?: LogFormat;
-  /** A name, and so safe in the configuration. */
+  /** The site's name. It is a validated name, and so needs no escaping in the configuration. */
   site?: string;
-  /** Where the process that owns the folder listens, on loopback. */
+  /** The loopback port of the keeper (keeper.ts), which changes the secrets in the data folder. */
   keeperPort?: number;
 }
 
-/** Neither limits how much the coordinator can hold. */
+/** Neither flag limits how much data the coordinator can hold. */
 const V8_FLAGS = [
-  // For worker/http/garbage.ts.
+  // worker/http/garbage.ts needs this flag.
   "--expose-gc",
-  // The room for new objects, in MB. V8 would double it again and again, over many minutes.
+  // This caps V8's young generation, in MB. V8 would otherwise keep doubling it, over many minutes.
   "--max-semi-space-size=4",
 ];
 
 /**
- * The text of a workerd configuration, which must be beside the bundle `worker.js`. The unique keys name the objects'
- * folders, and are part of every object's id: they must never change. Secrets come from the environment, so that
- * neither this file nor a command line shows them.
+ * Returns the text of a workerd configuration, which must be stored next to the bundle `worker.js`. The unique keys
+ * name the objects' folders and are part of every object's id, so they must never change. Secrets come from the
+ * environment, so that neither this file nor a command line shows them.
  *
- * Coordinators stay in memory, because each start of one is an event, and forgets when agents were last heard.
+ * Coordinator objects are never evicted, because each restart of one logs an event and forgets when the agents last
+ * polled.
  *
  * The configuration also limits which addresses the coordinator can reach. workerd checks the address that a name
  * resolves to; the Worker sees only the name. Spec: HOOK-3
@@ -96,7 +97,7 @@ const main :Workerd.Worker = (
 `;
 }
 
-/** Why a coordinator does not start. The message names the thing, its value and the remedy. */
+/** An error that prevents the coordinator from starting. The message names the cause, its value and the remedy. */
 export class CannotStart extends Error {
   constructor(message: string) {
     super(message);
@@ -105,8 +106,8 @@ export class CannotStart extends Error {
 }
 
 /**
- * A digest of the machine and of the folder with the objects. A cloned machine has the identity and the files of its
- * original, and needs other hardware addresses to run beside it. Spec: ONE-1
+ * Returns a digest of the machine and of the objects' folder. It includes the hardware addresses: a cloned machine has
+ * the same machine id and files as its original, but needs other addresses to run alongside it. Spec: ONE-1
  */
 export function placeOf(objects: string): string {
   const folder = [realpathSync(objects), String(statSync(objects, { bigint: true }).ino)];

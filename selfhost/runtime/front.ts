@@ -1,6 +1,7 @@
 /**
- * Terminates TLS in front of workerd, which could change its certificate only by a restart. The first byte of a connection tells TLS
- * from plain http, so one port serves both while hosts move over, and a peer's tunnel leads to the right place for either.
+ * Terminates TLS in front of workerd, which could change its certificate only by restarting. The first byte of a
+ * connection distinguishes TLS from plain http. So one port serves both while hosts migrate, and a tunnel through a
+ * peer works for either.
  */
 import { once } from "node:events";
 import { connect, createServer, type AddressInfo, type Socket } from "node:net";
@@ -8,7 +9,7 @@ import { TLSSocket, type SecureContext } from "node:tls";
 import { problem } from "#shared/protocol/errors.ts";
 
 const TLS_HANDSHAKE = 0x16;
-/** For the first byte and the handshake together. */
+/** One timeout covers both the first byte and the TLS handshake. */
 const HANDSHAKE_TIMEOUT_MS = 10_000;
 const KEEP_ALIVE_MS = 60_000;
 
@@ -18,7 +19,7 @@ export interface FrontOptions {
   /** Where workerd listens, on 127.0.0.1. */
   innerPort: number;
   certificate: { readonly context: SecureContext };
-  /** Hears the sender of all plain http. Null: that is refused. */
+  /** Called with the sender's address for all plain http traffic. If null, plain http is refused. */
   onHttp: ((address: string) => void) | null;
 }
 
@@ -37,7 +38,7 @@ export async function openFront(options: FrontOptions): Promise<Front> {
     admit(socket, options);
   });
   await once(server.listen({ host: options.host, port: options.port }), "listening");
-  // A connection that cannot be accepted, for lack of descriptors, must not end the coordinator.
+  // A failed accept(), such as for lack of file descriptors, must not end the coordinator.
   server.on("error", () => {});
   const close = (): void => {
     server.close();
@@ -70,7 +71,7 @@ function admit(socket: Socket, { innerPort, certificate, onHttp }: FrontOptions)
   });
 }
 
-/** What workerd has sent is still delivered when it closes. */
+/** Pipes the client to workerd. When workerd closes, the data that it has already sent is still delivered. */
 function pass(client: Socket, port: number): void {
   const inner = connect({ host: "127.0.0.1", port, noDelay: true });
   inner.on("error", () => client.destroy()).on("end", () => client.destroySoon());

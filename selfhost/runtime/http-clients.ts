@@ -1,4 +1,4 @@
-/** Notes who still sends plain http, so that `rex coordinator setup --http off` cuts nobody off. */
+/** Records which clients still use plain http, so that `rex coordinator setup --http off` cuts nobody off. */
 import { join } from "node:path";
 import { writeAtomically } from "#shared/io/write-file.ts";
 import { HTTP_CLIENTS_FILE } from "#shared/net/served.ts";
@@ -6,7 +6,7 @@ import { HTTP_CLIENTS_FILE } from "#shared/net/served.ts";
 const WRITE_EVERY_MS = 2_000;
 const MAX_CLIENTS = 200;
 
-/** Returns the function that hears of each sender. */
+/** Returns the callback that records a client's address. */
 export function noteHttpClients(folder: string): (address: string) => void {
   const path = join(folder, HTTP_CLIENTS_FILE);
   const seen = new Map<string, number>();
@@ -14,10 +14,11 @@ export function noteHttpClients(folder: string): (address: string) => void {
   const write = (): void => {
     timer = null;
     try {
-      // Not synced: every request passes through this thread, and the note is worthless after a crash.
+      // There is no fsync, because every request passes through this thread, and the file is worthless after a crash
+      // anyway.
       writeAtomically(path, { temporary: `${path}.new`, content: JSON.stringify(Object.fromEntries(seen)) });
     } catch {
-      // A full disk is reported by what needs it more.
+      // A full disk is reported by more important writes.
     }
   };
   return (address) => {

@@ -1,7 +1,7 @@
 /**
- * Changes the administrator's token and the CA in the data folder, for the Worker, which cannot write there. It listens on
- * loopback, and obeys only who has the key that workerd gets at its start.
- * Spec: TOKEN-9
+ * The keeper is a small HTTP server that changes the administrator's token and the CA in the data folder on behalf of
+ * the Worker, which cannot write there. It listens on loopback, and accepts only the key that workerd receives at its
+ * start. Spec: TOKEN-9
  */
 import { randomBytes, timingSafeEqual } from "node:crypto";
 import { once } from "node:events";
@@ -25,15 +25,15 @@ export interface Keeper {
 
 interface KeeperOptions {
   folder: string;
-  /** Changed in place. */
+  /** The keeper modifies this object in place. */
   secrets: Secrets;
   certificate: ServedCertificate | null;
-  /** What the link to the other coordinator uses may have changed. */
+  /** Called when the token, the CA or the pair that the standby link uses may have changed. */
   onChange: () => void;
   log: Log;
 }
 
-/** It does not keep the process alive. */
+/** Starts the keeper. It does not keep the process alive. */
 export async function openKeeper(options: KeeperOptions): Promise<Keeper> {
   const key = randomBytes(32).toString("hex");
   const isWorker = ({ headers }: IncomingMessage): boolean => {

@@ -4,14 +4,17 @@ import { logLine, type LogFormat, type LogLevel } from "#shared/domain/coordinat
 
 export type Log = (level: LogLevel, text: string) => void;
 
-/** Sentences get priorities if standard error is systemd's journal. */
+/**
+ * Chooses the journal format, which adds syslog priorities, if text was requested and standard error is systemd's
+ * journal.
+ */
 export function formatFor(wanted: LogFormat): LogFormat {
   if (wanted !== "text") return wanted;
   const { dev, ino } = fstatSync(2);
   return process.env["JOURNAL_STREAM"] === `${dev}:${ino}` ? "journal" : "text";
 }
 
-/** Says why the coordinator ends, in the same words whatever the format. */
+/** Prints why the coordinator exits. The text is the same in every log format. */
 export function complain(why: string): void {
   const text = `rex coordinator: ${why}`;
   const isJournal = formatFor("text") === "journal";
@@ -19,7 +22,7 @@ export function complain(why: string): void {
 }
 
 export function logIn(format: LogFormat): Log {
-  // A reader that has gone must not end the coordinator.
+  // A closed pipe on standard error must not end the coordinator.
   process.stderr.on("error", () => {});
   return (level, text) => void process.stderr.write(`${logLine(format, { level, wallMs: Date.now(), text })}\n`);
 }

@@ -45,7 +45,10 @@ import { type Keeper, openKeeper } from "./keeper.ts";
 const START_MS = 15_000;
 const BUILD_MS = 120_000;
 const HEALTH_MS = 5_000;
-/** Connections leave memory that V8 does not count, and only a full collection frees. The standby's link makes them all the time. */
+/**
+ * Connections leave behind memory that V8 does not count, and that only a full garbage collection frees. The standby
+ * link opens connections all the time.
+ */
 const COLLECT_EVERY_MS = 60_000;
 
 const BUNDLE = fileURLToPath(new URL("../../dist/worker/index.js", import.meta.url));
@@ -54,10 +57,10 @@ const BUILD = fileURLToPath(new URL("../../scripts/build/worker.mjs", import.met
 export interface CoordinatorOptions {
   /** The data folder; created if it does not exist. */
   data: string;
-  /** 0: the system chooses a free port. */
+  /** With 0, the system chooses a free port. */
   port: number;
   host: string;
-  /** Without it only plain http is served. */
+  /** If this is missing, only plain http is served. */
   tls?: Partial<TlsOptions>;
   logFormat?: LogFormat;
   site?: string;
@@ -72,10 +75,10 @@ interface Place {
   keeper: Keeper;
 }
 
-/** Opens the public port in front of workerd's. */
+/** Starts the TLS proxy on the public port, in front of workerd's port. */
 type OpenFront = (innerPort: number) => Promise<Front>;
 
-/** Set to "true", it lets webhooks use plain HTTP and private addresses. */
+/** If this variable is "true", webhooks may use plain HTTP and private addresses. */
 const ALLOW_INSECURE_WEBHOOKS = "REX_ALLOW_INSECURE_WEBHOOKS";
 
 /** Runs a coordinator until a signal ends it. Resolves to the exit status: 0 after a signal, 1 otherwise. */
@@ -93,7 +96,7 @@ export async function coordinatorMain(options: CoordinatorOptions): Promise<numb
     const served = (certificate = options.tls ? new ServedCertificate(folder, tls, logIn(logFormat)) : null);
     const onHttp = servesHttp ? noteHttpClients(folder) : null;
     const open = served && ((innerPort: number) => openFront({ host, port, innerPort, certificate: served, onHttp }));
-    // A damaged file is refused before workerd starts.
+    // This reads standby.json only to reject a damaged file before workerd starts.
     readPair(folder, null);
     let relink = (): void => {};
     const log = logIn(logFormat);
@@ -126,7 +129,7 @@ export async function coordinatorMain(options: CoordinatorOptions): Promise<numb
   }
 }
 
-/** Checks everything that can be refused before workerd starts. A refusal leaves the stored data unchanged. */
+/** Runs all checks that can fail before workerd starts. A failed check leaves the stored data unchanged. */
 async function prepare(folder: string, { host, port, tls, seed }: CoordinatorOptions): Promise<Secrets> {
   makeFolder(folder);
   makeLock(join(folder, "lock"));
@@ -143,7 +146,10 @@ async function prepare(folder: string, { host, port, tls, seed }: CoordinatorOpt
   return secretsOf(folder, process.env);
 }
 
-/** Spec: ID-8 */
+/**
+ * Starts workerd, checks its health, and starts the TLS proxy if there is one. Only then does it print the address.
+ * Spec: ID-8
+ */
 async function start(
   folder: string,
   { host, port, open, ...more }: Place & { open: OpenFront | null },
@@ -179,7 +185,10 @@ async function mustAnswer(url: string): Promise<void> {
   if (!ok) throw new CannotStart(`${url}/healthz answers ${status}: ${text}`);
 }
 
-/** Starts workerd with its configuration and the bundle in a temporary folder: it reads both only at its start. */
+/**
+ * Starts workerd with its configuration and the bundle in a temporary folder. The folder is deleted afterwards, because
+ * workerd reads both only at its start.
+ */
 async function serveFromScratch(folder: string, { keeper, ...at }: Place, secrets: Secrets): Promise<Serving> {
   const scratch = mkdtempSync(join(tmpdir(), "rex-coordinator-"));
   try {
@@ -249,7 +258,7 @@ async function ensureBundle(): Promise<void> {
   }
 }
 
-/** Resolves when a signal asks this process to end. */
+/** Listens for `signals`. `received` resolves at the first one, and `dispose` removes the listeners. */
 function signalled(signals: NodeJS.Signals[]): { asked: Promise<void>; forget: () => void } {
   let listener = (): void => {};
   const asked = new Promise<void>((ask) => {
@@ -264,11 +273,11 @@ function signalled(signals: NodeJS.Signals[]): { asked: Promise<void>; forget: (
   };
 }
 
-/** Keeps the memory of this process small. Call it after the start, which it would slow down. */
+/** Keeps this process's memory use small. Call it after startup, which it would slow down. */
 function staySmall(): void {
-  // Few objects live long: more room for new ones would only be filled.
+  // Few objects are long-lived, so a larger young generation would only fill with garbage.
   setFlagsFromString("--semi-space-growth-factor=1");
   setFlagsFromString("--expose-gc");
-  // The flag gives the function only to contexts that are made after it.
+  // `--expose-gc` affects only contexts that are created afterwards.
   setInterval(runInNewContext("gc") as () => void, COLLECT_EVERY_MS).unref();
 }

@@ -18,10 +18,10 @@ const MIN_LENGTH = 16;
 
 export interface Secrets {
   adminToken: string;
-  /** Also accepted, during a rotation. */
+  /** A second token that is also accepted during a rotation. */
   otherAdminToken?: string | undefined;
   secret: string;
-  /** Where an operator finds the administrator's token. */
+  /** Where an operator finds the administrator's token: a file's path, or the name of the environment variable. */
   adminTokenIn: string;
 }
 
@@ -31,13 +31,16 @@ interface StoredSecrets {
   otherAdminToken?: string | undefined;
   secret?: string;
   secretFingerprint: string;
-  /** The fingerprints of former tokens and CAs, which an old backup must not bring back. */
+  /** The fingerprints of earlier tokens and CAs, which an old backup must not bring back. */
   retired?: string[];
 }
 
 type Given = Partial<Record<"REX_ADMIN_TOKEN" | "REX_SECRET", string | undefined>>;
 
-/** Reads the secrets of `folder`, or generates them. Throws `CannotStart` if they cannot be those of the last start. */
+/**
+ * Reads the secrets of `folder`, or generates them. Throws `CannotStart` if they are missing, or if the root secret
+ * differs from that of the first start.
+ */
 export function secretsOf(folder: string, given: Given): Secrets {
   for (const name of ["REX_ADMIN_TOKEN", "REX_SECRET"] as const) {
     const value = given[name];
@@ -81,7 +84,7 @@ export function secretsOf(folder: string, given: Given): Secrets {
   };
 }
 
-/** Stores the tokens that are accepted from now on, and changes `secrets`. Throws `CannotStart`. */
+/** Stores the tokens that are accepted from now on, and updates `secrets` in place. Throws `CannotStart`. */
 export function replaceAdminTokens(folder: string, secrets: Secrets, tokens: string[]): void {
   const [adminToken = secrets.adminToken, otherAdminToken] = tokens;
   const former = [secrets.adminToken, secrets.otherAdminToken ?? []].flat().filter((token) => !tokens.includes(token));
@@ -89,7 +92,10 @@ export function replaceAdminTokens(folder: string, secrets: Secrets, tokens: str
   Object.assign(secrets, { adminToken, otherAdminToken });
 }
 
-/** Throws `CannotStart`. */
+/**
+ * Records the fingerprints of replaced secrets in secrets.json, and applies `change` in the same write. Throws
+ * `CannotStart`.
+ */
 export function retire(folder: string, former: string[], change: Partial<StoredSecrets> = {}): void {
   const path = join(folder, SECRETS_FILE);
   const kept = read(path);
@@ -112,7 +118,7 @@ function read(path: string): StoredSecrets {
   try {
     return JSON.parse(readFileSync(path, "utf8")) as StoredSecrets;
   } catch (error) {
-    // The parser quotes the text that it cannot read, which may be a secret.
+    // The parser's error quotes the text that it cannot read, which may be a secret, so it is not shown.
     const why = error instanceof SyntaxError ? "it is not JSON" : String(error);
     throw new CannotStart(`${path} cannot be read (${why}): restore it from a copy`);
   }

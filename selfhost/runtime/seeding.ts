@@ -1,4 +1,7 @@
-/** What `--from` and `--standby` write into the data folder. The functions throw `CannotStart`. */
+/**
+ * Writes the files for `--from` and `--standby` into the data folder, and maintains standby.json. The functions throw
+ * `CannotStart`.
+ */
 import { rmSync } from "node:fs";
 import { join } from "node:path";
 import * as z from "zod";
@@ -16,7 +19,7 @@ const zStandbyFile = z.object({
   other: zAddress,
 }) satisfies z.ZodType<StandbyFile>;
 
-/** `url`: the address at which agents reach this coordinator. */
+/** `url` is the address at which agents reach this coordinator. */
 export function seedFolder(folder: string, seed: Seed, url: string): void {
   const obstacle = seed.standby && whyNoPair(url, seed.standby.other);
   if (obstacle) throw new CannotStart(obstacle);
@@ -33,7 +36,10 @@ export function seedFolder(folder: string, seed: Seed, url: string): void {
   for (const [name, text] of Object.entries(files)) writeWhole(join(folder, name), text, { isNew: false });
 }
 
-/** Null if this coordinator was not set up as a standby. `ca`: that of its certificate. */
+/**
+ * Reads standby.json. Returns null if this coordinator was not set up as a standby. `ca` is the CA of this
+ * coordinator's certificate.
+ */
 export function readPair(folder: string, ca: string | null): Pair | null {
   const path = join(folder, STANDBY_FILE);
   const text = readOrEmpty(path).trim();
@@ -50,7 +56,10 @@ export function forgetPair(folder: string): void {
   rmSync(join(folder, STANDBY_FILE), { force: true });
 }
 
-/** The other coordinator has the same CA, so `trusted` takes the place of what was in ca.pem `before`. */
+/**
+ * Updates the other coordinator's CA in standby.json. Both have the same CA, so `trusted` replaces the certificates
+ * that were in ca.pem `before`.
+ */
 export function retrustPair(folder: string, { before, trusted }: { before: string; trusted: string }): void {
   const pair = readPair(folder, null);
   if (!pair?.other.ca) return;

@@ -1,6 +1,7 @@
 /**
- * Keeps the two coordinators of a pair in touch, for all their dataservices. It runs at the one that was set up with `--standby`,
- * and copies in either direction: the other needs no configuration, and no copy is possible while either is down.
+ * Keeps the two coordinators of a pair in sync, for all their dataservices. It runs on the one that was set up with
+ * `--standby`, and copies in either direction. The other needs no configuration, and no copy is possible anyway while
+ * either is down.
  */
 import { mirrored, type Pair } from "#shared/domain/standby.ts";
 import type { Side } from "#shared/protocol/copies.ts";
@@ -9,9 +10,9 @@ import { type Both, exchange, sidesOf } from "../../cli/copies/exchange.ts";
 import { pause, poll } from "../../cli/poll.ts";
 import type { Log } from "./log.ts";
 
-/** A change is copied at once. Without one, the two compare their states this often. */
+/** A change is copied at once. Without changes, the two coordinators compare their states at this interval. */
 const WAIT_MS = 3_000;
-/** Between two copies, so that a failover is copied in a few pieces. */
+/** The minimum pause between two copies, so that the many changes of a failover are copied in a few batches. */
 const SPACING_MS = 100;
 const RETRY_MS = 1_000;
 const ENDS = [
@@ -31,14 +32,16 @@ export interface LinkOptions {
 export class StandbyLink {
   readonly #options: LinkOptions;
   readonly #running = new Set<string>();
-  /** The last failure of each dataservice, and under "" that of the list. Each is logged once. */
+  /**
+   * The last error of each dataservice. The key "" holds that of listing the dataservices. Each error is logged once.
+   */
   readonly #failures = new Map<string, string>();
 
   constructor(options: LinkOptions) {
     this.#options = options;
   }
 
-  /** Runs until the signal. Never rejects. */
+  /** Runs until the signal aborts. Never rejects. */
   async run(): Promise<void> {
     const { signal } = this.#options;
     const keepAll = async ({ own, other }: Both<CopyClient>): Promise<boolean> => {
@@ -64,12 +67,13 @@ export class StandbyLink {
     this.#running.delete(name);
   }
 
-  /** Returns whether the next round is to follow at once. */
+  /** Runs one exchange for a dataservice. Returns whether the next one should follow at once. */
   async #round(clients: Both<CopyClient>, name: string): Promise<boolean> {
     const sides = await sidesOf(clients, name);
     for (const [here, there] of ENDS) {
       if (sides[here]?.role !== "superseded" || sides[there] !== null) continue;
-      // A coordinator that has merely lost its storage knows of no deletion.
+      // The copy is deleted only if the other coordinator has recorded a deletion. One that has merely lost its storage
+      // has no such record.
       if (!(await clients[there].list()).deleted.some((each) => each.name === name)) continue;
       await clients[here].remove(name);
       return false;
@@ -79,14 +83,15 @@ export class StandbyLink {
     if (pair.isEnded) throw new Error("this standby was removed or replaced, or the dataservice has moved");
     if (sides.own && sides.other && sides.own.creation !== sides.other.creation)
       throw new Error("each coordinator has another dataservice of this name: delete the one that no agent polls");
-    // A takeover is under way, and the new standby needs its copy soon after.
+    // A takeover is in progress, and the new standby will need its copy soon afterwards.
     await pause(RETRY_MS, this.#options.signal);
     return sides.own !== null && sides.other !== null;
   }
 
   async #attempt(name: string, work: (clients: Both<CopyClient>) => Promise<boolean>): Promise<boolean> {
     const { pair, innerUrl, adminToken, log, signal } = this.#options;
-    // Requests that depend on the process's own signal would be remembered by it for ever.
+    // Each attempt has its own signal, because the long-lived signal of the process would keep a reference to every
+    // request.
     const attempt = new AbortController();
     const end = (): void => attempt.abort();
     signal.addEventListener("abort", end);
@@ -112,8 +117,8 @@ export class StandbyLink {
 }
 
 /**
- * The configured pair, unless either coordinator has stored a later one. One with a third coordinator ends this pair, for as
- * long as it lasts, or for good if the dataservice has moved there.
+ * Returns the configured pair, unless either coordinator has stored a newer one. A pair with a third coordinator
+ * suspends this pair for as long as it lasts, or for good if the dataservice has moved there.
  */
 export function pairInForce(configured: Pair, sides: Both<Side | null>): Pair {
   let inForce = configured;

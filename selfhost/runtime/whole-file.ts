@@ -1,4 +1,7 @@
-/** Writes files of the data folder completely or not at all, because the next start must be able to read them. */
+/**
+ * Creates the data folder and its lock, and writes its files atomically, because the next start must be able to read
+ * them.
+ */
 import {
   closeSync,
   constants,
@@ -14,7 +17,10 @@ import { dirname } from "node:path";
 import { makeDirectory, syncDirectory, writeAtomically } from "#shared/io/write-file.ts";
 import { CannotStart } from "./config.ts";
 
-/** Writes `path`, readable by its owner only. With `isNew` it must not exist yet. Throws `CannotStart`. */
+/**
+ * Writes `path` atomically and durably, readable by its owner only. With `isNew` it must not exist yet. Throws
+ * `CannotStart`.
+ */
 export function writeWhole(path: string, content: string, { isNew }: { isNew: boolean }): void {
   const temporary = `${path}.${process.pid}`;
   try {
@@ -37,7 +43,8 @@ export function makeFolder(path: string): void {
 }
 
 /**
- * Creates the lock file for its owner alone. An account that can open it could hold the lock, and block every start.
+ * Creates the lock file, readable by its owner only. Any account that can open it could hold the lock, and block every
+ * start.
  */
 export function makeLock(path: string): void {
   try {

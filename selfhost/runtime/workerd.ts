@@ -39,7 +39,7 @@ export function isLocked(lock: string): boolean {
   return status === LOCK_HELD;
 }
 
-/** The priority that agents also give themselves. */
+/** The nice value that agents also give themselves. */
 const AHEAD = -10;
 
 export interface Serving {
@@ -49,8 +49,8 @@ export interface Serving {
 }
 
 /**
- * Starts workerd under the lock, and waits until it listens. With `--no-fork` flock becomes workerd, which so inherits
- * the lock. It is free only when workerd itself has ended, whatever happens to this process. Throws `CannotStart`.
+ * Starts workerd under the lock, and waits until it listens. With `--no-fork`, flock execs workerd, which inherits the
+ * lock. So the lock is released only when workerd exits, whatever happens to this process. Throws `CannotStart`.
  */
 export async function serve(
   config: string,
@@ -74,8 +74,8 @@ export async function serve(
 }
 
 /**
- * Gives the coordinator priority over other processes of its host, as far as the account may, because every member
- * depends on it. If the kernel divides processor time by session, the session's priority counts.
+ * Raises the coordinator's scheduling priority if the account may, because every member depends on it. With autogroup
+ * scheduling, the kernel divides CPU time by session, so the autogroup's nice value is set too.
  */
 export function goAhead({ pid }: { pid?: number | undefined }): void {
   if (pid === undefined) return;
@@ -83,11 +83,11 @@ export function goAhead({ pid }: { pid?: number | undefined }): void {
     setPriority(pid, AHEAD);
     writeFileSync(`/proc/${pid}/autogroup`, String(AHEAD));
   } catch {
-    // This account may not, or the kernel has no such groups. The normal priority is good enough.
+    // The account lacks the permission, or the kernel has no autogroups. The normal priority is good enough.
   }
 }
 
-/** Ends workerd with SIGTERM, and after `STOP_MS` with SIGKILL. */
+/** Stops workerd with SIGTERM, and with SIGKILL if it is still running after `STOP_TIMEOUT_MS`. */
 export async function stop(child: ChildProcess): Promise<void> {
   if (child.pid === undefined || child.exitCode !== null || child.signalCode !== null) return;
   const ended = once(child, "exit");

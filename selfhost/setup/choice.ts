@@ -1,4 +1,7 @@
-/** What `rex coordinator setup` makes of its options. What is not typed stays as it is, because agents depend on it. */
+/**
+ * Merges the options of `rex coordinator setup` with those of the installed coordinator. Options that are not given
+ * keep their values, because agents depend on them.
+ */
 import { isIP } from "node:net";
 import { join } from "node:path";
 import { hostAndPort } from "#shared/domain/names.ts";
@@ -11,14 +14,14 @@ import { isInner } from "../../agent/os/networks.ts";
 
 export interface CoordinatorSetup {
   typed: Partial<Omit<Served, "tls">> & { tls?: Partial<TlsOptions> };
-  /** For a first setup. */
+  /** The defaults for a first setup. */
   usual: { port: number; host: string };
   /** Allows changes that may cut agents off. */
   isForced?: boolean;
   seed?: Seed | undefined;
 }
 
-/** `before`: how the coordinator is run now. `own`: the addresses of this host. */
+/** `before` holds the options of the installed coordinator. `ownAddresses` are the addresses of this host. */
 export function chooseServed(
   { typed, usual, isForced }: CoordinatorSetup,
   before: Served | null,
@@ -26,10 +29,10 @@ export function chooseServed(
 ): Served {
   const { tls: wanted, ...rest } = typed;
   if (!wanted) return { ...(before ?? usual), ...rest };
-  // Its agents still speak plain http.
+  // If TLS is added to an existing coordinator, plain http stays on, because its agents still use it.
   const present = before?.tls ?? { names: [], files: null, servesHttp: before !== null };
   const host = typed.host ?? before?.host ?? onlyAddress(own);
-  // Agents may use the earlier names.
+  // The earlier names are kept unless --force is given, because agents may still use them.
   const kept = isForced === true && wanted.names ? [] : present.names;
   const names = [...new Set([...(wanted.names ?? []), ...kept])];
   return { ...(before ?? usual), ...rest, host, tls: { ...present, ...wanted, names } };
@@ -42,7 +45,7 @@ function onlyAddress(own: string[]): string {
   throw new SetupError([`this host has ${has}: give --host ADDRESS, the one at which the agents reach it`]);
 }
 
-/** The address that the console uses, and so puts into join lines. */
+/** Returns the address that the console uses, and therefore puts into join lines. */
 export function publicUrl({ host, port, tls }: Served, own: string[]): string {
   if (!tls) return `http://${hostAndPort(host, port)}`;
   const [named] = tls.names;
@@ -54,7 +57,7 @@ function isWildcard(address: string): boolean {
   return address === "0.0.0.0" || address === "::";
 }
 
-/** A name that the operator's certificate is valid for. */
+/** Returns a name that the operator's certificate is valid for. Throws a SetupError if there is none. */
 function nameIn(files: CertificateFiles, named: string | undefined, address: string): string {
   const [own] = chainOf(files);
   const listed = own?.subjectAltName ?? "";
@@ -75,10 +78,10 @@ export function chainOf(files: CertificateFiles): ReturnType<typeof readIdentity
   }
 }
 
-/** Agents poll every second. */
+/** Agents poll every second, so a client that has been silent for this long no longer uses plain http. */
 const QUIET_MS = 15_000;
 
-/** An agent that is cut off loses its lease, and its primary stops. */
+/** Refuses TLS changes that could cut agents off. An agent that is cut off loses its lease, and its primary stops. */
 export function mustNotCutOff(host: Host, before: Served | null, { tls }: Served): void {
   if (!before || !tls) return;
   if (before.tls && (before.tls.files === null) !== (tls.files === null)) {

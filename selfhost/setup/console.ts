@@ -1,4 +1,4 @@
-/** Lets `rex` on the coordinator's host work without flags: `rex.toml` beside the agent's configuration. */
+/** Writes `rex.toml` next to the agent's configuration, so that `rex` on the coordinator's host needs no flags. */
 import { join } from "node:path";
 import { rootCertificates } from "node:tls";
 import { certificatesIn } from "#shared/net/certificates.ts";
@@ -15,7 +15,7 @@ export function isOwnConsoleFile(text: string): boolean {
   return text.startsWith(HEAD);
 }
 
-/** The file holds no secret. The token's file is root's. */
+/** The file is world-readable, because it holds no secret. It only names the token's file, which root can read. */
 export function consoleFile(host: Host, url: string, tls: TlsOptions): Pick<Plan, "changes" | "tasks"> {
   const path = join(host.configuration, "rex.toml");
   const keys = { url, token_file: join(COORDINATOR_STATE, "secrets.json"), ca_file: caFileOf(tls) };
@@ -29,7 +29,7 @@ export function consoleFile(host: Host, url: string, tls: TlsOptions): Pick<Plan
   return { changes: [], tasks: present.includes(url) ? [] : [{ why, lines, isAdvice: true }] };
 }
 
-/** Null for a public CA. */
+/** Returns the CA file that the console must trust, or null for a public CA. */
 function caFileOf({ files }: TlsOptions): string | null {
   if (!files) return join(COORDINATOR_STATE, CA_FILE);
   const chain = chainOf(files);

@@ -1,4 +1,4 @@
-/** `rex coordinator setup`: a service unit for a coordinator on this host, under an account of its own. */
+/** `rex coordinator setup`: plans a systemd unit that runs a coordinator on this host, under its own account. */
 import { once } from "node:events";
 import { lstatSync } from "node:fs";
 import { createServer } from "node:net";
@@ -85,7 +85,7 @@ function advice({ tls }: Served, url: string): Task[] {
   return tasks.map(({ why, lines }) => ({ why, lines, isAdvice: true }));
 }
 
-/** The units that watch the operator's certificate. */
+/** Writes or deletes the units that watch the operator's certificate. */
 function renewal(host: Host, { tls }: Served): Change[] {
   const texts = { [RENEWAL_PATH]: tls?.files && renewalPath(tls.files), [RENEWAL_UNIT]: tls?.files && renewalUnit() };
   return Object.entries(texts).flatMap(([name, content]) => {
@@ -101,13 +101,13 @@ async function running(
 ): Promise<Change[]> {
   const isEnabled = (await unitIs(host, "is-enabled", COORDINATOR_UNIT)) === "enabled";
   const isActive = (await unitIs(host, "is-active", COORDINATOR_UNIT)) === "active";
-  // Between two failed starts systemd also calls it active.
+  // systemd also reports a unit as active between two failed starts, so its health is checked too.
   if (isEnabled && isActive && !isChanged && (await isHealthy(address))) return [];
   if (!isActive || before?.port !== address.port) await mustBeFree(address);
-  // The coordinator itself has this port, perhaps at all addresses: only the address can be tried.
+  // The running coordinator holds this port, perhaps on all addresses, so only the new address can be tested.
   else if (before.host !== address.host) await mustBeFree(address, { port: 0 });
   const apply = async (): Promise<void> => {
-    // The coordinator's start starts it again, for the files that it has then.
+    // Restarting the coordinator starts the path unit again, which then watches the new certificate files.
     if (before?.tls?.files) await host.run("systemctl", ["stop", RENEWAL_PATH]);
     await systemctl(host, "daemon-reload");
     await systemctl(host, "enable", COORDINATOR_UNIT);
@@ -117,7 +117,7 @@ async function running(
   return [{ what: `enable and ${isActive ? "restart" : "start"} ${COORDINATOR_UNIT}`, details: [], apply }];
 }
 
-/** Another program that answers there would be taken for the coordinator. */
+/** Fails if the port is in use, because another program that responds there would be mistaken for the coordinator. */
 async function mustBeFree({ host, port }: Served, tried = { port }): Promise<void> {
   const probe = createServer().listen({ host, ...tried });
   try {
@@ -131,7 +131,10 @@ async function mustBeFree({ host, port }: Served, tried = { port }): Promise<voi
   }
 }
 
-/** systemd calls a service started before the coordinator can answer, and also when it never will. */
+/**
+ * Waits for the health check. systemd reports a service as started before the coordinator responds, and even if it
+ * never will.
+ */
 async function untilAnswers(host: Host, served: Served, url: string): Promise<void> {
   if (!(await until({ everyMs: POLL_EVERY_MS, deadline: new Deadline(host.patienceMs) }, () => isHealthy(served))))
     throw new SetupError([`no coordinator answers at ${url}: journalctl --unit ${COORDINATOR_UNIT} says why`]);
@@ -140,7 +143,7 @@ async function untilAnswers(host: Host, served: Served, url: string): Promise<vo
 async function isHealthy({ host, port, tls }: Served): Promise<boolean> {
   const [address, signal] = [hostAndPort(host, port), AbortSignal.timeout(ANSWER_MS)];
   try {
-    // With TLS the port opens only after the Worker has answered.
+    // With TLS, the port opens only after the Worker has responded, so a handshake is enough.
     if (tls) return (await handshake(wayTo(`https://${address}`, { proxy: "none" }), signal)).chain.length > 0;
     return (await getDirectly(`http://${address}`, "healthz", { headers: {}, signal })).ok;
   } catch {
@@ -148,7 +151,7 @@ async function isHealthy({ host, port, tls }: Served): Promise<boolean> {
   }
 }
 
-/** The unit runs under an account without any rights, so every account must be able to read these programs. */
+/** The unit runs under an unprivileged account, so these programs must be readable by everyone. */
 function mustBeReadable(programs: string[]): void {
   for (const program of programs) {
     for (let path = program; path !== "/"; path = dirname(path)) {

@@ -1,4 +1,7 @@
-/** `rex coordinator remove`: ends this host's coordinator, and deletes its state with its secret and the key of its CA. Spec: FOUND-12 */
+/**
+ * `rex coordinator remove`: stops this host's coordinator, and deletes its state, including its secret and the key of
+ * its CA. Spec: FOUND-12
+ */
 import { existsSync, lstatSync, readdirSync, realpathSync, rmSync } from "node:fs";
 import { join } from "node:path";
 import { AUTHORITY_FILE, SECRETS_FILE, STANDBY_FILE } from "#shared/net/seed.ts";
@@ -10,7 +13,10 @@ import type { Host } from "../../agent/tools/setup/host.ts";
 import { removeIfEmpty } from "../../agent/tools/setup/purge.ts";
 import { deleteFile, SetupError, readIfExistsForSetup, type Change, on } from "../../agent/os/file-changes.ts";
 
-/** The directory may be a link to a place that also holds the operator's files, such as backups. */
+/**
+ * Only these files are deleted, because the directory may be a link to one that also holds the operator's files, such
+ * as backups.
+ */
 const OWN_FILES = new Set([
   SECRETS_FILE,
   AUTHORITY_FILE,
@@ -23,12 +29,12 @@ const OWN_FILES = new Set([
   "objects",
 ]);
 
-/** A write that was interrupted leaves its file with a suffix. */
+/** An interrupted write leaves a temporary file with a suffix, which is ours too. */
 const isOwn = (name: string): boolean => OWN_FILES.has(name.replace(/(?<=\.json|\.pem)\.(?:\d{1,7}|interrex)$/, ""));
 
 export interface CoordinatorRemoval {
   isForced: boolean;
-  /** The hosts whose agents report to this coordinator. Rejects if it cannot be asked. */
+  /** Returns the hosts whose agents report to this coordinator. Rejects if the coordinator cannot be queried. */
   reporting: () => Promise<string[]>;
 }
 
@@ -93,7 +99,9 @@ function stop(host: Host, unit: string): Change {
   return { what: `stop ${unit}`, details: [], apply };
 }
 
-/** systemd keeps the directory of such an account below /var/lib/private, and a link to it. */
+/**
+ * For a unit with `DynamicUser=`, systemd keeps the state directory below /var/lib/private, with a symbolic link to it.
+ */
 function deleteState(state: string, directory: string | null): Change {
   const apply = (): void => {
     if (directory !== null) {

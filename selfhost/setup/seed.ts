@@ -1,4 +1,4 @@
-/** What `rex coordinator setup` writes into the coordinator's folder for `--from` and `--standby`. */
+/** Plans the files that `rex coordinator setup` writes into the coordinator's folder for `--from` and `--standby`. */
 import { mkdirSync, realpathSync, statSync } from "node:fs";
 import { join } from "node:path";
 import { type Seed, seedFiles, STANDBY_FILE, type StandbyFile, whyNoPair } from "#shared/net/seed.ts";
@@ -7,7 +7,10 @@ import type { Host } from "../../agent/tools/setup/host.ts";
 import { type Change, putFile, SetupError, readIfExistsForSetup, on } from "../../agent/os/file-changes.ts";
 import { indented } from "../../agent/tools/setup/tasks.ts";
 
-/** `address`: this coordinator's. `other`: the address of the one whose standby it is, now or by an earlier setup. */
+/**
+ * `address` is this coordinator's address. The result's `other` is the address of the coordinator whose standby this
+ * one is, by this or an earlier setup.
+ */
 export function seeding(
   host: Host,
   seed: Seed | undefined,
@@ -35,7 +38,7 @@ export function seeding(
       what: `write ${join(COORDINATOR_STATE, name)}`,
       details: [],
       apply: () => {
-        // systemd gives a folder of root's to the unit's account, with all that is in it.
+        // If the folder belongs to root, systemd later gives it and its contents to the unit's account.
         mkdirSync(folder, { recursive: true, mode: 0o700 });
         putFile({ path: join(folder, name), content, mode: 0o600, owner: statSync(folder) });
       },
@@ -43,7 +46,7 @@ export function seeding(
   return { changes, other: standby?.other.url ?? null };
 }
 
-/** Another address of the standby makes a new pair. */
+/** Returns the stored standby file. If this standby's address has changed, it forms a new pair with a higher id. */
 function keptStandby(text: string | null, url: string): StandbyFile | null {
   try {
     const kept = JSON.parse(text ?? "null") as StandbyFile | null;

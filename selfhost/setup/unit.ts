@@ -1,4 +1,4 @@
-/** The service units of a self-hosted coordinator. */
+/** The systemd units of a self-hosted coordinator. */
 import { dirname } from "node:path";
 import type { CertificateFiles, TlsOptions } from "#shared/net/served.ts";
 import type { Host } from "../../agent/tools/setup/host.ts";
@@ -6,12 +6,12 @@ import { quoted, text } from "../../agent/tools/setup/unit-syntax.ts";
 import { SANDBOX } from "../../agent/tools/setup/sandbox.ts";
 
 export const COORDINATOR_UNIT = "interrex-coordinator.service";
-/** Reload the coordinator when the operator's certificate changes. */
+/** This unit and the next reload the coordinator when the operator's certificate changes. */
 export const RENEWAL_PATH = "interrex-coordinator-certificate.path";
 export const RENEWAL_UNIT = "interrex-coordinator-certificate.service";
 export const COORDINATOR_STATE = "/var/lib/interrex-coordinator";
 
-/** How the coordinator is run. */
+/** The options with which the service runs the coordinator. */
 export interface Served {
   port: number;
   host: string;
@@ -25,15 +25,18 @@ const HEAD = [
   "# Changes of your own: `systemctl edit UNIT`; they stay when this file is written again.",
 ];
 const FIRST_OPEN_PORT = 1_024;
-/** The unit's account cannot read the operator's files, and `LoadCredential=` is not renewed by a reload. So root copies them. */
+/**
+ * The unit's account cannot read the operator's files, and a reload does not refresh `LoadCredential=`. So root copies
+ * the files to these paths.
+ */
 const COPIES: CertificateFiles = {
   cert: "/run/interrex-coordinator/cert.pem",
   key: "/run/interrex-coordinator/key.pem",
 };
-/** The comment from which a later setup reads what it need not be told again. */
+/** The prefix of the comment in the unit from which a later setup reads the earlier options. */
 const KEPT = "# Setup's options: ";
 
-/** The arguments of `rex`. */
+/** Returns the arguments with which the service runs `rex`. */
 export function coordinatorWords({ port, host, tls, logFormat, site }: Served, files = tls?.files): string[] {
   return [
     ["coordinator", "--data", COORDINATOR_STATE],
@@ -47,10 +50,10 @@ export function coordinatorWords({ port, host, tls, logFormat, site }: Served, f
   ].flat();
 }
 
-/** systemd creates an account for it, and a directory that belongs to that account. */
+/** With `DynamicUser=` and `StateDirectory=`, systemd creates the coordinator's account and its directory. */
 export function coordinatorUnit(host: Host, served: Served): string {
   const { port, tls, logFormat, site } = served;
-  // Only with this may an account other than root listen there.
+  // An account other than root needs this capability to listen on a privileged port.
   const rights = port < FIRST_OPEN_PORT ? "CAP_NET_BIND_SERVICE" : "";
   const words = coordinatorWords(served, tls?.files && COPIES);
   return text([
@@ -94,7 +97,7 @@ function copying(files: CertificateFiles): string[] {
   ];
 }
 
-/** How the coordinator of a unit that setup has written is run; null for any other text. */
+/** Reads the coordinator's options back from a unit that setup has written. Returns null for any other text. */
 export function servedBy(unit: string): Served | null {
   const [, port, host] = /^ExecStart=.* --port (\d+) --host (\S+)$/m.exec(unit) ?? [];
   if (port === undefined || host === undefined) return null;
@@ -106,7 +109,7 @@ export function servedBy(unit: string): Served | null {
   };
 }
 
-/** The directories are watched too, because a renewal often replaces a link. */
+/** The directories are watched too, because a renewal often replaces a symbolic link. */
 export function renewalPath({ cert, key }: CertificateFiles): string {
   const watched = new Set([cert, key, dirname(cert), dirname(key)]);
   return text([
