@@ -2,6 +2,7 @@
  * Runs the agent's shell on a real host, by connecting it to the clocks, timers, disk, server, coordinator and peers.
  * `shared/core/shell/` decides in which order they are used, and the simulator runs that same code.
  */
+import { type RoutePorts, Routes } from "#shared/core/shell/routes.ts";
 import type { ConnectorOrders, ConnectorReport, Poll, Reply } from "#shared/domain/messages.ts";
 import type { MemberLogEvent, MemberState, MemberStep, Task } from "#shared/core/member/state.ts";
 import { nextDeadlineMs, step } from "#shared/core/member/step.ts";
@@ -19,11 +20,9 @@ import { ordersOf } from "../engine/conditions.ts";
 import type { RoleHook } from "./hooks.ts";
 import type { JobRunner } from "./jobs/runner.ts";
 import type { PeerPort } from "./peer/port.ts";
-import { routesOf } from "./coordinator/routes.ts";
 import type { ServiceLink } from "./service/link.ts";
 import { StateFileError } from "./state/state-file.ts";
 import { ProfileWatch } from "./profile.ts";
-import { withoutOrders } from "./watch/orders.ts";
 import type { ManagerWatch } from "./watch/other-manager.ts";
 import type { PollOutcome } from "./coordinator/failures.ts";
 import { contain, crash } from "../process/faults.ts";
@@ -251,4 +250,33 @@ async function run(
   };
   const work = () => carryOut(engine, task, means);
   return jobs ? jobs.giveWayTo(task.kind, work) : work();
+}
+
+interface RouteHost extends Pick<RoutePorts, "onRoutes"> {
+  readonly peers: PeerPort | null;
+  connectorReport: () => ConnectorReport | null;
+}
+
+/** Connects the shell's `Routes` to this host's clocks and peer channel. */
+function routesOf(host: RouteHost, shell: AgentShell): Routes {
+  const ports: RoutePorts = {
+    clocks: readClocks,
+    hasConnector: () => host.connectorReport() !== null,
+    storedWriters: () => host.peers?.writers ?? null,
+    askRoute: (member, then) => void Promise.resolve(host.peers?.askRoute(member) ?? null).then(then),
+    askReader: (member, question, then) =>
+      void Promise.resolve(host.peers?.askReader(member, question) ?? null).then(then),
+    onRoutes: (routes, sentBootMs) => host.onRoutes(routes, sentBootMs),
+  };
+  return new Routes(ports, shell);
+}
+
+/**
+ * Removes the orders from a reply, for an agent that only watches. Its engine can do nothing to the server, but a member that has
+ * taken an order counts as bootstrapped, and would fence its server when it is taken over.
+ * Spec: FOUND-13
+ */
+function withoutOrders(reply: Reply): Reply {
+  const { config: _config, logNeeds: _logNeeds, diverged: _diverged, reach: _reach, ...rest } = reply;
+  return { ...rest, commands: [], lease: null, leaseEnded: null, sync: null };
 }

@@ -1,4 +1,5 @@
 /** Runs the jobs that the coordinator orders, alongside the engine's tasks, and reports on them. Spec: JOB-1 */
+import { join } from "node:path";
 import type { TaskCode } from "#shared/domain/task-codes.ts";
 import type { Logger } from "pino";
 import type { Task } from "#shared/core/member/state.ts";
@@ -14,9 +15,11 @@ import {
 } from "#shared/domain/jobs.ts";
 import { withoutPasswords } from "#shared/domain/secret-text.ts";
 import { withWarning } from "#shared/domain/warnings.ts";
+import { readJsonIfReadable } from "#shared/io/read-file.ts";
+import { zJobRun } from "#shared/protocol/wire.ts";
 import { Refusal } from "../../engine/refusal.ts";
 import { pause } from "../../os/wait.ts";
-import { readRun, storeRun } from "./record.ts";
+import { writeDurably } from "../../os/files.ts";
 
 /** How long a switch waits for a job's sessions to end. It would otherwise mistake them for long transactions. */
 const RELEASE_TIMEOUT_MS = 1_000;
@@ -203,4 +206,17 @@ function bounded({ label, code, detail, bytes, totalBytes, ...run }: JobRun): Jo
     code: code.slice(0, MAX_JOB_TEXT.code),
     detail: detail.slice(0, MAX_JOB_TEXT.detail),
   };
+}
+
+/**
+ * Reads this host's newest job of a kind, which is stored so that it survives a restart of the agent.
+ * A damaged file is treated as missing, because the coordinator would reject every poll that contained it.
+ */
+export function readRun(stateDirectory: string, kind: JobKind): JobRun | undefined {
+  return zJobRun.safeParse(readJsonIfReadable(join(stateDirectory, `${kind}.json`))).data;
+}
+
+/** Throws the system error if the write fails. */
+function storeRun(stateDirectory: string, kind: JobKind, run: JobRun): void {
+  writeDurably(join(stateDirectory, `${kind}.json`), JSON.stringify(run));
 }
