@@ -27,7 +27,7 @@ import {
 import { makeEngine } from "../../engine/registry.ts";
 import { within } from "../../os/deadline.ts";
 
-/** The limit for each part of the checks. Every question in it has a shorter one. */
+/** The timeout of each part of the check. Every request within a part has a shorter timeout of its own. */
 const PART_MS = 14_000;
 const PROGRESS_EVERY_MS = 1_000;
 
@@ -42,7 +42,7 @@ export const HOST_REQUIREMENTS: Record<string, Declared[]> = {
   "The backups": BACKUPS,
 };
 
-/** What is waited for, and its findings. */
+/** One part of the check: its name for progress messages, and the promise of its findings. */
 type Part = [string, Promise<EngineCheck[]>];
 
 /** Prints the findings (or one JSON document). The exit status is 0 when nothing stops a failover. */
@@ -59,9 +59,8 @@ function documented(line: EngineCheck): CheckJson[] {
 }
 
 /**
- * All findings, in the order in which things are checked. `onWait` is called each second with what is still waited for.
- * Throws a ConfigError if the agent could not even start.
- * Spec: FOUND-5
+ * Returns all findings, in the order of the checks. `onWait` is called each second with the names of the parts that are
+ * still running. Throws a ConfigError if the agent could not even start. Spec: FOUND-5
  */
 export async function agentChecks(
   config: AgentConfig,
@@ -72,7 +71,7 @@ export async function agentChecks(
   const engine = server && (await makeEngine(server, host, log));
   const awaited = new Set<string>();
   const timer = setInterval(() => onWait([...awaited]), PROGRESS_EVERY_MS);
-  /** A part that fails or hangs becomes one line among the others. */
+  /** Turns a part that fails or hangs into one failed check, so that the other findings are still shown. */
   const part = async ([name, checks]: Part): Promise<EngineCheck[]> => {
     awaited.add(name);
     try {
@@ -108,7 +107,10 @@ export async function agentChecks(
   }
 }
 
-/** The other members, for the check of a server that may be their primary or their replica. */
+/**
+ * Lists the other members, which the engine's check needs because this server may become their primary or their
+ * replica.
+ */
 function surroundingsOf({ host, durability, members }: HostView): Surroundings {
   const others = members.filter(({ member }) => member !== host);
   return { durability, others: others.map(({ member: name, role, server }) => ({ name, role, server })) };

@@ -4,10 +4,13 @@
  */
 import { type Verdict, warning, well } from "../../engine/requirements.ts";
 
-/** A `Date` header has whole seconds. */
+/** An HTTP `Date` header has a resolution of only one second. */
 const TOLERANCE_MS = 2_000;
 
-/** The other host has read its clock at some moment between this host's two readings. */
+/**
+ * The other host read its clock (`theirsMs`) at some moment between `sentMs` and `receivedMs`, which are from this
+ * host's clock.
+ */
 export interface ClockReadings {
   sentMs: number;
   theirsMs: number;

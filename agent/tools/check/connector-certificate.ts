@@ -1,4 +1,7 @@
-/** Checks the certificate of a connector that ends TLS, whether it can be renewed, and the CA by which it verifies servers. */
+/**
+ * Checks the certificate of a connector that terminates TLS, whether it can be renewed, and the CA by which the
+ * connector verifies servers.
+ */
 import { existsSync, readFileSync, statSync } from "node:fs";
 import { readIfExists } from "#shared/io/read-file.ts";
 import { certificatesIn } from "#shared/net/certificates.ts";
@@ -76,7 +79,10 @@ function judgeFiles(files: CertificateFiles): Verdict {
   }
 }
 
-/** The coordinator stores nothing of a certificate, so one is asked for and thrown away. */
+/**
+ * Tests renewal by requesting a certificate and discarding it. That is harmless, because the coordinator keeps no
+ * record of the certificates that it issues.
+ */
 async function judgeIssued(config: AgentConfig): Promise<Verdict> {
   const asked = requestCertificate(configuredFor(config, new Addresses(config).current), namesOf(config));
   const failure = await asked.then(

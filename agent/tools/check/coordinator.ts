@@ -1,4 +1,4 @@
-/** Whether this host reaches the coordinator and its standby, and whether its token is accepted. */
+/** Checks that this host reaches the coordinator and its standby, and that its token is accepted. */
 import { ACCOUNT_LIMIT_REMEDY, accountLimitIn } from "#shared/domain/account-limit.ts";
 import { USER_AGENT } from "#shared/domain/version.ts";
 import { handshake } from "#shared/net/certificates.ts";
@@ -36,19 +36,19 @@ export interface CoordinatorAnswer {
 interface Answer {
   status: number;
   body: unknown;
-  /** The limit of a Cloudflare account that blocks the coordinator. */
+  /** The Cloudflare account limit that blocks the coordinator, if the response names one. */
   limit: string | null;
   clocks: ClockReadings;
 }
 
-/** What a coordinator has answered. */
+/** The results of the requests to one coordinator. */
 interface Contact {
   config: AgentConfig;
   way: Way;
   health: PromiseSettledResult<Answer>;
-  /** To a question that needs the token; null unless the coordinator is healthy. */
+  /** The result of a request that needs the token. Null unless the coordinator is healthy. */
   host: PromiseSettledResult<Answer> | null;
-  /** When its certificate expires; null without TLS. */
+  /** When the coordinator's certificate expires. Null without TLS. */
   validTo: string | null;
   view: HostView | null;
 }
@@ -119,7 +119,7 @@ export const STANDBY: Requirement<AgentConfig> = {
   },
 };
 
-/** Asks the coordinator that the agent polls, and its standby. Never rejects. */
+/** Checks the coordinator that the agent polls, and its standby. Never rejects. */
 export async function askCoordinator(config: AgentConfig): Promise<CoordinatorAnswer> {
   const { current, pair } = new Addresses(config);
   const [contact, ...standby] = await Promise.all([
@@ -150,7 +150,7 @@ async function contactAt(config: AgentConfig, mayBeReferred: boolean): Promise<C
   return { config, way, health, host, validTo: await validTo, view };
 }
 
-/** Null if no TLS connection comes about. */
+/** Returns when the coordinator's certificate expires, or null if no TLS connection can be made. */
 export async function expiryOf(way: Way): Promise<string | null> {
   if (way.url.protocol !== "https:") return null;
   return (await handshake(way, AbortSignal.timeout(TLS_TIMEOUT_MS)).catch(() => null))?.chain[0]?.validTo ?? null;
@@ -158,7 +158,7 @@ export async function expiryOf(way: Way): Promise<string | null> {
 
 async function ask(way: Way, path: string, headers: Record<string, string> = {}): Promise<Answer> {
   const sentMs = Date.now();
-  // The token is sent to a coordinator only.
+  // Redirects are not followed, so that the token is sent only to the coordinator.
   const response = await fetchBy(way, path, {
     headers: { ...headers, "user-agent": USER_AGENT.agent },
     redirect: "manual",
@@ -177,7 +177,7 @@ async function ask(way: Way, path: string, headers: Record<string, string> = {})
 }
 
 function reasonOf(error: unknown): { found: string; remedy: string; hasTimedOut: boolean } {
-  // The system's error, or the deadline's, is wrapped.
+  // The system error or the timeout is wrapped in another error, as its `cause`.
   const inner = (error as Error | null)?.cause ?? error;
   const { means, remedy } = UNREACHABLE[causeOf(inner)];
   const hasTimedOut = causeOf(inner) === "timeout";

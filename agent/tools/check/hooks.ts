@@ -27,7 +27,9 @@ export async function judgeHook(program: string): Promise<Verdict> {
   }
 }
 
-/** The path, or the nearest directory above it, that another account may change. */
+/**
+ * Returns the path, or its nearest parent directory, that another account may change. Returns null if there is none.
+ */
 async function writableByOthers(path: string): Promise<string | null> {
   const found = await stat(path);
   const isShared = (found.mode & 0o022) !== 0 && !(found.isDirectory() && found.mode & STICKY);

@@ -1,4 +1,4 @@
-/** Checks what the agent needs of its host: programs, a high priority, and a place for its state. */
+/** Checks what the agent needs of its host: programs, a high scheduling priority, and a directory for its state. */
 import { accessSync, constants, existsSync, readFileSync, statfsSync } from "node:fs";
 import { getPriority } from "node:os";
 import { dirname, join } from "node:path";
@@ -8,7 +8,7 @@ import { runningAgent } from "../../os/lock.ts";
 import { StateFile } from "../../member/state/state-file.ts";
 import { counted } from "#shared/domain/plural.ts";
 
-/** Room for the agent's state, of which there are two copies while it is written. */
+/** The free space that the agent's state file needs. Two copies of the file exist while it is written. */
 const FEWEST_BYTES = 1_048_576;
 const CAP_SYS_NICE = 23n;
 
@@ -58,7 +58,7 @@ export const HOST: Requirement<AgentConfig>[] = [
   },
 ];
 
-/** This process has a raised priority, or the right to raise it. */
+/** Whether this process already has a raised priority, or has CAP_SYS_NICE to raise it. */
 function mayHurry(): boolean {
   const rights = /^CapEff:\s*([0-9a-f]+)$/m.exec(readFileSync("/proc/self/status", "utf8"))?.[1] ?? "0";
   return getPriority() < 0 || ((BigInt(`0x${rights}`) >> CAP_SYS_NICE) & 1n) === 1n;

@@ -1,6 +1,6 @@
 /**
- * Finds what people cannot see in a password file, and what makes a login fail. A password may hold any character, so these
- * are warnings. No line is quoted.
+ * Finds invisible characters and stray spaces in password files, which make logins fail. A password may contain any
+ * character, so these are only warnings. The messages never quote a line.
  */
 import { type Misprint, misprintIn } from "#shared/domain/misprints.ts";
 import { readIfReadable } from "#shared/io/read-file.ts";
@@ -38,13 +38,13 @@ function judgeFile(path: string | undefined, judge: (line: string) => Misprint |
   return [];
 }
 
-/** A file that cannot be read is reported by whoever needs it. */
+/** Returns no lines for a file that cannot be read. The code that needs the file reports that error. */
 function linesOf(path: string | undefined): string[] {
   const text = path === undefined ? "" : readIfReadable(path);
   return text?.replace(/^\uFEFF/, "").split(/\r*\n/) ?? [];
 }
 
-/** libpq trims nothing. */
+/** Checks a line in `.pgpass` format. libpq does not trim whitespace, so a space becomes part of its field. */
 function inLibpqLine(line: string): Misprint | undefined {
   if (/^#[^\r]*$/.test(line) || line.trim() === "") return undefined;
   const fields = line.replace(/\r+$/, "").split(/(?<!\\):/);
@@ -54,7 +54,10 @@ function inLibpqLine(line: string): Misprint | undefined {
   return { found: `has a space before or after the ${field}`, remedy: `remove it, unless it is part of the ${field}` };
 }
 
-/** The agent takes every line end here, and trims the names of options. */
+/**
+ * Checks a line of a MySQL option file. The agent accepts any line ending in these files and trims option names, so
+ * neither is reported.
+ */
 function inOptionLine(text: string): Misprint | undefined {
   const lines = text.split("\r").filter((line) => !/^\s*[#;]/.test(line));
   return lines.map((line) => misprintIn(line.replace(/ #.*/, "").replace(/^\s*[\w-]+\s*=/, ""))).find(Boolean);

@@ -1,6 +1,6 @@
 /**
- * Whether this host reaches the other members' agents, and whether their clocks agree with its own. An agent refuses a
- * request without a signature, but its answer still names its time.
+ * Checks that this host reaches the other members' agents, and that their clocks agree with its own. An agent refuses
+ * an unsigned request, but its response still has a `Date` header.
  */
 import { AGENT_DOWN } from "#shared/domain/host-check.ts";
 import type { Endpoint } from "#shared/domain/messages.ts";

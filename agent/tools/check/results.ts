@@ -18,7 +18,10 @@ export async function checkResults({ config, configPath, isAhead }: CheckOrder):
   return reported;
 }
 
-/** The file counts at the agent's next start, and until then what the agent read at its last. */
+/**
+ * Checks both the configuration file, which takes effect at the agent's next start, and the configuration that the
+ * running agent read at its last start.
+ */
 async function checksOfBoth(running: AgentConfig, path: string): Promise<EngineCheck[]> {
   let written: AgentConfig;
   try {
@@ -37,7 +40,10 @@ async function checksOfBoth(running: AgentConfig, path: string): Promise<EngineC
   return [...next, lineOf(CONFIGURATION, failing(still, RESTART))];
 }
 
-/** Warnings are about the file, and end without a restart. A rotation needs none either. */
+/**
+ * Serializes a configuration for comparison, without the fields whose change needs no restart: the warnings about the
+ * file, and what a rotation of the token or CA changes.
+ */
 function textOf(config: AgentConfig): string {
   return JSON.stringify({ ...config, warnings: [], token: "", ca: "", rotated: null });
 }
@@ -48,7 +54,10 @@ async function checksOf(config: AgentConfig): Promise<EngineCheck[]> {
   return load > os.availableParallelism() ? checks.map(excuseTimeout) : checks;
 }
 
-/** On an overloaded host a timeout says nothing about the requirement. The agent's own probes and polls find what really hangs. */
+/**
+ * Downgrades a timeout to a warning, because on an overloaded host it says nothing about the requirement. The agent's
+ * own probes and polls detect what really hangs.
+ */
 function excuseTimeout(check: EngineCheck): EngineCheck {
   if (check.ok || !check.hasTimedOut) return check;
   const found = `could not be checked, because this host is overloaded: ${check.found}`;
@@ -65,7 +74,7 @@ function resultOf(check: EngineCheck): CheckResult[] {
   if (level === "ok") return [];
   const [name, subject] = [check.name.slice(0, MAX_CHECK.name), check.subject?.slice(0, MAX_CHECK.name)];
   const found = check.found.slice(0, MAX_CHECK.text);
-  // Half a command must not be typed.
+  // A truncated command would be dangerous to type, so a remedy that is too long is replaced, not cut.
   const whole = remedy.length <= MAX_CHECK.text ? remedy : "rex agent --check";
   return [{ code, name, subject, sameAs: sameAs && [...sameAs], level, found, remedy: whole }];
 }

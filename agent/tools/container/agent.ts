@@ -6,21 +6,24 @@ import { repeat } from "../../os/wait.ts";
 import { agentFile, type Host } from "../setup/host.ts";
 import { SetupError } from "../../os/file-changes.ts";
 
-/** Well within a lease. */
+/** The delay before a restart. It is much shorter than a lease, so that the new agent can still renew it. */
 const AGAIN_MS = 200;
-/** An agent that ends sooner has not started. */
+/** An agent that exits sooner than this with `EXIT_CANNOT_START` counts as a failed start. */
 const STARTED_MS = 10_000;
 const MAX_FAILED_STARTS = 5;
 const CANNOT_START = 1;
 
 export class KeptAgent {
-  /** Rejects with a SetupError if the agent cannot start, unless a server would end with the container. */
+  /**
+   * Resolves after `stop()`. Rejects with a SetupError if the agent repeatedly fails to start, unless a database server
+   * is running, which would die with the container.
+   */
   readonly kept: Promise<void>;
   readonly #ending = new AbortController();
   #child: ChildProcess | null = null;
 
   constructor(host: Host, hasServer: () => boolean) {
-    // The agent has its own files for that.
+    // The agent reads passwords from its own files, so it does not inherit those in the environment.
     const env = Object.fromEntries(Object.entries(process.env).filter(([name]) => !name.endsWith("_PASSWORD")));
     const command = { file: host.node, args: [host.rex, "agent", "--config", agentFile(host)], env };
     let failed = 0;

@@ -1,4 +1,4 @@
-/** The daily backup of members in containers, which `interrex-backup.timer` asks for on a host. */
+/** Requests the daily backup of a member in a container, as `interrex-backup.timer` does on a host. */
 import { join } from "node:path";
 import { DUE_FILE } from "../../config/backup-keys.ts";
 import { repeat } from "../../os/wait.ts";
@@ -7,11 +7,11 @@ import type { Host } from "../setup/host.ts";
 import { putFile } from "../../os/file-changes.ts";
 
 const DAY_MS = 86_400_000;
-/** 02:00 UTC, the same moment on every member: the coordinator makes one backup of their requests. */
+/** 02:00 UTC. Every member asks at the same moment, so that the coordinator merges their requests into one backup. */
 const DUE_MS = 7_200_000;
 const LOOK_EVERY_MS = 1_000;
 
-/** Never rejects. */
+/** Runs until `signal` aborts. Never rejects. */
 export function askForBackups(host: Host, signal: AbortSignal, wallMs = Date.now): Promise<void> {
   const today = (): number => Math.floor((wallMs() - DUE_MS) / DAY_MS);
   let asked = today();

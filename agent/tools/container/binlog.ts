@@ -1,4 +1,4 @@
-/** The images `mariadb` and `mysql`. */
+/** Support for the container images `mariadb` and `mysql`. */
 import { rmSync } from "node:fs";
 import { basename, join } from "node:path";
 import { variableOf } from "#shared/domain/host-settings.ts";
@@ -12,7 +12,10 @@ import type { Volume } from "./volume.ts";
 import { putFile, SetupError, readIfExistsForSetup } from "../../os/file-changes.ts";
 
 const SOCKETS = "/run/mysqld";
-/** It is read after what has come from the primary, and before the agent's files. */
+/**
+ * The name sorts after the option files copied from the primary and before the agent's files. The server reads them in
+ * that order.
+ */
 const COMMAND_FILE = "yy-command.cnf";
 
 interface Place {
@@ -31,7 +34,7 @@ export function binlogImage(engine: "mariadb" | "mysql", program: string, { host
     socketDirectory: SOCKETS,
     marks: { data: "ibdata1", running: "ibtmp1" },
     initialising: { args: [basename(program), `--datadir=${volume.data}`, "--skip-networking"], env: {} },
-    // The agent's own starts name that file, and MariaDB names its logs after it.
+    // The agent uses the same pid file when it starts the server, and MariaDB derives the names of its logs from it.
     startArgs: () => [`--datadir=${volume.data}`, `--pid-file=${pidFile}`],
     ownSettings: options.map(([name]) => variableOf(name)),
     keys: {},
@@ -49,7 +52,7 @@ export function binlogImage(engine: "mariadb" | "mysql", program: string, { host
       const lines = [
         "# The container's command. This file is written again at each start.",
         "[mysqld]",
-        // MySQL would name it after the host, and a new container may have another name.
+        // By default MySQL names the relay log after the host, and a new container may have another host name.
         ...(engine === "mysql" ? ["relay-log = mysqld-relay-bin"] : []),
         ...options.map(([name, value]) => (value === null ? name : lineOf([name, value]))),
         lineOf(["datadir", volume.data]),
@@ -65,7 +68,7 @@ export function binlogImage(engine: "mariadb" | "mysql", program: string, { host
   };
 }
 
-/** `--name=value`, `--name value` and `--name`. */
+/** Parses server options of the forms `--name=value`, `--name value` and `--name`. */
 export function optionsIn(command: readonly string[]): [name: string, value: string | null][] {
   const options: [string, string | null][] = [];
   for (const word of command) {
@@ -82,7 +85,10 @@ export function optionsIn(command: readonly string[]): [name: string, value: str
   return options;
 }
 
-/** As the base image reads it. A replica has the primary's accounts, so it needs the same. */
+/**
+ * Reads root's password from the environment, as the base image does. A replica has the primary's accounts, so it needs
+ * the same password.
+ */
 export function rootPassword(engine: "mariadb" | "mysql", env: NodeJS.ProcessEnv): string {
   const names = [...(engine === "mariadb" ? ["MARIADB_ROOT_PASSWORD"] : []), "MYSQL_ROOT_PASSWORD"];
   const isSet = (pattern: RegExp): boolean => Object.keys(env).some((name) => pattern.test(name) && env[name]);

@@ -10,25 +10,34 @@ export interface Image {
   /** Where the base image keeps its data. */
   usualData: string;
   socketDirectory: string;
-  /** A file that every data directory has, and one that only a clean stop removes. */
+  /** File names: `data` exists in every data directory, and `running` is removed only by a clean shutdown. */
   marks: { data: string; running: string };
-  /** What the base image's entry point is given, to make a database and start it for no other host. */
+  /**
+   * The arguments and environment that make the base image's entry point create a database and start it without network
+   * access.
+   */
   initialising: { args: string[]; env: Record<string, string> };
-  /** The arguments of a start before the bootstrap. */
+  /** The server's arguments when it is started before the bootstrap. */
   startArgs: () => string[];
-  /** What a copy cannot take from the primary's configuration, because the container's command sets it. */
+  /**
+   * The settings that a new replica does not copy from the primary's configuration, because the container's command
+   * sets them.
+   */
   ownSettings: string[];
-  /** The keys of `[server]` that the command decides. */
+  /** The keys of `[server]` whose values come from the container's command. */
   keys: Table;
   /** Throws a SetupError if the agent could not run a server of this image, or of this data directory. */
   mustBeFit: (data: string | null) => void;
-  /** Removes the files that name processes of an earlier container, and has the next start use the command. The server is down. */
+  /**
+   * Removes the pid and lock files of an earlier container, and makes the next start use the container's command. The
+   * server must be down.
+   */
   beforeStart: () => void;
-  /** Lets setup and the agent log in. The server is down. */
+  /** Arranges that setup and the agent can log in. The server must be down. */
   admitAgent: () => Promise<void>;
 }
 
-/** Null if it is not on the PATH. */
+/** Returns the real path of a program, or null if it is not on the PATH. */
 export function programNamed(name: string): string | null {
   const found = (process.env["PATH"] ?? "").split(delimiter).find((directory) => existsSync(join(directory, name)));
   return found === undefined ? null : realpathSync(join(found, name));

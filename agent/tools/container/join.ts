@@ -1,4 +1,7 @@
-/** A container's first start: it reads its join line, gets its data, and has setup do the rest. Each step may be interrupted. */
+/**
+ * A container's first start: it reads its join line, gets its data, and lets setup do the rest. Each step can safely be
+ * interrupted.
+ */
 import { existsSync } from "node:fs";
 import { join } from "node:path";
 import type { HostView } from "#shared/protocol/hosts.ts";
@@ -26,18 +29,21 @@ export interface Container {
   volume: Volume;
   /** Null in a router's image. */
   server: ContainerServer | null;
-  /** By which the other hosts reach this one. */
+  /** The address by which the other hosts reach this container. */
   address: string;
-  /** Whether it has `nft`, and may use it. */
+  /** Whether the container has `nft`, and the capability to use it. */
   hasFirewall: boolean;
 }
 
-/** The keys of `[server]` that each start decides: a new container may have another address, command and capabilities. */
+/**
+ * Returns the keys of `[server]` that are set again at each start, because a new container may have another address,
+ * command and capabilities.
+ */
 export function serverKeysOf({ address, hasFirewall }: Container, image: Image): Table {
   return { ...image.keys, host: address, kernel_door: hasFirewall ? "auto" : "off" };
 }
 
-/** Throws a SetupError. */
+/** Joins the dataservice as a member or router. Throws a SetupError if that fails. */
 export async function joinDataservice(container: Container, typed: SetupOptions): Promise<void> {
   const { host, volume, server, address } = container;
   const { line, view } = await awaitLine(host, typed);
@@ -63,7 +69,7 @@ export async function joinDataservice(container: Container, typed: SetupOptions)
   const source = sourceOfData(volume, image, view);
   if (source === "copy") return copy(host, volume, server, members);
   if (source === "initialise") {
-    // The password is asked for before anything is made.
+    // This fails without root's password, so it comes before anything is created.
     if (image.engine !== "postgres") await image.admitAgent();
     host.write(`${view.host} is the first primary, and has no data: the base image makes a database\n`);
     volume.begin();
@@ -80,7 +86,7 @@ export async function joinDataservice(container: Container, typed: SetupOptions)
   await setUp({ ...host, container: { restartServer } }, members);
 }
 
-/** Setup has said why. */
+/** Setup has failed, and has already printed the reason. */
 class SetupFailed extends SetupError {}
 
 async function setUp(host: Host, words: SetupOptions): Promise<void> {
@@ -88,7 +94,9 @@ async function setUp(host: Host, words: SetupOptions): Promise<void> {
     throw new SetupFailed(["this container has not joined: its next start continues"]);
 }
 
-/** The primary may be away, or busy with another's copy. */
+/**
+ * Has setup copy the primary's data. It retries, because the primary may be down or busy with another member's copy.
+ */
 async function copy(host: Host, volume: Volume, server: ContainerServer, words: SetupOptions): Promise<void> {
   await server.image.admitAgent();
   const everyMs = (before: number): number => Math.min(COPY_AGAIN_MS.first * 2 ** before, COPY_AGAIN_MS.most);
@@ -99,11 +107,11 @@ async function copy(host: Host, volume: Volume, server: ContainerServer, words: 
     await setUp(host, words);
   };
   await retry({ everyMs, deadline: new Deadline(PATIENCE_MS) }, attempt, (error) => error instanceof SetupFailed);
-  // The copy was started without the container's command.
+  // Setup started the copy without the container's command. Stop it, so that the next start uses the command.
   if (server.image.engine === "postgres") await server.stop();
 }
 
-/** The line may come later than this container, and the coordinator too. */
+/** Waits for the join line and for the coordinator. Both may become available only after this container has started. */
 function awaitLine(host: Host, typed: SetupOptions): Promise<{ line: string; view: HostView }> {
   const file = typed.join || process.env["REX_JOIN_FILE"] || USUAL_JOIN_FILE;
   if (file.includes("rex_join_")) throw new SetupError(["REX_JOIN_FILE is to name a file, and holds the line itself"]);
@@ -124,7 +132,10 @@ function awaitLine(host: Host, typed: SetupOptions): Promise<{ line: string; vie
   });
 }
 
-/** The coordinator would refuse a new agent under a known name, and an old volume may hold the only copy of a commit. */
+/**
+ * Throws if this member has reported before. The coordinator would refuse a new agent under a known name, and the old
+ * volume may hold the only copy of a commit.
+ */
 export function mustBeNew({ host: name, members, primary, isMember }: HostView, file: string): void {
   if (members.some(({ member, server }) => member === name && server !== null))
     throw new SetupError([
@@ -134,7 +145,10 @@ export function mustBeNew({ host: name, members, primary, isMember }: HostView, 
   if (isMember && primary === undefined) throw new SetupError(["the dataservice has no primary: `rex ls` says why"]);
 }
 
-/** Where a member that has not joined gets its data. Changes nothing. Throws a SetupError rather than give up data, or make a second database. */
+/**
+ * Decides where a member that has not joined yet gets its data. Changes nothing. Throws a SetupError rather than
+ * discard data or create a second database.
+ */
 export function sourceOfData(
   volume: Volume,
   image: Pick<Image, "marks" | "usualData" | "mustBeFit">,

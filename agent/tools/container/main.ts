@@ -28,20 +28,23 @@ import { putFile, SetupError } from "../../os/file-changes.ts";
 
 const LOOK_EVERY_MS = 250;
 const START_MS = 900_000;
-/** After so long Docker and podman kill a container that they stop. */
+/** The default number of seconds after which Docker and podman kill a container that they are stopping. */
 const USUAL_STOP_TIMEOUT = "10";
-/** The rest of that time is for the server's own stop. */
+/** The share of the stop timeout that a switch may take. The rest is left for the server's shutdown. */
 const SWITCH_SHARE = 0.6;
 const CAP_NET_ADMIN = 1n << 12n;
 
-/** `command`: the server's arguments. Exit statuses: 0 stopped by a signal, 1 something prevents the start. */
+/**
+ * `command` holds the server's arguments. The exit status is 0 after a stop by a signal, and 1 if something prevents
+ * the start.
+ */
 export async function containerMain(typed: SetupOptions, command: string[]): Promise<never> {
   const host = ownHost();
   const stopped = new Promise<void>((resolve) => {
     for (const name of ["SIGTERM", "SIGINT"]) process.on(name, () => resolve());
   });
   process.on("SIGHUP", () => void serve(host, "reload").catch(() => {}));
-  // Whatever still waits for something must not keep the container alive.
+  // Exit explicitly, so that pending timers and requests do not keep the container alive.
   process.exit(await runContainer(host, { typed, command, stopped }));
 }
 
@@ -90,14 +93,14 @@ function imageOf(host: Host, volume: Volume, command: string[]): Image | null {
   return mysql ? binlogImage("mysql", mysql, { host, volume, command }) : null;
 }
 
-/** Does all that comes before the agent's start, and returns its configuration. */
+/** Does everything that precedes the agent's start, and returns the agent's configuration. */
 async function prepare(container: Container, typed: SetupOptions): Promise<ConfigValues> {
   const { host, volume, server } = container;
   server?.image.mustBeFit(volume.hasData ? volume.data : null);
   server?.showLog();
   closeSocket(container);
   if (readConfigured(host) === null) await joinDataservice(container, typed);
-  // The base image's entry point opens it again.
+  // The base image's entry point may have reset the permissions of the socket directory.
   closeSocket(container);
   volume.finish();
   const configured = readConfigured(host);
@@ -111,7 +114,10 @@ async function prepare(container: Container, typed: SetupOptions): Promise<Confi
   return values;
 }
 
-/** The lease firewall cannot close a Unix socket. Spec: KERNEL-5 */
+/**
+ * Lets only the server's account use the socket directory, because the lease firewall cannot block a Unix socket.
+ * Spec: KERNEL-5
+ */
 function closeSocket({ server, hasFirewall }: Container): void {
   if (server && hasFirewall) chmodSync(server.image.socketDirectory, 0o700);
 }
@@ -155,8 +161,9 @@ async function supervise(
 }
 
 /**
- * An order ends with its boot, and a new container has the boot of the old one. After a clean stop the server is started in every policy.
- * After a crash the policy decides: the end of a dead primary's log may still be needed. Spec: SERVICE-3
+ * Replaces any leftover service order. An order expires at a reboot, but a new container has the same boot ID as the
+ * old one. After a clean stop the server is started under every policy. After a crash the policy decides, because the
+ * end of a dead primary's log may still be needed. Spec: SERVICE-3
  */
 async function orderStart(files: OrderFiles, signal: AbortSignal): Promise<void> {
   const { wasStopped } = files;
@@ -167,7 +174,10 @@ async function orderStart(files: OrderFiles, signal: AbortSignal): Promise<void>
   if (!signal.aborted) files.withdraw();
 }
 
-/** Until then no agent starts the server, so the container ends with it. From then on every start is read-only. Spec: FOUND-9 */
+/**
+ * Waits for the bootstrap. Until then no agent restarts the server, so the container exits if the server does.
+ * Afterwards the server is configured always to start read-only. Spec: FOUND-9
+ */
 async function awaitBootstrap(
   host: Host,
   server: ContainerServer,
@@ -185,7 +195,7 @@ async function awaitBootstrap(
     const found = await findServer(host, {}, values);
     for (const change of found ? server.software.startReadOnly(host, found) : []) await change.apply();
   } catch (error) {
-    // The agent's own starts are read-only all the same.
+    // This is not fatal, because the agent always starts the server read-only anyway.
     host.complain(`the server's option files cannot be made to say read-only: ${String(error)}\n`);
   }
 }

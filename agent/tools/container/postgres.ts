@@ -1,4 +1,4 @@
-/** The image `postgres`, and those that are built on it. */
+/** Support for the container image `postgres`, and for images that are built on it. */
 import { appendFileSync, existsSync, rmSync } from "node:fs";
 import { join } from "node:path";
 import { Readable } from "node:stream";
@@ -14,15 +14,19 @@ import type { Volume } from "./volume.ts";
 import { SetupError } from "../../os/file-changes.ts";
 
 const QUESTION_MS = 30_000;
-/** It may begin with crash recovery. */
+/** The timeout of the server's run in single-user mode. It is long because the run may begin with crash recovery. */
 const SINGLE_USER_MS = 3_600_000;
-/** With POSTGRES_USER the image makes no such role. Without a password it cannot log in from elsewhere. */
+/**
+ * If POSTGRES_USER is set, the image creates no role `postgres`. The role has no password, so it cannot log in from
+ * other hosts.
+ */
 const ADMINISTRATOR_SQL = `DO $$ BEGIN IF to_regrole('postgres') IS NULL THEN CREATE ROLE postgres SUPERUSER LOGIN; END IF; END $$\n`;
 
 export function postgresImage(program: string, { data, configuration }: Volume, command: string[]): Image {
   const port = Number(settingsIn(command).get("port") ?? process.env["PGPORT"] ?? 5432);
-  // For pg_rewind. Setup then need not write to a configuration file that is mounted read-only.
-  // A copy would listen at its advertised address, which behind a published port is none of the container's.
+  // pg_rewind needs wal_log_hints. With it on the command line, setup need not write to a configuration file that may
+  // be mounted read-only. Without listen_addresses a new replica would listen on its advertised address, which behind a
+  // published port is not an address of the container.
   const args = ["-c", "wal_log_hints=on", "-c", "listen_addresses=*", ...command];
   const startArgs = ["-D", data, ...args, "-p", String(port)];
   return {
@@ -40,10 +44,10 @@ export function postgresImage(program: string, { data, configuration }: Volume, 
       const socket = lockFileSocket(data);
       if (socket) rmSync(join(socket.socketDirectory, `.s.PGSQL.${socket.port}.lock`), { force: true });
       rmSync(join(data, "postmaster.pid"), { force: true });
-      // The image's /etc/pgbackrest.conf leads here.
+      // The image's /etc/pgbackrest.conf points to this file.
       appendFileSync(join(configuration, "pgbackrest.conf"), "", { mode: 0o600 });
       if (!existsSync(join(data, "PG_VERSION"))) return;
-      // The agent starts the server with the arguments of its last start.
+      // The agent starts the server with the arguments of its last start, which it reads from postmaster.opts.
       writeDurably(join(data, "postmaster.opts"), `${program} ${startArgs.map((each) => `"${each}"`).join(" ")}\n`);
     },
     admitAgent: async () => {
@@ -64,7 +68,7 @@ export function postgresImage(program: string, { data, configuration }: Volume, 
   };
 }
 
-/** `-c name=value`, `--name=value` and `-p port`. */
+/** Parses server settings of the forms `-c name=value`, `--name=value` and `-p port`. */
 export function settingsIn(command: readonly string[]): Map<string, string> {
   const found = command.flatMap((word, at) => {
     const [, letter, joined = ""] = /^-([cp-])(.*)$/s.exec(word) ?? [];
@@ -77,7 +81,10 @@ export function settingsIn(command: readonly string[]): Map<string, string> {
   return new Map(found);
 }
 
-/** A standby does not start with lower limits than its primary has, which may have kept those of an earlier command. */
+/**
+ * Returns the arguments that raise a standby's limits to those of its primary, without which it would not start. The
+ * primary may still run with the limits of an earlier command.
+ */
 function raisedLimits(program: string, data: string, startArgs: string[]): string[] {
   if (!existsSync(join(data, "standby.signal"))) return [];
   return Object.entries(requiredSettings(data) ?? {}).flatMap(([name, value]) => {

@@ -1,4 +1,4 @@
-/** The server of a container while no agent controls it: before the bootstrap. */
+/** Starts and stops a container's database server before the bootstrap, while no agent controls it. */
 import { once } from "node:events";
 import { closeSync, existsSync, openSync, statSync, truncateSync } from "node:fs";
 import { connect } from "node:net";
@@ -18,7 +18,7 @@ import { SetupError } from "../../os/file-changes.ts";
 
 const BASE_ENTRY_POINT = "docker-entrypoint.sh";
 const LOOK_EVERY_MS = 50;
-/** The scripts of an initialisation may load a large dump. */
+/** The timeout is a day, because the image's init scripts may load a large dump. */
 const INITIALISE_MS = 86_400_000;
 const START_OR_STOP_MS = 3_600_000;
 const GREETING_TIMEOUT_MS = 5_000;
@@ -42,7 +42,10 @@ export class ContainerServer {
     return serverProcesses(this.#data).length > 0;
   }
 
-  /** Copies the server's log to the container's, which keeps it, so the file need not grow. */
+  /**
+   * Copies the server's log file to the container's output. The output is kept, so the file is truncated when it grows
+   * large.
+   */
   showLog(): void {
     closeSync(openSync(this.#log, "a", 0o600));
     const args = ["-c", `+${statSync(this.#log).size + 1}`, "-F", `--pid=${process.pid}`, this.#log];
@@ -52,7 +55,10 @@ export class ContainerServer {
     });
   }
 
-  /** The base image's entry point makes the database, and then becomes the server. That is stopped again. */
+  /**
+   * Runs the base image's entry point, which creates the database and then becomes the server. That server is stopped
+   * again.
+   */
   async initialise(): Promise<void> {
     const { args, env } = this.image.initialising;
     this.image.beforeStart();
@@ -97,7 +103,10 @@ export class ContainerServer {
   }
 }
 
-/** MariaDB listens before its start is complete, and hangs for ever on a SIGTERM in between. */
+/**
+ * Whether the server sends its handshake packet. MariaDB listens before its startup is complete, and hangs forever if
+ * it gets SIGTERM in between.
+ */
 async function greets(path: string): Promise<boolean> {
   const socket = connect(path);
   try {

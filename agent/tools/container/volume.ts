@@ -1,4 +1,7 @@
-/** The one volume of a member's or router's container: what is where in it, its lock, and data that the base image has left there. */
+/**
+ * The single volume of a member's or router's container: its layout, its lock, and data that the base image has left in
+ * it.
+ */
 import { existsSync, mkdirSync, readdirSync, renameSync, rmSync } from "node:fs";
 import { join } from "node:path";
 import { syncDirectory } from "#shared/io/write-file.ts";
@@ -10,18 +13,24 @@ import type { Host } from "../setup/host.ts";
 import { lockState } from "../../os/lock.ts";
 import { SetupError } from "../../os/file-changes.ts";
 
-/** A container that was just killed may not have ended yet. */
+/** How long to wait for the lock. A container that was just killed may not have exited yet. */
 const LOCK_MS = 3_000;
-/** No database of MariaDB or MySQL has a directory with a hyphen, so none of these is mistaken for one. */
+/**
+ * The names in the volume that are not the base image's data. MariaDB and MySQL never put a hyphen into the name of a
+ * database's directory, so a database cannot match.
+ */
 const OWN = /^(?:server-(?:data|options)\b|agent-(?:state|config)$|container\.lock$|lost\+found$)/;
 
-/** Only the images set the variable. */
+/** Returns null outside a container. Only Interrex's images set REX_VOLUME. */
 export function ownVolume(): Volume | null {
   const path = process.env["REX_VOLUME"];
   return path ? new Volume(path) : null;
 }
 
-/** Setup's view of a container. There all runs as the server's account, which sees what it needs. */
+/**
+ * Adapts `host` for setup in a container. There everything runs as the server's account, which has all the access that
+ * setup needs, so it counts as root.
+ */
 export function inVolume(host: Host, volume = ownVolume()): Host {
   if (volume === null) return host;
   const { configuration, state } = volume;
@@ -31,13 +40,13 @@ export function inVolume(host: Host, volume = ownVolume()): Host {
 
 export class Volume {
   readonly path: string;
-  /** Below the mount point, because a rebuild puts a copy beside it. */
+  /** The data directory. It is below the mount point, because a rebuild puts a copy next to it. */
   readonly data: string;
   /** The last directory of option files that MariaDB and MySQL read. */
   readonly options: string;
   readonly state: string;
   readonly configuration: string;
-  /** While this file is there, `data` holds only what an unfinished initialisation or copy has made. */
+  /** While this file exists, `data` holds only the remains of an unfinished initialisation or copy. */
   readonly #unfinished: string;
   readonly #moving: string;
 
@@ -51,7 +60,10 @@ export class Volume {
     this.#moving = `${this.data}.moving`;
   }
 
-  /** No process of another container can be seen, so only the kernel's lock shows that none works here. Held until this process ends. */
+  /**
+   * Locks the volume until this process exits. Processes of other containers are invisible, so only a kernel lock shows
+   * that none of them uses the volume.
+   */
   async open(): Promise<void> {
     if (!(await until({ everyMs: 250, deadline: new Deadline(LOCK_MS) }, () => lockState(this.path, "container"))))
       throw new SetupError([
@@ -68,7 +80,10 @@ export class Volume {
     return !existsSync(this.#unfinished) && namesIn(this.data).length > 0;
   }
 
-  /** Leaves an empty data directory, whose content is given up unless `finish` follows. Call it only without `hasData`. */
+  /**
+   * Creates an empty data directory, whose content is discarded later unless `finish` is called. Throws if the volume
+   * has data.
+   */
   begin(): void {
     if (this.hasData) throw new RangeError(`${this.data} holds data`);
     writeDurably(this.#unfinished, "");
@@ -83,16 +98,23 @@ export class Volume {
     syncDirectory(this.path);
   }
 
-  /** The data directories of the base image in this volume. `mark`: a file that each has. */
+  /**
+   * Finds the data directories that the base image has left in this volume. `mark` names a file that every data
+   * directory has.
+   */
   formerData(mark: string): string[] {
     if (existsSync(this.#moving) || existsSync(join(this.path, mark))) return [this.path];
     const children = this.#othersNames().map((name) => join(this.path, name));
-    // PostgreSQL's image has its data in 18/docker from that version on, and many set PGDATA to a directory in the volume.
+    // From version 18 on, PostgreSQL's image keeps its data in 18/docker. Many users also set PGDATA to a subdirectory
+    // of the volume.
     const places = children.flatMap((child) => [child, join(child, "docker")]);
     return places.filter((place) => existsSync(join(place, mark)));
   }
 
-  /** Makes one of `formerData` the data directory, by renames alone. After an interruption it is found again. */
+  /**
+   * Makes one of the directories of `formerData` the data directory, using only renames. If this is interrupted,
+   * `formerData` finds the data again.
+   */
   takeOver(former: string): void {
     this.begin();
     this.finish();

@@ -1,4 +1,7 @@
-/** Reads the ends of logs, and takes them apart into what the log itself says and the messages, which must be sieved. */
+/**
+ * Reads the last lines of logs for `rex diag`, and splits each into a prefix, which is safe to show, and a message,
+ * which must be redacted.
+ */
 import type { EngineName } from "#shared/domain/position.ts";
 import { outputOf } from "../../os/programs.ts";
 import { type Sieve, WITHHELD } from "./sieve.ts";
@@ -8,14 +11,14 @@ const TAIL_BYTES = 1_000_000;
 const JOURNAL_LINES = 2_000;
 const MAX_ENTRIES = 1_000;
 
-/** `time` is empty where the line has its own. */
+/** `time` is empty if the text contains its own timestamp. */
 export interface Line {
   time: string;
   text: string;
 }
 
 interface Entry {
-  /** Time, process and level. */
+  /** The line's prefix: time, process ID and level. */
   head: string;
   message: string;
   facts?: object;
@@ -24,11 +27,14 @@ interface Entry {
 
 export interface Log {
   entries: Entry[];
-  /** Lines with statements and rows, and lines of an unknown form. */
+  /** How many lines were dropped because they hold statements or rows, or have an unknown format. */
   linesLeftOut: number;
 }
 
-/** A program reads it, because the file's disk may hang. The first line of a long file is incomplete. */
+/**
+ * Runs `tail`, because a read in this process could hang on a failed disk. The first line of a long file is incomplete,
+ * and is dropped.
+ */
 export async function tailOf(path: string): Promise<Line[]> {
   const args = ["-c", String(TAIL_BYTES), "--", path];
   const text = await outputOf({ file: "tail", args }, { timeoutMs: READ_TIMEOUT_MS });
@@ -36,7 +42,7 @@ export async function tailOf(path: string): Promise<Line[]> {
   return lines.filter((line) => line !== "").map((line) => ({ time: "", text: line }));
 }
 
-/** `match`: an option of journalctl. */
+/** `match` is the journalctl option that selects the entries. */
 export async function journalOf(match: string): Promise<Line[]> {
   const args = [match, `--lines=${JOURNAL_LINES}`, "--output=short-iso-precise", "--utc", "--no-hostname", "--quiet"];
   const text = await outputOf({ file: "journalctl", args }, { timeoutMs: READ_TIMEOUT_MS });
@@ -49,7 +55,7 @@ const OWN_HEAD = /^(\d{4}-[\d:.T-]+Z [A-Z]{4,7}):? /;
 const FACT = /([\w.]+)=("(?:\\.|[^"\\])*"|\[[^\]]*\]|[^\s,()"[]+)/g;
 const FACTS = new RegExp(String.raw` \((?:${FACT.source}(?:, |(?=\))))+\)$`);
 
-/** Of an agent or a coordinator, in either format. */
+/** Parses the log of an agent or a coordinator, in JSON or text format. */
 export function ownLog(lines: readonly Line[]): Log {
   return { entries: lines.slice(-MAX_ENTRIES).map((line) => ownEntry(line)), linesLeftOut: 0 };
 }
@@ -80,7 +86,10 @@ export function serverLog(engine: EngineName, lines: readonly Line[]): Log {
   return { entries, linesLeftOut: lines.length - entries.length };
 }
 
-/** Of `log_line_prefix` only a time and a process id at its beginning are kept. A message's further lines begin with a tab. */
+/**
+ * Of `log_line_prefix`, only a leading time and process ID are kept. The continuation lines of a message begin with a
+ * tab, and do not match.
+ */
 const POSTGRES_LINE =
   /^(?!\t)(\d{4}-\d\d-\d\d [\d:.]{8,12} [-+\w]{1,5}(?: \[\d+\])?)?.*?\b(DEBUG|LOG|INFO|NOTICE|WARNING|ERROR|FATAL|PANIC|DETAIL|HINT|CONTEXT|STATEMENT|QUERY|LOCATION): {2}(?:[\dA-Z]{5}: )?(.*)/;
 const ADDITIONS = new Set(["DETAIL", "HINT", "CONTEXT", "STATEMENT", "QUERY", "LOCATION"]);
@@ -101,7 +110,7 @@ function postgresEntries(lines: readonly Line[]): Entry[] {
 function keptOf([first, ...additions]: Part[]): Entry[] {
   if (!first || /^(?:statement:|duration:|execute |audit:)/i.test(first.message)) return [];
   const context = additions.find(({ level }) => level === "CONTEXT")?.message ?? "";
-  // A function can raise any text.
+  // A stored function can RAISE any text, including user data.
   if (/\bfunction\b|^SQL /.test(context)) return [{ head: first.head, message: WITHHELD }];
   const isOfServer = ["LOG", "FATAL", "PANIC"].includes(first.level);
   if (!isOfServer || additions.some(({ level }) => level === "STATEMENT")) return [{ ...first, isOfClient: true }];
@@ -111,7 +120,10 @@ function keptOf([first, ...additions]: Part[]): Entry[] {
   ];
 }
 
-/** Statements after a crash, dumps of records and the further lines of a value have no such beginning. */
+/**
+ * A MariaDB or MySQL log line. Statements in a crash report, record dumps and the continuation lines of a value lack
+ * this prefix, and so are dropped.
+ */
 const BINLOG_LINE =
   /^((?:\d{4}-\d\d-\d\d|\d{6})[ T]+[\d:.]{7,15}(?:Z|[-+]\d\d:\d\d)?(?: \d{1,10})?(?: \[(?:Note|System|Warning|ERROR)\](?: \[MY-\d+\] \[\w+\])?| UTC -)) (.*)/;
 
@@ -120,7 +132,10 @@ function binlogEntry({ text }: Line): Entry[] {
   return head === undefined ? [] : [{ head, message }];
 }
 
-/** Repetitions are counted, so that the errors of clients do not push out what the server has said. */
+/**
+ * Redacts and formats a log. Repeated messages are collapsed into a count, so that client errors do not crowd out the
+ * server's own messages.
+ */
 export function showLog({ entries, linesLeftOut }: Log, sieve: Sieve): { linesLeftOut: number; lines: string[] } {
   const shown: { head: string; text: string; count: number }[] = [];
   for (const { head, message, facts, isOfClient } of entries) {

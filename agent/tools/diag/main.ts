@@ -1,4 +1,7 @@
-/** `rex diag`: adds this host's parts to what the console has from the coordinator, and sieves them all. Changes nothing. */
+/**
+ * `rex diag`: adds this host's information to what the console has fetched from the coordinator, and redacts all of it.
+ * Changes nothing.
+ */
 import { existsSync, readdirSync, statSync } from "node:fs";
 import { readFile, statfs } from "node:fs/promises";
 import * as os from "node:os";
@@ -31,7 +34,7 @@ const ROOT = fileURLToPath(new URL(import.meta.url.endsWith(".ts") ? "../../.." 
 const USUAL_CONFIG = "/etc/interrex/agent.toml";
 const COORDINATOR_UNIT = "/etc/systemd/system/interrex-coordinator.service";
 const PART_TIMEOUT_MS = 20_000;
-/** `mysqld` has hundreds of MB in some packages. */
+/** The timeout for scanning a program for its messages. In some packages `mysqld` is hundreds of MB in size. */
 const PROGRAM_TIMEOUT_MS = 120_000;
 
 /** The keys of `agent.toml` whose values are names, paths and addresses. Commands and the token are not among them. */
@@ -45,10 +48,10 @@ const asItIs: Show<unknown> = (value) => value;
 class Collection {
   readonly parts: { name: string; value: unknown; show: (sieve: Sieve) => unknown }[] = [];
   readonly missing: Missing[] = [];
-  /** They may be shown wherever they occur. */
+  /** Host names, accounts and paths that may be shown wherever they occur. */
   readonly names = new Set([os.hostname(), "localhost", "127.0.0.1", "/etc/interrex", "admin", "connector"]);
 
-  /** Undefined if the part cannot be read, which is noted. */
+  /** Returns undefined if the part cannot be read, and records the reason in `missing`. */
   async read<T>(name: string, read: () => T | Promise<T>, ms = PART_TIMEOUT_MS): Promise<T | undefined> {
     try {
       return await within(Promise.resolve().then(read), ms, name);
@@ -116,7 +119,7 @@ async function addOwnLog(all: Collection, of: "agent" | "coordinator", file: str
   await all.add(`${of}Log`, async () => ownLog(await (file === undefined ? fromJournal() : tailOf(file))), showLog);
 }
 
-/** A configuration with which the agent does not start is collected too. */
+/** Collects the agent's parts. Its configuration is collected even if the agent would refuse to start with it. */
 async function addAgent(all: Collection, { agentConfig, agentLog }: DiagOrder): Promise<ServerConfig | null> {
   const path = agentConfig ?? USUAL_CONFIG;
   if (agentConfig === undefined && agentLog === undefined && !existsSync(path)) {
@@ -140,7 +143,9 @@ async function addAgent(all: Collection, { agentConfig, agentLog }: DiagOrder): 
   return server ?? null;
 }
 
-/** Adds the names in the file to `names`. */
+/**
+ * Parses `agent.toml`, and withholds the values that may be secret. Adds the names that the file contains to `names`.
+ */
 function agentKeys(text: string, names: Set<string>): unknown {
   const shown = (value: unknown, key: string): unknown => {
     if (typeof value === "object" && value !== null)
@@ -155,7 +160,7 @@ function agentKeys(text: string, names: Set<string>): unknown {
   try {
     return shown(parseToml(text), "");
   } catch {
-    // The parser quotes the faulty line.
+    // The parser's message quotes the faulty line, which may hold a secret.
     throw new Error("it is not valid TOML");
   }
 }
@@ -185,7 +190,7 @@ async function addServer(all: Collection, server: ServerConfig): Promise<void> {
   if (isJournal) await all.add("serverLog", async () => serverLog(engine, await journalOf(identifier)), showLog);
 }
 
-/** `path` itself, unless it is a directory. */
+/** Returns the newest plain-text log in a directory, or `path` itself if it is not a directory. */
 function newestIn(path: string): string {
   if (!statSync(path).isDirectory()) return path;
   const files = readdirSync(path).map((name) => join(path, name));
@@ -193,7 +198,10 @@ function newestIn(path: string): string {
   return logs.toSorted((a, b) => statSync(a).mtimeMs - statSync(b).mtimeMs).at(-1) ?? path;
 }
 
-/** A program that cannot be read only has more withheld. */
+/**
+ * Builds the redactor from the messages of Interrex and the server. If a server program cannot be read, the only effect
+ * is that more text is withheld.
+ */
 async function sieveFor(all: Collection, server: ServerConfig | null): Promise<Sieve> {
   const errors = [...getSystemErrorMap().values()];
   const phrases = new Phrases(JSON.stringify([all.parts, all.missing]));

@@ -1,13 +1,16 @@
-/** The phrases in the programs of Interrex and of the server. They are public, and so hold no secret and no row. */
+/**
+ * Collects the phrases that occur in the programs of Interrex and of the server. Those programs are public, so their
+ * phrases hold no secrets and no user data.
+ */
 import { createReadStream } from "node:fs";
 import { readFile } from "node:fs/promises";
 
-/** Stands for what a message has a placeholder for. */
+/** Stands for a placeholder in a message, such as `%d`. */
 export const SLOT = "#";
-/** The same, where that is no number. */
+/** Stands for a placeholder that is not numeric, such as `%s`. */
 const TEXT_SLOT = "§";
 
-/** What lies between words. */
+/** Matches one word: a run of characters other than whitespace and these separators. */
 export const WORD = /[^\s=,;()[\]{}<>"`|]+/g;
 
 export function plainWord(word: string): string {
@@ -22,10 +25,10 @@ export class Phrases {
   readonly #wanted: Set<string>;
   readonly #words = new Set<string>();
   readonly #pairs = new Set<string>();
-  /** Three words, of which one is a number. */
+  /** Sequences of three words that contain a number or a numeric placeholder. */
   readonly #numbered = new Set<string>();
 
-  /** Only phrases that `text` can contain are remembered. */
+  /** To save memory, only phrases whose words occur in `text` are stored. */
   constructor(text: string) {
     const words = (text.replaceAll(/\\[nt"]/g, " ").match(WORD) ?? []).map(plainWord);
     this.#wanted = new Set([SLOT, ...words, ...words.flatMap((word) => word.split(/[-_.:/]/))]);
@@ -43,7 +46,7 @@ export class Phrases {
     return this.#numbered.has(words.join(" "));
   }
 
-  /** A compiled program, or its file of messages. */
+  /** Learns the strings in a compiled program, or in its message file. */
   async readProgram(path: string): Promise<void> {
     for await (const chunk of createReadStream(path, { encoding: "latin1", highWaterMark: 1 << 20 })) {
       for (const [text] of (chunk as string).matchAll(C_STRING)) {
@@ -58,11 +61,11 @@ export class Phrases {
     }
   }
 
-  /** JavaScript or TypeScript. */
+  /** Learns the phrases in a JavaScript or TypeScript file, apart from its comments. */
   async readSource(path: string): Promise<void> {
     const source = (await readFile(path, "utf8")).replaceAll(COMMENT, "").replaceAll("\\\n", "");
     for (const line of source.replaceAll(/\\[nt`"]/g, " ").split("\n")) {
-      // A placeholder may hold texts of its own.
+      // The line is also learnt unchanged, because a `${...}` placeholder may contain strings of its own.
       this.learn(line);
       if (line.includes("${")) this.learn(line.replaceAll(/\$\{(?:[^{}]|\{[^{}]*\})*\}/g, SLOT));
     }
@@ -81,7 +84,9 @@ export class Phrases {
     }
   }
 
-  /** Empty for a word that is not wanted. */
+  /**
+   * Returns the key under which a word is stored, or an empty string if the word does not occur in the text to redact.
+   */
   #keyOf(word: string): string {
     if (word.includes(TEXT_SLOT)) return TEXT_SLOT;
     if (word.includes(SLOT)) return SLOT;

@@ -1,4 +1,7 @@
-/** The configuration, logs and programs of this host's server. They are read from files, since the server may be down. */
+/**
+ * Reads the configuration of this host's server, and finds its logs and programs. Everything comes from files, because
+ * the server may be down.
+ */
 import { existsSync, readdirSync } from "node:fs";
 import { readFile } from "node:fs/promises";
 import { hostname } from "node:os";
@@ -17,14 +20,17 @@ import { type Sieve, WITHHELD } from "./sieve.ts";
 
 export const PROGRAMS = { postgres: "postgres", mariadb: "mariadbd", mysql: "mysqld" } as const;
 
-/** By the names of variables. The last word counts. */
+/** Values by variable name. If a variable is set twice, the last value wins. */
 export type Settings = Record<string, string>;
 
 export function askServerProgram({ engine, bin_directory }: ServerConfig, ...args: string[]): Promise<string> {
   return outputOf({ file: join(bin_directory, PROGRAMS[engine]), args }, { timeoutMs: READ_TIMEOUT_MS, cwd: "/" });
 }
 
-/** Throws if the storage hangs. Another process tries, because a read that hangs would keep this one from ending. */
+/**
+ * Throws if the storage hangs. A child process does the reading, because a hanging read would keep this process from
+ * exiting.
+ */
 export async function assertAnswers(directory: string, ms = READ_TIMEOUT_MS): Promise<true> {
   const script = '{ stat -f -- "$1"; ls -l -- "$1/"; cat -- "$1"/*.conf "$1"/*.cnf; } >/dev/null 2>&1; exit 0';
   const deadline = new Deadline(ms);
@@ -41,7 +47,7 @@ function mainFileOf({ config_file, data_directory }: ServerConfig): string {
 export async function settingsOf(server: ServerConfig): Promise<Settings> {
   const { engine, config_file: file, data_directory: data } = server;
   if (engine === "postgres") {
-    // The functions below skip what they cannot read.
+    // Throw here if the main file is unreadable, because the functions below silently skip such files.
     await readFile(mainFileOf(server));
     const all = [...settingsFiles(mainFileOf(server)).flatMap(({ settings }) => settings), ...readSettings(data)];
     return Object.fromEntries(all.map(({ name, value }) => [name, value]));
@@ -51,7 +57,9 @@ export async function settingsOf(server: ServerConfig): Promise<Settings> {
   return { ...Object.fromEntries(options), ...(engine === "mysql" && persistedIn(data)) };
 }
 
-/** Nobody knows what the settings of a plugin hold. */
+/**
+ * Withholds the values that may be secret. That includes unknown settings, because those of a plugin may hold anything.
+ */
 export function showSettings({ engine }: ServerConfig, settings: Settings, sieve: Sieve): Settings {
   const isHarmless = (name: string, value: string): boolean =>
     !canHoldSecret(engine, name) &&
@@ -81,11 +89,11 @@ export async function rulesOf(server: ServerConfig, settings: Settings): Promise
     );
 }
 
-/** The files to which the server's own settings send its error log. */
+/** Returns the files to which the server's own settings send its error log. */
 export async function redirectedLogs({ engine, data_directory }: ServerConfig, settings: Settings): Promise<string[]> {
   if (engine === "postgres") {
     const current = await readFile(join(data_directory, "current_logfiles"), "utf8").catch(() => "");
-    // The server deletes that list when it stops.
+    // PostgreSQL deletes `current_logfiles` when it stops, so the log directory is the fallback.
     const directory = resolve(data_directory, settings["log_directory"] ?? "log");
     const named = /^stderr (.+)/m.exec(current)?.[1];
     if (named !== undefined) return [resolve(data_directory, named)];

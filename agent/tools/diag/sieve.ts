@@ -1,7 +1,7 @@
 /**
- * Keeps of a text what is known to be harmless, and puts `?` for the rest. Messages of servers and tools quote statements, keys
- * and values in more ways than a list could name. So a word stays only if a program has it in the same phrase, and a number only
- * where that phrase has one.
+ * Redacts text by allowlist: it keeps what is known to be harmless, and replaces the rest with `?`. Messages of servers
+ * and tools quote statements, keys and values in more ways than a denylist could cover. So a word is kept only if a
+ * program contains it in the same phrase, and a number only where that phrase has one.
  */
 import { withoutPasswords, withoutSecrets } from "#shared/domain/secret-text.ts";
 import { type Phrases, plainWord, SLOT, WORD } from "./phrases.ts";
@@ -9,16 +9,19 @@ import { type Phrases, plainWord, SLOT, WORD } from "./phrases.ts";
 export const WITHHELD = "?";
 const MAX_CHARS = 2_000;
 
-/** Also a position, a GTID, a time or a size. Keys and tokens are longer. */
+/** A number, log position, GTID, time or size. Keys and tokens are too long to match. */
 const NUMBER = /^(?=.*\d)-?[\da-f]{1,20}(?:[-./:+t][\da-f]{1,20}){0,7}(?:[kmgt]i?b?|m?s|z|%)?$/;
-/** The servers' names for files of their logs and tables, and MySQL's for its errors. */
+/** The names that servers give to their log and table files, and MySQL's error codes. */
 const SERVER_FILE =
   /^\/?(?:(?:pg_wal\/)?(?:[\da-f]{24}(?:\.partial)?|[\da-f]{8}\.history)|[\w-]*(?:bin|binlog|relay)\.\d{6}|(?:base|global)\/[\d/.]+|my-\d{6})$/;
-/** What follows is a statement or a row, which may well consist of a program's phrases. */
+/**
+ * The text after a match is a statement or a row. It is always withheld, because it may happen to consist of known
+ * phrases.
+ */
 const BEFORE_DATA =
   /\b(?:select\s|(?:insert|replace)\s+(?:ignore|into)\b|update\s+\S+\s+set\b|delete\s+from\b|values\s*\(|call\s+\S+\(|query\b[^:]{0,24}:|statement:|was running:|parameters:|tuple:|physical record|event scheduler: \[|key \(|row contains)/i;
 const QUOTED = /(?<![\p{L}\p{N}])(['"])(.*?)(?:\1(?![\p{L}\p{N}])|$)/u;
-/** What is quoted after these words is no value. */
+/** The quoted text after these words is a name, not a value, so it ends at the next closing quote. */
 const BEFORE_NAME = /\b(?:executing transaction|in log|relay log|db:|user:|host:) $/;
 const CLOSING_QUOTE = /['"](?![\p{L}\p{N}])/gu;
 const SECRET_KEY = /^(?:key|mac)$|(?:secret|password|token)$/i;
@@ -28,14 +31,16 @@ export class Sieve {
   readonly #names: ReadonlySet<string>;
   readonly #directories: string[];
 
-  /** `names`: hosts, accounts and paths, from the configuration. */
+  /** `names` are the hosts, accounts and paths from the configuration, which are never withheld. */
   constructor(phrases: Phrases, names: Iterable<string>) {
     this.#phrases = phrases;
     this.#names = new Set(Array.from(names, plainWord));
     this.#directories = [...this.#names].filter((name) => /^\/.+\/./.test(name));
   }
 
-  /** A document of Interrex. Its keys and numbers are its own; any of its strings may quote a server. */
+  /**
+   * Redacts one of Interrex's JSON documents. Its keys and numbers are safe, but any of its strings may quote a server.
+   */
   document(value: unknown): unknown {
     if (typeof value === "string") return this.#isCode(plainWord(value)) ? value : this.text(value);
     if (Array.isArray(value)) return value.map((each) => this.document(each));
@@ -45,7 +50,10 @@ export class Sieve {
     );
   }
 
-  /** `isOfClient`: it is about a client's statement, so that any number in it may be a value. */
+  /**
+   * Redacts one message. Set `isAboutClient` if it concerns a client's statement, because any number in it may then be
+   * user data.
+   */
   text(text: string, isOfClient = false): string {
     const line = withoutPasswords(withoutSecrets(text.slice(0, MAX_CHARS).replaceAll(/\p{Cc}+/gu, " ")));
     const data = BEFORE_DATA.exec(line);
@@ -62,7 +70,7 @@ export class Sieve {
     return sieved.replaceAll(/\?(?:[^\p{L}\p{N}()]*\?)+/gu, WITHHELD);
   }
 
-  /** Whether a program has this name, as that of a setting. */
+  /** Whether one of the programs contains this word, for example as the name of a setting. */
   knows(name: string): boolean {
     return this.#phrases.hasWord(name);
   }
@@ -86,7 +94,10 @@ export class Sieve {
     );
   }
 
-  /** A value may contain quotes itself, and may be cut off. So it lasts to the last quote, or to the end. */
+  /**
+   * Withholds quoted values. A value may itself contain quotes, or be truncated, so it is taken to run to the last
+   * quote or to the end of the line.
+   */
   #withoutQuoted(line: string): string {
     const found = QUOTED.exec(line);
     if (found === null) return line;
@@ -106,12 +117,12 @@ export class Sieve {
   #isName(word: string): boolean {
     const isBelow = (directory: string): boolean => word.startsWith(`${directory}/`) && !word.includes(" ");
     if (this.#names.has(word) || SERVER_FILE.test(word) || this.#directories.some(isBelow)) return true;
-    // `db1@alpha`, `10.0.0.1:5432`, `https://mon1:8787`
+    // Known names may be combined, as in `db1@alpha`, `10.0.0.1:5432` or `https://mon1:8787`.
     const parts = word.replace(/^https?:\/\/(.*?)\/?$/, "$1").replace(/:\d{1,5}$/, "");
     return parts.split(/'?@'?/).every((part) => this.#names.has(part));
   }
 
-  /** A whole string that is an id, a position or a code. */
+  /** Whether a whole string is an ID, a log position or a code. */
   #isCode(word: string): boolean {
     if (NUMBER.test(word) || this.#isName(word) || this.knows(word)) return true;
     return word.split(/[-_.:]/).every((part) => /^\d{1,10}$/.test(part) || this.knows(part) || this.#names.has(part));
@@ -120,7 +131,7 @@ export class Sieve {
 
 const NAMING_KEY = /^(?:members?|hosts?|routers|dataservice|primary|holder)$/;
 
-/** The names and addresses of the hosts in a document of Interrex. */
+/** Collects the host names, addresses and ports in one of Interrex's JSON documents. */
 export function namesIn(value: unknown, key = ""): string[] {
   if (typeof value === "number") return key === "port" ? [String(value)] : [];
   if (typeof value === "string") return NAMING_KEY.test(key) && /^[\w.:-]+$/.test(value) ? [value] : [];

@@ -1,10 +1,12 @@
-/** The accounts of a server: the one that it runs as, and the one with which replicas log in. */
+/**
+ * Finds a server's accounts: the system account that it runs as, and the database account with which replicas log in.
+ */
 import { statSync } from "node:fs";
 import type { Host } from "./host.ts";
 import type { Account, ServerFacts, Stream } from "./server.ts";
 import { SetupError, on } from "../../os/file-changes.ts";
 
-/** The account that owns a data directory. */
+/** Returns the system account that owns a data directory. */
 export async function accountOf(host: Host, dataDirectory: string): Promise<Account> {
   const stat = statSync(on(host, dataDirectory), { throwIfNoEntry: false });
   if (stat === undefined) {
@@ -18,7 +20,10 @@ export async function accountOf(host: Host, dataDirectory: string): Promise<Acco
   return { uid, gid, name, home: entry.stdout.split(":")[5] || null };
 }
 
-/** `own`: as whom the server itself logs in, by its `setting`; `roles`: those that may replicate and nothing else. */
+/**
+ * Infers the replication user. `own` is the user with which this server logs in to its primary, according to `setting`.
+ * `roles` are the roles that may replicate and do nothing else.
+ */
 export function accountOfReplicas({
   own,
   setting,

@@ -7,11 +7,11 @@ import { shortened } from "../../os/networks.ts";
 
 export interface FoundAddress {
   address: string;
-  /** How that is known. */
+  /** How the address was found, in words for the operator. */
   from: string;
 }
 
-/** One connection in the kernel's table, seen from this host. */
+/** One TCP connection from the kernel's table, as seen from this host. */
 export interface Link {
   localAddress: string;
   localPort: number;
@@ -19,7 +19,10 @@ export interface Link {
   remotePort: number;
 }
 
-/** The address that its replicas or its primary use, else the only one; several if a person must choose. */
+/**
+ * Returns the address by which the server's replicas or primary know it, or else all of the host's addresses. If there
+ * are several, the operator must choose.
+ */
 export function findAddresses(facts: ServerFacts | null, links: Link[], own: string[]): FoundAddress[] {
   // Connections within this host do not show how the others reach it.
   const outer = links.filter(({ localAddress }) => !/^(127\.|::1$)/.test(localAddress));
@@ -32,13 +35,13 @@ function seenByReplicas({ replicas, port }: ServerFacts, links: Link[]): FoundAd
   const link = links.find(
     ({ localPort, remoteAddress, remotePort }) =>
       localPort === port &&
-      // MariaDB gives the names of its replicas' hosts where it can.
+      // MariaDB reports a replica's host name instead of its address where it can. Then only the port is compared.
       replicas.some((each) => each.port === remotePort && [remoteAddress, ""].includes(addressIn(each.address))),
   );
   return link ? { address: link.localAddress, from: "where its replicas reach it" } : null;
 }
 
-/** Empty for a name. */
+/** Returns `text` if it is an IP address, and an empty string for a host name. */
 function addressIn(text: string | null): string {
   return text !== null && isIP(text) > 0 ? text : "";
 }
@@ -47,7 +50,7 @@ function seenByPrimary({ role, upstream, port }: ServerFacts, links: Link[]): Fo
   if (role !== "replica" || upstream === null) return null;
   const link = links.find(
     ({ localPort, remoteAddress, remotePort }) =>
-      // The server's clients come to its port; its own replication stream leaves from another.
+      // Clients connect to the server's port, whereas its own replication connection has another local port.
       remotePort === upstream.port &&
       localPort !== port &&
       (isIP(upstream.host) === 0 || remoteAddress === upstream.host),
@@ -55,12 +58,12 @@ function seenByPrimary({ role, upstream, port }: ServerFacts, links: Link[]): Fo
   return link ? { address: link.localAddress, from: "where its primary sees it" } : null;
 }
 
-/** Addresses that another host may know this one by. */
+/** Lists the addresses by which another host may reach this one. */
 export function ownAddresses(interfaces = networkInterfaces()): string[] {
   return reachable(interfaces).map(({ address }) => address);
 }
 
-/** Networks of containers and virtual machines on this host: other hosts cannot reach them. */
+/** The interfaces of containers and virtual machines on this host, which other hosts cannot reach. */
 const INNER = /^(docker|br-|veth|virbr|cni|flannel|cali|lxc|podman)/;
 
 function reachable(interfaces: ReturnType<typeof networkInterfaces>): NetworkInterfaceInfo[] {
@@ -97,7 +100,9 @@ export function parseLinks(text: string, wanted = ESTABLISHED): Link[] {
   });
 }
 
-/** The kernel writes each four bytes of an address in the processor's byte order. */
+/**
+ * Parses an `address:port` of /proc/net/tcp. The kernel writes each four bytes of an address in the CPU's byte order.
+ */
 function parseEnd(text: string): { address: string; port: number } {
   const [hex = "", port = ""] = text.split(":");
   const bytes = (hex.match(/.{8}/g) ?? []).flatMap((word) => (word.match(/../g) ?? []).toReversed());

@@ -1,4 +1,7 @@
-/** Fetches the primary's configuration for a host that is about to be copied, and plans what becomes of it. Spec: PEER-6 */
+/**
+ * Fetches the primary's configuration for a host that is about to become its copy, and plans how this host adopts it.
+ * Spec: PEER-6
+ */
 import { hostAndPort } from "#shared/domain/names.ts";
 import type { HostView } from "#shared/protocol/hosts.ts";
 import type { Configuration } from "../../engine/configuration.ts";
@@ -12,7 +15,7 @@ import { softwareOf } from "./software.ts";
 import { SetupError } from "../../os/file-changes.ts";
 import { taskLines } from "./tasks.ts";
 
-/** An agent that has just reported may not have the peer key yet. */
+/** How long to retry. An agent that has only just reported to the coordinator may not have the peer key yet. */
 const PATIENCE_MS = 5_000;
 const ASK_EVERY_MS = 500;
 
@@ -24,13 +27,13 @@ interface Joining {
 }
 
 export interface Adopted extends Omit<Adoption, "obstacles"> {
-  /** Whether the primary's rules for logins take the place of this host's. */
+  /** Whether the primary's login rules (`pg_hba.conf`) replace this host's. */
   hasRules: boolean;
 }
 
 const NOTHING = { details: [], write: () => {}, hasRules: false };
 
-/** Changes nothing. Throws a SetupError that names all that this host cannot meet. */
+/** Changes nothing. Throws a SetupError that lists every requirement that this host does not meet. */
 export async function planAdoption(host: Host, joining: Joining): Promise<Adopted> {
   const { found, view, words, login } = joining;
   const own = new Set(words.ownSettings);
@@ -62,7 +65,7 @@ export async function planAdoption(host: Host, joining: Joining): Promise<Adopte
   return { ...adoption, details, hasRules, write };
 }
 
-/** Or why this host must do without it. */
+/** Returns the primary's configuration, or a string that says why this host must do without it. */
 async function configurationOf(
   { found, view, words, login }: Joining,
   isOptional: boolean,

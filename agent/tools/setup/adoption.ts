@@ -1,4 +1,4 @@
-/** What is the same for all engines when a host that joins adopts the primary's configuration. Spec: PEER-6 */
+/** The engine-independent parts of adopting the primary's configuration on a host that joins. Spec: PEER-6 */
 import { existsSync } from "node:fs";
 import { canHoldSecret } from "#shared/domain/host-settings.ts";
 import type { EngineName } from "#shared/domain/position.ts";
@@ -7,30 +7,30 @@ import { hostFacts, type Configuration } from "../../engine/configuration.ts";
 import type { Task } from "./tasks.ts";
 
 const MAX_SHOWN_CHARS = 100;
-/** The rest is for sessions and the system. */
+/** The largest share of memory that the buffer pool may take. The rest is for sessions and the operating system. */
 const MAX_BUFFER_SHARE = 0.85;
 
 export interface Adopting {
   primary: Configuration;
-  /** Whether this host keeps its own value of a setting, by `--own-settings`. */
+  /** Whether `--own-settings` tells this host to keep its own value of a setting. */
   keeps: (name: string) => boolean;
-  /** It keeps its files as they are, and is only checked. */
+  /** With `--own-settings all` the host's files stay as they are, and the host is only checked. */
   keepsAll: boolean;
 }
 
 export interface Adoption {
-  /** What this host cannot meet: the copy would not start, or applications would fail on it. */
+  /** The requirements that this host does not meet: the copy would not start, or applications would fail on it. */
   obstacles: Task[];
   tasks: Task[];
-  /** What is adopted, for people. */
+  /** Describes what is adopted, for the printed plan. */
   details: string[];
-  /** Writes this host's files. Its server is down. */
+  /** Writes this host's configuration files. Its server must be down. */
   write: () => Promise<void> | void;
   /** Changes the files that have come with the copy, before its first start. */
   inCopy?: (directory: string) => void;
 }
 
-/** A line of the plan. */
+/** Formats a setting as a line of the printed plan, without secrets. */
 export function shown(engine: EngineName, name: string, value: string | null): string {
   if (value === null) return name;
   const text = canHoldSecret(engine, name) ? "(not shown)" : withoutPasswords(value.replaceAll(/\p{Cc}/gu, " "));
@@ -46,13 +46,13 @@ export function otherSeries({ primary }: Adopting, series: string | undefined): 
 export function missingLibraries({ primary }: Adopting, isInstalled: (name: string) => boolean): Task[] {
   const missing = primary.libraries.filter(({ name }) => !isInstalled(name));
   if (missing.length === 0) return [];
-  // The line is pasted into root's shell.
+  // The operator pastes this line into a root shell, so only well-formed package names are included.
   const packages = new Set(missing.flatMap((each) => /^[a-z0-9][a-z0-9+.-]*$/.exec(each.package ?? "") ?? []));
   const why = `The primary uses ${missing.map(({ name }) => name).join(", ")}, which this host lacks. Install what is missing`;
   return [{ why, lines: packages.size === 0 ? [] : [`apt-get install ${[...packages].join(" ")}`] }];
 }
 
-/** `name`: the setting that sizes the buffers. A host with as much memory as the primary's is never refused. */
+/** `name` is the setting that sizes the buffer pool. A host with as much memory as the primary is never refused. */
 export function tooLittleMemory({ primary, keeps }: Adopting, name: string): Task[] {
   const { memoryBytes } = hostFacts();
   const isEnough = primary.bufferBytes <= memoryBytes * MAX_BUFFER_SHARE || memoryBytes >= primary.memoryBytes * 0.98;
@@ -63,8 +63,9 @@ export function tooLittleMemory({ primary, keeps }: Adopting, name: string): Tas
 }
 
 /**
- * Keys and certificates do not travel. This host uses the primary's path if it has a file there, and else its own.
- * `named`: the primary's paths, by their settings. `own`: this host's.
+ * Decides which key and certificate files to use, because they are never copied between hosts. This host uses the
+ * primary's path if it has a file there, and otherwise its own. `named` holds the primary's paths by setting, and `own`
+ * returns this host's path.
  */
 export function keyFiles(
   { keeps }: Adopting,

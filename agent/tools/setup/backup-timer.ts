@@ -1,4 +1,4 @@
-/** Writes or deletes the timer that asks for a daily backup. Only its operator enables it. */
+/** Writes or deletes the systemd timer that requests a daily backup. It is enabled only at the operator's request. */
 import { existsSync } from "node:fs";
 import { join } from "node:path";
 import { BACKUP_TIMER, DUE_FILE } from "../../config/backup-keys.ts";
@@ -7,7 +7,7 @@ import type { Host } from "./host.ts";
 import { BACKUP_UNIT, backupTimer, backupUnit } from "./units.ts";
 import { type Change, deleteFile, writeFile } from "../../os/file-changes.ts";
 
-/** `stateDirectory`: null on a host that makes no backups. */
+/** Pass null as `stateDirectory` on a host that makes no backups, to remove the timer. */
 export function backupTimerChanges(host: Host, stateDirectory: string | null): Change[] {
   const [timer, unit] = [join(host.units, BACKUP_TIMER), join(host.units, BACKUP_UNIT)];
   if (stateDirectory !== null) {

@@ -1,4 +1,7 @@
-/** `rex agent setup --backups DIRECTORY`: daily backups and the archive on shared storage, without an editor. */
+/**
+ * `rex agent setup --backups DIRECTORY`: sets up daily backups and log archiving on shared storage, so that the
+ * operator need not edit any file.
+ */
 import { chownSync, existsSync, mkdirSync, statSync } from "node:fs";
 import { join } from "node:path";
 import { BACKUP_TIMER, DUE_FILE, OWN_TOOL } from "../../config/backup-keys.ts";
@@ -15,7 +18,10 @@ import type { Task } from "./tasks.ts";
 
 const RETENTION_DAYS = 14;
 
-/** First the storage and the tool, then the agent, whose checks look at both, and last the schedule. Changes nothing. */
+/**
+ * Plans three stages: first the storage and the backup tool, then the agent, whose checks need both, and last the
+ * schedule. Changes nothing.
+ */
 export async function planBackups(host: Host, words: SetupOptions, storage: string): Promise<Plan> {
   const configured = readConfigured(host);
   const found = configured && (await findServer(host, words, configured));
@@ -39,7 +45,8 @@ export async function planBackups(host: Host, words: SetupOptions, storage: stri
   const dueFile = join(String(configured.top["state_directory"] ?? host.state), DUE_FILE);
   const schedule = async (tasks: Task[]): Promise<Plan> => {
     const restart = isPostgres ? await archiveRestart(host, found) : { changes: [], tasks: [] };
-    // The check has found that `archive_mode` waits for this restart.
+    // The check warns that `archive_mode` needs a restart. That advice is dropped if this plan already covers the
+    // restart.
     const isRestarted = restart.changes.length + restart.tasks.length > 0;
     const left = tasks.filter(
       ({ requirement, isAdvice }) => !(isRestarted && isAdvice && requirement === "server-configuration"),
@@ -61,7 +68,7 @@ export async function planBackups(host: Host, words: SetupOptions, storage: stri
   return changes.length > 0 ? { found: [intro], changes, tasks: [], next: { what, plan: agent } } : agent();
 }
 
-/** A directory that is missing is more likely a storage that is not mounted than one to create. */
+/** Refuses a missing storage directory instead of creating it, because most likely its file system is not mounted. */
 async function storageChanges(
   host: Host,
   { server, facts: { account } }: FoundServer,

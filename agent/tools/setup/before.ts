@@ -1,15 +1,15 @@
-/** What the host was like before Interrex: setup writes it once, and removal restores it. */
+/** The host's state before Interrex was installed. Setup records it once, and removal restores it. */
 import { join } from "node:path";
 import * as z from "zod";
 import { readJsonIfReadable } from "#shared/io/read-file.ts";
 import type { Host } from "./host.ts";
 
 const zBefore = z.object({
-  /** The server's own unit, if it had one. */
+  /** The server's own systemd unit, if it had one. */
   unit: z.string().nullable().default(null),
-  /** Whether that unit started the server with the host. */
+  /** Whether that unit started the server at boot. */
   wasEnabled: z.boolean().default(true),
-  /** `postgresql.auto.conf`: Interrex changes some of these settings. */
+  /** The settings in `postgresql.auto.conf`, some of which Interrex changes. */
   settings: z.array(z.object({ name: z.string(), value: z.string() })).default([]),
 });
 
@@ -22,7 +22,10 @@ export function readBefore(host: Host): Before | null {
   return zBefore.safeParse(readJsonIfReadable(beforeFile(host))).data ?? null;
 }
 
-/** A server that the agent has started runs in the agent's unit. Only the stored note names its earlier unit. */
+/**
+ * Returns what started the server before Interrex. A server that the agent has started runs in the agent's unit, so
+ * only `before.json` still names its original unit.
+ */
 export function ownStarter(host: Host, starter: Starter): Starter {
   const unit = starter.kind === "nobody" ? (readBefore(host)?.unit ?? null) : null;
   return unit === null ? starter : { kind: "unit", unit };
@@ -30,7 +33,7 @@ export function ownStarter(host: Host, starter: Starter): Starter {
 
 /** What starts a server when no agent does. */
 export type Starter =
-  /** Debian's and Ubuntu's tools for PostgreSQL; the cluster's `start.conf` says whether they may. */
+  /** Debian's and Ubuntu's cluster tools for PostgreSQL. The cluster's `start.conf` says whether they may start it. */
   | { kind: "debian"; version: string; cluster: string; startFile: string; unit: string }
   /** A service unit of its own. */
   | { kind: "unit"; unit: string }

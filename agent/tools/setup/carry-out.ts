@@ -1,4 +1,4 @@
-/** Shows a plan of changes to this host, and with `--apply` makes them. */
+/** Prints a plan of changes to this host, and makes them if `--apply` is given. */
 import { realpathSync } from "node:fs";
 import { inVolume } from "../container/volume.ts";
 import { StateFileError } from "../../member/state/state-file.ts";
@@ -12,11 +12,14 @@ import type { Plan } from "./changes.ts";
 export interface How {
   apply: boolean;
   json: boolean;
-  /** Without `apply`: whether the person is asked. */
+  /** Whether to ask the operator for confirmation when `apply` is false. */
   mayAsk?: boolean;
 }
 
-/** A link in the path of `rex` may lead to another version later, so the unit names the program itself. */
+/**
+ * Resolves the path of `rex`, because a symbolic link may later point to another version, and the unit must name this
+ * one.
+ */
 export function ownHost(): Host {
   return inVolume(thisHost(realpathSync(process.argv[1] ?? "")));
 }

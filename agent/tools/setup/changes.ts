@@ -1,4 +1,4 @@
-/** The changes that this host still needs, and how each of them is made. */
+/** The type of a plan of changes to this host, and the systemd helpers with which changes are made. */
 import type { Host } from "./host.ts";
 import type { LocalServer } from "./server.ts";
 import { type Change, SetupError } from "../../os/file-changes.ts";
@@ -17,12 +17,15 @@ export async function systemctl(host: Host, ...words: string[]): Promise<string>
   return stdout.trim();
 }
 
-/** The unit by which systemd starts and stops the server, if there is one. */
+/** Returns the unit with which systemd starts and stops the server, or null if there is none. */
 export function unitOf(host: Host, { starter }: LocalServer): string | null {
   return host.hasSystemd && starter.kind !== "nobody" ? starter.unit : null;
 }
 
-/** For settings that only a start reads. A server with sessions is left to its operator. */
+/**
+ * Plans a restart for settings that take effect only at startup. If the server has sessions, the restart is left to the
+ * operator.
+ */
 export function restartOrAsk(host: Host, server: LocalServer, isIdle: boolean): { changes: Change[]; tasks: Task[] } {
   const restart = host.container?.restartServer;
   if (restart) return { changes: [{ what: "restart the server", details: [], apply: restart }], tasks: [] };
@@ -36,7 +39,10 @@ export function restartOrAsk(host: Host, server: LocalServer, isIdle: boolean): 
   return { changes: [], tasks: [{ why, lines: unit === null ? [] : [`systemctl restart ${unit}`] }] };
 }
 
-/** The answer of `systemctl is-enabled` or `is-active`, whose exit status is an error for every answer but yes. */
+/**
+ * Returns the output of `systemctl is-enabled` or `is-active`. The exit status is ignored, because it is non-zero for
+ * every answer but yes.
+ */
 export async function unitIs(host: Host, question: "is-enabled" | "is-active", unit: string): Promise<string> {
   return (await host.run("systemctl", [question, unit])).stdout.trim();
 }
@@ -44,14 +50,14 @@ export async function unitIs(host: Host, question: "is-enabled" | "is-active", u
 export interface Plan {
   /** What was found, one sentence each. */
   found: string[];
-  /** In the order in which they are made. After each of them the host can be restarted, and the server comes back. */
+  /** The changes, in order. The host can be rebooted after any of them, and the server comes back. */
   changes: Change[];
-  /** What is left to a person. */
+  /** What the operator must do by hand. */
   tasks: Task[];
   /** Called before the changes. Throws a SetupError if they must not be made yet. */
   mayBegin?: () => void;
-  /** Done after the changes, also when there are none. */
+  /** Runs after the changes, even if there are none. */
   finish?: () => Promise<void>;
-  /** What can only be planned once the changes are made. */
+  /** The next stage, which can be planned only after these changes are made. */
   next?: { what: string; plan: () => Promise<Plan> };
 }

@@ -41,7 +41,7 @@ export function readConfigured(host: Host): ConfigValues | null {
   }
 }
 
-/** Spells valid values as setup does. Times keep their units. */
+/** Rewrites valid values in the spelling that setup uses. Durations keep their units. */
 function normalized(table: Record<string, unknown>, schema: z.ZodObject): Record<string, unknown> {
   const entries = Object.entries(table).map(([key, value]) => {
     if (typeof value === "object") return [key, TABLES[key] ? normalized(value as Table, TABLES[key]) : value];
@@ -51,13 +51,16 @@ function normalized(table: Record<string, unknown>, schema: z.ZodObject): Record
   return Object.fromEntries(entries) as Table;
 }
 
-/** Those of `keys` that are there. The agent reads paths relative to its file, and setup writes that again elsewhere. */
+/**
+ * Returns those of `keys` that are set, as absolute paths. The agent resolves paths relative to its configuration file,
+ * and setup also writes that file to other directories.
+ */
 function placed(host: Host, table: Table, keys: readonly string[]): Table {
   const named = keys.filter((key) => typeof table[key] === "string");
   return Object.fromEntries(named.map((key) => [key, resolve(host.configuration, String(table[key]))]));
 }
 
-/** The engine of the configured server; undefined without one. */
+/** Returns the engine of the configured server, or undefined if there is no server. */
 export function engineIn(configured: ConfigValues | null): EngineName | undefined {
   const server = configured?.tables["server"];
   return server && ((server["engine"] ?? "postgres") as EngineName);
@@ -72,7 +75,7 @@ export function readToken(host: Host, { tokenFile: typed }: SetupOptions): strin
       `${why}: write this host's token into a file, as \`rex create\` or \`rex token create agent\` printed it`,
     ]);
   }
-  // The file may hold all that `rex create` printed, if there is one token in it.
+  // The file may hold the whole output of `rex create`, provided that it contains exactly one token.
   const words = new Set(text.split(/\s+/).filter((word) => word.startsWith("rex_agent_")));
   const [token = ""] = words.size === 1 ? words : [text.trim()];
   if (!canBeToken(token)) throw new SetupError([`${path} holds no token, or more than one: ${TOKEN_REMEDY}`]);
@@ -82,7 +85,8 @@ export function readToken(host: Host, { tokenFile: typed }: SetupOptions): strin
 export function writeToken(host: Host, token: string): Change[] {
   const path = tokenFile(host);
   const [present, { rotated }] = [readIfExistsForSetup(path)?.trim(), rotatedIn(host.state)];
-  // A join line that is typed again has a token that the agent has exchanged since.
+  // If the operator reuses a join line, its token is one that the agent has since exchanged. The newer token must not
+  // be overwritten.
   const isExchanged =
     present !== undefined &&
     present !== token &&
@@ -90,7 +94,7 @@ export function writeToken(host: Host, token: string): Change[] {
   return isExchanged ? [] : writeFile({ path, content: `${token}\n`, mode: 0o600 }, `copy the token to ${path}`);
 }
 
-/** Stores what the server was like before Interrex, as long as its settings still show that. */
+/** Records the server's original state, provided that Interrex has not changed its settings yet. */
 export async function keepBefore(host: Host, found: FoundServer | null): Promise<Change[]> {
   if (found === null || existsSync(beforeFile(host))) return [];
   const { dataDirectory, starter } = found.server;
@@ -101,7 +105,7 @@ export async function keepBefore(host: Host, found: FoundServer | null): Promise
   const unit = starter.kind === "unit" ? starter.unit : null;
   const content = `${JSON.stringify({ unit, wasEnabled, settings }, null, 2)}\n`;
   const what = `note in ${beforeFile(host)} what \`rex agent remove\` gives back`;
-  // A connection string may hold a password.
+  // Only root may read the file, because a connection string may hold a password.
   return writeFile({ path: beforeFile(host), content, mode: 0o600 }, what);
 }
 

@@ -82,7 +82,7 @@ function rendered(value: Value): string {
   return value.includes('"') && !/['\p{Cc}]/u.test(value) ? `'${value}'` : JSON.stringify(value);
 }
 
-/** The content of a parsed file. Anything but tables and plain values is left out. */
+/** Converts a parsed file. Anything but tables and scalar values is left out. */
 export function valuesOf(parsed: Record<string, unknown>): ConfigValues {
   const values: ConfigValues = { top: {}, tables: {} };
   for (const [key, value] of Object.entries(parsed)) {

@@ -1,4 +1,7 @@
-/** The keys of `[connector]` for kept sessions and for TLS that ends in the connector, and what setup says about them. */
+/**
+ * The keys of `[connector]` for keeping sessions and for terminating TLS in the connector, and setup's notes about
+ * them.
+ */
 import { readIdentity } from "#shared/net/served.ts";
 import type { ConfigValues, Table } from "./config-text.ts";
 import type { SetupOptions } from "./server.ts";
@@ -13,12 +16,15 @@ const FLAGS = {
   tlsNames: "--tls-name",
 } as const;
 
-/** The first of these flags that was typed. */
+/** Returns the first of these flags that was given. */
 export function keepingFlagIn(words: SetupOptions): string | undefined {
   return Object.entries(FLAGS).find(([name]) => words[name as keyof typeof FLAGS] !== undefined)?.[1];
 }
 
-/** The connector's table after these flags. Throws a SetupError if they do not fit it, or each other. */
+/**
+ * Returns the `[connector]` table with these flags applied. Throws a SetupError if they conflict with the table or with
+ * each other.
+ */
 export function withKeeping(before: Table, words: SetupOptions): Table {
   const { keepSessions, clientTls, tlsCert, tlsKey, tlsNames } = words;
   const table = { ...before };
@@ -58,7 +64,7 @@ function misfitOf(table: Table, { keepSessions, clientTls, tlsKey, tlsNames }: S
   return null;
 }
 
-/** With such files the agent would not start. */
+/** Returns why the given certificate and key cannot be used, or null. The agent would not start with such files. */
 function faultOfFiles({ tlsCert: cert, tlsKey: key }: SetupOptions): string | null {
   try {
     if (cert !== undefined && key !== undefined) readIdentity({ cert, key });
@@ -72,7 +78,7 @@ function endsTlsIn(table: Table | undefined): boolean {
   return table?.["client_tls"] !== undefined && table["client_tls"] !== "passthrough";
 }
 
-/** What changes for clients, if the connector is to show another's certificate than before. */
+/** Explains what changes for clients if they will see a different certificate than before. */
 export function clientTlsNotes(configured: ConfigValues | null, { tables }: ConfigValues): string[] {
   const [before, after] = [configured?.tables["connector"], tables["connector"]];
   if (endsTlsIn(before) && !endsTlsIn(after)) {
@@ -88,7 +94,7 @@ export function clientTlsNotes(configured: ConfigValues | null, { tables }: Conf
   ];
 }
 
-/** For `--keep-sessions FILE`, which leaves TLS as it is. */
+/** Advises terminating TLS after `--keep-sessions FILE`, which does not change the TLS mode. */
 export function clientTlsAdvice({ keepSessions, clientTls }: SetupOptions, { tables }: ConfigValues): Task[] {
   if (typeof keepSessions !== "string" || clientTls !== undefined || endsTlsIn(tables["connector"])) return [];
   const why = "a switch cuts sessions that their clients encrypt, as most drivers do: let TLS end in the connector";

@@ -1,4 +1,4 @@
-/** Makes an unused server a replica, by the copy that `provision` makes. */
+/** Turns an unused server into a replica, by copying the primary with the engine's `provision`. */
 import { chmodSync, chownSync, mkdirSync, realpathSync, renameSync, statSync } from "node:fs";
 import { dirname } from "node:path";
 import { labelLike } from "../../os/selinux.ts";
@@ -23,7 +23,7 @@ import { engineForCopy } from "./engine-for-copy.ts";
 import { meanwhile, until } from "../../os/wait.ts";
 import { SetupError, type Change } from "../../os/file-changes.ts";
 
-/** For each step, and for a copy that makes no progress. */
+/** The timeout for each step, and for a copy that makes no progress. */
 const STEP_MS = 600_000;
 const TELL_EVERY_MS = 2_000;
 const ANNOUNCE_EVERY_MS = 60_000;
@@ -34,7 +34,7 @@ interface Copying {
   found: FoundServer;
   values: () => ConfigValues;
   token: string;
-  /** The primary's agent has reported in it. */
+  /** The coordinator's view, in which the primary's agent has already reported. */
   view: HostView;
   adopted: Adopted;
 }
@@ -45,7 +45,8 @@ export function copyPrimary(host: Host, { found, values, token, view, adopted }:
   const software = softwareOf(found.server);
   const apply = async (): Promise<void> => {
     const config = await withTrialFile(host, values(), token, async (file) => readConfig(file));
-    // If this fails and the line expires, the clone stays, and a new line completes the setup. Spec: TOKEN-8
+    // If the extension fails and the join line expires, the clone is kept, and a new line completes the setup.
+    // Spec: TOKEN-8
     const extendJoinLine = () => announce(config, "joining", ANNOUNCE_TIMEOUT_MS);
     await extendJoinLine();
     await meanwhile(copy(config), ANNOUNCE_EVERY_MS, extendJoinLine);
@@ -53,7 +54,7 @@ export function copyPrimary(host: Host, { found, values, token, view, adopted }:
   const copy = async (config: AgentConfig): Promise<void> => {
     const primary = view.members.find(({ member }) => member === view.primary)?.server;
     if (!primary) throw new SetupError(["the dataservice has no primary just now: run this command again"]);
-    // Without systemd the copy writes its error log there, before any agent has run.
+    // Without systemd the copy writes its error log to the state directory, before any agent has created it.
     mkdirSync(config.state_directory, { recursive: true, mode: 0o700 });
     const release = await software.holdLog(config, primary);
     await setAside(host, found, unit)
@@ -83,7 +84,7 @@ export function copyPrimary(host: Host, { found, values, token, view, adopted }:
     } finally {
       await engine.close();
     }
-    // Until the bootstrap its package runs it.
+    // Until the bootstrap the server runs under its package's unit.
     if (unit !== null) await systemctl(host, "start", unit);
   };
   const details = isEmptyDirectory(host, dataDirectory)
@@ -96,12 +97,15 @@ export function copyPrimary(host: Host, { found, values, token, view, adopted }:
   };
 }
 
-/** Leaves an empty directory: a copy replaces no server of another system, and an interrupted one is simply made again. */
+/**
+ * Renames the unused data directory and creates an empty one. A copy refuses to replace a server of another system, and
+ * with an empty directory an interrupted copy can simply be repeated.
+ */
 async function setAside(host: Host, found: FoundServer, unit: string | null): Promise<void> {
   const { dataDirectory, mainProcess } = found.server;
   if (isEmptyDirectory(host, dataDirectory)) return;
   const software = softwareOf(found.server);
-  // The primary may have been waited for.
+  // Check again, because the server may have been used while setup waited for the primary.
   if (!(await software.isUnused(host, found)))
     throw new SetupError([`${dataDirectory} is now in use, so it is not replaced`]);
   const directory = realpathSync(dataDirectory);

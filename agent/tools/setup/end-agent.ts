@@ -1,4 +1,4 @@
-/** Ends the agent of a state directory, its guardian and its connector. The server continues. */
+/** Stops the agent of a state directory, its guardian and its connector. The database server keeps running. */
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { listFirewalls, removeFirewall } from "../../member/firewall/lease-firewall.ts";
@@ -18,13 +18,13 @@ export function endAgent(stateDirectory: string): Change[] {
   const pid = agentPid(stateDirectory);
   if (pid === null) return [];
   const apply = async (): Promise<void> => {
-    // Stopping its unit may have ended it already.
+    // Stopping the agent's unit may have stopped the process already.
     if (agentPid(stateDirectory) === pid) await end(pid, "the agent");
   };
   return [{ what: `end the agent (process ${pid}): the server continues`, details: [], apply }];
 }
 
-/** If no agent comes back, the guardian would end the server when the lease is over. */
+/** The guardian must be stopped too: with no agent, it would stop the server when the lease expires. */
 export function endGuardian(stateDirectory: string): Change[] {
   const pid = guardianOf(stateDirectory);
   if (pid === null) return [];
@@ -60,7 +60,7 @@ async function end(pid: number, who: string): Promise<void> {
     throw new SetupError([`${who} (process ${pid}) does not end: kill -9 ${pid}, then try again`]);
 }
 
-/** Removes the lease firewall, which would close the server's port when the lease ends. */
+/** Removes the lease firewall, which would otherwise block the server's port when the lease expires. */
 export async function openPort(table: string, stateDirectory: string): Promise<Change[]> {
   const firewalls = await listFirewalls();
   if (!firewalls.includes(table) && !firewalls.includes(claimTable(table))) return [];

@@ -1,4 +1,4 @@
-/** Lets a process that is not the agent fill this host's data directory with a copy, before the agent has ever run. */
+/** Lets setup fill this host's data directory with a copy of the primary, before the agent has ever run. */
 import type { Logger } from "pino";
 import type { Endpoint } from "#shared/domain/messages.ts";
 import { hostAndPort } from "#shared/domain/names.ts";
@@ -11,8 +11,8 @@ import { fetchCopy } from "../../member/peer/copy.ts";
 import { unlockData } from "../../os/lock.ts";
 
 /**
- * An engine whose `provision` reaches the agents that `view` names. The data directory must exist, and may be empty. `close`
- * frees it for the agent. Throws a ConfigError as `makeEngine` does.
+ * Creates an engine whose `provision` fetches from the agents that `view` names. The data directory must exist, and may
+ * be empty. `close` unlocks it for the agent. Throws a ConfigError as `makeEngine` does.
  */
 export async function engineForCopy(config: AgentConfig, view: HostView, log: Logger): Promise<Engine> {
   if (!config.server) throw new RangeError(`the configuration of '${config.host}' has no [server]`);

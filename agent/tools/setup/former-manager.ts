@@ -1,4 +1,7 @@
-/** Ends the manager from which a host is taken over, and notes how it comes back. Spec: FOUND-14 */
+/**
+ * Stops the failover manager, such as Patroni, from which a host is taken over, and records how to bring it back.
+ * Spec: FOUND-14
+ */
 import { existsSync, mkdirSync, statSync, chownSync } from "node:fs";
 import { join } from "node:path";
 import * as z from "zod";
@@ -16,8 +19,8 @@ export const formerManagerFile = (host: Host): string => join(host.configuration
 const zFormer = z.object({ units: z.array(z.string()) });
 
 /**
- * Only a Patroni that is paused is stopped here, because the server continues without it. Throws a SetupError for every other manager
- * that runs, and says how to end it.
+ * Plans to stop a paused Patroni, the only manager whose server keeps running without it. For any other manager, throws
+ * a SetupError that says how to stop it.
  */
 export function endManager(host: Host, server: LocalServer): Change[] {
   const find = (): Presence | null =>
@@ -25,7 +28,7 @@ export function endManager(host: Host, server: LocalServer): Change[] {
   const units = unitsToEnd(host, server, find());
   if (units.length === 0) return [];
   const apply = async (): Promise<void> => {
-    // It may have been resumed since.
+    // Check again, because Patroni may have been resumed since the plan was made. This throws if so.
     unitsToEnd(host, server, find());
     putFile({ path: formerManagerFile(host), content: `${JSON.stringify({ units })}\n`, mode: 0o600 });
     const restore = await keepRuntimeDirectories(host, units);
@@ -55,7 +58,8 @@ function unitsToEnd(host: Host, server: LocalServer, found: Presence | null): st
       "Run `patronictl pause --wait`, then this command again. There is no failover until `rex adopt`.",
     );
   const around = server.mainProcess === null ? null : unitOf(server.mainProcess);
-  // The Patroni of another server may not be paused, and would stop that one.
+  // Stop only units that certainly belong to this server. The Patroni of another server may not be paused, and would
+  // take that server down with it.
   const running = processes.map(({ pid, unit, isNamed }) =>
     unit !== null && isManagersUnit(unit) && (isNamed || unit === around)
       ? unit
@@ -67,7 +71,10 @@ function unitsToEnd(host: Host, server: LocalServer, found: Presence | null): st
   return [...new Set([...running, ...enabled])];
 }
 
-/** systemd deletes these with the service. PostgreSQL 13 and 14 keep their statistics there. Returns what makes them again. */
+/**
+ * systemd deletes a unit's runtime directories when it stops, and PostgreSQL 13 and 14 keep their statistics there.
+ * Returns a function that recreates them. Throws if stopping the unit would kill the server.
+ */
 async function keepRuntimeDirectories(host: Host, units: string[]): Promise<() => void> {
   const settings = await systemctl(host, "show", "--property=KillMode,RuntimeDirectory", ...units);
   if (/^KillMode=(?!process|none)/m.test(settings)) {
@@ -86,7 +93,7 @@ async function keepRuntimeDirectories(host: Host, units: string[]): Promise<() =
   };
 }
 
-/** What brings it back, after the removal. Empty if setup has ended none. */
+/** Tells the operator how to bring the former manager back after a removal. Empty if setup has not stopped one. */
 export function formerManagerTasks(host: Host): Task[] {
   let units: string[];
   try {

@@ -1,4 +1,4 @@
-/** What setup refuses to do before a person has decided. */
+/** Safety checks that stop setup until the operator has made a decision. */
 import { existsSync, readFileSync, realpathSync, statSync } from "node:fs";
 import { dirname } from "node:path";
 import { covers } from "#shared/core/member/lease.ts";
@@ -12,7 +12,7 @@ import { runningAgent } from "../../os/lock.ts";
 import { SetupError } from "../../os/file-changes.ts";
 import type { Task } from "./tasks.ts";
 
-/** A host has one agent, which controls one server. */
+/** Throws if the agent is configured for another server. A host has one agent, which controls one server. */
 export function mustBeSame(host: Host, configured: ConfigValues | null, found: FoundServer | null): void {
   const before = configured?.tables["server"]?.["data_directory"];
   if (before === undefined) return;
@@ -31,7 +31,10 @@ export function readState({ top }: ConfigValues): MemberDurable | null {
   ]);
 }
 
-/** An agent that comes back to a server which writes without a lease fences it. That must not be a surprise. */
+/**
+ * Throws if the agent would fence the server as soon as it starts, because the server accepts writes without a valid
+ * lease. That outage must not surprise the operator.
+ */
 export function mustNotFence({
   values,
   state,
@@ -51,7 +54,7 @@ export function mustNotFence({
   ]);
 }
 
-/** The kernel counts a process's start in hundredths of a second since it booted. */
+/** /proc/PID/stat gives a process's start time in hundredths of a second since boot. */
 const TICK_MS = 10;
 const START_FIELD = 22;
 
@@ -62,7 +65,7 @@ export function agentPid(stateDirectory: string): number | null {
   return pid === undefined ? null : Number(pid);
 }
 
-/** When a process was started, by the present wall clock. */
+/** Returns when a process started, in terms of the current wall clock. */
 export function startedMs(pid: number): number {
   const stat = readFileSync(`/proc/${pid}/stat`, "latin1");
   // The second field is the process's name in parentheses, which may hold spaces itself.
@@ -71,7 +74,7 @@ export function startedMs(pid: number): number {
 }
 
 const WRITABLE_BY_OTHERS = 0o022;
-/** In a sticky directory others can only add files. */
+/** In a directory with the sticky bit, other accounts can add files but cannot replace root's. */
 const STICKY = 0o1000;
 
 export function trustTasks(programs: readonly string[]): Task[] {
@@ -83,7 +86,10 @@ export function trustTasks(programs: readonly string[]): Task[] {
   }));
 }
 
-/** The outermost place on the way to `program` that others may change; null if there is none. */
+/**
+ * Returns the outermost component of `program`'s path that an account other than root may change, or null if there is
+ * none.
+ */
 function changeable(program: string): string | null {
   const way: string[] = [];
   for (let path = realpathSync(program); path !== dirname(path); path = dirname(path)) way.unshift(path);

@@ -1,4 +1,7 @@
-/** One command at a time changes this host. A second one would carry out a plan that the first has outdated. */
+/**
+ * Lets only one command at a time change this host. A second command would apply a plan that the first has made
+ * obsolete.
+ */
 import { Deadline } from "../../os/deadline.ts";
 import { until } from "../../os/wait.ts";
 import { holderOfFile, LockError, lockUntilFreed } from "../../os/lock.ts";
@@ -6,10 +9,13 @@ import type { Host } from "./host.ts";
 import { SetupError } from "../../os/file-changes.ts";
 
 const RETRY_EVERY_MS = 200;
-/** Ten minutes on a real host. The unit that runs setup after the bootstrap often meets one that a person has typed, and must not fail. */
+/**
+ * This makes ten minutes on a real host. The unit that runs setup after the bootstrap often collides with a setup that
+ * the operator has started, and must not fail.
+ */
 const TIMEOUT_FACTOR = 20;
 
-/** Returns what frees the lock. Throws a SetupError if another command keeps it. */
+/** Returns a function that releases the lock. Throws a SetupError if another command holds it for too long. */
 export async function lockHost(host: Host): Promise<() => void> {
   const attempt = (): (() => void) | null => {
     try {

@@ -12,28 +12,30 @@ const COMMAND_TIMEOUT_MS = 120_000;
 export interface Host {
   /** Prefix of every path that a package or the system defines; empty on the host itself. */
   root: string;
-  /** Interrex's own configuration: `agent.toml`, the token, and the note of what was there before. */
+  /** The directory of Interrex's own configuration: `agent.toml`, the token and `before.json`. */
   configuration: string;
   state: string;
-  /** Locked by a command that changes this host. */
+  /** Any command that changes this host locks this file. */
   lockFile: string;
-  /** The directory for an administrator's units. */
+  /** The directory for the administrator's systemd units. */
   units: string;
-  /** The directories of all other units, in the order in which systemd looks into them. */
+  /** All other unit directories, in systemd's search order. */
   packagedUnits: readonly string[];
-  /** What a unit starts: this Node and this `rex`, by their absolute paths. */
+  /** The absolute paths of this Node and this `rex`, which the units start. */
   node: string;
   rex: string;
   isRoot: boolean;
   hasSystemd: boolean;
-  /** In a container of `rex agent container`, which starts the agent and, before the bootstrap, the server. */
+  /**
+   * Set only inside a container, where `rex agent container` starts the agent and, before the bootstrap, the server.
+   */
   container?: { restartServer?: () => Promise<void> };
   /** How long setup waits for an agent or a coordinator that it has started. */
   patienceMs: number;
   run: (program: string, args: readonly string[]) => Promise<Ended>;
-  /** What the agent's checks find in a configuration file. Throws a ConfigError if it cannot be used. */
+  /** Runs the agent's checks with a configuration file. Throws a ConfigError if the file cannot be used. */
   check: (file: string) => Promise<EngineCheck[]>;
-  /** For the person who typed the command: answers here, errors by `complain`. */
+  /** `write` prints to the operator's stdout, and `writeError` to stderr. */
   write: (text: string) => void;
   complain: (text: string) => void;
 }
@@ -45,7 +47,7 @@ export interface Ended {
   stderr: string;
 }
 
-/** The host on which this process runs; `rex` is the path of the program that was called. */
+/** Describes the host on which this process runs. `rex` is the path of the program that was called. */
 export function thisHost(rex: string): Host {
   return {
     root: "",
@@ -73,12 +75,12 @@ export async function runProgram(file: string, args: readonly string[]): Promise
   return { status, stdout, stderr: stderr || (status === null ? `${file}: ${how}` : "") };
 }
 
-/** Runs a program as the server's account. In a container this process has that already. */
+/** Runs a program as the server's account. In a container this process already runs as that account. */
 export function runAs(host: Host, account: string, [program = "", ...args]: readonly string[]): Promise<Ended> {
   return host.container ? host.run(program, args) : host.run("runuser", ["-u", account, "--", program, ...args]);
 }
 
-/** The same for every path that leads to a directory, also through links. */
+/** Returns a key that is the same for every path to a directory, even through symbolic links. */
 export function identityOf(host: Pick<Host, "root">, directory: string): string {
   const path = resolve(on(host, directory));
   try {
@@ -91,7 +93,7 @@ export function identityOf(host: Pick<Host, "root">, directory: string): string 
 
 export const agentFile = (host: Host): string => join(host.configuration, "agent.toml");
 export const tokenFile = (host: Host): string => join(host.configuration, "token");
-/** The egress proxy of the shell in which setup was typed: a unit does not see its variables. */
+/** Stores the egress proxy of the shell in which setup was run, because a unit does not see that shell's variables. */
 export const proxyFile = (host: Host): string => join(host.configuration, "proxy.env");
 export const caFile = (host: Host): string => join(host.configuration, "ca.pem");
 /** The passwords of the accounts with which the agents of MariaDB and MySQL log in. */

@@ -1,4 +1,7 @@
-/** Gives a host what the host had that it replaces, and tells the coordinator that its data is a new copy. Spec: HOSTS-3 */
+/**
+ * Gives a replacement host the settings of the host that it replaces, and tells the coordinator that its data is a new
+ * copy. Spec: HOSTS-3
+ */
 import { randomUUID } from "node:crypto";
 import { existsSync, mkdirSync } from "node:fs";
 import { freshDurable } from "#shared/core/member/state.ts";
@@ -17,16 +20,19 @@ import type { FoundServer, SetupOptions } from "./server.ts";
 import { type Change, on } from "../../os/file-changes.ts";
 import type { Task } from "./tasks.ts";
 
-/** The agent does not start with a part of such a group. */
+/**
+ * Groups of keys that are inherited completely or not at all, because the agent does not start with only part of a
+ * group.
+ */
 const TOGETHER = [/^server\.backup_/, /^connector\.(?:keep_|password_file|client_tls|tls_)/, /^connector\.server_/];
 
 export interface Inherited {
-  /** With the old host's address in `server.host`. */
+  /** `server.host` still holds the old host's address. */
   values: ConfigValues;
   tasks: Task[];
 }
 
-/** Keys that name a program, or a file that this host lacks, are left to the operator. */
+/** Keys that name a program, or a file that is missing on this host, are left to the operator. */
 export function inherit(host: Host, legacy: Legacy): Inherited {
   const { [STANZA_KEYS.directory]: _, [STANZA_KEYS.days]: __, ...keys } = legacy.keys;
   const isLacking = ([key, value]: [string, AgentKeys[string]]): boolean =>
@@ -46,7 +52,10 @@ export function inherit(host: Host, legacy: Legacy): Inherited {
   return { values, tasks: lines.length === 0 ? [] : [{ why, lines }] };
 }
 
-/** The server gets the primary's `archive_command` and `restore_command`, which need the stanza. */
+/**
+ * Sets up the pgBackRest stanza, because the server gets the primary's `archive_command` and `restore_command`, which
+ * need it.
+ */
 export function inheritStanza(
   host: Host,
   found: FoundServer,
@@ -56,18 +65,18 @@ export function inheritStanza(
     (key) => keys[key],
   );
   if (typeof stanza !== "string" || typeof directory !== "string" || typeof days !== "number") return [];
-  // A line break would add options, and some of them run programs.
+  // A line break in these values would add options to pgbackrest.conf, and some options run programs.
   if (!/^[\w.-]+$/.test(stanza) || !/^\/\P{Cc}*$/u.test(directory)) return [];
   return configChanges(host, found, { stanza, directory, days });
 }
 
-/** What `--join` adds to the typed words. */
+/** Returns the options that `--join` adds to those on the command line. */
 export function wordsOfLegacy({ legacy, streamTag }: HostView, typed: SetupOptions): SetupOptions {
   const rebuild = typed.rebuild ?? legacy?.keys["server.rebuild"];
   return { legacy, streamTag, ...(typeof rebuild === "string" && { rebuild }) };
 }
 
-/** To be made before the agent starts, which looks for the timer then. */
+/** Apply this before the agent starts, because the agent looks for the timer at startup. */
 export async function inheritTimer(
   host: Host,
   legacy: Legacy | undefined,
@@ -83,7 +92,10 @@ export async function inheritTimer(
   return [{ what: `enable ${BACKUP_TIMER}, as on the host that this one replaces`, details: [], apply }];
 }
 
-/** To be called when the data directory is empty, before the copy. An agent that the coordinator knows keeps its state. */
+/**
+ * Writes a fresh agent state that marks the data as a new copy. Call it before the copy, while the data directory is
+ * empty. An agent that the coordinator already knows keeps its state.
+ */
 export function beginStateWithCopy({ state_directory, dataservice, host }: AgentConfig, { members }: HostView): void {
   if (members.some(({ member, server }) => member === host && server !== null)) return;
   mkdirSync(state_directory, { recursive: true, mode: 0o700 });

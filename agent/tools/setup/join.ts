@@ -1,4 +1,7 @@
-/** `rex agent setup --join`: makes this host's server fit for its dataservice, a copy if need be, before the agent is set up. */
+/**
+ * `rex agent setup --join`: prepares this host's server for its dataservice, copying the primary if necessary, before
+ * the agent is set up.
+ */
 import { existsSync, realpathSync, statfsSync, statSync } from "node:fs";
 import { hostname } from "node:os";
 import { dirname, join } from "node:path";
@@ -28,14 +31,14 @@ import { SetupError, writeFile, type Change, on } from "../../os/file-changes.ts
 import type { Plan } from "./changes.ts";
 
 const CONNECTOR_PORTS = { postgres: 6432, mysql: 3306 };
-/** The hosts may be set up in any order, or all at once. */
+/** How long to wait for the primary's agent. The hosts may be set up in any order, or all at once. */
 const PRIMARY_MS = 600_000;
 const ASK_EVERY_MS = 500;
 
 interface Joining {
   words: SetupOptions;
   token: string;
-  /** The token and the CA's certificate. */
+  /** Plans to write the token and the CA's certificate. */
   files: () => Change[];
   look: () => Promise<HostView>;
 }
@@ -60,7 +63,7 @@ export async function joiningBy(host: Host, typed: SetupOptions, text: string): 
   return { words, token, files, look: () => lookAtDataservice(host, words, { token, ca }) };
 }
 
-/** Looks at the host, and changes nothing. Spec: FOUND-11 */
+/** Inspects the host and plans the join. Changes nothing. Spec: FOUND-11 */
 export async function planJoin(host: Host, typed: SetupOptions, text: string): Promise<Plan> {
   const joining = await joiningBy(host, typed, text);
   const { words, files } = joining;
@@ -74,7 +77,7 @@ export async function planJoin(host: Host, typed: SetupOptions, text: string): P
   return view.isMember ? planMember(host, joining, view) : planRouter(host, joining, view);
 }
 
-/** The line of another host must not replace this one's token. */
+/** Throws if the join line is for another host, whose token must not replace this host's. */
 function mustBeMeant(host: Host, line: Pick<Join, "dataservice" | "host">, configured: ConfigValues | null): void {
   const top = { state_directory: host.state, ...line, ...configured?.top };
   if (top.dataservice !== line.dataservice || top.host !== line.host) {
@@ -90,7 +93,7 @@ function unreached(error: unknown): never {
   throw new SetupError([error instanceof Error ? error.message : String(error)]);
 }
 
-/** The text may be all that `rex create --join` has printed. */
+/** Finds this host's join line. `text` may be the whole output of `rex create --join`. */
 function lineIn(text: string, wanted = hostname().split(".")[0]?.toLowerCase()): Join {
   const words = text.split(/\s+/).filter((word) => word.startsWith("rex_join_"));
   const lines = (words.length > 1 ? words : [text]).map((word) => {
@@ -105,7 +108,7 @@ function lineIn(text: string, wanted = hostname().split(".")[0]?.toLowerCase()):
   ]);
 }
 
-/** The agent is planned when the server is as it should be. */
+/** Chains two stages: `first` prepares the server, and the agent's setup is planned only after that is done. */
 export async function beforeSetup(
   host: Host,
   first: Omit<Plan, "tasks"> & Partial<Plan>,
@@ -136,7 +139,7 @@ async function planWatcher(host: Host, { words, files }: Joining): Promise<Plan>
   if (found === null)
     throw new SetupError([`${words.host} is a member, and needs a server: leave --without-server out`]);
   const more = { ...words, serverKeys: watchKeys(found, words) };
-  // An address that must be asked for is asked for before anything is changed.
+  // This throws if the operator must supply `--address`, so it comes before any change.
   valuesFor(host, more, { found, configured: null });
   const intro = `This host is ${words.host} of ${words.dataservice}, which is only watched.`;
   return beforeSetup(host, { found: [intro], changes: files() }, more);
@@ -174,14 +177,15 @@ async function planMember(host: Host, joining: Joining, view: HostView): Promise
   const role = isCopied ? undefined : await software.inheritRole?.(host, found, view);
   const more = { ...words, hasFirewall: false, ...arranged.words, ...(words.rebuild && { rebuild: words.rebuild }) };
   const values = () => valuesFor(host, more, { found, configured: null });
-  // An address that must be asked for is asked for before anything is changed.
+  // This throws if the operator must supply `--address`, so it comes before any change.
   values();
   const seen = [intro, `${software.title} ${found.server.name} ${isCopied ? "holds no data" : "keeps its data"}.`];
   const mayBegin = (): void => software.mustBeAlone?.(found, arranged.checks ?? []);
   if (isCopied && !hasPrimary(view))
     return { found: seen, tasks: [], mayBegin, ...awaitPrimary(host, joining, primary) };
   const adopted = isCopied ? await planAdoption(host, { found, view, words, login: arrangement.login }) : null;
-  // A host that gets the primary's rules lets in whom the primary does.
+  // A host that adopts the primary's `pg_hba.conf` admits the same clients as the primary, so its socket is not
+  // restricted by default.
   const closes = words.hasFirewall === true || (isCopied && !adopted?.hasRules);
   const stanza = inheritStanza(host, found, words.legacy);
   const changes = [
@@ -213,7 +217,10 @@ function awaitPrimary(host: Host, joining: Joining, primary: string): Pick<Plan,
   };
 }
 
-/** Whether a rebuild can put a copy beside the data. That mends more than a rewind does, and gives nothing up. */
+/**
+ * Whether there is room for a second copy next to the data directory. A rebuild by clone repairs more cases than a
+ * rewind, and discards nothing.
+ */
 export async function fitsTwice(dataDirectory: string): Promise<boolean> {
   const directory = realpathSync(dataDirectory);
   if (statSync(directory).dev !== statSync(dirname(directory)).dev) return false;
@@ -230,7 +237,10 @@ function hasPrimary({ members, primary }: HostView): boolean {
   return members.some(({ member, server, agent }) => member === primary && server !== null && agent !== null);
 }
 
-/** A second agent under one name would take both hosts out of service, and the coordinator refuses one with a new state. */
+/**
+ * Throws if another host already has this name. A second agent under one name would take both hosts out of service, and
+ * the coordinator refuses an agent with a new state.
+ */
 async function mustBeVacant(host: Host, { host: name, members, primary }: HostView): Promise<void> {
   const { server = null, agent = null } = members.find(({ member }) => member === name) ?? {};
   if (server === null) return;
@@ -251,13 +261,16 @@ function createServer(host: Host, { engine }: HostView): Change {
   ]);
 }
 
-/** Only a server in which nobody has stored anything is replaced. */
+/**
+ * Whether the server is to be replaced by a copy of the primary. Only a server in which nothing was ever stored is
+ * replaced.
+ */
 async function needsCopy(host: Host, found: FoundServer): Promise<boolean> {
   const { server, facts } = found;
   const software = softwareOf(server);
   if (facts.upstream !== null) return false;
   if (await software.isUnused(host, found)) return true;
-  // The output of an interrupted copy, or a replica that gets its log otherwise.
+  // A replica without an upstream is the result of an interrupted copy, or gets its log in another way.
   if (facts.role === "replica") return false;
   const state =
     facts.role === "down" ? "is down, so setup cannot check it for data: start it" : "holds data, and is not a replica";

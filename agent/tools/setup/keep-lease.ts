@@ -1,4 +1,4 @@
-/** Before setup restarts the agent of a primary, it has the coordinator give that agent a lease which outlasts the restart. */
+/** Before setup restarts a primary's agent, it asks the coordinator for a lease that outlasts the restart. */
 import { remainingMs } from "#shared/core/member/lease.ts";
 import { type AgentConfig, readConfig } from "../../config/config.ts";
 import { announce } from "../../member/coordinator/announce.ts";
@@ -13,10 +13,10 @@ import { SetupError } from "../../os/file-changes.ts";
 const REQUEST_TIMEOUT_MS = 10_000;
 const LEASE_TIMEOUT_MS = 10_000;
 const LOOK_EVERY_MS = 50;
-/** A coordinator that restarts forgets the request. */
+/** The request is repeated, because a coordinator that restarts forgets it. */
 const ASK_EVERY_MS = 2_000;
 
-/** What is left of this host's lease; null if it holds none that time can end. */
+/** Returns the time left on this host's lease, or null if it holds no lease that can expire. */
 export function leaseLeftMs(stateDirectory: string): number | null {
   const state = new StateFile(stateDirectory).read();
   if (!state?.lease || state.attempted <= state.released || state.policy === "maintenance") return null;
@@ -25,9 +25,9 @@ export function leaseLeftMs(stateDirectory: string): number | null {
 }
 
 /**
- * Returns when the agent has stored the long lease. Throws a SetupError if the coordinator cannot be asked: the next agent would
- * not reach it either. If only the running agent does not reach it, the restart is the remedy, and is not held back.
- * Spec: LEASE-11
+ * Returns when the agent has stored the long lease. Throws a SetupError if setup cannot reach the coordinator, because
+ * the restarted agent would not reach it either. If only the running agent cannot reach it, the restart is the fix, so
+ * this only warns. Spec: LEASE-11
  */
 export async function keepLease(host: Host, stateDirectory: string): Promise<void> {
   if (leaseLeftMs(stateDirectory) === null) return;

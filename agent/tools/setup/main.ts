@@ -1,4 +1,4 @@
-/** `rex agent setup` and `remove`: show what is to be done; `--apply` does it. */
+/** The entry points of `rex agent setup` and `rex agent remove`. Both print a plan, and `--apply` runs it. */
 import { carryOut, type How, ownHost } from "./carry-out.ts";
 import { planBackups } from "./backups.ts";
 import type { Host } from "./host.ts";
@@ -12,18 +12,18 @@ import { planSetup } from "./setup.ts";
 import type { SetupOptions } from "./server.ts";
 import { SetupError } from "../../os/file-changes.ts";
 
-/** Exit statuses: 0 all that can be done is done, or was shown; 1 something prevents it. */
+/** The exit status is 0 if the plan was applied or shown, and 1 if something prevents it. */
 export function setupMain(words: SetupOptions, how: How, host: Host = ownHost()): Promise<number> {
   const { join, backups } = words;
   if (backups !== undefined) return carryOut(host, how, () => planBackups(host, words, backups));
   if (words.isTakenOver === true) return carryOut(host, how, () => planTakeOver(host, words));
   if (join === undefined) return carryOut(host, how, () => planSetup(host, words));
-  // The line was pasted once, and should not be needed twice.
+  // Offer to apply the plan at once, so that the operator need not paste the join line a second time.
   const mayAsk = !how.apply && !how.json && hasTerminal();
   return carryOut(host, { ...how, mayAsk }, async () => planJoin(host, words, await readJoinLine(join)));
 }
 
-/** systemd takes 1 and 2 for the server's own exit statuses. */
+/** systemd would interpret 1 and 2 as the server's own exit statuses. */
 const UNAVAILABLE = 69;
 
 export async function serviceMain(verb: ServiceVerb, host: Host = ownHost()): Promise<number> {

@@ -1,4 +1,4 @@
-/** `rex agent setup --address NEW` on a host that had another address. Spec: HOSTS-4 */
+/** `rex agent setup --address NEW`: changes the address of a host that is already set up. Spec: HOSTS-4 */
 import { once } from "node:events";
 import { connect, isIP } from "node:net";
 import { networkInterfaces } from "node:os";
@@ -25,14 +25,17 @@ function isWildcard(address: string): boolean {
   return ["0.0.0.0", "::", "*"].includes(address);
 }
 
-/** A router has none but those on which it listens. */
+/** Returns the host's configured address. A router has no `server.host`, so one of its listen addresses is used. */
 function addressIn(tables: Tables): string | undefined {
   const listening = LISTENERS.flatMap((name) => tables[name]?.["host"] ?? []).map(String);
   const own = tables["server"]?.["host"] ?? listening.find((each) => !isWildcard(each) && !isInner(each));
   return own === undefined ? undefined : String(own);
 }
 
-/** Whatever had the host's address gets the new one. Other addresses, such as a virtual one or loopback, stay. */
+/**
+ * Replaces the host's old address with the new one wherever it occurs. Other addresses, such as a virtual one or
+ * loopback, stay.
+ */
 export function movedTo(tables: Tables, address: string | undefined): Tables {
   const old = addressIn(tables);
   if (address === undefined || old === undefined || old === address) return tables;
@@ -44,18 +47,23 @@ export function movedTo(tables: Tables, address: string | undefined): Tables {
       ...(names !== null && { tls_names: names.replaceAll(/[^\s,]+/g, (name) => (name === old ? address : name)) }),
     };
   };
-  // An application of this host may depend on loopback.
+  // A connector on loopback stays there, because a local application may depend on it.
   const isKept = (name: string): boolean => name === "connector" && isInner(old);
   return Object.fromEntries(Object.entries(tables).map(([name, table]) => [name, isKept(name) ? table : moved(table)]));
 }
 
-/** Only an IP address can be told. */
+/**
+ * Whether this host certainly does not have the address. That can be determined only for an IP address, not for a name.
+ */
 function isElsewhere(address: string): boolean {
   const own = Object.values(networkInterfaces()).flatMap((each) => each ?? []);
   return isIP(address) !== 0 && !isInner(address) && !own.some((each) => each.address === address);
 }
 
-/** Behind NAT the others know a host by an address that it does not have. Its agent then listens on another. */
+/**
+ * Returns the address on which the agent listens. Behind NAT it differs from the address by which the other hosts know
+ * this one.
+ */
 function listensAt({ tables }: ConfigValues): string | undefined {
   const peer = tables["peer"]?.["host"];
   return peer === undefined ? addressIn(tables) : isWildcard(String(peer)) ? undefined : String(peer);
@@ -71,7 +79,7 @@ export async function answers(endpoint: Endpoint): Promise<boolean> {
     .finally(() => socket.on("error", () => {}).destroy());
 }
 
-/** Clients and replicas would be sent to an address at which nothing answers. */
+/** Throws if nothing would listen at the new address, to which clients and replicas would be sent. */
 export function mustBeReachable(
   configured: ConfigValues | null,
   values: ConfigValues,
@@ -95,7 +103,7 @@ export function mustBeReachable(
   ]);
 }
 
-/** For a host whose address has changed under it. */
+/** Asks for the new address if the host no longer has the configured one. */
 export function addressTasks(values: ConfigValues): Task[] {
   const address = values.tables["server"] && listensAt(values);
   if (address === undefined || !isElsewhere(address)) return [];
@@ -103,7 +111,10 @@ export function addressTasks(values: ConfigValues): Task[] {
   return [{ why, lines: ["rex agent setup --address ADDRESS --apply"] }];
 }
 
-/** Returns when the coordinator names the configured address, and the agent and a running server answer there. */
+/**
+ * Waits until the coordinator knows the configured address, and the agent and a running server accept connections
+ * there.
+ */
 export async function untilAddressKnown(host: Host, values: ConfigValues, found: FoundServer | null): Promise<void> {
   if (!found || !host.hasSystemd || host.patienceMs === 0) return;
   const config = readConfig(agentFile(host));
@@ -114,7 +125,7 @@ export async function untilAddressKnown(host: Host, values: ConfigValues, found:
     const { server, agent } = view?.members.find(({ member }) => member === config.host) ?? {};
     if (!view) return "the coordinator does not answer";
     if (!server || !agent || server.host !== address) return `the coordinator does not know the address ${address} yet`;
-    // From behind NAT a host may not reach its own outer address.
+    // Behind NAT a host may be unable to reach its own public address.
     if (listensAt(values) !== address) return "";
     for (const each of found.facts.role === "down" ? [agent] : [agent, server])
       if (!(await answers(each))) return `nothing answers at ${hostAndPort(each.host, each.port)}`;

@@ -1,4 +1,7 @@
-/** What `rex agent remove` deletes of the agent's own files, and what `--purge` asks first. Spec: FOUND-12 */
+/**
+ * Decides which of the agent's own files `rex agent remove` deletes, and whether `--purge` is safe for the other
+ * members. Spec: FOUND-12
+ */
 import { existsSync, readdirSync, rmdirSync, rmSync } from "node:fs";
 import { join } from "node:path";
 import type { MemberDurable } from "#shared/core/member/state.ts";
@@ -12,9 +15,15 @@ import { answers } from "./new-address.ts";
 import { deleteFile, SetupError, type Change } from "../../os/file-changes.ts";
 import { CONNECTOR_SOCKET } from "../../process/connector-sockets.ts";
 
-/** With these the host could still speak to its peers, or for its connector. With the last, a later agent would write old settings again. */
+/**
+ * These are deleted even without `--purge`. The first three would let the host still authenticate to its peers, or as
+ * its connector. From the last, a later agent would write outdated settings again.
+ */
 const KEYS = ["peers.json", "secrets.json", "connector.pem", "server-config.json"];
-/** All else may be the operator's, or the only copy of something: what rebuilds have saved, WAL that was not archived, a server's log. */
+/**
+ * The files that a purge deletes. Anything else may be the operator's, or the only copy of something: data that
+ * rebuilds have saved, WAL that was not archived, or a server's log.
+ */
 const AGENTS_OWN = new Set([
   ...KEYS,
   ...["state", "lease", "coordinators", "server-options", ...JOB_KINDS].map((name) => `${name}.json`),
@@ -30,7 +39,7 @@ const AGENTS_OWN = new Set([
   "inherited-slots",
 ]);
 
-/** Also what a crash has left of a write. */
+/** Also matches the temporary files that a crash during a write leaves behind. */
 function isOwn(name: string): boolean {
   const whole = name.replace(/\.(?:new|interrex)$/, "");
   return AGENTS_OWN.has(whole) || CONNECTOR_SOCKET.test(whole) || /^reserve\.\d+$/.test(whole);
@@ -53,7 +62,7 @@ export function deleteState(stateDirectory: string): Change[] {
   return [{ what: `delete the agent's state in ${stateDirectory}`, details: [], apply }];
 }
 
-/** What a purge leaves there. */
+/** Lists what a purge leaves in the state directory. */
 export function keptIn(stateDirectory: string): string[] {
   if (!existsSync(stateDirectory)) return [];
   return readdirSync(stateDirectory, { withFileTypes: true })
@@ -66,13 +75,13 @@ export function removeIfEmpty(directory: string): void {
   try {
     rmdirSync(directory);
   } catch {
-    // It holds something, or is no directory.
+    // It is not empty, or is not a directory.
   }
 }
 
 /**
- * Throws a SetupError if the other members still depend on this one, or may. Returns whether this is known to be the last agent of a
- * member. A host that the coordinator no longer knows is free to go.
+ * Throws a SetupError if the other members still depend on this one, or might. Returns true only if this is known to be
+ * the last member with an agent. A host that the coordinator no longer knows may always leave.
  */
 export async function mayLeave(
   host: Host,
@@ -111,7 +120,7 @@ async function queryCoordinator(host: Host): Promise<Omit<CoordinatorAnswer, "ch
   try {
     return await askCoordinator(readConfig(agentFile(host)));
   } catch (error) {
-    // An interrupted removal has deleted the token.
+    // An interrupted removal may have deleted the token already.
     if (error instanceof ConfigError) return { view: null, isUnknownHost: false };
     throw error;
   }

@@ -1,4 +1,7 @@
-/** `rex agent rehearse-upgrade`: says whether a major upgrade of this host's server would succeed, while that serves. */
+/**
+ * `rex agent rehearse-upgrade`: reports whether a major upgrade of this host's server would succeed, while the server
+ * keeps running.
+ */
 import { existsSync } from "node:fs";
 import { join, resolve } from "node:path";
 import { rehearse, type Rehearsed } from "./postgres/rehearsal.ts";
@@ -13,10 +16,10 @@ import { taskLines } from "./tasks.ts";
 
 const ENDING = ["SIGINT", "SIGTERM", "SIGHUP"] as const;
 
-/** `to`: a major version, or the directory of its programs. */
+/** `to` is a major version, or the directory of that version's programs. */
 export type RehearsalOptions = Pick<SetupOptions, "cluster" | "dataDirectory"> & { to: string };
 
-/** Exit statuses: 0 the upgrade has succeeded on the copy; 1 it has failed, or could not be tried. */
+/** The exit status is 0 if the upgrade succeeded on the copy, and 1 if it failed or could not be tried. */
 export async function rehearseUpgrade(host: Host, words: RehearsalOptions, json: boolean): Promise<number> {
   const ending = new AbortController();
   const end = (): void => ending.abort();

@@ -1,4 +1,7 @@
-/** `rex agent remove`: the server continues, and is controlled by its package and its administrators again. */
+/**
+ * `rex agent remove`: removes the agent. The server keeps running, and is controlled by its package and its
+ * administrators again.
+ */
 import { existsSync } from "node:fs";
 import { join } from "node:path";
 import type { MemberDurable } from "#shared/core/member/state.ts";
@@ -24,8 +27,8 @@ import type { Task } from "./tasks.ts";
 import * as units from "./units.ts";
 
 /**
- * Looks at the host and changes nothing. Throws a SetupError if another member would take over from this server.
- * Spec: FOUND-9
+ * Inspects the host and plans the removal. Changes nothing. Throws a SetupError if another member would take over from
+ * this server. Spec: FOUND-9
  */
 export async function planRemoval(host: Host, { isPurged = false, isForced = false }): Promise<Plan> {
   const configured = readConfigured(host);
@@ -33,7 +36,7 @@ export async function planRemoval(host: Host, { isPurged = false, isForced = fal
     return { found: [`No agent is set up on this host: there is no ${agentFile(host)}.`], changes: [], tasks: [] };
   const stateDirectory = String(configured.top["state_directory"]);
   const state = readState(configured);
-  // An agent that has only watched has nothing to give back.
+  // An agent that has only watched has not changed the server, so there is nothing to restore.
   const found = isWatching(configured) ? null : await findServer(host, configured);
   mustNotReign(configured, state, found);
   const isPrimary = found?.facts.role === "primary";
@@ -83,7 +86,10 @@ async function findServer(host: Host, configured: ConfigValues): Promise<FoundSe
   return { server: { ...server, starter }, facts: await softwareOf(server).facts(host, server) };
 }
 
-/** Without its agent a primary is succeeded within seconds, and its guardian kills it; not in MAINTENANCE. */
+/**
+ * Throws on a primary, except under the policy MAINTENANCE. Without its agent, another member takes over within seconds
+ * and the guardian kills this server.
+ */
 function mustNotReign({ top }: ConfigValues, state: MemberDurable | null, found: FoundServer | null): void {
   if (!state?.founded || found?.facts.role !== "primary" || state.policy === "maintenance") return;
   throw new SetupError([
@@ -150,7 +156,7 @@ function tasksAfter(
 ): Task[] {
   const software = found && softwareOf(found.server);
   const all = (found && software?.tasksAfter(found, leaving.isFounded, leaving.isLast)) ?? [];
-  // Advice is for a server that nobody manages.
+  // Advice applies only to a server that no other manager takes back.
   const tasks = all.filter(({ isAdvice }) => !(leaving.hasManager && isAdvice === true));
   if (
     found &&

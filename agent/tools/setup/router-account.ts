@@ -1,4 +1,7 @@
-/** A connector parses what strangers send, so it runs under an account without any rights. So does a router's agent. */
+/**
+ * Sets up an unprivileged account for the connector, because it parses untrusted input. A router's agent runs under
+ * that account too.
+ */
 import { existsSync, lstatSync, realpathSync, statSync } from "node:fs";
 import { dirname, resolve } from "node:path";
 import { CONNECTOR_PATHS } from "../../config/config.ts";
@@ -11,11 +14,11 @@ import type { Task } from "./tasks.ts";
 import { CONNECTOR_ACCOUNT as ACCOUNT } from "../../os/account.ts";
 
 const FIRST_OPEN_PORT = 1_024;
-/** Where systemd makes a unit's state directory. */
+/** systemd creates a unit's StateDirectory below this directory. */
 const STATES = "/var/lib/";
 
 export interface RouterAccount {
-  /** For the unit's `[Service]`; null if the agent must remain root. */
+  /** The lines for the unit's `[Service]` section, or null if the agent must keep running as root. */
   lines: string[] | null;
   changes: Change[];
   tasks: Task[];
@@ -27,11 +30,11 @@ export async function routerAccount(host: Host, values: ConfigValues): Promise<R
   const entry = (await host.run("getent", ["passwd", ACCOUNT])).stdout.split(":");
   const ids = entry.length > 3 ? { uid: Number(entry[2]), gid: Number(entry[3]) } : null;
   const changes = ids ? [] : [createAccount(host)];
-  // On a member only the connector takes the account.
+  // On a member only the connector runs under the account. The agent remains root.
   if (tables["server"] !== undefined) return { lines: null, changes, tasks: [] };
   const named = [top["token_file"], top["ca_file"], ...CONNECTOR_PATHS.map((key) => tables["connector"]?.[key])];
   const files = named.filter((path) => typeof path === "string").map((path) => resolve(host.configuration, path));
-  // The agent's own files are given to it at each start, whoever has written them last.
+  // The unit chowns the agent's own files at each start, so it does not matter who wrote them last.
   const isOwn = (path: string): boolean =>
     dirname(path) === host.configuration && !lstatSync(path, { throwIfNoEntry: false })?.isSymbolicLink();
   const all = [agentFile(host), ...files];
@@ -87,7 +90,10 @@ function createAccount(host: Host): Change {
   return { what: `create the system account ${ACCOUNT}, under which the connector runs`, details: [], apply };
 }
 
-/** By the modes of the file and its directories. The unit has a /tmp of its own. */
+/**
+ * Whether the account can read `path`, judged by the modes of the file and its directories. Nothing in /tmp counts,
+ * because the unit has a private /tmp.
+ */
 function isReadable(path: string, ids: { uid: number; gid: number } | null): boolean {
   const may = (each: string, right: number): boolean => {
     const { mode, uid, gid } = statSync(each);

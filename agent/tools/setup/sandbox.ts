@@ -1,6 +1,9 @@
-/** What the units of the coordinator and of a router forbid their processes. */
+/** The systemd sandboxing options for the units of the coordinator and of a router. */
 
-/** V8 needs memory that is writable and executable. The host's addresses are read over netlink. */
+/**
+ * MemoryDenyWriteExecute is absent, because V8 needs memory that is writable and executable. AF_NETLINK is needed to
+ * read the host's addresses.
+ */
 export const SANDBOX = [
   "ProtectHome=read-only",
   "PrivateDevices=yes",

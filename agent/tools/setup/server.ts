@@ -1,4 +1,7 @@
-/** A database server of this host, and what setup asks of each software. */
+/**
+ * The types that describe this host's database server, the interface that each engine implements for setup, and setup's
+ * options.
+ */
 import type { Endpoint } from "#shared/domain/messages.ts";
 import type { Legacy } from "#shared/domain/successor.ts";
 import type { HostView } from "#shared/protocol/hosts.ts";
@@ -14,7 +17,7 @@ import type { EngineCheck } from "../../engine/requirements.ts";
 
 export interface LocalServer {
   engine: EngineName;
-  /** `15/main`, or the data directory if no package has a name for it. */
+  /** A Debian cluster name such as `15/main`, or the data directory if no package names the server. */
   name: string;
   dataDirectory: string;
   /** The running server's main process; null when it is down. */
@@ -26,34 +29,37 @@ export interface LocalServer {
   logFile: string | null;
 }
 
-/** What a server says of itself or, while it is down, what its files say. */
+/** What setup knows about a server: from querying it or, while it is down, from its files. */
 export interface ServerFacts {
   port: number;
   socketDirectory: string;
   /** MariaDB and MySQL: the name of the socket, unless it is the usual one. */
   socketName?: string;
-  /** Null where the server finds it by itself. */
+  /** Null if the server finds its configuration file by itself. */
   configFile: string | null;
   /** The account that owns the data directory. */
   account: Account;
   role: "primary" | "replica" | "down";
-  /** Whom a replica streams from. */
+  /** The server from which this replica streams. */
   upstream: { host: string; port: number } | null;
   /** The replication streams of its replicas. */
   replicas: Stream[];
-  /** With which account replicas log in to their primary, and how that is known; null if nothing shows it. */
+  /** The account with which replicas log in to their primary, and how that was inferred. Null if it is unknown. */
   replicationUser: { name: string; from: string } | null;
   /** The file with that account's password; null if none is found. */
   passwordFile: string | null;
-  /** On which addresses it listens, as its configuration says. */
+  /** The addresses on which the server listens, as written in its configuration. */
   listenAddresses: string;
-  /** PostgreSQL's rules for logins, with the roles that may replicate from other hosts; null where they are unknown. */
+  /**
+   * PostgreSQL's `pg_hba.conf`: its path, the roles that may replicate from other hosts, and whether that needs a
+   * password. Null if unknown.
+   */
   rules: { file: string; roles: string[]; askPassword: boolean } | null;
-  /** Why it cannot be taken over as it is, with the lines that change that. */
+  /** Why the server cannot be taken over as it is, with the commands or options that fix it. */
   unfit: Task[];
-  /** Why a running server could not be asked; null if it was asked, or is down. */
+  /** Why a running server could not be queried. Null if the query succeeded, or the server is down. */
   trouble: string | null;
-  /** The trouble is that it did not answer in time. */
+  /** Whether that error is a timeout. */
   hasTimedOut?: boolean;
 }
 
@@ -61,13 +67,13 @@ export interface Account {
   name: string;
   uid: number;
   gid: number;
-  /** Null if it has none. */
+  /** Null if the account has no home directory. */
   home: string | null;
 }
 
 export interface Stream {
   role: string;
-  /** Null over a Unix socket. */
+  /** Null if the replica is connected over a Unix socket. */
   address: string | null;
   port: number;
 }
@@ -77,76 +83,102 @@ export interface FoundServer {
   facts: ServerFacts;
 }
 
-/** What differs between the engines. Nothing here changes anything, but for the changes that are returned. */
+/**
+ * The parts of setup that differ between the engines. The methods only inspect the host and return planned changes,
+ * except for `holdLog`.
+ */
 export interface Software {
-  /** As people call it. */
+  /** The product name for messages, such as "PostgreSQL". */
   title: string;
-  /** Ends the server in good order. */
+  /** The signal that shuts the server down cleanly. */
   stopSignal: "INT" | "TERM";
-  /** Whether SIGHUP has it read its configuration again. */
+  /** Whether SIGHUP makes the server reload its configuration. */
   canReload: boolean;
-  /** The servers that a package or a unit of this host knows. */
+  /** Lists the servers that a package or a systemd unit of this host defines. */
   packaged: (host: Host) => Promise<LocalServer[]>;
   /** The main process of the server of a data directory; null when it is down. */
   mainProcess: (dataDirectory: string) => number | null;
-  /** A server that is down and belongs to no package, or a place for one; null if there is none. */
+  /**
+   * Describes a stopped server that belongs to no package, or an empty directory for a new one. Returns null if the
+   * directory is neither.
+   */
   at: (host: Host, dataDirectory: string) => LocalServer | null;
   facts: (host: Host, server: LocalServer) => Promise<ServerFacts>;
-  /** The keys of `[server]` that only this software needs, or for which it has a value of its own. */
+  /** Returns the keys of `[server]` that only this engine needs, or for which it has its own value. */
   values: (found: FoundServer) => Table;
-  /** Throws a SetupError that names what a person must change first. `checks`: what the agent's own checks found. */
+  /**
+   * Throws a SetupError that lists what the operator must change first. `checks` are the results of the agent's own
+   * checks.
+   */
   mustBeFit: (host: Host, found: FoundServer, checks: readonly EngineCheck[]) => void;
-  /** Throws a SetupError if somebody else manages the server: what would be done can be shown all the same. */
+  /**
+   * Throws a SetupError if another manager controls the server. It is called only before changes are applied, so that
+   * the plan can still be shown.
+   */
   mustBeAlone?: (found: FoundServer, checks: readonly EngineCheck[]) => void;
-  /** What is still missing before every host can be a replica of every other. `table`: the section `[server]`. */
+  /**
+   * Lists what is still missing before every host can be a replica of every other. `table` is the `[server]` section.
+   */
   tasks: (found: FoundServer, table: Table, checks: readonly EngineCheck[]) => Task[];
-  /** The settings that Interrex changes, as they are before it does; null if it has changed them already. */
+  /** Returns the original values of the settings that Interrex changes, or null if it has changed them already. */
   settingsBefore: (host: Host, dataDirectory: string) => Before["settings"] | null;
-  /** What the dataservice needs in the server before it can be bootstrapped. */
+  /** Plans what the dataservice needs inside the server before it can be bootstrapped. */
   prepare: (found: FoundServer, checks: readonly EngineCheck[]) => Change[];
-  /** How a person starts the server in MAINTENANCE. */
+  /** Returns the command with which the operator starts the server in MAINTENANCE. */
   startCommand: (host: Host, found: FoundServer) => string;
-  /** Has the server start read-only, whoever starts it, where the agent does not see to that. */
+  /** Makes the server start read-only whoever starts it, if the agent does not already ensure that. */
   startReadOnly: (host: Host, found: FoundServer) => Change[];
-  /** Takes everything of Interrex's out of the server. */
+  /** Plans to remove all of Interrex's settings and objects from the server. */
   giveBack: (host: Host, found: FoundServer, from: Leaving) => Promise<Change[]>;
-  /** Makes a server where the software is installed without one; null if it cannot. */
+  /** Plans to create a server if the software is installed without one. Returns null if that is not possible. */
   create: (host: Host) => Change | null;
-  /** Whether nobody has stored anything in the server, and nobody is connected. */
+  /** Whether the server holds no user data and has no client sessions. */
   isUnused: (host: Host, found: FoundServer) => Promise<boolean>;
-  /** What the server needs without its former manager. Throws a SetupError if a person must decide first. */
+  /**
+   * Plans what the server needs to run without its former manager. Throws a SetupError if the operator must decide
+   * something first.
+   */
   inherit?: (host: Host, found: FoundServer, view: HostView) => Promise<Inheritance>;
-  /** The part of that for a manager that was stopped before setup: its slots, and whether it would promote this server. */
+  /**
+   * The part of `inherit` that also applies if the manager was stopped before setup: its slots, and whether it would
+   * have promoted this server.
+   */
   inheritRole?: (host: Host, found: FoundServer, view: HostView) => Promise<Omit<Inheritance, "passwordFile">>;
-  /** Settings, rules and the login, so that any member can replicate from any other. */
+  /** Plans the settings, access rules and replication account with which any member can replicate from any other. */
   arrange: (host: Host, found: FoundServer, wanted: Arrangement) => Promise<Arranged>;
-  /** What becomes of the primary's configuration on this host, which is about to be copied. */
+  /** Plans how this host, which is about to become a copy of the primary, adopts the primary's configuration. */
   adopt: (host: Host, found: FoundServer, adopting: Adopting) => Promise<Adoption>;
-  /** The password with which replicas log in to `server`: of `given`, the coordinator's, or else from this host's file. */
+  /**
+   * Returns the password with which replicas log in to `server`. It is derived from the coordinator's password `given`,
+   * or else read from this host's password file.
+   */
   passwordFor: (found: FoundServer, login: { user: string; given: string | null; server: Endpoint }) => string;
-  /** Lets the login of `arrange` in from these networks. */
+  /** Admits the replication account that `arrange` creates from the networks in `allow`. */
   admit: (host: Host, found: FoundServer, allow: string[] | undefined) => Change[];
-  /** Leaves the Unix socket to administrators, as the lease firewall needs it: if that shuts nobody out, or `isWanted`. */
+  /**
+   * Restricts the Unix socket to administrators, as the lease firewall requires, if that locks nobody out or if
+   * `isWanted` is set.
+   */
   closeSocket: (host: Host, found: FoundServer, isWanted: boolean) => Promise<Change[]>;
-  /** Has the primary keep its log for a copy. Returns what undoes that. */
+  /** Makes the primary retain its log for a copy. Returns a function that releases the log. */
   holdLog: (config: AgentConfig, primary: Endpoint) => Promise<() => Promise<void>>;
-  /** What is left to a person after the removal. */
+  /** Lists what the operator must do after the removal. */
   tasksAfter: (found: FoundServer, isFounded: boolean, isLast: boolean) => Task[];
 }
 
 export interface Leaving {
   member: string;
   before: Before | null;
-  /** Whether its agent has changed anything in the server. */
+  /** Whether the dataservice was bootstrapped. Before that, the agent changes nothing in the server. */
   isFounded: boolean;
-  /** The dataservice ends with this host. */
+  /** Whether this is the last member with an agent. */
   isLast: boolean;
 }
 
 export interface Inheritance {
   changes: Change[];
   tasks: Task[];
-  /** The file for passwords from now on. */
+  /** The password file to use from now on. */
   passwordFile: string | null;
 }
 
@@ -154,9 +186,9 @@ export interface Arrangement {
   member: string;
   streamTag?: string | undefined;
   isPrimary: boolean;
-  /** Its data is about to be replaced by a copy of the primary. */
+  /** Whether this server's data is about to be replaced by a copy of the primary. */
   isCopied: boolean;
-  /** Null if replicas log in with an account of the operator's. */
+  /** Null if replicas log in with the operator's own account. */
   login: { name: string; password: string } | null;
   allow: string[] | undefined;
 }
@@ -164,35 +196,35 @@ export interface Arrangement {
 export interface Arranged {
   changes: Change[];
   tasks: Task[];
-  /** What `mustBeAlone` is to judge, before the agent's own checks can run. */
+  /** The checks for `assertNoOtherManager`, because the agent's own checks cannot run yet. */
   checks?: EngineCheck[];
-  /** What the agent's configuration then says. */
+  /** The options that then go into the agent's configuration. */
   words: Pick<SetupOptions, "rebuild" | "replicationUser" | "passwordFile">;
 }
 
-/** What an operator typed after `rex agent setup`. */
+/** The options of `rex agent setup`: those from the command line, and some that setup derives itself. */
 export interface SetupOptions {
   dataservice?: string | undefined;
   host?: string | undefined;
   coordinator?: string | undefined;
   tokenFile?: string | undefined;
-  /** Where the join line is: `-` for standard input. */
+  /** The source of the join line: a file, the line itself, or `-` for standard input. */
   join?: string | undefined;
-  /** Null: the coordinator needs none any more. */
+  /** Null means that no CA file is needed for the coordinator any more. */
   caFile?: string | null | undefined;
   replicationUser?: string | undefined;
   passwordFile?: string | undefined;
   /** The networks from which replicas may log in. */
   allow?: string[] | undefined;
   hasFirewall?: boolean;
-  /** The settings that a host which joins does not take from the primary, or `all`. */
+  /** The settings that a joining host does not adopt from the primary, or `all`. */
   ownSettings?: string[] | undefined;
-  /** What the host had that this one replaces. */
+  /** The settings of the host that this one replaces. */
   legacy?: Legacy | undefined;
   streamTag?: string | undefined;
-  /** The agent is restarted although none of its files has changed. */
+  /** Restart the agent even though none of its files has changed. */
   isAgentOutdated?: boolean;
-  /** `15/main` */
+  /** A Debian cluster name, such as `15/main`. */
   cluster?: string | undefined;
   dataDirectory?: string | undefined;
   /** This host has no server of the dataservice, only a connector. */
@@ -201,23 +233,23 @@ export interface SetupOptions {
   rebuild?: string | undefined;
   connectorPort?: number | undefined;
   readOnlyPort?: number | undefined;
-  /** The file with the applications' passwords; true without one. */
+  /** The file with the applications' passwords, or true to keep sessions without such a file. */
   keepSessions?: string | true | undefined;
   clientTls?: string | undefined;
-  /** With `tlsKey`; or `none`, for the dataservice's CA. */
+  /** A certificate file, given together with `tlsKey`, or `none` for a certificate from the dataservice's CA. */
   tlsCert?: string | undefined;
   tlsKey?: string | undefined;
-  /** With commas between, or `none`. */
+  /** A comma-separated list, or `none`. */
   tlsNames?: string | undefined;
-  /** The software of the dataservice's servers, where the host does not show it. */
+  /** The engine of the dataservice's servers, if it cannot be detected on this host. */
   engine?: EngineName | undefined;
   monitoringPort?: number | undefined;
   peerPort?: number | undefined;
-  /** The account with which an agent that only watches logs in. */
+  /** The account with which a watch-only agent logs in. */
   watchUser?: string | undefined;
-  /** The agent has only watched, and is to manage its server. */
+  /** The agent has only watched so far, and is now to manage its server. */
   isTakenOver?: boolean;
-  /** The storage for backups that all members mount. */
+  /** The shared directory for backups, which all members mount. */
   backups?: string | undefined;
   /** Further keys of `[server]`, which override those of the file. */
   serverKeys?: Table | undefined;

@@ -1,4 +1,7 @@
-/** `rex agent service start | stop | reload`: what the server's service unit runs once the agent is in charge. */
+/**
+ * `rex agent service start | stop | reload`: the commands that the server's systemd unit runs once the agent is in
+ * charge.
+ */
 import type { HostOrder } from "#shared/domain/messages.ts";
 import { Deadline } from "../../os/deadline.ts";
 import { DiskProgress } from "../../os/disks.ts";
@@ -36,7 +39,7 @@ interface Service {
   switchMs: number;
 }
 
-/** Throws a SetupError that says what to type instead. `switchMs`: how long a stop waits for a switch. */
+/** Throws a SetupError that says which command to run instead. `switchMs` is how long a stop waits for a switch. */
 export async function serve(host: Host, verb: ServiceVerb, switchMs = PATIENCE_MS.switch): Promise<void> {
   const configured = readConfigured(host);
   const [engine, directory] = [engineIn(configured), configured?.tables["server"]?.["data_directory"]];
@@ -54,7 +57,9 @@ export async function serve(host: Host, verb: ServiceVerb, switchMs = PATIENCE_M
   });
 }
 
-/** The server is stopped whatever the agent or the coordinator does. Spec: SERVICE-1 */
+/**
+ * Asks the agent for a switch first, but stops the server whatever the agent or the coordinator does. Spec: SERVICE-1
+ */
 async function stop(service: Service): Promise<void> {
   const { host, files, software, dataDirectory, hasAgent, hasProcess } = service;
   try {
@@ -75,16 +80,17 @@ async function stop(service: Service): Promise<void> {
     return !hasProcess();
   });
   if (!hasEnded) throw new SetupError([`${software.title} does not end: its error log may say why`]);
-  // In a shutdown the agent is stopped next. The others should hear of the orderly end before.
+  // In a shutdown the agent is stopped next. Give it time to report the server's clean stop first.
   await pause(PATIENCE_MS.report);
 }
 
-/** Spec: SERVICE-3 */
+/** Has the agent start the server, and waits until it answers. Spec: SERVICE-3 */
 async function start({ host, member, files, software, dataDirectory, hasProcess }: Service): Promise<void> {
   const { stdout } = await host.run("systemctl", ["is-system-running"]);
   const isBoot = ["initializing", "starting"].includes(stdout.trim());
   const isStarted = () => files.isAnswered("start");
-  // After a crash the policy decides: the end of a dead primary's log may still be needed.
+  // After a crash the policy decides whether the server starts, because the end of a dead primary's log may still be
+  // needed.
   if (isBoot && !files.wasStopped) return files.withdraw();
   files.give("start");
   try {
@@ -103,7 +109,8 @@ async function start({ host, member, files, software, dataDirectory, hasProcess 
       if (!isBoot && recovery.hasAdvanced()) patience.beginAgain();
       return isOver() || patience.isOver;
     });
-    // A unit that has failed would not hand the primary over when it is stopped.
+    // At boot this succeeds even if the server has not started, because a failed unit would not hand the primary over
+    // when it is stopped.
     if (isStarted() || isBoot) return;
   } finally {
     files.withdraw();
@@ -120,7 +127,7 @@ function reload({ software, dataDirectory }: Service): void {
   signal(main, "SIGHUP");
 }
 
-/** False if the time has run out. */
+/** Waits until `isDone`, and prints what it is waiting for. Returns undefined on a timeout. */
 async function awaitAloud(host: Host, what: string, ms: number, isSo: () => boolean): Promise<true | undefined> {
   let next = new Deadline(1_000);
   return until<true>({ everyMs: LOOK_EVERY_MS, deadline: new Deadline(ms) }, () => {

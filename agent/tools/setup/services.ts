@@ -1,4 +1,4 @@
-/** The units that start the agent with the host, and stop the server when the host shuts down. */
+/** Plans the systemd units that start the agent at boot, and stop the server when the host shuts down. */
 import { statSync } from "node:fs";
 import { join } from "node:path";
 import { backupTimerChanges } from "./backup-timer.ts";
@@ -59,14 +59,15 @@ export async function services(
 interface Agent {
   stateDirectory: string;
   isChanged: boolean;
-  /** systemd cannot open a port that the connector has. */
+  /** The connector must be stopped, because systemd cannot bind a port that the connector holds. */
   endsConnector: boolean;
-  /** What its restart means for clients. */
+  /** Describes how the agent's restart affects clients. */
   effect: string;
 }
 
 async function effectOfRestart({ top, tables }: ConfigValues, endsConnector = false): Promise<string> {
-  // Before 0.5.0 the connector was a part of the agent.
+  // Before 0.5.0 the connector ran inside the agent. If there is no separate connector process, a restart cuts its
+  // sessions.
   const isRunning = (await runningConnectors(String(top["state_directory"]))).length > 0;
   const isCut = tables["connector"] === undefined ? isRunning : endsConnector || !isRunning;
   const sessions = `sessions through this host's connector ${isCut ? "are cut" : "continue"}`;
@@ -76,7 +77,7 @@ async function effectOfRestart({ top, tables }: ConfigValues, endsConnector = fa
 
 const MAINTENANCE = "rex set policy maintenance";
 const POLL_EVERY_MS = 50;
-/** A file that changed this shortly after the agent's start counts as changed before it. */
+/** A file that changed within this time after the agent's start counts as having changed before it. */
 const SAME_MOMENT_MS = 1_000;
 
 /** Whether the agent was started before its files or libraries were changed, by an operator, an upgrade or an interrupted setup. */
@@ -87,12 +88,15 @@ function isOlder(host: Host, stateDirectory: string): boolean {
   if (isLoaded === false || runsReplacedCode(pid)) return true;
   const files = [join(host.units, units.AGENT_UNIT), ...(isLoaded ? [] : [agentFile(host), tokenFile(host)])];
   const changedMs = Math.max(...files.map((path) => statSync(path, { throwIfNoEntry: false })?.mtimeMs ?? 0));
-  // A package keeps the time at which its files were built.
+  // This uses the ctime, because a package sets the mtime of its files to their build time.
   const installedMs = statSync(host.rex, { throwIfNoEntry: false })?.ctimeMs ?? 0;
   return Math.max(changedMs, installedMs) > startedMs(pid) + SAME_MOMENT_MS;
 }
 
-/** Two units would start two agents, and one would wait for the other's end. */
+/**
+ * Throws if an agent already runs outside Interrex's unit. The unit would start a second agent, which would wait for
+ * the first to exit.
+ */
 async function mustBeOwn(host: Host, stateDirectory: string): Promise<void> {
   const pid = host.hasSystemd ? agentPid(stateDirectory) : null;
   if (pid === null || (await unitIs(host, "is-active", units.AGENT_UNIT)) === "active") return;
@@ -107,7 +111,7 @@ async function mustBeOwn(host: Host, stateDirectory: string): Promise<void> {
   ]);
 }
 
-/** The container's entry point starts the next one. */
+/** This only stops the agent. The container's entry point starts the next one. */
 async function restartInContainer(host: Host, values: ConfigValues, isChanged: boolean): Promise<Change[]> {
   const stateDirectory = String(values.top["state_directory"]);
   const pid = agentPid(stateDirectory);
@@ -164,7 +168,9 @@ async function enabled(
   return changes;
 }
 
-/** systemd calls a service started before the agent has read its configuration. */
+/**
+ * Waits until the agent runs, because systemd reports a service as started before the agent has read its configuration.
+ */
 async function untilUp(host: Host, stateDirectory: string): Promise<void> {
   const patience = { everyMs: POLL_EVERY_MS, deadline: new Deadline(host.patienceMs) };
   if (host.patienceMs > 0 && !(await until(patience, () => agentPid(stateDirectory) !== null))) {
@@ -173,7 +179,10 @@ async function untilUp(host: Host, stateDirectory: string): Promise<void> {
   await untilInEffect(host, stateDirectory);
 }
 
-/** The old connector serves new clients until then. A missing note is no error: the disk may be full. */
+/**
+ * Waits until the agent has recorded that its new configuration is in effect. Until then the old connector serves new
+ * clients. A timeout is not an error, because the disk may be too full for the record.
+ */
 async function untilInEffect({ patienceMs }: Host, stateDirectory: string): Promise<void> {
   const deadline = new Deadline(Math.min(patienceMs, IN_EFFECT_TIMEOUT_MS));
   await until({ everyMs: POLL_EVERY_MS, deadline }, () => isInEffect(stateDirectory, agentPid(stateDirectory)));

@@ -1,4 +1,4 @@
-/** `rex agent setup`: sets up this host's agent for the server that is there, without a session noticing. */
+/** `rex agent setup`: sets up the agent for this host's existing server, without interrupting any session. */
 import { isIncarnationOfCopy } from "#shared/domain/successor.ts";
 import { establishedLinks, findAddresses, ownAddresses, takenPorts, type FoundAddress } from "./address.ts";
 import { tasksOf, tryOut } from "./trial.ts";
@@ -22,7 +22,10 @@ import { isOwnUnit } from "./unit-files.ts";
 import { SetupError, type Change } from "../../os/file-changes.ts";
 import type { Plan } from "./changes.ts";
 
-/** Looks at the host and changes nothing. Throws a SetupError if a person must decide first. Spec: FOUND-9 */
+/**
+ * Inspects the host and plans the setup. Changes nothing. Throws a SetupError if the operator must decide something
+ * first. Spec: FOUND-9
+ */
 export async function planSetup(host: Host, words: SetupOptions): Promise<Plan> {
   const configured = readConfigured(host);
   const found = await findServer(host, words, configured);
@@ -41,7 +44,7 @@ export async function planSetup(host: Host, words: SetupOptions): Promise<Plan> 
     throw new SetupError(["--watch-user is for a member that only watches: leave it out"]);
   const rules = found === null ? [] : await rulesFor(host, found, words);
   if (rules.length > 0) {
-    // An agent judges at its start whether it can have a firewall.
+    // The agent must be restarted afterwards, because it decides only at startup whether it can use the firewall.
     const next = {
       what: "bring the agent up to date",
       plan: () => planSetup(host, { ...words, isAgentOutdated: words.hasFirewall === true }),
@@ -66,7 +69,7 @@ export async function planSetup(host: Host, words: SetupOptions): Promise<Plan> 
   const timer = await inheritTimer(host, words.legacy, values);
   const checks = await tryOut(host, values, token);
   const software = found && softwareOf(found.server);
-  // A copy has what the primary has, and the dataservice runs with that.
+  // Warnings do not stop the setup of a copy: it has the primary's settings, with which the dataservice already runs.
   const isCopy = state !== null && isIncarnationOfCopy(state.incarnation);
   const binding = checks.filter(({ level }) => !isCopy || level !== "warning");
   if (found && !isFounded) software?.mustBeFit(host, found, binding);

@@ -7,14 +7,17 @@ import type { Host } from "./host.ts";
 import { SOCKET_UNIT, socketUnit } from "./units.ts";
 import { type Change, deleteFile, writeFile } from "../../os/file-changes.ts";
 
-/** As systemd writes them; none without `socket_activation`. */
+/** Returns the connector's addresses in systemd's syntax. The list is empty without `socket_activation`. */
 export function socketAddresses({ tables }: ConfigValues): string[] {
   const { socket_activation, host = "127.0.0.1", port, read_only_port } = tables["connector"] ?? {};
   if (socket_activation !== true) return [];
   return [port, read_only_port].filter(Boolean).map((each) => `${isIPv6(String(host)) ? `[${host}]` : host}:${each}`);
 }
 
-/** The running connector keeps its ports. The next agent starts the unit. */
+/**
+ * Stopping the socket unit does not affect the running connector, which keeps its ports. The agent's next start starts
+ * the unit again.
+ */
 export async function socketChanges(host: Host, addresses: string[]): Promise<Change[]> {
   const path = join(host.units, SOCKET_UNIT);
   const files =

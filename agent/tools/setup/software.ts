@@ -1,4 +1,4 @@
-/** Finds the database servers of this host: those that a package knows, and those that run without one. */
+/** Finds the database servers of this host: those that a package defines, and those that run without one. */
 import { readdirSync, readlinkSync } from "node:fs";
 import { basename, dirname, resolve } from "node:path";
 import type { EngineName } from "#shared/domain/position.ts";
@@ -30,8 +30,8 @@ export async function findServers(host: Host): Promise<LocalServer[]> {
 }
 
 /**
- * The server of a data directory: one of `servers`, else one that belongs to no package, or an empty place for one.
- * Null if there is none. `engine`: what a person has said of it.
+ * Finds the server of a data directory: one of `servers`, or else one that belongs to no package, or an empty directory
+ * for a new one. Returns null if there is none. `engine` is the engine that the operator has named.
  */
 export function serverAt(
   host: Host,
@@ -46,20 +46,23 @@ export function serverAt(
 function unknownServerAt(host: Host, dataDirectory: string, engine: EngineName | undefined): LocalServer | null {
   const asked = engine === undefined ? Object.values(ALL) : [ALL[engine]];
   const found = asked.flatMap((software) => software.at(host, dataDirectory) ?? []);
-  // An empty directory is a place for whatever is installed.
+  // An empty directory matches every engine, so prefer the one that is installed.
   const [only = found[0] ?? null, ...more] = found.filter(({ binDirectory }) => binDirectory !== null);
   if (more.length === 0) return only && runningNow(host, only);
   const choices = [only, ...more].map((each) => `--engine ${each?.engine}`).join(" or ");
   throw new SetupError([`${dataDirectory} is empty: name its engine with ${choices}`]);
 }
 
-/** Adds what only the running server shows. */
+/** Adds the process ID and program directory if the server is running. */
 function runningNow(host: Host, server: LocalServer): LocalServer {
   const mainProcess = host.root === "" ? softwareOf(server).mainProcess(server.dataDirectory) : null;
   return mainProcess === null ? server : { ...server, mainProcess, binDirectory: programDirectory(mainProcess) };
 }
 
-/** Finds servers by their processes: the main one works in its data directory, and its parent is no server process. */
+/**
+ * Finds servers by their processes. A main process has the data directory as its working directory, and its parent is
+ * not a server process.
+ */
 function runningServers(): LocalServer[] {
   const pids = readdirSync("/proc").map(Number).filter(Number.isInteger);
   return pids.flatMap((pid) => {
@@ -79,8 +82,8 @@ function runningServers(): LocalServer[] {
 }
 
 /**
- * Adds the service that starts a running server. One whose main process is another program, such as supervisord, starts
- * others too, and must not be masked.
+ * Adds the systemd unit that starts a running server. A unit whose main process is another program, such as
+ * supervisord, is ignored: it starts other services too, and must not be masked.
  */
 async function withStarter(host: Host, server: LocalServer): Promise<LocalServer> {
   const { mainProcess } = server;
@@ -97,7 +100,7 @@ const PROGRAMS: [EngineName, RegExp][] = [
   ["mysql", /^mysqld\b/],
 ];
 
-/** Which server's program a process runs; null for any other program. */
+/** Returns the engine whose server program a process runs, or null for any other program. */
 function engineOf(pid: number): EngineName | null {
   try {
     const program = basename(readlinkSync(`/proc/${pid}/exe`));
@@ -107,14 +110,14 @@ function engineOf(pid: number): EngineName | null {
   }
 }
 
-/** An upgrade of the package replaces the running program's file, but in the same directory. */
+/** A package upgrade replaces the running program's file, but the directory stays valid. */
 function programDirectory(pid: number): string {
   return dirname(readlinkSync(`/proc/${pid}/exe`));
 }
 
 /**
- * The server that was named, else the one that this host's agent already has, else the only one that runs, or the only
- * one. Null for a host that gets only a connector.
+ * Chooses, in this order: the server that the operator named, the one that the agent is configured for, the only
+ * running one, or the only one. Returns null for a host that gets only a connector.
  */
 export function chooseServer(
   host: Host,
@@ -132,7 +135,7 @@ export function chooseServer(
     const at = { directory: dataDirectory, engine: words.engine };
     return serverAt(host, servers, at) ?? refuse(servers, dataDirectory);
   }
-  // A server that an upgrade left behind is usually down.
+  // Running servers are preferred, because a server that an upgrade left behind is usually down.
   const running = servers.filter(({ mainProcess }) => mainProcess !== null);
   const [only, ...more] = running.length > 0 ? running : servers;
   if (only && more.length === 0) return only;

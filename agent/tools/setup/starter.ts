@@ -1,4 +1,4 @@
-/** Passes the server's start from its package to the agent, and back. */
+/** Transfers the job of starting the server from its package to the agent, and back. */
 import { statSync } from "node:fs";
 import { join } from "node:path";
 import { systemctl, unitIs } from "./changes.ts";
@@ -14,7 +14,7 @@ import type { Starter } from "./before.ts";
 
 const DEBIANS_UNIT = "postgresql.service";
 
-/** Whatever runs is not affected. */
+/** Plans to make the agent the only one that starts the server. A running server is not affected. */
 export async function takeStart(host: Host, found: FoundServer): Promise<Change[]> {
   const { starter } = found.server;
   if (starter.kind === "nobody") return [];
@@ -29,7 +29,10 @@ export async function takeStart(host: Host, found: FoundServer): Promise<Change[
   return [{ what, details, apply: () => replaceText(host, path, disableStart(before, command)) }];
 }
 
-/** Earlier versions have masked the unit, or disabled the cluster. That is undone once the drop-in is in force. */
+/**
+ * Redirects the server's unit to the agent with a drop-in. Earlier versions masked the unit or disabled the cluster
+ * instead, which is undone once the drop-in is in effect.
+ */
 async function redirectUnit(
   host: Host,
   { server }: FoundServer,
@@ -50,7 +53,7 @@ async function redirectUnit(
     ...(debians ? writeFile({ path: debians, content: wantingDropIn(unit), mode: 0o644 }, `write ${debians}`) : []),
   ];
   const freed = await letStart(host, starter, true);
-  // A unit that is not active is not stopped, by a package or by the host's shutdown.
+  // Inactive units are started, because neither a package nor the host's shutdown stops a unit that is not active.
   const isStopped = new OrderFiles(host.state).order === "stop";
   const idle: string[] = [];
   for (const each of isStopped ? [] : [unit, ...(debians ? [DEBIANS_UNIT] : [])])
@@ -69,7 +72,7 @@ function dropInsOf(host: Host, starter: Exclude<Starter, { kind: "nobody" }>): [
   return starter.kind === "debian" ? [pathOf(starter.unit), pathOf(DEBIANS_UNIT)] : [pathOf(starter.unit)];
 }
 
-/** `wasEnabled`: whether the unit started the server with the host. */
+/** `wasEnabled` says whether the unit originally started the server at boot. */
 export async function giveStartBack(host: Host, starter: Starter, wasEnabled: boolean): Promise<Change[]> {
   if (starter.kind === "nobody") return [];
   const files = dropInsOf(host, starter).flatMap((path) => (path === undefined ? [] : deleteFile(path)));
@@ -114,27 +117,27 @@ async function letStart(host: Host, starter: Starter, wasEnabled: boolean): Prom
 async function replaceText(host: Host, path: string, content: string): Promise<void> {
   const { uid, gid, mode } = statSync(path, { throwIfNoEntry: false }) ?? { uid: 0, gid: 0, mode: 0o644 };
   putFile({ path, content, mode: mode & 0o777, owner: { uid, gid } });
-  // With this systemd works out again which clusters start with the host.
+  // This makes systemd recompute which clusters start at boot.
   if (host.hasSystemd) await systemctl(host, "daemon-reload");
 }
 
-// Without systemd: the `start.conf` of a Debian cluster, in which one word says what may start it. `manual` only stops
-// `postgresql.service`. With `disabled` the tools always refuse: at boot, in an upgrade, and when a person calls
-// `pg_ctlcluster`.
+// Without systemd, setup edits the `start.conf` of a Debian cluster, in which one word says what may start the cluster.
+// `manual` only keeps `postgresql.service` from starting it. With `disabled` Debian's tools always refuse: at boot, in
+// an upgrade, and when the operator calls `pg_ctlcluster`.
 
 export type StartWord = "auto" | "manual" | "disabled";
 
 const WORD = /^[ \t]*(auto|manual|disabled)\b.*$/m;
 const OURS = "# Interrex: ";
 
-/** The word as Debian's tools read it; `auto` if there is none. */
+/** Parses the start mode as Debian's tools do. The default is `auto`. */
 export function startWord(text: string): StartWord {
   return (WORD.exec(text)?.[1] ?? "auto") as StartWord;
 }
 
 /**
- * The text with `disabled`, and above it a note that says what wrote it, and how it is undone. `command` starts the
- * server all the same, for a person in MAINTENANCE.
+ * Returns the text with the mode `disabled`, below a comment that says who wrote it and how to undo it. `command` is
+ * how the operator can still start the server in MAINTENANCE.
  */
 export function disableStart(text: string, command: string): string {
   const before = startWord(text);
@@ -150,7 +153,7 @@ export function disableStart(text: string, command: string): string {
     : `${text}${text === "" || text.endsWith("\n") ? "" : "\n"}${lines}\n`;
 }
 
-/** The text as it was; null if Interrex has changed nothing in it. */
+/** Returns the original text, or null if Interrex has not changed it. */
 export function enableStart(text: string): string | null {
   if (!text.includes(OURS)) return null;
   const before = new RegExp(`^${OURS}.*This was '(auto|manual)'`, "m").exec(text)?.[1] ?? "auto";
@@ -158,6 +161,6 @@ export function enableStart(text: string): string | null {
     .split("\n")
     .filter((line) => !line.startsWith(OURS))
     .join("\n");
-  // If a person has written another word since, that word stays.
+  // If the operator has set another mode since, that mode stays.
   return startWord(others) === "disabled" ? others.replace(WORD, before) : others;
 }

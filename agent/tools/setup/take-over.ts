@@ -1,4 +1,4 @@
-/** `rex agent setup --take-over`: makes a host that has only watched ready for `rex adopt`. Spec: FOUND-14 */
+/** `rex agent setup --take-over`: prepares a watch-only host for `rex adopt`. Spec: FOUND-14 */
 import { LOGIN } from "../../engine/configuration.ts";
 import { readConfigured, readToken } from "./config-files.ts";
 import { endManager } from "./former-manager.ts";
@@ -14,7 +14,7 @@ import { SetupError } from "../../os/file-changes.ts";
 import { taskLines } from "./tasks.ts";
 import type { Plan } from "./changes.ts";
 
-/** Looks at the host, and changes nothing. */
+/** Inspects the host and plans the takeover. Changes nothing. */
 export async function planTakeOver(host: Host, words: SetupOptions): Promise<Plan> {
   const configured = readConfigured(host);
   if (configured === null)
@@ -24,20 +24,21 @@ export async function planTakeOver(host: Host, words: SetupOptions): Promise<Pla
   const { server } = seen;
   const software = softwareOf(server);
   const ending = endManager(host, server);
-  // A manager that has run again since has written its own rules again.
+  // If the manager has run again since an earlier takeover, it has rewritten its own rules, so the takeover is
+  // repeated.
   if (!isWatching(configured) && ending.length === 0) return planSetup(host, words);
   if (seen.facts.role === "down")
     throw new SetupError([`${software.title} ${server.name} is down: have it started, then run this command again`]);
   const view = await askDataservice(host, configured, readToken(host, words));
   const isPrimary = seen.facts.role === "primary";
-  // With two writable servers, the login would be made on both.
+  // With two writable servers, the replication account would be created on both.
   if (isPrimary && view.watched === true && view.primary !== view.host) {
     throw new SetupError([
       `${software.title} ${server.name} accepts writes, and is not the one primary that the dataservice sees. Nothing was changed.`,
       "`rex ls` shows which servers are writable. Make each replica read-only, then run this command again.",
     ]);
   }
-  // A server that does not let setup in is refused below, with what to do.
+  // If setup cannot log in to the server, `arrange` below throws an error that says what to do.
   const inherited = seen.facts.trouble === null ? await software.inherit?.(host, seen, view) : null;
   const found = { server, facts: { ...seen.facts, ...(inherited && { passwordFile: inherited.passwordFile }) } };
   const arranged = await software.arrange(host, found, {
@@ -48,7 +49,7 @@ export async function planTakeOver(host: Host, words: SetupOptions): Promise<Pla
     login: words.replicationUser === undefined ? { name: LOGIN, password: passwordIn(view) } : null,
     allow: words.allow,
   });
-  // Its manager is still needed for the restart that these ask for.
+  // The manager is not stopped yet, because it is still needed for the restart that these tasks ask for.
   if (arranged.tasks.some(({ isAdvice }) => isAdvice !== true)) {
     const unready = new SetupError([
       "this host is not ready, and its agent still only watches:",

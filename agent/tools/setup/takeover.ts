@@ -1,4 +1,4 @@
-/** Decides when the server's start passes to the agent, and what does that. */
+/** Decides when the agent takes over starting the server from its package, and installs the units that trigger this. */
 import { rmSync } from "node:fs";
 import { join } from "node:path";
 import { systemctl, unitIs } from "./changes.ts";
@@ -16,9 +16,8 @@ import type { Starter } from "./before.ts";
 import * as units from "./units.ts";
 
 /**
- * Until the dataservice is bootstrapped, the package starts the server, because no agent does so before that. Once it is
- * founded, a unit of Interrex runs this command again.
- * Spec: FOUND-9
+ * Until the dataservice is bootstrapped the package starts the server, because no agent does so before then. After the
+ * bootstrap, a path unit runs setup again to complete the handover. Spec: FOUND-9
  */
 export async function startOf(
   host: Host,
@@ -34,7 +33,7 @@ export async function startOf(
       what: `take ${path} away: its work is done`,
       details: [],
       apply: async () => {
-        // Its own service runs this command too, and may have been quicker.
+        // The path unit's service also runs setup, and may have removed the unit already.
         const unlessGone = (error: unknown): void => {
           if (readIfExistsForSetup(join(host.units, path)) !== null) throw error;
         };
@@ -46,7 +45,7 @@ export async function startOf(
     return { changes: [...(isFounded ? taken : []), ...(isWaiting ? [waited] : [])], tasks: [] };
   }
   const dataservice = String(values.top["dataservice"]);
-  // A server without data is started when it has some.
+  // A server with an empty data directory is started once it has data.
   const isDown = found.server.mainProcess === null && !isEmptyDirectory(host, found.server.dataDirectory);
   const tasks = isDown ? [startFirst(starter, dataservice)] : [];
   if (!host.hasSystemd) {
@@ -70,12 +69,12 @@ export async function startOf(
 }
 
 /**
- * The path unit only sees a bootstrap while it waits: not before it is enabled, nor while its service runs this command.
- * `wasFounded`: whether the dataservice was bootstrapped when this command looked.
+ * Triggers the handover if the bootstrap happened while setup was running. The path unit misses a bootstrap before it
+ * is enabled, or while its service is running. `wasBootstrapped` is the state when setup made its plan.
  */
 export async function takeOverAfterBootstrap(host: Host, values: ConfigValues, wasFounded: boolean): Promise<void> {
   if (wasFounded || !host.hasSystemd || readIfExistsForSetup(join(host.units, units.TAKEOVER_UNIT)) === null) return;
-  // This also ends a service that is running this command, and starts it again.
+  // If that service is the one running this command, the restart ends it and starts it again.
   if (readState(values)?.founded === true) await systemctl(host, "restart", "--no-block", units.TAKEOVER_UNIT);
 }
 

@@ -1,17 +1,17 @@
-/** What setup leaves to the operator. */
+/** The tasks that setup leaves to the operator. */
 import { SetupError } from "../../os/file-changes.ts";
 
-/** What only a person can do: the reason, and the lines to write or to type. */
+/** Something that only the operator can do: the reason, and the lines to write or to type. */
 export interface Task {
   why: string;
   lines: string[];
-  /** Everything works without it, but better with it. */
+  /** The task is only a recommendation: everything works without it. */
   isAdvice?: boolean;
-  /** The requirement that it is about, so that a later step which meets it can drop the task. */
+  /** The code of the requirement concerned, so that a later step that meets it can drop the task. */
   requirement?: string;
 }
 
-/** The tasks as people read them: each reason, and under it what to write or to type. */
+/** Formats tasks for printing: each reason, and below it the lines to write or to type. */
 export function taskLines(tasks: readonly Task[]): string[] {
   return tasks.flatMap(({ why, lines }) => [`  ${why}${lines.length > 0 ? ":" : ""}`, ...lines.map(indented)]);
 }

@@ -1,4 +1,4 @@
-/** What setup reads from the person who typed it, or from a pipe. */
+/** Reads setup's input from the terminal, or from a pipe. */
 import { createInterface } from "node:readline/promises";
 import { Writable } from "node:stream";
 import { text } from "node:stream/consumers";
@@ -7,7 +7,7 @@ import { SetupError, readIfExistsForSetup } from "../../os/file-changes.ts";
 
 export const hasTerminal = (): boolean => isatty(0) && isatty(2);
 
-/** `source`: `-` for standard input, a file, or the line itself. */
+/** `source` is `-` for standard input, a file name, or the join line itself. */
 export async function readJoinLine(source: string): Promise<string> {
   if (source.includes("rex_join_")) return source;
   if (source !== "-") {
@@ -26,7 +26,7 @@ export async function confirm(): Promise<boolean> {
   return /^\s*y(es)?\s*$/i.test(await ask("\nDo that now? [y/N] ", process.stderr));
 }
 
-/** Empty after Ctrl-C or Ctrl-D. */
+/** Returns an empty string after Ctrl-C or Ctrl-D. */
 async function ask(question: string, output: Writable): Promise<string> {
   const reader = createInterface({ input: process.stdin, output, terminal: true });
   const closed = new Promise<string>((resolve) => reader.once("close", () => resolve("")));

@@ -17,7 +17,10 @@ export function tryOut(host: Host, values: ConfigValues, token: string): Promise
   return withTrialFile(host, values, token, host.check);
 }
 
-/** What the coordinator tells a host that has no configuration yet. Throws a SetupError that says why it does not. */
+/**
+ * Fetches the coordinator's view for a host that has no configuration yet. Throws a SetupError with the reason if that
+ * fails.
+ */
 export async function lookAtDataservice(
   host: Host,
   words: SetupOptions,
@@ -28,7 +31,7 @@ export async function lookAtDataservice(
     coordinator,
     dataservice,
     host: name,
-    // The agent of this host may have exchanged the token.
+    // The state directory is needed because this host's agent may have exchanged the token for a newer one.
     state_directory: host.state,
     ...(words.caFile && { ca_file: ca === null ? words.caFile : "ca.pem" }),
   };
@@ -40,14 +43,14 @@ export async function lookAtDataservice(
   throw new SetupError([`${name} cannot join ${dataservice}. Nothing was changed.`, ...taskLines(tasksOf(checks))]);
 }
 
-/** The same for a host that has one. */
+/** Fetches the coordinator's view for a host that has a configuration. */
 export async function askDataservice(host: Host, configured: ConfigValues, token: string): Promise<HostView> {
   const { view, checks } = await withTrialFile(host, configured, token, (file) => askCoordinator(readConfig(file)));
   if (view !== null) return view;
   throw new SetupError(["the coordinator cannot be asked. Nothing was changed.", ...taskLines(tasksOf(checks))]);
 }
 
-/** `use` gets a configuration file with these values. Its ConfigError becomes a SetupError. */
+/** Calls `use` with a temporary configuration file that holds these values. A ConfigError becomes a SetupError. */
 export async function withTrialFile<T>(
   host: Host,
   values: ConfigValues,

@@ -5,12 +5,14 @@ import { namesSeenIn } from "../../os/files.ts";
 import type { Host } from "./host.ts";
 import { SetupError, on } from "../../os/file-changes.ts";
 
-/** The names of all units. */
 export function unitNames(host: Host): string[] {
   return [...new Set(directories(host).flatMap(namesSeenIn))];
 }
 
-/** A unit as systemd reads it: the administrator's file before the package's, then its drop-ins; empty without a file. */
+/**
+ * Returns a unit as systemd reads it: the administrator's file or else the package's, followed by its drop-ins. Empty
+ * if there is no file.
+ */
 export function unitText(host: Host, unit: string): string {
   const file = unitFile(host, unit);
   const added = join(host.units, `${unit}.d`);
@@ -29,7 +31,7 @@ function unitFile(host: Host, unit: string): string | undefined {
   return paths.find((path) => existsSync(path) && statSync(path).isFile());
 }
 
-/** Whether this is only another name of a unit. */
+/** Whether `unit` is only an alias of another unit. */
 export function isAlias(host: Host, unit: string): boolean {
   const file = unitFile(host, unit);
   return file !== undefined && basename(realpathSync(file)) !== unit;

@@ -1,6 +1,6 @@
-/** How a unit file is spelled. */
+/** Helpers for the syntax of systemd unit files. */
 
-/** Quotes a word of a command line, in which `%` and `$` have a meaning of their own. */
+/** Quotes an argument of a unit's command line, where `%` and `$` are special. */
 export function quoted(word: string): string {
   const plain = word.replaceAll("%", "%%").replaceAll("$", "$$$$");
   return /^[\w./%$:@+-]+$/.test(plain) ? plain : `"${plain.replaceAll(/(["\\])/g, "\\$1")}"`;

@@ -7,9 +7,9 @@ import type { Software } from "./server.ts";
 export { AGENT_UNIT };
 
 export const SOCKET_UNIT = "interrex-agent.socket";
-/** Stops the server in good order when its host shuts down. */
+/** Stops the server cleanly when its host shuts down. */
 export const SHUTDOWN_UNIT = "interrex-shutdown.service";
-/** Passes the server's start to the agent when the dataservice is founded. */
+/** Hands the server's start over to the agent when the dataservice is bootstrapped. */
 export const TAKEOVER_PATH = "interrex-takeover.path";
 export const TAKEOVER_UNIT = "interrex-takeover.service";
 export const BACKUP_UNIT = "interrex-backup.service";
@@ -26,7 +26,7 @@ export interface UnitFacts {
   dataservice: string;
   host: string;
   stateDirectory: string;
-  /** Null without a server. */
+  /** Null on a host without a server. */
   dataDirectory: string | null;
   /** The lines with which a router's agent runs without root. */
   confinement?: string[] | null;
@@ -42,7 +42,8 @@ export function agentUnit(host: Host, facts: UnitFacts, hasSocket = false): stri
     "Wants=network-online.target",
     "After=network-online.target",
     ...(hasSocket ? [`Wants=${SOCKET_UNIT}`, `After=${SOCKET_UNIT}`] : []),
-    // A unit that requires a mount would mount it, and the server's is its manager's.
+    // A watch-only agent does not require the data directory's mount. systemd would mount it, and that is up to the
+    // server's manager.
     mountsOf(facts.watchesOnly === true ? { ...facts, dataDirectory: null } : facts),
     "# Restarted without a limit: without the agent the server stops when the lease ends.",
     "StartLimitIntervalSec=0",
@@ -130,7 +131,7 @@ function mountsOf({ stateDirectory, dataDirectory }: UnitFacts): string {
   return `RequiresMountsFor=${paths.map((path) => `"${path.replaceAll("%", "%%")}"`).join(" ")}`;
 }
 
-/** This unit stops before the agent's, also where the server has no service of its own, or that has failed. */
+/** This unit stops before the agent's. It works even if the server has no unit of its own, or that unit has failed. */
 export function shutdownUnit(host: Host, facts: UnitFacts): string {
   return text([
     ...HEAD,
@@ -160,7 +161,10 @@ export function shutdownUnit(host: Host, facts: UnitFacts): string {
  */
 const RED_HATS_SCRIPTS = /^(Exec(?:Start|Stop)Post=)[-+!]*\/usr\/libexec\/(?:mysql|mariadb)-/gm;
 
-/** The drop-in with which the server's own service, whose text is `unit`, asks the agent, and no longer starts the server itself. */
+/**
+ * Builds the drop-in that makes the server's own unit ask the agent instead of starting the server itself. `unit` is
+ * that unit's text.
+ */
 export function serverDropIn(
   host: Host,
   { title, canReload }: Pick<Software, "title" | "canReload">,
@@ -197,7 +201,10 @@ export function serverDropIn(
   ]);
 }
 
-/** Debian's `postgresql.service` stands for all clusters, and starts only those whose `start.conf` says `auto`. */
+/**
+ * Makes Debian's `postgresql.service` pull in `unit`. It stands for all clusters, but by itself starts only those whose
+ * `start.conf` says `auto`.
+ */
 export function wantingDropIn(unit: string): string {
   return text([...HEAD, "[Unit]", `Wants=${unit}`]);
 }

@@ -1,4 +1,7 @@
-/** Chooses the values of `agent.toml`: what was typed, else what the file has, else what the host shows. */
+/**
+ * Chooses the values of `agent.toml`: from the command line, or else from the existing file, or else from what is
+ * detected on the host.
+ */
 import { join } from "node:path";
 import { unitOf } from "./changes.ts";
 import type { FoundAddress } from "./address.ts";
@@ -24,7 +27,7 @@ interface Sources {
   taken: Set<number>;
 }
 
-/** Throws a SetupError that names everything which only a person can say. */
+/** Throws a SetupError that lists all the values that the operator must supply. */
 export function chooseValues(host: Host, { words, configured, found, addresses, taken }: Sources): ConfigValues {
   const inherited = configured === null && words.legacy ? inherit(host, words.legacy).values : null;
   const { token: _, ca_file: caBefore, ...kept } = (configured ?? inherited)?.top ?? {};
@@ -34,7 +37,7 @@ export function chooseValues(host: Host, { words, configured, found, addresses, 
     token_file: tokenFile(host),
     ...(caFile && { ca_file: caFile }),
     state_directory: kept["state_directory"] ?? host.state,
-    // Programs may read the log of an agent that is there already.
+    // An existing agent keeps its log format, because programs may be parsing its log.
     ...(configured === null && (host.hasSystemd || host.container) && { log_format: "text" }),
   };
   const named = (words.address ?? configured?.tables["server"]?.["host"]) as string | undefined;
@@ -62,7 +65,8 @@ export function chooseValues(host: Host, { words, configured, found, addresses, 
   const monitoring = monitoringTable(words, before["monitoring"], tables["server"]?.["host"] ?? address);
   mustBeFree(monitoring, { before: before["monitoring"], taken, what: "monitoring" });
   if (monitoring) tables["monitoring"] = monitoring;
-  // A container has another address at each start, and is reached through published ports.
+  // A container listens on all addresses, because its address changes at each start and it is reached through published
+  // ports.
   for (const name of host.container ? ["peer", "connector", "monitoring"] : []) {
     if (tables[name] && !configured?.tables[name]) tables[name] = { ...tables[name], host: "0.0.0.0" };
   }
@@ -105,7 +109,7 @@ function serverTable(host: Host, found: FoundServer, address: string, rebuild = 
   }
   const { passwordFile, replicationUser } = facts;
   const unit = unitOf(host, server);
-  // That is where its unit has sent its output.
+  // The units of MariaDB and MySQL send the server's output to the journal, so it stays there.
   const isJournal = unit !== null && server.engine !== "postgres";
   return {
     ...values(found),
@@ -125,7 +129,7 @@ function serverTable(host: Host, found: FoundServer, address: string, rebuild = 
   };
 }
 
-/** Keys whose values only the server determines; everything else in the file is the operator's choice. */
+/** These keys always follow what is detected on the server. Everything else in the file is the operator's choice. */
 const THE_SERVERS_OWN = new Set(["config_file", "bin_directory", "port"]);
 
 function keptOf(before: Table | undefined, found: Table): Table {
@@ -133,7 +137,9 @@ function keptOf(before: Table | undefined, found: Table): Table {
   return Object.fromEntries(entries.filter(([key]) => !THE_SERVERS_OWN.has(key) || found[key] === undefined));
 }
 
-/** The logins of an agent that only watches are not those with which it manages its server. */
+/**
+ * These keys are dropped in a takeover, because an agent manages its server with other accounts than it watches with.
+ */
 const FOR_WATCHING = new Set(["watch_only", "user", "replication_user", "password_file"]);
 
 function afterWatching(before: Table | undefined, { isTakenOver }: SetupOptions): Table | undefined {
@@ -141,7 +147,7 @@ function afterWatching(before: Table | undefined, { isTakenOver }: SetupOptions)
   return Object.fromEntries(Object.entries(before).filter(([key]) => !FOR_WATCHING.has(key)));
 }
 
-/** What was typed overrides what the file has. */
+/** Returns the keys given on the command line, which override those in the file. */
 function typed({ address, rebuild, replicationUser, passwordFile, streamTag, watchUser }: SetupOptions): Table {
   const values = {
     host: address,
@@ -176,7 +182,7 @@ function connectorTable(words: SetupOptions, before: Table | undefined): Table |
   return withKeeping(table, words);
 }
 
-/** Load balancers and Prometheus run on other hosts: they reach this one as its clients do. */
+/** Monitoring listens on the address that clients use, because load balancers and Prometheus run on other hosts. */
 function monitoringTable(
   { monitoringPort: port }: SetupOptions,
   before: Table | undefined,
@@ -189,7 +195,10 @@ function firstFree(port: number, taken: Set<number>): number {
   return taken.has(port) ? firstFree(port + 1, taken) : port;
 }
 
-/** An agent that cannot listen does not start before its dataservice is bootstrapped. A port that it listens on already is its own. */
+/**
+ * Throws if a newly chosen port is in use, because before the bootstrap an agent that cannot listen does not start. An
+ * unchanged port is in use by the agent itself.
+ */
 function mustBeFree(
   wanted: Table | null,
   { before, taken, what }: { before: Table | undefined; taken: Set<number>; what: string },

@@ -1,4 +1,7 @@
-/** Sets up an agent that only watches: its own files and its own unit, and nothing of the server's. Spec: FOUND-13 */
+/**
+ * Sets up a watch-only agent. This writes the agent's own files and unit, and changes nothing of the server's.
+ * Spec: FOUND-13
+ */
 import { existsSync, mkdirSync } from "node:fs";
 import { LOGIN } from "../../engine/configuration.ts";
 import { SERVER_TIMED_OUT, type EngineCheck } from "../../engine/requirements.ts";
@@ -20,7 +23,8 @@ export function isWatching(values: ConfigValues | null): boolean {
 
 /** The keys of `[server]` with which a host begins to watch. */
 export function watchKeys({ server }: FoundServer, { replicationUser }: SetupOptions): Table {
-  // The check logs in as the replicas would. Attempts without its password could lock the operator's account.
+  // The check logs in as the replicas would. The operator's replication account is not used, because failed logins
+  // without its password could lock it.
   const isGuessed = server.engine !== "postgres" && replicationUser === undefined;
   return { watch_only: true, ...(isGuessed && { replication_user: LOGIN }) };
 }
@@ -29,7 +33,7 @@ interface Watched {
   found: FoundServer;
   values: ConfigValues;
   configured: ConfigValues | null;
-  /** What was found of the server. */
+  /** The sentences that describe the detected server. */
   sentences: string[];
 }
 
@@ -47,7 +51,7 @@ export async function planWatch(host: Host, words: SetupOptions, watched: Watche
   mustSee(host, watched, checks);
   const files = configFiles(host, { values, configured, token });
   const service = await services(host, { values, found, isChanged: files.length > 0 });
-  // The agent's unit may write nowhere else.
+  // Create the state directory first, because the agent's unit may not write outside it.
   const apply = (): void => void mkdirSync(state, { recursive: true, mode: 0o700 });
   const directory: Change[] = existsSync(state) ? [] : [{ what: `create ${state}`, details: [], apply }];
   const advice = [...found.facts.unfit, ...tasksOf(checks)].map(({ why, lines }) => ({ why, lines, isAdvice: true }));
@@ -72,7 +76,7 @@ const GRANTS = {
     "GRANT PROCESS, REPLICATION CLIENT ON *.* TO NAME@localhost; GRANT SELECT ON performance_schema.* TO NAME@localhost;",
 };
 
-/** An agent that its server does not let in would report it as unresponsive. */
+/** Throws if the agent cannot log in to the server, because it would report the server as unresponsive. */
 function mustSee(host: Host, { found: { server } }: Watched, checks: readonly EngineCheck[]): void {
   const refusal = checks.find(({ code, ok }) => code === "server-answers" && !ok);
   if (server.mainProcess === null || refusal === undefined) return;

@@ -45,7 +45,7 @@ class Agents implements SimulatedAgents {
   killServer(member: MemberName): void {
     const server = this.#servers.get(member);
     if (server) server.isRunning = false;
-    // Each agent notices by itself: its server has ended, or its stream.
+    // Each agent notices by itself that its server or its replication stream has ended.
     for (const { shell } of this.#agents.values()) shell.observe();
   }
 
@@ -117,7 +117,10 @@ class Agents implements SimulatedAgents {
     return reply;
   }
 
-  /** The lease of a lost host counts until its end: that host may only be cut off. */
+  /**
+   * Records a violation if two hosts hold a lease. A lost host's lease counts until it expires, because that host may
+   * only be partitioned.
+   */
   #countLeases(): void {
     const now = clocks();
     const holders = [...this.#agents.values()].filter(({ shell: { state } }) => {
@@ -129,7 +132,7 @@ class Agents implements SimulatedAgents {
   }
 }
 
-/** The host has a lease firewall, as one has that `rex agent setup` has set up. */
+/** The simulated host has a lease firewall, like a host that `rex agent setup` has set up. */
 function firstStep({ name, server }: Host, { dataservice, fenceMs }: Options): MemberStep {
   const durable = { ...freshDurable({ dataservice, host: name }, randomUUID()), startCount: 1 };
   const [bootId, { endpoint }, nextPollMs] = [randomUUID(), server, DEFAULT_SETTINGS.pollMs];
@@ -137,7 +140,7 @@ function firstStep({ name, server }: Host, { dataservice, fenceMs }: Options): M
   return begin(durable, { ...live, leaseFirewall: { ...NO_LEASE_FIREWALL, isAble: true } }, clocks());
 }
 
-/** Without /proc, because the console also runs where there is none. */
+/** This does not read /proc, because the console also runs on systems without it. */
 function clocks(): Clocks {
   const monoMs = Math.round(performance.now());
   return { monoMs, bootMs: monoMs, wallMs: Date.now() };

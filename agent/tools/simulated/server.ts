@@ -1,4 +1,7 @@
-/** A PostgreSQL server that exists only in its agent's reports. No client writes to it, and every task is done at once. */
+/**
+ * A PostgreSQL server that exists only in its agent's reports. No client writes to it, and every task completes
+ * immediately.
+ */
 import { type ServerView, type Task, UNSEEN } from "#shared/core/member/state.ts";
 import type { Outcome } from "#shared/core/shell/ports.ts";
 import type { Endpoint, Upstream } from "#shared/domain/messages.ts";
@@ -7,13 +10,13 @@ import { lsnOf, type Position } from "#shared/domain/position.ts";
 
 const SYSTEM_ID = "7000000000000000001";
 const FIRST_BYTE = 0x300_0100n;
-/** What a promotion writes. */
+/** How many bytes of WAL a promotion writes. */
 const RECORD_BYTES = 0x100n;
 
 export class SimulatedServer {
   readonly endpoint: Endpoint;
   isRunning = true;
-  /** Its host is gone. Replicas do not notice that before a timeout. */
+  /** The server's host is gone. Replicas notice that only after a timeout. */
   isLost = false;
   readonly #all: ReadonlyMap<MemberName, SimulatedServer>;
   #isWritable: boolean;

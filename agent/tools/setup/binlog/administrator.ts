@@ -1,4 +1,4 @@
-/** Setup's own sessions on a server: as its administrator, over its Unix socket. */
+/** Runs setup's own statements on a MariaDB or MySQL server, as its administrator and over its Unix socket. */
 import type { ServerFacts } from "../server.ts";
 import { type Row, textOf, withConnection } from "../../../engine/binlog/connection/connection.ts";
 import { passwordOf } from "../../../engine/binlog/connection/option-file.ts";
@@ -7,7 +7,10 @@ import type { SetupDialect, Variables } from "./dialect.ts";
 
 const QUESTION_MS = 10_000;
 
-/** Debian's and Ubuntu's packages let it in by its Unix account. Otherwise its password is in the password file. */
+/**
+ * Debian's and Ubuntu's packages authenticate this user by its Unix account. Otherwise its password is in the password
+ * file.
+ */
 export const ADMINISTRATOR = "root";
 
 /** Runs the statements in one session, and returns the rows of the last. */
@@ -26,7 +29,7 @@ export async function variablesOf(facts: ServerFacts): Promise<Variables> {
   return Object.fromEntries(rows.map((row) => [textOf(row["Variable_name"]), textOf(row["Value"])]));
 }
 
-/** The command line with which a person runs these statements. */
+/** Builds the command line with which the operator can run `sql`. */
 export function commandFor(
   { client }: Pick<SetupDialect, "client">,
   { passwordFile }: ServerFacts,

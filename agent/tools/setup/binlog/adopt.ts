@@ -1,4 +1,7 @@
-/** Gives a host that joins one more option file, with what the primary's operator has set and this host's files do not say. */
+/**
+ * Writes an additional option file on a host that joins. It holds the options that the primary's operator has set and
+ * that differ from this host's files.
+ */
 import { existsSync } from "node:fs";
 import { dirname, isAbsolute, join } from "node:path";
 import { isCommonSetting, variableOf } from "#shared/domain/host-settings.ts";
@@ -16,21 +19,30 @@ import { OwnOptions } from "../../../engine/binlog/config/own-options.ts";
 import { putFile, SetupError, readIfExistsForSetup } from "../../../os/file-changes.ts";
 import type { Task } from "../tasks.ts";
 
-/** It is read after the package's files and an operator's usual ones, and before the agent's. */
+/**
+ * The name sorts after the package's files and an operator's usual ones, and before the agent's. The server reads them
+ * in that order.
+ */
 const ADOPTED = { file: "y-from-primary.cnf", title: "the primary's configuration" };
 const HEAD = [
   "# The primary's configuration when this host joined, where it differed from the other files here. It is yours to change.",
   "# It overrides the files before it. `loose-` lets the server start before the plugin of an option is installed.",
 ];
 
-/** Options of a host that are no variables, and what setup or the agent sets beside the dialect's. */
+/**
+ * Host-specific options that are not server variables, and options that setup or the agent sets in addition to the
+ * dialect's `startSettings`.
+ */
 const NOT_ADOPTED =
   /^(?:user|chroot|(?:skip_|disable_)?log_bin|log_basename|skip_networking|skip_grant_tables|max_connect_errors|gtid_domain_id|slave_connections_needed_for_purge|(?:plugin_)?(?:wsrep|mysqlx|group_replication).*|log_slave_updates|slave_preserve_commit_order)$/;
-/** Variables for which there is no option. */
+/** Server variables that cannot be set in an option file. */
 const NO_OPTION =
   /^(?:(?:foreign_key|unique)_checks|tx_read_only|sql_(?:auto_is_null|big_selects|buffer_result|notes|quote_show_create|safe_updates|select_limit|warnings)|(?:character_set|collation)_(?:client|connection|results|database))$/;
 const KEY_FILES = /^(?:ssl_(?:ca|capath|cert|key|crl|crlpath)|file_key_management_file(?:name|key)|keyring_\w+_data)$/;
-/** A server opens no data that was made with other values. With their defaults. */
+/**
+ * Settings that are fixed when the data directory is created, with their defaults. A server with other values cannot
+ * open the data.
+ */
 const OF_THE_DATA = { lower_case_table_names: "0", innodb_page_size: "16384" };
 
 export async function adopt(
@@ -44,7 +56,7 @@ export async function adopt(
   const place = new OwnOptions(host, configFile, ADOPTED);
   const path = join(dirname(place.path), ADOPTED.file);
   const read = (): Option[] => optionsInFiles(dialect.engine, primary.series, configFile);
-  // An interrupted setup may have written the file.
+  // Ignore the options in the adopted file itself, which an interrupted setup may already have written.
   const [filed] = withoutOptions(read(), readIfExistsForSetup(path)?.split("\n") ?? []);
   const own = valuesOf(filed);
   const agents = new Set(Object.keys(dialect.startSettings).map(variableOf));
@@ -63,14 +75,14 @@ export async function adopt(
   const theirs = valuesOf(primary.options);
   const keys = keysOf(adopting, theirs, own);
   const running: Variables = found.facts.role === "down" ? {} : await variablesOf(found.facts);
-  // This host's unused server has it without any option.
+  // Whether this host's unused server already has this value without any option.
   const isDefault = ([name, value]: Option): boolean =>
     !own.has(name) &&
     running[name] === value &&
     !primary.options.some(([other, was]) => variableOf(other) === name && was !== value);
   const options = differences(
     [
-      // What only this host's files set gets the value that the primary runs with.
+      // An option that only this host's files set gets the value that the primary runs with.
       ...[...own.keys()].flatMap((name): Option[] =>
         theirs.has(name) || !(name in primary.running) ? [] : [[name, primary.running[name] ?? ""]],
       ),
@@ -89,7 +101,7 @@ export async function adopt(
   ]);
   const write = async (): Promise<void> => {
     const content = [...HEAD, `[${dialect.program}]`, ...options.map(lineOf), ""].join("\n");
-    // It may hold passwords.
+    // The file may hold passwords, so others must not read it.
     putFile({ path, content, mode: 0o640, owner: { uid: host.container ? account.uid : 0, gid: account.gid } });
     const settings = Object.fromEntries(managed.map(([name, value]) => [name, value ?? "1"]));
     const changes = [
@@ -117,12 +129,12 @@ export async function adopt(
   };
 }
 
-/** The last word on each option. */
+/** Maps each variable to its value. If an option is repeated, the last one wins. */
 function valuesOf(options: readonly Option[]): Map<string, string | null> {
   return new Map(options.map(([name, value]) => [variableOf(name), value]));
 }
 
-/** Those of `wanted` that count, and that `filed` does not have already. */
+/** Returns the options of `wanted` that are not overridden by a later one, and that `inFiles` does not already have. */
 function differences(wanted: readonly Option[], filed: readonly Option[]): Option[] {
   const own = valuesOf(filed);
   return wanted.filter(([option, value], at) => {

@@ -1,4 +1,4 @@
-/** What a MariaDB or MySQL server needs so that any member can replicate from any other. */
+/** Plans the changes that a MariaDB or MySQL server needs so that any member can replicate from any other. */
 import { ENGINES } from "#shared/domain/engines.ts";
 import { streamNameOf } from "#shared/domain/successor.ts";
 import { putBlock } from "../../../os/file-blocks.ts";
@@ -18,7 +18,7 @@ import { LOGIN_BLOCK } from "../../../engine/replication-login.ts";
 import { SetupError, type Change } from "../../../os/file-changes.ts";
 import { taskLines } from "../tasks.ts";
 
-/** The accounts that the servers and their packages make. */
+/** The accounts that the servers and their packages create. */
 const PACKAGED =
   "'', 'root', 'mysql', 'mariadb.sys', 'PUBLIC', 'mysql.sys', 'mysql.session', 'mysql.infoschema', 'debian-sys-maint'";
 
@@ -31,7 +31,9 @@ const USE_SQL = (accounts: string): string => `
 
 type Use = Record<"sessions" | "accounts" | "objects", number>;
 
-/** How many there are beside the package's own. Null if the server is down. */
+/**
+ * Counts the sessions, accounts and objects beyond those of a fresh installation. Returns null if the server is down.
+ */
 export async function useOf(dialect: SetupDialect, { server, facts }: FoundServer): Promise<Use | null> {
   if (facts.role === "down") return null;
   if (facts.hasTimedOut) throw timeoutError(server.name);
@@ -58,7 +60,8 @@ export async function arrange(
 ): Promise<Arranged> {
   const { server, facts } = found;
   const { member, streamTag, isCopied } = wanted;
-  // MariaDB ends the older of two streams with one id, and a replaced host may still stream. MySQL counts one id's acknowledgements once.
+  // On MariaDB the ID includes the stream tag: of two replicas with one server ID it disconnects the older, and a
+  // replaced host may still be replicating. MySQL counts the acknowledgements of one ID only once.
   const serverId = followerIdOf(1, dialect.engine === "mariadb" ? streamNameOf(member, streamTag) : member);
   const use = await useOf(dialect, found);
   const variables = use === null ? null : await variablesOf(facts);
@@ -73,7 +76,8 @@ export async function arrange(
   ];
   const live = liveSettings(dialect).map(({ line }) => line);
   const file = new OwnOptions(host, facts.configFile, { file: dialect.replicationFile, title: "replication" });
-  // What an interrupted setup has written may be in force by now.
+  // Keep the lines that an interrupted setup has written. They may be in effect by now, and so no longer appear to be
+  // missing.
   const settings = [...new Set([...file.settings, ...lines, ...live, ...own.others])];
   const head = "# Written by `rex agent setup --join`. Replication needs it, also without Interrex.";
   const changes = file.put([head, `[${dialect.program}]`, ...settings], {

@@ -11,38 +11,44 @@ export type { Variables };
 
 export interface SetupDialect {
   engine: "mariadb" | "mysql";
-  /** The server's program, after which its group in option files is named, and its client. */
+  /**
+   * The name of the server program, which is also its group in option files. `client` is the name of the client
+   * program.
+   */
   program: string;
   client: string;
-  /** The names that packages give its unit. */
+  /** The names that packages give to the server's systemd unit. */
   units: readonly string[];
   checks: Pick<OwnChecks, "needs" | "serviceTable" | "copyRights">;
-  /** The table of accounts, and the condition for those that may log in with TLS alone. */
+  /** The table of accounts, and the SQL condition for accounts that require TLS. */
   accounts: { table: string; needsTls: string };
-  /** The variables that a replica refuses while its SQL thread runs. */
+  /** The variables that a replica refuses to change while its SQL thread runs. */
   notWhileApplying: readonly string[];
-  /** The option file of `--join`. Its name comes after those of the package's files, and before `zz-`. */
+  /** The option file that `--join` writes. Its name sorts after the package's files, and before `zz-`. */
   replicationFile: string;
-  /** What every start needs, whoever starts the server. */
+  /** The options that every start needs, whoever starts the server. */
   startSettings: Readonly<Record<string, string>>;
-  /** What else makes a server unfit. `typed` makes the command line for statements. */
+  /**
+   * Lists the engine-specific reasons why a server cannot be managed. `formatCommand` builds the client command line
+   * for a statement.
+   */
   unfit: (server: { variables: Variables; replica: Row | undefined }, typed: (sql: string) => string) => Task[];
-  /** The password of the account that `--join` creates, from the one that the coordinator gives. */
+  /** Derives the password of the account that `--join` creates from the password that the coordinator provides. */
   passwordOf: (given: string) => string;
-  /** No change if the account is as it should be. */
+  /** Plans to create the replication account. Returns no change if the account is already correct. */
   makeAccount: (facts: ServerFacts, login: { name: string; password: string }) => Promise<Change[]>;
-  /** What else `--join` needs. `variables` is null while the server is down. Throws a SetupError. */
+  /** Plans the engine-specific part of `--join`. `variables` is null while the server is down. Throws a SetupError. */
   arrange: (
     host: Host,
     server: { facts: ServerFacts; variables: Variables | null },
     wanted: Arrangement,
   ) => Promise<Arranging>;
-  /** Takes back what the agent has set in the server itself, and says what of that is left to a person. */
+  /** Plans to undo what the agent has set in the server itself, and lists what is left for the operator to undo. */
   giveBack: (facts: ServerFacts) => { changes: Change[]; tasks: Task[] };
 }
 
 export interface Arranging {
-  /** Lines for the option file that take a restart, and those that do not. */
+  /** The lines for the option file that need a restart. `others` holds those that do not. */
   afterRestart: string[];
   others: string[];
   changes: Change[];

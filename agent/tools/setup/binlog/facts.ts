@@ -1,4 +1,4 @@
-/** What a MariaDB or MySQL server says of itself or, while it is down, what its option files say. */
+/** Gathers the facts about a MariaDB or MySQL server: by querying it or, while it is down, from its option files. */
 import { existsSync } from "node:fs";
 import { basename, dirname, resolve } from "node:path";
 import { listeningSocketsOf } from "../../../os/sockets.ts";
@@ -41,7 +41,7 @@ export async function factsOf(dialect: SetupDialect, host: Host, server: LocalSe
   try {
     return { ...inFiles, ...(await asked(dialect, host, inFiles)) };
   } catch (error) {
-    // Whether it accepts writes is unknown, and the worse case counts.
+    // It is unknown whether the server accepts writes, so assume the worse case, that it does.
     return {
       ...inFiles,
       role: "primary",
@@ -51,7 +51,10 @@ export async function factsOf(dialect: SetupDialect, host: Host, server: LocalSe
   }
 }
 
-/** The option files may have changed since the server's start. MySQL has a second socket, for its X protocol. */
+/**
+ * Prefers the socket on which the running server really listens, because the option files may have changed since its
+ * start. MySQL's second socket, for the X protocol, is ignored.
+ */
 function socketOf({ mainProcess, dataDirectory }: LocalServer, options: Options): string {
   const named = options.get("socket") ?? `/run/mysqld/${USUAL_SOCKET}`;
   const listening = mainProcess === null ? [] : listeningSocketsOf(mainProcess);
@@ -62,7 +65,7 @@ function socketOf({ mainProcess, dataDirectory }: LocalServer, options: Options)
 const REPLICAS_SQL =
   "SELECT user AS user, host AS host FROM information_schema.processlist WHERE command LIKE 'Binlog Dump%'";
 
-/** Accounts that may replicate, and are no administrator's. */
+/** Lists the accounts that may replicate and are not administrators. */
 const ROLES_SQL = `
   SELECT DISTINCT SUBSTRING_INDEX(grantee, '@', 1) AS name FROM information_schema.user_privileges
   WHERE privilege_type = 'REPLICATION SLAVE' AND grantee NOT IN
@@ -75,7 +78,7 @@ async function asked(dialect: SetupDialect, host: Host, facts: ServerFacts): Pro
     listenAddresses: variables["bind_address"] || "*",
     role: isEnabled(variables["read_only"]) ? "replica" : "primary",
   } as const;
-  // Such a server may not know the next statements.
+  // An unsupported server may not understand the following statements.
   const refusal = unsupported(dialect, variables);
   if (refusal !== null) return { ...running, unfit: [refusal] };
   const replica = await replicaStatus((sql) => ask(facts, sql));
@@ -101,7 +104,7 @@ async function asked(dialect: SetupDialect, host: Host, facts: ServerFacts): Pro
   };
 }
 
-/** `host` is an address and a port. */
+/** Converts a row of the process list, whose `host` column has the form `address:port`. */
 function streamOf({ user, host }: Row, common: (name: string) => string): Stream {
   const [, address = null, port = "0"] = /^(.*):(\d+)$/.exec(textOf(host)) ?? [];
   return { role: common(textOf(user)), address, port: Number(port) };

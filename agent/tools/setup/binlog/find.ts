@@ -1,4 +1,7 @@
-/** Finds the MariaDB or MySQL server that this host's package knows, and reads the options with which it starts. */
+/**
+ * Finds the MariaDB or MySQL server that a package has installed on this host, and reads the options with which it
+ * starts.
+ */
 import { existsSync, readFileSync, realpathSync } from "node:fs";
 import { basename, join } from "node:path";
 import { parseDefaults, PROGRAM_DIRECTORIES, USUAL_DATA_DIRECTORY } from "../../../engine/binlog/server/defaults.ts";
@@ -19,13 +22,19 @@ export async function packagedServers(dialect: SetupDialect, host: Host): Promis
   return server === null ? [] : [{ ...server, starter: { kind: "unit", unit } }];
 }
 
-/** MariaDB's packages answer to the names of MySQL's units too, and those to each other's. */
+/**
+ * Aliases are skipped: MariaDB's packages also install the names of MySQL's units, and MySQL's units are aliases of
+ * each other.
+ */
 function unitIn({ units }: SetupDialect, host: Host): { unit: string | null; text: string } {
   const unit = units.find((each) => unitText(host, each) !== "" && !isAlias(host, each)) ?? null;
   return { unit, text: unit === null ? "" : unitText(host, unit) };
 }
 
-/** A server that is down and belongs to no package, or a place for one; null if there is none. */
+/**
+ * Describes a stopped server that belongs to no package, or an empty directory for a new one. Returns null if the
+ * directory is neither.
+ */
 export function serverAt(dialect: SetupDialect, host: Host, dataDirectory: string): LocalServer | null {
   if (engineIn(host, dataDirectory) !== dialect.engine && !isEmptyDirectory(host, dataDirectory)) return null;
   return {
@@ -39,13 +48,16 @@ export function serverAt(dialect: SetupDialect, host: Host, dataDirectory: strin
   };
 }
 
-/** Only MySQL keeps its own tables in one file. */
+/** Tells the engines apart by `mysql.ibd`, because only MySQL keeps its system tables in that one file. */
 function engineIn(host: Host, dataDirectory: string): SetupDialect["engine"] | null {
   const has = (name: string): boolean => existsSync(on(host, join(dataDirectory, name)));
   return has("mysql.ibd") ? "mysql" : has("mysql") ? "mariadb" : null;
 }
 
-/** Where its unit has the program, or else where packages do. MariaDB's packages have a link called `mysqld`. */
+/**
+ * Finds the directory of the server program: the one in the unit's ExecStart, or else a usual one. The link `mysqld` in
+ * MariaDB's packages does not count as MySQL.
+ */
 function programsOf(dialect: SetupDialect, host: Host): string | null {
   const { program } = dialect;
   const named = new RegExp(`^ExecStart=(/\\S+)/${program}(?:\\s|$)`, "m").exec(unitIn(dialect, host).text)?.[1];
@@ -60,7 +72,9 @@ function directoryIn(options: Options): string {
   return (options.get("datadir") ?? USUAL_DATA_DIRECTORY).replace(/(?<=.)\/+$/, "");
 }
 
-/** The option file that a server was, or will be, told to read alone; null where it reads the usual ones. */
+/**
+ * Returns the `--defaults-file` with which a server was or will be started, or null if it reads the usual option files.
+ */
 export function defaultsFileOf(dialect: SetupDialect, host: Host, { mainProcess }: LocalServer): string | null {
   return defaultsFileIn(mainProcess === null ? unitIn(dialect, host).text : commandLine(mainProcess));
 }
@@ -69,7 +83,7 @@ function defaultsFileIn(text: string): string | null {
   return /--defaults-file=([^\s"']+)/.exec(text)?.[1] ?? null;
 }
 
-/** Every option of a server, by its name with dashes: those of its files, and those that it was started with. */
+/** Returns all options of a server, from its files and its command line. The names are spelt with dashes. */
 export async function optionsOf(dialect: SetupDialect, host: Host, server: LocalServer): Promise<Options> {
   const { mainProcess, binDirectory } = server;
   const inFiles =

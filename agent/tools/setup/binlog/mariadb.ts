@@ -1,4 +1,4 @@
-/** What setup does in its own way for MariaDB. */
+/** The parts of setup that are specific to MariaDB. */
 import type { ServerFacts, Software } from "../server.ts";
 import { ask } from "./administrator.ts";
 import { softwareFor } from "./software.ts";
@@ -7,10 +7,10 @@ import { REQUIRED_SETTINGS } from "../../../engine/mariadb/start.ts";
 import { nativeHash } from "../../../engine/binlog/replication/login-password.ts";
 import type { Change } from "../../../os/file-changes.ts";
 
-/** From 11.4 on a server without replicas of its own would keep its binary logs for ever. */
+/** From 11.4 on, a server without replicas of its own would otherwise keep its binary logs forever. */
 const PURGES = "loose_slave_connections_needed_for_purge = 0";
 
-/** An operator's own word on events counts again after a promotion. */
+/** This option is left to the operator's files, so that their setting applies again after a promotion. */
 const OPERATORS = "event-scheduler";
 
 const BY_GTID = "STOP SLAVE; CHANGE MASTER TO master_use_gtid = slave_pos; START SLAVE";

@@ -1,4 +1,4 @@
-/** What setup does in its own way for MySQL, as Oracle's deb and rpm packages and Ubuntu's lay it out. */
+/** The parts of setup that are specific to MySQL, as installed by Oracle's deb and rpm packages and by Ubuntu's. */
 import { existsSync } from "node:fs";
 import type { Host } from "../host.ts";
 import type { Arrangement, ServerFacts, Software } from "../server.ts";
@@ -17,7 +17,10 @@ import { unfitError, type Task } from "../tasks.ts";
 
 const CLIENT = { client: "mysql" };
 
-/** Only the agent's own starts have these. A plugin that is named twice is an error in the log. */
+/**
+ * These options are used only when the agent starts the server. A plugin that is loaded twice causes an error in the
+ * log.
+ */
 const AGENTS_OWN = /^(?:plugin-load|loose-|replicate-same-server-id|event-scheduler)/;
 
 export const MYSQL: Software = softwareFor({
@@ -28,7 +31,7 @@ export const MYSQL: Software = softwareFor({
   checks: MYSQL_CHECKS,
   accounts: { table: "mysql.user", needsTls: "ssl_type <> ''" },
   notWhileApplying: ["binlog_format"],
-  // The packages' file is called mysqld.cnf.
+  // This must sort after the packages' file, which is called mysqld.cnf.
   replicationFile: "z-interrex-replication.cnf",
   startSettings: Object.fromEntries(Object.entries(START_SETTINGS).filter(([name]) => !AGENTS_OWN.test(name))),
   unfit: ({ variables, replica }, typed) => [...withoutGtids(variables, typed), ...byPosition(replica, typed)],
@@ -42,7 +45,7 @@ type Typed = (sql: string) => string;
 
 const GTID_MODES = ["OFF", "OFF_PERMISSIVE", "ON_PERMISSIVE", "ON"];
 
-/** No server may be more than one step ahead of another. */
+/** Lists the steps that enable GTIDs online. No server's `gtid_mode` may be more than one step ahead of another's. */
 function withoutGtids(variables: Variables, typed: Typed): Task[] {
   const mode = variables["gtid_mode"] ?? "";
   if (mode === "ON") return [];
@@ -63,7 +66,7 @@ function byPosition(replica: Row | undefined, typed: Typed): Task[] {
   ];
 }
 
-/** The server hides the password in its logs. */
+/** The statement may contain the plain password, because MySQL hides passwords in its logs. */
 async function makeAccount(
   facts: ServerFacts,
   { name, password }: { name: string; password: string },
@@ -87,12 +90,12 @@ async function arrange(
   { isPrimary, isCopied }: Arrangement,
 ): Promise<Arranging> {
   const steps = variables === null ? [] : withoutGtids(variables, (sql) => commandFor(CLIENT, facts, sql));
-  // A restart with GTIDs would end its replication.
+  // Restarting a server with GTIDs enabled would break its existing replication.
   if (steps.length > 0 && (facts.upstream !== null || facts.replicas.length > 0)) throw unfitError("MySQL", steps);
   return {
     afterRestart: variables?.["gtid_mode"] === "ON" ? [] : ["gtid_mode = ON", "enforce_gtid_consistency = ON"],
     others: [],
-    // The plugin has variables of its own.
+    // The variable clone_ssl_ca exists only if the clone plugin is installed.
     changes: isPrimary && variables?.["clone_ssl_ca"] === undefined ? [installClone(facts)] : [],
     tasks: isCopied ? afterCopy(host) : [],
   };
@@ -103,7 +106,7 @@ function installClone(facts: ServerFacts): Change {
   return { what: "install the plugin clone, with which the other members copy this server", details: [], apply };
 }
 
-/** The login of `debian-sys-maint`, whose password Ubuntu's package chooses for each host. */
+/** Holds the login of `debian-sys-maint`, whose password Ubuntu's package generates for each host. */
 const DEBIANS_LOGIN = "/etc/mysql/debian.cnf";
 
 function afterCopy(host: Host): Task[] {
@@ -112,7 +115,10 @@ function afterCopy(host: Host): Task[] {
   return [{ why, lines: [], isAdvice: true }];
 }
 
-/** Only a server that is known to be the primary starts writable again. */
+/**
+ * Resets the variables that the agent has persisted. Only a server that is known to be the primary starts writable
+ * again.
+ */
 function giveBack(facts: ServerFacts): { changes: Change[]; tasks: Task[] } {
   const resetting = (names: string[]): string[] => names.map((name) => `RESET PERSIST IF EXISTS ${name}`);
   const isAsked = facts.role !== "down" && facts.trouble === null;

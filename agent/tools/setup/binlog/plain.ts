@@ -1,4 +1,7 @@
-/** What a MariaDB or MySQL server needs to keep its role without its agent, and the look whether it does. Spec: FOUND-12 */
+/**
+ * Lets a MariaDB or MySQL server keep its role after its agent is removed, and verifies that a replica still
+ * replicates. Spec: FOUND-12
+ */
 import { Deadline } from "../../../os/deadline.ts";
 import { until } from "../../../os/wait.ts";
 import type { Host } from "../host.ts";
@@ -15,7 +18,7 @@ import { SetupError, type Change } from "../../../os/file-changes.ts";
 const LOOK_EVERY_MS = 200;
 const STREAM_MS = 30_000;
 
-/** It is read after the files of the package and of `--join`. */
+/** The name sorts after the files of the package and of `--join`, so it overrides them. */
 const ROLE = { file: "zy-replication-role.cnf", title: "the role of this server" };
 
 export function forgetRole(host: Host, facts: ServerFacts): Change[] {
@@ -23,8 +26,9 @@ export function forgetRole(host: Host, facts: ServerFacts): Change[] {
 }
 
 /**
- * The operator's own files are those of the role that the server had before Interrex. Members often have the same `server_id` there,
- * so a replica keeps the one under which it streams.
+ * Writes the server's current role to an option file, because the operator's own files still describe its role before
+ * Interrex. Members often have the same `server_id` in those files, so a replica keeps the ID with which it now
+ * replicates.
  */
 export async function keepRole(dialect: SetupDialect, host: Host, facts: ServerFacts): Promise<Change[]> {
   const isAsked = facts.role !== "down" && facts.trouble === null;
@@ -42,7 +46,10 @@ export async function keepRole(dialect: SetupDialect, host: Host, facts: ServerF
   });
 }
 
-/** To be made when its agent has ended. `isLast`: no other agent needs the database `interrex`. */
+/**
+ * Plans the return to plain replication. Apply the changes only after the agent has exited. `isLast` means that no
+ * other agent needs the database `interrex`.
+ */
 export async function leavePlain(dialect: SetupDialect, { facts }: FoundServer, isLast: boolean): Promise<Change[]> {
   if (facts.role === "down" || facts.trouble !== null) return [];
   const replica = facts.role === "replica" ? await replicaStatus((sql) => ask(facts, sql)) : undefined;
@@ -63,7 +70,10 @@ export async function leavePlain(dialect: SetupDialect, { facts }: FoundServer, 
   ];
 }
 
-/** A member's own account has the password of the common one, and ends with its place in a sync set. */
+/**
+ * Switches a replica to asynchronous replication with the common account. A member's own account has the same password,
+ * but is needed only for its place in a sync set.
+ */
 async function streamPlainly({ engine }: SetupDialect, facts: ServerFacts, replica: Row): Promise<void> {
   const query = (sql: string) => ask(facts, sql);
   const isRunning = (row: Row | undefined) => row?.["Slave_IO_Running"] === "Yes" && row["Slave_SQL_Running"] === "Yes";
@@ -86,7 +96,10 @@ async function streamPlainly({ engine }: SetupDialect, facts: ServerFacts, repli
     throw new SetupError(["the server has not begun to replicate again: SHOW REPLICA STATUS says why"]);
 }
 
-/** Each server has its own. One with which a replica still streams stays. */
+/**
+ * Drops the members' own accounts on this server only, because each server has its own. An account that a replica still
+ * uses is kept.
+ */
 async function dropAccounts(facts: ServerFacts): Promise<void> {
   if (facts.replicationUser === null) return;
   const own = isAcknowledgerSql("user", facts.replicationUser.name);

@@ -1,4 +1,4 @@
-/** Why a MariaDB or MySQL server cannot be taken over as it is, with the lines that change that. */
+/** Explains why a MariaDB or MySQL server cannot be taken over as it is, with the commands and options that fix it. */
 import { ENGINES } from "#shared/domain/engines.ts";
 import { passwordOf } from "../../../engine/binlog/connection/option-file.ts";
 import { isEnabled, type Row } from "../../../engine/binlog/connection/connection.ts";
@@ -15,14 +15,14 @@ import { isInner } from "../../../os/networks.ts";
 import { type Task, unfitError } from "../tasks.ts";
 import { type EngineCheck, formatVerdict } from "../../../engine/requirements.ts";
 
-/** Why no setting makes this server fit; null if one may. */
+/** Returns why this server cannot be managed whatever its settings, or null if it is supported. */
 export function unsupported(dialect: SetupDialect, variables: Variables): Task | null {
   const { level, found, remedy } = judgeVariables(dialect.checks.needs, variables);
   if (level !== "fail") return null;
   return { why: remedy === undefined ? found : `version: ${found}: ${remedy}`, lines: [] };
 }
 
-/** `replica`: what the server says of itself as a replica. */
+/** Lists what the operator must change first. `replica` is the server's row of SHOW REPLICA STATUS. */
 export function unfitness(
   dialect: SetupDialect,
   facts: ServerFacts,
@@ -38,14 +38,17 @@ export function unfitness(
   return [...tasks, ...dialect.unfit({ variables, replica: receiving }, typed)];
 }
 
-/** What a running server can be told, as statements and option files say it. */
+/**
+ * Lists the required settings that can be changed at runtime, in a form that suits both SET GLOBAL and option files.
+ * With `current`, only those whose value is wrong are listed.
+ */
 export function liveSettings({ engine }: SetupDialect, unlike?: Variables): { name: string; line: string }[] {
   return settingsOf(engine)
     .filter(({ name, setup, isBroken }) => setup === "live" && (!unlike || isBroken(unlike[name] ?? "", unlike)))
     .map(({ name, wanted }) => ({ name, line: `${name} = ${/^\d/.test(wanted) ? wanted : `'${wanted}'`}` }));
 }
 
-/** The settings that the running server lacks and can be told, and the statements that tell it. */
+/** Returns the settings that are wrong and can be changed at runtime, and the statements that change them. */
 export function liveChanges(
   dialect: SetupDialect,
   { variables, replica }: { variables: Variables; replica: Row | undefined },
@@ -78,12 +81,14 @@ function withRestart({ engine, program }: SetupDialect, variables: Variables): T
   return [{ why, lines: [`[${program}]`, ...missing.map(({ name, wanted }) => `${name} = ${wanted}`)] }];
 }
 
-/** Whether it listens for its own host alone. */
+/** Whether the server listens only on local addresses. */
 export function isUnreachable({ listenAddresses }: ServerFacts): boolean {
   return listenAddresses.split(",").every((address) => isInner(address.trim()));
 }
 
-/** `isRequired`: whether the account of replicas may log in with TLS alone. */
+/**
+ * Asks the operator for TLS options if replicas use TLS. `isRequired` says whether the replication account requires it.
+ */
 export function withoutTls(
   host: Host,
   user: string,
@@ -96,7 +101,7 @@ export function withoutTls(
   return [{ why, lines: [`[${user}]`, ...(lines.length > 0 ? lines : usual)] }];
 }
 
-/** Throws a SetupError that names everything at once. A place for a new server is always fit. */
+/** Throws a SetupError that lists all problems at once. An empty data directory always passes. */
 export function mustBeFit(dialect: SetupDialect, host: Host, found: FoundServer, checks: readonly EngineCheck[]): void {
   const { server, facts } = found;
   if (isEmptyDirectory(host, server.dataDirectory)) return;
@@ -122,10 +127,12 @@ function locked(host: Host, { trouble }: ServerFacts): Task {
 
 function obstacles(dialect: SetupDialect, host: Host, found: FoundServer, checks: readonly EngineCheck[]): Task[] {
   const { facts } = found;
-  // Only the check asks for statements.
+  // Only the agent's check tests whether the server supports the statements that it needs, so `facts.unfit` does not
+  // cover this.
   const lacksStatement = ({ code, ok }: EngineCheck) => code === "version" && !ok && facts.unfit.length === 0;
   const failed = checks.filter((check) => (check.setup === "stops" && check.level !== "ok") || lacksStatement(check));
-  // The server was asked over its own socket. If the agent does not reach it, one of these is the cause.
+  // Setup has reached the server over its socket. If the agent's check does not, a problem in `facts.unfit` is the
+  // cause.
   const others = facts.unfit.length > 0 ? failed.filter(({ code }) => code !== "server-answers") : failed;
   return [
     ...facts.unfit,
@@ -134,7 +141,10 @@ function obstacles(dialect: SetupDialect, host: Host, found: FoundServer, checks
   ];
 }
 
-/** After a failover this server's replicas must get in here, and this one must get in elsewhere. */
+/**
+ * Checks the replication account. After a failover, replicas must be able to log in to this server, and this server to
+ * another.
+ */
 function login(dialect: SetupDialect, host: Host, { facts }: FoundServer, checks: readonly EngineCheck[]): Task[] {
   const check = checks.find(({ code }) => code === "replication-account");
   if (check === undefined || check.ok) return [];
@@ -159,6 +169,6 @@ function login(dialect: SetupDialect, host: Host, { facts }: FoundServer, checks
     const why = `The other hosts cannot reach it: it listens on ${facts.listenAddresses} alone. Write this to an option file, then restart the server`;
     return [{ why, lines: [`[${dialect.program}]`, "bind-address = 0.0.0.0"] }];
   }
-  // What was named already may be the cause, as missing words about TLS are.
+  // A problem that is already listed, such as missing TLS options, may be the cause.
   return facts.unfit.length > 0 ? [] : [{ why: `replication account: ${formatVerdict(check)}`, lines: [] }];
 }

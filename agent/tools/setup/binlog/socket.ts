@@ -1,4 +1,7 @@
-/** Leaves the Unix socket to root and the server's account, because the lease firewall cannot close it. Spec: KERNEL-5 */
+/**
+ * Restricts the Unix socket to root and the server's account, because the lease firewall cannot block it.
+ * Spec: KERNEL-5
+ */
 import { chmodSync, existsSync, statSync } from "node:fs";
 import { join } from "node:path";
 import { systemctl, unitOf } from "../changes.ts";
@@ -10,9 +13,12 @@ import { deleteFile, readIfExistsForSetup, writeFile, type Change, on } from "..
 const MARK = "# Interrex:";
 const HEAD = `${MARK} the lease firewall cannot close a Unix socket, so others connect by TCP.`;
 
-/** Others keep their sockets in a directory that is not the server's own, such as /tmp. */
+/**
+ * Whether the server's account owns the socket directory. A shared one, such as /tmp, must not be restricted, because
+ * other programs use it.
+ */
 export function hasOwnDirectory(host: Host, { facts }: FoundServer): boolean {
-  // A container's entry point closes it at each start.
+  // A container's entry point restricts the directory at each start.
   if (host.container) return false;
   const directory = on(host, facts.socketDirectory);
   return existsSync(directory) && statSync(directory).uid === facts.account.uid;
@@ -27,12 +33,15 @@ export function closeSocket(host: Host, found: FoundServer): Change[] {
   return [...files, { what, details: [], apply: () => chmodSync(directory, 0o700) }];
 }
 
-/** Takes the place of the package's file of that name. */
+/** This file overrides the package's tmpfiles.d file of the same name. */
 function tmpfilesOf(host: Host, { engine }: LocalServer): string {
   return on(host, `/etc/tmpfiles.d/${engine}.conf`);
 }
 
-/** The rpm packages have the socket in the data directory, which keeps its mode. */
+/**
+ * Keeps the mode across reboots. The rpm packages need no such file: their socket is in the data directory, which keeps
+ * its mode.
+ */
 function atBoot(host: Host, { server, facts: { socketDirectory, account } }: FoundServer): Change[] {
   if (identityOf(host, socketDirectory) === identityOf(host, server.dataDirectory)) return [];
   const path = tmpfilesOf(host, server);
@@ -44,7 +53,7 @@ function dropInOf(host: Host, unit: string): string {
   return join(host.units, `${unit}.d`, "interrex-socket.conf");
 }
 
-/** The units of MySQL's deb packages set the mode at each start. */
+/** Overrides RuntimeDirectoryMode, because the units of MySQL's deb packages set the directory's mode at each start. */
 function atStart(host: Host, server: LocalServer): Change[] {
   const unit = unitOf(host, server);
   if (unit === null || !/^RuntimeDirectory=/m.test(unitText(host, unit))) return [];
@@ -53,7 +62,7 @@ function atStart(host: Host, server: LocalServer): Change[] {
   return reloading(host, writeFile({ path, content, mode: 0o644 }, `write ${path}`));
 }
 
-/** The directory gets the mode that packages give it. */
+/** Undoes the restriction: the directory gets back the mode that packages give it. */
 export function openSocket(host: Host, { server, facts }: FoundServer): Change[] {
   const [path, unit] = [tmpfilesOf(host, server), unitOf(host, server)];
   const directory = on(host, facts.socketDirectory);

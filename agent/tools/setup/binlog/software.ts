@@ -1,4 +1,4 @@
-/** What setup does for a server that replicates by binary log. */
+/** Implements setup's `Software` interface for servers that replicate by binary log: MariaDB and MySQL. */
 import { join } from "node:path";
 import { ENGINES } from "#shared/domain/engines.ts";
 import { processSeen } from "../../../os/processes.ts";
@@ -20,7 +20,7 @@ import { closeSocket, hasOwnDirectory, openSocket } from "./socket.ts";
 import { deleteFile, type Change, on } from "../../../os/file-changes.ts";
 import type { EngineCheck } from "../../../engine/requirements.ts";
 
-/** What its agent keeps in the data directory. */
+/** The file that the agent keeps in the data directory. */
 const AGENTS_FILE = "interrex.json";
 
 export function softwareFor(dialect: SetupDialect): Software {
@@ -35,7 +35,7 @@ export function softwareFor(dialect: SetupDialect): Software {
     facts: (host, server) => factsOf(dialect, host, server),
     values: () => ({ engine, user: ADMINISTRATOR }),
     mustBeFit: (host, found, checks) => mustBeFit(dialect, host, found, checks),
-    // What is missing makes it unfit.
+    // There are no optional tasks: anything that is missing stops the setup.
     tasks: () => [],
     settingsBefore: () => [],
     prepare: ({ facts }, checks) => makeServiceTable(dialect, facts, checks),
@@ -54,7 +54,7 @@ export function softwareFor(dialect: SetupDialect): Software {
       ...(isFounded ? await leavePlain(dialect, { server, facts }, isLast) : []),
       ...deleteFile(on(host, join(server.dataDirectory, AGENTS_FILE))),
     ],
-    // Its package makes a server.
+    // The package creates a server when it is installed.
     create: () => null,
     isUnused: (host, found) => isUnused(dialect, host, found),
     arrange: (host, found, wanted) => arrange(dialect, host, found, wanted),
@@ -66,7 +66,7 @@ export function softwareFor(dialect: SetupDialect): Software {
       hasOwnDirectory(host, found) && (isWanted || (await useOf(dialect, found))?.accounts === 0)
         ? closeSocket(host, found)
         : [],
-    // Binary logs are kept for days.
+    // Nothing needs to be held, because binary logs are kept for days.
     holdLog: async () => async () => {},
     tasksAfter: ({ facts }, isFounded, isLast) => {
       if (!isFounded) return [];
@@ -78,7 +78,7 @@ export function softwareFor(dialect: SetupDialect): Software {
   };
 }
 
-/** `checks`: what the agent's own checks found. */
+/** `checks` are the results of the agent's own checks. */
 function makeServiceTable(dialect: SetupDialect, facts: ServerFacts, checks: readonly EngineCheck[]): Change[] {
   const isMissing = checks.some(({ code, ok }) => code === "interrex-service" && !ok);
   if (facts.role !== "primary" || !isMissing) return [];
@@ -86,10 +86,15 @@ function makeServiceTable(dialect: SetupDialect, facts: ServerFacts, checks: rea
   return [{ what: "create the table interrex.service, by which members know their dataservice", details: [], apply }];
 }
 
-/** The last word on an option counts, and the files of a directory are read in the order of their names. */
+/**
+ * The name sorts last, because the files of a directory are read in the order of their names and the last value of an
+ * option wins.
+ */
 const READ_ONLY = { file: "zz-interrex.cnf", title: "every start is read-only" };
 
-/** Options with which the server starts read-only and replicates from nobody, whoever starts it. Spec: OPEN-4 */
+/**
+ * Writes the options with which the server starts read-only and without replicating, whoever starts it. Spec: OPEN-4
+ */
 function startReadOnly({ program, startSettings }: SetupDialect, host: Host, facts: ServerFacts): Change[] {
   const file = new OwnOptions(host, facts.configFile, READ_ONLY);
   const settings = Object.entries({ ...startSettings, "max-connect-errors": MANY_ERRORS });

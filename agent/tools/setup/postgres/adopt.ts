@@ -1,4 +1,7 @@
-/** Gives a host that joins the primary's `postgresql.conf`, `pg_hba.conf` and `pg_ident.conf`, but for what belongs to a host. */
+/**
+ * Gives a host that joins the primary's `postgresql.conf`, `pg_hba.conf` and `pg_ident.conf`, except for host-specific
+ * settings.
+ */
 import { chownSync, existsSync, mkdtempSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { dirname, isAbsolute, join } from "node:path";
@@ -23,7 +26,9 @@ type Values = Map<string, string>;
 
 const TRIAL_MS = 30_000;
 const TITLE = "what belongs to this host. The rest has come from the primary";
-/** A standby does not start with less than its primary has. With their defaults. */
+/**
+ * A standby does not start if one of these settings is lower than on its primary. The values are PostgreSQL's defaults.
+ */
 const LIMITS = {
   max_connections: 100,
   max_worker_processes: 8,
@@ -31,7 +36,9 @@ const LIMITS = {
   max_prepared_transactions: 0,
   max_locks_per_transaction: 64,
 };
-/** The only commands that another host may choose. They can do nothing but what this host's `pgbackrest.conf` says. */
+/**
+ * The only shell commands that are adopted from another host. They can do only what this host's `pgbackrest.conf` says.
+ */
 const PGBACKREST = /^(?:\/usr\/bin\/)?pgbackrest --stanza=[\w-]+ (?:archive-push "?%p"?|archive-get %f "?%p"?)$/;
 
 const SERIALIZABLE: Task = {
@@ -46,7 +53,7 @@ export async function adopt(host: Host, found: FoundServer, adopting: Adopting):
   const mainFile = on(host, facts.configFile ?? join(server.dataDirectory, MAIN_FILE));
   const readOwn = (): Values => valuesIn([mainFile, on(host, join(server.dataDirectory, SETTINGS_FILE))]);
   const own = readOwn();
-  // The agent only adds to the operator's `hot_standby_feedback`.
+  // `hot_standby_feedback` is adopted, because the agent only adds to the operator's value.
   const isOwn = (name: string): boolean =>
     keeps(name) || (!isCommonSetting("postgres", name) && name !== "hot_standby_feedback");
   const theirs = staged(found, adoptedFiles(primary, never), (directory) => valuesIn([join(directory, MAIN_FILE)]));
@@ -69,7 +76,7 @@ export async function adopt(host: Host, found: FoundServer, adopting: Adopting):
     return files;
   };
   const common = [...wanted].filter(([name]) => !isOwn(name));
-  // A copy brings what `ALTER SYSTEM` has set.
+  // Even a host that keeps its own files gets the primary's `ALTER SYSTEM` settings, because they come with the copy.
   const next: Values = new Map(keepsAll ? [...own, ...altered] : [...ownValues(own, isOwn), ...common]);
   const isInstalled = (name: string) => !!libraryFile(name, server.binDirectory ?? "", own.get("dynamic_library_path"));
   const libraries = missingLibraries(adopting, isInstalled);
@@ -104,7 +111,7 @@ export async function adopt(host: Host, found: FoundServer, adopting: Adopting):
     ],
     write: () => {
       if (facts.configFile === null) return;
-      // Setup has added to them since.
+      // Read this host's files again, because setup has added settings to them since the plan was made.
       const files = filesWith(new Map([...own, ...readOwn()]));
       const read = settingsFiles(mainFile).map(({ path }) => path);
       keepFormer(directory, former, files, read);
@@ -127,7 +134,10 @@ function valuesIn(paths: string[]): Values {
   return new Map(settings.map(({ name, value }) => [name, value]));
 }
 
-/** Setup may have turned `wal_log_hints` on here, where the primary could not be restarted for it. */
+/**
+ * `wal_log_hints = on` is kept too: setup may have enabled it here although the primary could not be restarted to
+ * enable it.
+ */
 function ownValues(values: Values, isOwn: (name: string) => boolean): [string, string][] {
   return [...values].filter(([name, value]) => isOwn(name) || (name === "wal_log_hints" && value === "on"));
 }
@@ -140,7 +150,10 @@ function ownLines({ facts: { configFile } }: FoundServer, values: Values): strin
   return [...values].map(([name, value]) => `${name} = ${quoted(value)}`);
 }
 
-/** Of the settings that belong to a host, those that clients or the archive would miss. `withheld`: lines that are comments. */
+/**
+ * Handles the host-specific settings that clients or the archive depend on: key files and shell commands. `withheld`
+ * holds the commands that are not adopted, as comment lines.
+ */
 function ofAHost(
   adopting: Adopting,
   wanted: Values,
@@ -157,7 +170,7 @@ function ofAHost(
   );
   const commands = set.filter(([name]) => /^\w+_command$/.test(name) && !own.get(name));
   const isHarmless = (command: string) => PGBACKREST.test(command) && existsSync("/usr/bin/pgbackrest");
-  // A relative path leads into the data directory, and the copy brings that file.
+  // A relative path points into the data directory, so the file comes with the copy.
   found.taken.push(
     ...keys.filter(([, path]) => !isAbsolute(path)),
     ...commands.filter(([, value]) => isHarmless(value)),
@@ -219,7 +232,10 @@ function lowerLimits({ primary, keeps }: Adopting, next: Values, file: string): 
     : [{ why: `A replica needs at least the primary's values. Write into ${file}`, lines }];
 }
 
-/** Has this host's server read the files, and the values that will be in force. */
+/**
+ * Tests the configuration by having this host's `postgres` parse the files, together with the values that will be in
+ * effect.
+ */
 function tryOut(found: FoundServer, files: Files, values: [string, string][]): Promise<Task[]> {
   const { server, facts } = found;
   const { uid, gid } = facts.account;
@@ -248,7 +264,10 @@ function tryOut(found: FoundServer, files: Files, values: [string, string][]): P
   });
 }
 
-/** Lends a directory with the files, which only the server's account can enter. */
+/**
+ * Writes the files to a temporary directory that only the server's account can enter, calls `use`, and removes the
+ * directory.
+ */
 async function staged<T>({ facts }: FoundServer, files: Files, use: (directory: string) => T | Promise<T>): Promise<T> {
   const directory = mkdtempSync(join(tmpdir(), "interrex-setup-"));
   try {

@@ -1,4 +1,4 @@
-/** The primary's files as they are to be on a host that joins, and how they get there. */
+/** Rewrites the primary's configuration files for a host that joins, and installs them there. */
 import { chownSync, existsSync, mkdirSync, readFileSync, realpathSync, renameSync, statSync } from "node:fs";
 import { basename, dirname, join, relative, resolve } from "node:path";
 import type { Configuration } from "../../../engine/configuration.ts";
@@ -7,19 +7,25 @@ import { isIncluded, withReferences, type Reference } from "../../../engine/post
 import { putFile, SetupError } from "../../../os/file-changes.ts";
 
 export const MAIN_FILE = "postgresql.conf";
-/** For what the primary has outside the directory of its configuration. */
+/** The subdirectory for files that the primary keeps outside its configuration directory. */
 const ELSEWHERE = "from-primary";
-/** No setting may come to lie in these: Debian's tools read the first three as root. */
+/** An adopted file must never get one of these names. Debian's tools read the first three as root. */
 const RESERVED = new Set(["environment", "start.conf", "pg_ctl.conf", SETTINGS_FILE]);
 
 export interface Files {
-  /** By their paths below the directory of the configuration. Each byte of a text is one character. */
+  /**
+   * The files by their paths relative to the configuration directory. Texts are latin1, so that each byte is one
+   * character.
+   */
   texts: Map<string, { text: string; mode: number }>;
-  /** Those that are included, and may be empty. */
+  /** The directories that the files include. They must exist even if they are empty. */
   directories: Set<string>;
 }
 
-/** All of them lie in one directory, and name each other by relative paths. The settings that are `isOwn` become comments. */
+/**
+ * Relocates the primary's files below one directory, where they refer to each other by relative paths. Settings for
+ * which `isOwn` is true are commented out.
+ */
 export function adoptedFiles({ running, files }: Configuration, isOwn: (name: string) => boolean): Files {
   const { config_file: settings = "", hba_file: rules = "", ident_file: maps = "" } = running;
   const roots = new Map([
@@ -59,24 +65,24 @@ export function adoptedFiles({ running, files }: Configuration, isOwn: (name: st
   return adopted;
 }
 
-/** Turns the lines of these settings into comments. */
+/** Comments out the lines of the settings for which `isOwn` is true. */
 export function without(text: string, isOwn: (name: string) => boolean): string {
   const isLeftOut = (line: string) =>
     parseSettings(line).some(({ name }) => !name.startsWith("include") && isOwn(name));
   return text.replaceAll(/[^\n]+/g, (line) => (isLeftOut(line) ? `# on the primary: ${line}` : line));
 }
 
-/** The files get the owner of the directory. */
+/** Writes the files below `directory`, owned by `owner`. */
 export function putFiles(directory: string, { texts, directories }: Files, owner: { uid: number; gid: number }): void {
   for (const place of directories) makeDirectory(directory, place, owner);
-  // The main file comes last, when all that it includes is there.
+  // The main file is written last, when everything that it includes exists.
   for (const [place, { text, mode }] of [...texts].toReversed()) {
     makeDirectory(directory, dirname(place), owner);
     putFile({ path: join(directory, place), content: Buffer.from(text, "latin1"), mode, owner });
   }
 }
 
-/** Root writes here, and the server's account may have put a link in the way. */
+/** Refuses symbolic links, because root writes here and the server's account could have planted one. */
 function makeDirectory(root: string, place: string, { uid, gid }: { uid: number; gid: number }): void {
   const path = join(root, place);
   if (place === "" || place === ".") return;
@@ -89,8 +95,8 @@ function makeDirectory(root: string, place: string, { uid, gid }: { uid: number;
 }
 
 /**
- * Keeps this host's files in `former`: a copy of those that are about to be replaced, and those of `read`, the files of its present
- * configuration, that the primary does not have.
+ * Saves this host's files in the subdirectory `former`. Files that are about to be replaced are copied. The other files
+ * of the current configuration, listed in `read`, are moved.
  */
 export function keepFormer(directory: string, former: string, { texts }: Files, read: readonly string[]): void {
   const owner = statSync(directory);
@@ -103,7 +109,7 @@ export function keepFormer(directory: string, former: string, { texts }: Files, 
     if (content.toString("latin1") === texts.get(place)?.text) continue;
     const kept = join(former, place);
     makeDirectory(directory, dirname(kept), owner);
-    // With the file's own rights, which may be another's if it is a link.
+    // The copy keeps the file's own owner and mode, because a symbolic link may point to another account's file.
     const { mode, uid, gid } = statSync(path);
     if (texts.has(place)) putFile({ path: join(directory, kept), content, mode: mode & 0o666, owner: { uid, gid } });
     else renameSync(path, join(directory, kept));

@@ -1,4 +1,7 @@
-/** What a PostgreSQL server needs so that any member can stream from any other, and be rewound after a failover. */
+/**
+ * Plans the changes that a PostgreSQL server needs so that any member can stream from any other, and can be rewound
+ * after a failover.
+ */
 import { existsSync } from "node:fs";
 import { dirname, join } from "node:path";
 import type { Endpoint } from "#shared/domain/messages.ts";
@@ -31,7 +34,7 @@ const SOCKET_RULES = "the lease firewall cannot close a Unix socket, so others c
 const QUESTION_MS = 10_000;
 /** The values of `listen_addresses` with which no other host can connect. */
 export const ONLY_THIS_HOST = /^\s*(localhost|127\.0\.0\.1|::1|)\s*$/;
-/** Objects that initdb has not made have this oid or a higher one. */
+/** Objects created after initdb have this OID or a higher one. */
 const FIRST_OID = 16_384;
 
 const STATE_SQL = `
@@ -43,7 +46,7 @@ const STATE_SQL = `
       OR EXISTS (SELECT FROM pg_class WHERE oid >= ${FIRST_OID}) OR EXISTS (SELECT FROM pg_proc WHERE oid >= ${FIRST_OID})
       OR EXISTS (SELECT FROM pg_largeobject_metadata) AS is_used`;
 
-/** Null if the server is down. */
+/** Returns null if the server is down. */
 async function stateOf({ server, facts }: FoundServer): Promise<Row | null> {
   if (facts.role === "down") return null;
   if (facts.hasTimedOut) throw timeoutError(server.name);
@@ -70,7 +73,7 @@ export async function arrange(host: Host, found: FoundServer, wanted: Arrangemen
   const canRewind = isIdle || state?.["can_rewind"] === true;
   const lines = [
     ...(ONLY_THIS_HOST.test(facts.listenAddresses) ? ["listen_addresses = '*'"] : []),
-    // A copy has the primary's checksums, not these.
+    // A copy has the primary's data checksum setting, so this server's current one says nothing.
     ...(isCopied || (isIdle && state?.["can_rewind"] !== true) ? ["wal_log_hints = on"] : []),
   ];
   const passwordFile = facts.passwordFile ?? join(facts.account.home ?? host.configuration, ".pgpass");
@@ -91,7 +94,8 @@ export async function arrange(host: Host, found: FoundServer, wanted: Arrangemen
     );
   }
   const restart = isCopied || lines.length === 0 ? { changes: [], tasks: [] } : restartOrAsk(host, server, isIdle);
-  // A replica keeps the role with which it streams, and the operator's own may lack the rights for a rewind.
+  // An existing replica keeps the role with which it streams. If that is the operator's own role, it may lack the
+  // privileges for pg_rewind.
   const own = facts.upstream === null || facts.replicationUser?.name === login?.name ? login : null;
   const rebuild = canRewind && own !== null ? "rewind" : "clone";
   return {
@@ -102,7 +106,10 @@ export async function arrange(host: Host, found: FoundServer, wanted: Arrangemen
   };
 }
 
-/** Null for an empty data directory that is to hold them: the copy brings the primary's. */
+/**
+ * Locates `postgresql.conf` and `pg_hba.conf`. Returns null if they belong in a data directory that is still empty: the
+ * copy brings the primary's.
+ */
 function filesOf(
   host: Host,
   { server, facts }: FoundServer,
@@ -114,7 +121,10 @@ function filesOf(
   return { settings, rules, hasTls: /^(on|true|yes|1)$/i.test(setting("ssl") ?? "") };
 }
 
-/** Lets the login in from `allow`, a list of networks. Without one, rules that are there stay as they are. */
+/**
+ * Adds `pg_hba.conf` rules that admit the replication role from the networks in `allow`. Without `allow`, existing
+ * rules stay as they are.
+ */
 export function admit(host: Host, found: FoundServer, allow: string[] | undefined): Change[] {
   const files = filesOf(host, found);
   const title = REPLICAS_RULES;
@@ -127,7 +137,7 @@ export function admit(host: Host, found: FoundServer, allow: string[] | undefine
   return withReload(found, putBlock(files.rules, { title, lines, place: "first" }));
 }
 
-/** Leaves the Unix socket to the administrator, where that shuts nobody out or `isWanted`. Spec: KERNEL-5 */
+/** Restricts the Unix socket to the administrator, if that locks nobody out or if `isWanted` is set. Spec: KERNEL-5 */
 export async function closeSocket(host: Host, found: FoundServer, isWanted: boolean): Promise<Change[]> {
   const files = filesOf(host, found);
   const { name } = found.facts.account;
@@ -188,8 +198,8 @@ async function makeRole(
 }
 
 /**
- * Creates the member's slot before its copy: the checkpoint of another host's copy would remove WAL that this one needs.
- * Returns what drops it again.
+ * Creates the member's replication slot before its copy, because the checkpoint of another host's copy would remove WAL
+ * that this one needs. Returns a function that drops the slot.
  */
 export async function holdLog({ host: member, server }: AgentConfig, primary: Endpoint): Promise<() => Promise<void>> {
   const user = server?.replication_user ?? "";
@@ -207,7 +217,7 @@ export async function holdLog({ host: member, server }: AgentConfig, primary: En
   try {
     await ask(`CREATE_REPLICATION_SLOT ${slotOf(member)} PHYSICAL RESERVE_WAL`);
   } catch (error) {
-    // It is there already, or the primary has no slot left: the copy may do without.
+    // The slot exists already, or the primary has no free slot. The copy may succeed anyway.
     if (codeOf(error) === "42710" || NO_ROOM.has(codeOf(error))) return async () => {};
     throw new SetupError([
       `the primary at ${hostAndPort(primary.host, primary.port)} does not let ${user} in: ${(error as Error).message}`,

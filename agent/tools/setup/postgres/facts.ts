@@ -1,4 +1,4 @@
-/** What a server says of itself or, while it is down, what its files say. */
+/** Gathers the facts about a PostgreSQL server: by querying it or, while it is down, from its files. */
 import { existsSync } from "node:fs";
 import { join } from "node:path";
 import { ServerConnection, type Row } from "../../../engine/postgres/connection/connection.ts";
@@ -19,7 +19,7 @@ export async function factsOf(host: Host, server: LocalServer): Promise<ServerFa
   const inFiles = factsInFiles(host, server, account);
   if (server.mainProcess === null) return inFiles;
   const socket = lockFileSocket(server.dataDirectory) ?? inFiles;
-  // If the server refuses the login, only its lock file shows its role.
+  // If the server refuses the login, only postmaster.pid shows its role.
   const role = livingPostmaster(server.dataDirectory)?.status === "standby" ? "replica" : "primary";
   try {
     const [row = {}] = await connectionTo({ ...socket, account }).askOnce(FACTS_SQL, QUESTION_MS);
@@ -35,7 +35,7 @@ export async function factsOf(host: Host, server: LocalServer): Promise<ServerFa
   }
 }
 
-/** Connects as the server's own account if the server's rules ask for that. The caller must close the connection. */
+/** Connects as the server's own system account if `pg_hba.conf` requires that. The caller must close the connection. */
 export function connectionTo({
   socketDirectory,
   port,
@@ -115,7 +115,10 @@ function factsInFiles(host: Host, server: LocalServer, account: Account): Server
   };
 }
 
-/** How it logs in to its primary, by its `primary_conninfo`, its replicas, and the roles that may replicate. */
+/**
+ * Infers how the server logs in to a primary, from its `primary_conninfo`, its replicas, and the roles that may
+ * replicate.
+ */
 function loginOf(
   host: Host,
   { conninfo, replicas, roles, home }: { conninfo: string; replicas: Stream[]; roles: string[]; home: string | null },

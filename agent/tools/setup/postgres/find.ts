@@ -1,4 +1,4 @@
-/** Finds the PostgreSQL servers that this host's packages and units know. */
+/** Finds the PostgreSQL servers that this host's packages and systemd units define. */
 import { existsSync, readFileSync } from "node:fs";
 import { dirname, join, resolve } from "node:path";
 import { namesSeenIn } from "../../../os/files.ts";
@@ -32,14 +32,15 @@ export function parseClusters(text: string): LocalServer[] {
           unit: `postgresql@${version}-${cluster}.service`,
         },
         binDirectory: `/usr/lib/postgresql/${version}/bin`,
-        // A name with a date pattern belongs to the server's own log collector.
+        // A log name with a date pattern belongs to the server's logging collector, so Debian's default file is used
+        // instead.
         logFile: /^\/[^%,]+$/.test(log) ? log : ownLog,
       },
     ];
   });
 }
 
-/** Servers whose unit names their data directory, as those of Red Hat's packages do. */
+/** Finds servers whose unit sets PGDATA, as the units of Red Hat's packages do. */
 function unitServers(host: Host): LocalServer[] {
   const units = unitNames(host).filter((name) => /^postgresql(-[\w.]+)?\.service$/.test(name));
   return units.flatMap((unit) => {
@@ -60,7 +61,10 @@ function unitServers(host: Host): LocalServer[] {
   });
 }
 
-/** A server that is down and belongs to no package, or a place for one; null if there is none. */
+/**
+ * Describes a stopped server that belongs to no package, or an empty directory for a new one. Returns null if the
+ * directory is neither.
+ */
 export function serverAt(host: Host, dataDirectory: string): LocalServer | null {
   if (!existsSync(on(host, join(dataDirectory, "PG_VERSION"))) && !isEmptyDirectory(host, dataDirectory)) return null;
   const binDirectory = programsOf(host, dataDirectory);
@@ -75,7 +79,10 @@ export function serverAt(host: Host, dataDirectory: string): LocalServer | null 
   };
 }
 
-/** The directory named by the record of the last start, else the one where packages put this version. */
+/**
+ * Finds the directory of the server's programs: the one in postmaster.opts, or else the one where packages install this
+ * version.
+ */
 function programsOf(host: Host, dataDirectory: string): string | null {
   const [version, options] = ["PG_VERSION", "postmaster.opts"].map((name) => {
     const path = on(host, join(dataDirectory, name));
@@ -88,7 +95,10 @@ function programsOf(host: Host, dataDirectory: string): string | null {
   return all.find((place) => existsSync(on(host, join(place, "postgres")))) ?? null;
 }
 
-/** With Debian's tools; null without them, or where several versions are installed. */
+/**
+ * Plans to create a cluster with Debian's `pg_createcluster`. Returns null without Debian's packages, or if several
+ * versions are installed.
+ */
 export function createCluster(host: Host): Change | null {
   const version = onlyVersion(host);
   if (!existsSync(on(host, `/usr/lib/postgresql/${version}/bin/initdb`))) return null;
@@ -100,7 +110,7 @@ export function createCluster(host: Host): Change | null {
   return { what: `pg_createcluster ${words.join(" ")}`, details: [], apply };
 }
 
-/** The version that a new server will have: the only one that is installed; empty where there are several. */
+/** Returns the only installed major version, or an empty string if there is none or several. */
 function onlyVersion(host: Host): string {
   const installed = [
     ...namesSeenIn(on(host, "/usr/lib/postgresql")),

@@ -1,4 +1,4 @@
-/** What a server that another manager has managed needs, so that it does without. Spec: FOUND-14 */
+/** Prepares a server that another failover manager has managed to run without that manager. Spec: FOUND-14 */
 import { dirname, join } from "node:path";
 import { standbysAwaited } from "#shared/domain/standby-names.ts";
 import type { HostView } from "#shared/protocol/hosts.ts";
@@ -27,7 +27,8 @@ export async function inherit(host: Host, found: FoundServer, view: HostView): P
   }
   const role = await inheritRole(host, found, view);
   if (!hasLeftFiles(PATRONI, server.dataDirectory)) return { ...role, passwordFile: facts.passwordFile };
-  // Patroni writes its own password file for one primary at a time, often in /tmp or /run.
+  // Patroni's own password file covers only the current primary and is often in /tmp or /run, so the password is copied
+  // to ~/.pgpass.
   const passwordFile = join(facts.account.home ?? host.configuration, ".pgpass");
   return { ...role, changes: [...keepPassword(found, passwordFile), ...role.changes], passwordFile };
 }
@@ -46,7 +47,9 @@ export async function inheritRole(
   return { changes, tasks: [...promotion, ...tasks] };
 }
 
-/** Throws a SetupError if the former manager was never to promote this server, and Interrex would. */
+/**
+ * Throws a SetupError if the former manager was configured never to promote this server, but Interrex would promote it.
+ */
 function promotionTasks(host: Host, { server: { dataDirectory }, facts }: FoundServer, view: HostView): Task[] {
   if (view.isNeverPrimary === true) return [];
   const command = `rex member set ${view.host} never-primary on`;
@@ -55,7 +58,8 @@ function promotionTasks(host: Host, { server: { dataDirectory }, facts }: FoundS
     const setting = neverPromotedBy(text);
     if (setting === null) continue;
     const why = `${setting} in ${path} keeps this server from being promoted, and Interrex would promote it`;
-    // The primary cannot be set so, and an earlier coordinator does not say whether a member is.
+    // This is only advice here: the primary cannot be set to never-primary, and an earlier coordinator does not report
+    // that setting.
     if (facts.role === "primary" || view.isNeverPrimary === undefined)
       return [{ why: `${why}. While it is a replica, run`, lines: [command], isAdvice: true }];
     throw new SetupError([
@@ -87,7 +91,8 @@ export function neverPromotedBy(text: string): string | null {
   const code = text.replaceAll(/(?:^|\s)#.*/gm, "");
   const last = (pattern: RegExp): string | undefined => [...code.matchAll(pattern)].at(-1)?.[1];
   const nofailover = last(/\bnofailover["']?[ \t]*:[ \t]*([^\s,}]+)/g);
-  // It outweighs the priority. Patroni takes every string for true, also "false" in quotes.
+  // `nofailover` takes precedence over the priority. Patroni treats every non-empty string as true, even "false" in
+  // quotes.
   if (nofailover !== undefined && !/^(?:null|~)$/i.test(nofailover))
     return /^(?:false|no|off|0|""|'')$/i.test(nofailover) ? null : "Patroni's tag nofailover";
   if (Number(last(/\bfailover_priority["']?[ \t]*:[ \t]*["']?(-?\d+)/g)) <= 0) return "Patroni's tag failover_priority";

@@ -1,4 +1,4 @@
-/** What becomes of the replication slots that Patroni or repmgr has left on a server. Spec: FOUND-14 */
+/** Decides what happens to the replication slots that Patroni or repmgr has left on a server. Spec: FOUND-14 */
 import { mkdirSync } from "node:fs";
 import { patronisConfiguration } from "../../../os/managers.ts";
 import type { Host } from "../host.ts";
@@ -11,7 +11,7 @@ import type { Task } from "../tasks.ts";
 
 const QUESTION_MS = 10_000;
 
-/** The server itself maintains the copies of failover slots. */
+/** Failover slots are excluded, because the server itself maintains their copies. */
 const SLOTS_SQL = `SELECT coalesce(json_agg(json_build_object('name', slot_name, 'type', slot_type, 'database', database,
     'plugin', plugin, 'isActive', active) ORDER BY slot_name), '[]') AS slots
   FROM pg_replication_slots s
@@ -36,9 +36,9 @@ const PERMANENT_KEYS = ["permanent_replication_slots", "permanent_slots", "slots
 const MAX_SLOT_NAME = 63;
 
 /**
- * `members`: the slots that the manager has made for its members. `others`: those that it has kept or left alone for somebody else.
- * `patroni`: its dynamic configuration, or nothing. A slot that is in use under no member's name is never among `members`: if a member
- * streams through it, that member's agent drops it.
+ * Classifies the slots. `members` are those that the manager created for its members, and `others` those that it kept
+ * or ignored for other consumers. `patroni` is Patroni's dynamic configuration, or empty. An active slot that is not
+ * named after a member is never in `members`: if a member streams through it, that member's agent drops it.
  */
 export function sortSlots(
   all: readonly Slot[],
@@ -82,7 +82,7 @@ export async function planSlots(
     what: `have the agent drop the former manager's slots ${members.join(", ")}, once the members use its own`,
     details: [],
     apply: () => {
-      // The agent may never have run.
+      // The state directory may not exist yet, because the agent may never have run.
       mkdirSync(host.state, { recursive: true, mode: 0o700 });
       keepInheritedSlots(host.state, members);
     },

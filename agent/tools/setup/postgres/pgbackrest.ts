@@ -1,4 +1,4 @@
-/** What `rex agent setup --backups` arranges on PostgreSQL: pgBackRest's stanza, and the server's settings for it. */
+/** The PostgreSQL part of `rex agent setup --backups`: pgBackRest's stanza, and the server's archive settings. */
 import { existsSync } from "node:fs";
 import { join } from "node:path";
 import { blockIn, putBlock } from "../../../os/file-blocks.ts";
@@ -19,11 +19,11 @@ const CONFIG_FILES = ["/etc/pgbackrest/pgbackrest.conf", "/etc/pgbackrest.conf"]
 interface Stanza {
   stanza: string;
   directory: string;
-  /** For how long backups are kept. */
+  /** For how many days backups are kept. */
   days: number;
 }
 
-/** The stanza exists before the server is told to archive into it. */
+/** The changes are ordered so that the stanza exists before the server is told to archive into it. */
 export async function arrangePgbackrest(host: Host, found: FoundServer, wanted: Stanza): Promise<Change[]> {
   if ((await host.run("pgbackrest", ["version"])).status !== 0)
     throw new SetupError([
@@ -44,7 +44,7 @@ export function configChanges(
   const block = blockIn(text, TITLE);
   if (!block.includes(heading) && text.split("\n").some((line) => line.trim() === heading))
     throw new SetupError([`${path} has a stanza ${stanza} of yours: docs/operate/backups.md says how to use it`]);
-  // The operator may have changed the other lines.
+  // Only the two paths are compared, because the operator may have changed the other lines.
   if (block.includes(`repo1-path=${directory}`) && block.includes(`pg1-path=${server.dataDirectory}`)) return [];
   const lines = [
     heading,
@@ -59,7 +59,10 @@ export function configChanges(
   return putBlock(path, { title: TITLE, lines, place: "last" });
 }
 
-/** `--no-online` reads the control file, so that a replica can do it. A stanza that exists is left to the agent's check. */
+/**
+ * With `--no-online` pgBackRest reads the control file, so this also works on a replica. An existing stanza is left to
+ * the agent's check.
+ */
 function stanzaChanges(host: Host, { facts }: FoundServer, { stanza, directory }: Stanza): Change[] {
   const words = ["pgbackrest", `--stanza=${stanza}`, "--no-online", "stanza-create"];
   if (existsSync(on(host, join(directory, "backup", stanza, "backup.info")))) return [];
@@ -101,7 +104,10 @@ const STATE_SQL = `
   SELECT current_setting('archive_mode') <> 'off' AS is_on, NOT EXISTS (SELECT FROM pg_stat_activity
     WHERE backend_type = 'client backend' AND pid <> pg_backend_pid() AND application_name !~ '^interrex(-|$)') AS is_idle`;
 
-/** Only a start reads `archive_mode`. The server's unit goes through the agent, which moves the primary first. */
+/**
+ * Plans the restart that `archive_mode` needs. A restart of the server's unit goes through the agent, which first
+ * switches the primary to another member.
+ */
 export async function archiveRestart(host: Host, found: FoundServer): Promise<{ changes: Change[]; tasks: Task[] }> {
   const [row] = await connectionTo(found.facts).askOnce(STATE_SQL, QUESTION_MS);
   if (row?.["is_on"] === true) return { changes: [], tasks: [] };

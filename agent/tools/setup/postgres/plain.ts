@@ -1,4 +1,7 @@
-/** What a PostgreSQL server needs beside its settings to run without its agent, and the look whether it does. Spec: FOUND-12 */
+/**
+ * Cleans up replication slots and synchronous standbys so that a PostgreSQL server runs without its agent, and verifies
+ * that a replica still streams. Spec: FOUND-12
+ */
 import { join } from "node:path";
 import { standbysAwaited } from "#shared/domain/standby-names.ts";
 import { Deadline } from "../../../os/deadline.ts";
@@ -18,11 +21,11 @@ import { SetupError, type Change, on } from "../../../os/file-changes.ts";
 const QUESTION_MS = 15_000;
 const LOOK_EVERY_MS = 100;
 const STREAM_MS = 30_000;
-/** Commits wait meanwhile. Senders only have to read their settings again. */
+/** This is short because commits are blocked meanwhile. The WAL senders only have to reload their settings. */
 const STANDBYS_MS = 1_500;
 const NO_SUCH_SLOT = "42704";
 
-/** A slot in use is dropped by its replica, when that leaves. */
+/** Only inactive slots are dropped here. An active slot is dropped by its replica when that host's agent is removed. */
 const IDLE = String.raw`FROM pg_replication_slots WHERE slot_name LIKE 'interrex\_%' AND slot_type = 'physical' AND NOT active`;
 
 const STANDBYS_SQL = `SELECT current_setting('synchronous_standby_names') AS names,
@@ -33,7 +36,10 @@ function ask(facts: ServerFacts, sql: string): Promise<Row[]> {
   return connectionTo(facts).askOnce(sql, QUESTION_MS);
 }
 
-/** To be made when its agent has ended, and its settings are given back. */
+/**
+ * Plans the return to plain replication. Apply the changes only after the agent has exited and the server's original
+ * settings are restored.
+ */
 export async function leavePlain(host: Host, found: FoundServer, member: string): Promise<Change[]> {
   const { facts } = found;
   if (facts.role === "down" || facts.trouble !== null) return [];
@@ -58,7 +64,10 @@ export async function leavePlain(host: Host, found: FoundServer, member: string)
   return [slots, { what, details: [], apply }];
 }
 
-/** The operator's own value is in force again. Replicas have had their members' names since. */
+/**
+ * Makes sure that commits do not wait for absent standbys. The operator's own `synchronous_standby_names` applies
+ * again, but the replicas now connect under their member names.
+ */
 async function unblock(host: Host, found: FoundServer): Promise<void> {
   const { facts } = found;
   await ask(facts, "SELECT pg_reload_conf()");
@@ -84,7 +93,10 @@ async function unblock(host: Host, found: FoundServer): Promise<void> {
   host.complain(`WARNING: synchronous_standby_names was '${before}', and too few of these stream. It is empty now.\n`);
 }
 
-/** Patroni names its standbys in postgresql.conf, which it writes anew. ALTER SYSTEM would overrule it for good. */
+/**
+ * Patroni sets its standbys in postgresql.conf, which it rewrites. ALTER SYSTEM would override Patroni permanently, so
+ * in that case the file is changed instead.
+ */
 async function emptyStandbyNames(host: Host, { server, facts }: FoundServer, source: string): Promise<void> {
   const line = "synchronous_standby_names = ''";
   const path = facts.configFile ?? join(server.dataDirectory, "postgresql.conf");
@@ -100,7 +112,10 @@ async function untilStreams(facts: ServerFacts, slot: string): Promise<void> {
     throw new SetupError(["the server has not begun to stream again: its log says why"]);
 }
 
-/** A primary that is away keeps no host from being given back. */
+/**
+ * Drops this replica's slot on the primary. A failure is only a warning, because an unreachable primary must not
+ * prevent the removal.
+ */
 async function dropOwnSlot(host: Host, { server, facts }: FoundServer, slot: string): Promise<void> {
   const { upstream, replicationUser, passwordFile, account } = facts;
   if (upstream === null) return;

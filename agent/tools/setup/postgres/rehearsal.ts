@@ -1,6 +1,7 @@
 /**
- * Rehearses a major upgrade: `pg_upgrade` runs on a scratch cluster that has the running server's schema and none of its rows.
- * Its `--check` does not restore the schema, and so misses what the new version refuses.
+ * Rehearses a major upgrade by running `pg_upgrade` on a scratch cluster that has the running server's schema and none
+ * of its rows. `pg_upgrade --check` is not enough: it does not restore the schema, and so misses what the new version
+ * refuses.
  */
 import { chownSync, existsSync, mkdtempSync, readdirSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -18,9 +19,9 @@ import { SetupError } from "../../../os/file-changes.ts";
 import type { Task } from "../tasks.ts";
 
 const QUESTION_MS = 10_000;
-/** For each step. A schema with a million tables takes hours. */
+/** The timeout of each step. A schema with a million tables takes hours. */
 const STEP_MS = 6 * 3_600_000;
-/** The dump gives up rather than wait behind a migration, where others would wait behind the dump. */
+/** The dump gives up rather than wait behind a migration's lock, because other sessions would queue behind the dump. */
 const LOCK_WAIT_MS = 30_000;
 const MAX_TOLD_LINES = 20;
 
@@ -45,7 +46,7 @@ export interface Rehearsed {
   to: number;
   /** Why the upgrade would fail. */
   failures: Task[];
-  /** What an upgrade that succeeds does not keep. */
+  /** What even a successful upgrade does not preserve. */
   losses: Task[];
 }
 
@@ -56,7 +57,7 @@ export interface Rehearsing {
   onStep: (what: string) => void;
 }
 
-/** Only reads from the server. Throws a SetupError if the rehearsal itself cannot be made. */
+/** Only reads from the live server. Throws a SetupError if the rehearsal itself cannot be run. */
 export async function rehearse(found: FoundServer, how: Rehearsing): Promise<Rehearsed> {
   const [row] = await connectionTo(found.facts).askOnce(FACTS_SQL, QUESTION_MS);
   const facts = row as unknown as Facts;
@@ -77,7 +78,9 @@ export async function rehearse(found: FoundServer, how: Rehearsing): Promise<Reh
   }
 }
 
-/** `pg_upgrade` keeps slots, and what subscriptions have copied, only if the old server has version 17. */
+/**
+ * `pg_upgrade` preserves logical slots and the state of subscriptions only if the old server has version 17 or later.
+ */
 function lossesOf({ slots, subscriptions }: Facts, from: number): Task[] {
   const isKept = from >= 17;
   const ofSlots = isKept
@@ -92,7 +95,10 @@ function lossesOf({ slots, subscriptions }: Facts, from: number): Task[] {
   ].filter(({ lines }) => lines.length > 0);
 }
 
-/** A directory that only the server's account can enter, with an old and a new cluster. Neither has a port of TCP. */
+/**
+ * A temporary directory with an old and a new cluster, which only the server's account can enter. Neither cluster
+ * listens on TCP.
+ */
 class Stage {
   readonly #home = mkdtempSync(join(tmpdir(), "interrex-rehearsal-"));
   readonly #found: FoundServer;
@@ -114,7 +120,10 @@ class Stage {
     return Number(/\) (\d+)/.exec(stdout)?.[1]);
   }
 
-  /** The new version reads the server's own files, `postgresql.auto.conf` too. It does not look at the data. */
+  /**
+   * Has the new version parse the live server's configuration files, including `postgresql.auto.conf`. It does not
+   * touch the data.
+   */
   async refusedSettings(): Promise<Task[]> {
     const { config_file: file, data_directory: data = "" } = this.#facts.settings;
     const args = ["-D", data, "-c", `config_file=${file}`, "-C", "port"];
@@ -127,7 +136,8 @@ class Stage {
     const [old, dump] = [join(this.#home, "old"), join(this.#home, "schema.sql")];
     const what = ["--schema-only", "--no-tablespaces", "--no-role-passwords", "--no-subscriptions", "--no-sync"];
     const from = ["-w", "-h", socketDirectory, "-p", String(port), `--lock-wait-timeout=${LOCK_WAIT_MS}`];
-    // The new version's program, as in the upgrade itself, would write statements that the old server does not know.
+    // This uses the old version's pg_dumpall. The new one, which the real upgrade uses, would write statements that the
+    // old server does not understand.
     await this.#must(join(this.#oldBin, "pg_dumpall"), [...what, ...from, "-f", dump], {
       PGOPTIONS: sessionOptions(version),
     });
@@ -192,7 +202,7 @@ class Stage {
     ]);
     if (end.ok) return [];
     const rest = end.output.slice(end.output.lastIndexOf("ok\n") + 3);
-    // It names the files that say more.
+    // The output of pg_upgrade names the files that hold the details.
     const reports = readdirSync(this.#home, { recursive: true, encoding: "utf8" }).filter(
       (path) => /\.(?:txt|log)$/.test(path) && rest.includes(basename(path)),
     );
@@ -213,13 +223,16 @@ class Stage {
         .map((name) => join(this.#home, name))
         .filter((path) => existsSync(path))
         .flatMap((path) => serverProcesses(path));
-    // An immediate shutdown, which frees the shared memory.
+    // SIGQUIT causes an immediate shutdown, which still frees the shared memory.
     for (const pid of left()) send(pid, "SIGQUIT");
     await until({ everyMs: 50, deadline: new Deadline(QUESTION_MS) }, () => left().length === 0);
     rmSync(this.#home, { recursive: true, force: true, maxRetries: 5 });
   }
 
-  /** Extensions need their libraries. No worker of theirs may run, because it would act like the real server's. */
+  /**
+   * Extensions need their preloaded libraries. Their background workers must not run, because they would act as if this
+   * were the real server.
+   */
   #serverOptions(): string {
     const { shared_preload_libraries: libraries = "", max_locks_per_transaction: locks } = this.#facts.settings;
     const settings = [

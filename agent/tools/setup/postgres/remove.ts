@@ -1,4 +1,4 @@
-/** Removes Interrex's settings from a server's files: its next start is its package's, as before. */
+/** Removes Interrex's settings from a server's files, so that its package starts it as it did before. */
 import { existsSync, rmSync } from "node:fs";
 import { join } from "node:path";
 import { syncDirectory } from "#shared/io/write-file.ts";
@@ -19,18 +19,26 @@ import { signal } from "../../../os/processes.ts";
 import { openArchive } from "../../../engine/postgres/archive/restore-command.ts";
 import { deleteFile, type Change } from "../../../os/file-changes.ts";
 
-/** The standbys for which commits wait, and the slots for which logical consumers wait. */
+/**
+ * Settings that matter only on a primary: the standbys for which commits wait, and the slots for which logical
+ * consumers wait.
+ */
 const OF_A_PRIMARY = ["synchronous_standby_names", "synchronized_standby_slots"];
 
-/** `before`: the settings of the same file before Interrex came. */
+/**
+ * Returns the settings of `postgresql.auto.conf` without Interrex's changes. `before` holds that file's settings from
+ * before the setup.
+ */
 export function giveSettingsBack(now: Setting[], before: Setting[], isPrimary: boolean): Setting[] {
-  // This restores the operator's own `restore_command` from where a freeze has put it.
+  // This restores the operator's own `restore_command`, which a freeze moves aside.
   const settled = settle(now, { kind: "unchanged" });
   const ours = new Set([...Object.keys(FIXED_SETTINGS), ...OF_A_PRIMARY]);
-  // A replica must continue streaming. An empty `primary_conninfo` is that of a primary.
+  // A replica keeps its `primary_conninfo`, because it must continue streaming. An empty value is a primary's, and is
+  // removed.
   const hasFeed = !isPrimary && settled.some(({ name, value }) => name === "primary_conninfo" && value !== "");
   if (!hasFeed) ours.add("primary_conninfo");
-  // No agent would drop that slot when this replica is gone. The operator's former one was dropped long ago.
+  // The replica stops using its slot, because no agent would drop it once the replica is gone. The operator's original
+  // slot was dropped long ago.
   const isOwnSlot = ({ name, value }: Setting): boolean =>
     name === "primary_slot_name" && (value === "" || isMemberSlot(value));
   return [
@@ -39,7 +47,10 @@ export function giveSettingsBack(now: Setting[], before: Setting[], isPrimary: b
   ];
 }
 
-/** `hasOwnSlot`: whether `postgresql.conf` names a slot, as Patroni has it. That was dropped, and must stay overridden. */
+/**
+ * `hasOwnSlot` says whether `postgresql.conf` names a slot, as it does under Patroni. That slot has been dropped, so
+ * the setting must stay overridden.
+ */
 export function giveServerBack(
   dataDirectory: string,
   before: Setting[],
@@ -78,14 +89,17 @@ export function giveServerBack(
   return [...changes, ...[MEMBER_FILE, ...filesOf(after)].flatMap((name) => deleteFile(join(dataDirectory, name)))];
 }
 
-/** In a connection string of either form. */
+/** Masks the password in a connection string, in keyword or URI form. */
 export function withoutPasswords(value: string): string {
   return value
     .replaceAll(/(password\s*=\s*)(?:'(?:\\.|[^'\\])*'|(?:\\.|\S)+)/gi, "$1***")
     .replace(/(:\/\/[^:@/]*:)[^@]*@/, "$1***@");
 }
 
-/** The agent's files in a data directory. A replica's connection to its primary may still read the password file. */
+/**
+ * Lists the agent's files in a data directory that can be deleted. A file that a setting names stays: a replica's
+ * connection to its primary may still read the password file.
+ */
 export function filesOf(settings: Setting[]): string[] {
   return [WORDS, FORMER, PASSWORDS].filter((name) => !settings.some(({ value }) => value.includes(name)));
 }

@@ -1,4 +1,7 @@
-/** What setup requires of a server before the agent's check can see it: while it is down, or no other member is known. */
+/**
+ * The requirements that setup checks itself when the agent's check cannot: while the server is down, or no other member
+ * is known.
+ */
 import { isIPv6 } from "node:net";
 import { join } from "node:path";
 import type { Table } from "../config-text.ts";
@@ -8,7 +11,7 @@ import { ONLY_THIS_HOST } from "./arrange.ts";
 import { isInner, networkOf } from "../../../os/networks.ts";
 import type { Task } from "../tasks.ts";
 
-/** `table`: the server's section of the configuration. */
+/** `table` is the `[server]` section of the configuration. */
 export const AT_SETUP: (Declared & { judge(found: FoundServer, table: Table): Task | null })[] = [
   {
     code: "server-reachable",
@@ -57,7 +60,7 @@ export const AT_SETUP: (Declared & { judge(found: FoundServer, table: Table): Ta
   },
 ];
 
-/** The check's own verdict on a requirement counts instead, where there is one. */
+/** Skips each requirement for which the agent's check has a result of its own. */
 export function replicationTasks(found: FoundServer, table: Table, checks: readonly EngineCheck[]): Task[] {
   return AT_SETUP.filter((row) => !checks.some(({ code }) => code === row.code)).flatMap(
     (row) => row.judge(found, table) ?? [],

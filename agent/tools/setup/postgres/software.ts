@@ -1,4 +1,4 @@
-/** What setup does in its own way for PostgreSQL. */
+/** Implements setup's `Software` interface for PostgreSQL. */
 import { existsSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { parseSettings } from "../../../engine/postgres/files/configuration.ts";
@@ -35,7 +35,7 @@ export const POSTGRES: Software = {
   at: serverAt,
   facts: factsOf,
   values: ({ facts }) => ({ user: facts.account.name }),
-  // Its agent sets what the server lacks.
+  // Nothing stops the setup, because the agent itself sets whatever the server is missing.
   mustBeFit: () => {},
   mustBeAlone: ({ server }, checks) => {
     const manager = checks.find(({ ok, setup }) => !ok && setup === "stops");
@@ -52,7 +52,7 @@ export const POSTGRES: Software = {
     const log = server.logFile === null ? "" : ` -l ${server.logFile}`;
     return `runuser -u ${facts.account.name} -- ${server.binDirectory}/pg_ctl -D ${directory}${log} start`;
   },
-  // Its agent writes `standby.signal`.
+  // Nothing is needed, because the agent writes `standby.signal`.
   startReadOnly: () => [],
   giveBack: async (host, found, { member, before, isFounded }) => [
     ...openSocket(host, found),
