@@ -1,4 +1,7 @@
-/** The entry of a bundle of its own: an agent for PostgreSQL does without the memory that MariaDB's client takes. */
+/**
+ * The entry point of the MariaDB and MySQL bundle. It is a separate bundle so that an agent for PostgreSQL does not
+ * spend memory on MariaDB's client library.
+ */
 export { mariadbEngine, mariadbWatcher } from "./mariadb/engine.ts";
 export { mariadbCopySource } from "./mariadb/copy-source.ts";
 export { mysqlEngine, mysqlWatcher } from "./mysql/engine.ts";

@@ -1,4 +1,4 @@
-/** Has the engine carry out the tasks of the member's state machine. */
+/** Runs the tasks of the member's state machine by calling the engine. */
 import { randomUUID } from "node:crypto";
 import type { Task } from "#shared/core/member/state.ts";
 import type { RebuildMethod } from "#shared/domain/auto-rebuild.ts";
@@ -12,10 +12,10 @@ import type { Retention } from "./retention.ts";
 import type { Restore } from "./restore.ts";
 
 type FetchTailTask = Extract<Task, { kind: "fetch-tail" }>;
-/** Fetches a piece of the log that the task names from the peer that has it. */
+/** Fetches a range of the old primary's log from the peer that the task names. */
 export type FetchTail = (task: FetchTailTask, range: TailRange) => Promise<Buffer>;
 
-/** What the host's configuration says about rebuilds. */
+/** The host's rebuild settings. */
 export interface Rebuilds {
   method: RebuildMethod;
   retention: Retention;
@@ -24,7 +24,7 @@ export interface Rebuilds {
 /** What a task needs besides the engine. */
 export interface Means {
   fetchTail: FetchTail;
-  /** Has the agent of `member` send a copy of its server. */
+  /** Asks the agent of `member` to send a copy of its server. */
   fetchCopy?: (member: string, request: CopyRequest) => Promise<void>;
   mayOpen: MayOpen;
   mayReplace: Copying["mayReplace"];
@@ -33,11 +33,11 @@ export interface Means {
   /** Absent on a host that makes no backups. */
   restore?: Restore | undefined;
   onProgress: (value: string) => void;
-  /** Called for each warning of a copy. Its outcome has room only for the first few. */
+  /** Called for every warning during a copy. The task's outcome only has room for the first few. */
   onWarning?: ((text: string) => void) | undefined;
 }
 
-/** Has `engine` carry out `task`. A rebuild that succeeded returns the id of the new data incarnation. */
+/** Runs `task` on `engine`. After a successful rebuild, the outcome's value is the id of the new data incarnation. */
 export async function carryOut(engine: Engine, task: Task, means: Means): Promise<EngineOutcome> {
   const { fetchTail, mayOpen } = means;
   switch (task.kind) {
@@ -73,7 +73,8 @@ export async function carryOut(engine: Engine, task: Task, means: Means): Promis
     case "sync":
       return engine.sync(task.set, task.deadlineMs);
     case "fetch-tail":
-      // A promotion would wait for this host's server as well. Only a silent peer is given up at the task's own deadline.
+      // The local server gets a longer timeout, because a promotion would have to wait for it too. The task's own
+      // timeout only applies to a peer that does not respond.
       return engine.takeTail(
         task.until,
         (range) => fetchTail(task, { ...range, withinMs: task.deadlineMs }),
@@ -126,9 +127,8 @@ async function replaceData(
 }
 
 /**
- * How a fence divides its time: a third of the deadline each for fast stop, immediate stop and SIGKILL. If the patience
- * is longer than that, the fast stop gets all of it.
- * Spec: SWITCH-5
+ * Divides a fence's timeout: a third each for the fast stop, the immediate stop and SIGKILL. If `patienceMs` is longer
+ * than a third, the fast stop gets `patienceMs`, and the other two steps start later. Spec: SWITCH-5
  */
 export function fenceLimits({ patienceMs, deadlineMs }: { patienceMs: number; deadlineMs: number }): {
   fastMs: number;

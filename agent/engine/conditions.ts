@@ -1,7 +1,7 @@
 /**
- * What the guarantees rest on, and what a person or a backup can change behind the agent's back. Each engine has a
- * table of such conditions. `Conditions` compares it with the running server, restores what is the agent's own, and
- * reports the rest.
+ * Watches the conditions that the guarantees depend on, and that an operator or a restored backup can change without
+ * the agent's knowledge. Each engine has a table of them. `ConditionMonitor` compares the table with the running
+ * server, restores the settings that the agent manages, and reports the rest.
  */
 import {
   type Guarantee,
@@ -16,77 +16,87 @@ import { isSynced } from "#shared/core/member/sync.ts";
 import type { ServerView as Observation } from "#shared/core/member/state.ts";
 import { type Declared, lineOf, well, type EngineCheck } from "./requirements.ts";
 
-/** How a condition does not hold. */
+/** Describes how a condition is violated. */
 export interface Deviation {
   /** What was observed, for people. */
   found: string;
-  /** What to type or do. For a condition of the agent's own: what helps if the agent cannot restore it. */
+  /**
+   * What the operator should do. If the agent restores the condition itself, this is the advice for when that fails.
+   */
   remedy: string;
-  /** The values that were found, if the coordinator tells them apart. */
+  /** The values that were found, if the coordinator needs to distinguish them. */
   names?: string[];
-  /** Where fewer guarantees are broken than rest on the condition. */
+  /** Set if this deviation breaks only some of the guarantees that depend on the condition. */
   breaks?: Guarantee[];
-  /** It prevents no failover, so `rex agent --check` only warns. */
+  /** The deviation does not prevent a failover, so `rex agent --check` only warns. */
   isWarning?: boolean;
-  /** It does no harm in the member's present role, so it is a warning of the check, and no problem. */
+  /** The deviation is harmless in the member's current role. `rex agent --check` warns, but no problem is reported. */
   isLatent?: boolean;
 }
 
-/** A requirement that the agent watches. Its code is also that of its problem and its repair. */
+/** A requirement that the agent monitors. The problem report and the repair record use the same code. */
 export interface Condition<Facts, Actions> extends Declared {
-  /** The guarantees that rest on it. What breaks G2 alone is no problem of an asynchronous dataservice. */
+  /**
+   * The guarantees that depend on this condition. In an asynchronous dataservice, breaking only G2 is not a problem.
+   */
   guarantees: Guarantee[];
-  /** Null if it holds, or does not concern a server with these orders. */
+  /** Returns null if the condition holds, or does not apply to a server in this desired state. */
   judge(facts: Facts, orders: Orders): Deviation | null;
   /**
-   * Only for what is the agent's own, which is not judged before the bootstrap. Resolves when the condition is in force
-   * again; after a rejection it is tried again. No task is running when it is called, but one may come at its first
-   * `await`: so it joins the engine's queue of tasks before that.
+   * Only present for conditions that the agent manages itself; those are not evaluated before the bootstrap. Resolves
+   * when the condition holds again, and is retried after a rejection. No task is running when it is called, but one may
+   * start at its first `await`, so it must join the engine's task queue before that.
    */
   restore?(means: Actions, facts: Facts, orders: Orders): Promise<void>;
-  /** Whether it is restored in MAINTENANCE, too. Otherwise it is only reported then. */
+  /** Whether the condition is also restored in MAINTENANCE. By default it is only reported then. */
   isRestoredInMaintenance?: boolean;
 }
 
 export interface ConditionTable<ProbeFacts, SlowFacts, Actions> {
-  /** Judged at every probe, from what that reads anyway. */
+  /** Evaluated at every probe, from the data that the probe reads anyway. */
   everyProbe: readonly Condition<ProbeFacts, Actions>[];
-  /** Judged from a survey: a dearer look, every few seconds. */
+  /** Evaluated from a survey, which is a more expensive set of queries that runs every few seconds. */
   periodic: readonly Condition<SlowFacts, Actions>[];
 }
 
 export interface Comparing<ProbeFacts, SlowFacts, Actions> {
   table: ConditionTable<ProbeFacts, SlowFacts, Actions>;
   means: Actions;
-  /** The facts of the probe that has just ended; null if the server did not answer it. */
+  /** Returns the facts of the probe that has just ended, or null if the server did not respond. */
   look: () => ProbeFacts | null;
-  /** Runs beside the probes, and has a deadline. If it rejects, what was found before stands. */
+  /** Runs concurrently with the probes, and must have its own timeout. If it rejects, the previous findings remain. */
   survey: () => Promise<SlowFacts>;
-  /** A survey is made early when this changes: for example the time at which the server has read its files. */
+  /**
+   * A change of this value triggers an early survey. An example is the time at which the server last loaded its
+   * configuration.
+   */
   stampOf?: (look: ProbeFacts) => string;
-  /** Whether the engine is free of work that it has begun by itself. */
+  /** Whether none of the engine's own background work is running. */
   isAtRest: () => boolean;
 }
 
 const SURVEY_EVERY_MS = 5_000;
-/** No survey is made this soon after a task: clients may be waiting for the next one. */
+/** No survey starts this soon after a task, because clients may be waiting for the next task. */
 const CALM_MS = 1_000;
-/** Between two attempts at the same restoration. The pause doubles while they fail. */
+/** The delay between two attempts to restore a condition. It doubles with each attempt. */
 const PAUSE_MS = { first: 500, longest: 30_000 };
 
-/** A condition that was found broken, and was not seen to hold since. */
+/** A condition that was found violated, and has not been seen to hold since. */
 interface Breach extends Required<Pick<Deviation, "found" | "remedy" | "breaks">>, Pick<Deviation, "names"> {
   /** When the condition was last seen to hold. */
   heldMs: number;
   attempts: number;
   nextAttemptMs: number;
-  /** When the last attempt ended: what was read before that is out of date. Infinite while one is under way. */
+  /** When the last attempt ended; facts read before then are stale. Infinite while an attempt is running. */
   attemptEndMs: number;
-  /** Why the last attempt failed, and under which orders. It may have left the work half-done. */
+  /**
+   * Why the last attempt failed, and the desired state at that time, as JSON. The attempt may have left its work half
+   * done.
+   */
   failure: { words: string; orders: string } | null;
 }
 
-/** Facts, and what is known of the moment before they were read. */
+/** Facts, with the time and the desired state just before they were read. */
 interface Reading<Facts> {
   facts: Facts;
   beganMs: number;
@@ -99,7 +109,7 @@ export class Conditions<ProbeFacts, SlowFacts, Actions> {
   readonly #heldMs = new Map<string, number>();
   readonly #startMs = performance.now();
   #repairs: Repair[] = [];
-  /** Counts the probes that found the agent at work, or its server away. */
+  /** Counts the probes that found the agent busy or the server unavailable. A survey that overlaps one is discarded. */
   #disturbances = 0;
   #nextSurveyMs = 0;
   #calmMs = 0;
@@ -111,9 +121,8 @@ export class Conditions<ProbeFacts, SlowFacts, Actions> {
   }
 
   /**
-   * Runs `probe`, compares, and adds troubles and repairs to its observation. Waits for no survey and no restoration.
-   * Without `ordersNow` nothing is compared.
-   * Spec: WATCH-1, WATCH-2
+   * Runs `probe`, evaluates the conditions, and adds problems and repairs to the observation. Does not wait for a
+   * survey or a restoration. Without `getDesired`, nothing is evaluated. Spec: WATCH-1, WATCH-2
    */
   async observe(probe: () => Promise<Observation>, ordersNow?: OrdersNow): Promise<Observation> {
     const beganMs = performance.now();
@@ -153,7 +162,7 @@ export class Conditions<ProbeFacts, SlowFacts, Actions> {
       if (disturbances === this.#disturbances && isSame(orders, this.#settled(ordersNow)))
         this.#compare(this.#comparing.table.periodic, { facts, beganMs, orders });
     } catch {
-      // The probe reports a server that does not answer.
+      // The probe already reports a server that does not respond.
     } finally {
       this.#isSurveying = false;
     }
@@ -178,7 +187,7 @@ export class Conditions<ProbeFacts, SlowFacts, Actions> {
     return breach;
   }
 
-  /** A repair counts only now that it is observed. */
+  /** Records that the condition holds. A repair is only counted here, once its effect has been observed. */
   #noteHeld(code: string, atMs: number): void {
     const breach = this.#breaches.get(code);
     this.#breaches.delete(code);
@@ -190,7 +199,7 @@ export class Conditions<ProbeFacts, SlowFacts, Actions> {
     this.#repairs = [...this.#repairs, repair].slice(-MAX_TROUBLES.repairs);
   }
 
-  /** Notes what was found, and begins the restoration where one is allowed and due. */
+  /** Records the deviation, and starts a restoration if one is allowed and due. */
   #restore<Facts>(
     row: Condition<Facts, Actions>,
     breach: Breach,
@@ -214,7 +223,7 @@ export class Conditions<ProbeFacts, SlowFacts, Actions> {
     );
   }
 
-  /** These troubles come first, because a poll has room for only so many. */
+  /** Violated conditions go first, because a poll only has room for a limited number of problems. */
   #reportedIn(observation: Observation): Observation {
     if (this.#breaches.size === 0 && this.#repairs.length === 0) return observation;
     const found = [...this.#breaches].map(([code, breach]) => troubleOfBreach(code, breach));
@@ -224,7 +233,10 @@ export class Conditions<ProbeFacts, SlowFacts, Actions> {
   }
 }
 
-/** The rows as lines of `rex agent --check`. What breaks G2 alone is a warning, unless commits are known to wait. */
+/**
+ * Evaluates the conditions for `rex agent --check`. A deviation that only breaks G2 is a warning, unless commits are
+ * known to be synchronous.
+ */
 export function checksOf<Facts, Actions>(
   rows: readonly Condition<Facts, Actions>[],
   facts: Facts,
@@ -263,19 +275,23 @@ function cut(text: string): string {
   return text.slice(0, MAX_TROUBLES.detail);
 }
 
+/** The state in which the member's state machine expects its server to be. */
 export interface Orders {
-  /** The server of an `unfounded` member belongs to its owner. `replica`: every closed one. */
+  /**
+   * `unfounded`: before the bootstrap, when the agent must not change the server. `replica`: any member in the `closed`
+   * phase.
+   */
   role: "unfounded" | "primary" | "replica";
-  /** Whether a freeze was carried out, and no `follow` has ended it. */
+  /** Whether a freeze has completed, and no `follow` has ended it. */
   isFrozen: boolean;
-  /** The server that a replica was told to follow last; null for a primary, and while it is frozen. */
+  /** The server that the replica was last told to follow. Null on a primary, and while the replica is frozen. */
   upstream: Endpoint | null;
-  /** The set that the server was seen to use; null if the member never got one. */
+  /** The sync set that the server was seen to use, or null if the member never received one. */
   sync: SyncSet | null;
   isMaintenance: boolean;
 }
 
-/** The orders at the moment of the call; null while the agent itself is changing its server. */
+/** Returns the current desired state, or null while the agent itself is changing the server. */
 export type OrdersNow = () => Orders | null;
 
 export const UNFOUNDED: Orders = {
@@ -286,7 +302,7 @@ export const UNFOUNDED: Orders = {
   isMaintenance: false,
 };
 
-/** Null during a task, a switch's session block, and until a new sync set is in force. Spec: WATCH-2 */
+/** Returns null during a task, during a switch's session block, and until a new sync set is in effect. Spec: WATCH-2 */
 export function ordersOf(state: MemberState): Orders | null {
   const { durable, live, phase } = state;
   if (phase.kind === "observing") return UNFOUNDED;

@@ -1,17 +1,21 @@
 /**
- * What an engine supplies for `rex config`. Its calls run beside the engine's tasks, one at a time, and no fence or promotion waits for
- * them. None rejects. After an abort a call ends soon, and the files hold one of the two documents whole.
+ * What an engine implements for `rex config`. The calls run one at a time, concurrently with the engine's tasks, and
+ * neither a fence nor a promotion waits for them. They never reject. After an abort, a call ends soon and leaves either
+ * the old or the new document complete in the files.
  */
 import type { ConfigDocument, ConfigOutcome } from "#shared/domain/server-config.ts";
 
 export interface ConfigDriver {
-  /** What the host's files hold, also after a restart of the agent; `NO_CONFIG` if nothing. Reads no disk. */
+  /**
+   * The document in the host's files, or `NO_CONFIG`. It survives a restart of the agent. Reading it does no disk I/O.
+   */
   readonly document: ConfigDocument;
-  /** Finds out whether the server would run with the document and let logins in. Changes nothing. */
+  /** Tests whether the server would start with the document and accept logins. Changes nothing. */
   try(document: ConfigDocument, signal: AbortSignal): Promise<ConfigOutcome>;
   /**
-   * Writes the document, makes a running server use it, logs in anew, and reads the values back. After a failure the former document is
-   * in place again. For the document that is held already, it looks again. Of a stopped server only the files are written.
+   * Writes the document, makes a running server use it, logs in again, and reads the values back. After a failure the
+   * previous document is restored. If the document is already in place, it is verified again. For a stopped server,
+   * only the files are written.
    */
   apply(document: ConfigDocument, signal: AbortSignal): Promise<ConfigOutcome>;
 }

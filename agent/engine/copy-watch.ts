@@ -1,12 +1,12 @@
-/** Ends a copy of a server that cannot succeed, before it does harm. Spec: PROVISION-2 */
+/** Aborts a copy of a server that cannot succeed, before it does harm. Spec: PROVISION-2 */
 import type { CopyProgress } from "#shared/domain/copy-progress.ts";
 import { freeBytes, MIB } from "../os/disks.ts";
 import { repeat } from "../os/wait.ts";
 import type { Copying } from "./engine.ts";
 
-/** The member's own server runs on the same disk meanwhile, and must not find it full. */
+/** The space to leave free, because the member's own server keeps running on the same disk. */
 const RESERVE_BYTES = 16 * MIB;
-/** After so much of a copy it is known how much room the rest needs. */
+/** After this many bytes, the space that the whole copy needs can be estimated. */
 const SAMPLE_BYTES = 256 * MIB;
 const ROOM_EVERY_MS = 20;
 
@@ -16,12 +16,12 @@ export interface Copy extends Pick<Copying, "onProgress"> {
 
 interface Watch {
   everyMs: number;
-  /** Throws if the copy must end. */
+  /** Throws if the copy must be aborted. */
   check: () => void | Promise<void>;
   onProgress: (progress: CopyProgress) => void;
 }
 
-/** Runs `copy`. If the watch finds a reason to end it, this rejects with that reason. */
+/** Runs `copy`. If `watch.check` throws, the copy is aborted and this rejects with that error. */
 export async function withWatch<Task extends Copy, T>(
   control: Task,
   watch: Watch,
@@ -43,17 +43,17 @@ export async function withWatch<Task extends Copy, T>(
   }
 }
 
-/** Runs `copy`, and ends it if it would fill the disk of `directory`. */
+/** Runs `copy`, and aborts it if it would fill the disk of `directory`. */
 export function withRoomWatch<Task extends Copy, T>(
   control: Task,
   directory: string,
   copy: (control: Task) => Promise<T>,
 ): Promise<T> {
   const freeBefore = freeBytes(directory);
-  /** The room that the whole copy will take; 0 until that is known. */
+  /** The disk space that the whole copy will take, or 0 until that is known. */
   let neededBytes = 0;
   const onProgress = ({ copiedBytes, totalBytes }: CopyProgress): void => {
-    // A file system that compresses needs less room than the copy has bytes.
+    // On a compressing file system, the copy takes less space than the bytes that were copied.
     const share = Math.min(1, (freeBefore - freeBytes(directory)) / copiedBytes);
     if (totalBytes !== null && copiedBytes >= SAMPLE_BYTES && share > 0) neededBytes = share * totalBytes;
   };

@@ -1,6 +1,7 @@
 /**
- * What an engine supplies for its server, and what it gets from the supervisor. `engine.ts` says what each operation
- * means. A driver throws where an operation fails; queue, cancellation and outcomes are the supervisor's.
+ * The interface between the supervisor and the engine-specific code. `engine.ts` documents what each operation means. A
+ * driver throws when an operation fails; the supervisor handles queueing and cancellation, and turns errors into
+ * outcomes.
  */
 import type { Endpoint, LogPoint, StopKind, SyncSet } from "#shared/domain/messages.ts";
 import type { Position } from "#shared/domain/position.ts";
@@ -22,9 +23,9 @@ import type {
 
 export interface Task {
   deadline: Deadline;
-  /** Aborted by a fence, also after the task has returned. `cancelCopy` aborts it too while a copy is being made. */
+  /** Aborted by a fence, even after the task has returned. During a copy, `cancelCopy` aborts it too. */
   signal: AbortSignal;
-  /** A promotion notes here the sessions of readers that it terminates. */
+  /** A promotion adds the reader sessions that it terminates to this list. */
   terminated?: Transaction[] | undefined;
 }
 
@@ -44,19 +45,19 @@ export interface Tail {
   fetch: (range: TailRange) => Promise<Buffer>;
 }
 
-/** Those of clients, not the agent's own. */
+/** The open transactions of clients. The agent's own are excluded. */
 export interface OpenTransactions {
   list: () => Promise<Transaction[]>;
-  /** The sessions whose commit is under way, or queued behind another. */
+  /** Lists the sessions that are committing, or are queued behind another commit. */
   committing?: () => Promise<number[]>;
-  /** Terminates the session, and does not wait for its end. */
+  /** Terminates the session, without waiting for it to end. */
   terminate: (session: number) => Promise<void>;
 }
 
-/** Work that a probe has made due, and that no probe waits for. It joins the queue of tasks itself if it has to. */
+/** Work that a probe found to be due. No probe waits for it, and it must join the task queue itself if it needs to. */
 export interface BackgroundWork {
   start: () => unknown;
-  /** What follows if it fails, for the log. */
+  /** The consequence of a failure, for the log. */
   risk: string;
 }
 
@@ -72,20 +73,20 @@ type Direct =
   | "close";
 
 export interface Driver extends Pick<Engine, Direct> {
-  // One at a time, in the order of their requests.
+  // These run one at a time, in the order in which they were requested.
   start(task: Task): Promise<void>;
   restart(task: Task): Promise<void>;
   adopt(task: Task): Promise<void>;
   promote(task: Task, timeline: number, mayOpen: MayOpen): Promise<void>;
   follow(task: Task, upstream: Endpoint): Promise<void>;
   freeze(task: Task): Promise<void>;
-  /** Returns how many bytes were taken. */
+  /** Returns the number of bytes that were taken. */
   takeTail(task: Task, tail: Tail): Promise<number>;
-  /** `end`: the server's position before the rebuild. Returns how it was done, for people. */
+  /** `end` is the server's position before the rebuild. Returns a description of the method used, for the operator. */
   rebuild(task: CopyTask, log: { fork: LogPoint; end: Position | null }): Promise<string>;
   provision(task: CopyTask): Promise<string>;
 
-  // Beside other tasks.
+  // These run concurrently with other tasks.
   sync(task: SyncTask, set: SyncSet): Promise<void>;
   prepareStop(task: Task, stop: StopKind): Promise<void>;
   withTransactions<T>(deadline: Deadline, use: (open: OpenTransactions) => Promise<T>): Promise<T>;
@@ -93,23 +94,29 @@ export interface Driver extends Pick<Engine, Direct> {
   blockSessions(task: BlockTask): Promise<EngineOutcome>;
   unblockSessions(deadlineMs: number): Promise<void>;
 
-  /** Beside other tasks too. */
+  /** Also runs concurrently with other tasks. */
   readonly configurer: Configurer;
 
-  /** What is due after this observation. Each item is started before the next is computed, so `isAtRest` is current. */
+  /**
+   * Yields the work that is due after this observation. Each item is started before the next is computed, so `isIdle`
+   * is up to date.
+   */
   backgroundWork(observation: Observation, rights: Rights): Iterable<BackgroundWork>;
   readonly conditions: Pick<Conditions<unknown, unknown, unknown>, "observe">;
 
   /** Whether the probe has a connection to the server. */
   readonly isConnected: boolean;
-  /** Returns a test for the end of the server's main process; null if there is nothing to wait for. */
+  /**
+   * Returns a function that reports whether the server's main process has exited, or null if there is nothing to wait
+   * for.
+   */
   watchProcess(): (() => boolean) | null;
-  /** The code of an error of the client library, and whether the server itself has sent it. */
+  /** Returns the code of a client library error, and whether the error came from the server. */
   classify(error: unknown): { code: string | number; isFromServer: boolean };
 }
 
 export interface Supervision extends Pick<Engine, "observe" | "sync" | "follow" | "freeze"> {
-  /** Whether no task, fence or wait for old processes is under way, and the engine is not closed. */
+  /** Whether the engine is not closed, and no task, fence or wait for old processes is running. */
   readonly isAtRest: boolean;
   readonly isFencing: boolean;
   readonly isClosed: boolean;
@@ -117,9 +124,9 @@ export interface Supervision extends Pick<Engine, "observe" | "sync" | "follow" 
   readonly lastTaskEndMs: number;
   /** Aborted by the next fence. */
   readonly nextFence: AbortSignal;
-  /** Queues a task of the driver's own. Never rejects. */
+  /** Queues a task that the driver itself initiates. Never rejects. */
   run(deadlineMs: number, work: (task: Task) => Promise<void>): Promise<EngineOutcome>;
   hint(hint: EngineHint): void;
-  /** Reports a lost connection at once, and the end of the server's process when that follows. */
+  /** Emits a hint for the lost connection at once, and another if the server's process then exits. */
   connectionLost(): void;
 }

@@ -1,7 +1,7 @@
 /**
- * The port between an agent and one database server. An engine carries out tasks, and decides nothing about the
- * cluster. Every method settles within its deadline, and none rejects unless its comment says so: an expected failure
- * is a value with a stable code.
+ * The interface between an agent and one database server. An engine runs tasks, and makes no decisions about the
+ * cluster. Every method settles within its timeout, and none rejects unless its comment says so. An expected failure is
+ * returned as a value with a stable code.
  */
 import type { Writable } from "node:stream";
 import type { TaskCode } from "#shared/domain/task-codes.ts";
@@ -25,28 +25,28 @@ import type { EngineCheck } from "./requirements.ts";
 import type { Reading } from "./reading.ts";
 import type { Restore } from "./restore.ts";
 
-/** What the engine sees of its server at one moment. The member's state machine takes it in as it is. */
+/** The state of the server at one moment. It is passed to the member's state machine unchanged. */
 export type Observation = ServerView;
 
-/** What an engine may do by itself when it observes. */
+/** What an engine may do on its own initiative while it observes the server. */
 export interface Rights {
   mayRestart: boolean;
   orders?: OrdersNow;
-  /** The primary, while the coordinator says that the server has diverged from it. */
+  /** The primary's address, for as long as the coordinator reports that this server has diverged from it. */
   divergedFrom?: Endpoint | undefined;
 }
 
 /** An event after which the server should be observed at once. */
 export type EngineHint =
-  /** The server's process ended, or the agent's connection to it. */
+  /** The server's process exited, or the agent lost its connection to the server. */
   | "server-lost"
-  /** The stream from the upstream ended, or the agent's own watch on the upstream. */
+  /** The replication stream ended, or the agent lost its own watch connection to the upstream. */
   | "upstream-lost";
 
 export type EngineOutcome =
-  /** `value`: a result, for the coordinator; `detail`: for people. */
+  /** `value` is a result for the coordinator, and `detail` is for the operator. */
   | { ok: true; value?: string; detail?: string; transactions?: Transactions }
-  /** `code`: a stable word in lower case, with dashes; `detail`: for people. */
+  /** `code` is a stable identifier in kebab case, and `detail` is for the operator. */
   | { ok: false; code: TaskCode; detail: string; transactions?: Transactions };
 
 export interface OtherMember {
@@ -62,94 +62,103 @@ export interface Surroundings {
   others: OtherMember[];
 }
 
-/** A piece of a log. */
+/** A range of a server's log. */
 export interface TailRange {
   timeline: number;
   from: Lsn;
   bytes: number;
-  /** How many bytes behind `from` the piece begins, for engines whose positions count no bytes. */
+  /** For engines whose positions do not count bytes: how many bytes after `from` the range begins. */
   offset?: number | undefined;
-  /** How long to wait for it. */
+  /** How long to wait for the data. */
   withinMs: number;
 }
 
 export interface BlockTask {
   drainMs: number;
-  /** The `application_name` of the successor, whose stream is watched for a moment: it may soon have everything. */
+  /** The successor's `application_name`. Its stream is watched briefly, because it may be about to catch up. */
   successor: string;
   deadlineMs: number;
 }
 
-/** Whether a server may be opened now. The answer takes time, in which everything else is prepared. */
+/** Checks whether the server may be opened now. The check takes time, which is used to prepare everything else. */
 export type MayOpen = () => Promise<EngineOutcome>;
 
-/** For an engine without an agent that could refuse. */
+/** Always gives permission. For an engine that runs without an agent that could refuse. */
 export const always: MayOpen = async () => ({ ok: true });
 
-/** What an automatic rebuild tells the retention. */
+/** The calls through which an automatic rebuild lets the retention manage the data that it saves. */
 export interface Saving {
   /** Called before anything is saved at `path`. */
   enter: (path: string) => Promise<void>;
-  /** Throws a Refusal `clone-failed` unless a second copy fits beside the data directory. */
+  /** Throws the Refusal `clone-failed` unless there is space for a second copy next to the data directory. */
   makeRoom: (data: string) => Promise<void>;
 }
 
-/** What a copy of another server reports, and what it asks. */
+/** The callbacks and options for copying another server. */
 export interface Copying {
   onProgress: (progress: CopyProgress) => void;
   /** Passes a warning on to the transcript of the operation. The copy continues. */
   warn?: (text: string) => void;
-  /** Asked right before other data takes the place of the server's. If it refuses, nothing is changed. */
+  /** Called just before the server's data is replaced. If it refuses, nothing is changed. */
   mayReplace: () => Promise<EngineOutcome>;
-  /** Changes the files of a PostgreSQL copy for a new host, before its first start. */
+  /** Edits the files of a PostgreSQL copy for a new host, before its first start. */
   inCopy?: ((directory: string) => void) | undefined;
-  /** Whether a rebuild may keep the data of a server whose errant transactions changed none. That server is left running. */
+  /**
+   * Whether a rebuild may keep the data of a server whose errant transactions changed nothing. Such a server is left
+   * running.
+   */
   mayRepair?: boolean;
-  /** Absent if an operator has asked for the copy. */
+  /** Absent if an operator requested the copy. */
   saving?: Saving;
   /** Set if the data is to come from a backup. The upstream is then the primary. */
   restore?: Restore;
-  /** Has the agent of the server that is copied send the copy. Rejects, with a sentence for people, unless it arrives whole. */
+  /**
+   * Asks the source server's agent to send the copy. Rejects with a message for the operator unless the copy arrives
+   * complete.
+   */
   fetchCopy?: (request: CopyRequest) => Promise<void>;
 }
 
 export type CopyRequest = CopyOrder | CopyQuestion;
 
-/** Only asks whether a copy would be whole. */
+/** A request that transfers nothing, and only checks whether a copy would be complete. */
 export interface CopyQuestion {
   into: null;
   signal: AbortSignal;
-  /** Called if the source's agent says why it would not be. */
+  /** Called if the source's agent reports why the copy would be incomplete. */
   onObstacle: (why: string) => void;
 }
 
 export interface CopyOrder {
-  /** The replication account's. Both ends prove that they know it. */
+  /** The replication account's password. Both sides prove that they know it. */
   password: string;
-  /** Ended only when the copy is whole. */
+  /** The stream is only ended if the copy is complete. */
   into: Writable;
   signal: AbortSignal;
   /** Called every few seconds while the source is busy with an earlier copy. */
   onWait: () => void;
-  /** Called for each piece, with all bytes so far and the source's estimate of the whole. */
+  /** Called for each chunk, with the bytes copied so far and the source's estimate of the total. */
   onBytes: (copiedBytes: number, totalBytes: number) => void;
-  /** Called for what the source's tool has warned of. */
+  /** Called for each warning from the source's backup tool. */
   onWarning?: ((text: string) => void) | undefined;
 }
 
-/** Makes copies of this host's server, for an engine whose servers cannot send them by themselves. */
+/** Makes copies of this host's server, for engines whose servers cannot send a copy themselves. */
 export interface CopySource {
-  /** Why no copy would be whole, whoever sends it; null if it would. */
+  /** Returns why a copy would be incomplete whichever member sends it, or null if there is no such reason. */
   obstacle: () => Promise<string | null>;
-  /** The replication account's; empty where it has none. */
+  /** Returns the replication account's password, or an empty string if it has none. */
   password: () => Promise<string>;
-  /** Estimates the size of a copy. Rejects, with a sentence for people, if none can be made. */
+  /** Estimates the size of a copy in bytes. Rejects with a message for the operator if no copy can be made. */
   prepare: () => Promise<number>;
-  /** Writes a copy for the host `asker`, and leaves `into` open. Returns its tool's warnings, or rejects unless it is whole. */
+  /**
+   * Writes a copy for the host `requester`, and leaves `into` open. Returns the backup tool's warnings. Rejects unless
+   * the copy is complete.
+   */
   write: (asker: string, into: Writable, signal: AbortSignal) => Promise<string[] | void>;
 }
 
-/** For a copy that nobody watches. */
+/** Options for a copy whose progress nobody watches. */
 export const UNWATCHED: Copying = { onProgress: () => {}, mayReplace: always };
 
 export interface Engine {
@@ -157,110 +166,142 @@ export interface Engine {
   readonly endpoint: Endpoint;
   readonly config?: ConfigDriver;
   /**
-   * Looks at the server. Answers within the probe timeout: a server that does not is `unresponsive`. One probe at a
-   * time. `mayRestart`: whether a standby may be restarted that replays nothing until then, as with settings that are
-   * too low. With `orders` the server is also compared with the engine's conditions (`conditions.ts`).
+   * Probes the server, and returns within the probe timeout. A server that has not responded by then is `unresponsive`.
+   * Only one probe may run at a time.
+   *
+   * `mayRestart` allows restarting a standby whose replay is stuck until a restart, for example because its settings
+   * are too low. With `getDesired`, the engine's conditions are evaluated too (`conditions.ts`).
    */
   observe(rights?: Rights): Promise<Observation>;
   /** Calls `listener` on every hint, until `close`. */
   onHint(listener: (hint: EngineHint) => void): void;
   /**
-   * Starts a stopped server read-only; ok when it accepts connections in recovery, or can be promoted without (see
-   * OPEN-12). Also ok for a running read-only server.
+   * Starts a stopped server read-only. Succeeds when it accepts connections in recovery, or can be promoted without
+   * accepting any (see OPEN-12). Also succeeds if the server is already running read-only.
    */
   start(deadlineMs: number): Promise<EngineOutcome>;
-  /** Takes over a server that runs as primary, and makes its next start read-only. No session notices. */
+  /** Takes over a running primary, and makes its next start read-only. No client session is affected. */
   adopt(deadlineMs: number): Promise<EngineOutcome>;
   /**
-   * Opens a read-only server, whose log continues under the timeline number `timeline` or a higher one; ok when it
-   * accepts writes and would start read-only again. `mayOpen` is asked last of all. If it refuses, the server stays
-   * closed. The sessions of readers that it terminates are added to `terminated`.
+   * Opens a read-only server. Its log continues on `timeline` or a higher one. Succeeds when the server accepts writes
+   * and its next start would be read-only again.
+   *
+   * `mayOpen` is checked last; if it refuses, the server stays closed. Reader sessions that the promotion terminates
+   * are added to `terminated`.
    */
   promote(timeline: number, deadlineMs: number, mayOpen?: MayOpen, terminated?: Transaction[]): Promise<EngineOutcome>;
   /**
-   * Makes the server stream from `upstream`, also after a restart; ok when it is configured and told to, not when it
-   * streams.
+   * Makes the server stream from `upstream`, including after a restart. Succeeds once the server is configured and told
+   * to start; it may not be streaming yet.
    */
   follow(upstream: Endpoint, deadlineMs: number): Promise<EngineOutcome>;
-  /** Stops receiving log; ok when the receiver is down and stays down, also across a restart. */
+  /** Stops receiving log. Succeeds when the receiver is down and will stay down, even across a restart. */
   freeze(deadlineMs: number): Promise<EngineOutcome>;
   /**
-   * Makes the server unable to write, for certain: fast stop, immediate stop, SIGKILL. ok only when none of the
-   * server's processes is left. They are found by their working directory, not by parentage; zombies do not count.
-   * With `mayDemote` a MariaDB or MySQL server may continue as a replica. The value is then `DEMOTED`; otherwise the detail says why not.
+   * Makes certain that the server cannot write, by escalating from a fast stop to an immediate stop to SIGKILL. Only
+   * succeeds when none of the server's processes is left. They are found by their working directory, not by their
+   * parent, and zombies do not count.
+   *
+   * With `mayDemote`, a MariaDB or MySQL server may keep running as a replica. The value is then `DEMOTED`; otherwise
+   * the detail says why it was not demoted.
    */
   fence(limits: { fastMs: number; killMs: number; deadlineMs: number }, mayDemote?: boolean): Promise<EngineOutcome>;
   /**
-   * Waits until no old process of the server can write any more, and leaves a server alone that was started again: ok
-   * when no process is left, or only those of a postmaster that is in recovery. Orphans of a dead postmaster are
-   * killed.
+   * Waits until no old process of the server can write any more, without disturbing a server that has been restarted.
+   * Succeeds when no process is left, or only those of a postmaster in recovery. Kills the orphans of a dead
+   * postmaster.
    */
   awaitOldProcesses(deadlineMs: number): Promise<EngineOutcome>;
   /**
-   * Writes a checkpoint while clients continue, so that a clean stop soon after is short, and reports long transactions.
-   * With `order` it first waits for these, or terminates them. The next call cancels that.
+   * Writes a checkpoint while clients keep working, so that a clean stop soon afterwards is quick, and reports long
+   * transactions. With `order`, it first waits for those transactions or terminates them. The next call cancels that
+   * wait.
    */
   prepareStop(deadlineMs: number, order?: TransactionOrder, stop?: StopKind): Promise<EngineOutcome>;
   /**
-   * Blocks client sessions for a switch: new and idle ones are terminated at once, those in a transaction when it ends
-   * or after `drainMs`; replication continues. ok when no client session is left; the value comes from
-   * `blockResultValue`. The block lasts until `unblockSessions`, the server's end, or `deadlineMs`. It never outlives
-   * this process. If it fails with `sessions-left`, new sessions are let in again.
+   * Blocks client sessions for a switch. New and idle sessions are terminated at once, and the others when their
+   * transaction ends or after `drainMs`. Replication continues. Succeeds when no client session is left; the value
+   * comes from `blockResultValue`.
+   *
+   * The block lasts until `unblockSessions`, the server's exit, or `deadlineMs`, and never outlives this process. If it
+   * fails with `sessions-left`, new sessions are admitted again.
    */
   blockSessions(task: BlockTask): Promise<EngineOutcome>;
-  /** Ends the session block; does nothing where there is none. */
+  /** Ends the session block, if there is one. */
   unblockSessions(deadlineMs: number): Promise<EngineOutcome>;
   /**
-   * Asks another server whether it accepts writes: the value is `writable`, `read-only` or `no-answer`. A server that
-   * refuses to answer lives, and counts as writable; `detail` says what it said.
+   * Checks whether another server accepts writes. The value is `writable`, `read-only` or `no-answer`. A server that
+   * responds with an error is alive, and so counts as writable; `detail` has its message.
    */
   askUpstream(upstream: Endpoint, deadlineMs: number): Promise<EngineOutcome>;
   /**
-   * Rebuilds the data directory from `upstream`, by pg_rewind or the configured clone command. What the server's own
-   * log holds beyond `fork` is kept first. Leaves the server stopped, with this host's configuration, and read-only at
-   * its next start. Fails with `rebuild-not-allowed`, `rewind-not-possible`, `rewind-failed`, `clone-failed`,
-   * `log-not-kept`, `clone-stuck` (the clone was put in place, does not serve, and could not be taken out again).
-   * Nothing was changed when it was not allowed or the log could not be kept.
+   * Rebuilds the data directory from `upstream`, with pg_rewind or the configured clone command. The server's own log
+   * beyond `fork` is saved first. Leaves the server stopped, with this host's configuration, and read-only at its next
+   * start.
+   *
+   * Fails with `rebuild-not-allowed`, `rewind-not-possible`, `rewind-failed`, `clone-failed`, `log-not-kept`, or
+   * `clone-stuck` (the clone was put in place, does not work, and could not be removed again). After
+   * `rebuild-not-allowed` and `log-not-kept`, nothing has been changed.
    */
   rebuild(upstream: Endpoint, fork: LogPoint, deadlineMs: number, copying?: Copying): Promise<EngineOutcome>;
   /**
-   * Rebuilds the data directory as a copy of `upstream`, a primary or a replica, whatever the directory holds. Its
-   * old content stays beside it, and this host's configuration is kept. Leaves the server stopped, and read-only at its
-   * next start. `deadlineMs` begins again whenever more was copied. Fails with `clone-failed` or `called-off` (nothing
-   * was changed), or `clone-stuck`.
+   * Replaces the data directory, whatever it contains, with a copy of `upstream`, which may be a primary or a replica.
+   * The old content is kept next to it, and this host's configuration is preserved. Leaves the server stopped, and
+   * read-only at its next start.
+   *
+   * The timeout restarts whenever the copy makes progress. Fails with `clone-failed` or `called-off` (nothing was
+   * changed), or with `clone-stuck`.
    */
   provision(upstream: Endpoint, deadlineMs: number, copying?: Copying): Promise<EngineOutcome>;
-  /** Ends the copy that a `provision`, `rebuild` or `takeTail` is making, or the wait of a `follow`. That fails with `called-off`. */
+  /**
+   * Cancels the copy in a running `provision`, `rebuild` or `takeTail`, or the wait in a `follow`. That task fails with
+   * `called-off`.
+   */
   cancelCopy(): void;
-  /** Stops a read-only server in good order, and starts it again; ok when it accepts connections in recovery. */
+  /** Stops a read-only server cleanly, and starts it again. Succeeds when it accepts connections in recovery. */
   restart(deadlineMs: number): Promise<EngineOutcome>;
   /**
-   * Makes every process of the running server wait for `set.k` of `set.members` before it acknowledges a commit, also
-   * after a restart; ok when no process uses another set. Runs beside other tasks. A newer call overtakes an older one,
-   * which then fails with `superseded`.
+   * Makes every process of the running server wait for `set.k` of `set.members` before it acknowledges a commit,
+   * including after a restart. Succeeds when no process uses another set. Runs concurrently with other tasks. A newer
+   * call makes an older one fail with `superseded`.
    */
   sync(set: SyncSet, deadlineMs: number): Promise<EngineOutcome>;
-  /** Gives the accounts that acknowledge commits the present password of the replicas' login. PostgreSQL has none. */
+  /**
+   * Copies the replication account's current password to the accounts that acknowledge commits. PostgreSQL has no such
+   * accounts.
+   */
   copyAccounts?(): Promise<EngineOutcome>;
-  /** Makes the server keep the log that the other members need, and no more. Runs beside other tasks. Never throws. */
+  /**
+   * Makes the server retain the log that the other members need, and no more. Runs concurrently with other tasks. Never
+   * throws.
+   */
   keepLog(needs: readonly LogNeed[]): void;
-  /** The log in a dead server's files; shorter where it ends. Rejects when it cannot be read. */
+  /**
+   * Reads a range of the log from a dead server's files. The result is shorter if the log ends earlier. Rejects if the
+   * log cannot be read.
+   */
   readTail(range: Omit<TailRange, "withinMs">): Promise<Buffer>;
   /**
-   * Gives a standby that receives nothing the part of a dead primary's log that it lacks, up to `until`, piece by piece
-   * from `fetch`. ok when it is replayed; the value is its length in bytes. After any failure the standby is at a place
-   * of the same log, and may be promoted there.
+   * Gives a standby the part of a dead primary's log that it is missing, up to `until`, in chunks from `fetch`. The
+   * standby must not be receiving. Succeeds when the tail is replayed; the value is its length in bytes. After any
+   * failure the standby is still at some position of the same log, and may be promoted there.
    */
   takeTail(until: LogPoint, fetch: (range: TailRange) => Promise<Buffer>, deadlineMs: number): Promise<EngineOutcome>;
-  /** Looks at the server and its configuration without changing anything. `among`: the other members, if known. */
+  /**
+   * Checks the server and its configuration, without changing anything. `among` has the other members, if they are
+   * known.
+   */
   check(among?: Promise<Surroundings | null>): Promise<EngineCheck[]>;
-  /** Asks the running server for its configuration. Runs beside other tasks. Rejects if it does not answer. */
+  /**
+   * Queries the running server's configuration. Runs concurrently with other tasks. Rejects if the server does not
+   * respond.
+   */
   readProfile(deadlineMs: number): Promise<Reading>;
-  /** Closes connections, watches and timers. The server continues. */
+  /** Closes connections, watches and timers. The server keeps running. */
   close(): Promise<void>;
 }
 
-/** Cuts `detail` to its limit, because a poll with a longer one would be refused as a whole. */
+/** Truncates `detail` and `names` to their limits, because the coordinator would reject the whole poll otherwise. */
 export function problemReport(code: ServerProblemCode, detail: string, names?: readonly string[]): ProblemReport {
   const facts = names && {
     names: names.slice(0, MAX_TROUBLES.names).map((name) => name.slice(0, MAX_TROUBLES.name)),
@@ -268,7 +309,7 @@ export function problemReport(code: ServerProblemCode, detail: string, names?: r
   return { code, detail: detail.slice(0, MAX_TROUBLES.detail), ...facts };
 }
 
-/** A delayed replica turns to another upstream only after its delay. */
+/** A delayed replica only switches to another upstream after its delay has passed. */
 export const AWAITS_ITS_DELAY = problemReport(
   "not-streaming",
   "it is a delayed replica, and first applies what it has received",

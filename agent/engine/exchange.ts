@@ -1,12 +1,12 @@
-/** Undoes the exchange of a data directory for a copy, after a crash or when the copy does not work. */
+/** Undoes the swap of a data directory with a copy, after a crash or when the copy does not work. */
 import { existsSync, readdirSync, renameSync } from "node:fs";
 import { basename, dirname, join } from "node:path";
 import { syncDirectory } from "#shared/io/write-file.ts";
 import { Refusal } from "./refusal.ts";
 
 /**
- * If a host has crashed between the two renames of an exchange, there is no data directory. This puts the old one back.
- * Returns its former name; null where nothing was missing, or nothing is there to put back.
+ * If the host crashed between the two renames of a swap, the data directory is missing, and this moves the old one
+ * back. Returns the name under which it was found, or null if nothing was missing or there is nothing to move back.
  */
 export function undoExchange(data: string): string | null {
   if (existsSync(data) || !existsSync(dirname(data))) return null;
@@ -24,7 +24,10 @@ export function undoExchange(data: string): string | null {
 
 export const STUCK = "clone-stuck";
 
-/** Fails with `clone-stuck` if the way back fails, too: what is in the data directory's place must not be trusted. */
+/**
+ * Runs `rollBack`, and fails with `clone-stuck` if that fails too. The content of the data directory must not be
+ * trusted then.
+ */
 export async function orStuck(
   { data, old }: { data: string; old: string },
   goBack: () => Promise<void>,

@@ -1,4 +1,4 @@
-/** An engine's options, from `[server]` of the configuration. */
+/** Builds an engine's options from the `[server]` section of the configuration. */
 import { existsSync } from "node:fs";
 import { join } from "node:path";
 import type { Logger } from "pino";
@@ -10,7 +10,7 @@ import type { PostgresOptions, RebuildOptions } from "./postgres/options.ts";
 import { CannotSeeProcesses, serverProcesses } from "../os/processes.ts";
 import { socketDirectories } from "./postgres/server/socket-directories.ts";
 
-/** Throws as `optionsOf` does. */
+/** Throws like `buildPostgresOptions`. */
 export function binlogOptionsOf(server: ServerConfig, host: string, log: Logger): BinlogOptions {
   const provision = { command: server.clone_command ?? "", keepDirectory: server.keep_directory };
   const common = commonOptionsOf(server, host, log);
@@ -24,7 +24,7 @@ export function binlogOptionsOf(server: ServerConfig, host: string, log: Logger)
   };
 }
 
-/** Throws a ConfigError where the host has no such account, or hides its processes. */
+/** Throws a ConfigError if the server's account does not exist, or the agent cannot see the server's processes. */
 export function optionsOf(server: ServerConfig, host: string, log: Logger): PostgresOptions {
   return {
     ...commonOptionsOf(server, host, log),
@@ -61,8 +61,8 @@ function commonOptionsOf(server: ServerConfig, host: string, log: Logger): Omit<
 }
 
 /**
- * The directories in which a server listens for its own host. The check of its lease firewall must use the same ones.
- * If the firewall is required, only the agent's own is left, because the firewall does not filter Unix sockets.
+ * Returns the directories of the server's Unix sockets. The check of the lease firewall must use the same list. If the
+ * firewall is required, only the agent's own directory is used, because the firewall does not filter Unix sockets.
  */
 export function socketDirectoriesOf(server: ServerConfig): string[] {
   return server.kernel_door === "require" || server.engine !== "postgres"

@@ -1,4 +1,4 @@
-/** What a primary does before a switch holds any client: it deals with long transactions, and prepares its stop. */
+/** Prepares a primary for a switch, before any client is held: handles long transactions, and prepares the stop. */
 import type { StopKind } from "#shared/domain/messages.ts";
 import { LONG_TRANSACTION_MS, reportOf, type Transaction, type TransactionOrder } from "#shared/domain/transactions.ts";
 import { Deadline } from "../os/deadline.ts";
@@ -9,7 +9,10 @@ import { until } from "../os/wait.ts";
 
 const POLL_EVERY_MS = 100;
 
-/** The order `terminate` fills `terminated`, also where it fails, and `await-rollback` reads it. Spec: SWITCH-10 */
+/**
+ * The order `terminate` adds to `terminated`, even if it then fails. The order `await-rollback` reads that list.
+ * Spec: SWITCH-10
+ */
 export async function prepareSwitch(
   driver: Driver,
   task: Task,
@@ -24,7 +27,7 @@ export async function prepareSwitch(
   if (order?.kind === "terminate") {
     await driver.withTransactions(deadline, async (open) => {
       const old = olderThan(order.minAgeMs, await open.list());
-      // They would be committed all the same, and no sooner, but their clients would get an error.
+      // Committing sessions are spared. They would commit anyway, and no sooner, but their clients would get an error.
       const committing = new Set(await open.committing?.());
       for (const transaction of old.filter(({ session }) => !committing.has(session))) {
         assertNotCancelled(task);
@@ -45,7 +48,7 @@ export async function prepareSwitch(
   return { ok: true, ...reportOf(olderThan(LONG_TRANSACTION_MS, all)) };
 }
 
-/** Returns those that are left after `forMs`. */
+/** Waits up to `forMs` for long transactions to end, and returns those that are left. */
 function awaitLong(open: OpenTransactions, task: Task, forMs: number): Promise<Transaction[]> {
   const wait = new Deadline(forMs);
   return until({ everyMs: POLL_EVERY_MS }, async () => {

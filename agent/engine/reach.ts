@@ -1,18 +1,17 @@
-/** Whether another member's server answers at its address. */
+/** Checks whether another member's server is reachable at its address. */
 import { connect, isIP } from "node:net";
 import type { Endpoint } from "#shared/domain/messages.ts";
 import { shellWord } from "../os/shell-words.ts";
 import type { Engine } from "./engine.ts";
 
-/** `unresolved`: the name service has given no address in time. */
+/** `unresolved`: the DNS lookup failed or timed out. */
 type Attempt = "reached" | "unreached" | "unresolved";
 
 const TIMEOUT_MS = 2_000;
 
 /**
- * A login comes first, because MariaDB and MySQL block a host that keeps connecting without one. A server that is too busy for
- * it still accepts the connection. Never rejects.
- * Spec: REACH-1
+ * Tries a login first, because MariaDB and MySQL block a host that keeps connecting without logging in. Then tries a
+ * plain connection, which even a server too busy for a login accepts. Never rejects. Spec: REACH-1
  */
 export async function tryServer(engine: Engine, server: Endpoint): Promise<Attempt> {
   const answer = await engine.askUpstream(server, TIMEOUT_MS);
@@ -34,7 +33,7 @@ export function tryConnection({ host, port }: Endpoint): Promise<Attempt> {
   });
 }
 
-/** Puts the name service first in a remedy for a host that did not answer: a lookup that hangs looks like a firewall. */
+/** Prefixes the remedy for an unreachable host with a DNS check, because a lookup that hangs looks like a firewall. */
 export function withNameService(host: string, remedy: string): string {
   return isIP(host) === 0
     ? `see that \`getent hosts ${shellWord(host)}\` answers at once here; if so, ${remedy}`

@@ -1,4 +1,7 @@
-/** What a server says of its configuration, with its secrets still in it. `agent/member/profile.ts` makes a profile of it. */
+/**
+ * The configuration that a server reports, still including its secrets. `agent/member/profile.ts` turns it into a
+ * profile.
+ */
 import type { EngineName } from "#shared/domain/position.ts";
 import type { IndexCollation, ServerProfile } from "#shared/domain/server-profile.ts";
 

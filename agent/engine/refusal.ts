@@ -12,18 +12,21 @@ export class Refusal extends Error {
   }
 }
 
-/** Throws the failure of an outcome. */
+/** Throws a Refusal if the outcome is a failure. */
 export async function assertOk(pending: Promise<EngineOutcome>): Promise<void> {
   const outcome = await pending;
   if (!outcome.ok) throw new Refusal(outcome.code, outcome.detail);
 }
 
-/** Throws once the task has been cancelled: after a fence, what it does must not outlive the server. */
+/**
+ * Throws if the task has been cancelled. After a fence, a task must not continue with steps whose effect would outlive
+ * the server.
+ */
 export function assertNotCancelled({ signal }: Pick<Patience, "signal">): void {
   if (signal?.aborted) throw new Refusal("called-off", "cancelled by a fence or a newer command");
 }
 
-/** As `until`, for a task that cannot continue without `awaited`: throws if it is cancelled or out of time. */
+/** Like `until`, for a task that cannot continue without `awaited`. Throws if the task is cancelled or times out. */
 export async function waitFor<T>(awaited: string, patience: Patience, attempt: Attempt<T>): Promise<T> {
   const found = await until(patience, attempt);
   if (found !== undefined) return found;

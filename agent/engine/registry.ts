@@ -1,4 +1,7 @@
-/** Makes the engine that a configuration describes. What else differs by engine is in `shared/domain/engines.ts`. */
+/**
+ * Creates the engine that a configuration describes. The other differences between engines are in
+ * `shared/domain/engines.ts`.
+ */
 import type { Logger } from "pino";
 import type { ServerConfig } from "../config/config.ts";
 import type { ConfigurationSource } from "./configuration.ts";
@@ -31,11 +34,11 @@ const WATCHERS: Readonly<Record<EngineName, Factory>> = {
   mysql: async (...config) => (await binlogEngines()).mysqlWatcher(binlogOptionsOf(...config)),
 };
 
-/** `host`: the name of this member on its upstream. */
+/** `host` is the name under which this member appears on its upstream. */
 export const makeEngine: Factory = (server, host, log) =>
   (server.watch_only ? WATCHERS : FACTORIES)[server.engine](server, host, log);
 
-/** Null for PostgreSQL, whose servers send copies and describe them by themselves. */
+/** Returns null for PostgreSQL, whose servers send and describe copies themselves. */
 export async function makeCopySource(server: ServerConfig, host: string, log: Logger): Promise<CopySource | null> {
   if (server.engine === "postgres") return null;
   const { mariadbCopySource, mysqlCopySource } = await binlogEngines();
@@ -65,7 +68,10 @@ export async function makeReplicationLogin(
   return (await binlogEngines()).binlogLogin(binlogOptionsOf(server, host, log), engine, server.engine === "mysql");
 }
 
-/** For an agent that starts, before it reads the server's configuration. Never rejects: the next rebuild tries again. */
+/**
+ * Call this when the agent starts, before it reads the server's configuration. Never rejects, because the next rebuild
+ * tries again.
+ */
 export async function restoreOwnConfiguration(server: ServerConfig, log: Logger): Promise<void> {
   if (server.engine !== "postgres") return;
   await restoreAfterRewind(server.keep_directory, server.data_directory).catch((error: unknown) =>

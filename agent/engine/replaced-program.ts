@@ -1,4 +1,7 @@
-/** Notices that a package has replaced the program of a running server, which then lacks the update until it is restarted. */
+/**
+ * Detects that a package upgrade has replaced the binary of a running server, which then needs a restart to get the
+ * update.
+ */
 import { readlinkSync } from "node:fs";
 import type { ProblemReport } from "#shared/domain/messages.ts";
 import { Deadline } from "../os/deadline.ts";
@@ -18,7 +21,10 @@ export class ReplacedProgram {
     this.#dataDirectory = dataDirectory;
   }
 
-  /** For a server that runs. What was found is looked at each time, so that it ends with the restart. */
+  /**
+   * Only for a running server. Once a replacement is found, it is rechecked on every call, so that the problem clears
+   * with the restart.
+   */
   get trouble(): ProblemReport | null {
     if (this.#next.isOver || this.#program.endsWith(DELETED)) this.#look();
     if (!this.#program.endsWith(DELETED)) return null;

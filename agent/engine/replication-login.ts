@@ -1,32 +1,41 @@
-/** The login that setup makes for replicas, as a rotation of its password needs it. Passwords are as the coordinator gives them. */
+/**
+ * The operations that a password rotation needs on the replication login that setup creates. Passwords are in the form
+ * in which the coordinator sends them.
+ */
 import type { Endpoint } from "#shared/domain/messages.ts";
 
-/** The title of its lines in the password file. */
+/** The title of the login's block in the password file. */
 export const LOGIN_BLOCK = "the login of replicas";
 
 export interface LoginSession {
   id: number;
-  /** Whether it receives the log. */
+  /** Whether the session is a replication stream. */
   isStream: boolean;
 }
 
-/** Every method has a deadline, and throws where it fails. */
+/** Every method has a timeout, and throws on failure. */
 export interface ReplicationLogin {
-  /** Whether this host's password file has setup's lines. */
+  /** Whether this host's password file has the lines that setup wrote. */
   isFromSetup: () => boolean;
   isStored: (password: string) => boolean;
   store: (password: string) => Promise<void>;
-  /** Null if that server gives no answer to it. */
+  /** Whether `server` accepts the password, or null if it gives no clear response. */
   isAcceptedAt: (server: Endpoint, password: string) => Promise<boolean | null>;
-  /** Of this host's server; null while it is stopped. `hasPassword` is null if it has no such login, or that is the agent's own. */
+  /**
+   * Inspects the local server, and returns null while it is stopped. `hasPassword` is null if the server has no such
+   * login, or if it is the agent's own login.
+   */
   look: (password: string) => Promise<{ isWritable: boolean; hasPassword: boolean | null } | null>;
-  /** Changes it on this host's server, unless that is read-only. Replication brings it to the others. */
+  /** Changes the password on the local server, unless it is read-only. Replication carries the change to the others. */
   change: (password: string) => Promise<void>;
-  /** Sets it on this replica alone, if that lacks it although it has applied all that `primary` has logged. Returns whether it did. */
+  /**
+   * Sets the password on this replica only, if it is missing there although the replica has applied everything that
+   * `primary` has logged. Returns whether it did.
+   */
   repair?: (primary: Endpoint, password: string) => Promise<boolean>;
-  /** Gives it to the accounts that this server has derived from the login. */
+  /** Copies the password to the accounts that this server has derived from the login. */
   passOn: () => Promise<void>;
-  /** Also those of the derived accounts. */
+  /** Lists the sessions of the login and of the derived accounts. */
   sessions: () => Promise<LoginSession[]>;
   terminate: (id: number) => Promise<void>;
 }

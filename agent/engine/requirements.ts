@@ -1,48 +1,55 @@
 /**
- * What Interrex requires of a host and its server. Each requirement is a row of a table. Setup, `rex agent --check` and
- * `validate` print the same rows, and the agent watches those that are conditions (`conditions.ts`).
+ * The types and helpers for what Interrex requires of a host and its server. Each requirement is a row of a table.
+ * Setup, `rex agent --check` and `validate` print the same rows, and the agent monitors those that are conditions
+ * (`conditions.ts`).
  */
 import { counted } from "#shared/domain/plural.ts";
 import { isTimeout } from "../os/deadline.ts";
 
 export interface Verdict {
-  /** `fail` stops a failover or the agent, `warning` hurts one. */
+  /** `fail` prevents a failover or stops the agent. `warning` makes a failover worse. */
   level: "ok" | "warning" | "fail";
   found: string;
-  /** What to type or do. */
+  /** What the operator should do. */
   remedy?: string | undefined;
-  /** The member, slot or setting that it is about, if the row has a verdict for each. */
+  /** The member, slot or setting concerned, if the requirement has one finding for each. */
   subject?: string;
-  /** Only a timeout has led to this verdict. */
+  /** Set if a timeout is the only reason for this finding. */
   hasTimedOut?: true;
 }
 
-/** What is known of a requirement without a server: docs/reference/requirements.md lists it. */
+/** The static description of a requirement, which docs/reference/requirements.md lists. */
 export interface Declared {
-  /** Stable. If a problem says the same, its code. */
+  /** A stable identifier. If a problem reports the same thing, this is that problem's code. */
   code: string;
-  /** The name of its line in `rex agent --check`, if that is not the code. `*` stands for the verdict's subject. */
+  /** The name of the line in `rex agent --check`, if it is not the code. `*` stands for the finding's subject. */
   line?: string;
-  /** A second name that programs know, under which `--json` repeats the line. */
+  /** A second name that programs rely on. `--json` repeats the line under it. */
   alias?: string;
-  /** What must hold, as a sentence of the manual. */
+  /** What must hold, as a sentence for the manual. */
   must: string;
-  /** `meets`: setup arranges it, and does not ask for it. `stops`: setup takes over no server that fails it. */
+  /**
+   * `meets`: setup fulfils the requirement itself, so it does not demand it. `stops`: setup refuses to take over a
+   * server that fails it.
+   */
   setup?: "meets" | "stops";
-  /** The problems of this member, or of the subject, that already say why it is not met. `validate` prints those instead. */
+  /**
+   * The codes of problems, of this member or of the subject, that already explain why the requirement is not met.
+   * `validate` prints those instead.
+   */
   sameAs?: readonly string[];
-  /** The same, for its warnings only. */
+  /** Like `sameAs`, but only for warnings. */
   warningSameAs?: readonly string[];
 }
 
 export interface Requirement<Facts> extends Declared {
-  /** No verdict, and so no line, if it does not concern this host. */
+  /** Returns an empty list, and so prints no line, if the requirement does not apply to this host. */
   judge(facts: Facts): Verdicts | Promise<Verdicts>;
 }
 
 type Verdicts = Verdict | readonly Verdict[];
 
-/** One line of `rex agent --check`: a verdict, together with the requirement that it is about. */
+/** One line of `rex agent --check`: a finding, together with the requirement that it is about. */
 export interface EngineCheck extends Verdict, Pick<Declared, "code" | "alias" | "setup" | "sameAs"> {
   /** The name of the line, for people. */
   name: string;
@@ -62,18 +69,18 @@ export function failing(found: string, remedy?: string): Verdict {
   return { level: "fail", found, remedy };
 }
 
-/** For a server that has not answered in time. That says nothing about the account. */
+/** For a server that timed out, which says nothing about whether the account works. */
 export const SERVER_TIMED_OUT = {
   found: "the connection timed out",
   remedy: "check again; if it stays so, see whether the server is overloaded, or hangs",
 } as const;
 
-/** For a program that has not answered in time. On a busy host that says nothing about the requirement. */
+/** For a program that timed out. On a busy host, that says nothing about the requirement. */
 export function timedOut(command: string): Verdict {
   return warning(`could not be checked: ${command} timed out`);
 }
 
-/** Marks the verdict if `error` is a timeout. */
+/** Marks the finding if `error` is a timeout. */
 export function causedBy(error: unknown, verdict: Verdict): Verdict {
   return isTimeout(error) ? { ...verdict, hasTimedOut: true } : verdict;
 }
@@ -86,7 +93,9 @@ export function messageOf(error: unknown): string {
   return error instanceof Error ? error.message : String(error);
 }
 
-/** Judges all rows at once. One that throws gets the verdict `unknown`, and the others count all the same. */
+/**
+ * Evaluates all requirements concurrently. If one throws, `onError` makes its finding, and the others are unaffected.
+ */
 export async function judge<Facts>(
   rows: readonly Requirement<Facts>[],
   facts: Facts,
@@ -138,20 +147,20 @@ export function checkToJson(check: EngineCheck): CheckJson {
 
 type Settings = Readonly<Record<string, string>>;
 
-/** A setting with which a server runs, and a dataservice does not work. */
+/** A setting that has values with which the server runs, but a dataservice does not work. */
 export interface Limit {
   name: string;
-  /** Not asked where the server has no such setting. */
+  /** Not called if the server has no such setting. */
   isBroken: (value: string, all: Settings) => boolean;
-  /** What follows from such a value. */
+  /** The consequence of such a value. */
   harm: string;
   /** A value that works. */
   wanted: string;
-  /** Whether it has a line also while it is met. */
+  /** Whether a line is printed even if the value is fine. */
   isShown?: boolean;
 }
 
-/** `remedy` says how the engine's settings are changed. Spec: FOUND-5 */
+/** `remedy` describes how to change a setting on this engine. Spec: FOUND-5 */
 export function limitRow(
   { name, isBroken, harm, wanted, isShown }: Limit,
   remedy: (name: string, wanted: string, all: Settings) => string,
@@ -168,14 +177,14 @@ export function limitRow(
   };
 }
 
-/** For a limit or a timeout that 0 switches off. */
+/** For a limit or a timeout that 0 disables. */
 export function isBelow(least: number): Limit["isBroken"] {
   return (value) => Number(value) !== 0 && Number(value) < least;
 }
 
 const DAY_MS = 86_400_000;
 
-/** `harm`: what happens when the certificate has expired. */
+/** `harm` describes what happens when the certificate has expired. */
 export function judgeExpiry(validTo: string, harm: string, remedy: string, soonDays = 30): Verdict {
   const days = Math.floor((Date.parse(validTo) - Date.now()) / DAY_MS);
   if (days >= soonDays) return well(`until ${validTo}`);

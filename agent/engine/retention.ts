@@ -1,7 +1,7 @@
 /**
- * Deletes what automatic rebuilds have saved, except for the newest. Only paths that such a rebuild has entered in a list are deleted, so
- * what an operator's rebuild or an earlier version has saved stays. So does what an operator has renamed.
- * Spec: REBUILD-5
+ * Deletes the data that automatic rebuilds have saved, except for the newest. Only paths that such a rebuild has
+ * recorded in a list are deleted. Data that an operator's rebuild or an earlier version saved is kept, and so is
+ * anything that an operator has renamed. Spec: REBUILD-5
  */
 import { existsSync, realpathSync } from "node:fs";
 import { rm, statfs } from "node:fs/promises";
@@ -21,32 +21,38 @@ const zList = z.array(
   z.object({
     incarnation: z.string().max(64),
     path: z.string().regex(/^\/.*\d{8}T\d{9}Z[^/]*$/),
-    /** Set from when it is known to hold lost writes, until the coordinator says that they are acknowledged. */
+    /**
+     * Set from when the saved data is known to contain lost writes, until the coordinator reports that the loss is
+     * acknowledged.
+     */
     lostWallMs: z.int().min(0).max(MAX_REPORTED.wallMs).optional(),
   }),
 );
 type Entry = z.infer<typeof zList>[number];
 
-/** WAL, binary logs and relay logs, of which a copy brings little. */
+/** WAL, binary logs and relay logs. They are left out of the size estimate, because a copy brings few of them. */
 const LOGS = /^pg_wal\/|\.\d{6}$/;
-/** A copy leaves this share of its disk free, or these bytes if they are fewer. */
+/** A copy must leave this share of its disk free, or this many bytes if that is less. */
 const RESERVE = { share: 0.05, bytes: 2 ** 30 };
 
 export interface RetentionOptions {
   dataDirectory: string;
   keepDirectory: string;
-  /** For how many rebuilds the saved data stays; at least 1. */
+  /** The number of rebuilds whose saved data is kept; at least 1. */
   count: number;
-  /** The directories elsewhere that belong to an old data directory alone. */
+  /** Lists the directories elsewhere that belong only to the given old data directory. */
   partsOf: (old: string) => string[];
   log: Logger;
 }
 
 export class Retention {
   readonly #options: RetentionOptions;
-  /** The deletion after the last rebuild. The member does not wait for it. Never rejects. */
+  /** The deletion that follows the last rebuild. The member does not wait for it. Never rejects. */
   pruning: Promise<void> = Promise.resolve();
-  /** For the polls, which must not wait for a disk. Undefined if there are none. Spec: REBUILD-4 */
+  /**
+   * The saved data that contains lost writes, or undefined if there is none. It is cached, because polls must not wait
+   * for a disk. Spec: REBUILD-4
+   */
   losses: SavedLoss[] | undefined;
 
   constructor(options: RetentionOptions) {
@@ -86,7 +92,10 @@ export class Retention {
     );
   }
 
-  /** If `bytes` do not fit into `directory`, all but the newest saved data is deleted first. */
+  /**
+   * Returns how many bytes are missing for `bytes` to fit into `directory`. If they do not fit, all but the newest
+   * saved data is deleted first.
+   */
   async #lackingBytes(order: AutomaticRebuild, directory: string, bytes: number): Promise<number> {
     const lacking = async () => {
       const { bavail, blocks, bsize } = await statfs(directory);
@@ -113,7 +122,10 @@ export class Retention {
     }
   }
 
-  /** The agent may be root, and the list writable for the server's account. */
+  /**
+   * The agent may run as root while the server's account can write the list, so only paths in the expected locations
+   * are deleted.
+   */
   #isInItsPlace(path: string): boolean {
     const { dataDirectory, keepDirectory } = this.#options;
     const former = path.replace(/\.(?:diverged|replaced)-\d{8}T\d{9}Z$/, "");

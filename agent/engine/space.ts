@@ -1,11 +1,14 @@
-/** Checks the free space of a server's disks. It asks the file systems, so it also works while the server hangs or is down. */
+/**
+ * Checks the free space on a server's disks. It queries the file systems, so it also works while the server hangs or is
+ * down.
+ */
 import { realpathSync, statfsSync, statSync } from "node:fs";
 import { MAX_TROUBLES, type ProblemReport } from "#shared/domain/messages.ts";
 import { FULL_BYTES, lowBytesOf, MIB } from "../os/disks.ts";
 import { awakeMs } from "../os/standstill.ts";
 import { problemReport, type Observation } from "./engine.ts";
 
-/** MariaDB and MySQL repeat a write that has found no space only once a minute. */
+/** MariaDB and MySQL only retry a write that found no space once a minute. */
 const RETRY_MS = 70_000;
 
 export interface ServerDirectories {
@@ -40,7 +43,8 @@ export class SpaceWatch {
     const all = [...ofServer, ...(this.#stateDirectory === undefined ? [] : readDisk(this.#stateDirectory))];
     this.#noSpaceSinceMs = essential.some(({ hasNoSpace }) => hasNoSpace) ? (this.#noSpaceSinceMs ?? nowMs) : null;
     if (ofServer.some(({ level }) => level === "full")) this.#lastFullMs = nowMs;
-    // A full disk comes first, because it is the usual cause of the other problems, and a poll holds only so many.
+    // A full disk goes first, because it is the usual cause of the other problems, and a poll only has room for a
+    // limited number.
     const troubles = [...reportDisks(all, "full"), ...observation.health.troubles, ...reportDisks(all, "low")];
     const health = {
       ...observation.health,

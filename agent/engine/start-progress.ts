@@ -1,20 +1,29 @@
-/** The progress of a server that starts. How long a crash recovery takes depends on the data and the disk, so no fixed time fits. */
+/**
+ * Tracks the progress of a starting server. The duration of crash recovery depends on the data and the disk, so no
+ * fixed timeout fits.
+ */
 import type { Observation } from "./engine.ts";
 import { awakeMs } from "../os/standstill.ts";
 
-/** A start counts as making progress while it moves so much in this time. Less can be the messages of a server that only waits. */
+/**
+ * A start is making progress while it reads and writes this many bytes within this time. Less could be the log messages
+ * of a server that is only waiting.
+ */
 const PROGRESS = { bytes: 262_144, withinMs: 30_000 };
 
 export class StartProgress {
   readonly #bytesMoved: (observation: Observation) => number | null;
   #start: { beganMs: number; bytes: number; movedMs: number } | null = null;
 
-  /** `bytesMoved`: how much the processes of a server that does not answer have read and written; null unless it is starting. */
+  /**
+   * `bytesMoved` returns how much the processes of a server that does not respond yet have read and written, or null
+   * unless it is starting.
+   */
   constructor(bytesMoved: (observation: Observation) => number | null) {
     this.#bytesMoved = bytesMoved;
   }
 
-  /** Adds `start` to the observation of a start that makes progress. Spec: RECOVER-4 */
+  /** Adds `start` to the observation if the server is starting and making progress. Spec: RECOVER-4 */
   after(observation: Observation): Observation {
     const { state } = observation.report;
     const bytes = state === "starting" || state === "unresponsive" ? this.#bytesMoved(observation) : null;
@@ -24,7 +33,7 @@ export class StartProgress {
     }
     const nowMs = awakeMs();
     const start = (this.#start ??= { beganMs: nowMs, bytes, movedMs: -Infinity });
-    // The sum falls when a process ends.
+    // The sum drops when a process exits.
     start.bytes = Math.min(start.bytes, bytes);
     if (bytes - start.bytes >= PROGRESS.bytes) Object.assign(start, { bytes, movedMs: nowMs });
     if (nowMs - start.movedMs >= PROGRESS.withinMs) return observation;

@@ -1,4 +1,7 @@
-/** Implements the `Engine` port for every driver: the order of tasks, their cancellation, background work, hints, and errors as outcomes. */
+/**
+ * Implements `Engine` on top of a driver. It queues and cancels tasks, runs background work, emits hints, and turns
+ * errors into outcomes.
+ */
 import {
   type Endpoint,
   type LogNeed,
@@ -38,10 +41,10 @@ import type { EngineCheck } from "./requirements.ts";
 const EXIT_TIMEOUT_MS = 10_000;
 const EXIT_POLL_MS = 5;
 
-/** Background work that fails may do so after every probe. */
+/** Warnings are rate-limited, because failing background work may fail again after every probe. */
 const WARN_EVERY_MS = 60_000;
 
-/** After any other failure of a copy nothing was changed. */
+/** Any other failure of a copy means that nothing was changed, and is reported as `called-off`. */
 const COPY_FAILURES = new Set([
   "rebuild-not-allowed",
   "rewind-not-possible",
@@ -58,17 +61,17 @@ export class Supervisor implements Engine, Supervision {
   readonly config: ConfigKeeper;
   readonly #driver: Driver;
   readonly #log: Logger;
-  /** Until when each risk is not logged again. */
+  /** For each risk, the time until which it is not logged again. */
   readonly #quiet = new Map<string, Deadline>();
   readonly #listeners = new Set<(hint: EngineHint) => void>();
   /** The tasks that `cancelCopy` would abort. */
   readonly #copies = new Set<AbortController>();
   #fence = new AbortController();
   #preparation = new AbortController();
-  /** The transactions that a switch has terminated last. */
+  /** The transactions that the latest switch has terminated. */
   #terminated: Transaction[] = [];
   #lastTask: Promise<unknown> = Promise.resolve();
-  /** How many tasks are running or queued, fences and waits for old processes included. */
+  /** The number of running and queued tasks, including fences and waits for old processes. */
   #tasks = 0;
   #fences = 0;
   #syncRequests = 0;
@@ -166,7 +169,7 @@ export class Supervisor implements Engine, Supervision {
     return this.#attempt(() => this.#driver.blockSessions(task));
   }
 
-  /** The switch is undone, so its wait for transactions ends too. */
+  /** The switch is being undone, so its wait for transactions is cancelled too. */
   unblockSessions(deadlineMs: number): Promise<EngineOutcome> {
     this.#preparation.abort();
     return this.#attempt(() => this.#driver.unblockSessions(deadlineMs));
@@ -251,7 +254,7 @@ export class Supervisor implements Engine, Supervision {
   }
 
   connectionLost(): void {
-    // The end of a fence is reported anyway.
+    // A fence loses the connection on purpose, and its end is reported anyway.
     if (this.isFencing) return;
     this.hint("server-lost");
     if (this.#isAwaitingExit) return;
@@ -270,7 +273,10 @@ export class Supervisor implements Engine, Supervision {
     return this.#withOwnTroubles(observation);
   }
 
-  /** Only the start itself sees why a server exits, and an operator needs that for as long as the server is down. */
+  /**
+   * Adds the supervisor's own problems. Only the start sees why a server exits, and an operator needs that reason for
+   * as long as the server is down.
+   */
   #withOwnTroubles(observation: Observation): Observation {
     const { report, health } = observation;
     if (report.state === "running") this.#startError = null;
@@ -313,14 +319,17 @@ export class Supervisor implements Engine, Supervision {
     if (asLongAs() && (await until({ everyMs: EXIT_POLL_MS, asLongAs }, hasExited))) this.hint("server-lost");
   }
 
-  /** Waits for no other task: those under way end before their next step, and queued ones never start. Spec: OPEN-7 */
+  /**
+   * Runs `work` without waiting for other tasks. Running tasks stop before their next step, and queued ones never
+   * start. Spec: OPEN-7
+   */
   #overtake(work: () => Promise<EngineOutcome>): Promise<EngineOutcome> {
     this.#fence.abort();
     this.#fence = new AbortController();
     return this.#counted(work);
   }
 
-  /** Once the data directory may be replaced, only a fence stops the task. */
+  /** Once `mayReplace` has allowed replacing the data directory, only a fence can stop the task. */
   async #copy(
     deadlineMs: number,
     copy: Copying & { upstream: Endpoint },

@@ -1,7 +1,7 @@
 /**
- * The versions of the servers that have run the tests. The agent's warning, `npm run test:versions` and the table in
- * docs/reference/versions.md all come from this list. What is not in it is judged by what it can do.
- * Spec: FOUND-7
+ * The server versions that the tests have run on. The agent's warning, `npm run test:versions` and the table in
+ * docs/reference/versions.md all come from this list. A version that is not listed is accepted or refused by its
+ * features. Spec: FOUND-7
  */
 import { ENGINES } from "#shared/domain/engines.ts";
 import type { EngineName } from "#shared/domain/position.ts";
@@ -10,12 +10,12 @@ import { failing, type Verdict, warning } from "./requirements.ts";
 export interface Tried {
   engine: EngineName;
   series: string;
-  /** The release that has run. */
+  /** The release that was tested. */
   release: string;
   from: "conda-forge" | "Debian 12" | "Debian 13" | "Debian unstable" | "Debian experimental";
   /** The npm scripts that run on it. */
   suites: readonly ("test:all" | "test:hosts" | "test:versions")[];
-  /** The series has changed since this release, or may still. So it warns all the same. */
+  /** The series has changed since this release, or may still change, so the agent warns anyway. */
   isPrerelease?: true;
 }
 
@@ -39,7 +39,7 @@ export const TRIED: readonly Tried[] = [
 
 const PAGE = "docs/reference/versions.md";
 
-/** What Interrex can only know of a server by having tried it. */
+/** The behaviour that Interrex can only know by testing a version. */
 const UNPROVEN: Readonly<Record<EngineName, string>> = {
   postgres: "what a crash leaves in its WAL and what a kept session must carry",
   mariadb: "what its relay log keeps, when a commit stops waiting for a replica and what a kept session must carry",
@@ -50,7 +50,7 @@ export function isTried(engine: EngineName, series: string): boolean {
   return TRIED.some((each) => each.engine === engine && each.series === series && !each.isPrerelease);
 }
 
-/** `found` names the server. */
+/** `found` is the server's name and version. */
 export function untried(engine: EngineName, found: string): Verdict {
   return warning(
     `${found} is not among the tried versions. It is used, but ${UNPROVEN[engine]} are assumed to be as in those versions`,
@@ -58,7 +58,7 @@ export function untried(engine: EngineName, found: string): Verdict {
   );
 }
 
-/** `lacks`: what it has not, each with its kind, as in `the variable read_only`. */
+/** `missing` lists the missing features, each with its kind, as in `the variable read_only`. */
 export function lacking(engine: EngineName, found: string, lacks: readonly string[]): Verdict {
   return unusable(engine, `${found} lacks ${lacks.join(", ")}`);
 }

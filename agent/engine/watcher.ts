@@ -1,18 +1,18 @@
 /**
- * The engine of an agent that only watches. It is made of a probe, and holds no driver: nothing in it could change the server.
- * Spec: FOUND-13
+ * The engine of an agent in watch-only mode. It consists of a probe and has no driver, so nothing in it can change the
+ * server. Spec: FOUND-13
  */
 import type { Engine, EngineHint, EngineOutcome, Observation } from "./engine.ts";
 import { formatVerdict, type EngineCheck } from "./requirements.ts";
 
 export interface Observer extends Pick<Engine, "endpoint" | "check" | "readProfile"> {
   observe(): Promise<Observation>;
-  /** Nothing that was seen of the data directory is reported again. */
+  /** Discards everything cached about the data directory, so that it is not reported again. */
   forget(): void;
   close(): void;
 }
 
-/** For restorations, which the conditions of an unfounded member never ask for. */
+/** Stands in for the actions that restore a condition, which are never used before the bootstrap. */
 export const refuse = (): Promise<never> => Promise.reject(new Error("this agent only watches"));
 
 const refused = async (): Promise<EngineOutcome> => ({
@@ -21,7 +21,7 @@ const refused = async (): Promise<EngineOutcome> => ({
   detail: "this agent only watches: server.watch_only is set",
 });
 
-/** `make` gets what is to be called when the server ends the probe's connection. */
+/** `makeObserver` receives the callback for when the server closes the probe's connection. */
 export function watcher(make: (onLost: () => void) => Observer): Engine {
   const listeners = new Set<(hint: EngineHint) => void>();
   let wasLost = false;
@@ -34,7 +34,7 @@ export function watcher(make: (onLost: () => void) => Observer): Engine {
     async observe() {
       const seen = await observer.observe();
       if (!wasLost || seen.report.state !== "running") return seen;
-      // Its manager may have rewound or replaced the data meanwhile.
+      // The other manager may have rewound or replaced the data while the connection was down.
       wasLost = false;
       observer.forget();
       return observer.observe();
@@ -68,9 +68,9 @@ export function watcher(make: (onLost: () => void) => Observer): Engine {
   };
 }
 
-/** Another manager is what is expected. */
+/** In watch-only mode, another manager is expected. */
 const EXPECTED = new Set(["other-manager", "other-managers-library"]);
-/** Their remedies would have the operator change by hand what the takeover changes. */
+/** The takeover fixes these itself, so their remedies would have the operator do needless work by hand. */
 const MET_BY_TAKEOVER = new Set([
   "interrex-service",
   "replication-account",
@@ -81,19 +81,19 @@ const MET_BY_TAKEOVER = new Set([
   "rights-of-the-agent",
 ]);
 
-/** In place of remedies that would undo the other manager's work. */
+/** Returns a replacement for a remedy that would undo the other manager's work. */
 function remedyBesideManager({ code, remedy }: EngineCheck): string | undefined {
   if (code !== "own-standby-names" && code !== "own-semi-sync") return undefined;
   const command = /rex set durability sync \d+/.exec(remedy ?? "")?.[0] ?? "rex set durability sync 1";
   return `leave it to the manager that sets it. To keep commits synchronous after the takeover: ${command}`;
 }
 
-/** What an agent that only watches says in place of a line of its check. */
+/** Rewrites a line of `rex agent --check` for watch-only mode. */
 export function whileWatched(check: EngineCheck): EngineCheck {
   const { code, level, setup, found } = check;
   const remedy = level === "ok" ? undefined : remedyBesideManager(check);
   if (remedy !== undefined) return { ...check, remedy };
-  // The primary has no password until it gets the login `interrex`.
+  // The primary has no password until the takeover creates the login `interrex`.
   const isMet =
     MET_BY_TAKEOVER.has(code) ||
     setup === "meets" ||

@@ -1,32 +1,42 @@
-/** Connections that only watch: whether the own server accepts new ones, and whether the upstream lives. */
+/**
+ * Connections that only monitor: whether the local server accepts new connections, and whether the upstream is alive.
+ */
 import type { Endpoint } from "#shared/domain/messages.ts";
 import type { Observation } from "./engine.ts";
 import { Deadline, OutOfTime, within } from "../os/deadline.ts";
 import { until } from "../os/wait.ts";
 import { awakeMs } from "../os/standstill.ts";
 
-// Whether a primary still answers new connections. The agent's own session is old, and works without the process or
-// thread that accepts new ones. So the agent connects now and then, and waits for the server's first byte. Any byte will
-// do: a server that is full, or refuses the login, has answered.
+// `AcceptWatch` checks whether a primary still responds to new connections. The agent's own session is long-lived, and
+// keeps working without the process or thread that accepts new ones. So the agent connects periodically, and waits for
+// the server's first byte. Any byte will do: a server that is full or rejects the login has still responded.
 
-/** Opens a connection. Calls `onEnd` when the server has answered or the connection has failed. Returns what closes it. */
+/**
+ * Opens a connection, and calls `onEnd` when the server has responded or the connection has failed. Returns a function
+ * that closes it.
+ */
 export type Dial = (onEnd: () => void) => () => void;
 
 export interface AcceptWatchOptions {
   dial: Dial;
-  /** The pause between two connections. Each costs the server a process or a thread. */
+  /** The interval between connections. Each one costs the server a process or a thread. */
   everyMs: number;
-  /** Whether the process that accepts connections is seen to be stopped. Called at every probe, and must not throw. */
+  /**
+   * Whether the process that accepts connections is in the stopped state. Called at every probe, and must not throw.
+   */
   isStopped?: () => boolean;
 }
 
 /** Spec: FENCE-8 */
 export class AcceptWatch {
   readonly #options: AcceptWatchOptions;
-  /** When the next connection is due; null while the server is no primary. */
+  /** When the next connection is due, or null while the server is not a primary. */
   #dueMs: number | null = null;
   #attempt: { isPending: boolean; close: () => void } | null = null;
-  /** The first of the probes in a row that found new connections unanswered. A paused agent may be late to see an answer. */
+  /**
+   * The first of the consecutive probes that found a new connection still waiting. The wait counts from that probe,
+   * because a paused agent may see a response late.
+   */
   #sinceMs: number | null = null;
 
   constructor(options: AcceptWatchOptions) {
@@ -36,7 +46,8 @@ export class AcceptWatch {
   /** Adds `acceptWaitMs` to an observation. */
   after(observation: Observation): Observation {
     const { report, health } = observation;
-    // A server that has never answered this agent may be a primary. The silence of a known one counts as a stalled commit.
+    // A server that has never responded to this agent may be a primary, so it is watched too. If a known primary stops
+    // responding, that counts as a stalled commit instead.
     const isWatched =
       report.state === "running" ? report.writable : report.state === "unresponsive" && health.commitWaitMs === null;
     if (!isWatched) {
@@ -52,7 +63,7 @@ export class AcceptWatch {
     return { ...observation, health: { ...health, acceptWaitMs: Math.round(nowMs - this.#sinceMs) } };
   }
 
-  /** Brings the next connection forward, where something else suggests that it would hang. */
+  /** Brings the next connection forward, for when something else suggests that it would hang. */
   checkWithin(ms: number): void {
     if (this.#dueMs !== null) this.#dueMs = Math.min(this.#dueMs, awakeMs() + ms);
   }
@@ -73,15 +84,15 @@ export class AcceptWatch {
   }
 }
 
-// An idle connection to the upstream's server. When the upstream dies, the kernel closes it within milliseconds, long
-// before any timeout of the stream.
+// `UpstreamWatch` keeps an idle connection to the upstream's server. When that server dies, the kernel closes the
+// connection within milliseconds, long before the replication stream times out.
 
 const CONNECT_TIMEOUT_MS = 2_000;
 const BACKOFF_MS = { first: 250, last: 2_000 };
 /** How long the local receiver may outlive this connection before the loss is reported anyway. */
 const SETTLE_MS = 300;
 const SETTLE_EVERY_MS = 5;
-/** The time for one question about the receiver. */
+/** The timeout of one query about the receiver. */
 const QUESTION_MS = 300;
 
 interface IdleConnection {
@@ -90,9 +101,9 @@ interface IdleConnection {
 }
 
 export interface UpstreamWatchOptions {
-  /** `onEnd` is to be called when the upstream ends the connection. */
+  /** The connection must call `onEnd` when the upstream closes it. */
   connectionTo: (upstream: Endpoint, onEnd: () => void) => IdleConnection;
-  /** Whether the local receiver has ended, so that the log it received is final. No answer counts as yes. */
+  /** Whether the local receiver has exited, so that the received log is final. A timeout or an error counts as true. */
   hasReceiverEnded: () => Promise<boolean>;
   onLost: () => void;
 }
@@ -105,14 +116,16 @@ export class UpstreamWatch {
   #timer: NodeJS.Timeout | null = null;
   #wasReached = false;
   #isRefused = false;
-  /** The beginning of the first of the attempts in a row that got no answer. */
+  /** When the first of the consecutive unanswered connection attempts began. */
   #unreachedSinceMs: number | null = null;
 
   constructor(options: UpstreamWatchOptions) {
     this.#options = options;
   }
 
-  /** Adds to an observation for how long the upstream has not answered, at which address, and whether it refuses. */
+  /**
+   * Adds to an observation how long the upstream has been unreachable, its address, and whether it refuses connections.
+   */
   after(observation: Observation): Observation {
     if (!this.#upstream || !this.#wasReached || this.#unreachedSinceMs === null) return observation;
     const { host, port } = this.#upstream;
@@ -121,7 +134,7 @@ export class UpstreamWatch {
     return { ...observation, health: { ...observation.health, upstreamWaitMs, unreached: { host, port }, ...refusal } };
   }
 
-  /** Watches `upstream` from now on; null ends the watch. */
+  /** Watches `upstream` from now on. Null ends the watch. */
   watch(upstream: Endpoint | null): void {
     if (isSame(upstream, this.#upstream)) return;
     this.close();
@@ -152,8 +165,8 @@ export class UpstreamWatch {
       this.#isRefused = code === "ECONNREFUSED";
       const isUnanswered = error instanceof OutOfTime || syscall === "connect" || this.#isRefused;
       this.#unreachedSinceMs = isUnanswered ? (this.#unreachedSinceMs ?? beganMs) : null;
-      // The server may still stream from an upstream that cannot be watched. The polls notice the stream's end, only
-      // later.
+      // The server may still be streaming from an upstream that cannot be watched. The polls also notice the end of the
+      // stream, only later.
       this.#retry(upstream, backoffMs);
     }
   }

@@ -1,6 +1,6 @@
 /**
- * Runs the server, and every program for it, as the server's account: with that account's groups, home and environment,
- * and with nothing else that the agent has, such as tokens and passwords.
+ * Runs the server and its tools as the server's account, with that account's groups, home and environment. They inherit
+ * nothing else from the agent, such as tokens and passwords.
  */
 import { existsSync } from "node:fs";
 import { type Command, runSync, outputOf } from "./programs.ts";
@@ -14,27 +14,30 @@ export interface RunAs {
   home?: string;
 }
 
-/** A program, its arguments, and the variables that it gets besides those of its account. */
+/** A program, its arguments, and the environment variables that it gets in addition to its account's. */
 export interface AccountCommand {
   path: string;
   args: readonly string[];
-  /** The engine's own defaults. */
+  /** The engine's default variables. */
   usual: Record<string, string>;
-  /** From a file that the server's account may write; only that account applies them. */
+  /** Variables from a file that the server's account can write. They are only applied in a process of that account. */
   given: Record<string, string>;
-  /** These override all others. */
+  /** These variables override all others. */
   own: Record<string, string>;
 }
 
 const LOOK_UP_MS = 5_000;
 const INHERITED_VARIABLES = ["PATH", "LANG", "LC_ALL", "LC_CTYPE", "TZ", "LD_LIBRARY_PATH"];
 const ACCOUNTS_VARIABLES = ["HOME", "USER", "LOGNAME"];
-/** From util-linux, like `flock`. Named by its path, because the server's environment may have a PATH of its own. */
+/**
+ * `setpriv` is part of util-linux, like `flock`. It is named by its full path, because the server's environment may set
+ * its own PATH.
+ */
 const SETPRIV = ["/usr/bin/setpriv", "/bin/setpriv"].find((path) => existsSync(path)) ?? "setpriv";
 
 const TAKE_ENVIRONMENT = `eval "$${ENVIRONMENT}"; unset ${ENVIRONMENT}; exec "$@"`;
 
-/** An account by its name. Throws when there is none. */
+/** Looks up an account by name. Throws if there is none. */
 export function accountNamed(name: string): Required<RunAs> {
   const { status, stdout: entry } = runSync(
     { file: "getent", args: ["passwd", "--", name] },
@@ -46,9 +49,9 @@ export function accountNamed(name: string): Required<RunAs> {
 }
 
 /**
- * A program as the account runs it. The account is changed in the process that then becomes the program, so the pid
- * stays the same. The given variables are applied only after that: whoever writes their file must not load anything
- * into a process of root.
+ * Builds the command that runs a program as the account. The process changes its account and then execs the program, so
+ * the pid stays the same. `fileEnv` is only applied after the change, so that whoever can write that file cannot load
+ * code into a root process.
  */
 export function commandAs(
   runAs: RunAs | null,
@@ -56,7 +59,7 @@ export function commandAs(
 ): Command & { env: Record<string, string> } {
   const env = { ...environmentOf(runAs), ...usual };
   const uid = process.getuid?.();
-  // Only root may change its account, even to the one that it has.
+  // Only root may change its account, even to the one that it already has.
   if (runAs === null || (uid !== 0 && uid === runAs.uid)) {
     const taken = uid === 0 ? {} : given;
     return { file: path, args: [...args], env: { ...env, ...taken, ...own } };
@@ -72,9 +75,10 @@ export function commandAs(
   };
 }
 
-/** The variables that come from the agent. */
+/** Returns the variables that are inherited from the agent, and those that describe the account. */
 function environmentOf(runAs: RunAs | null): Record<string, string> {
-  // Another account may read nothing in the agent's home, and libpq gives up TLS for that.
+  // HOME is not passed on to another account. It could not read the agent's home, and libpq would give up TLS because
+  // of that.
   const names = runAs === null ? [...INHERITED_VARIABLES, ...ACCOUNTS_VARIABLES] : INHERITED_VARIABLES;
   const inherited = names.flatMap((name) => {
     const value = process.env[name];
@@ -88,7 +92,7 @@ function environmentOf(runAs: RunAs | null): Record<string, string> {
   };
 }
 
-/** The name of an account, or the number itself where it has none. */
+/** Returns the name of an account, or the uid as text if it has none. */
 export async function accountName(uid: number): Promise<string> {
   try {
     return (await outputOf({ file: "id", args: ["-un", String(uid)] }, { timeoutMs: LOOK_UP_MS })).trim();
@@ -97,18 +101,21 @@ export async function accountName(uid: number): Promise<string> {
   }
 }
 
-/** Setup creates it for connectors. */
+/** Setup creates this account for connectors. */
 export const CONNECTOR_ACCOUNT = "interrex";
 const NOBODY = { uid: 65_534, gid: 65_534 };
 
-/** A process of root takes that account for good, or else `nobody`. Returns why it cannot, or null. */
+/**
+ * Permanently switches a root process to the connector account, or to `nobody` if that is missing. Returns why it
+ * failed, or null.
+ */
 export function dropRoot(): string | null {
   if (process.getuid?.() !== 0) return null;
   let account: RunAs = NOBODY;
   try {
     account = accountNamed(CONNECTOR_ACCOUNT);
   } catch {
-    // The host was set up by hand.
+    // A host that was set up by hand may not have the account.
   }
   try {
     process.setgroups?.([]);

@@ -1,8 +1,11 @@
-/** Whether AppArmor restricts where a MySQL server reads and writes. */
+/** Detects whether AppArmor restricts where a MySQL server can read and write. */
 import { readFileSync } from "node:fs";
 import { serverProcesses } from "./processes.ts";
 
-/** The profile of the running server, or without one all profiles, as the kernel names them; empty if that is not known. */
+/**
+ * Returns the running server's profile, or all profiles if it is not running, as the kernel prints them. Empty if
+ * unknown.
+ */
 export function confinementOf(dataDirectory: string): string {
   try {
     const [pid] = serverProcesses(dataDirectory);

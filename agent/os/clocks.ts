@@ -1,23 +1,21 @@
-/** The three clocks of this host, and the id of its kernel's boot. */
+/** The host's monotonic, boot and wall clocks, and the kernel's boot id. */
 import { closeSync, openSync, readFileSync, readSync, statSync } from "node:fs";
 import { performance } from "node:perf_hooks";
 import type { Clocks } from "#shared/domain/clocks.ts";
 
-/** The kernel gives the time since its boot in such steps. */
+/** The resolution of /proc/uptime. */
 const UPTIME_STEP_MS = 10;
 
 /**
- * Milliseconds since the kernel booted, including sleep, in steps of ten. A connector's proof must run out even while the
- * machine sleeps.
- * Spec: DOOR-2
+ * Milliseconds since the kernel booted, including time in suspend, in steps of ten. A connector's proof must expire
+ * even while the machine is suspended. Spec: DOOR-2
  */
 export const bootNowMs = uptimeClock("/proc/uptime");
 
 /**
- * A clock that reads a file like `/proc/uptime`. While that cannot be read, as in a container whose lxcfs has ended, it
- * continues without counting sleep. It throws only if it was never read. It never goes back: the coordinator would take
- * that for two agents.
- * Spec: ID-10
+ * Creates a clock that reads a file like `/proc/uptime`. While the file is unreadable, as in a container whose lxcfs
+ * has died, the clock keeps running but does not count suspend. It only throws if the file was never read. It never
+ * goes backwards, because the coordinator would take that for two agents. Spec: ID-10
  */
 export function uptimeClock(path: string): () => number {
   const text = Buffer.alloc(64);
@@ -36,7 +34,7 @@ export function uptimeClock(path: string): () => number {
     try {
       if (broken !== null) closeSync(broken);
     } catch {
-      // Where lxcfs has ended, closing fails as reading does.
+      // If lxcfs has died, closing fails just like reading.
     }
   };
   return () => {
@@ -53,8 +51,8 @@ export function uptimeClock(path: string): () => number {
 }
 
 /**
- * Reads the three clocks together, in whole milliseconds. All processes of one boot read the same monotonic clock, so
- * the guardian and the next agent can count a lease that this agent has stored.
+ * Reads the three clocks together, in whole milliseconds. All processes of one boot share the monotonic clock, so the
+ * guardian and the next agent can time a lease that this agent has stored.
  */
 export function readClocks(): Clocks {
   const [seconds, nanoseconds] = process.hrtime();
@@ -67,7 +65,7 @@ export function readBootId(): string {
 }
 
 /**
- * Identifies a directory of this host under this boot. A copy of it, on this host or another, has another id.
+ * Identifies a directory on this host during this boot. A copy of the directory, on any host, has a different id.
  * Spec: ID-13
  */
 export function readStateLocation(directory: string): string {

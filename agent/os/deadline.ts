@@ -1,7 +1,7 @@
-/** Deadlines that no step of the wall clock can move, and no standstill of the agent uses up. */
+/** Deadlines that are immune to steps of the wall clock, and do not count time in which the agent was paused. */
 import { afterAwake, awakeMs } from "./standstill.ts";
 
-/** How long something may still take. */
+/** The time that is left for an operation. */
 export class Deadline {
   readonly #wholeMs: number;
   #endMs: number;
@@ -11,7 +11,7 @@ export class Deadline {
     this.#endMs = awakeMs() + fromNowMs;
   }
 
-  /** Starts the whole time again, for a wait that may last as long as there is progress. */
+  /** Restarts the full timeout, for a wait that may last as long as there is progress. */
   beginAgain(): void {
     this.#endMs = awakeMs() + this.#wholeMs;
   }
@@ -25,19 +25,19 @@ export class Deadline {
   }
 }
 
-/** The wait for something ran out of time. */
+/** A wait timed out. */
 export class OutOfTime extends Error {
   constructor(awaited: string) {
     super(`no answer in time (waiting for ${awaited})`);
   }
 }
 
-/** Also for a driver's or the system's own timeout. */
+/** Also recognizes ETIMEDOUT from a client library or the system. */
 export function isTimeout(error: unknown): boolean {
   return error instanceof OutOfTime || (error as NodeJS.ErrnoException | null)?.code === "ETIMEDOUT";
 }
 
-/** Settles as `promise` does, or rejects with OutOfTime after `ms`. */
+/** Settles like `promise`, or rejects with OutOfTime after `ms`. */
 export async function within<T>(promise: Promise<T>, ms: number, awaited: string): Promise<T> {
   let cancel!: () => void;
   const late = new Promise<never>((_, reject) => {

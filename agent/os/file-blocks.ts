@@ -1,14 +1,17 @@
-/** Lines of Interrex's own in a file of the operator's, between two comments. */
+/** Manages blocks of Interrex's lines in the operator's files. Each block lies between two marker comments. */
 import { lstatSync, readFileSync, realpathSync, statSync } from "node:fs";
 import { putFile, SetupError, readIfExistsForSetup, type Change } from "./file-changes.ts";
 
 export interface Block {
-  /** Completes "Interrex: ...", and tells the block from others in the file. */
+  /** Follows "Interrex: " in the opening marker, and distinguishes the block from others in the file. */
   title: string;
   lines: readonly string[];
-  /** Where a new block goes: in some files the first line that matches counts, in others the last. `next`: below the other blocks. */
+  /**
+   * Where a new block goes: in some files the first matching line wins, and in others the last. `next` means below the
+   * other blocks.
+   */
   place: "first" | "next" | "last";
-  /** The lines are not shown. */
+  /** The lines are not shown when the change is described. */
   isSecret?: boolean;
 }
 
@@ -17,8 +20,9 @@ const END = `${MARK}end\n`;
 const beginOf = (title: string): string => `${MARK}${title}\n`;
 
 /**
- * The text before a block, its lines, and the text after it; null if there is no such block. One whose end was deleted is none:
- * the operator's lines would count as its own, up to the end of the next.
+ * Splits `text` into the part before a block, the block's lines, and the part after it. Returns null if there is no
+ * such block. A block whose end marker was deleted is ignored, because it would swallow the operator's lines up to the
+ * next end marker.
  */
 function around(text: string, title: string): [before: string, inside: string, after: string] | null {
   const begin = beginOf(title);
@@ -48,12 +52,18 @@ export function withoutBlock(text: string, title: string): string {
   return around(text, title)?.toSpliced(1, 1).join("") ?? text;
 }
 
-/** Files are edited as Latin-1, which keeps the operator's bytes whatever their encoding. Ours are UTF-8. */
+/**
+ * Files are edited as Latin-1, which preserves the operator's bytes in any encoding. Interrex's own lines are written
+ * as UTF-8.
+ */
 const asBytes = (text: string): string => Buffer.from(text).toString("latin1");
 
 const ROOTS_FILE = { uid: 0, gid: 0, mode: 0o644 };
 
-/** No change if the file has the block. `fresh`: the owner and mode of a file that is not there yet. */
+/**
+ * Returns no change if the file already has the block. `newFile` has the owner and mode for a file that does not exist
+ * yet.
+ */
 export function putBlock(path: string, block: Block, fresh = ROOTS_FILE): Change[] {
   if (block.lines.length === 0 || withBlock(readIfExistsForSetup(path) ?? "", block) === readIfExistsForSetup(path))
     return [];
@@ -63,14 +73,17 @@ export function putBlock(path: string, block: Block, fresh = ROOTS_FILE): Change
   ];
 }
 
-/** No change if the file does not have the block. */
+/** Returns no change if the file does not have the block. */
 export function deleteBlock(path: string, title: string): Change[] {
   if (around(readIfExistsForSetup(path) ?? "", title) === null) return [];
   const without = (text: string): string => withoutBlock(text, title);
   return [{ what: `take out of ${path}: ${title}`, details: [], apply: () => edit(path, without, ROOTS_FILE) }];
 }
 
-/** Makes a block part of the operator's text. `lines` take the place of its own. No change if the file does not have the block. */
+/**
+ * Removes a block's markers, so that its lines become the operator's. `lines` replace its content. Returns no change if
+ * the file does not have the block.
+ */
 export function dissolveBlock(path: string, title: string, lines?: readonly string[]): Change[] {
   if (around(readIfExistsForSetup(path) ?? "", title) === null) return [];
   const plain = (text: string): string => {

@@ -1,4 +1,4 @@
-/** Changes of the host's files, which can be shown before they are made. */
+/** Changes to the host's files, which can be shown before they are applied. */
 import { randomUUID } from "node:crypto";
 import { fchmodSync, fchownSync, fsyncSync, mkdirSync, rmSync, statSync } from "node:fs";
 import { dirname, join } from "node:path";
@@ -7,14 +7,14 @@ import { writeAtomically, syncDirectory } from "#shared/io/write-file.ts";
 import { restoreLabel } from "./selinux.ts";
 
 export interface Change {
-  /** What it does, in the imperative: `write /etc/interrex/agent.toml`. */
+  /** What the change does, in the imperative: `write /etc/interrex/agent.toml`. */
   what: string;
-  /** More about it, one line each. */
+  /** Further lines that describe it. */
   details: string[];
   apply: () => Promise<void> | void;
 }
 
-/** Nothing can be done before a person has decided something; the lines say what. */
+/** Setup cannot continue until the operator has acted. The lines say what is needed. */
 export class SetupError extends Error {
   readonly lines: string[];
   constructor(lines: string[]) {
@@ -38,11 +38,11 @@ interface FileContent {
   path: string;
   content: string | Buffer;
   mode: number;
-  /** By default this process's account. */
+  /** The default is this process's account. */
   owner?: { uid: number; gid: number };
 }
 
-/** No change if the file is already as it should be. */
+/** Returns no change if the file already has this content, mode and owner. */
 export function writeFile(file: FileContent, what: string, details: string[] = []): Change[] {
   if (readIfExistsForSetup(file.path) === file.content && hasAccess(file)) return [];
   return [{ what, details, apply: () => putFile(file) }];
@@ -53,7 +53,7 @@ function hasAccess({ path, mode, owner }: FileContent): boolean {
   return (found.mode & 0o777) === mode && (!owner || (found.uid === owner.uid && found.gid === owner.gid));
 }
 
-/** Writes a file whole or not at all, even in a crash. */
+/** Writes a file completely or not at all, even in a crash. */
 export function putFile({ path, content, mode, owner }: FileContent): void {
   mkdirSync(dirname(path), { recursive: true, mode: 0o755 });
   const finish = (file: number): void => {
@@ -61,7 +61,7 @@ export function putFile({ path, content, mode, owner }: FileContent): void {
     fchmodSync(file, mode);
     fsyncSync(file);
   };
-  // Whoever owns the directory must not be able to put a link there beforehand.
+  // The temporary name is random, so that the directory's owner cannot plant a symlink there beforehand.
   writeAtomically(path, { temporary: `${path}.${randomUUID()}`, content, finish });
   restoreLabel(path);
   syncDirectory(dirname(path));
@@ -72,7 +72,7 @@ export function deleteFile(path: string): Change[] {
   return [{ what: `delete ${path}`, details: [], apply: () => rmSync(path, { force: true }) }];
 }
 
-/** Where to read a path that the host's packages define. */
+/** Resolves a path that the host's packages define against the host's root directory. */
 export function on(host: { root: string }, path: string): string {
   return host.root === "" ? path : join(host.root, path);
 }

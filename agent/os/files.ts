@@ -19,7 +19,7 @@ export function writeDurably(path: string, content: string | Uint8Array): void {
   syncDirectory(directory);
 }
 
-/** The names in a directory; none when it does not exist. Throws when it cannot be read. */
+/** Lists a directory, or returns an empty list if it does not exist. Throws if it cannot be read. */
 export function namesIn(directory: string): string[] {
   try {
     return readdirSync(directory);
@@ -29,7 +29,10 @@ export function namesIn(directory: string): string[] {
   }
 }
 
-/** For a search: a directory that cannot be read has no names. That does not prove it empty. */
+/**
+ * Returns an empty list if the directory cannot be read. Use it for searches only: the result does not prove that the
+ * directory is empty.
+ */
 export function namesSeenIn(directory: string): string[] {
   try {
     return readdirSync(directory);
@@ -38,14 +41,20 @@ export function namesSeenIn(directory: string): string[] {
   }
 }
 
-/** An agent that runs as root must hand its files to the server's account, which reads and replaces them. */
+/**
+ * An agent that runs as root must give its files to the directory's owner, the server's account, which reads and
+ * replaces them.
+ */
 export function handToOwner(fd: number, directory: string): void {
   if (process.getuid?.() !== 0) return;
   const { uid, gid } = statSync(directory);
   fchownSync(fd, uid, gid);
 }
 
-/** A file that vanishes meanwhile counts nothing, like one whose path below `directory` matches `except`. */
+/**
+ * Sums the sizes of the files below `directory`. Skips files that vanish meanwhile, and those whose relative path
+ * matches `except`.
+ */
 export async function sizeOf(directory: string, except?: RegExp): Promise<number> {
   const names = await readdir(directory, { recursive: true }).catch(() => []);
   let bytes = 0;
@@ -56,7 +65,7 @@ export async function sizeOf(directory: string, except?: RegExp): Promise<number
   return bytes;
 }
 
-/** Changes with the file, also when a link leads to another. */
+/** Returns a value that changes when the file does, or when a symlink is pointed at another file. */
 export function stampOf(path: string): string {
   try {
     const { ino, size, ctimeMs } = statSync(path);

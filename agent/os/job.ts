@@ -1,4 +1,4 @@
-/** Runs the programs of a backup or restore: as the server's account, and never for longer than the agent lives. */
+/** Runs the programs of a backup or restore. They run as the server's account, and never outlive the agent. */
 import { basename } from "node:path";
 import { commandAs, type RunAs } from "./account.ts";
 import { Deadline } from "./deadline.ts";
@@ -27,7 +27,7 @@ export function jobOf(runAs: RunAs | null, signal: AbortSignal, { isBackground =
         stdin,
         keptChars: MAX_OUTPUT_CHARS,
         signal,
-        // A backup takes as long as it takes. Whoever aborts the signal has the deadline.
+        // A backup can take any length of time. The owner of the signal enforces the timeout.
         deadline: new Deadline(Number.POSITIVE_INFINITY),
       });
       onEnd?.(end);
@@ -37,7 +37,7 @@ export function jobOf(runAs: RunAs | null, signal: AbortSignal, { isBackground =
   };
 }
 
-/** Runs shell commands. Their text is in no argument, which every account could read. */
+/** Runs a shell script. It is passed in the environment, because every account can read a process's arguments. */
 export function runScript(
   job: Job,
   script: string,
@@ -52,7 +52,7 @@ export function runScript(
   );
 }
 
-/** Only the server's account can read the file, and its text is in no argument. */
+/** Writes a file that only the server's account can read, without putting its text in an argument. */
 export async function writePrivately(job: Job, path: string, text: string): Promise<void> {
   await runScript(job, 'umask 077; rm -f "$1" && printf %s "$TEXT" >"$1"', [path], { TEXT: text });
 }
@@ -62,8 +62,8 @@ export interface Job {
   /** Passes a tool's warning on to the operator. The work continues. */
   warn: (text: string) => void;
   /**
-   * Runs a program as the server's account, and returns the end of its stdout. Rejects with its last lines. In both cases
-   * `onEnd` gets all that it has said before.
+   * Runs a program as the server's account, and returns the end of its stdout. On failure it rejects with the last
+   * lines of output. In both cases `onEnd` is first called with the full result.
    */
   run: (
     words: readonly [string, ...string[]],

@@ -1,7 +1,7 @@
-/** Reads JSON of a known shape: a file of the agent's own, or what a peer has sent. */
+/** Parses JSON of a known shape, from one of the agent's files or from a peer. */
 import type { z } from "zod";
 
-/** Null if the text is not JSON, or has another shape. */
+/** Returns null if the text is not JSON, or does not match the schema. */
 export function readJson<T>(text: string, schema: z.ZodType<T>): T | null {
   try {
     return schema.safeParse(JSON.parse(text)).data ?? null;

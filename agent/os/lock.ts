@@ -1,11 +1,11 @@
 /**
- * One agent and one guardian per state directory, and one agent per data directory. The lock is the kernel's, on
- * something that can only be opened by accounts which may enter the directory: a file in the state directory, or the
- * data directory itself (a file in there would be copied to other servers). It counts in every namespace of the host.
- * The kernel frees it when its process ends, however that happens, so there are no stale locks.
+ * Ensures one agent and one guardian per state directory, and one agent per data directory. These are kernel locks on
+ * something that only accounts with access to the directory can open: a file in the state directory, or the data
+ * directory itself (a file in there would be copied to other servers). They apply in every namespace of the host. The
+ * kernel releases a lock however its process ends, so there are no stale locks.
  *
- * Node cannot lock a file, but a child process can inherit one. `flock` locks the file that it inherits, and the file
- * stays locked as long as it is open here. No other child inherits it.
+ * Node cannot lock a file, but a child process can inherit a descriptor. The `flock` program locks the descriptor that
+ * it inherits, and the lock lasts as long as this process keeps the file open. No other child inherits it.
  */
 import { once } from "node:events";
 import { closeSync, constants, existsSync, ftruncateSync, openSync, readFileSync, writeSync } from "node:fs";
@@ -16,9 +16,9 @@ type Role = "agent" | "guardian" | "container";
 
 const HELD = 75;
 const TIMEOUT_MS = 5_000;
-/** If an agent that waits for a lock is killed, its `flock` runs on for this long at most. */
+/** If an agent is killed while it waits for a lock, its `flock` process lives at most this much longer. */
 const ROUND_S = 60;
-/** The number of the first file that a program inherits. */
+/** The descriptor under which `flock` inherits the file. */
 const LENT = 3;
 
 const FOR_STATE = constants.O_CREAT | constants.O_NOFOLLOW | constants.O_RDWR;
@@ -30,13 +30,13 @@ const REMEDIES: Record<string, string> = {
   ENOSPC: "free some space on its disk",
 };
 
-/** One list for the process, although each bundle has its own copy of this module. */
+/** The list is global because each bundle has its own copy of this module. */
 const dataLocks = ((globalThis as Record<symbol, number[] | undefined>)[Symbol.for("interrex.dataLocks")] ??= []);
 
-/** It is unknown whether the lock is held; the message says why, and what to do. */
+/** It could not be determined whether the lock is held. The message says why, and what to do. */
 export class LockError extends Error {}
 
-/** Takes the lock of a state directory; false when another process holds it. Held until this process ends. */
+/** Takes the lock of a state directory until this process exits. Returns false if another process holds it. */
 export function lockState(directory: string, role: Role): boolean {
   const file = lock(lockFile(directory, role), FOR_STATE);
   if (file !== null) leaveName(file);
@@ -44,9 +44,8 @@ export function lockState(directory: string, role: Role): boolean {
 }
 
 /**
- * Like `lockState`, but waits until the process that holds the lock has ended, however long that takes. `onWait` is
- * called at once with that process. False when `signal` has ended the wait.
- * Spec: ID-7
+ * Like `lockState`, but waits without a timeout for the holder to exit. If it has to wait, it first calls `onWait` with
+ * the holder. Returns false if `signal` ended the wait. Spec: ID-7
  */
 export async function awaitState(
   directory: string,
@@ -71,7 +70,7 @@ export async function awaitState(
   return false;
 }
 
-/** The agent that runs on a state directory, as `process 1234`; null when none does. Keeps no lock. */
+/** Returns the agent that runs on a state directory, as `process 1234`, or null if none does. Keeps no lock. */
 export function runningAgent(directory: string): string | null {
   const path = lockFile(directory, "agent");
   if (!existsSync(path)) return null;
@@ -88,7 +87,7 @@ function holderOf(directory: string): string {
   return holderOfFile(lockFile(directory, "agent"));
 }
 
-/** Locks any file, and returns what frees it; null when another process has the lock. */
+/** Locks any file, and returns a function that releases the lock. Returns null if another process holds it. */
 export function lockUntilFreed(path: string): (() => void) | null {
   const file = lock(path, FOR_STATE);
   if (file === null) return null;
@@ -96,13 +95,13 @@ export function lockUntilFreed(path: string): (() => void) | null {
   return () => closeSync(file);
 }
 
-/** The process that holds the lock, as it has written into the file: `process 1234`. */
+/** Describes the holder of a lock by the pid that it wrote into the file: `process 1234`. */
 export function holderOfFile(path: string): string {
   const pid = readFileSync(path, "utf8").trim();
   return /^[0-9]+$/.test(pid) ? `process ${pid}` : "another process";
 }
 
-/** Writes this process's id for people to read. If that fails, the lock counts all the same. */
+/** Writes this process's id into the file, for information only. The lock is valid even if that fails. */
 function leaveName(file: number): void {
   try {
     ftruncateSync(file);
@@ -112,19 +111,19 @@ function leaveName(file: number): void {
   }
 }
 
-/** Takes the lock of a data directory. It does not cover a directory that is put in its place. Spec: ID-7 */
+/** Takes the lock of a data directory. The lock does not cover another directory that later replaces it. Spec: ID-7 */
 export function lockData(directory: string): boolean {
   const file = lock(directory, constants.O_DIRECTORY | constants.O_RDONLY);
   if (file !== null) dataLocks.push(file);
   return file !== null;
 }
 
-/** Frees all data directories that this process has locked. For one that prepares a directory for an agent. */
+/** Releases all data directories that this process has locked. For a process that prepares a directory for an agent. */
 export function unlockData(): void {
   for (const file of dataLocks.splice(0)) closeSync(file);
 }
 
-/** The locked file, which stays open and so stays locked; null when another process has the lock. */
+/** Returns the descriptor that holds the lock while it stays open, or null if another process holds the lock. */
 function lock(path: string, flags: number): number | null {
   const file = open(path, flags);
   const args = ["--exclusive", "--nonblock", "--conflict-exit-code", String(HELD), String(LENT)];

@@ -1,4 +1,7 @@
-/** Finds the other managers of a server on this host. Two managers of one server undo each other's decisions. */
+/**
+ * Finds other failover managers, such as Patroni, that control a server on this host. Two managers of one server undo
+ * each other's decisions.
+ */
 import { existsSync, readdirSync, readFileSync, realpathSync, statSync } from "node:fs";
 import { isAbsolute, join } from "node:path";
 import { readJsonIfReadable } from "#shared/io/read-file.ts";
@@ -8,19 +11,19 @@ import { titleOf, unitOf } from "./processes.ts";
 export interface Manager {
   title: string;
   program: string;
-  /** How the names of its services begin. */
+  /** The prefix of its systemd units' names. */
   service: string;
-  /** What it leaves in the data directory. */
+  /** The files that it leaves in the data directory. */
   files: readonly string[];
-  /** Its library in `shared_preload_libraries`; null without one. */
+  /** Its library in `shared_preload_libraries`, or null if it has none. */
   library: string | null;
-  /** How it is ended for good. `UNIT` stands for its service. */
+  /** How to stop it permanently. `UNIT` stands for its systemd unit. */
   remedy: string;
-  /** The same where it was started without a service. `PID` stands for its process. */
+  /** The remedy if it was started without a unit. `PID` stands for its process id. */
   remedyByHand?: string;
 }
 
-/** Patroni's copy of the configuration in its store. It writes the file again with every change. */
+/** Patroni's local copy of the configuration in its distributed store. It rewrites the file on every change. */
 const PATRONIS_FILE = "patroni.dynamic.json";
 
 export const PATRONI: Manager = {
@@ -33,7 +36,7 @@ export const PATRONI: Manager = {
     "`patronictl pause --wait`, then `systemctl disable --now UNIT` on every host: so the servers continue. Leave postgresql.base.conf where it is, because postgresql.conf includes it",
 };
 
-/** Those of PostgreSQL, which run on the host of the server that they manage. */
+/** The PostgreSQL managers, which run on the same host as the server that they manage. */
 export const MANAGERS: readonly Manager[] = [
   PATRONI,
   {
@@ -58,9 +61,11 @@ export const MANAGERS: readonly Manager[] = [
 
 export interface Presence {
   manager: Manager;
-  /** `isNamed`: its configuration names this data directory. `unit`: null if no service runs it. */
+  /**
+   * `isNamed`: the process's configuration names this data directory. `unit` is null if no service runs the process.
+   */
   processes: { pid: number; unit: string | null; isNamed: boolean }[];
-  /** Its services that start with the host. */
+  /** Its services that start at boot. */
   enabled: string[];
 }
 
@@ -68,11 +73,11 @@ const UNITS = "/etc/systemd/system";
 
 export interface Place {
   dataDirectory: string;
-  /** systemd's directory. */
+  /** The directory of systemd's units. */
   units?: string | undefined;
 }
 
-/** Whether a service is a manager's. The servers that it has started stay in its control group when it ends. */
+/** Whether a unit belongs to a manager. Servers that the manager started stay in its control group after it exits. */
 export function isManagersUnit(unit: string): boolean {
   return MANAGERS.some(({ service }) => unit.startsWith(service));
 }
@@ -81,7 +86,7 @@ export function hasLeftFiles({ files }: Manager, dataDirectory: string): boolean
   return files.some((file) => existsSync(join(dataDirectory, file)));
 }
 
-/** Leaves out the instances whose configuration names another data directory. */
+/** Ignores instances whose configuration names another data directory. */
 export function presenceOf(manager: Manager, place: Place, running = programsRunning()): Presence {
   const processes = processesOf(manager.program, running).flatMap(({ pid, title }) => {
     const isNamed = namesDirectory(title.split(" ").slice(1), place.dataDirectory);
@@ -90,7 +95,7 @@ export function presenceOf(manager: Manager, place: Place, running = programsRun
   return { manager, processes, enabled: [...unitsThatStart(manager, place), ...scriptsThatStart(manager, place)] };
 }
 
-/** The manager of a PostgreSQL server that runs or starts with the host; null without one. */
+/** Returns the PostgreSQL server's manager that is running or starts at boot, or null if there is none. */
 export function findManager(place: Place, running = programsRunning()): Presence | null {
   const isOfServer = ({ manager, processes, enabled }: Presence): boolean =>
     processes.some(({ isNamed }) => isNamed) ||
@@ -106,16 +111,19 @@ export function remedyFor({ manager, processes, enabled }: Presence): string {
   return manager.remedy.replace("UNIT", [...units].join(" ") || manager.service);
 }
 
-/** Empty if Patroni has left no such file, or is just writing it. */
+/** Returns an empty object if Patroni has left no such file, or is in the middle of writing it. */
 export function patronisConfiguration(dataDirectory: string): Record<string, unknown> {
   return { ...(readJsonIfReadable(join(dataDirectory, PATRONIS_FILE)) as object | null) };
 }
 
-/** Where packages and manuals put the configuration of Patroni and repmgr, below /etc. */
+/** The names under /etc at which packages and manuals put the configuration of Patroni and repmgr. */
 const USUAL_FILES = /^(?:patroni|repmgr)/;
 const CONFIGURATION = /\.(ya?ml|json|conf)$/;
 
-/** The managers' configuration files that name this data directory: of those that run, and in the usual places below `etc`. */
+/**
+ * Returns the managers' configuration files that name this data directory. It searches the arguments of running
+ * managers, and the usual locations under `etc`.
+ */
 export function configurationsOf(dataDirectory: string, etc: string): { path: string; text: string }[] {
   const running = programsRunning();
   const given = MANAGERS.flatMap(({ program }) => processesOf(program, running))
@@ -125,7 +133,7 @@ export function configurationsOf(dataDirectory: string, etc: string): { path: st
   return [...new Set([...given, ...usual])].flatMap((path) => {
     const files = filesAt(path, 2).filter((file) => CONFIGURATION.test(file));
     const named = files.map((file) => namesDirectory([file], dataDirectory));
-    // Patroni can merge the files of a directory. Debian's has one file for each server.
+    // Patroni can merge all files of a directory, but on Debian the directory has one file for each server.
     const isMerged = given.includes(path) && named.includes(true);
     return files
       .filter((_, index) => named[index] ?? isMerged)
@@ -138,7 +146,7 @@ function filesAt(path: string, depth: number): string[] {
   return names.length === 0 ? [path] : names.flatMap((name) => filesAt(join(path, name), depth - 1));
 }
 
-/** Only Patroni shows that on its host. */
+/** Only Patroni shows on its host whether it is paused. */
 export function isPaused({ manager }: Presence, dataDirectory: string): boolean {
   return manager === PATRONI && patronisConfiguration(dataDirectory)["pause"] === true;
 }
@@ -148,10 +156,13 @@ export interface Running {
   title: string;
 }
 
-/** The name of a process can always be read at once. Its words cannot while it waits for a disk. */
+/**
+ * Processes are filtered by name first. The name can always be read at once, but reading the command line blocks while
+ * the process waits for a disk.
+ */
 const MAY_MANAGE = /^(python|perl|patroni|pg_autoctl|repmgrd|orchestrator|maxscale|masterha|pacemakerd)/;
 
-/** The processes that may be a manager's. */
+/** Lists the processes that might belong to a manager. */
 export function programsRunning(): Running[] {
   return readdirSync("/proc")
     .map(Number)
@@ -160,42 +171,48 @@ export function programsRunning(): Running[] {
       try {
         return { pid, title: titleOf(pid) };
       } catch {
-        // This account may not examine it.
+        // This account may not inspect the process.
         return [];
       }
     });
 }
 
-/** A script has its interpreter before it. */
+/** The command line of a script starts with its interpreter. */
 export function processesOf(program: string, running: readonly Running[]): Running[] {
   const words = new RegExp(`^(?:\\S*(?:python|perl)\\S* (?:-\\S+ )*)?(?:\\S*/)?${program}(?:\\.py)?(?: |$)`);
   return running.filter(({ title }) => words.test(title));
 }
 
-/** Whether the configuration file among a program's arguments names this data directory; null if none names any. */
+/**
+ * Whether the configuration file among a program's arguments names this data directory. Returns null if it names no
+ * data directory at all.
+ */
 function namesDirectory(words: readonly string[], dataDirectory: string): boolean | null {
   const texts = words.filter((word) => isAbsolute(word) && CONFIGURATION.test(word)).map(textIn);
   const named = /^(?:[^#\n]*[\s"])?data_dir(?:ectory)?"?\s*[:=]\s*["']?(\/[^\s"',]+)/m.exec(texts.join("\n"))?.[1];
   return named === undefined ? null : pathOf(named) === pathOf(dataDirectory);
 }
 
-/** Services that are enabled are links in systemd's directory. */
+/** Enabled services are symlinks in systemd's directory. */
 function unitsThatStart({ service }: Manager, { dataDirectory, units = UNITS }: Place): string[] {
   const links = namesIn(units)
     .filter((name) => name.endsWith(".wants"))
     .flatMap((wants) => namesIn(join(units, wants)).map((unit) => ({ unit, link: join(units, wants, unit) })));
   const startsIt = ({ unit, link }: { unit: string; link: string }): boolean => {
-    // Its drop-ins may say otherwise than its file.
+    // Drop-ins may override the unit file, so assume that the unit starts the manager.
     if ([unit, unit.replace(/@.*\./, "@.")].some((name) => existsSync(join(units, `${name}.d`)))) return true;
     const text = (textIn(link) ?? "").replaceAll("%i", /@(.*)\./.exec(unit)?.[1] ?? "");
-    // Debian enables patroni.service on every host, and that starts only with a file of its own.
+    // Debian enables patroni.service on every host, but it only starts if its configuration file exists.
     if (!existsSync(/^ConditionPathExists=(\/\S+)/m.exec(text)?.[1] ?? "/")) return false;
     return namesDirectory(/^ExecStart=(.*)/m.exec(text)?.[1]?.split(" ") ?? [], dataDirectory) !== false;
   };
   return [...new Set(links.filter((each) => each.unit.startsWith(service) && startsIt(each)).map(({ unit }) => unit))];
 }
 
-/** Debian starts repmgrd by an init script, which has no link among systemd's. It does so only if /etc/default/repmgrd says so. */
+/**
+ * Debian starts repmgrd with an init script, which has no symlink in systemd's directory, and only if
+ * /etc/default/repmgrd enables it.
+ */
 function scriptsThatStart({ program }: Manager, { dataDirectory, units = UNITS }: Place): string[] {
   const etc = join(units, "../..");
   const defaults = textIn(join(etc, "default", program)) ?? "";

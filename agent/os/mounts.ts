@@ -1,11 +1,11 @@
-/** The mounts of a process, which every account may read. */
+/** Reads the mounts of a process, which are visible to every account. */
 import { readFileSync } from "node:fs";
 import { join, relative } from "node:path";
 
 interface Mount {
-  /** Names the file system alike in all namespaces. */
+  /** Identifies the file system, and is the same in all namespaces. */
   device: string;
-  /** The directory of that file system which is mounted. */
+  /** The directory within that file system that is mounted. */
   root: string;
   mountPoint: string;
 }
@@ -18,10 +18,13 @@ export function mountsOf(pid: number | "self"): Mount[] {
   });
 }
 
-/** False only if no mount of the process contains the directory that has this real path here, under any name. */
+/**
+ * Whether the process might have access to the directory whose real path here is `path`. Returns false only if none of
+ * its mounts contains that directory, under any name.
+ */
 export function mayReach(pid: number, path: string): boolean {
   const theirs = mountsOf(pid);
-  // One of these hides the others. Counting all of them errs on the safe side.
+  // One of these mounts hides the others. Counting all of them errs on the safe side.
   const ours = mountsOf("self").filter(({ mountPoint }) => contains(mountPoint, path));
   // After chroot, the mount that contains the new root is not listed.
   if (ours.length === 0 || !theirs.some(({ mountPoint }) => mountPoint === "/")) return true;

@@ -1,12 +1,12 @@
 /**
- * Resolves host names. Each name has one question under way at a time, and its last good answer is kept: that is used
- * while a question hangs or fails, until a new answer replaces it. Connections are still made by name: certificates are
- * verified against the name, never against an address.
+ * Resolves host names. Each name has at most one lookup in flight. Its last good result is kept, and used while a
+ * lookup hangs or fails. Connections are still made by name, so certificates are verified against the name and never
+ * against an address.
  *
- * Each question is a process of its own. Node asks the system on one of four threads, and a question without an answer
- * keeps its thread for ten seconds and more, whatever the caller's deadline. Four polls of a coordinator whose name
- * service hangs would take the threads from every peer and every server, even for names in this host's own files. And a
- * process that ends waits for its threads.
+ * Each lookup runs in a separate process. Node's own lookups share four threads, and one that gets no response blocks
+ * its thread for ten seconds or more, whatever the caller's timeout. Four polls of a coordinator whose DNS hangs would
+ * starve the lookups of every peer and server, even for names in /etc/hosts. A process also waits for those threads
+ * before it can exit.
  */
 import { lookup as askOnThread } from "node:dns/promises";
 import { isIP, type LookupFunction } from "node:net";
@@ -18,30 +18,32 @@ export interface Address {
   family: number;
 }
 
-/** Asks the system; rejects with its error, or when `signal` is aborted. */
+/** Queries the system's resolver. Rejects with its error, or when `signal` is aborted. */
 export type Ask = (name: string, signal: AbortSignal) => Promise<Address[]>;
 
 export interface NameServiceOptions {
   ask: Ask;
   /** A monotonic clock, in ms. */
   nowMs: () => number;
-  /** A question failed, and the name's last address is used. Called once in each outage of the name. */
+  /**
+   * Called when a lookup has failed and the name's last address is used instead. Called once per outage of that name.
+   */
   onTrouble: (name: string, address: string, why: string) => void;
 }
 
-/** After an answer or a failure, no new question is asked for this long. */
+/** After a result or a failure, no new lookup starts for this long. */
 const FRESH_MS = 1_000;
-/** How long a new answer is waited for when there is an earlier one, counted from the question. */
+/** How long to wait for a new result if there is an earlier one, counted from the start of the lookup. */
 const TIMEOUT_MS = 100;
 /** Longer than a resolver takes to skip one or two servers that are down. */
 const LONGEST_MS = 15_000;
-/** The exit status of getent for a name that it does not know, or cannot resolve. */
+/** The exit status of getent for a name that is unknown or cannot be resolved. */
 const NOT_FOUND = 2;
 
 interface Known {
-  /** Of the last answer; empty before the first. */
+  /** The last result, which is empty before the first. */
   addresses: Address[];
-  /** When the last question began, and when it was settled. */
+  /** When the last lookup began, and when it settled. */
   askedMs: number;
   settledMs: number;
   asking: Promise<Address[]> | null;
@@ -61,8 +63,8 @@ export class NameService {
   readonly lookup: LookupFunction = (name, options, callback) => void this.#answer(name, options, callback);
 
   /**
-   * At least one address. Rejects with the system's error if there never was an answer. Settles within 15 s.
-   * Spec: NET-4
+   * Returns at least one address. Rejects with the system's error if the name has never been resolved. Settles within
+   * 15 s. Spec: NET-4
    */
   async resolve(name: string): Promise<Address[]> {
     const known = this.#entryOf(name);
@@ -75,7 +77,7 @@ export class NameService {
     return leftMs > 0 ? Promise.race([asking, pause(leftMs, { ref: false }).then(() => addresses)]) : addresses;
   }
 
-  /** Ends the questions that are under way. */
+  /** Aborts the lookups that are in flight. */
   close(): void {
     this.#closing.abort();
   }
@@ -103,7 +105,7 @@ export class NameService {
     return entry;
   }
 
-  /** Rejects only if there is no earlier answer. */
+  /** Only rejects if there is no earlier result. */
   async #askFor(name: string, known: Known): Promise<Address[]> {
     const { ask, nowMs, onTrouble } = this.#options;
     known.askedMs = nowMs();
@@ -126,14 +128,14 @@ export class NameService {
   }
 }
 
-/** Asks the system, and logs the outages of names. */
+/** Creates a name service that uses the system's resolver, and logs outages. */
 export function systemNames(log: { warn: (fields: object, message: string) => void }): NameService {
   const onTrouble = (name: string, address: string, why: string) =>
     log.warn({ name, address, why }, "the name service does not answer: continuing with the last address of this name");
   return new NameService({ ask: askSystem, nowMs: () => performance.now(), onTrouble });
 }
 
-/** The system's own answer, from its files, its name servers or whatever else it is configured to ask. */
+/** Resolves a name through the system's configured sources, such as its files and name servers. */
 export async function askSystem(name: string, signal: AbortSignal): Promise<Address[]> {
   const end = await askProgram({ file: "getent", args: ["ahosts", "--", name] }, { timeoutMs: Infinity, signal });
   if (end.ok) return addressesIn(end.stdout);
@@ -144,7 +146,7 @@ export async function askSystem(name: string, signal: AbortSignal): Promise<Addr
   throw new Error(`getent: ${end.how}`);
 }
 
-/** getent prints each address once for each kind of socket. */
+/** getent prints each address once for each socket type. */
 function addressesIn(text: string): Address[] {
   const addresses = new Set(text.split("\n").map((line) => line.split(/\s/, 1)[0] ?? ""));
   return [...addresses].flatMap((address) => (isIP(address) === 0 ? [] : [{ address, family: isIP(address) }]));

@@ -1,21 +1,21 @@
-/** The networks of this host's addresses. */
+/** Computes the networks of this host's addresses. */
 import { networkInterfaces } from "node:os";
 
-/** Whether this is a loopback address: then all hosts of the dataservice are this one. */
+/** If the address is a loopback address, all members of the dataservice are on this host. */
 export function isInner(address: string): boolean {
   return /^(127\.|::1$|localhost$)/.test(address);
 }
 
 /**
- * The network of this host's address, as `pg_hba.conf` writes it; null if no interface shows which other hosts are in
- * it.
+ * Returns the network of one of this host's addresses, in the notation of `pg_hba.conf`. Returns null if no interface
+ * shows which other hosts are in it.
  */
 export function networkOf(address: string, interfaces = networkInterfaces()): string | null {
   const found = Object.values(interfaces)
     .flatMap((each) => each ?? [])
     .find((each) => each.address === address);
   const bits = Number(found?.cidr?.split("/")[1]);
-  // Clouds give hosts a network of their own.
+  // Some clouds give each host a single-address network, which says nothing about the other hosts.
   if (!found || !(bits < (found.family === "IPv4" ? 32 : 128))) return null;
   if (found.family === "IPv4") return `${masked(address.split("."), { bits, width: 8 }).join(".")}/${bits}`;
   const [head = [], tail = []] = address.split("::").map((part) => part.split(":").filter(Boolean));
@@ -25,7 +25,7 @@ export function networkOf(address: string, interfaces = networkInterfaces()): st
   return `${shortened(network.map((group) => group.toString(16).padStart(4, "0")))}/${bits}`;
 }
 
-/** The parts of an address, `width` bits each, with only the first `bits` of them left. */
+/** Keeps the first `bits` bits of an address whose parts have `width` bits each, and zeroes the rest. */
 function masked(parts: string[], { bits, width }: { bits: number; width: number }): number[] {
   return parts.map((part, index) => {
     const zeros = Math.min(width, Math.max(0, width * (index + 1) - bits));
@@ -33,7 +33,7 @@ function masked(parts: string[], { bits, width }: { bits: number; width: number 
   });
 }
 
-/** An IPv6 address as the server writes it, with its longest row of zeros left out. */
+/** Formats an IPv6 address as the server does, with the longest run of zeros omitted. */
 export function shortened(bytes: string[]): string {
   const groups = bytes.join("").match(/.{4}/g) ?? [];
   return new URL(`http://[${groups.join(":")}]`).hostname.slice(1, -1);

@@ -1,27 +1,28 @@
-/** Which processes run first on a busy host, and which the kernel ends first when memory runs out. */
+/** Sets the CPU priority of processes, and the order in which the kernel's OOM killer picks them. */
 import { readFileSync, writeFileSync } from "node:fs";
 import { constants, setPriority } from "node:os";
 import { readOrEmpty } from "#shared/io/read-file.ts";
 
 const { PRIORITY_HIGHEST, PRIORITY_NORMAL } = constants.priority;
-/** Before a busy database, behind the kernel's own processes and the guardian. */
+/** This nice value ranks above a busy database, but below the kernel's own processes and the guardian. */
 const AHEAD = -10;
 
 const ORDER = "/proc/self/oom_score_adj";
-/** As in the units of Debian's packages. */
+/** The same value as in the systemd units of Debian's packages. */
 const SPARED = -900;
 
 /**
- * Gives a process the highest priority. Throws if the account may not, or if the process has ended. Where the kernel
- * shares the processor out by session, a priority counts only within one: a leader's session is raised too.
+ * Gives a process the highest priority. Throws if this account may not, or if the process has exited. With the kernel's
+ * autogroup scheduling, a priority only counts within a session, so the session of a session leader is raised too.
  */
 export function hurry(pid: number): void {
   raise(pid, PRIORITY_HIGHEST);
 }
 
 /**
- * Gives this process priority over the database's: leases are renewed, and failovers made, just when the host is
- * busiest. So also for a process of the server whose end clients wait for. Returns whether the account may do that.
+ * Gives a process priority over the database, because leases are renewed and failovers happen just when the host is
+ * busiest. It is also used for a server process whose exit clients are waiting for. Returns whether this account was
+ * allowed to.
  */
 export function raisePriority(pid = process.pid): boolean {
   try {
@@ -32,19 +33,18 @@ export function raisePriority(pid = process.pid): boolean {
   }
 }
 
-/** Gives a process that this one has just started the normal priority, which its children inherit. */
+/** Resets a process that was just started to the normal priority, which its children inherit. */
 export function stepBack(pid: number | undefined): void {
   try {
     if (pid !== undefined) setPriority(pid, PRIORITY_NORMAL);
   } catch {
-    // The process has ended, or had the normal priority already.
+    // The process has exited, or already had the normal priority.
   }
 }
 
 /**
- * Starts a process with a place of its own in the order in which the kernel ends processes when memory runs out,
- * whatever place the agent's unit gives the agent. A server is spared, as by its packages, and itself takes that from
- * its children. Everything else gets the ordinary place.
+ * Starts a process with its own OOM score, whatever score the agent's unit gives the agent. A server is protected, as
+ * in its own packages, and removes that protection from its children itself. Everything else gets the normal score.
  */
 export function withOomScore<T>(isSpared: boolean, start: () => T): T {
   const own = Number(readOrEmpty(ORDER, "latin1"));
@@ -57,7 +57,7 @@ export function withOomScore<T>(isSpared: boolean, start: () => T): T {
   }
 }
 
-/** False if the account may not do that: the started process then keeps the agent's place. */
+/** Returns false if this account may not set the score. The new process then inherits the agent's. */
 function writeOrder(order: number): boolean {
   try {
     writeFileSync(ORDER, `${order}`);
@@ -69,13 +69,13 @@ function writeOrder(order: number): boolean {
 
 function raise(pid: number, priority: number): void {
   setPriority(pid, priority);
-  // The session of another leader is left as it is, because it continues when this process has ended.
+  // If the process is not the session's leader, the session is left alone, because it outlives the process.
   if (sessionOf(pid) === pid) raiseSession(pid, priority);
 }
 
 function sessionOf(pid: number): number {
   const stat = readFileSync(`/proc/${pid}/stat`, "latin1");
-  // The name in parentheses may itself hold spaces and parentheses.
+  // The name in parentheses may itself contain spaces and parentheses.
   return Number(stat.slice(stat.lastIndexOf(")") + 2).split(" ")[3]);
 }
 
@@ -83,7 +83,7 @@ function raiseSession(leader: number, priority: number): void {
   try {
     writeFileSync(`/proc/${leader}/autogroup`, `${priority}`);
   } catch (error) {
-    // A kernel that does not share by session has no such file.
+    // A kernel without autogroup scheduling has no such file.
     if ((error as NodeJS.ErrnoException).code !== "ENOENT") throw error;
   }
 }

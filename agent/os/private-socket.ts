@@ -1,23 +1,28 @@
 /**
- * Sockets in the state directory, which only the agent's account may enter. (Under an abstract name every account of the host
- * could connect, and prolong the lease.)
+ * Unix sockets in the state directory, which only the agent's account can enter. With an abstract socket name, every
+ * account on the host could connect and extend the lease.
  */
 import { closeSync, openSync, rmSync } from "node:fs";
 import { connect, type Server, type Socket } from "node:net";
 import { join } from "node:path";
 
-/** Connects. The result comes as an event. */
+/** Starts to connect. The socket reports the result as an event. */
 export function connectIn(directory: string, name: string): Socket {
   return throughShortPath(directory, name, (path) => connect({ path }));
 }
 
-/** Listens in place of an earlier process. The caller must hold a lock that keeps others out. */
+/**
+ * Replaces the socket of an earlier process, and listens. The caller must hold a lock that keeps other listeners out.
+ */
 export function listenIn(server: Server, directory: string, name: string): void {
   rmSync(join(directory, name), { force: true });
   throughShortPath(directory, name, (path) => server.listen({ path }));
 }
 
-/** A socket's path has room for 107 bytes, too few for some directories: they are named by descriptor. */
+/**
+ * A socket's path is limited to 107 bytes, which is too short for some directories. So the directory is addressed by a
+ * file descriptor.
+ */
 function throughShortPath<T>(directory: string, name: string, use: (path: string) => T): T {
   const descriptor = openSync(directory, "r");
   try {

@@ -1,6 +1,6 @@
 /**
- * Finds the processes of a server by what they cannot hide: their working directory is the data directory. Parentage is
- * no guide, because the children of a dead PostgreSQL postmaster belong to init and may still acknowledge writes.
+ * Finds a server's processes by their working directory, which is the data directory. The parent process is no guide,
+ * because the children of a dead PostgreSQL postmaster are adopted by init, and may still acknowledge writes.
  */
 import { readdirSync, readFileSync, readlinkSync, realpathSync, statSync } from "node:fs";
 import { basename, dirname } from "node:path";
@@ -8,10 +8,13 @@ import { ENGINES } from "#shared/domain/engines.ts";
 import { readOrEmpty } from "#shared/io/read-file.ts";
 import { mayReach } from "./mounts.ts";
 
-/** One letter of `/proc/PID/stat`: Z is dead and not reaped, T is stopped. */
+/** The state letter in `/proc/PID/stat`: Z is a zombie, and T is stopped. */
 export type ProcessState = string;
 
-/** The state of a process; null when there is none. Throws when it cannot be read, which does not prove its end. */
+/**
+ * Returns the state of a process, or null if it does not exist. Throws if it cannot be read, because that does not
+ * prove that it has exited.
+ */
 export function processState(pid: number): ProcessState | null {
   try {
     return stateIn(readFileSync(`/proc/${pid}/stat`, "latin1"));
@@ -21,18 +24,21 @@ export function processState(pid: number): ProcessState | null {
   }
 }
 
-/** The name in parentheses may itself hold spaces and parentheses. */
+/** The name in parentheses may itself contain spaces and parentheses. */
 export function stateIn(stat: string): ProcessState {
   return stat.charAt(stat.lastIndexOf(")") + 2);
 }
 
-/** Whether an error from /proc proves that the process does not exist. Any other only says that it may not be read. */
+/**
+ * Whether an error from /proc proves that the process does not exist. Any other error only means that it could not be
+ * read.
+ */
 export function isGone(error: unknown): boolean {
   const { code } = error as NodeJS.ErrnoException;
   return code === "ENOENT" || code === "ESRCH" || code === "ENOTDIR";
 }
 
-/** The parent of a process; null when there is no such process. Throws when it cannot be read. */
+/** Returns the parent's pid, or null if the process does not exist. Throws if it cannot be read. */
 export function parentOf(pid: number): number | null {
   try {
     const stat = readFileSync(`/proc/${pid}/stat`, "latin1");
@@ -43,7 +49,7 @@ export function parentOf(pid: number): number | null {
   }
 }
 
-/** The title of a process; empty when there is no such process. Throws when it cannot be read. */
+/** Returns the command line of a process, or an empty string if it does not exist. Throws if it cannot be read. */
 export function titleOf(pid: number): string {
   try {
     return readFileSync(`/proc/${pid}/cmdline`, "latin1").replaceAll("\0", " ").trim();
@@ -53,7 +59,7 @@ export function titleOf(pid: number): string {
   }
 }
 
-/** Signals a process. It is no error if the process has already ended. */
+/** Sends a signal. It is not an error if the process has already exited. */
 export function signal(pid: number, name: NodeJS.Signals): void {
   try {
     process.kill(pid, name);
@@ -69,8 +75,8 @@ export function isAlive(pid: number): boolean {
 }
 
 /**
- * The pids of the server of `dataDirectory`, without zombies and other programs. Throws CannotSeeProcesses rather than
- * leave one out.
+ * Returns the pids of the server of `dataDirectory`, without zombies and other programs. Throws CannotSeeProcesses
+ * rather than miss one.
  */
 export function serverProcesses(dataDirectory: string): number[] {
   const directory = identify(dataDirectory);
@@ -79,7 +85,10 @@ export function serverProcesses(dataDirectory: string): number[] {
     .filter((pid) => Number.isInteger(pid) && pid !== process.pid && isServerProcess(pid, directory));
 }
 
-/** A process of the server, for callers that can continue without one: null also when this is unclear. */
+/**
+ * Returns one of the server's pids, for callers that can do without. Null means that there is none, or that it could
+ * not be determined.
+ */
 export function processSeen(dataDirectory: string): number | null {
   try {
     return serverProcesses(dataDirectory)[0] ?? null;
@@ -88,7 +97,7 @@ export function processSeen(dataDirectory: string): number | null {
   }
 }
 
-/** Whether `pid` is a living process of the server of `dataDirectory`. */
+/** Whether `pid` is a live process of the server of `dataDirectory`. */
 export function isServerOf(pid: number, dataDirectory: string): boolean {
   return isServerProcess(pid, identify(dataDirectory));
 }
@@ -96,8 +105,8 @@ export function isServerOf(pid: number, dataDirectory: string): boolean {
 const PROGRAMS = Object.values(ENGINES).flatMap(({ programs }) => programs);
 const SERVER_PROGRAM = new RegExp(`^(${PROGRAMS.join("|")})\\b`);
 /**
- * Carries the server's environment until its process has changed its account. Such a process is recognised by this
- * name.
+ * The variable that carries the server's environment until its process has changed its account. Such a process is
+ * recognised by this name in its command line.
  */
 export const ENVIRONMENT = "INTERREX_ENVIRONMENT";
 
@@ -122,7 +131,10 @@ function identify(directory: string): DirectoryIdentity {
   }
 }
 
-/** Without root, a data directory below one of this account was this account's: another account's server is not its server. */
+/**
+ * Guesses the owner of a missing data directory. If this account is not root and owns the nearest existing parent, the
+ * directory was its own, so another account's server cannot belong to it.
+ */
 function ownerOfMissing(directory: string): number | null {
   const parent = dirname(directory);
   try {
@@ -134,11 +146,12 @@ function ownerOfMissing(directory: string): number | null {
 }
 
 /**
- * A process of the server's account and program cannot be examined. It may belong to the server, so the agent must not
- * claim that the server has ended. (This happens to an agent that runs as root in a container without CAP_SYS_PTRACE.)
+ * A process with the server's account and program name cannot be inspected. It may belong to the server, so the agent
+ * must not claim that the server has stopped. This happens to an agent that runs as root in a container without
+ * CAP_SYS_PTRACE.
  */
 export class CannotSeeProcesses extends Error {
-  /** The process that cannot be examined; null when it is the data directory. */
+  /** The process that cannot be inspected, or null if it is the data directory that cannot. */
   readonly pid: number | null;
 
   constructor(message: string, pid: number | null = null) {
@@ -158,7 +171,10 @@ function isServerProcess(pid: number, directory: DirectoryIdentity): boolean {
   return isThere && isAlive(pid) && runsServerProgram(pid);
 }
 
-/** A killed process looks like a zombie when its first thread has ended, while others may still wait for their disk. */
+/**
+ * A killed process looks like a zombie once its main thread has exited, while other threads may still be waiting for
+ * disk I/O.
+ */
 function hasStuckThread(pid: number, directory: DirectoryIdentity): boolean {
   try {
     const threads = readdirSync(`/proc/${pid}/task`).map(Number);
@@ -173,7 +189,7 @@ function isServerThread(pid: number, id: number, directory: DirectoryIdentity): 
   return worksIn(id, directory) === true && runsServerProgram(pid, id);
 }
 
-/** Null for a process that has no working directory any more. */
+/** Whether `directory` is the process's working directory. Returns null if the process no longer has one. */
 function worksIn(pid: number, directory: DirectoryIdentity): boolean | null {
   const link = `/proc/${pid}/cwd`;
   try {
@@ -190,15 +206,15 @@ function worksIn(pid: number, directory: DirectoryIdentity): boolean | null {
 }
 
 /**
- * Judges by what every account may see: the owner of the process, the name of its program, and its mounts. Another
- * namespace alone proves nothing: systemd's PrivateTmp makes one, and a container can have the directory as a volume.
+ * Decides from what every account can see: the process's owner, program name and mounts. A different namespace alone
+ * proves nothing: systemd's PrivateTmp creates one, and a container can have the directory as a volume.
  */
 function looksLikeServer(pid: number, { owner, path }: DirectoryIdentity): boolean {
   try {
     if (owner !== null && statSync(`/proc/${pid}`).uid !== owner) return false;
     return isAlive(pid) && hasServerName(pid) && mayReach(pid, path);
   } catch (error) {
-    // EINVAL: it is exiting, and has given up its working directory and its mounts.
+    // EINVAL means that the process is exiting, and has released its working directory and its mounts.
     return !isGone(error) && (error as NodeJS.ErrnoException).code !== "EINVAL";
   }
 }
@@ -211,18 +227,22 @@ function hasServerName(pid: number): boolean {
   }
 }
 
-/** An operator's shell may work in the data directory, too. A program that cannot be read counts as the server's. */
+/**
+ * The program is checked because an operator's shell may be in the data directory too. A program that cannot be read
+ * counts as the server's.
+ */
 function runsServerProgram(pid: number, thread = pid): boolean {
   try {
     const program = basename(readlinkSync(`/proc/${thread}/exe`));
     return SERVER_PROGRAM.test(program) || isBecomingServer(thread);
   } catch (error) {
-    // An exiting process loses its program before its name. A server still holds its port and its locks then.
+    // An exiting process loses its `exe` link before its name. At that point a server still holds its port and its
+    // locks.
     return isAlive(thread) && (!isGone(error) || hasServerName(pid));
   }
 }
 
-/** A process changes its account and environment before it becomes the server's program. */
+/** Recognizes a process that is still changing its account and environment, before it execs the server's program. */
 function isBecomingServer(pid: number): boolean {
   const title = titleOf(pid);
   if (!title.includes(ENVIRONMENT)) return false;

@@ -1,4 +1,7 @@
-/** Starts every process of the agent. `run` sees a program to its end or to a deadline; `startProcess` leaves it to the caller. */
+/**
+ * Starts all of the agent's child processes. `run` waits for a program to exit or time out; `startProcess` leaves that
+ * to the caller.
+ */
 import {
   type ChildProcess,
   spawn,
@@ -18,7 +21,7 @@ export type { ChildProcess };
 export interface Command {
   file: string;
   args: readonly string[];
-  /** The agent's own, if absent. */
+  /** The default is the agent's own environment. */
   env?: NodeJS.ProcessEnv | undefined;
 }
 
@@ -26,36 +29,41 @@ export interface Run {
   /** Called once. If it throws, the program counts as not started. */
   command: () => Command;
   workingDirectory: string | undefined;
-  /** It keeps the agent's priority and process group, and what it starts is left alone. */
+  /**
+   * If set, the program keeps the agent's priority and process group, and the processes that it starts are not killed.
+   */
   isOwnWork?: boolean;
-  /** An open file or a stream for the program's stdout, which is captured otherwise. A stream is left open. */
+  /** A descriptor or a stream for the program's stdout, which is captured otherwise. A stream is left open. */
   stdout?: number | Writable;
   stdin?: Readable;
-  /** Called with the end of its output, whenever there is more. */
+  /** Called with the end of the output whenever there is more. */
   onOutput?: (output: string) => void;
-  /** How much of that end is kept, where the usual amount is too little. */
+  /** How much of the end of the output is kept, if the default is too little. */
   keptChars?: number;
-  /** Ends the program when it is aborted. */
+  /** Aborting this kills the program. */
   signal?: AbortSignal | undefined;
-  /** May begin again while the program runs. */
+  /** May be restarted while the program runs. */
   deadline: Deadline;
 }
 
 export interface ProgramEnd {
-  /** Whether it ended by itself with status 0. */
+  /** Whether the program exited by itself with status 0. */
   ok: boolean;
   /** Null if it could not be started, or a signal ended it. */
   status: number | null;
   /** How it ended: `exit status 1`, `SIGKILL`, `timed out`, `could not be started (ENOENT)`. */
   how: string;
-  /** The end of its output on stdout and stderr. */
+  /** The end of the output on stdout and stderr together. */
   output: string;
-  /** The same, apart: a warning on stderr must not spoil what is parsed. */
+  /** The two streams separately, so that a warning on stderr does not spoil output that is parsed. */
   stdout: string;
   stderr: string;
 }
 
-/** The diagnostics channel that gets the signal, or null, by which a server has ended. All bundles of a process share it. */
+/**
+ * The diagnostics channel on which each exit of a server is published, with its signal or null. All bundles of a
+ * process share it.
+ */
 export const SERVER_EXITS = "interrex.server-exit";
 export const NOT_IN_TIME = "timed out";
 const KEPT_OUTPUT_CHARS = 65_536;
@@ -64,13 +72,13 @@ const TOLD_LINES = 5;
 const MAX_LINE_CHARS = 4_000;
 /** `pg_basebackup --progress` writes such a line every second. */
 const PROGRESS = /^\d+\/\d+ kB \(/;
-/** Node cannot wait for longer. */
+/** The longest delay that Node's timers support. */
 const LONGEST_TIMER_MS = 2 ** 31 - 1;
 const OUTPUT_GRACE_MS = 1_000;
 /** A killed program ends at once, unless its disk hangs or it runs as another account. */
 const KILL_GRACE_MS = 5_000;
 
-/** Never rejects. What is left of the program's process group when it ends, or at the deadline, is killed. */
+/** Never rejects. When the program exits or times out, the rest of its process group is killed. */
 export function run(program: Run): Promise<ProgramEnd> {
   const said = { output: "", stdout: "", stderr: "" };
   let child: ChildProcess;
@@ -89,11 +97,11 @@ export function run(program: Run): Promise<ProgramEnd> {
   for (const each of captured)
     each?.setEncoding("utf8").on("data", (text: string) => take(each === child.stdout ? "stdout" : "stderr", text));
   if (stream) child.stdout?.pipe(stream, { end: false });
-  // A program that stops reading says why by its exit status.
+  // Write errors are ignored: a program that stops reading reports the reason in its exit status.
   if (child.stdin) program.stdin?.pipe(child.stdin.on("error", () => {}));
   return new Promise((resolve) => {
     let isLate = false;
-    /** Whether output was dropped that a stream had not taken yet. */
+    /** Whether output was dropped before the stream had consumed it. */
     let isCut = false;
     let timer: NodeJS.Timeout | undefined;
     let killTimer: NodeJS.Timeout | undefined;
@@ -127,8 +135,8 @@ export function run(program: Run): Promise<ProgramEnd> {
     watch();
     program.signal?.addEventListener("abort", kill, { once: true });
     child.once("error", (error) => settle({ ok: false, status: null, how: howNotStarted(error), ...said }));
-    // The program's own end counts. What it has left behind is killed, or is no longer listened to if it has left the
-    // group.
+    // Only the program's own exit counts. Processes that it left behind are killed; if they have left the group, their
+    // output is no longer read.
     child.once("exit", () => {
       if (!program.isOwnWork) killGroup(child);
       setTimeout(() => captured.forEach((each) => each?.destroy()), OUTPUT_GRACE_MS).unref();
@@ -142,20 +150,20 @@ export function run(program: Run): Promise<ProgramEnd> {
 
 type Question = { timeoutMs: number; cwd?: string; signal?: AbortSignal };
 
-/** Runs a short command whose answer the agent is waiting for. Never rejects. */
+/** Runs a short command whose result the agent is waiting for. Never rejects. */
 export function askProgram(command: Command, { timeoutMs, cwd, signal }: Question): Promise<ProgramEnd> {
   const how = { workingDirectory: cwd, signal, isOwnWork: true, keptChars: KEPT_ANSWER_CHARS };
   return run({ ...how, command: () => command, deadline: new Deadline(timeoutMs) });
 }
 
-/** The same, and returns its stdout. Rejects with its last lines. */
+/** Like `runQuick`, but returns the stdout, and rejects with the last lines of output on failure. */
 export async function outputOf(command: Command, question: Question): Promise<string> {
   const end = await askProgram(command, question);
   if (!end.ok) throw new Error(`${command.file}: ${lastOutput(end)}`);
   return end.stdout;
 }
 
-/** The agent does nothing else meanwhile. `lent` is an open file, which the program gets as descriptor 3. */
+/** Blocks the agent's event loop. `lent` is a descriptor that the program inherits as descriptor 3. */
 export function runSync(
   { file, args, env }: Command,
   { timeoutMs, cwd, lent }: Omit<Question, "signal"> & { lent?: number },
@@ -165,8 +173,8 @@ export function runSync(
 }
 
 /**
- * With a `rank` the process gets a process group of its own and the normal priority, and the kernel spares only a `server`
- * when memory runs out. Without one it ranks as the agent does.
+ * With a `rank`, the process gets its own process group and the normal priority, and only a `server` is protected from
+ * the OOM killer. Without one, it inherits the agent's priority and OOM score.
  */
 export function startProcess(
   { file, args, env }: Command,
@@ -179,7 +187,10 @@ export function startProcess(
   return child;
 }
 
-/** How a program ended and the last lines of its output, on one line. Viewers may read it, so passwords are masked. */
+/**
+ * Formats how a program ended and the last lines of its output, on one line. Viewers may read it, so passwords are
+ * masked.
+ */
 export function lastOutput({ how, output }: Pick<ProgramEnd, "how" | "output">): string {
   const lines = output.split(/[\r\n]+/).map((line) => line.trim());
   const told = lines.filter((line) => line !== "" && !PROGRESS.test(line));
@@ -196,7 +207,7 @@ function howNotStarted(error: unknown): string {
   return `could not be started (${code ?? message})`;
 }
 
-/** Processes that run as another account, as behind `sudo`, are left. */
+/** Processes that run as another account, for example under `sudo`, cannot be killed and are left running. */
 function killGroup({ pid }: ChildProcess): void {
   if (pid === undefined) return;
   try {

@@ -1,6 +1,7 @@
 /**
- * SELinux labels a new file by its directory, and a rename keeps that label. So a copy of `/var/lib/mysql` that was made beside it
- * would stay `var_lib_t`, which the server may not open once its own unit starts it again.
+ * Sets SELinux labels. A new file is labelled by its directory, and a rename keeps that label. So a copy of
+ * `/var/lib/mysql` that was made next to it would stay `var_lib_t`, which the server may not open once its own unit
+ * starts it again.
  */
 import { existsSync } from "node:fs";
 import { runSync } from "./programs.ts";
@@ -8,8 +9,8 @@ import { runSync } from "./programs.ts";
 const LABEL_MS = 2_000;
 
 /**
- * What is created in `directory` from now on inherits the label. It comes from `model` and not from the policy, which may not know
- * a data directory that an operator has labelled by hand. Does nothing where `model` has no label.
+ * Gives `directory` the label of `reference`, which files created in it then inherit. The policy is not consulted,
+ * because it may not know a data directory that an operator labelled by hand. Does nothing if `reference` has no label.
  */
 export function labelLike(directory: string, model: string): void {
   runSync(

@@ -1,9 +1,12 @@
-/** The sockets of processes, and whether anything listens on one. */
+/** Lists the sockets of a process, and checks whether anything listens on a Unix socket. */
 import { readdirSync, readlinkSync, readFileSync } from "node:fs";
 import { connect } from "node:net";
 import { isGone } from "./processes.ts";
 
-/** The inodes of a process's sockets, as the kernel's tables name them. Throws if they may not be read. */
+/**
+ * Returns the inodes of a process's sockets, as the kernel's tables list them. Throws if this account may not read
+ * them.
+ */
 export function socketsOf(pid: number): Set<string> {
   const directory = `/proc/${pid}/fd`;
   const files = unlessGone(() => readdirSync(directory), []);
@@ -11,7 +14,7 @@ export function socketsOf(pid: number): Set<string> {
   return new Set(links.flatMap((link) => /^socket:\[(\d+)\]$/.exec(link)?.[1] ?? []));
 }
 
-/** Processes end and close files while they are looked at. */
+/** A process can exit or close files while it is being inspected. */
 function unlessGone<T>(read: () => T, otherwise: T): T {
   try {
     return read();
@@ -21,7 +24,7 @@ function unlessGone<T>(read: () => T, otherwise: T): T {
   }
 }
 
-/** The Unix sockets on which a process listens, as far as the kernel shows them. */
+/** Returns the Unix sockets on which a process listens, as far as the kernel shows them. */
 export function listeningSocketsOf(pid: number): string[] {
   try {
     const table = readFileSync(`/proc/${pid}/net/unix`, "utf8");
@@ -29,14 +32,14 @@ export function listeningSocketsOf(pid: number): string[] {
     const own = socketsOf(pid);
     return listening.flatMap(([, inode = "", path = ""]) => (own.has(inode) ? [path] : []));
   } catch {
-    // The process has ended, or this account may not examine it.
+    // The process has exited, or this account may not inspect it.
     return [];
   }
 }
 
 const TIMEOUT_MS = 100;
 
-/** False when there is only the socket's file, as a killed server leaves it. A full queue counts as an answer. */
+/** Returns false if only the socket's file exists, as after a server was killed. A full backlog counts as listening. */
 export function isListening(path: string): Promise<boolean> {
   return new Promise((resolve) => {
     const socket = connect(path);

@@ -1,6 +1,6 @@
 /**
- * Passes signals on at once, but at most one in `spacingMs`. A signal that comes earlier is delayed until then. The spacing doubles with
- * each signal that is passed on, up to `longestMs`.
+ * A throttle: it passes a signal on at once, but at most one per `spacingMs`. A signal that comes sooner is delayed
+ * until then. The spacing doubles with each signal that is passed on, up to `longestMs`.
  */
 export class SpacedSignal {
   readonly #shortestMs: number;
@@ -27,7 +27,7 @@ export class SpacedSignal {
     this.#signal();
   }
 
-  /** Forgets what came before: nothing is passed on until the next signal, and that at once. */
+  /** Resets the throttle. A delayed signal is dropped, and the next one is passed on at once. */
   close(): void {
     if (this.#timer) clearTimeout(this.#timer);
     this.#timer = null;

@@ -1,21 +1,24 @@
 /**
- * Time without that in which this process stood still. After a pause of its host every timeout is due at once, although the server
- * has had no time to answer either. No lease, promise or proof is counted by this clock.
- * Spec: FENCE-11
+ * A clock that does not count time in which this process was paused. With an ordinary clock, every timeout would expire
+ * at once after a pause of the host, although the server has had no time to respond either. No lease, promise or proof
+ * is timed by this clock. Spec: FENCE-11
  */
 
 const TICK_MS = 250;
-/** A longer time without a tick counts as one tick. */
+/** A longer gap between ticks is taken for a pause, and counts as one tick. */
 const MAX_GAP_MS = 1_000;
 
-/** Null unless standstills are watched. */
+/** When the clock was last read, or null unless pauses are being detected. */
 let seenMs: number | null = null;
 let stoodMs = 0;
 let fences = 0;
 /** How late each tick of the last minute was. */
 const delaysMs = new Float64Array(60_000 / TICK_MS);
 
-/** Without this call all time counts, as it should in the guardian and the console. Returns what ends the watch. */
+/**
+ * Starts detecting pauses, and returns a function that stops it. Without this call all time counts, as it should in the
+ * guardian and the console.
+ */
 export function watchStandstills(): () => void {
   seenMs = performance.now();
   let [count, tickedMs] = [0, seenMs];
@@ -35,6 +38,7 @@ export function longestDelayMs(): number {
   return Math.round(Math.max(0, ...delaysMs));
 }
 
+/** Monotonic milliseconds, without the time in which this process was paused. */
 export function awakeMs(): number {
   const nowMs = performance.now();
   if (seenMs !== null) {
@@ -44,7 +48,7 @@ export function awakeMs(): number {
   return nowMs - stoodMs;
 }
 
-/** All time counts until `fence` has ended, because the coordinator relies on its bound. */
+/** Counts pauses as normal time until `fence` has settled, because the coordinator relies on the fence's time limit. */
 export async function countingAllTime<T>(fence: () => Promise<T>): Promise<T> {
   awakeMs();
   fences += 1;
@@ -55,7 +59,7 @@ export async function countingAllTime<T>(fence: () => Promise<T>): Promise<T> {
   }
 }
 
-/** `setTimeout` by this clock. Returns what cancels it. */
+/** Like `setTimeout`, but on this clock. Returns a function that cancels it. */
 export function afterAwake(ms: number, then: () => void): () => void {
   const endMs = awakeMs() + ms;
   let timer: NodeJS.Timeout;

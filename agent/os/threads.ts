@@ -1,14 +1,17 @@
-/** The threads of another process: whether they compute or wait, and how one is woken. */
+/** Inspects the threads of another process to see whether they compute or wait, and wakes one up. */
 import { readdirSync } from "node:fs";
 import { readOrEmpty } from "#shared/io/read-file.ts";
 import { stateIn } from "./processes.ts";
 import { pause } from "./wait.ts";
 
 const INTERVAL_MS = 500;
-/** A busy thread runs, or waits for a processor, for at least so much of the interval. */
+/** A thread is busy if it runs, or waits for a CPU, for at least this much of the interval. */
 const BUSY_MS = 50;
 
-/** Whether one thread is busy for the next moment, while none stays in uninterruptible sleep, as for a disk. False if unknown. */
+/**
+ * Samples the process for half a second. Returns true if some thread is busy and none is stuck in uninterruptible
+ * sleep, as for disk I/O. Returns false if that is unknown.
+ */
 export async function isComputing(pid: number): Promise<boolean> {
   const before = threadsOf(pid).map((thread) => ({ thread, ms: runnableMs(thread) }));
   await pause(INTERVAL_MS);
@@ -17,17 +20,20 @@ export async function isComputing(pid: number): Promise<boolean> {
   return !changes.some(({ thread, ms }) => ms === 0 && stateIn(readOrEmpty(`${thread}/stat`, "latin1")) === "D");
 }
 
-/** glibc handles this signal in every program with threads, and does nothing with it if it comes from another process. */
+/** glibc handles this signal in every multithreaded program, and ignores it if it comes from another process. */
 const SIGSETXID = 33;
 
-/** Makes a thread's `poll` fail with EINTR. Does nothing if the thread is not the process's, or the signal would end that. */
+/**
+ * Makes a thread's `poll` fail with EINTR. Does nothing if the thread does not belong to the process, or if the signal
+ * has no handler and would kill it.
+ */
 export function interruptThread(pid: number, tid: number): void {
   const caught = /^SigCgt:\s*([0-9a-f]+)$/m.exec(readOrEmpty(`/proc/${pid}/task/${tid}/status`, "latin1"))?.[1] ?? "0";
-  // The kernel prefers the thread whose id is named.
+  // The kernel prefers to deliver the signal to the thread whose id is given.
   if ((BigInt(`0x${caught}`) >> BigInt(SIGSETXID - 1)) & 1n) process.kill(tid, SIGSETXID);
 }
 
-/** Their directories. */
+/** Returns the threads' directories under /proc. */
 function threadsOf(pid: number): string[] {
   try {
     return readdirSync(`/proc/${pid}/task`).map((id) => `/proc/${pid}/task/${id}`);
@@ -36,7 +42,7 @@ function threadsOf(pid: number): string[] {
   }
 }
 
-/** NaN if the thread has ended. */
+/** Returns the time that a thread has spent running or waiting for a CPU, or NaN if it has exited. */
 function runnableMs(thread: string): number {
   const [runningNs, queuedNs] = readOrEmpty(`${thread}/schedstat`, "latin1").split(" ");
   return (Number(runningNs) + Number(queuedNs)) / 1e6;

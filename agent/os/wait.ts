@@ -1,4 +1,7 @@
-/** The agent's waits. Each ends at once when its signal is aborted, and none rejects for that. */
+/**
+ * Helpers for waiting, polling and retrying. Each ends at once when its signal is aborted, and none rejects because of
+ * that.
+ */
 import { setTimeout } from "node:timers/promises";
 import type { Deadline } from "./deadline.ts";
 
@@ -9,19 +12,22 @@ interface Pausing {
 }
 
 export interface Patience extends Pausing {
-  /** The pause after an attempt. With 0 the next one follows at once, before any other event is handled. */
+  /** The pause after each attempt. With 0 the next attempt follows at once, before any other event is handled. */
   everyMs: number | ((before: number) => number);
-  /** Checked after each attempt, so the last one may come a pause later. It may begin again meanwhile. */
+  /**
+   * Checked after each attempt, so the last attempt may start up to one pause after it has expired. It may be restarted
+   * meanwhile.
+   */
   deadline?: Deadline;
-  /** The most attempts. */
+  /** The maximum number of attempts. */
   times?: number;
-  /** Checked after each pause. */
+  /** Checked after each pause. Polling ends if it returns false. */
   asLongAs?: () => boolean;
 }
 
 type Falsy = false | null | undefined | void | 0 | "";
 
-/** `before`: how many attempts were made before this one. */
+/** `attemptIndex` is 0 for the first attempt. */
 export type Attempt<T> = (before: number) => T | Falsy | Promise<T | Falsy>;
 
 type Endless = Pick<Patience, "everyMs" | "ref"> & Partial<Record<"deadline" | "signal" | "times" | "asLongAs", never>>;
@@ -31,8 +37,8 @@ export async function pause(ms: number, { signal, ref = true }: Pausing = {}): P
 }
 
 /**
- * Calls `attempt` at once, and again after each pause, until it returns a truthy value. Resolves with that value, or with
- * undefined when the patience ends. Rejects if `attempt` does.
+ * Calls `attempt` at once, and again after each pause, until it returns a truthy value. Resolves with that value, or
+ * with undefined once a limit in `options` is reached. Rejects if `attempt` does.
  */
 export function until<T>(patience: Endless, attempt: Attempt<T>): Promise<T>;
 export function until<T>(patience: Patience, attempt: Attempt<T>): Promise<T | undefined>;
@@ -48,12 +54,12 @@ export async function until<T>(patience: Patience, attempt: Attempt<T>): Promise
   }
 }
 
-/** Calls `work` at once, and again after each pause, until the patience ends. Rejects if `work` does. */
+/** Calls `work` at once, and again after each pause, until a limit in `options` is reached. Rejects if `work` does. */
 export async function repeat(patience: Patience, work: (before: number) => unknown): Promise<void> {
   if (isWanted(patience)) await until(patience, async (before) => void (await work(before)));
 }
 
-/** Calls `work` again after each error that `isPassing`. Rejects with the last error. */
+/** Calls `work` again after each error for which `isTransient` is true. Rejects with the last error. */
 export async function retry<T>(
   patience: Patience,
   work: (before: number) => Promise<T>,
@@ -73,7 +79,7 @@ export async function retry<T>(
   return done.value;
 }
 
-/** Settles as `pending` does, and until then calls `work` after each pause. Rejects if `work` does. */
+/** Settles like `pending`, and until then calls `work` after each pause. Rejects if `work` does. */
 export async function meanwhile<T>(pending: Promise<T>, everyMs: number, work: () => unknown): Promise<T> {
   const settled = new AbortController();
   pending.finally(() => settled.abort()).catch(() => {});

@@ -18,13 +18,16 @@ interface AtomicWrite {
   content: string | Uint8Array;
   /** With "wx", `temporary` must not exist yet. */
   flag?: "w" | "wx";
-  /** Is called with the open file once all of it is written: to give it an owner, or to flush it. */
+  /** Called with the open file after all content is written, for example to set its owner or to flush it. */
   finish?: (file: number) => void;
   /** Puts the file in place, by default with a rename. A hard link fails if `path` exists, and leaves `temporary` to the caller. */
   publish?: (temporary: string, path: string) => void;
 }
 
-/** Replaces `path`, or throws the system's error, keeps `path` as it was and leaves no temporary file. Spec: ID-5 */
+/**
+ * Replaces `path`. On failure it throws the system's error, leaves `path` unchanged, and removes the temporary file.
+ * Spec: ID-5
+ */
 export function writeAtomically(
   path: string,
   { temporary, content, flag = "w", finish, publish = renameSync }: AtomicWrite,
@@ -39,15 +42,15 @@ export function writeAtomically(
     }
     publish(temporary, path);
   } catch (error) {
-    // On a full disk it would take the room that the next attempt needs.
+    // On a full disk, the temporary file would take the space that the next attempt needs.
     rmSync(temporary, { force: true });
     throw error;
   }
 }
 
 /**
- * Writes all of `bytes`, from `position` on if one is given. A disk that is nearly full stores the first part of a
- * write and reports no error: only the next write fails.
+ * Writes all of `bytes`, at `position` if one is given. It loops because a nearly full disk stores the first part of a
+ * write without an error, and only the next write fails.
  */
 export function writeAll(file: number, bytes: Uint8Array, position: number | null = null): void {
   for (let done = 0; done < bytes.length;) {
@@ -56,8 +59,8 @@ export function writeAll(file: number, bytes: Uint8Array, position: number | nul
 }
 
 /**
- * Makes a directory and its parents, for their owner alone. Throws the system's error, even where no directory can be
- * made, as in `/proc`: Node's own way tries for ever there.
+ * Creates a directory and its parents, accessible only to their owner. Throws the system's error if that is impossible,
+ * as under `/proc`, where Node's recursive `mkdir` retries forever.
  */
 export function makeDirectory(path: string): void {
   if (!existsSync(dirname(path))) makeDirectory(dirname(path));

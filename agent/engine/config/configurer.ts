@@ -1,4 +1,4 @@
-/** What each engine does for `rex config`. `keeper.ts` decides when. Every method throws where it fails. */
+/** The engine-specific steps of `rex config`. `keeper.ts` decides when to run them. Every method throws on failure. */
 import type { Logger } from "pino";
 import type { EngineName } from "#shared/domain/position.ts";
 import type { ConfigContent, Overridden } from "#shared/domain/server-config.ts";
@@ -17,16 +17,16 @@ export interface ConfigTask {
   content: ConfigContent;
   /** What the files held before. */
   held: ConfigContent;
-  /** The names of the content's settings, and of those that may still be in force from another one. */
+  /** The names of the content's settings, and of settings that may still be in effect from an earlier document. */
   names: string[];
   signal: AbortSignal;
 }
 
 export interface ConfigHost {
   dataDirectory: string;
-  /** Without one nothing can be applied. */
+  /** Without a state directory, no document can be applied. */
   stateDirectory?: string | undefined;
-  /** What `server.config_allow` names. */
+  /** The value of `server.config_allow`. */
   configAllow?: readonly string[] | undefined;
   log: Logger;
 }
@@ -34,21 +34,27 @@ export interface ConfigHost {
 export interface Configurer {
   readonly engine: EngineName;
   readonly host: ConfigHost;
-  /** What the files hold. A setting that has two names gets the one in `like`. */
+  /**
+   * Reads the settings from the files. A setting that has two names is returned under the name that is in
+   * `preferredNames`.
+   */
   read(like: readonly string[]): ConfigContent;
-  /** What makes them hold `content`. Each change is atomic and synchronous, and the server starts after any of them. */
+  /**
+   * Returns the file changes that write `content`. Each is atomic and synchronous, and the server can start after any
+   * of them.
+   */
   changes(content: ConfigContent): Change[];
-  /** The settings of `content`, which the files hold, that get another value elsewhere. Reads only files. */
+  /** Returns the settings that are overridden elsewhere. `content` must already be written. Only reads files. */
   findOverridden(content: ConfigContent): string[];
-  /** The refusals that are the engine's own. The server may be down. */
+  /** Throws a Refusal if the content breaks an engine-specific rule. The server may be down. */
   judge(task: ConfigTask): Promise<void>;
-  /** Tries the content on a scratch server, and compares it with what the running one needs. */
+  /** Tests the content on a scratch server, and compares the result with what the running server needs. */
   try(task: ConfigTask): Promise<Effect>;
-  /** Calls `write`, makes the running server use the files, logs in anew, and reads the values back. */
+  /** Calls `write`, makes the running server use the files, logs in again, and reads the values back. */
   enforce(task: ConfigTask, write: (content?: ConfigContent) => void): Promise<Effect>;
 }
 
-/** Those of `task.names` whose value differs from the one that was held. */
+/** Returns the names in `task.names` whose value differs from the one in the files. */
 export function changedNames({ content, held, names }: Omit<ConfigTask, "signal">): string[] {
   return names.filter((name) => content.settings[name] !== held.settings[name]);
 }
@@ -57,7 +63,7 @@ export function changesRules({ content, held }: Pick<ConfigTask, "content" | "he
   return rulesOf(content).join("\n") !== rulesOf(held).join("\n");
 }
 
-/** Without comments, which could pass for the end of the block. */
+/** Returns the pg_hba.conf rules without comments, which could be mistaken for the block's end marker. */
 export function rulesOf({ hba }: ConfigContent): string[] {
   return hba.filter((line) => !/^[ \t]*(?:#|$)/.test(line));
 }

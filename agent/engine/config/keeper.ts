@@ -1,7 +1,7 @@
 /**
- * Keeps the document of `rex config` in the state directory, and the server's files equal to it. The files are derived, so whatever a
- * crash, a copy or a rewind leaves of them is corrected before the next start, or within seconds on a running server.
- * Spec: APPLY-1
+ * Stores the `rex config` document in the state directory, and keeps the server's files in line with it. The files are
+ * derived from the document, so whatever a crash, a copy or a rewind does to them is corrected before the next start,
+ * or within seconds on a running server. Spec: APPLY-1
  */
 import { join } from "node:path";
 import {
@@ -30,13 +30,13 @@ const POLL_EVERY_MS = 50;
 
 interface Stored {
   document: ConfigDocument;
-  /** The newest earlier document that the server has run with. */
+  /** The newest earlier document that the server is known to run with. It is the fallback if a start fails. */
   former: ConfigDocument;
   /** Whether the server has started with `document`. */
   hasStarted: boolean;
-  /** The settings that wait for a restart, or that an unfinished change may have given the server. */
+  /** The settings that need a restart, or that an unfinished change may have set on the server. */
   unsettled: string[];
-  /** Whether the running server may have another document, or parts of one. */
+  /** Whether the running server may still use all or part of another document. */
   isUnfinished: boolean;
 }
 
@@ -51,7 +51,10 @@ const NOTHING: Stored = {
 export class ConfigKeeper implements ConfigDriver {
   readonly #configurer: Configurer;
   readonly #supervisor: Pick<Supervision, "isAtRest" | "nextFence">;
-  /** `NOTHING` itself until a document was applied: the files are then left alone, as a copy has brought them. */
+  /**
+   * This is the `EMPTY_STATE` object itself until a document is applied. Until then the files are left alone, because a
+   * copy may have brought them.
+   */
   #stored: Stored;
   /** The document with which the server did not start. It is refused until it passes a trial. */
   #failed: { document: ConfigDocument; detail: string } | null = null;
@@ -71,7 +74,7 @@ export class ConfigKeeper implements ConfigDriver {
     return this.#stored.document;
   }
 
-  /** The settings of the document that the last watch found overridden. No watch runs in MAINTENANCE. */
+  /** The document's settings that the last check found overridden. Empty in MAINTENANCE, when no checks run. */
   get overridden(): string[] {
     return this.#isMaintenance ? [] : this.#overridden.filter((name) => name in this.document.settings);
   }
@@ -102,7 +105,8 @@ export class ConfigKeeper implements ConfigDriver {
       } catch (error) {
         const isWayBack = isSameVersion(document, before.former) && changedNames(task).length > 0;
         if (isWayBack && !(error instanceof Refusal) && !signal.aborted) {
-          // The server lets nobody in, perhaps because of these very settings. If a reload does not help, a restart may.
+          // The server accepts no logins, perhaps because of the very settings that are being rolled back. If a reload
+          // does not help, a restart may.
           this.#store({ ...withDocument(before, document, task.names), isUnfinished: true });
           await this.#restore(document);
           return { awaitsRestart: this.#stored.unsettled, overridden: [] };
@@ -113,13 +117,16 @@ export class ConfigKeeper implements ConfigDriver {
     });
   }
 
-  /** Ends what is under way, and does not wait for that. */
+  /** Cancels the running operation, without waiting for it to end. */
   cancel(): void {
     this.#cancel.abort();
     this.#cancel = new AbortController();
   }
 
-  /** For each observation of a running server. In MAINTENANCE the files are the operator's. */
+  /**
+   * Called for each observation of a running server, and restores files that were edited. In MAINTENANCE the operator
+   * may edit them.
+   */
   watch(orders: OrdersNow | undefined): void {
     if (this.#stored === NOTHING || this.#nextWatch?.isOver !== true || !this.#supervisor.isAtRest) return;
     const isMaintenance = orders?.()?.isMaintenance;
@@ -130,7 +137,7 @@ export class ConfigKeeper implements ConfigDriver {
       const { isUnfinished, document } = this.#stored;
       const isEdited = this.#configurer.changes(document).length > 0;
       const overridden = isEdited ? this.overridden : this.#configurer.findOverridden(document);
-      // The running server keeps the value of an override that was removed.
+      // After an override is removed, the running server keeps its value until the document is applied again.
       if (isUnfinished || isEdited || this.overridden.some((name) => !overridden.includes(name))) {
         this.#configurer.host.log.warn({ number: document.number }, "the configuration of `rex config` is put back");
         await this.#restore(document);
@@ -141,12 +148,15 @@ export class ConfigKeeper implements ConfigDriver {
     void this.#inTurn(this.#cancel.signal, check).then(() => (this.#nextWatch = new Deadline(WATCH_EVERY_MS)));
   }
 
-  /** Surrounds a start. A server that ends in its first start with a document is started `again` with the former one. */
+  /**
+   * Wraps a start of the server. If the server exits during its first start with a new document, `retry` starts it with
+   * the previous one.
+   */
   async during(kind: "start" | "restart", start: () => Promise<void>, again: () => Promise<void>): Promise<void> {
     const stored = this.#stored;
     if (stored === NOTHING) return start();
     this.cancel();
-    // A start also succeeds where the server runs already.
+    // A start also succeeds if the server is already running, and then it has not loaded the files.
     const isNewLife = kind === "restart" || !this.#isRunning();
     this.#quietly(() => this.#write(stored.document));
     try {
@@ -164,7 +174,7 @@ export class ConfigKeeper implements ConfigDriver {
       this.#write(former);
       await again();
     } catch {
-      // So the document is not the cause.
+      // The server does not start with the previous document either, so the new one is not the cause.
       this.#quietly(() => this.#write(document));
       throw cause;
     }
@@ -174,7 +184,7 @@ export class ConfigKeeper implements ConfigDriver {
     this.#quietly(() => this.#store({ ...NOTHING, document: former, former }));
   }
 
-  /** If this fails or must wait, `watch` or the next start does it. */
+  /** Puts `content` back in effect. If this fails or the agent is busy, `watch` or the next start does it later. */
   async #restore(content: ConfigContent): Promise<void> {
     if (!this.#supervisor.isAtRest) return;
     try {
@@ -223,7 +233,7 @@ export class ConfigKeeper implements ConfigDriver {
     }
   }
 
-  /** A copy or a rewind may be at work on the files. */
+  /** Waits until no task is running, because a copy or a rewind may be changing the files. */
   async #untilAtRest(signal: AbortSignal): Promise<void> {
     const patience = { everyMs: POLL_EVERY_MS, deadline: new Deadline(REST_TIMEOUT_MS), signal };
     if (!(await until(patience, () => this.#supervisor.isAtRest))) throw new Refusal("busy", BUSY);
@@ -250,7 +260,7 @@ export class ConfigKeeper implements ConfigDriver {
     return outcome;
   }
 
-  /** No start fails for these files. */
+  /** Logs a failed write and continues, because these files must never make a start fail. */
   #quietly(write: () => void): void {
     try {
       write();
@@ -270,7 +280,7 @@ export class ConfigKeeper implements ConfigDriver {
     this.#stored = stored;
   }
 
-  /** The coordinator sends a document again that was lost. */
+  /** An unreadable file counts as empty: the coordinator resends a document that was lost. */
   #load(): Stored {
     const { stateDirectory } = this.#configurer.host;
     try {

@@ -1,6 +1,6 @@
 /**
- * What a host refuses of a document, whatever the coordinator has accepted: an operator's token must give no shell (decision 0065).
- * Spec: APPLY-2
+ * The settings that a host refuses even if the coordinator has accepted the document. An operator's token must not give
+ * shell access to the host (decision 0065). Spec: APPLY-2
  */
 import { whyRefused } from "#shared/domain/config-rules.ts";
 import type { EngineName } from "#shared/domain/position.ts";
@@ -8,12 +8,15 @@ import { Refusal } from "../refusal.ts";
 import { changedNames, type ConfigTask } from "./configurer.ts";
 
 interface Rules {
-  /** Beyond `whyRefused`: options that are no settings, aids for developers, and what the data was made with. */
+  /**
+   * Refused in addition to `whyRefused`: options that are not settings, developer options, and settings fixed when the
+   * data directory was created.
+   */
   never: RegExp;
-  /** Settings that run a program or a library, or give rights. */
+  /** Settings that run a program, load a library, or grant privileges. */
   code: RegExp;
   path: RegExp;
-  /** In their values a slash is no path. */
+  /** Settings whose value may contain a slash without being a path. */
   slashed: RegExp;
 }
 
@@ -34,18 +37,19 @@ const BINLOG: Rules = {
 
 const CONTROL = /[^\t -~\u{a0}-\u{10ffff}]/u;
 
-/** Why a setting needs the host's consent; null if it does not. */
+/** Returns why a setting must be listed in `server.config_allow`, or null if it need not be. */
 export function whyRisky(engine: EngineName, name: string, value: string): string | null {
   const rules = engine === "postgres" ? POSTGRES : BINLOG;
   if (rules.never.test(name) || rules.code.test(name)) return "can run code or give rights";
-  // A superuser's session would then find another role's functions, operators and types first.
+  // With a schema before pg_catalog, a superuser's session would resolve another role's functions, operators and types
+  // first.
   if (name === "search_path" && /,.*pg_catalog/i.test(value)) return "puts a schema before pg_catalog";
   if (rules.path.test(name) || (value.includes("/") && !rules.slashed.test(name))) return "names a path";
-  // What an extension does with a text is unknown.
+  // A name with a dot belongs to an extension, and there is no telling what an extension does with free text.
   return name.includes(".") && !/^[\p{L}\d ,.:_-]*$/u.test(value) ? "may run code in an extension" : null;
 }
 
-/** Throws the Refusal `refused` or `not-allowed`. A value that the files hold already is not judged again. */
+/** Throws the Refusal `refused` or `not-allowed`. Values that are already in the files are not checked again. */
 export function assertAllowed(engine: EngineName, task: Omit<ConfigTask, "signal">, allowed: readonly string[]): void {
   const { settings, hba } = task.content;
   if (hba.some((line) => CONTROL.test(line)))
@@ -63,7 +67,7 @@ export function assertAllowed(engine: EngineName, task: Omit<ConfigTask, "signal
   }
 }
 
-/** Throws unless `server.config_allow` has `word`. */
+/** Throws unless `entry` is listed in `server.config_allow`. */
 export function assertConsent(found: string, word: string, allowed: readonly string[]): void {
   if (allowed.includes(word)) return;
   const remedy = `add ${word} to config_allow under [server] in each member's agent.toml, and restart the agents`;

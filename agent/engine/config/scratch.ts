@@ -1,4 +1,7 @@
-/** The directory and the programs of a trial. Nothing in it listens on a port, or outlives the agent. */
+/**
+ * The temporary directory and the processes for testing a configuration on a scratch server. None of the processes
+ * listens on a port or outlives the agent.
+ */
 import { createHash } from "node:crypto";
 import { chmodSync, chownSync, lstatSync, mkdirSync, mkdtempSync, readdirSync, statSync, writeFileSync } from "node:fs";
 import { rm } from "node:fs/promises";
@@ -19,14 +22,14 @@ const TOLD_LINES = 3;
 export interface Place {
   dataDirectory: string;
   runAs: RunAs | null;
-  /** A program as the server's account runs it. */
+  /** Builds the command that runs a program as the server's account. */
   commandOf: (path: string, args: string[]) => Command;
 }
 
 export class Scratch {
-  /** The agent's, so that the server's account can put no link where the agent writes. */
+  /** Owned by the agent, so that the server's account cannot plant a symlink where the agent writes. */
   readonly directory: string;
-  /** The server's. Nobody else can enter it. */
+  /** Owned by the server's account, and closed to everybody else. */
   readonly home: string;
   readonly deadline = new Deadline(TRIAL_TIMEOUT_MS);
   readonly #place: Place;
@@ -34,12 +37,15 @@ export class Scratch {
   readonly #end = new AbortController();
   readonly #programs: Promise<unknown>[] = [];
 
-  /** Removes the directory afterwards, and those of agents that were killed. */
+  /**
+   * Runs `use` with a new directory, and removes it afterwards. Also removes the directories that killed agents left
+   * behind.
+   */
   static async with<T>(place: Place, signal: AbortSignal, use: (scratch: Scratch) => Promise<T>): Promise<T> {
     const parent = parentFor(place);
     const prefix = `interrex-trial-${createHash("sha256").update(place.dataDirectory).digest("hex").slice(0, 8)}-`;
     const remove = (path: string) => rm(path, { recursive: true, force: true, maxRetries: 5 }).catch(() => {});
-    // Anybody can make such a directory, and could turn a part of it into a link while root removes it.
+    // Anybody can create a directory with this prefix, and could swap part of it for a symlink while root removes it.
     const isOwn = (path: string) => lstatSync(path, { throwIfNoEntry: false })?.uid === process.geteuid?.();
     for (const name of readdirSync(parent))
       if (name.startsWith(prefix) && isOwn(join(parent, name))) await remove(join(parent, name));
@@ -71,7 +77,10 @@ export class Scratch {
     return path;
   }
 
-  /** Never rejects. `outlives`: the task's signal does not kill it, because its caller stops it in a better way. */
+  /**
+   * Never rejects. With `outlives`, the task's signal does not kill the program, because the caller stops it more
+   * gracefully.
+   */
   run(words: readonly string[], how: { deathSignal?: "QUIT"; outlives?: boolean } = {}): Promise<ProgramEnd> {
     const { path, args, stdin } = tethered(["nice", "-n", "10", ...words], how.deathSignal);
     const signal = how.outlives === true ? this.#end.signal : AbortSignal.any([this.#signal, this.#end.signal]);
@@ -82,7 +91,7 @@ export class Scratch {
     return end;
   }
 
-  /** Waits until a server lets somebody in. Throws the Refusal `does-not-start` if it ends before. */
+  /** Waits until the scratch server accepts a login. Throws the Refusal `does-not-start` if it exits first. */
   async untilAnswering(life: Promise<ProgramEnd>, answers: () => Promise<boolean> | boolean): Promise<void> {
     let ended: ProgramEnd | null = null;
     void life.then((end) => (ended = end));
@@ -93,7 +102,7 @@ export class Scratch {
     });
   }
 
-  /** With the program's last complaints. */
+  /** Builds a Refusal that quotes the errors in the program's output. */
   failure(code: TaskCode, what: string, { how, stderr, output }: ProgramEnd): Refusal {
     const lines = (stderr || output).replaceAll(`${this.directory}/`, "").trim().split("\n");
     const complaints = lines.flatMap((line) => {
@@ -115,7 +124,9 @@ export class Scratch {
   }
 }
 
-/** /tmp is often in memory. The agent's TMPDIR may be closed to the server's account. */
+/**
+ * The default is /var/tmp, because /tmp is often in memory. TMPDIR is only used if the server's account can enter it.
+ */
 function parentFor({ runAs }: Place): string {
   const wanted = process.env["TMPDIR"];
   return wanted && (runAs === null || isOpenToAll(resolve(wanted))) ? wanted : "/var/tmp";
@@ -126,7 +137,7 @@ function isOpenToAll(directory: string): boolean {
   return (mode & 0o001) !== 0 && (directory === "/" || isOpenToAll(dirname(directory)));
 }
 
-/** A scratch server is started with small sizes, so these are judged by this alone. */
+/** A scratch server runs with small buffers, so this is the only check of the real sizes. */
 export function assertFitsMemory(name: string, bytes: number): void {
   if (bytes < totalmem()) return;
   const found = `${name} would be ${megabytes(bytes)} MB, and this host has ${megabytes(totalmem())} MB of memory`;

@@ -1,4 +1,6 @@
-/** Finds the accounts that a read-only MariaDB server does not refuse. What they write on a replica ends its replication. */
+/**
+ * Finds the accounts that can write on a read-only MariaDB server. Such a write on a replica breaks its replication.
+ */
 import { type Verdict, warning, well } from "../requirements.ts";
 import { grant } from "../binlog/check.ts";
 import { isServerRefusal, quoted, type Row, textOf, type Ask } from "../binlog/connection/connection.ts";
@@ -7,7 +9,10 @@ import { until } from "../../os/wait.ts";
 const MAX_NAMED = 5;
 const ADMINISTRATORS = new Set(["root", "mariadb.sys", "mysql"]);
 
-/** The bits of READ_ONLY ADMIN and SUPER. SUPER includes the first where it was granted before version 10.11. */
+/**
+ * Bit 33 is READ_ONLY ADMIN, and bit 15 is SUPER. SUPER includes READ_ONLY ADMIN if it was granted before version
+ * 10.11.
+ */
 const HOLDERS_SQL = `
   SELECT CONVERT(user USING utf8mb4) AS user, CONVERT(host USING utf8mb4) AS host FROM mysql.global_priv
   WHERE CAST(JSON_VALUE(priv, '$.access') AS UNSIGNED)
@@ -22,13 +27,13 @@ const DEFINERS_SQL =
   "SELECT DISTINCT CONVERT(definer USING utf8mb4) AS definer FROM mysql.proc WHERE security_type = 'DEFINER'";
 const SAMPLES = { times: 10, everyMs: 20 };
 
-/** A role has no host. */
+/** An account or a role. A role has an empty host. */
 interface Grantee {
   user: string;
   host: string;
 }
 
-/** Who has the privilege, and the accounts that get it from each. */
+/** Returns each account or role that was granted the privilege, with the accounts that have it through that grant. */
 async function readHolders(ask: Ask): Promise<{ holder: Grantee; accounts: Grantee[] }[]> {
   const read = async (sql: string) =>
     (await ask(sql)).map((row) => ({
@@ -41,10 +46,11 @@ async function readHolders(ask: Ask): Promise<{ holder: Grantee; accounts: Grant
 }
 
 /**
- * Those that have a session over TCP, by their user names. While a session runs a routine, trigger or view, the process list shows
- * the definer's account. So a busy session under exactly such a name is sampled until it is idle, or shows another name. If it does
- * neither, it counts unless that account has defined a routine.
- * Spec: PROOF-8
+ * Returns the user names of the privileged accounts that have a TCP session.
+ *
+ * While a session runs a routine, trigger or view, the process list shows the definer's account. So a busy session
+ * under exactly a privileged account's name is sampled until it is idle or shows another name. If it does neither, it
+ * counts as privileged unless that account has defined a routine. Spec: PROOF-8
  */
 export async function privilegedClients(ask: Ask): Promise<string[]> {
   const holders = (await readHolders(ask)).flatMap(({ accounts }) => accounts);
@@ -91,7 +97,10 @@ export async function checkWriters(ask: Ask, agent: string): Promise<Verdict> {
   }
 }
 
-/** The accounts that have the rights of `holder`, also through roles of roles. PUBLIC stands for all accounts. */
+/**
+ * Returns the accounts that have the privileges of `holder`, including through nested roles. PUBLIC stands for all
+ * accounts.
+ */
 function accountsWith(holder: Grantee, grants: readonly (Grantee & { role: string })[]): Grantee[] {
   const reached = new Map([[nameOf(holder), holder]]);
   for (const { user, host } of reached.values())

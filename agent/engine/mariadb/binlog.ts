@@ -1,8 +1,8 @@
 /**
- * Reads a file of the binary or relay log: which transactions are whole in it, and where each begins.
+ * Reads a binary log or relay log file, and finds its complete transactions and their offsets.
  *
- * The end of the file of a server that was killed can be inside an event or a transaction. Only what is whole counts,
- * as for the server itself when it starts.
+ * If the server was killed, the file can end in the middle of an event or a transaction. Only complete transactions
+ * count, as in the server's own crash recovery.
  */
 import { open } from "node:fs/promises";
 import { type Applied, type Gtid, isLeftOver } from "./gtid.ts";
@@ -29,18 +29,18 @@ export const GTID_LIST = 163;
 const START_ENCRYPTION = 164;
 const QUERY_COMPRESSED = 165;
 
-/** The flag of a GTID event whose transaction has no event of its own at the end. */
+/** The flag of a GTID event whose transaction has no commit event. */
 const STANDALONE = 1;
 export interface Transaction {
   gtid: Gtid;
-  /** The file in which it begins, and where. */
+  /** The file and the offset at which the transaction begins. */
   file: string;
   from: number;
-  /** Where it ends, in the file that is walked. */
+  /** The offset at which it ends, in the file that is being read. */
   to: number;
 }
 
-/** A transaction whose end has not come yet. */
+/** A transaction whose end has not been read yet. */
 export interface Unfinished extends Omit<Transaction, "to"> {
   isStandalone: boolean;
 }
@@ -48,26 +48,28 @@ export interface Unfinished extends Omit<Transaction, "to"> {
 export interface WalkEnd {
   /** The last GTID of each server id before this file. */
   before: Gtid[];
-  /** Where the description of the format ends. */
+  /** The offset at which the format description event ends. */
   beginsAt: number;
-  /** Whether the server has closed the file by a stop in good order. */
+  /** Whether the server closed the file in a clean shutdown. */
   isClosed: boolean;
-  /** Where the last whole transaction ends. */
+  /** The offset at which the last complete transaction ends. */
   wholeTo: number;
-  /** What continues in the next file. A binary log changes files between transactions, a relay log after any event. */
+  /**
+   * The transaction that continues in the next file. A binary log only rotates between transactions, but a relay log
+   * can rotate after any event.
+   */
   unfinished: Unfinished | null;
 }
 
 interface WalkStart {
-  /** The beginning of an event; by default that of the file. */
+  /** The offset of an event. The default is the file's first event. */
   from?: number | undefined;
-  /** What the file before it has left. */
+  /** The transaction that the previous file left unfinished. */
   unfinished?: Unfinished | null;
 }
 
 /**
- * Walks a file, and stops at the first event that is not whole. Throws the system's error, or an Error if it is no such
- * file.
+ * Reads a file up to the first incomplete event. Throws the system's error, or an Error if the file is not a log file.
  */
 export async function walkLog(
   path: string,
@@ -82,7 +84,7 @@ export async function walkLog(
   }
 }
 
-/** The last GTID of each server id before a file. Throws as `walkLog` does. */
+/** Returns the last GTID of each server id before this file, from its GTID list event. Throws like `walkLog`. */
 export async function readBefore(path: string): Promise<Gtid[]> {
   const file = await open(path, "r");
   try {
@@ -113,7 +115,7 @@ async function walk(
     if (event === null) break;
     const next = place + event.bytes.length;
     if (event.type === GTID) group = { ...gtidOf(event), file: path, from: place };
-    // A relay log has its upstream's description too, and that counts for what follows.
+    // A relay log also contains the upstream's format description, which applies to the events after it.
     else if (event.type === FORMAT_DESCRIPTION) events.hasChecksums = describesChecksums(event);
     else if (event.type === GTID_LIST) end.before = gtidList(event.bytes);
     else if (event.type === STOP) end.isClosed = true;
@@ -123,7 +125,7 @@ async function walk(
       group = null;
       end.wholeTo = next;
     }
-    // Where a file ends otherwise, events may be missing.
+    // A transaction only continues after a rotate event. If the file ends in any other way, events may be missing.
     end.unfinished = event.type === ROTATE ? group : null;
     place = next;
   }
@@ -148,7 +150,7 @@ export function gtidList(bytes: Buffer): Gtid[] {
   });
 }
 
-/** What `gtidList` reads, behind the event's header. */
+/** Builds the body of a GTID list event, without the header. It is the inverse of `parseGtidList`. */
 export function gtidListBody(gtids: readonly Gtid[]): Buffer {
   // The server pads an empty list.
   const body = Buffer.alloc(Math.max(6, 4 + gtids.length * LIST_ENTRY_BYTES));
@@ -158,7 +160,7 @@ export function gtidListBody(gtids: readonly Gtid[]): Buffer {
   return body;
 }
 
-/** A transaction ends with its commit; a statement that stands alone, such as DDL, with itself. */
+/** A transaction ends with its commit event. A standalone statement, such as DDL, is its own end. */
 export function endsGroup(event: Event, isStandalone: boolean, hasChecksums: boolean): boolean {
   if (event.type === XID || event.type === XA_PREPARE) return true;
   // A commit is too short to be compressed.
@@ -167,7 +169,9 @@ export function endsGroup(event: Event, isStandalone: boolean, hasChecksums: boo
   return isStandalone || /^(?:COMMIT|ROLLBACK)$/i.test(statementOf(event.bytes, hasChecksums));
 }
 
-/** The whole transactions of a relay log behind sequence number `after`. Those up to it are applied. */
+/**
+ * Finds the complete transactions in a relay log after sequence number `after`, up to which the replica has applied.
+ */
 export async function receivedAfter(
   index: string,
   after: number,

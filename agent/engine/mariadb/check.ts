@@ -1,4 +1,4 @@
-/** What `rex agent --check` looks at on MariaDB alone. */
+/** The MariaDB-specific checks of `rex agent --check`. */
 import { failing, type Verdict, warning, well } from "../requirements.ts";
 import { parseGtids } from "./gtid.ts";
 import { type Checked, type OwnChecks, WILL_LOG } from "../binlog/check.ts";
@@ -12,7 +12,7 @@ import { COPIES } from "./copy-source.ts";
 import { MARIADB_NEEDS } from "./needs.ts";
 import { namesRelayLog } from "./start.ts";
 
-/** The rights that the agent uses. */
+/** The privileges that the agent needs. */
 const RIGHTS = [
   "PROCESS",
   "RELOAD",
@@ -29,8 +29,9 @@ const RIGHTS = [
 ] as const;
 
 /**
- * The table that names the dataservice, made once on the primary and replicated from there: its row's id is for MariaDB
- * what the system identifier is for PostgreSQL. A promotion writes its timeline there, as the first entry of a reign.
+ * Creates the table that identifies the dataservice. It is created once on the primary, and replicated from there. The
+ * id in its row plays the role of PostgreSQL's system identifier. A promotion writes its timeline there, as the first
+ * transaction of the reign.
  */
 export const SERVICE_TABLE_SQL: readonly string[] = [
   "CREATE DATABASE IF NOT EXISTS interrex",
@@ -41,7 +42,7 @@ export const SERVICE_TABLE_SQL: readonly string[] = [
 export const MARIADB_CHECKS: OwnChecks = {
   needs: MARIADB_NEEDS,
   rights: RIGHTS,
-  // The source's own agent makes a copy.
+  // A copy needs no privileges, because the source's own agent makes it.
   copyRights: [],
   serviceTable: SERVICE_TABLE_SQL,
   empty: [
@@ -99,7 +100,10 @@ function checkStart({ defaults }: Checked): Verdict {
   return failing("the server would accept writes, or replicate, when something else than the agent starts it", remedy);
 }
 
-/** A start must find what a replica has received. The name of the index alone does not say what its files are called. */
+/**
+ * After a restart the server must find the relay log that it has received. `relay-log-index` alone does not determine
+ * the names of the log files.
+ */
 export function checkRelayLog({ defaults, replica }: Pick<Checked, "defaults" | "replica">): Verdict {
   const used = relayLogOf(replica) || "relay";
   if (namesRelayLog(defaults) || !defaults.has("relay-log-index")) return well(used);
@@ -124,7 +128,7 @@ async function checkId({ ask }: Checked): Promise<Verdict> {
   return failing(`${String(id)} is reserved for primaries`, "choose a smaller one, different on each member");
 }
 
-/** The server answers `XA PREPARE` without waiting for a replica. */
+/** The server acknowledges `XA PREPARE` without waiting for a replica. */
 async function checkXa({ ask }: Checked): Promise<Verdict> {
   const [row] = await ask("SHOW GLOBAL STATUS LIKE 'Com_xa_prepare'");
   const count = Number(row?.["Value"] ?? 0);
@@ -133,7 +137,10 @@ async function checkXa({ ask }: Checked): Promise<Verdict> {
   return warning(found, "after a failover, compare XA RECOVER with the transaction manager's log");
 }
 
-/** Members that acknowledge commits get accounts of their own, with the password of the common one in the form that the server keeps. */
+/**
+ * Members that acknowledge commits get their own accounts. These are created from the password hash of the shared
+ * replication account, which strict password validation rejects.
+ */
 async function checkPasswords({ ask }: Checked): Promise<Verdict> {
   const rows = await ask(
     `SELECT plugin_name AS name FROM information_schema.plugins

@@ -1,7 +1,7 @@
 /**
- * The conditions of MariaDB. Those that the probe and the member's machine watch themselves are not here: `read_only`,
- * `server_id`, the replication threads, a binary log that has stopped.
- * Spec: WATCH-1
+ * The conditions that the agent monitors on MariaDB. The probe and the member's state machine watch some things
+ * themselves, so these are not here: `read_only`, `server_id`, the replication threads, and a binary log that has
+ * stopped. Spec: WATCH-1
  */
 import { parseGtids } from "./gtid.ts";
 import { textOf } from "../binlog/connection/connection.ts";
@@ -13,7 +13,7 @@ import { type Seldom, type Table, LOG_ON_DISK, NO_FILTERS, watchedSettings } fro
 const SYNC = syncConditions(MARIADB_SEMI_SYNC, hasApplied);
 const SETTINGS = watchedSettings("mariadb");
 
-/** The first write under another domain stops all failovers. */
+/** A single write under another GTID domain prevents all failovers. */
 const ONE_DOMAIN: Seldom = {
   code: "gtid-domain-id",
   guarantees: ["G5"],
@@ -21,7 +21,10 @@ const ONE_DOMAIN: Seldom = {
   judge: ({ settings }) => wrongDomain(Number(settings["gtid_domain_id"]), textOf(settings["gtid_binlog_pos"])),
 };
 
-/** Null also if the binary log, which is at `position`, has no domain or several. */
+/**
+ * Returns null if `domain` is the domain of the binary log at `position`, and also if that log has no domain or
+ * several.
+ */
 export function wrongDomain(own: number, position: string): { found: string; remedy: string } | null {
   const [logged, ...others] = parseGtids(position);
   if (logged === undefined || others.length > 0 || logged.domain === own) return null;

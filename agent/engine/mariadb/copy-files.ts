@@ -1,4 +1,4 @@
-/** The directory that `mariadb-backup` has filled. */
+/** Prepares and checks the directory that `mariadb-backup` has written. */
 import { join } from "node:path";
 import { runScript, type Job } from "../../os/job.ts";
 import type { BinlogOptions } from "../binlog/options.ts";
@@ -7,16 +7,19 @@ import { Refusal } from "../refusal.ts";
 import { REPAIR } from "./copy-output.ts";
 import { backupProgram } from "./copy-source.ts";
 
-/** The tool writes the source's page size and encryption plugin there, with all of the plugin's variables. */
+/** The tool writes the source's page size and encryption plugin to this file, with all of the plugin's variables. */
 const OPTIONS = "backup-my.cnf";
 
-/** Applies the redo log. No option file of the host is read, which might name the running server's files. */
+/**
+ * Builds the command that applies the redo log. It reads none of the host's option files, which might point at the
+ * running server's files.
+ */
 export function prepareCall(options: BinlogOptions, directory: string): [string, ...string[]] {
   const program = backupProgram(options, "mariadb-backup");
   return [program, `--defaults-file=${join(directory, OPTIONS)}`, "--prepare", `--target-dir=${directory}`];
 }
 
-/** Has `--prepare` look for plugins and keys where this host has them. `defaults`: its server's options. */
+/** Makes `--prepare` look for plugins and keys where this host has them. `defaults` are the local server's options. */
 export async function useOwnKeys(job: Job, directory: string, defaults: ReadonlyMap<string, string>): Promise<void> {
   const lines = [...defaults]
     .filter(([name]) => name === "plugin-dir" || name.startsWith("file-key-management-"))
@@ -27,15 +30,19 @@ export async function useOwnKeys(job: Job, directory: string, defaults: Readonly
   });
 }
 
-/** A password of the keys must not lie beside the data that they encrypt. */
+/**
+ * Removes secrets from the backup's option file: the password of the keys must not be stored next to the data that they
+ * encrypt.
+ */
 export async function forgetSecrets(job: Job, directory: string): Promise<void> {
   const script = `test ! -e "$1" || sed -i -E '/^[^=]*(filekey|token|secret|password)[^=]*=/{/="?FILE:/!d}' "$1"`;
   await runScript(job, script, [join(directory, OPTIONS)]);
 }
 
 /**
- * Options in a group `[mariadb-backup]` make the tool leave tables out, or continue after a damaged page, and end well. Throws a
- * Refusal for such a copy. `model`: a data directory whose tables it must have. Spec: PROVISION-3
+ * Throws a Refusal if the copy is incomplete. Options in a `[mariadb-backup]` group can make the tool skip tables or
+ * continue after a damaged page, and still exit successfully. `reference` is a data directory whose tables the copy
+ * must have. Spec: PROVISION-3
  */
 export async function assertComplete(job: Job, directory: string, model: string): Promise<void> {
   const lines = async (script: string) =>
@@ -50,7 +57,7 @@ export async function assertComplete(job: Job, directory: string, model: string)
     'cd "$2" && test -d mysql || { echo "some tables"; exit; }; for f in */[!#]*.frm; do test -e "$1/$f" || echo "$f"; done',
   );
   const remedy = "remove the options tables, databases and their like from the group [mariadb-backup] or the command";
-  // Many leave out lost+found.
+  // This is only a warning, because many installations use these options to skip lost+found.
   if (missing.length === 0) return job.warn("mariadb-backup has options that leave tables out, though none is missing");
   throw new Refusal("not-whole", `mariadb-backup was told to leave out ${named(missing.map(tableOfFile))}: ${remedy}`);
 }

@@ -1,4 +1,7 @@
-/** What `mariadb-backup` says, among a line for each file and the dump of a damaged page. */
+/**
+ * Extracts errors and warnings from the output of `mariadb-backup`, which also has a line for each file and dumps of
+ * damaged pages.
+ */
 import { withoutPasswords } from "#shared/domain/secret-text.ts";
 import { warningsIn } from "#shared/domain/warnings.ts";
 import { lastOutput, type ProgramEnd } from "../../os/programs.ts";
@@ -6,16 +9,16 @@ import { named, tableOfFile } from "../binlog/rebuild/tables.ts";
 import { Refusal } from "../refusal.ts";
 import type { Job } from "../../os/job.ts";
 
-/** Rows of a table, or the password of the keys. */
+/** Lines that must not be passed on, because they contain table rows or the password of the keys. */
 const PRIVATE = /^ ?len \d+; hex |Encryption plugin parameter/;
-/** About the tool's own process, and written by every run on some hosts. */
+/** Harmless warnings about the tool's own process, which every run prints on some hosts. */
 const NOISE = /streams is left open|io_uring|liburing|native[ _]aio|O_DIRECT|memory pressure/i;
 
 const SAME_KEYS = "check that all members have the same encryption keys";
 
 export const REPAIR = "switch to a member that can read them, and provision this one";
 
-/** The tables in which it has found a damaged page, and what to do; null if there is none. */
+/** Describes the tables in which the tool found damage, and what to do. Returns null if it found none. */
 export function damageIn({ output }: Pick<ProgramEnd, "output">): string | null {
   const tablesOf = (pattern: RegExp) => [
     ...new Set([...output.matchAll(pattern)].map(([, file = ""]) => tableOfFile(file))),
@@ -34,7 +37,7 @@ export function damageIn({ output }: Pick<ProgramEnd, "output">): string | null 
   return `mariadb-backup cannot read the Aria table ${named(aria)}, which is damaged, encrypted or has a DATA DIRECTORY: ${remedy}`;
 }
 
-/** Its errors, where it has written some: its last lines tell only of its shutdown. */
+/** Prefers the tool's error lines, if there are any, because its last lines only describe its shutdown. */
 export function failureOf(end: ProgramEnd): string {
   const lines = end.output.split("\n").filter((line) => !PRIVATE.test(line));
   const errors = lines.filter((line) => /\berror\b|\bfailed\b/i.test(line) && !line.includes("my_thread_global_end"));

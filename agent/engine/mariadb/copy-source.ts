@@ -44,7 +44,7 @@ function isProgram(path: string): boolean {
   }
 }
 
-/** The path of a program, beside the server's or in PATH. Throws a Refusal if there is none. */
+/** Returns the path of a program, from the server's bin directory or from PATH. Throws a Refusal if it is missing. */
 export function backupProgram(place: Place, name: (typeof PROGRAMS)[number]): string {
   const path = find(place, name);
   if (path === undefined) throw new Refusal(FAILED, `${name} is missing on '${place.applicationName}': ${INSTALL}`);
@@ -91,7 +91,7 @@ export function mariadbCopySource(options: BinlogOptions): CopySource {
   };
 }
 
-/** Where the file can be read in two ways, the server says which is meant. */
+/** If the password file can be parsed in two ways, a login to the server decides which password is meant. */
 async function acceptedPassword(file: string | null, target: Omit<ConnectionTarget, "password">): Promise<string> {
   const [usual, literal] = [passwordOf(file, target.user), literalPasswordOf(file, target.user)];
   if (literal === usual || literal === "") return usual;
@@ -107,8 +107,9 @@ interface Login {
 }
 
 /**
- * The program runs as the server's account, because it loads what the server's files name. So it cannot log in as the agent
- * where `unix_socket` identifies that. MariaDB has an account of the server's own name for that case.
+ * Returns the logins for `mariadb-backup`, in the order in which to try them. The program runs as the server's OS
+ * account, because it loads code that the server's files name. So it cannot log in as the agent if that account is
+ * authenticated by `unix_socket`. For that case MariaDB has an account with the name of the server's OS account.
  */
 export async function loginsOf(options: BinlogOptions): Promise<Login[]> {
   const { user, passwordFile, runAs } = options;
@@ -119,7 +120,7 @@ export async function loginsOf(options: BinlogOptions): Promise<Login[]> {
   return password === "" ? [servers, agents] : [agents, servers];
 }
 
-/** Returns what the tool has warned of. */
+/** Returns the tool's warnings. */
 async function backUp(options: BinlogOptions, into: Writable, signal: AbortSignal): Promise<string[]> {
   const failures: string[] = [];
   let hasBegun = false;
@@ -136,7 +137,9 @@ async function backUp(options: BinlogOptions, into: Writable, signal: AbortSigna
   throw new Error(failures.join("; "));
 }
 
-/** How `mariadb-backup` copies this host's server. `output`: the option that says where to. */
+/**
+ * Builds the `mariadb-backup` command that copies this host's server. `output` is the option that sets the destination.
+ */
 export function backupCall(options: BinlogOptions, { user, password }: Login, output: string): AccountCommand {
   const { configFile, dataDirectory } = options;
   const path = backupProgram(options, "mariadb-backup");
@@ -149,7 +152,7 @@ export function backupCall(options: BinlogOptions, { user, password }: Login, ou
     `--socket=${socketPathOf(options)}`,
     `--user=${user}`,
   ];
-  // Arguments can be read by every account of the host.
+  // The password goes in the environment, because every account on the host can read a process's arguments.
   const own = { LC_ALL: "C", ...(password !== "" && { MYSQL_PWD: password }) };
   return { path, args, usual: {}, given: {}, own };
 }
@@ -161,6 +164,6 @@ function runBackup(
 ): Promise<ProgramEnd> {
   const call = backupCall(options, login, "--stream=mbstream");
   const command = () => commandAs(options.runAs, call);
-  // The asker has the deadline, and closes the connection when it is over.
+  // The requesting agent enforces the timeout, and closes the connection when it expires.
   return run({ command, workingDirectory: "/", stdout, signal, deadline: new Deadline(Number.POSITIVE_INFINITY) });
 }

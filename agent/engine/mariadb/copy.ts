@@ -1,4 +1,4 @@
-/** Copies the primary with `mariadb-backup`, which its agent runs, or a command of the operator's. */
+/** Copies the primary with `mariadb-backup`, which the primary's agent runs, or with the operator's clone command. */
 import { existsSync, readFileSync } from "node:fs";
 import { readdir, readFile } from "node:fs/promises";
 import { join } from "node:path";
@@ -41,7 +41,7 @@ export const MARIADB_BACKUP: Copier = {
   },
   endForsakenCopy,
   takeRestored: (control, fresh) => finish(control, fresh, performance.now()),
-  // The account of replicas may not list the binary logs, so it asks for them as a replica does.
+  // The replication account may not list the binary logs, so this requests the log as a replica would.
   assertCanFollow: async (control, primary) => {
     const [own] = await ask(control, "SELECT @@global.gtid_slave_pos AS position");
     await primary.ask(
@@ -52,7 +52,10 @@ export const MARIADB_BACKUP: Copier = {
   },
 };
 
-/** The tools of an agent that was killed keep writing, and keep the primary from making another backup. `step` has marked them. */
+/**
+ * Kills the tools that a killed agent left running. They would keep writing, and prevent the primary from making
+ * another backup. They are found by the environment variable that `runStep` sets.
+ */
 async function endForsakenCopy({ options: { dataDirectory } }: Rebuilding): Promise<void> {
   const mark = `\0INTERREX_TARGET_DIRECTORY=${dataDirectory}.clone-`;
   const isTool = async (pid: number): Promise<boolean> =>
@@ -103,7 +106,7 @@ async function step(
 }
 
 async function runCommand(control: Rebuilding, fresh: string, command: string): Promise<void> {
-  // However large the server is: a copy that grows is waited for.
+  // The timeout restarts whenever the copy grows, so that a server of any size can be copied.
   const stopWatching = watchGrowth(fresh, (progress) => {
     control.deadline.beginAgain();
     control.onProgress(progress);
@@ -117,7 +120,7 @@ async function fetchFromAgent(control: Rebuilding, fresh: string, password: stri
   if (!fetchCopy) throw new Refusal(FAILED, "this agent has no peer channel, over which the copy would come");
   if (password === "")
     throw new Refusal(FAILED, `${options.replicationUser} ${NO_PASSWORD.found}: ${NO_PASSWORD.remedy}`);
-  // Needed only afterwards, but a copy can take hours.
+  // The program is only needed after the transfer, but that can take hours, so fail now if it is missing.
   backupProgram(options, "mariadb-backup");
   const words: [string, ...string[]] = [backupProgram(options, "mbstream"), "-x", "-C", fresh];
   const ending = new AbortController();
@@ -151,7 +154,7 @@ async function fetchFromAgent(control: Rebuilding, fresh: string, password: stri
 async function prepare(control: Rebuilding, fresh: string, beganMs: number): Promise<void> {
   const copiedBytes = await sizeOf(fresh);
   let nextReport = new Deadline(0);
-  // The copy no longer grows while its redo log is applied, but the program keeps saying how far it is.
+  // The copy does not grow while its redo log is applied, so the program's output counts as progress.
   const onOutput = (): void => {
     control.deadline.beginAgain();
     if (!nextReport.isOver) return;
@@ -162,7 +165,7 @@ async function prepare(control: Rebuilding, fresh: string, beganMs: number): Pro
   await step(control, { what, fresh, words: prepareCall(control.options, fresh) }, { onOutput });
 }
 
-/** Throws if it is no backup at all. */
+/** Throws if the directory contains no backup at all. */
 function isPrepared(fresh: string): boolean {
   const file = firstOf(fresh, ["mariadb_backup_checkpoints", "xtrabackup_checkpoints"]);
   if (file === null) {
@@ -176,7 +179,10 @@ function firstOf(directory: string, names: readonly string[]): string | null {
   return names.map((name) => join(directory, name)).find((path) => existsSync(path)) ?? null;
 }
 
-/** The primary's log up to the backup: the last GTID of each server id. A backup itself has only the very last one. */
+/**
+ * Returns the last GTID of each server id in the primary's log, up to the backup. The backup itself only records the
+ * very last GTID.
+ */
 async function whereItBegins(control: Rebuilding, fresh: string): Promise<Gtid[]> {
   const file = firstOf(fresh, ["mariadb_backup_binlog_info", "xtrabackup_binlog_info"]);
   const text = file === null ? "" : (readFileSync(file, "utf8").trim().split(/\s+/)[2] ?? "");
@@ -190,8 +196,8 @@ async function whereItBegins(control: Rebuilding, fresh: string): Promise<Gtid[]
 }
 
 /**
- * The log of the server that is copied, and the password that it has accepted. Throws a Refusal unless that is a primary: a replica that applies several
- * transactions at once can have more or less in its tables than the position says that the backup names.
+ * Returns the source's GTID state, and the password that it accepted. Throws a Refusal unless the source is a primary:
+ * on a replica that applies in parallel, the tables can be ahead of or behind the position that the backup records.
  */
 function askPrimary({ upstreamTarget }: Rebuilding): Promise<{ log: Gtid[]; password: string }> {
   return withConnection(upstreamTarget, async (connection) => {
@@ -204,7 +210,7 @@ function askPrimary({ upstreamTarget }: Rebuilding): Promise<{ log: Gtid[]; pass
   });
 }
 
-/** A backup has no binary log. */
+/** A backup has no binary log, so the new server's GTID state must be set explicitly. */
 async function tellStart(control: Rebuilding, start: readonly Gtid[]): Promise<void> {
   const state = start.map(gtidText).join();
   const end = lastOf(start);

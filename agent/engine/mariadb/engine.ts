@@ -55,7 +55,7 @@ export const MARIADB: Dialect = {
   beforeStop: null,
   beforeSwitchStop: shutDownAfterSending,
   endCommits: null,
-  // `read_only` binds neither an account with READ_ONLY ADMIN, nor the routines that it has defined.
+  // `read_only` does not restrict an account with READ_ONLY ADMIN, or the routines that such an account has defined.
   demotion: {
     barrier: ["FLUSH TABLES WITH READ LOCK", "SET GLOBAL read_only = 1"],
     holdsLock: true,

@@ -1,4 +1,7 @@
-/** Which GTIDs a MariaDB server has and its primary lacks, and how it forgets them. */
+/**
+ * Finds a MariaDB server's errant GTIDs, which its primary does not have, and removes them from the server's GTID
+ * state.
+ */
 import { hasReached } from "#shared/domain/position.ts";
 import { type Ask, quoted, textOf } from "../binlog/connection/connection.ts";
 import { ask, type Control } from "../binlog/control.ts";
@@ -34,7 +37,7 @@ export const MARIADB_GTIDS: Gtids = {
     const reached = ({ server }: Gtid) => primary.find((other) => other.server === server)?.sequence ?? 0;
     const shared = (gtid: Gtid): Gtid => ({ ...gtid, sequence: Math.min(gtid.sequence, reached(gtid)) });
     const fork = lastOf(own.map(shared))?.sequence ?? 0;
-    // A primary need not remember every server id that wrote before the fork.
+    // The primary's state may no longer list every server id that wrote before the fork.
     const ends = own.filter(({ sequence }) => sequence > fork);
     const last = lastOf(ends);
     if (last === null) return null;
@@ -62,7 +65,7 @@ export const MARIADB_GTIDS: Gtids = {
         await ask(control, `SET GLOBAL gtid_binlog_state = ${quoted(state.join())}`);
         await ask(control, "UNLOCK TABLES");
         await ask(control, `SET GLOBAL gtid_slave_pos = ${quoted(forkText)}`);
-        // It discards the relay log, and the error at which replication has stopped.
+        // This discards the relay log, and clears the error at which replication stopped.
         if (await replicaStatus((sql) => ask(control, sql)))
           await ask(control, "CHANGE MASTER TO master_use_gtid = slave_pos");
       },
@@ -70,11 +73,14 @@ export const MARIADB_GTIDS: Gtids = {
   },
 };
 
-/** A replica that replicates on after a reset has its position back with the next transaction, unless it has forgotten a reign. */
+/**
+ * Whether the GTID state still includes the earlier one. A replica that keeps replicating after a reset regains its
+ * position with the next transaction, unless the reset lost a reign.
+ */
 function hasKept(nowText: string, earlierText: string): boolean {
   const [all, earlier] = [parseGtids(nowText), parseGtids(earlierText)];
   const now = all.filter(({ domain }) => domain === earlier[0]?.domain);
-  // DELETE_DOMAIN_ID is the remedy for several domains.
+  // The domain may have been deleted on purpose: DELETE_DOMAIN_ID is the remedy for having several domains.
   if (now.length === 0) return all.length > 0;
   return hasReached(positionOf({ systemId: "", written: now }), positionOf({ systemId: "", written: earlier }));
 }
@@ -86,9 +92,9 @@ async function mayHideWrite(askOwn: Ask, primary: string): Promise<boolean> {
 }
 
 /**
- * Whether every transaction in a log is certainly the primary's. Only a reign's server id names one writer. Packages give all
- * servers the same id, so under any other a transaction must also have come by replication.
- * Spec: FENCE-7
+ * Whether every transaction in a log certainly came from the primary. Only a reign's server id identifies a single
+ * writer. Packages give all servers the same id, so a transaction under any other id must also have arrived by
+ * replication. Spec: FENCE-7
  */
 export function isAllOfPrimary(own: Applied, primary: readonly Gtid[]): boolean {
   // A server that has never replicated is the first primary.
@@ -99,7 +105,7 @@ export function isAllOfPrimary(own: Applied, primary: readonly Gtid[]): boolean 
   });
 }
 
-/** The last GTID of each server id in the relay log. */
+/** Returns the last GTID of each server id in the relay log. */
 async function received(control: Control, after: number): Promise<Gtid[]> {
   const status = await replicaStatus((sql) => ask(control, sql));
   const index = status ? await findRelayIndex(control, status) : null;

@@ -16,18 +16,25 @@ import { applyReceived, retryApplier, startApplying } from "./relay-log.ts";
 import { replicaStatus } from "../binlog/replication/status.ts";
 import { stopReceiving } from "../binlog/replication/receiver.ts";
 
-/** How soon a replica tries its upstream again, and how long silence may last before it asks. */
+/** How soon a replica reconnects to its upstream, and the interval of heartbeats on an idle connection. */
 const RETRY_S = 1;
 const HEARTBEAT_S = 1;
-/** The server's own default: after how many events the relay log is synced. */
+/** The server's default for `sync_relay_log`: the number of events between syncs. */
 const USUAL_SYNC = 10_000;
-/** When a replica stops receiving, it tells its upstream so, for as long as this. A failover waits for that. */
+/**
+ * When a replica stops receiving, it spends up to this long trying to notify its upstream. A failover has to wait for
+ * that.
+ */
 const KILL_TIMEOUT_S = 1;
-/** From 11.4 on a server purges no binary log until a replica has read it, and nobody follows a replica. Older ones skip this. */
+/**
+ * From 11.4 on, a server purges no binary log until a replica has read it, and a replica has no replicas of its own.
+ * Older versions skip this versioned comment.
+ */
 const PURGES_ALONE = "/*M!110400 , GLOBAL slave_connections_needed_for_purge = 0 */";
 
 /**
- * Streams from `upstream` with `login`, also after a restart by its agent. For a read-only server. Fails with `not-applied`.
+ * Makes a read-only server stream from `upstream` with `login`, including after its agent restarts it. Fails with
+ * `not-applied`.
  */
 export async function follow(control: Control, upstream: Endpoint, login: Login): Promise<void> {
   const { replicationUser, passwordFile, dataDirectory, applicationName } = control.options;
@@ -43,10 +50,10 @@ export async function follow(control: Control, upstream: Endpoint, login: Login)
   updateMetadata(dataDirectory, { upstream });
   await ask(control, "STOP SLAVE");
   const own = await findOwnWrite(control);
-  // From here on the server counts it as replicated.
+  // Record a local write now, because from here on the server counts it as replicated.
   updateMetadata(dataDirectory, { ownWrite: own ? gtidText(own) : "" });
   await setFollowerId((sql) => ask(control, sql), applicationName);
-  // A former primary has written this itself, and not received it.
+  // An old primary wrote its transactions itself, so they are not in `gtid_slave_pos` yet.
   await ask(control, "SET GLOBAL gtid_slave_pos = @@global.gtid_binlog_pos");
   updateMetadata(dataDirectory, { hasLogGap: false });
   const options = optionsOf(passwordFile, replicationUser);
@@ -58,7 +65,7 @@ export async function follow(control: Control, upstream: Endpoint, login: Login)
   );
   await restoreDelay(control, "CHANGE MASTER TO master_delay =");
   await ask(control, `SET GLOBAL rpl_semi_sync_slave_enabled = ${acknowledges ? 1 : 0}`);
-  // What it acknowledges must outlive a crash of its host.
+  // A transaction that the replica acknowledges must survive a crash of its host.
   await ask(control, `SET GLOBAL sync_relay_log = ${acknowledges ? 1 : USUAL_SYNC}`);
   await ask(control, `SET GLOBAL rpl_semi_sync_slave_kill_conn_timeout = ${KILL_TIMEOUT_S} ${PURGES_ALONE}`);
   await startApplying(control, "START SLAVE");
@@ -71,9 +78,9 @@ function receivesWithFailedApplier(status: Row, { host, port }: Endpoint): boole
 }
 
 /**
- * A write on a replica takes the sequence number of the primary's next transaction. To resume behind that number would skip the
- * primary's transaction, and hide the write behind later ones. A write that was noted at an earlier `follow` has displaced none.
- * Spec: RECOVER-1
+ * A write on a replica takes the sequence number of the primary's next transaction. Resuming after that number would
+ * skip the primary's transaction, and hide the write behind later ones. A write that an earlier `follow` recorded has
+ * not displaced any transaction. Spec: RECOVER-1
  */
 async function assertNoOwnWrite(control: Control): Promise<void> {
   const own = await findOwnWrite(control);
@@ -85,8 +92,8 @@ async function assertNoOwnWrite(control: Control): Promise<void> {
 }
 
 /**
- * A crash can leave the file about the last upstream half written. Then the server knows no upstream, and accepts a new
- * one only after it has forgotten that file.
+ * A crash can leave the master info file half written. The server then has no upstream, and only accepts a new one
+ * after `RESET REPLICA ALL`.
  */
 async function changeMaster(control: Control, sql: string): Promise<void> {
   try {

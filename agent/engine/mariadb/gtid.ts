@@ -1,12 +1,13 @@
 /**
- * Positions from GTIDs.
+ * Computes positions from MariaDB's GTIDs.
  *
- * Each reign writes under a `server_id` of its own, which contains its timeline number. So `gtid_binlog_state`, which
- * has the last sequence number of every server id, is a history of timelines, and the sequence number is the LSN. What
- * was written before the dataservice was bootstrapped, under whatever server ids, is timeline 1.
+ * Each reign writes under its own `server_id`, which encodes its timeline number. `gtid_binlog_state` has the last
+ * sequence number of every server id, so it is a timeline history, and the sequence number is the LSN. Everything
+ * written before the dataservice was bootstrapped is timeline 1, whatever its server ids.
  *
- * A session on the primary can write under any other id. That continues the reign. If it is the end of a reign, the next one begins
- * with a marker, whose server id nobody uses again: the state would not show otherwise where the two meet.
+ * A session on the primary can write under any other id, and such a write belongs to the current reign. If it is the
+ * reign's last write, the next reign begins with a marker transaction, whose server id is never used again. Without the
+ * marker, the state would not show where one reign ends and the next begins.
  */
 import { lsnOf, type Position } from "#shared/domain/position.ts";
 import { markedBy, reignOf } from "../binlog/replication/server-id.ts";
@@ -32,32 +33,32 @@ export function gtidText({ domain, server, sequence }: Gtid): string {
   return `${domain}-${server}-${sequence}`;
 }
 
-/** The GTID with the highest sequence number; null for an empty log. */
+/** Returns the GTID with the highest sequence number, or null for an empty log. */
 export function lastOf(gtids: readonly Gtid[]): Gtid | null {
   return gtids.reduce<Gtid | null>((last, gtid) => (last && last.sequence >= gtid.sequence ? last : gtid), null);
 }
 
-/** What a server has in its binary log, and `gtid_slave_pos`. */
+/** The GTIDs in a server's binary log (`written`), and those in `gtid_slave_pos` (`replicated`). */
 export interface Applied {
   written: readonly Gtid[];
   replicated: readonly Gtid[];
 }
 
 /**
- * Whether a GTID is what remains of a domain that was deleted from the binary log. A replica keeps these in `gtid_slave_pos`, in
- * `Gtid_IO_Pos` and in its relay log, and their sequence numbers may be the highest.
+ * Whether a GTID is left over from a domain that was deleted from the binary log. A replica keeps such GTIDs in
+ * `gtid_slave_pos`, in `Gtid_IO_Pos` and in its relay log, and their sequence numbers may be the highest.
  */
 export function isLeftOver({ domain, sequence }: Gtid, { written, replicated }: Applied): boolean {
   const isDeleted = written.length > 0 && written.every((gtid) => gtid.domain !== domain);
   return isDeleted && replicated.some((gtid) => gtid.domain === domain && gtid.sequence >= sequence);
 }
 
-/** As `lastOf`, without what is left over. */
+/** Like `findLastGtid`, but ignores GTIDs that are left over from a deleted domain. */
 export function lastCurrentOf(gtids: readonly Gtid[], applied: Applied): Gtid | null {
   return lastOf(gtids.filter((gtid) => !isLeftOver(gtid, applied)));
 }
 
-/** The timeline that a GTID's server id names; null for an id that is not Interrex's. */
+/** Returns the timeline that a GTID's server id encodes, or null if Interrex did not assign that id. */
 export function timelineOf({ server }: Gtid): number | null {
   return reignOf(server) ?? markedBy(server);
 }
@@ -66,9 +67,9 @@ export interface LogState {
   systemId: string;
   /** The last GTID of each server id in the binary log. */
   written: readonly Gtid[];
-  /** What was received beyond that, oldest first. */
+  /** The GTIDs that were received after those, oldest first. */
   received?: readonly Gtid[];
-  /** The newest of `written`, if somebody wrote it on this replica. */
+  /** The newest GTID of `written`, if it was written locally on this replica. */
   own?: Gtid | null;
 }
 
@@ -82,7 +83,7 @@ export function positionOf({ systemId, written, received = [], own = null }: Log
   for (const gtid of line.toSorted((a, b) => a.sequence - b.sequence)) {
     if (markedBy(gtid.server) !== null) ends.set(timeline, gtid.sequence - 1);
     timeline = timelineOf(gtid) ?? timeline;
-    // Without a marker, what is between two reigns is part of the later one.
+    // Without a marker, transactions between two reigns belong to the later one.
     if (timelineOf(gtid) !== null || gtid.sequence < firstReign) ends.set(timeline, gtid.sequence);
   }
   ends.delete(timeline);

@@ -1,4 +1,4 @@
-/** How far the binary and relay logs of a MariaDB server reach. */
+/** Determines a MariaDB server's position from its binary log and relay log. */
 import type { ProblemReport } from "#shared/domain/messages.ts";
 import { positionNumber } from "#shared/domain/position.ts";
 import { problemReport } from "../engine.ts";
@@ -31,11 +31,11 @@ export class MariadbLogReader implements LogReader {
     return { ...end, held: [...before, ...last.values()] };
   });
   readonly #member: string;
-  /** What the relay log was found to hold, and the state of its files then. */
+  /** Caches the GTIDs found in the relay log, with the state of its files at that time. */
   #relay: { state: string; after: number; received: Gtid[] } | null = null;
-  /** What the last probe found to be written on this replica. */
+  /** The local write that the last probe found on this replica. */
   #own: Gtid | null = null;
-  /** The server's life in which it was last seen to receive. */
+  /** The server's `life` (one run of its process) in which it was last seen receiving. */
   #receivedIn: number | null = null;
 
   constructor(member: string) {
@@ -53,7 +53,8 @@ export class MariadbLogReader implements LogReader {
     const isReigning = !isReadOnly && reignOf(Number(facts["server_id"])) !== null;
     const own = isReigning ? null : await this.#ownWrite(answers);
     this.#own = own;
-    // Sequence numbers of several domains cannot be compared: such a server is neither bootstrapped nor elected.
+    // Sequence numbers of different domains cannot be compared. Such a server gets no position, so it is neither
+    // bootstrapped nor elected.
     const domains = [...new Set(written.map(({ domain }) => domain))];
     const troubles =
       domains.length > 1 ? [problemReport("several-domains", `it has GTID domains ${domains.join(" and ")}`)] : [];
@@ -66,7 +67,10 @@ export class MariadbLogReader implements LogReader {
     };
   }
 
-  /** The answers may be from both sides of a `follow`. A former primary then seems to be a replica that has written all itself. */
+  /**
+   * The probe's queries may straddle a `follow`, and an old primary would then look like a replica that wrote
+   * everything locally. So a suspected local write is confirmed with fresh values.
+   */
   async #ownWrite({ facts, isReadOnly, replica, kept, ask, dataDirectory }: Answers): Promise<Gtid | null> {
     const server = { member: this.#member, facts, replica: isReadOnly ? replica : undefined, noted: kept.ownWrite };
     if (ownWriteOf(server) === null) return null;
@@ -88,14 +92,15 @@ export class MariadbLogReader implements LogReader {
   }
 
   /**
-   * What is received and not applied yet. The server itself knows only the last GTID, and after a restart not even that.
-   * If another reign has begun in between, the relay log says where.
+   * Returns the GTIDs that are received but not yet applied. The server only reports the last one, and after a restart
+   * not even that. If another reign began in between, the relay log shows where.
    */
   async #received(replica: Row, at: Applied & Pick<Answers, "dataDirectory" | "relayIndex" | "life">): Promise<Gtid[]> {
     const reached = lastReceived(replica, at);
     const after = lastOf(at.written)?.sequence ?? 0;
     if (replica["Slave_IO_Running"] === "Yes") this.#receivedIn = at.life;
-    // A promotion and a `follow` stop both threads, and a relay log of 1 GB takes seconds to read.
+    // Avoid reading the relay log if it is known to be applied. A promotion and a `follow` stop both threads, and
+    // reading 1 GB takes seconds.
     const hasAppliedAll = this.#receivedIn === at.life && reached !== null && reached.sequence <= after;
     const isKnown = replica["Using_Gtid"] !== "No" && (hasAppliedAll || !isAtRest(replica));
     const isOfKnownReign =
@@ -115,7 +120,10 @@ export class MariadbLogReader implements LogReader {
   }
 }
 
-/** A primary that was promoted by Interrex, and restarted and opened by somebody else, writes outside every reign. */
+/**
+ * Reports a primary that Interrex promoted, and that somebody else then restarted and opened. Its writes belong to no
+ * reign.
+ */
 function serverIdTroubles(server: number, written: readonly Gtid[]): ProblemReport[] {
   const isReset = reignOf(server) === null && written.some((gtid) => reignOf(gtid.server) !== null);
   const detail = `it writes under server_id ${server}, and was promoted under another before`;

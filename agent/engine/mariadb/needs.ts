@@ -1,4 +1,4 @@
-/** What the agent needs of a MariaDB. */
+/** The version, variables and statements that the agent requires of MariaDB. */
 import { isEnabled } from "../binlog/connection/connection.ts";
 import type { Needs } from "../binlog/support.ts";
 import { unusable } from "../versions.ts";

@@ -1,6 +1,6 @@
 /**
- * Whether somebody wrote the newest transaction of a MariaDB replica on that replica. Its server id does not say so: a session can
- * set any, and `mariadb-binlog | mariadb` does.
+ * Detects whether a MariaDB replica's newest transaction was written locally. The server id alone does not show that,
+ * because a session can set any id, as `mariadb-binlog | mariadb` does.
  */
 import { type Row, textOf } from "../binlog/connection/connection.ts";
 import { ask, type Control } from "../binlog/control.ts";
@@ -14,14 +14,17 @@ export const GTID_COLUMNS =
 
 export interface Server {
   member: string;
-  /** The columns of `GTID_COLUMNS`, and the state of its replication, which was read after them. */
+  /** The columns of `GTID_COLUMNS`. `replica` is the replication status, which must be read after them. */
   facts: Row;
   replica: Row | undefined;
-  /** `Metadata.ownWrite`. */
+  /** The value of `Metadata.ownWrite`. */
   noted: string;
 }
 
-/** Null if it came from the upstream, or was written on the primary. Once a later reign has written, it is part of the line. */
+/**
+ * Returns the newest GTID if it was written locally on a replica. Returns null if it came from the upstream, or was
+ * written on the primary. Once a later reign has written, a local write counts as part of the history.
+ */
 export function ownWriteOf({ member, facts, replica, noted }: Server): Gtid | null {
   const written = parseGtids(textOf(facts["written"]));
   const last = lastOf(written);
@@ -33,13 +36,13 @@ export function ownWriteOf({ member, facts, replica, noted }: Server): Gtid | nu
   const isOwnId = followerIdOf(Number(facts["server_id"]), member) === followerIdOf(last.server, member);
   const reign = lastOf(written.filter((gtid) => timelineOf(gtid) !== null));
   if (last.sequence <= applied) return null;
-  // The SQL thread logs a transaction before it notes it as applied.
+  // The SQL thread logs a transaction before it records it in `gtid_slave_pos`.
   const isApplying = replica?.["Slave_SQL_Running"] === "Yes";
   const received = isApplying ? parseGtids(textOf(replica["Gtid_IO_Pos"])) : [];
-  // The upstream may write under the id that this server had, as packages give all servers the same.
+  // The upstream may write under the id that this server had, because packages give all servers the same id.
   if (received.some(({ server, sequence }) => server === last.server && sequence >= last.sequence)) return null;
   if (reign === null) return replica && isOwnId ? last : null;
-  // What the reign has written did not come by replication: this server is its primary.
+  // The reign's transactions did not arrive by replication, so this server is that reign's primary.
   if (reign.sequence > applied) return null;
   const isBeingApplied = isApplying && last.sequence <= sequenceIn(replica["Gtid_IO_Pos"]);
   return isOwnId || !isBeingApplied ? last : null;

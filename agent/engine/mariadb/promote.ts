@@ -1,4 +1,4 @@
-/** Promotes a replica. `relay-log.ts` has it apply all that it has received first. */
+/** Promotes a MariaDB replica. It first applies everything that it has received (`relay-log.ts`). */
 import { assertNotCancelled, assertOk } from "../refusal.ts";
 import { markerIdOf, serverIdOf } from "../binlog/replication/server-id.ts";
 import { type ServerConnection, textOf } from "../binlog/connection/connection.ts";
@@ -14,32 +14,32 @@ import { waitForReplicas } from "../binlog/replication/sync.ts";
 import { ALREADY_PRIMARY, stopReceiving } from "../binlog/replication/receiver.ts";
 
 /**
- * Opens a replica under the server id of `timeline`. Its first write, the number of the timeline, marks where the reign
- * begins.
+ * Opens a replica under the server id of `timeline`. Its first write stores the timeline number, and marks where the
+ * reign begins.
  *
- * A session keeps the server id and the GTID domain that it was born with, so all older ones are ended. `connect` opens the session that
- * does the rest, after the id has changed. Fails with `not-in-recovery`, `not-applied`, `not-in-time`, `called-off`,
- * and as `mayOpen` does.
- * Spec: OPEN-4, OPEN-9
+ * A session keeps the server id and GTID domain that it started with, so all older sessions are terminated. After the
+ * id has changed, `connect` opens the session that does the rest. Fails with `not-in-recovery`, `not-applied`,
+ * `not-in-time`, `called-off`, or the code from `mayOpen`. Spec: OPEN-4, OPEN-9
  */
 export async function promote(control: Control, { timeline, mayOpen, connect }: Opening): Promise<void> {
   await mustBeReadOnly(control, ALREADY_PRIMARY);
   await stopReceiving(control);
   const [before] = await ask(control, "SELECT @@global.server_id AS value, @@global.gtid_binlog_pos AS written");
-  // With a `gtid_domain_id` of its own it would begin a second domain, and no further failover would be possible.
+  // If the server's `gtid_domain_id` differed from its log's, it would start a second domain, and no further failover
+  // would be possible.
   const [logged, ...others] = parseGtids(textOf(before?.["written"]));
   const domain = logged && others.length === 0 ? `, GLOBAL gtid_domain_id = ${logged.domain}` : "";
   await ask(control, `SET GLOBAL server_id = ${serverIdOf(timeline)}${domain}`);
   const opener = connect();
   try {
-    // A lock of a reader's can hold up what is still to be applied.
+    // A reader's lock can block the transactions that are still to be applied.
     await endOlderSessions(control, opener);
     await applyAtOnce(control, whileApplying(control, opener));
     await assertOk(mayOpen());
     assertNotCancelled(control);
     await ask(control, "STOP SLAVE");
     const { remainingMs } = control.deadline;
-    // Whatever the server's defaults are, the write must be one, and be committed.
+    // Whatever the server's defaults are, the next write must be allowed, logged and committed.
     await opener.ask(
       "SET SESSION autocommit = 1, sql_log_bin = 1, tx_read_only = 0, max_statement_time = 0",
       remainingMs,
@@ -61,13 +61,13 @@ export async function promote(control: Control, { timeline, mayOpen, connect }: 
 }
 
 /**
- * The log must say where the former reign ended, or its primary would count as diverged. If the last transaction has left
- * nothing in it, a statement without effect is logged under its GTID. If it has another server id than the reign's, a marker follows.
+ * The log must show where the previous reign ended, or the old primary would count as diverged. If the last transaction
+ * logged nothing, a no-op statement is logged under its GTID. If its server id is not the reign's, a marker follows.
  */
 async function logEndOfReign(control: Control, opener: ServerConnection, timeline: number): Promise<void> {
   const last = await lastApplied(control);
   if (last === null) return;
-  // In one statement, because a lost connection would be opened again.
+  // This is a single statement, because a lost connection would be reopened without the session variables.
   const logNothing = (server: number, sequence: number) =>
     opener.ask(
       `BEGIN NOT ATOMIC SET SESSION server_id = ${server}, gtid_seq_no = ${sequence};

@@ -1,8 +1,8 @@
 /**
- * Has a replica apply what it has received, before anything else is done with it.
+ * Makes a replica apply the transactions that it has received, before anything else is done with it.
  *
- * After a restart the first `START SLAVE` with GTIDs discards the relay log, also the part that is not applied. So that
- * part is applied by its place in the files, without GTIDs.
+ * After a restart, the first `START SLAVE` with GTIDs discards the relay log, including the part that is not applied.
+ * So that part is applied by file and offset, without GTIDs.
  */
 import { existsSync } from "node:fs";
 import { basename } from "node:path";
@@ -17,23 +17,23 @@ import { findRelayIndex, relayLogOf, replicaStatus } from "../binlog/replication
 import type { Receiving, RelayPlace } from "../binlog/replication/take-tail.ts";
 import { readMetadata } from "../binlog/server/metadata.ts";
 
-/** As `applyReceived`, and without the replica's delay. */
+/** Like `applyReceived`, but ignores the replica's delay. */
 export async function applyAtOnce(control: Control, onProgress: () => Promise<void>): Promise<void> {
   await stopIfDelayed(control, onProgress);
   await applyReceived(control, { onProgress, keepsDelay: false });
 }
 
 interface Applying {
-  /** Called while the server applies. */
+  /** Called repeatedly while the server is applying. */
   onProgress?: () => Promise<void>;
   keepsDelay?: boolean;
-  /** Called before a stopped applier is started behind the last sequence number that the server has. It may refuse that. */
+  /**
+   * Called before a stopped applier is restarted after the server's last sequence number. It may throw to prevent that.
+   */
   beforeResuming?: () => Promise<void>;
 }
 
-/**
- * ok when nothing received is left to apply. Fails with `not-applied`, `not-in-time`, `relay-log-not-found`.
- */
+/** Resolves when everything received is applied. Fails with `not-applied`, `not-in-time` or `relay-log-not-found`. */
 export async function applyReceived(
   control: Control,
   { onProgress = async () => {}, keepsDelay = true, beforeResuming = async () => {} }: Applying,
@@ -63,9 +63,9 @@ export async function applyReceived(
 }
 
 /**
- * Starts an applier again that has stopped at an error, beside a receiver that runs. If it fails again, the receiver goes on
- * acknowledging the primary's commits. Once both threads had stopped, it could not be started without losing the relay log.
- * Fails with `not-applied`.
+ * Restarts an applier that stopped at an error, while the receiver keeps running. If it fails again, the receiver still
+ * acknowledges the primary's commits. Once both threads have stopped, the receiver cannot be restarted without losing
+ * the relay log. Fails with `not-applied`.
  */
 export async function retryApplier(control: Control, status: Row): Promise<void> {
   const received = lastReceived(status, await readApplied(control))?.sequence ?? 0;
@@ -73,7 +73,7 @@ export async function retryApplier(control: Control, status: Row): Promise<void>
   await untilApplied(control, received, async () => {});
 }
 
-/** The server calls its relay log otherwise than before its last start, as no option names it. */
+/** No option names the relay log, and the server has used a different name for it since its last start. */
 function notFound(status: Row): Refusal {
   const name = relayLogOf(status);
   const remedy = `write relay_log = ${name} to the server's option file, and restart it`;
@@ -81,8 +81,9 @@ function notFound(status: Row): Refusal {
 }
 
 /**
- * A replica that crashes while it streams by GTIDs may know no file of its upstream. Its parallel threads then crash the
- * server at their first commit. The name is only compared and shown, until the replica follows again.
+ * A replica that crashes while streaming by GTID may not know any file name of its upstream. Its parallel applier
+ * threads then crash the server at their first commit. This placeholder is only compared and displayed, until the
+ * replica follows again.
  */
 const SOME_SOURCE_FILE = "master_log_file='unknown.000001'";
 
@@ -98,18 +99,18 @@ async function applyFrom(
 }
 
 /**
- * Runs `start` so that the server logs each transaction in the form in which it came. With ROW it would log nothing for a
- * statement that changes no row, and if a reign ends with one, its history would differ from the primary's for ever.
- * Threads keep the format with which they began.
+ * Runs the statement `start` so that the server logs each transaction in the format in which it arrived. With ROW it
+ * would log nothing for a statement that changes no row. If a reign ended with such a statement, the replica's history
+ * would differ from the primary's forever. The threads keep the format that they started with.
  */
 export async function startApplying(control: Control, start: string): Promise<void> {
   const asRows = "SET GLOBAL binlog_format = ROW";
-  // In one statement, which the server completes also if the agent ends.
+  // This is a single statement, so that the server restores the format even if the agent dies.
   const onError = `DECLARE EXIT HANDLER FOR SQLEXCEPTION BEGIN ${asRows}; RESIGNAL; END`;
   await ask(control, `BEGIN NOT ATOMIC ${onError}; SET GLOBAL binlog_format = MIXED; ${start}; ${asRows}; END`);
 }
 
-/** The last transaction that is applied, and whether the binary log has it; null if there is none. */
+/** Returns the last applied transaction and whether it is in the binary log, or null if there is none. */
 export async function lastApplied(control: Control): Promise<(Gtid & { isLogged: boolean }) | null> {
   const applied = await readApplied(control);
   const unlogged = unloggedIn(control.options.dataDirectory, applied);
@@ -136,7 +137,7 @@ async function appliedOf(control: Control): Promise<number> {
   return (await lastApplied(control))?.sequence ?? 0;
 }
 
-/** Waits until all up to `end` is applied. Fails with `not-applied` when replication has stopped at an error. */
+/** Waits until everything up to `end` is applied. Fails with `not-applied` if replication stops at an error. */
 function untilApplied(control: Control, end: number, onProgress: () => Promise<void>): Promise<void> {
   return awaitApplier(control, async () => (await appliedOf(control)) >= end, onProgress);
 }
@@ -149,14 +150,15 @@ export const RECEIVING: Receiving = {
   rotate: "FLUSH RELAY LOGS",
 };
 
-// Transactions that a replica has applied and not logged. A session that logs statements logs one that changes no row
-// too, and a replica, which logs rows, has nothing to log for it.
+// A replica can apply a transaction without logging it. A session in statement format also logs a statement that
+// changes no row, but the replica logs rows, and so has nothing to log for it.
 
-/** The last transaction that replication has applied, if there was nothing to log for it; null otherwise. */
+/** Returns the last replicated transaction if there was nothing to log for it, and null otherwise. */
 export function unloggedIn(dataDirectory: string, gtids: Applied): Gtid | null {
   const [logged, applied] = [lastOf(gtids.written), lastCurrentOf(gtids.replicated, gtids)];
   if (logged === null || applied === null) return null;
-  // Every reign begins with a row. A log that lacks that has lost something, and so has one that had stopped.
+  // Every reign begins with a row change. So a log without the applied GTID's server id has lost transactions, and so
+  // has a log that had stopped.
   const isSamePrimary = applied.domain === logged.domain && applied.server === logged.server;
   return isSamePrimary && applied.sequence > logged.sequence && !readMetadata(dataDirectory).hasLogGap ? applied : null;
 }

@@ -2,9 +2,9 @@ import type { SemiSync } from "../binlog/replication/semi-sync.ts";
 import { AWAITING_REPLICA_SQL, endSession } from "../binlog/server/sessions.ts";
 
 /**
- * A commit waits for one replica, and others can read it meanwhile. With AFTER_SYNC they could not, but commits that wait
- * would then lock the binary log. If their acknowledgement was lost with a replica's stream, nothing more could be written
- * that the replica would acknowledge, and they would wait for ever.
+ * With AFTER_COMMIT, a commit waits for one replica, and other sessions can read it meanwhile. AFTER_SYNC would hide
+ * it, but waiting commits would then lock the binary log. If their acknowledgement was lost with a replica's stream,
+ * nothing new could be written for the replica to acknowledge, and they would wait forever.
  */
 export const MARIADB_SEMI_SYNC: SemiSync = {
   point: "AFTER_COMMIT",
@@ -17,7 +17,7 @@ export const MARIADB_SEMI_SYNC: SemiSync = {
     definition.replace(/^CREATE USER/, "CREATE OR REPLACE USER"),
     `GRANT REPLICATION SLAVE ON *.* TO ${account}`,
   ],
-  // Not DROP TABLE: a replica that crashes while it applies one logs it again, as a transaction of its own.
+  // DROP TABLE would not do: a replica that crashes while applying one logs it again, as a local transaction.
   noOperation: "FLUSH TABLES",
   copies: "SELECT 0 AS sent FROM information_schema.processlist WHERE info LIKE 'BACKUP STAGE %'",
   blockedLogins: null,

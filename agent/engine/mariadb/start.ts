@@ -8,23 +8,25 @@ import { argumentsOf, type Program } from "../binlog/server/start.ts";
 import { givenAtStart } from "../binlog/settings.ts";
 
 /**
- * What every start needs, by the agent or by hand. The last word wins, so an option file of these lines must be read
- * after all others.
- * Spec: OPEN-4
+ * The settings that every start needs, whether by the agent or by hand. The last value of an option wins, so an option
+ * file with these lines must be read after all others. Spec: OPEN-4
  */
 export const REQUIRED_SETTINGS: Readonly<Record<string, string>> = {
   "read-only": "1",
   "skip-slave-start": "1",
   ...givenAtStart("mariadb"),
-  // A promotion starts it again: see `events.ts`.
+  // A promotion starts the scheduler again: see `events.ts`.
   "event-scheduler": "OFF",
-  // As a replica the server would cut off transactions at the end of its binary log that the storage engine had only
-  // prepared. Clients may have seen them acknowledged.
+  // In the replica role, crash recovery would truncate transactions at the end of the binary log that the storage
+  // engine had only prepared. Clients may have seen them acknowledged.
   "loose-init-rpl-role": "MASTER",
   "loose-rpl-semi-sync-slave-enabled": "0",
 };
 
-/** What a replica applies would wait for replicas of its own. A promotion switches it on: see `sync.ts`. */
+/**
+ * With this on, a replica's applier would wait for acknowledgements from replicas of its own. A promotion turns it on:
+ * see `sync.ts`.
+ */
 const WAIT_FOR_NOBODY = "--loose-rpl-semi-sync-master-enabled=0";
 
 export const MARIADBD: Program = {
@@ -33,10 +35,10 @@ export const MARIADBD: Program = {
   moreArgs: relayLogArguments,
 };
 
-// MariaDB names its relay log after the file with its process id, if no option names it. The agent's starts use another such
-// file than some packages, and the server would not find what it has received.
+// If no option names the relay log, MariaDB names it after the pid file. The agent uses a different pid file than some
+// packages do, so the server would not find the relay log that it has received.
 
-/** What a server that the agent has started calls its relay log. */
+/** The name of the relay log on a server that the agent started. */
 const USUAL = "mysqld-relay-bin";
 
 /** Whether the option files name the relay log. */
@@ -44,7 +46,7 @@ export function namesRelayLog(defaults: ReadonlyMap<string, string>): boolean {
   return defaults.has("relay-log") || defaults.has("log-basename");
 }
 
-/** The argument with which the next start continues with the present relay log; none where that is the usual one. */
+/** Returns the argument that makes the next start keep the current relay log, or nothing if it has the default name. */
 export async function relayLogArguments(options: BinlogOptions, deadline: Deadline): Promise<string[]> {
   const { name } = parse(readMetadata(options.dataDirectory).relayIndex ?? USUAL);
   if (name === USUAL) return [];

@@ -1,9 +1,8 @@
 /**
- * Frees the dump threads that a race in MariaDB leaves hanging. If the only semi-synchronous stream ends right after it has
- * begun, the ACK receiver thread sleeps on, and the dump thread waits for it in `Ack_receiver::remove_slave`. `KILL` does not end
- * that wait, and every later connection of the same replica waits for that thread. Only a semi-synchronous stream with another
- * server id wakes the ACK receiver, so the agent opens one for a moment.
- * Spec: SYNC-11
+ * Frees the dump threads that a race in MariaDB leaves hanging. If the only semi-synchronous stream ends right after it
+ * began, the ACK receiver thread stays asleep, and the dump thread waits for it in `Ack_receiver::remove_slave`. `KILL`
+ * does not end that wait, and every later connection of the same replica waits for that dump thread. Only a
+ * semi-synchronous stream with another server id wakes the ACK receiver, so the agent briefly opens one. Spec: SYNC-11
  */
 import { Deadline } from "../../os/deadline.ts";
 import type { ServerConnection } from "../binlog/connection/connection.ts";
@@ -16,20 +15,23 @@ const POLL_MS = 20;
 const ENDING = "SELECT id FROM information_schema.processlist WHERE state = 'Waiting to finalize termination'";
 const CONFIRM_MS = 200;
 
-/** With heartbeats the server ends the stream even if the agent does not live to do so. */
+/** With heartbeats, the server ends the stream even if the agent dies first. */
 const AS_REPLICA = `SET @rpl_semi_sync_slave = 1, @mariadb_slave_capability = 4,
   @master_binlog_checksum = @@global.binlog_checksum, @master_heartbeat_period = 500000000`;
 
 /**
- * The position that a stream requests counts as acknowledged. This one is the start of the oldest file, and a thread that hangs
- * keeps its file from being purged. So no commit is acknowledged by it.
+ * The position that a stream requests counts as acknowledged. This is the start of the oldest file, and a hanging
+ * thread keeps its own file from being purged, so this position acknowledges no commit.
  */
 const OLDEST = { file: "", position: 4 };
 
-/** Each attempt has a server id of its own, in case its thread hangs too. As addresses these would be reserved ones. */
+/**
+ * Each attempt uses a new server id, in case its thread hangs too. Read as IPv4 addresses, these ids are in a reserved
+ * range.
+ */
 const SERVER_IDS = { first: 0xf000_0000, count: 0x100_0000 };
 
-/** Returns how many threads were freed. Both connections are to the primary, `replica` with the replication account. */
+/** Returns how many threads were freed. Both connections go to the primary; `replica` uses the replication account. */
 export async function freeStreams(connection: ServerConnection, replica: ServerConnection): Promise<number> {
   const ending = async () => (await connection.ask(ENDING, STEP_MS)).map(({ id }) => String(id));
   const stuck = await ending();
@@ -48,7 +50,7 @@ export async function freeStreams(connection: ServerConnection, replica: ServerC
       throw new Error(`the dump threads ${stuck.join(", ")} do not end`);
     return stuck.length;
   } finally {
-    // After a restart of the server that number may be a client's.
+    // If the connection is gone, the server may have restarted, and the session id may now belong to a client.
     if (replica.isUp) await endSession({ connection }, session, STEP_MS);
   }
 }

@@ -1,6 +1,7 @@
 /**
- * Stops a replica whose stream may have ended in the middle of a transaction. With parallel workers, MySQL's default,
- * `STOP REPLICA` then waits 60 s for the rest of it. A thread that is killed rolls it back at once.
+ * Stops a replica whose stream may have ended in the middle of a transaction. With parallel workers, which are MySQL's
+ * default, `STOP REPLICA` then waits 60 s for the rest of the transaction. Killing the applier thread rolls it back at
+ * once.
  */
 import { open } from "node:fs/promises";
 import { basename } from "node:path";
@@ -15,34 +16,34 @@ import { readMetadata } from "../binlog/server/metadata.ts";
 import { endSession } from "../binlog/server/sessions.ts";
 import { waitFor } from "../refusal.ts";
 
-/** Without and with a checksum. */
+/** The size of an XID event, without and with a checksum. */
 const XID_BYTES = [HEADER_BYTES + 8, HEADER_BYTES + 8 + CHECKSUM_BYTES];
 const [TYPE_AT, SIZE_AT] = [4, 9];
 
-/** It is started before its workers. */
+/** The applier's coordinator thread starts before its workers, so it has the lowest id. */
 const COORDINATOR_SQL = "SELECT MIN(id) AS id FROM information_schema.processlist WHERE user = 'system user'";
 
 const HAS_APPLIED_SQL = `SELECT MIN(GTID_SUBSET(received_transaction_set, @@global.gtid_executed)) AS value
   FROM performance_schema.replication_connection_status`;
 const POLL_EVERY_MS = 3;
-/** How long a shutdown lets the applier work on the whole transactions before a partial one. */
+/** How long a shutdown lets the applier work on the complete transactions that precede a partial one. */
 const BACKLOG_MS = 3_000;
 
-/** For a replica that receives nothing, and has applied every transaction that it has whole. Spec: CHOOSE-8 */
+/** The replica must have stopped receiving, and must have applied every complete transaction. Spec: CHOOSE-8 */
 export async function stopApplier(control: Control): Promise<void> {
   const query: Ask = (sql) => ask(control, sql);
   if (await mayAwaitRest(query, control.options.dataDirectory)) await killApplier(control, control.signal);
   await query("STOP REPLICA");
 }
 
-/** A shutdown ends the stream before the applier, and then waits as `STOP REPLICA` does. */
+/** A shutdown ends the stream before the applier, and would then wait just like `STOP REPLICA`. */
 export async function prepareShutdown(session: Session, dataDirectory: string): Promise<void> {
   const { connection, deadline } = session;
   const query: Ask = (sql) => connection.ask(sql, deadline.remainingMs);
   if ((await replicaStatus(query)) === undefined) return;
   await query("STOP REPLICA IO_THREAD");
   if (!(await mayAwaitRest(query, dataDirectory))) return;
-  // The kill is to interrupt only the partial transaction, because tables of other engines than InnoDB are not rolled back.
+  // The kill should only interrupt the partial transaction, because non-InnoDB tables are not rolled back.
   const backlog = new Deadline(Math.min(BACKLOG_MS, deadline.remainingMs / 2));
   await until({ everyMs: 20, deadline: backlog }, async () => Number((await query(HAS_APPLIED_SQL))[0]?.["value"]));
   await killApplier(session);
@@ -50,13 +51,13 @@ export async function prepareShutdown(session: Session, dataDirectory: string): 
 
 type Session = Pick<Control, "connection" | "deadline">;
 
-/** Whether the applier runs, and may come to wait for the rest of a transaction. */
+/** Whether the applier is running and might end up waiting for the rest of a transaction. */
 async function mayAwaitRest(query: Ask, dataDirectory: string): Promise<boolean> {
   const status = await replicaStatus(query);
   return status?.["Slave_SQL_Running"] === "Yes" && !(await endsWhole(query, dataDirectory, status));
 }
 
-/** Waits for its end, because a stop that came earlier would have it wait after all. */
+/** Waits until the thread has exited, because an earlier stop would still run into the 60 s wait. */
 async function killApplier(session: Session, signal?: AbortSignal): Promise<void> {
   const { connection, deadline } = session;
   const query: Ask = (sql) => connection.ask(sql, deadline.remainingMs);
@@ -68,7 +69,10 @@ async function killApplier(session: Session, signal?: AbortSignal): Promise<void
   });
 }
 
-/** Whether the applier may run on while the receiver is pointed elsewhere. For a replica as `stopApplier` needs it. */
+/**
+ * Whether the applier may keep running while the receiver changes its upstream. Has the same preconditions as
+ * `stopApplier`.
+ */
 export async function mayKeepApplier(control: Control): Promise<boolean> {
   const status = await replicaStatus((sql) => ask(control, sql));
   if (status?.["Slave_SQL_Running"] !== "Yes" || Number(status["Auto_Position"]) !== 1) return false;
@@ -76,18 +80,22 @@ export async function mayKeepApplier(control: Control): Promise<boolean> {
   return readMetadata(dataDirectory).endedDelayS === 0 && endsWhole((sql) => ask(control, sql), dataDirectory, status);
 }
 
-/** False where that is not known. The kill does no harm then, but leaves an error in the server's log. */
+/**
+ * Whether the relay log ends with a complete transaction. Returns false if that is unknown: a needless kill is
+ * harmless, but leaves an error in the server's log.
+ */
 async function endsWhole(query: Ask, dataDirectory: string, status: Row): Promise<boolean> {
   const [row] = await query("SELECT @@global.relay_log_index AS named");
   const index = relayIndexOf(row?.["named"], status, dataDirectory);
   const path = index === null ? undefined : (await logFiles(index, dataDirectory)).at(-1);
   if (path === undefined) return false;
-  // After a restart the positions can omit a GTID event at the end of the previous file, at which the applier hangs for ever.
+  // The file name is compared too. After a restart the positions can miss a GTID event at the end of the previous file,
+  // on which the applier hangs forever.
   const isAtEnd =
     status["Relay_Log_File"] === basename(path) &&
     status["Master_Log_File"] === status["Relay_Master_Log_File"] &&
     String(status["Read_Master_Log_Pos"]) === String(status["Exec_Master_Log_Pos"]);
-  // The server notes what it has applied only a few times a second.
+  // The server only updates its applied position a few times a second, so also inspect the file.
   return isAtEnd || endsInCommit(path);
 }
 

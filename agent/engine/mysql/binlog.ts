@@ -1,4 +1,4 @@
-/** Reads a file of MySQL's binary log: which transactions are whole in it, and where each begins. */
+/** Reads a MySQL binary log file, and finds its complete transactions and their offsets. */
 import { open } from "node:fs/promises";
 import { type Event, Events, HEADER_BYTES, IN_USE, MAGIC_BYTES, STOP } from "../binlog/log/events.ts";
 import type { Place, Reading, Numbered } from "../binlog/log/newest-file.ts";
@@ -10,26 +10,26 @@ export const PREVIOUS_GTIDS = 35;
 const TAGGED_GTID = 42;
 
 export interface BinlogFile extends Reading<GtidSet> {
-  /** What the files before it hold. */
+  /** The GTIDs in the earlier files. */
   before: GtidSet;
-  /** Where the description of the format ends. */
+  /** The offset at which the format description event ends. */
   beginsAt: number;
 }
 
 interface Walking {
   /**
-   * What the server has and no file of its log. After a copy these are the copied transactions, and the files never
-   * mention them.
+   * The GTIDs that the server has, but that are in no log file. After a clone these are the copied transactions, which
+   * the files never mention.
    */
   purged?: GtidSet;
   onTransaction?: (one: Numbered, gtid: { uuid: string; number: number }) => void;
-  /** Where to begin; by default at the start. */
+  /** Where to begin. The default is the start of the file. */
   from?: Pick<Place, "at" | "after"> | null;
 }
 
 /**
- * Stops at the first event that is not whole. The result lacks what is before `from`. Throws the system's error, or an
- * Error if it cannot be understood.
+ * Reads up to the first incomplete event. The result omits everything before `from`. Throws the system's error, or an
+ * Error if the file cannot be parsed.
  */
 export async function walkBinlog(path: string, walking: Walking = {}): Promise<BinlogFile> {
   const file = await open(path, "r");
@@ -40,7 +40,7 @@ export async function walkBinlog(path: string, walking: Walking = {}): Promise<B
   }
 }
 
-/** What the files before a file of the log hold. */
+/** Returns the GTIDs in the files before this one, from its Previous_gtids event. */
 export async function heldBefore(path: string): Promise<GtidSet> {
   const file = await open(path, "r");
   try {
@@ -88,7 +88,7 @@ async function walk(
   return { before, held, beginsAt, wholeTo, isClosed: isClosed && (first.flags & IN_USE) === 0 };
 }
 
-/** Most transactions follow the one before them. */
+/** Extends the last interval if it can, because most transactions directly follow the previous one. */
 function add(set: Map<string, Interval[]>, { uuid, number }: Begin): void {
   const intervals = set.get(uuid) ?? [];
   const last = intervals.at(-1);
@@ -98,23 +98,26 @@ function add(set: Map<string, Interval[]>, { uuid, number }: Begin): void {
 }
 
 interface Begin {
-  /** With its tag, if it has one. */
+  /** Includes the tag, if there is one. */
   uuid: string;
   number: number;
-  /** When it was committed on the first server. */
+  /** When the transaction was committed on the original server. */
   wallMs: number;
   /** The size of the whole transaction, this event included. */
   length: number;
 }
 
 const UUID_BYTES = 16;
-/** Behind the event's header: flags, UUID, number, and what parallel replicas need. */
+/**
+ * The offset of the commit time. It follows the header, the flags, the UUID, the number, and the fields for parallel
+ * replication.
+ */
 const COMMIT_TIME = HEADER_BYTES + 1 + UUID_BYTES + 8 + 1 + 8 + 8;
 const TIME_BYTES = 7;
-/** The highest bit of the time of the commit says that the time on the first server follows. */
+/** If the highest bit of the commit time is set, the commit time on the original server follows. */
 const HAS_ORIGINAL_TIME = 0x80;
 
-/** Null for an event that begins no transaction. */
+/** Returns null unless the event begins a transaction. */
 export function beginOf({ type, bytes }: Event): Begin | null {
   if (type !== GTID) return type === TAGGED_GTID ? taggedBeginOf(bytes) : null;
   const at = HEADER_BYTES + 1;
@@ -128,13 +131,16 @@ export function beginOf({ type, bytes }: Event): Begin | null {
   };
 }
 
-/** The numbers of the fields of a GTID with a tag. Those between them are numbers too, and some may be left out. */
+/** The field numbers of a tagged GTID event. The fields in between are integers too, and some may be omitted. */
 const FIELDS = { uuid: 1, number: 2, tag: 3, commitTime: 6, originalTime: 7, length: 8 };
 
-/** Behind a version, a size and the last field that readers must know, each field follows its number. */
+/**
+ * The body starts with a version, a size, and the number of the last field that readers must know. Then each field
+ * follows, preceded by its number.
+ */
 function taggedBeginOf(bytes: Buffer): Begin {
   let at = HEADER_BYTES;
-  // The ones at the low end of the first byte say how many more bytes a number has.
+  // Reads a variable-length integer. The count of trailing one bits in the first byte is the count of further bytes.
   const next = (): bigint => {
     let size = 1;
     for (let first = bytes.readUInt8(at); first & 1; first >>= 1) size += 1;
@@ -150,7 +156,7 @@ function taggedBeginOf(bytes: Buffer): Begin {
       continue;
     }
     const value = next();
-    // Its lowest bit is the sign.
+    // The lowest bit is the sign.
     if (field === FIELDS.number) begin.number = Number(value >> 1n);
     else if (field === FIELDS.tag && value > 0) begin.uuid += `:${bytes.toString("latin1", at, (at += Number(value)))}`;
     else if (field === FIELDS.commitTime || field === FIELDS.originalTime) begin.wallMs = Number(value) / 1_000;
@@ -159,7 +165,10 @@ function taggedBeginOf(bytes: Buffer): Begin {
   return begin;
 }
 
-/** A number as in MySQL's protocol: small ones are one byte, and others begin with one that tells their size. */
+/**
+ * Reads a length-encoded integer of MySQL's protocol. A small value is one byte; otherwise the first byte gives the
+ * size.
+ */
 function lengthAt(bytes: Buffer, at: number): number {
   const first = bytes.readUInt8(at);
   if (first < 251) return first;
@@ -172,10 +181,10 @@ function uuidAt(bytes: Buffer, at: number): string {
   return hex.replace(/^(.{8})(.{4})(.{4})(.{4})(.{12})$/, "$1-$2-$3-$4-$5");
 }
 
-/** A set with tags has this byte before and behind the count of its UUIDs, and a tag behind each UUID. */
+/** A set with tags has this byte before and after the count of its UUIDs, and a tag after each UUID. */
 const WITH_TAGS = 1;
 
-/** For each server its UUID, and its intervals with the number behind each. */
+/** Parses a Previous_gtids event. Each server has a UUID and a list of intervals, whose ends are exclusive. */
 export function previousGtids(bytes: Buffer): GtidSet {
   let at = HEADER_BYTES;
   const count = () => {
@@ -198,7 +207,7 @@ export function previousGtids(bytes: Buffer): GtidSet {
   return set;
 }
 
-/** What `previousGtids` reads, behind the event's header. */
+/** Builds the body of a Previous_gtids event, without the header. It is the inverse of `parsePreviousGtids`. */
 export function previousGtidsBody(set: GtidSet): Buffer {
   const count = (value: number): Buffer => {
     const bytes = Buffer.alloc(8);

@@ -1,4 +1,4 @@
-/** What `rex agent --check` looks at on MySQL alone. */
+/** The MySQL-specific checks of `rex agent --check`. */
 import { about, failing, type Requirement, type Verdict, warning, well } from "../requirements.ts";
 import { type Checked, type Files, type OwnChecks, WILL_LOG } from "../binlog/check.ts";
 import { type ConnectionTarget, isEnabled, type Row, withConnection } from "../binlog/connection/connection.ts";
@@ -74,7 +74,7 @@ function checkLog({ defaults }: Files): Verdict {
   return failing(found, `remove ${off} from the server's option file`);
 }
 
-/** That it starts read-only is a condition: see `conditions.ts`. */
+/** A read-only start is not checked here, because it is a monitored condition: see `conditions.ts`. */
 function checkStart({ defaults }: Files): Verdict {
   if (!isOn(defaults.get("relay-log-recovery"))) return well("the server keeps its relay log");
   const found =
@@ -82,7 +82,10 @@ function checkStart({ defaults }: Files): Verdict {
   return warning(found, "write relay_log_recovery = 0 to an option file that is read after all others");
 }
 
-/** A primary does not show these, and has them when it returns as a replica. The filters of a replica are a condition. */
+/**
+ * A primary does not show the filters in its option files, but uses them when it returns as a replica. A replica's
+ * active filters are a monitored condition.
+ */
 function checkFilters({ defaults }: Files): Verdict {
   const filters = [...defaults]
     .filter(([option, value]) => /^replicate-(?:do|ignore|wild|rewrite)-/.test(option) && value !== "")
@@ -98,7 +101,7 @@ const NEW_IDS = {
   server_uuid: "on the one that is a replica, delete auto.cnf in the data directory, and restart it",
 };
 
-/** Replicas with the same ids work until one has to follow the other. Members that do not answer are left out. */
+/** Replicas with the same ids work until one has to follow the other. Members that do not respond are skipped. */
 async function checkIds({ ask, targets }: Checked): Promise<Verdict[]> {
   const [own = {}] = await ask(IDS_SQL);
   const others = (await targets.among)?.others ?? [];
@@ -135,7 +138,7 @@ async function checkEncryption({ ask }: Checked): Promise<Verdict[]> {
   return [warning(found, "use synchronous durability, which loses no acknowledged commit")];
 }
 
-/** No line where the server has too many tables to say so in time. */
+/** Reports nothing if the server has so many tables that the query times out. */
 async function checkTablespaces({ ask }: Checked): Promise<Verdict[]> {
   const found = await tablespacesOutside(ask).catch(() => null);
   return found === null ? [] : [warning(`backups and rebuilds are refused: ${found}`, MOVE_INSIDE)];

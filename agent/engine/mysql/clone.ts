@@ -1,4 +1,7 @@
-/** Copies another server with MySQL's CLONE plugin. A running server fetches the copy: the own one, if there is one. */
+/**
+ * Copies another server with MySQL's CLONE plugin. A running server has to fetch the copy; the member's own server is
+ * used if it has one.
+ */
 import { chmod, rename, rm } from "node:fs/promises";
 import { existsSync, statSync } from "node:fs";
 import { join } from "node:path";
@@ -22,7 +25,10 @@ const POLL_EVERY_MS = 100;
 const BUSY_RETRY_MS = 2_000;
 const KILL_TIMEOUT_MS = 5_000;
 const FORSAKEN_MS = 20_000;
-/** Three weeks. The rebuild has a deadline of its own, which begins again while the copy grows. */
+/**
+ * About three weeks, which amounts to no timeout. The rebuild has its own deadline, which restarts while the copy
+ * grows.
+ */
 export const ENDLESS_MS = 2_000_000_000;
 export const PLUGIN_SQL =
   "SELECT 1 FROM information_schema.plugins WHERE plugin_name = 'clone' AND plugin_status = 'ACTIVE'";
@@ -37,7 +43,7 @@ export const CLONE_PLUGIN: Copier = {
     const hasServer = !isWithoutTables(dataDirectory) && (await equip(control));
     const fetch = (into: string): Promise<void> =>
       hasServer ? inTurn(control, into) : withFetcher(control, `${into}-fetcher`, (own) => inTurn(own, into));
-    // The server wants to create the directory.
+    // CLONE requires a directory that does not exist yet.
     const directory = join(fresh, "data");
     const detour = detourOf(dataDirectory, confinementOf(dataDirectory));
     if (detour === null) await fetch(directory);
@@ -55,7 +61,7 @@ export const CLONE_PLUGIN: Copier = {
   },
   endForsakenCopy,
   takeRestored: async (control, fresh) => {
-    // Another tool's backup may hold the UUID of its source.
+    // A backup made by another tool may contain the UUID of its source.
     await rm(join(fresh, "auto.cnf"), { force: true });
     return finish(control, fresh);
   },
@@ -68,15 +74,16 @@ export const CLONE_PLUGIN: Copier = {
 };
 
 async function finish({ options: { dataDirectory } }: Rebuilding, directory: string): Promise<Copy> {
-  // The socket may be there, which this opens or closes to others.
+  // The socket may be in the data directory, so its mode decides who can connect.
   await chmod(directory, statSync(dataDirectory).mode);
-  // A copy has the GTIDs of its source, though not in its log.
+  // No GTID state needs to be set: a clone has the GTIDs of its source, although they are not in its log.
   return { directory, complete: async () => {} };
 }
 
 /**
- * Where a server under AppArmor writes the copy, which the agent then moves; null for any other. The packages' profile forbids a new directory
- * beside `/var/lib/mysql`, and allows `/var/lib/mysql-files`. Accounts with the FILE privilege can read there, so no other server uses it.
+ * Returns the directory to which a server under AppArmor writes the copy before the agent moves it, or null for an
+ * unconfined server. The packages' profile forbids a new directory next to `/var/lib/mysql`, but allows
+ * `/var/lib/mysql-files`. Accounts with the FILE privilege can read there, so it is only used when necessary.
  */
 export function detourOf(dataDirectory: string, confinement: string): string | null {
   const allowed = `${dataDirectory}-files`;
@@ -86,7 +93,7 @@ export function detourOf(dataDirectory: string, confinement: string): string | n
   throw new Refusal(FAILED, `AppArmor lets the server write its copy only to ${allowed}, on another disk: ${remedy}`);
 }
 
-/** The server continues a copy whose agent was killed, and makes no second one meanwhile. */
+/** If the agent is killed, the server continues the clone, and refuses a second one meanwhile. */
 async function endForsakenCopy(control: Rebuilding): Promise<void> {
   if (serverProcesses(control.options.dataDirectory).length === 0) return;
   const sql = `SELECT id AS id FROM information_schema.processlist
@@ -98,7 +105,10 @@ async function endForsakenCopy(control: Rebuilding): Promise<void> {
   });
 }
 
-/** A read-only server takes the plugin only when it starts. False if the server does not start. */
+/**
+ * Makes sure that the server runs with the clone plugin. A read-only server can only load it at startup. Returns false
+ * if the server does not start.
+ */
 async function equip(control: Rebuilding): Promise<boolean> {
   const { dataDirectory } = control.options;
   const isRunning = serverProcesses(dataDirectory).length > 0;
@@ -130,14 +140,14 @@ function remedyOf({ message }: Error): string | null {
   return /keyring|master key/i.test(message) ? "the source has encrypted data, so give this server a keyring" : null;
 }
 
-/** A server sends one copy at a time, and hosts may be set up all at once. */
+/** Retries while the source is busy: a server sends one copy at a time, and several hosts may be set up at once. */
 async function inTurn(control: Rebuilding, directory: string): Promise<void> {
   const fetch = (before: number) => {
     if (before > 0) assertNotCancelled(control);
     return fetchInto(control, directory);
   };
   await retry({ everyMs: BUSY_RETRY_MS }, fetch, async (error) => {
-    // A fence ends the server, and with it the session of the CLONE.
+    // Check for cancellation first: a fence stops the server, and so also makes the CLONE statement fail.
     assertNotCancelled(control);
     const remedy = remedyOf(error);
     if (remedy !== null) throw new Refusal(FAILED, `${error.message}: ${remedy}`);
@@ -167,7 +177,7 @@ async function fetchInto(control: Rebuilding, directory: string): Promise<void> 
     await meanwhile(connection.ask(sql, ENDLESS_MS), POLL_EVERY_MS, async () => {
       const isCancelled = signal.aborted;
       if (!isCancelled && !deadline.isOver) return;
-      // The task's own time may be over.
+      // This has its own timeout, because the task's deadline may have passed.
       await control.connection.ask(`KILL CONNECTION ${id}`, KILL_TIMEOUT_MS).catch(() => {});
       throw isCancelled
         ? new Refusal("called-off", "the copy was cancelled")

@@ -1,8 +1,9 @@
 /**
- * Compares a replica's GTIDs with its primary's. The UUID of a GTID does not say where it was written: `SET gtid_next`, a replayed
- * binary log and an outside source put any UUID on the primary, and a dump adds GTIDs there without logging anything.
+ * Compares a replica's GTIDs with its primary's. A GTID's UUID does not show where it was written: `SET gtid_next`, a
+ * replayed binary log or an external source can put any UUID on the primary, and loading a dump adds GTIDs there
+ * without logging anything.
  *
- * What was found is kept beside the data, because it counts most when the primary is dead.
+ * The findings are stored with the data, because they matter most when the primary is dead.
  */
 import { Deadline } from "../../os/deadline.ts";
 import { isEnabled, type Row, ServerConnection, textOf } from "../binlog/connection/connection.ts";
@@ -16,27 +17,27 @@ const SQL = `SELECT @@global.read_only AS read_only, @@global.server_uuid AS uui
   @@global.gtid_executed AS executed`;
 
 export interface Findings {
-  /** Under other UUIDs than the replica's own: what the primary was seen to lack. */
+  /** The replica's GTIDs under other UUIDs than its own that the primary was seen not to have. */
   lacked: GtidSet;
-  /** Under the replica's own UUID: what the primary was given too. */
+  /** The GTIDs under the replica's own UUID that the primary has too. */
   shared: GtidSet;
-  /** What the primary has, and neither its binary log nor the replica. */
+  /** The GTIDs that the primary has executed, but that are neither in its binary log nor on the replica. */
   unlogged: GtidSet;
 }
 
 export interface Replica {
   dataDirectory: string;
   uuid: string;
-  /** The state of its replication; undefined if it has no upstream. */
+  /** The replication status, or undefined if the replica has no upstream. */
   status: Row | undefined;
-  /** What it has applied, and what it has received from its upstream. */
+  /** The GTIDs that the replica has applied. `received` has those that came from its upstream. */
   executed: GtidSet;
   received: GtidSet;
-  /** The part of a set that the reign does not explain. */
+  /** Returns the part of a set that the current reign does not account for. */
   foreignIn: (set: GtidSet) => GtidSet;
 }
 
-/** `doubtful` was read on the replica before the primary was asked. */
+/** The result of a query to the primary. `doubtful` was read on the replica before that query. */
 interface Answer {
   doubtful: GtidSet;
   executed: GtidSet;
@@ -54,7 +55,10 @@ function keep(dataDirectory: string, { lacked, shared, unlogged }: Findings): Fi
   return { lacked, shared, unlogged };
 }
 
-/** Of `foreign`, what the server wrote itself is errant at once, and the rest when the primary is seen to lack it. */
+/**
+ * Returns the errant GTIDs in `foreign`. Those that the server wrote itself are errant at once, and the others once the
+ * primary is seen not to have them.
+ */
 export function errantAmong(foreign: GtidSet, uuid: string, { lacked, shared }: Findings): GtidSet {
   return without(union(partOf(foreign, uuid), common(foreign, lacked)), shared);
 }
@@ -68,14 +72,14 @@ export class Comparison {
   #upstream: { name: string; connection: ServerConnection } | null = null;
   #pause = new Deadline(0);
   #answer: Answer | null = null;
-  /** All that the primary had when it was first seen to have an errant transaction. */
+  /** The primary's `gtid_executed` at the time when it was first seen to have one of the errant transactions. */
   #awaited: GtidSet | null = null;
 
   constructor(remote: Remote) {
     this.#remote = remote;
   }
 
-  /** To be called at each probe of a replica. Waits for no answer of the primary. Spec: CHOOSE-4 */
+  /** Call this at each probe of a replica. It does not wait for the primary's response. Spec: CHOOSE-4 */
   ofReplica(replica: Replica): Findings {
     const { dataDirectory, uuid, executed, received, foreignIn } = replica;
     const [foreign, held] = [foreignIn(executed), union(executed, received)];
@@ -84,7 +88,8 @@ export class Comparison {
     this.#answer = null;
     if (answer && common(errantAmong(foreign, uuid, before), answer.executed).size > 0)
       this.#awaited ??= answer.executed;
-    // A position is a count. So a transaction counts only once the replica has all that precede it on the primary.
+    // A position is a count of transactions. So a transaction only counts once the replica has all that precede it on
+    // the primary.
     const reached = this.#awaited && without(this.#awaited, held).size === 0 ? this.#awaited : null;
     if (reached) this.#awaited = null;
     const inLine = union(received, reached ?? NONE);
@@ -92,20 +97,20 @@ export class Comparison {
     const findings = keep(dataDirectory, {
       lacked: without(common(foreign, lacked), inLine),
       shared: common(partOf(foreign, uuid), union(before.shared, inLine)),
-      // A primary purges nothing that a stream has yet to send, and refuses one that needs what is purged.
+      // A primary purges nothing that a stream still has to send, and refuses a stream that needs purged transactions.
       unlogged: without(answer && isStreaming(replica.status) ? foreignIn(answer.purged) : before.unlogged, held),
     });
     if (this.#pause.isOver) void this.#ask(replica.status, without(foreign, union(received, findings.shared)));
     return findings;
   }
 
-  /** What a primary has is the line. */
+  /** Clears the findings, because a primary's GTIDs are the reference. */
   ofPrimary(dataDirectory: string): Findings {
     this.close();
     return keep(dataDirectory, { lacked: NONE, shared: NONE, unlogged: NONE });
   }
 
-  /** The next probe of a replica begins again. */
+  /** Closes the connection. The next probe of a replica starts afresh. */
   close(): void {
     this.#upstream?.connection.discard();
     [this.#upstream, this.#answer, this.#awaited] = [null, null, null];
@@ -121,7 +126,7 @@ export class Comparison {
       const [executed, purged] = [parseGtidSet(textOf(row["executed"])), parseGtidSet(textOf(row["purged"]))];
       this.#answer = { doubtful, executed, purged: without(purged, partOf(purged, textOf(row["uuid"]))) };
     } catch {
-      // What was found before stands. The replica's receiver reports a primary that cannot be reached.
+      // The previous findings remain. The replica's receiver already reports an unreachable primary.
     } finally {
       this.#pause = new Deadline(ASK_EVERY_MS);
     }

@@ -1,7 +1,6 @@
 /**
- * The conditions of MySQL. Those that the probe and the member's machine watch themselves are not here: `read_only` and the
- * replication threads.
- * Spec: WATCH-1
+ * The conditions that the agent monitors on MySQL. The probe and the member's state machine watch `read_only` and the
+ * replication threads themselves, so those are not here. Spec: WATCH-1
  */
 import {
   type Often,
@@ -31,13 +30,13 @@ const REFUSES_ADMINISTRATORS: Often = {
       : null,
   restore: ({ run }) =>
     run(async (control) => {
-      // A server that was opened by hand has to be seen as such.
+      // Do not hide that somebody has opened the server by hand: the agent must notice that.
       await mustBeReadOnly(control, ALREADY_PRIMARY);
       await refuseAdministrators(control);
     }),
 };
 
-/** What is wrong with the next start, and the statements that correct it. */
+/** Returns the persisted variables that are wrong for the next start, and the statements that correct them. */
 function nextStart(dataDirectory: string): { found: string[]; statements: string[] } {
   const { contrary, missing } = comparePersisted(dataDirectory);
   const names = [...Object.keys(contrary), ...missing];
@@ -85,8 +84,9 @@ export const MYSQL_CONDITIONS: Table = {
 };
 
 /**
- * The table that names the dataservice, made once on the primary and replicated from there. Its row also says who reigns, and what was written
- * before: whatever else a replica has is compared with its primary.
+ * Creates the table that identifies the dataservice. It is created once on the primary, and replicated from there. Its
+ * row also records the current primary, and the GTIDs from before its reign. Any other GTID on a replica is compared
+ * with the primary.
  */
 export const SERVICE_TABLE_SQL: readonly string[] = [
   "CREATE DATABASE IF NOT EXISTS interrex",

@@ -1,4 +1,4 @@
-/** What MySQL 8.0 and 8.4 do otherwise than MariaDB. */
+/** The dialect of MySQL 8.0 and 8.4: everything in which they differ from MariaDB. */
 import type { Engine } from "../engine.ts";
 import type { Dialect } from "../binlog/dialect.ts";
 import { rebuild } from "../binlog/rebuild/rebuild.ts";
@@ -38,7 +38,7 @@ export const MYSQL: Dialect = {
     @@global.transaction_read_only AS transaction_read_only`,
   conditions: MYSQL_CONDITIONS,
   logStatus: logStatusSql,
-  // Those behind one that waits for a replica are in this state too.
+  // Commits that are queued behind one that waits for a replica are in this state too, so the query excludes that case.
   committing: `SELECT id AS id FROM information_schema.processlist
     WHERE state = 'waiting for handler commit' AND command IN ('Query', 'Execute')
       AND NOT EXISTS (SELECT * FROM information_schema.processlist WHERE state LIKE 'Waiting for semi-sync ACK%')`,
@@ -62,7 +62,7 @@ export const MYSQL: Dialect = {
   check: (options, targets) => checkServer(options, targets, { dialect: MYSQL, own: MYSQL_CHECKS }),
 };
 
-/** What the server has and its log has not. */
+/** Returns the GTIDs that the server has executed, but that are not in its log. */
 function purgedOf(dataDirectory: string): GtidSet {
   return parseGtidSet(readMetadata(dataDirectory).purged);
 }

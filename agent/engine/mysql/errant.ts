@@ -1,4 +1,6 @@
-/** Which GTIDs a MySQL server has and its primary lacks, and how it forgets them. */
+/**
+ * Finds a MySQL server's errant GTIDs, which its primary does not have, and removes them from the server's GTID state.
+ */
 import { quoted, textOf } from "../binlog/connection/connection.ts";
 import { resetLogSql } from "./log-end.ts";
 import { ask } from "../binlog/control.ts";
@@ -37,7 +39,7 @@ export const MYSQL_GTIDS: Gtids = {
           },
         }),
       reader: `mysqlbinlog -v --include-gtids=${gtids}`,
-      // Its relay log stays as it is.
+      // Nothing prevents a repair on MySQL, because the relay log is left as it is.
       obstacle: async () => null,
       reset: async (control) => {
         const [row] = await ask(control, "SELECT @@version AS version");

@@ -1,4 +1,7 @@
-/** Only a running server can fetch a copy. Where the data directory has none, a small one is made for that, and thrown away. */
+/**
+ * Only a running server can fetch a clone. If the data directory has no server, a small temporary one is created for
+ * the purpose.
+ */
 import { chownSync, mkdirSync, statSync } from "node:fs";
 import { rm } from "node:fs/promises";
 import { join } from "node:path";
@@ -14,11 +17,17 @@ import { until } from "../../os/wait.ts";
 
 const POLL_EVERY_MS = 100;
 
-/** The options by which a server finds its parts, and those that CLONE wants to be the source's. Others would name the member's own files. */
+/**
+ * The options that tell a server where its components are, and those that CLONE requires to match the source's. Other
+ * options would point at the member's own files.
+ */
 const TAKEN_OVER =
   /^(?:basedir|plugin-dir|lc-messages-dir|character-set-(?:server|filesystem)|collation-server|innodb-(?:page-size|data-file-path)|lower-case-table-names|max-allowed-packet|early-plugin-load|keyring-.*)$/;
 
-/** `use` gets the task with that server as its own. It lives in `home`, which only the server's account can enter, and has no port. */
+/**
+ * Calls `use` with a task whose local server is the temporary one. That server lives in `home`, which only the server's
+ * account can enter, and listens on no port.
+ */
 export async function withFetcher(
   control: Rebuilding,
   home: string,
@@ -38,7 +47,7 @@ export async function withFetcher(
   const end = new AbortController();
   const signal = AbortSignal.any([control.signal, end.signal]);
   const mysqld = (...more: string[]): Promise<ProgramEnd> => {
-    // It must not outlive an agent that is killed.
+    // The server must not outlive the agent, even if the agent is killed.
     const { stdin, ...program } = tethered([join(options.binDirectory, MYSQLD.name), ...common, ...more]);
     const command = () => commandAs(options.runAs, { ...program, usual: {}, given: {}, own: {} });
     return run({ command, workingDirectory: home, stdin, deadline, signal });
@@ -67,7 +76,7 @@ export async function withFetcher(
   }
 }
 
-/** The task's deadline ends the server. */
+/** Needs no timeout, because the server is killed at the task's deadline. */
 async function untilAnswering(
   control: Rebuilding,
   connection: ServerConnection,

@@ -1,9 +1,10 @@
 /**
- * Positions from GTIDs.
+ * Computes positions from MySQL's GTIDs.
  *
- * A GTID names the server that wrote it, and its number there. So how many GTIDs a server has is how far its log reaches. Each reign
- * begins with a transaction under a GTID of ours, the marker: its UUID names the dataservice and the timeline, and its number is the place
- * where the reign begins. So the set of a server's GTIDs contains the history of its timelines.
+ * A GTID consists of the UUID of the server that wrote it and a number on that server. So the count of a server's GTIDs
+ * measures how far its log reaches. Each reign begins with a marker, a transaction under a GTID that Interrex chooses:
+ * its UUID encodes the dataservice and the timeline, and its number is the position at which the reign begins. A
+ * server's GTID set therefore contains its timeline history.
  */
 import { lsnOf, type Position } from "#shared/domain/position.ts";
 
@@ -13,7 +14,7 @@ export interface Interval {
   last: number;
 }
 
-/** The intervals of each server's UUID, in order and apart from each other. A tag counts as part of the UUID. */
+/** The intervals for each server UUID, sorted and disjoint. A tag counts as part of the UUID. */
 export type GtidSet = ReadonlyMap<string, readonly Interval[]>;
 
 export const NONE: GtidSet = new Map();
@@ -37,13 +38,12 @@ export function parseGtidSet(text: string): GtidSet {
   return set;
 }
 
-/** As the server prints it. */
+/** Formats a set as the server prints it. */
 export function textOfSet(set: GtidSet): string {
   const range = ({ first, last }: Interval) => (first === last ? first : `${first}-${last}`);
   return [...set].map(([source, intervals]) => [source, ...intervals.map(range)].join(":")).join();
 }
 
-/** How many GTIDs there are. */
 export function countOf(set: GtidSet): number {
   return [...set.values()].flat().reduce((count, { first, last }) => count + last - first + 1, 0);
 }
@@ -54,7 +54,7 @@ export function union(a: GtidSet, b: GtidSet): GtidSet {
   return both;
 }
 
-/** What `a` has and `b` has not. */
+/** Returns the GTIDs that are in `a` but not in `b`. */
 export function without(a: GtidSet, b: GtidSet): GtidSet {
   const left = new Map<string, Interval[]>();
   for (const [source, intervals] of a) {
@@ -64,12 +64,11 @@ export function without(a: GtidSet, b: GtidSet): GtidSet {
   return left;
 }
 
-/** What both have. */
 export function common(a: GtidSet, b: GtidSet): GtidSet {
   return without(a, without(a, b));
 }
 
-/** The GTIDs under one UUID, with any tag. */
+/** Returns the GTIDs under one UUID, with any tag. */
 export function partOf(set: GtidSet, uuid: string): GtidSet {
   return new Map([...set].filter(([source]) => source.split(":")[0] === uuid.toLowerCase()));
 }
@@ -93,10 +92,10 @@ function cutOut(intervals: readonly Interval[], hole: Interval): Interval[] {
   );
 }
 
-/** "intx" */
+/** "intx" in hexadecimal ASCII. */
 const PREFIX = "696e7478";
 
-/** The UUID under which the reign of a timeline begins: the prefix, the system identifier, and the timeline. */
+/** Builds the UUID of the marker that begins a timeline, from the prefix, the system identifier and the timeline. */
 export function markerOf(systemId: string, timeline: number): string {
   const digits = PREFIX + BigInt(systemId).toString(16).padStart(16, "0") + timeline.toString(16).padStart(8, "0");
   return digits.replace(/^(.{8})(.{4})(.{4})(.{4})(.{12})$/, "$1-$2-$3-$4-$5");
@@ -106,23 +105,26 @@ export function isMarker(uuid: string): boolean {
   return uuid.startsWith(PREFIX);
 }
 
-/** The timeline that a marker begins; null for any other UUID. */
+/** Returns the timeline that a marker begins, or null for any other UUID. */
 export function timelineOf(systemId: string, uuid: string): number | null {
   const timeline = Number.parseInt(uuid.slice(-8), 16);
   return uuid === markerOf(systemId, timeline) ? timeline : null;
 }
 
-/** The present reign, as the row in `interrex.service` describes it. */
+/** The current reign, as the row in `interrex.service` describes it. */
 export interface Reign {
   systemId: string;
   timeline: number;
   /** The UUID of its primary. */
   server: string;
-  /** What there was when it began. */
+  /** The GTIDs that existed when the reign began. */
   written: GtidSet;
 }
 
-/** What came after the beginning of the reign, under another UUID than its primary's. It is errant if the primary lacks it. */
+/**
+ * Returns the GTIDs that were added after the reign began, under a UUID other than its primary's. They are errant if
+ * the primary does not have them.
+ */
 export function foreignOf(executed: GtidSet, { systemId, timeline, server, written }: Reign): GtidSet {
   const foreign = [...without(executed, written)].filter(
     ([source]) => source !== markerOf(systemId, timeline) && source.split(":")[0] !== server,
@@ -132,9 +134,9 @@ export function foreignOf(executed: GtidSet, { systemId, timeline, server, writt
 
 export interface LogState {
   systemId: string;
-  /** All that is in the log, received transactions included. */
+  /** All GTIDs in the log, including received transactions. */
   held: GtidSet;
-  /** The part of it that somebody wrote on this replica. */
+  /** The part of `held` that was written locally on this replica. */
   errant?: GtidSet;
 }
 
@@ -145,7 +147,7 @@ export function positionOf({ systemId, held, errant = NONE }: LogState): Positio
     .flatMap(([uuid, [at]]) => ({ timeline: timelineOf(systemId, uuid), at: at?.first ?? 0 }))
     .flatMap(({ timeline, at }) => (timeline === null ? [] : [{ timeline, at }]))
     .toSorted((a, b) => a.at - b.at);
-  // What was written before the first reign is timeline 1.
+  // Everything written before the first marker is timeline 1.
   const timelines = [1, ...begins.map(({ timeline }) => timeline)];
   return {
     engine: "mysql",
@@ -157,7 +159,7 @@ export function positionOf({ systemId, held, errant = NONE }: LogState): Positio
   };
 }
 
-/** A short name for what somebody wrote on a replica: it changes with each further write. */
+/** Returns a short identifier for a replica's local writes, which changes with each further write. */
 function lastOf(errant: GtidSet): string {
   const [source = "", intervals = []] = [...errant].at(-1) ?? [];
   return `${source.slice(0, LONGEST_NAME)}:${intervals.at(-1)?.last ?? 0}`;

@@ -1,7 +1,7 @@
 /**
- * Where the log of a stopped primary ends. The agent notes that before the stop, and the size of the file shows that nothing was
- * added. So a switch need not wait for the server's own shutdown, nor read a log that is encrypted.
- * Spec: SWITCH-4
+ * Determines where the log of a stopped primary ends. The agent records the end before the stop, and the file's size
+ * later shows that nothing was added. So a switch need not wait for the server's own shutdown, or read an encrypted
+ * log. Spec: SWITCH-4
  */
 import { stat } from "node:fs/promises";
 import { basename } from "node:path";
@@ -14,7 +14,7 @@ import { type GtidSet, parseGtidSet } from "./gtid.ts";
 /** Positions in an encrypted file do not count its header. Encryption changes no other length. */
 const FILE_HEADER_BYTES = 512;
 
-/** These lack the statements that later versions have alone. */
+/** These versions only have the old MASTER statements, which later versions replace. */
 const SPEAKS_OF_MASTERS = /^8\.[01]\./;
 
 export function resetLogSql(version: string): string {
@@ -25,7 +25,7 @@ export function logStatusSql(version: string): string {
   return SPEAKS_OF_MASTERS.test(version) ? "SHOW MASTER STATUS" : "SHOW BINARY LOG STATUS";
 }
 
-/** For a server on which no commit is under way or can begin. False if the file of its log is not known. */
+/** No commit may be running or able to start. Returns false if the log file is unknown. */
 export async function noteEnd(
   say: Ask,
   { dataDirectory, version, isEncrypted }: { dataDirectory: string; version: string; isEncrypted: boolean },
@@ -41,7 +41,10 @@ export async function noteEnd(
   return true;
 }
 
-/** All that a stopped server has, if its log has got nothing since `noteEnd`, or only the event of its stop; else null. */
+/**
+ * Returns a stopped server's GTIDs if nothing, or only a stop event, was logged since `recordLogEnd`. Otherwise returns
+ * null.
+ */
 export async function notedEnd(logIndex: string, dataDirectory: string): Promise<GtidSet | null> {
   const { logEnd } = readMetadata(dataDirectory);
   const file = logEnd && (await logFiles(logIndex, dataDirectory)).at(-1);

@@ -1,4 +1,4 @@
-/** How far the log of a MySQL server reaches. */
+/** Determines a MySQL server's position from its GTID sets, or from its binary log if it is down. */
 import type { Answers, DeadServer, LogReader, LogView, Remote } from "../binlog/probe/log-reader.ts";
 import { NewestFile } from "../binlog/log/newest-file.ts";
 import { isEnabled, textOf } from "../binlog/connection/connection.ts";
@@ -45,7 +45,7 @@ export class MysqlLogReader implements LogReader {
     const received = isReadOnly && replica ? parseGtidSet(textOf(replica["Retrieved_Gtid_Set"])) : NONE;
     const foreignIn = (set: GtidSet) => this.#foreignIn(set);
     const findings =
-      // Without a reign nothing is foreign, and no primary is asked.
+      // Without a reign no GTID is foreign, so the primary is not queried.
       this.#reign !== null && (isReadOnly || this.#reign.server !== this.#uuid)
         ? this.#comparison.ofReplica({
             dataDirectory,
@@ -72,7 +72,8 @@ export class MysqlLogReader implements LogReader {
     const log = noted ? { held: noted, isClosed: true } : await this.newest.read(logIndex, dataDirectory);
     const { held, isClosed } = log ?? { held: this.#purged, isClosed: false };
     const position = positionOf({ systemId, held });
-    // The row of a later reign is in the log, and was not read.
+    // If the timelines differ, the log has the row of a later reign that was never read, so foreign GTIDs cannot be
+    // identified.
     const foreign = this.#reign?.timeline === position.timeline ? this.#foreignIn(held) : NONE;
     const errant = errantAmong(foreign, this.#uuid, findingsOf(dataDirectory));
     return { position: positionOf({ systemId, held, errant }), isClosed };
@@ -92,7 +93,10 @@ export class MysqlLogReader implements LogReader {
     return this.#reign === null ? NONE : foreignOf(set, this.#reign);
   }
 
-  /** The row of the reign is read again whenever something is not explained by it: another reign may have begun. */
+  /**
+   * Rereads the reign's row whenever the cached one does not account for some GTID, because another reign may have
+   * begun.
+   */
   async #readReign(executed: GtidSet, { systemId, ask }: Pick<Answers, "systemId" | "ask">): Promise<void> {
     if (systemId === "0" || (this.#reign?.systemId === systemId && this.#foreignIn(executed).size === 0)) return;
     const [row] = await ask("SELECT timeline, server, written FROM interrex.service");

@@ -1,4 +1,4 @@
-/** What the agent needs of a MySQL. */
+/** The version, variables, statements and plugins that the agent requires of MySQL. */
 import { existsSync } from "node:fs";
 import { join } from "node:path";
 import type { Checked } from "../binlog/check.ts";
@@ -35,7 +35,7 @@ export const MYSQL_NEEDS: Needs = {
   ],
 };
 
-/** The files that the agent loads, and what does not work without each. */
+/** The plugin files that the agent loads, and what fails without each. */
 const NEEDED_FOR = {
   "mysql_clone.so": "no member can be copied from this server or onto it",
   "semisync_source.so": "it cannot be the primary with synchronous durability",

@@ -1,5 +1,6 @@
 /**
- * Has a replica apply what it has received. MySQL keeps that across a restart and a crash of the server, and continues where it was.
+ * Makes a replica apply the transactions that it has received. MySQL keeps its relay log across a restart or a crash,
+ * and resumes where it stopped.
  */
 import { basename } from "node:path";
 import { isServerRefusal, quoted, type Row, textOf } from "../binlog/connection/connection.ts";
@@ -20,13 +21,13 @@ export async function applyReceived(control: Control, onProgress = async () => {
   await untilExecuted(control, (executed) => without(received, executed).size === 0, onProgress);
 }
 
-/** As `applyReceived`, and without the replica's delay. The server skips what it has applied already. */
+/** Like `applyReceived`, but ignores the replica's delay. The server skips what it has already applied. */
 export async function applyAtOnce(control: Control, onProgress: () => Promise<void>): Promise<void> {
   if (await stopIfDelayed(control, onProgress)) {
     const status = await replicaStatus((sql) => ask(control, sql));
     const place = { file: textOf(status?.["Relay_Log_File"]), position: Number(status?.["Relay_Log_Pos"]) };
     await applyFrom(control, place).catch((error: unknown) => {
-      // A server with `GTID_ONLY` takes no place. Its delay is waited out.
+      // A server with `GTID_ONLY` rejects a file position, so its delay has to be waited out.
       if (!isServerRefusal(error)) throw error;
     });
   }

@@ -1,4 +1,4 @@
-/** Promotes, redirects and takes over a MySQL server. */
+/** Promotes a MySQL server, points it at an upstream, or adopts it as the primary. */
 import type { Endpoint } from "#shared/domain/messages.ts";
 import { assertNotCancelled, assertOk, Refusal } from "../refusal.ts";
 import { optionsOf } from "../binlog/connection/option-file.ts";
@@ -22,19 +22,19 @@ import { countOf, markerOf, parseGtidSet } from "./gtid.ts";
 import { AT_EACH_START } from "./start.ts";
 import { applyAtOnce, applyReceived } from "./relay-log.ts";
 
-/** How soon a replica tries its upstream again, and how long silence may last before it asks. */
+/** How soon a replica reconnects to its upstream, and the interval of heartbeats on an idle connection. */
 const RETRY_S = 1;
 const HEARTBEAT_S = 1;
 
-/** Streams from `upstream`, also after a restart by its agent. For a read-only server. Fails with `not-applied`. */
+/** Makes a read-only server stream from `upstream`, including after its agent restarts it. Fails with `not-applied`. */
 export async function follow(control: Control, upstream: Endpoint, login: Login): Promise<void> {
   const { passwordFile, dataDirectory, replicationUser } = control.options;
   const status = await replicaStatus((sql) => ask(control, sql));
   const { user, password } = credentialsFor(login, status);
   await stopReceiving(control);
-  // Another upstream makes the server discard what it has received.
+  // Changing the upstream discards the relay log, so it must be applied first.
   await applyReceived(control).catch(async (error: unknown) => {
-    // A replica whose applier has failed can still acknowledge the commits of the primary that it has.
+    // A replica whose applier has failed can still acknowledge the commits of its current primary.
     const isSame = status?.["Master_Host"] === upstream.host && Number(status["Master_Port"]) === upstream.port;
     const hasFailed = error instanceof Refusal && error.code === "not-applied";
     if (hasFailed && isSame && status["Slave_IO_Running"] === "Yes") await ask(control, "START REPLICA IO_THREAD");
@@ -42,9 +42,9 @@ export async function follow(control: Control, upstream: Endpoint, login: Login)
   });
   updateMetadata(dataDirectory, { upstream });
   const options = optionsOf(passwordFile, replicationUser);
-  // MySQL has the same words, but for their beginning.
+  // MySQL's TLS options are MariaDB's with a different prefix.
   const tls = tlsClause(tlsIn(options)).replaceAll("master_ssl", "SOURCE_SSL");
-  // Commits may wait for this replica, and to stop and start its applier takes longer than all the rest.
+  // Commits may be waiting for this replica, and restarting its applier takes longer than all the other steps.
   const keepsApplier = await mayKeepApplier(control);
   if (!keepsApplier) await stopApplier(control);
   await setAcknowledging(control, login.user !== replicationUser);
@@ -58,24 +58,27 @@ export async function follow(control: Control, upstream: Endpoint, login: Login)
   await restoreDelay(control, "CHANGE REPLICATION SOURCE TO SOURCE_DELAY =", forChannel(status));
   await ask(control, "START REPLICA IO_THREAD");
   await ask(control, "START REPLICA SQL_THREAD");
-  // A replica that its operator has started may lack it.
+  // A replica that the operator started may not have this set.
   await ask(control, "SET GLOBAL super_read_only = 1");
   await startReadOnly((sql) => ask(control, sql));
 }
 
-/** A primary counts acknowledgements by server id, and packages give every server the same. */
+/**
+ * Also sets the replica's server id: a primary counts acknowledgements by server id, and packages give every server the
+ * same one.
+ */
 async function setAcknowledging(control: Control, acknowledges: boolean): Promise<void> {
   await setFollowerId((sql) => ask(control, sql), control.options.applicationName);
   if (acknowledges) await MYSQL_SEMI_SYNC.install(control);
-  // What it acknowledges must outlive a crash of its host.
+  // A transaction that the replica acknowledges must survive a crash of its host.
   await ask(control, `SET GLOBAL sync_relay_log = ${acknowledges ? 1 : "DEFAULT"}`);
   await setVariables((sql) => ask(control, sql), { slave_enabled: acknowledges ? "1" : "0" });
 }
 
 /**
- * Opens a replica with a transaction under the marker of `timeline`. It writes down what there is and who reigns, so that each server can tell
- * what somebody writes elsewhere. Fails as the promotion of a MariaDB server does.
- * Spec: OPEN-4, OPEN-9
+ * Opens a replica with a transaction under the marker GTID of `timeline`. That transaction records the existing GTIDs
+ * and the new primary's UUID, so that every server can recognize writes that were made elsewhere. Fails with the same
+ * codes as MariaDB's promotion. Spec: OPEN-4, OPEN-9
  */
 export async function promote(control: Control, { timeline, mayOpen, connect, holdAccounts }: Opening): Promise<void> {
   await mustBeReadOnly(control, ALREADY_PRIMARY);
@@ -83,7 +86,7 @@ export async function promote(control: Control, { timeline, mayOpen, connect, ho
   const { awaited } = readMetadata(control.options.dataDirectory);
   const opener = connect();
   try {
-    // A lock of a reader's can hold up what is still to be applied.
+    // A reader's lock can block the transactions that are still to be applied.
     await endOlderSessions(control, opener);
     await applyAtOnce(control, whileApplying(control, opener));
     await assertOk(mayOpen());
@@ -98,7 +101,7 @@ export async function promote(control: Control, { timeline, mayOpen, connect, ho
     await opener.ask("SET GLOBAL read_only = 0", control.deadline.remainingMs);
   } catch (error) {
     await ask(control, "SET GLOBAL super_read_only = 1").catch(() => {});
-    // What the replica applies would wait for acknowledgements.
+    // Turn semi-sync off, or the replica's applier would wait for acknowledgements.
     if (awaited > 0) await setVariables((sql) => ask(control, sql), { enabled: "0" }).catch(() => {});
     throw error;
   } finally {
@@ -108,7 +111,7 @@ export async function promote(control: Control, { timeline, mayOpen, connect, ho
 
 async function beginReign({ deadline }: Control, opener: ServerConnection, timeline: number): Promise<void> {
   const say = (sql: string) => opener.ask(sql, deadline.remainingMs);
-  // Accounts that are no administrators still cannot write.
+  // `read_only` stays on, so only administrators can write.
   await say("SET GLOBAL super_read_only = 0");
   await say("SET SESSION autocommit = 1, sql_log_bin = 1, transaction_read_only = 0");
   const row = await opener.askOne(
@@ -118,7 +121,7 @@ async function beginReign({ deadline }: Control, opener: ServerConnection, timel
   const executed = textOf(row["executed"]);
   const marker = `${markerOf(String(row["id"]), timeline)}:${countOf(parseGtidSet(executed)) + 1}`;
   await say(`SET SESSION gtid_next = ${quoted(marker)}`);
-  // If the session was lost, another one has no marker, and must write nothing.
+  // If the session was lost, its replacement has no marker in `gtid_next`, and must write nothing.
   await say(
     `UPDATE interrex.service SET timeline = ${timeline}, server = @@server_uuid, written = ${quoted(executed)}
        WHERE @@session.gtid_next = ${quoted(marker)}`,
@@ -128,16 +131,18 @@ async function beginReign({ deadline }: Control, opener: ServerConnection, timel
   if (Number(done?.["value"]) !== 1) throw new Refusal("not-opened", "the session that opened the server was ended");
 }
 
-/** Takes over a running primary without touching its sessions. Fails with `in-recovery`. Spec: OPEN-4, OPEN-6 */
+/** Takes over a running primary without affecting its sessions. Fails with `in-recovery`. Spec: OPEN-4, OPEN-6 */
 export async function adopt(control: Control): Promise<void> {
   await adoptPrimary(control);
   await equipPrimary((sql) => ask(control, sql));
 }
 
-/** A server that something else than its agent has started may lack what copies need. */
+/**
+ * Persists the read-only start and installs the clone plugin. A server that its agent did not start may have neither.
+ */
 export async function equipPrimary(say: (sql: string) => Promise<unknown>): Promise<void> {
   await startReadOnly(say);
-  // It is there already, or the server was built without it: a copy would say so.
+  // The plugin is already installed, or the server was built without it. In the second case a copy reports the error.
   await say("INSTALL PLUGIN clone SONAME 'mysql_clone.so'").catch(() => {});
 }
 

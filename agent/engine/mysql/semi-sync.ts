@@ -1,6 +1,6 @@
 /**
- * MySQL's semi-synchronous replication. A commit waits before anybody can read it, and a replica that connects again
- * acknowledges what it has already.
+ * MySQL's semi-synchronous replication. A commit waits before anybody can read it, and a replica that reconnects
+ * acknowledges what it has already received.
  */
 import { Deadline } from "../../os/deadline.ts";
 import { isEnabled, type Row, textOf } from "../binlog/connection/connection.ts";
@@ -22,7 +22,8 @@ export const MYSQL_SEMI_SYNC: SemiSync = {
   replicas: "SHOW REPLICAS",
   install,
   unlocked,
-  // The account is locked until it may replicate, so one that was left half made differs from its definition.
+  // The account stays locked until it has the replication privilege, so a half-created account can be recognized: it
+  // differs from its definition.
   creation: (account, definition) => [
     `DROP USER IF EXISTS ${account}`,
     definition.replace(" ACCOUNT UNLOCK", " ACCOUNT LOCK"),
@@ -40,7 +41,7 @@ export const MYSQL_SEMI_SYNC: SemiSync = {
   haveCommitsEnded,
 };
 
-/** Plugins that an operator has installed under their former names stay: a server cannot have both. */
+/** Plugins that an operator installed under their old names are kept, because a server cannot load both versions. */
 async function install(control: Control): Promise<boolean> {
   const found = await readVariables((sql) => ask(control, sql));
   const missing = [...(found.enabled ? [] : ["source"]), ...(found.slave_enabled ? [] : ["replica"])];
@@ -51,7 +52,10 @@ async function install(control: Control): Promise<boolean> {
   return missing.includes("source");
 }
 
-/** `super_read_only` also refuses what is not logged. `read_only` stays on meanwhile. */
+/**
+ * Runs `work` with `super_read_only` off, because that also rejects statements that are not logged. `read_only` stays
+ * on.
+ */
 async function unlocked(control: Control, work: () => Promise<void>): Promise<void> {
   const [row] = await ask(control, "SELECT @@global.super_read_only AS value");
   if (!isEnabled(row?.["value"])) return work();
@@ -59,12 +63,15 @@ async function unlocked(control: Control, work: () => Promise<void>): Promise<vo
   try {
     await work();
   } finally {
-    // The table of conditions tries again.
+    // If this fails, the `super-read-only` condition retries it.
     await refuseAdministrators(control).catch(() => {});
   }
 }
 
-/** It waits for writes that are under way, and a failover would wait behind it: so it fails after a second. */
+/**
+ * Setting `super_read_only` waits for running writes, and a failover would be queued behind it. So it times out after a
+ * second.
+ */
 export function refuseAdministrators(control: Control): Promise<void> {
   return control.apart(async (connection) => {
     await ask({ ...control, connection }, "SET SESSION lock_wait_timeout = 1");
@@ -72,10 +79,16 @@ export function refuseAdministrators(control: Control): Promise<void> {
   });
 }
 
-/** For `committingIn`. To be asked before `gtid_executed`, into which these transactions move. */
+/**
+ * The columns for `parseCommitting`. Select them before `gtid_executed`, because these transactions move there when
+ * they commit.
+ */
 export const COMMITTING_COLUMNS = "@@global.gtid_owned AS owned, @@global.server_uuid AS uuid";
 
-/** The server's own transactions that have their place in the log, and are not committed yet: those that wait for a replica. */
+/**
+ * Returns the server's own transactions that are in the log but not yet committed, which are those that wait for a
+ * replica.
+ */
 export function committingIn(row: Row | undefined): GtidSet {
   const owned = parseGtidSet(textOf(row?.["owned"]).replaceAll(/#\d+/g, ""));
   const own = [...owned].filter(([source]) => source.split(":")[0] === textOf(row?.["uuid"]).toLowerCase());
@@ -90,8 +103,9 @@ async function haveCommitsEnded(control: Control, ms: number): Promise<boolean> 
 }
 
 /**
- * A commit keeps waiting when its session is terminated, so the agent then acknowledges it. The position is read first: each commit
- * before it that still waits owns its GTID afterwards, and `KILL` has closed its socket when it returns.
+ * A commit keeps waiting after its session is killed, so the agent acknowledges it itself. The log position is read
+ * first. Every commit before that position that is still waiting then shows up in `gtid_owned`, and `KILL` has closed
+ * its socket by the time it returns. So no client hears of the acknowledgement.
  */
 async function abandonCommits(control: Pick<Control, "connection" | "deadline" | "apart">): Promise<number> {
   const { connection, deadline } = control;
@@ -111,6 +125,6 @@ async function abandonCommits(control: Pick<Control, "connection" | "deadline" |
   return sessions.length;
 }
 
-/** The position from which such a session requests the log counts as acknowledged. */
+/** When a session with these variables requests the log, the position that it requests counts as acknowledged. */
 const AS_ACKNOWLEDGER = `SET @rpl_semi_sync_replica = 1, @rpl_semi_sync_slave = 1,
   @source_binlog_checksum = @@global.binlog_checksum, @master_binlog_checksum = @@global.binlog_checksum`;

@@ -6,38 +6,41 @@ import { Refusal } from "../refusal.ts";
 import { argumentsOf, type Program } from "../binlog/server/start.ts";
 import { givenAtStart } from "../binlog/settings.ts";
 
-/** What every start needs. The command line outweighs option files, and not persisted variables. Spec: OPEN-4 */
+/**
+ * The settings that every start needs. The command line overrides option files, but not persisted variables.
+ * Spec: OPEN-4
+ */
 export const START_SETTINGS: Readonly<Record<string, string>> = {
   "read-only": "1",
   "super-read-only": "1",
   "skip-replica-start": "1",
   ...givenAtStart("mysql"),
   "enforce-gtid-consistency": "ON",
-  // It would discard what a replica has received and not applied yet.
+  // Relay log recovery would discard what a replica has received but not yet applied.
   "relay-log-recovery": "0",
-  // A server that was restored from a backup would skip what it has lost of its own writes.
+  // Otherwise a server that was restored from a backup would skip those of its own writes that it has lost.
   "replicate-same-server-id": "1",
-  // It has a Unix socket of its own, which would bypass the lease firewall.
+  // The X plugin has its own Unix socket, which would bypass the lease firewall.
   mysqlx: "0",
-  // Any member may be copied.
+  // Any member may become the source of a clone.
   "plugin-load-add": "mysql_clone.so",
 };
 
 /**
- * Off at each start, under the names of both pairs of plugins: what a replica applies would wait for replicas of its own, and
- * it acknowledges only when it is told to.
+ * These are turned off at every start, under both the old and the new plugin names. Otherwise a replica's applier would
+ * wait for replicas of its own, and a replica must only acknowledge commits when it is told to.
  */
 const SEMI_SYNC = ["source", "replica", "master", "slave"].map((side) => `rpl_semi_sync_${side}_enabled`);
 
-// The variables that `SET PERSIST` has written to the data directory. They outweigh option files and the command line, so one of them can
-// make a server start writable.
+// The variables that `SET PERSIST` has written to the data directory. They override option files and the command line,
+// so one of them could make a server start writable.
 
 const FILE = "mysqld-auto.cnf";
 
-/** What every start needs, also one by hand. The agent persists these as ON. */
+/** The variables that every start needs, even one by hand. The agent persists them as ON. */
 export const AT_EACH_START = ["read_only", "super_read_only", "skip_replica_start"];
 
-/** The file has groups of variables, whose names and depth depend on the server's version. */
+/** The file has groups of variables, whose names and nesting depend on the server's version. */
 interface Group {
   [name: string]: Group | string | number;
 }
@@ -56,7 +59,7 @@ function read(dataDirectory: string): Group {
   try {
     return JSON.parse(readIfExists(path) || "{}") as Group;
   } catch (error) {
-    // The parser's message may quote a value.
+    // The parser's message is left out, because it may quote a value.
     const why = error instanceof SyntaxError ? "it is not JSON" : String(error);
     throw new Refusal("persisted-unreadable", `${path} cannot be read (${why}): correct it, or remove it`);
   }
@@ -69,13 +72,16 @@ function plain(value: string): string {
     .replace(/^(?:OFF|FALSE)$/, "0");
 }
 
-/** The server persists a variable under its former name too. */
+/** The server also persists a variable under its old name, so `slave` is treated as `replica`. */
 function contradicts({ name, value }: { name: string; value: string }): boolean {
   const wanted = SEMI_SYNC.includes(name) ? "0" : START_SETTINGS[name.replace("slave", "replica").replaceAll("_", "-")];
   return wanted !== undefined && plain(wanted) !== plain(value);
 }
 
-/** The persisted variables that contradict the agent's start, and those of its own that are not persisted. */
+/**
+ * Returns the persisted variables that contradict the agent's start settings, and those of `PERSISTED_AS_ON` that are
+ * not persisted.
+ */
 export function comparePersisted(dataDirectory: string): { contrary: Record<string, string>; missing: string[] } {
   const all = [...variablesIn(read(dataDirectory))];
   return {
@@ -84,7 +90,10 @@ export function comparePersisted(dataDirectory: string): { contrary: Record<stri
   };
 }
 
-/** Takes out of a stopped server's file what contradicts the agent's start. All else stays. Spec: OPEN-4 */
+/**
+ * Corrects or removes the variables in a stopped server's file that contradict the agent's start settings. All others
+ * are kept. Spec: OPEN-4
+ */
 export function correctPersisted(dataDirectory: string): void {
   const file = read(dataDirectory);
   const contrary = [...variablesIn(file)].filter(contradicts);

@@ -1,16 +1,19 @@
-/** The clone plugin writes a tablespace that is outside the data directory to the same path, and fails where that file exists. */
+/**
+ * Finds tablespaces outside the data directory. The clone plugin writes such a tablespace to the same path, and fails
+ * if the file exists.
+ */
 import { textOf, type Ask } from "../binlog/connection/connection.ts";
 import { named } from "../binlog/rebuild/tables.ts";
 
 export const MOVE_INSIDE =
   "on the primary run ALTER TABLE ... TABLESPACE = innodb_system and then TABLESPACE = innodb_file_per_table for each table there, and DROP TABLESPACE for a general one";
 
-/** Undo tablespaces are copied into the data directory. */
+/** Undo tablespaces are excluded, because they are copied into the data directory. */
 const OUTSIDE_SQL = `SELECT t.name AS name, f.path AS path
   FROM information_schema.innodb_datafiles f JOIN information_schema.innodb_tablespaces_brief t ON t.space = f.space
   WHERE f.path LIKE '/%.ibd' AND LEFT(f.path, CHAR_LENGTH(@@datadir)) <> @@datadir ORDER BY 1 LIMIT 1000`;
 
-/** Null if there is none. */
+/** Returns a message that names the tablespaces, or null if there are none. */
 export async function tablespacesOutside(ask: Ask): Promise<string | null> {
   const names = (await ask(OUTSIDE_SQL)).map(
     (row) => `${textOf(row["name"]).replace("/", ".")} (${textOf(row["path"])})`,
