@@ -1,4 +1,7 @@
-/** The entry of a bundle of its own: the process that works in the archive of a binary log. */
+/**
+ * The entry point of the archive process, which does all reading and writing in the binary log archive. It is bundled
+ * separately.
+ */
 import { serve } from "./binlog/archive/serve.ts";
 import { MARIADB_LOG } from "./mariadb/archive.ts";
 import { MYSQL_LOG } from "./mysql/archive.ts";

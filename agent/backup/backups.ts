@@ -18,7 +18,7 @@ import { type RestorePlace, NOT_COPIED, type RestoreTask } from "../engine/resto
 import { postgresBackups } from "./postgres/driver.ts";
 import { binlogOptionsOf, optionsOf } from "../engine/options.ts";
 
-/** Where a backup reports while it runs. */
+/** Receives the progress and the warnings of a running backup. */
 interface Reporting {
   onProgress: (progress: Pick<JobRun, "bytes" | "totalBytes">) => void;
   warn: Job["warn"];
@@ -26,7 +26,10 @@ interface Reporting {
 
 const DISCARD_TIMEOUT_MS = 60_000;
 const CHECK_TIMEOUT_MS = 6_000;
-/** At least so fast the files of a backup are read for their checksums. */
+/**
+ * The slowest expected rate of verifying a backup's checksums. A restore gets extra time for the verification at this
+ * rate.
+ */
 const MIN_CHECKED_BYTES_PER_MS = 10_000;
 
 export class Backups {
@@ -46,7 +49,10 @@ export class Backups {
     return new Backups(server, host, await makeBackupDriver(server, host, log));
   }
 
-  /** After a rejection the caller has to `discard`, and after a Refusal to `endSessions` first. Spec: BACKUP-1 */
+  /**
+   * Makes a backup. If this rejects, the caller must call `discard`, and after a Refusal it must call `endSessions`
+   * first. Spec: BACKUP-1
+   */
   async make(outer: AbortSignal, reporting: Reporting): Promise<MadeBackup> {
     const { isBlocking } = this.#driver;
     const { data_directory: data, backup_lock_timeout_ms: lockTimeoutMs } = this.#server;
@@ -84,7 +90,10 @@ export class Backups {
     await this.#directory?.discard(this.#job(AbortSignal.timeout(DISCARD_TIMEOUT_MS)));
   }
 
-  /** However large the backup is: a copy that grows is waited for. Spec: BACKUP-3 */
+  /**
+   * Restores the newest backup and returns its label. The deadline restarts whenever the copy grows, so a large backup
+   * does not time out. Spec: BACKUP-3
+   */
   async restore(
     place: RestorePlace,
     task: Omit<RestoreTask, "deadline"> & { deadline: Pick<Deadline, "beginAgain"> },
@@ -111,7 +120,7 @@ export class Backups {
     return guarded(task.signal, guards, fetch);
   }
 
-  /** No failover depends on a backup, so all faults are warnings. */
+  /** Checks the backup configuration. No failover depends on a backup, so all problems are only warnings. */
   async check(): Promise<EngineCheck[]> {
     const job = this.#job(AbortSignal.timeout(CHECK_TIMEOUT_MS));
     const facts = { job, server: this.#server, directory: this.#directory, variables: this.#variables };
@@ -124,12 +133,12 @@ export class Backups {
     await directory.assertWritable(job).catch((error: Error) => {
       throw new Error(`${error.message}: ${CREATE_DIRECTORY}`);
     });
-    // What a restore command unpacks has a format of its own.
+    // A backup that `backup_restore_command` unpacks has the operator's own format, so it is not compressed here.
     const isCompressed =
       this.#server.backup_compression === "zstd" && this.#server.backup_restore_command === undefined;
     if (isCompressed) await assertZstd(job);
     await directory.begin(job);
-    // A command may compress.
+    // `backup_command` may compress, so the size of its output cannot be estimated.
     const isPlain = this.#server.backup_command === undefined;
     const expected = isPlain ? await sizeOf(this.#server.data_directory, NOT_COPIED) : null;
     assertRoom(directory.path, await spaceAt(job, directory.path), expected ?? 0);
@@ -145,7 +154,7 @@ export class Backups {
     const label = await guarded(outer, [room], (signal) =>
       directory.complete(jobOf(this.#driver.runAs, signal, { isBackground: true }), { manifest, isCompressed }),
     );
-    // The backup is good, whatever happens from here on.
+    // The backup is complete, so no error from here on may fail it.
     const bytes = await bytesIn(job, [label]).catch(() => null);
     await this.#applyRetention(job, directory, label).catch((error: Error) =>
       warn(`server.backup_retention_ms was not applied: ${error.message}`),
@@ -153,7 +162,10 @@ export class Backups {
     return { label, bytes };
   }
 
-  /** A command may back up a server that cannot be asked. */
+  /**
+   * Reads the server's version and settings for the manifest. A failure is only a warning, because `backup_command` may
+   * be able to back up a server that cannot be queried.
+   */
   async #describe(job: Job): Promise<ServerFacts> {
     const unknown = { version: null, systemId: null, gtids: null, serverOptions: [], keyPlugins: [] };
     const facts = await this.#driver.describe?.(job).catch((error: Error) => {
@@ -168,7 +180,7 @@ export class Backups {
     if (retentionMs === undefined) return;
     const kept = await deleteExpired(job, directory, { made, fromWallMs: Date.now() - retentionMs });
     const starts = kept.flatMap(({ gtids, systemId }) => (gtids === null ? [] : [{ gtids, systemId }]));
-    // A backup that does not say where it stands may need all of the archive.
+    // A backup with unknown GTIDs may need the whole archive, so nothing is pruned while one is kept.
     if (starts.length === kept.length) await this.#driver.pruneArchive?.(job, directory.path, starts);
   }
 

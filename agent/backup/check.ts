@@ -1,4 +1,7 @@
-/** What backups need of the host, whatever its engine. No failover depends on a backup, so all faults are warnings. */
+/**
+ * The requirements that backups have of the host, for all engines. No failover depends on a backup, so all problems are
+ * only warnings.
+ */
 import type { ServerConfig } from "../config/config.ts";
 import { messageOf, type Requirement, warning, well } from "../engine/requirements.ts";
 import { assertZstd, type BackupDirectory } from "./directory.ts";

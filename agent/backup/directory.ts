@@ -1,13 +1,16 @@
 /**
- * Backups in `backup_directory`. Each is a directory `TIME-HOST`, and gets that name only when all of it is on disk. It holds:
+ * Stores backups in `backup_directory`. Each backup is a directory named `TIME-HOST`, and gets that name only when all
+ * of it is on disk. It contains:
  *
- * - `data` with the tool's copy, and `checksums` with the CRC of each file; or `data.tar.zst`, which has a checksum of its own,
- * - `files`, with the size of each file of the copy. Whoever reads the backup locks this file,
- * - `backup.json` (see `manifest.ts`), and `proved` once it has been restored and checked.
+ * - `data` with the tool's copy, and `checksums` with the CRC of each file; or `data.tar.zst`, which has its own
+ *   checksum,
+ * - `files`, with the size of each file of the copy. Readers of the backup lock this file,
+ * - `backup.json` (see `manifest.ts`), and `proved` once the backup has been restored and checked.
  *
- * Those of version 0.3 have only `data` and `files`.
+ * Backups of version 0.3 have only `data` and `files`.
  *
- * Programs do all the work there, as the server's account: a network file system may hang, and may refuse root.
+ * All access goes through child programs that run as the server's account, because a network file system may hang, and
+ * may refuse root.
  */
 import { basename, join } from "node:path";
 import { warningsIn } from "#shared/domain/warnings.ts";
@@ -16,14 +19,19 @@ import { runScript, type Job } from "../os/job.ts";
 import { type Manifest, parseManifest } from "./manifest.ts";
 
 export interface StoredBackup {
-  /** Also its label. */
+  /** The path is also the backup's label. */
   path: string;
-  /** It holds nothing that was committed after this, so it leads to any later moment. */
+  /**
+   * The backup contains nothing that was committed after this time, so a recovery to any later time can start from it.
+   */
   consistentWallMs: number;
-  /** Transactions that it holds: on MariaDB exactly, on MySQL at least. Null where only a server that is started in it can tell. */
+  /**
+   * The backup's GTIDs. They are exact on MariaDB, and a lower bound on MySQL. Null if they are unknown until a server
+   * is started on the backup.
+   */
   gtids: string | null;
   systemId: string | null;
-  /** Its size when it is unpacked. */
+  /** The uncompressed size. */
   bytes: number;
   isCompressed: boolean;
   isProved: boolean;
@@ -31,12 +39,14 @@ export interface StoredBackup {
 }
 
 interface Unpacking {
-  /** `backup_restore_command`, which does the copying, and its variables. */
+  /** `backup_restore_command`, which then does the copying, and its environment variables. */
   script?: string | undefined;
   variables?: Record<string, string>;
-  /** The copy is deleted soon, and need not reach the disk. */
+  /** The copy will be deleted soon, so it need not be flushed to disk. */
   isScratch?: boolean;
-  /** Called before the files are read again, when the directory does not grow. */
+  /**
+   * Called before the checksums are verified. The directory does not grow during that step, so it shows no progress.
+   */
   onCheck?: () => void;
 }
 
@@ -44,7 +54,10 @@ const PACKED = "data.tar.zst";
 const DELETED = ".deleted-";
 const NAMES = String.raw`ls | grep -E '^[0-9]{8}T[0-9]{9}Z-'`;
 const LIST_FILES = String.raw`find data -type f -printf '%s %p\n' | sort`;
-/** Of the working directory. Only damage is to be found, and a CRC keeps up with any disk. */
+/**
+ * Prints the checksums of the files in the working directory. A CRC is enough to find accidental damage, and keeps up
+ * with any disk.
+ */
 const CHECKSUMS = "find -L . -type f -print0 | sort -z | xargs -0r cksum";
 const SYNC = "find . ! -type l -exec sync {} +";
 const MAX_NAMED_FILES = 5;
@@ -56,13 +69,16 @@ const LIST = String.raw`cd "$1" || exit; ${NAMES} | while IFS= read -r name; do 
     "$(cut -sf3 *_binlog_info data/*_binlog_info | head -n 1)" "$(tr -d '\n\t' <backup.json)"; echo
 ) 2>/dev/null; done`;
 
-/** Prints the names of the files in `$2` that are not as the backup `$1` has recorded them. With `$3` they are flushed meanwhile. */
+/**
+ * Prints the names of the files in `$2` that differ from the checksums of the backup `$1`. If `$3` is set, the files
+ * are flushed at the same time.
+ */
 const DIFFERENCES = String.raw`cd "$2" || exit; test -e "$1/checksums" || exit 0; test -z "$3" || ${SYNC} &
   { ${CHECKSUMS}; cat "$1/checksums"; } | sort | uniq -u | cut -d ' ' -f 3- | cut -c 3- | sort -u | head -n ${MAX_NAMED_FILES}; wait`;
 
 export class BackupDirectory {
   readonly path: string;
-  /** Where the tool writes. It does not exist before. */
+  /** The directory that the backup tool writes. It does not exist before the tool runs. */
   readonly target: string;
   readonly #host: string;
   readonly #partial: string;
@@ -74,7 +90,7 @@ export class BackupDirectory {
     this.target = join(this.#partial, "data");
   }
 
-  /** The directory itself is never created: its disk may only not be mounted. */
+  /** `backup_directory` itself is never created, because it may be missing only while its disk is not mounted. */
   async assertWritable(job: Job): Promise<void> {
     await runScript(job, 'test -d "$1" && test -w "$1"', [this.path]).catch(() => {
       throw new Error(`the server's account cannot write to ${this.path}`);
@@ -90,7 +106,10 @@ export class BackupDirectory {
     await job.run(["rm", "-rf", this.#partial]);
   }
 
-  /** Returns the backup's path. */
+  /**
+   * Records the file list, the checksums and the manifest, flushes everything, and gives the backup its final name.
+   * Returns its path.
+   */
   async complete(job: Job, how: { manifest?: Manifest; isCompressed?: boolean } = {}): Promise<string> {
     const seal = how.isCompressed
       ? `find data -maxdepth 1 -type f -name '*_binlog_info' -exec cp {} . ';'
@@ -100,7 +119,7 @@ export class BackupDirectory {
       test -s files || { echo 'no file was written to $INTERREX_TARGET_DIRECTORY' >&2; exit 1; }
       ${seal}; sync *`;
     await runScript(job, script, [this.#partial]);
-    // A GTID set may be longer than an argument can be.
+    // The manifest is written in parts, because a GTID set may exceed the maximum length of an argument.
     for (const part of JSON.stringify(how.manifest)?.match(/.{1,30000}/gsu) ?? [])
       await runScript(job, 'printf %s "$2" >>"$1" && sync "$1"', [join(this.#partial, "backup.json"), part]);
     const whole = join(this.path, `${new Date().toISOString().replaceAll(/[-:.]/g, "")}-${this.#host}`);
@@ -128,13 +147,16 @@ export class BackupDirectory {
     });
   }
 
-  /** The path of the newest backup, whole or not; null if there is none. */
+  /** Returns the path of the newest backup, even if it is incomplete, or null if there is none. */
   async newest(job: Job): Promise<string | null> {
     const name = (await runScript(job, `cd "$1" && ${NAMES} | tail -n 1`, [this.path])).trim();
     return name === "" ? null : join(this.path, name);
   }
 
-  /** Rejects if there is none, or if the newest has lost its data: an older one is not taken unasked. */
+  /**
+   * Returns the newest backup. Rejects if there is none, or if it has lost its data: an older backup is never used
+   * silently.
+   */
   async latest(job: Job): Promise<StoredBackup> {
     const path = await this.newest(job);
     if (path === null)
@@ -144,13 +166,17 @@ export class BackupDirectory {
     return backup;
   }
 
-  /** Until the job's signal is aborted, no host's retention deletes the backup, nor the archive behind it. */
+  /**
+   * Locks the backup until the job's signal is aborted, so that no host's retention deletes it or the archive after it.
+   */
   hold(job: Job, backup: StoredBackup): void {
-    // Storage without locks still serves a restore, and there `remove` deletes nothing.
+    // A failure is ignored. Storage without locks can still serve a restore, and `remove` deletes nothing there.
     runScript(job, 'exec 9<"$1/files" && flock -s 9 && exec sleep infinity', [backup.path]).catch(() => {});
   }
 
-  /** Fills the empty `directory`, and rejects unless every file is as it was written. Spec: BACKUP-3 */
+  /**
+   * Restores the backup into the empty `directory`. Rejects if any file differs from what was backed up. Spec: BACKUP-3
+   */
   async unpack(job: Job, backup: StoredBackup, directory: string, how: Unpacking = {}): Promise<void> {
     const { script, variables, isScratch, onCheck } = how;
     const { path } = backup;
@@ -168,7 +194,7 @@ export class BackupDirectory {
       job.signal.throwIfAborted();
       throw damaged(path);
     });
-    // A link would let the server write into the backup.
+    // Symbolic links are dereferenced, because a link would let the server write into the backup.
     if (script === undefined) await job.run(["cp", "-RLT", "--reflink=auto", data, directory]);
     onCheck?.();
     const checked = script === undefined ? [directory, isScratch ? "" : "flush"] : [data];
@@ -178,19 +204,22 @@ export class BackupDirectory {
       await runRestoreCommand(job, script, [data], { ...variables, INTERREX_TARGET_DIRECTORY: directory });
   }
 
-  /** Retention keeps the newest backup that has this mark. */
+  /** Marks the backup as verified. Retention keeps the newest backup that has this mark. */
   async markProved(job: Job, backup: StoredBackup): Promise<void> {
     await runScript(job, 'date -u +%FT%TZ >"$1/proved" && sync "$1/proved" "$1"', [backup.path]);
   }
 
-  /** Takes the backup's name away, unless somebody holds it. `sweep` deletes its files. Rejects where the storage has no locks. */
+  /**
+   * Renames the backup for deletion, unless a reader has locked it. `sweep` then deletes its files. Rejects if the
+   * storage does not support locks.
+   */
   async remove(job: Job, { path }: StoredBackup): Promise<void> {
     const script =
       'exec 9>>"$1/files"; flock -xn -E 99 9; case $? in 0) mv -T "$1" "$2" && sync "$2/..";; 99) ;; *) exit 1;; esac';
     await runScript(job, script, [path, join(this.path, DELETED + basename(path))]);
   }
 
-  /** Also what an interrupted sweep has left. */
+  /** Deletes the files of removed backups, including those that an interrupted sweep left behind. */
   async sweep(job: Job): Promise<void> {
     await runScript(job, `cd "$1" && rm -rf ${DELETED}[0-9]*T*Z-*`, [this.path]);
   }
@@ -217,7 +246,7 @@ export async function assertZstd(job: Job): Promise<void> {
   });
 }
 
-/** Files may come and go meanwhile. */
+/** Returns the total size of the paths. Files that appear or vanish during the scan cause no error. */
 export async function bytesIn(job: Job, paths: readonly string[]): Promise<number> {
   return Number.parseInt(await runScript(job, 'du -sbc "$@" 2>/dev/null | tail -n 1', paths), 10) || 0;
 }

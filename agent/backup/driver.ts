@@ -1,4 +1,7 @@
-/** What an engine supplies for backups. `./` decides when one runs and where it is stored. */
+/**
+ * The interface that each engine implements for backups. The rest of this folder decides when a backup runs and where
+ * it is stored.
+ */
 import type { Logger } from "pino";
 import type { ArchiveReport } from "#shared/domain/archive.ts";
 import type { Manifest } from "./manifest.ts";
@@ -14,21 +17,24 @@ export interface MadeBackup {
   bytes: number | null;
 }
 
-/** An engine's own tool. Its methods reject with a sentence for people. */
+/** An engine's own backup tool. Its methods reject with messages that can be shown to an operator. */
 export interface Tool {
-  /** Creates `directory` as a data directory. A tool with a repository of its own gets none, and describes its backup instead. */
+  /**
+   * Writes the backup to `directory`, as a data directory. A tool with its own repository gets no directory, and
+   * returns the backup's label and size instead.
+   */
   backUp: (job: Job, directory: string) => Promise<MadeBackup | void>;
-  /** Restores the newest backup of such a repository, and returns its name. */
+  /** Restores the newest backup from the tool's own repository, and returns its name. */
   restore?: (job: Job, place: RestorePlace) => Promise<string>;
   /** Never rejects. */
   check: (job: Job) => Promise<EngineCheck[]>;
 }
 
-/** What the agent gives the watcher of an archive. */
+/** What the agent provides to an archive watcher. */
 export interface ArchiveHost {
   /**
-   * The member as it is now; null while the agent does not say. The primary's `phase` is `open`, and names its epoch. `live.view`
-   * is the latest observation of the server.
+   * Returns the member's current state, or null while the agent is not reporting it. On the primary, `phase` is `open`
+   * and has the epoch. `live.view` is the latest observation of the server.
    */
   member: () => ArchivingMember | null;
   job: (signal: AbortSignal) => Job;
@@ -36,11 +42,13 @@ export interface ArchiveHost {
 }
 
 export interface ArchiveWatcher {
-  /** Read for every poll, so it waits for nothing. Undefined until there is something to report. */
+  /** It is read for every poll, so it must not block. Undefined until there is something to report. */
   readonly report: ArchiveReport | undefined;
-  /** Awaited before other data takes the place of the server's. Never rejects. */
+  /** Archives what only this server has. It is awaited before the server's data is replaced, and never rejects. */
   handOver?: (() => Promise<void>) | undefined;
-  /** Awaited before a rebuild of PostgreSQL. No command of the watcher runs in the data directory afterwards. */
+  /**
+   * Awaited before a PostgreSQL server is rebuilt. After it, the watcher runs no more commands in the data directory.
+   */
   closeGaps?: GapCloser | undefined;
 }
 
@@ -49,14 +57,14 @@ export type ServerFacts = Omit<Manifest, "engine" | "consistentWallMs">;
 export interface BackupDriver {
   tool: Tool;
   runAs: RunAs | null;
-  /** With these an operator's command finds the server. */
+  /** The environment variables with which an operator's command finds the server. */
   variables: Record<string, string>;
   /**
-   * Called when a tool has ended, well or not, with the output of an operator's command. Warns of what no backup holds, and
-   * throws a Refusal with the names of the tables that the output calls damaged.
+   * Called after the backup tool has ended, successfully or not, with the output of the operator's command. Warns about
+   * data that no backup contains. If the output reports damaged files, it throws a Refusal that names their tables.
    */
   examine?: (job: Job, output: string) => Promise<void>;
-  /** For the manifest of a backup in `backup_directory`. Called before the tool runs. */
+  /** Collects the facts for the manifest of a backup in `backup_directory`. Called before the tool runs. */
   describe?: (job: Job) => Promise<ServerFacts>;
   /** Deletes the part of the archive that none of these backups needs. */
   pruneArchive?: (
@@ -64,9 +72,11 @@ export interface BackupDriver {
     backupDirectory: string,
     kept: { gtids: string; systemId: string | null }[],
   ) => Promise<unknown>;
-  /** Terminates the sessions of a killed tool: a server notices a lost client only after its statement. */
+  /**
+   * Terminates the sessions of a killed tool, because the server notices a lost client only when its statement ends.
+   */
   endSessions: () => Promise<void>;
-  /** Whether statements wait for a backup's lock. Absent where a backup blocks no writes. */
+  /** Whether any statement is waiting for the backup's lock. Absent for engines whose backups block no writes. */
   isBlocking?: () => Promise<boolean>;
   /** Called once, when the process starts. */
   watchArchive?: (host: ArchiveHost) => ArchiveWatcher;

@@ -1,14 +1,17 @@
-/** What is watched while a tool runs. */
+/** Periodic checks that run alongside a backup tool, and can abort it. */
 import { Refusal } from "../engine/refusal.ts";
 import { Deadline } from "../os/deadline.ts";
 import { pause, repeat } from "../os/wait.ts";
 
-/** Ends the work by throwing a Refusal. Any other error only means that it could not look this time. */
+/** A guard aborts the work by throwing a Refusal. Any other error only means that it could not check this time. */
 export type Guard = (signal: AbortSignal) => Promise<void>;
 
 const CHECK_EVERY_MS = 1_000;
 
-/** Each guard has a loop of its own, because one may hang with its disk. Rejects with the reason of an abort, if there was one. */
+/**
+ * Runs `work` under the guards. Each guard has its own loop, because one may hang on its disk. If the work was aborted,
+ * this rejects with the abort reason.
+ */
 export async function guarded<T>(
   outer: AbortSignal,
   guards: readonly Guard[],
@@ -39,9 +42,9 @@ export function timeGuard(deadline: Deadline, detail: string): Guard {
 }
 
 /**
- * A tool that hangs while it holds its lock would stop all writes, and no failover would follow. Clients may give up and
- * come again, so any waiting statement counts.
- * Spec: BACKUP-2
+ * Aborts a backup that blocks statements for too long. A tool that hangs while holding its lock would stop all writes,
+ * and no failover would follow. Clients may time out and retry, so the waiting statement need not be the same one each
+ * time. Spec: BACKUP-2
  */
 export function lockGuard(isBlocking: () => Promise<boolean>, timeoutMs: number): Guard {
   let timeout: Deadline | null = null;

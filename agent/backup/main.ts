@@ -13,10 +13,14 @@ import { carryOut, type Opened } from "./requests.ts";
 import { watchInReigns, watchTimer } from "./watches.ts";
 
 const STATUS_EVERY_MS = 1_000;
-/** An agent that hangs cannot say that its server is no longer the primary. Nothing is archived meanwhile. */
+/**
+ * How long the agent's last report of the member stays valid. A hung agent cannot report that its server is no longer
+ * the primary, so nothing is archived after this.
+ */
 const MEMBER_VALID_MS = 2_500;
 
-// An exit would wait for threads that hang in the storage. The tools die with this process.
+// The process kills itself, because a normal exit would wait for threads that hang on the storage. The tools die with
+// it.
 const socket = inheritedSocket().once("close", () => process.kill(process.pid, "SIGKILL"));
 const agent = new MessageSocket<ToBackup, FromBackup | ChildMessage>(socket);
 const log = startChild((message) => agent.send(message)) as Logger;

@@ -1,18 +1,24 @@
-/** `backup.json`: what a recovery on another host must know about a backup, and its data directory does not say. */
+/**
+ * `backup.json` records what a recovery on another host must know about a backup, and cannot read from its data
+ * directory.
+ */
 import * as z from "zod";
 
 /** A later version may add fields. */
 const zManifest = z.object({
   engine: z.string(),
-  /** As the server said it, such as `10.11.19-MariaDB-log`. */
+  /** The version as the server reports it, such as `10.11.19-MariaDB-log`. */
   version: z.string().nullable().default(null),
   /** The dataservice's identity: `interrex.service.id`. */
   systemId: z.string().nullable().default(null),
-  /** The backup holds nothing that was committed after this. */
+  /** The backup contains nothing that was committed after this time. */
   consistentWallMs: z.number(),
-  /** Transactions that it holds. A clone may hold more. */
+  /** GTIDs that the backup contains. A MySQL clone may contain more. */
   gtids: z.string().nullable().default(null),
-  /** The server's options that the data needs, each as `--name=value`. Paths of keys, but never a key or a password. */
+  /**
+   * The server options needed to read the data, each as `--name=value`. They include the paths of key files, but never
+   * a key or a password.
+   */
   serverOptions: z.array(z.string()).default([]),
   /** The plugins and components that held the keys of encrypted tables. */
   keyPlugins: z.array(z.string()).default([]),
@@ -20,7 +26,7 @@ const zManifest = z.object({
 
 export type Manifest = z.infer<typeof zManifest>;
 
-/** Null for a backup of version 0.3, which has none, and for one that cannot be read. */
+/** Returns null for a backup of version 0.3, which has no manifest, and for a manifest that cannot be parsed. */
 export function parseManifest(text: string): Manifest | null {
   try {
     return zManifest.parse(JSON.parse(text));

@@ -1,4 +1,4 @@
-/** What an agent and its backup process send each other. */
+/** The messages between an agent and its backup process. */
 import type { MemberState } from "#shared/core/member/state.ts";
 import type { BackupReport } from "#shared/domain/backup.ts";
 import type { CopyProgress } from "#shared/domain/copy-progress.ts";
@@ -23,7 +23,7 @@ export type Request =
   | { name: "close-gaps"; fork: LogPoint }
   | { name: "restore"; place: Omit<RestorePlace, "tablespaces">; tablespaces: [string, string][] | undefined };
 
-/** An empty one only says that the work advances. */
+/** An empty message is a heartbeat: the work is still making progress. */
 export interface Progress {
   findings?: Findings;
   copy?: CopyProgress;
@@ -39,8 +39,8 @@ export type ToBackup =
 export type FromBackup =
   | ({ kind: "status"; atBootMs: number } & Pick<BackupReport, "archive" | "hasTimer">)
   | { kind: "progress"; id: number; progress: Progress }
-  /** The call's programs are killed. It still cleans up, and then ends. */
+  /** The call's programs are being killed. The call still cleans up before it ends. */
   | { kind: "cancelling"; id: number }
   | { kind: "done"; id: number; findings: Findings }
-  /** With a code it was a Refusal. */
+  /** `code` is set if the error was a Refusal. */
   | { kind: "failed"; id: number; code: TaskCode | undefined; detail: string };

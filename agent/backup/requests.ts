@@ -1,4 +1,4 @@
-/** What the backup process does for each request of its agent. */
+/** Handles the requests that the agent sends to its backup process. */
 import { momentText, RECOVERY_STEPS } from "#shared/domain/recovery.ts";
 import type { ServerConfig } from "../config/config.ts";
 import type { Backups } from "./backups.ts";
@@ -16,7 +16,7 @@ interface Call {
   onProgress: (progress: Progress) => void;
 }
 
-/** Most hosts never need that code, and keep their memory. */
+/** The verification code is loaded on demand, because most hosts never need it and can save the memory. */
 const loadVerification = () => import("./verify.ts");
 
 export async function carryOut(
@@ -43,7 +43,7 @@ export async function carryOut(
       return archive.closeGaps?.(request.fork, { signal, onStored: advance });
     case "restore": {
       const place = { ...request.place, ...(request.tablespaces && { tablespaces: new Map(request.tablespaces) }) };
-      // The agent has the deadline.
+      // The agent keeps the deadline, so restarting it means sending a heartbeat.
       const deadline = { beginAgain: advance };
       return {
         label: await backups.restore(place, { signal, deadline, warn, onProgress: (copy) => onProgress({ copy }) }),

@@ -3,13 +3,13 @@ import type { BackupDirectory, StoredBackup } from "./directory.ts";
 import type { Job } from "../os/job.ts";
 
 interface Keeping {
-  /** The backup that was just made. Those of other dataservices are left alone. */
+  /** The path of the backup that was just made. Backups of other dataservices are never deleted. */
   made: string;
   /** The earliest moment that must stay recoverable. */
   fromWallMs: number;
 }
 
-/** Returns the backups that are left. One that a restore holds is deleted another time. */
+/** Returns the remaining backups. A backup that a restore has locked is skipped, and deleted on a later run. */
 export async function deleteExpired(job: Job, directory: BackupDirectory, keeping: Keeping): Promise<StoredBackup[]> {
   for (const backup of expired(await directory.list(job), keeping)) await directory.remove(job, backup);
   await directory.sweep(job);
@@ -24,7 +24,7 @@ function expired(all: readonly StoredBackup[], { made, fromWallMs }: Keeping): S
       manifest === null || (manifest.engine === own.manifest?.engine && [null, own.systemId].includes(systemId)),
   );
   const old = ours.filter(({ consistentWallMs }) => consistentWallMs <= fromWallMs);
-  // A recovery to the earliest moment begins with the last backup before it.
+  // The last backup before the earliest recoverable time is kept, because a recovery to that time starts from it.
   const kept = new Set([own, ours.at(-1), old.at(-1), ours.findLast(({ isProved }) => isProved)]);
   return old.filter((backup) => !kept.has(backup));
 }

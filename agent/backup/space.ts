@@ -11,14 +11,14 @@ interface Space {
 
 const MIB = 1_024 * 1_024;
 
-/** Asked by a program, because that storage may hang. */
+/** Reads the free space with a child program, because the storage may hang. */
 export async function spaceAt(job: Job, path: string): Promise<Space> {
   const told = await job.run(["stat", "-f", "-c", "%a %b %S", path]);
   const [free = 0, all = 0, block = 0] = told.split(" ").map(Number);
   return { freeBytes: free * block, sizeBytes: all * block };
 }
 
-/** Null if `bytes` more fit, without the disk running low. */
+/** Describes the shortage if writing `bytes` more would leave the disk low on space. Returns null if they fit. */
 export function lackOfRoom(path: string, { freeBytes, sizeBytes }: Space, bytes: number): string | null {
   const needed = bytes + lowBytesOf(sizeBytes);
   // Some file systems report no size at all.
@@ -26,15 +26,15 @@ export function lackOfRoom(path: string, { freeBytes, sizeBytes }: Space, bytes:
   return `${path} has ${Math.floor(freeBytes / MIB)} MiB free, and needs ${Math.ceil(needed / MIB)}`;
 }
 
-/** Throws a Refusal `no-space` for such a lack. */
+/** Throws the Refusal `no-space` if there is such a shortage. */
 export function assertRoom(path: string, space: Space, bytes: number): void {
   const found = lackOfRoom(path, space, bytes);
   if (found !== null) throw new Refusal("no-space", `${found}: delete old backups, or put them on another disk`);
 }
 
 /**
- * Returns a check of the server's own disk, to which any tool may be writing. A disk that is low already may lose half of
- * what it has left: such a server needs its backup to another disk all the more.
+ * Returns a guard for the server's own disk, to which any tool may be writing. A disk that is already low may still
+ * lose half of its free space, because such a server needs a backup to another disk all the more.
  */
 export async function watchDataDisk(dataDirectory: string): Promise<() => Promise<void>> {
   const before = await spaceOf(dataDirectory);

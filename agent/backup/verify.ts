@@ -1,4 +1,4 @@
-/** Proves the newest backup: recovers it in a scratch directory, reads every table, and removes it. */
+/** Verifies the newest backup: recovers it in a scratch directory, reads every table, and removes the copy. */
 import { basename, dirname, join } from "node:path";
 import type { RecoveryTask, Verified } from "#shared/domain/recovery.ts";
 import type { ServerConfig } from "../config/config.ts";
@@ -12,8 +12,8 @@ import { sourceOfMember } from "./recovery/source.ts";
 const TEMPORARY = "/var/tmp";
 
 /**
- * Rejects with a Refusal, which after an abort is the signal's reason. Programs and server are killed at once then; it
- * settles when the directory is removed.
+ * Rejects with a Refusal, which after an abort is the signal's reason. An abort kills the programs and the server at
+ * once, and the promise settles when the directory has been removed.
  */
 export async function verifyBackup(server: ServerConfig, task: RecoveryTask<AbortSignal>): Promise<Verified> {
   const late = "the verification has not ended in time: check its storage, or raise server.backup_timeout_ms";
@@ -32,7 +32,10 @@ export async function discardVerification(server: ServerConfig): Promise<void> {
   await new Place(scratchOf(server), sourceOfMember(server).runAs, true).removeAbandoned();
 }
 
-/** Always the same for one server, so that each verification removes what a killed one has left. */
+/**
+ * Returns the scratch directory. It is always the same for one server, so that each verification removes the remains of
+ * a killed one.
+ */
 export function scratchOf(server: ServerConfig | null, parent = server?.backup_verify_directory): string {
   if (!server) return join(parent ?? TEMPORARY, "interrex-verify");
   const { data_directory: data, port } = server;
@@ -40,7 +43,10 @@ export function scratchOf(server: ServerConfig | null, parent = server?.backup_v
   return join(parent ?? usualParent(data, confinement), `interrex-verify-${basename(data)}-${port}`);
 }
 
-/** AppArmor's profile of MySQL forbids a new directory beside the data, and allows the server's own files in /var/tmp. */
+/**
+ * MySQL's AppArmor profile forbids a new directory next to the data directory, but allows the server's own files in
+ * /var/tmp.
+ */
 export function usualParent(dataDirectory: string, confinement: string): string {
   return confinesMysql(confinement) ? TEMPORARY : dirname(dataDirectory);
 }

@@ -1,11 +1,11 @@
-/** What a host with a backup tool keeps an eye on between backups: its archive, and its timer. */
+/** Monitors the archive and the backup timer between backups, on a host with a backup tool. */
 import { type ArchiveReport, boundedReport } from "#shared/domain/archive.ts";
 import type { ArchiveHost, ArchiveWatcher } from "./driver.ts";
 import { askProgram } from "../os/programs.ts";
 import { repeat } from "../os/wait.ts";
 import { BACKUP_TIMER } from "../config/backup-keys.ts";
 
-/** Whoever has just enabled the timer wants to see the warning end. */
+/** A timer that is off is checked more often, so that the warning clears soon after the operator enables it. */
 const TIMER_EVERY_MS = { off: 30_000, otherwise: 600_000 };
 const SYSTEMCTL_MS = 10_000;
 /** A watcher may round the age of its report. */
@@ -37,7 +37,10 @@ export function watchInReigns(
   };
 }
 
-/** Calls `onState` with whether systemd runs the timer; with undefined if it has no such timer, or does not answer. */
+/**
+ * Calls `onState` periodically with whether the systemd timer is active, or with undefined if there is no such timer or
+ * systemd does not respond.
+ */
 export function watchTimer(onState: (isOn: boolean | undefined) => void): void {
   const command = { file: "systemctl", args: ["show", "--property=LoadState,ActiveState", BACKUP_TIMER] };
   let isOn: boolean | undefined;

@@ -1,4 +1,4 @@
-/** What the `backup_*` keys of `[server]` mean together. */
+/** Checks how the `backup_*` keys of `[server]` fit together, and derives what the host can do. */
 import { join } from "node:path";
 import type * as z from "zod";
 import type { BackupReport, BackupTool } from "#shared/domain/backup.ts";
@@ -16,7 +16,7 @@ export const OWN_TOOL: Record<EngineName, BackupTool> = {
 
 const OF_DIRECTORY: Key[] = ["backup_archive", "backup_compression", "backup_retention_ms"];
 
-/** The keys of each tool. It needs the first. */
+/** The keys that each tool accepts. The first is required. */
 const KEYS: Record<BackupTool, [Key, ...Key[]]> = {
   pgbackrest: ["backup_stanza", "backup_config_file", "backup_full_every_ms", "backup_on"],
   "mariadb-backup": ["backup_directory", ...OF_DIRECTORY],
@@ -28,7 +28,7 @@ export const BACKUP_TIMER = "interrex-backup.timer";
 /** The host's timer touches this file in the state directory. */
 export const DUE_FILE = "backup-due";
 
-/** One line for each contradiction. Paths are absolute. */
+/** Returns one message for each contradiction between the keys. Paths must already be absolute. */
 export function backupComplaints(server: Server): string[] {
   const { backup_tool: tool, backup_directory: directory, data_directory: data, engine } = server;
   const given = [...new Set(Object.values(KEYS).flat())].filter((key) => server[key] !== undefined);
@@ -50,13 +50,14 @@ export function backupComplaints(server: Server): string[] {
 
 export type Abilities = Pick<BackupReport, "tool" | "needsPrimary" | "canRestore">;
 
-/** Null on a host that makes no backups. */
+/** Returns null on a host that makes no backups. */
 export function abilitiesOf(server: Server): Abilities | null {
   const { backup_tool: tool, backup_on: role, engine } = server;
   if (tool === undefined) return null;
   return {
     tool,
-    // On a standby pgBackRest must also reach the primary's host. A copy of a MariaDB replica does not say exactly what it holds.
+    // On a standby, pgBackRest must also reach the primary's host. A backup of a MariaDB replica does not record
+    // exactly which transactions it contains.
     needsPrimary: role === undefined ? tool === "pgbackrest" || engine === "mariadb" : role === "primary",
     canRestore: tool !== "command" || (server.backup_restore_command ?? server.backup_directory) !== undefined,
   };

@@ -17,7 +17,7 @@ import type { Fault } from "../engine/requirements.ts";
 export type ServerConfig = z.infer<typeof zServer> & {
   user: string;
   keep_directory: string;
-  /** The agent's own. */
+  /** The agent's state directory. */
   state_directory?: string;
 };
 
@@ -41,7 +41,7 @@ export const CONNECTOR_PATHS = ["password_file", "server_ca_file", "tls_cert_fil
 /** The keys of `[server]` that only PostgreSQL has. */
 const POSTGRES_ONLY = ["database", "member_slots", "foreign_slots"] as const;
 export type AgentConfig = Omit<z.infer<typeof zConfig>, "token" | "token_file" | "server"> & {
-  /** As they are in force: a rotation replaces the configured ones. */
+  /** The token and the CA in effect. After a rotation they differ from the configured ones. */
   token: string;
   ca?: string;
   configured: Configured;
@@ -65,7 +65,7 @@ export function readConfig(path: string): AgentConfig {
   return parseConfig(path, readText(path));
 }
 
-/** The same for a text that has been read from `path`. */
+/** Like `readConfig`, for a text that has already been read from `path`. */
 export function parseConfig(path: string, text: string): AgentConfig {
   const raw = readToml(path, text);
   const parsed = zConfig.safeParse(raw);
@@ -106,7 +106,7 @@ export function parseConfig(path: string, text: string): AgentConfig {
   };
 }
 
-/** `[server]` alone, for a command that needs no token; null if the file has none. */
+/** Reads only `[server]`, for commands that need no token. Returns null if the file has no such section. */
 export function readServerConfig(path: string): ServerConfig | null {
   const raw = readToml(path, readText(path));
   if (Object.keys(raw as object).length === 0) return null;
@@ -119,7 +119,7 @@ export function readServerConfig(path: string): ServerConfig | null {
 
 type ConnectorConfig = z.infer<typeof zConnector>;
 
-/** What a connector's clients speak is by default what this host's server speaks. */
+/** Defaults the connector's protocol to that of this host's server. */
 function speaking(connector: ConnectorConfig, engine: EngineName = "postgres"): ConnectorConfig {
   return { ...connector, protocol: connector.protocol ?? ENGINES[engine].protocol };
 }
@@ -180,8 +180,8 @@ function within(base: string, path: string): string {
 }
 
 /**
- * No shell reads this file, so `~/data` would be a directory named `~`. Where an earlier version has made that directory, it
- * stays in use.
+ * Rejects paths that expect shell expansion or have stray spaces: `~/data` would be a directory named `~`. If an
+ * earlier version has already created that directory, it stays in use.
  */
 function refuseUnexpanded(path: string, base: string, config: z.infer<typeof zConfig>): void {
   const { server, connector, hooks } = config;
@@ -204,7 +204,10 @@ function refuseUnexpanded(path: string, base: string, config: z.infer<typeof zCo
   if (lines.length > 0) throw new ConfigError(lines);
 }
 
-/** In TOML `15.000` is 15. Only a warning: an agent that runs with such a file must come back from its next restart. */
+/**
+ * Warns about a thousands separator: in TOML, `15.000` is 15. It is only a warning, because an agent that runs with
+ * such a file must survive its next restart.
+ */
 function doubtfulNumbers(path: string, text: string): Fault[] {
   return [...text.matchAll(/^[ \t]*([\w.]+)[ \t]*=[ \t]*([1-9]\d{0,2})\.000[ \t]*(?:#|\r?$)/gm)].map(
     ([, key, number]) => ({
@@ -265,7 +268,10 @@ function readToken(path: string, base: string, inline: string | undefined, file:
   }
 }
 
-/** The token in a text, which may be all that `rex token create` printed. The ConfigError does not quote it. */
+/**
+ * Extracts the token from a text, which may be the entire output of `rex token create`. The ConfigError never quotes
+ * the text.
+ */
 function tokenIn(text: string, where: string): string {
   // Trimming removes line ends of every kind, and a byte-order mark.
   const whole = text.trim();
@@ -277,7 +283,10 @@ function tokenIn(text: string, where: string): string {
   throw new ConfigError([`${where} ${what}: ${TOKEN_REMEDY}`]);
 }
 
-/** Only a warning: an agent that already runs with such a file must come back from its next restart. */
+/**
+ * Warns if others can read a file with an inline token. It is only a warning, because an agent that runs with such a
+ * file must survive its next restart.
+ */
 function exposedToken(path: string): Fault[] {
   if (!isExposed(path)) return [];
   return [

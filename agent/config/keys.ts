@@ -1,4 +1,7 @@
-/** The keys of `agent.toml`. From these schemas come their types and defaults, and docs/reference/agent-toml.md. */
+/**
+ * The keys of `agent.toml`. Their types, their defaults and docs/reference/agent-toml.md are all derived from these
+ * schemas.
+ */
 import { isIP } from "node:net";
 import { parse, TomlError } from "smol-toml";
 import * as z from "zod";
@@ -11,7 +14,7 @@ import { isProxySetting, PROXY_RULE } from "#shared/net/proxy.ts";
 import { zName } from "#shared/protocol/wire.ts";
 import { CERTIFICATE_NAME_RULE, isCertificateName, MAX_CERTIFICATE_NAMES } from "#shared/protocol/certificates.ts";
 
-/** Also takes `5s`, `on` and `True` without the quotes that TOML requires. Throws a TomlError. */
+/** Also accepts `5s`, `on` and `True` without the quotes that TOML requires. Throws a TomlError. */
 export function parseToml(file: string): Record<string, unknown> {
   const text = file.replace(/^\uFEFF/, "");
   try {
@@ -27,7 +30,7 @@ export function parseToml(file: string): Record<string, unknown> {
   }
 }
 
-/** Takes a text for the value that it spells. */
+/** Also accepts a string that spells a value of this type. */
 function typed<S extends z.ZodType>(type: "duration" | "count" | "boolean", schema: S) {
   return z.preprocess(
     (value) => (typeof value === "string" ? (VALUE_TYPES[type].parse(value) ?? value) : value),
@@ -40,7 +43,7 @@ function duration(min: number, max: number) {
   return typed("duration", z.int(error).min(min, error).max(max, error));
 }
 
-/** In any case. Where `on` and `off` are choices, every boolean stands for them. */
+/** A case-insensitive enum. Where `on` and `off` are choices, any spelling of a boolean stands for them. */
 function choice<const T extends string>(...choices: T[]) {
   return z.preprocess((value) => {
     if (typeof value !== "string" && typeof value !== "boolean") return value;
@@ -63,7 +66,7 @@ function whyNoHost(text: string): string {
 const zBoolean = typed("boolean", z.boolean("must be true or false"));
 const AT_LEAST_ONE = "must be a whole number of at least 1";
 const zPort = typed("count", z.int().min(1, "must be a port, 1 to 65535").max(65_535, "must be a port, 1 to 65535"));
-/** 0 lets the system choose. */
+/** A listening port. 0 lets the system choose. */
 const zOpenPort = typed("count", z.int().min(0).max(65_535));
 const zText = z.string().min(1, "must not be empty");
 const zHost = z
@@ -200,7 +203,7 @@ export const zServer = z.strictObject({
     ),
 });
 
-/** The host's own names must fit beside them. */
+/** Half of the certificate's names are reserved for the host's own. */
 const MAX_TLS_NAMES = MAX_CERTIFICATE_NAMES / 2;
 
 function isNameList(text: string): boolean {

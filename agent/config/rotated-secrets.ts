@@ -1,7 +1,7 @@
 /**
- * What rotations have given this agent. It is kept in the state directory, because the files that agent.toml names may be
- * read-only to it, and a configuration management may write the old ones again. When the operator gives it another token or CA,
- * that counts.
+ * Stores the secrets that this agent has received through rotations. They are kept in the state directory, because the
+ * files that agent.toml names may be read-only for the agent, and configuration management may write the old values
+ * again. If the operator configures a different token or CA, that one wins.
  */
 import { createHash, randomUUID } from "node:crypto";
 import {
@@ -24,15 +24,15 @@ import type { Fault } from "../engine/requirements.ts";
 
 const zRotated = z.object({
   format: z.literal(1),
-  /** `replaces`: the SHA-256 of its former tokens. */
+  /** `replaces` lists the SHA-256 hashes of the agent's previous tokens. */
   token: z.object({ replaces: z.array(z.string()), text: z.string() }).optional(),
   trust: zTrust.optional(),
-  /** Accepted from peers while the peer key changes. */
+  /** The keys that are accepted from peers while the peer key is being rotated. */
   peerKeys: z.array(z.string()),
 });
 export type Rotated = z.infer<typeof zRotated>;
 
-/** What agent.toml and the files that it names hold. */
+/** The secrets in agent.toml and the files that it names. */
 export interface Configured {
   token: string;
   tokenFile?: string;
@@ -45,7 +45,10 @@ const NOT_ROTATED: Rotated = { format: 1, peerKeys: [] };
 
 export const rotatedFile = (stateDirectory: string): string => join(stateDirectory, "secrets.json");
 
-/** A file that cannot be used does not stop the agent: its server may depend on it, and peers can keep that open. */
+/**
+ * An unreadable file does not stop the agent. The server may depend on the agent, and peers can keep that server open
+ * for writes.
+ */
 export function rotatedIn(stateDirectory: string): { rotated: Rotated; faults: Fault[] } {
   const path = rotatedFile(stateDirectory);
   try {
@@ -54,7 +57,7 @@ export function rotatedIn(stateDirectory: string): { rotated: Rotated; faults: F
       faults: [],
     };
   } catch (error) {
-    // A parser's message may quote a secret.
+    // The parser's error is left out, because it may quote a secret.
     const found = `${path} cannot be read (${(error as NodeJS.ErrnoException).code ?? "damaged"}), so the configured token is used`;
     const remedy =
       "if that is refused, delete the file, and join again with a new line of `rex token create agent --join`";
@@ -62,12 +65,14 @@ export function rotatedIn(stateDirectory: string): { rotated: Rotated; faults: F
   }
 }
 
-/** Throws the system's error. */
+/** Throws the file system's error if the write fails. */
 export function writeRotated(stateDirectory: string, rotated: Rotated): void {
   writeDurably(rotatedFile(stateDirectory), `${JSON.stringify(rotated)}\n`);
 }
 
-/** Remembers the token that the host was given, and the last ones before `text`. */
+/**
+ * Records `text` as the new token. It remembers the hashes of the host's original token, and of the most recent ones.
+ */
 export function withToken({ token }: Rotated, text: string, former: string): NonNullable<Rotated["token"]> {
   if (token?.text === text) return token;
   const [first, ...later] = [...(token?.text === former ? token.replaces : []), digestOf(former)];
@@ -75,8 +80,8 @@ export function withToken({ token }: Rotated, text: string, former: string): Non
 }
 
 /**
- * Also writes them into the configured files where this account may, so that they outlast a loss of the state directory. Returns
- * what these hold then.
+ * Writes the secrets into the configured files too, where this account may, so that they survive a loss of the state
+ * directory. Returns what the files contain afterwards.
  */
 export function writeBack(configured: Configured, { token, ca }: { token: string; ca?: string }): Configured {
   const { tokenFile, caFile } = configured;
@@ -87,7 +92,10 @@ export function writeBack(configured: Configured, { token, ca }: { token: string
   };
 }
 
-/** The file keeps its time, or setup would restart the agent for it. */
+/**
+ * Replaces a file's content, and returns whether that worked. The modification time is kept, because setup would
+ * otherwise restart the agent.
+ */
 function isReplaced(file: string | undefined, content: string): boolean {
   try {
     if (file === undefined) return false;
@@ -109,7 +117,7 @@ function digestOf(token: string): string {
   return createHash("sha256").update(token).digest("hex");
 }
 
-/** The token and the CA that count in place of the configured ones. */
+/** Returns the token and the CA in effect, which may supersede the configured ones. */
 export function inForce({ token, trust }: Rotated, configured: Configured): { token: string; ca?: string } {
   return {
     token: token?.replaces.includes(digestOf(configured.token)) ? token.text : configured.token,

@@ -1,22 +1,27 @@
-/** What a recovery on another host must know about the server that is backed up. */
+/** Collects the facts about a server that a recovery of its backup on another host needs. */
 import { basename } from "node:path";
 import type { ServerFacts } from "../driver.ts";
 import { textOf, type Ask } from "../../engine/binlog/connection/connection.ts";
 import type { Dialect } from "../../engine/binlog/dialect.ts";
 
 const ALWAYS = /^(?:innodb_page_size|innodb_data_file_path|lower_case_table_names|aria_block_size)$/;
-/** Named one by one: other variables of these plugins hold passwords and tokens. */
+/**
+ * The encryption settings are listed one by one, because other variables of these plugins hold passwords and tokens.
+ */
 const OF_KEYS =
   /^(?:file_key_management_(?:filename|encryption_algorithm|digest|use_pbkdf2)|innodb_encrypt_(?:log|tables)|keyring_(?:encrypted_)?file_data)$/;
 
-/** Those without which some table cannot be read. */
+/** Lists the plugins without which some table might be unreadable. */
 const PLUGINS_SQL = `SELECT plugin_name AS name, plugin_type AS type, plugin_library AS library FROM information_schema.plugins
   WHERE plugin_status = 'ACTIVE' AND plugin_library IS NOT NULL
     AND (plugin_type IN ('ENCRYPTION', 'KEYRING', 'STORAGE ENGINE', 'DATA TYPE', 'FTPARSER') OR plugin_name LIKE 'provider%')`;
 const COMPONENT_SQL =
   "SELECT status_value AS name FROM performance_schema.keyring_component_status WHERE status_key = 'Component_name'";
 
-/** Asked before the backup begins, so the backup has all of MySQL's `gtids`. MariaDB's tool says where its backup stands. */
+/**
+ * Runs before the backup begins, so on MySQL the backup contains all of `gtids`. On MariaDB the backup tool records the
+ * position instead.
+ */
 export async function describeServer(ask: Ask, engine: Dialect["engine"]): Promise<ServerFacts> {
   const isMysql = engine === "mysql";
   const [own = {}] = await ask(
@@ -43,7 +48,7 @@ export async function describeServer(ask: Ask, engine: Dialect["engine"]): Promi
 function optionOf(name: string, value: string): string[] {
   const isKeysFile = name === "file_key_management_filekey" && value.startsWith("FILE:");
   if (!ALWAYS.test(name) && !isKeysFile && !(OF_KEYS.test(name) && value !== "" && value !== "OFF")) return [];
-  // A copy has these files in its own directory. Their paths would lead to those of the running server.
+  // A backup has these files in its own directory. Their full paths would point to the files of the running server.
   const own =
     name === "innodb_data_file_path"
       ? value

@@ -15,7 +15,7 @@ import { withSession } from "../../engine/binlog/local-session.ts";
 const KILL_TIMEOUT_MS = 10_000;
 const POLL_EVERY_MS = 20;
 
-/** Lends a way to ask the server, whose session ends when `signal` is aborted. */
+/** Calls `use` with a query function. Its session is closed when `signal` is aborted. */
 function asking<T>(options: BinlogOptions, signal: AbortSignal, use: (ask: Ask) => Promise<T>): Promise<T> {
   return withSession(options, (connection) => {
     const end = () => connection.discard();
@@ -29,8 +29,8 @@ function asking<T>(options: BinlogOptions, signal: AbortSignal, use: (ask: Ask) 
 }
 
 /**
- * Throws a Refusal that names the tables whose durable rows the engine's own tool leaves out. Returns a warning of the others, or
- * null. Spec: PROVISION-3
+ * Throws a Refusal that names the tables whose durable rows the engine's backup tool would leave out. Returns a warning
+ * about tables whose rows are volatile anyway, or null. Spec: PROVISION-3
  */
 export async function assertCopiesAll(
   job: Job,
@@ -43,7 +43,7 @@ export async function assertCopiesAll(
   return volatileText(tables);
 }
 
-/** `isTools`: the condition on the process list that finds a statement of the tool. */
+/** `toolCondition` is the SQL condition that finds the backup tool's sessions in the process list. */
 export function binlogBackups(
   options: BinlogOptions,
   engine: Dialect["engine"],
@@ -52,9 +52,9 @@ export function binlogBackups(
   const endSessions = async (connection: ServerConnection): Promise<void> => {
     const deadline = new Deadline(KILL_TIMEOUT_MS);
     const ids = (await sessions(connection, isTools)).map(({ id }) => Number(id));
-    // It may have ended by itself.
+    // The session may have ended already.
     for (const id of ids) await connection.ask(`KILL CONNECTION ${id}`).catch(() => {});
-    // Until then a clone writes into the directory that is deleted next.
+    // Until its session has ended, a clone keeps writing into the directory that is deleted next.
     const haveEnded = async () => (await sessions(connection, `id IN (${ids.join()})`)).length === 0;
     if (ids.length > 0) await until({ everyMs: POLL_EVERY_MS, deadline }, haveEnded);
   };

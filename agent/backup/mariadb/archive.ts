@@ -1,4 +1,7 @@
-/** MariaDB's binary log as the archive sees it. A position is a sequence number in the domain in which reigns write. */
+/**
+ * MariaDB's binary log format, for the archive. A position is a sequence number in the GTID domain in which the
+ * primaries write.
+ */
 import { lsnBytes } from "#shared/domain/position.ts";
 import {
   digestOf,
@@ -33,9 +36,9 @@ class State implements GtidState {
   /** The last GTID of each domain and server id. */
   readonly #written = new Map<string, Gtid>();
   #last: Gtid | null;
-  /** The last GTID of each other domain that was written since then, or may have been. */
+  /** The last GTID of each other domain that was, or may have been, written after `#last`. */
   #others: Map<number, Gtid>;
-  /** Whether one certainly was. */
+  /** Whether another domain was certainly written after `#last`. */
   #hasOthers = false;
 
   constructor(gtids: readonly Gtid[]) {
@@ -83,7 +86,7 @@ class State implements GtidState {
     if (this.#hasOthers) return void this.#others.set(gtid.domain, gtid);
     this.timeline = Math.max(this.timeline, timelineOf(gtid) ?? 1);
     this.#last = gtid;
-    // A domain that was deleted can begin again with 1.
+    // The other domains are forgotten, because a deleted domain can start again at 1.
     if (this.#others.size > 0) this.#others = new Map();
   }
 

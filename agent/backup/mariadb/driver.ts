@@ -28,10 +28,11 @@ export function mariadbBackups(options: BinlogOptions): BackupDriver {
       backUp: async (job, directory) => {
         await assertCopiesAll(job, options, "mariadb");
         await copy(job, options, directory);
-        // A table may have been created meanwhile.
+        // The check is repeated, because a table may have been created during the copy.
         const volatile = await assertCopiesAll(job, options, "mariadb");
         if (volatile !== null) job.warn(volatile);
-        // Now, because that needs this version of the program, and proves that the copy can be recovered.
+        // The backup is prepared now, because preparing needs this version of the program, and proves that the copy can
+        // be recovered.
         await runTool(job, prepareCall(options, directory));
         await forgetSecrets(job, directory);
         await assertComplete(job, directory, options.dataDirectory);
@@ -50,7 +51,7 @@ async function copy(job: Job, options: BinlogOptions, directory: string): Promis
     } catch (error) {
       if (error instanceof Refusal) throw error;
       failures.push(`as ${login.user}: ${(error as Error).message}`);
-      // A refused login has copied nothing.
+      // The next login is tried only if nothing was copied, as after a refused login.
       const copied = await job.run(["ls", "-A", directory]).catch(() => "");
       if (copied !== "") break;
     }

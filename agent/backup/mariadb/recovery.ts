@@ -1,4 +1,4 @@
-/** Takes a backup by `mariadb-backup` to a time. */
+/** The MariaDB side of a point-in-time recovery, from a backup made by `mariadb-backup`. */
 import { join } from "node:path";
 import { runScript } from "../../os/job.ts";
 import { quoted } from "../../engine/binlog/connection/connection.ts";
@@ -13,7 +13,10 @@ import { runTool } from "../../engine/mariadb/copy-output.ts";
 import { gtidText, parseGtids } from "../../engine/mariadb/gtid.ts";
 import { neededOf, type Option } from "../../engine/binlog/server/needed-options.ts";
 
-/** Installed plugins start by themselves. These would change tables on other hosts, or judge passwords that were accepted once. */
+/**
+ * Installed plugins load automatically. These are turned off, because they would change tables on other hosts, or
+ * validate passwords that were already accepted.
+ */
 const PLUGINS_OFF = [
   "federated",
   "spider",
@@ -30,7 +33,7 @@ const prepare: RecoveryDialect["prepare"] = async ({ job, place }, software) => 
   const inData = (script: string) => runScript(job, `cd "$1" && { ${script}; }`, [place.dataDirectory]);
   const made = await inData(String.raw`sed -n 's/^\(innodb_[a-z_]*=.*\)/--\1/p' backup-my.cnf || true`);
   const options = neededOf(optionsIn(made), software.needed, software.homeDirectory);
-  // An operator's command may leave that to the restore.
+  // An operator's command may not have prepared the backup.
   if ((await inData("grep -hs 'backup_type *= *full-backuped' ./*_checkpoints || true")) !== "") {
     await useOwnKeys(job, place.dataDirectory, new Map(options));
     const words = [
@@ -84,7 +87,7 @@ export const mariadbRecovery = binlogRecovery({
   ],
   applyFrom: (file) => `CHANGE MASTER TO master_use_gtid = no, relay_log_file = ${file}, relay_log_pos = 4`,
   ignore: (tables) => `SET GLOBAL replicate_ignore_table = ${quoted(tables.join())}`,
-  // Otherwise a table with system versioning would lose its history.
+  // Without `--dump-history`, a system-versioned table would lose its history.
   dumpOptions: "--dump-history --single-transaction --hex-blob --max-allowed-packet=1G",
   newIdentity: "SET GLOBAL gtid_slave_pos = ''; UPDATE interrex.service SET id = UUID_SHORT(), timeline = 1",
 });

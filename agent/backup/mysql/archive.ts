@@ -1,4 +1,4 @@
-/** MySQL's binary log as the archive sees it. A position is a count of GTIDs. */
+/** MySQL's binary log format, for the archive. A position is a count of GTIDs. */
 import { lsnBytes } from "#shared/domain/position.ts";
 import { digestOf, type Gtid, type GtidState, type LogFormat, type Point } from "../binlog/archive/format.ts";
 import { beginOf, PREVIOUS_GTIDS, previousGtids, previousGtidsBody } from "../../engine/mysql/binlog.ts";
@@ -14,7 +14,7 @@ import {
   without,
 } from "../../engine/mysql/gtid.ts";
 
-/** The flag of an event that a reader may pass over. */
+/** LOG_EVENT_IGNORABLE_F marks an event that a reader may skip. */
 const IGNORABLE = 0x80;
 
 export const MYSQL_LOG: LogFormat = {

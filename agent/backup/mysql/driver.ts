@@ -1,4 +1,7 @@
-/** Backs this host's server up with its clone plugin. The server itself writes the copy, for a backup as for another host. */
+/**
+ * Backs up this host's server with the clone plugin. The server writes the copy itself, as it does when another host
+ * clones it.
+ */
 import type { BackupDriver } from "../driver.ts";
 import { assertCopiesAll, binlogBackups } from "../binlog/driver.ts";
 import { quoted, textOf } from "../../engine/binlog/connection/connection.ts";
@@ -11,7 +14,7 @@ import { MOVE_INSIDE, tablespacesOutside } from "../../engine/mysql/tablespaces.
 import { withSession } from "../../engine/binlog/local-session.ts";
 
 const NAME = "clone plugin";
-/** By the comment a later agent tells this statement from an operator's. */
+/** The SQL comment lets a restarted agent distinguish this statement from an operator's clone. */
 const CLONE = "CLONE LOCAL /* interrex */";
 const ENCRYPTED_SQL = `SELECT 1 FROM DUAL WHERE @@global.innodb_redo_log_encrypt
   OR EXISTS (SELECT * FROM information_schema.innodb_tablespaces WHERE encryption = 'Y')`;
@@ -26,7 +29,7 @@ export const CLONE_LOADED: Requirement<BinlogOptions> = {
   judge: (options) =>
     withSession(options, (connection) => connection.ask(PLUGIN_SQL)).then(
       (rows) => (rows.length > 0 ? well("loaded") : warning("not loaded, so backups fail", restartOf(options))),
-      // Another check names a server that does not answer.
+      // Another check reports a server that does not respond.
       () => [],
     ),
 };
@@ -48,7 +51,7 @@ export function mysqlBackups(options: BinlogOptions): BackupDriver {
           signal.throwIfAborted();
           await connection.ask(`${CLONE} DATA DIRECTORY = ${quoted(directory)}`, ENDLESS_MS);
           for (const row of await ask("SHOW WARNINGS")) job.warn(`CLONE: ${textOf(row["Message"])}`);
-          // A table may have been created meanwhile.
+          // The check is repeated, because a table may have been created during the clone.
           const volatile = await assertCopiesAll(job, options, "mysql");
           if (volatile !== null) job.warn(volatile);
           if ((await ask(ENCRYPTED_SQL)).length > 0)

@@ -1,4 +1,7 @@
-/** Gives a recovered server a copy of the host's keyring file. It adds keys of its own, and would overwrite those of a member. */
+/**
+ * Gives a recovered server its own copy of the host's keyring file. The server adds keys, and would overwrite the
+ * member's keys in a shared file.
+ */
 import { join, resolve } from "node:path";
 import { runScript, writePrivately } from "../../os/job.ts";
 import { RecoveryFailure, type RecoveryWork } from "../recovery/driver.ts";
@@ -8,7 +11,7 @@ import type { Software } from "../binlog/recovery/dialect.ts";
 const KEYRING_FILE = /^keyring-(?:encrypted-)?file-data$/;
 const MANIFEST = "mysqld.my";
 
-/** Returns all options that the data needs. */
+/** Returns all options needed to read the data, with the keyring paths pointing to the copy. */
 export async function withOwnKeyring(work: RecoveryWork, software: Software): Promise<Option[]> {
   const options: Option[] = [];
   for (const [name, value] of software.needed)
@@ -17,8 +20,9 @@ export async function withOwnKeyring(work: RecoveryWork, software: Software): Pr
 }
 
 /**
- * A component has no options. A manifest beside the program names it, and its settings are beside its library. Either may refer to a file
- * of the same name in the data directory.
+ * Sets up a keyring component, which is not configured through options. A manifest next to `mysqld` names the
+ * component, and its settings file is next to its library. Either file may defer to one of the same name in the data
+ * directory.
  */
 async function componentOptions(work: RecoveryWork, software: Software): Promise<Option[]> {
   const { job, place } = work;
@@ -28,7 +32,7 @@ async function componentOptions(work: RecoveryWork, software: Software): Promise
     try {
       return JSON.parse(text.trim() || "{}") as Record<string, unknown>;
     } catch {
-      // The parser's message may quote a password.
+      // The parser's error is left out, because it may quote a password.
       throw new RecoveryFailure("invalid-configuration", `${join(directory, name)} is not JSON`, "correct it");
     }
   };
@@ -59,7 +63,7 @@ async function componentOptions(work: RecoveryWork, software: Software): Promise
   return [["plugin-dir", own]];
 }
 
-/** A host without encrypted tables may have no such file yet. */
+/** Copies the keyring file. The copy is empty if the file does not exist yet, as on a host without encrypted tables. */
 async function copyKeyring({ job, place }: RecoveryWork, path: string): Promise<string> {
   const copy = join(place.directory, "keyring");
   await runScript(job, 'umask 077; if test -e "$1"; then cat "$1"; fi >"$2"', [path, copy]);

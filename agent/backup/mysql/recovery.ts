@@ -1,4 +1,4 @@
-/** Takes a clone to a time. */
+/** The MySQL side of a point-in-time recovery, from a backup made by the clone plugin. */
 import { identifier } from "../../engine/binlog/connection/connection.ts";
 import type { RecoveryDialect } from "../binlog/recovery/dialect.ts";
 import { binlogRecovery } from "../binlog/recovery/driver.ts";
@@ -23,7 +23,7 @@ export const mysqlRecovery = binlogRecovery({
       "gtid-mode": "ON",
       "enforce-gtid-consistency": "ON",
       "skip-replica-start": "1",
-      // Workers would order by numbers that hold only within the log of one server.
+      // Parallel workers would order transactions by logical timestamps, which are valid only within one server's log.
       "replica-parallel-workers": "0",
       "persisted-globals-load": "0",
     }),
@@ -31,9 +31,9 @@ export const mysqlRecovery = binlogRecovery({
       Object.entries({
         mysqlx: "0",
         "group-replication-start-on-boot": "0",
-        // The log may create accounts with it.
+        // The replayed log may create accounts that use this plugin.
         "mysql-native-password": "ON",
-        // They take seconds to make, and a socket needs none.
+        // Certificates and RSA keys take seconds to generate, and a Unix socket needs none.
         "auto-generate-certs": "0",
         "sha256-password-auto-generate-rsa-keys": "0",
         "caching-sha2-password-auto-generate-rsa-keys": "0",
@@ -56,7 +56,8 @@ export const mysqlRecovery = binlogRecovery({
     );
     return `CHANGE REPLICATION FILTER REPLICATE_IGNORE_TABLE = (${names.join()})`;
   },
-  // Otherwise the dump would set the GTIDs of the dataservice, and keep its rows out of the binary log.
+  // Without `--set-gtid-purged=OFF`, loading the dump would set the dataservice's GTIDs, and keep its rows out of the
+  // binary log.
   dumpOptions: "--set-gtid-purged=OFF --single-transaction --hex-blob --max-allowed-packet=1G",
   newIdentity:
     "UPDATE interrex.service SET id = UUID_SHORT(), timeline = 1, server = @@server_uuid, written = @@gtid_executed",

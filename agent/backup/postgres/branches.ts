@@ -1,19 +1,26 @@
 /**
- * Which timeline of an archive is the dataservice's. A failover and a test restore both leave a timeline that is archived to
- * afterwards. But a former primary only archives what it had, and a dataservice continues to commit.
+ * Decides which timeline in a WAL archive is the dataservice's. After both a failover and a test restore, the parent
+ * timeline may still receive archived WAL. The difference is that an old primary only archives what it already had,
+ * while a live dataservice keeps committing.
  */
 import { utcSecond } from "#shared/domain/utc.ts";
 import { isOn, type Line, numberOf } from "../../engine/postgres/archive/line.ts";
 
-/** For so long a former primary that its clients no longer reach may still commit something, such as an ANALYZE. */
+/**
+ * For this long after a failover, an old primary that clients no longer reach may still commit something, such as an
+ * ANALYZE.
+ */
 const FENCING_MS = 60_000;
 /** How many segments before a timeline's end are searched for a commit. */
 const MAX_SEARCHED = 16;
 
 export interface Branch extends Line {
-  /** When its history was archived, in whole seconds. */
+  /** When the timeline's history file was archived, in whole seconds. */
   beganWallMs: number;
-  /** Its last segment. `committedWallMs`: of its last commit that a later timeline lacks, where that matters; 0 if there is none. */
+  /**
+   * The timeline's last segment. `committedWallMs` is the time of its last commit that a later timeline does not have,
+   * or 0 if there is none. It is set only where it matters.
+   */
   tip: { file: string; archivedWallMs: number; committedWallMs?: number } | undefined;
 }
 
@@ -23,14 +30,14 @@ const writtenWallMs = ({ tip, beganWallMs }: Branch): number =>
 const childrenOf = ({ timeline }: Branch, branches: readonly Branch[]): Branch[] =>
   branches.filter(({ history }) => history.at(-1)?.timeline === timeline);
 
-/** Whether a timeline was written to, beyond the fork, after `child` had left it. */
+/** Whether `parent` was written to beyond the fork after `child` had branched off. */
 function outlives(parent: Branch, child: Branch): boolean {
   return parent.tip !== undefined && !isOn(child, parent.tip.file) && writtenWallMs(parent) > child.beganWallMs;
 }
 
 /**
- * Sets `committedWallMs`. `known`: timelines on which a member or a backup is, so that a failover has led there. `commitIn` returns
- * the time of a segment's last commit.
+ * Sets `committedWallMs`. `known` lists the timelines that a member or a backup is on, which were therefore reached by
+ * failovers. `readLastCommit` returns the time of a segment's last commit.
  */
 export async function noteLastCommits(
   branches: readonly Branch[],
@@ -51,7 +58,10 @@ export async function noteLastCommits(
   }
 }
 
-/** WAL that a later timeline replays, too, is no sign of life: a former primary may have archived it long afterwards. */
+/**
+ * Finds the timeline that was written to last. WAL that a later timeline also replays does not count, because an old
+ * primary may have archived it long afterwards.
+ */
 export function lastWrittenTo(branches: readonly Branch[]): Branch | undefined {
   const isContinued = ({ timeline, tip }: Branch) =>
     branches.some(
@@ -63,7 +73,7 @@ export function lastWrittenTo(branches: readonly Branch[]): Branch | undefined {
     .at(-1);
 }
 
-/** Why `line` may not be the dataservice's, for people; null if nothing speaks against it. */
+/** Explains to the operator why `line` may not be the dataservice's timeline. Returns null if there is no doubt. */
 export function doubtAbout(line: Branch, branches: readonly Branch[]): string | null {
   const fork = (parent: Branch, child: Branch) =>
     `timeline ${child.timeline} left timeline ${parent.timeline} at ${utcSecond(child.beganWallMs)}, and timeline ${parent.timeline} was still written to at ${utcSecond(writtenWallMs(parent))}`;

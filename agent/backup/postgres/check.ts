@@ -1,4 +1,6 @@
-/** What `rex agent --check` says of pgBackRest: its repositories, its configuration, and the server's settings for it. */
+/**
+ * The pgBackRest checks of `rex agent --check`: its repositories, its configuration, and the server's archive settings.
+ */
 import {
   about,
   judge,
@@ -30,9 +32,11 @@ interface Facts {
   options: PostgresOptions;
   repository: Repository;
   info: Info | Error;
-  /** What the program has warned of. */
+  /** The warnings that pgBackRest printed. */
   warnings: Set<string>;
-  /** Its options. Null also if it does not run, which the first row says. */
+  /**
+   * The value of `archive-push-queue-max`. It is also null if pgBackRest cannot be run, which the first check reports.
+   */
   queueMax: string | null;
   refusesAlways: boolean;
 }
@@ -81,7 +85,7 @@ export const PGBACKREST: Requirement<Facts>[] = [
       if (mode === "off" || refusesAlways) lacks("archive_mode", `it is ${mode}, so backups fail`, "on");
       if (!value("archive_command"))
         lacks("archive_command", "there is none, so backups fail", `${program} archive-push %p`);
-      // A freeze leaves it empty.
+      // A freeze empties `restore_command`, so the value that it has saved is read first.
       if ((value(KEPT_RESTORE_COMMAND) ?? value("restore_command")) === null) {
         const harm = "there is none, so a restored server gets only the WAL that the primary still has";
         lacks("restore_command", harm, `${program} archive-get %f %p`);
@@ -112,7 +116,7 @@ export async function checkPgbackrest(
   return judge(PGBACKREST, { options, repository, info, warnings, queueMax, refusesAlways: modeCheck !== "false" });
 }
 
-/** Why a repository takes no backup of `cluster`; null if it does. */
+/** Explains why a repository cannot take a backup of `cluster`. Returns null if it can. */
 export function faultOf(state: RepoState, repository: Repository, cluster: Cluster | null): Fault | null {
   const stanza = `stanza ${repository.stanza}`;
   const type = `on the primary, as the server's account and not as root: ${programOf(repository).join(" ")}`;

@@ -38,7 +38,7 @@ export function postgresBackups(options: PostgresOptions, repository: Repository
       if (unlogged !== null) job.warn(unlogged);
     },
     endSessions: async () => {
-      // pgBackRest names its session itself.
+      // pgBackRest sets its own `application_name`.
       const ours = `application_name IN ('${name}', 'pgBackRest [backup]')`;
       await server
         .another()

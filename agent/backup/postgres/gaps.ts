@@ -1,4 +1,7 @@
-/** Finds what one pgBackRest repository lacks after its newest backup, and gives it what this host can get. Spec: SLOT-2 */
+/**
+ * Finds the WAL segments that one pgBackRest repository is missing after its newest backup, and archives those that
+ * this host can get. Spec: SLOT-2
+ */
 import { existsSync } from "node:fs";
 import { readdir } from "node:fs/promises";
 import type { PostgresOptions } from "../../engine/postgres/options.ts";
@@ -17,18 +20,18 @@ import {
 import type { Listing } from "./listing.ts";
 import { inLog, isReady } from "../../engine/postgres/archive/status.ts";
 
-/** One look stores no more than this, so that its report stays fresh. */
+/** One pass archives at most this many segments, so that the report stays fresh. */
 const MAX_STORED = 32;
 
 export interface Closing {
   options: PostgresOptions;
   signal: AbortSignal;
   line: Line;
-  /** The last whole segment on this server's disk. */
+  /** The number of the last complete segment on this server's disk. */
   lastWhole: number;
-  /** What any repository holds. */
+  /** The segments that any repository has. */
   anywhere: readonly Run[];
-  /** Calls `use` with a copy from there. */
+  /** Fetches a segment from a repository, and calls `use` with the path of the copy. */
   withFetched: <T>(file: string, use: (path: string) => Promise<T>) => Promise<T>;
   /** Removes an empty file that has the segment's name in the repository. */
   removeEmpty: (file: string) => Promise<void>;
@@ -38,7 +41,10 @@ export interface Closing {
   onStored?: () => void;
 }
 
-/** The holes in `range` that stay: nothing here fills them, or `archive_command` has not. Others are still being closed. */
+/**
+ * Archives missing segments in `range`. Returns the holes that will remain, because this host has no copy or
+ * `archive_command` did not fill them. Holes that a later pass can fill are not returned.
+ */
 export async function closeGaps(listing: Listing, range: Run, closing: Closing): Promise<Run[]> {
   const { options, line, lastWhole, anywhere, withFetched, removeEmpty, refresh } = closing;
   const { dataDirectory, log } = options;

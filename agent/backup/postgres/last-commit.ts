@@ -1,6 +1,7 @@
 /**
- * The time up to which a WAL segment reaches: that of its last commit or abort, the only records at which a recovery to a
- * time can stop. The time of a file in the archive says nothing, because a backlog may be archived hours later.
+ * Reads the time that a WAL segment reaches: that of its last commit or abort, the only records at which a
+ * point-in-time recovery can stop. The archived file's timestamp is of no use, because a backlog may be archived hours
+ * later.
  */
 import { open } from "node:fs/promises";
 import { HEAD_BYTES, parseHead } from "../../engine/postgres/wal/segments.ts";
@@ -10,15 +11,18 @@ const PAGE_SIZE_AT = 36;
 const SHORT_HEADER_BYTES = 24;
 const RECORD_HEADER_BYTES = 24;
 const TRANSACTION_MANAGER = 1;
-/** Each also of a prepared transaction. */
+/** The record types of commits and of aborts, each including the type for a prepared transaction. */
 const COMMITS = new Set([0x00, 0x30]);
 const ABORTS = new Set([0x20, 0x40]);
 const WAL_MANAGER = 0;
 const CHECKPOINTS = new Set([0x00, 0x10]);
-/** Where a checkpoint has the time of its beginning, in seconds from 1970. */
+/** The offset of a checkpoint record's start time, which is in seconds since 1970. */
 const CHECKPOINT_TIME_AT = 64;
 const RESTORE_POINT = 0x70;
-/** The lengths of the headers that may precede a record's data, by their first byte. The last two announce the data. */
+/**
+ * The lengths of the headers that may precede a record's main data, by their first byte. The last two are directly
+ * followed by the data.
+ */
 const HEADER_BYTES = new Map([
   [252, 5],
   [253, 3],
@@ -30,14 +34,15 @@ const FIRST_OF_DATA = 254;
 const EPOCH_WALL_MS = Date.UTC(2000, 0, 1);
 
 /**
- * Which records count. `ends`: commits and aborts. `any`: checkpoints and restore points, too. No recovery stops at those, but
- * they show that no commit before their time is still to come.
+ * Which records count. `ends` means commits and aborts. `any` adds checkpoints and restore points: no recovery stops at
+ * those, but they show that no earlier commit is still to come.
  */
 export type Counted = "commits" | "ends" | "any";
 
 /**
- * Null if it has no such record. Reads from the end, and as little as it can. Throws if the file is not the segment with this
- * number, as one that the server has recycled.
+ * Returns the time of the segment's last counted record, or null if it has none. It reads backwards from the end, and
+ * as little as possible. Throws if the file is not the segment with this number, for example because the server has
+ * recycled it.
  */
 export async function lastCommitIn(path: string, number: number, counted: Counted = "ends"): Promise<number | null> {
   const file = await open(path, "r");
@@ -47,12 +52,12 @@ export async function lastCommitIn(path: string, number: number, counted: Counte
     const pageBytes = first.readUInt32LE(PAGE_SIZE_AT);
     if (!head || Number(head.address) !== number * head.segmentBytes || pageBytes === 0 || READ_BYTES % pageBytes !== 0)
       throw new Error(`${path} is not the WAL segment that its name says`);
-    /** The next page without its header, and how much of the segment's content comes after this page. */
+    /** The next page without its header, and the length of all the segment's content after the current page. */
     let after = { bytes: Buffer.alloc(0), length: 0 };
     for (let offset = head.segmentBytes - READ_BYTES; offset >= 0; offset -= READ_BYTES) {
       const { buffer } = await file.read(Buffer.alloc(READ_BYTES), 0, READ_BYTES, offset);
       for (let at = READ_BYTES - pageBytes; at >= 0; at -= pageBytes) {
-        // No page is written behind a log switch.
+        // The pages after a WAL switch are not written, so they do not have the expected address.
         if (buffer.readBigUInt64LE(at + 8) !== head.address + BigInt(offset + at)) continue;
         const bytes = buffer.subarray(at + (offset + at === 0 ? HEAD_BYTES : SHORT_HEADER_BYTES), at + pageBytes);
         const wallMs = lastOnPage(bytes, buffer.readUInt32LE(at + 16), after, counted);
@@ -66,7 +71,10 @@ export async function lastCommitIn(path: string, number: number, counted: Counte
   }
 }
 
-/** Of the records that begin on the page. One that ends in the next segment is not whole here, and does not count. */
+/**
+ * Returns the time of the last counted record that begins on the page. A record that ends in the next segment is
+ * incomplete here, and does not count.
+ */
 function lastOnPage(
   page: Buffer,
   continuedBytes: number,

@@ -1,6 +1,7 @@
 /**
- * The files in the WAL archive of one pgBackRest repository. `info` gives only the first and the last, and hides holes.
- * The archive has a directory for each timeline and 4 GB of WAL. Each is listed by itself, and remembered as runs.
+ * Lists the WAL archive of one pgBackRest repository. `pgbackrest info` gives only the first and the last segment, and
+ * so hides holes. The archive has one directory for each timeline and 4 GB of WAL. Each directory is listed separately,
+ * and cached as runs of segment numbers.
  */
 import * as z from "zod";
 import { type Repository, runPgbackrest } from "./repository.ts";
@@ -9,7 +10,7 @@ import type { Job } from "../../os/job.ts";
 
 const DIRECTORY = /^[0-9A-F]{16}$/;
 const HISTORY = /^[0-9A-F]{8}\.history$/;
-/** A segment has its checksum in its name, and the ending of its compression. */
+/** The name of an archived segment includes its checksum, and an extension if it is compressed. */
 const SEGMENT = /^[0-9A-F]{24}-[0-9a-f]{40}(?:\.\w+)?$/;
 
 const zEntries = z.record(
@@ -18,13 +19,13 @@ const zEntries = z.record(
 );
 
 export interface Listed {
-  /** From the top of the repository. */
+  /** Relative to the repository's root. */
   path: string;
   archivedWallMs: number;
 }
 
 interface Directory {
-  /** By the last eight digits of the names. */
+  /** The segments are numbered by the last eight hex digits of their names. */
   runs: Run[];
   last: (Listed & { file: string }) | null;
 }
@@ -33,9 +34,9 @@ export class Listing {
   readonly repo: number;
   readonly archiveId: string;
   readonly #repository: Repository;
-  /** The one that was listed longest ago comes first. */
+  /** The cached directories, with the least recently listed one first. */
   readonly #directories = new Map<string, Directory>();
-  /** By timeline, without the empty files of reserved numbers. */
+  /** The history files by timeline, without the empty files that only reserve a timeline number. */
   histories = new Map<number, Listed>();
 
   constructor(repository: Repository, { repo, archiveId }: { repo: number; archiveId: string }) {
@@ -45,8 +46,8 @@ export class Listing {
   }
 
   /**
-   * Lists the histories, the directories that are new, those of `again`, and one more in turn, in which somebody may have
-   * deleted a file. So the cost does not grow with the archive.
+   * Lists the history files, new directories, the directories in `again`, and one more in rotation, in case somebody
+   * has deleted a file. The cost therefore does not grow with the archive.
    */
   async refresh(job: Job, again: readonly string[] = []): Promise<void> {
     const top = await this.#list(job, "");
@@ -65,7 +66,10 @@ export class Listing {
     }
   }
 
-  /** The segments of the line that are here. Without its history no recovery finds those of the line's own timeline. */
+  /**
+   * Returns the segments of `line` that this repository has. Those of its newest timeline count only if the history
+   * file is there too, because no recovery would find them without it.
+   */
   held(line: Line): Run[] {
     const isFound = (timeline: number) => timeline !== line.timeline || timeline === 1 || this.histories.has(timeline);
     return joined(
@@ -76,13 +80,16 @@ export class Listing {
     );
   }
 
-  /** The known directories that lack a segment of the line from `first` on, as the one that is being filled does. */
+  /**
+   * Lists the known directories that are missing a segment of `line` from `first` on. This includes the directory that
+   * is currently being filled.
+   */
   withHoles(line: Line, first: number): string[] {
     const holes = holesIn(this.held(line), { first, last: Infinity });
     return this.#on(line).flatMap(({ name, range }) => (clipped(holes, range).length > 0 ? name : []));
   }
 
-  /** `range`: the segments of the line that belong into a directory. */
+  /** Lists the directories that belong to `line`. `range` is the part of `line` that belongs in each. */
   #on(line: Line): { name: string; timeline: number; base: number; range: Run; runs: Run[] }[] {
     const stretches = new Map(stretchesOf(line).map((stretch) => [stretch.timeline, stretch]));
     const count = 2 ** 32 / line.segmentBytes;
@@ -103,7 +110,10 @@ export class Listing {
     return (await this.#segmentsIn(job, file.slice(0, 16))).find((segment) => segment.file === file);
   }
 
-  /** pgBackRest would take an empty file for the segment, by the checksum in its name, and store nothing. */
+  /**
+   * Removes an empty file that has the segment's name. pgBackRest would trust the checksum in that name, and not store
+   * the segment again.
+   */
   async removeEmpty(job: Job, file: string): Promise<void> {
     const directory = file.slice(0, 16);
     if (!this.#directories.has(directory)) return;
@@ -113,7 +123,10 @@ export class Listing {
     }
   }
 
-  /** In order. pgBackRest delivers none of two files for one segment. */
+  /**
+   * Lists a directory's segments in order. A segment that has two files is left out, because pgBackRest delivers
+   * neither.
+   */
   async #segmentsIn(job: Job, directory: string): Promise<(Listed & { file: string })[]> {
     const entries = (await this.#list(job, `/${directory}`)).filter(({ name }) => SEGMENT.test(name));
     const files = entries.map((entry) => Object.assign(entry, { file: entry.name.slice(0, 24) }));

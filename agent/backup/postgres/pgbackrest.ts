@@ -1,4 +1,7 @@
-/** Backs up to every repository of pgBackRest, and restores from any. They and their retention are in its own configuration. */
+/**
+ * Backs up to every pgBackRest repository, and restores from any of them. The repositories and their retention are set
+ * in pgBackRest's own configuration.
+ */
 import { realpathSync } from "node:fs";
 import { join } from "node:path";
 import { pause } from "../../os/wait.ts";
@@ -45,13 +48,16 @@ export function passwordVariables({ passwordFile }: PostgresOptions): Record<str
   return passwordFile === null ? {} : { PGPASSFILE: passwordFile };
 }
 
-/** `where`: the tables. */
+/** `tables` names the damaged tables. */
 export function damagedPages(where: string, consequence: string): Refusal {
   const remedy = "provision this member from one that is sound, after a switch if it is the primary";
   return new Refusal("damaged-pages", `this server has damaged pages in ${where}. ${consequence}: ${remedy}`);
 }
 
-/** One repository that fails does not keep the others from their backups, but it fails the whole. Spec: BACKUP-1 */
+/**
+ * Backs up to each repository. If one fails, the others still get their backups, but the job as a whole fails.
+ * Spec: BACKUP-1
+ */
 async function backUp(context: Context): Promise<MadeBackup> {
   const { job, options, repository } = context;
   const info = await readInfo(job, repository);
@@ -73,11 +79,14 @@ async function backUp(context: Context): Promise<MadeBackup> {
   throw new Error([...(label === "" ? [] : [`only ${label} was made`]), ...failures].join("; "));
 }
 
-/** A recovery window ends at a commit, so an idle server would have none. pgBackRest names only the second of a backup's end. */
+/**
+ * Commits an empty transaction after the backup. A recovery window ends at a commit, so an idle server would otherwise
+ * have none. It first waits for the next second, because pgBackRest records a backup's end only in whole seconds.
+ */
 async function commitAfter({ job, server }: Context, made: readonly StoredBackup[]): Promise<void> {
   const waitMs = Math.max(...made.map(({ stopWallMs }) => stopWallMs)) + 1_001 - Date.now();
   await pause(Math.min(Math.max(waitMs, 0), 1_001), { signal: job.signal });
-  // A replica refuses it.
+  // This fails on a replica, which is harmless.
   await server
     .another()
     .askOnce("SELECT pg_current_xact_id()", COMMIT_TIMEOUT_MS)
@@ -90,7 +99,8 @@ async function backUpTo(context: Context, repo: number, before: Info): Promise<S
   const own = { path: dataDirectory, "socket-path": socketDirectory, port, user, database };
   const place = [`--repo=${repo}`, ...Object.entries(own).map(([name, value]) => `--pg1-${name}=${value}`)];
   const earlier = before.backups.filter((backup) => backup.repo === repo);
-  // A switch would have to complete a spread checkpoint. A damaged backup would expire a sound one.
+  // The checkpoint is fast, because a switch would have to wait for a spread one. Expiry is postponed, because a
+  // damaged backup would expire a good one.
   const how = [`--type=${typeAfter(earlier, context)}`, "--start-fast", "--no-expire-auto"];
   await runPgbackrest(job, repository, [...place, ...how, "backup"], passwordVariables(options));
   const made = (await readInfo(job, repository)).backups.findLast((backup) => backup.repo === repo);
@@ -108,7 +118,7 @@ async function backUpTo(context: Context, repo: number, before: Info): Promise<S
   return made;
 }
 
-/** By itself pgBackRest makes incremental backups for ever, and then none expires. */
+/** Chooses the backup type. By default pgBackRest makes incremental backups for ever, and then none expires. */
 function typeAfter(earlier: readonly StoredBackup[], { options, repository }: Context): "diff" | "full" {
   const full = earlier.findLast(({ type }) => type === "full");
   if (!full || full.isDamaged || !isSameCluster(full.cluster, clusterIn(options.dataDirectory))) return "full";
@@ -120,7 +130,9 @@ async function expire({ job, repository }: Context, repo: number): Promise<void>
   await runPgbackrest(job, repository, [`--repo=${repo}`, "expire"]);
 }
 
-/** Takes the newest usable backup, and if that fails, the newest of each other repository. Spec: BACKUP-3 */
+/**
+ * Restores the newest usable backup. If that fails, it tries the newest one of each other repository. Spec: BACKUP-3
+ */
 async function restore(context: Context, place: RestorePlace): Promise<string> {
   const { job, options, repository } = context;
   const info = await readInfo(job, repository);
@@ -151,7 +163,7 @@ async function restoreOne(context: Context, backup: StoredBackup, place: Restore
   const lacking = mapping.filter(([oid]) => !held.some((each) => each.oid === oid));
   if (lacking.length > 0)
     throw lacksTablespaces(lacking.map(([oid]) => realpathSync(join(options.dataDirectory, "pg_tblspc", oid))));
-  // The agent writes the settings for the recovery.
+  // With `--type=none` pgBackRest writes no recovery settings. The agent writes them.
   const words = ["--type=none", ...mapping.map(([oid, path]) => `--tablespace-map=${oid}=${path}`)];
   await restoreStored(job, repository, { backup, directory: place.directory, words });
 }

@@ -1,4 +1,7 @@
-/** How far pgBackRest's archive leads from each backup. It needs no server, no data directory and no coordinator. */
+/**
+ * Computes how far each backup can be recovered with pgBackRest's archive. It needs no server, no data directory and no
+ * coordinator.
+ */
 import { stat } from "node:fs/promises";
 import { extname, join } from "node:path";
 import type { RecoveryWindow } from "#shared/domain/archive.ts";
@@ -21,7 +24,7 @@ import type { Job } from "../../os/job.ts";
 /** How many segments before the end of a run are searched for a commit. */
 export const MAX_SEARCHED = 64;
 const UNPACKERS: Record<string, string> = { "": "cat", ".gz": "gzip", ".lz4": "lz4", ".zst": "zstd", ".bz2": "bzip2" };
-/** Without `pipefail`: a file that is cut short does not unpack, or has the wrong size. */
+/** The script needs no `pipefail`, because a truncated file either fails to decompress or has the wrong size. */
 const UNPACK = `command -v "$UNPACKER" >/dev/null || { echo "install $UNPACKER, which unpacks the archive's WAL" >&2; exit 1; }
 "$@" | "$UNPACKER" $UNPACKER_OPTIONS >"$INTO"`;
 
@@ -29,35 +32,40 @@ export interface Reach {
   backup: StoredBackup;
   /** The last segment that follows the backup without a gap. */
   lastSegment: string;
-  /** A recovery can stop at any time from the one to the other, which is that of the last commit in those segments. */
+  /** A recovery can stop at any time in this window, which ends at the last commit in those segments. */
   window: RecoveryWindow;
   /** The segment after `lastSegment`, if the archive has later ones. Null if the archive ends there. */
   missing: string | null;
 }
 
 export interface Reaches {
-  /** The value for `recovery_target_timeline`: `latest` may be that of somebody's test restore. */
+  /**
+   * The value for `recovery_target_timeline`. `latest` is not safe, because it may be the timeline of a test restore.
+   */
   timeline: number;
-  /** Why that timeline may not be the dataservice's, for people; null if nothing speaks against it. */
+  /** Explains to the operator why that timeline may not be the dataservice's. Null if there is no doubt. */
   doubt: string | null;
-  /** Oldest first, without the backups that lack WAL of their own or are of another branch. */
+  /** Oldest first. Backups whose own WAL is missing, or that are on another branch, are left out. */
   reaches: Reach[];
   windows: RecoveryWindow[];
 }
 
 interface Question {
   info: Info;
-  /** Of one cluster, oldest first. */
+  /** The backups of one cluster, oldest first. */
   backups: readonly StoredBackup[];
-  /** The one to follow, if not the one that was written to last. */
+  /** The timeline to follow. The default is the one that was written to last. */
   timeline?: number | undefined;
-  /** That of this host's member. */
+  /** The timeline of this host's member. */
   ownTimeline?: number | undefined;
-  /** The records at which a window ends. */
+  /** The kinds of record at which a window can end. */
   counted?: Counted;
 }
 
-/** A segment counts if any repository that can be read has it, as for `archive-get`. Rejects with a sentence for people. */
+/**
+ * A segment counts if any readable repository has it, as with `archive-get`. Rejects with a message that can be shown
+ * to an operator.
+ */
 export async function reachesOf(job: Job, repository: Repository, question: Question): Promise<Reaches> {
   const { info, backups, timeline, ownTimeline, counted } = question;
   const ranges = info.archives.filter(({ cluster }) => isSameCluster(cluster, backups.at(-1)?.cluster ?? null));
@@ -78,7 +86,7 @@ export async function reachesOf(job: Job, repository: Repository, question: Ques
     if (!Number.isInteger(Math.log2(segmentBytes)))
       throw new Error(`${any.listed.path} in repo${any.listing.repo} is no whole WAL segment`);
     const branches = await branchesOf(job, repository, listings, segmentBytes);
-    /** Undefined if the archive lacks the segment. */
+    /** Returns undefined if the segment is not in the archive. */
     const timeIn = async (on: Line, number: number, which = counted): Promise<number | null | undefined> => {
       for (const listing of listings) {
         const listed = await listing.find(job, fileOn(on, number));
@@ -105,7 +113,7 @@ export async function reachesOf(job: Job, repository: Repository, question: Ques
 interface Holdings {
   runs: readonly Run[];
   backups: readonly StoredBackup[];
-  /** The time of the last commit in a segment of the line. */
+  /** Returns the time of the last commit in the segment with this number. */
   commitIn: (number: number) => Promise<number | null>;
   maxSearched: number;
 }
@@ -126,7 +134,8 @@ export async function reachesOn(line: Line, { runs, backups, commitIn, maxSearch
     if (!run) continue;
     const endWallMs = ends.get(run) ?? (await endOf(run, needed));
     ends.set(run, endWallMs);
-    // The backup has ended within this second. If no commit is archived after it, its end is all that can be recovered.
+    // pgBackRest records only the second in which the backup ended. If no later commit is archived, only the backup's
+    // end can be recovered.
     const fromWallMs = backup.stopWallMs + 1_000;
     const atEnd = { fromWallMs: backup.stopWallMs, toWallMs: backup.stopWallMs };
     reaches.push({
@@ -139,7 +148,7 @@ export async function reachesOn(line: Line, { runs, backups, commitIn, maxSearch
   return reaches;
 }
 
-/** `reaches`: oldest first. */
+/** Merges overlapping windows. `reaches` must be sorted oldest first. */
 export function windowsOf(reaches: readonly Reach[]): RecoveryWindow[] {
   const windows: RecoveryWindow[] = [];
   for (const { window } of reaches) {

@@ -1,4 +1,4 @@
-/** The one way to call pgBackRest, and what its `info` says of all repositories of a stanza. */
+/** Runs pgBackRest, and parses what its `info` command reports about the repositories of a stanza. */
 import * as z from "zod";
 import { withoutPasswords } from "#shared/domain/secret-text.ts";
 import type { ProgramEnd } from "../../os/programs.ts";
@@ -13,7 +13,7 @@ export interface Repository {
   fullEveryMs?: number | undefined;
 }
 
-/** What `initdb` or `pg_upgrade` has made. `version` is the content of `PG_VERSION`. */
+/** The identity of a cluster, as created by `initdb` or `pg_upgrade`. `version` is the content of `PG_VERSION`. */
 export interface Cluster {
   systemId: string;
   version: string;
@@ -22,11 +22,11 @@ export interface Cluster {
 export interface RepoState {
   /** The N of `repoN`. */
   repo: number;
-  /** Why it cannot be used, in pgBackRest's words; null if it is sound, with or without backups. */
+  /** pgBackRest's message on why the repository cannot be used. Null if it is usable, with or without backups. */
   fault: string | null;
   /** Whether `stanza-create` has yet to be run. */
   lacksStanza: boolean;
-  /** The cluster that it accepts backups and WAL of. */
+  /** The cluster whose backups and WAL the repository accepts. */
   cluster: Cluster | null;
 }
 
@@ -43,9 +43,9 @@ export interface StoredBackup {
   stopWallMs: number;
   /** The first and the last segment that it needs to become consistent; null for an offline backup. */
   wal: { start: string; stop: string } | null;
-  /** Null for an offline backup, and for one by a pgBackRest that did not record it. */
+  /** Null for an offline backup, and if the version of pgBackRest did not record LSNs. */
   lsn: { start: string; stop: string } | null;
-  /** pgBackRest's `error`: it holds pages with a wrong checksum. */
+  /** pgBackRest's `error` flag: the backup contains pages with a wrong checksum. */
   isDamaged: boolean;
   /** The size of the restored cluster, and how much of it this backup has copied. */
   sizeBytes: number;
@@ -56,40 +56,46 @@ export interface ArchiveRange {
   repo: number;
   archiveId: string;
   cluster: Cluster;
-  /** The lowest and the highest segment, null if there is none. Those between may be missing. */
+  /** The lowest and the highest segment, or null if there is none. Segments between them may be missing. */
   min: string | null;
   max: string | null;
 }
 
 export interface Info {
   repos: RepoState[];
-  /** Of all repositories that can be read, oldest first. */
+  /** The backups of all readable repositories, oldest first. */
   backups: StoredBackup[];
   archives: ArchiveRange[];
 }
 
 export interface BackupContents {
   tablespaces: { oid: string; name: string; location: string }[];
-  /** The files with wrong checksums, from the data directory. */
+  /** The files with wrong checksums, relative to the data directory. */
   damagedFiles: string[];
 }
 
-/** The codes of `info` for a stanza that is sound, or only has no backup yet. */
+/** The status codes of `info` for a stanza that is fine, or merely has no backup yet. */
 const SOUND = new Set([0, 2]);
-/** Those for a missing directory, and for missing files in it. */
+/** The status codes for a missing stanza directory, and for missing files in it. */
 const NO_STANZA = new Set([1, 3]);
 const LOGGING = ["--log-level-console=off", "--log-level-stderr=warn", "--no-log-timestamp"];
-/** Newer versions write what they find in their configuration to stdout, whatever `LOGGING` says. */
+/** Newer versions print configuration warnings to stdout, regardless of `LOGGING`. */
 const EARLY_MESSAGES = /^(?:P\d+ +(?:WARN|ERROR): .*\n(?: .*\n)*)+/;
-/** What `restoreStored` has asked for. */
+/** This warning is expected, because `restoreStored` asks for links to be restored as plain directories and files. */
 const EXPECTED = /link '.*' will be restored (?:in a directory|as a file) at (?:the )?same location/;
 
-/** The program with the options that name the stanza, also for an `archive_command` or a remedy. */
+/**
+ * Returns the pgBackRest command with the options that select the stanza. It is also used in `archive_command` and in
+ * advice.
+ */
 export function programOf({ stanza, configFile }: Repository): [string, ...string[]] {
   return ["pgbackrest", ...(configFile === undefined ? [] : [`--config=${configFile}`]), `--stanza=${stanza}`];
 }
 
-/** Returns what it has written to stdout. Its warnings go to the job, and it rejects with its errors. */
+/**
+ * Runs pgBackRest and returns its stdout. Its warnings are passed to the job, and a failure rejects with its error
+ * messages.
+ */
 export async function runPgbackrest(
   job: Job,
   repository: Repository,
@@ -98,7 +104,7 @@ export async function runPgbackrest(
 ): Promise<string> {
   const errors: string[] = [];
   const read = ({ stdout, stderr }: ProgramEnd) => {
-    // The further lines of a message are indented. Newer versions begin with the number of the process.
+    // The continuation lines of a message are indented. Newer versions prefix each message with a process number.
     for (const message of `${EARLY_MESSAGES.exec(stdout)?.[0] ?? ""}${stderr}`.split(/\n(?=\S)/)) {
       const text = withoutPasswords(message.replaceAll(/\s+/g, " ").trim()).replace(/^P\d+ /, "");
       if (text.startsWith("ERROR: ")) errors.push(text);
@@ -113,7 +119,7 @@ export async function runPgbackrest(
   }
 }
 
-/** The value that the operator has given an option of a command; null for the default. */
+/** Reads the value that the operator has configured for an option of a command. Returns null if it has its default. */
 export async function optionOf(
   job: Job,
   repository: Repository,
@@ -123,13 +129,13 @@ export async function optionOf(
   return /^current: (.+)$/m.exec(await job.run([...programOf(repository), "help", command, name]))?.[1] ?? null;
 }
 
-/** Null where there is no cluster, or its control file is damaged. */
+/** Returns null if the directory has no cluster, or its control file is damaged. */
 export function clusterIn(dataDirectory: string): Cluster | null {
   const [systemId, major] = [readControlFile(dataDirectory)?.systemId, majorOfCluster(dataDirectory)];
   return systemId === undefined || major === null ? null : { systemId, version: String(major) };
 }
 
-/** A repository that cannot be read is no reason to reject: it has a `fault`. */
+/** An unreadable repository does not make this reject. It is returned with a `fault`. */
 export async function readInfo(job: Job, repository: Repository): Promise<Info> {
   const { repo: repos, status, db, backup, archive } = await askInfo(job, repository, []);
   const clusterOf = ({ id, "repo-key": repo }: z.infer<typeof zDatabase>): Cluster => {
@@ -190,8 +196,8 @@ export function isSameCluster(one: Cluster | null, other: Cluster | null): boole
 }
 
 /**
- * The backups that may be restored, oldest first: without damaged pages, and not from before a major upgrade. Where the
- * caller knows no `cluster`, the one that each repository accepts now counts.
+ * Lists the backups that may be restored, oldest first: those without damaged pages, and not from before a major
+ * upgrade. If `cluster` is null, each repository's current cluster is used.
  */
 export function usableBackups({ repos, backups }: Info, cluster: Cluster | null): StoredBackup[] {
   const wanted = (repo: number) => cluster ?? repos.find((each) => each.repo === repo)?.cluster ?? null;
@@ -199,8 +205,8 @@ export function usableBackups({ repos, backups }: Info, cluster: Cluster | null)
 }
 
 /**
- * An operator sets these for a restore in place. Here they would write into the directories of the running server, leave
- * databases out, or change how the copy recovers.
+ * The options that an operator may have set for an in-place restore. They are reset, because here they would write into
+ * the running server's directories, leave databases out, or change how the copy recovers.
  */
 const IN_PLACE_OPTIONS = [
   "archive-mode",
@@ -216,8 +222,9 @@ const IN_PLACE_OPTIONS = [
 ];
 
 /**
- * Restores all of a backup into an empty directory, with `pg_wal` inside it. `words` say how it recovers, such as `--type=none`,
- * and where tablespaces go: one that they do not map is written where the server that was backed up had it.
+ * Restores a complete backup into an empty directory, with `pg_wal` inside it. `words` are more arguments, which set
+ * the recovery type, such as `--type=none`, and map the tablespaces. A tablespace that is not mapped is written to its
+ * original location.
  */
 export async function restoreStored(
   job: Job,
@@ -249,7 +256,7 @@ const zStanza = z.object({
       lsn: zRange,
       error: z.boolean().nullish(),
       info: z.object({ size: z.number(), delta: z.number() }),
-      // Only with `--set`.
+      // These are present only with `--set`.
       tablespace: z.array(z.object({ oid: z.number(), name: z.string(), destination: z.string() })).nullish(),
       "error-list": z.array(z.string()).nullish(),
     }),
@@ -258,7 +265,7 @@ const zStanza = z.object({
 
 async function askInfo(job: Job, repository: Repository, words: string[]): Promise<z.infer<typeof zStanza>> {
   const output = await runPgbackrest(job, repository, [...words, "--output=json", "info"]);
-  // A system identifier has more digits than a number keeps.
+  // A system identifier has more digits than a JavaScript number can hold, so it is quoted before parsing.
   const exact = output.replaceAll(/("system-id":)(\d+)/g, '$1"$2"');
   return z.tuple([zStanza]).parse(JSON.parse(exact))[0];
 }

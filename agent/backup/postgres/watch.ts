@@ -1,6 +1,6 @@
 /**
- * Watches all repositories of pgBackRest, on every member. Each closes the gaps that it can. The primary, which knows how far
- * the archive should reach, also says which moments can be recovered. Spec: SLOT-2
+ * Watches all pgBackRest repositories, on every member. Each member closes the gaps that it can. The primary knows how
+ * far the archive should reach, so it also reports which times can be recovered. Spec: SLOT-2
  */
 import { join } from "node:path";
 import type { ArchiveReport } from "#shared/domain/archive.ts";
@@ -43,32 +43,35 @@ import { withoutCommands } from "../../engine/postgres/archive/command.ts";
 
 const TICK_MS = 1_000;
 const LOOK_EVERY_MS = { primary: 15_000, replica: 30_000 };
-/** A call of pgBackRest that takes longer is reported, and at last ended. */
+/** A pgBackRest call is reported as hanging after SLOW_MS, and killed after CALL_TIMEOUT_MS. */
 const SLOW_MS = 15_000;
 const CALL_TIMEOUT_MS = 120_000;
 
 type Observed = Pick<ArchiveReport, "windows" | "gap">;
 
-/** A server whose WAL is that of the surviving history. */
+/** The state of a server whose WAL belongs to the surviving history. */
 interface Standing {
   position: Position;
   isPrimary: boolean;
 }
 
-/** The WAL of this server that has survived, and how far into it gaps are closed. */
+/** The part of this server's WAL that has survived, and how far into it gaps are to be closed. */
 interface Source {
   line: Line;
   lsn: Lsn;
-  /** By default the last segment of each repository: what follows is still the primary's to archive. */
+  /**
+   * The last segment to check. The default is each repository's last one, because the primary has yet to archive what
+   * follows.
+   */
   last?: number;
-  /** With it, all that can be stored is stored at once. */
+  /** If this is set, there is no limit on the number of segments archived in one pass. */
   onStored?: () => void;
 }
 
 interface Closed {
   info: Info;
   usable: StoredBackup[];
-  /** Those of them that the line continues. */
+  /** The usable backups from which `line` continues. */
   backups: StoredBackup[];
   gaps: string[];
   held: Run[];
@@ -78,10 +81,10 @@ export class RepositoryWatch implements ArchiveWatcher {
   readonly #host: ArchiveHost;
   readonly #options: PostgresOptions;
   readonly #repository: Repository;
-  /** Ends the look under way. */
+  /** Aborts the check that is in progress. */
   #looking = new AbortController();
   #listings = new Map<string, Listing>();
-  /** The time of the last commit in each segment that the last look has needed. */
+  /** Caches the time of the last commit in each segment that the previous check needed. */
   #commits = new Map<string, number | null>();
   #nextLook = new Deadline(0);
   #occasion = "";
@@ -134,13 +137,13 @@ export class RepositoryWatch implements ArchiveWatcher {
     this.#failing = faults.length === 0 ? null : { sinceMs: this.#failing?.sinceMs ?? atMs, detail: faults.join("; ") };
   }
 
-  /** Null if no repository can be read: then nothing is known. */
+  /** Checks the repositories once. Returns null if none can be read, because then nothing is known. */
   async #look({ position, isPrimary }: Standing, faults: string[]): Promise<Observed | null> {
     const { dataDirectory } = this.#options;
     const segmentBytes = segmentBytesOf(dataDirectory, position.timeline);
     if (segmentBytes === null) return null;
     const line = { ...position, segmentBytes };
-    // Before the listing, which then has all up to there.
+    // This is read before the listing, so that the listing must contain every segment up to `due`.
     const due = lastDue(dataDirectory, line);
     this.#looking = new AbortController();
     const job = this.#job(this.#looking.signal);
@@ -153,7 +156,10 @@ export class RepositoryWatch implements ArchiveWatcher {
     return { windows, gap: gaps.length === 0 ? null : { detail: gaps.join("; ") } };
   }
 
-  /** A member that has diverged does not stream, and so makes no look. Its rebuild would remove the WAL before the fork. */
+  /**
+   * Closes gaps before a rebuild, which would remove the WAL before the fork. A member that has diverged does not
+   * stream, so its periodic check does not run.
+   */
   readonly closeGaps: GapCloser = async ({ timeline, lsn }, { signal, onStored }) => {
     const { dataDirectory } = this.#options;
     this.#looking.abort();
@@ -162,7 +168,7 @@ export class RepositoryWatch implements ArchiveWatcher {
     if (segmentBytes === null) return;
     const line = { timeline, history: new TimelineHistories(dataDirectory).before(timeline), segmentBytes };
     const job = this.#job(signal);
-    // An earlier listing does not show what has been deleted since.
+    // The cached listings are dropped, because they do not show what has been deleted since.
     this.#listings = new Map();
     await this.#closeGaps(job, { line, lsn, last: numberAt(lsn, line) - 1, onStored }, []);
   };
@@ -208,7 +214,10 @@ export class RepositoryWatch implements ArchiveWatcher {
     return { info, usable, backups, gaps, held: held() };
   }
 
-  /** A new backup may have expired others, and WAL with them. Then everything is listed again. */
+  /**
+   * Returns a listing for each repository. They start afresh whenever the backups have changed, because a new backup
+   * may have expired older ones and their WAL.
+   */
   #listingsOf({ archives, backups }: Info, isOurs: (range: Info["archives"][number]) => boolean): Listing[] {
     const labels = backups.map(({ label }) => label).join();
     const known = labels === this.#labels ? this.#listings : new Map<string, Listing>();
@@ -247,7 +256,10 @@ export class RepositoryWatch implements ArchiveWatcher {
     });
   }
 
-  /** A first look at a large archive may take long, and no single call does. The check of the host shows warnings. */
+  /**
+   * Returns a job with a timeout for each call, because the first check of a large archive may take long although no
+   * single call does. Warnings are dropped here: the host check reports them.
+   */
   #job(signal: AbortSignal): Job {
     const run: Job["run"] = (...call) => {
       this.#callSinceMs = performance.now();

@@ -1,4 +1,7 @@
-/** What an engine supplies to go back to a time. `./` owns the directory, the limits and the end of the server. */
+/**
+ * The interface that each engine implements for a point-in-time recovery. The rest of this folder manages the directory
+ * and the resource limits, and ends the server.
+ */
 import type { EngineName } from "#shared/domain/position.ts";
 import type {
   Advice,
@@ -25,32 +28,38 @@ export class RecoveryFailure extends Refusal {
   }
 }
 
-/** Where backups and archive are: from `agent.toml`, from flags, or both. Paths are absolute. */
+/** Where the backups and the archive are, according to `agent.toml`, the flags, or both. Paths are absolute. */
 export interface RecoverySource {
   engine: EngineName;
-  /** The server of this host's agent; null on a spare host. It may be stopped, or lost with its disk. */
+  /** The server of this host's agent, or null on a spare host. It may be stopped, or lost with its disk. */
   member: ServerConfig | null;
-  /** The account of every job. Null: that of this process, which is not root. */
+  /** The account that runs every job. Null means this process's own account, which is then not root. */
   runAs: RunAs | null;
   /** If absent, the driver looks where packages install the server. */
   binDirectory?: string | undefined;
-  /** A superuser of the backup. */
+  /** A superuser that exists in the backup. */
   user?: string | undefined;
-  /** Settings that the data needs, such as keys and libraries. By default the member's. */
+  /** The file with the settings needed to read the data, such as keys and libraries. The default is the member's. */
   serverConfig?: string | undefined;
   backupDirectory?: string | undefined;
   /** `backup_restore_command` */
   unpackCommand?: string | undefined;
   stanza?: string | undefined;
   toolConfig?: string | undefined;
-  /** PostgreSQL without pgBackRest. By default the member's. */
+  /** The `restore_command`, for PostgreSQL without pgBackRest. The default is the member's. */
   restoreCommand?: string | undefined;
 }
 
-/** All directories belong to the server's account alone. Whatever else a driver makes goes into `directory`. */
+/**
+ * The paths of a recovery. Only the server's account can access the directories. Any other files that a driver creates
+ * go into `directory`.
+ */
 export interface RecoveryPlace {
   directory: string;
-  /** Exists, and is empty. The server must work in it: that is how its processes are found and ended. */
+  /**
+   * It exists and is empty. It must be the server's working directory, because that is how its processes are found and
+   * killed.
+   */
   dataDirectory: string;
   /** Short enough for a socket's path. */
   socketDirectory: string;
@@ -59,27 +68,33 @@ export interface RecoveryPlace {
 }
 
 export interface RecoveryWork {
-  /** Its programs have a low priority beside a member, and are the first that the kernel ends when memory runs out. */
+  /** On a member's host, the job's programs have a low priority, and the OOM killer ends them first. */
   job: Job;
   place: RecoveryPlace;
-  /** The directory is removed afterwards, so nothing needs to be durable, and buffers must be small. */
+  /** The directory will be removed afterwards, so nothing needs to be durable, and buffers must be small. */
   isScratch: boolean;
-  /** While the step is `copying`, the directory's size is reported without the driver's help. */
+  /** During the step `copying`, the directory's size is reported automatically. */
   onProgress: (progress: RecoveryProgress) => void;
-  /** Runs a server that dies with this process. Resolves when it has ended, to the last lines of its log; never rejects. */
+  /**
+   * Runs a server that dies with this process. Resolves to the last lines of its log when it has exited, and never
+   * rejects.
+   */
   runServer: (words: readonly [string, ...string[]]) => Promise<string>;
-  /** Starts a server that outlives this process, unless the command still fails. Does not wait until it accepts clients. */
+  /**
+   * Starts a server that outlives this process, unless the recovery fails later. Does not wait until it accepts
+   * connections.
+   */
   leaveServer: (words: readonly [string, ...string[]]) => Promise<void>;
 }
 
 export interface Checked {
   databases: number;
   tables: number;
-  /** `name` as people write it, with its database; `detail` in the server's words. */
+  /** `name` is the table with its database, as people write it. `detail` is the server's message. */
   damaged: { name: string; detail: string }[];
 }
 
-/** A server that has reached the target, and runs by `runServer`. One of `check` and `keep` follows. */
+/** A server that has reached the target, and was started by `runServer`. Either `check` or `keep` is called next. */
 export interface Recovered {
   lastTransaction: LastTransaction | null;
   /** Reads every table and index with the server's own checks. The server is killed afterwards. */
@@ -90,9 +105,9 @@ export interface Recovered {
 
 export interface RecoveryPlan {
   backup: ChosenBackup;
-  /** What the directory will hold at most, as far as that is known. */
+  /** The most disk space that the directory will need, as far as is known. */
   diskBytes: number;
-  /** What the server will take. */
+  /** The memory that the server will need. */
   memoryBytes: number;
   /** Rejects with `ended-early` unless the server was seen to reach the target. */
   recover: (work: RecoveryWork) => Promise<Recovered>;
@@ -102,17 +117,18 @@ export interface RecoveryPlan {
 
 export interface RecoveryRequest {
   target: RecoveryTarget;
-  /** The label of the backup to begin with; by default the newest that leads to the target. */
+  /** The label of the backup to start from. The default is the newest that reaches the target. */
   backup?: string | undefined;
   /** PostgreSQL: the timeline to follow; by default the dataservice's. */
   timeline?: number | undefined;
   isScratch: boolean;
-  /** To be called before the plan is rejected for a fault of this backup itself. */
+  /** The driver calls this before it rejects because of a problem with that particular backup. */
   onBackup?: (label: string) => void;
 }
 
 /**
- * Chooses the backup, and proves that the log reaches the target without a gap. Rejects with `no-backup`, or with
- * `not-recoverable` and the times that can be recovered. `latest` is not recoverable if the archive continues behind a gap.
+ * Chooses the backup, and verifies that the log reaches the target without a gap. Rejects with `no-backup`, or with
+ * `not-recoverable` and the times that can be recovered. `latest` is not recoverable if the archive continues after a
+ * gap.
  */
 export type RecoveryDriver = (source: RecoverySource, job: Job, request: RecoveryRequest) => Promise<RecoveryPlan>;

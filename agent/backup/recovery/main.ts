@@ -1,4 +1,4 @@
-/** `rex backup restore` and `rex backup verify --here`. The console prints what they report. */
+/** Implements `rex backup restore` and `rex backup verify --here`. The console prints what they report. */
 import type { LocalRestore, LocalVerify } from "#shared/domain/recovery.ts";
 import { scratchOf } from "../verify.ts";
 import { restoreTo, verifyIn } from "./recover.ts";

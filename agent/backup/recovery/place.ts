@@ -1,4 +1,7 @@
-/** The directory of a recovery. Until that has succeeded a file in it says so, and names the process that works there. */
+/**
+ * The directory of a recovery. Until the recovery has succeeded, a marker file says that it is unfinished, and names
+ * the process that is working there.
+ */
 import { realpathSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { readIfReadable } from "#shared/io/read-file.ts";
@@ -11,12 +14,15 @@ import { jobOf, runScript, type Job } from "../../os/job.ts";
 
 const MARKER = "UNFINISHED";
 const MARKER_TEXT = "This recovery has not finished. The next one into this directory deletes everything in it.";
-/** A socket's path has 107 bytes at most, and its name needs some. */
+/** A socket's path can have at most 107 bytes, including the file name. */
 const MAX_SOCKET_DIRECTORY_BYTES = 80;
 const KILL_TIMEOUT_MS = 30_000;
 const REMOVE_TIMEOUT_MS = 3_600_000;
 
-/** A killed PostgreSQL leaves a segment of shared memory, which its lock file names. */
+/**
+ * Empties the directory. It also removes the shared memory segment that a killed PostgreSQL leaves behind, which
+ * `postmaster.pid` names.
+ */
 const EMPTY = String.raw`cd "$1" || exit
   sed -n 7p data/postmaster.pid 2>/dev/null | while read -r key id; do
     grep -qE "^ *$key +$id " /proc/sysvipc/shm && ipcrm -m "$id"
@@ -31,11 +37,11 @@ const inUse = new Set<string>();
 export class Place {
   readonly directory: string;
   readonly #runAs: RunAs | null;
-  /** Whether the directory is removed with its content. */
+  /** Whether the directory itself is removed, not only its content. */
   #isOurs: boolean;
   #isTaken = false;
 
-  /** `isOurs`: the directory has no other use, so it is removed even if it was there before. */
+  /** If `isOurs` is true, the directory has no other use, so it is removed even if it existed before. */
   constructor(directory: string, runAs: RunAs | null, isOurs: boolean) {
     this.directory = directory;
     this.#runAs = runAs;
@@ -46,7 +52,7 @@ export class Place {
     return join(this.directory, "data");
   }
 
-  /** Creates the directory, or takes one that is empty or holds only what a killed recovery has left. */
+  /** Creates the directory, or claims one that is empty or holds only the remains of a killed recovery. */
   async take(signal: AbortSignal): Promise<RecoveryPlace> {
     const { directory } = this;
     const job = jobOf(this.#runAs, signal);
@@ -59,7 +65,7 @@ export class Place {
     if (owner !== null) await job.run(["rm", join(directory, MARKER)]);
     else if ((await this.#entries(job)) !== "")
       throw this.#wrong("is not empty", "name a directory that is empty, or does not exist");
-    // Not cancelled: a marker that is written must be known to be ours.
+    // This step ignores cancellation, so that a marker is never written without this process knowing that it owns it.
     const brief = jobOf(this.#runAs, AbortSignal.timeout(KILL_TIMEOUT_MS));
     await runScript(brief, mark, [directory, identityOf(process.pid) ?? "", MARKER_TEXT]);
     this.#isTaken = true;
@@ -75,7 +81,7 @@ export class Place {
     inUse.delete(this.directory);
   }
 
-  /** Kills the server, and removes all that `take` and the recovery have made. */
+  /** Kills the server, and removes everything that `claim` and the recovery have created. */
   async remove(): Promise<void> {
     const signal = AbortSignal.timeout(REMOVE_TIMEOUT_MS);
     const job = jobOf(this.#runAs, signal);
@@ -83,11 +89,11 @@ export class Place {
       await this.#empty(job).finally(() => inUse.delete(this.directory));
       await job.run(["rm", "-f", join(this.directory, MARKER)]);
     }
-    // It fails for a mount point, and for a directory that another recovery uses.
+    // Errors are ignored: `rmdir` fails for a mount point, and for a directory that another recovery is using.
     if (this.#isOurs) await jobOf(null, signal).run(["rmdir", this.directory]).catch(String);
   }
 
-  /** The same for what a killed process has left. */
+  /** Like `remove`, but for the remains of a killed process. */
   async removeAbandoned(): Promise<void> {
     const owner = await this.#owner(jobOf(this.#runAs, AbortSignal.timeout(KILL_TIMEOUT_MS)));
     if (owner === null || this.#isAtWork(owner)) return;
@@ -106,7 +112,7 @@ export class Place {
     const make = 'umask 022; mkdir -p "$2" && mkdir -m 700 "$1"';
     if ((await succeeds(job, make, dirname(directory))) || (await succeeds(ownJob, make, dirname(directory))))
       this.#isOurs = true;
-    // Root hands over nothing but an empty directory, and follows no link.
+    // For safety, root changes the owner only of an empty directory, and follows no symbolic link.
     const handOver = `test ! -L "$1" && test -d "$1" && test -z "$(ls -A "$1" | grep -vx lost+found)" && chown -h "$2" "$1"`;
     if (this.#runAs) await succeeds(ownJob, handOver, `${this.#runAs.uid}:${this.#runAs.gid}`);
     if (await succeeds(job, 'test -d "$1" && test -O "$1"')) return;
@@ -121,7 +127,7 @@ export class Place {
     return job.run(["find", `${this.directory}/`, "-mindepth", "1", "-maxdepth", "1", "!", "-name", "lost+found"]);
   }
 
-  /** Null without a marker. */
+  /** Returns the process that the marker names, or null if there is no marker. */
   async #owner(job: Job): Promise<string | null> {
     const text = await runScript(job, 'test ! -f "$1" || cat "$1"', [join(this.directory, MARKER)]);
     const [owner = "", rest] = text.split("\n");
@@ -135,7 +141,7 @@ export class Place {
 
   async #empty(job: Job): Promise<void> {
     const deadline = new Deadline(KILL_TIMEOUT_MS);
-    // Behind a link there would be somebody else's server.
+    // A symbolic link would lead to somebody else's server, which must not be killed.
     if (isPlainDirectory(this.#data)) {
       // Each child of a postmaster leads a process group, in which it runs programs such as the restore command.
       for (const pid of serverProcesses(this.#data)) sendSignal(-pid, "SIGKILL");
@@ -158,7 +164,9 @@ function isPlainDirectory(path: string): boolean {
   }
 }
 
-/** A pid with the time of its start, so that no later process has the same; null if it does not live. */
+/**
+ * Returns the pid with its start time, which no later process can share. Returns null if the process is not running.
+ */
 function identityOf(pid: number): string | null {
   const stat = readIfReadable(`/proc/${pid}/stat`, "latin1");
   if (stat === null) return null;

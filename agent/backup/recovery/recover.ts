@@ -1,4 +1,7 @@
-/** Takes a directory from a backup to a time, with any engine's driver, and spares the host's own server. Spec: BACKUP-6 */
+/**
+ * Recovers a backup to a point in time in a separate directory, with any engine's driver, and without disturbing the
+ * host's own server. Spec: BACKUP-6
+ */
 import { existsSync, realpathSync } from "node:fs";
 import { freemem } from "node:os";
 import { basename, dirname, join } from "node:path";
@@ -41,12 +44,15 @@ export interface Recovery extends Omit<RecoveryRequest, "isScratch" | "onBackup"
 type Ending<T> = (recovered: Recovered, work: RecoveryWork, plan: RecoveryPlan) => Promise<T>;
 
 const MIB = 1_024 * 1_024;
-/** What the host keeps for everything else. */
+/** The memory that must remain available for everything else on the host. */
 const SPARE_MEMORY_BYTES = 256 * MIB;
 const MAX_NAMED_TABLES = 20;
 const MAX_WARNINGS = 20;
 
-/** Leaves a server. Rejects with a RecoveryFailure or the signal's reason, and then leaves nothing. */
+/**
+ * Recovers a backup, and leaves its server running. On failure it removes everything, and rejects with a
+ * RecoveryFailure or the signal's reason.
+ */
 export function restoreTo(recovery: Recovery): Promise<Restored> {
   return recover(recovery, false, async (recovered, { place: { dataDirectory, logFile }, onProgress }) => {
     onProgress({ step: "finishing", detail: "" });
@@ -54,7 +60,7 @@ export function restoreTo(recovery: Recovery): Promise<Restored> {
   });
 }
 
-/** Leaves nothing. */
+/** Recovers a backup, checks every table, and then removes the server and its files. */
 export function verifyIn(recovery: Recovery): Promise<Verified> {
   return recover(recovery, true, async (recovered, { job, onProgress }, { backup, markProved }) => {
     onProgress({ step: "checking", detail: "" });
@@ -137,20 +143,26 @@ async function recover<T>(recovery: Recovery, isScratch: boolean, end: Ending<T>
   }
 }
 
-/** Not by its class: the drivers of MariaDB and MySQL are in a bundle with classes of its own. */
+/**
+ * Classifies the error by its `code`. `instanceof` would not work, because the MariaDB and MySQL drivers are in a
+ * bundle with its own copies of the classes.
+ */
 function failureOf(error: Error & Partial<RecoveryFailure>) {
   const otherwise = /No space left on device|Disk quota exceeded/.test(error.message) ? "no-space" : "tool-failed";
   const code = RECOVERY_CODES.find((each) => each === error.code) ?? otherwise;
   return { code, found: error.found ?? error.message, remedy: error.remedy ?? "" };
 }
 
-/** The directory without links. The agent would adopt a server in its data directory, and a rebuild would delete it. */
+/**
+ * Resolves the directory's symbolic links, and rejects it if it overlaps the member's data or the backups. The agent
+ * would adopt a server in its data directory, and a rebuild would delete it.
+ */
 function apartFromData({ directory, neighbour, source }: Recovery): string {
   const real = withoutLinks(directory);
   const isIn = (inner: string, outer: string) => join(inner, "/").startsWith(join(outer, "/"));
   for (const used of [neighbour?.data_directory, source.backupDirectory]) {
     if (used === undefined) continue;
-    // Storage that hangs must not stall the agent, so `backup_directory` is taken as it is written.
+    // Hung storage must not stall the agent, so the links in `backup_directory` are not resolved.
     const other = used === source.backupDirectory ? used : withoutLinks(used);
     if (isIn(real, other) || isIn(other, real))
       throw new RecoveryFailure("wrong-directory", `${directory} overlaps ${used}`, "name a directory apart from it");
@@ -171,7 +183,7 @@ async function assertRoom({ directory }: Place, job: Job, bytes: number): Promis
 }
 
 function assertMemory(bytes: number): void {
-  // It also knows the limit of a container. Node 20 has it from 20.13 on.
+  // `availableMemory` also respects a container's limit. It exists from Node 20.13 on.
   const available = (process as Partial<typeof process>).availableMemory?.() ?? freemem();
   const needed = bytes + SPARE_MEMORY_BYTES;
   if (available >= needed) return;
@@ -179,7 +191,7 @@ function assertMemory(bytes: number): void {
   throw new RecoveryFailure("no-memory", found, "free some, or use another host");
 }
 
-/** When memory runs out, the kernel ends these programs first. */
+/** Wraps a job so that the OOM killer ends its programs first. */
 function expendable(job: Job): Job {
   const first = 'echo 1000 >/proc/self/oom_score_adj; exec "$@"';
   return {
@@ -202,7 +214,8 @@ function serversIn({ logFile }: RecoveryPlace, job: Job): Pick<RecoveryWork, "ru
       return lastOutput({ how, output: await job.run(["tail", "-n", "20", logFile]).catch(() => "") });
     },
     leaveServer: async (words) => {
-      // The line says that the server has left the process group, which is killed when this script ends.
+      // The script waits for the echoed line, which shows that the server has left the process group. That group is
+      // killed when the script ends.
       await runScript(job, `{ setsid sh -c 'echo; ${logged}' "$@" & } 2>/dev/null | read -r _`, [logFile, ...words]);
     },
   };

@@ -1,4 +1,4 @@
-/** Where a recovery finds its backups: by this host's `agent.toml`, by flags, or by both. */
+/** Works out where a recovery finds its backups, from this host's `agent.toml`, from flags, or from both. */
 import { accessSync, constants, existsSync, statSync } from "node:fs";
 import { ENGINES } from "#shared/domain/engines.ts";
 import type { EngineName } from "#shared/domain/position.ts";
@@ -71,7 +71,7 @@ async function sourceOfStranger(
   }
   if (!existsSync(from))
     throw new RecoveryFailure("no-backup", `${from} does not exist`, "mount it, or correct --from");
-  // Backups can be read by their owner alone.
+  // Only their owner can read the backups, so the directory's owner is the default account.
   const { uid } = statSync(from);
   const owner = named ?? (uid === 0 ? undefined : String(uid));
   const engine = given ?? (await engineIn(from, owner === undefined ? null : accountOf(owner), signal));
@@ -92,7 +92,10 @@ async function engineIn(directory: string, runAs: RunAs | null, signal: AbortSig
   throw invalid(`${newest.path} does not show its engine`, "give --engine");
 }
 
-/** The server's account may be unable to read the usual file: flags say everything then. */
+/**
+ * Reads the configuration of this host's server. Returns null if the default file cannot be read, as may happen under
+ * the server's account. The flags must then supply everything.
+ */
 function readNeighbour(named: string | undefined): ServerConfig | null {
   try {
     if (named === undefined) accessSync(USUAL_CONFIG, constants.R_OK);
@@ -111,7 +114,10 @@ function usualAccount(engine: EngineName): string {
   return engine === "postgres" ? "postgres" : "mysql";
 }
 
-/** Only root can change its account, and no server runs as root. */
+/**
+ * Looks up the account to run as. Returns null unless this process is root, because only root can switch accounts. It
+ * refuses root itself, because no server runs as root.
+ */
 function accountOf(name: string): RunAs | null {
   if (process.getuid?.() !== 0) return null;
   try {

@@ -1,7 +1,6 @@
 /**
- * One member's work on the archive, round by round. The primary appends its own timeline. Any member fills what is missing from
- * its own log, a replica only when the primary has not done so.
- * Spec: BINLOG-1, BINLOG-3
+ * Keeps the binary log archive up to date from one member, in rounds. The primary appends its own timeline. Any member
+ * fills holes from its own binary log, but a replica does so only if the primary has not. Spec: BINLOG-1, BINLOG-3
  */
 import { access, constants, readdir } from "node:fs/promises";
 import { basename } from "node:path";
@@ -16,26 +15,33 @@ import { baseOf } from "./recovery.ts";
 import { Scrub } from "./scrub.ts";
 import { Store } from "./store.ts";
 
-/** How long a replica leaves a hole to the primary, and how long a hole that it could not fill is left alone. */
+/**
+ * How long a replica waits for the primary to fill a hole, and how long a member waits before it retries a hole that it
+ * could not fill.
+ */
 const HOLE_MS = { patience: 10_000, again: 300_000 };
 
 export interface KnownBackup {
   path: string;
   gtids: string;
-  /** From this time on it can be recovered. */
+  /** The earliest time that can be recovered from this backup. */
   wallMs: number;
 }
 
-/** What the agent knows of its server. */
+/** The input of one round: what the agent knows about its server. */
 export interface Round {
   systemId: string;
   log: { index: string; dataDirectory: string; unlogged: string } | null;
   /** The server's timeline, and the position at which that began. */
   timeline: Point | null;
   role:
-    /** `currentWallMs`: a time before this round at which the server was the primary, and logged all writes. */
+    /** `currentWallMs` is a time before this round at which the server was the primary and was logging all writes. */
     | { kind: "primary"; currentWallMs: number | null }
-    /** Up to `trustedTo` its log has only what primaries have written. `isStreaming`: its timeline is a primary's. */
+    /**
+     * Up to the position `trustedTo`, the server's log has only transactions that a primary wrote. `isStreaming` means
+     * that the server replicates from a primary, and so is on that primary's timeline. `isUrgent` means that a rebuild
+     * is about to discard its log.
+     */
     | { kind: "other"; trustedTo: number; isStreaming: boolean; isUrgent: boolean };
   /** Oldest first. */
   backups: KnownBackup[];
@@ -43,15 +49,18 @@ export interface Round {
 
 interface Survey {
   windows: RecoveryWindow[];
-  /** Why no backup leads to the end of the archive. */
+  /** Why no backup can be recovered up to the end of the archive, or null if one can. */
   gap: string | null;
 }
 
 export interface RoundResult {
-  /** Null if the archive could not be read. `backupNames` changes when a backup comes or goes. */
+  /**
+   * The state of the archive, or null if it could not be read. `backupNames` is a digest that changes when a backup is
+   * added or deleted.
+   */
   seen: (Survey & { backupNames: string }) | null;
   failure: string | null;
-  /** The next round has more to copy. */
+  /** Whether there is more to copy, so that the next round should start at once. */
   hasMore: boolean;
   /** Whether the primary's log was copied to its end. */
   isCurrent: boolean;
@@ -75,9 +84,9 @@ export class Archiver {
   readonly #scrub: Scrub;
   readonly #tip: Copier;
   readonly #filler: Copier;
-  /** Since when the archive has ended at this position. */
+  /** The position at which the archive ends, and since when it has ended there. */
   #end = { position: -1, sinceMs: 0 };
-  /** When this member tries each hole next. */
+  /** When this member next tries to fill each hole. */
   #holes = new Map<string, { dueMs: number; wasTried: boolean }>();
 
   constructor(options: ArchiverOptions) {
@@ -89,7 +98,7 @@ export class Archiver {
     this.#filler = new Copier(this.#store, options);
   }
 
-  /** Never rejects. What fails does not keep the rest from being done. */
+  /** Runs one round. It never rejects: a step that fails is reported in `failure`, and the other steps still run. */
   async round(round: Round): Promise<RoundResult> {
     const result: RoundResult = { seen: null, failure: null, hasMore: false, isCurrent: false, warnings: [] };
     const attempt = (work: () => Promise<unknown>): Promise<unknown> =>
@@ -120,14 +129,17 @@ export class Archiver {
     await Promise.all([this.#tip.close(), this.#filler.close()]);
   }
 
-  /** A member that is about to give its log up cannot wait for the primary to find a truncated file. */
+  /**
+   * Lists the archived files. A member that is about to discard its log also checks their sizes, because it cannot wait
+   * for the primary to detect a truncated file.
+   */
   async #list({ role }: Round): Promise<Segment[]> {
     const segments = await (role.kind === "other" && role.isUrgent ? this.#store.listBySizes(0) : this.#store.list());
     for (const copier of [this.#tip, this.#filler]) await copier.notice(segments);
     return segments;
   }
 
-  /** Continues the server's own timeline. */
+  /** Appends new transactions to the end of the server's own timeline. */
   async #extend(round: Round, segments: readonly Segment[], result: RoundResult): Promise<void> {
     const { role, timeline: own } = round;
     if (own === null || round.log === null) return;
@@ -144,7 +156,8 @@ export class Archiver {
       const isPresent = timeline === newest || (timeline > newest && role.isStreaming);
       const isOwn = this.#tip.state?.position === after;
       if (this.#end.position !== after) this.#end = { position: after, sinceMs: performance.now() };
-      // Members that took turns would make a file each time.
+      // A replica appends only if it wrote the current end, is in a hurry, or the archive has stalled. If members
+      // alternated, each turn would create a new file.
       const isLeft = isOwn || role.isUrgent || performance.now() - this.#end.sinceMs >= HOLE_MS.patience;
       if (!isPresent || !isLeft || segments.length === 0) return this.#tip.close();
       if (role.trustedTo <= after) return;
@@ -156,7 +169,8 @@ export class Archiver {
     if (newest > timeline)
       throw new Error(`${this.#store.path} has timeline ${newest}, and this primary only ${timeline}: ${foreign}`);
     const source = await this.#sourceOf(round);
-    // A new archive begins with the present. What backups need from before is a hole like any other.
+    // A new archive starts with the server's newest log file. Older transactions that backups need are filled in later,
+    // like any other hole.
     const from = sound.length > 0 ? after : Math.max(after, await newestBegin(source));
     const outcome = await this.#tip.copy(source, { after: from, last: Infinity, timelineAt, digest: null });
     result.hasMore = outcome === "more";
@@ -170,7 +184,7 @@ export class Archiver {
     result.isCurrent = true;
   }
 
-  /** Copies into one hole, and returns whether it has. */
+  /** Copies transactions into at most one hole, and returns whether it wrote anything. */
   async #fill(round: Round, history: History, holes: readonly Hole[]): Promise<boolean> {
     const { role } = round;
     const nowMs = performance.now();
@@ -205,7 +219,9 @@ export class Archiver {
     };
   }
 
-  /** Retention may have deleted a backup since the agent listed them. */
+  /**
+   * Returns the positions of the backups that still exist. Retention may have deleted one since the agent listed them.
+   */
   #basesOf({ backups }: Round, names: readonly string[]): Dated[] {
     return backups
       .filter(({ path }) => names.includes(basename(path)))
@@ -224,7 +240,7 @@ export class Archiver {
 
 type Dated = Base & { wallMs: number };
 
-/** `bases`: oldest first. */
+/** Computes the recovery windows, and the gap if there is one. `bases` must be sorted oldest first. */
 function surveyOf(history: History, bases: readonly Dated[]): Survey {
   const windows = history.stretches.flatMap((stretch) => {
     const first = bases.find((base) => history.stretchOf(base) === stretch);

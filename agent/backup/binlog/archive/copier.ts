@@ -1,4 +1,4 @@
-/** Copies whole transactions from the server's binary log into the archive, and remembers where it stands in both. */
+/** Copies complete transactions from the server's binary log into the archive, and remembers its position in both. */
 import { randomBytes } from "node:crypto";
 import { stat } from "node:fs/promises";
 import type { GtidState } from "./format.ts";
@@ -11,29 +11,35 @@ import { Damaged, isMissing, type Store } from "./store.ts";
 const FILE_BYTES = 128 * 1_048_576;
 const FILE_MS = 86_400_000;
 
-/** What the archive lacks: the positions behind `after`, up to `last`. */
+/** The transactions to copy: the positions greater than `after`, up to and including `last`. */
 export interface Want {
   after: number;
   last: number;
   timelineAt: (position: number) => number;
-  /** The GTIDs that the log must have at `after`. Null: it may begin anywhere, and may leave a gap. */
+  /**
+   * The digest of the GTIDs that the log must have at `after`. If it is null, the copy may begin at any position and
+   * may leave a gap.
+   */
   digest: string | null;
 }
 
-/** `more`: a file is complete, and the next call continues. `stopped`: the log has nothing else that is wanted. */
+/**
+ * `more`: an archived file is complete, and the next call continues. `end`: the end of the log was reached. `stopped`:
+ * the log has no more of the wanted transactions.
+ */
 export type Outcome = "more" | "end" | "stopped";
 
 export interface Source {
   /** The files of the server's log, oldest first. */
   files: string[];
   reading: Reading;
-  /** The timeline that this server is writing as the primary; else null. */
+  /** The timeline that this server is writing as the primary, or null if it is not the primary. */
   reign: number | null;
 }
 
 /** Transactions that were read and are not written yet. */
 interface Batch {
-  /** Null if they are appended to the open file. */
+  /** The header of a new file, or null if the transactions are appended to the open file. */
   head: Buffer | null;
   ranges: Range[];
   bytes: number;
@@ -46,14 +52,14 @@ interface Cursor {
 }
 
 export class Copier {
-  /** How often it has written to the archive. */
+  /** The number of writes to the archive so far. */
   writes = 0;
   readonly #store: Store;
   readonly #options: { host: string; isCompressed: boolean; fileBytes?: number | undefined };
   #cursor: Cursor | null = null;
   /** The archived file that ends at the cursor. Only the process that has made a file appends to it. */
   #open: { segment: Segment; plainBytes: number; sinceMs: number } | null = null;
-  /** Outlasts a write that fails, so that the log is not read again while a disk is full. */
+  /** The batch is kept after a failed write, so that the log is not read again and again while the disk is full. */
   #batch: Batch | null = null;
 
   constructor(store: Store, options: { host: string; isCompressed: boolean; fileBytes?: number | undefined }) {
@@ -61,7 +67,7 @@ export class Copier {
     this.#options = options;
   }
 
-  /** How far it has read. */
+  /** The GTIDs up to the point that has been read, or null if no log file is open. */
   get state(): GtidState | null {
     return this.#cursor?.state ?? null;
   }
@@ -90,7 +96,9 @@ export class Copier {
     return "stopped";
   }
 
-  /** Records that the log ended at the cursor at this time. A quiet server's file only gets another name. */
+  /**
+   * Records that the server's log ended at the cursor at this time. On an idle server this only renames the open file.
+   */
   async confirm(currentWallMs: number): Promise<void> {
     if (this.#cursor === null) return;
     if (this.#open) {
@@ -106,7 +114,10 @@ export class Copier {
     await this.#write();
   }
 
-  /** To be called with each listing. A file that was deleted, or found damaged, is not continued. */
+  /**
+   * Must be called with each new listing of the archive. It stops appending to a file that was deleted or found
+   * damaged.
+   */
   async notice(segments: readonly Segment[]): Promise<void> {
     const id = this.#open?.segment.id;
     if (id !== undefined && !segments.some((segment) => segment.id === id && !segment.isDamaged)) await this.close();
@@ -135,7 +146,8 @@ export class Copier {
         state.add(transaction.gtid);
         return true;
       }
-      // A MariaDB primary may skip sequence numbers. In any other log a transaction may be missing there.
+      // A MariaDB primary may skip sequence numbers in its own reign. Anywhere else, a skipped number may be a missing
+      // transaction.
       const isJump = next.position > state.position + 1 && (state.timeline !== reign || next.timeline !== reign);
       const after = isJump ? next.position - 1 : state.position;
       if (after >= want.last || next.timeline !== wanted) return decline("stopped");
@@ -201,7 +213,10 @@ export class Copier {
     }
   }
 
-  /** Leaves the cursor at or before what is wanted, or at the beginning of the log; null if that is of no use. */
+  /**
+   * Moves the cursor to or before `want.after`, or else to the beginning of the log. The cursor becomes null if the log
+   * cannot continue the archive there.
+   */
   async #seek({ files, reading }: Source, want: Want): Promise<void> {
     const cursor = this.#cursor;
     const isValid =
@@ -218,7 +233,7 @@ export class Copier {
     if (want.digest !== null && (this.state?.position ?? 0) > want.after) await this.close();
   }
 
-  /** Continues in the first of these files that can be read. Rejects if the last one cannot. */
+  /** Moves the cursor to the first of these files that can be opened. Rejects if none can. */
   async #enter([path = "", ...later]: string[], reading: Reading): Promise<void> {
     let file: LogFile;
     try {
@@ -229,13 +244,16 @@ export class Copier {
     }
     const [before, begins] = [this.#cursor, file.head.state];
     const isContinued = before !== null && before.state.covers(begins) && begins.covers(before.state);
-    // Its events may have another format.
+    // The events of another log file may have another format, so they go into a new archived file.
     this.#open = null;
     this.#cursor = { file, state: isContinued ? before.state : begins };
     await before?.file.close();
   }
 
-  /** A reset, a rebuild or a recovery after a crash may have replaced the file, or cut it. */
+  /**
+   * Whether the open file is still part of the server's log. A reset, a rebuild or crash recovery may have replaced or
+   * truncated it.
+   */
   async #isInLog(file: LogFile): Promise<boolean> {
     return stat(file.path).then(
       (found) => file.isNamed(found),
@@ -244,7 +262,10 @@ export class Copier {
   }
 }
 
-/** The index of the last file that begins before a position; 0 if there is none. One that cannot be read is passed over. */
+/**
+ * Returns the index of the last file that begins before `position`, or 0 if there is none. Unreadable files are
+ * skipped.
+ */
 async function fileBefore(files: readonly string[], position: number, reading: Reading): Promise<number> {
   const beginOf = async (path = ""): Promise<number | null> => {
     const file = await LogFile.open(path, reading).catch(() => null);

@@ -1,4 +1,7 @@
-/** What the archive must know of an engine's binary log. `../../mariadb/archive.ts` and `../../mysql/archive.ts` supply it. */
+/**
+ * The engine-specific parts of the binary log format that the archive needs. `../../mariadb/archive.ts` and
+ * `../../mysql/archive.ts` implement them.
+ */
 import { createHash } from "node:crypto";
 import type { Event } from "../../../engine/binlog/log/events.ts";
 
@@ -8,50 +11,61 @@ export interface Gtid {
   number: number;
 }
 
-/** A place in a dataservice's history. The position is MariaDB's sequence number, or MySQL's count of GTIDs. */
+/** A point in a dataservice's history. The position is MariaDB's sequence number, or MySQL's count of GTIDs. */
 export interface Point {
   timeline: number;
   position: number;
 }
 
-/** The GTIDs up to a place in a log. */
+/** The GTIDs of all transactions up to some point in a binary log. */
 export interface GtidState extends Point {
-  /** False for the position of a MariaDB backup that does not name a reign. */
+  /** False for a MariaDB backup whose GTID position does not identify a reign. */
   readonly isTimelineKnown: boolean;
   /** Where the timelines before this one end, oldest first. */
   history: () => Point[];
-  /** Tells this state from another one at the same position. */
+  /** A short hash that distinguishes this state from another one at the same position. */
   digest: () => string;
-  /** As the server prints it. */
+  /** Formats the GTIDs as the server prints them. */
   text: () => string;
-  /** Where `add` would lead. */
+  /** Returns the point that `add` would move to, without changing the state. */
   after: (gtid: Gtid) => Point;
   add: (gtid: Gtid) => void;
   covers: (other: GtidState) => boolean;
-  /** Whether it has the transaction that follows `before` in a log. Throws if it has another one in its place. */
+  /**
+   * Whether this state contains `gtid`, which follows the state `before` in a log. Throws if it contains a different
+   * transaction at that position.
+   */
   has: (gtid: Gtid, before: GtidState) => boolean;
-  /** The body of the event that begins a file with this state. */
+  /**
+   * Encodes the state as the body of the event that starts a log file: MariaDB's Gtid_list, or MySQL's Previous_gtids.
+   */
   encode: () => Buffer;
 }
 
-/** The first event of a transaction. */
+/** What the GTID event at the start of a transaction says about it. */
 export interface Begin {
   gtid: Gtid;
   wallMs: number;
-  /** MariaDB: `wallMs` is when the last statement began, and this is how long it took, if its last event says so. */
+  /**
+   * On MariaDB, `wallMs` is when the last statement began. This returns that statement's duration, if the transaction's
+   * last event records it.
+   */
   tookMs?: (last: Event) => number;
-  /** Whether this event is its last one. `bytes`: its size so far. Of a large event only the beginning is given. */
+  /**
+   * Whether `event` is the transaction's last event. `bytes` is the transaction's size so far. For a large event, only
+   * its beginning is passed.
+   */
   endsWith: (event: Event, bytes: number, hasChecksums: boolean) => boolean;
 }
 
 export interface LogFormat {
-  /** The type and the flags of the event that says what came before a file. */
+  /** The type and flags of the event that lists the GTIDs before a file. */
   stateEvent: { type: number; flags: number };
-  /** `unlogged`: GTIDs that the server has, and that no file of its log mentions. */
+  /** Decodes that event. `unlogged` lists the GTIDs that the server has, but that no file of its log mentions. */
   decode: (event: Buffer, systemId: string, unlogged: string) => GtidState;
-  /** Throws on any other text than a server's. */
+  /** Parses GTIDs as the server prints them, and throws on any other text. */
   parse: (text: string, systemId: string) => GtidState;
-  /** Null for any other event. */
+  /** Parses the GTID event that starts a transaction. Returns null for any other event. */
   beginOf: (event: Event) => Begin | null;
   textOf: (gtid: Gtid) => string;
 }

@@ -1,21 +1,24 @@
 /**
- * The surviving history, from the archive alone. Only a primary that was opened begins a timeline there, so the highest one is
- * the present. Its files say where the earlier ones ended. What those have beyond their ends was lost in a failover.
- * Spec: BINLOG-2
+ * Works out, from the archive alone, which transactions have survived all failovers. Only a primary that was opened
+ * begins a timeline in the archive, so the highest timeline is the current one. Its files record where the earlier
+ * timelines ended. Transactions of an earlier timeline beyond that end were lost in a failover. Spec: BINLOG-2
  */
 import type { Point } from "./format.ts";
 import { type Segment, UNKNOWN_DIGEST } from "./names.ts";
 
-/** The end of each timeline that leads to the present, oldest first. The last one is endless. */
+/**
+ * The current timeline and its ancestors, oldest first, each with the position at which it ended. The last one ends at
+ * Infinity.
+ */
 export type Line = readonly Point[];
 
-/** What a file says of the log before it. */
+/** The timeline and the timeline history that an archived file's header records. */
 export interface Past {
   timeline: number;
   history: Point[];
 }
 
-/** The part of a file that has survived. */
+/** The part of an archived file that no failover has lost. */
 export interface Piece {
   segment: Segment;
   last: number;
@@ -23,7 +26,7 @@ export interface Piece {
   completeToWallMs: number;
 }
 
-/** A part of the history from which nothing is missing. */
+/** A contiguous part of the history, with no transaction missing. */
 export interface Stretch {
   after: number;
   afterDigest: string;
@@ -33,21 +36,23 @@ export interface Stretch {
   pieces: Piece[];
 }
 
-/** Where a backup stands. */
+/** The position of a backup in the history. */
 export interface Base {
   timeline: number | null;
   position: number;
   digest: string;
 }
 
-/** The positions behind `after`, up to `last`, are missing. */
+/** The positions greater than `after`, up to and including `last`, are missing. */
 export interface Hole {
   after: number;
   digest: string;
   last: number;
 }
 
-/** `pastOf` returns null for a file that cannot be read. */
+/**
+ * Traces the current timeline back through its ancestors. `readHistory` returns null for a file that cannot be read.
+ */
 export async function lineOf(
   segments: readonly Segment[],
   pastOf: (segment: Segment) => Promise<Past | null>,
@@ -72,7 +77,10 @@ export async function lineOf(
   return line;
 }
 
-/** The first file of a timeline knows best: MariaDB's later states can blur where timeline 1 ended. */
+/**
+ * Returns where the timelines before these files ended. It uses the timeline's first readable file, because MariaDB's
+ * later GTID states can be ambiguous about where timeline 1 ended.
+ */
 async function endsBefore(own: readonly Segment[], pastOf: (one: Segment) => Promise<Past | null>) {
   for (const segment of own) {
     const past = await pastOf(segment);
@@ -91,7 +99,7 @@ export class History {
   readonly line: Line;
   /** Oldest first. */
   readonly stretches: Stretch[] = [];
-  /** The furthest position that is known to have survived, also from damaged files. */
+  /** The furthest position that is known to have survived, counting damaged files too. */
   readonly reach: number;
 
   constructor(segments: readonly Segment[], line: Line) {
@@ -112,12 +120,15 @@ export class History {
     return this.line.find((end) => position <= end.position)?.timeline ?? 0;
   }
 
-  /** Whether a backup holds nothing that a failover has lost. One of a timeline that is not archived yet does not. */
+  /**
+   * Whether a backup contains no transaction that a failover has lost. It is false for a backup of a timeline that is
+   * not archived yet.
+   */
   isOnLine({ timeline, position }: Base): boolean {
     return timeline === null || this.line.some((end) => end.timeline === timeline && position <= end.position);
   }
 
-  /** The stretch that continues a backup. */
+  /** Finds the contiguous run that continues a backup. */
   stretchOf(base: Base): Stretch | undefined {
     if (!this.isOnLine(base)) return undefined;
     return this.stretches.find(({ after, afterDigest, last }) =>
@@ -125,7 +136,7 @@ export class History {
     );
   }
 
-  /** Why a recovery from this backup does not reach the end of the archive; null if it does. */
+  /** Explains why a recovery from this backup cannot reach the end of the archive. Returns null if it can. */
   gapAfter(base: Base): string | null {
     if (this.endsBefore(base))
       return `the archive ends before the backup, which was made at transaction ${base.position}`;
@@ -139,7 +150,7 @@ export class History {
     return `the archive lacks ${to === from + 1 ? `transaction ${to}` : `transactions ${from + 1} to ${to}`}`;
   }
 
-  /** What is missing between two stretches, or between a backup and the next stretch. The newest comes first. */
+  /** Lists the ranges that are missing between two runs, or between a backup and the next run, newest first. */
   holes(bases: readonly Base[]): Hole[] {
     const starts = [
       ...this.stretches.map(({ last, lastDigest }) => ({ after: last, digest: lastDigest })),
@@ -154,7 +165,7 @@ export class History {
       .toSorted((a, b) => b.after - a.after);
   }
 
-  /** Whether nothing is known to come after a backup. */
+  /** Whether the archive ends before the backup's position. */
   endsBefore(base: Base): boolean {
     if (this.line.length === 0 || (base.timeline ?? 0) > (this.line.at(-1)?.timeline ?? 0)) return true;
     return this.isOnLine(base) && base.position > this.reach;
@@ -164,7 +175,8 @@ export class History {
     const { after, afterDigest } = segment;
     const isCut = segment.last > end;
     const [last, lastDigest] = isCut ? [end, UNKNOWN_DIGEST] : [segment.last, segment.lastDigest];
-    // A primary that was replaced may not have known that yet.
+    // Only the current timeline's confirmation time counts. An old primary may have confirmed its log before it learned
+    // that it had been replaced.
     const currentWallMs = end === Infinity ? segment.currentWallMs : 0;
     let stretch =
       this.stretches.findLast((each) => each.last === after && fits(each.lastDigest, afterDigest)) ??
@@ -174,7 +186,7 @@ export class History {
       this.stretches.push(stretch);
     }
     if (!isCut) stretch.completeToWallMs = Math.max(stretch.completeToWallMs, segment.newestWallMs, currentWallMs);
-    // A transaction in a second GTID domain of MariaDB's changes only the digest.
+    // On MariaDB, a transaction in a second GTID domain changes the digest but not the position.
     if (last > stretch.last || (after === stretch.last && lastDigest !== afterDigest)) {
       stretch.pieces.push({ segment, last, completeToWallMs: stretch.completeToWallMs });
       Object.assign(stretch, { last, lastDigest });
@@ -182,7 +194,10 @@ export class History {
   }
 }
 
-/** Of the files that begin together, those that end there come first, and then the longest. */
+/**
+ * Sorts files by their start. Among files with the same start, those that do not advance the position come first, and
+ * then the longest.
+ */
 function inOrder(a: Segment, b: Segment): number {
   const isLong = ({ after, last }: Segment) => Number(last > after);
   return a.after - b.after || isLong(a) - isLong(b) || b.last - a.last || a.newestWallMs - b.newestWallMs;

@@ -1,4 +1,7 @@
-/** Reads a binary log, the server's or an archived one, transaction by transaction. No event is held in memory as a whole. */
+/**
+ * Reads a binary log file, live or archived, one transaction at a time. It reads in chunks, so a large event is never
+ * held in memory in full.
+ */
 import { type FileHandle, open } from "node:fs/promises";
 import {
   CHECKSUM_BYTES,
@@ -23,7 +26,7 @@ const END_AT = 13;
 const INCIDENT = 26;
 const START_ENCRYPTION = 164;
 
-/** How the logs of a dataservice are read. */
+/** The settings for reading the binary logs of one dataservice. */
 export interface Reading {
   format: LogFormat;
   systemId: string;
@@ -41,22 +44,25 @@ export interface Range {
 export interface Transaction extends Range {
   gtid: Gtid;
   wallMs: number;
-  /** True only in the log of the server that has first written it: a replica adds its lag. */
+  /**
+   * The duration of the last statement. It is accurate only in the log of the server that first wrote the transaction,
+   * because a replica adds its lag.
+   */
   tookMs: number;
 }
 
 export interface Head {
-  /** The magic number and the description of the format. */
+  /** The magic number and the format description event. */
   description: Buffer;
   hasChecksums: boolean;
   state: GtidState;
-  /** Where the transactions begin. */
+  /** The size of the header, which is the offset of the first transaction. */
   bytes: number;
 }
 
 export class EncryptedLog extends Error {}
 
-/** Throws unless `start`, the beginning of a file, has all of its head. */
+/** Parses the header of a log file. Throws unless `start`, the beginning of the file, contains the complete header. */
 export function headOf(start: Buffer, { format, systemId, unlogged }: Reading): Head {
   const eventAt = (at: number): Event => {
     const length = at + HEADER_BYTES <= start.length ? start.readUInt32LE(at + LENGTH_AT) : 0;
@@ -76,7 +82,7 @@ export function headOf(start: Buffer, { format, systemId, unlogged }: Reading): 
   )
     throw new Error("it does not say which GTIDs came before it");
   const description = Buffer.from(start.subarray(0, describedTo));
-  // The checksum is that of a closed file.
+  // The server computes this event's checksum without the in-use flag, as for a closed file.
   description.writeUInt16LE(first.flags & ~IN_USE, MAGIC_BYTES + FLAGS_AT);
   const state = format.decode(second.bytes, systemId, unlogged);
   return { description, hasChecksums, state, bytes: describedTo + second.bytes.length };
@@ -85,7 +91,7 @@ export function headOf(start: Buffer, { format, systemId, unlogged }: Reading): 
 export class LogFile {
   readonly path: string;
   readonly head: Head;
-  /** Where the next transaction is sought. */
+  /** The byte offset at which the next scan starts. */
   place: number;
   readonly #file: FileHandle;
   readonly #reading: Reading;
@@ -113,7 +119,7 @@ export class LogFile {
     return this.#file.close();
   }
 
-  /** The beginning of a file that has transactions of this one, behind `state`. */
+  /** Builds the header of a new file that holds this file's transactions after `state`. */
   headFor(state: GtidState): Buffer {
     const { description, hasChecksums } = this.head;
     const { type, flags } = this.#reading.format.stateEvent;
@@ -128,12 +134,16 @@ export class LogFile {
     return Buffer.concat([description, event]);
   }
 
-  /** Offers each whole transaction from `place` on, until `take` declines one. That is offered again by the next call. */
+  /**
+   * Passes each complete transaction from `offset` on to `take`, until `take` returns false. The next call starts with
+   * the declined transaction.
+   */
   async scan(take: (transaction: Transaction) => boolean): Promise<"declined" | "end" | "damaged"> {
     const { format, onProgress } = this.#reading;
     const { hasChecksums } = this.head;
     let begin: (Begin & { from: number }) | null = null;
-    // An incident says that changes are missing from the log. It stays with the next transaction, where it ends a replay.
+    // An incident event means that changes are missing from the log. It is copied with the next transaction, so that a
+    // replay stops there.
     let incident: number | null = null;
     const offer = ({ gtid, wallMs, tookMs, from }: Begin & { from: number }, to: number, last?: Event): boolean => {
       if (!take({ gtid, wallMs, tookMs: (last && tookMs?.(last)) ?? 0, from: incident ?? from, to })) return false;
@@ -181,7 +191,7 @@ export class LogFile {
       }
   }
 
-  /** Whether the file under its name is still the one that is open. */
+  /** Whether `stat`, taken from the file's path, still describes the open file, and the file has not been truncated. */
   async isNamed(stat: { ino: number; size: number }): Promise<boolean> {
     return (await this.#file.stat()).ino === stat.ino && stat.size >= this.place;
   }
@@ -193,7 +203,7 @@ export class LogFile {
   }
 }
 
-/** Adds a range to those before it. */
+/** Appends a range to the list, and merges it with the last one if they are adjacent. */
 export function extend(ranges: Range[], { from, to }: Range): void {
   const last = ranges.at(-1);
   if (last?.to === from) last.to = to;

@@ -1,34 +1,36 @@
 /**
- * The names of archived files. A name says what the file holds, so one listing of the directory gives the whole history, and
- * a file that has grown is published by a rename.
+ * Formats and parses the names of archived files. A name describes the file's content, so one directory listing gives
+ * the whole history, and appended data is published by a rename.
  */
 
-/** Consecutive transactions of one timeline. */
+/** An archived file, which holds consecutive transactions of one timeline. */
 export interface Segment {
   /** Stays the same while the file grows. */
   id: string;
   timeline: number;
-  /** It holds the positions behind `after`, up to `last`. */
+  /** The file holds the positions greater than `after`, up to and including `last`. */
   after: number;
   last: number;
-  /** Of the GTIDs at these two positions. */
+  /** The digests of the GTIDs at `after` and at `last`. */
   afterDigest: string;
   lastDigest: string;
   /** The time of its newest transaction; 0 if it has none. */
   newestWallMs: number;
   /** When the primary last saw its log end at `last`; 0 if it never did. */
   currentWallMs: number;
-  /** The size and the CRC-32 of the file as it is stored. Whatever lies behind `bytes` is not part of it. */
+  /** The size and the CRC-32 of the stored file. Any data beyond `bytes` is not published yet, and is ignored. */
   bytes: number;
   crc: number;
   isCompressed: boolean;
   isDamaged: boolean;
 }
 
-/** A session can give its transactions any time. One that is this far ahead of the clock is not believed. */
+/**
+ * A session can set any timestamp for its transactions. A timestamp that is further than this in the future is ignored.
+ */
 export const AHEAD_MS = 5_000;
 
-/** Fits any other digest. */
+/** This digest matches any other. */
 export const UNKNOWN_DIGEST = "00000000";
 
 const TIME = String.raw`(\d{8}T\d{9}Z)`;
@@ -50,7 +52,7 @@ export function nameOf(segment: Segment): string {
   return `${fields.join("-")}.binlog${segment.isCompressed ? ".zst" : ""}${segment.isDamaged ? ".damaged" : ""}`;
 }
 
-/** Null for any other name. */
+/** Returns null if the name is not that of an archived file. */
 export function segmentOf(name: string): Segment | null {
   const match = NAME.exec(name);
   if (!match) return null;

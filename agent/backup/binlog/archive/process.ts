@@ -1,4 +1,4 @@
-/** The process that works in the archive (`serve.ts`), as its parent sees it. They exchange lines of JSON. */
+/** Starts the archive process (`serve.ts`) and sends it requests. The two processes exchange lines of JSON. */
 import { createRequire } from "node:module";
 import { createInterface } from "node:readline";
 import { PassThrough } from "node:stream";
@@ -11,7 +11,7 @@ import type { ArchivedFile, Fetched, Fetching, Pruned, Replay, Start } from "./r
 
 const IS_SOURCE = import.meta.url.endsWith(".ts");
 const PROGRAM = fileURLToPath(new URL(IS_SOURCE ? "../../archive-main.ts" : "../agent/archive.cjs", import.meta.url));
-/** In a checkout, an older Node reads the sources as `cli/rex.mjs` does. */
+/** In a checkout, a Node version that cannot run TypeScript loads the sources with tsx, as `cli/rex.mjs` does. */
 const LOADER =
   IS_SOURCE && !process.features.typescript ? ["--import", createRequire(import.meta.url).resolve("tsx")] : [];
 
@@ -34,14 +34,14 @@ export interface Answers {
   prune: Pruned;
 }
 
-/** An empty one says that the work makes progress. */
+/** An empty reply is a heartbeat: the request is still making progress. */
 export interface Reply {
   answer?: unknown;
   error?: string;
 }
 
 export class ArchiveProcess {
-  /** When it last got a request, or said anything. */
+  /** When the process was last sent a request, or wrote a line. */
   heardMs = performance.now();
   hasEnded = false;
   readonly #stdin = new PassThrough();
@@ -58,7 +58,8 @@ export class ArchiveProcess {
     this.#stdin.write(`${JSON.stringify(place)}\n`);
     const end = () => this.#ending.abort();
     signal?.addEventListener("abort", end, { once: true });
-    // It takes the server's account itself, which may not be able to read the program.
+    // The process switches to the server's account only after it has started, because that account may not be able to
+    // read the program.
     const args = ["--max-semi-space-size=2", ...LOADER, PROGRAM];
     this.#ended = run({
       command: () => commandAs(null, { path: process.execPath, args, usual: {}, given: {}, own: {} }),
@@ -76,7 +77,7 @@ export class ArchiveProcess {
     });
   }
 
-  /** One at a time. */
+  /** Sends a request and waits for its result. Only one request may be in flight at a time. */
   async ask<R extends Request>(request: R): Promise<Answers[R["kind"]]> {
     this.heardMs = performance.now();
     this.#stdin.write(`${JSON.stringify(request)}\n`);

@@ -1,10 +1,13 @@
-/** Reads the archive of the binary log. It needs no server and no coordinator, and only a child process touches the storage. */
+/**
+ * Reads and prunes the binary log archive. It needs no server and no coordinator. Only a child process touches the
+ * storage, which may hang.
+ */
 import { type ArchivePlace, ArchiveProcess, type Answers, type Request } from "./process.ts";
 import type { ArchivedFile, Fetched, Fetching, Pruned, Replay, Start } from "./recovery.ts";
 
 export type { ArchivePlace };
 
-/** The methods reject with a sentence for people. */
+/** The methods reject with messages that can be shown to an operator. */
 export class Archive {
   readonly #place: ArchivePlace;
   readonly #signal: AbortSignal;
@@ -18,7 +21,10 @@ export class Archive {
     return this.#ask({ kind: "plan", start });
   }
 
-  /** Checks a file, and writes a plain binary log with exactly those of its transactions that are to be replayed. */
+  /**
+   * Verifies an archived file, and writes an uncompressed binary log with exactly those of its transactions that are to
+   * be replayed.
+   */
   fetch(file: ArchivedFile, how: Fetching): Promise<Fetched> {
     return this.#ask({ kind: "fetch", file, how });
   }

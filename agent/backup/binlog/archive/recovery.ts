@@ -1,4 +1,6 @@
-/** What `read.ts` has done in the archive's own process. Spec: BINLOG-2, BINLOG-4 */
+/**
+ * Carries out the requests of `read.ts` (plan, fetch and prune) inside the archive process. Spec: BINLOG-2, BINLOG-4
+ */
 import { readdir, rm, writeFile } from "node:fs/promises";
 import type { GtidState, LogFormat } from "./format.ts";
 import type { Base, History, Piece } from "./history.ts";
@@ -70,7 +72,10 @@ export class Recovery {
     }
   }
 
-  /** A backup that does not name its dataservice keeps what it would need of each. */
+  /**
+   * Deletes the files that no kept backup needs. A backup with an unknown system id keeps the files that it would need
+   * in every dataservice's archive.
+   */
   async prune(kept: readonly Start[]): Promise<Pruned> {
     const pruned = { files: 0, bytes: 0 };
     const present = await this.#dataservices();
@@ -86,7 +91,7 @@ export class Recovery {
         const [first] = await piecesFor(state, history, store);
         needed = Math.min(needed, state.position, first?.last ?? Infinity);
       }
-      // Oldest first, so that an interruption leaves no hole.
+      // The oldest files are deleted first, so that an interruption leaves no hole.
       for (const segment of segments.filter(({ last }) => last < needed).toSorted((a, b) => a.last - b.last)) {
         await store.remove(segment);
         pruned.files += 1;
@@ -150,13 +155,19 @@ export class Recovery {
   }
 }
 
-/** Null if it lay in the future when it was archived. Only the primary that has written a file has confirmed it. */
+/**
+ * Returns a transaction's commit time, or null if its timestamp was in the future when it was archived. The statement's
+ * duration is added only within the file's confirmation time, which only the primary that wrote the transactions sets.
+ */
 function timeOf({ wallMs, tookMs }: Transaction, { newestWallMs, currentWallMs }: Segment): number | null {
   if (wallMs > newestWallMs + AHEAD_MS) return null;
   return wallMs + tookMs <= currentWallMs + AHEAD_MS ? wallMs + Math.max(0, tookMs) : wallMs;
 }
 
-/** A MySQL replica's errant transactions count in its position, so its backup may need files from before that. */
+/**
+ * Lists the pieces that a backup needs. Errant transactions count towards a MySQL replica's position, so its backup may
+ * need files from before that position.
+ */
 async function piecesFor(state: GtidState, history: History, store: Store): Promise<Piece[]> {
   const pieces = history.stretchOf(baseOf(state))?.pieces ?? [];
   let first = pieces.findIndex(({ last }) => last >= state.position);
@@ -170,31 +181,31 @@ async function piecesFor(state: GtidState, history: History, store: Store): Prom
 
 export interface ArchivedFile {
   name: string;
-  /** As it is stored. */
+  /** The size of the stored file. */
   bytes: number;
-  /** Every commit before this time is in this file, or before it. */
+  /** Every commit before this time is in this file, or in an earlier one. */
   completeToWallMs: number;
   systemId: string;
-  /** The last position in it that has survived. */
+  /** The last position in the file that no failover has lost. */
   last: number;
 }
 
 export interface Fetched {
-  /** What the server has afterwards. */
+  /** The server's GTIDs once the fetched transactions are applied. */
   gtids: string;
   count: number;
   last: { gtid: string; wallMs: number } | null;
-  /** The transaction before which it has stopped. */
+  /** The first transaction that was left out because of `untilWallMs`. */
   next: Fetched["last"];
-  /** Whether it has stopped at `untilWallMs`. */
+  /** Whether the fetch stopped at `untilWallMs`. */
   isReached: boolean;
 }
 
 export interface Fetching {
-  /** What the server has so far. */
+  /** The GTIDs that the server has already. */
   gtids: string;
   into: string;
-  /** The first transaction of this time or a later one ends the replay. */
+  /** The replay stops before the first transaction at or after this time. */
   untilWallMs?: number | undefined;
 }
 
@@ -204,22 +215,22 @@ export interface Pruned {
 }
 
 export interface Replay {
-  /** Whose archive it is; null if there is none. */
+  /** The system id of the archived dataservice, or null if there is no archive. */
   systemId: string | null;
-  /** The surviving history behind the backup, in order, up to the first gap. */
+  /** The files with the surviving history after the backup, in order, up to the first gap. */
   files: ArchivedFile[];
   /** Every commit before this time is in the backup or in `files`; null if the archive does not continue the backup. */
   completeToWallMs: number | null;
-  /** Why `files` end before the archive does. */
+  /** Why `files` stop short of the end of the archive, or null if they do not. */
   gap: string | null;
-  /** There is no archive, or it ends before the backup. `gap` says that too. */
+  /** Whether the archive is missing or ends before the backup. `gap` then describes this too. */
   endsBefore: boolean;
 }
 
-/** Where a backup stands. */
+/** The position of a backup, from which a replay starts. */
 export interface Start {
   /** `gtid_executed`, or MariaDB's `gtid_binlog_pos`. */
   gtids: string;
-  /** Null if the backup does not say. Then the archive must be that of one dataservice. */
+  /** Null if the backup does not record it. The archive must then hold only one dataservice. */
   systemId: string | null;
 }

@@ -1,14 +1,17 @@
-/** Finds damaged files while members still have the log to replace them. A damaged file gets a name that says so. */
+/**
+ * Finds damaged archive files while members still have the binary log to replace them. A damaged file is renamed to end
+ * in `.damaged`.
+ */
 import { truncate } from "node:fs/promises";
 import type { Segment } from "./names.ts";
 import { Damaged, type Store } from "./store.ts";
 
-/** In one round this many sizes are checked, and on average this much is read. */
+/** Each round checks the sizes of this many files, and reads this many bytes on average. */
 const FILES_A_ROUND = 1_000;
 const BYTES_A_ROUND = 2 * 1_048_576;
-/** How soon a file is read again, and one that has grown. */
+/** How long to wait before reading a file again, depending on whether it has grown. */
 const AGAIN_MS = { unchanged: 86_400_000, grown: 20_000 };
-/** What a killed agent has appended and not published is cut off after this long. */
+/** Data that a killed agent appended but never published is truncated after this long. */
 const ABANDONED_MS = 600_000;
 
 interface Seen {
@@ -27,7 +30,7 @@ export class Scrub {
     this.#store = store;
   }
 
-  /** Returns a sentence for each file that it has found damaged. */
+  /** Checks some of the files, and returns a warning for each damaged one. */
   async round(segments: readonly Segment[]): Promise<string[]> {
     const sound = segments.filter(({ isDamaged }) => !isDamaged).toSorted((a, b) => b.last - a.last);
     const ids = new Set(sound.map(({ id }) => id));

@@ -1,4 +1,7 @@
-/** Answers the requests of `process.ts`. The first line of input names the archive, and the end of input ends the process. */
+/**
+ * The main loop of the archive process, which handles the requests of `process.ts`. The first line of input names the
+ * archive, and the end of input ends the process.
+ */
 import { setPriority } from "node:os";
 import { createInterface } from "node:readline";
 import type { RunAs } from "../../../os/account.ts";
@@ -8,11 +11,11 @@ import type { ArchivePlace, Reply, Request } from "./process.ts";
 import { Recovery } from "./recovery.ts";
 
 const PROGRESS_EVERY_MS = 1_000;
-/** Below the server's, and above that of a backup. */
+/** This gives the process a lower priority than the server, and a higher one than a backup. */
 const NICENESS = 5;
 
 export async function serve(formats: Record<ArchivePlace["engine"], LogFormat>): Promise<void> {
-  // An exit would wait for threads that hang in the storage.
+  // The process kills itself, because a normal exit would wait for threads that hang on the storage.
   const lines = createInterface({ input: process.stdin }).once("close", () => process.kill(process.pid, "SIGKILL"));
   let answer: ((request: Request) => Promise<unknown>) | undefined;
   for await (const line of lines) {
@@ -62,7 +65,7 @@ function become(runAs: RunAs | null): void {
   try {
     setPriority(NICENESS);
   } catch {
-    // It is lower already.
+    // The priority is already lower, and raising it is not permitted.
   }
   if (runAs === null || runAs.uid === process.getuid?.()) return;
   const own = process as typeof process & { initgroups: (user: string | number, group: number) => void };

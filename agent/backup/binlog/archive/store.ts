@@ -1,6 +1,6 @@
 /**
- * The directory of one dataservice's archive. Only the archive's own process comes here: a network file system may hang.
- * Spec: BINLOG-1
+ * The directory of one dataservice's archive. Only the archive process accesses it, because a network file system may
+ * hang. Spec: BINLOG-1
  */
 import { type FileHandle, mkdir, open, readdir, rename, rm, stat, statfs } from "node:fs/promises";
 import { dirname, join } from "node:path";
@@ -16,10 +16,10 @@ import { History, lineOf, type Past } from "./history.ts";
 import { CHUNK_BYTES, headOf, type Reading } from "./log-file.ts";
 import { nameOf, type Segment, segmentOf } from "./names.ts";
 
-/** A file that grows is renamed every few seconds. */
+/** A growing file is renamed every few seconds, so opening it may take several attempts. */
 const OPEN_ATTEMPTS = 5;
 
-/** What the directory holds is not what its name says. */
+/** The content of an archived file does not match its name. */
 export class Damaged extends Error {}
 
 export function isMissing(error: unknown): boolean {
@@ -45,7 +45,10 @@ export class Store {
     return join(this.path, nameOf(segment));
   }
 
-  /** `backup_directory` itself is never created: its disk may only not be mounted. */
+  /**
+   * Creates the archive's directories. `backup_directory` itself is never created, because it may be missing only while
+   * its disk is not mounted.
+   */
   async create(): Promise<void> {
     for (const path of [dirname(this.path), this.path])
       await mkdir(path, { mode: 0o700 }).then(
@@ -54,7 +57,10 @@ export class Store {
       );
   }
 
-  /** A listing can miss a file that is renamed meanwhile, so there are two. */
+  /**
+   * Lists the archived files. The directory is read twice, because one listing can miss a file that is renamed at the
+   * same time.
+   */
   async list(): Promise<Segment[]> {
     const names = new Set([...(await readdir(this.path)), ...(await readdir(this.path))]);
     const known = this.#parsed;
@@ -74,7 +80,7 @@ export class Store {
     return new History(segments, await lineOf(segments, (segment) => this.#pastOf(segment)));
   }
 
-  /** The GTIDs before a file; null if its beginning is damaged. */
+  /** Reads the GTIDs that precede a file from its header. Returns null if the header is damaged. */
   async stateBefore(segment: Segment): Promise<GtidState | null> {
     let start = Buffer.alloc(0);
     try {
@@ -92,13 +98,13 @@ export class Store {
     }
   }
 
-  /** The plain binary log. Throws Damaged at the end, unless size and checksum are right. */
+  /** Yields the uncompressed binary log. Throws Damaged at the end if the size or the checksum is wrong. */
   content(segment: Segment, { isChecked = true } = {}): AsyncGenerator<Buffer> {
     const stored = this.stored(segment, { isChecked });
     return segment.isCompressed ? zstd(["-d"], stored) : stored;
   }
 
-  /** The file as it is stored. Throws as `content` does. */
+  /** Yields the stored bytes, without decompressing them. Throws as `content` does. */
   async *stored(segment: Segment, { isChecked = true } = {}): AsyncGenerator<Buffer> {
     const file = await this.#open(segment);
     let [bytes, crc] = [0, 0];
@@ -118,8 +124,8 @@ export class Store {
   }
 
   /**
-   * Appends to the file `before`, or to a new one that is called `partial` meanwhile, and names it as `next` once all is on
-   * disk. After a rejection the file is as it was.
+   * Appends to the file `before`, or writes a new file under the temporary name `partial`. Once the data is on disk,
+   * the file is renamed to describe `next`. If this rejects, the file is unchanged.
    */
   async write(
     before: Segment | { partial: string },
@@ -158,12 +164,15 @@ export class Store {
     return next;
   }
 
-  /** Null if the file has another name by now. */
+  /** Returns null if the file has been renamed or deleted since it was listed. */
   async stat(segment: Segment): Promise<{ size: number; mtimeMs: number } | null> {
     return stat(this.pathOf(segment)).catch((error: unknown) => (isMissing(error) ? null : Promise.reject(error)));
   }
 
-  /** The listing, in which a truncated file that reaches position `from` counts as damaged, although its name does not say so yet. */
+  /**
+   * Like `list`, but checks the size of each file that reaches position `from`. A truncated file counts as damaged even
+   * if its name does not say so yet.
+   */
   async listBySizes(from: number): Promise<Segment[]> {
     const segments: Segment[] = [];
     for (const segment of await this.list()) {
@@ -178,7 +187,7 @@ export class Store {
     return rm(this.pathOf(segment), { force: true });
   }
 
-  /** The disk may be that of the server's data. */
+  /** Refuses to fill the disk, which may also hold the server's data. */
   async #assertRoom(): Promise<void> {
     const { bavail, blocks, bsize } = await statfs(this.path);
     if (blocks === 0 || bavail * bsize >= lowBytesOf(blocks * bsize)) return;
@@ -193,7 +202,10 @@ export class Store {
     return this.#pasts.get(segment.id) ?? null;
   }
 
-  /** A file that has grown still begins with what it had. */
+  /**
+   * Opens a file, under its new name if it has grown since it was listed. A grown file still begins with the same
+   * bytes.
+   */
   async #open(segment: Segment): Promise<FileHandle> {
     let named = segment;
     for (let attempt = 1; ; attempt += 1)
@@ -206,7 +218,10 @@ export class Store {
   }
 }
 
-/** Frames of zstd that follow each other are one stream, so a compressed file can grow too. */
+/**
+ * Pipes the input through zstd. Concatenated zstd frames form one valid stream, so a compressed file can be appended to
+ * as well.
+ */
 async function* zstd(args: string[], input: AsyncIterable<Buffer>): AsyncGenerator<Buffer> {
   const ending = new AbortController();
   const [stdin, stdout] = [Readable.from(input, { objectMode: false }), new PassThrough()];
@@ -221,7 +236,7 @@ async function* zstd(args: string[], input: AsyncIterable<Buffer>): AsyncGenerat
     stdin,
     stdout,
     signal: ending.signal,
-    // The agent notices when this process makes no progress.
+    // No timeout is needed here, because the agent notices when the archive process makes no progress.
     deadline: new Deadline(Number.POSITIVE_INFINITY),
   }).finally(() => stdout.end());
   try {

@@ -1,7 +1,6 @@
 /**
- * Tells the archive process what the agent knows of the server, and reports what that has seen.
- * No task of the server waits for it, except for a rebuild that is about to give the log up.
- * Spec: BINLOG-1, BINLOG-3
+ * Sends the archive process what the agent knows about the server, and reports the state of the archive. No task of the
+ * server waits for archiving, except a rebuild that is about to discard the binary log. Spec: BINLOG-1, BINLOG-3
  */
 import type { ArchiveReport } from "#shared/domain/archive.ts";
 import { lsnBytes, type Position, positionNumber } from "#shared/domain/position.ts";
@@ -16,19 +15,25 @@ import type { Job } from "../../../os/job.ts";
 import type { ArchivingMember } from "../../messages.ts";
 
 const ROUND_EVERY_MS = 2_000;
-/** A replica archives only what it has had for this long: by then it knows whether somebody wrote that on the replica. */
+/**
+ * A replica archives only transactions that it has had for this long. By then it knows whether they were written on the
+ * replica itself.
+ */
 const TRUST_AFTER_MS = 15_000;
-/** After this long without progress the storage counts as hanging, and after this long a primary as being behind. */
+/**
+ * After SILENT_MS without progress, the storage counts as hung. After BEHIND_MS without reaching the end of the
+ * primary's log, the archive counts as behind.
+ */
 const SILENT_MS = 15_000;
 const BEHIND_MS = 30_000;
-/** A gap that another member is filling changes within this time. */
+/** A gap is reported only if it stays the same for this long. One that another member is filling changes sooner. */
 const GAP_MS = 10_000;
 const LIST_TIMEOUT_MS = 60_000;
 const HAND_OVER = { everyMs: 100, timeoutMs: 30_000 };
 
 type Server = Pick<BinlogOptions, "dataDirectory" | "runAs" | "applicationName">;
 
-/** `backup_directory`. */
+/** The backups in `backup_directory`. */
 interface StoredIn {
   path: string;
   isCompressed: boolean;
@@ -44,20 +49,23 @@ export class ArchiveWatch implements ArchiveWatcher {
   readonly #stored: StoredIn;
   #process: ArchiveProcess | null = null;
   #isAsking = false;
-  /** When the last round began that left nothing to copy, or failed. */
+  /** The start time of the last round that left nothing to copy, or failed. */
   #settledMs = 0;
   #isUrgent = false;
   #seen: (NonNullable<RoundResult["seen"]> & { atMs: number; gapSinceMs: number }) | null = null;
   #failing: { sinceMs: number; detail: string } | null = null;
-  /** When the primary's log was last copied to its end. On any other member, now. */
+  /** When the primary's log was last copied to its end. On any other member, every round resets it. */
   #currentMs = performance.now();
-  /** `names`: those in `backup_directory` when they were listed. */
+  /** `names` is the digest of the names in `backup_directory` at the time of the listing. */
   #backups: { names: string | null; known: KnownBackup[]; count: number } = { names: null, known: [], count: 0 };
   #isListing = false;
   #listFailure: string | null = null;
-  /** How far the server had applied, at recent times, oldest first. */
+  /** Recent samples of the server's applied position, oldest first. */
   #applied: { atMs: number; position: number; incarnation: string }[] = [];
-  /** The primary's position is unknown while it has a second GTID domain. */
+  /**
+   * The last known position in this reign. It is remembered because the primary's position is unknown while it has a
+   * second GTID domain.
+   */
   #reign: { epoch: number; position: Position } | null = null;
 
   constructor(server: Server, host: ArchiveHost, stored: StoredIn) {
@@ -80,7 +88,10 @@ export class ArchiveWatch implements ArchiveWatcher {
     };
   }
 
-  /** Copies what only this server's log has. The old data directory is kept anyway, so the wait is short. */
+  /**
+   * Archives the transactions that only this server's log has, before a rebuild. The timeout is short, because the old
+   * data directory is kept anyway.
+   */
   async handOver(): Promise<void> {
     const askedMs = performance.now();
     const patience = { ...HAND_OVER, deadline: new Deadline(HAND_OVER.timeoutMs) };
@@ -99,7 +110,7 @@ export class ArchiveWatch implements ArchiveWatcher {
     return { sinceMs: this.#currentMs, detail };
   }
 
-  /** Returns whether the next round can wait. Never rejects. */
+  /** Runs one round. Returns false if the next round should start at once. Never rejects. */
   async #round(): Promise<boolean> {
     const beganMs = performance.now();
     const member = this.#host.member();
@@ -158,7 +169,7 @@ export class ArchiveWatch implements ArchiveWatcher {
     this.#isListing = false;
   }
 
-  /** Null until the server belongs to a dataservice. */
+  /** Builds the input of a round. Returns null until the server belongs to a dataservice. */
   #roundOf(member: ArchivingMember): Round | null {
     const { durable, phase, live } = member;
     const { systemId } = durable;

@@ -1,4 +1,4 @@
-/** The lines for a shell that a recovery ends with. */
+/** Builds the shell commands that a finished recovery suggests to the operator. */
 import { join } from "node:path";
 import type { Advice } from "#shared/domain/recovery.ts";
 import { writePrivately } from "../../../os/job.ts";
@@ -8,14 +8,17 @@ import { socketPathOf } from "../../../engine/binlog/options.ts";
 import { isOf, WITHOUT_ROWS } from "../../../engine/binlog/rebuild/tables.ts";
 import { ACCOUNT, type RecoveryServer } from "./server.ts";
 
-/** Fails on a replica, where MariaDB would let root write. */
+/** This statement fails on a replica, where MariaDB would otherwise let root write. */
 const ONLY_ON_PRIMARY =
   "SET sql_mode = IF(CONCAT(@@read_only) IN ('0', 'OFF'), @@sql_mode, 'this server is not the primary')";
 
-/** That of a recovered table is in the recovery's directory, which will be deleted. In a value the quote would be escaped. */
+/**
+ * Matches a table's DATA DIRECTORY or INDEX DIRECTORY clause, which points into the recovery's directory and must not
+ * be copied. It cannot match inside a value, where the quote would be escaped.
+ */
 const OWN_DIRECTORY = " (DATA|INDEX) DIRECTORY ?= ?'/[^']*'";
 
-/** The tables whose rows the recovered server lacks: by their engines, and as `db.table`. */
+/** The tables whose rows are missing from the recovered server, by storage engine and as `db.table`. */
 export interface Lacking {
   engines: readonly string[];
   tables: readonly string[];
@@ -31,7 +34,7 @@ function dumpScript({ dialect, files }: RecoveryServer, copy: string, { engines,
   WHEN ${isOf(["MEMORY", ...engines])} OR HEX(CONCAT(table_schema, '.', table_name)) IN (${names.join()})
     THEN 'the recovered server lacks the rows that it had' ELSE '' END
   FROM information_schema.tables WHERE table_schema = _utf8mb4 x'$(hex "$1")' AND table_name = _utf8mb4 x'$(hex "$2")'`;
-  // Without DROP TABLE the copy replaces no table that exists.
+  // The dump has no DROP TABLE, so loading it cannot replace an existing table.
   return String.raw`# sh dump-table DATABASE TABLE: writes table.sql with all rows of the table, or fails.
 set -e; cd /; export LC_ALL=C; rm -f ${copy}
 hex() { printf %s "$1" | od -An -v -tx1 | tr -d ' \n'; }
@@ -46,7 +49,10 @@ mv ${copy}.part ${copy}
 `;
 }
 
-/** Also writes the script that dumps a table. The server's account can change that, so root does not run it. */
+/**
+ * Also writes the script that dumps a table. The server's account can modify that script, so the suggested command does
+ * not run it as root.
+ */
 export async function adviceOf(
   server: RecoveryServer,
   { runAs, member }: RecoverySource,

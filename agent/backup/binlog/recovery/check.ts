@@ -1,17 +1,23 @@
-/** Reads every table of a recovered server, one at a time. */
+/** Checks a recovered server for damage by reading every table, one at a time. */
 import { stat } from "node:fs/promises";
 import { runScript } from "../../../os/job.ts";
 import type { Checked } from "../../recovery/driver.ts";
 import { identifier, isServerRefusal, quoted, type Row, textOf } from "../../../engine/binlog/connection/connection.ts";
 import { type RecoveryServer, ServerCrash } from "./server.ts";
 
-/** A damaged system tablespace would crash the server on every table. */
+/**
+ * The check gives up after this many crashes, because a damaged system tablespace would crash the server on every
+ * table.
+ */
 const MAX_CRASHES = 10;
-/** InnoDB moves values to pages of their own only if a row fills nearly half a page, or with compression much less. */
+/**
+ * The widest row that is certainly stored inline. InnoDB moves values to overflow pages only if a row fills nearly half
+ * a page, or much less with compression.
+ */
 const MAX_INLINE_BYTES = { plain: "@@innodb_page_size / 3", compressed: "400" };
-/** What a number or a time takes at most, and any column's length. */
+/** An upper bound on the size of a numeric or temporal value, and on any column's length prefix. */
 const COLUMN_BYTES = 34;
-/** The server runs without the engines whose rows are elsewhere. */
+/** The recovered server does not load the storage engines that keep their rows elsewhere. */
 const ELSEWHERE = /Unknown storage engine '(?:FEDERATED|SPIDER|CONNECT|SPHINX|S3)'/i;
 
 const DATABASES_SQL = `SELECT schema_name AS name FROM information_schema.schemata
@@ -75,13 +81,14 @@ async function tablesIn(server: RecoveryServer, database: string): Promise<{ tab
     .map(([table = ""]) => ({ table, isWide: (widthOf.get(table) ?? Infinity) > (limitOf.get(table) ?? 0) }));
 }
 
-/** Empty if there is none. */
+/** Describes the damage to a table. Returns an empty string if there is none. */
 async function damageOf(server: RecoveryServer, table: string, isWide: boolean): Promise<string> {
   const lines = await server.ask(`CHECK TABLE ${table}`);
   const isFault = (line: Row) =>
     /^error$/i.test(textOf(line["Msg_type"])) || (line["Msg_type"] === "status" && line["Msg_text"] !== "OK");
   if (lines.some(isFault)) return textsOf(lines, "Msg_text");
-  // InnoDB's check does not read the pages of long values, and some engines have no check.
+  // InnoDB's CHECK TABLE does not read overflow pages, and some engines do not support it. Those tables are read with
+  // CHECKSUM TABLE.
   if (!isWide && lines.some((line) => line["Msg_type"] === "status")) return "";
   const { logFile } = server.work.place;
   const loggedBytes = (await stat(logFile)).size;
@@ -90,7 +97,7 @@ async function damageOf(server: RecoveryServer, table: string, isWide: boolean):
   if (errors.length > 0) return textsOf(errors, "Message");
   if (sum?.["Checksum"] === null) return "its rows cannot be read";
   if ((await stat(logFile)).size === loggedBytes) return "";
-  // MariaDB cuts a value short at a damaged page, and says so only in its log.
+  // MariaDB truncates a value at a damaged page, and reports this only in its error log.
   const script = String.raw`tail -c "+$2" "$1" | sed -n 's/^[^[]*\[ERROR\] *//p' | head -n 1`;
   return (await runScript(server.work.job, script, [logFile, String(loggedBytes + 1)])).trim();
 }

@@ -1,45 +1,48 @@
-/** What MariaDB and MySQL do differently in a recovery to a time. */
+/** The differences between MariaDB and MySQL in a point-in-time recovery. */
 import type { RecoveryWork } from "../../recovery/driver.ts";
 import type { Option } from "../../../engine/binlog/server/needed-options.ts";
 
 export interface RecoveryDialect {
   engine: "mariadb" | "mysql";
   programs: { server: string; client: string; dump: string };
-  /** The unit of the times in the binary log; 0 where they are exact. */
+  /** The resolution of the timestamps in the binary log, or 0 if they are exact. */
   precisionMs: number;
-  /** The server's memory besides its buffer pool. */
+  /** The memory that the server needs in addition to its buffer pool. */
   baseBytes: number;
   /** The option for the size of the redo log. */
   redoOption: string;
-  /** What the server must not do, and what the replay needs. */
+  /** The server options that turn off unwanted features, and those that the replay needs. */
   options: readonly Option[];
   clientOptions: readonly Option[];
-  /** Those that the host's server has outside its option files. */
+  /** Reads the settings that the host's server has persisted outside its option files. */
   persisted?: (dataDirectory: string) => Record<string, string>;
-  /** Makes an unpacked backup ready for a start. Returns the options that it needs, and its position if its files tell. */
+  /**
+   * Prepares an unpacked backup for starting a server. Returns the options that the server needs, and the backup's
+   * GTIDs if its files record them.
+   */
   prepare: (work: RecoveryWork, software: Software) => Promise<{ options: Option[]; gtids: string | null }>;
-  /** The variable with the GTIDs that are applied. */
+  /** The name of the system variable that holds the applied GTIDs. */
   position: string;
   isSame: (gtids: string, others: string) => boolean;
-  /** Statements that make it a replica at this position, of a source that it never connects to. */
+  /** Returns the statements that make the server a replica at this position, of a source that it never connects to. */
   becomeReplica: (gtids: string | null) => string[];
-  /** The statement that moves its applier to the beginning of a relay log, whose name is quoted. */
+  /** Returns the statement that moves the applier to the start of a relay log. `file` is already quoted. */
   applyFrom: (file: string) => string;
-  /** The statement that leaves out these tables, each as `database.table`. */
+  /** Returns the statement that makes the applier ignore these tables, each given as `database.table`. */
   ignore: (tables: readonly string[]) => string;
   dumpOptions: string;
-  /** The statements after which it is no copy of the dataservice any more. */
+  /** The statements that give the server a new identity, so that it no longer counts as a copy of the dataservice. */
   newIdentity: string;
 }
 
-/** The server that is installed on this host. */
+/** The server software that is installed on this host, and its options. */
 export interface Software {
   binDirectory: string;
   version: string;
-  /** Where the host's own server has its data. Relative paths in its options begin there. */
+  /** The data directory of the host's own server. Relative paths in its options are resolved against it. */
   homeDirectory: string;
-  /** What the data needs, by the backup and by the host's option files. */
+  /** The options needed to read the data, taken from the backup's manifest and the host's option files. */
   needed: Option[];
-  /** The operator's group for recoveries. It outweighs all else. */
+  /** The options in the operator's `[mysqld-recovery]` group. They override all others. */
   overrides: Option[];
 }

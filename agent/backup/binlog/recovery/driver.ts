@@ -1,4 +1,4 @@
-/** Takes a backup of MariaDB or MySQL to a time. */
+/** Recovers a MariaDB or MySQL backup to a point in time. */
 import { freemem } from "node:os";
 import { basename } from "node:path";
 import { momentText, type RecoveryTarget } from "#shared/domain/recovery.ts";
@@ -31,9 +31,12 @@ import { oneLine, replay } from "./replay.ts";
 import { RecoveryServer, type Sizes } from "./server.ts";
 
 const MIB = 2 ** 20;
-/** An archive that ends earlier than this is no longer being written. */
+/** If the archive ends longer ago than this, it is no longer being written, and the recovery warns. */
 const FRESH_MS = 5 * 60_000;
-/** A copy by an operator's command may have these. They would make the server a member, or give it that member's settings. */
+/**
+ * A backup made by an operator's command may contain these files. They would give the recovered server the identity or
+ * the settings of the member that was backed up.
+ */
 const MEMBERS_FILES = "auto.cnf mysqld-auto.cnf interrex.json master.info multi-master.info relay-log.info";
 
 interface Recovery {
@@ -88,7 +91,9 @@ function sizesOf({ bytes }: StoredBackup, isScratch: boolean): Sizes {
   };
 }
 
-/** Another series would upgrade the data, or refuse it, after all of it was copied. */
+/**
+ * Checks the version before anything is copied. A server of another release series would upgrade the data or refuse it.
+ */
 function assertVersion({ manifest }: StoredBackup, { version, binDirectory }: Software): void {
   const [made, installed] = [manifest?.version, version].map((text) => /^\d+\.\d+/.exec(text ?? "")?.[0]);
   if (made === undefined || installed === undefined || made === installed) return;
@@ -110,7 +115,7 @@ async function recover(recovery: Recovery, work: RecoveryWork): Promise<Recovere
   await server.start().catch((error: Error) => {
     throw lackOfKeyring(backup, error.message) ?? error;
   });
-  // A replica's clone has its source, with the password.
+  // A clone of a replica contains the replica's source settings, including the password.
   for (const sql of ["RESET REPLICA ALL", ...dialect.becomeReplica(gtids)]) await server.ask(sql);
   const emptied = await emptiedTables((sql) => server.ask(sql), dialect.engine, isClone);
   await judgeTables(server, recovery, emptied);
@@ -136,7 +141,11 @@ async function recover(recovery: Recovery, work: RecoveryWork): Promise<Recovere
   };
 }
 
-/** Version 0.3 has called a backup good that lacks the rows of some tables. It fails a verification, but its other tables are recovered. */
+/**
+ * Checks for tables whose rows the backup does not contain, or that cannot be decrypted. Version 0.3 accepted backups
+ * without the rows of some tables. Such a backup fails a verification, but a recovery only warns and recovers the other
+ * tables.
+ */
 async function judgeTables(
   server: RecoveryServer,
   { software, backup }: Recovery,
@@ -155,12 +164,14 @@ async function judgeTables(
   const volatile = volatileText(wanted);
   if (volatile !== null) job.warn(volatile);
   if (server.dialect.engine !== "mysql" || backup.manifest?.keyPlugins.length === 0) return;
-  // The server starts without a key that its redo log does not need.
+  // MySQL starts without a master key as long as the redo log does not need it, so the tables must be tried.
   const failure = lackOfKeyring(backup, (await whyUnreadable((sql) => server.ask(sql), ignored)) ?? "");
   if (failure) throw failure;
 }
 
-/** A table that has got another engine since the backup still lacks its rows. */
+/**
+ * Lists the tables whose rows are missing. This includes tables that were converted to another engine after the backup.
+ */
 async function lackingIn(
   server: RecoveryServer,
   software: Software,
@@ -180,7 +191,10 @@ function ignoredTables({ overrides }: Software): string[] {
   return overrides.filter(([name]) => name === "replicate-ignore-table").map(([, table]) => table);
 }
 
-/** Each MySQL server has master keys of its own. That another host lacks them is no fault of the backup. */
+/**
+ * Returns a failure if the server's message is about a missing master key, and otherwise null. Each MySQL server has
+ * its own master keys, so this is a problem of this host's configuration, not of the backup.
+ */
 function lackOfKeyring({ path }: StoredBackup, said: string): RecoveryFailure | null {
   if (!/keyring|master key/i.test(said)) return null;
   const maker = basename(path).replace(/^.*?Z-/, "");
@@ -191,7 +205,10 @@ function lackOfKeyring({ path }: StoredBackup, said: string): RecoveryFailure | 
   );
 }
 
-/** The archive is asked once more, because the server knows best where the backup stands, and whose it is. */
+/**
+ * Replays the archive up to the target. The replay is planned again here, because the running server reports the
+ * backup's exact position and system id.
+ */
 async function replayTo(
   { dialect, backup, archive, target }: Recovery,
   server: RecoveryServer,
@@ -213,7 +230,7 @@ async function replayTo(
   const untilWallMs = dialect.precisionMs === 0 ? target : target - (target % dialect.precisionMs);
   if (untilWallMs < target)
     job.warn(`the binary log has whole seconds, so its replay ends before ${momentText(untilWallMs)}`);
-  // What is in later files was committed later, whatever time it carries.
+  // The transactions in later files were committed after the target, whatever timestamps they carry.
   const needed = log.files.findIndex(({ completeToWallMs }) => completeToWallMs >= target);
   const files = needed === -1 ? log.files : log.files.slice(0, needed + 1);
   return replay(server, { archive, files, gtids, untilWallMs, emptied });

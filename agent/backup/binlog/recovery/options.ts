@@ -1,6 +1,6 @@
 /**
- * The options of a recovered server. It reads none of the host's option files: they name the member's files, port and
- * plugins. Only what the data needs is taken from them.
+ * Works out the options of a recovered server. That server reads none of the host's option files, because they name the
+ * member's own files, port and plugins. Only the options needed to read the data are copied from them.
  */
 import { existsSync } from "node:fs";
 import { join } from "node:path";
@@ -14,7 +14,10 @@ const GROUP_SUFFIX = "-recovery";
 export const OWN_GROUP = `[mysqld${GROUP_SUFFIX}]`;
 export const DO_WITHOUT = `to do without a table, write replicate-ignore-table = DATABASE.TABLE into the group ${OWN_GROUP} of the option file`;
 
-/** `recorded`: the options that the backup names. Fails with `not-installed`, `invalid-configuration`. */
+/**
+ * Finds the installed server and reads its options. `recorded` are the options in the backup's manifest. Fails with
+ * `not-installed` or `invalid-configuration`.
+ */
 export async function findSoftware(
   dialect: RecoveryDialect,
   source: RecoverySource,
@@ -64,7 +67,10 @@ function added(all: readonly Option[], known: readonly Option[]): Option[] {
   return rest;
 }
 
-/** For options that depend on the server's version or plugins: it only warns of one that it does not know. */
+/**
+ * Adds the `loose-` prefix, with which the server only warns about an unknown option. It is for options that depend on
+ * the server's version or plugins.
+ */
 export function loose(options: readonly Option[]): Option[] {
   return options.map(([name, value]) => [`loose-${name}`, value]);
 }

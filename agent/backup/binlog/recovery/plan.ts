@@ -1,4 +1,4 @@
-/** Chooses the backup of a recovery, and proves that the archive leads from it to the target. */
+/** Chooses the backup for a recovery, and verifies that the archive leads from it to the target. */
 import { basename } from "node:path";
 import { momentText, type RecoveryTarget } from "#shared/domain/recovery.ts";
 import type { StoredBackup } from "../../directory.ts";
@@ -8,18 +8,21 @@ import type { Replay } from "../archive/recovery.ts";
 
 export interface Choice {
   backup: StoredBackup;
-  /** Null if only a server that is started in the backup can tell where it stands. */
+  /** Null if the backup's position is unknown until a server is started on it. */
   log: Replay | null;
 }
 
-/** `all`: oldest first. Fails with `no-backup`, `not-recoverable`. Spec: BACKUP-6 */
+/**
+ * Chooses the newest backup that reaches the target. `all` must be sorted oldest first. Fails with `no-backup` or
+ * `not-recoverable`. Spec: BACKUP-6
+ */
 export async function choose(
   all: readonly StoredBackup[],
   archive: Pick<Archive, "plan">,
   { target, backup: label, onBackup }: RecoveryRequest,
 ): Promise<Choice> {
   const systemId = all.at(-1)?.systemId ?? null;
-  // The directory may have been another dataservice's before.
+  // The directory may still hold backups of another dataservice that used it earlier.
   const own = all.filter((backup) => (backup.systemId ?? systemId) === systemId);
   const offered = label === undefined ? own : all.filter(({ path }) => basename(path) === basename(label));
   if (offered.length === 0) {
@@ -47,7 +50,10 @@ export async function choose(
   throw new RecoveryFailure("not-recoverable", found, recoverable(spans));
 }
 
-/** Null if the log leads to the target. Where the archive has nothing later, the latest moment is the backup's. */
+/**
+ * Explains why the replay cannot reach the target, or returns null if it can. If the archive has nothing after the
+ * backup, "latest" is the backup itself.
+ */
 export function whyNot({ endsBefore, gap, completeToWallMs: end }: Replay, target: RecoveryTarget): string | null {
   if (target === "latest") return endsBefore ? null : gap;
   if (end !== null && end >= target) return null;
@@ -56,7 +62,7 @@ export function whyNot({ endsBefore, gap, completeToWallMs: end }: Replay, targe
 
 type Span = [fromWallMs: number, toWallMs: number];
 
-/** `spans`: in the order of their beginnings. */
+/** Returns the advice on which times can be recovered. `spans` must be sorted by their start. */
 export function recoverable(spans: readonly Span[]): string {
   const merged: Span[] = [];
   for (const [from, to] of spans.filter((span) => span[0] <= span[1])) {

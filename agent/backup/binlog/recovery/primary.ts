@@ -1,4 +1,7 @@
-/** On the primary's host the latest moment is now. Its agent archives every few seconds, so a recovery waits for that. */
+/**
+ * On the primary's host, "latest" means now. The agent archives every few seconds, so a recovery there first waits for
+ * the archive to catch up.
+ */
 import type { ServerConfig } from "../../../config/config.ts";
 import { Deadline } from "../../../os/deadline.ts";
 import { until } from "../../../os/wait.ts";
@@ -14,7 +17,10 @@ const ARCHIVE_TIMEOUT_MS = 60_000;
 const ANSWER_TIMEOUT_MS = 5_000;
 const POLL_EVERY_MS = 1_000;
 
-/** Fails with `not-recoverable` if the member's server is the primary of the backup's dataservice, and the archive stays behind it. Spec: BACKUP-6 */
+/**
+ * Waits until the archive covers the present, if the member's server is the primary of the backup's dataservice. Fails
+ * with `not-recoverable` if the archive does not catch up in time. Spec: BACKUP-6
+ */
 export async function untilArchivedNow(
   member: ServerConfig,
   job: Job,

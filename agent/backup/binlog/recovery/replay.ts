@@ -1,6 +1,6 @@
 /**
- * Replays the archive with the server's own applier: each file takes the place of a relay log. That needs no client program,
- * keeps the GTIDs, and has no limit on the size of a transaction.
+ * Replays the archive with the server's own replication applier, by putting each file in place of a relay log. This
+ * needs no client program, keeps the GTIDs, and has no limit on the size of a transaction.
  */
 import { basename, join } from "node:path";
 import { type LastTransaction, momentText } from "#shared/domain/recovery.ts";
@@ -23,15 +23,15 @@ const OPTION_IGNORED = 1_618;
 export interface Course {
   archive: Archive;
   files: readonly ArchivedFile[];
-  /** The server's position before it. */
+  /** The server's position before the replay. */
   gtids: string;
   /** Nothing from this time on is applied. */
   untilWallMs: number | undefined;
-  /** The tables whose rows the backup lacks. */
+  /** The tables whose rows the backup does not contain. */
   emptied: readonly EmptiedTable[];
 }
 
-/** Fails with `ended-early` unless the server's position is that of the last transaction to apply. Spec: BACKUP-6 */
+/** Fails with `ended-early` unless the server reaches the last transaction that was to be applied. Spec: BACKUP-6 */
 export async function replay(
   server: RecoveryServer,
   { archive, files, gtids: start, untilWallMs, emptied }: Course,
@@ -48,7 +48,8 @@ export async function replay(
       server.work.job.signal.throwIfAborted();
       throw new RecoveryFailure("ended-early", error.message, earlierThan(last));
     });
-    // It is awaited only when the file before it is applied.
+    // The promise is awaited only after the previous file is applied. Until then, a rejection must not count as
+    // unhandled.
     told.catch(() => {});
     return told;
   };
@@ -72,7 +73,7 @@ function earlierThan(last: Fetched["last"]): string {
 }
 
 class Applier {
-  /** Where the next file is to be put. */
+  /** The path at which the next file must be written. */
   readonly next: string;
   readonly #server: RecoveryServer;
   readonly #emptied: Course["emptied"];
@@ -84,7 +85,10 @@ class Applier {
     this.next = join(server.files.relay, "next");
   }
 
-  /** The server begins a new relay log, and the file replaces the one before it, which its index still lists. */
+  /**
+   * Starts applying the next file. It rotates the relay log, and moves the file over the previous relay log, which the
+   * index still lists.
+   */
   async begin(): Promise<void> {
     const server = this.#server;
     await server.ask("STOP REPLICA");
@@ -117,7 +121,7 @@ class Applier {
     await this.#server.work.job.run(["rm", "-f", this.next]);
   }
 
-  /** Starts a stopped applier again, if its error is one that a recovery causes itself. */
+  /** Restarts a stopped applier if the recovery itself caused its error. Returns whether it did. */
   async #resumes(status: Row): Promise<boolean> {
     const server = this.#server;
     const code = Number(status["Last_SQL_Errno"]);
@@ -130,12 +134,16 @@ class Applier {
     return isMended;
   }
 
-  /** A change of a row that no backup holds cannot be applied. That must not cost all other tables. */
+  /**
+   * Makes the applier ignore a table whose rows the backup does not contain, and returns whether it did. Changes to
+   * such rows cannot be applied, and that must not prevent the recovery of all other tables.
+   */
   async #skipsEmptyTable(status: Row): Promise<boolean> {
     const server = this.#server;
     const table = / event on table (.+?); /s.exec(textOf(status["Last_SQL_Error"]))?.[1];
     if (!table || this.#ignored.includes(table)) return false;
-    // It may have been created or renamed since the backup. One that was converted to another engine still lacks its rows.
+    // The table may have been created or renamed since the backup, so its engine is checked as well as its name. A
+    // table that was converted to another engine is still missing its rows.
     const engines = ["MEMORY", ...new Set(this.#emptied.map(({ engine }) => engine))];
     const [found] = await server.ask(
       `SELECT 1 FROM information_schema.tables
@@ -158,7 +166,10 @@ export function oneLine(gtids: string): string {
   return gtids.replaceAll(/\s/g, "") || "no GTID";
 }
 
-/** A statement may hold a password, and viewers read why a verification has failed. */
+/**
+ * Removes the statement from an applier error. It may contain a password, and users with the viewer role can read why a
+ * verification failed.
+ */
 function withoutQuery(error: string): string {
   return error.replace(/\.? Query: '.*/s, "").replace(/;? ?the event's (?:master|source) log .*/s, "");
 }

@@ -12,20 +12,29 @@ import { groupOf, loose, OWN_GROUP } from "./options.ts";
 import type { Option } from "../../../engine/binlog/server/needed-options.ts";
 
 const ACCOUNT_NAME = "interrex_recovery";
-/** The server makes it when it starts, so no password of the backup is needed. */
+/** The server creates this account from its init file at startup, so no password from the backup is needed. */
 export const ACCOUNT = `${ACCOUNT_NAME}@localhost`;
 
 const POLL_EVERY_MS = 50;
-/** A server can be found only once it has entered its data directory. */
+/**
+ * A starting server's process can be found only after it has changed into its data directory. This is how long that may
+ * take.
+ */
 const LAUNCH_TIMEOUT_MS = 30_000;
 /** A server that crashes may write a core file first. */
 const CRASH_TIMEOUT_MS = 300_000;
-/** A check of one table may take hours. Whoever aborts the job's signal has the deadline. */
+/**
+ * Queries have practically no timeout, because checking one table may take hours. The caller enforces its deadline
+ * through the job's signal.
+ */
 const ENDLESS_MS = 2_000_000_000;
-/** Nobody writes under it: a server skips what has its own id. */
+/** A server id that no member writes with, because a replica skips events that carry its own id. */
 const SERVER_ID = 0xdf_ff_ff_ff;
 
-/** The work is begun again after a crash of the host, so it needs no durability before its end. */
+/**
+ * The options during the replay. The recovery starts over after a crash of the host, so it needs no durability until it
+ * is finished.
+ */
 const WHILE_WORKING = [
   "--innodb-flush-log-at-trx-commit=0",
   "--innodb-doublewrite=0",
@@ -42,10 +51,10 @@ export class RecoveryServer {
   readonly dialect: RecoveryDialect;
   readonly work: RecoveryWork;
   readonly files: Record<"options" | "client" | "account" | "temporary" | "relay" | "pid" | "socket", string>;
-  /** Starts it as it is left. */
+  /** The command that starts the server once the recovery is finished. */
   readonly command: readonly [string, ...string[]];
   readonly #connection: ServerConnection;
-  /** With what any password policy asks for. */
+  /** The prefix supplies the character classes that a password policy may require. */
   readonly #password = `aA1-${randomBytes(24).toString("hex")}`;
   #end: Promise<string> = Promise.resolve("");
 
@@ -88,7 +97,7 @@ export class RecoveryServer {
       "innodb-buffer-pool-size": String(sizes.poolBytes),
       "innodb-buffer-pool-load-at-startup": "0",
       [dialect.redoOption]: String(sizes.redoBytes),
-      // A repair would hide damage, and lose rows.
+      // An automatic repair would hide damage, and lose rows.
       "myisam-recover-options": "OFF",
     });
     const options = [...loose(needed), ...own, ...dialect.options, ...overrides];
@@ -104,7 +113,7 @@ export class RecoveryServer {
     await writePrivately(job, files.account, `${account.join(";\n")};\n`);
   }
 
-  /** Also after a crash. The server dies with this process. */
+  /** Starts the server, or restarts it after a crash. The server is killed when this process ends. */
   async start(): Promise<void> {
     let hasEnded = false;
     this.#end = this.work.runServer([...this.command, ...WHILE_WORKING, `--init-file=${this.files.account}`]);
@@ -112,7 +121,9 @@ export class RecoveryServer {
     await this.#untilAnswering(() => hasEnded);
   }
 
-  /** Stops it in good order, which writes all to disk, and starts one that outlives this process. */
+  /**
+   * Shuts the server down cleanly, which flushes everything to disk, and restarts it so that it outlives this process.
+   */
   async leave(): Promise<void> {
     await this.ask("SHUTDOWN").catch((error: unknown) => {
       if (!(error instanceof ServerCrash)) throw error;
@@ -168,7 +179,10 @@ export class RecoveryServer {
     signal.throwIfAborted();
   }
 
-  /** The last lines are a stack trace, or say only that it gives up. */
+  /**
+   * Returns the errors that the server logged since it was last ready. The very last lines of the log are of no use:
+   * they are a stack trace, or only say "Aborting".
+   */
   async #lastErrors(): Promise<string> {
     const script = String.raw`tail -n 300 "$1" | tac | sed '/ready for connections/q' | tac |
       grep -E '\[ERROR\]|got signal' | grep -v Aborting | sed 's/^[^[]*\[ERROR\] *//' | awk '!seen[$0]++' | head -n 4 | cut -c -300`;

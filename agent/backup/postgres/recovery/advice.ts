@@ -1,4 +1,4 @@
-/** The lines for a shell that a recovery ends with. */
+/** Builds the shell commands that a finished recovery suggests to the operator. */
 import { join } from "node:path";
 import type { Advice } from "#shared/domain/recovery.ts";
 import { writePrivately } from "../../../os/job.ts";
@@ -8,7 +8,10 @@ import { renderConninfo } from "../../../engine/postgres/connection/conninfo-par
 import { PRIVATE_FILES } from "./prepare.ts";
 import { type Login, PORT, type PrivateServer } from "./server.ts";
 
-/** For the table, its partitions and its children: an option of pg_dump, or why a dump would lack rows. */
+/**
+ * For the table and each of its partitions and children, returns a `--table` option for pg_dump, or the reason why a
+ * dump would miss rows.
+ */
 const TABLES_SQL = `WITH RECURSIVE tree (id, is_named) AS (
   SELECT :'name'::regclass::oid, true UNION SELECT inhrelid, false FROM pg_inherits JOIN tree ON inhparent = id)
 SELECT CASE
@@ -21,8 +24,8 @@ SELECT CASE
 FROM tree JOIN pg_class c ON c.oid = id JOIN pg_namespace n ON n.oid = relnamespace`;
 
 /**
- * Reorders the contents of a partition's dump, so that it is attached after its indexes are built. Otherwise it first gets those
- * of its live parent, and its own then fail as duplicates.
+ * Reorders a partition's dump so that the partition is attached after its indexes are built. Otherwise it would first
+ * inherit the indexes of its live parent, and its own would then fail as duplicates.
  */
 const ATTACH_LATE_AWK = String.raw`{ entry[NR] = $0 }
 /^[0-9]+; [1-9][0-9]* [0-9]+ (INDEX|CONSTRAINT) / { last = NR }
@@ -30,7 +33,10 @@ END { for (n = 1; n <= NR; n++) {
   if (n < last && entry[n] ~ /^[0-9]+; 0 0 TABLE ATTACH /) held = held entry[n] "\n"; else print entry[n]
   if (n == last) printf "%s", held } }`;
 
-/** Also writes the script that dumps a table. The server's account can change that, so root does not run it. */
+/**
+ * Also writes the script that dumps a table. The server's account can modify that script, so the suggested command does
+ * not run it as root.
+ */
 export async function adviceFor(
   server: PrivateServer,
   { user, database }: Login,

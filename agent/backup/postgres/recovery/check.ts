@@ -8,9 +8,10 @@ const EXTENSIONS = ["amcheck", "pg_prewarm"];
 const READING = "interrex is reading ";
 
 /**
- * amcheck follows TOAST pointers, and a row constructor decompresses the values. It reads only the pages of a B-tree that the
- * root leads to, and no other kind of index: pg_prewarm passes all pages through the server's checks of header and checksum.
- * The log names each table for the case that the server crashes. Lack of memory or disk is no damage.
+ * Reads every relation. amcheck follows TOAST pointers, and a row constructor decompresses the values. amcheck reads
+ * only the B-tree pages that are reachable from the root, and no other kind of index, so pg_prewarm passes all index
+ * pages through the server's header and checksum checks. Each table is logged first, in case the server crashes on it.
+ * Running out of memory or disk does not count as damage.
  */
 const READ_ALL = `DO $$
 DECLARE r record; fault text; columns text;
@@ -73,7 +74,7 @@ export async function checkAll(server: PrivateServer, login: Login): Promise<Che
     job.warn("the cluster has no data checksums, so a changed value goes unnoticed: `pg_checksums --enable` adds them");
   const prepare = [
     "CREATE SCHEMA interrex_check",
-    // The one that is there may be of an older version.
+    // The extension is recreated, because the installed one may be of an older version.
     ...extensions.map(
       (name) => `DROP EXTENSION IF EXISTS ${name} CASCADE; CREATE EXTENSION ${name} SCHEMA interrex_check`,
     ),
@@ -87,7 +88,7 @@ export async function checkAll(server: PrivateServer, login: Login): Promise<Che
     const add = (name: string, detail: string) =>
       checked.damaged.push({ name: `${name} in database ${database}`, detail });
     try {
-      // They hold locks.
+      // Prepared transactions are rolled back first, because they hold locks.
       const prepared =
         "SELECT format('ROLLBACK PREPARED %L', gid) FROM pg_prepared_xacts WHERE database = current_database()";
       const { tables, damaged } = zResult.parse(

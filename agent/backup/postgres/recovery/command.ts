@@ -1,6 +1,6 @@
 /**
- * Plans a recovery from the backups of an operator's command. A `restore_command` cannot list its archive, so a gap shows only
- * in the replay.
+ * Plans a recovery from backups that an operator's command made. A `restore_command` cannot list its archive, so a gap
+ * is found only during the replay.
  */
 import { basename, join } from "node:path";
 import { momentText } from "#shared/domain/recovery.ts";
@@ -106,7 +106,7 @@ function commandOfMember({ member }: RecoverySource): string | undefined {
   return commandIn((name) => operatorSetting(server, name));
 }
 
-/** A freeze leaves the setting empty. */
+/** Finds the `restore_command`. A freeze empties that setting, and keeps its value in another one. */
 function commandIn(valueOf: (name: string) => string | null | undefined): string | undefined {
   return valueOf("restore_command") || valueOf(KEPT_RESTORE_COMMAND) || undefined;
 }

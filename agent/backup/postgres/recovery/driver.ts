@@ -1,4 +1,4 @@
-/** Takes PostgreSQL back to a time. */
+/** The point-in-time recovery of PostgreSQL, with pgBackRest or with an operator's commands. */
 import type { RecoveryDriver } from "../../recovery/driver.ts";
 import { planWithCommand } from "./command.ts";
 import { planWithPgbackrest } from "./pgbackrest.ts";

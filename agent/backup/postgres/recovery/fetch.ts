@@ -1,22 +1,23 @@
 /**
- * The `restore_command` of a recovery. It records what the server has asked for, so that the end of a replay can be judged, and
- * withholds WAL that creates a tablespace elsewhere (see `tablespaces.ts`).
+ * The `restore_command` of a recovery. It records which files the server requested, so that the end of the replay can
+ * be verified. It also withholds WAL that would create a tablespace outside the recovery's directory (see
+ * `tablespaces.ts`).
  */
 import { join } from "node:path";
 import { runScript, writePrivately } from "../../../os/job.ts";
 import { shellWord } from "../../../os/shell-words.ts";
 import type { PrivateServer } from "./server.ts";
 
-/** In the directory of the recovery. It is removed when the replay has ended. */
+/** The working directory of the replay, inside the recovery's directory. It is removed when the replay has ended. */
 export const WORKSHOP = "replay";
-/** The operator's command writes to this, from the data directory. */
+/** The file that the operator's command writes, relative to the data directory. */
 const FETCHED = "pg_wal/RECOVERYFETCH";
-/** Any status above 125 ends the server. */
+/** The exit status for a withheld segment. PostgreSQL shuts down if `restore_command` exits with a status above 125. */
 const WITHHELD = 200;
 const READ_LINES = 2_000;
 
 export interface Asked {
-  /** `own`: from the backup's `pg_wal`. */
+  /** `own` means that the file came from the backup's `pg_wal`. */
   outcome: "archive" | "own" | "missing";
   file: string;
 }
@@ -35,14 +36,15 @@ export class Fetcher {
   /** The server runs it in its data directory. */
   readonly command = `sh ../${WORKSHOP}/restore %f %p`;
 
-  /** `command`: as in `restore_command`. */
+  /** Writes the scripts. `command` has the syntax of `restore_command`. */
   async install(command: string, segmentBytes: number): Promise<void> {
     const { job } = this.#server.work;
-    // A command may delete all segments older than `%r`.
+    // `%r` is replaced with zeros, because a command may delete all segments older than it.
     const values: Record<string, string> = { "%p": FETCHED, "%r": "0".repeat(24), "%%": "%", "%f": "\0" };
     const parts = command.replaceAll(/%[pfr%]/g, (placeholder) => values[placeholder] ?? "").split("\0");
     const fetch = `rm -f ${FETCHED}; sh -c ${parts.map(shellWord).join('"$1"')} && test -f ${FETCHED}`;
-    // A record may begin in the segment before, which may be another timeline's.
+    // The script also scans across the segment's start, because a record may begin in the previous segment, which may
+    // belong to another timeline.
     const restore = String.raw`here=../${WORKSHOP}; file=$1; size=${segmentBytes}; per=$((0x100000000 / size))
       told() { echo "$1 $file" >>$here/asked; }
       fetch() { sh $here/fetch "$file"; status=$?; test $status -le 125 || exit $status; return $status; }
@@ -67,12 +69,12 @@ export class Fetcher {
     await writePrivately(job, join(this.directory, "restore"), restore);
   }
 
-  /** No later segment is delivered. */
+  /** Makes the command report every segment after this one as missing. */
   endAt(number: number): Promise<void> {
     return writePrivately(this.#server.work.job, join(this.directory, "last"), `${number}\n`);
   }
 
-  /** The newest requests, oldest first. */
+  /** Returns the server's recent requests, oldest first. */
   async asked(): Promise<Asked[]> {
     const script = `grep history "$1"; grep -v history "$1" | tail -n ${READ_LINES}`;
     const lines = (await runScript(this.#server.work.job, script, [this.journal])).split("\n").filter(Boolean);
@@ -81,7 +83,7 @@ export class Fetcher {
       .map(([outcome, file = ""]) => ({ outcome: outcome as Asked["outcome"], file }));
   }
 
-  /** The first of these files that the archive has; null if it has none. */
+  /** Returns the first of these files that the archive has, or null if it has none. */
   async firstOf(files: readonly string[]): Promise<string | null> {
     const { job, place } = this.#server.work;
     const script = `cd "$1" || exit; shift
@@ -89,7 +91,10 @@ export class Fetcher {
     return (await runScript(job, script, [place.dataDirectory, ...files])).trim() || null;
   }
 
-  /** Copies the withheld segment, and the one before, to where they are delivered from. Null if none was withheld. */
+  /**
+   * Copies the withheld segment and its predecessor into the replay directory, from which they are delivered next time.
+   * Returns null if no segment was withheld.
+   */
   async takeWithheld(): Promise<{ files: string[]; records: string } | null> {
     const { job, place } = this.#server.work;
     const script = `set -e; cd "$1"; here=../${WORKSHOP}; test -f $here/withheld || exit 0; read -r file old <$here/withheld

@@ -30,7 +30,10 @@ import { memoryFor, recoverCopy } from "./recovered.ts";
 import { ARCHIVE_NOW } from "./replay.ts";
 import { findPrograms } from "./server.ts";
 
-/** The WAL that is kept after it was replayed. More is needed between distant checkpoints: the disk is watched meanwhile. */
+/**
+ * The disk space for WAL that is kept after it was replayed. More is needed if checkpoints are far apart, so free space
+ * is also monitored during the replay.
+ */
 export const WAL_BYTES = 256 * 1_024 * 1_024;
 const MAX_NAMED_WINDOWS = 5;
 /** pgBackRest's codes for a wrong checksum, a wrong format and a missing file. */
@@ -60,7 +63,8 @@ export const planWithPgbackrest: RecoveryDriver = async (source, job, request) =
     memoryBytes: memoryFor(request.isScratch),
     recover: async (work) => {
       const { directory, dataDirectory } = work.place;
-      // A restore empties the spool, and an asynchronous archive-get shares it. Both would be the member's.
+      // The recovery uses its own spool and lock paths. A restore empties the spool, and an asynchronous archive-get
+      // shares it, and by default it would be the member's.
       const apart = ["spool", "lock"].map((name) => `--${name}-path=${join(directory, WORKSHOP, name)}`);
       const words = [
         "--type=none",
@@ -89,7 +93,10 @@ export const planWithPgbackrest: RecoveryDriver = async (source, job, request) =
   };
 };
 
-/** By its segments: a replica also keeps the histories that it has only seen in the archive. */
+/**
+ * Reads the member's timeline from the names of its WAL segments. History files are not used, because a replica also
+ * keeps those that it has only seen in the archive.
+ */
 async function timelineOf({ member }: RecoverySource): Promise<number | undefined> {
   const names = member ? await readdir(join(member.data_directory, "pg_wal")).catch(() => []) : [];
   const last = names
@@ -125,7 +132,7 @@ async function choose(
   if (target === "latest") return { reach: toTheEnd(job, found, backups, request), timeline: found.timeline };
   const leads = (reach: Reach) =>
     isWanted(reach) && isSpan(reach.window) && reach.window.fromWallMs <= target && target <= reach.window.toWallMs;
-  // On a quiet server a checkpoint or a restore point shows that the archive is complete.
+  // On an idle server, a checkpoint or a restore point shows that the archive is complete up to the target.
   const reach = found.reaches.findLast(leads) ?? (await survey("any")).reaches.findLast(leads);
   if (reach) return { reach, timeline: found.timeline };
   const before = found.reaches.findLast((each) => isWanted(each) && each.backup.stopWallMs < target);
@@ -149,7 +156,10 @@ async function choose(
   );
 }
 
-/** The backups of one cluster: a time before a major upgrade needs those of the old one. */
+/**
+ * Lists the candidate backups, which are all of one cluster. A time before a major upgrade needs the backups of the old
+ * cluster.
+ */
 function candidates(
   job: Job,
   info: Info,
@@ -202,7 +212,7 @@ function toTheEnd(
   if (!reach) throw refuse(newest, `the archive lacks WAL that backup ${newest?.label} needs`);
   if (reach.missing !== null)
     throw refuse(reach.backup, `after backup ${reach.backup.label} it lacks ${reach.missing}, and then continues`);
-  // A backup is a witness of WAL that the archive should have, unless a failover has left its timeline.
+  // A later backup proves that the archive should have its WAL, unless a failover has abandoned that backup's timeline.
   const isBeyond = ({ wal }: StoredBackup) =>
     wal !== null && Number.parseInt(wal.stop.slice(0, 8), 16) === found.timeline && wal.stop > reach.lastSegment;
   const witness = backups.findLast(isBeyond);

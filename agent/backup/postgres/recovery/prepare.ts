@@ -1,6 +1,6 @@
 /**
- * Makes a restored data directory a server of its own. The backup's configuration names the dataservice's archive, ports,
- * logs and standbys, so it is put aside, and only what the data needs is carried over.
+ * Turns a restored data directory into an isolated server. The backup's configuration names the dataservice's archive,
+ * ports, logs and standbys, so it is moved aside, and only the settings that the data needs are carried over.
  */
 import { existsSync } from "node:fs";
 import { join } from "node:path";
@@ -12,14 +12,14 @@ import { packagedCluster } from "../../../engine/postgres/files/packaging.ts";
 import { settingsFiles } from "../../../engine/postgres/files/setting-files.ts";
 import { PORT, type PrivateServer } from "./server.ts";
 
-/** In the data directory. Without them the server is an ordinary one. */
+/** These files in the data directory isolate the server. Without them it is an ordinary server. */
 export const PRIVATE_FILES = ["private.conf", "private_hba.conf"] as const;
 export const TABLESPACES = "tablespaces";
 
-/** Extensions' settings have a dot. */
+/** The settings that are carried over. Names with a dot belong to extensions. */
 const CARRIED =
   /^(?:shared_preload_libraries|dynamic_library_path|extension_control_path|timezone|datestyle|default_text_search_config|(?!interrex\.).*\..*)$/;
-/** By their names in `pg_controldata`. */
+/** The settings that the control file records, with their names in the output of `pg_controldata`. */
 const IN_CONTROL_FILE = {
   wal_level: "wal_level",
   wal_log_hints: "wal_log_hints",
@@ -33,7 +33,10 @@ const IN_CONTROL_FILE = {
 /** The primary may have raised its limit since the backup. */
 const MIN_PREPARED_TRANSACTIONS = 100;
 
-/** Prints a link that leads out of the directory, or a tablespace that is missing. */
+/**
+ * Detaches the data directory from the original server. If a link leads out of the directory or a tablespace is
+ * missing, it prints that and stops.
+ */
 const SEPARATE = String.raw`set -e; top=$(pwd -P); chmod 700 data; mkdir -p original ${TABLESPACES}; cd data
   for part in pg_wal pg_tblspc/*; do
     if test -L "$part"; then
@@ -55,7 +58,10 @@ function configFileOf({ config_file: named, data_directory: data }: ServerConfig
   return named ?? packagedCluster(data)?.configFile ?? join(data, "postgresql.conf");
 }
 
-/** The settings of the server that was backed up. Debian keeps most outside the data directory, and so out of the backup. */
+/**
+ * Reads the settings of the server that was backed up. Debian keeps most of them outside the data directory, where the
+ * backup does not include them.
+ */
 export function originalSettings({ serverConfig, member }: RecoverySource, dataDirectory: string): Map<string, string> {
   const own = join(dataDirectory, "postgresql.conf");
   const main = member && !existsSync(own) ? configFileOf(member) : own;
@@ -88,22 +94,22 @@ export async function configure(server: PrivateServer, original: ReadonlyMap<str
     hba_file: join(place.dataDirectory, rulesFile),
     archive_mode: "off",
     max_wal_senders: "0",
-    // Subscriptions, and the schedulers of extensions, are background workers.
+    // No workers are allowed, because subscriptions and the schedulers of extensions run as background workers.
     max_worker_processes: "0",
     max_logical_replication_workers: "0",
     autovacuum: "off",
-    // Otherwise no limit may be lower than the primary's ever was.
+    // With hot standby, no limit could be lower than it ever was on the primary.
     hot_standby: "off",
     max_connections: "100",
     max_prepared_transactions: String(Math.max(Number(limits["max_prepared_transactions"]), MIN_PREPARED_TRANSACTIONS)),
     shared_buffers: isScratch ? "64MB" : "128MB",
     huge_pages: "off",
-    // A killed server would leave files in /dev/shm.
+    // With the default type, a killed server would leave files in /dev/shm.
     dynamic_shared_memory_type: "mmap",
     restart_after_crash: "off",
     fsync: isScratch ? "off" : "on",
     jit: "off",
-    // The last transaction is looked up in these.
+    // The replayed segments are kept, because the last transaction is looked up in them.
     wal_keep_size: "256MB",
     wal_recycle: "off",
     cluster_name: "recovered",

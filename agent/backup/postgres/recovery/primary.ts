@@ -1,4 +1,7 @@
-/** The last commits are in a WAL segment that is not archived until it is full. On the primary's host a recovery asks for it. */
+/**
+ * The newest commits are in a WAL segment that is not archived until it is full. On the primary's host, a recovery
+ * makes the server switch segments and archive it.
+ */
 import { join } from "node:path";
 import { Deadline } from "../../../os/deadline.ts";
 import { until } from "../../../os/wait.ts";
@@ -7,14 +10,17 @@ import type { Job } from "../../../os/job.ts";
 
 const ARCHIVE_TIMEOUT_MS = 60_000;
 
-/** For `latest`: the segment with the last commit of this host's primary, which the replay must reach. Null if that is not known. */
+/**
+ * For the target `latest`, returns the segment with the last commit of this host's primary, which the replay must
+ * reach. Returns null if that is unknown.
+ */
 export async function lastOfPrimary(
   source: RecoverySource,
   job: Job,
   request: RecoveryRequest,
 ): Promise<string | null> {
   const outcome = await archiveNow(source, job, request);
-  // These may lead elsewhere on purpose.
+  // With any of these options the operator may intend a history other than the primary's.
   if (outcome === null || (request.backup ?? request.timeline ?? source.restoreCommand) !== undefined) return null;
   if (outcome.isArchived) return outcome.file;
   throw new RecoveryFailure(
@@ -24,7 +30,10 @@ export async function lastOfPrimary(
   );
 }
 
-/** Has this host's server archive all its WAL, up to `file`. Null if it is no primary. It writes no more than `pgbackrest check` does. */
+/**
+ * Makes this host's server archive all its WAL, up to the returned `file`. Returns null if the server is not a primary.
+ * It writes no more than `pgbackrest check` does.
+ */
 export async function archiveNow(
   { member }: RecoverySource,
   job: Job,
@@ -46,7 +55,7 @@ export async function archiveNow(
   };
   const isPrimary = "SELECT NOT pg_is_in_recovery() AND current_setting('archive_mode') <> 'off'";
   if ((await ask(isPrimary).catch(() => "")) !== "t") return null;
-  // A replay to a time stops at the first commit after it.
+  // A replay to a time stops at the first commit after that time, so one is made.
   const commit = target === "latest" ? [] : ["SELECT pg_current_xact_id()"];
   const file = await ask(...commit, "SELECT pg_walfile_name(pg_switch_wal() - 1)").catch(() => "");
   if (!/^\w{24}$/.test(file)) return null;

@@ -1,4 +1,4 @@
-/** From a restored backup to a server that is checked, or left to the operator. */
+/** Turns a restored backup into a recovered server, which is then either checked or left running for the operator. */
 import { join } from "node:path";
 import * as z from "zod";
 import { runScript } from "../../../os/job.ts";
@@ -10,7 +10,7 @@ import { originalSettings, separate, TABLESPACES } from "./prepare.ts";
 import { Replay, type Route } from "./replay.ts";
 import { PORT, PrivateServer, type Programs } from "./server.ts";
 
-/** The server's buffers, and as much again for its processes. */
+/** The memory for the server's shared buffers, plus the same amount for its processes. */
 export function memoryFor(isScratch: boolean): number {
   return (isScratch ? 128 : 256) * 1_024 * 1_024;
 }
@@ -26,7 +26,7 @@ const zFacts = z.object({
 interface Copying {
   /** Restores the backup into the empty data directory. */
   copy: () => Promise<Programs>;
-  /** Gets the settings of the server that was backed up. */
+  /** Plans the replay, given the settings of the server that was backed up. */
   routeOf: (settings: ReadonlyMap<string, string>) => Route;
 }
 
@@ -63,8 +63,9 @@ export async function recoverCopy(source: RecoverySource, work: RecoveryWork, co
 }
 
 /**
- * A replay to a time stops at the first commit after it. DROP DATABASE marks the database as invalid, and deletes its files, before
- * it commits. That cannot be undone, so the recovery begins again, and stops before it.
+ * Replays the archive, and does so again if the first replay stopped in the middle of a DROP DATABASE. A replay to a
+ * time stops at the first commit after that time, but DROP DATABASE marks the database as invalid and deletes its files
+ * before it commits. That cannot be undone, so the second replay stops before the drop.
  */
 async function replayUndamaged(source: RecoverySource, work: RecoveryWork, copying: Copying) {
   const first = await replayCopy(source, work, copying, null);
@@ -96,7 +97,7 @@ async function replayCopy(
   return { server, ...end, facts: await disconnect(server, source.user ?? "postgres") };
 }
 
-/** Disables subscriptions for good, and finds a superuser: on a spare host nobody may know its name. */
+/** Disables subscriptions permanently. It also finds a superuser, whose name may be unknown on a spare host. */
 async function disconnect(server: PrivateServer, preferred: string): Promise<z.infer<typeof zFacts>> {
   const facts = `json_build_object(
     'user', (SELECT rolname FROM pg_authid WHERE rolsuper AND rolcanlogin

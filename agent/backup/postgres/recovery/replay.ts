@@ -1,6 +1,6 @@
 /**
- * Replays the archive, and proves where that has ended. By itself the server takes any segment that it cannot read for the end
- * of the archive, and opens.
+ * Replays the WAL archive, and verifies where the replay ended. Left to itself, PostgreSQL treats any segment that it
+ * cannot read as the end of the archive, and opens for writes.
  */
 import { join } from "node:path";
 import { lsnBytes, lsnOf, type TimelineEnd } from "#shared/domain/position.ts";
@@ -16,31 +16,40 @@ import type { PrivateServer } from "./server.ts";
 import { type Geometry, NewTablespaces } from "./tablespaces.ts";
 
 export const ARCHIVE_NOW = 'on the primary type psql -c "SELECT pg_current_xact_id()" -c "SELECT pg_switch_wal()"';
-/** At these distances behind its end an archive that cannot be listed is searched for more: 1 to 32, then a quarter more each time. */
+/**
+ * An archive that cannot be listed is probed for more segments at these distances after its apparent end: 1 to 32, then
+ * 25% further each time.
+ */
 const PROBED = Array.from({ length: 80 }, (_, index) =>
   index < 32 ? index + 1 : Math.floor(32 * 1.25 ** (index - 31)),
 );
-/** In how many of the last segments a transaction or a time is looked for. */
+/** How many of the last segments are searched for a transaction or a time. */
 const SEARCHED_SEGMENTS = 16;
 const COMMIT = /tx: *(\d+),.*? desc: COMMIT(?:_PREPARED (\d+):)? (\S+) (\S+) UTC/;
-/** Of the lines of pg_waldump, it prints the last commit, and after that the steps of a DROP DATABASE: a change of pg_database in place, and the deletion. */
+/**
+ * An awk program for the output of pg_waldump. It prints the last commit, and any steps of a DROP DATABASE after it: an
+ * in-place update of pg_database, and the deletion.
+ */
 const TAIL = String.raw`/^rmgr: Transaction .* desc: COMMIT/ { kept = substr($0, 1, 300) }
   /^rmgr: (Heap .* desc: INPLACE .* rel 1664\/0\/|Database .* desc: DROP )/ { kept = kept "\n" substr($0, 1, 300) }
   END { print kept }`;
 
-/** What the last records of a replay were. */
+/** What the last records of a replay show. */
 interface Tail {
   lastTransaction: LastTransaction | null;
-  /** After the last commit. VACUUM changes pg_database in the same way, so `beginLsn` alone proves no DROP DATABASE. */
+  /**
+   * A DROP DATABASE that began after the last commit. VACUUM updates pg_database in the same way, so `beginLsn` alone
+   * does not prove a drop.
+   */
   unfinishedDrop: { beginLsn: string | null; hasDeleted: boolean };
 }
 
 export interface Route {
   target: RecoveryTarget;
-  /** As in `restore_command`. */
+  /** A command with the syntax of `restore_command`. */
   command: string;
   timeline: number | undefined;
-  /** The last segment that the archive is known to lead to; null if it cannot be listed. */
+  /** The last segment that the archive is known to reach without a gap, or null if the archive cannot be listed. */
   lastSegment: string | null;
   /** The last segment that this host's primary has reported as archived; null if that is not known. */
   primarySegment: string | null;
@@ -62,8 +71,9 @@ export class Replay {
   }
 
   /**
-   * Leaves the server stopped, on a timeline of its own. `settings`: those of the server that was backed up. `beforeLsn`: a record
-   * that an earlier replay has found between its last commit and the target.
+   * Replays the archive, and leaves the server stopped on a new timeline. `settings` are those of the server that was
+   * backed up. If `beforeLsn` is set, the replay stops before that record, which an earlier replay found between its
+   * last commit and the target.
    */
   async run(settings: Map<string, string>, beforeLsn: string | null): Promise<Tail> {
     const { target, command, lastSegment } = this.#route;
@@ -100,7 +110,10 @@ export class Replay {
     return tail;
   }
 
-  /** False if the archive has ended before the record that the settings `stop` name. */
+  /**
+   * Runs the server until it has finished recovery. Returns false if the archive ended before the recovery target in
+   * `stop`.
+   */
   async #open(stop: Record<string, string> | null, settings: Map<string, string>): Promise<boolean> {
     const { job, onProgress } = this.#server.work;
     const { timeline = "latest", lastSegment } = this.#route;
@@ -154,7 +167,10 @@ export class Replay {
     return new RecoveryFailure("ended-early", found, "repair the archive, or begin with another backup by --backup");
   }
 
-  /** No commit at or after the target was found. That is right only if the WAL itself continues beyond it. */
+  /**
+   * Called if no commit at or after the target was found. Throws unless other WAL records show that the archive reaches
+   * the target.
+   */
   async #assertQuietUntil(target: number): Promise<void> {
     const { dataDirectory } = this.#server.work.place;
     const asked = await this.#fetcher.asked();
@@ -174,7 +190,7 @@ export class Replay {
     );
   }
 
-  /** For a replay that has run to the end of what it was given. */
+  /** Verifies that a replay that ran out of WAL has really reached the end of the archive. */
   async #assertWhole(asked: Asked[], line: Line, end: TimelineEnd): Promise<void> {
     const { lastSegment, primarySegment, target } = this.#route;
     const early = (found: string) =>
@@ -185,7 +201,8 @@ export class Replay {
       );
     const [last = ""] = this.#replayed(asked);
     const next = this.#numberOf(last) + 1;
-    // An archived segment is full, or ends with a switch. A server that has read all of it asks for the next.
+    // An archived segment is full, or ends with a WAL switch. A server that has read all of it therefore requests the
+    // next one.
     const isArchived = asked.some(({ outcome, file }) => outcome === "archive" && file === last);
     if (isArchived && !asked.some(({ file }) => this.#numberOf(file) === next)) throw early(`${last} is damaged`);
     if (target !== "latest") return;
@@ -200,12 +217,12 @@ export class Replay {
     const isBeforeFork = line.history.some(({ endLsn }) => numberAt(endLsn, line) > next);
     const later = PROBED.map((distance) => fileOn(line, next + distance));
     const behind = isBeforeFork ? `timeline ${line.timeline}` : await this.#fetcher.firstOf(later);
-    // The archive of a running server grows.
+    // The missing segment is requested once more, because a running server may have archived it since.
     if (behind !== null && (isBeforeFork || (await this.#fetcher.firstOf([fileOn(line, next)])) === null))
       throw early(`the archive lacks ${fileOn(line, next)}, and continues with ${behind}`);
   }
 
-  /** Where the server has left the archive's WAL. */
+  /** Reads the point at which the server's new timeline branched off from the archived WAL. */
   async #end(): Promise<TimelineEnd> {
     const control = await this.#server.control();
     const end = (await this.#historyOf(Number(control("Latest checkpoint's TimeLineID")))).at(-1);
@@ -213,7 +230,10 @@ export class Replay {
     return end;
   }
 
-  /** The timeline that the server was to follow. Without one that is named it takes the last that it finds. */
+  /**
+   * Returns the timeline that the server was meant to follow. If none was specified, the server follows the newest one
+   * that it finds.
+   */
   async #line(asked: Asked[], end: TimelineEnd): Promise<Line> {
     const found = asked.filter(({ file }) => file.endsWith(".history")).map(({ file }) => Number.parseInt(file, 16));
     const timeline = this.#route.timeline ?? Math.max(end.timeline, ...found);
@@ -263,7 +283,7 @@ export class Replay {
     };
   }
 
-  /** The last segments that the server has got, newest first. */
+  /** Lists the last segments that the server received, newest first. */
   #replayed(asked: Asked[]): string[] {
     const files = asked
       .filter(({ outcome, file }) => outcome !== "missing" && !file.includes("."))
@@ -280,13 +300,13 @@ export class Replay {
   }
 }
 
-/** The setting that ends a replay; null for the end of the archive. */
+/** Returns the recovery target setting, or null to replay to the end of the archive. */
 function stopAt(target: RecoveryTarget, beforeLsn: string | null): Record<string, string> | null {
   if (beforeLsn !== null) return { recovery_target_lsn: beforeLsn };
   return target === "latest" ? null : { recovery_target_time: momentText(target).replace(" UTC", "+00") };
 }
 
-/** False if the setting does not name it. */
+/** Removes a library from `shared_preload_libraries`. Returns false if it was not listed. */
 function dropLibrary(settings: Map<string, string>, library: string): boolean {
   const nameOf = (text: string) => text.trim().replaceAll(/^.*\/|"|\.so"?$/g, "");
   const before = (settings.get("shared_preload_libraries") ?? "").split(",");
@@ -295,7 +315,7 @@ function dropLibrary(settings: Map<string, string>, library: string): boolean {
   return after.length < before.length;
 }
 
-/** Of `2026-03-14 09:26:53.042117+01`. */
+/** Parses a timestamp such as `2026-03-14 09:26:53.042117+01`. */
 function wallMsOf(text: string): number {
   const [, day, time, fraction = "0", hours, minutes = ":00"] =
     /^(\S+) ([\d:]+)(\.\d+)?([+-]\d\d)(:\d\d)?/.exec(text) ?? [];

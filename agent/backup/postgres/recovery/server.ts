@@ -1,4 +1,7 @@
-/** The programs and the server of a recovery. All its files are written by the server's account. */
+/**
+ * Finds the PostgreSQL programs for a recovery, and runs its server. All of the server's files are written as the
+ * server's account.
+ */
 import { join } from "node:path";
 import { runScript, type Job } from "../../../os/job.ts";
 import { Deadline } from "../../../os/deadline.ts";
@@ -22,7 +25,7 @@ export interface Login {
   database: string;
 }
 
-/** Those of the backup's version, which after an upgrade is not the member's. */
+/** Finds the programs of the backup's major version, which after an upgrade differs from the member's. */
 export async function findPrograms(job: Job, major: number, named: string | undefined): Promise<Programs> {
   if (!(major >= OLDEST_MAJOR)) {
     const found = `the backup is of PostgreSQL ${major}, and Interrex needs ${OLDEST_MAJOR} or newer`;
@@ -60,7 +63,7 @@ export class PrivateServer {
     return join(this.#programs, name);
   }
 
-  /** A line of `pg_controldata`, by its name. */
+  /** Runs `pg_controldata`, and returns a function that looks up a value by its name. */
   async control(): Promise<(name: string) => string> {
     const text = await this.work.job.run([this.program("pg_controldata"), "-D", this.work.place.dataDirectory]);
     const lines = text.split("\n");
@@ -72,8 +75,8 @@ export class PrivateServer {
   }
 
   /**
-   * Null once it accepts writes; the end of its log if it has ended before. `watched` is a file whose last line changes as
-   * long as the server advances.
+   * Starts the server. Returns null once it accepts writes, or the end of its log if it exits first. `watched` is a
+   * file whose last line keeps changing while the server makes progress.
    */
   async start(
     settings: Record<string, string> = {},
@@ -85,7 +88,7 @@ export class PrivateServer {
     return (await this.#untilReady(gone.signal, STALL_TIMEOUT_MS, watched)) ? null : this.#ended;
   }
 
-  /** Starts it for good. */
+  /** Starts the server so that it outlives this process. */
   async leave(): Promise<void> {
     await this.work.leaveServer(this.#words);
     await this.#untilReady(this.work.job.signal, 120_000);
@@ -98,13 +101,15 @@ export class PrivateServer {
     await this.#ended;
   }
 
-  /** The last lines of its log that match an extended regular expression. */
+  /** Returns the last lines of the server's log that match an extended regular expression. */
   logged(pattern: string, count = 1): Promise<string> {
     const { job, place } = this.work;
     return runScript(job, 'grep -aE "$2" "$1" | tail -n "$3"', [place.logFile, pattern, String(count)]);
   }
 
-  /** For a stopped server, and without a login. Each statement is one line. */
+  /**
+   * Runs statements in single-user mode, which needs a stopped server and no login. Each statement must be on one line.
+   */
   alone(statements: string[]): Promise<string> {
     const words = [this.program("postgres"), "--single", "-D", this.work.place.dataDirectory, "-c", "exit_on_error=on"];
     return runScript(this.work.job, `printf '%s\\n' "$SQL" | "$@"`, [...words, "template0"], {
@@ -112,7 +117,10 @@ export class PrivateServer {
     });
   }
 
-  /** What the statements print. No setting of a role or a database applies that would end them or change their meaning. */
+  /**
+   * Runs statements with psql, and returns their output. It overrides the role and database settings that could cancel
+   * them or change their meaning.
+   */
   ask({ user, database }: Login, ...statements: string[]): Promise<string> {
     const settings = [
       "role=none",
@@ -127,7 +135,7 @@ export class PrivateServer {
       "lock_timeout=0",
       "temp_tablespaces=",
       "default_tablespace=",
-      // Nothing else tells a busy backend that its postmaster was killed.
+      // Without this, a busy backend would not notice that its postmaster was killed.
       ...(this.major >= 14 ? ["client_connection_check_interval=1s"] : []),
       ...(this.major >= 17 ? ["transaction_timeout=0"] : []),
     ];

@@ -1,7 +1,8 @@
 /**
- * A `CREATE TABLESPACE` in the WAL is replayed in the directory that it names. On a spare host that is missing, and beside a
- * member it holds the member's own files, which the replay would overwrite. No setting maps it elsewhere, so the path is
- * replaced in the recovery's copy of the record, by the name of a link that is short enough for any record.
+ * Redirects tablespaces that are created during a replay. A `CREATE TABLESPACE` record is replayed in the directory
+ * that it names. On a spare host that directory is missing, and on a member's host it holds the member's own files,
+ * which the replay would overwrite. No setting maps it elsewhere, so the path is replaced in the recovery's copy of the
+ * record with the name of a symbolic link that is short enough to fit any record.
  */
 import { join } from "node:path";
 import { lsnBytes } from "#shared/domain/position.ts";
@@ -16,13 +17,19 @@ const CREATED = /len \(rec\/tot\): *\d+\/ *(\d+),.*? lsn: ([0-9A-F]+\/[0-9A-F]+)
 const HEADER_BYTES = 24;
 const CHECKSUM_AT = 20;
 const PAGE_HEADER_BYTES = { first: 40, other: 24 };
-/** The lengths of the headers before a record's data, by their first byte. The last two announce the data. */
+/**
+ * The lengths of the headers before a record's main data, by their first byte. The last two are directly followed by
+ * the data.
+ */
 const DATA_HEADER_BYTES: Record<number, number> = { 252: 5, 253: 3, 254: 5, 255: 2 };
 const OID_BYTES = 4;
-/** Names of two letters, from `a0` on. The shortest path has as many. */
+/** Link names are two base-36 digits, starting at `a0`, because the shortest possible path also has two characters. */
 const FIRST_NAME = 10 * 36;
 
-/** The server takes the name from the data directory, and makes it the target of a link in `pg_tblspc`. */
+/**
+ * Creates the link in two places: the server resolves the name from the data directory, and then makes it the target of
+ * a link in `pg_tblspc`.
+ */
 const LINK = `set -e; cd "$1/data"; target=$(readlink -e "pg_tblspc/$2") || target="$1/${TABLESPACES}/$2"
   mkdir -p "$target"; ln -sT "$target" "$3"; ln -sT "$target" "pg_tblspc/$3"`;
 const UNLINK = `set -e; cd "$1/data"; shift; for name; do
@@ -47,7 +54,10 @@ export class NewTablespaces {
     this.#geometry = geometry;
   }
 
-  /** Whether the server has ended for a tablespace, and can now continue. */
+  /**
+   * If the server exited because a segment that creates a tablespace was withheld, this rewrites the records and
+   * returns true. The replay can then continue.
+   */
   async redirect(): Promise<boolean> {
     const { job, place } = this.#server.work;
     const withheld = await this.#fetcher.takeWithheld();
@@ -66,13 +76,13 @@ export class NewTablespaces {
     return true;
   }
 
-  /** For the stopped server: its links lead directly to the directories. */
+  /** Makes the links in `pg_tblspc` point directly to their directories. The server must be stopped. */
   async settle(): Promise<void> {
     const { job, place } = this.#server.work;
     if (this.#names.size > 0) await runScript(job, UNLINK, [place.directory, ...this.#names.values()]);
   }
 
-  /** The parts of a record, between the headers of pages. */
+  /** Locates the fragments of a record, which page headers may split. */
   #placesOf(begin: number, length: number, files: string[]): { path: string; offset: number; bytes: number }[] {
     const { segmentBytes, pageBytes } = this.#geometry;
     const places = [];

@@ -1,4 +1,4 @@
-/** `rex config` on a PostgreSQL server. */
+/** Checks and applies the changes of `rex config` on a PostgreSQL server. */
 import type { ConfigContent } from "#shared/domain/server-config.ts";
 import { retry } from "../../../os/wait.ts";
 import { Deadline } from "../../../os/deadline.ts";
@@ -18,7 +18,7 @@ import { withTrial } from "./trial.ts";
 import { ANSWER_MS, isAltered, isSameValue, overriddenAmong, type Settings, settingsAt } from "./values.ts";
 
 const POLL_EVERY_MS = 50;
-/** A login may overtake the reload. */
+/** A login may arrive before the reload has taken effect, so it is retried. */
 const LOGIN_ATTEMPTS = 5;
 /** The agent itself overrides these in some roles. */
 const SET_BY_AGENT = new Set(["restore_command", "hot_standby_feedback"]);
@@ -28,7 +28,7 @@ export class PostgresConfigurer implements Configurer {
   readonly host: PostgresOptions;
   readonly #target: ConnectionTarget;
 
-  /** `target`: the agent's own login. */
+  /** `target` is the agent's own login. */
   constructor(options: PostgresOptions, target: ConnectionTarget) {
     this.host = options;
     this.#target = target;
@@ -45,7 +45,7 @@ export class PostgresConfigurer implements Configurer {
 
   async judge(task: ConfigTask): Promise<void> {
     assertRulesAllowed(task, this.host.configAllow ?? []);
-    // This also throws if a file of the operator's is in the way.
+    // This also throws if one of the operator's files has the managed file's name.
     const changes = this.changes(task.content);
     if (changesRules(task) && changes.length > 0) assertSocketStaysClosed(pathsOf(this.host).hba, task, this.host.user);
   }
@@ -76,7 +76,8 @@ export class PostgresConfigurer implements Configurer {
 
   enforce(task: ConfigTask, write: (content?: ConfigContent) => void): Promise<Effect> {
     return this.#withSession(async (connection) => {
-      // Files that were put back may be what lets the agent in again.
+      // If the files are already written, as after a rollback, the agent may be able to log in again only after a
+      // reload.
       const isWritten = this.changes(task.content).length === 0;
       if (isWritten) await this.#reload(task, "");
       const before = changesRules(task) && !isWritten ? await rulesAt(connection) : null;
@@ -86,7 +87,7 @@ export class PostgresConfigurer implements Configurer {
       if (withdrawn) write({ ...task.held, settings: { ...task.held.settings, ...withdrawn } });
       if (withdrawn) now = await this.#reload(task, now.loadedAt);
       write();
-      // The views read the files as they are now, so the server gets nothing that it would refuse.
+      // The views read the files from disk, so errors are found before the server reloads them.
       if (before && logins) assertLetIn(logins, { before, after: await rulesAt(connection) }, task);
       const { managed } = pathsOf(this.host);
       assertReadable(await this.#settings(), managed);
@@ -98,7 +99,8 @@ export class PostgresConfigurer implements Configurer {
         if (line?.applied !== true && !awaitsRestart.includes(name) && !overridden.some((each) => each.name === name))
           throw new Refusal("not-in-force", `the server does not take ${name} from ${managed}`);
         const [shown, value = ""] = [now.shown.get(name), task.content.settings[name]];
-        // The server has its own spelling of some values, such as DateStyle.
+        // The server normalizes some values, such as DateStyle, so values are compared only if the setting comes from
+        // another file.
         if (shown?.source !== "configuration file" || shown.sourcefile === line?.sourcefile || shown.pending_restart)
           continue;
         if (!isSameValue(shown.setting, value, shown.unit) && !overridden.some((each) => each.name === name))
@@ -108,7 +110,10 @@ export class PostgresConfigurer implements Configurer {
     });
   }
 
-  /** Resolves with what a new session is told once the postmaster has read the files. */
+  /**
+   * Reloads the configuration, and returns the settings that a new session sees once the postmaster has reread the
+   * files.
+   */
   async #reload(task: ConfigTask, loadedAt: string): Promise<Settings> {
     const postmaster = livingPostmaster(this.host.dataDirectory);
     if (postmaster) signal(postmaster.pid, "SIGHUP");
@@ -128,10 +133,10 @@ export class PostgresConfigurer implements Configurer {
     const row = shown.get(name);
     if (row?.context !== "postmaster" || this.#given().has(name)) return false;
     const last = lines.findLast((each) => each.name === name);
-    // The agent has raised it to the primary's.
+    // The agent has raised this setting on the command line, to match the primary's.
     if (row.source === "command line" && name in (requiredSettings(this.host.dataDirectory) ?? {}))
       return name in content.settings && !isSameValue(last?.setting ?? "", row.setting, null);
-    // The server keeps the flag of a line that was added and removed again.
+    // The server keeps `pending_restart` set for a line that was added and then removed.
     return row.pending_restart && (last !== undefined || row.source === "configuration file");
   }
 
@@ -142,7 +147,7 @@ export class PostgresConfigurer implements Configurer {
     return overriddenAmong(task, later, this.#given(), shown);
   }
 
-  /** What the operator has on the server's command line, which each start by the agent repeats. */
+  /** Returns the settings that the operator has on the server's command line. The agent repeats them at every start. */
   #given(): Map<string, string> {
     const settings = operatorArguments(this.host).flatMap((word) => {
       const [, name, value = ""] = /^([\w.]+)=(.*)$/s.exec(word) ?? [];
@@ -166,8 +171,9 @@ export class PostgresConfigurer implements Configurer {
 }
 
 /**
- * The running values of settings that are removed before their restart; null if there are none. The server would call these pending
- * until then, unless it reads its present value once.
+ * Returns the running values of settings that are being removed before the restart they were waiting for, or null if
+ * there are none. The server would report them as pending until that restart, unless it reads their running value from
+ * a file once.
  */
 function withdrawnIn({ content, held }: ConfigTask, { shown }: Settings): Record<string, string> | null {
   const rows = [...shown.values()].filter(
@@ -177,7 +183,10 @@ function withdrawnIn({ content, held }: ConfigTask, { shown }: Settings): Record
   return rows.length === 0 ? null : Object.fromEntries(rows.map(({ name, setting }) => [name, setting]));
 }
 
-/** A syntax error or an unknown name in any file keeps the server from applying all of them. */
+/**
+ * Throws if the configuration files have errors. A syntax error or an unknown name in any one file keeps the server
+ * from applying all of them.
+ */
 function assertReadable({ lines, shown }: Settings, managed: string): void {
   for (const { name, error, sourcefile, sourceline } of lines) {
     if (error === null) continue;

@@ -21,7 +21,10 @@ export function pathsOf(server: Server): Record<"main" | "managed" | "hba", stri
   return { main, managed: join(dirname(main), MANAGED_FILE), hba: pathOf("hba_file", "pg_hba.conf") };
 }
 
-/** Whether the operator has a file of that name. The agent's has its head, or is included by its block. */
+/**
+ * Whether `interrex.conf` is the operator's own file. The agent's file starts with FILE_HEAD, or is included by the
+ * agent's block.
+ */
 function isOperators({ main, managed }: Record<"main" | "managed", string>): boolean {
   return (
     readIfExistsForSetup(managed)?.startsWith(FILE_HEAD) === false &&
@@ -38,7 +41,10 @@ export function readManaged(server: Server): ConfigContent {
   };
 }
 
-/** None while a data directory that is to hold the files is empty. Throws the Refusal `not-written`. */
+/**
+ * Lists the file changes that `content` needs. There are none while the data directory that will hold the files is
+ * empty. Throws the Refusal `not-written`.
+ */
 export function managedChanges(server: Server, content: ConfigContent): Change[] {
   const { main, managed, hba } = pathsOf(server);
   if (!existsSync(main) || !existsSync(hba)) return [];
@@ -62,7 +68,10 @@ export function managedChanges(server: Server, content: ConfigContent): Change[]
   ];
 }
 
-/** For the removal of Interrex: the same settings and rules in the same order, as lines of the operator's files. */
+/**
+ * Used when Interrex is removed. It turns the managed settings and rules into plain lines of the operator's files, in
+ * the same order.
+ */
 export function leaveManagedAsPlain(server: Server): Change[] {
   const { main, managed, hba } = pathsOf(server);
   return [

@@ -1,4 +1,4 @@
-/** Values with which a scratch cluster works, and this server would not: it has sessions, slots and replicas. */
+/** Rejects values that work on a scratch cluster but would harm this server, which has sessions, slots and replicas. */
 import { changedNames, type ConfigTask } from "../../config/configurer.ts";
 import { assertFitsMemory } from "../../config/scratch.ts";
 import { Refusal } from "../../refusal.ts";
@@ -9,7 +9,10 @@ import type { Trial } from "./trial.ts";
 import { amountOf, ANSWER_MS, type Settings } from "./values.ts";
 
 const MEMORY = /^(?:shared_buffers|temp_buffers|wal_buffers|min_dynamic_shared_memory|\w*work_mem)$/;
-/** The least, in milliseconds, unless it is 0. A smaller one is nearly always a number of seconds without its unit. */
+/**
+ * The minimum for each timeout in milliseconds, unless it is 0. A smaller value is nearly always a number of seconds
+ * without its unit.
+ */
 const TIMEOUTS = new Map([
   ...["statement", "transaction", "idle_session", "idle_in_transaction_session"].map(
     (kind) => [`${kind}_timeout`, 1_000] as const,
@@ -17,7 +20,7 @@ const TIMEOUTS = new Map([
   ["lock_timeout", 100],
   ["tcp_user_timeout", 1_000],
 ]);
-/** For the agent's sessions, and for some to spare. */
+/** The connections reserved for the agent's sessions, with some to spare. */
 const SPARE_CONNECTIONS = 10;
 
 // With `effective_wal_level`, from version 19 on, a primary's logical slots and their copies work with `wal_level = replica`.
@@ -52,7 +55,7 @@ const hasTablespaces: Judge = (value, { tablespaces }) => {
   return missing !== undefined && `there is no tablespace ${missing}`;
 };
 
-/** Each says what harm the value does, or false. */
+/** Each check describes the harm that a value would do, or returns false. */
 const JUDGES = new Map(
   Object.entries<Judge>({
     max_connections: roomForSessions,

@@ -1,4 +1,4 @@
-/** Finds the logins that the server has now, and that new rules of `pg_hba.conf` would turn away. Spec: APPLY-4 */
+/** Finds the server's current logins that new `pg_hba.conf` rules would reject. Spec: APPLY-4 */
 import { isIP } from "node:net";
 import { networkInterfaces } from "node:os";
 import { type ConfigTask, rulesOf } from "../../config/configurer.ts";
@@ -10,7 +10,7 @@ import { ANSWER_MS } from "./values.ts";
 
 export interface Login extends Caller {
   who: "agent" | "member" | "client";
-  /** The roles that it is a member of, itself too. */
+  /** The roles that the user is a member of, including itself. */
   roles: string[];
   hasScram: boolean;
 }
@@ -32,12 +32,15 @@ const ROLES_SQL = `WITH RECURSIVE belongs (member, role) AS (
 
 const OTHERS_SQL = `SELECT current_setting('ssl')::bool AS "hasTls", (SELECT sender_host FROM pg_stat_wal_receiver) AS upstream`;
 
-/** As the file is now. A line that the server cannot read has no type. */
+/** Reads the rules from the file as it is on disk. A line that the server cannot parse has no type. */
 export async function rulesAt(connection: ServerConnection): Promise<HbaRule[]> {
   return (await connection.askWithin(RULES_SQL, ANSWER_MS)) as unknown as HbaRule[];
 }
 
-/** The agent's own, those that other members have or will need after a switch, and with `all` those of the clients. */
+/**
+ * Lists the agent's login, those that other members use or will need after a switch, and with `all` also those of
+ * connected clients.
+ */
 export async function loginsAt(
   connection: ServerConnection,
   options: PostgresOptions,
@@ -75,7 +78,7 @@ export function assertLetIn(
 ): void {
   const bad = rules.after.find(({ type, error }) => error !== null && !type);
   if (bad) throw new Refusal("invalid-rule", `line ${bad.location} of the new pg_hba.conf is wrong: ${bad.error}`);
-  // The server loads such a line, and never uses it.
+  // With SSL off, the server loads a `hostssl` line but never uses it.
   const idle =
     rulesOf(task.content).some((line) => /^\s*hostssl\s/.test(line)) &&
     rules.after.find(({ error }) => error?.includes("SSL"));
@@ -97,7 +100,9 @@ export function assertLetIn(
   }
 }
 
-/** The rules that may apply, up to the first that certainly does. Null stands for the end of the file. */
+/**
+ * Lists the rules that may match the login, up to the first that certainly does. Null stands for the end of the file.
+ */
 function candidates(rules: readonly HbaRule[], login: Login): (HbaRule | null)[] {
   const found: (HbaRule | null)[] = [];
   for (const rule of rules.filter(({ type }) => type)) {
@@ -108,7 +113,9 @@ function candidates(rules: readonly HbaRule[], login: Login): (HbaRule | null)[]
   return [...found, null];
 }
 
-/** The same as rules without roles' members and the host's networks. Host names and patterns stay. */
+/**
+ * Expands role memberships, `samehost` and `samenet` into plain rules. Host names and patterns are left as they are.
+ */
 function resolved(rule: HbaRule, { roles, user, database }: Login): HbaRule[] {
   const users = rule.users.flatMap((word) =>
     word.startsWith("+") ? (roles.includes(word.slice(1)) ? user : []) : word,
@@ -126,7 +133,7 @@ function resolved(rule: HbaRule, { roles, user, database }: Login): HbaRule[] {
     });
 }
 
-/** A client that needed no password may have none. */
+/** Whether `rule` admits every client that `oldRule` did. A client that needed no password may not have one. */
 function admitsAsWell(rule: HbaRule | null, former: HbaRule, { hasScram }: Login): boolean {
   if (rule === null || !rule.options.every((option) => former.options.includes(option))) return false;
   if (rule.method === former.method || rule.method === "trust") return true;
@@ -134,7 +141,7 @@ function admitsAsWell(rule: HbaRule | null, former: HbaRule, { hasScram }: Login
   return takesPassword(rule) && takesPassword(former) && (hasScram || rule.method !== "scram-sha-256");
 }
 
-/** Without the secrets in its options. */
+/** Formats a rule, with the secrets in its options masked. */
 function textOf(rule: HbaRule | null): string {
   if (rule === null) return "";
   const { type, databases, users, address, netmask, method, options } = rule;

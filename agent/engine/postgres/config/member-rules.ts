@@ -1,6 +1,7 @@
 /**
- * Lets the login of replicas in from members that the rules of setup do not cover, as after a host has moved to another network.
- * Where replicas log in by the operator's own rules, nothing is written. Spec: HOSTS-4
+ * Adds `pg_hba.conf` rules for the replication logins of members that setup's rules do not cover, for example after a
+ * host has moved to another network. Nothing is written if replicas log in through the operator's own rules.
+ * Spec: HOSTS-4
  */
 import { BlockList, isIP } from "node:net";
 import { dirname, join } from "node:path";
@@ -12,14 +13,14 @@ import { livingPostmaster } from "../host/postmaster.ts";
 import { readIfExistsForSetup } from "../../../os/file-changes.ts";
 import { isInner, networkOf } from "../../../os/networks.ts";
 
-/** The titles of the block that setup writes, and of this one. */
+/** The titles of the block that setup writes, and of the block that this file writes. */
 export const REPLICAS_RULES = "replicas, and their rewind";
 const TITLE = "members in other networks";
 
 /** Each other member's address; null while it is not known. */
 export type MemberAddresses = ReadonlyMap<string, string | null>;
 
-/** `rules`: the text of `pg_hba.conf`. `ownNetwork` stands for `samenet`. */
+/** `rules` is the text of `pg_hba.conf`. `ownNetwork` is the network that `samenet` means. */
 export function linesForMembers(rules: string, members: MemberAddresses, ownNetwork: string | null): string[] {
   const models = blockIn(rules, REPLICAS_RULES)
     .map((line) => line.split(" "))
@@ -44,7 +45,7 @@ function familyOf(address: string): "ipv4" | "ipv6" {
   return isIP(address) === 4 ? "ipv4" : "ipv6";
 }
 
-/** Returns the lines if they have changed, and null if not. */
+/** Updates the rules and reloads the server. Returns the new lines, or null if nothing changed. */
 export function admitMembers(server: ServerConfig, members: MemberAddresses): string[] | null {
   const settings = server.config_file ?? join(server.data_directory, "postgresql.conf");
   const path = settingIn(settingsFiles(settings), "hba_file") ?? join(dirname(settings), "pg_hba.conf");

@@ -1,4 +1,4 @@
-/** Judges the lines that `rex config` is to write into `pg_hba.conf`, by their text. Spec: APPLY-2 */
+/** Validates the text of the lines that `rex config` is about to write into `pg_hba.conf`. Spec: APPLY-2 */
 import { readFileSync } from "node:fs";
 import { withBlock, withoutBlock } from "../../../os/file-blocks.ts";
 import { BLOCK_TITLE, type ConfigTask, rulesOf } from "../../config/configurer.ts";
@@ -7,18 +7,21 @@ import { Refusal } from "../../refusal.ts";
 import { isOnlyFor } from "../files/socket-rules.ts";
 
 const TYPES = /^(?:local|host(?:(?:no)?(?:ssl|gssenc))?)$/;
-/** With these the server itself, or the host's own files, decide who gets in. With any other, the line's author does. */
+/**
+ * With these methods, the server or the host's own files decide who may log in. With any other method, the author of
+ * the line decides.
+ */
 const PROVING = new Set(["scram-sha-256", "md5", "password", "reject", "peer", "cert", "gss"]);
-/** No quote, comma or backslash can hide a part of such a field. */
+/** A field without quotes, commas or backslashes, which could hide part of it. */
 const PLAIN = /^[\w.:/-]+$/;
 
-/** As the server splits a line: a list continues after a comma, also across blanks. */
+/** Splits a line as the server does: a list continues after a comma, even across spaces. */
 function fieldsOf(line: string): string[] {
   const code = /^(?:[^#"]|"[^"]*")*/.exec(line)?.[0] ?? "";
   return code.match(/(?:"[^"]*"|,[ \t,]*|[^ \t",])+/g) ?? [];
 }
 
-/** Throws the Refusal `refused` or `not-allowed`. A line that the file holds already is not judged again. */
+/** Throws the Refusal `refused` or `not-allowed`. A line that is already in the file is not checked again. */
 export function assertRulesAllowed(
   { content, held }: Omit<ConfigTask, "signal" | "names">,
   allowed: readonly string[],
@@ -35,7 +38,7 @@ export function assertRulesAllowed(
     const [type = "", , , address = ""] = fields;
     if (type.startsWith("include") || fields.some((field) => /(?:^|,)[ \t]*@/.test(field)))
       throw refuse("reads another file of the host: write its content into the rules");
-    // An IP address without a length is followed by its mask.
+    // An IP address without a prefix length is followed by its netmask.
     const hasMask = /^[\d.]+$|^[\da-f]*:[\da-f:.]*$/i.test(address);
     const method = fields[type === "local" ? 3 : hasMask ? 5 : 4] ?? "";
     if (!TYPES.test(type) || !PLAIN.test(method) || (type !== "local" && !PLAIN.test(address)))
@@ -53,7 +56,7 @@ export function assertRulesAllowed(
   }
 }
 
-/** The file as it would be, in Latin-1. */
+/** Returns the file's text with these rules in its managed block, in Latin-1. */
 export function withRules(path: string, rules: readonly string[]): string {
   const text = readFileSync(path, "latin1");
   const lines = rules.map((line) => Buffer.from(line).toString("latin1"));
@@ -62,7 +65,10 @@ export function withRules(path: string, rules: readonly string[]): string {
     : withBlock(text, { title: BLOCK_TITLE, lines, place: "next" });
 }
 
-/** Spec: KERNEL-5 */
+/**
+ * Refuses new rules that would open the Unix socket to users other than the administrator, because the lease firewall
+ * cannot close that socket. Spec: KERNEL-5
+ */
 export function assertSocketStaysClosed(
   path: string,
   task: Omit<ConfigTask, "signal" | "names">,

@@ -1,6 +1,6 @@
 /**
- * Tries a document on a scratch cluster that has the host's own settings too. Sizes and paths are left to the first replica.
- * Spec: APPLY-3
+ * Tries out a configuration document on a scratch cluster that also has the host's own settings. Sizes and paths are
+ * tested only later, on the first replica. Spec: APPLY-3
  */
 import { chmodSync, mkdirSync, readdirSync, symlinkSync } from "node:fs";
 import { freemem } from "node:os";
@@ -24,20 +24,22 @@ import { linesOf, pathsOf, settingsOf } from "./files.ts";
 import { withRules } from "./rules.ts";
 import { ANSWER_MS } from "./values.ts";
 
-/** It only names the socket. */
+/** The port only determines the socket's name, because the scratch server does not listen on TCP. */
 const PORT = 5_432;
 const STOP_TIMEOUT_MS = 10_000;
 const MIN_MEMORY_BYTES = 2 ** 31;
-/** 128 MB */
+/** The cap on `shared_buffers`, in 8 kB pages: 128 MB. */
 const MAX_BUFFERS = 16_384;
 const TRUST = "local all all trust\nlocal replication all trust\n";
 
-/** The host's settings that a scratch cluster needs, although they belong to the host. */
+/** The host-specific settings that the scratch cluster needs all the same. */
 const NEEDED = /^ssl_|^(?:dynamic_library|extension_control)_path$/;
-/** These name objects that only the real databases have. */
+/** These settings name objects that only the real databases have. */
 const OF_CATALOGS = /^default_table_access_method$/;
 
-/** The server still checks the values that its files have for these. */
+/**
+ * Command-line overrides for the scratch server. It still validates the values that its files have for these settings.
+ */
 const OVERRIDES = {
   port: String(PORT),
   listen_addresses: "",
@@ -53,7 +55,7 @@ const OVERRIDES = {
   wal_buffers: "-1",
 };
 
-/** What an application does, with the defaults that it would get. */
+/** Typical work of an application, run with the defaults that it would get. */
 const SESSION_SQL = [
   "CREATE TABLE public.tried (id int PRIMARY KEY, at timestamptz DEFAULT now(), note text)",
   "INSERT INTO public.tried (id, note) SELECT n, repeat('x', 100) FROM generate_series(1, 1000) n",
@@ -62,9 +64,15 @@ const SESSION_SQL = [
 ];
 
 export interface Trial {
-  /** The value that a start would give a setting, in its own unit; null if the server does not know it. */
+  /**
+   * Returns the value that a setting would have after a start, in its own unit, or null if the server does not know the
+   * setting.
+   */
   valueOf: (name: string) => Promise<string | null>;
-  /** Starts the server, and logs in as an application, an agent and a replica do. Returns a session whose pg_hba.conf is the new one. */
+  /**
+   * Starts the server, and logs in as an application, an agent and a replica would. Returns a session that sees the new
+   * pg_hba.conf.
+   */
   start: () => Promise<ServerConnection>;
 }
 
@@ -97,7 +105,8 @@ export function withTrial<T>(
     const connection = new ServerConnection(agent);
     let life: Promise<unknown> | undefined;
     const start = async (): Promise<ServerConnection> => {
-      // Limits on connections and locks take memory too, and the host's own server needs it.
+      // The address space is limited, because high connection and lock limits take memory that the host's own server
+      // needs.
       const limit = `ulimit -v ${Math.floor(Math.max(MIN_MEMORY_BYTES, freemem()) / 1_024)}; exec "$@"`;
       const words = [...postgres, ...Object.entries(own).flatMap(([name, value]) => ["-c", `${name}=${value}`])];
       const running = scratch.run(["sh", "-c", limit, "sh", ...words], { deathSignal: "QUIT", outlives: true });
@@ -105,7 +114,7 @@ export function withTrial<T>(
       await scratch.untilAnswering(running, () => postmasterSeen(data)?.status === "ready");
       await logIn(agent, { ...target, applicationName: "trial" });
       await connection.askWithin("SELECT 1", ANSWER_MS);
-      // Its view reads the file, which the server itself never loads.
+      // The new rules are written only now. `pg_hba_file_rules` reads them, but the server never loads them.
       scratch.write(hba, Buffer.from(withRules(pathsOf(options).hba, rulesOf(task.content)), "latin1"));
       return connection;
     };
@@ -113,7 +122,7 @@ export function withTrial<T>(
       return await use({ start, valueOf: (name) => ask(name).then((end) => (end.ok ? end.stdout.trimEnd() : null)) });
     } finally {
       connection.discard();
-      // SIGKILL would leave its shared memory behind.
+      // The server is stopped with SIGQUIT, because SIGKILL would leave its shared memory behind.
       const postmaster = postmasterSeen(data);
       if (postmaster) signal(postmaster.pid, "SIGQUIT");
       if (postmaster && life) await within(life, STOP_TIMEOUT_MS, "the scratch server").catch(() => {});
@@ -121,7 +130,7 @@ export function withTrial<T>(
   });
 }
 
-/** The document comes last, so that a value is tried also where something overrides it today. */
+/** The document's settings come last, so that a value is tested even if something overrides it today. */
 function settingsFor(options: PostgresOptions, { content, names }: ConfigTask): Setting[] {
   const { main, managed } = pathsOf(options);
   const files = settingsFiles(main).filter(({ path }) => path !== managed);
@@ -141,7 +150,10 @@ function settingsFor(options: PostgresOptions, { content, names }: ConfigTask): 
   }));
 }
 
-/** Links make what the host's own lines include appear beside the copy. Returns the copy's name. */
+/**
+ * Links the neighbours of `pg_hba.conf` into the scratch directory, so that the copy's includes resolve. Returns the
+ * copy's name.
+ */
 function placeRules(scratch: Scratch, hba: string): string {
   mkdirSync(join(scratch.directory, "rules"));
   chmodSync(join(scratch.directory, "rules"), 0o711);

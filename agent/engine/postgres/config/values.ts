@@ -1,4 +1,4 @@
-/** What a PostgreSQL server says about its settings, and how that is compared with what an operator has typed. */
+/** Reads a PostgreSQL server's settings, and compares them with the values that an operator has typed. */
 import type { Overridden } from "#shared/domain/server-config.ts";
 import type { ConfigTask } from "../../config/configurer.ts";
 import type { ServerConnection } from "../connection/connection.ts";
@@ -17,7 +17,7 @@ export interface Shown {
   pending_restart: boolean;
 }
 
-/** A row of `pg_file_settings`. It has no name for a syntax error. */
+/** A row of `pg_file_settings`. `name` is null for a syntax error. */
 export interface Line {
   name: string | null;
   setting: string | null;
@@ -28,21 +28,27 @@ export interface Line {
 }
 
 export interface Settings {
-  /** When the session's process, or the postmaster before it, has read the files. */
+  /** When the configuration files were last loaded, by the session's process or by the postmaster before it. */
   loadedAt: string;
   shown: Map<string, Shown>;
-  /** As the files are now, in their order. */
+  /** The lines of the files as they are on disk, in the order in which they are read. */
   lines: Line[];
 }
 
-/** The session may have the operator's defaults, and a standby refuses `serializable`. */
+/**
+ * The isolation level is set explicitly, because the session may have the operator's defaults and a standby refuses
+ * `serializable`.
+ */
 const SETTINGS_SQL = `BEGIN ISOLATION LEVEL READ COMMITTED; SET LOCAL client_encoding = 'UTF8';
   SELECT extract(epoch FROM pg_catalog.pg_conf_load_time())::text AS at,
     (SELECT pg_catalog.json_agg(s) FROM (SELECT pg_catalog.lower(name) AS name, reset_val AS setting, unit, context, source, sourcefile, pending_restart
       FROM pg_catalog.pg_settings) s) AS shown,
     (SELECT pg_catalog.json_agg(f ORDER BY seqno) FROM pg_catalog.pg_file_settings f) AS lines`;
 
-/** Closes the connection. It must be a new one, and without the agent's own settings, which would hide the server's. */
+/**
+ * Reads the settings and closes the connection. The connection must be new, and without the agent's session settings,
+ * which would hide the server's.
+ */
 export async function settingsAt(connection: ServerConnection): Promise<Settings> {
   const timer = setTimeout(() => connection.discard(), ANSWER_MS);
   try {
@@ -73,7 +79,10 @@ const UNITS = new Map(
   }),
 );
 
-/** In bytes or milliseconds. `unit`: that of a number without one, such as `8kB`. NaN for what is no amount. */
+/**
+ * Parses a value into bytes or milliseconds. `unit`, such as `8kB`, applies to a number without its own unit. Returns
+ * NaN if the value is not an amount.
+ */
 export function amountOf(value: string, unit: string | null): number {
   const [, number, own] = /^\s*(-?\d+(?:\.\d*)?(?:e[+-]?\d+)?|0x[\da-f]+)\s*([a-z]*)\s*$/i.exec(value) ?? [];
   if (own) return Number(number) * (UNITS.get(own) ?? Number.NaN);
@@ -87,12 +96,15 @@ export function isSameValue(a: string, b: string, unit: string | null): boolean 
       .replace(/^(?:on|true|yes)$/, "1")
       .replace(/^(?:off|false|no)$/, "0")
       .replaceAll(/\s*,\s*/g, ",");
-  // The server rounds to its unit.
+  // The server rounds a value to its unit.
   const tolerance = unit === null ? 0 : amountOf("1", unit) / 2;
   return plain(a) === plain(b) || Math.abs(amountOf(a, unit) - amountOf(b, unit)) <= tolerance;
 }
 
-/** The settings of the content that the server takes from elsewhere, with another value. `later`: the lines that are read after ours. */
+/**
+ * Lists the settings of `content` that the server takes from elsewhere, with a different value. `later` are the lines
+ * that are read after the managed file.
+ */
 export function overriddenAmong(
   { content }: Pick<ConfigTask, "content">,
   later: readonly Line[],
