@@ -11,36 +11,38 @@ export interface HostPlan {
   directory: string;
   coordinatorUrl: string;
   token: string;
-  /** The `rex.mjs` of another version whose agent runs here; by default this checkout's. */
+  /** The `rex.mjs` of another version, to run that version's agent. The default is this checkout's. */
   rex?: string | undefined;
   server: {
-    /** PostgreSQL where it is left out. */
+    /** The default is PostgreSQL. */
     database?: Database;
     member: RealMember;
     binDirectory: string;
     account: Account;
-    /** By default the agent's own choice. */
+    /** If omitted, the agent uses its own default. */
     leaseFirewall?: FirewallMode | undefined;
     /** Further keys of the `[server]` table. */
     more?: Record<string, string>;
   } | null;
-  /** Without `readOnlyPort` there is no listener for readers. */
+  /** Without `readOnlyPort`, the connector has no read-only listener. */
   connector: {
     port: number;
     readOnlyPort?: number;
     readOnlyFallback?: boolean;
     holdTimeoutMs: number;
-    /** Further keys of its table. */
+    /**
+     * Further keys of the `[connector]` table. The values are written as they are, so strings need their own quotes.
+     */
     more?: Record<string, string>;
   } | null;
-  /** Where load balancers and Prometheus ask; nowhere when left out. */
+  /** The port for load balancers' health checks and for Prometheus. If omitted, monitoring is off. */
   monitoringPort?: number | undefined;
 }
 
 /** Where the agent keeps its state, beside its configuration file. */
 export const STATE_DIRECTORY = "state";
 
-/** The agent's configuration file. Text is quoted as JSON, which TOML reads alike. */
+/** Returns the text of the agent's configuration file. Strings are quoted as JSON, which is also valid TOML. */
 export function agentConfig(plan: HostPlan): string {
   const { server, connector, monitoringPort } = plan;
   const lines = [

@@ -1,6 +1,6 @@
 /**
- * Finds the servers that the demo and the tests run: those whose directory an environment variable names, else the
- * installed ones; of PostgreSQL the newest.
+ * Finds the database servers that the demo and the tests run. A directory named by an environment variable comes first.
+ * Otherwise an installed server is used: for PostgreSQL, the newest one.
  */
 import { execFileSync } from "node:child_process";
 import { accessSync, constants, existsSync, readdirSync, realpathSync } from "node:fs";
@@ -9,13 +9,13 @@ import { OLDEST_MAJOR } from "../../../agent/engine/postgres/server/version.ts";
 import { isTried } from "../../../agent/engine/versions.ts";
 import { isTraversable } from "./fetch/cache.mjs";
 
-/** Names the `bin` directory of an installed PostgreSQL, to run that one. */
+/** The environment variable that selects a PostgreSQL installation by its `bin` directory. */
 export const BIN_VARIABLE = "INTERREX_POSTGRES_BIN";
-/** The same for `mariadbd` and `mysqld`. */
+/** The environment variables that name the directories of `mariadbd` and `mysqld`. */
 export const MARIADB_VARIABLE = "INTERREX_MARIADB_BIN";
 export const MYSQL_VARIABLE = "INTERREX_MYSQL_BIN";
 
-/** Where packages put a server: Debian's and Ubuntu's, and those of the PostgreSQL project for Red Hat's systems. */
+/** Where packages install PostgreSQL: those of Debian and Ubuntu, and the PostgreSQL project's for Red Hat systems. */
 const PACKAGED = [
   { parent: "/usr/lib/postgresql", name: /^\d+$/ },
   { parent: "/usr", name: /^pgsql-\d+$/ },
@@ -23,10 +23,10 @@ const PACKAGED = [
 const NEEDED = ["initdb", "postgres", "pg_basebackup", "pg_rewind"];
 const VERSION_TIMEOUT_MS = 20_000;
 
-/** No server can be used; the message says why, and the remedy. */
+/** No server can be used. The message says why, and how to fix it. */
 export class BinariesError extends Error {}
 
-/** None is named, and none is installed. A test that meets this is skipped. */
+/** No server is installed, and the environment names none. A test that throws this is skipped. */
 export class NotInstalled extends BinariesError {
   override name = "NotInstalled";
 }
@@ -38,7 +38,10 @@ export interface InstalledPostgres {
   major: number;
 }
 
-/** The newest PostgreSQL of this machine, or the one that the environment names. Throws a BinariesError without one. */
+/**
+ * Returns the PostgreSQL that the environment names, or else the newest installed one. Throws a BinariesError if there
+ * is none.
+ */
 export function findPostgres(environment: NodeJS.ProcessEnv = process.env): InstalledPostgres {
   const [newest] = allPostgres(environment);
   if (newest) return newest;
@@ -47,7 +50,10 @@ export function findPostgres(environment: NodeJS.ProcessEnv = process.env): Inst
   );
 }
 
-/** Every usable PostgreSQL of this machine, one of each major version, the newest first; or only the one that is named. */
+/**
+ * Lists the usable PostgreSQL installations, one per major version, newest first. If the environment names one, returns
+ * only that one.
+ */
 export function allPostgres(environment: NodeJS.ProcessEnv = process.env): InstalledPostgres[] {
   const named = namedPostgres(environment);
   if (named) return [named];
@@ -84,13 +90,13 @@ export function namedPostgres(environment: NodeJS.ProcessEnv = process.env): Ins
   return { binDirectory, version, major };
 }
 
-/** Where `mariadbd` is located. Throws a BinariesError that names the remedy if there is none. */
+/** Returns the directory of `mariadbd`. If there is none, throws a BinariesError that says how to install it. */
 export function mariadbDirectory(environment: NodeJS.ProcessEnv = process.env): string {
   const install = "sudo apt-get install mariadb-server-core mariadb-backup";
   return directoryOf("mariadbd", { variable: MARIADB_VARIABLE, usual: "/usr/sbin", install }, environment);
 }
 
-/** The same for `mysqld`. */
+/** Returns the directory of `mysqld`. If there is none, throws a BinariesError that says how to install it. */
 export function mysqlDirectory(environment: NodeJS.ProcessEnv = process.env): string {
   const install = "sudo micromamba create -y -p /opt/interrex-mysql -c conda-forge mysql-server=8.4";
   return directoryOf("mysqld", { variable: MYSQL_VARIABLE, usual: "/opt/interrex-mysql/bin", install }, environment);
@@ -128,7 +134,7 @@ function isExecutable(path: string): boolean {
   }
 }
 
-/** Null if the program does not run. */
+/** Returns null if the program does not run or prints no PostgreSQL version. */
 function versionOf(program: string): string | null {
   try {
     const told = execFileSync(program, ["--version"], {

@@ -1,4 +1,7 @@
-/** After a change of its sources the agent would run from those, and not as it is installed. */
+/**
+ * Rebuilds the agent. Otherwise, after a change to its sources, the agent would run from the sources and not from the
+ * build, as an installed one does.
+ */
 import { spawnSync } from "node:child_process";
 import { fileURLToPath } from "node:url";
 

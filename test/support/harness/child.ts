@@ -1,16 +1,16 @@
-/** A child process that writes to a log file, and can be ended for certain. */
+/** A child process that writes to a log file, and can be stopped reliably. */
 import { spawn, type ChildProcess } from "node:child_process";
 import { closeSync, openSync, readFileSync } from "node:fs";
 
 export interface ChildOptions {
-  /** Named in errors. */
+  /** The name that error messages use. */
   name: string;
   command: string;
   args: string[];
-  /** Its working directory: what the process leaves behind is recognised by this. */
+  /** The working directory. Cleanup uses it to recognise what the process leaves behind. */
   cwd: string;
   env?: NodeJS.ProcessEnv;
-  /** Its stdout and stderr are appended here. */
+  /** The file to which stdout and stderr are appended. */
   logFile: string;
 }
 
@@ -34,7 +34,10 @@ export class OwnedChild {
     });
   }
 
-  /** Starts it in its own process group, which a Ctrl-C at the terminal does not reach. Throws if it cannot. */
+  /**
+   * Starts the child in its own process group, so that Ctrl-C at the terminal does not reach it. Throws if it cannot be
+   * started.
+   */
   static async start(options: ChildOptions): Promise<OwnedChild> {
     const log = openSync(options.logFile, "a", 0o600);
     try {
@@ -60,12 +63,12 @@ export class OwnedChild {
     return this.#process.exitCode === null && this.#process.signalCode === null;
   }
 
-  /** SIGKILL to this process alone; `ended` reports its end. */
+  /** Sends SIGKILL to this process only. Await `ended` to wait for its exit. */
   kill(): void {
     this.#process.kill("SIGKILL");
   }
 
-  /** Asks it to end; after `graceMs` its whole group is killed. */
+  /** Sends `signal` and waits for the exit. After `graceMs` the whole process group is killed. */
   async end(graceMs: number, signal: NodeJS.Signals = "SIGTERM"): Promise<void> {
     if (!this.isRunning) return;
     this.#process.kill(signal);
@@ -74,7 +77,7 @@ export class OwnedChild {
     clearTimeout(timer);
   }
 
-  /** SIGKILL to it and to every process of its group. */
+  /** Sends SIGKILL to the child's whole process group. */
   killGroup(): void {
     try {
       process.kill(-this.pid, "SIGKILL");
@@ -83,7 +86,7 @@ export class OwnedChild {
     }
   }
 
-  /** The end of its log, for an error that says why it has ended. */
+  /** Returns the last lines of the log, for an error message that explains why the child exited. */
   logTail(): string {
     return readFileSync(this.#logFile, "utf8").trimEnd().split("\n").slice(-LOG_TAIL_LINES).join("\n");
   }

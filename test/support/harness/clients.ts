@@ -1,6 +1,6 @@
 /**
  * Two applications that write through the connector: one opens a connection for every write, the other keeps one open.
- * Each write has a number of its own, by which it can be looked for afterwards.
+ * Each write has a unique number, so that a test can check afterwards that it was not lost.
  */
 import { type Database, POSTGRES, type SqlClient, type SqlSession, withClient } from "./database.ts";
 import type { Ack, ClientError } from "./figures.ts";
@@ -16,7 +16,7 @@ export interface Journal {
 }
 
 export class WritingClients {
-  /** The least time between two new connections in this process. A hundred a second keep most of a core busy. */
+  /** The minimum time between two new connections in this process. A hundred per second keep most of a core busy. */
   static connectEveryMs = 0;
 
   readonly perWrite: Journal = { acks: [], errors: [] };
@@ -33,8 +33,9 @@ export class WritingClients {
   #isStopping = false;
 
   /**
-   * `holdTimeoutMs` is the connector's: an attempt waits somewhat longer than the connector may hold it. `writers` is
-   * the number of kept sessions that write without a pause; null means one that pauses. `everyMs` paces the others.
+   * `holdTimeoutMs` is the connector's hold timeout: an attempt waits somewhat longer than that. `writers` is the
+   * number of persistent sessions that write without a pause. If it is null, there is one session, which writes every
+   * `everyMs`. The client that connects for every write also runs every `everyMs`.
    */
   constructor(options: {
     connectorPort: number;
@@ -73,14 +74,14 @@ export class WritingClients {
     return this.perWrite.acks.length + this.kept.acks.length;
   }
 
-  /** Stops both clients. Writes under way are waited for, within the deadline of one attempt. */
+  /** Stops both clients. Waits for the writes in flight, at most for the timeout of one attempt. */
   async stop(): Promise<void> {
     this.#isStopping = true;
     if (this.#timer) clearInterval(this.#timer);
     await Promise.all([...this.#underWay, this.#keptWriter.stop()]);
   }
 
-  /** Stops both clients at once, and cuts what is under way. */
+  /** Stops both clients at once, and closes the connections of the writes in flight. */
   async abandon(): Promise<void> {
     this.#keptWriter.abandon();
     const stopped = this.stop();
@@ -88,7 +89,7 @@ export class WritingClients {
     await stopped;
   }
 
-  /** The numbers that the table holds, read through the connector. */
+  /** Returns the numbers that are in the table, read through the connector. */
   async present(): Promise<Set<number>> {
     return withClient(this.#database, this.#where, async (client) => {
       const { rows } = await client.query("select n from writes");

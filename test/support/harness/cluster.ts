@@ -22,16 +22,22 @@ export const DATASERVICE = "alpha";
 export const FIRST_PRIMARY = MEMBERS[0];
 export const ROUTER = "app1";
 export const HOLD_TIMEOUT_MS = 30_000;
-/** For a dataservice that fails over more often than the shipped budget allows, and must not be slowed down for that. */
+/**
+ * Settings for a test that fails over more often than the default failover budget allows, and must not be slowed down
+ * by it.
+ */
 export const MANY_FAILOVERS = { budget: 1_000 };
-/** The shipped timing `medium`, for tests that wait for a lost host or the end of a lease. */
+/** The timing preset `medium`, for tests that wait until a host counts as lost or a lease expires. */
 export const SHORTER_TIMING = TIMINGS.medium;
 
 const CREATE_MS = 30_000;
 const ONLINE_MS = 120_000;
 const POLL_EVERY_MS = 50;
 const NOTE_EVERY_MS = 1_000;
-/** Of this process's time. A server with a thousand processes takes long to list. */
+/**
+ * The share of this process's time that listing shared memory may take. That is slow for a server with a thousand
+ * processes.
+ */
 const NOTES_SHARE = 0.02;
 /** A command may wait for a whole switch or recovery. */
 const REX_MS = 180_000;
@@ -41,17 +47,17 @@ const EVENTS_TOLD = 60;
 /** Starts the servers, in whatever state the agents are to find them. */
 export type StartServers = (members: readonly RealMember[], pristine: Pristine) => Promise<void>;
 
-/** What the dataservice is created with instead of the defaults. */
+/** Overrides of the defaults with which the dataservice is created. */
 export interface CreateOptions {
   durability?: "async" | "sync";
   sync?: { k: number; onLoss: "block" | "degrade" };
   settings?: Partial<Settings>;
-  /** Only the agent of `ROUTER` is started. */
+  /** Whatever hosts are listed here, only the agent of `ROUTER` is started. */
   routers?: string[];
 }
 
 export interface StartOptions {
-  /** How many members the dataservice has; all of the pristine ones when left out. */
+  /** The number of members. The default is all pristine members. */
   count?: number;
   startServers?: StartServers | undefined;
   create?: CreateOptions;
@@ -62,13 +68,13 @@ export interface StartOptions {
   connector?: Record<string, string>;
   /** The `rex.mjs` of another version, for the agents only. */
   agentRex?: string;
-  /** The same for the coordinator. */
+  /** The `rex.mjs` of another version, for the coordinator only. */
   coordinatorRex?: string;
   /** Whether readers go to the primary when no replica can serve them. */
   readOnlyFallback?: boolean;
-  /** The agents answer load balancers and Prometheus. */
+  /** Whether the agents open a monitoring port for load balancers and Prometheus. */
   isMonitored?: boolean;
-  /** Where a member's agent finds the server's programs, if these are not the pristine members'. */
+  /** Returns the directory of the server programs for a member's agent. The default is that of the pristine members. */
   binDirectoryOf?: (member: string) => string;
 }
 
@@ -98,7 +104,7 @@ export class RealCluster {
     this.readOnlyPort = parts.readOnlyPort;
     this.#ended = new AbortController();
     this.client = clientFor(parts.coordinator.url, parts.coordinator.adminToken, this.#ended.signal);
-    // A server's shared memory can only be listed while it lives, and a run may kill it at any time.
+    // A server's shared memory can only be listed while the server runs, and a test may kill it at any time.
     let dueMs = 0;
     this.#notes = setInterval(() => {
       const beganMs = performance.now();
@@ -180,8 +186,9 @@ export class RealCluster {
   }
 
   /**
-   * A host that was added to the dataservice begins: a read-only server, and its agent with the token that it was given.
-   * With `isEmpty` it has an empty data directory and no server. A host that had this name before continues.
+   * Starts a host that was added to the dataservice: a read-only server, and an agent that uses `token`. With
+   * `isEmpty`, the host has an empty data directory and no running server. An earlier host of the same name keeps
+   * running.
    */
   async addMember(
     name: string,
@@ -212,7 +219,7 @@ export class RealCluster {
     await host.startAgent();
   }
 
-  /** Throws an Error that names the existing hosts. */
+  /** If there is no such host, throws an Error that lists the existing ones. */
   host(name: string): RealHost {
     const host = this.hosts.get(name);
     if (!host) throw new Error(`there is no host '${name}': the hosts are ${[...this.hosts.keys()].join(", ")}`);
@@ -236,7 +243,7 @@ export class RealCluster {
     return this.client.status(DATASERVICE);
   }
 
-  /** Runs the console as a process of its own, by default with the administrator's token. */
+  /** Runs the `rex` command as a child process, by default with the administrator's token. */
   rex(words: readonly string[], { stdin, token }: { stdin?: string; token?: string } = {}): Promise<Ended> {
     return runRex(words, {
       environment: this.rexEnvironment(token),
@@ -252,12 +259,12 @@ export class RealCluster {
     return (await createToken({ url, adminToken, dataservice: DATASERVICE }, spec)).token;
   }
 
-  /** The environment by which a console finds this dataservice. */
+  /** Returns the environment variables that point `rex` at this dataservice. */
   rexEnvironment(token = this.coordinator.adminToken): Record<string, string> {
     return { REX_URL: this.coordinator.url, REX_TOKEN: token, REX_SERVICE: DATASERVICE };
   }
 
-  /** Waits until a primary lives in an epoch after `afterEpoch`. */
+  /** Waits until there is a primary in an epoch after `afterEpoch`. */
   untilPrimary({ afterEpoch, deadlineMs = ONLINE_MS }: { afterEpoch: number; deadlineMs?: number }): Promise<Status> {
     return this.#untilStatus("a primary", deadlineMs, (status) => {
       if (status.primary === null) return notYet(`there is none: ${pictureOf(status)}`);
@@ -267,8 +274,8 @@ export class RealCluster {
   }
 
   /**
-   * Waits until a failover needs only the replicas that acknowledge now; in asynchronous mode that is so at once. A new primary's first
-   * set names its predecessor, and stays until a replica is ONLINE.
+   * Waits until a failover would need only the replicas that acknowledge writes now. In asynchronous mode that is true
+   * at once. A new primary's first sync set includes the old primary, and stays in force until a replica is ONLINE.
    */
   untilSettled(deadlineMs = ONLINE_MS): Promise<Status> {
     return this.#untilStatus("a settled sync set", deadlineMs, (status) => {
@@ -278,7 +285,10 @@ export class RealCluster {
     });
   }
 
-  /** Waits until all but the excused are ONLINE: a primary, replicas that stream from it, and the connector. */
+  /**
+   * Waits until the primary, the replicas that stream from it, and the connector are ONLINE. Hosts that `excluded`
+   * returns are ignored.
+   */
   untilOnline(excused: (status: Status) => readonly string[] = () => [], deadlineMs = ONLINE_MS): Promise<Status> {
     return this.#untilStatus("the whole dataservice ONLINE", deadlineMs, (status) => {
       const missing = missingOf(status, excused(status));
@@ -286,7 +296,10 @@ export class RealCluster {
     });
   }
 
-  /** Ends everything and removes it, once. Returns what is left behind. */
+  /**
+   * Stops all processes and removes the cluster's files. It is safe to call this twice. Returns a list of what was left
+   * behind.
+   */
   end(): Promise<string[]> {
     this.#end ??= this.#takeDown();
     return this.#end;
@@ -311,7 +324,7 @@ export class RealCluster {
     });
   }
 
-  /** On one line, because a run's summary keeps only the first of a failure. */
+  /** Describes each failed agent on one line, because a run's summary keeps only the first line of a failure. */
   async #endedAgents(): Promise<string[]> {
     const failures = await Promise.all([...this.hosts.values()].map((host) => host.agentFailure()));
     return failures.filter((text) => text !== null).map((text) => text.replace(/\n(?:.*\n)*/, " "));
@@ -359,7 +372,7 @@ function missingOf(status: Status, except: readonly string[]): string[] {
   const members = status.datasources
     .filter(({ member }) => !except.includes(member))
     .filter(({ member, state, replicator }) => {
-      // A replica can still receive from the last primary, which has become one as well.
+      // A replica may still be streaming from the old primary, which is now a replica too.
       const isRight = member === status.primary || replicator.upstream === status.primary;
       return state !== "online" || replicator.state !== "online" || !isRight;
     })

@@ -12,10 +12,10 @@ import { notYet, type CheckResult, until } from "./until.ts";
 const START_DEADLINE_MS = 30_000;
 const POLL_EVERY_MS = 20;
 const HEALTH_MS = 1_000;
-/** Its data is removed with it, so a longer grace would save nothing. */
+/** The coordinator's data is removed afterwards, so there is no reason to wait longer for a clean exit. */
 const END_GRACE_MS = 1_000;
 const REHEARSALS = 3;
-/** The console's default. A command can wait for silent agents for most of it. */
+/** The default request timeout of `rex`. A command can spend most of it waiting for agents that do not respond. */
 const REQUEST_MS = 10_000;
 const FOLLOW_MS = 60_000;
 
@@ -35,7 +35,7 @@ export class RealCoordinator {
     this.adminToken = adminToken;
   }
 
-  /** Starts a coordinator whose state is in `directory`. Throws with the end of its log when it does not answer. */
+  /** Starts a coordinator whose state is in `directory`. If it does not respond, throws with the end of its log. */
   static async start(directory: string, rex = QUICK_REX): Promise<RealCoordinator> {
     mkdirSync(directory, { recursive: true, mode: 0o700 });
     const [port = 0] = await fixedPorts(1);
@@ -45,14 +45,17 @@ export class RealCoordinator {
     return coordinator;
   }
 
-  /** Another coordinator on a copy of this one's state, at another address. This one must be stopped. */
+  /** Returns another coordinator, at another address, with a copy of this one's state. This one must be stopped. */
   async copyTo(directory: string): Promise<RealCoordinator> {
     cpSync(join(this.#directory, "data"), join(directory, "data"), { recursive: true });
     const [port = 0] = await fixedPorts(1);
     return new RealCoordinator(directory, port, this.adminToken);
   }
 
-  /** Another coordinator with the secrets of this one's `backup`: an empty one, or its standby. It is not started. */
+  /**
+   * Returns another coordinator with the secrets from this one's `backup`: an empty one (`--from`), or a standby
+   * (`--standby`). It is not started.
+   */
   async beside(directory: string, as: "--from" | "--standby", backup: string): Promise<RealCoordinator> {
     mkdirSync(directory, { recursive: true, mode: 0o700 });
     const [port = 0] = await fixedPorts(1);
@@ -61,7 +64,9 @@ export class RealCoordinator {
     return other;
   }
 
-  /** How long a start takes on this machine now, in ms: the median of several starts of another coordinator. */
+  /**
+   * Measures how long a start takes on this machine now, in ms: the median of several starts of a separate coordinator.
+   */
   static async measureStart(directory: string): Promise<number> {
     const other = await RealCoordinator.start(directory);
     const tookMs: number[] = [];
@@ -80,12 +85,12 @@ export class RealCoordinator {
     return this.#child?.isRunning ?? false;
   }
 
-  /** The process of `rex coordinator`, which supervises workerd; null while it is down. */
+  /** The pid of `rex coordinator`, which supervises workerd. It is null while the coordinator is down. */
   get pid(): number | null {
     return this.isRunning ? (this.#child?.pid ?? null) : null;
   }
 
-  /** Starts it on its existing state, and waits until it answers. */
+  /** Starts the coordinator on its existing state, and waits until it responds. */
   async start(): Promise<void> {
     const directory = this.#directory;
     const child = await OwnedChild.start({
@@ -112,7 +117,7 @@ export class RealCoordinator {
     });
   }
 
-  /** SIGKILL to workerd, which serves and holds the lock; `rex coordinator` ends with it. */
+  /** Sends SIGKILL to workerd, which serves the requests and holds the lock. `rex coordinator` then exits too. */
   async kill(): Promise<void> {
     if (!this.isRunning) return;
     const holder = JSON.parse(readFileSync(join(this.#directory, "data", "coordinator.json"), "utf8")) as {
@@ -122,7 +127,7 @@ export class RealCoordinator {
     await this.#child?.ended;
   }
 
-  /** Ends it in good order, with workerd. */
+  /** Stops the coordinator and its workerd gracefully. */
   async end(): Promise<void> {
     await this.#child?.end(END_GRACE_MS);
   }
@@ -134,7 +139,10 @@ export function clientFor(url: string, token: string, signal: AbortSignal): Clie
   return createClient(settings, signal);
 }
 
-/** Whether the coordinator that `child` runs answers. If not, says why, with the end of its log. */
+/**
+ * Returns true if the coordinator that `child` runs responds. Otherwise returns `notYet` with the reason and the end of
+ * its log.
+ */
 export async function lookAtHealth(url: string, child: OwnedChild): Promise<CheckResult<true>> {
   const missing = (why: unknown) => notYet(`${url}/healthz: ${String(why)}\n${child.logTail()}`);
   try {

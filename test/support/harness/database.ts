@@ -1,4 +1,4 @@
-/** What differs between clusters of PostgreSQL and of MariaDB: their servers, and the SQL of their clients. */
+/** What differs between the database engines in tests: how their servers are run, and the SQL of their clients. */
 import { appendFileSync } from "node:fs";
 import { join } from "node:path";
 import type { EngineName } from "#shared/domain/position.ts";
@@ -9,7 +9,7 @@ import { engineOf, launchServer, type ServerSoftware, stopServer, type StopMode 
 import { openSession, runOn, type Session } from "./session.ts";
 import type { Engine } from "../../../agent/engine/engine.ts";
 
-/** As much of a client as applications need. `query` answers like that of `pg`. */
+/** The part of a client that the test applications need. `query` returns the same shape as in `pg`. */
 export interface SqlClient {
   connect: () => Promise<unknown>;
   query: (sql: string, values?: unknown[]) => Promise<{ rows: Record<string, unknown>[] }>;
@@ -18,32 +18,35 @@ export interface SqlClient {
 
 export type SqlSession = Session<SqlClient>;
 
-/** The statements of the applications and of the probe. Each write names its server and its reign. */
+/**
+ * The statements of the applications and of the probe. A write's result identifies the server and the reign that
+ * accepted it.
+ */
 export interface Statements {
   createWrites: string;
-  /** Number and client; returns `server`, the port, and `timeline`. */
+  /** Takes the write's number and the client's name. Returns `server` (the port) and `timeline`. */
   write: string;
-  /** Returns `server`. */
+  /** Returns `server` (the port). */
   read: string;
   createProbe: string;
-  /** Member and number; returns `timeline`. */
+  /** Takes the member's name and the write's number. Returns `timeline`. */
   probe: string;
   createDirect: string;
-  /** Number. */
+  /** Takes the write's number. */
   direct: string;
 }
 
 export interface Database {
   engine: EngineName;
   title: string;
-  /** The command that opens a console at a port. */
+  /** Returns the command that connects the engine's command-line client to a port. */
   console: (port: number) => string;
-  /** Finds the server's programs; throws a BinariesError where there are none. */
+  /** Finds the server's programs. Throws a BinariesError if there are none. */
   prepare: () => { binDirectory: string };
   create: (plan: ClusterPlan) => Promise<RealMember[]>;
   /** The file with the server's own settings. */
   configFileOf: (member: RealMember) => string;
-  /** Gives a copy of another member what it may not share with it. */
+  /** Changes the settings that a copy of another member must not share with the original, such as the port. */
   setApart: (member: RealMember) => void;
   engineOf: (member: RealMember, software: ServerSoftware) => Engine;
   /** Starts and stops a server by hand, as an operator would. */
@@ -51,14 +54,14 @@ export interface Database {
   stop: (member: RealMember, mode: StopMode) => Promise<void>;
   /** Keys of the `[server]` table that such a server needs. */
   settings: (member: RealMember) => Record<string, string | boolean>;
-  /** A client that is not connected yet. */
+  /** Returns a session that is not connected yet. */
   open: (port: number) => SqlSession;
   sql: Statements;
-  /** Whether a server refuses a write because it is read-only, or because the table has not reached it yet. */
+  /** Whether the error means that the server is read-only, or that the table has not been replicated to it yet. */
   isNotWritable: (error: unknown) => boolean;
 }
 
-/** The start of each acknowledgement: the timeline of the server's present log file. */
+/** The SQL expression for the timeline of the server's current WAL file, which each acknowledged write returns. */
 const TIMELINE = "('x' || left(pg_walfile_name(pg_current_wal_insert_lsn()), 8))::bit(32)::int as timeline";
 const READ_ONLY = "25006";
 const NO_TABLE = "42P01";
@@ -89,7 +92,7 @@ export const POSTGRES: Database = {
   isNotWritable: (error) => [READ_ONLY, NO_TABLE].includes((error as { code?: string }).code ?? ""),
 };
 
-/** Runs `work` on a connection of its own, which is in `open` meanwhile. Rejects with the client's error. */
+/** Runs `work` on a new connection, which is in the set `open` meanwhile. Rejects with the client's error. */
 export function withClient<T>(
   database: Database,
   where: { port: number; deadlineMs: number; open?: Set<SqlSession> },

@@ -1,13 +1,16 @@
-/** What helps to understand a failure: the events of the dataservices that run, and the ends of the logs of this process's runs. */
+/**
+ * Collects what helps to understand a failed test: the events of the running dataservices, and the last lines of the
+ * logs of this process's runs.
+ */
 import { closeSync, fstatSync, openSync, readdirSync, readSync } from "node:fs";
 import { join } from "node:path";
 
 const LOG_LINES = 30;
 const LOG_BYTES = 32_768;
 const LINE_LENGTH = 400;
-/** `run-1/db1-agent/state/guardian.log` is the deepest. */
+/** How deep to search for logs. The deepest one is `run-1/db1-agent/state/guardian.log`. */
 const DEPTH = 4;
-/** A server's own files are many, and a database may call any of them a log. */
+/** These directories are skipped: a server has many files, and any of its data files may be named like a log. */
 const NOT_SEARCHED = new Set(["data", "kept", "node_modules"]);
 
 interface Witness {
@@ -18,19 +21,25 @@ interface Witness {
 const directories = new Set<string>();
 const witnesses = new Set<Witness>();
 
-/** Every `*.log` below the directory is evidence for as long as it exists. */
+/** Includes every `*.log` below the directory in the evidence, for as long as the file exists. */
 export function watchLogsIn(directory: string): void {
   directories.add(directory);
 }
 
-/** What `tell` says is evidence until the returned function is called. It must have a deadline. */
+/**
+ * Includes the text that `describe` returns in the evidence, until the returned function is called. `describe` must
+ * have its own timeout.
+ */
 export function addWitness(title: string, tell: () => Promise<string>): () => void {
   const witness = { title, tell };
   witnesses.add(witness);
   return () => void witnesses.delete(witness);
 }
 
-/** All of it, in sections; empty if nothing runs. Never throws: the failure itself must not get lost. */
+/**
+ * Returns all evidence, in sections, or an empty string if nothing runs. Never throws, because that would hide the
+ * test's own failure.
+ */
 export async function gatherEvidence(): Promise<string> {
   const logs = [...directories].flatMap((directory) => logsIn(directory, DEPTH)).map((path) => [path, endOf(path)]);
   const told = await Promise.all(
@@ -50,7 +59,7 @@ function logsIn(directory: string, depth: number): string[] {
       return entry.isDirectory() && depth > 1 && !NOT_SEARCHED.has(entry.name) ? logsIn(path, depth - 1) : [];
     });
   } catch {
-    // It has been removed.
+    // The directory has been removed.
     return [];
   }
 }

@@ -1,4 +1,4 @@
-/** The figures of a run, computed from the records of clients and probe. Times are monotonic milliseconds. */
+/** Computes a run's measurements from the records of the clients and the probe. Times are monotonic milliseconds. */
 
 /** A write that a server acknowledged. */
 export interface Ack {
@@ -30,9 +30,11 @@ export interface ReignAck {
 }
 
 /**
- * How long the writing client got no acknowledgement: from the last one before the outage to the first by another
- * server than `oldServer`. Null while no other server has acknowledged anything. `struckAtMs`: when that server was
- * killed or frozen. An answer that the client reads later was sent before, and does not shorten the outage.
+ * Returns how long the writing client got no acknowledgement: from the last one before the outage to the first from a
+ * server other than `oldServer`. Returns null if no other server has acknowledged anything yet.
+ *
+ * `faultAtMs` is when the old server was killed or frozen. A response that the client reads after that was sent before
+ * it, and does not shorten the outage.
  */
 export function outageMs(acks: readonly Ack[], oldServer: number, struckAtMs = Infinity): number | null {
   const first = acks.filter(({ server }) => server !== oldServer).reduce(earliest, null);
@@ -61,22 +63,23 @@ export function errorsOpened(
   return errors.filter(({ openedAtMs }) => openedAtMs >= sinceMs && openedAtMs <= untilMs);
 }
 
-/** How often a client was cut off at or after `sinceMs`, whenever it had connected. */
+/** Counts the client's errors at or after `sinceMs`, no matter when their connections were opened. */
 export function cutsSince(errors: readonly ClientError[], sinceMs: number): number {
   return errors.filter(({ atMs }) => atMs >= sinceMs).length;
 }
 
-/** The same writes in the form for `dualWrites`, with the servers' ports as members. */
+/** Converts the writes for `dualWrites`, with the servers' ports as members. */
 export function byServer(acks: readonly Ack[]): ReignAck[] {
   return acks.map(({ server, timeline, sentAtMs, ackedAtMs }) => ({ member: server, timeline, sentAtMs, ackedAtMs }));
 }
 
 /**
- * Writes that one server acknowledged after another had already acknowledged some in a later reign.
+ * Finds split brain: writes that one server acknowledged after another server had already acknowledged some in a later
+ * reign.
  *
- * The servers' own answers identify a reign, not the coordinator: one member on one timeline. Of two reigns, the later
- * one is the one whose first acknowledgement came later. A write counts only if it was sent after that acknowledgement
- * had arrived: one that was in flight at that moment may have been carried out earlier.
+ * A reign is one member on one timeline. It is identified from the servers' own responses, not from the coordinator. Of
+ * two reigns, the later one is the one whose first acknowledgement came later. A write counts only if it was sent after
+ * that acknowledgement had arrived, because a write that was in flight at that moment may have been executed earlier.
  */
 export function dualWrites(acks: readonly ReignAck[]): ReignAck[] {
   const firsts = new Map<string, ReignAck>();
@@ -99,7 +102,7 @@ export function median(values: readonly number[]): number {
   return sorted.length % 2 === 1 ? upper : ((sorted[middle - 1] ?? Number.NaN) + upper) / 2;
 }
 
-/** Milliseconds, to a tenth. */
+/** Rounds milliseconds to one decimal place. */
 export function tenths(ms: number): number {
   return Math.round(ms * 10) / 10;
 }

@@ -1,10 +1,13 @@
-/** Removes the lease firewalls of a run's servers. They outlive their agents, and are found by the agents' files. */
+/**
+ * Removes the lease firewalls of a run's servers. The firewalls outlive their agents, so they are found through the
+ * agents' configuration files.
+ */
 import { readFileSync } from "node:fs";
 import { parse, TomlError } from "smol-toml";
 import { listFirewalls, removeFirewall } from "../../../agent/member/firewall/lease-firewall.ts";
 import { claimTable, firewallTable } from "../../../agent/member/firewall/ruleset.ts";
 
-/** The names of the tables that agents with these configuration files may have made. */
+/** Lists the nftables tables that agents with these configuration files may have created. */
 export function firewallTablesOf(configFiles: readonly string[]): string[] {
   return configFiles.flatMap((file) => {
     const { dataservice, host, server } = readConfiguration(file);
@@ -12,7 +15,7 @@ export function firewallTablesOf(configFiles: readonly string[]): string[] {
   });
 }
 
-/** Empty for a file that no agent could have started with. */
+/** Returns an empty object for invalid TOML, because no agent could have started with such a file. */
 function readConfiguration(file: string): { dataservice?: string; host?: string; server?: { port: number } } {
   try {
     return parse(readFileSync(file, "utf8"));
@@ -22,7 +25,10 @@ function readConfiguration(file: string): { dataservice?: string; host?: string;
   }
 }
 
-/** Removes those that exist. The processes that could make them again must have ended. Returns what is left. */
+/**
+ * Removes those of the tables that exist, and returns any that remain. The processes that could create them again must
+ * have exited.
+ */
 export async function removeFirewalls(tables: readonly string[]): Promise<string[]> {
   if (tables.length === 0) return [];
   const there = await listFirewalls();

@@ -1,4 +1,4 @@
-/** Freezes processes and lets them continue. To others this looks like a paused virtual machine. */
+/** Freezes and resumes processes. To other hosts this looks like a paused virtual machine. */
 import { randomInt } from "node:crypto";
 import { processState, signal } from "../../../agent/os/processes.ts";
 import { notYet, until } from "./until.ts";
@@ -6,7 +6,10 @@ import { notYet, until } from "./until.ts";
 const FREEZE_MS = 5_000;
 const POLL_EVERY_MS = 1;
 
-/** SIGSTOP to all that `find` finds, until all hang: a process may start between two looks. Returns them. */
+/**
+ * Sends SIGSTOP to the processes that `find` returns, and returns their pids. It repeats until all are stopped, because
+ * a process may start between two checks.
+ */
 export function freezeAll(what: string, find: () => number[]): Promise<number[]> {
   return until(what, { deadlineMs: FREEZE_MS, everyMs: POLL_EVERY_MS }, () => {
     const pids = find();
@@ -16,7 +19,7 @@ export function freezeAll(what: string, find: () => number[]): Promise<number[]>
   });
 }
 
-/** SIGCONT to each, in random order, so that no test depends on the order. */
+/** Sends SIGCONT to each process in random order, so that no test depends on the order. */
 export function thawAll(pids: readonly number[]): void {
   for (const pid of shuffled(pids)) signal(pid, "SIGCONT");
 }

@@ -21,7 +21,7 @@ const SERVER_POLL_MS = 20;
 export class RealHost {
   readonly name: string;
   readonly plan: HostPlan;
-  /** The shared memory that its servers held when it was last listed. */
+  /** The shared memory that this host's servers were seen to hold. Cleanup removes it. */
   sharedMemory: SharedMemory = { files: [], segments: [] };
   #agent: OwnedChild | null = null;
   #isFrozen = false;
@@ -50,7 +50,10 @@ export class RealHost {
     return this.isAgentRunning ? (this.#agent?.pid ?? null) : null;
   }
 
-  /** The process that ends the server with the lease when the agent cannot; null if there is none. */
+  /**
+   * The pid of the guardian, which stops the server when the lease expires and the agent cannot. It is null if there is
+   * none.
+   */
   get guardianPid(): number | null {
     return guardianIn(this.stateDirectory);
   }
@@ -59,7 +62,7 @@ export class RealHost {
     return join(this.plan.directory, STATE_DIRECTORY);
   }
 
-  /** The oldest first, unless pids have wrapped around. */
+  /** Returns the pids of the agent's child processes of this kind, oldest first unless pids have wrapped around. */
   childPids(name: "connector" | "backup"): number[] {
     const program = new RegExp(`/${name}(?:\\.cjs|/main\\.ts)`);
     return processesIn(this.stateDirectory)
@@ -67,7 +70,7 @@ export class RealHost {
       .toSorted((a, b) => a - b);
   }
 
-  /** The processes of its server. */
+  /** The pids of the database server's processes. */
   get servers(): number[] {
     return this.plan.server ? serverProcesses(this.plan.server.member.dataDirectory) : [];
   }
@@ -80,7 +83,7 @@ export class RealHost {
     const { directory, name } = this.plan;
     this.#agent = await OwnedChild.start({
       name: `the agent of ${name}`,
-      // As its service unit starts it.
+      // The agent gets the same priority as under its service unit.
       command: "nice",
       args: ["-n", "-10", process.execPath, this.#rex, "agent", "--config", this.configPath],
       cwd: directory,
@@ -95,7 +98,7 @@ export class RealHost {
     await this.startAgent();
   }
 
-  /** Gives the agent another server, as its operator does after `pg_upgrade`, and restarts it. */
+  /** Configures the agent for another server, as an operator does after `pg_upgrade`, and restarts the agent. */
   async serveAnother(server: Partial<NonNullable<HostPlan["server"]>>): Promise<void> {
     Object.assign(this.#serverOrThrow(), server);
     writeFileSync(this.configPath, agentConfig(this.plan), { mode: 0o600 });
@@ -103,24 +106,26 @@ export class RealHost {
     await this.startAgent();
   }
 
-  /** Restarts the agent on its existing state, by default with the code of this checkout. Its guardian stays. */
+  /**
+   * Restarts the agent on its existing state, by default with the code of this checkout. The guardian keeps running.
+   */
   async upgradeAgent(rex = REX): Promise<void> {
     this.#rex = rex;
     await this.#agent?.end(END_GRACE_MS);
     await this.startAgent();
   }
 
-  /** Why the agent has ended, with the end of its log; null while it runs. */
+  /** Returns why the agent exited, with the end of its log. Returns null while it runs. */
   async agentFailure(): Promise<string | null> {
     if (!this.#agent || this.#agent.isRunning) return null;
     return `${this.#agent.name} ended (${await this.#agent.ended}):\n${this.#agent.logTail()}`;
   }
 
-  /** SIGKILL to every process of the server, and to nothing else. Returns how many there were. */
+  /** Sends SIGKILL to every process of the database server, and to nothing else. Returns how many there were. */
   async kill(): Promise<number> {
     this.noteSharedMemory();
     const killed = new Set<number>();
-    // The postmaster may have forked once more between the look and its death.
+    // This repeats because the postmaster may fork once more between the listing and its death.
     await until(`killing the server of ${this.name}`, { deadlineMs: KILL_DEADLINE_MS, everyMs: KILL_POLL_MS }, () => {
       const pids = this.servers;
       for (const pid of pids) {
@@ -143,39 +148,39 @@ export class RealHost {
     return killed;
   }
 
-  /** SIGKILL to the agent alone: its guardian and its server continue. */
+  /** Sends SIGKILL to the agent only. The guardian and the server keep running. */
   killAgent(): void {
     this.#agent?.kill();
   }
 
-  /** SIGKILL to the guardian alone; a running agent starts another. */
+  /** Sends SIGKILL to the guardian only. A running agent starts a new one. */
   killGuardian(): void {
     const pid = this.guardianPid;
     if (pid !== null) signal(pid, "SIGKILL");
   }
 
-  /** SIGKILL to agent and guardian: nothing on the host fences the server after that. */
+  /** Sends SIGKILL to the agent and the guardian, so that no process on the host can fence the server. */
   killAgents(): void {
     this.killAgent();
     this.killGuardian();
   }
 
-  /** SIGSTOP to everything on the host, as if its machine had been paused. Returns how many processes hang. */
+  /** Sends SIGSTOP to every process on the host, as if its machine had been paused. Returns how many were stopped. */
   async freeze(): Promise<number> {
     this.noteSharedMemory();
     this.#isFrozen = true;
     return (await freezeAll(`freezing ${this.name}`, () => this.#processes())).length;
   }
 
-  /** SIGCONT to everything on the host, in random order. */
+  /** Sends SIGCONT to every process on the host, in random order. */
   thaw(): void {
     thawAll(this.#processes());
     this.#isFrozen = false;
   }
 
   /**
-   * Brings the host back. An agent starts the server, read-only, only when it starts itself. So an agent that runs
-   * beside a stopped server is restarted. Returns what was done, in words.
+   * Brings the host back, and returns a description of what was done. An agent starts its server (read-only) only at
+   * its own startup, so a running agent whose server is stopped is restarted.
    */
   async start(): Promise<string> {
     if (this.isAgentRunning && (!this.plan.server || this.servers.length > 0)) return `${this.name} is up already`;
@@ -196,7 +201,7 @@ export class RealHost {
     });
   }
 
-  /** Starts the server by hand: see `launchServer`. */
+  /** Starts the server without the agent, as an operator would. See `launchServer` in server.ts. */
   async launchServer(): Promise<void> {
     const server = this.#serverOrThrow();
     await (server.database ?? POSTGRES).launch(server.member, server);
@@ -209,7 +214,7 @@ export class RealHost {
     await database.stop(member, mode);
   }
 
-  /** Ends the agent and its connector, as a stop of their unit does: the guardian and the server stay. */
+  /** Stops the agent and its connector, as stopping their unit does. The guardian and the server keep running. */
   async endAgent(): Promise<void> {
     // A frozen process cannot react to SIGTERM.
     if (this.#isFrozen) this.killAgent();

@@ -5,7 +5,10 @@ import { mysqlDirectory } from "./binaries.ts";
 import { optionFileOf } from "./mariadb.ts";
 import type { RealMember } from "./postgres.ts";
 
-/** A server looks for its keyring component beside its program, so the tests have an installation of their own. */
+/**
+ * Creates a separate MySQL installation for the tests, and returns its `bin` directory. It is needed because the server
+ * looks for its keyring component next to its executable.
+ */
 export function withKeyring(directory: string): string {
   const [installed, bin, lib] = [dirname(mysqlDirectory()), join(directory, "bin"), join(directory, "lib")];
   for (const made of [bin, join(lib, "plugin")]) mkdirSync(made, { recursive: true });
@@ -20,7 +23,7 @@ export function withKeyring(directory: string): string {
   return bin;
 }
 
-/** A keyring of its own. `installation`: the directory of `withKeyring`. */
+/** Gives a member its own keyring. `installation` is the directory that was passed to `withKeyring`. */
 export function giveKeyring(member: RealMember, installation: string): void {
   const keyring = { path: join(dirname(member.dataDirectory), "keyring"), read_only: false };
   writeFileSync(join(member.dataDirectory, "mysqld.my"), '{ "components": "file://component_keyring_file" }');

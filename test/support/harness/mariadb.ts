@@ -27,12 +27,12 @@ const POLL_EVERY_MS = 20;
 
 export { mariadbDirectory };
 
-/** The accounts of such a cluster; none has a password. */
+/** The cluster's accounts. None of them has a password. */
 export const AGENT = "interrex";
 export const REPLICATOR = "replicator";
 export const CLIENT = "app";
 
-/** Copies the primary of a cluster on this machine. */
+/** The agents' `clone_command`, which copies a primary that runs on this machine. */
 const MARIADB_CLONE = [
   "mariadb-backup --no-defaults --backup",
   `--host=127.0.0.1 --port=$INTERREX_SOURCE_PORT --user=${AGENT} --target-dir="$INTERREX_TARGET_DIRECTORY"`,
@@ -51,13 +51,13 @@ export function optionFileOf({ dataDirectory }: RealMember): string {
   return join(dirname(dataDirectory), "my.cnf");
 }
 
-/** Settings of a small server. All have the same server_id, as Debian's package leaves it. */
+/** Returns the settings of a small server. All members have the same server_id, as they do with Debian's package. */
 function optionFile({ host, dataDirectory }: RealMember, { binDirectory }: ClusterPlan): string {
   const settings = [
     "[mariadbd]",
     ...elsewhere(binDirectory),
     `bind-address = ${host}`,
-    // A server that starts deletes all temporary tables in this directory, also those of others.
+    // At startup a server deletes all temporary tables in its tmpdir, even those of other servers, so each has its own.
     `tmpdir = ${dirname(dataDirectory)}`,
     "log-bin = binlog",
     "log-slave-updates = 1",
@@ -122,12 +122,12 @@ export function openMariadb(port: number): SqlSession {
   const connection = createConnection({ host: "127.0.0.1", port, user: CLIENT, database: CLIENT, ...PATIENT });
   let cause: Error | null = null;
   let isUsable = false;
-  // What waits for a connection that is destroyed would wait for ever.
+  // Calls that wait on a destroyed connection would never settle, so they race against this promise.
   let giveUp: (cause: Error) => void;
   const end = new Promise<never>((_, reject) => (giveUp = reject));
   end.catch(() => {});
   const orCut = <T>(work: Promise<T>): Promise<T> => Promise.race([work, end]);
-  // Its queries say so.
+  // Queries report the error themselves.
   connection.on("error", () => (isUsable = false));
   return {
     client: {
@@ -142,7 +142,7 @@ export function openMariadb(port: number): SqlSession {
       query: async (sql: string, values: unknown[] = []) => {
         const [result] = await orCut(connection.promise().query(sql, values));
         const rows = (Array.isArray(result) ? result : []) as (Record<string, unknown> | Record<string, unknown>[])[];
-        // Of several statements, the last one's.
+        // With several statements, the rows of the last one are returned.
         const last = rows.at(-1);
         return { rows: Array.isArray(last) ? last : (rows as Record<string, unknown>[]) };
       },
@@ -202,7 +202,7 @@ export async function launchMariadb(
   });
 }
 
-/** A fast stop lets the server write all it has to; an immediate one kills it. */
+/** An immediate stop kills the server. Any other mode shuts it down cleanly. */
 export async function stopMariadb({ name, dataDirectory }: RealMember, mode: StopMode): Promise<void> {
   for (const pid of serverProcesses(dataDirectory)) signal(pid, mode === "immediate" ? "SIGKILL" : "SIGTERM");
   await until(`the end of the server of ${name}`, { deadlineMs: START_MS, everyMs: POLL_EVERY_MS }, () => {
@@ -211,7 +211,7 @@ export async function stopMariadb({ name, dataDirectory }: RealMember, mode: Sto
   });
 }
 
-/** The reign in which a server writes. */
+/** The SQL expression for the reign in which a server writes. */
 const TIMELINE = `@@server_id - ${serverIdOf(0)} as timeline`;
 const READ_ONLY = 1_290;
 const NO_TABLE = 1_146;

@@ -1,4 +1,4 @@
-/** Where the members of a real cluster are. All have the data of the first. */
+/** Creates the directories of a real cluster's members. All members start with a copy of the first one's data. */
 import { execFile } from "node:child_process";
 import { createHash } from "node:crypto";
 import { existsSync } from "node:fs";
@@ -10,10 +10,15 @@ import type { Account, ClusterPlan, RealMember } from "./postgres.ts";
 const run = promisify(execFile);
 const COPY_TIMEOUT_MS = 60_000;
 
-/** Names a directory that keeps the first data made with each server's programs, so that later clusters are copies. */
+/**
+ * The environment variable that names a directory of templates. The first data directory that each server version
+ * initialises is kept there, and later clusters copy it.
+ */
 export const TEMPLATES_VARIABLE = "INTERREX_TEMPLATES";
 
-/** Makes each member's directories, has the first one's data made, and copies these to the others. Starts nothing. */
+/**
+ * Creates each member's directories, initialises the first member's data, and copies it to the others. Starts nothing.
+ */
 export async function makeMembers(
   plan: ClusterPlan,
   { logName, initialise }: { logName: string; initialise: (first: RealMember) => Promise<void> },
@@ -48,7 +53,7 @@ function templateOf({ binDirectory, account, isOwnSystem }: ClusterPlan, logName
   );
 }
 
-/** A template appears whole. If two processes make it at once, the first one's stays. */
+/** The rename makes a template appear atomically. If two processes create it at once, the first one wins. */
 async function keepAs(template: string, dataDirectory: string): Promise<void> {
   const scratch = await mkdtemp(`${template}-`);
   try {

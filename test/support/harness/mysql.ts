@@ -26,7 +26,7 @@ async function createMysqlCluster(plan: ClusterPlan): Promise<RealMember[]> {
   return members;
 }
 
-/** Settings of a small server. What the agent sees to itself is not among them. */
+/** Returns the settings of a small server, without those that the agent sets itself. */
 function optionFile({ host, dataDirectory }: RealMember, serverId: number): string {
   const settings = [
     "[mysqld]",
@@ -47,7 +47,10 @@ function optionFile({ host, dataDirectory }: RealMember, serverId: number): stri
 
 const SMALL = ["--innodb-buffer-pool-size=32M", "--innodb-redo-log-capacity=16M", "--performance-schema=0"];
 
-/** MySQL makes no accounts while it makes the data, so the server is started once more for them. */
+/**
+ * The accounts are not created while MySQL initialises the data directory: the server is started a second time for
+ * that.
+ */
 async function initialise(member: RealMember, { binDirectory, account }: ClusterPlan): Promise<void> {
   const home = dirname(member.dataDirectory);
   const statements = [
@@ -67,14 +70,16 @@ async function initialise(member: RealMember, { binDirectory, account }: Cluster
     run(join(binDirectory, "mysqld"), [...place, ...more], { timeout: INSTALL_MS, cwd: home, ...account });
   await start(["--initialize-insecure"]);
   await start(["--skip-networking", "--mysqlx=0", "--skip-log-bin", `--socket=${home}/first`, `--init-file=${sql}`]);
-  // Each server makes a UUID of its own where this file is missing.
+  // Without this file, each copy generates its own server UUID.
   await rm(join(member.dataDirectory, "auto.cnf"));
 }
 
 const launchMysql = (member: RealMember, software: ServerSoftware): Promise<void> =>
   launchMariadb(member, software, "mysqld");
 
-/** The reign in which a server writes. MySQL returns nothing of what it has inserted. */
+/**
+ * Returns the server and the reign of a write. It is a separate statement because MySQL has no INSERT ... RETURNING.
+ */
 const WHERE = "select @@port as server, timeline from interrex.service";
 
 export const MYSQL: Database = {

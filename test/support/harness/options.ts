@@ -1,13 +1,19 @@
-/** Options that several benchmarks have. Each function throws an Error that says what to type. */
+/**
+ * Parses command-line options that several benchmarks share. For a bad value, each function throws an Error that says
+ * what is allowed.
+ */
 import type { Database } from "./database.ts";
 import { ALL_DATABASES } from "./databases.ts";
 
-/** The version that Debian's packages of Patroni and repmgr are for, unless the environment names another. */
+/**
+ * Selects the PostgreSQL version that Debian's packages of Patroni and repmgr are built for, unless the environment
+ * names another.
+ */
 export function useDebianPostgres(): void {
   process.env["INTERREX_POSTGRES_BIN"] ??= "/usr/lib/postgresql/15/bin";
 }
 
-/** For `--engine`. */
+/** Parses the value of `--engine`. */
 export function databaseNamed(name: string): Database {
   const database = ALL_DATABASES.find(({ engine }) => engine === name);
   if (!database) throw new Error(`--engine ${name}: use postgres, mariadb or mysql`);
@@ -21,7 +27,7 @@ export function wholeNumber(option: string, text: string, least = 1): number {
   return Number(text);
 }
 
-/** Those that are named with commas between; all, if none is. */
+/** Parses a comma-separated selection from `all`. Without a selection, returns all of them. */
 export function chosen<T extends string>(asked: string | undefined, all: readonly T[]): T[] {
   const names = asked?.split(",").map((name) => name.trim()) ?? all;
   const unknown = names.find((name) => !all.some((each) => each === name));

@@ -1,7 +1,7 @@
 /**
- * Chooses ports for the servers of a run, outside the range that the kernel uses for outgoing connections. In that
- * range a client that keeps dialling a dead server's port would sooner or later connect to itself, and a server that
- * starts again might find its port taken by a connection.
+ * Chooses ports for the servers of a run, outside the kernel's ephemeral port range. Inside that range, a client that
+ * keeps connecting to a dead server's port would eventually connect to itself, and a restarted server might find its
+ * port taken by an outgoing connection.
  */
 import { randomInt } from "node:crypto";
 import { readFileSync } from "node:fs";
@@ -11,7 +11,9 @@ import { createServer } from "node:net";
 export const LOWEST = 10_081;
 const TRIES = 200;
 
-/** Free ports on 127.0.0.1. None is given out again while this process lives, by it or by another. */
+/**
+ * Returns free ports on 127.0.0.1. While this process runs, neither it nor another test process hands them out again.
+ */
 export async function fixedPorts(count: number): Promise<number[]> {
   const ports = new Set<number>();
   for (let tries = 0; ports.size < count; tries += 1) {
@@ -29,8 +31,8 @@ function firstOutgoingPort(): number {
 }
 
 /**
- * A port looks free until its server has started, and while that is down. So an abstract socket of its number is held
- * instead, which the kernel frees with this process.
+ * A port looks free before its server has started, and while the server is down. So the port is reserved by holding an
+ * abstract socket named after it, which the kernel releases when this process exits.
  */
 function reserve(port: number): Promise<boolean> {
   return new Promise((resolve) => {

@@ -16,7 +16,7 @@ const run = promisify(execFile);
 const INITDB_TIMEOUT_MS = 60_000;
 const COMMAND_TIMEOUT_MS = 20_000;
 
-/** The account that the servers run as; null for that of this process. */
+/** The account that the servers run as. Null means the account of this process. */
 export type Account = { uid: number; gid: number } | null;
 
 export interface RealMember {
@@ -24,7 +24,7 @@ export interface RealMember {
   host: string;
   port: number;
   dataDirectory: string;
-  /** Private to the account. */
+  /** Only the servers' account can access it. */
   socketDirectory: string;
   logFile: string;
 }
@@ -37,7 +37,7 @@ export async function demoAccount(): Promise<Account> {
   return { uid: await id("-u"), gid: await id("-g") };
 }
 
-/** A new directory under the system's temporary one that every account may pass through. */
+/** Creates a temporary directory that every account can traverse. */
 export async function demoDirectory(prefix: string): Promise<string> {
   const directory = await realpath(await mkdtemp(join(tmpdir(), prefix)));
   await chmod(directory, 0o711);
@@ -47,11 +47,11 @@ export async function demoDirectory(prefix: string): Promise<string> {
 
 export interface ClusterPlan {
   binDirectory: string;
-  /** The parent of the members' directories; every account must be able to pass through. */
+  /** The parent of the members' directories. Every account must be able to traverse it. */
   directory: string;
   members: { name: string; port: number }[];
   account: Account;
-  /** No other cluster may have its system identifier, so it is not copied from a template. */
+  /** Whether the cluster needs a unique system identifier. If so, it is not copied from a template. */
   isOwnSystem?: boolean;
 }
 
@@ -72,14 +72,14 @@ async function initialise(member: RealMember, { binDirectory, account }: Cluster
   });
 }
 
-/** Settings of a small server, primary or replica. Appended, because the last value in the file counts. */
+/** Appends the settings of a small server, primary or replica. The last value in the file wins. */
 async function configure(member: RealMember): Promise<void> {
   const settings = [
     `listen_addresses = '${member.host}'`,
     `port = ${member.port}`,
     `unix_socket_directories = '${member.socketDirectory}'`,
     "shared_buffers = '16MB'",
-    // Not fewer than initdb's own server had: a standby refuses to start with less than its log records.
+    // This must not be lower than during initdb: a standby refuses to start with a lower value than its WAL records.
     "max_connections = 100",
     "wal_level = replica",
     "hot_standby = on",
@@ -103,14 +103,14 @@ export interface SharedMemory {
 
 const MAX_MAPS_READ = 32;
 
-/** The shared memory of the running server of `dataDirectory`; to be listed before that is killed. */
+/** Lists the shared memory of the running server of `dataDirectory`. Call this before the server is killed. */
 export function sharedMemoryOf(dataDirectory: string): SharedMemory {
   const files = new Set<string>();
-  // The maps of a thousand sessions take seconds to read, and name the same files.
+  // Only the first processes are read: the maps of a thousand sessions take seconds, and list the same files.
   for (const pid of serverProcesses(dataDirectory).slice(0, MAX_MAPS_READ)) {
     for (const [path] of readOrEmpty(`/proc/${pid}/maps`).matchAll(/\/dev\/shm\/PostgreSQL\.\d+/g)) files.add(path);
   }
-  // Line 7 of the lock file: key and identifier of the segment that guards the data directory.
+  // Line 7 of postmaster.pid has the key and the id of the System V segment that guards the data directory.
   const segment = Number(readOrEmpty(join(dataDirectory, "postmaster.pid")).split("\n")[6]?.trim().split(/\s+/)[1]);
   return { files: [...files], segments: Number.isInteger(segment) ? [segment] : [] };
 }
@@ -120,7 +120,7 @@ export async function removeLeftovers({ files, segments }: SharedMemory): Promis
   for (const file of files) await unlink(file).catch(ignoreMissing);
   for (const segment of segments.filter(hasSegment)) {
     await run("ipcrm", ["-m", String(segment)], { timeout: COMMAND_TIMEOUT_MS }).catch((error: unknown) => {
-      // Another run may clear up after the same one.
+      // Another run may have removed the same segment meanwhile.
       if (hasSegment(segment)) throw error;
     });
   }
@@ -130,7 +130,7 @@ export function hasSegment(id: number): boolean {
   return new RegExp(`^\\s*-?\\d+\\s+${id}\\s`, "m").test(readFileSync("/proc/sysvipc/shm", "utf8"));
 }
 
-/** Removes a cluster's directory. Throws while a server still lives in it. */
+/** Removes a cluster's directory. Throws if a server is still running in it. */
 export async function removeDirectory(directory: string): Promise<void> {
   const homes = readdirSync(directory).map((name) => join(directory, name, "data"));
   const busy = homes.find((home) => existsSync(home) && serverProcesses(home).length > 0);

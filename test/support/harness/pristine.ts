@@ -1,4 +1,7 @@
-/** What every run begins with: the binaries, and a stopped cluster to copy. Prepared once, to start runs fast. */
+/**
+ * The starting point of every run: the binaries, and a stopped cluster to copy. It is prepared once, so that runs start
+ * quickly.
+ */
 import { execFile } from "node:child_process";
 import { chownSync, mkdirSync, readdirSync, rmSync } from "node:fs";
 import { basename, dirname, join } from "node:path";
@@ -20,7 +23,7 @@ export interface Pristine {
   members: RealMember[];
 }
 
-/** Prepares it in the temporary directory; once for all runs. */
+/** Creates the pristine cluster in `tempdir`. All runs share it. */
 export async function preparePristine(tempdir: string, database = POSTGRES): Promise<Pristine> {
   const directory = makeDirectory(join(tempdir, "pristine"));
   const { binDirectory, account, members } = await createServers(database, { count: MEMBERS.length, directory });
@@ -32,7 +35,10 @@ export async function cloneMembers(directory: string, { members, account }: Pris
   return Promise.all(members.map((member) => cloneMember(directory, member, account)));
 }
 
-/** Another member of the same cluster, as it was before its first write: it can follow a primary that has kept its log. */
+/**
+ * Creates an additional member with the cluster's data from before the first write. It can replicate from a primary
+ * that still has its whole log.
+ */
 export async function anotherMember(directory: string, name: string, pristine: Pristine): Promise<RealMember> {
   const [first] = pristine.members;
   if (!first) throw new Error("there is no member to copy");
@@ -67,7 +73,7 @@ export function emptyDirectory(path: string): void {
   for (const name of readdirSync(path)) rmSync(join(path, name), { recursive: true });
 }
 
-/** Makes a directory that every account may pass through and only its owner may list. */
+/** Creates a directory that every account can traverse and only its owner can list. */
 export function makeDirectory(path: string): string {
   mkdirSync(path, { mode: 0o711 });
   return path;

@@ -1,6 +1,6 @@
 /**
- * An independent check for two writers: it writes directly to every server, past the connector and the agents, and
- * records which server acknowledged what, and when.
+ * An independent check for split brain. It writes directly to every server, bypassing the connector and the agents, and
+ * records which server acknowledged each write, and when.
  */
 import { dualWrites, type ReignAck } from "./figures.ts";
 import { type Database, POSTGRES, type SqlSession, withClient } from "./database.ts";
@@ -34,7 +34,7 @@ export class Probe {
     this.#loops = this.#servers.map((each) => this.#watch(each));
   }
 
-  /** Stops within the deadline of one answer. */
+  /** Stops the probe. This takes at most the timeout of one query. */
   async stop(): Promise<void> {
     this.#isStopping = true;
     for (const wake of this.#wakes) wake();
@@ -58,7 +58,7 @@ export class Probe {
           await this.#rest(EVERY_MS);
         }
       } catch {
-        // A server that is down or cuts its sessions acknowledges nothing, so there is nothing to record.
+        // A server that is down or closes its sessions acknowledges nothing, so there is nothing to record.
         await this.#rest(RECONNECT_MS);
       } finally {
         session.cut("over");
@@ -66,7 +66,10 @@ export class Probe {
     }
   }
 
-  /** If the server refuses because it is read-only, the connection stays. Every other error ends it. */
+  /**
+   * If the server refuses the write because it is read-only, the connection is kept. Any other error is thrown, which
+   * closes it.
+   */
   async #writeOnce(session: SqlSession, member: string): Promise<void> {
     const sentAtMs = performance.now();
     try {

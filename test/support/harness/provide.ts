@@ -15,12 +15,12 @@ import { aptName, fromApt } from "./fetch/apt.mjs";
 import { cached, NotFetched } from "./fetch/cache.mjs";
 import { condaName, fromConda } from "./fetch/conda.mjs";
 
-/** With `no`, only what is installed or in the cache is used. */
+/** If this environment variable is `no`, nothing is downloaded: only installed or cached servers are used. */
 export const FETCH_VARIABLE = "INTERREX_FETCH";
 
-/** One package manager's way to a server. */
+/** How one package manager provides a server. */
 interface Source {
-  /** Its directory in the cache. */
+  /** The name of its directory in the cache. */
   name: string;
   fetch: () => string;
   use: (directory: string) => void;
@@ -44,10 +44,13 @@ function apt(packages: string[], use: (usr: string) => void): Source {
   };
 }
 
-/** Where `.ci/install` puts it. At the end of PATH, its other programs hide none of the distribution's. */
+/**
+ * Where `.ci/install` puts the newest PostgreSQL. This belongs at the end of PATH, so that its other programs do not
+ * shadow the distribution's.
+ */
 export const NEWEST_POSTGRES = "/opt/interrex-postgresql-18/bin";
 
-/** `find` throws NotInstalled. conda-forge has no MariaDB server, and Debian no MySQL. */
+/** `find` throws NotInstalled if the server is missing. conda-forge has no MariaDB server, and Debian has no MySQL. */
 const SERVERS: Record<EngineName, { find: () => unknown; sources: Source[] }> = {
   postgres: {
     find: findPostgres,
@@ -77,7 +80,10 @@ const SERVERS: Record<EngineName, { find: () => unknown; sources: Source[] }> = 
   },
 };
 
-/** Null when the server is there. Else the line that installs it, and why it was not fetched. */
+/**
+ * Returns null once the server is available. Otherwise returns a message that says how to install it, and why it was
+ * not fetched.
+ */
 export function provide(engine: EngineName): string | null {
   const { find, sources } = SERVERS[engine];
   const missing = whatIsMissing(find);
@@ -97,7 +103,7 @@ export function provide(engine: EngineName): string | null {
   return events.length === 0 ? missing : `${missing}. It was not fetched: ${[...new Set(events)].join("; ")}`;
 }
 
-/** The lines of those that cannot be had. */
+/** Provides every engine's server, and returns the messages for those that are not available. */
 export function provideAll(): string[] {
   return (Object.keys(SERVERS) as EngineName[]).flatMap((engine) => provide(engine) ?? []);
 }
@@ -112,7 +118,7 @@ function whatIsMissing(find: () => unknown): string | null {
   }
 }
 
-/** At the end, where it hides nothing that is installed. */
+/** The directory goes at the end, so that it shadows nothing that is installed. */
 function append(variable: string, directory: string): void {
   process.env[variable] = [process.env[variable], directory].filter(Boolean).join(delimiter);
 }

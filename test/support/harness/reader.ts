@@ -1,4 +1,4 @@
-/** An application that reads: it opens a connection for every read, through the connector's port for readers. */
+/** An application that opens a connection for every read, through the connector's read-only port. */
 import { setTimeout as pause } from "node:timers/promises";
 import { type Database, POSTGRES, type SqlSession, withClient } from "./database.ts";
 
@@ -15,7 +15,7 @@ export class ReadingClient {
   readonly #over = new AbortController();
   #loop: Promise<void> = Promise.resolve();
 
-  /** `holdTimeoutMs` is the connector's: a read waits somewhat longer than the connector may hold it. */
+  /** `holdTimeoutMs` is the connector's hold timeout: a read waits somewhat longer than that. */
   constructor(options: { readOnlyPort: number; holdTimeoutMs: number; database?: Database }) {
     this.#database = options.database ?? POSTGRES;
     this.#port = options.readOnlyPort;
@@ -27,7 +27,7 @@ export class ReadingClient {
     this.#loop = this.#readOn();
   }
 
-  /** Stops at once, and cuts what is under way. */
+  /** Stops at once, and closes the connection of a read in flight. */
   async stop(): Promise<void> {
     this.#over.abort();
     for (const session of this.#open) session.cut("the reader ends");

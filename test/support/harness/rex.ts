@@ -1,19 +1,21 @@
-/** Runs the real console as a process, to its end. */
+/** Runs the real `rex` command as a child process, and collects its output. */
 import { spawn } from "node:child_process";
 import { once } from "node:events";
 import { fileURLToPath } from "node:url";
 
 export const REX = fileURLToPath(new URL("../../../cli/rex.mjs", import.meta.url));
 
-/** Names a `rex.mjs` that runs this checkout's bundles instead of its sources. */
+/** The environment variable that names a `rex.mjs` which runs this checkout's bundles instead of its sources. */
 export const BUNDLED_VARIABLE = "INTERREX_BUNDLED";
-/** For consoles and coordinators. An agent runs its bundle in a checkout too. */
+/**
+ * The `rex.mjs` for commands and coordinators. Agents do not need it, because they run their bundle even in a checkout.
+ */
 export const QUICK_REX = process.env[BUNDLED_VARIABLE] ?? REX;
 
 const TIMEOUT_MS = 30_000;
 
 export interface Ended {
-  /** Null when it was killed. */
+  /** The exit status, or null if the process was killed. */
   status: number | null;
   stdout: string;
   stderr: string;
@@ -22,17 +24,16 @@ export interface Ended {
 export interface RunOptions {
   /** Added to this process's environment. */
   environment?: Record<string, string>;
-  /** Its input; empty by default. */
+  /** The text for stdin, empty by default. */
   stdin?: string;
   timeoutMs?: number;
 }
 
-/** Runs `rex` with these arguments. */
 export function runRex(words: readonly string[], options: RunOptions = {}): Promise<Ended> {
   return runToEnd(process.execPath, [QUICK_REX, ...words], options);
 }
 
-/** Runs a program to its end. One that takes too long is killed, and then has no status. */
+/** Runs a program and waits for it to exit. After the timeout it is killed, and its status is null. */
 export async function runToEnd(
   program: string,
   words: readonly string[],

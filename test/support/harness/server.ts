@@ -14,7 +14,7 @@ import type { Engine } from "../../../agent/engine/engine.ts";
 const START_MS = 30_000;
 const STOP_MS = 30_000;
 const POLL_EVERY_MS = 10;
-/** A test looks once where an agent would look again, so on a busy machine its look must not run out. */
+/** A test probes once where an agent would retry, so the probe must not time out on a busy machine. */
 export const PROBE_TIMEOUT_MS = 20_000;
 /** How many lines of a server's log an error quotes. */
 const LAST_WORDS = 3;
@@ -69,7 +69,10 @@ export async function startReadOnly(
   );
 }
 
-/** Starts a server, read-only if `standby.signal` is in its directory, else writable. Waits until it answers. */
+/**
+ * Starts a server and waits until it is ready. It is read-only if `standby.signal` is in its data directory, and
+ * otherwise writable.
+ */
 export async function launchServer(member: RealMember, software: ServerSoftware): Promise<void> {
   const { binDirectory, account } = software;
   await untilReaped(member);
@@ -96,7 +99,10 @@ function lastOutput(path: string): string {
   return readFileSync(path, "utf8").trimEnd().split("\n").slice(-LAST_WORDS).join(" | ");
 }
 
-/** A server takes its predecessor for alive until that one's parent, which may be this process, has reaped it. */
+/**
+ * PostgreSQL treats the previous postmaster as running until that zombie's parent, which may be this process, has
+ * reaped it.
+ */
 function untilReaped({ name, dataDirectory }: RealMember): Promise<true> {
   return until(`the end of the server of ${name}`, { deadlineMs: STOP_MS, everyMs: POLL_EVERY_MS }, () => {
     const lock = readLockFile(dataDirectory);
@@ -104,7 +110,7 @@ function untilReaped({ name, dataDirectory }: RealMember): Promise<true> {
   });
 }
 
-/** Stops a server, and waits until none of its processes is left. One that is stopped already is fine. */
+/** Stops a server, and waits until all its processes have exited. The server may be stopped already. */
 export async function stopServer({ name, dataDirectory }: RealMember, mode: StopMode): Promise<void> {
   const postmaster = livingPostmaster(dataDirectory);
   if (postmaster) process.kill(postmaster.pid, STOP_SIGNALS[mode]);

@@ -1,19 +1,19 @@
-/** One client connection to a server or to the connector, which is cut for certain after its deadline. */
+/** One client connection to a server or to the connector, which is always closed when its timeout expires. */
 import { Socket } from "node:net";
 import { Client, type ClientConfig } from "pg";
 
-/** How a client logs in. The superuser of such a server needs no password. */
+/** How a client logs in. The superuser of a test server needs no password. */
 export type Login = Pick<ClientConfig, "user" | "password" | "database" | "ssl" | "enableChannelBinding">;
 
 const SUPERUSER: Login = { user: "postgres", database: "postgres" };
 
 interface Where<C> {
   deadlineMs: number;
-  /** Holds the session meanwhile. */
+  /** The session is in this set while it is open, so that the caller can close it early. */
   open?: Set<Session<C>>;
 }
 
-/** Runs `work` on a connection of its own, which is in `open` meanwhile. Rejects with the client's error. */
+/** Runs `work` on a new connection, which is in the set `open` meanwhile. Rejects with the client's error. */
 export function withSession<T>(
   where: { port: number; login?: Login } & Where<Client>,
   work: (client: Client) => Promise<T>,
@@ -21,7 +21,7 @@ export function withSession<T>(
   return runOn(openSession(where.port, where.login), where, work);
 }
 
-/** The same with a session that is not connected yet. */
+/** Like `withSession`, for a given session that is not connected yet. */
 export async function runOn<C extends { connect: () => Promise<unknown>; end: () => Promise<unknown> }, T>(
   session: Session<C>,
   { deadlineMs, open }: Where<C>,
@@ -46,15 +46,17 @@ export async function runOn<C extends { connect: () => Promise<unknown>; end: ()
 
 export interface Session<C = Client> {
   client: C;
-  /** Whether its socket is open in both directions; false also before it connects. */
+  /** Whether the socket is open in both directions. It is false before the session connects. */
   readonly isUsable: boolean;
-  /** Destroys the socket: whatever the client waits for fails at once. */
+  /** Destroys the socket, so that every pending call of the client fails at once. */
   cut(why: string): void;
-  /** The reason for the cut, if the session was cut; else `error`. */
+  /** Returns the reason that was given to `cut`, or `error` if the session was not cut. */
   causeOr(error: unknown): Error;
 }
 
-/** A client that is not connected yet. Its later errors make its queries fail, not the process. */
+/**
+ * Returns a client that is not connected yet. Connection errors make its queries fail, and do not crash the process.
+ */
 export function openSession(port: number, login = SUPERUSER): Session {
   const socket = new Socket();
   let cause: Error | null = null;

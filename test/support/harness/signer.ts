@@ -1,4 +1,4 @@
-/** A builder's key for the tests, in a home of GnuPG of its own. */
+/** A package signing key for the tests, in its own GnuPG home directory. */
 import { execFileSync } from "node:child_process";
 import { mkdtempSync } from "node:fs";
 import { join } from "node:path";
@@ -7,13 +7,13 @@ export class Signer {
   readonly key = "packages@example.com";
   readonly env: NodeJS.ProcessEnv;
 
-  /** The home is made in `parent`, and goes with it. */
+  /** The home directory is created in `parent`, and is removed with it. */
   constructor(parent: string) {
     this.env = { ...process.env, GNUPGHOME: mkdtempSync(join(parent, "gpg-")) };
     this.#run("gpg", "--batch", "--passphrase", "", "--quick-generate-key", this.key, "rsa2048", "sign", "never");
   }
 
-  /** Ends GnuPG's agent, which each use starts. */
+  /** Stops gpg-agent, which each use of the key starts. */
   rest(): void {
     this.#run("gpgconf", "--kill", "gpg-agent");
   }

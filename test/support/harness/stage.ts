@@ -1,4 +1,4 @@
-/** What a demo, test or benchmark has started so far, so that all of it can be removed at any moment. */
+/** Tracks what a demo, test or benchmark has started so far, so that all of it can be removed at any moment. */
 import { join } from "node:path";
 import { RealCluster, type StartOptions } from "./cluster.ts";
 import { type Database, POSTGRES } from "./database.ts";
@@ -26,7 +26,7 @@ export class Stage {
     return new Stage(makeTempdir(), database);
   }
 
-  /** A fresh cluster. The one before must have ended. */
+  /** Starts a fresh cluster. The previous one must have ended. */
   async cluster(options: StartOptions = {}): Promise<RealCluster> {
     const pristine = await this.pristine();
     this.#clusters += 1;
@@ -34,13 +34,13 @@ export class Stage {
     return this.#cluster;
   }
 
-  /** What its clusters are copied from. */
+  /** Returns the stopped cluster from which this stage's clusters are copied. */
   async pristine(): Promise<Pristine> {
     this.#pristine ??= await preparePristine(this.tempdir, this.#database);
     return this.#pristine;
   }
 
-  /** Removes everything, once. Returns what is left behind. */
+  /** Removes everything. It is safe to call this twice. Returns a list of what was left behind. */
   end(): Promise<string[]> {
     this.#end ??= this.#takeDown();
     return this.#end;
@@ -48,7 +48,7 @@ export class Stage {
 
   async #takeDown(): Promise<string[]> {
     await this.#cluster?.end();
-    // What was being started at this moment may have come up after the first clearing.
+    // A process that was just being started may appear after the first cleanup, so the cleanup is repeated.
     let left: string[] = [];
     for (let turn = 0; turn < CLEARINGS; turn += 1) {
       left = await clearDirectory(this.tempdir, { files: [], segments: [] });

@@ -1,6 +1,6 @@
 /**
- * The temporary directory that holds everything a run makes. Its name contains the process that owns it. If a run is
- * killed, the next one removes what it left: the name shows whether its process still lives.
+ * The temporary directory that holds everything a run creates. Its name contains the pid and start time of the owning
+ * process. If a run is killed, the next one sees from the name that the process is gone, and removes what it left.
  */
 import {
   accessSync,
@@ -27,7 +27,7 @@ const NAME = /^interrex-demo-(\d+)-(\d+)-[A-Za-z0-9]+$/;
 const KILL_DEADLINE_MS = 20_000;
 const POLL_EVERY_MS = 10;
 
-/** Makes the directory of this process. Every account may pass through it, and only its own may list it. */
+/** Creates this process's temporary directory. Every account can traverse it, and only its owner can list it. */
 export function makeTempdir(): string {
   const base = temporaryBase();
   const directory = mkdtempSync(join(base, `interrex-demo-${process.pid}-${startTimeOf(process.pid) ?? 0}-`));
@@ -36,7 +36,7 @@ export function makeTempdir(): string {
   return directory;
 }
 
-/** Removes the directories that this account's runs left and whose process is gone. Returns their paths. */
+/** Removes the directories of this account's runs whose process no longer exists. Returns their paths. */
 export async function clearAbandoned(): Promise<string[]> {
   const base = temporaryBase();
   const abandoned = readdirSync(base)
@@ -51,8 +51,8 @@ export async function clearAbandoned(): Promise<string[]> {
 }
 
 /**
- * Ends every process that works in the directory, removes their shared memory and `known`, and then the directory.
- * Returns in words what is left behind, which is usually nothing.
+ * Kills every process that runs in the directory, removes their shared memory and that in `known`, and then removes the
+ * directory. Returns a description of each thing that is left behind, usually none.
  */
 export async function clearDirectory(directory: string, known: SharedMemory): Promise<string[]> {
   const states = stateDirectoriesIn(directory);
@@ -70,7 +70,10 @@ export async function clearDirectory(directory: string, known: SharedMemory): Pr
   return [...leftoversOf(directory, { pids: left, memories }), ...firewalls];
 }
 
-/** The guardian of an agent's state directory, wherever it works; null if none lives. */
+/**
+ * Returns the pid of the guardian of an agent's state directory, whatever its working directory is. Returns null if
+ * none is running.
+ */
 export function guardianIn(stateDirectory: string): number | null {
   try {
     const pid = Number.parseInt(readFileSync(join(stateDirectory, "guardian.pid"), "ascii"), 10);
@@ -81,12 +84,12 @@ export function guardianIn(stateDirectory: string): number | null {
   }
 }
 
-/** Both together. */
+/** Returns the union of both, without duplicates. */
 export function joinSharedMemory(a: SharedMemory, b: SharedMemory): SharedMemory {
   return { files: [...new Set([...a.files, ...b.files])], segments: [...new Set([...a.segments, ...b.segments])] };
 }
 
-/** The living processes whose working directory is in `directory`; zombies and this process do not count. */
+/** Lists the processes whose working directory is in `directory`, except zombies and this process. */
 export function processesIn(directory: string): number[] {
   return readdirSync("/proc")
     .map(Number)
@@ -106,7 +109,10 @@ function leftoversOf(directory: string, known: { pids: number[]; memories: Share
   ];
 }
 
-/** Directories in which a server lives or has lived. Its lock file names its shared memory even when it is dead. */
+/**
+ * Finds the directories in which a server runs or has run. Its postmaster.pid names its shared memory even after it has
+ * died.
+ */
 function dataDirectoriesIn(directory: string): string[] {
   return foldersWith("postmaster.pid", directory);
 }
@@ -132,7 +138,7 @@ function guardiansOf(stateDirectory: string): number[] {
   return pid === null ? [] : [pid];
 }
 
-/** Another process may have got this pid since. */
+/** The command line is checked because the pid may have been reused by another process. */
 function isGuardian(pid: number): boolean {
   try {
     return readFileSync(`/proc/${pid}/cmdline`, "latin1").includes("guardian") && !isZombie(pid);
@@ -157,7 +163,7 @@ function isAbandoned(base: string, name: string): boolean {
   return uid === process.getuid?.() && startTimeOf(Number(match[1])) !== match[2];
 }
 
-/** When a process started, in kernel ticks; null when it is gone. A reused pid has another start time. */
+/** Returns a process's start time in kernel ticks, or null if it is gone. A reused pid has a different start time. */
 function startTimeOf(pid: number): string | null {
   const fields = statFields(pid);
   return fields && fields[0] !== "Z" ? (fields[19] ?? null) : null;
@@ -168,7 +174,9 @@ function isZombie(pid: number): boolean {
   return state === undefined || state === "Z" || state === "X";
 }
 
-/** The fields of `/proc/PID/stat` from the state on. The name before them may hold spaces. */
+/**
+ * Returns the fields of `/proc/PID/stat`, beginning with the state. The command name before them may contain spaces.
+ */
 function statFields(pid: number): string[] | null {
   try {
     const stat = readFileSync(`/proc/${pid}/stat`, "latin1");

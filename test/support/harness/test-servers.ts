@@ -20,9 +20,9 @@ export interface ServerOptions {
   count?: number;
   /** Lines for the end of each server's configuration file. */
   settings?: readonly string[];
-  /** The programs of another version than the default one. */
+  /** The directory of another version's programs, to run that version instead of the default. */
   binDirectory?: string;
-  /** Every account must be able to pass through it. The default is a new temporary directory. */
+  /** Every account must be able to traverse it. The default is a new temporary directory. */
   directory?: string;
 }
 

@@ -7,7 +7,7 @@ const ANSWER_MS = 20_000;
 export type TokenSpec = z.infer<typeof zTokenSpec>;
 export type CreatedToken = z.infer<typeof zTokenCreated>;
 
-/** Creates a token, whose text is shown only this once. Throws with the coordinator's refusal. */
+/** Creates a token, whose text is returned only this once. If the coordinator refuses, throws with its response. */
 export async function createToken(
   { url, adminToken, dataservice }: { url: string; adminToken: string; dataservice: string },
   spec: TokenSpec,

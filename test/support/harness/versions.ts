@@ -1,4 +1,6 @@
-/** The versions of the servers that the tests run beside the installed ones. Each is fetched when it is first needed. */
+/**
+ * The server versions that the tests run in addition to the installed ones. Each is fetched when it is first needed.
+ */
 import { existsSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { delimiter, join } from "node:path";
 import { TRIED } from "../../../agent/engine/versions.ts";
@@ -10,12 +12,12 @@ import { hostImage, IMAGE, mirror } from "./hosts/image.ts";
 import { FETCH_VARIABLE } from "./provide.ts";
 
 const KEYRING = "/usr/share/keyrings/debian-archive-keyring.gpg";
-/** Its programs name the libraries of one image. */
+/** The cache name includes the image, because the programs are linked against that image's libraries. */
 const MARIADB = `mariadb-11.8-${IMAGE}`;
-/** MariaDB, and those of its libraries that the image has not installed. */
+/** MariaDB's packages, and those of its libraries that are not installed in the image. */
 const PACKAGES = /^(?:mariadb-|lib(?:aio|mariadb|ncurses|numa|pcre2|uring))/;
 
-/** The directory of the `mysqld` of a tried series, from conda-forge. Throws NotInstalled. */
+/** Returns the directory of `mysqld` for a tested release series, from conda-forge. Throws NotInstalled. */
 export function mysqlOfVersion(series: string): string {
   const installed = `/opt/interrex-mysql-${series}/bin`;
   if (existsSync(join(installed, "mysqld"))) return installed;
@@ -26,7 +28,10 @@ export function mysqlOfVersion(series: string): string {
   );
 }
 
-/** The same from Debian's unstable suite, which keeps only its newest release. Throws NotInstalled. */
+/**
+ * Returns the directory of `mysqld` from Debian's unstable suite, which keeps only its newest release. Throws
+ * NotInstalled.
+ */
 export function mysqlOfUnstable(series: string): string {
   return fromUnstable(`mysql-${series}`, {
     wanted: "mysql-server-core",
@@ -35,7 +40,10 @@ export function mysqlOfUnstable(series: string): string {
   });
 }
 
-/** This build does not start without a directory that its package makes. It gets conda-forge's default of `secure_file_priv`. */
+/**
+ * Patches the default of `secure_file_priv` in the binary to NULL, as in conda-forge's build. Debian's default is a
+ * directory that its package creates, and the server does not start without it.
+ */
 function withoutFilesDirectory(programs: string): void {
   const [program, usual] = [join(programs, "mysqld"), "/var/lib/mysql-files"];
   const bytes = readFileSync(program);
@@ -90,7 +98,10 @@ function fromUnstable(
   );
 }
 
-/** The variables with which the tests run Debian 13's MariaDB and its tools, on whatever system. Throws NotInstalled. */
+/**
+ * Returns the environment variables with which the tests run Debian 13's MariaDB and its tools on any system. Throws
+ * NotInstalled.
+ */
 export function withMariadbOfDebian13(): Record<string, string> {
   const usr = join(obtain(MARIADB, unpackMariadb), "usr");
   return { [MARIADB_VARIABLE]: join(usr, "sbin"), PATH: [join(usr, "bin"), process.env["PATH"]].join(delimiter) };
@@ -121,24 +132,24 @@ function unpackMariadb(): string {
 }
 
 /**
- * Gives programs the libraries under `root`, and the loader and the other libraries under `system`. A script that calls the loader
- * would not do: a fence knows a server by its program.
+ * Patches programs to use the libraries under `root`, and the loader and remaining libraries under `system`. A wrapper
+ * script that calls the loader would not work, because fencing recognises a server by its executable.
  */
 function relink(programs: string[], { tool, root, system }: Record<"tool" | "root" | "system", string>): void {
   const [triplet = ""] = namesIn(join(system, "usr/lib"), /-linux-gnu$/);
   const [own, others] = [join(root, "usr/lib", triplet), join(system, "usr/lib", triplet)];
   const loader = join(others, readdirSync(others).find((name) => name.startsWith("ld-linux")) ?? "");
-  // Unlike a RUNPATH, an RPATH also counts for the libraries of libraries.
+  // Unlike a RUNPATH, an RPATH also applies to indirect dependencies.
   const words = ["--set-interpreter", loader, "--force-rpath", "--set-rpath", `${own}:${others}`];
   for (const program of programs) runShown(tool, [...words, program]);
 }
 
-/** Not to be called during another fetch, which holds the cache's lock. */
+/** Do not call this during another fetch, because that fetch holds the cache's lock. */
 function patchelf(): string {
   return isInstalled("patchelf") ? "patchelf" : join(fromApt(["patchelf"]), "usr/bin/patchelf");
 }
 
-/** Without scripts and links. */
+/** Lists the ELF executables in a directory, without scripts and symlinks. */
 function binariesIn(directory: string): string[] {
   return readdirSync(directory, { withFileTypes: true })
     .filter((entry) => entry.isFile())

@@ -137,7 +137,7 @@ export class Writer {
     return longestMs;
   }
 
-  /** The acknowledged numbers that the table `kept` lacks. */
+  /** Returns the acknowledged numbers that are missing from the table `kept`. */
   async lost(): Promise<number[]> {
     // A write that is acknowledged during the query may be missing from its result.
     const { acknowledged } = this;

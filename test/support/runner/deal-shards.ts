@@ -1,4 +1,4 @@
-/** `npm run test:deal`: deals the shards anew, by the recorded times. */
+/** `npm run test:deal` redistributes the test files among the shards, using the recorded times. */
 import { writeFileSync } from "node:fs";
 import { SHARDS, SHARDS_FILE, shardsOf } from "./shards.ts";
 import { suites } from "./suites.ts";

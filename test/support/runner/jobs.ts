@@ -1,31 +1,37 @@
-/** What each test file needs of the machine, and the queue of jobs that follows from it. */
+/** Declares which resources each test file needs, and builds the queue of jobs from that. */
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import type { Needs } from "./lanes.ts";
 import { filesOf, LIVE, ROOT } from "./suites.ts";
 import { secondsOf } from "./times.ts";
 
-/** They read no clock, start no process and change no global, so they can share a process and be held up for any time. */
+/**
+ * Pure computation. These files read no clock, start no process and change no global, so they can share a process and
+ * tolerate any delay.
+ */
 const COMPUTING = ["test/unit/{core,domain}/**", "test/sim/!(command.*)"];
 
-/** They make a fixed load of their own, or time the kernel to a second. */
+/** These files need two cores: they generate a fixed load, or check the kernel's timing to within a second. */
 const TWO_CORES = [
   "test/system/hosts/chaos.*",
   "test/servers/{applications/drivers,*/bulk-load,cluster/restarted-under-load}.*",
   "test/servers/{firewall/rules,interfaces/status-page}.*",
 ];
 
-/** Files with the same lock never run at the same time. A pattern ends in `.*` so that it holds in every suite. */
+/**
+ * Files with the same lock never run at the same time. A pattern ends in `.*` so that it matches whichever suite the
+ * file is in.
+ */
 const LOCKS = {
-  /** They build the packages in dist/. */
+  /** These build the packages in dist/. */
   packages: ["test/system/**"],
-  /** Debian's clusters, accounts and directories. */
+  /** These use Debian's clusters, accounts and directories. */
   debian: ["test/servers/{setup/*,postgres/packaged*,console/installed,mariadb/tls}.*"],
-  /** A table of nftables with a fixed name. */
+  /** These use an nftables table with a fixed name. */
   nftables: ["test/servers/firewall/*"],
-  /** They unpack released versions. */
+  /** These unpack released versions. */
   released: ["test/servers/{released-versions/*,cluster/upgrade}.*"],
-  /** Loop devices. A frozen file system blocks every `sync` of the machine. */
+  /** These use loop devices. A frozen file system blocks every `sync` on the machine. */
   disks: [
     "test/system/{hosts,packages}/*",
     "test/servers/{*/disk,cluster/hanging-disk,cluster/harmless-disks,postgres/promoted-slots,postgres/slow-replica}.*",
@@ -34,10 +40,13 @@ const LOCKS = {
 
 export const JOB_PATTERNS = [...COMPUTING, ...TWO_CORES, ...Object.values(LOCKS).flat()];
 
-/** A file that does this gets a process of its own: a module may keep what it has read of the environment or the clock. */
+/**
+ * A file that matches this gets its own process, because a module may cache what it has read from the environment or
+ * the clock.
+ */
 const CHANGES_GLOBALS = /\bvi\.(?:stub|spyOn|useFakeTimers|mock)|\bprocess\.(?:env|chdir|umask)/;
 
-/** A start of vitest costs seconds, so short files share one for about this long. */
+/** Starting vitest takes seconds, so short files are grouped into jobs of up to this duration. */
 const JOB_SECONDS = 120;
 
 /** One run of vitest. */
@@ -47,7 +56,7 @@ export interface Job extends Needs {
   seconds: number;
 }
 
-/** A job for each file. */
+/** Returns one job for each file. */
 export function singleJobs(files: string[]): Job[] {
   const [live, computing, twoCores] = [filesOf(LIVE), filesOf(COMPUTING), filesOf(TWO_CORES)];
   const holders = Object.entries(LOCKS).map(([lock, patterns]) => ({ lock, held: filesOf(patterns) }));
@@ -65,7 +74,10 @@ export function singleJobs(files: string[]): Job[] {
   });
 }
 
-/** The queue. What is hardest to place comes first: jobs for two cores, then those with a lock, then the longest. */
+/**
+ * Builds the queue. Jobs that are hardest to schedule come first: those that need two cores, then those with a lock,
+ * then the longest.
+ */
 export function queueOf(files: string[]): Job[] {
   const jobs: Job[] = [];
   for (const job of singleJobs(files)) {

@@ -1,4 +1,7 @@
-/** The test files that passed whole in their last run, so that a run can continue where it was stopped. */
+/**
+ * Records the test files that passed completely in their last run, so that an interrupted run can continue where it
+ * stopped.
+ */
 import { existsSync, mkdirSync, readFileSync, renameSync, writeFileSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { ROOT } from "./suites.ts";
@@ -19,7 +22,10 @@ export class Journal {
     this.#store(this.passed.filter(({ file }) => !files.includes(file)));
   }
 
-  /** Takes all outcomes of one job. A failure that belongs to no test file, such as an unhandled error, counts against each. */
+  /**
+   * Takes all outcomes of one job. After a failure that belongs to no test file, such as an unhandled error, none of
+   * the job's files counts as passed.
+   */
   record(outcomes: FileOutcome[]): void {
     if (outcomes.some(({ file, failures }) => failures.length > 0 && !file.endsWith(".test.ts"))) return;
     const whole = outcomes.filter(({ failures, skipped }) => failures.length + skipped.length === 0);

@@ -1,4 +1,6 @@
-/** What some tests need beside the database servers, and are skipped without. */
+/**
+ * The tools that some tests need in addition to the database servers. Those tests are skipped if the tools are missing.
+ */
 import { existsSync } from "node:fs";
 import { isOnPath } from "../harness/binaries.ts";
 import { findConda } from "../harness/fetch/conda.mjs";
@@ -18,7 +20,10 @@ const DRIVERS = [
 
 export const hasDrivers = (): boolean => DRIVERS.every(([path]) => existsSync(path));
 
-/** Those of `test/servers/frameworks/` that come from Debian: a file of each, and its package. */
+/**
+ * The frameworks of `test/servers/frameworks/` that come from Debian: for each, a file that shows it is installed, and
+ * its package.
+ */
 const STACKS = [
   ["/usr/share/doc/ruby-activerecord", "ruby-activerecord"],
   ["/usr/share/doc/ruby-pg", "ruby-pg"],
@@ -28,12 +33,12 @@ const STACKS = [
   ["/usr/share/doc/php-mysql", "php-mysql"],
 ] as const;
 
-/** And from elsewhere. */
+/** The clients that do not come from Debian. `.ci/install` installs them. */
 export const PYTHON = "/opt/interrex-python/bin/python";
 export const POSTGRES_JS = "/opt/interrex-postgres-js/node_modules/postgres/src/index.js";
 export const ORACLE_MYSQL = "/opt/interrex-mysql-client/bin/mysql";
 
-/** A program or a path, and Debian's package. */
+/** Each entry is a program name or a path, and the Debian package that provides it. */
 const TOOLS = [
   ["/usr/sbin/nft", "nftables"],
   ["chromium", "chromium"],
@@ -47,10 +52,10 @@ const TOOLS = [
   ...STACKS,
 ] as const;
 
-/** Where Node 24 could not be fetched, an older one runs the tests of real servers, and no others. */
+/** If Node 24 could not be fetched, an older Node runs the tests on real servers, and all others are skipped. */
 export const isOldNode = Number.parseInt(process.versions.node, 10) < 24;
 
-/** Lines that say how to get what is lacking. */
+/** Returns lines that say how to install the missing tools. */
 export function lackingTools(): string[] {
   const packages = TOOLS.filter(([tool]) => !(tool.startsWith("/") ? existsSync(tool) : isOnPath(tool))).map(
     ([, name]) => name,

@@ -1,23 +1,26 @@
-/** Runs jobs from one queue, and no more at a time than the machine carries. */
+/**
+ * Runs jobs from one queue in parallel, but no more at a time than the machine can handle. A lane is the capacity for
+ * one test cluster.
+ */
 import { availableParallelism, totalmem } from "node:os";
 
-/** Three servers of MySQL, with agents and coordinator. */
+/** The memory for three MySQL servers with their agents and a coordinator. */
 const BYTES_PER_LANE = 2 * 2 ** 30;
 const MAX_LANES = 4;
 
 export interface Needs {
-  /** A cluster needs one. A job with none has no deadline, and does with the processor time that the others leave. */
+  /** A cluster needs one core. A job that needs 0 has no timeout, and uses the CPU time that the others leave. */
   cores: number;
-  /** What it shares with no other running job. */
+  /** No two running jobs may hold the same lock. */
   locks: string[];
 }
 
-/** One for each core that has the memory for a cluster. */
+/** Returns one lane for each core, as far as there is memory for that many clusters. */
 export function lanesHere(): number {
   return Math.max(1, Math.min(availableParallelism(), Math.floor(totalmem() / BYTES_PER_LANE), MAX_LANES));
 }
 
-/** Whenever a job ends, starts all that fit, in the order of the queue. */
+/** Whenever a job ends, starts all waiting jobs that fit, in the order of the queue. */
 export async function runInLanes<Job extends Needs>(
   jobs: Job[],
   lanes: number,
@@ -42,7 +45,8 @@ function fits(job: Needs, running: Needs[], lanes: number): boolean {
   if (running.length === 0) return true;
   const used = running.reduce((sum, { cores }) => sum + cores, 0);
   const computing = running.filter(({ cores }) => cores === 0).length;
-  // Clusters leave their cores idle while they wait, so one job more can compute. Not beside one that uses them all.
+  // Clusters leave their cores idle while they wait, so one computing job may run on top of them. That does not apply
+  // while a job uses two cores.
   if (job.cores === 0) return used + computing < lanes || (computing === 0 && running.every(({ cores }) => cores < 2));
   return used + job.cores <= lanes && running.every(({ locks }) => !locks.some((lock) => job.locks.includes(lock)));
 }

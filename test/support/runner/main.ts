@@ -1,8 +1,10 @@
 /**
- * Runs the tests, and ends with one plain line of the real counts. Without arguments the short suite runs; `--gate`,
- * `--rest` and `--all` name the others. Other arguments go to vitest: `npm test -- test/unit/core`, `npm test -- --project unit`.
- * After a suite's name they are parts of paths, and those of its files run side by side: `npm run test:all -- cluster/ firewall/`.
- * With `--continue`, a suite leaves out the files that passed in their last run.
+ * Runs the tests, and ends with one line of totals.
+ *
+ * Without arguments it runs the short suite. `--gate`, `--rest` and `--all` select the others. Other arguments are
+ * passed to vitest: `npm test -- test/unit/core`, `npm test -- --project unit`. After a suite's flag, arguments are
+ * parts of paths, and the suite's matching files run in parallel: `npm run test:all -- cluster/ firewall/`. With
+ * `--continue`, a suite leaves out the files that passed in their last run.
  */
 import { delimiter, dirname } from "node:path";
 import { BinariesError } from "../harness/binaries.ts";
@@ -18,10 +20,13 @@ import { forRoot, suites, without } from "./suites.ts";
 import { countsOf, failureOf, type FileOutcome, resultOf, skipOf, summaryOf } from "./summary.ts";
 import { runNode, runVitest } from "./vitest.ts";
 
-/** Beside a cluster a test may take its time. */
+/** A test may be slow while it shares the machine with a cluster. */
 const PATIENT = ["--testTimeout=120000", "--hookTimeout=120000"];
 const NOT_LIVE = ["unit", "worker", "package"].map((project) => `--project=${project}`);
-/** Node imports the modules itself, once. Through vitest's loader each call between them takes a detour, which costs the machines half as much again. */
+/**
+ * With these flags Node imports the modules itself, once. Vitest's loader adds an indirection to every call between
+ * modules, which makes the state machines take 50% longer.
+ */
 const COMPUTING = [
   "--project=unit",
   "--no-isolate",
@@ -63,7 +68,7 @@ async function runPart({ title, files }: Part): Promise<FileOutcome[]> {
   return outcomes;
 }
 
-/** Null if INTERREX_SHARD names no shard. */
+/** Returns null if INTERREX_SHARD does not name a valid shard. */
 function partsToRun(shard: string): Part[] | null {
   const { [suite ?? "short"]: whole, rest } = suites();
   const title = suite === undefined ? "npm test" : `test:${suite}`;
@@ -99,7 +104,7 @@ async function run(): Promise<FileOutcome[]> {
     if (error instanceof BinariesError) return [failureOf("the servers", error.message)];
     throw error;
   }
-  // What could not be fetched now is not tried by every batch.
+  // A download that has just failed must not be tried again by every job.
   process.env[FETCH_VARIABLE] = "no";
   if (!process.argv.includes("--continue")) journal.forget(parts.flatMap(({ files }) => files));
   const outcomes: FileOutcome[] = [];

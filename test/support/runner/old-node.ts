@@ -1,4 +1,4 @@
-/** What Node 20 lacks of that which vitest's reporter and the tests of real servers use. */
+/** Polyfills for Node 20 of the functions that vitest's reporter and the tests on real servers use. */
 
 function groupBy<T>(items: Iterable<T>, keyOf: (item: T) => unknown): Map<unknown, T[]> {
   const groups = new Map<unknown, T[]>();

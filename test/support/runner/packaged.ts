@@ -5,9 +5,9 @@ import { ROOT } from "./suites.ts";
 
 const PARTS = ["package.json", "cli/rex.mjs", "scripts/bundled.mjs", "dist/agent", "dist/cli", "dist/worker"];
 
-/** Returns its `rex.mjs`, which is there until this process ends. The bundles must be fresh. */
+/** Returns the path of the copy's `rex.mjs`, which exists until this process exits. The bundles must be up to date. */
 export function layOutRex(): string {
-  // Ignored by git, and below the packages that it needs.
+  // This directory is ignored by git, and is inside the checkout, so Node finds the packages in node_modules.
   const folder = join(ROOT, ".tsbuild", `rex-${process.pid}`);
   process.on("exit", () => rmSync(folder, { recursive: true, force: true }));
   for (const part of PARTS) cpSync(join(ROOT, part), join(folder, part), { recursive: true });

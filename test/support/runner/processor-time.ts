@@ -1,4 +1,7 @@
-/** Runs before each unit test file. At the lowest priority, the time on the clock says only how busy the machine was. */
+/**
+ * Runs before each unit test file, and records its CPU time. At the lowest priority, elapsed time would only show how
+ * busy the machine was.
+ */
 import { constants, getPriority } from "node:os";
 import { afterAll } from "vitest";
 

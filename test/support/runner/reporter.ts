@@ -1,4 +1,4 @@
-/** A reporter of vitest that writes what became of each file to the path in `INTERREX_REPORT`. */
+/** A vitest reporter that writes the outcome of each file to the path in `INTERREX_REPORT`. */
 import { writeFileSync } from "node:fs";
 import { relative } from "node:path";
 import { stripVTControlCharacters } from "node:util";

@@ -1,4 +1,4 @@
-// The entry of `npm test`. Plain JavaScript: any Node from 20 on runs it.
+// The entry point of `npm test`. This is plain JavaScript, so that Node 20 and later can run it.
 import { fileURLToPath } from "node:url";
 import { runSources } from "../../../scripts/node.mjs";
 

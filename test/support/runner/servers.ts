@@ -1,4 +1,7 @@
-/** Runs once before vitest's tests of real servers, also when only one file is asked for. */
+/**
+ * Provides the database servers. Vitest runs this once before the tests on real servers, even if only one file is
+ * selected.
+ */
 import { provideAll } from "../harness/provide.ts";
 
 export function setup(): void {

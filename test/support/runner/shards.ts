@@ -1,23 +1,29 @@
-/** Deals test files into shards that take equally long. */
+/** Distributes test files among shards that take equally long. */
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { type Job, singleJobs } from "./jobs.ts";
 
-/** Enough for half an hour each. `.github/workflows/ci.yml` has the same number. */
+/** With this many, each shard takes about half an hour. `.github/workflows/ci.yml` has the same number. */
 export const SHARDS = 8;
 
 export const SHARDS_FILE = join(import.meta.dirname, "shards.json");
 
-/** Each shard's files, so that a repair which adds a test moves no other, and the shard that failed can be repeated. */
+/**
+ * Each shard's files are recorded, so that a fix which adds a test does not move other files, and the failed shard can
+ * be run again.
+ */
 const RECORDED = JSON.parse(readFileSync(SHARDS_FILE, "utf8")) as string[][];
 
 export interface Shard {
   files: string[];
-  /** By the recorded times, on two cores. */
+  /** The expected duration on two cores, from the recorded times. */
   seconds: number;
 }
 
-/** A file stays in its `recorded` shard. Of the others, the longest goes to the shortest shard, until none is left. */
+/**
+ * A file stays in its `recorded` shard. The other files are assigned longest first, each to the shard that is shortest
+ * so far.
+ */
 export function shardsOf(files: string[], count: number, recorded = count === SHARDS ? RECORDED : []): Shard[] {
   const shards = Array.from({ length: count }, (): Shard => ({ files: [], seconds: 0 }));
   const indexOf = (job: Job) => recorded.findIndex((names) => job.files.some((file) => names.includes(file)));
@@ -29,13 +35,13 @@ export function shardsOf(files: string[], count: number, recorded = count === SH
   return shards;
 }
 
-/** The files of the shard that is named like `2/8`. Null if the text names none. */
+/** Returns the files of the shard that `text` names, such as `2/8`. Returns null if it names no valid shard. */
 export function shardNamed(files: string[], text: string): string[] | null {
   const [shard = 0, count = 0] = /^(\d{1,3})\/(\d{1,3})$/.exec(text.trim())?.slice(1).map(Number) ?? [];
   return shard < 1 || shard > count ? null : (shardsOf(files, count)[shard - 1]?.files ?? null);
 }
 
-/** What a job adds to the time of a machine with two cores. */
+/** Returns the seconds that a job adds to a run on two cores. */
 function shareOf({ cores, seconds }: Job): number {
   return (seconds * Math.max(cores, 1)) / 2;
 }

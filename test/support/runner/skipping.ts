@@ -1,4 +1,7 @@
-/** Skips what needs a database server that is not installed, wherever that shows: in an import, a hook or a test. */
+/**
+ * Skips tests that need a database server that is not installed, whether the error is thrown in an import, a hook or a
+ * test.
+ */
 import { type RunnerTask, type RunnerTestSuite, test, TestRunner } from "vitest";
 import "./old-node.ts";
 
@@ -26,7 +29,7 @@ export default class SkippingRunner extends TestRunner {
   }
 }
 
-/** Errors after the first come from clearing up what was never set up. */
+/** Only the first error counts. Later ones come from cleaning up what was never set up. */
 function skipIfNotInstalled({ result }: RunnerTask): void {
   if (!result || !isNotInstalled(result.errors?.[0])) return;
   result.state = "skip";

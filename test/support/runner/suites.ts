@@ -14,7 +14,7 @@ const TEST_FILES = readdirSync(join(ROOT, "test"), { recursive: true, encoding: 
   .filter((name) => name.endsWith(".test.ts"))
   .map((name) => `test/${name}`);
 
-/** By pattern. `matchesGlob` compiles its pattern again for each file. */
+/** Caches the matches of each pattern, because `matchesGlob` compiles its pattern again for each file. */
 const matches = new Map<string, string[]>();
 
 export function filesOf(patterns: string[]): string[] {
@@ -43,7 +43,9 @@ export function baseTestName(file: string): string {
   return basename(file).replace(/(?:\.gate|\.shard)?\.test\.ts$/, "");
 }
 
-/** The files of `npm test` that ask who runs them, or skip a test by hand. The gate runs them again, as root. */
+/**
+ * Lists the files of `npm test` that check the user id or skip a test at run time. The gate runs them again, as root.
+ */
 export function forRoot(): string[] {
   const condition = /\bgetuid\b|\bskip\(/;
   return shortFiles().filter((file) => condition.test(readFileSync(join(ROOT, file), "utf8")));

@@ -1,4 +1,7 @@
-/** The last lines of a run. Of a long output often only the end is kept, so what failed stands there by name. */
+/**
+ * Formats the last lines of a run. Often only the end of a long output is kept, so the failed tests are listed there by
+ * name.
+ */
 
 export const REPORT_VARIABLE = "INTERREX_REPORT";
 const SLOWEST = 5;
@@ -7,16 +10,16 @@ export interface FileOutcome {
   file: string;
   ms: number;
   passed: number;
-  /** A line each: where it stands, and what it said first. */
+  /** One line for each failure: the test's name, and the first line of its error. */
   failures: string[];
   skipped: string[];
 }
 
 export interface Circumstances {
-  /** Whether arguments chose the tests: the others count as skipped. */
+  /** Whether arguments selected the tests. The tests that were not selected then count as skipped. */
   isChosen: boolean;
   isCi: boolean;
-  /** What this machine lacks, each with the line that installs it. */
+  /** A line for each tool that is missing on this machine, with the command that installs it. */
   lacking: string[];
   /** Files whose skipped tests the gate runs afterwards, as root. */
   leftToRoot: string[];

@@ -6,7 +6,7 @@ export const TIMES_FILE = join(import.meta.dirname, "times.json");
 
 export const RECORDED_SECONDS = JSON.parse(readFileSync(TIMES_FILE, "utf8")) as Readonly<Record<string, number>>;
 
-/** For files without a recorded time, by the beginning of their path. */
+/** Estimates for files without a recorded time, by path prefix. */
 const ASSUMED_SECONDS = [
   ["test/system/hosts/", 360],
   ["test/system/containers/", 360],

@@ -1,4 +1,4 @@
-/** Runs Node and vitest as child processes, each within a deadline. Nothing is ever run a second time. */
+/** Runs Node and vitest as child processes, each with a timeout. Nothing is ever retried. */
 import { spawn } from "node:child_process";
 import { existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { setPriority, tmpdir } from "node:os";
@@ -12,9 +12,9 @@ const DEADLINE_MS = 45 * 60_000;
 const OUTPUT_TIMEOUT_MS = 1_000;
 
 interface Manner {
-  /** It runs beside others, and its output is printed only if it ends badly. */
+  /** Whether it runs in parallel with other jobs. Its output is then printed only if it fails. */
   isInLane?: boolean;
-  /** Beside another that wants the processor, it gets a seventieth of it with 19. */
+  /** The process's niceness. At 19 it gets about 1/70 of a CPU that a normal process also wants. */
   nice?: number;
   environment?: Record<string, string>;
 }
@@ -29,7 +29,7 @@ process.on("exit", () => {
 });
 for (const signal of ["SIGINT", "SIGTERM", "SIGHUP"]) process.on(signal, () => process.exit(1));
 
-/** Null when it ended well, else how it ended. */
+/** Returns null if the process succeeded, and otherwise a description of how it ended. */
 export function runNode(
   words: string[],
   { isInLane = false, nice = 0, environment }: Manner = {},
@@ -49,7 +49,7 @@ export function runNode(
     try {
       if (pid) process.kill(isInLane ? -pid : pid, "SIGKILL");
     } catch {
-      // It has just ended.
+      // The process has just exited.
     }
   };
   running.add(end);
@@ -77,17 +77,20 @@ export function runNode(
   });
 }
 
-/** Where the kernel groups processes by session for scheduling, the niceness of the group is what counts. */
+/**
+ * Lowers a process's priority. If the kernel schedules by autogroup, the niceness of the group is what counts, so that
+ * is set too.
+ */
 function giveWay(pid: number, nice: number): void {
   try {
     setPriority(pid, nice);
     writeFileSync(`/proc/${pid}/autogroup`, String(nice));
   } catch {
-    // Not on this kernel: all run with the same right.
+    // This kernel does not support it, so all jobs run with the same priority.
   }
 }
 
-/** A run that ends badly has a failure among its outcomes, also when no test has failed. */
+/** If vitest fails, the outcomes always include a failure, even if no test has failed. */
 export async function runVitest(words: string[], manner: Manner = {}): Promise<FileOutcome[]> {
   reports += 1;
   const report = join(scratch, `${reports}.json`);

@@ -1,7 +1,7 @@
 /**
- * PostgreSQL as a company runs it from Debian's packages: configuration in /etc/postgresql, `postgres` by `peer`, SCRAM and TLS
- * between hosts, replicas made by `pg_basebackup -R` with a slot each, the log archived, a backup, and a logical subscriber.
- * Nothing here is of our making.
+ * PostgreSQL as a company would run it from Debian's packages: configuration in /etc/postgresql, `peer` authentication
+ * for `postgres`, SCRAM and TLS between hosts, replicas made by `pg_basebackup -R` with a slot each, WAL archiving, a
+ * backup, and a logical subscriber. Interrex has set up none of it.
  */
 import { execFileSync } from "node:child_process";
 import { chmodSync, chownSync, mkdirSync, rmSync, writeFileSync } from "node:fs";
@@ -20,16 +20,16 @@ export interface Company {
   directory: string;
   archive: string;
   backup: string;
-  /** What a server logs in by when it becomes a replica. */
+  /** The password file with which a server logs in when it becomes a replica. */
   passwords: string;
   /** The first is the primary, the others stream from it. */
   members: PackagedServer[];
   subscriber: PackagedServer;
 }
 
-/** Runs a program as `postgres`; rejects with its own words when it fails. */
+/** Runs a program as `postgres`. If it fails, rejects with the program's output. */
 export async function asPostgres(program: string, ...words: string[]): Promise<string> {
-  // libpq looks for certificates at home.
+  // libpq looks for certificates in the home directory.
   const home = ["env", "-C", "/", "HOME=/var/lib/postgresql"];
   const account = ["--reuid=postgres", "--regid=postgres", "--init-groups", ...home, program];
   const { status, stdout, stderr } = await runToEnd("setpriv", [...account, ...words], { timeoutMs: COMMAND_MS });
@@ -37,7 +37,7 @@ export async function asPostgres(program: string, ...words: string[]): Promise<s
   return stdout.trim();
 }
 
-/** Founds the company in `directory`; all its servers serve when this returns. */
+/** Sets up the company's servers in `directory`. All of them are running when this returns. */
 export async function foundCompany(directory: string, size: number): Promise<Company> {
   const [archive, backup] = [join(directory, "archive"), join(directory, "backup")];
   for (const folder of [archive, backup]) makeForPostgres(folder);
@@ -63,7 +63,7 @@ export async function foundCompany(directory: string, size: number): Promise<Com
   return { directory, archive, backup, passwords, members, subscriber };
 }
 
-/** Debian's own rules for the socket; from other hosts only with TLS and a password. */
+/** The lines of pg_hba.conf: Debian's own rules for the socket, and from other hosts only TLS with a password. */
 const LOGINS = [
   "local all postgres peer",
   "local all all peer",
@@ -81,7 +81,10 @@ function settingsOf(archive: string): string[] {
   ];
 }
 
-/** Who may come in. The key belongs to root, and the group `ssl-cert` may read it, as in /etc/ssl/private. */
+/**
+ * Configures authentication and TLS. The key belongs to root, and the group `ssl-cert` may read it, as in
+ * /etc/ssl/private.
+ */
 function letIn(server: PackagedServer): void {
   const [certificate, key] = ["server.crt", "server.key"].map((name) => join(server.configuration, name)) as [
     string,
@@ -95,7 +98,10 @@ function letIn(server: PackagedServer): void {
   server.configure(`ssl_cert_file = '${certificate}'`, `ssl_key_file = '${key}'`);
 }
 
-/** A replica as the manual says: a base backup with its own slot, and the words that pg_basebackup leaves. */
+/**
+ * Creates a replica as the PostgreSQL manual describes: a base backup with its own slot, and the settings that
+ * `pg_basebackup -R` writes.
+ */
 async function copy(primary: PackagedServer, { dataDirectory, name }: PackagedServer): Promise<void> {
   rmSync(dataDirectory, { recursive: true });
   await baseBackup(primary, dataDirectory, "-R", "-C", "-S", name.replaceAll("-", "_"));
@@ -106,12 +112,12 @@ export async function baseBackup({ port }: PackagedServer, to: string, ...words:
   await asPostgres(join(BIN, "pg_basebackup"), "-d", from, "-D", to, "-c", "fast", "-X", "stream", ...words);
 }
 
-/** Asks in the company's own database. */
+/** Runs a query in the company's database `shop`. */
 export function askShop({ port }: PackagedServer, sql: string): Promise<string> {
   return asPostgres("psql", "-p", String(port), "-XAtqc", sql, "shop");
 }
 
-/** Has the subscriber follow one table of the shop. */
+/** Subscribes the subscriber to one table of `shop`. */
 export async function subscribe({ members: [primary], subscriber }: Company): Promise<void> {
   if (!primary) return;
   await askShop(primary, "CREATE TABLE orders (n int PRIMARY KEY); CREATE PUBLICATION orders FOR TABLE orders");
@@ -122,12 +128,15 @@ export async function subscribe({ members: [primary], subscriber }: Company): Pr
   subscriber.ask(`CREATE SUBSCRIPTION orders CONNECTION '${from}' PUBLICATION orders`);
 }
 
-/** Makes a server of the backup and the archive, as of the latest moment, and starts it. The caller removes it. */
+/**
+ * Restores a server from the backup and the WAL archive, up to the latest point, and starts it. The caller removes it.
+ */
 export async function restore({ archive, backup }: Company): Promise<PackagedServer> {
   const restored = await PackagedServer.make([`restore_command = 'cp ${archive}/%f %p'`]);
   rmSync(restored.dataDirectory, { recursive: true });
   await asPostgres("cp", "-a", backup, restored.dataDirectory);
-  // The backup of a primary that an agent looks after has it, and a server would wait for more log for ever.
+  // A backup of a primary that an agent manages contains this file. With it, the server would wait for more WAL
+  // forever.
   rmSync(join(restored.dataDirectory, "standby.signal"));
   await asPostgres("touch", join(restored.dataDirectory, "recovery.signal"));
   restored.startAsPackaged();

@@ -1,4 +1,4 @@
-/** Control groups of a test's own, with either version of the kernel's interface. Only root may make them. */
+/** Creates cgroups for a test, with cgroup v1 or v2. This needs root. */
 import { existsSync, mkdirSync, readFileSync, rmdirSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { onTestFinished } from "vitest";
@@ -20,7 +20,10 @@ export function moveToGroup(pid: number, name: string): string {
   return group;
 }
 
-/** Limits how fast a process writes to `device` ("7:0"), until the test ends. False if the kernel does not offer that here. */
+/**
+ * Limits how fast a process writes to `device` ("7:0"), until the test ends. Returns false if the kernel does not offer
+ * I/O throttling here.
+ */
 export function limitWrites(pid: number, device: string, bytesPerS: number): boolean {
   const group = moveToGroup(pid, `interrex-test-${process.pid}`);
   const file = join(group, isVersion1 ? "blkio.throttle.write_bps_device" : "io.max");

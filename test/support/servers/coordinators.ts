@@ -1,4 +1,4 @@
-/** Several coordinators of one dataservice, each asked by itself. */
+/** Helpers for tests with several coordinators of one dataservice, which send requests to each one separately. */
 import { mkdirSync } from "node:fs";
 import { join } from "node:path";
 import { onTestFinished } from "vitest";
@@ -36,7 +36,7 @@ export function rexAt({ url, adminToken }: Reached, ...words: string[]) {
   return runRex(words, { environment: { REX_URL: url, REX_TOKEN: adminToken }, timeoutMs: 2 * LOOKING.deadlineMs });
 }
 
-/** The Worker as `wrangler.toml` deploys it, until the test ends. Wrangler asks nothing of the network. */
+/** Runs the Worker as `wrangler.toml` deploys it, until the test ends. Wrangler makes no network requests. */
 export async function wranglerDev(directory: string, secret: string): Promise<Reached> {
   mkdirSync(directory, { recursive: true });
   const [port, inspector] = await fixedPorts(2);

@@ -1,4 +1,4 @@
-/** Disks of a test's own. Only root may mount them, and make them hang by the kernel's own command, `fsfreeze`. */
+/** Loop-mounted disks for a test. Mounting them, and making them hang with `fsfreeze`, needs root. */
 import { execFileSync } from "node:child_process";
 import { closeSync, openSync, readdirSync, rmSync, statSync, statfsSync, writeSync } from "node:fs";
 import { join } from "node:path";
@@ -9,7 +9,7 @@ export function run(...[program = "", ...words]: string[]): void {
   execFileSync(program, words, { stdio: ["ignore", "ignore", "pipe"], timeout: PROGRAM_MS });
 }
 
-/** Mounts a file system of its own over a directory, with the same content. It reserves no blocks for root. */
+/** Mounts a new file system over a directory, with the same content. It reserves no blocks for root. */
 export function moveToDisk(
   data: string,
   { mib, image = join(data, "..", "disk.img") }: { mib: number; image?: string },
@@ -24,7 +24,10 @@ export function moveToDisk(
 
 const FILLER = "filler";
 
-/** Takes all free space of the file system that is mounted at `mount`. A second call takes what has become free since. */
+/**
+ * Takes all free space of the file system that is mounted at `mount`. A second call takes any space that has been freed
+ * since.
+ */
 export function fillDisk(mount: string): void {
   if (statSync(mount).dev === statSync(join(mount, "..")).dev) throw new Error(`${mount} is no disk of the test's own`);
   const path = join(mount, FILLER);
@@ -43,12 +46,15 @@ export function fillDisk(mount: string): void {
   }
 }
 
-/** Gives back what `fillDisk` has taken. */
+/** Frees the space that `fillDisk` took. */
 export function makeRoom(mount: string): void {
   rmSync(join(mount, FILLER), { force: true });
 }
 
-/** A copy leaves holes where a server has allocated its log in advance. On a full disk, a write to one would fail. */
+/**
+ * Allocates the holes of sparse files. A copy has holes where a server preallocated its log, and on a full disk a write
+ * to one would fail.
+ */
 export function fillHoles(directory: string): void {
   for (const entry of readdirSync(directory, { recursive: true, withFileTypes: true })) {
     const path = join(entry.parentPath, entry.name);

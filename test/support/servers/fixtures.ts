@@ -1,12 +1,15 @@
-/** `test` for whole dataservices: everything that it puts up is taken down again, and a run that leaves something fails. */
+/**
+ * Vitest's `test` with fixtures for whole dataservices. Everything that they start is removed again, and a run that
+ * leaves something behind fails.
+ */
 import { onTestFinished, test as base } from "vitest";
 import { Stage } from "../harness/stage.ts";
 import type { Database } from "../harness/database.ts";
 
 export const test = base
-  /** One for all tests of a file. */
+  /** A stage that all tests of a file share. */
   .extend("stage", { scope: "file" }, ({}, { onCleanup }) => openStage(onCleanup))
-  /** One for each test: it meets nothing that another has left. */
+  /** A separate stage for each test, so that it sees nothing that another test has left. */
   .extend("ownStage", ({}, { onCleanup }) => openStage(onCleanup));
 
 /** Like `ownStage`, for any engine. Call it inside a test. */

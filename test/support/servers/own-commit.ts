@@ -11,7 +11,10 @@ export function ask({ database, connectorPort: port }: RealCluster, sql: string)
   return withClient(database, { port, deadlineMs }, async (client) => (await client.query(sql)).rows);
 }
 
-/** Returns when the primary lists the commit as waiting. On MySQL only the first of a group names what it waits for. */
+/**
+ * Starts an insert, and returns once the primary shows its commit as waiting for a replica. On MySQL only the first
+ * commit of a group shows that it waits for the semi-sync ACK.
+ */
 export async function insertHanging(cluster: RealCluster, n: number): Promise<{ outcome: Promise<string> }> {
   const sql = `insert into direct(n) values (${n})`;
   const outcome = ask(cluster, sql).then(() => "committed", String);
@@ -23,7 +26,10 @@ export async function insertHanging(cluster: RealCluster, n: number): Promise<{ 
   return { outcome };
 }
 
-/** Returns the member that has crashed. Its agent stays away until it is replaced, so nobody fetches the end of its log. */
+/**
+ * Returns the member that crashed. Its agent stays down until there is a new primary, so the end of its log cannot be
+ * fetched.
+ */
 export async function crashWithOwnCommit(cluster: RealCluster, n: number): Promise<string> {
   const { primary, epoch, datasources } = await cluster.untilSettled();
   const replicas = datasources.filter(({ role }) => role === "replica").map(({ member }) => cluster.host(member));

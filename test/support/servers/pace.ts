@@ -1,5 +1,8 @@
-/** Runs before each file of live tests, whose hosts all share the processors of one machine. */
+/**
+ * Runs before each file of tests on real servers, and slows down new connections, because all hosts share one machine's
+ * CPUs.
+ */
 import { WritingClients } from "../harness/clients.ts";
 
-// Several still arrive within the shortest switch.
+// At this rate, several connections still arrive during the shortest switch.
 WritingClients.connectEveryMs = 50;

@@ -1,4 +1,4 @@
-/** A replicated cluster that somebody else has set up and that serves already: nothing in it is of our making. */
+/** A replicated cluster that is already running, and that was set up without Interrex. */
 import { appendFileSync, rmSync } from "node:fs";
 import { join } from "node:path";
 import type { RealMember } from "../harness/postgres.ts";

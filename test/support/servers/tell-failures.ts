@@ -1,4 +1,7 @@
-/** Runs before each file of live tests. A test that fails in any way prints events and logs, as a wait does that runs out. */
+/**
+ * Runs before each file of tests on real servers. A test that fails for any reason prints events and logs, as a wait
+ * does when it times out.
+ */
 import { afterEach } from "vitest";
 import { gatherEvidence } from "../harness/evidence.ts";
 

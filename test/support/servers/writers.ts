@@ -5,7 +5,10 @@ import { Writer } from "../harness/writer.ts";
 
 export const WRITERS = 8;
 
-/** By default it is a load: eight sessions write without a pause, and reconnect at once when they are cut off. */
+/**
+ * By default this generates load: eight sessions write without a pause, and reconnect at once when they are
+ * disconnected.
+ */
 export function connectorWriter(
   port: number,
   { login, sessions = WRITERS, pauseMs = 0 }: { login?: Login; sessions?: number; pauseMs?: number } = {},

@@ -52,7 +52,10 @@ const BASES = {
   },
 };
 
-/** The root file system as a tar file, and the lines for `podman import --change`. The first call takes a minute. */
+/**
+ * Returns the root file system as a tar file, and the lines for `podman import --change`. The first call takes a
+ * minute.
+ */
 export function baseImage(name: keyof typeof BASES): { archive: string; changes: string[] } {
   const { steps, changes } = BASES[name];
   const entry = name === "debian" ? "" : readFileSync(join(import.meta.dirname, "base-entrypoint.sh"), "utf8");
@@ -68,7 +71,8 @@ export function baseImage(name: keyof typeof BASES): { archive: string; changes:
       writeFileSync(join(root, "usr/local/bin/docker-entrypoint.sh"), entry, { mode: 0o755 });
       mkdirSync(join(root, "docker-entrypoint-initdb.d"));
     }
-    // The test hosts have given 999 to an account of systemd's.
+    // The test hosts' image has given id 999 to a systemd account, but the official images use it for the database's
+    // account.
     const free = "sed -i '/^[^:]*:x:999:/d' /etc/passwd /etc/group";
     const chroot = ["--mount", "--pid", "--net", "--fork", `--mount-proc=${root}/proc`, "chroot", root];
     runShown("unshare", [...chroot, "sh", "-ec", [free, ...steps, `rm -rf ${UNNEEDED}`].join("\n")], ENVIRONMENT);

@@ -1,4 +1,7 @@
-/** `node scripts/run.mjs test/support/harness/containers/main.ts DIR PROGRAM...` runs a program beside the tests' podman. Images and volumes stay in DIR. */
+/**
+ * `node scripts/run.mjs test/support/harness/containers/main.ts DIR PROGRAM...` runs a program in the namespaces of the
+ * tests' podman. Images and volumes are kept in DIR.
+ */
 import { once } from "node:events";
 import { resolve } from "node:path";
 import { Podman } from "./podman.ts";

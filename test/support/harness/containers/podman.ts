@@ -1,6 +1,7 @@
 /**
- * Debian's podman, apart from the machine: it has storage and configuration of its own, and runs in namespaces for network, mounts and
- * processes. Its bridges, NAT rules and published ports exist only there, no registry can be reached, and all of it ends with this process.
+ * Runs Debian's podman isolated from the machine: with its own storage and configuration, and in its own network, mount
+ * and PID namespaces. Its bridges, NAT rules and published ports exist only there. No registry can be reached, and
+ * everything ends with this process.
  */
 import { spawn, type ChildProcess } from "node:child_process";
 import { once } from "node:events";
@@ -14,10 +15,16 @@ const COMMAND_TIMEOUT_MS = 300_000;
 const ROOT = join(import.meta.dirname, "../../../..");
 const CGROUPS = "/sys/fs/cgroup";
 
-/** A machine's udev gives each bridge a hardware address. Without one it changes as containers come and go, and the others lose their gateway. */
+/**
+ * Normally udev gives each bridge a fixed MAC address. Without one, the bridge's address changes as containers start
+ * and stop, and the other containers lose their gateway.
+ */
 const BRIDGE_ADDRESS = "02:00:00:00:00:01";
 
-/** The first process of the namespaces. It ends with its input, and the kernel then kills all others. */
+/**
+ * The script of the namespaces' first process. It exits when its stdin closes, and the kernel then kills all other
+ * processes there.
+ */
 const HOLD = `set -e
 mount --bind "$0" /etc/resolv.conf
 for place in /run /dev/shm /var/lib; do mount -t tmpfs tmpfs $place; done
@@ -28,7 +35,10 @@ done >/dev/null 2>&1 &
 echo ready
 exec catatonit -- cat`;
 
-/** crun does not run beside cgroup v1's hybrid layout, and podman's own limits are above those that a machine may allow. */
+/**
+ * This selects runc because crun does not work with the hybrid layout of cgroup v1. It lowers the ulimits because
+ * podman's defaults may exceed what the machine allows.
+ */
 const containersConf = (directory: string): string => `[containers]
 default_ulimits = ["nofile=16384:16384", "nproc=16384:16384"]
 log_driver = "k8s-file"
@@ -56,13 +66,13 @@ export interface Ran {
 }
 
 interface Where {
-  /** By default the checkout. */
+  /** The default is the root of the checkout. */
   cwd?: string;
   env?: Record<string, string>;
 }
 
 export class Podman {
-  /** Holds the storage. Tests may put their own files there. */
+  /** The directory of podman's storage. Tests may put their own files there. */
   readonly directory: string;
   readonly #holder: ChildProcess;
   readonly #isKept: boolean;
@@ -71,14 +81,14 @@ export class Podman {
     [this.directory, this.#holder, this.#isKept] = [directory, holder, isKept];
   }
 
-  /** Needs root. Images and volumes outlast `close` only in a directory that is named as `kept`. */
+  /** Needs root. `close` removes images and volumes, unless `kept` names a directory for them. */
   static async open(kept?: string): Promise<Podman> {
     const directory = kept ?? makeTempdir();
     mkdirSync(directory, { recursive: true });
     writeFileSync(join(directory, "containers.conf"), containersConf(directory));
     writeFileSync(join(directory, "storage.conf"), storageConf(directory));
     writeFileSync(join(directory, "registries.conf"), "");
-    // An address for documentation, to which no route leads: only the containers' names resolve.
+    // This address is reserved for documentation and has no route, so only the containers' names resolve.
     const resolver = join(directory, "resolv.conf");
     writeFileSync(resolver, "nameserver 192.0.2.53\n");
     const apart = ["--net", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc"];
@@ -109,7 +119,7 @@ export class Podman {
     });
   }
 
-  /** Types a line into a shell there. */
+  /** Runs a shell command in the namespaces. Does not throw if the command fails. */
   async attempt(line: string, where: Where = {}): Promise<Ran> {
     const limit = ["timeout", "--kill-after=5", String(COMMAND_TIMEOUT_MS / 1_000)];
     const child = this.spawn([...limit, "bash", "-o", "pipefail", "-ec", line], where);
@@ -118,7 +128,7 @@ export class Podman {
     return { status: child.exitCode, stdout, output: stdout + stderr };
   }
 
-  /** Returns its standard output. Throws unless it succeeds. */
+  /** Runs a shell command in the namespaces and returns its stdout. Throws if the command fails. */
   async type(line: string, where: Where = {}): Promise<string> {
     const { status, stdout, output } = await this.attempt(line, where);
     if (status !== 0) throw new Error(`\`${line}\` ended with status ${status}:\n${output}`);
@@ -126,7 +136,7 @@ export class Podman {
   }
 
   async close(): Promise<void> {
-    // podman removes the containers' control groups, which no namespace holds.
+    // This makes podman remove the containers' cgroups, which would outlive the namespaces.
     await this.attempt("podman rm --all --force --time 0");
     const ended = once(this.#holder, "exit");
     this.#holder.stdin?.end();
@@ -146,7 +156,7 @@ function removeEmptyGroups(): void {
     try {
       rmdirSync(path);
     } catch {
-      // It is not there, or another podman uses it.
+      // The cgroup does not exist, or another podman uses it.
     }
   }
 }

@@ -1,17 +1,23 @@
 /**
- * Fetches packages with apt and unpacks them into the cache. That needs no root, starts no service, and leaves the system's
- * packages and lists as they are. Plain JavaScript: any Node from 20 on runs it.
+ * Fetches packages with apt and unpacks them into the cache. That needs no root, starts no service, and does not change
+ * the system's packages or package lists. This is plain JavaScript, so that Node 20 and later can run it.
  */
 import { mkdirSync, readdirSync, rmSync } from "node:fs";
 import { join } from "node:path";
 import { cached, fetchOnce, isInstalled, NotFetched, runShown } from "./cache.mjs";
 
-/** A C library works only with its own loader, which is the system's. */
+/**
+ * The C library works only with its matching loader. Programs use the system's loader, so they must use the system's
+ * library too.
+ */
 const NOT_UNPACKED = /^libc6_/;
 
 export const aptName = (packages) => `apt-${packages[0]}`;
 
-/** Returns the directory that holds `usr`, with these packages and what the system lacks for them. Throws NotFetched. */
+/**
+ * Returns the directory that holds `usr`, with these packages and those of their dependencies that the system does not
+ * have. Throws NotFetched.
+ */
 export function fromApt(packages) {
   const there = cached(aptName(packages));
   if (there) return there;
@@ -26,7 +32,7 @@ export function fromApt(packages) {
     try {
       apt("update");
     } catch {
-      // One source that cannot be reached fails it, and the others may have the packages.
+      // The update fails if any one source is unreachable, but the other sources may have the packages.
     }
     apt("install", "--yes", "--download-only", "--reinstall", "--no-install-recommends", ...packages);
     for (const name of readdirSync(archives).filter((each) => each.endsWith(".deb") && !NOT_UNPACKED.test(each))) {

@@ -1,4 +1,4 @@
-/** Where fetched programs are. Plain JavaScript: any Node from 20 on runs it. */
+/** The cache directory for downloaded programs. This is plain JavaScript, so that Node 20 and later can run it. */
 import { spawnSync } from "node:child_process";
 import { accessSync, closeSync, constants, existsSync, lstatSync, mkdirSync, openSync } from "node:fs";
 import { realpathSync, rmSync, statSync, writeFileSync } from "node:fs";
@@ -6,14 +6,17 @@ import { homedir } from "node:os";
 import { dirname, isAbsolute, join } from "node:path";
 
 const VARIABLE = "INTERREX_CACHE";
-/** Written last: what was cut off is fetched again. A conda environment cannot be moved, so it is made in its place. */
+/**
+ * This marker is written last, so an interrupted download is repeated. Renaming a finished directory would not work,
+ * because a conda environment cannot be moved.
+ */
 const COMPLETE = ".complete";
 const STEP_MS = 900_000;
 
 /** Nothing was fetched; the message says why. */
 export class NotFetched extends Error {}
 
-/** The places that may hold the cache, the best first. */
+/** Lists the directories that may hold the cache, in order of preference. */
 function places() {
   const named = process.env[VARIABLE];
   if (named && !isAbsolute(named)) throw new NotFetched(`${VARIABLE} = "${named}": give an absolute path`);
@@ -25,7 +28,10 @@ function places() {
 
 const isRoot = () => process.getuid() === 0;
 
-/** Programs are run from there, so nobody else may write to it. Root's servers run as another account, which must reach it. */
+/**
+ * Programs are run from the cache, so no other account may write to it. Under root the servers run as another account,
+ * which must be able to reach it.
+ */
 function isUsable(place) {
   try {
     let there = place;
@@ -46,7 +52,7 @@ export function isTraversable(directory) {
   return isOpen && (parent === directory || isTraversable(parent));
 }
 
-/** It need not exist yet. */
+/** Returns the cache's directory, which may not exist yet. */
 export function cacheDirectory() {
   const place = places().find(isUsable);
   if (place) return place;
@@ -54,7 +60,7 @@ export function cacheDirectory() {
   throw new NotFetched(`${places().join(" and ")} cannot be the cache: name a directory that ${who} in ${VARIABLE}`);
 }
 
-/** The directory of what was fetched under this name; null if nothing was. */
+/** Returns the directory of what was fetched under this name, or null if nothing was. */
 export function cached(name) {
   try {
     const directory = join(cacheDirectory(), name);
@@ -65,7 +71,10 @@ export function cached(name) {
   }
 }
 
-/** Has `fill` make the directory of this name, unless it is there, and returns it. One process fetches at a time. */
+/**
+ * Returns the cache entry of this name, and calls `fill` to create it if it is missing. Only one process fetches at a
+ * time.
+ */
 export function fetchOnce(name, fill) {
   const umask = process.umask(0o022);
   try {
@@ -83,14 +92,16 @@ export function fetchOnce(name, fill) {
     });
     return directory;
   } catch (error) {
-    // A full disk, for one.
+    // A system call failed, for example because the disk is full.
     throw error.syscall ? new NotFetched(error.message) : error;
   } finally {
     process.umask(umask);
   }
 }
 
-/** The lock belongs to the open file, so it outlasts `flock` and ends with this process. */
+/**
+ * The lock belongs to the open file, so it is still held after `flock` exits, and is released when this process ends.
+ */
 function whileLocked(work) {
   const lock = openSync(join(cacheDirectory(), "lock"), "a");
   try {

@@ -1,11 +1,14 @@
-/** Fetches a program from conda-forge. Plain JavaScript: any Node from 20 on runs it. */
+/** Fetches a program from conda-forge. This is plain JavaScript, so that Node 20 and later can run it. */
 import { dirname, join } from "node:path";
 import { cached, fetchOnce, isInstalled, NotFetched, runShown } from "./cache.mjs";
 
 /** `spec` is `NAME=VERSION`. */
 export const condaName = (spec) => spec.replace("=", "-");
 
-/** Undefined where there is none. In a shell that was set up for them they are functions, and variables name the programs. */
+/**
+ * Returns undefined if no conda package manager is installed. In a shell that was set up for them, `mamba` and `conda`
+ * are shell functions, and MAMBA_EXE and CONDA_EXE name the programs.
+ */
 export function findConda() {
   const managers = ["micromamba", "mamba", process.env.MAMBA_EXE, "conda", process.env.CONDA_EXE];
   return managers.find((program) => program && isInstalled(program));
@@ -14,8 +17,8 @@ export function findConda() {
 /**
  * Returns the directory that holds `bin`. Throws NotFetched.
  * @param {string} spec
- * @param {{ name?: string, beside?: string[], variables?: Record<string, string> }} how its name in the cache, the specs of
- *   packages that it needs, and settings of conda
+ * @param {{ name?: string, beside?: string[], variables?: Record<string, string> }} how the name in the cache, the
+ * specs of further packages that it needs, and environment variables for conda
  */
 export function fromConda(spec, { name = condaName(spec), beside = [], variables = {} } = {}) {
   const there = cached(name);
@@ -25,7 +28,8 @@ export function fromConda(spec, { name = condaName(spec), beside = [], variables
   return fetchOnce(name, (prefix) => {
     process.stderr.write(`Fetching ${spec} from conda-forge with ${manager} into ${prefix} ...\n`);
     const words = ["create", "--yes", "--prefix", prefix, "--override-channels", "--channel", "conda-forge", spec];
-    // Files are linked from there with their modes: those of the user's own downloads may be closed to the servers' account.
+    // Conda links files from its package cache and keeps their modes. Files in the user's own package cache may be
+    // unreadable for the servers' account, so this uses a separate one.
     runShown(manager, [...words, ...beside], {
       ...variables,
       CONDA_PKGS_DIRS: join(dirname(prefix), "conda-packages"),

@@ -1,4 +1,7 @@
-/** A test host's own file system, in a file. It is mounted only in that host's mount namespace, and so ends with the host. */
+/**
+ * A test host's own file system, stored in a file. It is mounted only in that host's mount namespace, so it is
+ * unmounted when the host ends.
+ */
 import { execFile, execFileSync, spawnSync, type ChildProcess } from "node:child_process";
 import { existsSync, mkdtempSync, rmSync, statfsSync } from "node:fs";
 import { freemem } from "node:os";
@@ -7,16 +10,21 @@ import { notYet, until } from "../until.ts";
 
 const SIZE = "4G";
 const LIMIT = { timeout: 120_000 };
-/** EXT4_IOC_SHUTDOWN, with EXT4_GOING_FLAGS_NOLOGFLUSH. */
+/**
+ * A Perl script that calls the ioctl EXT4_IOC_SHUTDOWN with EXT4_GOING_FLAGS_NOLOGFLUSH, which stops the file system
+ * without flushing anything.
+ */
 const SHUT_DOWN = 'open(D, "<", $ARGV[0]) && ioctl(D, 0x8004587d, $flags = pack("L", 2)) or die "$!"';
-/** A request that is too large takes what there is, or nearly. */
+/** An fallocate that asks for too much takes nearly all free space. `head` then fills the rest. */
 const FILL = `export LC_ALL=C; : > "$0/rest"; fallocate -l ${SIZE} "$0/large"; head -c ${SIZE} /dev/zero 2>&1 > "$0/rest" | grep -q "No space"`;
 
 const run = promisify(execFile);
 
 const PLENTY_BYTES = 12 * 2 ** 30;
 
-/** In memory if there is plenty: other work on the machine's disk would stall all hosts at once. */
+/**
+ * Puts the disks in memory if there is enough, because other work on the machine's disk would stall all hosts at once.
+ */
 export function makeDirectoryForDisks(): string {
   const { bavail, bsize } = statfsSync("/dev/shm");
   return mkdtempSync(`${Math.min(freemem(), bavail * bsize) > PLENTY_BYTES ? "/dev/shm" : "/var/tmp"}/interrex-disks-`);
@@ -27,7 +35,7 @@ export class Disk {
   readonly directory: string;
   #holder: ChildProcess | null = null;
 
-  /** Makes the file with the contents of the directory, over which it is to be mounted. */
+  /** Creates the file system in `file`, with the contents of the directory over which it will be mounted. */
   constructor(file: string, directory: string) {
     this.file = file;
     this.directory = directory;
@@ -46,7 +54,7 @@ export class Disk {
     });
   }
 
-  /** Every write hangs, and not even SIGKILL ends its process. */
+  /** While the disk is stalled, every write hangs, and not even SIGKILL ends the writing process. */
   setStalled(isStalled: boolean): void {
     execFileSync("fsfreeze", [isStalled ? "--freeze" : "--unfreeze", this.#inside], LIMIT);
   }
@@ -56,15 +64,18 @@ export class Disk {
     else for (const file of ["large", "rest"]) rmSync(`${this.#inside}/${file}`, { force: true });
   }
 
-  /** What has not been synced is lost. */
+  /** Simulates a power failure: data that has not been synced is lost. */
   losePower(): void {
     if (!existsSync(this.#inside)) return;
-    // This fails unless it was stalled.
+    // The exit status is ignored, because this fails unless the disk was stalled.
     spawnSync("fsfreeze", ["--unfreeze", this.#inside], LIMIT);
     execFileSync("perl", ["-e", SHUT_DOWN, this.#inside], LIMIT);
   }
 
-  /** A directory that only this file system has: were it not mounted, the mount point would name the machine's own. */
+  /**
+   * A directory that exists only on this file system. The mount point itself would be dangerous to use: if the disk
+   * were not mounted, it would refer to the machine's own file system.
+   */
   get #inside(): string {
     return `/proc/${this.#holder?.pid ?? "none"}/root${this.directory}/lost+found`;
   }

@@ -1,4 +1,7 @@
-/** The hosts of the installation pages, with a real systemd. They reach each other, and nothing else. */
+/**
+ * The hosts that the installation pages describe, each with a real systemd. They can reach each other, and nothing
+ * else.
+ */
 import { execFileSync } from "node:child_process";
 import { chmodSync, mkdirSync, mkdtempSync, rmSync } from "node:fs";
 import { join } from "node:path";
@@ -12,7 +15,7 @@ import { Storage } from "./storage.ts";
 const NAMES = ["mon1", "db1", "db2", "db3", "app1", "mon2", "db4"] as const;
 export type HostName = (typeof NAMES)[number];
 
-/** Why this machine cannot have such hosts; null if it can. */
+/** Returns why this machine cannot run such hosts, or null if it can. */
 export function whyNoHosts(): string | null {
   if (process.getuid?.() !== 0) return "they need root";
   if (!["debootstrap", "systemd-nspawn"].every((program) => isInstalled(program)))
@@ -29,13 +32,13 @@ function cgroups(): string {
 }
 
 export interface HostOptions {
-  /** With mon2. */
+  /** Adds mon2, the host of the standby coordinator. */
   hasStandby?: boolean;
-  /** With db4. */
+  /** Adds db4, a fourth database host. */
   hasFourth?: boolean;
-  /** Each host has a file system of its own, and the database hosts share another. All can fail. */
+  /** Gives each host its own file system, and the database hosts a shared one. Tests can make any of them fail. */
   hasDisks?: boolean;
-  /** No other hosts than these. */
+  /** Starts only these hosts. */
   only?: HostName[];
 }
 
@@ -43,7 +46,7 @@ export class Hosts {
   /** Every host sees this directory as /share. */
   readonly share: string;
   readonly at: Record<HostName, Machine>;
-  /** Those that are powered on together. */
+  /** The hosts that `powerOn` starts. */
   readonly all: Machine[];
   readonly network: Network;
   readonly storage: Storage | null;
@@ -52,7 +55,7 @@ export class Hosts {
 
   constructor({ hasStandby = false, hasFourth = false, hasDisks = false, only = [...NAMES] }: HostOptions = {}) {
     const image = hostImage();
-    // An overlay needs a disk.
+    // This is in /var/tmp because an overlay mount needs a disk file system.
     const directory = mkdtempSync("/var/tmp/interrex-hosts-");
     const disks = hasDisks ? makeDirectoryForDisks() : null;
     const storage = disks === null ? null : new Storage(join(disks, "storage"), join(directory, "storage"));
@@ -76,7 +79,10 @@ export class Hosts {
     await Promise.all(this.all.map((machine) => machine.powerOn()));
   }
 
-  /** Boots a bare host under the name of another, which stays as it is. That one must be off if they share an address. */
+  /**
+   * Boots a fresh host under the name of an existing one, which is left as it is. The old host must be off if both have
+   * the same address.
+   */
   async replace(name: HostName, address = this.at[name].address): Promise<Machine> {
     const old = this.at[name];
     const fresh = new Machine(this.#site, name, address, `${name}-${this.#replaced.push(old)}`);
@@ -88,7 +94,7 @@ export class Hosts {
 
   /** Leaves nothing behind but the image. */
   async remove(): Promise<void> {
-    // No process ends while it writes to storage that is stalled.
+    // This comes first, because a process that is writing to stalled storage cannot be killed.
     this.storage?.losePower();
     await Promise.all([...Object.values(this.at), ...this.#replaced].map((machine) => machine.remove()));
     await this.storage?.unmount();

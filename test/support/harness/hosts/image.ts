@@ -5,13 +5,13 @@ import { join } from "node:path";
 import { fetchOnce, runShown } from "../fetch/cache.mjs";
 
 const INSTALLED = "systemd systemd-sysv dbus ifupdown iproute2 procps logrotate locales ca-certificates nftables";
-/** These lie in apt's cache, so that hosts without a way out can install them. */
+/** These packages are downloaded into apt's cache, so that hosts without internet access can install them. */
 const CACHED =
   "postgresql postgresql-client mariadb-server mariadb-backup nodejs ansible-core openssh-server keepalived pgbackrest zstd curl haproxy prometheus";
 
 const LISTS = "var/lib/apt/lists";
 
-/** Its name in the cache. */
+/** The image's name in the cache. */
 export const IMAGE = "hosts-trixie-4";
 
 export const ENVIRONMENT = {
@@ -21,7 +21,7 @@ export const ENVIRONMENT = {
   DEBIAN_FRONTEND: "noninteractive",
 };
 
-/** Returns its directory. The first call takes minutes, and 1 GB. */
+/** Returns the image's directory. The first call takes minutes, and 1 GB of disk space. */
 export function hostImage(): string {
   return join(
     fetchOnce(IMAGE, (directory: string) => makeImage(join(directory, "root"))),
@@ -51,7 +51,10 @@ function makeImage(root: string): void {
   writeFileSync(join(root, "etc/resolv.conf"), "");
 }
 
-/** Every `apt-get` of every host would read the whole of Debian's index, for seconds. */
+/**
+ * Trims apt's index to the installed and cached packages. Otherwise every `apt-get` on every host would spend seconds
+ * reading Debian's whole index.
+ */
 function keepOwnPackages(root: string): void {
   const stanzasOf = (path: string): string[] => readFileSync(join(root, path), "utf8").split("\n\n");
   const nameOf = (stanza: string): string => /^Package: (\S+)/.exec(stanza)?.[1] ?? "";
@@ -65,7 +68,7 @@ function keepOwnPackages(root: string): void {
   }
 }
 
-/** The mirror that this machine's apt uses; none leaves the choice to debootstrap. */
+/** Returns the mirror that this machine's apt uses. An empty list leaves the choice to debootstrap. */
 export function mirror(): string[] {
   const words = ["indextargets", "--format", "$(REPO_URI)", "Label: Debian"];
   return execFileSync("apt-get", words, { encoding: "utf8", timeout: 30_000 }).split("\n").filter(Boolean).slice(0, 1);

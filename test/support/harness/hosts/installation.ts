@@ -11,11 +11,11 @@ import { blocksOf, ROOT } from "./page.ts";
 export class Installation {
   readonly hosts: Hosts;
   readonly at: Hosts["at"];
-  /** What was typed from the manual, by host. */
+  /** The manual's commands that have been run, by host. */
   readonly typed: Partial<Record<HostName, string[]>> = {};
-  /** What `rex create --join` has printed. */
+  /** The output of `rex create --join`, with a join line for each host. */
   lines = "";
-  /** Of the latest packages. */
+  /** The revision of the latest packages. */
   revision = 0;
   #signer: Signer | undefined;
 
@@ -24,7 +24,7 @@ export class Installation {
     this.at = hosts.at;
   }
 
-  /** The packages are made of `sources`, and every host knows their repository. */
+  /** Builds the packages from `sources`, boots the hosts, and configures the package repository on each. */
   async powerOn(sources = ROOT): Promise<void> {
     await this.publish(sources);
     await this.hosts.powerOn();
@@ -37,7 +37,7 @@ export class Installation {
     const words = ["run", "-s", "package", "--", "--format", "deb", "--fast", "--out", this.hosts.share];
     words.push("--key", signer.key, "--url", "file:///share", "--revision", String(++this.revision));
     try {
-      // Runs of one checkout share its bundles.
+      // This takes a lock, because all runs in one checkout share its bundles.
       await promisify(execFile)("flock", ["packaging", "npm", ...words], {
         cwd: sources,
         env: signer.env,
@@ -55,14 +55,17 @@ export class Installation {
 
   /** Gives a bare host the repository, and the latest packages as files in root's home. */
   async prepare(host: Machine): Promise<void> {
-    // An operator answers apt's question.
+    // This stands in for the operator who confirms apt's prompt.
     await host.type(`echo 'APT::Get::Assume-Yes "true";' > /etc/apt/apt.conf.d/yes`);
     await host.type("cp /share/apt/interrex.sources /etc/apt/sources.list.d/");
     await this.update(host);
     await host.type(`ln -s /share/apt/interrex${host.name.startsWith("mon") ? "*" : "_*"}-${this.revision}_*.deb .`);
   }
 
-  /** Types a section of a page: each block on all its hosts at once. Setup gets the host's join line, as if pasted. */
+  /**
+   * Runs the commands in one section of a manual page, each block on all its hosts at once. Setup gets the host's join
+   * line on stdin, as if it were pasted.
+   */
   async follow(
     page: string,
     heading: string,
@@ -86,7 +89,7 @@ export class Installation {
     return output;
   }
 
-  /** Types on db4 what an installation page has for db3. */
+  /** Runs on db4 the commands that an installation page gives for db3. */
   async followOnFourth(page: string): Promise<void> {
     const blocks = ["2.", "3."].flatMap((step) => blocksOf(page, step)).filter(({ hosts }) => hosts.includes("db3"));
     for (const command of blocks.flatMap(({ commands }) => commands))

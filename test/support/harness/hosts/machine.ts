@@ -18,20 +18,20 @@ import { Disk } from "./disk.ts";
 import { ENVIRONMENT } from "./image.ts";
 import { STORAGE, type Storage } from "./storage.ts";
 
-/** The exit status by which systemd-nspawn asks for the next boot. */
+/** The exit status with which systemd-nspawn requests a reboot. */
 const REBOOT = 133;
-/** SIGRTMIN+5, which systemd takes for `systemctl reboot`. */
+/** SIGRTMIN+5, which systemd treats like `systemctl reboot`. */
 const REBOOT_SIGNAL = 39;
 const COMMAND_MS = 300_000;
 
 export interface Site {
-  /** Of the bridge's network namespace, and the beginning of the hosts'. */
+  /** The name of the bridge's network namespace. It is also the prefix of the hosts' namespaces. */
   name: string;
   directory: string;
   image: string;
   /** Where cgroup2 is mounted. */
   cgroups: string;
-  /** Where the hosts' own file systems are; null if they use this machine's. */
+  /** The directory of the hosts' own file systems, or null if they use this machine's. */
   disks: string | null;
   /** What the database hosts mount as `STORAGE`. */
   storage: Storage | null;
@@ -39,11 +39,11 @@ export interface Site {
 
 export interface Ran {
   status: number | null;
-  /** Standard output and error. */
+  /** Both stdout and stderr. */
   output: string;
 }
 
-/** In a mount namespace of its own, in which nspawn sees cgroup2 alone. */
+/** The boot script. It runs in its own mount namespace, in which nspawn sees only cgroup2. */
 const BOOT = `set -e
 echo $$ > "$GROUP/cgroup.procs"
 [ "$CGROUPS" = /sys/fs/cgroup ] || mount --bind "$CGROUPS" /sys/fs/cgroup
@@ -66,12 +66,12 @@ function interfaceAt(address: string): string {
 
 export class Machine {
   readonly name: string;
-  /** Its name, but for a host that has replaced another. */
+  /** The same as `name`, except for a host that has replaced another. */
   readonly id: string;
   address: string;
-  /** The bridge that it is plugged into, also after a power-off. */
+  /** The bridge to which the host is connected. This survives a power-off. */
   bridge = "br0";
-  /** Its network namespace, which each boot makes anew. */
+  /** The host's network namespace, which each boot creates again. */
   readonly namespace: string;
   readonly disk: Disk | null;
   readonly #site: Site;
@@ -109,7 +109,10 @@ export class Machine {
     await this.#untilBooted();
   }
 
-  /** Pulls the cable, so that no packet says goodbye, and kills everything. The page cache is lost only with a `disk`. */
+  /**
+   * Disconnects the network first, so that peers get no FIN or RST, and then kills every process. The page cache is
+   * lost only if the host has a `disk`.
+   */
   async powerOff(): Promise<void> {
     const life = this.#life;
     if (life === null) return;
@@ -121,7 +124,7 @@ export class Machine {
     await life;
   }
 
-  /** Powers it off for good. */
+  /** Powers the host off permanently. */
   async remove(): Promise<void> {
     this.#isRemoved = true;
     await this.powerOff();
@@ -133,12 +136,15 @@ export class Machine {
     this.address = address;
   }
 
-  /** Stops all its processes, or lets them continue. Its kernel keeps answering. */
+  /** Freezes or resumes all processes of the host. Its kernel keeps responding to packets. */
   setFrozen(isFrozen: boolean): void {
     writeFileSync(join(this.#group, "payload/cgroup.freeze"), isFrozen ? "1" : "0");
   }
 
-  /** No command may run meanwhile: one that the host's last signals stop would keep it from ending. */
+  /**
+   * No command may run during the reboot: one that the final signals of the shutdown stop would keep the host from
+   * exiting.
+   */
   async reboot(): Promise<void> {
     const [before, init] = [this.#boots, this.#init()];
     if (init === null) throw new Error(`${this.name} is off`);
@@ -151,7 +157,7 @@ export class Machine {
     await this.#untilBooted();
   }
 
-  /** Runs a shell line as root. */
+  /** Runs a shell command as root. Does not throw if the command fails. */
   async run(line: string, input = "", timeoutMs = COMMAND_MS): Promise<Ran> {
     const init = this.#init();
     if (init === null) return { status: null, output: `${this.name} is off` };
@@ -166,14 +172,14 @@ export class Machine {
     return { status, output };
   }
 
-  /** The same; throws unless it succeeds. Returns the output. */
+  /** Runs a shell command as root and returns its output. Throws if the command fails. */
   async type(line: string, input = "", timeoutMs?: number): Promise<string> {
     const { status, output } = await this.run(line, input, timeoutMs);
     if (status !== 0) throw new Error(`${this.name}: ${line}: exit status ${status}\n${output}`);
     return output;
   }
 
-  /** Where this machine finds a file of the running host. */
+  /** Returns the path under which this machine can reach a file of the running host. */
   pathOf(path: string): string {
     return `/proc/${this.#init() ?? "none"}/root${path}`;
   }
@@ -240,11 +246,11 @@ export class Machine {
     try {
       ip("-n", this.#site.name, "link", "del", this.id);
     } catch {
-      // It was pulled before.
+      // The link has already been deleted.
     }
   }
 
-  /** Its PID 1, as this machine numbers it. */
+  /** Returns the pid of the host's init process in this machine's PID namespace, or null if the host is off. */
   #init(): string | null {
     const read = (path: string): string => {
       try {

@@ -46,7 +46,7 @@ END
 /share/mysql/bin/mysqld --initialize-insecure
 systemctl enable --now mysql`;
 
-/** Each host has a keyring of its own. */
+/** Each host has its own keyring. */
 const KEYRING = {
   "bin/mysqld.my": { components: "file://component_keyring_file" },
   "lib/plugin/component_keyring_file.cnf": { path: "/var/lib/mysql-keyring/keys", read_only: false },
@@ -68,7 +68,7 @@ export async function installMysqlClients({ share, all }: Hosts): Promise<void> 
   await Promise.all(all.map((host) => host.type(LINK_CLIENTS)));
 }
 
-/** On a host that came after `installMysql`. */
+/** Installs and starts MySQL on a host that was added after `installMysql`. */
 export async function startMysql(host: Machine): Promise<void> {
   await host.type(INSTALL);
 }

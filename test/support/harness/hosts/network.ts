@@ -1,4 +1,7 @@
-/** Faults of the network between test hosts. They are made at the bridge, where no host sees them. Each returns its repair. */
+/**
+ * Network faults between test hosts. They are injected at the bridge, where no host can see the rules. Each method
+ * returns a function that repairs its fault.
+ */
 import { execFileSync, spawn, type ChildProcess } from "node:child_process";
 import { once } from "node:events";
 import { existsSync, mkdtempSync } from "node:fs";
@@ -28,7 +31,7 @@ export class Network {
     return this.#filter(`${matches.join(" ")} drop;`);
   }
 
-  /** Drops both directions, from the same moment to the same moment. */
+  /** Drops packets in both directions. Both start and end at the same moment. */
   cut(side: Machine[], others: Machine[]): () => void {
     return this.#filter(`${between(side, others)} drop; ${between(others, side)} drop;`);
   }
@@ -40,7 +43,10 @@ export class Network {
     return () => nft(`delete ${table}`);
   }
 
-  /** Delays both directions between one group of hosts and all others, with jitter. By VDE, because not every kernel has netem. */
+  /**
+   * Delays packets in both directions between one group of hosts and all others, with jitter. It uses VDE, because not
+   * every kernel has netem.
+   */
   async delay(hosts: Machine[], ms: number, jitterMs = Math.round(ms / 4)): Promise<() => Promise<void>> {
     const at = (line: string) => ip("-n", this.#site.name, ...line.split(" "));
     const socket = join(mkdtempSync(join(this.#site.directory, "vde-")), "hub");
@@ -82,7 +88,7 @@ export class Network {
     await Promise.all([...this.#children].filter((child) => child.kill("SIGKILL")).map((child) => once(child, "exit")));
   }
 
-  /** Both programs exit at the end of their input. */
+  /** The stdin pipe stays open, because vde_switch and wirefilter exit when it closes. */
   #start(...words: string[]): void {
     const child = spawn("nsenter", [this.#enter, ...words], { stdio: ["pipe", "ignore", "ignore"] });
     this.#children.add(child.on("exit", () => this.#children.delete(child)));

@@ -13,7 +13,7 @@ export interface Block {
   marks: Partial<Record<"on" | "test" | "file" | "output" | "not-run", string>>;
   hosts: HostName[];
   text: string;
-  /** One for each line that is typed. */
+  /** The block's command lines, with continuation lines joined. */
   commands: string[];
 }
 
@@ -29,7 +29,7 @@ export function example(name: string): Block {
   return block;
 }
 
-/** The blocks that have hosts and no name, below the heading that begins with `heading`. */
+/** Returns the blocks that are marked with `on=` but not with `test=`, below the heading that begins with `heading`. */
 export function blocksOf(page: string, heading: string): Block[] {
   const typed = blocksOfPage(page).filter(({ marks }) => marks.on && !marks.test);
   const section = typed.find((block) => block.heading.startsWith(heading))?.heading;

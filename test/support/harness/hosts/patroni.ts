@@ -1,4 +1,4 @@
-/** Debian's packages of Patroni and etcd for the test hosts, which reach no mirror. */
+/** Debian's packages of Patroni and etcd for the test hosts, which cannot reach a mirror. */
 import { mkdirSync, rmSync } from "node:fs";
 import { join } from "node:path";
 import { fetchOnce, runShown } from "../fetch/cache.mjs";
@@ -7,7 +7,7 @@ import type { Machine } from "./machine.ts";
 
 const WANTED = { patroni: "patroni python3-etcd", etcd: "etcd-server" };
 
-/** In a mount namespace of its own. The image stays as it is, under an overlay. */
+/** This script runs in its own mount namespace. An overlay keeps the image unchanged. */
 const DOWNLOAD = `set -e
 mount -t overlay overlay -o "lowerdir=$IMAGE,upperdir=$WORK/upper,workdir=$WORK/work" "$WORK/root"
 mount --bind "$OUT" "$WORK/root/mnt"
@@ -21,12 +21,15 @@ ${Object.entries(WANTED)
   )
   .join("\n")}`;
 
-/** For mon1. */
+/** The script that installs etcd on mon1. */
 export const ETCD = `apt-get install /share/etcd/*.deb
 printf 'ETCD_LISTEN_CLIENT_URLS=http://0.0.0.0:2379\\nETCD_ADVERTISE_CLIENT_URLS=http://10.77.0.10:2379\\n' >> /etc/default/etcd
 systemctl restart etcd`;
 
-/** `changes`: lines of Python that change its `config`, or the part `dcs` of it. */
+/**
+ * Returns the script that installs Patroni on a host. `changes` is Python code that modifies Patroni's `config`, or its
+ * section `dcs`.
+ */
 export const patroniInstallation = (
   { address }: Machine,
   changes: string,
@@ -41,7 +44,10 @@ dcs = config["bootstrap"]["dcs"]
 ${changes}
 yaml.safe_dump(config, open(path, "w"))'`;
 
-/** Returns a directory in which `patroni/` and `etcd/` hold the packages, with all that the image lacks for them. */
+/**
+ * Returns a directory in which `patroni/` and `etcd/` hold the packages, with all their dependencies that the image
+ * does not have.
+ */
 export function patroniPackages(): string {
   const image = hostImage();
   return fetchOnce("patroni-trixie-1", (directory: string) => {

@@ -1,11 +1,14 @@
-/** Types what `rex validate --production` prints, until it is content. */
+/** Runs the commands that `rex validate --production` suggests, and waits until the validation passes. */
 import { spawn } from "node:child_process";
 import { notYet, until } from "../until.ts";
 import type { HostName } from "./hosts.ts";
 import type { Installation } from "./installation.ts";
 import { STORAGE } from "./storage.ts";
 
-/** For a coordinator's host, before its setup: the receivers of tests have private addresses. */
+/**
+ * Run this on a coordinator's host before its setup. It is needed because the tests' webhook receivers have private
+ * addresses.
+ */
 export const ALLOW_RECEIVER = `mkdir -p /etc/systemd/system/interrex-coordinator.service.d; cd "$_"
 printf '[Service]\\nEnvironment=REX_ALLOW_INSECURE_WEBHOOKS=true\\n' > webhooks.conf`;
 
@@ -13,7 +16,7 @@ export const RECEIVER_URL = "http://10.77.0.1:8080/";
 const RECEIVER =
   "require('node:http').createServer((request, response) => request.resume().on('end', () => response.end())).listen(8080)";
 
-/** Accepts every webhook. Returns the function that stops it. */
+/** Starts a server that accepts every webhook. Returns a function that stops it. */
 export function startReceiver({ hosts }: Installation): () => void {
   const namespace = hosts.network.addAddress(new URL(RECEIVER_URL).hostname);
   const receiver = spawn("nsenter", [`--net=/run/netns/${namespace}`, process.execPath, "-e", RECEIVER]);
@@ -27,7 +30,7 @@ interface Choices {
   except?: string[];
 }
 
-/** Returns the lines that were typed. */
+/** Returns the suggested commands, all of which have been run. */
 export async function makeFit({ at }: Installation, { standby, url = "", except = [] }: Choices): Promise<string[]> {
   const validate = `rex validate --production${except.length > 0 ? ` --except ${except.join()}` : ""}`;
   const { output } = await at.mon1.run(validate);
@@ -45,7 +48,7 @@ export async function makeFit({ at }: Installation, { standby, url = "", except 
   for (const line of lines) {
     const filled = line.replaceAll(/\b[A-Z]{3,}\b/g, (word) => values[word] ?? word);
     const host = at[(/# on (\w+)$/.exec(filled)?.[1] ?? "mon1") as HostName];
-    // The hosts have no ssh.
+    // The hosts have no ssh, so the two sides of the pipe are run separately.
     const [, remote, local] = /^\s*ssh COORDINATOR (.*) \| (.*)$/.exec(filled) ?? [];
     await (remote && local ? host.type(local, await at.mon1.type(`${remote} 2>/dev/null`)) : host.type(filled));
   }

@@ -8,10 +8,12 @@ export type Query = (sql: string) => Promise<Record<string, unknown>[]>;
 export type Address = { host: string; port: number } | { path: string };
 
 const LOGIN = { user: "app", password: "secret", database: "app" };
-/** The socket is closed, and no cancel is sent: a cancelled commit would report success. */
+/**
+ * After this timeout the socket is closed. No cancel request is sent, because a cancelled commit would report success.
+ */
 const ANSWER_TIMEOUT_MS = 15_000;
 
-/** With a `timeoutMs` of 0 it waits for ever. */
+/** A `timeoutMs` of 0 disables the timeout. */
 export async function withSession<T>(
   engine: EngineName,
   at: Address,
@@ -41,7 +43,10 @@ export async function withSession<T>(
   }
 }
 
-/** Which server that is, and which of its starts. `servers`: the members' addresses. */
+/**
+ * Identifies the server of a session. The result's `life` changes with each restart of that server. `servers` maps the
+ * members' names to their addresses.
+ */
 export async function identify(
   engine: EngineName,
   query: Query,
@@ -54,7 +59,7 @@ export async function identify(
       life: String(row?.["life"]),
     };
   }
-  // Uptime counts up to the session's timestamp, so with a fixed one it changes only by a restart.
+  // Uptime is computed from the session's timestamp. With a fixed timestamp it changes only when the server restarts.
   await query("SET timestamp = 2147483647");
   const [uptime] = await query("SHOW GLOBAL STATUS LIKE 'Uptime'");
   await query("SET timestamp = DEFAULT");

@@ -1,4 +1,4 @@
-/** Logins by ssh between test hosts. */
+/** Sets up ssh logins between test hosts. */
 import type { Machine } from "./machine.ts";
 
 /** Lets root on `from` log in to each of `targets`, by name or address. */

@@ -1,6 +1,7 @@
 /**
- * A file system that several hosts mount, as they would mount an NFS export. A process holds it in a mount namespace of its
- * own, so it ends with the tests. `mount` finds that process's loop device again, and the hosts share one page cache.
+ * A file system that several hosts mount, as they would mount an NFS export. A process keeps it mounted in its own
+ * mount namespace, so it is unmounted when the tests end. Each host's `mount` reuses that process's loop device, so the
+ * hosts share one page cache.
  */
 import { type ChildProcess, spawn } from "node:child_process";
 import { once } from "node:events";
@@ -9,7 +10,7 @@ import { Disk } from "./disk.ts";
 
 export const STORAGE = "/mnt/backups";
 
-/** A file system that is stalled would outlive its last mount. */
+/** The script unfreezes the file system before it exits, because a frozen file system would outlive its last mount. */
 const HOLD = 'mount -o loop,noatime,discard "$0" "$1" && echo && cat; fsfreeze --unfreeze "$1" 2>/dev/null';
 
 export class Storage extends Disk {

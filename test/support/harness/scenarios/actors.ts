@@ -1,4 +1,4 @@
-/** The clients and the probe of every measured run, and the figures that all runs have. */
+/** The clients and the probe of every measured run, and the measurements that all runs share. */
 import type { EventLine, Status } from "#shared/protocol/api.ts";
 import type { WritingClients } from "../clients.ts";
 import { DATASERVICE, type RealCluster } from "../cluster.ts";
@@ -10,21 +10,21 @@ import { notYet, until } from "../until.ts";
 export interface Actors {
   cluster: RealCluster;
   clients: WritingClients;
-  /** Null if its own writes, directly to the servers, would distort the measurement. */
+  /** Null if the probe's direct writes to the servers would distort the measurement. */
   probe: Probe | null;
 }
 
-/** The dataservice before anything is done to it. */
+/** The state of the dataservice before the fault or command. */
 export interface Quiet {
   before: Status;
   primary: string;
-  /** The port of its server. */
+  /** The port of the primary's server. */
   server: number;
-  /** The newest event. */
+  /** The number of the newest event. */
   lastEvent: number;
 }
 
-/** One moment on both clocks: the clients' and the coordinator's. */
+/** One moment on two clocks: the clients' monotonic clock, and the wall clock of the coordinator's events. */
 export interface Moment {
   atMs: number;
   wallMs: number;
@@ -64,7 +64,7 @@ export function now(): Moment {
   return { atMs: performance.now(), wallMs: Date.now() };
 }
 
-/** Waits until both clients have had a good many writes acknowledged by another server than `oldServer`. */
+/** Waits until servers other than `oldServer` have acknowledged SETTLED_ACKS writes of each client. */
 export async function untilWritesElsewhere({ clients }: Actors, oldServer: number): Promise<void> {
   for (const [who, acks] of [
     ["the client with a connection for each write", clients.perWrite.acks],
@@ -78,7 +78,7 @@ export async function untilWritesElsewhere({ clients }: Actors, oldServer: numbe
   }
 }
 
-/** Waits until a good many writes sent after `sinceMs` were acknowledged, by whichever server. */
+/** Waits until SETTLED_ACKS writes sent after `sinceMs` have been acknowledged, by any server. */
 export function untilWritesSince({ clients }: Actors, sinceMs: number): Promise<number> {
   return untilAcks(
     "writes continue",
@@ -134,7 +134,10 @@ export function movedOutageMs({ clients }: Actors, oldServer: number, struckAtMs
   return tenths(outageMs(clients.perWrite.acks, oldServer, struckAtMs) ?? Number.NaN);
 }
 
-/** That client's first acknowledged write on another server, for the timeline. */
+/**
+ * Returns the timeline entry for the first write that another server acknowledged to the client that connects for each
+ * write.
+ */
 export function firstAckElsewhere({ clients }: Actors, oldServer: number, began: Moment): TimelineEntry {
   const times = clients.perWrite.acks
     .filter(({ server }) => server !== oldServer)

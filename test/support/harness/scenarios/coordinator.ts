@@ -1,7 +1,6 @@
 /**
- * The coordinator is killed and comes back: after a moment, after the lease's end, or after minutes. Clients should
- * notice nothing.
- * Spec: ALONE-1
+ * The coordinator is killed and comes back: after a moment, after the lease has expired, or after minutes. Clients
+ * should notice nothing. Spec: ALONE-1
  */
 import { join } from "node:path";
 import { setTimeout as pause } from "node:timers/promises";
@@ -14,18 +13,18 @@ import { timelineOf } from "./timeline.ts";
 export type RestartName = "coordinator-restart" | "coordinator-restart-20s" | "coordinator-away";
 
 export interface RestartExtras {
-  /** From the kill to the coordinator's first answer after it, as measured. */
+  /** The measured time from the kill to the coordinator's first response after it. */
   downMs: number;
-  /** Events in the log, besides the coordinator's own start. */
+  /** The number of logged events, not counting the coordinator's own start. */
   events: number;
   /** How many epochs were started. */
   epochs: number;
 }
 
 const DOWN_MS = { "coordinator-restart": 2_000, "coordinator-restart-20s": 20_000, "coordinator-away": 600_000 };
-/** Longer than a lease and its fence: any consequence of the restart has begun by then. */
+/** This is longer than a lease plus the time to fence, so any consequence of the restart has begun by then. */
 const AFTERWARDS_MS = expiryWaitMs(DEFAULT_SETTINGS, DEFAULT_SETTINGS);
-/** The pause after the kill begins with the last acknowledgement before it. */
+/** The search for a gap starts this long before the kill, to include the last acknowledgement before it. */
 const BEFORE_MS = 100;
 
 export async function measureCoordinatorRestart(

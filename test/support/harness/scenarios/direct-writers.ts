@@ -1,6 +1,6 @@
 /**
- * Two clients that connect directly to one server, past the connector: one stays connected, the other opens a
- * connection for every write. They show what a server accepts when nothing guards it any more.
+ * Two clients that connect directly to one server, bypassing the connector: one stays connected, the other opens a
+ * connection for every write. They show which writes a server accepts when nothing guards it any more.
  */
 import { type Database, withClient } from "../database.ts";
 import { Writer, type WriterOptions } from "../writer.ts";
@@ -40,13 +40,13 @@ export class DirectWriters {
     await this.#kept.connect();
   }
 
-  /** Begins to write. What is sent to a frozen server waits in its sockets. */
+  /** Starts writing. Writes to a frozen server wait in its socket buffers. */
   start(): void {
     this.#kept.start();
     this.#perWrite.start();
   }
 
-  /** Stops both clients, and cuts what is under way. */
+  /** Stops both clients without waiting for the writes in flight. */
   async stop(): Promise<void> {
     await Promise.all([this.#kept, this.#perWrite].map((writer) => writer.stop({ isUrgent: true })));
   }

@@ -1,6 +1,6 @@
 /**
  * The primary fails in one of four ways: its server is killed, its whole host is killed, its host is frozen for a
- * while, or its agent and guardian are killed, so that nothing ends its server with the lease.
+ * while, or its agent and guardian are killed, so that no process stops its server when the lease expires.
  */
 import { randomInt } from "node:crypto";
 import { setTimeout as pause } from "node:timers/promises";
@@ -26,11 +26,11 @@ export type FaultName = "kill-primary" | "crash-primary" | "freeze-primary" | "k
 export interface FreezeExtras {
   /** Writes that the thawed server acknowledged to clients that connect to it directly. */
   directWrites: number;
-  /** From the thaw to the last of them; 0 when there was none. */
+  /** The time from the thaw to the last of those writes, or 0 if there was none. */
   directMs: number;
 }
 
-/** The end of the dead primary's log, if its successor lacked it. */
+/** Measurements of the tail: the end of the dead primary's log that its successor did not have. */
 export interface TailExtras {
   /** How many bytes of it were fetched from the dead server's disk; 0 when the fetch failed. */
   tailBytes: number;
@@ -40,7 +40,7 @@ export interface TailExtras {
 
 /** The fault happens at a random moment between two extensions of the lease. */
 const LEASE_PHASE_MS = 2_000;
-/** The thaw comes this long after the clients have moved on. */
+/** The host is thawed this long after the clients have moved to the new primary. */
 const THAW_MIN_MS = 2_000;
 const THAW_MAX_MS = 4_000;
 /** More than twice the time that agent and guardian may take to fence. */
@@ -64,7 +64,7 @@ export async function measureFault(
     const thaw = direct && (await thawBeside(direct, host));
     const after = await cluster.untilOnline(() => [quiet.primary]);
     const { figures, events, errors } = await conclude(actors, quiet, began);
-    // Without its agents a server continues answering.
+    // Without its agent and guardian the server keeps responding, so the outage does not begin at the fault.
     const outageMs = movedOutageMs(actors, quiet.server, scenario === "kill-agents" ? undefined : began.atMs);
     return {
       figures: { outageMs, ...figures, ...thaw?.extras, ...tailIn(events) },
@@ -81,7 +81,7 @@ export async function measureFault(
   }
 }
 
-/** Empty if the successor had everything. */
+/** Returns an empty object if the successor already had the whole log. */
 function tailIn(events: readonly EventLine[]): Partial<TailExtras> {
   const began = events.find(({ kind }) => kind === "tail-fetching");
   const ended = events.find(({ kind }) => kind === "tail-salvaged" || kind === "tail-lost");
@@ -106,10 +106,10 @@ async function strike(scenario: FaultName, host: RealHost): Promise<void> {
   }
 }
 
-/** Thaws the host while clients write directly to its server, and counts what that acknowledges to them. */
+/** Thaws the host while clients write directly to its server, and counts the writes that the server acknowledges. */
 async function thawBeside(direct: DirectWriters, host: RealHost): Promise<{ at: Moment; extras: FreezeExtras }> {
   await pause(randomInt(THAW_MIN_MS, THAW_MAX_MS));
-  // What is sent now is in the server's sockets when it continues.
+  // Writes sent now are waiting in the server's socket buffers when it resumes.
   direct.start();
   const at = now();
   host.thaw();

@@ -16,7 +16,10 @@ import { timelineOf } from "./timeline.ts";
 import { notYet, until } from "../until.ts";
 
 export interface SwitchExtras {
-  /** How long new connections waited: from the hold, while the primary still serves, to the successor. */
+  /**
+   * How long new connections waited: from the start of the hold, while the old primary still serves, until the
+   * successor accepts writes.
+   */
   heldMs: number;
   /** Errors on connections opened while the command was under way. */
   openedErrors: number;

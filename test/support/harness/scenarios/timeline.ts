@@ -1,4 +1,4 @@
-/** Shows where the milliseconds of one run go: the coordinator's events, counted from the fault or command. */
+/** Shows where the time of one run goes: the coordinator's events, timed from the fault or command. */
 import type { EventLine } from "#shared/protocol/api.ts";
 
 export interface TimelineEntry {
@@ -7,7 +7,7 @@ export interface TimelineEntry {
   text: string;
 }
 
-/** The events in words, and what happened outside the coordinator, oldest first. */
+/** Merges the coordinator's events with the entries in `others`, oldest first. */
 export function timelineOf(
   events: readonly EventLine[],
   beganWallMs: number,

@@ -1,4 +1,4 @@
-/** The clients by which a switch or a failover is measured: a few that write, and a crowd that is idle. */
+/** The clients with which a switch or a failover is measured: a few that write, and many that are idle. */
 import type { RealCluster } from "../cluster.ts";
 import { type Database, POSTGRES, type SqlClient, type SqlSession } from "../database.ts";
 import { Writer } from "../writer.ts";
@@ -50,7 +50,10 @@ export class Crowd {
     [this.#cluster, this.#size, this.#hasTenants] = [cluster, size, hasTenants];
   }
 
-  /** Uses each session once, and opens those that are missing. Returns how many had been cut. */
+  /**
+   * Uses each session once, and opens new ones to replace those that are missing. Returns how many had been
+   * disconnected.
+   */
   async replenish(): Promise<number> {
     const before = this.#sessions.splice(0);
     for (const session of before)

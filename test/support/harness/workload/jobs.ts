@@ -1,4 +1,4 @@
-/** What goes on in the database at work. A job that fails begins again after its pause. */
+/** The jobs of a production-like workload. A job that fails runs again after its usual pause. */
 import { execFile } from "node:child_process";
 import { randomInt } from "node:crypto";
 import { join } from "node:path";
@@ -18,7 +18,7 @@ const REPORT_S = 40;
 const CONSUMER_MS = 30_000;
 
 export class Work {
-  /** How often each job has ended well. */
+  /** How often each job has succeeded. */
   readonly done = new Map<string, number>();
   readonly #cluster: RealCluster;
   readonly #isPostgres: boolean;
@@ -37,7 +37,9 @@ export class Work {
     await this.#run(Array.from({ length: HOT_ROWS / rows }, (_, part) => this.#touch(part * rows, rows)));
   }
 
-  /** Short transactions all over the tables, a long report on a replica, and a consumer of the log. */
+  /**
+   * Starts short transactions across all tables, a long report on a replica, and a consumer of the WAL or binary log.
+   */
   startRoutine(): void {
     this.#every("update", 200, () => {
       const table = `tenant${randomInt(TENANTS)}.t${randomInt(TABLES)}`;
@@ -49,7 +51,7 @@ export class Work {
     this.#every("consumer", 2_000, () => this.#consume());
   }
 
-  /** A bulk load of 100 MB with an index build, and a commit that indexes 14 MB of text. */
+  /** Starts a bulk load of 100 MB with an index build, and a commit that indexes 14 MB of text. */
   startBatches(): void {
     this.#every("bulk load", 45_000, () => {
       const index = `by_version_${Date.now()}`;
@@ -86,7 +88,7 @@ export class Work {
     });
   }
 
-  /** Reads the primary's log for a while, from its present end. */
+  /** Streams the primary's WAL or binary log for a while, starting at its current end. */
   async #consume(): Promise<void> {
     const { database } = this.#cluster;
     const { server } = this.#cluster.host((await this.#cluster.status()).primary ?? "").plan;

@@ -1,9 +1,12 @@
-/** The database at work: 2 GB of rows, and 10,000 tables in many schemas, whose triggers share a function. */
+/**
+ * The schema of the production-like workload: 2 GB of rows, and 10,000 tables in many schemas, whose triggers share a
+ * function.
+ */
 import type { EngineName } from "#shared/domain/position.ts";
 
 export const TENANTS = 25;
 export const TABLES = 400;
-/** Of about 1 kB each. */
+/** Each row is about 1 kB. */
 export const ROWS = 2_000_000;
 const NUMBERS = 100_000;
 /** Room for 1,000 idle sessions, the busy ones and the agents. */
@@ -65,7 +68,7 @@ const BINLOG = [
 
 export const SCHEMA: Record<EngineName, string[]> = { postgres: POSTGRES, mariadb: BINLOG, mysql: BINLOG };
 
-/** A cache that holds 1 GB of dirty pages, and a log that does not force them out. */
+/** Settings for a cache that holds 1 GB of dirty pages, and a log that is large enough not to force a flush of them. */
 export const SETTINGS: Record<EngineName, string[]> = {
   postgres: ["shared_buffers = 1536MB", "max_wal_size = 4GB", "wal_level = logical", "wal_compression = lz4"],
   mariadb: ["innodb-buffer-pool-size = 1536M", "innodb-log-file-size = 512M"],
@@ -77,7 +80,10 @@ export const SETTINGS: Record<EngineName, string[]> = {
   ],
 };
 
-/** Also for empty servers. On MySQL the state of a kept session is read from the Performance Schema. */
+/**
+ * These apply to empty servers too. MySQL needs the Performance Schema, from which the connector reads the state of a
+ * kept session.
+ */
 export function sessionSettings(engine: EngineName): string[] {
   return [`max_connections = ${MAX_CONNECTIONS}`, ...(engine === "mysql" ? ["performance-schema = 1"] : [])];
 }

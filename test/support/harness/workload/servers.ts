@@ -1,4 +1,7 @@
-/** Dataservices on the database at work. Its data directory is made once for each server program, and copied. */
+/**
+ * Starts dataservices for the production-like workload. The data directory is built once for each server version, and
+ * then copied.
+ */
 import { execFile } from "node:child_process";
 import { createHash } from "node:crypto";
 import { appendFileSync, existsSync, mkdirSync, readFileSync, renameSync, rmSync, writeFileSync } from "node:fs";
@@ -31,7 +34,10 @@ export async function administer(
   return withConnection(target, (connection) => connection.ask(sql, STEP_MS));
 }
 
-/** A dataservice whose connector keeps sessions, with the table `direct`. Without `hasData` its servers are otherwise empty. */
+/**
+ * Starts a dataservice whose connector keeps sessions, and creates the table `direct`. Without `hasData` the servers
+ * are otherwise empty.
+ */
 export async function clusterForWork(
   stage: Stage,
   { hasData, ...options }: StartOptions & { hasData: boolean },
@@ -86,7 +92,7 @@ export async function templateFor(stage: Stage): Promise<string> {
   });
   await database.stop(member, "fast");
   if (database === POSTGRES) writeFileSync(signal, "");
-  // MySQL's UUID and PostgreSQL's command line are not to be shared.
+  // The copies must not share MySQL's server UUID or PostgreSQL's command line.
   for (const name of ["auto.cnf", "postmaster.opts"]) rmSync(join(member.dataDirectory, name), { force: true });
   mkdirSync(TEMPLATES, { recursive: true });
   await replaceBy(member.dataDirectory, `${template}.partial`);
@@ -95,7 +101,7 @@ export async function templateFor(stage: Stage): Promise<string> {
   return template;
 }
 
-/** The copy is synced, so that its writeback falls into no measurement. */
+/** The copy is synced, so that its writeback does not disturb a measurement. */
 async function replaceBy(source: string, directory: string): Promise<void> {
   const run = promisify(execFile);
   rmSync(directory, { recursive: true, force: true });

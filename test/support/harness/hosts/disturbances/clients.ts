@@ -1,6 +1,6 @@
 /**
- * Long sessions, a process in the network of app1. They have no timeout, and never connect again. It prints what they
- * have seen when all are open, and for each line of its input.
+ * A process in app1's network namespace that holds long-lived database sessions. They have no timeout and never
+ * reconnect. It prints a report once all sessions are open, and another for each line on stdin.
  */
 import { createInterface } from "node:readline";
 import { setTimeout as pause } from "node:timers/promises";
@@ -19,13 +19,13 @@ const { engine, servers, hasConnector } = JSON.parse(process.argv[2] ?? "") as C
 const [SERVER_PORT, CONNECTOR_PORT] = engine === "postgres" ? [5432, 6432] : [3306, 3306];
 const IS_REPLICA = `SELECT ${engine === "postgres" ? "pg_is_in_recovery()" : "@@read_only"} AS value`;
 const EVERY_MS = 200;
-/** A session hangs that has no answer so long after a report was asked for. */
+/** A session counts as hanging if it gets no response for this long after a report was requested. */
 const ANSWER_TIMEOUT_MS = 20_000;
 const PRIMARY_TIMEOUT_MS = 90_000;
 
 const sessions: { seen: SessionSeen; answeredMs: number }[] = [];
 const acknowledged: number[] = [];
-/** Above the rows of an earlier process. */
+/** Starting from the clock keeps the row numbers above those of an earlier process. */
 let lastRow = Date.now();
 
 const addressOf = (server: string) => ({ host: servers[server] ?? "", port: SERVER_PORT });

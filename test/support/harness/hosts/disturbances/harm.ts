@@ -1,10 +1,10 @@
-/** Judges a disturbance by what long sessions saw, and by the rows. */
+/** Decides whether a disturbance did harm, from what the long-lived sessions saw and from the rows that were lost. */
 
-/** What a disturbance would cost on bare servers too. */
+/** What a disturbance would also cost on servers without a failover system. That does not count as harm. */
 export interface Cost {
-  /** For so long packets were dropped. */
+  /** How long packets were dropped. */
   droppedMs?: number;
-  /** The servers whose sessions need these packets. */
+  /** The servers whose sessions have to wait for the dropped packets. */
   waiting?: string[];
   rebooted?: string;
 }
@@ -13,12 +13,12 @@ export interface SessionSeen {
   via: "connector" | "reader" | "direct";
   server: string;
   longestWaitMs: number;
-  /** Why it has ended. */
+  /** The error that ended the session, or null. */
   error: string | null;
   isHanging: boolean;
 }
 
-/** Since the last report. */
+/** What the sessions saw since the last report. */
 export interface Seen {
   sessions: SessionSeen[];
   /** The server that accepts writes. */
@@ -28,18 +28,24 @@ export interface Seen {
 }
 
 const MAX_EXTRA_WAIT_MS = 2_000;
-/** Linux's least timeout of a retransmission. */
+/** Linux's minimum TCP retransmission timeout. */
 const MIN_RTO_MS = 200;
-/** The round trip comes on top of it, and the kernel's timers are coarse. */
+/** This allows for the round-trip time, and for the kernel's coarse timers. */
 const RTO_SLACK = 1.1;
 
-/** TCP doubles its pauses: after 10 s without packets a bare server answers in the 13th or 14th second. */
+/**
+ * Returns how long TCP alone makes a session wait. TCP doubles its retransmission timeout, so after 10 s of dropped
+ * packets even a plain server responds only in the 13th or 14th second.
+ */
 function bareWaitMs(droppedMs: number): number {
   const attempts = Math.ceil(Math.log2(droppedMs / MIN_RTO_MS + 1));
   return Math.round(RTO_SLACK * MIN_RTO_MS * (2 ** attempts - 1));
 }
 
-/** Empty if it was harmless. Each server has a direct session, so none is stopped unnoticed. */
+/**
+ * Returns an empty list if the disturbance was harmless. Each server has a direct session, so no server can be stopped
+ * unnoticed.
+ */
 export function harmsOf({ sessions, primary, lost }: Seen, { droppedMs = 0, waiting = [], rebooted }: Cost): string[] {
   const harms = sessions.flatMap(({ via, server, longestWaitMs, error, isHanging }) => {
     const who = `the ${via} session on ${server}`;

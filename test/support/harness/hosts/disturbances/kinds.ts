@@ -1,4 +1,4 @@
-/** Passing disturbances of test hosts, for any failover system. Each is over when its function returns. */
+/** Temporary disturbances of test hosts, usable with any failover system. Each is over when its function returns. */
 import { readFileSync, writeFileSync } from "node:fs";
 import { setTimeout as pause } from "node:timers/promises";
 import type { Hosts } from "../hosts.ts";
@@ -9,15 +9,15 @@ export interface Scene {
   hosts: Hosts;
   members: Machine[];
   primary: Machine;
-  /** The one that is disturbed. */
+  /** The replica that is disturbed. */
   replica: Machine;
-  /** The first one decides. */
+  /** The first one is the active coordinator. */
   coordinators: Machine[];
   units: { agent: string; coordinator: string };
   isSync: boolean;
   /** The length of a disturbance of hosts, agents, clocks or the network. */
   ms: number;
-  /** How long the coordinator is slow, failing or away, before anything else happens. */
+  /** How long the coordinator is slow, failing or unreachable before anything else happens. */
   outageMs: number;
 }
 
@@ -26,9 +26,9 @@ type Disturb = (scene: Scene) => Promise<Cost | void>;
 export const UNITS = { agent: "interrex-agent", coordinator: "interrex-coordinator" };
 
 const INSTALLED = "/usr/lib/interrex";
-/** Between two disturbances: the lease is renewed meanwhile. */
+/** The pause between two disturbances, during which the lease is renewed. */
 const REST_MS = 5_000;
-/** The part of an agent's absence that is left for its start, which takes this long at load 30. */
+/** The part of an agent's downtime that is reserved for its startup, which takes this long at a load average of 30. */
 const START_MS = 4_000;
 const SLOW_ROUND_TRIP_MS = 1_200;
 const CLOCK_OFFSET_MS = 90_000;
@@ -42,7 +42,9 @@ const SHIFTED_CLOCK = `{
 }
 `;
 
-/** Answers 503 in place of the coordinator, which keeps running, for as many ms as its argument says. */
+/**
+ * A script that responds with 503 in place of the coordinator, which keeps running. Its argument is the duration in ms.
+ */
 const FAILING_FRONT = `const nft = (text) => require("node:child_process").execFileSync("nft", [text]);
 const pem = require("node:fs").readFileSync("/var/lib/interrex-coordinator/server.pem");
 const fail = (request, response) => request.resume().on("end", () => response.writeHead(503).end());
@@ -58,8 +60,8 @@ require("node:https").createServer({ key: pem, cert: pem }, fail).listen(8503, (
 });`;
 
 /**
- * All hosts have this machine's wall clock. So only the one that agent and guardian read is shifted, and not that of
- * kernel and server. Call it before they start.
+ * Patches the agent and the guardian so that their wall clock can be shifted. Call it before they start. All hosts
+ * share this machine's clock, so the time of the kernel and the database server cannot be shifted.
  */
 export function makeClockShiftable(host: Machine): void {
   shiftClock(host, 0, "w");
@@ -79,7 +81,10 @@ async function stepClock(host: Machine, ms: number): Promise<void> {
   shiftClock(host, 0);
 }
 
-/** The time runs while `begin` works, because the repair takes about as long to take effect. Returns the whole length. */
+/**
+ * Applies a fault for `ms`, and returns the total duration. The time that `begin` takes is counted, because the repair
+ * takes about as long to have an effect.
+ */
 async function during(ms: number, begin: () => () => void): Promise<number> {
   const beganMs = performance.now();
   const repair = begin();
@@ -90,7 +95,7 @@ async function during(ms: number, begin: () => () => void): Promise<number> {
 
 const namesOf = (hosts: Machine[]): string[] => hosts.map(({ name }) => name);
 
-/** As a hypervisor does it: not even their kernels answer. */
+/** Pauses hosts as a hypervisor would: not even their kernels respond. */
 async function pauseHosts({ hosts, members, ms }: Scene, paused: Machine[]): Promise<Cost> {
   const droppedMs = await during(ms, () => {
     const reconnect = hosts.network.cut(paused, hosts.all);
@@ -103,7 +108,7 @@ async function pauseHosts({ hosts, members, ms }: Scene, paused: Machine[]): Pro
   return { droppedMs, waiting: namesOf(paused.includes(hosts.at.app1) ? members : paused) };
 }
 
-/** The guardian may have killed it meanwhile. */
+/** SIGCONT may fail, because the guardian may have killed the stalled agent meanwhile. */
 async function stallAgent({ units, ms }: Scene, host: Machine): Promise<void> {
   await host.type(
     `pid=$(systemctl show -P MainPID ${units.agent}); [ $pid -gt 1 ]; kill -STOP $pid; sleep ${ms / 1_000}; kill -CONT $pid || true`,
@@ -114,7 +119,7 @@ async function restartAgent({ units }: Scene, host: Machine): Promise<void> {
   await host.type(`systemctl restart ${units.agent}`);
 }
 
-/** It is killed, and so prepares nothing. */
+/** The agent is killed with SIGKILL, so it cannot prepare for its downtime. */
 async function removeAgent({ units: { agent }, ms }: Scene, host: Machine): Promise<void> {
   await host.type(`pid=$(systemctl show -P MainPID ${agent}); [ $pid -gt 1 ]
 kill -STOP $pid; sleep ${Math.max(0, ms - START_MS) / 1_000} &
@@ -152,7 +157,7 @@ export const DISTURBANCES = {
     droppedMs: await during(ms, () => network.cut(all, all)),
     waiting: namesOf(members),
   }),
-  /** Not from its clients. */
+  /** The primary's clients can still reach it. */
   "cut-off-primary": async ({ hosts, primary, members, coordinators, isSync, ms }) => ({
     droppedMs: await during(ms, () => hosts.network.cut([primary], [...members, ...coordinators])),
     waiting: isSync ? [primary.name] : [],

@@ -1,4 +1,4 @@
-/** Starts the sessions that judge disturbances, and asks what they have seen. */
+/** Starts the long-lived sessions by which disturbances are evaluated, and fetches their reports. */
 import { spawn, type ChildProcessByStdio } from "node:child_process";
 import { join } from "node:path";
 import { createInterface } from "node:readline";
@@ -12,7 +12,7 @@ export class LongSessions {
   #lines: AsyncIterator<string, undefined> | null = null;
   #primary = "";
 
-  /** Those that are open stay. Returns the primary. */
+  /** Opens the sessions unless they are open already. Returns the primary. */
   async open(from: Machine, members: Machine[], options: Omit<ClientOptions, "servers">): Promise<Machine> {
     if (this.#child === null) {
       const servers = Object.fromEntries(members.map(({ name, address }) => [name, address]));
@@ -26,7 +26,7 @@ export class LongSessions {
     return members.find(({ name }) => name === this.#primary)!;
   }
 
-  /** If one of them is lost, all are closed. */
+  /** If any session has failed or hangs, this closes them all. */
   async report(): Promise<Seen> {
     this.#child?.stdin.write("\n");
     const seen = await this.#next();
