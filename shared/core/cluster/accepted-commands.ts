@@ -1,4 +1,4 @@
-/** Which commands would work now. The status page offers only these, so it needs no copy of the rules. */
+/** Finds out which commands would work now. The status page offers only these, so it needs no copy of the rules. */
 import type { LogEvent } from "./events.ts";
 import { sitesOf } from "./sites.ts";
 import type { ClusterState, OperatorRequest } from "./state.ts";
@@ -7,10 +7,13 @@ import { step } from "./step.ts";
 const POLICIES = ["automatic", "manual", "maintenance"] as const;
 const VERBS = ["recover", "online", "shun", "welcome", "acknowledge", "fail"] as const;
 
-/** A command as it is typed in the console, and its request. */
+/** A command line as it is typed in the console, and the request that it sends. */
 type Candidate = [words: string, request: OperatorRequest];
 
-/** Tries the usual commands without force, and discards the steps. Returns those that work, as they are typed. */
+/**
+ * Runs the usual commands without force through the state machine, and discards the resulting states. Returns the
+ * command lines that would work.
+ */
 export function acceptedCommands(state: ClusterState): string[] {
   const members = Object.keys(state.durable.members);
   const moves = (kind: "switch" | "failover"): Candidate[] => [
@@ -36,10 +39,11 @@ function wouldWork(state: ClusterState, command: OperatorRequest): boolean {
   const event = { kind: "command", command, by: "", force: false, at: at + originAt, wallMs } as const;
   const { answer, effects, events } = step(state, event);
   if (answer.kind !== "accepted") return false;
-  // A new failover names its likely winner at once. Without one it would only wait, and then fail.
+  // A new failover names its likely winner at once. If it names none, it would only wait and then fail.
   const has = (kind: LogEvent["kind"]): boolean => events.some((each) => each.kind === kind);
   if (command.kind === "failover" && has("operation-locked") && !has("candidate-chosen")) return false;
-  // Some commands are accepted and fail at once, such as `recover` without a primary. `cancel` is meant to end an operation so.
+  // Some commands are accepted and fail at once, such as `recover` without a primary. For `cancel`, a failed operation
+  // is the intended result.
   const hasFailed = effects.some(
     (effect) => effect.kind === "operation" && effect.record.op === answer.op && effect.record.state === "failed",
   );

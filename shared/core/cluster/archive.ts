@@ -1,7 +1,6 @@
 /**
- * What the coordinator concludes from the agents' reports of the archive. Only a gap is stored, so that neither a failover nor a
- * restart ends it, or brings a second backup for it.
- * Spec: WINDOW-1, WINDOW-2
+ * Tracks the health of the log archive from the agents' reports. Only a gap is stored, so that a failover or a restart
+ * of the coordinator neither clears it nor triggers a second backup for it. Spec: WINDOW-1, WINDOW-2
  */
 import type { ArchiveReport, ArchiveSummary, ArchiveWatch } from "../../domain/archive.ts";
 import { formatDuration } from "../../domain/durations.ts";
@@ -12,12 +11,15 @@ import { isHeard, isStoppedByHost, livingPrimary } from "./datasources.ts";
 import { backupsOf, store } from "./jobs/records.ts";
 import type { ClusterState } from "./state.ts";
 
-/** How long a failure and a gap must last. A webhook waits 30 s more, and both together are less than a minute. */
+/**
+ * How long a failure, or a gap, must last to become a problem. A webhook waits another 30 s, so the alert still goes
+ * out within a minute.
+ */
 const FAILING_MS = 15_000;
 const GAP_MS = 20_000;
-/** An observation that is older is not current. */
+/** An observation of the archive is stale after this time. */
 const STALE_MS = 300_000;
-/** An agent that has restarted has so long to find a failure again. */
+/** A failure is remembered for this long without a report, so that a restarted agent has time to detect it again. */
 const UNREPORTED_MS = 60_000;
 
 export function noteArchive(ctx: StepContext, { host, backup, server }: Poll): void {
@@ -35,7 +37,10 @@ function failureIn({ failing, ageMs }: ArchiveReport, isPrimary: boolean): Archi
   return { forMs: ageMs, detail: `its agent has not read the archive for ${formatDuration(ageMs)}` };
 }
 
-/** A failure that is known already need not last again, as after a restart of the agent. */
+/**
+ * Records or clears a host's archive failure. A known failure does not have to last `FAILING_MS` again, because a
+ * restarted agent counts from zero.
+ */
 function noteFailure(ctx: StepContext, host: MemberName, failure: ArchiveReport["failing"]): void {
   const { [host]: known, ...others } = ctx.live.archive.failures;
   const isKnown = known !== undefined && ctx.live.at - known.at <= UNREPORTED_MS;
@@ -47,7 +52,7 @@ function noteFailure(ctx: StepContext, host: MemberName, failure: ArchiveReport[
 function noteObservation(ctx: StepContext, member: MemberName, { windows, gap, failing, ageMs }: ArchiveReport): void {
   const { at, wallMs, archive } = ctx.live;
   const { epoch } = ctx.durable;
-  // A clock that is ahead must not promise the future.
+  // If the agent's clock is ahead, its recovery windows must not claim that a future time can be recovered.
   const past = windows
     .filter(({ fromWallMs }) => fromWallMs <= wallMs)
     .map(({ fromWallMs, toWallMs }) => ({ fromWallMs, toWallMs: Math.min(toWallMs, Math.floor(wallMs)) }));
@@ -57,11 +62,13 @@ function noteObservation(ctx: StepContext, member: MemberName, { windows, gap, f
   const stored = backupsOf(ctx).gap;
   if (seenGap && !stored && at - seenGap.sinceAt >= GAP_MS)
     store(ctx, { gap: { detail: seenGap.detail, sinceWallMs: wallMs, isAnswered: false } });
-  // Who cannot read the archive sees no gap in it.
+  // An agent that cannot read the archive reports no gap either, so only a successful read ends the gap.
   else if (!seenGap && !failing && stored) endGap(ctx);
 }
 
-/** The operator has turned archiving off. */
+/**
+ * Forgets the archive when the primary has not reported on it for `STALE_MS`: the operator has turned archiving off.
+ */
 function forgetIfUnwatched(ctx: StepContext): void {
   const { at, phaseAt, archive } = ctx.live;
   if (at - Math.max(phaseAt, archive.seen?.observedAt ?? 0) <= STALE_MS) return;
@@ -78,7 +85,10 @@ function watch(ctx: StepContext, change: Partial<ArchiveWatch>): void {
   ctx.live = { ...ctx.live, archive: { ...ctx.live.archive, ...change } };
 }
 
-/** Why a member cannot use the archive; null if it can, or if its server is being worked on. */
+/**
+ * Returns why a member cannot use the archive. Returns null if it can, or while its server is stopped by its host or is
+ * being recovered.
+ */
 export function archiveFailure(state: ClusterState, member: MemberName): string | null {
   const { durable, live } = state;
   const failure = live.archive.failures[member];
@@ -87,26 +97,26 @@ export function archiveFailure(state: ClusterState, member: MemberName): string 
   return isBusy ? null : failure.detail;
 }
 
-/** Also if its server reports that `archive_command` fails. */
+/** Whether the member's agent cannot use the archive, or its server reports that `archive_command` fails. */
 export function cannotArchive(state: ClusterState, member: MemberName): boolean {
   const troubles = isHeard(state, member) ? state.live.hosts[member]?.poll.server?.health.troubles : undefined;
   return archiveFailure(state, member) !== null || (troubles ?? []).some(({ code }) => code === "archive-failing");
 }
 
-/** Whether what was seen last is the present primary's, and recent. */
+/** Whether the last observation of the archive is recent, and was made by the current primary in this epoch. */
 export function isArchiveCurrent(state: ClusterState): boolean {
   const { at, archive } = state.live;
   if (archive.seen?.epoch !== state.durable.epoch || livingPrimary(state) !== archive.seen.member) return false;
   return isHeard(state, archive.seen.member) && at - archive.seen.observedAt <= STALE_MS;
 }
 
-/** What is missing, once that has lasted. */
+/** Describes the gap in the archive. Returns null until a gap has lasted long enough to be stored. */
 export function archiveGap(state: ClusterState): string | null {
   const { gap } = backupsOf(state);
   return gap ? (state.live.archive.seen?.gap ?? gap).detail : null;
 }
 
-/** Nothing until a primary has reported on its archive to this instance of the coordinator. */
+/** Returns undefined until a primary has reported on its archive to this instance of the coordinator. */
 export function archiveSummary(state: ClusterState): { archive: ArchiveSummary } | undefined {
   const { at, archive } = state.live;
   if (!archive.seen) return undefined;

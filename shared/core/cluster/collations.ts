@@ -1,4 +1,7 @@
-/** An index is sorted by the collation's version that built it. A server with another version misses rows in it. Spec: DEFECT-5 */
+/**
+ * Detects collation mismatches. An index is sorted by the version of the collation that built it, so a server with
+ * another version misses rows in it. Spec: DEFECT-5
+ */
 import { isAllowed } from "../../domain/differences.ts";
 import type { MemberName } from "../../domain/names.ts";
 import { type Problem, problemOf } from "../../domain/problems/declare.ts";
@@ -8,7 +11,7 @@ import { knownProfile } from "./profiles.ts";
 import { lastPrimary } from "./sites.ts";
 import type { ClusterState } from "./state.ts";
 
-/** At most one problem, which names the member's first such collation. */
+/** Returns at most one problem, which names the member's first mismatched collation. */
 export function collationProblems(state: ClusterState, member: MemberName): Problem[] {
   const own = knownProfile(state, member).collations;
   if (own.length === 0) return [];
@@ -17,7 +20,7 @@ export function collationProblems(state: ClusterState, member: MemberName): Prob
     knownProfile(state, primary).collations.find((each) => each.database === database && each.collation === collation);
   const [first, ...further] = own
     .filter(({ locale }) => !isAllowed(state.durable.settings.allowedDifferences, `collation:${locale}`, [member]))
-    // Where PostgreSQL has recorded no version, the indexes are as the primary writes them.
+    // If PostgreSQL has recorded no version, assume that the indexes were built with the primary's version.
     .map((each) => Object.assign({}, each, { built: each.built ?? onPrimary(each)?.actual ?? each.actual }))
     .filter(({ built, actual }) => built !== actual);
   if (!first) return [];

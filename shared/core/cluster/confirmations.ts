@@ -1,7 +1,7 @@
 /**
- * Requests that the coordinator stores at once, and that take effect on the hosts with their next polls. Such a request has
- * succeeded when the hosts have confirmed it. Hosts that do not are named after a bounded wait, and it succeeds all the same:
- * MAINTENANCE must be possible with a dead primary. The wait holds up no other operation.
+ * Waits for hosts to confirm requests that the coordinator stores at once, but that take effect only with each host's
+ * next poll. The wait is bounded. Hosts that have not confirmed by then are named, and the request succeeds anyway,
+ * because it must be possible to enter MAINTENANCE with a dead primary. The wait blocks no other operation.
  * Spec: COMMAND-2
  */
 import type { Awaited } from "../../domain/commands.ts";
@@ -22,14 +22,14 @@ import { silentSince } from "./silence.ts";
 import { isRestoring } from "./voucher.ts";
 import { isElectable } from "./lease/electorate.ts";
 
-/** For an agent that starts, or whose host is busy, beside the time of two polls. */
+/** Extra time on top of two polls, for an agent that is starting or whose host is busy. */
 const SLACK_MS = 1_000;
-/** In addition, for replicas to connect anew, and for the primary to learn which of them can succeed it. */
+/** Extra time for an adoption: the replicas must reconnect, and the primary must learn which of them can succeed it. */
 const ADOPTION_TIMEOUT_MS = 30_000;
 
 export type Wait = Pick<Confirmation, "awaited" | "version">;
 
-/** Carries out a request, whose operation ends when the hosts have confirmed it. */
+/** Carries out a request by calling `action`. Its operation ends when the hosts have confirmed it. */
 export function setAndConfirm(
   ctx: StepContext,
   { kind, awaited }: { kind: OperationRecord["kind"]; awaited: Awaited },
@@ -42,13 +42,16 @@ export function setAndConfirm(
   return { kind: "accepted", op: operation.op };
 }
 
-/** Begins the wait of a request that is no operation, if the hosts have a part in it. */
+/** Starts the wait for a request that has no operation, if hosts must confirm it. */
 export function awaitChange(ctx: StepContext, request: ClusterRequest): void {
   const awaited = awaitedBy(ctx, request);
   if (awaited) awaitHosts(ctx, awaited, null);
 }
 
-/** What the hosts must confirm of a request that is no operation, in the state after it; null if nothing. */
+/**
+ * Returns what the hosts must confirm for a request that has no operation, or null if nothing. `state` is the state
+ * after the request.
+ */
 export function awaitedBy(state: ClusterState, request: ClusterRequest): Awaited | null {
   if (request.kind === "settings") return { kind: request.change.syncSite ? "sites" : "settings" };
   if (request.kind === "job" && request.request.kind === "cancel") {
@@ -64,7 +67,7 @@ export function awaitedBy(state: ClusterState, request: ClusterRequest): Awaited
   return change.kind === "order-connector" ? { kind: "connector", host: change.name } : null;
 }
 
-/** Begins to wait until the hosts have what this step stores. */
+/** Starts to wait until the hosts have received the version of the state that this step stores. */
 export function awaitHosts(ctx: StepContext, awaited: Awaited, operation: OperationRecord | null): void {
   const { version, confirmations = [] } = ctx.durable;
   const { generation, originAt, at } = ctx.live;
@@ -72,7 +75,7 @@ export function awaitHosts(ctx: StepContext, awaited: Awaited, operation: Operat
   ctx.durable = { ...ctx.durable, confirmations: [...confirmations, added] };
 }
 
-/** Ends the waits that are over. A coordinator that another has replaced leaves them to that one. */
+/** Ends the waits that are confirmed or have timed out. A superseded coordinator leaves them to its successor. */
 export function advanceConfirmations(ctx: StepContext): void {
   const { confirmations, ...durable } = ctx.durable;
   if (!confirmations || durable.installation.supersededBy !== null) return;
@@ -85,7 +88,10 @@ export function advanceConfirmations(ctx: StepContext): void {
   ctx.durable = left.length === 0 ? durable : { ...durable, confirmations: left };
 }
 
-/** A coordinator that finds its state outdated rebuilds it from the members, whatever it was asked before. */
+/**
+ * Whether a wait has become pointless: a coordinator with an outdated state rebuilds it from the members, regardless of
+ * earlier requests.
+ */
 function isVoid(state: ClusterState, { awaited }: Confirmation): boolean {
   return awaited.kind !== "takeover" && isRestoring(state);
 }
@@ -119,12 +125,12 @@ export function isAnswered(state: ClusterState, wait: Wait): boolean {
   return unconfirmedHosts(state, wait).every((host) => isSilent(state, host));
 }
 
-/** The hosts whose last poll does not show that the request is in force there. */
+/** The hosts whose last poll does not show that the request has taken effect. */
 export function unconfirmedHosts(state: ClusterState, wait: Wait): HostName[] {
   return Object.keys(state.durable.identities).filter((host) => hasReported(state, host) && owes(state, host, wait));
 }
 
-/** Whether an operation has not ended: it is the one under way, or it waits for the hosts. */
+/** Whether an operation is still running, or is waiting for the hosts' confirmation. */
 export function isRunning({ durable }: ClusterState, op: number): boolean {
   if (durable.config?.change?.op === op) return true;
   return durable.operation?.op === op || durable.confirmations?.some(({ operation }) => operation?.op === op) === true;
@@ -135,6 +141,7 @@ export function owesConfirmation(state: ClusterState, host: HostName): boolean {
   return state.durable.confirmations?.some((each) => owes(state, host, each)) === true;
 }
 
+/** Whether the host still has to confirm this request. */
 function owes(state: ClusterState, host: HostName, { awaited, version }: Wait): boolean {
   const { durable, live } = state;
   const poll = live.hosts[host]?.poll;
@@ -168,7 +175,10 @@ function owes(state: ClusterState, host: HostName, { awaited, version }: Wait): 
   }
 }
 
-/** Whether the primary writes under its lease as is promised, or a replica follows it and could succeed it. Spec: TRIAL-5 */
+/**
+ * Whether a member has completed its part of an adoption. The primary must be writable under its lease, with the
+ * promised durability. A replica must stream from it, and be electable unless it is `neverPrimary`. Spec: TRIAL-5
+ */
 function isAdopted(state: ClusterState, name: HostName, primary: HostName): boolean {
   const { members, durability, syncTold } = state.durable;
   const { server, leaseRemainingMs } = state.live.hosts[name]?.poll ?? {};
@@ -199,7 +209,10 @@ function usesItsSyncSet({ durable: { syncTold }, live }: ClusterState, primary: 
   return told === undefined || live.hosts[primary]?.poll.server?.sync?.version === told.version;
 }
 
-/** A primary keeps its sync set while too few replicas in the right sites stream. Spec: SITE-4 */
+/**
+ * Whether the sync set names only replicas in the right sites. This can take time: a primary keeps its old set while
+ * too few of those replicas stream. Spec: SITE-4
+ */
 function isSyncSetPlaced(state: ClusterState, primary: HostName): boolean {
   const wanted = acknowledgersFor(state, primary);
   return (state.durable.syncTold[primary]?.members ?? []).every((name) => wanted.includes(name));
@@ -209,7 +222,10 @@ function hasChosen({ durable, live }: ClusterState, host: HostName): boolean {
   return live.hosts[host]?.poll.installation?.number === durable.installation.number;
 }
 
-/** When a wait can end without a poll, in `at`. */
+/**
+ * The times at which a wait can end without a poll, on the machine's clock: its timeout, and when the last unconfirmed
+ * host counts as silent.
+ */
 export function confirmationDeadlines(state: ClusterState): number[] {
   const { confirmations = [], installation, settings } = state.durable;
   if (installation.supersededBy !== null) return [];
@@ -218,7 +234,9 @@ export function confirmationDeadlines(state: ClusterState): number[] {
   return confirmations.flatMap((each) => [deadlineOf(state, each), Math.max(0, ...silences(each))]);
 }
 
-/** Another instance of the coordinator waits from its own start. */
+/**
+ * When a wait times out. If another instance of the coordinator began the wait, it counts from this instance's start.
+ */
 function deadlineOf(state: ClusterState, { since, awaited }: Confirmation): number {
   const { generation, originAt, at } = state.live;
   const isOwn = since.generation === generation && since.at <= originAt + at;
@@ -227,7 +245,10 @@ function deadlineOf(state: ClusterState, { since, awaited }: Confirmation): numb
   );
 }
 
-/** Agents may still poll at an earlier, longer interval. */
+/**
+ * How long hosts may need to confirm a request. After a change of `pollMs`, agents may still poll at the earlier,
+ * longer interval.
+ */
 export function longestWaitMs(state: ClusterState): number {
   const slowestMs = Math.max(0, ...Object.values(state.durable.identities).map(({ slowPollMs }) => slowPollMs));
   return slowestMs + recentMs(state) + SLACK_MS;

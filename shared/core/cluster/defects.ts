@@ -1,7 +1,7 @@
 /**
- * The known defects of a member: what `ls` or `validate` can see, and what its clients would suffer from. The election, the switch and
- * the readers' routes all ask here, so they agree. No defect makes a member ineligible, and none counts against more log.
- * Spec: DEFECT-1
+ * Lists a member's known defects: findings of `ls` or `validate` that would hurt its clients. Elections, switches and
+ * the readers' routes all use this list, so they agree. A defect never makes a member ineligible, and never outweighs
+ * having more log. Spec: DEFECT-1
  */
 import { type Difference, differenceText } from "../../domain/differences.ts";
 import type { ProblemReport } from "../../domain/messages.ts";
@@ -16,22 +16,22 @@ import type { ClusterState } from "./state.ts";
 import { unloggedOf } from "./unlogged.ts";
 
 interface Consequences {
-  /** Where it counts among the preferences of an election (CHOOSE-4). */
+  /** How much the defect counts among the preferences of an election (CHOOSE-4). */
   grade: "grave" | "noticeable" | "slight";
   switch: "refused" | "needs-force" | "allowed";
   /** `avoid`: new readers go to another replica, if there is one. */
   readers: "none" | "avoid" | "allowed";
 }
 
-/** What a defect does to clients, the worst first. */
+/** The ways in which a defect can hurt clients, the worst first, and what follows from each. */
 const HARMS = {
   "stopped-replay": { grade: "grave", switch: "refused", readers: "avoid" },
   "wrong-results": { grade: "grave", switch: "needs-force", readers: "none" },
-  // A filter may be meant, and may leave out nothing that readers need.
+  // A replication filter may be intended, and may leave out nothing that readers need.
   "may-lack-rows": { grade: "grave", switch: "needs-force", readers: "avoid" },
   "fails-as-primary": { grade: "grave", switch: "needs-force", readers: "allowed" },
   "refuses-logins": { grade: "noticeable", switch: "needs-force", readers: "avoid" },
-  // A promotion ends these: it cuts the readers' sessions, and starts the SQL thread.
+  // These defects end with a promotion, which cuts the readers' sessions and starts the SQL thread.
   "fails-as-replica": { grade: "noticeable", switch: "allowed", readers: "avoid" },
   "other-settings": { grade: "noticeable", switch: "allowed", readers: "allowed" },
   "may-fail-later": { grade: "slight", switch: "allowed", readers: "allowed" },
@@ -43,9 +43,9 @@ export interface Defect extends Consequences {
   /** The code of the problem or requirement, or the name of the setting that differs. */
   code: string;
   harm: Harm;
-  /** Continues a sentence that begins with the member's name. */
+  /** The rest of a sentence that begins with the member's name. */
   summary: string;
-  /** What was found, and what to do about it. Null for a difference that a switch prints anyway. */
+  /** What was found, and what to do about it. It is null for a difference in settings, which a switch prints anyway. */
   advice: string | null;
 }
 
@@ -57,7 +57,10 @@ const UNSAFE: Kind = ["may-fail-later", "may lose commits in a crash"];
 const NO_STREAMS: Kind = ["fails-as-primary", "would let no replica stream"];
 const NO_START: Kind = ["may-fail-later", "may not start again"];
 
-/** By the code that an agent reports. The other problems make a member ineligible, or do not concern its clients. */
+/**
+ * The defect for each code that an agent reports. The other codes either make a member ineligible or do not affect its
+ * clients.
+ */
 const REPORTED: ReadonlyMap<string, Kind> = new Map([
   ["replay-failed", ["stopped-replay", "has stopped applying at an error"]],
   ["replay-paused", ["stopped-replay", "does not apply what it receives"]],
@@ -77,7 +80,7 @@ const REPORTED: ReadonlyMap<string, Kind> = new Map([
   ["innodb-flush-log-at-trx-commit", UNSAFE],
 ]);
 
-/** By the requirement that a host's last check has failed. */
+/** The defect for each requirement that a host's last check may have failed. */
 const CHECKED: ReadonlyMap<string, Kind> = new Map([
   ["streaming-to", NO_STREAMS],
   ["max-wal-senders", NO_STREAMS],
@@ -87,14 +90,17 @@ const CHECKED: ReadonlyMap<string, Kind> = new Map([
   ["hba-valid", NO_START],
 ]);
 
-/** With these, sessions of MariaDB and MySQL cannot write unless they ask to. PostgreSQL's agents report that as a problem. */
+/**
+ * With these settings on, sessions of MariaDB and MySQL are read-only by default. PostgreSQL's agents report the same
+ * as `read-only-default`.
+ */
 const READ_ONLY_DEFAULTS = new Set(["transaction_read_only", "tx_read_only"]);
 
 function defect(code: string, [harm, summary]: Kind, advice: string | null): Defect {
   return { code, harm, summary, advice, ...HARMS[harm] };
 }
 
-/** The worst first. */
+/** Returns a member's defects, the worst first. */
 export function defectsOf(state: ClusterState, member: MemberName): Defect[] {
   return [
     ...reported(state, member),
@@ -104,7 +110,10 @@ export function defectsOf(state: ClusterState, member: MemberName): Defect[] {
   ].toSorted((a, b) => weigh([b]) - weigh([a]));
 }
 
-/** A number by which members are compared: one defect outweighs many milder ones, and of equal harm two outweigh one. */
+/**
+ * Scores defects so that members can be compared. One defect outweighs many milder ones, and two of the same harm
+ * outweigh one.
+ */
 export function weigh(defects: readonly Defect[]): number {
   return defects.reduce((sum, { harm }) => sum + 100 ** MILDEST_FIRST.indexOf(harm), 0);
 }
@@ -149,16 +158,20 @@ function checked({ durable, live }: ClusterState, member: MemberName): Defect[] 
   return failures.flatMap(({ code, name, found: finding, remedy }, index) => {
     const [kind, same] = [CHECKED.get(code), failures.filter((other) => other.code === code)];
     if (!kind || same[0] !== failures[index]) return [];
-    // This requirement has a line for each other member, and one that streams may be enough for clients.
+    // This requirement has one result for each other member. If some of them can stream, that may be enough for
+    // clients.
     const isPartial = code === "streaming-to" && same.length < Object.keys(durable.members).length - 1;
     const advice = `The last check of ${member} has failed at '${name}': ${finding}: ${remedy}. \`validate\` checks again.`;
     const found = defect(code, isPartial ? ["may-fail-later", "would not let every replica stream"] : kind, advice);
-    // The check is minutes old, and the operator may have corrected the cause since.
+    // The check is minutes old and the operator may have fixed the cause since, so it must not block a switch.
     return Object.assign(found, { switch: "allowed" as const });
   });
 }
 
-/** Spec: ALIKE-4 */
+/**
+ * The defects that follow from settings that differ from the last primary's, because clients would meet those after a
+ * promotion. Spec: ALIKE-4
+ */
 function differing(state: ClusterState, member: MemberName): Defect[] {
   const unlike = "is not configured like the primary";
   const defects = unmeantFor(state, member).flatMap((difference) => {
@@ -167,7 +180,7 @@ function differing(state: ClusterState, member: MemberName): Defect[] {
       const text = differenceText(difference, { primary: lastPrimary(state), member });
       return defect(name, READ_ONLY, `${member} would refuse writes (${text}). Make them the same.`);
     }
-    // Too few connections for the primary's sessions may well be enough for readers.
+    // A `max_connections` that is too low for the primary's sessions may well be enough for readers.
     if (effect === "logins")
       return defect(name, [name === "max_connections" ? "fails-as-primary" : "refuses-logins", unlike], null);
     return effect === "results" ? defect("members-differ", ["other-settings", unlike], null) : [];

@@ -10,17 +10,20 @@ export function lacksSpace({ live }: ClusterState, name: MemberName): boolean {
   return health?.wasDiskFull === true || health?.noSpaceMs !== undefined;
 }
 
-/** Whether a member's disk has room again, while its server may not have repeated its failed write yet. */
+/** Whether a member's disk has free space again, although its server may not have retried its failed write yet. */
 export function hasRegainedSpace(state: ClusterState, name: MemberName): boolean {
   return lacksSpace(state, name) && !reportsFullDisk(state.live.hosts[name]?.poll);
 }
 
-/** Ends the pauses after starts and recoveries that have failed on a full disk, as soon as it has room again. */
+/**
+ * Resets the backoff of a member's server starts and automatic recoveries as soon as its full disk has free space
+ * again.
+ */
 export function retryWithSpace(ctx: StepContext, poll: Poll, before: Poll | undefined): void {
   if (!reportsFullDisk(before) || reportsFullDisk(poll)) return;
   const { [poll.host]: _restart, ...restarts } = ctx.live.restarts;
   const { [poll.host]: rejoin, ...rejoins } = ctx.live.rejoins;
-  // The pause after an operator's `cancel` has nothing to do with the disk.
+  // The pause after an operator's `cancel` has nothing to do with the disk, so it stays.
   ctx.live = { ...ctx.live, restarts, ...(rejoin?.isCancelled !== true && { rejoins }) };
 }
 

@@ -1,4 +1,4 @@
-/** Which engine a member has, and what its agent reports about it. */
+/** Finds out which database engine a member runs, and what that engine can do. */
 import type { MemberName } from "../../domain/names.ts";
 import type { EngineName } from "../../domain/position.ts";
 import type { ClusterState } from "./state.ts";
@@ -10,20 +10,26 @@ export function factsOfEngine(state: Pick<ClusterState, "live">, member: MemberN
   return ENGINES[engineOf(state, member)];
 }
 
-/** For how many replicas a commit on this member can wait. */
+/** The largest number of replicas that a commit on this member can wait for. */
 export function maxAcknowledgementsOf(state: Pick<ClusterState, "live">, member: MemberName): number {
   const protocol = state.live.hosts[member]?.poll.protocol ?? KNOWS_MYSQL_WAITS;
   const isTooOld = engineOf(state, member) === "mysql" && protocol < KNOWS_MYSQL_WAITS;
   return isTooOld ? 0 : factsOfEngine(state, member).maxAcknowledgements;
 }
 
-/** A member that has not reported its server has the same as the others. */
+/**
+ * If the member has not reported its server, it is assumed to run the same engine as the others, or PostgreSQL if none
+ * has reported.
+ */
 export function engineOf({ live }: Pick<ClusterState, "live">, member: MemberName): EngineName {
   const polls = [live.hosts[member], ...Object.values(live.hosts)].map((host) => host?.poll);
   return polls.find((poll) => poll?.server)?.server?.engine ?? "postgres";
 }
 
-/** Agents of protocol versions 1 and 2 send no `names`. This is the only place that reads facts out of a sentence. */
+/**
+ * Fills in `names` for agents of protocol versions 1 and 2, which do not send it. This is the only place that parses
+ * facts out of a message.
+ */
 export function withNames(trouble: ProblemReport): ProblemReport & { names: string[] } {
   const { code, detail, names } = trouble;
   if (names !== undefined) return { ...trouble, names };

@@ -1,4 +1,7 @@
-/** What the coordinator knows of the errant transactions of a member of MariaDB or MySQL. Its agent finds them, and repairs it. */
+/**
+ * What the coordinator knows about the errant transactions of a MariaDB or MySQL member. The member's agent finds and
+ * repairs them.
+ */
 import type { Errant } from "../../domain/errant.ts";
 import type { Divergence, Poll } from "../../domain/messages.ts";
 import type { MemberName } from "../../domain/names.ts";
@@ -8,7 +11,10 @@ import { hasDiverged, livingPrimary } from "./datasources.ts";
 import { isLogReset } from "./identity/lost-log.ts";
 import type { ClusterState } from "./state.ts";
 
-/** The field of the reply; none unless the member has diverged from a living primary. Spec: RECOVER-1 */
+/**
+ * Builds the `diverged` field of a reply, which lets the agent compare its log with the primary's. Returns undefined
+ * unless the member has diverged from an open primary. Spec: RECOVER-1
+ */
 export function divergenceOf(
   state: ClusterState,
   { host, protocol, server }: Poll,
@@ -16,32 +22,38 @@ export function divergenceOf(
   const member = livingPrimary(state);
   if (protocol < KNOWS_ERRANT || !server || server.engine === "postgres") return undefined;
   if (member === null || member === host || !hasDiverged(state, host)) return undefined;
-  // Its GTIDs no longer say what it has.
+  // After a reset of the binary log, the GTIDs no longer say which data the member has.
   if (isLogReset(state, host)) return undefined;
   const endpoint = state.durable.members[member]?.endpoint;
   if (!endpoint) return undefined;
   const logStart = state.live.hosts[member]?.poll.server?.health.logStart ?? "0/0";
-  // Equal GTIDs may stand for different transactions there.
+  // On such a member the same GTID may stand for another transaction than on the primary, so a repair by GTIDs is
+  // unsafe.
   const isInDoubt = state.durable.identities[host]?.isStray === true || server.wroteOutsideReign || server.isDamaged;
   const mayRepair = !isInDoubt && Number(lsnBytes(logStart)) <= (server.applied ?? Infinity);
   return { diverged: { primary: { member, ...endpoint }, mayRepair } };
 }
 
-/** Whether a member has written something that may need no copy, and its agent has yet to say what. */
+/**
+ * Whether a member has errant transactions that may be repairable without a clone, and its agent has not reported them
+ * yet.
+ */
 export function isErrantUnread(state: ClusterState, name: MemberName): boolean {
   const poll = state.live.hosts[name]?.poll;
   if (!poll || poll.server?.health.errant) return false;
   return divergenceOf(state, poll)?.diverged.mayRepair === true;
 }
 
-/** Whether a server was opened by hand, and its agent may yet find that it has written nothing. Spec: FENCE-7 */
+/**
+ * Whether someone made a server writable by hand, and its agent may still find that nothing was written. Spec: FENCE-7
+ */
 export function isOwnWriteUnknown(state: ClusterState, name: MemberName): boolean {
   const poll = state.live.hosts[name]?.poll;
   if (!poll?.server?.wroteOutsideReign || poll.protocol < KNOWS_OWN_WRITES || poll.server.health.errant) return false;
   return divergenceOf(state, poll) !== undefined;
 }
 
-/** Null if there are none, or its agent has not named them. */
+/** Returns a member's errant transactions, or null if it has none or its agent has not reported them. */
 export function errantOf(
   state: ClusterState,
   name: MemberName,

@@ -1,6 +1,7 @@
 /**
- * Why something changed. Every transition of the coordinator's state machine reports an event, for the event log, the
- * transcripts of operations and tests. Events hold data only; the text is made where people read it.
+ * The events that say why something changed. Every transition of the coordinator's state machine emits one, for the
+ * event log, the transcripts of operations and the tests. Events hold only data; their text is made where they are
+ * displayed.
  */
 import type { CutCount } from "../../domain/kept-sessions.ts";
 import type { Durability, Policy, Role, State, StateReason } from "../../domain/datasource.ts";
@@ -34,21 +35,21 @@ export type FailoverCause =
   | "release-unexplained"
   | "identity-forked"
   | "log-lost"
-  /** A commit by the agent itself got no answer for too long: the disk hangs. */
+  /** The agent's own test commit has not returned for too long, so the disk hangs. */
   | "commit-stalled"
-  /** Its server has answered no new connection for too long. */
+  /** The primary's server has answered no new connection for too long. */
   | "not-accepting"
-  /** Its commits wait for replicas that cannot connect to it. */
+  /** The primary's commits wait for replicas that cannot connect to it. */
   | "cut-off"
   | "disk-full"
-  /** Its host has stopped the server without a switch. */
+  /** The primary's host has stopped the server without a switch. */
   | "stopped-by-host"
   | "retry";
 
 /**
- * What revealed two agents with one identity. A newer poll returned an older nonce (`nonce`), contradicted the order of
- * the clocks (`clock`), knew less than before (`state`) or came from another location (`place`), or a start that had
- * been replaced was still polling (`start`).
+ * What revealed that two agents use one identity. A newer poll returned an older nonce (`nonce`), contradicted the
+ * order of the clocks (`clock`), knew less than before (`state`) or came from another location (`place`). Or an agent
+ * process that had been replaced was still polling (`start`).
  */
 export type DuplicateEvidence = "nonce" | "clock" | "state" | "place" | "start";
 
@@ -57,7 +58,7 @@ export type AbortCode =
   | "no-candidate"
   /** Only members in other sites could take over. */
   | "no-candidate-in-site"
-  /** A failover to a site would lose more than its operator was told. */
+  /** A failover to another site would lose more than the operator has accepted. */
   | "loss-not-accepted"
   | "promotion-failed"
   | "candidates-diverged"
@@ -71,26 +72,26 @@ export type AbortCode =
   | "operators-word"
   /** All members were down at once, and some that may have more log are not back. */
   | "members-awaited"
-  /** Too few members that may have acknowledged the last commits can be read. */
+  /** Too few of the members that may have acknowledged the last commits have reported their positions. */
   | "read-quorum-missing";
 
 /** Why a switch was rolled back. */
 export type SwitchFailure =
   | "catch-up-timed-out"
   | "target-lost"
-  /** No other member can connect to its server. */
+  /** No other member can connect to the target's server. */
   | "target-unreachable"
-  /** It would turn away logins that the primary admits. */
+  /** The target would reject logins that the primary accepts. */
   | "target-refuses-logins"
-  /** It has another defect that its clients would suffer from. */
+  /** The target has some other defect that would hurt its clients. */
   | "target-unfit"
-  /** Its replay is paused, or has stopped at an error. */
+  /** The target's replay is paused, or has stopped at an error. */
   | "target-not-applying"
-  /** It is the primary, and too few replicas stream from it to show that clients can commit. */
+  /** The target is the primary now, but too few replicas stream from it to show that clients can commit. */
   | "target-not-serving"
   | "primary-lost"
   | "prepare-failed"
-  /** It would have had to terminate one, which the operator has forbidden. */
+  /** The switch would have had to terminate a transaction, and the operator had forbidden that. */
   | "open-transactions"
   | "hold-timed-out"
   | "drain-failed"
@@ -104,10 +105,10 @@ export type SwitchFailure =
 export type DurabilityFailure =
   | "primary-lost"
   | "too-few-replicas"
-  /** A server has a setting with which commits do not wait as they would be promised to. */
+  /** A server has a setting that would keep commits from waiting for replicas as promised. */
   | "condition-broken"
   | "durability-timed-out"
-  /** The operator has asked for something else meanwhile. */
+  /** The operator has requested another durability in the meantime. */
   | "durability-superseded";
 
 /** Why a member could not be recovered. */
@@ -120,14 +121,17 @@ export type RecoverFailure =
   | "does-not-stream"
   | "some-not-recovered"
   | "identity-forked"
-  /** The recovery was automatic, and an operator's command went first. */
+  /** The recovery was automatic, and has yielded to an operator's command. */
   | "operator-went-first"
-  /** The copy could not be made. The data directory is as it was. */
+  /** The copy could not be made. The data directory is unchanged. */
   | "provision-failed"
   | "cancelled"
   | "not-in-time";
 
-/** `unanswered`: it was the standby, and the other has not answered the members. */
+/**
+ * Why a coordinator takes over. `unanswered` means that it was the standby, and the active coordinator stopped
+ * answering the members.
+ */
 export type TakeoverCause = "moved" | "created" | "operator" | "unanswered";
 
 export type LogEvent =
@@ -138,15 +142,24 @@ export type LogEvent =
   | WatchEvent
   | AdoptionEvent
   | { kind: "coordinator-started"; generation: number }
-  /** It has taken a new number, and waits for members to confirm it. */
+  /** This coordinator has taken a new installation number, and waits for the members to confirm it. */
   | { kind: "coordinator-taking-over"; installation: number; cause: TakeoverCause }
-  /** It decides from now on. An operator continued without `waived`, which had not confirmed. */
+  /**
+   * This coordinator makes the decisions from now on. `waived` are the members without whose confirmation an operator
+   * went ahead.
+   */
   | { kind: "coordinator-took-over"; installation: number; waived: MemberName[] }
-  /** `host` has heard a coordinator with this higher number; null if that has said so itself. This one decides nothing any more. */
+  /**
+   * A coordinator with this higher installation number exists, so this one no longer decides. `host` has reported that;
+   * it is null if the other coordinator said so itself.
+   */
   | { kind: "coordinator-superseded"; installation: number; host: HostName | null }
   | { kind: "standby-changed"; url: string; to: "current" | "missing" | "removed" }
   | { kind: "coordinator-behind-members"; host: HostName; epochSeen: Epoch; opSeen: number; version: number }
-  /** The state was rebuilt from all that members know. An operator continued without `waived`, which had not reported. */
+  /**
+   * The state was rebuilt from the members' reports. `waived` are the members without whose report an operator went
+   * ahead.
+   */
   | {
       kind: "coordinator-restated";
       epoch: Epoch;
@@ -156,25 +169,40 @@ export type LogEvent =
       aside: MemberName[];
       waived: MemberName[];
     }
-  /** A member's log is from a lost past, in which an epoch had a known epoch's number. Nothing tells them apart. */
+  /**
+   * A member's log comes from a history that the coordinator has lost, in which an epoch had the same number as a known
+   * one. The two cannot be told apart.
+   */
   | { kind: "member-strayed"; member: MemberName; epoch: Epoch }
-  /** An operator has accepted an agent without its state as this host's. */
+  /** An operator has accepted an agent for this host although it has lost its state. */
   | { kind: "agent-readmitted"; host: HostName; startCount: number; assumedEpoch: Epoch }
   | { kind: "agent-started"; host: HostName; startCount: number }
-  /** Two agents use the identity of this host, and both are refused; an operator has settled it. */
+  /**
+   * Two agents use the identity of this host, and both are refused. `identity-settled` follows when an operator has
+   * resolved that.
+   */
   | { kind: "identity-forked"; host: HostName; startCount: number; evidence: DuplicateEvidence }
   | { kind: "identity-settled"; host: HostName }
-  /** The log ends at `has`, and once reached `had`: it is an older copy, whose acknowledgements do not count. */
+  /**
+   * The member's log ends at `has`, but once reached `had`. Its data is an older copy, so its acknowledgements do not
+   * count.
+   */
   | { kind: "log-lost"; member: MemberName; had: LogPoint; has: LogPoint }
-  /** The log reaches that far again, or continues on a later timeline. */
+  /** The log has reached `had` again, or continues on a later timeline. */
   | { kind: "log-regained"; member: MemberName; had: LogPoint; has: LogPoint }
   | { kind: "founding-blocked"; why: BootstrapObstacle; members: MemberName[] }
   | { kind: "founded"; primary: MemberName; how: "adopt" | "promote" }
   | { kind: "epoch-minted"; epoch: Epoch; member: MemberName; parent: Epoch; proof: ProofKind; op: number }
   | { kind: "primary-opened"; epoch: Epoch; member: MemberName; op: number }
-  /** `silentMs`: how long the primary's agent had not been heard. Nobody knows how long clients could write meanwhile. */
+  /**
+   * `silentMs` is how long the primary's agent had been silent. It is unknown for how much of that time clients could
+   * write.
+   */
   | { kind: "reign-ended"; epoch: Epoch; member: MemberName; proof: ProofKind; cause: ReleaseCause; silentMs?: number }
-  /** While the coordinator was away, the reign ended for want of a promise. `detail` names the member. */
+  /**
+   * While the coordinator was unreachable, the reign ended because a member's promise was missing. `detail` names that
+   * member.
+   */
   | { kind: "promise-missing"; epoch: Epoch; member: MemberName; detail: string }
   /** A server has begun to refuse its agent's login. */
   | { kind: "login-refused"; member: MemberName; detail: string; remedy: string }
@@ -185,7 +213,7 @@ export type LogEvent =
       from: State;
       to: State;
       reason: StateReason;
-      /** The server has not stopped by itself: its agent has fenced it. */
+      /** The server did not stop by itself: its agent fenced it because the lease ended. */
       isLeaseLost?: true;
     }
   | { kind: "failover-started"; op: number; epoch: Epoch; deposed: MemberName; cause: FailoverCause }
@@ -214,22 +242,40 @@ export type LogEvent =
   | { kind: "candidate-passed-over"; op: number; member: MemberName; why: Ineligible }
   | { kind: "candidate-chosen"; op: number; member: MemberName; lsn: Lsn; timeline: number }
   | ({ kind: "possible-loss"; op: number; member: MemberName; isUnacknowledged?: true } & LogAmount)
-  /** A primary's server gets a new sync set, uses it, and that set is the only one that a failover has to ask about. */
+  /**
+   * The three stages of a new sync set: it is sent to the primary, its server uses it, and it is the only set that a
+   * failover has to consider.
+   */
   | { kind: "sync-set-told"; member: MemberName; version: number; k: number; members: MemberName[] }
   | { kind: "sync-set-taken"; member: MemberName; version: number }
   | { kind: "sync-sets-covered"; version: number; retired: number[] }
-  /** Only `available` of the `k` replicas asked for can acknowledge. With `block` commits wait. Absent in old events. */
+  /**
+   * Only `available` of the `k` requested replicas can acknowledge. With `block`, commits wait. Old events have no
+   * `onLoss`.
+   */
   | { kind: "sync-degraded"; member: MemberName; k: number; available: number; onLoss?: "block" | "degrade" }
-  /** An agent has restored what somebody had changed in its server. `breaks` did not hold, for `gapMs` at most. */
+  /**
+   * An agent has restored something that was changed in its server. The guarantees in `breaks` did not hold for at most
+   * `gapMs`.
+   */
   | { kind: "condition-restored"; member: MemberName; code: string; detail: string; breaks: Guarantee[]; gapMs: number }
-  /** The primary's commits did not wait as promised; they do again, and enough replicas hold those of the gap. */
+  /**
+   * The primary's commits did not wait for replicas as promised. `durability-regained` follows when they do again, and
+   * enough replicas have the commits of that gap.
+   */
   | { kind: "durability-broken"; member: MemberName; code: string; detail: string }
   | { kind: "durability-regained"; member: MemberName }
-  /** The winner may lack commits that `deposed` has acknowledged during such a gap. Without `op` if that was learnt after the election. */
+  /**
+   * The winner may lack commits that the old primary acknowledged during such a gap. `op` is absent if this became
+   * known after the election.
+   */
   | { kind: "commits-unprotected"; op?: number; member: MemberName; deposed: MemberName }
-  /** The open server of `deposed` did not answer its agent for its last `forMs`: a gap in that time would be unknown. */
+  /**
+   * The old primary's server did not answer its agent for its last `forMs`, so a gap in durability during that time
+   * would have gone unnoticed.
+   */
   | { kind: "durability-unobserved"; op: number; member: MemberName; deposed: MemberName; forMs: number }
-  /** The durability is being changed; `k` members are to acknowledge. */
+  /** The durability is being changed. `k` members are to acknowledge each commit. */
   | {
       kind: "durability-changing";
       op: number;
@@ -241,22 +287,24 @@ export type LogEvent =
       dropsDegrade?: true;
     }
   | { kind: "durability-changed"; op: number; to: Durability; mayDegrade?: true }
-  /** The change failed before anything was promised. */
+  /** The change failed before the new durability was promised. */
   | { kind: "durability-unchanged"; op: number; code: DurabilityFailure }
-  /** The durability is as asked for, but not yet seen in force everywhere. That follows by itself. */
+  /**
+   * The requested durability is stored, but was not yet seen in force everywhere. That will follow without an operator.
+   */
   | { kind: "durability-awaited"; op: number; to: Durability; code: DurabilityFailure }
   | { kind: "primary-suspected"; op: number; epoch: Epoch; member: MemberName }
   | { kind: "suspicion-over"; op: number; epoch: Epoch; member: MemberName }
   | { kind: "read-quorum-awaited"; op: number; sets: number[]; missing: MemberName[] }
   | { kind: "read-quorum-overridden"; op: number; member: MemberName; missing: MemberName[] }
-  /** The dead primary's log reaches further than the winner's, which fetches the rest from the old agent. */
+  /** The dead primary's log is ahead of the winner's, so the winner fetches the rest from the old primary's agent. */
   | ({ kind: "tail-fetching"; op: number; member: MemberName; from: HostName } & LogAmount)
   | ({ kind: "tail-salvaged"; op: number; member: MemberName; from: HostName } & LogAmount)
   /** The winner continues without this part of the log; `code` says why. */
   | ({ kind: "tail-lost"; op: number; member: MemberName; from: HostName; code: string } & LogAmount)
-  /** The budget holds this failover back for `forMs`, unless the last primary returns first. */
+  /** The limit on repeated failovers delays this one for `forMs`, unless the old primary returns first. */
   | { kind: "failover-held-back"; op: number; forMs: number }
-  /** All members were down at once. The failover waits for these, for `forMs` at most. */
+  /** All members were down at once. The failover waits at most `forMs` for these members. */
   | { kind: "members-awaited"; members: MemberName[]; forMs: number }
   | { kind: "failover-completed"; op: number; member: MemberName; deposed: MemberName; epoch: Epoch }
   | { kind: "failover-aborted"; op: number; deposed: MemberName; code: AbortCode; members: MemberName[] }
@@ -272,15 +320,18 @@ export type LogEvent =
       site?: string;
       acceptLoss?: true;
     }
-  /** The primary is silent, and its lease has no end: only an operator's assertion ends its reign. */
+  /** The primary is silent and its lease does not expire, so only an operator's assertion can end its reign. */
   | { kind: "lease-without-end"; member: MemberName; epoch: Epoch }
-  /** Time would end the reign, but these members have promised its primary not to be opened in its place. */
+  /** The lease has expired, but these members have promised the primary not to take over yet. */
   | { kind: "promises-outstanding"; epoch: Epoch; members: MemberName[] }
-  /** No other member can be elected. Time does not end such a reign, only a release or an operator's assertion. */
+  /**
+   * No other member can be elected. Such a reign does not end by a timeout, only by a release or an operator's
+   * assertion.
+   */
   | { kind: "electorate-empty"; epoch: Epoch; member: MemberName }
   /**
-   * A request has ended, and these hosts have not confirmed it. `work`: they may still work for a cancelled operation.
-   * `start`: they have stopped their servers, which a recovery leaves alone.
+   * A request has ended without the confirmation of these hosts. With `work`, they may still be working on a cancelled
+   * operation. With `start`, they have stopped their own servers, which a recovery does not start.
    */
   | {
       kind: "hosts-unconfirmed";
@@ -288,9 +339,11 @@ export type LogEvent =
       awaited: Awaited["kind"] | "work" | "start";
     }
   | { kind: "policy-changed"; from: Policy; to: Policy; policyVersion: number }
-  /** What a `datasource` command did, for the transcript: operators' scripts wait for its words. */
+  /**
+   * The result of a `datasource` command. It exists for the transcript, because operators' scripts wait for that line.
+   */
   | { kind: "datasource-set"; op: number; member: MemberName; to: State }
-  /** An operator's order. The member's agent has not heard it yet. */
+  /** An operator's `replicator` command was stored. The member's agent has not received it yet. */
   | { kind: "replicator-set"; op: number; member: MemberName; to: "offline" | "online" }
   /** An operation of several steps reserves the dataservice, and later frees it. The policy itself does not change. */
   | { kind: "operation-locked"; op: number; policy: Policy }
@@ -300,24 +353,36 @@ export type LogEvent =
   | { kind: "connectors-holding"; op: number; waitedFor: HostName[] }
   | { kind: "sessions-purging"; op: number; member: MemberName }
   | { kind: "sessions-purged"; op: number; member: MemberName; count: number }
-  /** Connectors are about to cut so many readers off the target of a switch. */
+  /** The connectors are about to cut `count` readers' sessions on the target of a switch. */
   | { kind: "readers-cut"; op: number; member: MemberName; count: number }
   /** A promotion has terminated these sessions on its own server. */
   | ({ kind: "readers-terminated"; op: number; member: MemberName } & Transactions)
-  /** Of all connectors with `keep_sessions`. `parked` sessions had not arrived when the switch ended. */
+  /**
+   * The totals of all connectors with `keep_sessions`. `parked` sessions had not reached the new primary when the
+   * switch ended.
+   */
   | { kind: "sessions-moved"; op: number; moved: number; parked: number; cut: CutCount[] }
   | { kind: "transactions-flushing"; op: number; member: MemberName }
-  /** `stoppedFor`: why its agent has stopped a server that was permitted to continue. */
+  /**
+   * The old primary of a switch is returning as a replica. `stoppedFor` says why its agent stopped the server although
+   * it was allowed to keep it running.
+   */
   | { kind: "prior-primary-returning"; op: number; member: MemberName; stoppedFor?: string; isDemoted?: true }
   | { kind: "prior-primary-not-back"; op: number; member: MemberName }
-  /** The target was opened, and its reign has ended before the switch did. */
+  /** The target was opened, but its reign ended before the switch did. */
   | { kind: "switch-target-failed"; op: number; member: MemberName }
-  /** The target of a switch lacks logical replication slots of the primary; it has taken over without them. */
+  /**
+   * The target of a switch lacks logical replication slots of the primary. `slots-lost` follows if it takes over
+   * without them.
+   */
   | { kind: "slots-missing"; op: number; member: MemberName; slots: string[] }
   | { kind: "slots-lost"; op: number; member: MemberName; slots: string[] }
   | { kind: "switch-completed"; op: number; member: MemberName }
   | { kind: "switch-rolled-back"; op: number; member: MemberName; step: string; code: SwitchFailure }
-  /** The end of a failed switch of `member`. `serving` was seen to serve clients since it failed; null if none was. */
+  /**
+   * A failed switch away from `member` has ended. `serving` is the member that was seen to serve clients after the
+   * failure, or null.
+   */
   | { kind: "switch-undone"; op: number; member: MemberName; serving: MemberName | null }
   | { kind: "replicator-frozen"; op: number; member: MemberName }
   | { kind: "catching-up"; op: number; member: MemberName; upstream: MemberName }
@@ -329,15 +394,18 @@ export type LogEvent =
   | { kind: "recovery-found"; op: number; member: MemberName }
   | { kind: "recovery-started"; op: number; member: MemberName }
   | { kind: "recovery-verifying"; op: number; member: MemberName }
-  /** `bytes`: how much it has read and written. */
+  /** `bytes` is how much the starting server has read and written. */
   | { kind: "server-still-starting"; op: number; member: MemberName; forMs: number; bytes: number }
   | { kind: "recovery-verified"; op: number; member: MemberName }
   | ({ kind: "recovery-rebuilding"; op: number; member: MemberName; fork: LogPoint; end: Lsn } & LogAmount)
-  /** An automatic rebuild is about to give up writes that clients may have seen committed. */
+  /** An automatic rebuild is about to discard writes that clients may have seen committed. */
   | { kind: "writes-lost"; member: MemberName; amount: LogAmount | null }
   | { kind: "loss-acknowledged"; op: number; member: MemberName }
   | { kind: "recovery-rebuilt"; op: number; member: MemberName; how: string }
-  /** The member's data directory is rebuilt, as a copy of `source`. `own`: what its log holds that the primary lacks. */
+  /**
+   * The member's data directory is being rebuilt as a copy of `source`. `own` is the part of its log that the primary
+   * lacks.
+   */
   | {
       kind: "provision-started";
       op: number;
@@ -348,13 +416,13 @@ export type LogEvent =
     }
   | { kind: "server-restarting"; op: number; member: MemberName }
   | (TargetDiffers & { op: number })
-  /** `defects`: for each, what was found and what to do. */
+  /** Each entry of `defects` says what was found and what to do. */
   | { kind: "target-has-defects"; op: number; member: MemberName; defects: string[] }
   | { kind: "delay-awaited"; op: number; member: MemberName }
-  /** A restart of all servers leaves out this member, which is not ONLINE. */
+  /** A rolling restart skips this member, because it is not ONLINE. */
   | { kind: "restart-left-out"; op: number; member: MemberName; state: State }
   | { kind: "operation-cancelled"; op: number; by: string }
-  /** An operator vouches that this cluster is the dataservice's, after `pg_upgrade`. */
+  /** An operator has vouched that this cluster is the dataservice's, after `pg_upgrade`. */
   | { kind: "system-accepted"; op: number; member: MemberName; systemId: string }
   | { kind: "recovery-using"; op: number; member: MemberName; primary: MemberName }
   | { kind: "role-changed"; op: number; member: MemberName; from: Role; to: Role }
@@ -398,13 +466,13 @@ export type Ineligible =
   | "damaged"
   | "no-position"
   | "not-on-lineage"
-  /** Its data directory is an older copy, and lacks log that it was seen to have. */
+  /** Its data directory is an older copy, and lacks log that the member once had. */
   | "log-lost"
-  /** The same, but its server may not have read all of its log yet. */
+  /** The same as `log-lost`, except that its server may not have read all of its log yet. */
   | "log-unread"
   | "replicator-offline"
   | "still-receiving"
   | "not-frozen"
-  /** Its server was not yet seen to use the sync set that it would open with. */
+  /** Its server was not yet seen to use the sync set that it would need as the primary. */
   | "sync-unsettled"
   | "not-seen-since";

@@ -1,15 +1,18 @@
 /**
- * How many failovers there were, and how long each of their steps took. Monitoring shows it, and no decision rests on it. It is
- * counted by wall time, because the coordinator may restart in the middle of a failover.
+ * Counts failovers and times their steps, for monitoring only. It uses the wall clock, because the coordinator may
+ * restart in the middle of a failover.
  */
 import type { LogEvent } from "./events.ts";
 import type { ClusterState, LiveState } from "./state.ts";
 import { type FailoverStep, type StepTimes, type FailoverTimes, NO_TIME } from "../../domain/failover-times.ts";
 
-/** What the events of a step add; the same object where they add nothing. */
+/**
+ * Returns the times after the events of one step. If nothing changes it returns the same object, so that nothing is
+ * written.
+ */
 export function failoverTimesAfter({ durable, live }: ClusterState, events: readonly LogEvent[]): FailoverTimes {
   const after = events.reduce((times, event) => timesAfter(times, event, live), durable.failoverTimes);
-  // Also when the last primary itself was opened again, or an operator has moved it.
+  // Timing ends whenever a primary opens, also if it is the old primary again or an operator has moved it.
   const isOpen = events.some(({ kind }) => kind === "primary-opened");
   return isOpen && after.current ? { ...after, current: null } : after;
 }
@@ -31,12 +34,15 @@ function timesAfter(times: FailoverTimes, event: LogEvent, live: LiveState): Fai
   return { ...times, completed: times.completed + 1, totalMs, last: { wallMs, stepMs } };
 }
 
-/** The next step has begun at `wallMs`. */
+/** Records that `step` has begun at `wallMs`. */
 function entered(times: FailoverTimes, step: FailoverStep, wallMs: number): FailoverTimes {
   return { ...times, current: { step, sinceWallMs: wallMs, stepMs: spent(times, wallMs) } };
 }
 
-/** How long each step of the failover under way has taken until now. A wall clock may be set back. */
+/**
+ * How long each step of the current failover has taken so far. No duration is negative, even if the wall clock was set
+ * back.
+ */
 function spent({ current }: FailoverTimes, wallMs: number): StepTimes {
   if (!current) return NO_TIME;
   const { step: running, sinceWallMs, stepMs } = current;

@@ -1,9 +1,9 @@
 /**
- * Hosts that join or leave a dataservice while it runs.
+ * Adds, changes, replaces and removes hosts while a dataservice runs.
  *
- * A new member holds no lease, no promise and no vote until its agent has reported. It becomes ONLINE like any replica, and can be
- * elected when the primary has confirmed the electorate with it. A removed member is forgotten: its agent is refused, and its
- * server stays read-only.
+ * A new member has no lease, no promise and no vote until its agent has reported. It becomes ONLINE like any replica,
+ * and can be elected once the primary has confirmed an electorate that includes it. A removed member is forgotten: its
+ * agent is refused, and its server stays read-only.
  */
 import type { Loss } from "../../domain/loss.ts";
 import { isKnownToFirstAgents, type HostName, type MemberName, type SiteName } from "../../domain/names.ts";
@@ -22,7 +22,7 @@ import { isRestoring } from "./voucher.ts";
 import type { HostChange, HostsEvent } from "../../domain/host-change.ts";
 import { KNOWS_ORDERS } from "../../domain/protocol-history.ts";
 
-/** So many members a dataservice may have, and so many hosts that carry only a connector. */
+/** The most members that a dataservice may have, and the most hosts that run only a connector. */
 export const MAX_MEMBERS = 15;
 export const MAX_ROUTERS = 100;
 
@@ -30,7 +30,7 @@ const DONE: Answer = { kind: "none" };
 
 /** Makes the change, or refuses it. Spec: HOSTS-1 */
 export function changeHosts(ctx: StepContext, { change, by }: Pick<HostsEvent, "change" | "by">): Answer {
-  // Clients can be kept away at any time.
+  // Taking a connector offline and barring a host are allowed at any time, even during an operation.
   if (change.kind === "order-connector") return orderConnector(ctx, change, by);
   if (change.kind === "bar-host") {
     bar(ctx, change.name);
@@ -62,7 +62,7 @@ function refuseSite(ctx: StepContext, { hosts, site }: Extract<HostChange, { kin
   return (site === null ? null : refuseSiteName(ctx, site)) ?? (movesMember ? refuseMove(ctx) : null);
 }
 
-/** `added`: a host that is about to be added. */
+/** Refuses a site that is named like a host. `added` is a host that is about to be added. */
 function refuseSiteName({ durable }: StepContext, site: SiteName, added?: HostName): Answer | null {
   if (site !== added && !Object.hasOwn(durable.identities, site)) return null;
   const remedy =
@@ -70,7 +70,10 @@ function refuseSiteName({ durable }: StepContext, site: SiteName, added?: HostNa
   return refused("wrong-state", `'${site}' is a host, and cannot name a site: ${remedy}`);
 }
 
-/** Spec: SITE-3 */
+/**
+ * Refuses to change a member's site while there is no primary. Moving it into the active site would let it take over
+ * without consent to the loss. Spec: SITE-3
+ */
 function refuseMove({ durable }: StepContext): Answer | null {
   if (durable.phase.kind !== "vacant") return null;
   return refused(
@@ -112,7 +115,7 @@ function addMember(
   const record = newMember(ctx, { name, priority, neverPrimary });
   ctx.durable = { ...ctx.durable, members: { ...members, [name]: record } };
   addIdentity(ctx, name);
-  // Before the first epoch the electorate is everybody who founds the dataservice.
+  // Before the bootstrap the electorate consists of all members.
   if (ctx.durable.phase.kind === "founding") {
     const { electorate } = ctx.durable;
     ctx.durable = { ...ctx.durable, electorate: { ...electorate, members: [...electorate.members, name] } };
@@ -122,8 +125,8 @@ function addMember(
 }
 
 /**
- * A name that was used before may have reigned: its log may then hold writes of its own, until it is seen not to.
- * The system identifier is that of the other members, so that no server of another cluster can join.
+ * If the name was once a primary's, the host's log is assumed to hold writes of its own until it is seen not to. The
+ * identity gets the other members' system identifier, so that no server of another cluster can join.
  */
 function addIdentity(ctx: StepContext, name: HostName): void {
   const { identities } = ctx.durable;
@@ -163,7 +166,10 @@ function removeMember(
   return DONE;
 }
 
-/** Spec: HOSTS-3 */
+/**
+ * Refuses a replacement while the old host may still be writing, or may be needed for an election or for synchronous
+ * commits. Spec: HOSTS-3
+ */
 function refuseReplacement(
   ctx: StepContext,
   { name, force = false }: Extract<HostChange, { kind: "replace-member" }>,
@@ -185,7 +191,8 @@ function refuseReplacement(
       `'${dataservice}' has no primary to clone, and '${name}' may still be needed to elect one: \`ls\` says what to do first`,
     );
   }
-  // A coordinator that has just started has heard nobody yet.
+  // A coordinator that has just started has had no polls yet, so it assumes that a known host is alive until it counts
+  // as silent.
   const isAlive = ctx.live.hosts[name] ? isHeard(ctx, name) : hasReported(ctx, name) && !isSilent(ctx, name);
   const waiting = isAlive && isMember && members[name]?.state === "online" ? refuseFewer(ctx, name) : null;
   if (waiting || force) return waiting;
@@ -197,7 +204,10 @@ function refuseReplacement(
   );
 }
 
-/** The name keeps its priority, its site and its losses. All else is as for a host that was just added. Spec: HOSTS-3 */
+/**
+ * Lets a new host take over a name. The name keeps its priority, its site and its recorded losses. Everything else is
+ * as for a newly added host. Spec: HOSTS-3
+ */
 function replaceHost(ctx: StepContext, name: HostName, by: string): Answer {
   const { identities, members, phase } = ctx.durable;
   const successor = successorOf(identities[name] ?? NEW_IDENTITY, lastEpochOf(ctx, name));
@@ -206,7 +216,7 @@ function replaceHost(ctx: StepContext, name: HostName, by: string): Answer {
     const losses = lostWrites && { lostWrites: lostWrites.map(asUnsaved) };
     const record = { ...newMember(ctx, { name, priority, neverPrimary }), ...losses };
     if (phase.kind !== "founding") removeFromElectorate(ctx, name);
-    // As an operator's request, this ends a shun.
+    // A new operation number marks this as an operator's request. Only such a request may end a shun (invariants.ts).
     nextOp(ctx);
     forgetOrders(ctx, name);
     ctx.durable = { ...ctx.durable, members: { ...members, [name]: record } };
@@ -217,7 +227,7 @@ function replaceHost(ctx: StepContext, name: HostName, by: string): Answer {
   return DONE;
 }
 
-/** No rebuild saves it any more. */
+/** Marks a loss as one whose writes no rebuild can save any more, because the old host is gone. */
 function asUnsaved(loss: Loss): Loss {
   return { ...loss, foundBy: "operator" };
 }
@@ -245,7 +255,10 @@ function refusedAsWriting({ durable: { dataservice } }: StepContext, name: Membe
   );
 }
 
-/** Whether only an operator's assertion ended the member's last reign. In MAINTENANCE its lease has no end. */
+/**
+ * Whether only an operator's assertion ended the member's last reign. Its server may then still be writable, because a
+ * lease from MAINTENANCE does not expire.
+ */
 function mayStillWrite(ctx: StepContext, name: MemberName): boolean {
   const { reigns } = ctx.durable;
   const epoch = lastEpochOf(ctx, name);
@@ -301,7 +314,10 @@ function removeRouter(ctx: StepContext, name: HostName, by: string): Answer {
   return DONE;
 }
 
-/** Spec: ROUTER-1 */
+/**
+ * Stores an operator's order for a connector: online, draining or offline. The host gets it with its next reply.
+ * Spec: ROUTER-1
+ */
 function orderConnector(
   ctx: StepContext,
   { name, order }: Extract<HostChange, { kind: "order-connector" }>,
@@ -323,10 +339,14 @@ function orderConnector(
   return DONE;
 }
 
-/** Spec: HOSTS-2 */
+/**
+ * Refuses a name that is taken, or that agents of protocol version 1 cannot parse. They would reject every reply that
+ * contains it. Spec: HOSTS-2
+ */
 function refuseName(ctx: StepContext, name: HostName): Answer | null {
   if (isKnownToFirstAgents(name)) return refuseTaken(ctx, name);
-  // An agent that was last heard by an earlier coordinator is as old as that.
+  // If no protocol version is recorded, the agent last polled an earlier release of the coordinator, and is assumed to
+  // be that old too.
   const isOld = ({ protocol, startCount }: Identity): boolean => protocol <= 1 && startCount > 0;
   const old = Object.entries(ctx.durable.identities).flatMap(([host, known]) => (isOld(known) ? [host] : []));
   if (old.length === 0) return refuseTaken(ctx, name);

@@ -1,6 +1,6 @@
 /**
- * What must hold after every step, in production too. A broken invariant throws. The shell then stores nothing, and the
- * last valid state stays.
+ * The invariants that are checked after every step, in production too. A broken invariant throws. The shell then stores
+ * nothing, and the last valid state stays.
  */
 import { isSetByOperator } from "../../domain/datasource.ts";
 import { hasNoExpiry } from "./lease/lease.ts";
@@ -14,7 +14,10 @@ export function assertClusterInvariants(before: ClusterState, after: ClusterStat
   }
 }
 
-/** Throws if a reply of a watched dataservice orders anything but an operator's adoption, or gives a route. Spec: TRIAL-1 */
+/**
+ * Throws if a reply for a watched dataservice contains a route, or any order but an operator's adoption or a check.
+ * Another manager is in charge of those servers. Spec: TRIAL-1
+ */
 export function assertReplyInvariants(state: ClusterState, reply: ReplyBody): void {
   if (!isWatched(state)) return;
   const { commands, lease, sync, logNeeds, config, diverged, jobs = {}, routes } = reply;
@@ -25,7 +28,7 @@ export function assertReplyInvariants(state: ClusterState, reply: ReplyBody): vo
     throw new Error("invariant broken: a watched dataservice orders nothing and gives no route");
 }
 
-/** Whether the state is being rebuilt from numbers that members remember. */
+/** Whether the state is being rebuilt from the members' reports, before or after this step. */
 function isRebuiltFromMembers(a: DurableState, b: DurableState): boolean {
   return a.restoration?.kind === "reporting" || b.restoration?.kind === "reporting";
 }
@@ -45,13 +48,14 @@ const clusterInvariants: Record<string, Rule> = {
   "the version grows with every durable change": ({ durable: a }, { durable: b }) =>
     a === b ||
     b.version === a.version + 1 ||
-    // Members may bring the higher version of a lost past, or of an earlier installation.
+    // Members may report a higher version, from a history that the coordinator has lost or from an earlier
+    // installation.
     ((isRebuiltFromMembers(a, b) || a.installation.past.length > 0) && b.version > a.version),
   "the newest reign is the newest epoch's": (_, { durable }) => (durable.reigns.at(-1)?.epoch ?? 0) === durable.epoch,
   "every epoch has one reign": (_, { durable }) => durable.reigns.every((reign, index) => reign.epoch === index + 1),
   "only the newest epoch reigns": (_, { durable: { phase, epoch, watch } }) =>
     phase.kind === "founding" ? epoch === 0 || watch !== undefined : phase.epoch === epoch,
-  // Spec: TRIAL-1
+  // Another manager is in charge of a watched dataservice, and any action would interfere with it. Spec: TRIAL-1
   "a watched dataservice has no primary of its own, and no work but its adoption": (_, { durable }) =>
     !isWatched({ durable }) ||
     (durable.plan === null &&
@@ -64,34 +68,35 @@ const clusterInvariants: Record<string, Rule> = {
     a.operation !== null ||
     isRebuiltFromMembers(a, b) ||
     (isWatched({ durable: b }) && b.epoch === a.epoch),
-  // Spec: PROOF-5
+  // Otherwise the old primary could still accept writes when the new one opens. Spec: PROOF-5
   "an epoch is followed only after its end was proved": (before, after) => {
     if (after.durable.epoch === before.durable.epoch) return true;
-    // The epochs were started by a coordinator that knew more.
+    // These epochs were started earlier, by a coordinator whose state was later lost.
     if (isRebuiltFromMembers(before.durable, after.durable)) return true;
     const { phase } = before.durable;
     const proof = after.durable.reigns.at(-1)?.proof;
-    // An adoption that was withdrawn has left an epoch that nobody attempted.
+    // A withdrawn adoption leaves an epoch that no member has attempted, so there is no reign to end.
     if (before.durable.epoch === 0 || phase.kind === "founding")
       return phase.kind === "founding" && proof === "founded";
     return proof === "released" || proof === "expired" || proof === "revoked" || proof === "asserted";
   },
   "a lease is of the newest epoch or an ended one": (_, { durable, lease }) => !lease || lease.epoch <= durable.epoch,
-  // Spec: LEASE-8
+  // Otherwise two servers could be writable in one epoch. Spec: LEASE-8
   "a lease is granted to nobody but its epoch's member": (_, { durable, lease }) =>
     !lease || durable.reigns.some((reign) => reign.epoch === lease.epoch && reign.member === lease.member),
-  // Spec: LEASE-8
+  // The serial identifies a grant. If it went back, evidence that an older grant has expired could be taken for the
+  // newest one. Spec: LEASE-8
   "the lease's serial only grows": ({ lease: a }, { lease: b }) => !a || (b !== null && b.serial >= a.serial),
-  // Spec: LEASE-8
+  // Otherwise the wait for the lease to expire would never end, or would end too early. Spec: LEASE-8
   "no lease is granted while its reign is being ended": (before, after) =>
     after.lease?.serial === before.lease?.serial ||
     after.durable.phase.kind === "reigning" ||
-    // The step that ended the reign may have restarted the wait for its lease first.
+    // The step that ended the reign may first have restarted the wait for its lease.
     before.durable.phase.kind === "reigning" ||
-    // A member has reported an epoch of its own, which is over already.
+    // A member has reported an epoch that it started without the coordinator, and that is over already.
     (after.lease !== null &&
       after.durable.reigns[after.lease.epoch - 1]?.isLocal !== before.durable.reigns[after.lease.epoch - 1]?.isLocal) ||
-    // A lease without an end gets one: that grants nothing.
+    // A lease without an expiry gets one, which grants nothing new.
     (hasNoExpiry(before) && (!hasNoExpiry(after) || isRebuiltFromMembers(before.durable, after.durable))),
   "what was released stays released": ({ durable: a }, { durable: b }) =>
     Object.entries(a.identities).every(([host, was]) => (b.identities[host] ?? was).released >= was.released),
@@ -99,14 +104,14 @@ const clusterInvariants: Record<string, Rule> = {
     Object.values(a.members).every((was) => {
       const is = b.members[was.name];
       if (!isSetByOperator(was.reason) || !is || isSetByOperator(is.reason)) return true;
-      // A failed primary is SHUNNED once another has taken over, and stays excluded.
+      // A failed primary becomes SHUNNED once another has taken over, so it stays excluded.
       if (was.state === "failed" && is.state === "shunned") return true;
-      // Members may have kept a later decision than the restored one.
+      // The members may remember a later decision than the restored state has.
       if (isRebuiltFromMembers(a, b)) return true;
-      // An operator's new request has a new number, and a recovery is such a request.
+      // An operator's new request has a new operation number, and may undo the decision. A recovery is such a request.
       return b.op > a.op || isRecovering(a, was.name) || isRecovering(b, was.name);
     }),
-  // Spec: STATE-2
+  // Otherwise `ls` could show two ONLINE primaries. Spec: STATE-2
   "an online primary is the one that reigns": (_, { durable: { members, phase } }) =>
     Object.values(members).every(
       (record) =>
@@ -116,7 +121,7 @@ const clusterInvariants: Record<string, Rule> = {
         // MAINTENANCE leaves the last primary ONLINE.
         ((phase.kind === "vacant" || phase.kind === "collecting") && phase.deposed === record.name),
     ),
-  // Spec: POLICY-7
+  // Only one operation runs at a time, and a switch or recovery must not outlive its operation. Spec: POLICY-7
   "a plan is part of the operation under way": (_, { durable: { plan, operation } }) =>
     plan === null || operation?.op === plan.op,
   "a change of durability is the operation under way": (_, { durable: { durabilityChange, operation } }) =>
@@ -129,7 +134,8 @@ const clusterInvariants: Record<string, Rule> = {
     const isReigning = phase.kind === "reigning" && phase.opened && syncSets[0] !== undefined;
     return isReigning && syncSets[0]?.from !== null && syncSets.every(({ epoch, k }) => epoch === phase.epoch && k > 0);
   },
-  // Spec: SWITCH-3
+  // A switch stops the primary only when the target has all of its log. While it is stopping, the phase must not be
+  // `vacant`. Spec: SWITCH-3
   "a switch stops nobody before its step": (_, { durable: { plan, phase } }) =>
     plan?.kind !== "switch" || plan.step.kind !== "stopping" || phase.kind !== "vacant",
   "confirmed policies only grow": ({ durable: a }, { durable: b }) =>

@@ -1,4 +1,4 @@
-/** What monitoring measures beside the picture of `ls`. No decision rests on it. */
+/** Measurements for monitoring, in addition to the status that `ls` shows. No decision depends on them. */
 import type { HostName, MemberName } from "../../domain/names.ts";
 import { amountOf, type LogAmount, recordsEnd } from "../../domain/position.ts";
 import { livingPrimary } from "./datasources.ts";
@@ -10,11 +10,11 @@ import { asIfManaged } from "./watch/observed.ts";
 export interface Measures {
   /** How long the primary may still write, as the coordinator counts it: infinite in MAINTENANCE, 0 without a primary. */
   leaseLeftMs: number;
-  /** When each agent was heard last, wall time. */
+  /** When each agent last polled, on the wall clock. */
   heardWallMs: Record<HostName, number>;
   /** How much of the primary's log each replica has not applied; null where that is not known. */
   lags: Record<MemberName, LogAmount | null>;
-  /** Who is set never to be the primary. */
+  /** Whether each member is configured never to become the primary. */
   neverPrimary: Record<MemberName, boolean>;
   failoverTimes: Omit<FailoverTimes, "current">;
 }

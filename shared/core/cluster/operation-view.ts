@@ -12,13 +12,13 @@ export interface OperationView {
   op: number;
   kind: string;
   step: string;
-  /** Completes "It waits for". */
+  /** The rest of a sentence that begins with "It waits for". */
   waitsFor?: string;
   canCancel: boolean;
   copy?: CopyView;
 }
 
-/** How far a member's data directory has been rebuilt. */
+/** The progress of the copy into a member's data directory. */
 export interface CopyView {
   member: MemberName;
   copiedBytes: number;
@@ -41,7 +41,7 @@ export function operationView(state: ClusterState): OperationView | null {
   };
 }
 
-/** Nothing if no copy is being made, or its agent has not reported it yet. */
+/** Returns an empty object if no copy is being made, or if the agent has not reported any progress yet. */
 export function copyOf(state: ClusterState): { copy?: CopyView } {
   const { plan } = state.durable;
   if (plan?.kind !== "recover") return {};

@@ -1,6 +1,6 @@
 /**
- * What a failover would do if the primary failed at this moment, and why, member by member. The verdicts are those of
- * the election itself (failover/candidates.ts). They are for people to read, and no decision rests on them.
+ * Predicts what a failover would do if the primary failed now, and why, for each member. It uses the election's own
+ * rules (failover/candidates.ts). The result is only displayed, and no decision depends on it.
  */
 import type { Ineligible } from "./events.ts";
 import type { MemberName } from "../../domain/names.ts";
@@ -36,7 +36,7 @@ import { mayWin, siteOf } from "./sites.ts";
 
 export interface MemberOutlook {
   member: MemberName;
-  /** `successor`: it would be elected. `candidate`: it could be, and another member comes first. */
+  /** A `successor` would be elected. A `candidate` could be elected, but another member comes first. */
   verdict: "primary" | "successor" | "candidate" | "excluded";
   /** Why it cannot be elected, as a stable code; empty if it can. */
   code: Ineligible | "behind" | "candidates-diverged" | "other-site" | "unreachable" | "";
@@ -45,23 +45,26 @@ export interface MemberOutlook {
 }
 
 export interface Outlook {
-  /** Who would take over by itself; null if nobody would. */
+  /** The member that would take over automatically, or null if none would. */
   successor: MemberName | null;
-  /** Why nobody would, as a stable code; empty if somebody would. */
+  /** Why no member would take over, as a stable code. It is empty if one would. */
   code: string;
   detail: string;
   remedy: string;
   members: MemberOutlook[];
-  /** The problem that these words are of, while a primary serves. */
+  /** The problem from which `code`, `detail` and `remedy` come, while there is a primary. */
   obstacle: Problem | null;
 }
 
 const UNREACHED = "no other member can connect to its server";
 
-/** The reign whose successor is looked for, and its primary. */
+/** The reign for which a successor is sought, and its primary. */
 type Fall = Pick<PhaseOf<"vacant">, "epoch" | "deposed">;
 
-/** `problems` are the present ones: they say what ends the state of a member. Spec: STATE-7 */
+/**
+ * Builds the outlook that `why` and `validate` show. `problems` are the current problems, which supply the remedy for
+ * each excluded member. Spec: STATE-7
+ */
 export function outlookOf(state: ClusterState, problems: readonly Problem[]): Outlook {
   const { phase, members } = state.durable;
   const outdated = installationProblem(state) ?? isolationProblem(state);
@@ -74,9 +77,10 @@ export function outlookOf(state: ClusterState, problems: readonly Problem[]): Ou
   const fall: Fall = isOver ? phase : { epoch: phase.epoch, deposed: phase.primary };
   const search = isOver ? phase : fall;
   const candidates = candidatesNow(state, search, fall);
-  // Who may win first fetches what a member in another site has more.
+  // A member that may win first fetches any further log from members in other sites, so those need not be compared
+  // here.
   const allowed = candidates.filter(({ member }) => mayWin(state, member, phase.kind === "collecting" ? phase : {}));
-  // One that nobody reaches is still elected if there is no other. Spec: REACH-2
+  // An unreachable candidate is still elected if there is no other. Spec: REACH-2
   const reached = reachedAmong(allowed);
   const winners = reached.length > 0 ? reached : allowed;
   const choice = choose(winners);
@@ -104,8 +108,8 @@ export function outlookOf(state: ClusterState, problems: readonly Problem[]): Ou
 }
 
 /**
- * Members report at different moments, while the primary continues writing. Those that had everything at their last poll
- * therefore count as equally advanced.
+ * Members report at different moments while the primary keeps writing, so their positions differ by chance. All that
+ * were up to date at their last poll therefore count as equally advanced.
  */
 function candidatesNow(
   state: ClusterState,
@@ -142,7 +146,7 @@ function delayOf(state: ClusterState): number {
   return heldBackMs(state, { cause: "server-died", byOperator: false });
 }
 
-/** Why nobody would take over by itself if the primary failed now; null if somebody would. */
+/** Returns why no member would take over automatically if the primary failed now, or null if one would. */
 function obstacleTo(state: ClusterState, fall: Fall, candidates: readonly Candidate[]): Problem | null {
   const forecast = (code: keyof typeof FORECASTS, members: readonly MemberName[] = []) =>
     forecastOf(state, fall.deposed, code, members);
@@ -218,7 +222,10 @@ function reasonFor(winner: Candidate, other: Candidate): string {
   }
 }
 
-/** The problem of the member says more than the election's reason, which may only follow from it. */
+/**
+ * Explains why a member cannot take over. Its own problem is preferred to the election's reason, which may be only a
+ * consequence of that problem.
+ */
 function excluded(
   state: ClusterState,
   { name, why }: { name: MemberName; why: ReturnType<typeof ineligible> },

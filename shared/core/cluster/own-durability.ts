@@ -1,4 +1,7 @@
-/** Servers whose commits wait for replicas by their owner's settings, and not by the dataservice's durability. Spec: FOUND-10 */
+/**
+ * Detects servers whose commits wait for replicas because of their owner's settings, and not because of the
+ * dataservice's durability. Spec: FOUND-10
+ */
 import type { ProblemReport } from "../../domain/messages.ts";
 import type { MemberName } from "../../domain/names.ts";
 import { standbysAwaited } from "../../domain/standby-names.ts";
@@ -9,7 +12,9 @@ export function isOwnDurability({ code }: ProblemReport): boolean {
   return code === "own-standby-names" || code === "own-semi-sync";
 }
 
-/** The setting, and for how many replicas it waits; null if the member's server has none. */
+/**
+ * Returns the owner's setting and the number of replicas that it waits for, or null if the server has no such setting.
+ */
 export function ownDurabilityOf(
   { live }: ClusterState,
   name: MemberName,
@@ -22,7 +27,10 @@ export function ownDurabilityOf(
     : { setting: "synchronous_standby_names", k: standbysAwaited(detail), standbys: names };
 }
 
-/** Whether no other member would acknowledge the commits of this one. On PostgreSQL they do so if the setting names them. */
+/**
+ * Whether this member's commits would hang if it were the primary, because no other member would acknowledge them. On
+ * PostgreSQL a member acknowledges if `synchronous_standby_names` names it.
+ */
 export function waitsForNobody(state: ClusterState, name: MemberName): boolean {
   const { durability, durabilityChange, members } = state.durable;
   const own = durability === "async" && durabilityChange === null ? ownDurabilityOf(state, name) : null;

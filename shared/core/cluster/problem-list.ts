@@ -1,7 +1,6 @@
 /**
- * The one list that the console, the status page, the metrics and the webhooks show: what is wrong now, and then what would stop or
- * hurt a failover.
- * Spec: PROBLEM-5
+ * Builds the one list of problems that the console, the status page, the metrics and the webhooks show: first what is
+ * wrong now, then what would stop or hurt a failover. Spec: PROBLEM-5
  */
 import { isOutage, type Problem } from "../../domain/problems/declare.ts";
 import { problemsOf } from "./problems.ts";
@@ -17,7 +16,7 @@ import { differenceProblems } from "./problems/differences.ts";
 import { forOwner } from "./problems/watched.ts";
 import { asIfManaged, isWatched } from "./watch/observed.ts";
 
-/** What the coordinator knows beside the state of its machine. */
+/** What the coordinator knows outside its state machine. */
 export interface Beside {
   coordinatorSite: CoordinatorSite;
   raised: Raised;
@@ -26,9 +25,9 @@ export interface Beside {
 export const NOTHING_BESIDE: Beside = { coordinatorSite: null, raised: NONE_RAISED };
 
 export interface ProblemList {
-  /** What is shown, the most urgent first. */
+  /** The problems that are shown, the most urgent first. */
   listed: Problem[];
-  /** The same, and the risks that have not lasted long enough to be shown. */
+  /** The same as `listed`, plus the risks that have not lasted long enough to be shown. */
   found: Problem[];
   unlisted: Unlisted;
 }
@@ -48,7 +47,8 @@ export function problemListOf(
   const news = present.some(isOutage) ? [] : risks.filter((risk) => !isExplained(state, risk, present));
   const differing = differenceProblems(state).failures;
   const failed = checkedOf(state, confirmedIn(checks), [...present, ...risks, ...differing]).failures.map(withoutCheck);
-  // What is measured comes and goes with every switch, restart and burst of writes.
+  // Measured risks come and go with every switch, restart and burst of writes, so they are listed only once they are
+  // raised.
   const lasting = news.filter((risk) => isOfConfiguration(state, risk) || isRaised(raised, risk));
   return {
     listed: [...present, ...lasting, ...differing, ...failed],

@@ -1,6 +1,6 @@
 /**
- * What is wrong in a dataservice, for its operator: each problem with its cause, and what to type or do. What would only hurt
- * a failover is added by problem-list.ts. No decision rests on either.
+ * Lists what is wrong in a dataservice, for its operator: each problem with its cause and its remedy. problem-list.ts
+ * adds what would only hurt a failover. No decision depends on either list.
  */
 import type { MemberName } from "../../domain/names.ts";
 import { livingPrimary, isHeard, isStoppedByHost } from "./datasources.ts";
@@ -37,13 +37,13 @@ import { isWatched } from "./watch/observed.ts";
 import { hostObstacles } from "./watch/obstacles.ts";
 
 /**
- * All present problems, the most urgent first: what keeps clients from writing, then those of each member.
+ * Returns all current problems, the most urgent first: those that keep clients from writing, then those of each member.
  * Spec: STATE-6
  */
 export function problemsOf(state: ClusterState, failures: readonly FailedRecovery[] = []): Problem[] {
   const refused = [...revokedProblems(state), ...refusedProblems(state)];
   const undecided = installationProblem(state) ?? isolationProblem(state);
-  // A superseded coordinator refuses every agent, and none of them is at fault.
+  // A superseded coordinator refuses every agent. That is not the agents' fault, so it is not listed for each.
   const isSuperseded = state.durable.installation.supersededBy !== null;
   if (undecided)
     return [undecided, ...refused.filter(({ code }) => !isSuperseded || code !== "coordinator-superseded")];
@@ -69,7 +69,8 @@ export function problemsOf(state: ClusterState, failures: readonly FailedRecover
     restorationProblem(state),
     isRevoked ? null : succession,
     durability,
-    // A commit that waits for replicas says nothing about the disk, and is told once. A full disk may be why they get nothing.
+    // If commits wait for replicas, a stalled commit says nothing about the disk, and is not reported again. A full
+    // disk is kept, because it may be why the replicas receive nothing.
     ...ofPrimary.filter(
       ({ code, facts }) =>
         !["commit-stalled", "commits-wait"].includes(code) || durability?.code !== "commits-wait" || "disk" in facts,
@@ -88,7 +89,10 @@ export function problemsOf(state: ClusterState, failures: readonly FailedRecover
   return withStreamsToldOnce(state, all);
 }
 
-/** Whether the primary was not heard since a replica lost its stream. The replicas may then not be at fault. */
+/**
+ * Whether the primary has not polled since a replica lost its stream. The primary may then be dead, and the replicas
+ * not at fault.
+ */
 function mayHaveDied(state: ClusterState, primary: MemberName): boolean {
   const heardAt = state.live.hosts[primary]?.handledAt ?? 0;
   return (
@@ -98,7 +102,7 @@ function mayHaveDied(state: ClusterState, primary: MemberName): boolean {
 
 const STOPS_REPLAY = new Set(["not-streaming", "replay-paused", "replay-failed", "replicator-offline", "no-answer"]);
 
-/** Old data is news only if nothing else explains it. */
+/** Adds `replica-behind` to a member's problems, unless one of them already explains the lag. */
 function withLag(state: ClusterState, record: MemberRecord, found: (Problem | null)[]): (Problem | null)[] {
   const isExplained = record.state !== "online" || found.some((problem) => STOPS_REPLAY.has(problem?.code ?? ""));
   return isExplained ? found : [...found, behindProblem(state, record)];
@@ -107,8 +111,8 @@ function withLag(state: ClusterState, record: MemberRecord, found: (Problem | nu
 const URGENCY: Record<MemberRecord["state"], number> = { failed: 0, shunned: 1, offline: 2, online: 3 };
 
 /**
- * What a member's agent reports, its state, and why it was not recovered. If an agent is refused in its name, that
- * explains why the member is not heard.
+ * Lists a member's problems: what its agent reports, its state, and why its recovery failed. Its silence is left out if
+ * the coordinator refuses its agent, because that refusal is the real problem.
  */
 function memberProblems(
   state: ClusterState,
@@ -124,7 +128,7 @@ function memberProblems(
   const isOrderedOff = record.replicator === "offline";
   const ordered = isOrderedOff ? problemOf(MEMBER_PROBLEMS, "replicator-offline", { member: record.name }) : null;
   const failed = recoveryProblem(state, record, failures);
-  // Other problems ask for the recovery that has just been refused, and would be refused again.
+  // Other problems recommend the recovery that was just refused. It would be refused again, so their remedy is removed.
   const isRefused = failed?.facts["cause"] === "rebuild-refused" && failed.commands.length > 0;
   const withoutRefused = (problem: Problem | null): Problem | null =>
     isRefused && problem?.commands.includes(`datasource ${record.name} recover`)
@@ -134,7 +138,7 @@ function memberProblems(
   return [...others.map(withoutRefused), failed];
 }
 
-/** Whether the problem of the succession already says what has become of the last primary. */
+/** Whether `successionProblem` already says what has happened to the last primary. */
 function isOfSuccession({ durable: { phase } }: ClusterState, { member, remedy, facts }: Problem): boolean {
   const subject = phase.kind === "vacant" || phase.kind === "collecting" ? phase.deposed : phase.primary;
   return subject === member && remedy === "" && facts["found"] === undefined;

@@ -1,4 +1,7 @@
-/** What a dataservice still lacks for production, each with its commands. No decision rests on it. Spec: VALIDATE-3 */
+/**
+ * Lists what a dataservice still lacks for production, each item with the commands that fix it. No decision depends on
+ * this. Spec: VALIDATE-3
+ */
 import { NOT_KEPT } from "../../domain/cut-forecast.ts";
 import { formatDuration } from "../../domain/durations.ts";
 import type { Poll } from "../../domain/messages.ts";
@@ -17,9 +20,12 @@ import type { ClusterState } from "./state.ts";
 /** What the coordinator knows outside its state machine. */
 export interface Surroundings {
   isSelfHosted: boolean;
-  /** The enabled webhooks that get problems or heartbeats. `isAccepted`: the receiver has taken the last message that was sent. */
+  /**
+   * The enabled webhooks that get problems or heartbeats. `isAccepted` means that the receiver has accepted the last
+   * message.
+   */
   webhooks: { id: string; hasMessages: boolean; isAccepted: boolean; isHeartbeat?: boolean; mayBeUnseen?: boolean }[];
-  /** The last `coordinator backup`. `standby`: the address of the standby at that time. */
+  /** The last `coordinator backup`. `standby` is the address that the standby had at that time. */
   backup: { wallMs: number; standby: string | null; isOutdated: boolean } | null;
 }
 
@@ -31,7 +37,10 @@ const rex = (words: string, host: string | null = null): ShellCommand => ({ host
 const setupOn = (hosts: string[], option: string): ShellCommand[] =>
   hosts.map((host) => rex(`agent setup ${option} --apply`, host));
 
-/** The members whose last poll is not as wanted. The primary is last, so that a restart of each moves it only once. */
+/**
+ * Lists the members whose last poll fails `isWanted`. The primary comes last, so that restarting them in this order
+ * moves it only once.
+ */
 function membersWithout({ durable, live }: ClusterState, isWanted: (poll: Poll) => boolean): string[] {
   const isPrimary = (name: string): number =>
     Number(durable.phase.kind === "reigning" && durable.phase.primary === name);
@@ -134,7 +143,7 @@ function backups(state: ClusterState): Verdict {
 
 const ALERT_EVENTS = "webhook-created,failover-completed,problem-raised,problem-resolved";
 
-/** A heartbeat is only advised: Prometheus may watch the coordinator. */
+/** A heartbeat is only advised and not required, because Prometheus may be watching the coordinator. */
 function alerts(_: ClusterState, { webhooks }: Surroundings): Verdict {
   const verdict = problemAlerts(webhooks.filter(({ isHeartbeat }) => !isHeartbeat));
   const heartbeat = webhooks.find(({ isHeartbeat }) => isHeartbeat);
@@ -178,7 +187,7 @@ function standby(state: ClusterState, { isSelfHosted }: Surroundings): Verdict {
 
 function coordinatorBackup(state: ClusterState, { backup }: Surroundings): Verdict {
   const command = rex("coordinator backup FILE");
-  // The backup from which a standby is made is not kept.
+  // The backup from which a standby is set up is not kept, so it does not count.
   const { url = null } = standbyOf(state) ?? {};
   if (!backup || (url !== null && backup.standby !== url)) {
     const since = backup ? " since its standby was set up" : "";

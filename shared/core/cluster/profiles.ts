@@ -1,6 +1,6 @@
 /**
- * The profiles of the members' servers: when agents are asked for them, and how each member differs from the primary. Times are in `at`.
- * Spec: ALIKE-1
+ * Tracks each server's profile, which is its configuration as the running server reports it: when agents are asked for
+ * it, and how each member differs from the primary. Times are on the machine's clock. Spec: ALIKE-1
  */
 import { type Difference, differencesOf, isAllowed, valueIn, worstFirst } from "../../domain/differences.ts";
 import type { Poll } from "../../domain/messages.ts";
@@ -16,7 +16,7 @@ import { isHeard } from "./datasources.ts";
 import { lastPrimary } from "./sites.ts";
 import type { ClusterState } from "./state.ts";
 
-/** For so long after a primary has opened, its clients need the processors. */
+/** For this long after a primary has opened, its reconnecting clients need the CPU, so optional work waits. */
 export const RECONNECT_MS = 1_000;
 
 const UNKNOWN: KnownProfile = {
@@ -33,7 +33,10 @@ export function setProfiles(ctx: StepContext, change: Partial<Profiles>): void {
   ctx.live = { ...ctx.live, profiles: { ...ctx.live.profiles, ...change } };
 }
 
-/** Has every agent read its server's profile again. `waiting` says who waits for that. */
+/**
+ * Makes every agent read its server's profile again. `waiting` says whether an operator or a switch waits for the
+ * result.
+ */
 export function askForProfiles(ctx: StepContext, waiting?: "requested" | "forSwitch"): void {
   const asked = ctx.live.profiles.asked + 1;
   setProfiles(ctx, { asked, askedAt: ctx.live.at, ...(waiting && { [waiting]: asked }) });
@@ -43,7 +46,10 @@ export function knownProfile({ live: { profiles } }: ClusterState, name: MemberN
   return (Object.hasOwn(profiles.members, name) ? profiles.members[name] : undefined) ?? UNKNOWN;
 }
 
-/** After a change on one member all are asked again: the others may have had the same change. */
+/**
+ * Records the profile in a poll. After a change on one member, all are asked again, because the others may have had the
+ * same change.
+ */
 export function noteProfile(ctx: StepContext, poll: Poll): void {
   const { host, profile: report } = poll;
   const before = knownProfile(ctx, host);
@@ -62,11 +68,11 @@ export function noteProfile(ctx: StepContext, poll: Poll): void {
   const changed = isChanged ? ctx.live.profiles.asked : before.changed;
   const known = { ...before, answered, failure, changed, basis, collations, ...(isNew && { digest, profile }) };
   const others = Object.entries(ctx.live.profiles.members).filter(([name]) => Object.hasOwn(ctx.durable.members, name));
-  // The agent was replaced by one of a released version.
+  // A poll without a report means that the agent was replaced by an older release, so its profile is forgotten.
   setProfiles(ctx, { members: { ...Object.fromEntries(others), [host]: report ? known : UNKNOWN } });
 }
 
-/** What may have changed a profile. */
+/** Returns a key that changes whenever something happens that may have changed the profile. */
 function basisOf({ startCount, incarnation, server, config }: Poll): string {
   const isUp = server !== null && server.report.state !== "stopped" && server.report.state !== "starting";
   const version = config?.run && !config.run.outcome ? "changing" : (config?.number ?? 0);
@@ -77,7 +83,10 @@ export function awaitsRestart(server: Poll["server"] | undefined): string[] {
   return server?.health.troubles.find(({ code }) => code === "restart-pending")?.names ?? [];
 }
 
-/** The field of the reply. A promotion needs the processors, and gets by with what is known. */
+/**
+ * Builds the `profile` field of a reply. No profile is requested during a promotion, which needs the CPU and can use
+ * the known profiles.
+ */
 export function profileOrder(state: ClusterState, { host }: Poll): { profile?: ProfileOrder } {
   return isAsked(state, host)
     ? { profile: { id: state.live.profiles.asked, digest: knownProfile(state, host).digest } }
@@ -88,28 +97,31 @@ function isAsked(state: ClusterState, name: MemberName): boolean {
   const { phase, plan } = state.durable;
   if (!isReadable(state, name) || (plan?.kind === "switch" && plan.step.kind !== "preparing")) return false;
   if (phase.kind !== "reigning") return phase.kind === "founding" || phase.kind === "vacant";
-  // A failover begins with this report.
+  // A primary that reports `fencing` is about to be failed over.
   if (state.live.hosts[phase.primary]?.poll.server?.phase === "fencing") return false;
   return phase.opened && state.live.at - state.live.phaseAt >= RECONNECT_MS;
 }
 
-/** Whether the member's server runs, and its agent is heard and reports profiles. */
+/** Whether the member's server runs, and its agent is reporting and supports profiles. */
 export function isReadable(state: ClusterState, name: MemberName): boolean {
   const poll = state.live.hosts[name]?.poll;
   return poll?.profile !== undefined && poll.server?.report.state === "running" && isHeard(state, name);
 }
 
-/** Whether the answer to the order `id`, or to a later one, is still to come. */
+/** Whether the member has yet to respond to the request `id`, or to a later one. */
 export function owesProfile(state: ClusterState, name: MemberName, id: number): boolean {
   return isReadable(state, name) && knownProfile(state, name).answered < id;
 }
 
-/** Two polls and a reading. */
+/** How long to wait for a profile: two polls, and the time to read it. */
 export function profileWaitMs({ durable: { settings } }: ClusterState): number {
   return PROFILE_TIMEOUT_MS + 2 * settings.pollMs;
 }
 
-/** Whether both profiles were read after the last change of either. Until then a difference may only seem to be one. */
+/**
+ * Whether the member's and the primary's profiles were both read after the last change of either. Until then a
+ * difference may be due to a stale profile.
+ */
 export function isSettled(state: ClusterState, name: MemberName): boolean {
   const both = [name, lastPrimary(state)].map((each) => knownProfile(state, each));
   const changed = Math.max(...both.map((known) => known.changed));
@@ -120,11 +132,15 @@ export interface MemberDifference extends Difference {
   isAllowed: boolean;
 }
 
-/** By the last profiles of the member and of the last primary, the worst first; null if these cannot be compared. Spec: ALIKE-2 */
+/**
+ * Compares the member's last profile with the last primary's, and returns the differences, the worst first. Returns
+ * null if they cannot be compared. Spec: ALIKE-2
+ */
 export function differencesFor(state: ClusterState, name: MemberName): MemberDifference[] | null {
   const reference = lastPrimary(state);
   const [primary, member] = [reference, name].map((each) => knownProfile(state, each).profile);
   const engine = state.live.hosts[name]?.poll.server?.engine;
+  // Secret values travel as HMACs, so profiles that were made with different keys would always differ.
   if (!primary || !member || !engine || primary.key !== member.key) return null;
   const { allowedDifferences } = state.durable.settings;
   const sessions = state.live.hosts[reference]?.poll.profile?.sessions ?? 0;
@@ -140,12 +156,15 @@ export function differencesFor(state: ClusterState, name: MemberName): MemberDif
   );
 }
 
-/** Those that are not allowed. */
+/** Returns the differences that `allowedDifferences` does not cover. */
 export function unmeantFor(state: ClusterState, name: MemberName): Difference[] {
   return (differencesFor(state, name) ?? []).flatMap(({ isAllowed: isMeant, ...rest }) => (isMeant ? [] : [rest]));
 }
 
-/** Whether a change is on its way to all members that explains this difference, and that something else reports. */
+/**
+ * Whether a difference is explained by a configuration change under way or by a pending restart. Both are reported
+ * elsewhere.
+ */
 export function isPassing(state: ClusterState, name: MemberName, difference: Difference): boolean {
   const polls = [name, lastPrimary(state)].map((each) => state.live.hosts[each]?.poll);
   const pending = polls.flatMap((poll) => awaitsRestart(poll?.server)).map((each) => each.toLowerCase());

@@ -1,7 +1,8 @@
 /**
- * Who reaches whose server. A replica connects to the primary, and nobody to the replica: so a wrong address, or a closed
- * port, would show only after its promotion. The primary therefore tries each replica now and then. The other members do so
- * only when their answer decides something, because each attempt costs the server a login.
+ * Tests which members can connect to which servers. A replica connects to the primary, but nobody connects to the
+ * replica, so a wrong address or a closed port would show only after its promotion. The primary therefore probes each
+ * replica now and then. The other members probe only when the result decides something, because each attempt costs the
+ * server a login.
  */
 import type { MemberName } from "../../domain/names.ts";
 import type { ReachOrder } from "../../domain/messages.ts";
@@ -15,20 +16,25 @@ import type { ClusterState } from "./state.ts";
 const AT_REST_MS = 30_000;
 const CLOSELY_MS = 1_000;
 
-/** The servers that a member's agent is to try. Spec: REACH-1 */
+/** Builds the `reach` field of a reply: the servers that this member's agent is to probe. Spec: REACH-1 */
 export function reachOrdersFor(state: ClusterState, from: MemberName): { reach?: ReachOrder[] } {
   if (!canProbe(state, from)) return {};
   const reach = Object.keys(state.durable.members).flatMap((to) => orderOf(state, from, to) ?? []);
   return reach.length === 0 ? {} : { reach };
 }
 
-/** What a member has found under its present order; null if it has none, or no result yet. */
+/**
+ * Returns the result of `from`'s current order to probe `to`. Returns null if it has no such order, or no result yet.
+ */
 export function reachOf(state: ClusterState, from: MemberName, to: MemberName): Reach | null {
   const found = lastResult(state, from, to);
   return found !== null && found.id === orderOf(state, from, to)?.id ? found : null;
 }
 
-/** `unknown` while a member that can try has not answered. Where none can, nothing speaks against the member. Spec: REACH-1 */
+/**
+ * Returns `reached` as soon as one member has connected, and `unknown` while a result is missing. If no member can
+ * probe, there is no evidence against the server, and it counts as reached. Spec: REACH-1
+ */
 export function reachVerdict(state: ClusterState, name: MemberName): "reached" | "unreached" | "unknown" {
   const askers = Object.keys(state.durable.members).filter(
     (from) => from !== name && canProbe(state, from) && isHeard(state, from),
@@ -38,15 +44,14 @@ export function reachVerdict(state: ClusterState, name: MemberName): "reached" |
   return results.includes(null) ? "unknown" : "unreached";
 }
 
-/** Whether every other member that is heard has failed to connect to a replica's server. */
+/** Whether every other reporting member has failed to connect to a replica's server. */
 export function isUnreached(state: ClusterState, name: MemberName): boolean {
   return reachVerdict(state, name) === "unreached";
 }
 
 /**
- * Whether a candidate would be as cut off as the primary that it is to succeed: too few of the replicas that would acknowledge its
- * commits can connect to it.
- * Spec: FENCE-9
+ * Whether a candidate would be as cut off as the primary that it is to replace: too few of the replicas that would
+ * acknowledge its commits can connect to it. Spec: FENCE-9
  */
 export function isCutOffToo(state: ClusterState, name: MemberName): boolean {
   if (!isSucceedingCutOff(state)) return false;
@@ -57,8 +62,8 @@ export function isCutOffToo(state: ClusterState, name: MemberName): boolean {
 }
 
 /**
- * Whether this is one of the replicas in other sites that commits wait for, while too few of them stream. An agent does not report a
- * primary that it has never reached, so they are told to try it.
+ * Whether this is one of the replicas in other sites that commits wait for, while too few of them stream. These are
+ * told to probe the primary, because an agent does not report by itself on a primary that it has never reached.
  */
 function isAwaitedRemote(state: ClusterState, name: MemberName): boolean {
   const { phase, durability, settings, syncPolicy } = state.durable;
@@ -85,7 +90,10 @@ function lastResult({ live }: ClusterState, from: MemberName, to: MemberName): R
   return live.hosts[from]?.poll.reach?.find(({ member }) => member === to) ?? null;
 }
 
-/** An address changes only with a start of its agent, so the id has that. */
+/**
+ * Returns the order for `from` to probe `to`, or null. An address changes only when its agent restarts, so the id
+ * includes the agent's start count.
+ */
 function orderOf(state: ClusterState, from: MemberName, to: MemberName): ReachOrder | null {
   const poll = state.live.hosts[to]?.poll;
   if (from === to || poll?.server?.report.state !== "running") return null;
@@ -96,16 +104,21 @@ function orderOf(state: ClusterState, from: MemberName, to: MemberName): ReachOr
   return { server, id: `${poll.startCount}.${occasion}`, everyMs: occasion === "cut-off" ? CLOSELY_MS : AT_REST_MS };
 }
 
+/**
+ * Returns why `from` should probe `to` now, or null. The reason is part of the order's id, so a new reason discards
+ * older results.
+ */
 function occasionOf(state: ClusterState, from: MemberName, to: MemberName): string | null {
   const { plan, phase, durability } = state.durable;
   if (plan?.kind === "switch" && plan.target === to) return `switch-${plan.op}`;
+  // A synchronous replica that has lost the primary probes the other replicas, to find a successor that it can reach.
   // Spec: FENCE-9
   const isCutOff = state.live.hosts[from]?.poll.server?.health.upstreamWaitMs !== undefined;
   if ((isCutOff && durability === "sync" && phase.kind === "reigning") || isAwaitedRemote(state, from))
     return "cut-off";
   const primary = lastPrimary(state);
   if (isSucceedingCutOff(state) && from !== primary) return "cut-off";
-  // Logins would take processor time from a promotion, and from the first clients.
+  // Logins would take CPU time from a promotion, and from the first clients.
   if (from === primary && phase.kind === "reigning" && phase.opened) return isReconnectOver(state) ? "rest" : null;
   return [primary, from].some((name) => lastResult(state, name, to)?.isReached === false) ? "rest" : null;
 }

@@ -1,4 +1,7 @@
-/** Whether a failover would succeed now: everything that would stop or hurt it, and what it would do. */
+/**
+ * The view behind `validate`: whether a failover would succeed now, everything that would stop or hurt it, and what it
+ * would do.
+ */
 import { standbyOf } from "./identity/standby.ts";
 import { type Outlook, outlookOf } from "./outlook.ts";
 import { problemsOf } from "./problems.ts";
@@ -21,12 +24,12 @@ export interface ReadinessView extends Omit<Outlook, "obstacle">, Omit<CheckedVi
   dataservice: string;
   /** Whether there are no findings. */
   ready: boolean;
-  /** The outlook is then what would hold after `adopt`. */
+  /** The dataservice is only watched. The outlook then describes what would hold after `adopt`. */
   isWatched?: true;
   /** The address of the standby coordinator, if there is one. */
   standby?: string;
   backups?: BackupSummary;
-  /** The present problems and risks, the most urgent first, and what fails the hosts' checks. */
+  /** The current problems and risks, the most urgent first, and the failures of the hosts' checks. */
   findings: CheckedProblem[];
 }
 
@@ -39,7 +42,10 @@ const HARMLESS = new Set([
   "wraparound-near",
 ]);
 
-/** Of the other problems `validate` only warns. A loss that an automatic rebuild holds counts towards the limit on such rebuilds. */
+/**
+ * Whether a problem makes `validate` fail; the others are only warnings. A loss that an automatic rebuild holds does,
+ * because it counts towards the limit on such rebuilds.
+ */
 function hurtsFailover({ code, facts }: Problem): boolean {
   return code === "writes-lost" ? facts["isHeld"] === true : !HARMLESS.has(code);
 }

@@ -1,4 +1,7 @@
-/** A primary that runs, answers its agent, and refuses its clients' writes. For reports: no failover rests on this. */
+/**
+ * Detects a primary that runs and answers its agent, but refuses its clients' writes. This is only reported, and causes
+ * no failover.
+ */
 import type { MemberName } from "../../domain/names.ts";
 import { reportedProblem } from "./reported-problem.ts";
 import type { ClusterState } from "./state.ts";
@@ -6,16 +9,19 @@ import type { ClusterState } from "./state.ts";
 const REFUSALS = new Set(["wraparound", "storage-read-only", "read-only-default", "offline-mode"]);
 
 export interface WriteRefusal {
-  /** The code and the sentence of its problem. */
+  /** The code and the description of the problem. */
   code: string;
   detail: string;
-  /** When the last poll reported it, in `at`. */
+  /** When the last poll reported the refusal, on the machine's clock. */
   seenAt: number;
-  /** Whether nobody can write. Otherwise some sessions or statements are exempt, and a log that grows may hold their writes. */
+  /**
+   * Whether nobody can write. Otherwise some sessions or statements are exempt, and their writes can still make the log
+   * grow.
+   */
   isTotal: boolean;
 }
 
-/** Why the primary refuses writes, by its last poll; null if it does not. */
+/** Returns why the primary refuses writes according to its last poll, or null if it does not. */
 export function writeRefusal(state: ClusterState, primary: MemberName): WriteRefusal | null {
   const host = state.live.hosts[primary];
   for (const trouble of host?.poll.server?.health.troubles ?? []) {

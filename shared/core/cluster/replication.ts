@@ -1,17 +1,18 @@
 /**
- * Whether replicas replay what the primary writes, measured by positions and by the coordinator's own clock.
+ * Measures whether replicas keep up with the primary, using log positions and the coordinator's own clock.
  *
- * Each poll of a replica compares its log with the primary's last known position. Such positions are kept as marks,
- * each with its time. A replica that has applied a mark has all data from that time. Two things follow:
+ * At each poll of a replica, its position is compared with the primary's last known one. The primary's positions are
+ * kept as marks, each with its time. A replica that has applied a mark has all data up to that time. Two things follow:
  *
- * - The age of a replica's data decides whether it serves readers. A replay that is paused, delayed on purpose, or busy
- *   with a big transaction makes a replica slow: its data grows old, and it stays ONLINE.
- * - A replica hangs if the primary is ahead and it has neither received nor applied anything for `silentMs`, or
- *   if it has had no stream for as long. Then it is FAILED. Only time in which the primary is seen to serve counts. A
- *   primary that refuses its own agent serves others, but does not say where its log ends: then only a replica without
- *   a stream is known to miss something.
+ * - The age of a replica's data decides whether it serves readers. If its replay is paused, delayed on purpose or busy
+ *   with a big transaction, its data grows old, but it stays ONLINE.
+ * - A replica is stalled, and becomes FAILED, if for `silentMs` it has had no stream, or has neither received nor
+ *   applied anything while the primary was ahead. Only time in which the primary is seen to serve counts.
  *
- * A new coordinator instance has seen nothing: each of these times begins when it first sees the replica.
+ * A primary that refuses its own agent still serves others, but its position is unknown. Then only a replica without a
+ * stream is known to be missing something.
+ *
+ * A new instance of the coordinator has no history, so all these times begin when it first sees the replica.
  */
 import type { MemberServerReport } from "../../domain/messages.ts";
 import type { MemberName } from "../../domain/names.ts";
@@ -20,16 +21,16 @@ import { heardAt } from "./silence.ts";
 import type { ClusterState, LiveHost, Mark, Replay } from "./state.ts";
 import { setHost, type StepContext } from "./context.ts";
 
-/** Marks are this fraction of a replica's delay apart: a few of them measure any age well enough. */
+/** The distance between marks is the replica's lag divided by this, so that a few marks measure any lag well enough. */
 const MARKS_PER_AGE = 8;
 
-/** A working agent has polled within this time, and a replica that catches up has moved. */
+/** Within this time a working agent has polled, and a replica that is catching up has made progress. */
 export function recentMs({ durable }: Pick<ClusterState, "durable">): number {
   const { pollMs, pollTimeoutMs } = durable.settings;
   return 2 * (pollMs + pollTimeoutMs);
 }
 
-/** Takes in a replica's progress from its newest poll. `primary` is the member to follow; null if there is none. */
+/** Records a replica's progress from its newest poll. `primary` is the member that it should follow, or null. */
 export function noteReplay(ctx: StepContext, name: MemberName, primary: MemberName | null): void {
   const host = ctx.live.hosts[name];
   if (!host) return;
@@ -38,15 +39,15 @@ export function noteReplay(ctx: StepContext, name: MemberName, primary: MemberNa
 }
 
 /**
- * The age of a replica's newest data: for how long the primary has had something that is not applied here. 0 if nothing
- * is known to be missing, null if it is unknown. While no primary is heard, the agent's own measurement counts.
- * Spec: READ-1
+ * Returns a replica's lag: for how long the primary has had something that the replica has not applied. It is 0 if
+ * nothing is known to be missing, and null if unknown. While the primary is not reporting, the measurement of the
+ * replica's agent is used. Spec: READ-1
  */
 export function dataAgeMs(state: ClusterState, name: MemberName): number | null {
   const host = state.live.hosts[name];
   const whenHeardMs = host ? ageWhenHeardMs(state, host) : null;
   if (!host || whenHeardMs === null) return null;
-  // A silent host may have received nothing since.
+  // A silent host may have received nothing since its last poll, so its silence counts as lag.
   const silentMs = state.live.at - heardAt(state, name);
   return whenHeardMs + (silentMs > recentMs(state) ? silentMs : 0);
 }
@@ -58,19 +59,21 @@ function ageWhenHeardMs(state: ClusterState, host: LiveHost): number | null {
   const isServing = isPrimaryServing(state);
   if (progress === null || !(isServing || isPrimaryUnasked(state))) return server.latencyMs;
   const { freshAt, marks } = progress;
-  // After a time in which the primary did not say where its log ends, the replica must have polled again.
+  // After a time in which the primary's position was unknown, the replica counts as up to date only once it has polled
+  // again.
   const isFresh = freshAt !== null && host.handledAt - freshAt <= recentMs(state);
   if (isServing && isFresh && marks.length === 0) return 0;
-  // The marks only bound the age. In between, the replica's agent knows more.
+  // The marks give only a lower and an upper bound. Between them, the agent's own measurement is more exact.
   const leastMs = marks[0] ? host.handledAt - marks[0].at : 0;
   const mostMs = freshAt === null ? Infinity : host.handledAt - freshAt;
-  // A running server that knows no latency has replayed no transaction yet. One that does not answer may lack more.
+  // A running server without a latency has replayed no transaction yet, so the lower bound applies. An unresponsive one
+  // may lag more.
   const isKnown = isServing && freshAt !== null && server.report.state === "running";
   if (server.latencyMs === null) return isKnown ? leastMs : null;
   return Math.max(leastMs, Math.min(server.latencyMs, mostMs));
 }
 
-/** Whether a replica has all that its primary is known to have, or has just come nearer. */
+/** Whether a replica has everything that the primary is known to have, or has made progress recently. */
 export function isAdvancing(state: ClusterState, name: MemberName): boolean {
   const host = state.live.hosts[name];
   const progress = host ? progressOf(state, host) : null;
@@ -84,19 +87,22 @@ export function hasReceivedAll(state: ClusterState, name: MemberName): boolean {
   return host !== undefined && progressOf(state, host)?.hasAll === true;
 }
 
-/** Whether a replica has made no progress behind the living primary, or had no stream, for `silentMs`. Spec: STATE-3 */
+/**
+ * Whether a replica has lagged behind the open primary without progress, or has had no stream, for `silentMs`.
+ * Spec: STATE-3
+ */
 export function standsStill(state: ClusterState, name: MemberName): boolean {
   const host = state.live.hosts[name];
   const progress = host ? progressOf(state, host) : null;
   if (!host || progress === null || !(isPrimaryServing(state) || isPrimaryRefusing(state))) return false;
   const { silentMs } = state.durable.settings;
-  // An idle primary sends nothing: only the missing stream shows.
+  // An idle primary sends nothing, so for an up-to-date replica only a missing stream shows the fault.
   return (progress.hasAll ? progress.streamlessMs : progress.stillMs) >= silentMs;
 }
 
 /**
- * Whether the primary has removed the log that a replica needs next, and the replica has not moved for `forMs`. One
- * that moves gets its log from an archive.
+ * Whether the primary has removed the log that a replica needs next, and the replica has made no progress for `forMs`.
+ * A replica that does make progress is getting its log from an archive.
  */
 export function lacksRemovedLog(state: ClusterState, name: MemberName, forMs = recentMs(state)): boolean {
   const host = state.live.hosts[name];
@@ -106,26 +112,29 @@ export function lacksRemovedLog(state: ClusterState, name: MemberName, forMs = r
   return progress.received < Number(lsnBytes(logStart)) && progress.stillMs >= forMs;
 }
 
-/** Whether a replica has come as far as `position` as it is meant to: a delayed one need only have received it. */
+/** Whether a replica has applied the log up to `position`. A delayed replica only has to have received it. */
 export function hasCaughtUp(state: ClusterState, name: MemberName, position: Position): boolean {
   const server = state.live.hosts[name]?.poll.server;
   if (server?.health.delay && server.position) return recordsEnd(server.position) >= recordsEnd(position);
   return (server?.applied ?? -1) >= recordsEnd(position);
 }
 
-/** Whether a delayed replica cannot stream until it has applied what it had received. */
+/** Whether a delayed replica cannot stream until it has applied the log that it received earlier. */
 export function awaitsDelay({ live }: ClusterState, name: MemberName): boolean {
   return live.hosts[name]?.poll.server?.health.delay === "awaited";
 }
 
-/** For how long a replica has applied nothing, as far as is known; null if it was not compared with its primary yet. */
+/**
+ * How long a replica has applied nothing, as far as is known. Returns null if it has not been compared with its primary
+ * yet.
+ */
 export function idleMs(state: ClusterState, name: MemberName): number | null {
   const host = state.live.hosts[name];
   const progress = host ? progressOf(state, host) : null;
   return progress === null ? null : state.live.at - Math.max(progress.appliedAt, progress.since);
 }
 
-/** What is known of a replica's progress in the present reign. */
+/** Returns a replica's progress in the current reign, or null if none was recorded. */
 function progressOf({ durable }: Pick<ClusterState, "durable">, { replay }: LiveHost): Replay | null {
   return replay?.epoch === durable.epoch ? replay : null;
 }
@@ -139,21 +148,27 @@ function primaryServer({ durable: { phase }, live }: ClusterState): MemberServer
   return live.hosts[phase.primary]?.poll.server ?? null;
 }
 
-/** Whether the primary is heard, and accepts writes. A replica that receives nothing then has a problem of its own. */
+/** Whether the primary is reporting and accepts writes. A replica that receives nothing is then itself at fault. */
 export function isPrimaryServing(state: ClusterState): boolean {
   const report = primaryServer(state)?.report;
   return report?.state === "running" && report.writable && isPrimaryHeard(state);
 }
 
-/** Whether the primary lives but does not answer its agent, as if `pg_hba.conf` refuses it. Clients may still write. */
+/**
+ * Whether the primary's server runs but does not answer its agent, for example because `pg_hba.conf` rejects it.
+ * Clients may still be writing.
+ */
 function isPrimaryUnasked(state: ClusterState): boolean {
   return primaryServer(state)?.report.state === "unresponsive" && isPrimaryHeard(state);
 }
 
-/** Why a living server refuses its agent. All others may still connect. */
+/** The ways in which a running server refuses its agent. Other clients may still be able to connect. */
 const REFUSALS: ReadonlySet<string> = new Set(["login-refused", "no-connection-free", "question-refused"]);
 
-/** Whether the primary refuses its own agent, as if by `pg_hba.conf`. That shows that it answers others. */
+/**
+ * Whether the primary actively refuses its own agent, for example by `pg_hba.conf`. The refusal shows that the server
+ * does not hang.
+ */
 function isPrimaryRefusing(state: ClusterState): boolean {
   const server = primaryServer(state);
   return isPrimaryUnasked(state) && !!server && refusesAgent(server);
@@ -163,7 +178,10 @@ export function refusesAgent({ health }: MemberServerReport): boolean {
   return health.troubles.some(({ code }) => REFUSALS.has(code));
 }
 
-/** Whether a replica's server has just missed its agent's timeout, as on a busy host. One that does so for longer hangs. */
+/**
+ * Whether a replica's server has only just missed its agent's timeout, as happens on a busy host. If that lasts longer,
+ * the server hangs.
+ */
 export function isSlowToAnswer(state: ClusterState, name: MemberName): boolean {
   const { poll, stalledAt = null } = state.live.hosts[name] ?? {};
   if (poll?.server?.report.state !== "unresponsive" || refusesAgent(poll.server)) return false;
@@ -182,12 +200,14 @@ function replayAfter(ctx: StepContext, host: LiveHost, primary: MemberName): Rep
   const known = progressOf(ctx, host);
   const at = host.handledAt;
   const isRefusing = isPrimaryRefusing(ctx);
-  // This time does not count against a replica. What counted before still does: otherwise one that receives nothing
-  // would stay ONLINE for as long as the primary's agent falls silent now and then.
+  // Time in which the primary is not seen to serve does not count against a replica. The time counted so far is kept:
+  // otherwise a replica that receives nothing would stay ONLINE as long as the primary's agent falls silent now and
+  // then.
   if (!isRefusing && !isPrimaryServing(ctx)) return known && { ...known, at, since: at };
   const end = isRefusing ? "untold" : endOf(ctx, primary);
   if (!server.position || end === null) return known;
-  // What the primary never logged has a problem of its own. A replica that gets all else replicates.
+  // Transactions that the primary never logged are a separate problem. A replica that receives everything else counts
+  // as replicating.
   const unlogged = server.receiver.state === "streaming" ? (server.health.unlogged ?? 0) : 0;
   const received = recordsEnd(server.position) + unlogged;
   const applied = (server.applied ?? 0) + unlogged;
@@ -197,7 +217,7 @@ function replayAfter(ctx: StepContext, host: LiveHost, primary: MemberName): Rep
   const offsetBefore = received === known?.received ? known.streamOffset : -1;
   const streamOffset = Math.max(offsetBefore, isStreaming ? (server.health.streamOffset ?? 0) : 0);
   const hasMoved = (hasAll && !isRefusing) || appliedAt === at || streamOffset > offsetBefore;
-  // Nor does the time for which an operator has stopped its replication. Its data still grows old.
+  // Time in which an operator has stopped the replication does not count either. The replica's data still ages.
   const isOrderedOff = ctx.durable.members[host.poll.host]?.replicator === "offline";
   const passedMs = isOrderedOff ? 0 : at - (known?.at ?? at);
   const sinceStreamMs = host.stalledAt === null ? 0 : at - host.stalledAt;
@@ -218,7 +238,10 @@ function replayAfter(ctx: StepContext, host: LiveHost, primary: MemberName): Rep
   };
 }
 
-/** Where the primary's log ended at its last poll. `isInside`: perhaps inside a record, which cannot be applied yet. */
+/**
+ * Where the primary's log ended at its last poll. With `isInside` that may be in the middle of a record, which cannot
+ * be applied yet.
+ */
 type End = Mark & { isInside: boolean };
 
 function endOf({ live }: ClusterState, primary: MemberName): End | null {
@@ -227,7 +250,7 @@ function endOf({ live }: ClusterState, primary: MemberName): End | null {
   return host && position ? { lsn: recordsEnd(position), at: host.handledAt, isInside: isPageBorder(position) } : null;
 }
 
-/** Removes the marks that are applied, and adds the end of the primary's log if a new mark is due. */
+/** Removes the marks that the replica has applied, and adds the end of the primary's log if a new mark is due. */
 function marksAfter(known: Replay | null, end: End | "untold", applied: number): Pick<Replay, "freshAt" | "marks"> {
   if (end !== "untold" && applied >= end.lsn) return { freshAt: end.at, marks: [] };
   const marks = known?.marks ?? [];

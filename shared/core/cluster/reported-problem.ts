@@ -1,4 +1,4 @@
-/** Puts what an agent reports about its server into words. */
+/** Turns what an agent reports about its server into a problem, with a description and a remedy. */
 import type { ProblemReport } from "../../domain/messages.ts";
 import type { MemberName } from "../../domain/names.ts";
 import { type Problem, problemOf } from "../../domain/problems/declare.ts";
@@ -8,7 +8,7 @@ import { repairFacts } from "./durability/too-few.ts";
 import { factsOfEngine, withNames } from "./engines.ts";
 import type { ClusterState } from "./state.ts";
 
-/** A code without a row is that of a condition, which the agent words. */
+/** A code that is not in `SERVER_PROBLEMS` comes from one of the agent's conditions, and keeps the agent's own text. */
 export function reportedProblem(state: ClusterState, member: MemberName, trouble: ProblemReport): Problem {
   const { code, detail: said, names, remedy: advice = "" } = withNames(trouble);
   const { title: engine, log } = factsOfEngine(state, member);
@@ -29,7 +29,10 @@ export function reportedProblem(state: ClusterState, member: MemberName, trouble
   return problemOf(rows, code, { ...facts, ...stuck, ...onPrimary, ...needed });
 }
 
-/** Whether a replica has stopped at a row that a restart has removed from a MEMORY table. No `recover` brings that row back. */
+/**
+ * Whether a replica has stopped at a row that a restart has removed from a MEMORY table. `recover` cannot bring that
+ * row back.
+ */
 export function isMemoryTableLost({ code, names = [] }: ProblemReport): boolean {
   return code === "replay-failed" && names.length > 0;
 }

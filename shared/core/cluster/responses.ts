@@ -1,24 +1,28 @@
-/** How requests are answered: carried out at once, accepted as an operation, or refused with the remedy. */
+/** The common responses to a request: done at once, or refused with the remedy. */
 import type { MemberName } from "../../domain/names.ts";
 import type { ClusterStep, OperationRecord, RequestRefusal } from "./state.ts";
 import { type StepContext, tellOperation } from "./context.ts";
 
 export type Answer = ClusterStep["answer"];
 
+/** `logRequest` writes the command to the event log. A handler calls it once the command has passed its checks. */
 export type CommandOptions = { force: boolean; tell: () => void };
 
 export function refused(code: RequestRefusal["code"], detail: string): Answer {
   return { kind: "refused", refusal: { code, detail } };
 }
 
-/** Carries out a request that needs no time, and records it as a finished operation. */
+/** Carries out a request that takes no time by calling `action`, and records it as a finished operation. */
 export function setAtOnce(ctx: StepContext, kind: OperationRecord["kind"], deed: (op: number) => void): Answer {
   const op = tellOperation(ctx, kind);
   deed(op);
   return { kind: "accepted", op };
 }
 
-/** The primary's agent is silent and its lease has no end: neither a fence nor time can end such a reign. */
+/**
+ * Refuses because the primary's agent is silent and its lease does not expire. Neither a fence nor a timeout can end
+ * such a reign.
+ */
 export function withoutEnd({ durable: { dataservice } }: StepContext, primary: MemberName): Answer {
   return refused(
     "needs-force",
@@ -38,7 +42,7 @@ export function noPrimary({ durable: { dataservice } }: StepContext): Answer {
   );
 }
 
-/** A restored coordinator does not know the present state. */
+/** Refuses because a restored coordinator does not know the current state yet. */
 export function restoring({ durable: { dataservice } }: StepContext): Answer {
   return refused(
     "coordinator-restoring",
@@ -46,7 +50,10 @@ export function restoring({ durable: { dataservice } }: StepContext): Answer {
   );
 }
 
-/** One operation runs at a time. A copy can take hours, so an operator is told how to end a recovery. Spec: POLICY-7 */
+/**
+ * Refuses because only one operation runs at a time. A copy can take hours, so the operator is told how to cancel a
+ * recovery. Spec: POLICY-7
+ */
 export function underWay({ durable: { operation, op, plan } }: StepContext): Answer {
   const orCancel = plan?.kind === "recover" ? ", or `cancel` it" : "";
   return refused(

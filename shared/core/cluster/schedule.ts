@@ -1,5 +1,5 @@
 /**
- * Whether backups are made without an operator, and whether a gap in the archive calls for one.
+ * Finds out whether backups are scheduled, and whether a gap in the archive calls for an extra one.
  * Spec: WINDOW-3, WINDOW-4
  */
 import { cannotArchive, isArchiveCurrent } from "./archive.ts";
@@ -8,21 +8,24 @@ import type { ClusterState } from "./state.ts";
 
 const HOUR_MS = 3_600_000;
 const DAY_MS = 24 * HOUR_MS;
-/** A weekly request of cron still counts. */
+/** A scheduled request counts as a schedule for this long, which covers a weekly cron job. */
 const SCHEDULE_LASTS_MS = 8 * DAY_MS;
-/** The time that agents get to close a gap, and the primary to see a new backup. */
+/** How long agents get to close a gap, and the primary gets to see a new backup. */
 const CLOSING_MS = 60_000;
-/** An archive that loses log again and again must not keep the members making backups. */
+/** An archive that keeps losing log must not keep the members busy with backups. */
 const MAX_FOR_GAPS_A_DAY = 3;
 
-/** What each member with a backup tool has last said of its timer. */
+/**
+ * Whether each member with a backup tool has a timer, according to its last poll. An entry is undefined if the host
+ * cannot tell.
+ */
 function timersOf({ durable, live }: ClusterState): (boolean | undefined)[] {
   return Object.keys(durable.members)
     .flatMap((name) => live.hosts[name]?.poll.backup ?? [])
     .map(({ hasTimer }) => hasTimer);
 }
 
-/** A timer runs, or something else has lately asked as a timer does. */
+/** Whether a timer runs, or something else, such as cron, has recently requested a scheduled backup. */
 function isScheduled(state: ClusterState): boolean {
   if (timersOf(state).includes(true)) return true;
   const { round } = backupsOf(state);
@@ -30,13 +33,13 @@ function isScheduled(state: ClusterState): boolean {
   return state.live.wallMs - round.wallMs <= Math.max(SCHEDULE_LASTS_MS, state.durable.settings.maxBackupAgeMs);
 }
 
-/** Whether every member's timer is seen to be off, and nothing takes its place. */
+/** Whether every member's timer is known to be off, and no other schedule is evident. */
 export function isUnscheduled(state: ClusterState): boolean {
   const { maxBackupAgeMs, pollMs } = state.durable.settings;
   const timers = timersOf(state);
   if (maxBackupAgeMs === 0 || state.live.at < 2 * pollMs || isScheduled(state)) return false;
   if (timers.length === 0 || timers.includes(undefined)) return false;
-  // The operator's own schedule may type `backup`.
+  // The operator's own schedule may run the plain `backup` command, so regular backups count as a schedule too.
   const agesMs = backupsOf(state)
     .records.filter((record) => record.state === "done" && record.by !== SCHEDULE)
     .map(({ startedWallMs }) => state.live.wallMs - startedWallMs);
@@ -50,13 +53,16 @@ export function recentGapBackups(state: ClusterState): number[] {
   return (backupsOf(state).forGapsWallMs ?? []).filter((wallMs) => state.live.wallMs - wallMs < DAY_MS);
 }
 
-/** Whether the gap is still to bring a backup. */
+/** Whether the gap will still trigger an automatic backup. */
 export function bringsBackup(state: ClusterState): boolean {
   if (backupsOf(state).gap?.isAnswered !== false) return false;
   return isScheduled(state) && recentGapBackups(state).length < MAX_FOR_GAPS_A_DAY;
 }
 
-/** While the primary cannot archive, no log would follow the new backup either. */
+/**
+ * Whether to start the backup for a gap now. It waits while the primary cannot archive, because no log would follow the
+ * new backup either.
+ */
 export function isGapBackupDue(state: ClusterState, primary: string): boolean {
   const { gap } = backupsOf(state);
   if (!gap || !bringsBackup(state) || !isArchiveCurrent(state) || cannotArchive(state, primary)) return false;

@@ -1,10 +1,12 @@
 /**
- * Changes of settings while the dataservice runs. Some settings are known to agents as well, who hear of a change only
- * with their next poll. Until then the value counts that ends nobody's right too early:
- * - An earlier, longer lease may still run. The coordinator waits for its end (`longestRightMs`, lease/lease.ts).
- * - Agents may still poll at an earlier, longer interval. They are not silent before that is over (silence.ts).
- * - Agents poll at a longer interval only when the lease is as long as that requires (reply/poll-interval.ts).
- * Spec: SETTING-2, SETTING-3
+ * Changes settings while the dataservice runs. Agents use some of the settings too, and learn of a change only with
+ * their next poll. Until then the coordinator uses whichever value is safe:
+ * - An earlier, longer lease may still be running. The coordinator waits for its end (`longestRightMs`,
+ *   lease/lease.ts).
+ * - Agents may still poll at an earlier, longer interval. They do not count as silent before it has passed
+ *   (silence.ts).
+ * - Agents get a longer interval only once the lease is long enough for it (reply/poll-interval.ts).
+ *   Spec: SETTING-2, SETTING-3
  */
 import { type Settings, SETTINGS } from "../../domain/settings.ts";
 import { emit, type StepContext } from "./context.ts";
@@ -14,7 +16,7 @@ import { type Answer, restoring, underWay } from "./responses.ts";
 import { isRestoring } from "./voucher.ts";
 import type { SettingsChange, SettingsEvent } from "../../domain/settings-change.ts";
 
-/** What the change leaves out stays. */
+/** Applies a change. Settings that it leaves out keep their values. */
 export function settingsAfter(settings: Settings, change: SettingsChange): Settings {
   return { ...settings, ...Object.fromEntries(Object.entries(change).filter(([, value]) => value !== undefined)) };
 }
@@ -43,7 +45,9 @@ function refuseNow(ctx: StepContext): Answer | null {
   return ctx.durable.operation === null && !isReignChanging(ctx) ? null : underWay(ctx);
 }
 
-/** Every agent was told to poll at this interval, and hears of the new one with its next poll. */
+/**
+ * Remembers the old, longer interval. Each agent keeps it until its next poll, and must not count as silent meanwhile.
+ */
 function rememberSlowPolls(ctx: StepContext, pollMs: number): void {
   const slowed = Object.entries(ctx.durable.identities).map(([host, identity]) => {
     const slowPollMs = Math.max(identity.slowPollMs, pollMs);

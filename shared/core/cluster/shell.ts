@@ -1,19 +1,23 @@
 /**
- * The coordinator's shell: each request is one step of the machine, what the step changed is stored, and only then is it in
- * force and answered. It has no clock or storage of its own. The Durable Object and the simulator both run it.
+ * The coordinator's shell around the state machine. Each request is one step. The step's changes are stored first, and
+ * only then take effect and are answered. The shell has no clock or storage of its own, so both the Durable Object and
+ * the simulator can run it.
  */
 import { type ClusterEvent, type ClusterState, type ClusterStep, freshLive } from "./state.ts";
 
 export interface Time {
-  /** Milliseconds that never run backwards: the sum of all forward steps of the wall clock. */
+  /** Monotonic milliseconds: the sum of all forward steps of the wall clock. */
   at: number;
   wallMs: number;
 }
 
-/** The time of one instance of the coordinator. Spec: LEASE-5 */
+/**
+ * The clock of one instance of the coordinator. It starts at 0, because a new instance cannot know how long the
+ * coordinator was down. Spec: LEASE-5
+ */
 export class Clock {
   readonly #readWallMs: () => number;
-  /** The time as it was read last. */
+  /** The result of the last `read`. */
   last: Time;
 
   constructor(readWallMs: () => number) {
@@ -51,7 +55,7 @@ export class CoordinatorShell {
   readonly #ports: ShellPorts;
   #state: ClusterState;
 
-  /** Starts an instance on what is stored. `random` is at least 0 and less than 1. Spec: ID-8 */
+  /** Starts an instance from the stored state. `random` is at least 0 and less than 1. Spec: ID-8 */
   constructor(ports: ShellPorts, start: Stored & { generation: number; place: string | null; random: number }) {
     const { durable, lease, generation, place, random } = start;
     const { at, wallMs } = ports.clock.last;
@@ -64,7 +68,7 @@ export class CoordinatorShell {
     return this.#state;
   }
 
-  /** If the machine, the storage or `transaction` throws, nothing has changed. Spec: ID-11 */
+  /** Handles one request. If the machine, the storage or `transaction` throws, nothing has changed. Spec: ID-11 */
   handle(request: ClusterRequest, transaction = (work: () => ClusterStep) => work()): Handled {
     const before = this.#state;
     const event = { ...request, ...this.#ports.clock.read() };
@@ -74,12 +78,18 @@ export class CoordinatorShell {
     return { ...step, hasAdvanced: step.answer.kind !== "refused" || step.state !== before };
   }
 
-  /** Continues on a copy of the other coordinator's state, which is stored already. What members reported before is outdated. */
+  /**
+   * Continues from a copy of the other coordinator's state, which the caller has stored already. The members' earlier
+   * reports are outdated, and are dropped.
+   */
   continueOn(copy: Stored): void {
     this.#state = { ...copy, live: { ...this.#state.live, hosts: {}, refused: {} } };
   }
 
-  /** An answer that carries authority comes with a write, even if nothing has changed. Spec: POLL-4 */
+  /**
+   * A response that carries authority, such as a lease or a command, needs a write even if nothing has changed. That
+   * write fails if this instance was replaced. Spec: POLL-4
+   */
   #stepAndStore(before: ClusterState, event: ClusterEvent): ClusterStep {
     const step = this.#ports.step(before, event);
     if (mustWrite(before, step) || step.events.length > 0 || step.effects.length > 0)

@@ -1,6 +1,6 @@
 /**
- * Sites are labels of hosts. They narrow who wins an election and who acknowledges a commit. Electorate, promises and read quorums
- * ignore them, so no guarantee rests on a label.
+ * Sites are labels of hosts. They restrict who can win an election and who acknowledges a commit. The electorate,
+ * promises and read quorums ignore them, so no guarantee depends on a label.
  */
 import type { HostName, MemberName, SiteName } from "../../domain/names.ts";
 import type { ClusterState, SiteOrder } from "./state.ts";
@@ -11,7 +11,10 @@ export function siteOf({ durable }: Stored, host: HostName): SiteName | undefine
   return durable.identities[host]?.site;
 }
 
-/** A host without a site is apart from none, so labelling hosts one by one takes no successor away. */
+/**
+ * Whether two hosts are in different sites. A host without a site is in no different one, so labelling hosts one by one
+ * removes no successor.
+ */
 export function areApart(state: Stored, a: HostName, b: HostName): boolean {
   const [first, second] = [siteOf(state, a), siteOf(state, b)];
   return first !== undefined && second !== undefined && first !== second;
@@ -26,12 +29,12 @@ export function membersIn(state: Stored, site: SiteName): MemberName[] {
   return Object.keys(state.durable.members).filter((name) => siteOf(state, name) === site);
 }
 
-/** The present or the last primary. Its site is the active one. */
+/** The current primary, or the last one. Its site is the active one. */
 export function lastPrimary({ durable: { phase } }: Stored): MemberName {
   return "deposed" in phase ? phase.deposed : phase.primary;
 }
 
-/** Until a primary in another site was seen open, the site that it was to leave is active too. */
+/** During a move to another site, the old site stays active too, until the new primary was seen open. */
 export function isInActiveSite(state: Stored, name: MemberName): boolean {
   const last = lastPrimary(state);
   if (!areApart(state, name, last)) return true;
@@ -40,7 +43,7 @@ export function isInActiveSite(state: Stored, name: MemberName): boolean {
   return left !== undefined && siteOf(state, left.member) === siteOf(state, name);
 }
 
-/** What an operator has said about the next primary. */
+/** What an operator has requested about the next primary. */
 export interface Wish {
   target?: MemberName | null;
   toSite?: SiteOrder;
@@ -52,7 +55,10 @@ export function mayWin(state: Stored, name: MemberName, { target, toSite }: Wish
   return Boolean(target) || state.durable.settings.siteFailover === "automatic" || isInActiveSite(state, name);
 }
 
-/** Those of `names` that a switch without a target may go to. It leaves the site only if it may and must. Spec: SITE-1 */
+/**
+ * Returns those of `names` that a switch without a target may choose. It leaves the active site only if no member there
+ * is available and `siteFailover` allows it. Spec: SITE-1
+ */
 export function nearestTargets(state: Stored, names: readonly MemberName[]): MemberName[] {
   const local = names.filter((name) => isInActiveSite(state, name));
   return local.length > 0 ? local : names.filter((name) => mayWin(state, name));

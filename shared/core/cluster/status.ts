@@ -1,4 +1,4 @@
-/** What a dataservice looks like to people and scripts: the picture behind `ls` and `GET /v1/dataservices/{s}`. */
+/** Builds the status of a dataservice, as `ls` and `GET /v1/dataservices/{s}` show it to people and scripts. */
 import {
   publishedReason,
   type DataserverState,
@@ -42,16 +42,19 @@ export interface DatasourceView {
   role: Role;
   state: State;
   reason: PublishedReason;
-  /** The exact reason, even if it was added after the first release. */
+  /** The exact reason. Unlike `reason`, it can have values that were added after the first release. */
   cause: string;
   status: StatusWord;
-  /** It is not heard by a coordinator that does not decide, or hears no member. `state` is then only what was stored. */
+  /**
+   * The member is not reporting, and this coordinator does not decide or gets no polls at all. `state` is then only the
+   * stored value.
+   */
   isUnknown?: true;
   sinceWallMs: number;
   position: Position | null;
   progress: number | null;
   latencyMs: number | null;
-  /** What its agent reports was read after this time; null if that is unknown. */
+  /** The agent's report was read from the server after this time. It is null if that is unknown. */
   observedAfterWallMs: number | null;
   writable: boolean;
   endpoint: Endpoint | null;
@@ -77,7 +80,7 @@ export interface RouterView {
   active: number;
   /** The sessions by the member that serves them. */
   targets: ConnectorReport["targets"];
-  /** Both are absent for a silent host, and for an agent that does not say. Spec: KEEP-6 */
+  /** Both fields are absent for a silent host, and for an agent that does not report them. Spec: KEEP-6 */
   keepsSessions?: boolean;
   wouldCut?: ExplainedCut[];
 }
@@ -86,7 +89,7 @@ export interface DataserviceView {
   dataservice: string;
   wallMs: number;
   founded: boolean;
-  /** Why it cannot be bootstrapped yet; null once it is. */
+  /** Why the dataservice cannot be bootstrapped yet. It is null after the bootstrap. */
   founding: BootstrapView | null;
   policy: Policy;
   epoch: number;
@@ -100,25 +103,28 @@ export interface DataserviceView {
   problems: Problem[];
   backups?: BackupSummary;
   sites?: SiteView[];
-  /** While the dataservice is only watched. `primary` and the datasources are then what is observed. */
+  /** Present while the dataservice is only watched. `primary` and the datasources then show what is observed. */
   watch?: WatchView;
 }
 
 export interface CoordinatorView {
   name: string;
-  /** `restoring` promotes and commands nothing; `restored` waits for an operator to check it and to set the policy. */
+  /**
+   * A `restoring` coordinator promotes and commands nobody. A `restored` one waits for an operator to check it and set
+   * the policy.
+   */
   state: "online" | "restoring" | "restored";
-  /** The exact state, if it was added after the second release. `state` is `restoring` then. */
+  /** The exact state, for states that were added after the second release. `state` is then `restoring`. */
   standing?: "taking-over" | "superseded" | "standby";
-  /** Its own address, if it has a standby. */
+  /** This coordinator's own address, if it has a standby. */
   url?: string;
   standby?: StandbyView;
-  /** The other one of its pair, while this one does not decide. */
+  /** The address of the other coordinator of the pair, while this one does not decide. */
   otherUrl?: string;
   generation: number;
 }
 
-/** `leftMs` is null while no time ends the lease. */
+/** `leftMs` is null while the lease does not expire. */
 export interface LeaseView {
   member: MemberName;
   epoch: number;
@@ -126,19 +132,24 @@ export interface LeaseView {
   leftMs: number | null;
 }
 
-/** `k` of `members` must acknowledge each commit. `settled` once a failover has to ask no other sync set. */
+/**
+ * `k` of `members` must acknowledge each commit. `settled` is true once a failover has no other sync set to consider.
+ */
 export interface DurabilityView {
-  /** What is promised now, and what that is being changed to. They are equal while nothing changes. */
+  /**
+   * `mode` is what is promised now, and `goal` is what it is being changed to. They are equal while no change is under
+   * way.
+   */
   mode: "async" | "sync";
   goal: "async" | "sync";
   k: number;
   members: MemberName[];
   settled: boolean;
-  /** Why commits are not observed to wait as promised; absent while they are, and while nothing is promised. */
+  /** Why commits are not seen to wait as promised. It is absent if they are, or if nothing is promised. */
   doubt?: Doubt;
 }
 
-/** The whole picture at this moment. `failures` are the last failed recoveries, newest first. */
+/** Builds the complete status at this moment. `failures` are the last failed recoveries, newest first. */
 export function statusOf(
   state: ClusterState,
   coordinatorName: string,
@@ -176,14 +187,17 @@ export function statusOf(
   };
 }
 
-/** Spec: TRIAL-2 */
+/**
+ * The fields that differ for a watched dataservice. It has no stored primary or member states, so they show what is
+ * observed. Spec: TRIAL-2
+ */
 function observedView(state: ClusterState): Partial<DataserviceView> {
   const seen = asIfManaged(state);
   const heard = pollsHeard(seen);
   const datasources = Object.values(seen.durable.members).map((record) => {
     const view = datasourceView(seen, record, heard);
     const isUnknown = isolationProblem(state) !== null && { isUnknown: true as const };
-    // Only an address that is known to be a member's names it.
+    // The upstream is named only if its address is known to be a member's.
     const upstream = view.replicator.upstream && sourceOf(state, record.name);
     return Object.assign(view, isUnknown, { replicator: { ...view.replicator, upstream } });
   });
@@ -209,7 +223,7 @@ function leaseView(state: ClusterState): LeaseView | null {
 function durabilityView(state: ClusterState): DurabilityView {
   const { durability: mode, syncSets } = state.durable;
   const goal = askedFor(state.durable) === null ? "async" : "sync";
-  // A failover asks about earlier synchronous commits until every member holds them.
+  // Earlier sync sets still matter to a failover until every member has their commits.
   const isOver = goal === "async" && syncSets.length === 0;
   const sync = mode === "sync" ? syncState(state) : null;
   const doubt = doubtOf(state);
@@ -231,7 +245,9 @@ function coordinatorState(state: ClusterState): Pick<CoordinatorView, "state" | 
 
 type Heard = Pick<LiveHost, "poll" | "handledAt" | "issued">;
 
-/** The last poll of each host. A standby refuses polls, and keeps them apart from those on which decisions rest. */
+/**
+ * Returns the last poll of each host. A standby refuses polls, and keeps them separately so that no decision uses them.
+ */
 function pollsHeard({ durable, live }: ClusterState): Record<HostName, Heard> {
   if (durable.installation.supersededBy === null) return live.hosts;
   return Object.fromEntries(
@@ -271,12 +287,18 @@ function datasourceView(state: ClusterState, stored: MemberRecord, heard: Record
   };
 }
 
-/** A coordinator that hears no member at all cannot say that one is ONLINE. */
+/**
+ * Whether a member's state is only the stored value. A coordinator that gets no polls at all cannot claim that a member
+ * is ONLINE.
+ */
 function isOnlyStored(state: ClusterState, record: MemberRecord): boolean {
   return !isDeciding(state) || (record.state === "online" && isolationProblem(state) !== null);
 }
 
-/** The agent names the newest nonce that it had when it began to look. Spec: REPLICATOR-3 */
+/**
+ * The agent reports the newest nonce that it had when its probe began. So the probe is newer than the reply that issued
+ * this nonce. Spec: REPLICATOR-3
+ */
 function observedAfter({ issued, poll }: Heard): number | null {
   return issued.find(({ nonce }) => nonce === poll.server?.lookedAfter)?.wallMs ?? null;
 }
@@ -287,10 +309,10 @@ function orderOf(state: ClusterState, { name, replicator }: MemberRecord): Pick<
 }
 
 /**
- * Whoever looks may be the first for hours to ask a coordinator that no agent reaches. Its step judges no silence by that
- * (STATE-8), and the answer must not call a replica ONLINE that was not heard since. Members do not report to a coordinator that does not
- * decide, so their silence says nothing there.
- * Spec: STATE-3
+ * Shows an ONLINE replica as FAILED if it has been silent for `silentMs`. If no agent reaches the coordinator, this may
+ * be its first request for hours. The state machine does not fail members for such a silence (STATE-8), but the status
+ * must not call them ONLINE. Members do not poll a coordinator that does not decide, so there their silence means
+ * nothing. Spec: STATE-3
  */
 function asSeenNow(state: ClusterState, record: MemberRecord): MemberRecord {
   const { policy, phase, settings } = state.durable;
@@ -307,11 +329,11 @@ function hasManagerStopped(state: ClusterState, host: Heard): boolean {
   return state.live.at - host.handledAt >= patience;
 }
 
-/** Whether a member is a former primary: it still has that role, but another member reigns, or none does. */
+/** Whether a member is an old primary: it still has that role, but another member reigns, or none does. */
 function isOldPrimary(state: ClusterState, record: MemberRecord): boolean {
   const { phase } = state.durable;
   const reigns = phase.kind === "reigning" && phase.primary === record.name;
-  // In MAINTENANCE a primary whose server is stopped stays ONLINE, and is shown as the primary. So is one that its
+  // In MAINTENANCE a primary whose server is stopped stays ONLINE, and is shown as the primary. So is a primary that an
   // operator has failed, until another member takes over.
   const isStillIts = record.state === "online" || record.reason.kind === "manually-failed";
   return record.role === "primary" && !reigns && phase.kind !== "founding" && !isStillIts;
@@ -349,7 +371,7 @@ function dataserverState(server: MemberServerReport): DataserverState {
   }
 }
 
-/** `isWhole`: every component is up. */
+/** `isAllUp` means that the agent, the replicator and the server are all up. */
 function statusWord(record: MemberRecord, isWhole: boolean): StatusWord {
   switch (record.state) {
     case "online":

@@ -1,13 +1,13 @@
 /**
- * Transactions that a MySQL primary has and never logged, as after the load of a dump. Its position counts them, and no stream brings
- * them to a replica. Their number says nothing about their size: one can stand for a whole database.
- * Spec: CHOOSE-6
+ * Tracks transactions that a MySQL primary has but never wrote to its binary log, as after loading a dump. Its GTID set
+ * includes them, but replication cannot bring them to a replica. Their number says nothing about their size: one can
+ * stand for a whole database. Spec: CHOOSE-6
  */
 import type { MemberName } from "../../domain/names.ts";
 import { comparePositions, type Position } from "../../domain/position.ts";
 import type { ClusterState } from "./state.ts";
 
-/** How many of them a member lacks, as its agent has reported last. */
+/** How many such transactions a member lacks, according to its agent's last report. */
 export function unloggedOf({ live }: Pick<ClusterState, "live">, name: MemberName): number {
   return live.hosts[name]?.poll.server?.health.unlogged ?? 0;
 }
@@ -16,7 +16,7 @@ export function membersLackingUnlogged(state: ClusterState): MemberName[] {
   return Object.keys(state.durable.members).filter((name) => unloggedOf(state, name) > 0);
 }
 
-/** Whether a log that ends here may be that of such a member. */
+/** Whether `position` is that of a member that lacks such transactions. */
 export function isLackingUnlogged(state: ClusterState, position: Position): boolean {
   return membersLackingUnlogged(state).some((name) => {
     const own = state.live.hosts[name]?.poll.server?.position;

@@ -1,9 +1,9 @@
 /**
- * Detects by the vouchers that members return whether this coordinator's state is outdated.
+ * Uses the vouchers that members return to detect whether this coordinator's state is outdated.
  *
- * A coordinator cannot notice by itself that its storage was restored or lost. But with every version it hands out a
- * signed summary of its state. Members keep the newest one and return it. One that is ahead of this state proves that
- * there was a later one.
+ * A coordinator cannot notice by itself that its storage was restored or lost. So with every version of its state it
+ * hands out a voucher, a signed summary. Members keep the newest one and return it. A voucher that is ahead of this
+ * state proves that a later state has existed.
  */
 import { isSetByOperator } from "../../domain/datasource.ts";
 import { paddingOf, type Poll } from "../../domain/messages.ts";
@@ -14,16 +14,19 @@ import { isInForce } from "../../domain/standby.ts";
 import type { Exclusion, Voucher } from "../../domain/voucher.ts";
 import type { ClusterState, DurableState, LeaseRecord } from "./state.ts";
 
-/** Whether members must report before the coordinator promotes or commands any of them. */
+/**
+ * Whether the coordinator is rebuilding its state, and waits for the members' reports before it promotes or commands
+ * any of them.
+ */
 export function isRestoring({ durable }: Pick<ClusterState, "durable">): boolean {
   return durable.restoration?.kind === "reporting";
 }
 
-/** The voucher for this state. While members report, it includes what their vouchers have said. */
+/** Builds the voucher for this state. During a restoration it includes what the members' vouchers have said. */
 export function voucherOf(durable: DurableState): Voucher {
   const { version, epoch, op, policy, policyVersion, reigns, restoration } = durable;
   const installation = durable.installation.number;
-  // No member is named twice: a poll has room for each name once.
+  // No member may be in both `stopped` and `aside`, because a poll has room for each name only once.
   const stopped = Object.values(durable.members).filter(
     ({ replicator, reason }) => replicator === "offline" && !isSetByOperator(reason),
   );
@@ -43,13 +46,13 @@ export function voucherOf(durable: DurableState): Voucher {
     ...(stopped.length > 0 && { stopped: stopped.map(({ name }) => name) }),
     ...(isInForce(durable.pair) && { operatedWallMs: durable.operatedWallMs ?? 0 }),
   };
-  // `known` already includes this state's own summary. Only its numbers continue.
+  // `known` already includes this state's own summary. Only these three numbers keep advancing.
   return restoration?.kind === "reporting" ? { ...restoration.known, installation, version, op } : own;
 }
 
 /**
- * The voucher for this state, to be compared with those of members. Until they have confirmed a takeover, the state is
- * as old as it was when it left the earlier installation.
+ * Returns the voucher to compare with the members' ones. Until they have confirmed a takeover, the state counts as the
+ * version at which it left the earlier installation.
  */
 export function lastVouchedFor(durable: DurableState): Voucher {
   const { standing, past } = durable.installation;
@@ -57,7 +60,7 @@ export function lastVouchedFor(durable: DurableState): Voucher {
   return { ...voucherOf(durable), ...(left && { installation: left.number, version: left.version }) };
 }
 
-/** Whether another installation has signed a voucher, for a state that this one does not continue. Spec: ONE-5 */
+/** Whether another installation has signed the voucher, for a state that this one does not descend from. Spec: ONE-5 */
 function isOfAnotherPast(
   { installation: { number, past } }: DurableState,
   { installation, version }: Voucher,
@@ -65,7 +68,10 @@ function isOfAnotherPast(
   return installation !== number && !past.some((left) => left.number === installation && version <= left.version);
 }
 
-/** Notes how far another installation's history is known. Hosts may return that voucher for days to come. Spec: ONE-5 */
+/**
+ * Records up to which version another installation's history is known. Hosts may return that voucher for days, and it
+ * must not start another restoration. Spec: ONE-5
+ */
 export function withLearnt(durable: DurableState, { installation: number, version }: Voucher): DurableState {
   const { installation } = durable;
   if (number === installation.number) return durable;
@@ -85,18 +91,22 @@ export function isBeyond(durable: DurableState, voucher: Voucher): boolean {
   return isAhead || isSyncAhead || voucher.policyVersion > own.policyVersion || isOfAnother(durable, voucher);
 }
 
-/** Whether the voucher names another start of an epoch with the same number. An unknown start time proves nothing. */
+/**
+ * Whether the voucher names an epoch with a known number but another start time. An unknown start time proves nothing.
+ */
 export function isOfAnother(durable: DurableState, { epoch, mintedWallMs }: Voucher): boolean {
   const own = durable.reigns.find((reign) => reign.epoch === epoch)?.mintedWallMs ?? 0;
   return own > 0 && mintedWallMs > 0 && own !== mintedWallMs;
 }
 
-/** Whether the vouchers prove that this outdated state has every request of an operator that they know. Spec: STANDBY-5 */
+/** Whether the vouchers prove that this outdated state has missed no request of an operator. Spec: STANDBY-5 */
 export function hasEveryRequest(durable: DurableState): boolean {
   return isInForce(durable.pair) && voucherOf(durable).operatedWallMs === (durable.operatedWallMs ?? 0);
 }
 
-/** Whether a host was admitted in the time that was lost. Its known identity may be outdated. */
+/**
+ * Whether a host's voucher is from the history that the coordinator has lost. Its stored identity may then be outdated.
+ */
 export function wasAdmittedAfterBackup({ durable }: Pick<ClusterState, "durable">, voucher: Voucher | null): boolean {
   if (voucher === null) return false;
   const { restoration } = durable;
@@ -105,22 +115,23 @@ export function wasAdmittedAfterBackup({ durable }: Pick<ClusterState, "durable"
 }
 
 /**
- * Whether the sender of this poll holds the lease of the highest known epoch. A higher epoch would have needed the end
- * of this one, whose lease still runs. So no other member can hold a lease, unless an operator has asserted that end.
+ * Whether the sender of this poll holds the lease of the highest known epoch. A higher epoch could only have started
+ * after the end of this one, whose lease is still running. So no other member can hold a lease, unless an operator has
+ * asserted that end.
  */
 export function isHolder({ durable }: Pick<ClusterState, "durable">, poll: Poll): boolean {
   const known = voucherOf(durable);
   const { attempted, released, server } = poll;
   const wasReleased = (durable.identities[poll.host]?.released ?? 0) >= attempted;
   if (server?.phase !== "open" || attempted === 0 || released >= attempted || wasReleased) return false;
-  // An agent checks the time before it reports. One that reports `open` is covered by its lease, by promises, or by
-  // MAINTENANCE, where leases have no end.
+  // An agent checks its lease just before it reports. If it reports `open`, it is covered by that lease, by promises,
+  // or by MAINTENANCE, where leases do not expire.
   return attempted >= known.epoch && poll.leaseRemainingMs !== null;
 }
 
 /**
- * A holder's lease, by its own report: another coordinator may have granted a longer one than `known`. Whether a lease firewall
- * came with it is not known, so the wait includes the fence bound.
+ * Returns a holder's lease according to its own report, because another coordinator may have granted a longer one than
+ * `known`. It is unknown whether a lease firewall enforces it, so the wait includes the fence bound.
  */
 export function leaseReportedBy(
   { leaseRemainingMs, fenceMs, server }: Poll,
@@ -134,7 +145,10 @@ export function leaseReportedBy(
   };
 }
 
-/** The last epoch in which a member's log may hold writes of its own, as reported, or as assumed for a lost state. */
+/**
+ * The last epoch in which a member's log may hold writes of its own: as its agent reports, or as is assumed after the
+ * agent lost its state.
+ */
 export function ownEpochOf({ durable, live }: ClusterState, name: MemberName): Epoch {
   const said = live.hosts[name]?.poll.ownEpoch ?? 0;
   return Math.max(said, durable.identities[name]?.assumedEpoch ?? 0);

@@ -1,4 +1,4 @@
-/** Which document each member is to hold, and the order in its reply. */
+/** Decides which configuration document each member should have, and builds the configuration order for its reply. */
 import type { ConfigChange, ConfigState } from "../../../domain/config-change.ts";
 import type { Poll } from "../../../domain/messages.ts";
 import type { MemberName } from "../../../domain/names.ts";
@@ -17,7 +17,7 @@ import { copyInto } from "../operations/copies.ts";
 import type { ClusterState } from "../state.ts";
 import { isRestoring } from "../voucher.ts";
 
-/** How often a member is ordered again that has failed to apply the current document. */
+/** How often the order is repeated for a member that has failed to apply the current document. */
 const RETRY_EVERY_MS = 60_000;
 
 const NOTHING_STORED: ConfigState = { current: NO_CONFIG, previous: null, issued: 0, change: null };
@@ -34,12 +34,13 @@ export function reportOf({ live }: Pick<ClusterState, "live">, name: MemberName)
   return live.hosts[name]?.poll.config ?? NO_CONFIG;
 }
 
+/** The document that a member should have: the new one once a change has reached it, unless that change has failed. */
 export function wantedBy(state: ClusterState, name: MemberName): ConfigDocument {
   const { current, change } = configOf(state);
   return change?.failure === null && change.reached.includes(name) ? change.document : current;
 }
 
-/** How the member has answered the order of the present step; undefined until it has. */
+/** Returns the member's result for the order of the current step, or undefined if it has reported none yet. */
 export function outcomeOf(state: ClusterState, change: ConfigChange, name: MemberName): ConfigOutcome | undefined {
   const { run } = reportOf(state, name);
   return run?.id === idOf(change) ? run.outcome : undefined;
@@ -49,13 +50,19 @@ function idOf({ op, startedWallMs, serial }: ConfigChange): string {
   return `${op}.${Math.floor(startedWallMs)}.${serial}`;
 }
 
-/** Whether the primary holds a document that this coordinator has forgotten. Spec: CONFIG-6 */
+/**
+ * Whether the primary has a newer document than this coordinator ever issued, as after a restore of the coordinator's
+ * storage. Spec: CONFIG-6
+ */
 export function isBehindPrimary(state: ClusterState): boolean {
   const primary = livingPrimary(state);
   return primary !== null && reportOf(state, primary).number > configOf(state).issued;
 }
 
-/** The primary gets a document last, so the one that it holds has worked. Spec: CONFIG-6 */
+/**
+ * Makes the primary's document the current one. That is safe because the primary gets a document last, after it has
+ * worked on a replica. Spec: CONFIG-6
+ */
 export function adoptFromPrimary(ctx: StepContext): void {
   const member = livingPrimary(ctx);
   const { document, ...held } = member === null ? { document: undefined, ...NO_CONFIG } : reportOf(ctx, member);
@@ -64,7 +71,10 @@ export function adoptFromPrimary(ctx: StepContext): void {
   emit(ctx, { kind: "config-adopted", number: document.number, member });
 }
 
-/** The field of the reply. A document is sent until a poll names its order, and only by an instance that can still write. */
+/**
+ * Builds the `config` field of a reply. The document itself is included only until a poll acknowledges the order's id.
+ * Such a reply forces a write to storage, so a replaced instance of the coordinator cannot send it.
+ */
 export function configOrder(ctx: StepContext, poll: Poll): { config: ConfigOrder } | undefined {
   if (!ctx.durable.config && !poll.config) return undefined;
   if (poll.protocol < KNOWS_CONFIG || !poll.server || isRestoring(ctx)) return undefined;
@@ -84,17 +94,21 @@ function orderOfStep(state: ClusterState, name: MemberName): ConfigOrder | null 
   return isOrdered ? { id: idOf(change), action: "apply", document: wantedBy(state, name) } : null;
 }
 
-/** For a member that was away, has joined or was rebuilt, and for all when a change has failed. Spec: CONFIG-5 */
+/**
+ * The order that brings a member to the document that it should have, outside its turn in a change. It is needed when a
+ * member was away, has joined or was rebuilt, and when a change has failed. Spec: CONFIG-5
+ */
 function orderAtRest(state: ClusterState, { host, server }: Poll): ConfigOrder | null {
   const [held, document, primary] = [reportOf(state, host), wantedBy(state, host), livingPrimary(state)];
   if (isBehindPrimary(state)) return host === primary ? { id: "tell", action: "tell" } : null;
-  // Only the primary can say whether an unknown document is newer, or was given up.
+  // Only the primary can show whether an unknown document is newer or was abandoned, so wait until it has polled.
   const isPrimaryKnown = primary !== null && state.live.hosts[primary] !== undefined;
   if (held.number > configOf(state).issued && !isPrimaryKnown) return null;
   if (server?.isDamaged || copyInto(state, host) || state.durable.phase.kind === "founding") return null;
   const prefix = `v${document.number}.${document.wallMs}.`;
   if (held.run?.id.startsWith(prefix) && !held.run.outcome) return { id: held.run.id, action: "apply", document };
   if (isSameVersion(held, document)) return null;
+  // An agent runs each id only once. This id changes every `RETRY_EVERY_MS`, so a failed order is retried.
   const id = `${prefix}${Math.floor(state.live.at / RETRY_EVERY_MS)}`;
   return { id, action: "apply", document };
 }

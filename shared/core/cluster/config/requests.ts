@@ -1,4 +1,4 @@
-/** Operators' commands to change the servers' configuration, and to cancel that. */
+/** Operators' commands to change the servers' configuration, and to cancel such a change. */
 import type { ConfigChange } from "../../../domain/config-change.ts";
 import { differingNames, edited, plainName } from "../../../domain/config-rules.ts";
 import type { MemberName } from "../../../domain/names.ts";
@@ -20,7 +20,10 @@ interface Asked {
 
 type ConfigRequest = Extract<OperatorRequest, { kind: ConfigChange["kind"] }>;
 
-/** These would make a replica the primary, or restart it, while it holds a document that is not proved. */
+/**
+ * These commands are refused during a change. They would promote or restart a replica whose new document is not
+ * verified yet, or start a second change.
+ */
 const WAIT_FOR_CONFIG: ReadonlySet<OperatorRequest["kind"]> = new Set([
   "config",
   "config-undo",
@@ -32,7 +35,7 @@ const WAIT_FOR_CONFIG: ReadonlySet<OperatorRequest["kind"]> = new Set([
 export function refuseDuringConfig(state: ClusterState, { kind }: OperatorRequest): Answer | null {
   const { change } = configOf(state);
   if (!change || !WAIT_FOR_CONFIG.has(kind)) return null;
-  // A host that is shutting down stops its server anyway, and a failover would follow.
+  // A host that is shutting down stops its server anyway. Refusing its switch would only cause a failover.
   const primary = livingPrimary(state);
   if (kind === "switch" && primary !== null && isStoppedByHost(state, primary)) return null;
   const orCancel = canCancelConfig(state, change) ? ", or `cancel` it" : "";
@@ -42,7 +45,10 @@ export function refuseDuringConfig(state: ClusterState, { kind }: OperatorReques
   );
 }
 
-/** Spec: CONFIG-1 */
+/**
+ * Starts the rollout of an edited document, or of the previous one for `config undo`. It is refused without a replica
+ * on which to test the change first. Spec: CONFIG-1
+ */
 export function changeConfig(ctx: StepContext, request: ConfigRequest, { by, tell }: Asked): Answer {
   const { dataservice, epoch } = ctx.durable;
   const { current, previous, issued } = configOf(ctx);
@@ -66,7 +72,7 @@ export function changeConfig(ctx: StepContext, request: ConfigRequest, { by, tel
   const hasRules = current.hba.join("\n") !== content.hba.join("\n");
   const { settings, hba } = content;
   const next = { number: issued + 1, wallMs: Math.floor(ctx.live.wallMs), settings, hba };
-  // The same content keeps its number, and is looked at again on every member.
+  // Unchanged content keeps its number. The rollout still runs, and so verifies it again on every member.
   const document = differing.length > 0 || hasRules ? next : current;
   const typed = request.kind === "config" ? Object.keys(request.settings ?? {}).map(plainName) : [];
   const change: ConfigChange = {
@@ -97,7 +103,10 @@ export function withOldAgents({ durable: { members, identities } }: ClusterState
   return Object.keys(members).filter((name) => isOld(identities[name]?.protocol));
 }
 
-/** The replica that a failover needs least goes first. */
+/**
+ * Returns the replicas that can test a change, in the order of their turns. The one that a failover needs least goes
+ * first, because the change may break it.
+ */
 function inTurn(state: ClusterState, primary: MemberName): MemberName[] {
   return Object.values(state.durable.members)
     .filter(({ name }) => name !== primary && isFit(state, name, primary))
@@ -115,7 +124,7 @@ export function canCancelConfig(state: ClusterState, change: ConfigChange): bool
   return !isCommitted(state, change) || change.reached.length === 0;
 }
 
-/** Null if `cancel` means another operation. Spec: CONFIG-4 */
+/** Cancels the change under way. Returns null if the `cancel` is meant for another operation. Spec: CONFIG-4 */
 export function cancelConfig(ctx: StepContext, meant: number | undefined, { by, tell }: Asked): Answer | null {
   const { change } = configOf(ctx);
   if (!change) return null;

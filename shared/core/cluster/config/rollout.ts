@@ -1,9 +1,11 @@
 /**
- * A change of the servers' configuration. All members try the document. Then each has its turn, the primary last:
+ * Rolls out a change of the servers' configuration. First all members try the document. Then they apply it one at a
+ * time, the primary last:
  *
  *   trying -> applying -> (restarting ->) streaming -> verifying -> the next member
  *
- * After a failure the members that were reached go through the same steps with the former document, in reverse order.
+ * After a failure, the members that were reached go through the same steps with the previous document, in reverse
+ * order.
  */
 import type { ConfigChange, ConfigStep, MemberStep } from "../../../domain/config-change.ts";
 import type { MemberName } from "../../../domain/names.ts";
@@ -38,14 +40,17 @@ export function advanceConfig(ctx: StepContext): void {
     abandonConfig(ctx);
     return adoptFromPrimary(ctx);
   }
-  // Every step but the first of a turn waits for a poll, so this ends.
+  // The loop ends, because every step but the first of a turn waits for a poll.
   for (let before = null, { change } = configOf(ctx); change && change !== before; { change } = configOf(ctx)) {
     before = change;
     advanceStep(ctx, change);
   }
 }
 
-/** For a coordinator whose state is outdated: the change may have ended long ago, in either way. Spec: CONFIG-6 */
+/**
+ * Drops the change when the coordinator's state turns out to be outdated. The change may have succeeded or failed long
+ * ago, so nothing is undone. Spec: CONFIG-6
+ */
 export function abandonConfig(ctx: StepContext): void {
   const { change, current } = configOf(ctx);
   if (!change) return;
@@ -75,7 +80,10 @@ function faultOf(member: MemberName, detail: string): Fault {
   return { code: "config-failed", member, detail };
 }
 
-/** Spec: CONFIG-4 */
+/**
+ * Whether the primary has failed or is moving. The change is then undone, so that an unverified document does not
+ * spread during a failover. Spec: CONFIG-4
+ */
 function hasPrimaryChanged(ctx: StepContext, { epoch }: ConfigChange): boolean {
   return livingPrimary(ctx) === null || ctx.durable.epoch !== epoch || ctx.durable.plan?.kind === "switch";
 }
@@ -91,7 +99,10 @@ function whyLate(ctx: StepContext, { kind, member }: MemberStep | Restarting): s
   return [`it has not replicated ${within}`, ...troubles.map(({ detail }) => detail)].join(": ");
 }
 
-/** What is wrong with a member's answer. Settings that the change is not about do not count. */
+/**
+ * Describes why a member's outcome counts as a failure, or returns null. Overridden settings count only if the change
+ * is about them.
+ */
 function flawIn(outcome: ConfigOutcome, { names }: ConfigChange): string | null {
   if (!outcome.ok) return outcome.detail || outcome.code;
   const overridden = outcome.overridden.filter(({ name }) => names.includes(name));
@@ -107,7 +118,10 @@ function needsRestart(names: string[], member: MemberName | null): Fault {
   return { code: "restart-needed", member, detail };
 }
 
-/** Spec: CONFIG-2 */
+/**
+ * Waits until all members have tried the document. One failed trial ends the change before any server is touched.
+ * Silent replicas are left out. Spec: CONFIG-2
+ */
 function awaitTrials(ctx: StepContext, change: ConfigChange, isLate: boolean): void {
   const { op, document, mayRestart } = change;
   const primary = livingPrimary(ctx) ?? "";
@@ -131,7 +145,10 @@ function awaitTrials(ctx: StepContext, change: ConfigChange, isLate: boolean): v
 const NO_ANSWER = "its server does not answer";
 const NO_TARGET = "no replica can take over while its server is restarted";
 
-/** Spec: CONFIG-3 */
+/**
+ * Evaluates a member's outcome in the steps `applying` and `verifying`, and moves on to a restart, the replication
+ * check or the next member. Spec: CONFIG-3
+ */
 function awaitApplied(ctx: StepContext, change: ConfigChange, step: MemberStep): void {
   const { member, isRestarted } = step;
   const outcome = outcomeOf(ctx, change, member);
@@ -141,7 +158,7 @@ function awaitApplied(ctx: StepContext, change: ConfigChange, step: MemberStep):
   if (flaw !== null) return fail(ctx, change, faultOf(member, flaw));
   const pending = pendingIn(outcome, change);
   const state = ctx.live.hosts[member]?.poll.server?.report.state;
-  // The document that is taken back may be why it does not run.
+  // The document that is being undone may be the reason why the server is down.
   const mustStart = isUndoing && state === "stopped" && member !== livingPrimary(ctx);
   if ((pending.length > 0 || mustStart) && change.mayRestart && !isRestarted)
     return goTo(ctx, change, { kind: "restarting", member, op: null, target: null });
@@ -150,7 +167,7 @@ function awaitApplied(ctx: StepContext, change: ConfigChange, step: MemberStep):
     return fail(ctx, change, faultOf(member, `its server was restarted, and still lacks ${listed(pending)}`));
   if (step.kind === "applying" && (change.mayRestart || !isUndoing))
     return goTo(ctx, change, { ...step, kind: "streaming" });
-  // A busy server misses a probe now and then. The step's timeout applies.
+  // A busy server misses a probe now and then, so keep waiting until the step times out.
   if (state === "unresponsive" && !isUndoing) return;
   if (state !== "running" && !isUndoing) return fail(ctx, change, faultOf(member, NO_ANSWER));
   tell(ctx, { kind: "config-applied", op: change.op, number: wantedBy(ctx, member).number, member });
@@ -159,7 +176,10 @@ function awaitApplied(ctx: StepContext, change: ConfigChange, step: MemberStep):
   nextMember(ctx, { ...change, proved: [...change.proved, member] });
 }
 
-/** Only what was observed after the step began counts. The primary shows by its replicas that it sends. Spec: CONFIG-3 */
+/**
+ * Waits until replication works with the new document. Only probes that began after this step count, because older ones
+ * show the old configuration. The primary passes when a verified replica replicates from it. Spec: CONFIG-3
+ */
 function awaitStream(ctx: StepContext, change: ConfigChange, step: MemberStep): void {
   const { since, proved, failure } = change;
   const primary = livingPrimary(ctx);
@@ -175,7 +195,10 @@ function awaitStream(ctx: StepContext, change: ConfigChange, step: MemberStep): 
     goTo(ctx, change, { ...step, kind: "verifying" });
 }
 
-/** Restarts a server as `restart --rolling` does, in an operation of its own. Spec: CONFIG-3 */
+/**
+ * Restarts a server as `restart --rolling` does, in a separate operation. The primary is restarted by a switch.
+ * Spec: CONFIG-3
+ */
 function restart(ctx: StepContext, change: ConfigChange, step: Restarting): void {
   const { member } = step;
   const [primary, record] = [livingPrimary(ctx), ctx.durable.members[member]];
@@ -200,7 +223,10 @@ function restart(ctx: StepContext, change: ConfigChange, step: Restarting): void
   goTo(ctx, change, { ...step, op, target });
 }
 
-/** Once the target of the switch is the primary, the change cannot be undone. Spec: CONFIG-4 */
+/**
+ * Waits for the restart or switch to end. Once the switch's target is the primary, the change is committed and cannot
+ * be undone. Spec: CONFIG-4
+ */
 function awaitRestart(ctx: StepContext, change: ConfigChange, { member, op, target }: Restarting): void {
   const { plan, epoch } = ctx.durable;
   const hasSwitched = target !== null && livingPrimary(ctx) === target;

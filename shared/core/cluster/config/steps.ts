@@ -1,4 +1,4 @@
-/** How a change of the configuration goes from step to step, fails and ends. */
+/** The transitions of a configuration change: from step to step, from member to member, on failure and at its end. */
 import type { ConfigChange, ConfigEvent, ConfigFailure, ConfigStep } from "../../../domain/config-change.ts";
 import type { MemberName } from "../../../domain/names.ts";
 import { isSameVersion } from "../../../domain/server-config.ts";
@@ -15,7 +15,10 @@ export interface Fault {
   detail: string;
 }
 
-/** For a restart it is the time until it can begin. Once begun, it has the limits of its own operation. */
+/**
+ * For `restarting` this limits only the wait until the restart can begin. The restart itself is an operation with its
+ * own timeouts.
+ */
 export const STEP_TIMEOUTS_MS: Record<ConfigStep["kind"], number> = {
   trying: 180_000,
   applying: 60_000,
@@ -25,7 +28,10 @@ export const STEP_TIMEOUTS_MS: Record<ConfigStep["kind"], number> = {
   stopping: 150_000,
 };
 
-/** When the present step is given up, in `at`. Another instance of the coordinator waits from its own start. */
+/**
+ * When the current step times out, on the machine's clock. If another instance of the coordinator began the step, the
+ * timeout counts from this instance's start.
+ */
 export function stepDeadline({ live }: ClusterState, { since, step }: ConfigChange): number {
   const isOwn = since.generation === live.generation && since.at <= live.originAt + live.at;
   return (isOwn ? since.at - live.originAt : 0) + STEP_TIMEOUTS_MS[step.kind];
@@ -44,7 +50,9 @@ export function goTo(ctx: StepContext, change: ConfigChange, step: ConfigStep): 
   setConfig(ctx, { change: { ...change, step, serial: change.serial + 1, since: now(ctx) } });
 }
 
-/** `emit` would write into the transcript of the restart or failover under way. */
+/**
+ * Logs an event into the transcript of the change. `emit` would write it into that of a restart or failover under way.
+ */
 export function tell(ctx: StepContext, entry: Extract<ConfigEvent | LogEvent, { op: number }>): void {
   ctx.events.push(entry);
   ctx.effects.push({ kind: "transcript", op: entry.op, entry });
@@ -54,18 +62,18 @@ export function recordOf({ op, kind, startedWallMs }: ConfigChange): OperationRe
   return { op, kind, requestedBy: "operator", state: "running", code: "", startedWallMs, endedWallMs: null };
 }
 
-/** Whether a replica can show that a document works. */
+/** Whether a replica is ONLINE and replicating, so that it can show whether a document works. */
 export function isFit(state: ClusterState, name: MemberName, primary: MemberName): boolean {
   const isThere = isOnline(state, name) && isHeard(state, name) && !isStoppedByHost(state, name);
   return isThere && state.durable.members[name]?.replicator === undefined && isReplicating(state, name, primary);
 }
 
-/** Whether the restart or switch that the change has begun is under way. */
+/** Whether the running operation is a restart or switch that this change has started. */
 export function isOwnOperation({ durable: { operation } }: ClusterState, { step }: ConfigChange): boolean {
   return "op" in step && step.op !== null && step.op === operation?.op;
 }
 
-/** Whether the change's document is the current one, so that there is no way back. */
+/** Whether the change's document has become the current one. A failure then no longer undoes it. */
 export function isCommitted(state: ClusterState, { document }: ConfigChange): boolean {
   return isSameVersion(configOf(state).current, document);
 }
@@ -75,9 +83,8 @@ export function commit(ctx: StepContext, change: ConfigChange): void {
 }
 
 /**
- * Gives a change up. From this step on every member is ordered to hold the former document; the steps that follow only see to it. While
- * that is done, a fault only ends the turn of its member.
- * Spec: CONFIG-4
+ * Fails a change and starts to undo it. From this step on, every reply orders the previous document; the remaining
+ * steps only restart and verify the members. A fault during the undo just skips its member. Spec: CONFIG-4
  */
 export function fail(ctx: StepContext, change: ConfigChange, { code, member, detail }: Fault): void {
   const { op, step, reached } = change;
@@ -91,13 +98,17 @@ export function fail(ctx: StepContext, change: ConfigChange, { code, member, det
   goTo(ctx, undoing, { kind: "stopping", op: "op" in step ? step.op : null });
 }
 
-/** Begins the turn of the next member, or ends the change. A replica that has dropped out gets the document later. */
+/**
+ * Begins the next member's turn, or ends the change. A replica that can no longer test the document is skipped, and
+ * gets it later.
+ */
 export function nextMember(ctx: StepContext, change: ConfigChange): void {
   const [member, ...waiting] = change.waiting;
   if (member === undefined) return end(ctx, change);
   const [rest, primary] = [{ ...change, waiting }, livingPrimary(ctx)];
   const step = { kind: "applying", member, isRestarted: false } as const;
   if (change.failure !== null) return goTo(ctx, rest, step);
+  // The primary must never be the first server to run with a document.
   if (member === primary && change.proved.length === 0)
     return fail(ctx, change, {
       code: "config-failed",
@@ -118,7 +129,7 @@ function end(ctx: StepContext, change: ConfigChange): void {
     isInForce ? !proved.includes(name) : reached.includes(name) && !restored.includes(name),
   );
   setConfig(ctx, { change: null });
-  // A coordinator whose state is outdated does not know what the members hold.
+  // A coordinator with an outdated state does not know which document the members have, so it reports no outcome.
   if (failure !== "coordinator-restored")
     tell(ctx, { kind: "config-ended", op, number: configOf(ctx).current.number, outcome, unconfirmed });
   const record: OperationRecord = {

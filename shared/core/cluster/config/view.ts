@@ -1,4 +1,7 @@
-/** The configuration as people see it: the document without its secrets, what each member holds, and the problems. */
+/**
+ * The configuration as it is shown to people: the document with its secrets masked, each member's version, and the
+ * problems.
+ */
 import type { ConfigChange } from "../../../domain/config-change.ts";
 import { MASK } from "../../../domain/config-rules.ts";
 import { canHoldSecret } from "../../../domain/host-settings.ts";
@@ -41,7 +44,7 @@ export function configView(state: ClusterState): ConfigView {
 
 function masked(state: ClusterState, { settings, hba }: ConfigContent): ConfigContent {
   const engine = engineOf(state, livingPrimary(state) ?? "");
-  // Until a member has reported, the engine is only a guess.
+  // Until a member has reported, the engine is only a guess, so MySQL's secret settings are masked too.
   const isGuess = !Object.values(state.live.hosts).some(({ poll }) => poll.server);
   const isSecret = (name: string): boolean => canHoldSecret(engine, name) || (isGuess && canHoldSecret("mysql", name));
   return {
@@ -66,7 +69,10 @@ function memberConfig(state: ClusterState, name: MemberName): MemberConfig {
     : { name, number, state: "behind", detail: "" };
 }
 
-/** Spec: CONFIG-5 */
+/**
+ * Reports the members that have failed to apply the current document, or whose agents are too old for it. During a
+ * change there are none. Spec: CONFIG-5
+ */
 export function configProblems(state: ClusterState): Problem[] {
   const { config, members } = state.durable;
   if (!config || config.change) return [];
@@ -79,7 +85,7 @@ export function configProblems(state: ClusterState): Problem[] {
   });
 }
 
-/** The change as the operation under way. */
+/** Describes the change under way as an operation, for the status. */
 export function configOperation(state: ClusterState) {
   const { change } = configOf(state);
   if (!change) return null;

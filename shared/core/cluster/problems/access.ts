@@ -1,4 +1,4 @@
-/** Detects members that are shut out, or that nobody reaches. */
+/** Detects members whose tokens are revoked, and members that no other member can connect to. */
 import { hostAndPort, type MemberName } from "../../../domain/names.ts";
 import { type Problem, problemOf } from "../../../domain/problems/declare.ts";
 import { MEMBER_PROBLEMS } from "../../../domain/problems/members.ts";
@@ -7,7 +7,10 @@ import { isBarred } from "../identity/barred-hosts.ts";
 import { isUnreached, reachOf } from "../reach.ts";
 import type { ClusterState } from "../state.ts";
 
-/** A name whose next host has not reported yet is barred too, and has a valid token. Spec: TOKEN-5 */
+/**
+ * A replaced member is barred too until its new host reports, but it has a valid token. `hasReported` leaves it out.
+ * Spec: TOKEN-5
+ */
 export function revokedProblems(state: ClusterState): Problem[] {
   return Object.keys(state.durable.members)
     .filter((member) => isBarred(state, member) && hasReported(state, member))
@@ -16,7 +19,10 @@ export function revokedProblems(state: ClusterState): Problem[] {
     );
 }
 
-/** A replica that does not stream either is cut off, which is a problem already. Spec: REACH-1 */
+/**
+ * Reports only a replica that streams. If it does not stream either, it is cut off, which is reported already.
+ * Spec: REACH-1
+ */
 export function unreachableProblem(state: ClusterState, member: MemberName): Problem | null {
   const primary = livingPrimary(state);
   const endpoint = state.durable.members[member]?.endpoint;

@@ -1,4 +1,4 @@
-/** What people and monitoring are told of backups. */
+/** The summary and the warnings about backups, for people and for monitoring. */
 import type { BackupSummary } from "../../../domain/backup.ts";
 import type { JobRecord } from "../../../domain/jobs.ts";
 import { BACKUP_WARNINGS } from "../../../domain/problems/disasters.ts";
@@ -9,7 +9,7 @@ import { bringsBackup, isUnscheduled } from "../schedule.ts";
 import type { ClusterState } from "../state.ts";
 import { verificationSummary, verificationWarnings } from "./verifications.ts";
 
-/** Nothing for a dataservice whose hosts have no backup tool, and never made a backup. */
+/** Returns undefined if no host has a backup tool and no backup was ever made. */
 export function backupSummary(state: ClusterState): { backups: BackupSummary } | undefined {
   const { records } = backupsOf(state);
   if (records.length === 0 && !Object.values(state.live.hosts).some(({ poll }) => poll.backup)) return undefined;
@@ -31,7 +31,10 @@ function lastFailure(state: ClusterState): JobRecord | null {
   return last?.state === "failed" ? last : null;
 }
 
-/** The members under which, as the primary, no backup could be made any more. */
+/**
+ * Lists the members that lack a backup tool, if every tool needs the primary. With such a member as the primary, no
+ * backup could be made.
+ */
 function withoutTool({ durable, live }: ClusterState): string[] {
   const polls = Object.keys(durable.members).flatMap((name) => live.hosts[name]?.poll ?? []);
   const tools = polls.flatMap(({ backup }) => backup ?? []);
@@ -50,7 +53,7 @@ function archiveWarnings(state: ClusterState): Problem[] {
   return [...failures, problemOf(BACKUP_WARNINGS, "archive-gap", { said, isAutomatic })];
 }
 
-/** They would not hurt a failover, so `validate` only warns. */
+/** These problems would not hurt a failover, so `validate` only warns about them. */
 export function backupWarnings(state: ClusterState): Problem[] {
   const { ageMs = null, maxAgeMs = 0 } = backupSummary(state)?.backups ?? {};
   const members = withoutTool(state);

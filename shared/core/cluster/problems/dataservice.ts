@@ -18,7 +18,10 @@ import { isHanging } from "./server.ts";
 import { isPlaced } from "../durability/placement.ts";
 import { PROCESS_NAMES } from "../../../domain/processes.ts";
 
-/** The problem of a coordinator that does not decide. It hides all others: what it knows may be outdated. */
+/**
+ * The problem of a coordinator that is not the deciding one. It hides all other problems, because this coordinator's
+ * state may be outdated.
+ */
 export function installationProblem(state: ClusterState): Problem | null {
   if (isDeciding(state)) return null;
   const { pair, installation } = state.durable;
@@ -29,15 +32,17 @@ export function installationProblem(state: ClusterState): Problem | null {
   }
   if (installation.supersededBy === null)
     return problemOf(COORDINATOR_PROBLEMS, "coordinator-taking-over", { awaited: awaitedMembers(state) });
-  // One that has decided until it was superseded holds no copy, and may have had a standby long ago.
+  // Only a former standby gets `standby-removed`. A coordinator that decided until it was superseded holds no copy, and
+  // its `pair` may be from long ago.
   return pair && installation.standing === "unconfirmed"
     ? problemOf(COORDINATOR_PROBLEMS, "standby-removed", { url: pair.other.url, hosts: [] })
     : problemOf(COORDINATOR_PROBLEMS, "coordinator-superseded", { awaited: [] });
 }
 
 /**
- * The problem of a coordinator that hears none of several members. It hides all others too: they would blame the members, and offer
- * force against a primary that may serve. An agent that is refused does reach the coordinator.
+ * The problem of a coordinator that gets no polls from any of several members. It hides all other problems, which would
+ * blame the members and suggest force against a primary that may be serving. A refused agent shows that the coordinator
+ * is reachable.
  */
 export function isolationProblem(state: ClusterState): Problem | null {
   const { phase, restoration, members, watch } = state.durable;
@@ -73,7 +78,10 @@ export function restorationProblem(state: ClusterState): Problem | null {
   return problemOf(COORDINATOR_PROBLEMS, "coordinator-restoring", { awaited, hasPair });
 }
 
-/** A member that is silent has a problem of its own. */
+/**
+ * Reports connectors that an operator has taken offline, and silent router hosts. A silent member has a problem of its
+ * own.
+ */
 export function connectorProblems(state: ClusterState): Problem[] {
   const { identities, members } = state.durable;
   return Object.entries(identities).flatMap(([host, { connectorOrder, startCount }]) => {
@@ -83,7 +91,7 @@ export function connectorProblems(state: ClusterState): Problem[] {
   });
 }
 
-/** Spec: PROC-2 */
+/** Reports the child processes that an agent says are failing. Spec: PROC-2 */
 export function processProblems(state: ClusterState): Problem[] {
   return Object.entries(state.live.hosts).flatMap(([host, { poll }]) =>
     PROCESS_NAMES.flatMap((name) => {
@@ -93,7 +101,7 @@ export function processProblems(state: ClusterState): Problem[] {
   );
 }
 
-/** Synchronous durability that is not met: commits wait, or too few replicas acknowledge them. */
+/** Reports that synchronous durability is not met: commits wait, or too few replicas acknowledge them. */
 export function durabilityProblem(state: ClusterState): Problem | null {
   const { durability, syncPolicy, syncTold, plan, members } = state.durable;
   const primary = livingPrimary(state);
@@ -116,13 +124,14 @@ export function durabilityProblem(state: ClusterState): Problem | null {
     missing,
     hanging: isHanging(state, primary) ? primary : null,
   };
-  // Replicas cannot connect to a server that waits for disk space, and a restart would only end its reads too.
+  // Replicas cannot connect to a server that waits for disk space. The remedy would be a restart, which would only stop
+  // its reads too.
   if (facts.hanging !== null && lacksSpace(state, primary)) return null;
   if (facts.streaming.length < set.k) return problemOf(PRIMARY_PROBLEMS, "commits-wait", facts);
   return set.k < syncPolicy.k ? problemOf(PRIMARY_PROBLEMS, "sync-degraded", facts) : null;
 }
 
-/** A replica with several GTID domains has no position, and acknowledges all the same. */
+/** A replica with several GTID domains has no position, but still acknowledges commits. */
 function streamsUncompared(state: ClusterState, name: MemberName, primary: MemberName): boolean {
   const receiver = state.live.hosts[name]?.poll.server?.receiver;
   return receiver?.state === "streaming" && receiver.upstream === primary && hasSeveralDomains(state, name);

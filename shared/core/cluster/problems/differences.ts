@@ -1,4 +1,4 @@
-/** How the members differ from the primary, for people to read. Spec: ALIKE-2 */
+/** Reports how the members' configurations differ from the primary's. Spec: ALIKE-2 */
 import { type Difference, differenceText } from "../../../domain/differences.ts";
 import type { MemberName } from "../../../domain/names.ts";
 import { type Problem, problemOf } from "../../../domain/problems/declare.ts";
@@ -19,10 +19,10 @@ import {
 import { lastPrimary } from "../sites.ts";
 import type { ClusterState } from "../state.ts";
 
-/** A problem has the values of so many differences, and the names of all. */
+/** A problem shows the values of this many differences, and the names of all. */
 const MAX_SHOWN = 4;
 
-/** `failures` fail `validate`, and are problems in `ls`. */
+/** `failures` make `validate` fail, and are problems in `ls`. `warnings` are shown only by `validate`. */
 export function differenceProblems(state: ClusterState): { failures: Problem[]; warnings: Problem[] } {
   const found = { failures: [] as Problem[], warnings: [] as Problem[] };
   const primary = livingPrimary(state);
@@ -32,7 +32,8 @@ export function differenceProblems(state: ClusterState): { failures: Problem[]; 
     const why = knownProfile(state, member).failure;
     if (why !== null) found.warnings.push(problemOf(DIFFERENCES, "not-compared", { member, why }));
     found.failures.push(...collationProblems(state, member));
-    // Without a change, the last profiles stay good. With one they do for as long as the next may take.
+    // After a change, one of the two profiles may be stale. The comparison waits for the new one, for at most
+    // `profileWaitMs`.
     if (member === primary || isAboutToBeRead(state, member)) continue;
     const all = unmeantFor(state, member).filter((difference) => !isPassing(state, member, difference));
     const grave = all.filter(({ effect }) => effect !== "minor" && !neverPrimary);
@@ -63,7 +64,7 @@ function problemFor(
   });
 }
 
-/** Whether an operator has asked for this member's profile, or a change has, and it is still to come. */
+/** Whether this member's profile was requested, by an operator or after a change, and has not arrived yet. */
 export function isProfilePending(state: ClusterState, name: MemberName): boolean {
   const { profiles, at } = state.live;
   const wanted = Math.max(profiles.requested, ...Object.values(profiles.members).map(({ changed }) => changed));
@@ -77,7 +78,7 @@ export interface DifferencesView {
   members: {
     member: MemberName;
     isPending: boolean;
-    /** Why its profile is missing or out of date; empty if it is neither. */
+    /** Why the member's profile is missing or out of date. It is empty if the profile is current. */
     unread: string;
     /** Null for the primary, and for a member that cannot be compared. */
     differences: (MemberDifference & { isPassing: boolean })[] | null;

@@ -1,4 +1,7 @@
-/** What a failover would meet, as problems, and which risks are news beside the other problems. Spec: PROBLEM-5 */
+/**
+ * Turns what would block a failover into problems, and decides which risks add something to the current problems.
+ * Spec: PROBLEM-5
+ */
 import type { MemberName } from "../../../domain/names.ts";
 import type { Problem } from "../../../domain/problems/declare.ts";
 import { SITE_PROBLEMS } from "../../../domain/problems/disasters.ts";
@@ -9,7 +12,10 @@ import { mayWin } from "../sites.ts";
 import type { ClusterState } from "../state.ts";
 import { OF_SERVICE } from "./raised.ts";
 
-/** The first obstacle to a failover, and the policy if that is another. Without a primary the problems say why already. */
+/**
+ * Returns the first thing that would block a failover, and also the policy if it is not AUTOMATIC. Returns nothing
+ * without a primary, because the current problems then say why.
+ */
 export function forecastsOf(state: ClusterState): Problem[] {
   const primary = livingPrimary(state);
   if (primary === null) return [];
@@ -19,7 +25,7 @@ export function forecastsOf(state: ClusterState): Problem[] {
   return isBehindIt ? [obstacle, forecastOf(state, primary, "not-automatic")] : [obstacle];
 }
 
-/** The problems that keep a member from taking over, or leave it behind. */
+/** The problems that keep a member from taking over, or make it lag. */
 const OF_CANDIDATES: ReadonlySet<string> = new Set([
   ...OF_SERVICE,
   ...Object.keys(REFUSALS),
@@ -34,7 +40,10 @@ const OF_CANDIDATES: ReadonlySet<string> = new Set([
   "unlogged-transactions",
 ]);
 
-/** Whether a risk only follows from one of the problems. That an operator has taken a member out is no warning, and covers none. */
+/**
+ * Whether a risk is only a consequence of one of the problems. An `info` problem, such as an operator's shun, warns
+ * nobody, so it must not hide a risk.
+ */
 export function isExplained(state: ClusterState, risk: Problem, problems: readonly Problem[]): boolean {
   if (risk.code === "not-automatic") return problems.some(({ code }) => code === "coordinator-restored");
   const subjects = subjectsOf(state, risk);
@@ -48,7 +57,7 @@ export function isExplained(state: ClusterState, risk: Problem, problems: readon
   );
 }
 
-/** Whether a risk follows from what an operator has set, and from nothing that is measured. */
+/** Whether a risk follows only from an operator's settings, and not from a measurement. */
 export function isOfConfiguration(state: ClusterState, risk: Problem): boolean {
   const { code } = risk;
   if (code === "no-candidate" || code === "no-candidate-in-site") return subjectsOf(state, risk).length === 0;

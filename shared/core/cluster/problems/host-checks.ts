@@ -1,4 +1,4 @@
-/** What the hosts' own checks add to the problems, and whose check is old or missing. */
+/** Turns the results of the hosts' own checks into problems, and reports checks that are old or missing. */
 import { formatDurationInWholeUnits } from "../../../domain/durations.ts";
 import { CHECK_TIMEOUT_MS, type CheckResult, type HostCheck, type HostChecks } from "../../../domain/host-check.ts";
 import type { HostName } from "../../../domain/names.ts";
@@ -9,20 +9,26 @@ import { type Problem, listed, problemOf } from "../../../domain/problems/declar
 import { RISKS, type Gap } from "../../../domain/problems/dataservice.ts";
 
 export interface CheckedProblem extends Problem {
-  /** The name of the line in `rex agent --check`, if it comes from one. */
+  /** The name of the line in `rex agent --check` that this problem comes from, if any. */
   check?: string;
 }
 
 export interface CheckedView {
   failures: CheckedProblem[];
   warnings: CheckedProblem[];
-  /** `ageMs`: since its last check began. `isPending`: one that an operator has asked for is still to come. */
+  /**
+   * `ageMs` counts from the start of the host's last check. `isPending` means that a check that an operator has
+   * requested is still to come.
+   */
   checks: { host: HostName; ageMs: number | null; isPending: boolean }[];
 }
 
 type Result = CheckResult & { host: HostName };
 
-/** `problems`: what is said already, and not said again. Spec: VALIDATE-2 */
+/**
+ * Builds the failures and warnings of the checks. Findings that are among `problems` already are left out.
+ * Spec: VALIDATE-2
+ */
 export function checkedOf(state: ClusterState, checks: HostChecks, problems: readonly Problem[]): CheckedView {
   const hosts = Object.keys(state.durable.identities);
   const all = hosts.flatMap((host) => (checks[host]?.last?.results ?? []).map((result) => onHost(host, result)));
@@ -44,7 +50,7 @@ export function checkedOf(state: ClusterState, checks: HostChecks, problems: rea
   };
 }
 
-/** The checks with only what two in a row have found. One alone may have met a moment of trouble. Spec: PROBLEM-5 */
+/** Keeps only the findings of two checks in a row. A single check may have hit a transient fault. Spec: PROBLEM-5 */
 export function confirmedIn(checks: HostChecks): HostChecks {
   const confirmed = ({ last, timeouts, ...check }: HostCheck): HostCheck => ({
     ...check,
@@ -55,13 +61,15 @@ export function confirmedIn(checks: HostChecks): HostChecks {
   return Object.fromEntries(Object.entries(checks).map(([host, check]) => [host, confirmed(check)]));
 }
 
-/** Whether it is unknown what a host's check would find, although it is to be checked. */
+/**
+ * Whether the result of a host's check is unknown, because its agent is not reporting or has not finished a check yet.
+ */
 export function awaitsCheck(state: ClusterState, host: HostName): boolean {
   if (!Object.hasOwn(state.durable.identities, host)) return false;
   return !isHeard(state, host) || (canCheck(state, host) && !state.live.checks[host]?.last);
 }
 
-/** Something that is said of one host. */
+/** A finding about one host. */
 interface Line extends CheckedProblem {
   host: HostName;
   level: Result["level"];
@@ -76,7 +84,7 @@ function lineOf({ host, code, name, level, found, remedy }: Result): Line {
   return { host, level, check: name, ...problemOf(RISKS, "host-check", facts) };
 }
 
-/** One problem for all hosts of which the same is said. */
+/** Merges identical findings of several hosts into one problem. */
 function merged(lines: readonly Line[]): CheckedProblem[] {
   const groups = new Map<string, { line: Line; hosts: HostName[] }>();
   for (const line of lines) {
@@ -90,7 +98,10 @@ function merged(lines: readonly Line[]): CheckedProblem[] {
   });
 }
 
-/** Why a host's check is missing or old. Only an agent that should have answered makes `validate` fail. */
+/**
+ * Reports why a host's check is missing or old. This is only a warning, unless the check has timed out: then `validate`
+ * fails.
+ */
 function gapOf(state: ClusterState, host: HostName, check: HostCheck | undefined): Line[] {
   const last = check?.last ?? null;
   const age = last && formatDurationInWholeUnits(state.live.at - last.at);
@@ -109,7 +120,10 @@ function gapOf(state: ClusterState, host: HostName, check: HostCheck | undefined
   return !last || state.live.at - last.at > 2 * CHECK_EVERY_MS ? gap("due") : [];
 }
 
-/** Whether a problem is the same finding, or the member at the other end of a connection has failed at the same thing. */
+/**
+ * Whether a result is reported already: as a problem, or as the same failure on the member at the other end of the
+ * connection.
+ */
 function isKnown(result: Result, hosts: HostName[], problems: readonly Problem[], all: readonly Result[]): boolean {
   const { host, subject = host, code, sameAs = [] } = result;
   const member = hosts.includes(subject) ? subject : host;

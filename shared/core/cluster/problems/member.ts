@@ -19,10 +19,13 @@ import { copyInto, isOldAgent } from "../operations/copies.ts";
 import { isKeptOut, knownObstacle, pauseLeftMs } from "../operations/rejoin.ts";
 import type { ClusterState, MemberRecord } from "../state.ts";
 
-/** After so many failed starts, the operator is told that the server does not stay up. */
+/** After this many failed starts, the operator is told that the server does not stay up. */
 const STARTS_IN_VAIN = 2;
 
-/** The problem of a member that is not ONLINE; null if there is none, or one of the whole dataservice covers it. */
+/**
+ * Returns the problem of a member that is not ONLINE. Returns null if there is none, or if a problem of the whole
+ * dataservice covers it.
+ */
 export function stateProblem(state: ClusterState, record: MemberRecord): Problem | null {
   if (isErrantUnmarked(state, record)) return problemOf(STATES, "diverged", memberFacts(state, record));
   if (record.state === "online") return null;
@@ -40,7 +43,10 @@ export function stateProblem(state: ClusterState, record: MemberRecord): Problem
   return isRecovered ? { ...problem, remedy: "It is being recovered now.", commands: [] } : problem;
 }
 
-/** Without a primary, no replica is marked for what somebody has written on it. It cannot be elected all the same. */
+/**
+ * Without a primary, a replica that someone has written to is not marked as diverged. It still cannot be elected, so
+ * the operator must be told.
+ */
 function isErrantUnmarked(state: ClusterState, { name, role, reason }: MemberRecord): boolean {
   if (state.durable.phase.kind !== "vacant" || role !== "replica" || reason.kind !== "none") return false;
   return state.live.hosts[name]?.poll.server?.position?.own !== undefined && hasDiverged(state, name);
@@ -77,7 +83,10 @@ function memberFacts(state: ClusterState, record: MemberRecord): MemberFacts {
   };
 }
 
-/** A release cause stays in the polls for ever. It explains a member's state only until that follows or reigns again. */
+/**
+ * Polls repeat the last release cause forever. It explains a member's state only until the member becomes a replica or
+ * reigns again.
+ */
 function foundByAgent({ live }: ClusterState, { name, role }: MemberRecord): Pick<MemberFacts, "found"> {
   const poll = live.hosts[name]?.poll;
   if (poll?.server?.wroteOutsideReign) return { found: "writable" };
@@ -91,14 +100,17 @@ function recoveryOf(state: ClusterState, record: MemberRecord): MemberFacts["rec
   return returnsByItself(state, record) ? "automatic" : "manual";
 }
 
-/** What an operator has excluded does not, nor what a recovery has left OFFLINE and undamaged. */
+/**
+ * Whether a member will be recovered automatically. That excludes a member that an operator keeps out, and an undamaged
+ * one that a recovery has left OFFLINE.
+ */
 function returnsByItself({ durable: { settings, policy }, live }: ClusterState, record: MemberRecord): boolean {
   if (policy !== "automatic" || isKeptOut(record)) return false;
   if (record.state !== "offline") return settings.autoRejoin || settings.autoRebuild;
   return settings.autoRebuild && live.hosts[record.name]?.poll.server?.isDamaged === true;
 }
 
-/** Whether `auto_rebuild` will deal with a member, so that nobody has to. */
+/** Whether `auto_rebuild` will repair a member, so that no operator has to. */
 export function isRebuildDue(state: ClusterState, name: MemberName): boolean {
   const record = state.durable.members[name];
   return record !== undefined && memberFacts(state, record).autoRebuild === "due";
@@ -132,7 +144,7 @@ function allowsOnlyRewind({ live }: ClusterState, member: MemberName): boolean {
   return live.hosts[member]?.poll.rebuild?.method === "rewind";
 }
 
-/** The problem of a replica that is still ONLINE; null if it is well. */
+/** Returns the problem of a replica that is still marked ONLINE although its agent or server is down, or null. */
 export function unseenProblem(state: ClusterState, { name: member, role }: MemberRecord): Problem | null {
   if (role === "primary" || state.durable.phase.kind !== "reigning") return null;
   if (!isHeard(state, member)) return problemOf(MEMBER_PROBLEMS, "agent-silent", { member });
@@ -150,7 +162,7 @@ export interface FailedRecovery {
   endedWallMs: number;
 }
 
-/** Why the last recovery failed, as long as the member's state has not changed since. */
+/** Reports why the last recovery failed, as long as the member's state has not changed since. */
 export function recoveryProblem(
   state: ClusterState,
   record: MemberRecord,
@@ -165,7 +177,10 @@ export function recoveryProblem(
   return problemOf(MEMBER_PROBLEMS, "recovery-failed", { member, cause, agentCode, said, ...host });
 }
 
-/** Spec: LOSS-1, REBUILD-4 */
+/**
+ * Reports the writes that were lost with a member's log. The problem stays until an operator acknowledges it, or the
+ * loss is disproved. Spec: LOSS-1, REBUILD-4
+ */
 export function lostWritesProblem({ live }: ClusterState, { name: member, lostWrites }: MemberRecord): Problem | null {
   if (!lostWrites) return null;
   const held = live.hosts[member]?.poll.rebuild?.losses ?? [];

@@ -1,4 +1,4 @@
-/** What makes a member electable again. */
+/** The remedy for each reason why a member cannot be elected. */
 import type { MemberName } from "../../../domain/names.ts";
 import type { Ineligible } from "../events.ts";
 import { endFork } from "../../../domain/problems/members.ts";
@@ -32,8 +32,8 @@ const REMEDIES: Record<Ineligible, (member: MemberName) => string> = {
 };
 
 /**
- * What an operator can do about it; empty if it ends by itself. `lacksPrimary`: it is a replica, and there is no primary
- * that it could follow, so `online` and `recover` would be refused.
+ * Returns what an operator can do, or an empty string if the reason goes away by itself. `lacksPrimary` means that the
+ * member is a replica with no primary to follow, so `online` and `recover` would be refused.
  */
 export function remedyFor(why: Ineligible, member: MemberName, lacksPrimary: boolean): string {
   if (lacksPrimary && why === "offline") return `To make it the primary anyway, run \`failover to ${member}\`.`;

@@ -1,6 +1,6 @@
 /**
- * Turns the list of present problems into the events `problem-raised` and `problem-resolved`. Problems with one cause share an
- * entry, so that one of them is raised at a time. No decision about the cluster rests on this.
+ * Turns the list of current problems into the events `problem-raised` and `problem-resolved`. Problems with the same
+ * cause share an entry, so that only one of them is raised at a time. No decision about the cluster depends on this.
  * Spec: PROBLEM-1, PROBLEM-2
  */
 import type { HostName, MemberName } from "../../../domain/names.ts";
@@ -13,43 +13,52 @@ import type { ClusterState } from "../state.ts";
 import { installationProblem, isolationProblem } from "./dataservice.ts";
 import { asIfManaged } from "../watch/observed.ts";
 
-/** How long a problem must last. A failover, a switch and the restart of a server take less. */
+/**
+ * How long a problem must last to be raised. A normal failover, switch or server restart takes less, and so raises no
+ * alert.
+ */
 const RAISE_AFTER_MS: Record<Severity, number> = { critical: 15_000, warning: 30_000, info: 30_000 };
-/** A recovery has events of its own. */
+/** A member that is being recovered gets more time, because the recovery has events of its own. */
 const RAISE_IN_RECOVERY_AFTER_MS = 600_000;
 const RESOLVE_AFTER_MS = 5_000;
 /** The problems are reviewed at least this often, even if no request comes. */
 export const REVIEW_EVERY_MS = 10_000;
-/** Of a longer time between two reviews only this much counts: the coordinator was away, and has observed nothing. */
+/**
+ * At most this much of the time between two reviews counts. In a longer pause the coordinator was down, and observed
+ * nothing.
+ */
 const MAX_COUNTED_MS = REVIEW_EVERY_MS + 2_000;
 
 /** The cause of every problem that keeps clients from writing. */
 export const OUTAGE = "outage";
 
 interface Announced extends Pick<Problem, "code" | "member" | "severity" | "detail"> {
-  /** The same for problems that replace each other. */
+  /** This key is the same for problems that replace each other. */
   cause: string;
 }
 
 export type ProblemEvent =
   | (Announced & { kind: "problem-raised"; remedy: string })
-  /** `replacedBy`: it is no better. A problem with this code and the same cause is raised next. `isRecovered`: a recovery has ended it. */
+  /**
+   * With `replacedBy`, nothing has improved: a problem with that code and the same cause is raised next. `isRecovered`
+   * means that a recovery has ended the problem.
+   */
   | (Announced & { kind: "problem-resolved"; replacedBy?: string; isRecovered?: true });
 
 interface Marks {
   version: string;
   epoch: number;
-  /** Only its member's agent can tell whether it lasts. */
+  /** Only the member's own agent can tell whether the problem continues. */
   isReported: boolean;
-  /** The hosts whose checks have found it. */
+  /** The hosts whose checks have found the problem. */
   checked?: readonly HostName[];
 }
 
-/** What the list does not show, and may last all the same. Such a problem is not resolved. */
+/** Problems that may still exist although the list does not show them. They must not be resolved. */
 export interface Unlisted {
-  /** Found, and left out because another problem covers them or they are not confirmed yet. */
+  /** Problems that were found, but are left out because another problem covers them or they are not confirmed yet. */
   problems: readonly Problem[];
-  /** The hosts of which no check is known. */
+  /** The hosts for which no check result is known. */
   unchecked: readonly HostName[];
 }
 
@@ -58,13 +67,16 @@ interface Entry {
   raised: (Announced & Marks) | null;
   /** How long a problem has been waiting to be raised; null if none is. */
   waitingMs: number | null;
-  /** How long the cause has been gone; null while it is not. */
+  /** How long the cause has been absent, or null while it is present. */
   goneMs: number | null;
   /** Its member was being recovered when the problem was last seen. */
   isRecovered?: true;
 }
 
-/** By cause. It is stored, so that another instance of the coordinator neither repeats nor forgets a problem. */
+/**
+ * The raised and waiting problems, by cause. This is stored, so that another instance of the coordinator neither
+ * repeats nor forgets a problem.
+ */
 export interface Raised {
   reviewedWallMs: number;
   entries: Record<string, Entry>;
@@ -93,25 +105,28 @@ export const OF_SERVICE: ReadonlySet<string> = new Set([
   "watched-not-replicating",
 ]);
 
-/** Found in the reports of the member's agent. So is every problem for which an agent gives advice. */
+/**
+ * Problems that are computed from the reports of the member's agent. The same holds for every problem with an `advice`
+ * fact.
+ */
 const MEASURED: ReadonlySet<string> = new Set(["clock-differs", "replay-late", "archive-unavailable"]);
 
 function causeOf(problem: Problem): string {
   const { code, member, facts } = problem;
   if (isOutage(problem)) return OUTAGE;
-  // Only the first obstacle to a failover is known. The policy is a cause of its own.
+  // Only the first thing that blocks a failover is known, so all such forecasts share a cause. The policy has its own.
   if (Object.hasOwn(FORECASTS, code) && code !== "not-automatic") return "takeover";
   if (member !== null && OF_SERVICE.has(code)) return `member/${member}`;
   const subject = facts["check"] ?? member ?? facts["host"];
   return typeof subject === "string" ? `${code}/${subject}` : code;
 }
 
-/** Whether this problem, or another of its cause, is raised. */
+/** Whether this problem, or another with the same cause, is raised. */
 export function isRaised({ entries }: Raised, problem: Problem): boolean {
   return Boolean(entries[causeOf(problem)]?.raised);
 }
 
-/** Changes when a problem must be raised again. Each further loss of writes is news. */
+/** Returns a key that changes when a problem must be raised again. Each further loss of writes changes it. */
 function versionOf({ code, member, severity, facts: { losses } }: Problem): string {
   return [code, member, severity, Array.isArray(losses) ? losses.length : 0].join();
 }
@@ -125,7 +140,10 @@ interface Review {
   events: ProblemEvent[];
 }
 
-/** `problems` are those of `state`, the most urgent first. */
+/**
+ * Compares the current problems with those raised before, and returns the new record and the events to send. `problems`
+ * are those of `state`, the most urgent first.
+ */
 export function reviewProblems(
   before: Raised,
   state: ClusterState,
@@ -145,7 +163,7 @@ export function reviewProblems(
   return { raised: { reviewedWallMs: wallMs, entries }, events: review.events };
 }
 
-/** Whether a review can have no news before a request comes. */
+/** Whether `no-member-heard` is raised and still holds. Reviews can then find nothing new until a request arrives. */
 export function isSilenceRaised({ entries }: Raised, state: ClusterState): boolean {
   return entries[OUTAGE]?.raised?.code === "no-member-heard" && isolationProblem(state) !== null;
 }
@@ -154,7 +172,7 @@ function openedEpoch({ durable }: ClusterState): number {
   return durable.reigns.findLast(({ opened }) => opened)?.epoch ?? 0;
 }
 
-/** An outage ends when a primary opens. What keeps clients from writing after that is another one. */
+/** Resolves an outage as soon as a new primary has opened. If clients cannot write after that, it is a new outage. */
 function withoutEndedOutage(review: Review, entry: Entry): Entry {
   const { raised } = entry;
   if (raised?.cause !== OUTAGE || raised.epoch === openedEpoch(review.state)) return entry;
@@ -186,7 +204,10 @@ function whilePresent(review: Review, entry: Entry, worst: Problem, all: readonl
   return { raised: { ...announced, ...marks }, waitingMs: null, goneMs: null };
 }
 
-/** After an outage of the coordinator one member is heard first, and the others seem to be missing. */
+/**
+ * Whether the coordinator has only just become reachable again. One member polls first, and the others would wrongly
+ * seem to be missing.
+ */
 function isJustBack(state: ClusterState): boolean {
   return state.live.unheardUntil !== undefined && state.live.at - state.live.unheardUntil < recentMs(state);
 }
@@ -195,7 +216,10 @@ function hostsOf({ facts: { hosts } }: Problem): readonly HostName[] {
   return typeof hosts === "object" ? (hosts ?? []) : [];
 }
 
-/** A recovery stops and starts a server, and takes its member through several states. They are no news. */
+/**
+ * A recovery stops and starts a server, and takes its member through several states. Those should not each raise an
+ * alert.
+ */
 function isBeingRecovered({ durable: { plan } }: ClusterState, problem: Problem): boolean {
   const isPlanned = plan?.kind === "recover" && plan.member === problem.member && !plan.restart;
   return causeOf(problem).startsWith("member/") && (isPlanned || problem.code === "provisioning");
@@ -207,7 +231,7 @@ function whileAbsent(review: Review, entry: Entry, cause: string): Entry | null 
   if (isHidden(state, cause, raised?.isReported === true ? raised.member : null)) return { ...entry, goneMs: null };
   if (raised === null) return null;
   if (mayLast(review.unlisted, raised)) return { ...entry, waitingMs: null, goneMs: null };
-  // A new instance of the coordinator needs this long to find again what takes time to show.
+  // A new instance of the coordinator needs this long to detect slow problems again, such as a silent member.
   const isTooEarly = state.live.at < state.durable.settings.silentMs + recentMs(state);
   const goneMs = isTooEarly ? null : entry.goneMs === null ? 0 : entry.goneMs + passedMs;
   if (goneMs === null || goneMs < RESOLVE_AFTER_MS) return { ...entry, waitingMs: null, goneMs };
@@ -219,13 +243,16 @@ function mayLast({ problems, unchecked }: Unlisted, { cause, checked = [] }: Ann
   return problems.some((problem) => causeOf(problem) === cause) || checked.some((host) => unchecked.includes(host));
 }
 
-/** Whether the list would lack a problem even if it lasted. `reporter` is the member whose agent has reported it. */
+/**
+ * Whether the list would lack a problem even if it still existed. `reporter` is the member whose agent has reported it.
+ */
 function isHidden(state: ClusterState, cause: string, reporter: MemberName | null): boolean {
   if (installationProblem(state) ?? isolationProblem(state)) return true;
   if (reporter !== null && Object.hasOwn(state.durable.members, reporter) && !isHeard(state, reporter)) return true;
   const primary = livingPrimary(asIfManaged(state));
   if (primary !== null && isHeard(state, primary)) return false;
-  // Most problems are defined by the primary. A loss ends by an operator's command alone.
+  // Most problems cannot be detected without a primary. A loss of writes can, and leaves the list only when it has
+  // really ended.
   return (
     cause === OUTAGE ||
     ((state.durable.phase.kind !== "founding" || !!state.durable.watch?.primary) && !cause.startsWith("writes-lost"))

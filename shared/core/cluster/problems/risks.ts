@@ -1,4 +1,4 @@
-/** What does no harm while the primary serves, and would hurt a failover. */
+/** Detects risks: conditions that do no harm while the primary serves, but would hurt a failover. */
 import type { MemberName } from "../../../domain/names.ts";
 import { expiryWaitMs, findConflicts } from "../../../domain/settings.ts";
 import { isHeard, livingPrimary } from "../datasources.ts";
@@ -11,7 +11,7 @@ import { RISKS } from "../../../domain/problems/dataservice.ts";
 
 const CLOCKS_APART_MS = 2_000;
 
-/** The present risks. Spec: STATE-7 */
+/** Returns the current risks. There are none without a primary. Spec: STATE-7 */
 export function risksOf(state: ClusterState): Problem[] {
   const primary = livingPrimary(state);
   if (primary === null) return [];
@@ -25,14 +25,17 @@ export function risksOf(state: ClusterState): Problem[] {
   ].filter((risk) => risk !== null);
 }
 
-/** One late reply causes promises that end before a lease of this moment would be taken to have expired. */
+/**
+ * Whether the promises in use would not delay a failover, because they end before a lease granted now would count as
+ * expired. A single late reply causes such promises.
+ */
 export function isBriefPromise(state: ClusterState, { code }: Problem): boolean {
   const { durable, lease, live } = state;
   if (code !== "promises-in-use" || lease === null) return false;
   return (promisedUntil(state) ?? live.at) - live.at <= expiryWaitMs(lease, durable.settings);
 }
 
-/** A primary needs promises only if its agent does not reach the coordinator. */
+/** Promises in use are a risk, because a primary needs them only when its agent cannot reach the coordinator. */
 function promisesRisk(state: ClusterState, primary: MemberName): Problem | null {
   const until = promisedUntil(state);
   if (until === null) return null;
@@ -44,7 +47,10 @@ function promisesRisk(state: ClusterState, primary: MemberName): Problem | null 
   return problemOf(RISKS, "promises-in-use", { primary, members: names, forS, isAfterTakeover });
 }
 
-/** Whether promises that end at `until` were given no later than a lease after a takeover, at whose end `at` is 0. */
+/**
+ * Whether promises that end at `until` were given within one lease of a takeover. The machine's clock starts at 0 when
+ * a takeover ends.
+ */
 function isFromTakeover({ durable, lease, live }: ClusterState, until: number): boolean {
   return live.originAt > 0 && lease !== null && until <= lease.ttlMs + expiryWaitMs(lease, durable.settings);
 }
@@ -63,8 +69,8 @@ function isPaused({ live }: ClusterState, name: MemberName): boolean {
 }
 
 /**
- * A message can be late, and never early. So a clock is ahead if its poll seems to arrive before it was sent, and behind if the
- * reply does.
+ * Detects a member whose wall clock differs from the coordinator's. A message can be delayed, but cannot arrive early.
+ * So the member's clock is ahead if its poll seems to arrive before it was sent, and behind if the reply does.
  */
 function clockRisk(state: ClusterState, member: MemberName): Problem | null {
   const host = state.live.hosts[member];

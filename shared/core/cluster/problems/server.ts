@@ -23,10 +23,15 @@ import { isRebuildDue } from "./member.ts";
 
 /** A commit that takes longer is reported as stalled. It normally takes milliseconds. */
 const COMMIT_MS = 2_000;
-/** The same for a new connection. Its time counts from the first probe that found it unanswered. */
+/**
+ * A new connection that is unanswered for longer is reported. The time counts from the first probe that got no answer.
+ */
 const ACCEPT_MS = 500;
 
-/** Spec: FENCE-8 */
+/**
+ * Returns the problems that a member's agent reports. For the primary it adds stalled commits and unanswered
+ * connections. Spec: FENCE-8
+ */
 export function serverProblems(state: ClusterState, member: MemberName): Problem[] {
   const health = state.live.hosts[member]?.poll.server?.health;
   if (!health || !isHeard(state, member)) return [];
@@ -48,7 +53,9 @@ export function serverProblems(state: ClusterState, member: MemberName): Problem
   return reported;
 }
 
-/** Whether a primary's server answers no login, or nothing at all: then it obeys no change of durability either. */
+/**
+ * Whether the primary's server answers no login, or nothing at all. It then cannot apply a change of durability either.
+ */
 export function isHanging({ live }: ClusterState, primary: MemberName): boolean {
   const server = live.hosts[primary]?.poll.server;
   if (!server) return false;
@@ -64,14 +71,20 @@ function unloggedProblems(state: ClusterState, member: MemberName): Problem[] {
   return [problemOf(UNLOGGED_PROBLEMS, "unlogged-transactions", facts)];
 }
 
-/** The remedy of its `replay-failed` is then the only one that works. */
+/**
+ * Whether replay has stopped at a row that a MEMORY table has lost. Only the remedy of that `replay-failed` problem
+ * works, so others are hidden.
+ */
 export function lacksMemoryRows(state: ClusterState, member: MemberName): boolean {
   return (
     isHeard(state, member) && state.live.hosts[member]?.poll.server?.health.troubles.some(isMemoryTableLost) === true
   );
 }
 
-/** Spec: RECOVER-1 */
+/**
+ * Reports the errant transactions that a replica's agent has found, and whether they can be repaired without a clone.
+ * Spec: RECOVER-1
+ */
 function errantProblems(state: ClusterState, member: MemberName): Problem[] {
   const errant = errantOf(state, member);
   if (errant === null || (errant.isHarmless && lacksMemoryRows(state, member))) return [];
@@ -97,10 +110,10 @@ function matters(state: ClusterState, member: MemberName, trouble: ProblemReport
   if (code === "archive-lacks-wal") return !hasBackupSince(state, Number(trouble.names?.[0]));
   // MariaDB stops replicating at an errant transaction, which has its own remedy.
   if (code === "replay-failed") return isMemoryTableLost(trouble) || errantOf(state, member)?.isRepairable !== true;
-  // The bootstrap names it with another remedy.
+  // Before the bootstrap, the bootstrap's own problem reports this, with another remedy.
   if (code === "server-id-reset") return state.durable.phase.kind !== "founding";
   const primary = livingPrimary(state);
-  // Replicas get the domain from the primary, whose remedy is for all members.
+  // Replicas get the extra domain from the primary, whose remedy covers all members.
   if (code === "several-domains") return primary === null || primary === member || !hasSeveralDomains(state, primary);
   // Without a primary no replica can stream, and its server is not to blame.
   return code !== "not-streaming" || primary !== null;
@@ -110,7 +123,9 @@ function hasBackupSince(state: ClusterState, wallMs: number): boolean {
   return (lastGood(state, "backup")?.startedWallMs ?? -Infinity) > wallMs;
 }
 
-/** Logs that a server has begun to refuse its agent. No state changes by that, so no other event would tell. */
+/**
+ * Logs that a server has begun to refuse its agent's login. This changes no state, so no other event would record it.
+ */
 export function emitRefusedLogin(ctx: StepContext, poll: Poll, before: Poll | undefined): void {
   const refusalIn = (sent?: Poll) => sent?.server?.health.troubles.find(({ code }) => code === "login-refused");
   const trouble = refusalIn(poll);

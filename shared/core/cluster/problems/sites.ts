@@ -1,4 +1,4 @@
-/** What people are told of sites, and of hosts that are placed badly. Spec: SITE-6 */
+/** The view of the sites, and the problems of hosts that are placed badly. Spec: SITE-6 */
 import type { HostName, MemberName, SiteName } from "../../../domain/names.ts";
 import { type Problem, problemOf } from "../../../domain/problems/declare.ts";
 import { SITE_PROBLEMS } from "../../../domain/problems/disasters.ts";
@@ -14,10 +14,13 @@ export interface SiteView {
   routers: HostName[];
 }
 
-/** Where the coordinator runs: in a site, on a platform outside all of them (`null`), or nobody has said (`""`). */
+/**
+ * Where the coordinator runs: the name of a site, `null` for a platform outside all sites, or `""` if that is not
+ * configured.
+ */
 export type CoordinatorSite = string | null;
 
-/** Nothing for a dataservice without sites. */
+/** Returns undefined for a dataservice without sites. */
 export function siteViews(state: ClusterState): { sites: SiteView[] } | undefined {
   const { identities, members } = state.durable;
   const hosts = Object.keys(identities);
@@ -30,7 +33,10 @@ export function siteViews(state: ClusterState): { sites: SiteView[] } | undefine
   return sites.length === 0 ? undefined : { sites };
 }
 
-/** By the sets under which commits may have been acknowledged, not by the setting. */
+/**
+ * Reports replicas that may acknowledge commits although `syncSite` excludes their site. It checks every sync set that
+ * may have acknowledged a commit, not just the newest.
+ */
 export function syncSiteProblem(state: ClusterState): Problem | null {
   const {
     durability,
@@ -44,7 +50,10 @@ export function syncSiteProblem(state: ClusterState): Problem | null {
   return members.length === 0 ? null : problemOf(SITE_PROBLEMS, "sync-site-unmet", { primary, syncSite, members });
 }
 
-/** `findings` contradict what the operator has asked for. `warnings` are the price of a placement that may be intended. */
+/**
+ * Evaluates how members and coordinator are spread over the sites. `findings` defeat a setting of the operator's.
+ * `warnings` are drawbacks of a placement that may be intended.
+ */
 export function placementOf(
   state: ClusterState,
   coordinatorSite: CoordinatorSite,

@@ -1,4 +1,4 @@
-/** Detects replicas whose data is old, and tells a stream that is missing once. */
+/** Detects replicas that lag, and makes sure that a broken stream is reported only once. */
 import type { MemberName } from "../../../domain/names.ts";
 import { type Problem, problemOf } from "../../../domain/problems/declare.ts";
 import { STREAM_PROBLEMS } from "../../../domain/problems/streams.ts";
@@ -17,8 +17,8 @@ export function behindProblem(state: ClusterState, { name: member, neverPrimary 
 }
 
 /**
- * The state `not-replicating` only follows from `not-streaming`, which says why. If several replicas give the same reason, it is the
- * primary's problem. `log-removed` says more than either.
+ * Merges the problems about broken streams. `not-replicating` is only a consequence of `not-streaming`, which says why.
+ * If several replicas give the same reason, it becomes one problem of the primary. `log-removed` says more than either.
  * Spec: STATE-6
  */
 export function withStreamsToldOnce(state: ClusterState, problems: Problem[]): Problem[] {
@@ -39,7 +39,7 @@ export function withStreamsToldOnce(state: ClusterState, problems: Problem[]): P
     if (code !== "not-streaming") return problem;
     if (lacksLog(member)) return [];
     if (member !== null && awaitsDelay(state, member)) return problem;
-    // Whoever has stopped several replicas, the primary is not to blame.
+    // If someone has stopped several replicas by hand, the primary is not to blame.
     const isByHand = Array.isArray(facts["names"]) && facts["names"].includes("by-hand");
     const members = isByHand && member !== null ? [member] : alike(problem);
     if (members.length === 1) {

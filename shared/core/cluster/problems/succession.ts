@@ -37,13 +37,14 @@ import type { ClusterState, PhaseOf } from "../state.ts";
 import { isInActiveSite, lastPrimary, siteOf, sitesOf } from "../sites.ts";
 import { unloggedOf } from "../unlogged.ts";
 
-/** Nothing, unless no member of the active site reports and another site could take over. */
+/** Returns an empty object, unless no member of the active site reports and another site could take over. */
 function lostSiteFacts(state: ClusterState): LostSite {
   const names = Object.keys(state.durable.members);
   if (names.some((name) => isInActiveSite(state, name) && isHeard(state, name))) return {};
   const sites = siteFacts(state);
   if (sites.otherSites.length > 0) return { ...sites, isSiteSilent: true };
-  // Those that returned after the primary was last heard are not in its electorate, and only an operator can choose them.
+  // Members that returned after the primary's last poll are not in its electorate, so only an operator's force can
+  // promote them.
   const asserted = { epoch: state.durable.epoch, proof: "asserted" } as const;
   const returned = names.filter((name) => isHeard(state, name) && ineligible(state, asserted, name) === null);
   const otherSites = sites.site === null ? [] : sitesOf(state, returned);
@@ -56,7 +57,10 @@ function siteFacts(state: ClusterState): { site: string | null; otherSites: stri
   return { site, otherSites: sitesOf(state, present).filter((other) => site !== null && other !== site) };
 }
 
-/** The problem with the primary, or with its absence; null if one serves, or a switch is moving it. */
+/**
+ * Returns the problem with the primary, or with its absence. Returns null if a primary serves, or if a switch is moving
+ * it.
+ */
 export function successionProblem(state: ClusterState): Problem | null {
   const { phase, plan, restoration, settings } = state.durable;
   if (restoration?.kind === "reporting" || plan?.kind === "switch") return null;
@@ -91,7 +95,7 @@ function backlogOf(state: ClusterState, member: MemberName): Backlog {
   return { applier: member, toApply, unit: unitOf(position.engine), ...(ageMs !== null && { ageMs }) };
 }
 
-/** A server that does not answer its agent may still serve its clients. */
+/** An unresponsive server is not reported here, because it may still serve its clients. */
 function notWritable({ live }: ClusterState, member: MemberName): Problem | null {
   const report = live.hosts[member]?.poll.server?.report;
   if (!report || report.state === "unresponsive" || (report.state === "running" && report.writable)) return null;
@@ -122,7 +126,7 @@ function electionFacts(state: ClusterState, phase: PhaseOf<"collecting">): Elect
     awaited: unreadMembers(state, phase),
     heldBackMs: heldBackMs(state, phase),
     ...lostSiteFacts(state),
-    // It applies what it has before it takes the old primary's last commits.
+    // The winner applies its own backlog before it takes the old primary's last commits.
     ...(phase.salvage.kind === "fetching" && backlogOf(state, phase.salvage.winner)),
   };
   if (startingHolder(state) !== null) return { ...facts, waitsFor: "start" };
@@ -137,7 +141,7 @@ function outage(state: ClusterState, phase: PhaseOf<"vacant">): Problem {
   const { dataservice, policy, settings, members } = state.durable;
   const { code, deposed, cause, welcomed } = phase;
   const { bytes: lossLimit, unit: lossUnit = "bytes" } = lossLimitOf(settings, engineOf(state, deposed));
-  // A later version may have stored another code.
+  // A later release may have stored a code that this one does not know.
   const rows = Object.hasOwn(OUTAGES, code) ? OUTAGES : { [code]: unknownOutage(code) };
   const best = choose(candidatesOf(state, eligibleMembers(state, phase), null));
   return problemOf(rows, code as string, {
@@ -163,7 +167,7 @@ function outage(state: ClusterState, phase: PhaseOf<"vacant">): Problem {
   });
 }
 
-/** The members with several GTID domains, if no other one can take over. */
+/** Lists the members with several GTID domains, if no other member can take over. */
 function uncomparedMembers(state: ClusterState, phase: PhaseOf<"vacant" | "collecting">): MemberName[] {
   if (eligibleMembers(state, phase).length > 0) return [];
   return Object.keys(state.durable.members).filter((name) => isHeard(state, name) && hasSeveralDomains(state, name));

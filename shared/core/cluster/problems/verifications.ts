@@ -1,4 +1,4 @@
-/** What people and monitoring are told of the verifications of backups. Spec: VERIFY-2 */
+/** The summary and the warnings about backup verifications, for people and for monitoring. Spec: VERIFY-2 */
 import type { VerificationSummary } from "../../../domain/backup.ts";
 import type { JobRecord } from "../../../domain/jobs.ts";
 import { type Problem, problemOf } from "../../../domain/problems/declare.ts";
@@ -7,7 +7,7 @@ import { lastGood, recordsOf, running, wasCalledOff } from "../jobs/records.ts";
 import { isVerdict } from "../jobs/verifications.ts";
 import type { ClusterState } from "../state.ts";
 
-/** How long one that is due may wait for a backup or a failover. */
+/** How late a verification may be before that is a problem. It may have to wait for a backup or a failover. */
 const GRACE_MS = 3_600_000;
 
 export function verificationSummary(state: ClusterState): VerificationSummary {
@@ -23,7 +23,10 @@ export function verificationSummary(state: ClusterState): VerificationSummary {
   };
 }
 
-/** Of those since the last that has passed. A verdict on a backup is not hidden by a later one that came to none. */
+/**
+ * Returns a verification that has failed since the last successful one. A failure that proves a backup bad is preferred
+ * to a later, inconclusive one.
+ */
 function lastFailure(state: ClusterState): JobRecord | undefined {
   const passedId = recordsOf(state, "verify").find((record) => record.state === "done")?.id ?? 0;
   const failed = recordsOf(state, "verify").filter(

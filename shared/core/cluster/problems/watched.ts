@@ -1,4 +1,4 @@
-/** The problems of a watched dataservice, and what people are shown of the watch. Spec: TRIAL-2 */
+/** The problems of a watched dataservice, and the `watch` field of its status. Spec: TRIAL-2 */
 import type { MemberName } from "../../../domain/names.ts";
 import type { Problem } from "../../../domain/problems/declare.ts";
 import { NOT_OURS_TO_REPAIR } from "../../../domain/problems/watch.ts";
@@ -11,7 +11,10 @@ import { unreachableProblem } from "./access.ts";
 import { serverProblems } from "./server.ts";
 import { behindProblem } from "./streams.ts";
 
-/** The other manager names its own synchronous standbys, and `observedProblems` has the rest. */
+/**
+ * These codes are not reported here. The other manager sets its own synchronous standbys, and `observedProblems` covers
+ * the rest.
+ */
 const LEFT_OUT: ReadonlySet<string> = new Set([
   "own-standby-names",
   "own-semi-sync",
@@ -32,7 +35,7 @@ export function watchedProblems(state: ClusterState): Problem[] {
   return [...observedProblems(state), ...reported.filter((problem) => problem !== null).map(forOwner)];
 }
 
-/** Without a remedy that a watched dataservice would refuse. */
+/** Replaces a remedy whose commands a watched dataservice would refuse. */
 export function forOwner(problem: Problem): Problem {
   const isRefused = problem.commands.some(
     (line) => !/^(?:set (?!durability|force)|member |site |ls|why|events|validate|config diff)/.test(line),
@@ -44,11 +47,11 @@ export interface WatchView {
   writable: MemberName[];
   managers: ({ member: MemberName } & Pick<OtherManager, "state" | "name">)[];
   losses: number;
-  /** What `adopt` would refuse now; `manager-unseen` only without force. */
+  /** Why `adopt` would be refused now. Force overrides only `manager-unseen`. */
   lacks: Problem[];
 }
 
-/** The field of the status. */
+/** Builds the `watch` field of the status. */
 export function watchView(state: ClusterState): { watch?: WatchView } {
   if (!isWatched(state)) return {};
   const managers = Object.keys(state.durable.members).map((member) => {

@@ -1,4 +1,4 @@
-/** Operators' commands before a dataservice is bootstrapped, and what keeps it from being bootstrapped. */
+/** Operators' commands before a dataservice is bootstrapped, and the view of what blocks its bootstrap. */
 import { isInRecovery } from "../../../domain/messages.ts";
 import type { MemberName } from "../../../domain/names.ts";
 import { type Answer, type CommandOptions, refused, setAtOnce } from "../responses.ts";
@@ -12,9 +12,8 @@ import { planDurability } from "../watch/adoption.ts";
 import { BOOTSTRAP_PROBLEMS } from "../../../domain/problems/dataservice.ts";
 
 /**
- * Before the bootstrap an operator can name another first primary, readmit an agent that has lost its state, and keep the
- * durability that the servers have.
- * Spec: FOUND-8
+ * Before the bootstrap, an operator can only name another first primary, readmit an agent that has lost its state, or
+ * keep the durability that the servers already have. Spec: FOUND-8
  */
 export function beforeBootstrap(
   ctx: StepContext,
@@ -38,8 +37,8 @@ export function beforeBootstrap(
 }
 
 /**
- * Names another first primary. As a rule the one named before is a primary already, and its owner may start it writable
- * again. So this needs force unless that server is seen in recovery.
+ * Names another first primary. The server named before is usually a primary already, and its owner may start it
+ * writable again, which would give two. So this needs force, unless that server is seen in recovery.
  */
 function nameFirst(
   ctx: StepContext,
@@ -65,7 +64,10 @@ function nameFirst(
   });
 }
 
-/** Accepts the next agent with this member's token. Before the bootstrap there is no reign or promise to forget. */
+/**
+ * Accepts the next agent that has this member's token. That is safe before the bootstrap, because there is no reign or
+ * promise that it could have forgotten.
+ */
 function forgetAgent(ctx: StepContext, name: MemberName, { tell }: CommandOptions): Answer {
   tell();
   return setAtOnce(ctx, "datasource-recover", () => {
@@ -77,7 +79,7 @@ function forgetAgent(ctx: StepContext, name: MemberName, { tell }: CommandOption
 }
 
 export interface BootstrapView {
-  /** The members whose agents have not reported, or not recently. */
+  /** The members whose agents have not reported recently, or never have. */
   waitsFor: MemberName[];
   /** What prevents the bootstrap although all have reported, and the members concerned. */
   obstacle: BootstrapObstacle | null;
@@ -86,7 +88,7 @@ export interface BootstrapView {
   detail: string;
 }
 
-/** What keeps the dataservice from being bootstrapped. Spec: FOUND-8 */
+/** Describes what keeps the dataservice from being bootstrapped, for the status and for refusals. Spec: FOUND-8 */
 export function bootstrapOf(state: ClusterState, phase: PhaseOf<"founding">): BootstrapView {
   const verdict = judgeBootstrap(state, phase);
   const waitsFor = verdict.kind === "waiting" ? verdict.missing : [];

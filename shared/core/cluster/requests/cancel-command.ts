@@ -16,8 +16,8 @@ interface Asked {
 }
 
 /**
- * Cancels a switch that can still be undone, or a recovery, a provision or a restart. Without any of them it ends a copy
- * that has outlived its operation. The answer is the operation that ends with the code `cancelled`.
+ * Cancels a recovery, a provision, a restart, or a switch that can still be undone. If no operation runs, it cancels a
+ * copy that has outlived its operation. The response names the operation, which ends with the code `cancelled`.
  * Spec: CANCEL-1
  */
 export function cancelOperation(ctx: StepContext, meant: number | undefined, { by, tell }: Asked): Answer {
@@ -50,7 +50,9 @@ export function isCancellable(state: ClusterState): boolean {
   return plan === null ? startingHolder(state) !== null : plan.kind !== "switch" || isUndoable(plan.step);
 }
 
-/** A recovery of its own tells the agent to end the copy. */
+/**
+ * Cancels a copy that has no operation any more. It starts a recovery whose only step tells the agent to end the copy.
+ */
 function cancelCopy(ctx: StepContext, { by, tell }: Asked): Answer {
   const { dataservice } = ctx.durable;
   const member = unattendedCopy(ctx);

@@ -52,7 +52,7 @@ import { soundest } from "../operations/alike-target.ts";
 import { adopt, planDurability } from "../watch/adoption.ts";
 import { isWatched } from "../watch/observed.ts";
 
-/** Who gives a command, for the event log, and whether guards are overridden (`set force true`). */
+/** Who has given a command, for the event log, and whether it overrides guards (`set force true`). */
 export interface Asking {
   by: string;
   force: boolean;
@@ -141,23 +141,29 @@ export function handleRequest(ctx: StepContext, request: OperatorRequest, { by, 
   }
 }
 
-/** One operation runs at a time. Only an operator's assertion that the primary is dead interrupts it. Spec: POLICY-7 */
+/**
+ * Refuses a command while another operation runs. The main exception is an operator's assertion that the primary is
+ * dead, because the operation may be waiting for that primary. Spec: POLICY-7
+ */
 function refuseBusy(ctx: StepContext, request: OperatorRequest, force: boolean): Answer | null {
   const { operation, phase } = ctx.durable;
   const mayAssert = request.kind === "failover" && force && (phase.kind === "deposing" || phase.kind === "reigning");
   const isMoving = isReignChanging(ctx);
   // An operator can change a request for durability while it is being carried out.
   const isRevision = request.kind === "set-durability" && ctx.durable.durabilityChange !== null && !isMoving;
-  // The pause between repeated failovers limits automatic ones, not an operator's.
+  // The delay between repeated failovers limits only automatic ones, so an operator can skip it.
   const isHeldBack = request.kind === "failover" && phase.kind === "collecting" && heldBackMs(ctx, phase) > 0;
-  // Nor does the search for a successor in the active site.
+  // Nor does an operator's failover to another site have to wait for the search for a successor in the active site.
   const isToSite = request.kind === "failover" && siteAskedFor(ctx, request) !== undefined;
   if (isToSite && (phase.kind !== "collecting" || (ctx.durable.plan === null && !phase.toSite))) return null;
   if ((operation === null && !isMoving) || mayAssert || isRevision || isHeldBack) return null;
   return underWay(ctx);
 }
 
-/** Spec: CHOOSE-5 */
+/**
+ * Handles `failover`: it asserts that a silent primary is dead, retries an election that has failed, or skips the delay
+ * of a repeated failover. Spec: CHOOSE-5
+ */
 function failover(ctx: StepContext, { to, site, acceptLoss }: Failover, { force, tell }: CommandOptions): Answer {
   const { phase, dataservice } = ctx.durable;
   switch (phase.kind) {
@@ -188,25 +194,26 @@ function failover(ctx: StepContext, { to, site, acceptLoss }: Failover, { force,
       beginOperation(ctx, op, "failover", true);
       tellPreview(ctx, op, { deposed, to, site });
       const attempt = { kind: "failover", cause: "retry", target: to, byOperator: true, isForced: false } as const;
-      // When the failover ended, it named the members that may hold lost commits. With force it continues without them.
+      // The failed failover has named the members that may have the last commits. With force, or consent to the loss,
+      // this one goes ahead without them.
       const mayLose = (force || acceptLoss === true) && phase.code === "read-quorum-missing";
       const proof = force ? assertOver(ctx, phase) : phase.proof;
       retrySuccession(ctx, { ...phase, proof }, { ...attempt, mayLose });
       return { kind: "accepted", op };
     }
-    // Only a failover in its pause gets here: during any other, commands are refused as busy.
+    // Only a delayed failover gets here. During any other, `refuseBusy` has refused the command.
     case "collecting":
       tell();
       ctx.durable = { ...ctx.durable, phase: { ...phase, byOperator: true } };
       return aimAt(ctx, to) ?? { kind: "accepted", op: ctx.durable.operation?.op ?? phase.op };
-    // `beforeBootstrap` has answered already.
+    // This is unreachable, because `handleBeforeBootstrap` has handled that phase.
     case "founding":
       return refused("operation-under-way", "a failover is under way: wait for it to finish");
   }
 }
 
 /**
- * Ends the reign of a silent primary whose host is dead. No clock can prove that, so the operator vouches for it.
+ * Ends the reign of a silent primary whose host is dead. No timeout can prove that, so the operator vouches for it.
  * Spec: POLICY-3
  */
 function assertDead(
@@ -225,7 +232,8 @@ function assertDead(
       `the primary '${primary}@${dataservice}' is not FAILED: use \`switch\`, or \`datasource ${primary} fail\``,
     );
   }
-  // A connector that reaches nobody may still use the old proof, for as long as a lease lasts.
+  // Even force waits for the length of one lease, because a cut-off connector may route to the old primary for that
+  // long.
   const silentMs = ctx.live.at - (ctx.live.hosts[primary]?.handledAt ?? 0);
   const ttlMs = Math.max(ctx.durable.settings.ttlMs, ctx.lease?.ttlMs ?? 0);
   if (silentMs < ttlMs) {
@@ -236,7 +244,7 @@ function assertDead(
   }
   tell();
   const op = nextOp(ctx);
-  // Whatever was under way needed this primary, and ends with it.
+  // Any operation under way depended on this primary, so it fails.
   interruptDurability(ctx, "primary-lost");
   if (ctx.durable.plan) endPlan(ctx, "primary-lost");
   else if (ctx.durable.operation) endOperation(ctx, "promotion-failed");
@@ -246,7 +254,10 @@ function assertDead(
   return aimAt(ctx, to) ?? { kind: "accepted", op };
 }
 
-/** Reserves the election under way for the member that the operator has named, or refuses. Spec: COMMAND-3 */
+/**
+ * Restricts the election under way to the member that the operator has named. Returns a refusal if that member cannot
+ * be promoted. Spec: COMMAND-3
+ */
 function aimAt(ctx: StepContext, to: MemberName | null): Answer | null {
   const { phase } = ctx.durable;
   if (to === null || phase.kind !== "collecting") return null;
@@ -273,7 +284,10 @@ function refuseTarget(
   );
 }
 
-/** Reports what is known of the candidates when the command is given. Their final positions are reported later. */
+/**
+ * Logs the candidates' positions and the likely winner at the time of the command. Their final positions are logged
+ * later.
+ */
 function tellPreview(
   ctx: StepContext,
   op: number,
@@ -348,7 +362,7 @@ function beginSwitch(
   return { kind: "accepted", op };
 }
 
-/** Why a replica that streams is no target of a switch; null if it is one. */
+/** Returns why a streaming replica cannot be the target of a switch, or null if it can. */
 function flawOf(ctx: StepContext, name: MemberName, primary: MemberName): string | null {
   const target = `'${name}@${ctx.durable.dataservice}'`;
   if (unloggedOf(ctx, name) > 0)
@@ -374,24 +388,27 @@ function whyNoTarget(ctx: StepContext, to: MemberName, primary: MemberName): str
   );
 }
 
-/** The replicas that have applied most: a switch to one of them is over soonest. */
+/** Returns the replicas that have applied the most log, because a switch to one of them finishes soonest. */
 function mostCaughtUp(ctx: StepContext, names: readonly MemberName[]): MemberName[] {
   const applied = (name: MemberName): number => ctx.live.hosts[name]?.poll.server?.applied ?? -1;
   const most = Math.max(...names.map(applied));
   return names.filter((name) => applied(name) === most);
 }
 
-/** Spec: POLICY-2, POLICY-6 */
+/**
+ * Changes the policy, which is allowed at any time. The command succeeds when the agents have stored it, because the
+ * policy decides whether their leases expire. Spec: POLICY-2, POLICY-6
+ */
 function setPolicy(ctx: StepContext, policy: Policy, tell: () => void): Answer {
   const from = ctx.durable.policy;
   tell();
   if (policy !== "automatic") giveWay(ctx);
   return setAndConfirm(ctx, { kind: "set-policy", awaited: { kind: "policy" } }, () => {
-    // An operator who sets a policy has seen that the coordinator was restored.
+    // By setting a policy, the operator acknowledges that the coordinator was restored.
     if (ctx.durable.restoration !== null) ctx.durable = { ...ctx.durable, restoration: null };
     if (from === policy) return;
     const policyVersion = ctx.durable.policyVersion + 1;
-    // A member that has not confirmed this version may still act as in MAINTENANCE, with a lease without an end.
+    // A member that has not confirmed this version may still act as in MAINTENANCE, where its lease does not expire.
     const expiresFromPolicyVersion = from === "maintenance" ? policyVersion : ctx.durable.endlessBelow;
     ctx.durable = { ...ctx.durable, policy, policyVersion, endlessBelow: expiresFromPolicyVersion };
     emit(ctx, { kind: "policy-changed", from, to: policy, policyVersion });

@@ -53,7 +53,10 @@ function failDatasource(ctx: StepContext, record: MemberRecord, { tell }: Comman
   return excludeByOperator(ctx, name, { kind: "datasource-fail", cause: "operator-failed" });
 }
 
-/** Spec: POLICY-4, ROUTER-2 */
+/**
+ * Shuns a member, at once or by draining its sessions. Shunning the open primary stops all writes, so that needs force.
+ * Spec: POLICY-4, ROUTER-2
+ */
 function shun(
   ctx: StepContext,
   { name, role, state, reason, drain }: MemberRecord,
@@ -66,7 +69,7 @@ function shun(
       `'${name}@${dataservice}' is a primary: only a replica is drained; use \`switch\``,
     );
   }
-  // One that is drained can be given another time, or be shunned at once.
+  // A member that is being drained can be given another timeout, or be shunned at once.
   if (state === "shunned" && reason.kind === "manually-shunned" && drain === null && drainMs === undefined) {
     return refused("wrong-state", `'${name}@${dataservice}' is SHUNNED already`);
   }
@@ -90,7 +93,10 @@ function takeOffline(ctx: StepContext, { name, state }: MemberRecord, { force, t
   return excludeByOperator(ctx, name, { kind: "datasource-offline", cause: "operator-offline" });
 }
 
-/** Excludes a datasource for an operator: the living primary by ending its reign, any other at once. Spec: POLICY-4 */
+/**
+ * Excludes a datasource on an operator's command. The open primary is fenced first; any other member is excluded at
+ * once. Spec: POLICY-4
+ */
 function excludeByOperator(
   ctx: StepContext,
   name: MemberName,
@@ -116,7 +122,10 @@ function excludeByOperator(
   return { kind: "accepted", op };
 }
 
-/** Spec: POLICY-4 */
+/**
+ * Ends a shun. Without a primary it also chooses this member as the next one, which can lose writes and so needs force.
+ * Spec: POLICY-4
+ */
 function welcome(ctx: StepContext, { name, role, state }: MemberRecord, { force, tell }: CommandOptions): Answer {
   const { dataservice, phase } = ctx.durable;
   if (state !== "shunned") {

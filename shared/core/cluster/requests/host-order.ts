@@ -1,4 +1,7 @@
-/** A host that is about to stop its server, by `systemctl stop` or its own shutdown, first hands the primary over. */
+/**
+ * Switches the primary away from a host that is about to stop its server, by `systemctl stop` or because it is shutting
+ * down.
+ */
 import type { MemberName } from "../../../domain/names.ts";
 import type { StepContext } from "../context.ts";
 import { isReignChanging, isStoppedByHost, livingPrimary } from "../datasources.ts";
@@ -9,10 +12,13 @@ import type { ClusterState } from "../state.ts";
 import { isRestoring } from "../voucher.ts";
 import { handleRequest } from "./commands.ts";
 
-/** A switch that is undone ends sessions, so one order gets only so many. */
+/** Even a switch that is undone ends sessions, so one stop request gets only this many attempts. */
 const MAX_SWITCHES = 2;
 
-/** Begins a switch if the primary's poll asks for a stop. Returns whether it has. Spec: SERVICE-1 */
+/**
+ * Begins a switch if the primary's poll says that its host wants to stop the server. Returns whether a switch has
+ * begun. Spec: SERVICE-1
+ */
 export function switchBeforeStop(ctx: StepContext, name: MemberName): boolean {
   const { [name]: begun = 0, ...others } = ctx.live.switchesBeforeStop;
   const count = (switchesBeforeStop: Record<MemberName, number>) => (ctx.live = { ...ctx.live, switchesBeforeStop });
@@ -31,12 +37,15 @@ export function switchBeforeStop(ctx: StepContext, name: MemberName): boolean {
     Boolean(isPossible) &&
     ctx.durable.operation === null &&
     handleRequest(ctx, { kind: "switch", to: null }, asking).kind === "accepted";
-  // Otherwise this very reply lets the host stop its server.
+  // If no switch has begun, this reply lets the host stop its server, so no later poll may begin one.
   count({ ...others, [name]: isBegun ? begun + 1 : MAX_SWITCHES });
   return isBegun;
 }
 
-/** Whether a host that wants to stop its server has nothing to wait for. Spec: SERVICE-1 */
+/**
+ * Whether a host that wants to stop its server may do so now. It must wait while it takes part in a switch, or while
+ * its reign begins or ends. Spec: SERVICE-1
+ */
 export function mayStop(state: ClusterState, name: MemberName): boolean {
   if (!isStoppedByHost(state, name)) return false;
   const { phase, plan } = state.durable;

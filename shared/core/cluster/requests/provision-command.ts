@@ -14,7 +14,10 @@ import { type StepContext, beginOperation, emit, member, nextOp, setIdentity, se
 import { areApart } from "../sites.ts";
 import { recordsOf } from "../jobs/records.ts";
 
-/** Spec: PROVISION-1, BACKUP-3 */
+/**
+ * Handles `datasource M provision` and `datasource M restore`. Both replace the member's data whatever it holds, so
+ * they are refused for the primary. Spec: PROVISION-1, BACKUP-3
+ */
 export function provision(
   ctx: StepContext,
   request: Extract<OperatorRequest, { kind: "datasource-provision" | "datasource-restore" }>,
@@ -30,7 +33,8 @@ export function provision(
   }
   if (hasDuplicateAgent(ctx, name)) return refusedAsDuplicate(ctx, name);
   const poll = ctx.live.hosts[name]?.poll;
-  // With force an agent that has lost its state is readmitted. Until then it is not heard.
+  // Force skips this check, to readmit an agent that has lost its state. Until then that agent's polls are refused, so
+  // it seems silent.
   if (!force && (!poll || !isHeard(ctx, name))) {
     return refused(
       "wrong-state",
@@ -66,7 +70,8 @@ export function provision(
   const own = ownLog(ctx, name, primary);
   noteLostWrites(ctx, name, own);
   emit(ctx, { kind: "provision-started", op, member: name, source, ...restoring, own }, op);
-  // Its old server continues until the copy is whole. No clients are sent to a server that is about to be replaced.
+  // The old server keeps running until the copy is complete. No clients should be routed to a server that is about to
+  // be replaced.
   if (member(ctx, name).state === "online") setState(ctx, name, "offline", { kind: "none" });
   const step = { kind: "provisioning", source, ...restoring } as const;
   const none = { waiting: [], recovered: [], failed: [] };
@@ -91,8 +96,8 @@ function whyNoSource(
 }
 
 /**
- * The replica with the fewest sessions through connectors, and of these the one with the newest data. Without any the
- * primary is copied. A copy crosses to another site only if it must.
+ * Chooses the source of a copy: the replica with the fewest sessions through connectors, then the one with the least
+ * lag, and the primary if there is no replica. A source in the member's own site is preferred to all others.
  */
 function leastBusy(ctx: StepContext, name: MemberName, primary: MemberName): MemberName {
   if (!factsOfEngine(ctx, primary).canCopyReplica) return primary;

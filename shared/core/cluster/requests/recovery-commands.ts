@@ -19,7 +19,10 @@ import {
   setState,
 } from "../context.ts";
 
-/** Spec: RECOVER-4 */
+/**
+ * Handles `recover`: brings back every member that is out of service, one after the other. Without a primary it can
+ * only promote a member that was welcomed by force. Spec: RECOVER-4
+ */
 export function recoverAll(ctx: StepContext, tell: () => void): Answer {
   const { members, phase, policy } = ctx.durable;
   tell();
@@ -74,13 +77,14 @@ export function recoverOne(ctx: StepContext, record: MemberRecord, { force, tell
   }
   const isDivided = hasDuplicateAgent(ctx, name);
   if (isDivided && !force) return refusedAsDuplicate(ctx, name);
-  // The state of a member whose agent is not heard may be outdated.
+  // Force is accepted for an ONLINE member whose agent is not reporting, because that state may be outdated.
   if (state === "online" && record.replicator === undefined && !isHalted(ctx, name) && !(force && !isHeard(ctx, name)))
     return refused("wrong-state", `'${name}@${ctx.durable.dataservice}' is ONLINE: there is nothing to recover`);
   tell();
   const { phase } = ctx.durable;
   if (isDivided) settleDuplicate(ctx, name);
-  // The agent that is left may be a copy that lacks the original's promises. The last primary has given none.
+  // The remaining agent may be a copy that does not know the original's promises, so it leaves the electorate. The last
+  // primary has given no promises.
   const isLast = phase.kind === "vacant" && phase.deposed === name;
   if (isDivided && !isLast) removeFromElectorate(ctx, name);
   if (phase.kind === "vacant" && phase.deposed === name) return reopenLast(ctx, phase, force);
@@ -99,12 +103,12 @@ export function recoverOne(ctx: StepContext, record: MemberRecord, { force, tell
   return { kind: "accepted", op };
 }
 
-/** An automatic recovery that has given way to this command leaves its member OFFLINE. */
+/** Whether an automatic recovery was interrupted, for example by this command, and has left its member OFFLINE. */
 function isHalfBack(ctx: StepContext, name: MemberName, primary: MemberName): boolean {
   return ctx.durable.members[name]?.state === "offline" && name in ctx.live.rejoins && !streamsFrom(ctx, name, primary);
 }
 
-/** A datasource may be ONLINE while its replay has stopped at an error, and in MAINTENANCE while its server is stopped. */
+/** Whether a member's server or replay has stopped. It can still be ONLINE: after a replay error, or in MAINTENANCE. */
 function isHalted(ctx: StepContext, name: MemberName): boolean {
   return ctx.live.hosts[name]?.poll.server?.report.state === "stopped" || hasReplayFailed(ctx, name);
 }
@@ -114,7 +118,8 @@ function reopenLast(ctx: StepContext, phase: PhaseOf<"vacant">, force: boolean):
   const { deposed } = phase;
   setState(ctx, deposed, "offline", { kind: "none" });
   const attempt = { kind: "datasource-recover", cause: "operator-restart", byOperator: true, isForced: false } as const;
-  // An agent that has lost its state is not in the electorate. Only after an asserted end can it be elected at once.
+  // An agent that has lost its state is not in the electorate. It can be elected at once only if the operator asserts
+  // that the reign is over.
   const proof = force ? assertOver(ctx, phase) : phase.proof;
   const op = reopen(ctx, { ...phase, proof }, { ...attempt, target: deposed });
   emit(ctx, { kind: "recovery-started", op, member: deposed }, op);
@@ -132,7 +137,7 @@ function isMerelyShunned(
   return role === "replica" && reason.kind === "manually-shunned" && isReplicating(ctx, name, primary);
 }
 
-/** Ends a member's exclusion. It is OFFLINE then, not yet ONLINE. */
+/** Ends a member's exclusion. It becomes OFFLINE, not yet ONLINE. */
 export function letBackIn(ctx: StepContext, name: MemberName, op: number): void {
   setState(ctx, name, "offline", { kind: "none" });
   emit(ctx, { kind: "datasource-set", op, member: name, to: "offline" }, op);
@@ -154,7 +159,7 @@ function beginRecovery(
   beginMember(ctx, plan);
 }
 
-/** Starts an operation that opens a primary again. Its number is that of the first attempt. */
+/** Starts an operation that opens a primary again. Returns its number, which is that of the first attempt. */
 export function reopen(
   ctx: StepContext,
   phase: PhaseOf<"vacant">,

@@ -1,4 +1,6 @@
-/** Operators' commands to stop and start the replication of one replica. The member's agent is told in its next replies. */
+/**
+ * Operators' commands to stop and start the replication of one replica. Its agent gets the order with its next replies.
+ */
 import { isInRecovery } from "../../../domain/messages.ts";
 import type { MemberName } from "../../../domain/names.ts";
 import { emit, member, setMember, type StepContext } from "../context.ts";
@@ -7,7 +9,10 @@ import { refuseFewer } from "../durability/too-few.ts";
 import { type Answer, type CommandOptions, noPrimary, refused, setAtOnce } from "../responses.ts";
 import { setAndConfirm } from "../confirmations.ts";
 
-/** Spec: REPLICATOR-1 */
+/**
+ * Handles `replicator M offline`. It needs force if too few replicas would be left to acknowledge synchronous commits.
+ * Spec: REPLICATOR-1
+ */
 export function stopReplicator(ctx: StepContext, name: MemberName, { force, tell }: CommandOptions): Answer {
   const primary = livingPrimary(ctx);
   if (primary === null) return noPrimary(ctx);
@@ -32,7 +37,10 @@ export function stopReplicator(ctx: StepContext, name: MemberName, { force, tell
   );
 }
 
-/** Without a primary it only ends the order, so that the member may be elected. Spec: REPLICATOR-2 */
+/**
+ * Handles `replicator M online`. Without a primary it only lifts the earlier `offline`, so that the member can be
+ * elected. Spec: REPLICATOR-2
+ */
 export function startReplicator(ctx: StepContext, name: MemberName, { tell }: CommandOptions): Answer {
   const primary = livingPrimary(ctx);
   const isOrdered = member(ctx, name).replicator !== undefined;
@@ -44,7 +52,7 @@ export function startReplicator(ctx: StepContext, name: MemberName, { tell }: Co
   const start = (op: number): void => {
     if (!isNews) return;
     setMember(ctx, name, { replicator: "starting" });
-    // Only a `follow` that is given from now on completes the start.
+    // The old `follow` command is dropped, because its result must not count as completing this start.
     const { [name]: last, ...others } = ctx.durable.commands;
     if (last?.kind === "follow") ctx.durable = { ...ctx.durable, commands: others };
     emit(ctx, { kind: "replicator-set", op, member: name, to: "online" }, op);

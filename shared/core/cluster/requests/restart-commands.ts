@@ -65,7 +65,7 @@ export function restartAll(
   return { kind: "accepted", op };
 }
 
-/** Whether a member has settings that take effect with the next start of its server. */
+/** Whether a member has settings that take effect only at the next start of its server. */
 function waitsForRestart({ live }: Pick<ClusterState, "live">, name: MemberName): boolean {
   const troubles = live.hosts[name]?.poll.server?.health.troubles ?? [];
   return troubles.some(({ code }) => code === "restart-pending");
@@ -79,11 +79,11 @@ function whyNotRestarted(
   const poll = ctx.live.hosts[name]?.poll;
   if (!poll || !isHeard(ctx, name)) return { code: "wrong-state", detail: "is not reporting: start its agent first" };
   if (isOldAgent(poll)) return { code: "not-supported", detail: `cannot do it: ${AGENT_TOO_OLD}` };
-  // A restart ends when the member has caught up.
+  // A restart ends when the member has caught up, which it cannot do with its replicator offline.
   if (ctx.durable.members[name]?.replicator === "offline")
     return { code: "wrong-state", detail: `has its replicator OFFLINE: \`replicator ${name} online\` first` };
   if (isReplicating(ctx, name, primary)) return null;
-  // After a change of the primary an ONLINE replica has no stream for a moment. The restart waits for it.
+  // After a change of the primary, an ONLINE replica has no stream for a moment. The restart waits for that stream.
   if (ctx.durable.members[name]?.state === "online" && isHeard(ctx, primary)) return null;
   return { code: "wrong-state", detail: `does not replicate from '${primary}': \`datasource ${name} recover\`` };
 }

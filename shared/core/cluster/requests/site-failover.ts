@@ -1,7 +1,6 @@
 /**
- * An operator's failover to another site. It needs the same proof as any other. What it adds is consent: unless nothing can be lost, it
- * is refused with a statement of the loss until the operator accepts that.
- * Spec: SITE-3
+ * An operator's failover to another site. It needs the same proof as any other failover, and also consent: if writes
+ * can be lost, it is refused with a statement of the loss until the operator accepts that. Spec: SITE-3
  */
 import type { MemberName, SiteName } from "../../../domain/names.ts";
 import { amountOf, unitOf } from "../../../domain/position.ts";
@@ -29,12 +28,12 @@ import type { OperatorRequest, PhaseOf } from "../state.ts";
 
 export type Failover = Extract<OperatorRequest, { kind: "failover" }>;
 
-/** The site that a failover names, itself or by a member outside the active site. */
+/** Returns the site that a failover asks for, directly or by naming a member outside the active site. */
 export function siteAskedFor(ctx: StepContext, { site, to }: Failover): SiteName | undefined {
   return site ?? (to === null || isInActiveSite(ctx, to) ? undefined : siteOf(ctx, to));
 }
 
-/** What the event log keeps of a request, besides its member and force. */
+/** The site fields of a request, for the event log. */
 export function siteFieldsOf(request: OperatorRequest): { site?: SiteName; acceptLoss?: true } {
   return {
     ...("site" in request && request.site !== undefined && { site: request.site }),
@@ -49,7 +48,10 @@ export function refuseUnknownSite(ctx: StepContext, site: SiteName): Answer | nu
   return refused("target-not-eligible", `'${ctx.durable.dataservice}' has no member in a site '${site}': ${others}`);
 }
 
-/** The consent to the loss of a site covers no other failover. Spec: COMMAND-3 */
+/**
+ * Refuses a failover within the active site that carries consent to a specific loss. That consent was given for leaving
+ * the site, and covers nothing else. Spec: COMMAND-3
+ */
 export function refuseShownLoss({ acceptLoss }: Failover): Answer | null {
   if (typeof acceptLoss !== "object") return null;
   return refused(
@@ -58,7 +60,9 @@ export function refuseShownLoss({ acceptLoss }: Failover): Answer | null {
   );
 }
 
-/** A failover without a target stays in the active site. */
+/**
+ * Refuses a failover without a target if only members in other sites could take over. The operator must name the site.
+ */
 export function refuseLeavingSite(ctx: StepContext, phase: PhaseOf<"vacant">): Answer | null {
   const present = presentCandidates(ctx, phase);
   if (present.length === 0 || present.some((name) => mayWin(ctx, name))) return null;
@@ -69,7 +73,10 @@ export function refuseLeavingSite(ctx: StepContext, phase: PhaseOf<"vacant">): A
   );
 }
 
-/** `begin` starts an ordinary failover, which is then confined to the site. A refusal discards all that this step has changed. */
+/**
+ * `begin` starts an ordinary failover, which is then restricted to the site. It is safe to refuse after that, because a
+ * refusal discards all changes of this step.
+ */
 export function failoverToSite(
   ctx: StepContext,
   request: Failover & { site: SiteName; force: boolean },
@@ -110,6 +117,10 @@ function refuseUnproved(ctx: StepContext, primary: MemberName, command: string):
       );
 }
 
+/**
+ * Restricts the election to the site, and records the loss that the operator has accepted. Returns a refusal if no
+ * member there can take over, or if the loss was not accepted.
+ */
 function confine(
   ctx: StepContext,
   phase: PhaseOf<"collecting">,

@@ -1,6 +1,6 @@
 /**
- * The operator's command after `pg_upgrade`, which makes a new cluster of the last primary's data. Its system identifier
- * is new, so that no server of the old cluster can replicate from it.
+ * The operator's command after `pg_upgrade`, which turns the last primary's data into a new cluster. That has a new
+ * system identifier, so no server of the old cluster can replicate from it.
  */
 import { UPGRADE_UNFINISHED } from "../../../domain/engines.ts";
 import type { MemberServerReport } from "../../../domain/messages.ts";
@@ -13,13 +13,13 @@ import { backupsOf, store } from "../jobs/records.ts";
 import { reopen } from "./recovery-commands.ts";
 
 /**
- * Accepts the new cluster as the dataservice's, and opens it in a new epoch. The other members' servers are of the old
- * one: their agents are refused until they have an empty data directory, which `datasource M provision` fills.
- * Spec: UPGRADE-1
+ * Accepts the new cluster as the dataservice's, and opens it in a new epoch. The other members still have the old
+ * cluster. Their agents are refused until their data directories are empty, and `datasource M provision` then fills
+ * them. Spec: UPGRADE-1
  */
 export function acceptUpgraded(ctx: StepContext, { name }: MemberRecord, tell: () => void): Answer {
   const { dataservice, durability, identities, phase } = ctx.durable;
-  // Only its own agent's release ends the old cluster's reign for certain.
+  // Only a release by the primary's own agent proves that the old cluster accepts no more writes.
   if (phase.kind !== "vacant" || phase.deposed !== name || phase.proof !== "released") {
     return refused(
       "wrong-state",
@@ -50,7 +50,7 @@ export function acceptUpgraded(ctx: StepContext, { name }: MemberRecord, tell: (
   for (const host of Object.keys(identities)) {
     if (identities[host]?.systemId !== null) setIdentity(ctx, host, { systemId: found, lost: null, isStray: false });
   }
-  // What was heard of the old cluster's servers can be compared with nothing any more.
+  // The reports about the old cluster's servers cannot be compared with the new cluster, so they are dropped.
   const others = Object.entries(ctx.live.hosts).filter(([, { poll }]) => poll.server === null);
   ctx.live = { ...ctx.live, hosts: Object.fromEntries(others) };
   ctx.durable = { ...ctx.durable, syncSets: [] };
@@ -67,7 +67,10 @@ export function acceptUpgraded(ctx: StepContext, { name }: MemberRecord, tell: (
   return { kind: "accepted", op };
 }
 
-/** What shows that the new cluster lacks the old one's data. `pg_upgrade` lets its WAL begin behind the end of the old WAL. */
+/**
+ * Returns evidence that the new cluster lacks the old one's data, or null. After a successful `pg_upgrade`, the new WAL
+ * begins after the end of the old WAL.
+ */
 function flawOf(server: MemberServerReport | null, old: Position | null): string | null {
   const unfinished = server?.health.troubles.find(({ code }) => code === UPGRADE_UNFINISHED);
   if (unfinished) return unfinished.detail;

@@ -1,11 +1,10 @@
 /**
- * `adopt`: from watching to managing.
+ * The `adopt` command, which turns a watched dataservice into a managed one.
  *
- *   asked -> (every agent has looked again) -> offered -> (the primary's agent has begun) -> managed
+ *   requested -> (every agent has probed again) -> offered -> (the primary's agent has begun) -> managed
  *
- * Until the last step no server is touched, and the adoption is withdrawn if the other manager moves anything. After it the
- * operation waits for the lease and for the replicas (confirmations.ts).
- * Spec: TRIAL-4, TRIAL-5
+ * No server is touched until the last step, and the adoption is withdrawn if the other manager moves anything. After
+ * that step the operation waits for the lease and for the replicas (confirmations.ts). Spec: TRIAL-4, TRIAL-5
  */
 import type { Problem } from "../../../domain/problems/declare.ts";
 import { awaitHosts, longestWaitMs } from "../confirmations.ts";
@@ -51,7 +50,7 @@ export function adopt(ctx: StepContext, { force, tell }: CommandOptions): Answer
   return { kind: "accepted", op };
 }
 
-/** Sets the durability that the adoption or the bootstrap will bring, as `create --sync` does. */
+/** Sets the durability that takes effect with the adoption or the bootstrap, as `create --sync` does. */
 export function planDurability(ctx: StepContext, sync: SyncPolicy | null, tell: () => void): Answer {
   const { members, operation, syncPolicy } = ctx.durable;
   if (operation !== null) return underWay(ctx);
@@ -69,7 +68,10 @@ function told({ detail, remedy }: Problem): string {
   return `${detail} ${remedy}`.trim();
 }
 
-/** All that the coordinator does for a watched dataservice. Returns false if it is managed, or has just become so. */
+/**
+ * Does all the work of a step for a watched dataservice. Returns false if the dataservice is managed, or has just
+ * become so.
+ */
 export function advanceWatch(ctx: StepContext): boolean {
   const { watch, phase, operation } = ctx.durable;
   if (watch === undefined) return false;
@@ -84,7 +86,7 @@ export function advanceWatch(ctx: StepContext): boolean {
   return true;
 }
 
-/** When an adoption gives up waiting for the agents' next reports, in `at`. */
+/** When an adoption stops waiting for the agents' next reports, on the machine's clock. */
 export function adoptionDeadline(state: ClusterState): number | null {
   const { watch, phase, operation } = state.durable;
   return watch && phase.kind === "founding" && operation !== null ? state.live.stepAt + 2 * longestWaitMs(state) : null;
@@ -101,7 +103,10 @@ export function isOfferedTo(state: ClusterState, host: string): boolean {
   return observedPrimary(state) === host && obstaclesNow(state).length === 0;
 }
 
-/** The epoch starts at a poll of the primary, so that its order leaves with the reply. `primary` is the one before this step. */
+/**
+ * Starts the first epoch once every agent has probed again and nothing blocks it. That happens only in a poll of the
+ * primary, so that the order goes out with this reply. `primary` is the primary from before this step.
+ */
 function offer(ctx: StepContext, { primary }: PhaseOf<"founding">, op: number): void {
   const late = Object.keys(ctx.durable.members).filter((name) => !hasLookedAgain(ctx, name));
   const isOver = ctx.live.at >= (adoptionDeadline(ctx) ?? 0);
@@ -116,7 +121,10 @@ function offer(ctx: StepContext, { primary }: PhaseOf<"founding">, op: number): 
   startEpoch(ctx, { member: primary, parent: 0, op, how: "adopt", proof: "founded" });
 }
 
-/** Agents of the first release do not say when they have looked. */
+/**
+ * Whether an agent has probed its server since the `adopt` command. Agents of the first release do not say when they
+ * probed, so their poll's nonce is used.
+ */
 function hasLookedAgain({ live }: ClusterState, name: string): boolean {
   const poll = live.hosts[name]?.poll;
   const nonce = poll?.protocol === 1 ? poll.nonce : poll?.server?.lookedAfter;
@@ -124,8 +132,9 @@ function hasLookedAgain({ live }: ClusterState, name: string): boolean {
 }
 
 /**
- * An agent has one poll under way at a time. So one that has heard this instance, and has attempted nothing, will never obey an
- * earlier reply. Its epoch stays unopened.
+ * Withdraws an offer that no longer holds. That is safe only in a poll of the primary: an agent has one poll in flight
+ * at a time, so if it has had a reply from this instance and has attempted nothing, it will never obey an earlier
+ * reply. The epoch stays unopened.
  */
 function withdrawIfOvertaken(ctx: StepContext, { primary }: PhaseOf<"reigning">): void {
   const host = ctx.live.hosts[primary];
@@ -142,7 +151,7 @@ function withdraw(ctx: StepContext, reasons: string[]): void {
   endOperation(ctx, "not-adoptable");
 }
 
-/** From now on each member is bound to the system that it has reported. */
+/** Makes the dataservice managed. From now on each member must keep the system identifier that it has reported. */
 function endWatch(ctx: StepContext): void {
   const { watch: _, ...durable } = ctx.durable;
   const { operation, phase, policy } = durable;
@@ -152,7 +161,7 @@ function endWatch(ctx: StepContext): void {
   if (operation?.kind !== "adopt" || phase.kind !== "reigning") return;
   ctx.durable = { ...ctx.durable, operation: null };
   awaitHosts(ctx, { kind: "adoption", primary: phase.primary }, operation);
-  // Only AUTOMATIC takes a replica in by itself.
+  // Only AUTOMATIC brings a replica ONLINE by itself, so in the other policies it is done here.
   if (policy === "automatic") return;
   for (const name of Object.keys(durable.members))
     if (name !== phase.primary) setState(ctx, name, "online", { kind: "none" });

@@ -1,4 +1,7 @@
-/** Which requests a watched dataservice takes. Whatever is not named here is refused. Spec: TRIAL-1 */
+/**
+ * Decides which requests a watched dataservice accepts. Anything that is not listed here is refused, because it could
+ * interfere with the other manager. Spec: TRIAL-1
+ */
 import type { HostChange } from "../../../domain/host-change.ts";
 import type { StepContext } from "../context.ts";
 import { type Answer, refused } from "../responses.ts";
@@ -6,7 +9,7 @@ import type { ClusterEvent, ClusterState, OperatorRequest, RequestRefusal } from
 import { designate, setWatch } from "./losses.ts";
 import { isWatched, writableMembers } from "./observed.ts";
 
-/** They change only what the coordinator stores. */
+/** These commands are allowed, because they change only what the coordinator stores. */
 const COMMANDS: ReadonlySet<OperatorRequest["kind"]> = new Set([
   "adopt",
   "set-policy",
@@ -41,7 +44,7 @@ export function onlyWatched({ durable: { dataservice } }: Pick<ClusterState, "du
   };
 }
 
-/** Null if the event may be handled. */
+/** Returns a refusal, or null if the event may be handled. */
 export function refuseWhileWatched(ctx: StepContext, event: ClusterEvent): Answer | null {
   if (!isWatched(ctx)) return null;
   if (!isHarmless(ctx, event)) return { kind: "refused", refusal: onlyWatched(ctx) };
@@ -53,12 +56,16 @@ function isHarmless({ durable: { phase } }: ClusterState, event: ClusterEvent): 
   if (event.kind === "hosts") return HOST_CHANGES.has(event.change.kind);
   if (event.kind === "job") return event.request.kind === "check" || event.request.kind === "checked";
   if (event.kind !== "command") return EVENTS.has(event.kind);
-  // By force the first readmits an agent that has lost its state, and the second ends an adoption whose primary has died.
+  // With force, `datasource-recover` readmits an agent that has lost its state, and `failover` ends an adoption whose
+  // primary has died.
   const forcible = phase.kind === "founding" ? "datasource-recover" : "failover";
   return COMMANDS.has(event.command.kind) || (event.force && event.command.kind === forcible);
 }
 
-/** The role of the primary keeps no member in a watched dataservice, unless its server accepts writes. */
+/**
+ * Moves the primary's role to another member, so that this one can be removed or replaced. Refuses if its server
+ * accepts writes, or if it is the only member.
+ */
 function release(ctx: StepContext, name: string): Answer | null {
   const { phase, members, dataservice } = ctx.durable;
   if (phase.kind !== "founding" || phase.primary !== name) return null;

@@ -1,4 +1,7 @@
-/** Follows the primary of a watched dataservice, and records for each loss what a failover would have done. Spec: TRIAL-3 */
+/**
+ * Tracks the primary of a watched dataservice, and records for each loss of it what a failover would have done.
+ * Spec: TRIAL-3
+ */
 import type { MemberName } from "../../../domain/names.ts";
 import { expiryWaitMs } from "../../../domain/settings.ts";
 import { type LossKind, mayBePlanned, type OpenLoss, type Watch, type WatchedLoss } from "../../../domain/watch.ts";
@@ -17,7 +20,7 @@ export function setWatch(ctx: StepContext, change: Partial<Watch>): void {
   if (watch) ctx.durable = { ...ctx.durable, watch: { ...watch, ...change } };
 }
 
-/** Takes in what the members report. It writes only when a role or a state changes. */
+/** Records what the members report. The stored state changes only when a role or a member's state does. */
 export function followMembers(ctx: StepContext): void {
   followPrimary(ctx);
   recordReports(ctx);
@@ -29,7 +32,7 @@ export function followMembers(ctx: StepContext): void {
     noteReplay(seen, name, name === primary ? null : primary);
     setHost(ctx, name, { replay: seen.live.hosts[name]?.replay ?? null });
   }
-  // A new instance of the coordinator has not heard everybody yet.
+  // A new instance of the coordinator has not had a poll from every member yet.
   if (ctx.live.at < recentMs(ctx) && records.some(({ name }) => !ctx.live.hosts[name])) return;
   if (records.every((record) => ctx.durable.watch?.since[record.name]?.as === keyOf(record))) return;
   const since = records.map((record) => [record.name, { as: keyOf(record), wallMs: record.sinceWallMs }] as const);
@@ -42,7 +45,7 @@ function followPrimary(ctx: StepContext): void {
   const [only] = writable;
   if (writable.length > 1 || (only === last && loss === null)) return;
   if (only === undefined) return last === null ? undefined : followLoss(ctx, last, loss);
-  // The last primary may only not have reported to this instance of the coordinator yet.
+  // The last primary may be fine, and just not have polled this instance of the coordinator yet.
   if (last !== null && loss === null && !ctx.live.hosts[last] && ctx.live.at < recentMs(ctx)) return;
   if (last !== null) {
     const { isAnnounced: _, ...over } = withEvidence(
@@ -55,7 +58,9 @@ function followPrimary(ctx: StepContext): void {
   if (only !== last) designate(ctx, only);
 }
 
-/** Gives a member the role of the primary. What was measured against another one no longer counts. */
+/**
+ * Gives a member the primary's role. The replicas' progress is reset, because it was measured against another primary.
+ */
 export function designate(ctx: StepContext, primary: MemberName): void {
   for (const { name, role } of Object.values(ctx.durable.members)) {
     if ((role === "primary") !== (name === primary))
@@ -72,7 +77,7 @@ function followLoss(ctx: StepContext, member: MemberName, known: OpenLoss | null
   const lastedMs = ctx.live.wallMs - loss.seenWallMs;
   if (loss.couldActWallMs === null && (arePositionsFinal(ctx, loss) || lastedMs >= recentMs(ctx)))
     loss = { ...loss, couldActWallMs: ctx.live.wallMs, ...forecast(ctx, member) };
-  // A switchover that takes its usual time is told once, when it is over.
+  // A switchover that takes its usual time is reported only once, when it is over.
   const isNews = !mayBePlanned(loss) || lastedMs >= ctx.durable.settings.silentMs;
   if (!loss.isAnnounced && loss.couldActWallMs !== null && isNews) {
     const { isAnnounced: _, ...told } = loss;
@@ -80,7 +85,7 @@ function followLoss(ctx: StepContext, member: MemberName, known: OpenLoss | null
     loss = { ...loss, isAnnounced: true };
   }
   if (loss !== known) setWatch(ctx, { loss });
-  // Agents poll faster for a while, so that the end is timed well.
+  // Resetting `phaseAt` makes the agents poll faster for a while, so that the end of the loss is timed accurately.
   if (known === null) ctx.live = { ...ctx.live, phaseAt: ctx.live.at };
 }
 
@@ -89,7 +94,10 @@ function newLoss(state: ClusterState, member: MemberName, how: LossKind): OpenLo
   return { member, how, seenWallMs: heardWallMs(state, member), ...undecided, isAnnounced: false };
 }
 
-/** An agent may need a moment to read that its server has stopped in good order. And until its end, an immediate stop looks like one. */
+/**
+ * Corrects the kind of a loss from the newest report. An agent may need a moment to find that its server was shut down
+ * cleanly. And an immediate stop looks like a clean shutdown until it is over.
+ */
 function withEvidence(state: ClusterState, loss: OpenLoss): OpenLoss {
   const how = kindOf(state, loss.member);
   const isCorrected =
@@ -97,7 +105,10 @@ function withEvidence(state: ClusterState, loss: OpenLoss): OpenLoss {
   return isCorrected ? { ...loss, how } : loss;
 }
 
-/** Null while its server may accept writes: one that does not answer its agent may still serve clients. */
+/**
+ * Returns how the primary was lost, or null while its server may accept writes. A server that does not answer its agent
+ * may still serve clients.
+ */
 function kindOf(state: ClusterState, name: MemberName): LossKind | null {
   const server = state.live.hosts[name]?.poll.server;
   if (!server || !isHeard(state, name)) return "silent";
@@ -107,7 +118,10 @@ function kindOf(state: ClusterState, name: MemberName): LossKind | null {
   return report.state === "unresponsive" ? null : report.state === "stopped" ? "stopped" : "restarting";
 }
 
-/** Whether a lease would have expired. If no member is heard, the coordinator itself may be cut off. */
+/**
+ * Whether a lease would have expired by now. Another member must be reporting, because otherwise the coordinator itself
+ * may be cut off.
+ */
 function wouldHaveExpired(state: ClusterState, name: MemberName): boolean {
   const { settings, members } = state.durable;
   const sinceAt = Math.max(silentSince(state, name), state.live.awayUntil ?? 0);
@@ -119,7 +133,10 @@ function heardWallMs({ live }: ClusterState, name: MemberName): number {
   return Math.round(live.wallMs - (live.at - (live.hosts[name]?.handledAt ?? 0)));
 }
 
-/** After the end of a server the election waits until the replicas' streams have ended. Otherwise it would end them itself. */
+/**
+ * Whether an election could be decided now. After a server has stopped, it would wait for the replicas' streams to end.
+ * In the other cases it would stop them itself.
+ */
 function arePositionsFinal(state: ClusterState, { member, how }: WatchedLoss): boolean {
   if (how === "silent" || how === "read-only") return true;
   return Object.keys(state.durable.members).every(
@@ -128,7 +145,7 @@ function arePositionsFinal(state: ClusterState, { member, how }: WatchedLoss): b
   );
 }
 
-/** The verdict of the election's own rules. */
+/** Predicts the winner by the election's own rules, or says why there would be none. */
 function forecast(state: ClusterState, deposed: MemberName): Pick<WatchedLoss, "wouldChoose" | "whyNobody"> {
   const nobody = (whyNobody: WatchedLoss["whyNobody"]) => ({ wouldChoose: null, whyNobody });
   const seen = asIfManaged(state, deposed);
@@ -138,11 +155,11 @@ function forecast(state: ClusterState, deposed: MemberName): Pick<WatchedLoss, "
   if (choice.kind === "none" || reachedAmong(candidates).length === 0) return nobody("no-candidate");
   if (whyNobodySucceeds(seen, "server-died") !== null) return nobody("not-automatic");
   if (choice.kind === "diverged") return nobody("candidates-diverged");
-  // A member in the active site would first fetch what one in another site has more.
+  // A member in the active site would first fetch any further log from a member in another site.
   const local = candidates.map((candidate) => Object.assign({}, candidate, { position: choice.winner.position }));
   const winner = winnerInSite(seen, {}, choice.winner, local);
   if (winner === null) return nobody("no-candidate-in-site");
-  // The end of a dead server's log would have been fetched, and synchronous commits are not lost.
+  // The tail of a dead server's log would have been fetched, and synchronous commits are never lost.
   const mayLose = state.durable.durability === "async" && !state.live.hosts[deposed]?.poll.server?.tail;
   if (mayLose && isBeyondLimit(seen, winner.position, logLost(seen, winner, { candidates, deposed })))
     return nobody("loss-exceeds-limit");

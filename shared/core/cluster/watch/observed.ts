@@ -1,7 +1,7 @@
 /**
- * What is observed of a watched dataservice. The coordinator stores no reign and no member's state for it. So that the rules of a
- * managed one can judge it all the same, `asIfManaged` makes the state that it would have. That state is only read, never stored.
- * Spec: TRIAL-2
+ * Derives the primary and the members' states of a watched dataservice from the reports, because the coordinator stores
+ * neither for it. `asIfManaged` builds the state that it would have if it were managed, so that the usual rules can
+ * evaluate it. That state is only read, never stored. Spec: TRIAL-2
  */
 import type { State, StateReason } from "../../../domain/datasource.ts";
 import { isInRecovery } from "../../../domain/messages.ts";
@@ -11,13 +11,13 @@ import { hasDiverged, hasReported, isHeard, isSilent } from "../datasources.ts";
 import { standsStill } from "../replication.ts";
 import type { ClusterState, LiveHost, MemberRecord } from "../state.ts";
 
-/** From `create --watch` until the primary's agent has begun to take its server over. */
+/** A dataservice is watched from `create --watch` until the primary's agent has begun to take its server over. */
 export function isWatched({ durable: { watch, phase } }: Pick<ClusterState, "durable">): boolean {
   const isOffered = phase.kind === "reigning" && phase.how === "adopt" && !phase.opened;
   return watch !== undefined && (phase.kind === "founding" || isOffered);
 }
 
-/** The members that are heard, and whose servers accept writes. */
+/** The reporting members whose servers accept writes. */
 export function writableMembers(state: ClusterState): MemberName[] {
   return Object.keys(state.durable.members).filter((name) => {
     const report = state.live.hosts[name]?.poll.server?.report;
@@ -25,7 +25,10 @@ export function writableMembers(state: ClusterState): MemberName[] {
   });
 }
 
-/** The only writable member. The last one stays the primary while its server is not seen, until that counts as a loss. */
+/**
+ * Returns the only writable member, or null if there are several. If none is seen writable, the last primary stays
+ * until that counts as a loss.
+ */
 export function observedPrimary(state: ClusterState): MemberName | null {
   const [first, second] = writableMembers(state);
   if (first !== undefined) return second === undefined ? first : null;
@@ -33,7 +36,10 @@ export function observedPrimary(state: ClusterState): MemberName | null {
   return primary === null || loss !== null || isSilent(state, primary) ? null : primary;
 }
 
-/** The member that a replica is set to replicate from; null if the other manager's address for it is not known to be a member's. */
+/**
+ * Returns the member that a replica is configured to replicate from. Returns null if the address that the other manager
+ * has set is not known to be a member's.
+ */
 export function sourceOf({ durable, live }: ClusterState, name: MemberName): MemberName | null {
   const source = live.hosts[name]?.poll.watch?.source;
   if (!source) return null;
@@ -45,7 +51,10 @@ export function sourceOf({ durable, live }: ClusterState, name: MemberName): Mem
   return found.length === 1 ? (found[0]?.name ?? null) : null;
 }
 
-/** The state with `primary` as the one that reigns, and each member as it is observed. Any other state is returned as it is. */
+/**
+ * Returns the state in which `primary` reigns and each member is as observed. The state of a managed dataservice is
+ * returned unchanged.
+ */
 export function asIfManaged(state: ClusterState, primary?: MemberName): ClusterState {
   if (!isWatched(state)) return state;
   const reigning = primary ?? observedPrimary(state);
@@ -74,7 +83,7 @@ function withReign(state: ClusterState, primary: MemberName | null): ClusterStat
   const live = { ...state.live, hosts: Object.fromEntries(hosts) };
   const electable = Object.values(stored.members).flatMap(({ name, neverPrimary }) => (neverPrimary ? [] : [name]));
   const electorate = { ...stored.electorate, members: electable, unconfirmed: [] };
-  // How commits wait is the other manager's business.
+  // Whether commits wait for replicas is up to the other manager.
   const durable = { ...stored, electorate, durability: "async" as const, syncSets: [] };
   if (primary === null) {
     const last = "primary" in stored.phase ? stored.phase.primary : stored.phase.deposed;
@@ -94,7 +103,7 @@ function withReign(state: ClusterState, primary: MemberName | null): ClusterStat
   };
 }
 
-/** An agent that only observes was never told the name of its server's upstream. */
+/** Fills in the name of a server's upstream, which an agent that only observes was never told. */
 function withUpstream(host: LiveHost, upstream: MemberName | null): LiveHost {
   const { server } = host.poll;
   if (!server || !("upstream" in server.receiver)) return host;
@@ -121,7 +130,10 @@ function roleAndState(
   return standsStill(seen, name) ? is("failed", "not-replicating") : is("online");
 }
 
-/** No reign says where the primary's log has forked, so the two logs are compared. Those of two systems cannot be. */
+/**
+ * Whether a replica has diverged from the primary. No reign records where the primary's log forked, so the two
+ * positions are compared directly. That is impossible if their system identifiers differ.
+ */
 function hasLeft(seen: ClusterState, name: MemberName, primary: MemberName): boolean {
   const [own, other] = [name, primary].map((each) => seen.live.hosts[each]?.poll.server?.position);
   if (!own || own.systemId !== other?.systemId) return false;

@@ -1,4 +1,4 @@
-/** What is wrong with the servers of a watched dataservice, and what keeps it from being adopted. Spec: TRIAL-4 */
+/** Finds what is wrong with the servers of a watched dataservice, and what blocks its adoption. Spec: TRIAL-4 */
 import type { MemberName } from "../../../domain/names.ts";
 import { BOOTSTRAP_PROBLEMS } from "../../../domain/problems/dataservice.ts";
 import { type Problem, problemOf, sentence } from "../../../domain/problems/declare.ts";
@@ -9,13 +9,13 @@ import { recentMs } from "../replication.ts";
 import type { ClusterState, MemberRecord } from "../state.ts";
 import { asIfManaged, observedPrimary, sourceOf, writableMembers } from "./observed.ts";
 
-/** With `isStrict` also what may pass in a moment. */
+/** Lists the problems of the observed servers. With `isStrict` it includes those that may be over in a moment. */
 export function observedProblems(state: ClusterState, { isStrict = false } = {}): Problem[] {
   const [members, primary] = [writableMembers(state), observedPrimary(state)];
   const records = Object.values(asIfManaged(state).durable.members);
-  // Until every agent is set up, the primary may be among the others.
+  // Until every agent is set up, the primary may be on a host that does not report yet.
   const isKnown = state.durable.watch?.primary !== null || records.every(({ name }) => isHeard(state, name));
-  // Only the primary's agent may be gone, which is a problem of its own.
+  // If a replica still streams, only the primary's agent may be gone. That is reported as a separate problem.
   const isFed = records.some(
     ({ name }) => isHeard(state, name) && state.live.hosts[name]?.poll.server?.receiver.state === "streaming",
   );
@@ -50,7 +50,7 @@ function memberProblem(
   return found("watched-not-replicating", isStreaming ? "it makes no progress" : "it receives nothing");
 }
 
-/** What the members' agents say against being managed. */
+/** Lists what the agents report that blocks managing their hosts: another manager, or a host that is not ready. */
 export function hostObstacles(state: ClusterState): Problem[] {
   return Object.keys(state.durable.members).flatMap((member) => {
     const report = state.live.hosts[member]?.poll.watch;
@@ -65,7 +65,7 @@ export function hostObstacles(state: ClusterState): Problem[] {
   });
 }
 
-/** The members for which the operator must vouch. */
+/** Lists the members whose agents cannot tell whether another manager acts. The operator must vouch for them. */
 export function unseenManagers(state: ClusterState): Problem[] {
   return Object.keys(state.durable.members)
     .filter(
@@ -74,7 +74,10 @@ export function unseenManagers(state: ClusterState): Problem[] {
     .map((member) => problemOf(ADOPTION_PROBLEMS, "manager-unseen", { member, name: "", said: "" }));
 }
 
-/** Everything that no operator can vouch for. Empty only if one server is writable, and all others replicate from it. */
+/**
+ * Lists everything that blocks `adopt` even with force. It is empty only if exactly one server is writable, and all
+ * others replicate from it.
+ */
 export function adoptionObstacles(state: ClusterState): Problem[] {
   const observed = observedProblems(state, { isStrict: true });
   const primary = observedPrimary(state);
