@@ -6,7 +6,10 @@ const SPENDING_LIMIT = "the Cloudflare account has probably reached a spending l
 export const ACCOUNT_LIMIT_REMEDY =
   "in Cloudflare's dashboard, choose the Workers Paid plan, and raise or remove any spending limit";
 
-/** The limit that an error page of Cloudflare, or the error of a Durable Object, names; null if it names none. */
+/**
+ * Describes the account limit that a Cloudflare error page or a Durable Object's error mentions. Returns null if it
+ * mentions none.
+ */
 export function accountLimitIn(text: string): string | null {
   // The number follows "error" in plain text, "error_code" in JSON, and tags in HTML.
   const number = /\berror(?:[ _]code)?(?:[\s":]|<[^<>]*>)+(1027|1103)\b/i.exec(text)?.[1];

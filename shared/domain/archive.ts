@@ -1,32 +1,46 @@
-/** The archive of the log, from which a backup is recovered to a later moment; protocol version 4. */
+/**
+ * What agents and the coordinator report about the log archive (WAL or binary log), which is used for point-in-time
+ * recovery. Protocol version 4.
+ */
 import type { MemberName } from "./names.ts";
 import { utcDateAndTime } from "./utc.ts";
 
 export const MAX_ARCHIVE_REPORT = { windows: 8, detail: 1_000 } as const;
 
-/** Every moment from the one time to the other can be recovered. */
+/** A period in which every point in time can be recovered. */
 export interface RecoveryWindow {
   fromWallMs: number;
   toWallMs: number;
 }
 
-/** What a host has observed in the backups and the archive. The primary's windows and gap count, and any member's failure. */
+/**
+ * A host's view of the backups and the archive. The coordinator uses `windows` and `gap` only from the primary, and
+ * `failing` from any member.
+ */
 export interface ArchiveReport {
-  /** The newest ones, oldest first. */
+  /** The newest recovery windows, oldest first. */
   windows: RecoveryWindow[];
-  /** This host cannot archive, or cannot read the archive. */
+  /** Set while this host cannot write to the archive or cannot read it. */
   failing: { forMs: number; detail: string } | null;
-  /** A piece after the newest usable backup is missing, or no backup fits the log, and this agent has not closed the gap. */
+  /**
+   * Set if the archive misses log after the newest usable backup, or if no backup matches the log, and this agent has
+   * not filled the gap.
+   */
   gap: { detail: string } | null;
-  /** Since the host observed the windows and the gap. */
+  /** How long ago the host observed `windows` and `gap`. */
   ageMs: number;
-  /** The epoch of which the host was the primary then; absent if it was not. Watchers leave it to their agent. */
+  /**
+   * The epoch in which the host was the primary at that time; absent if it was not the primary. The agent fills this
+   * in, not the code that watches the archive.
+   */
   epoch?: number | undefined;
 }
 
-/** What an instance of the coordinator has heard of the archive. Times that end with `At` are its own. */
+/**
+ * What the running coordinator instance knows about the archive. Fields that end in `At` are on this instance's clock.
+ */
 export interface ArchiveWatch {
-  /** The last observation that a primary made in its own reign. */
+  /** The last observation that a primary made during its own reign. */
   seen: {
     member: MemberName;
     epoch: number;
@@ -34,32 +48,37 @@ export interface ArchiveWatch {
     gap: { detail: string; sinceAt: number } | null;
     observedAt: number;
   } | null;
-  /** The failures that have lasted, and when each was last reported. */
+  /** The persistent archive failures of each member, and when each was last reported. */
   failures: Record<MemberName, { detail: string; at: number }>;
 }
 
-/** What people and monitoring are told. */
+/** The state of the archive, as shown to operators and to monitoring. */
 export interface ArchiveSummary {
   /** Oldest first. */
   windows: RecoveryWindow[];
-  /** The primary that has observed them, and how long ago. */
+  /** The primary that observed the windows, and how long ago. */
   member: MemberName;
   ageMs: number;
-  /** Whether it is still the primary, is heard, and has observed them lately. */
+  /** Whether that member is still the primary, is reporting, and observed the windows recently. */
   isCurrent: boolean;
   gap: string | null;
   failingOn: MemberName[];
 }
 
-/** In whole seconds, rounded inwards: both ends can be typed as a recovery's target. */
+/**
+ * Formats a window in whole seconds. It rounds inwards, so that an operator can use either end as a recovery target.
+ */
 export function windowText({ fromWallMs, toWallMs }: RecoveryWindow): string {
-  // pgBackRest names only the second in which a backup has ended.
+  // pgBackRest reports the end of a backup only to the second.
   if (fromWallMs === toWallMs) return `only to the backup of ${utcDateAndTime(toWallMs)} UTC, not to a point in time`;
   const fromMs = Math.min(Math.ceil(fromWallMs / 1_000) * 1_000, toWallMs);
   return `from ${utcDateAndTime(fromMs)} to ${utcDateAndTime(toWallMs)} UTC`;
 }
 
-/** The report in the form that a poll can carry: with anything else the whole poll would be refused. */
+/**
+ * Truncates and rounds a report to the limits of the poll's schema. Otherwise the coordinator would reject the whole
+ * poll.
+ */
 export function boundedReport({ windows, failing, gap, ageMs }: ArchiveReport): ArchiveReport {
   const text = (detail: string) => detail.slice(0, MAX_ARCHIVE_REPORT.detail);
   const whole = (ms: number) => (ms > 0 ? Math.floor(Math.min(ms, Number.MAX_SAFE_INTEGER)) : 0);

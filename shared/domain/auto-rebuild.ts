@@ -1,40 +1,51 @@
-/** What coordinator and agents tell each other about rebuilds without an operator; protocol version 3. */
+/** The messages between the coordinator and agents about automatic rebuilds. Protocol version 3. */
 
-/** `server.rebuild` of a host. */
+/** The value of `server.rebuild` in a host's agent.toml. */
 export type RebuildMethod = "refuse" | "rewind" | "clone";
 
-/** Marks a `rebuild` or `provision` that no operator has asked for. What it saves is deleted in time. */
+/**
+ * Marks a `rebuild` or `provision` command that no operator requested. The data that such a command saves is eventually
+ * deleted.
+ */
 export interface AutomaticRebuild {
-  /** The incarnation of the data that is given up. */
+  /** The data incarnation that the rebuild discards. */
   incarnation: string;
-  /** The incarnations whose lost writes no operator has acknowledged. What was saved of them stays. */
+  /** The incarnations whose lost writes no operator has acknowledged yet. The host must keep their saved data. */
   held: string[];
-  /** Those whose lost writes an operator has acknowledged. Only this releases what was held once: a coordinator can forget. */
+  /**
+   * The incarnations whose lost writes an operator has acknowledged. Data that was once held is released only by this
+   * list. Being absent from `held` is not enough, because a coordinator can lose state.
+   */
   acknowledged: string[];
 }
 
-/** Lost writes that a host has saved, and holds. */
+/** Lost writes that a host has saved, and keeps until an operator acknowledges them. */
 export interface SavedLoss {
   incarnation: string;
   wallMs: number;
   paths: string[];
 }
 
-/** What a poll says about its host's rebuilds. */
+/** What a poll reports about rebuilds on its host. */
 export interface RebuildReport {
   method: RebuildMethod;
-  /** Whether its data directory holds anything. */
+  /** False if the data directory is empty. */
   hasData: boolean;
   losses?: SavedLoss[] | undefined;
 }
 
-/** What a poll has room for. The time is one that a `Date` can hold. */
+/** The limits of `RebuildReport.losses` in a poll. The limit of `wallMs` keeps it within the range of a `Date`. */
 export const MAX_REPORTED = { losses: 8, paths: 6, pathChars: 512, wallMs: 2 ** 52 };
 
-/** A member with so many unacknowledged losses is not rebuilt automatically: each holds a copy on its disk. */
+/**
+ * A member with this many unacknowledged losses is not rebuilt automatically, because each loss keeps a saved copy on
+ * its disk.
+ */
 export const MAX_HELD = 5;
 
-/** Why a member that needs a rebuild gets none without an operator. */
+/**
+ * Why a member that needs a rebuild is not rebuilt automatically. `problems/members.ts` has a sentence for each code.
+ */
 export type RebuildObstacle =
   | "old-agent"
   | "not-allowed"

@@ -1,6 +1,6 @@
 /**
- * Backups, as agents and coordinator speak of them; protocol version 3. The coordinator says only when and where one is made. The
- * program that makes it is named in the host's own configuration.
+ * The backup types that agents and the coordinator share. Protocol version 3. The coordinator decides only when and on
+ * which member a backup runs. The host's own configuration names the backup tool.
  */
 import type { ArchiveReport, ArchiveSummary } from "./archive.ts";
 import type { JobRecord, JobRun } from "./jobs.ts";
@@ -14,41 +14,47 @@ export interface BackupReport {
   tool: BackupTool;
   /** Whether the tool can back up this server only while it is the primary. */
   needsPrimary: boolean;
-  /** Whether the agent obeys a `provision` with `fromBackup`. */
+  /** Whether the agent supports `provision` with `fromBackup`. */
   canRestore: boolean;
-  /** Changes whenever the host's timer asks for a backup; absent if it has not asked lately. */
+  /** An id that changes whenever the host's timer requests a backup; absent if there was no recent request. */
   due?: string | undefined;
   /** Protocol version 3 only: later agents send it in `Poll.jobs`. */
   run?: JobRun | undefined;
-  /** Absent where no archive is watched, and until it was first read. Protocol version 4. */
+  /** Absent if the host does not watch an archive, or has not read it yet. Protocol version 4. */
   archive?: ArchiveReport | undefined;
-  /** Whether systemd runs the timer for backups; absent if it has none, or does not say. Protocol version 4. */
+  /**
+   * Whether systemd's backup timer is running; absent if there is no such timer, or systemd does not report it.
+   * Protocol version 4.
+   */
   hasTimer?: boolean | undefined;
 }
 
-/** What the coordinator stores of backups. */
+/** The backup state that the coordinator stores. */
 export interface Backups {
   /** Newest first. */
   records: JobRecord[];
   verifications?: JobRecord[];
-  /** The last request of each host's timer. */
+  /** The last `BackupReport.due` of each host. */
   due: Record<MemberName, string>;
-  /** The newest scheduled backup: whose timers have asked for it, and how often it was begun. `isByTimer`: not by cron. */
+  /**
+   * The newest scheduled backup: the hosts that requested it, and how many times it was started. `isByTimer` is set if
+   * the request came from the systemd timer rather than from cron.
+   */
   round?: { wallMs: number; hosts: MemberName[]; tries: number; isByTimer?: boolean };
-  /** A gap in the archive that has lasted. `isAnswered`: a backup was ordered for it. */
+  /** A persistent gap in the archive. `isAnswered` is set once a backup was ordered because of it. */
   gap?: { detail: string; sinceWallMs: number; isAnswered: boolean } | undefined;
-  /** When the last backups were ordered for gaps. */
+  /** When the latest backups were ordered because of gaps. */
   forGapsWallMs?: number[];
   /** When a major upgrade was accepted. Earlier backups are of the old cluster. */
   upgradedWallMs?: number;
 }
 
 export interface BackupSummary {
-  /** Since the last good backup began; null if there is none. */
+  /** The time since the start of the last good backup; null if there is none. */
   ageMs: number | null;
   maxAgeMs: number;
   runningOn: string | null;
-  /** Whether the last one has failed. One that an operator has cancelled is left out. */
+  /** Whether the last backup failed. Backups that an operator cancelled are ignored. */
   hasFailed: boolean;
   /** Absent from a coordinator of version 0.3. */
   verification?: VerificationSummary | undefined;
@@ -56,9 +62,14 @@ export interface BackupSummary {
 }
 
 export interface VerificationSummary {
-  /** The last one that has passed, and its backup; null if none has. `ageMs`: since it ended. */
+  /**
+   * The last verification that passed, with the label of its backup; null if none has passed. `ageMs` is the time since
+   * it ended.
+   */
   proved: { label: string; member: MemberName; ageMs: number; tookMs: number } | null;
   runningOn: MemberName | null;
-  /** Whether the last one has failed. One that was cancelled or gave way is left out. */
+  /**
+   * Whether the last verification failed. Verifications that were cancelled or that yielded to other work are ignored.
+   */
   hasFailed: boolean;
 }

@@ -1,15 +1,15 @@
 /**
- * The commands that the coordinator carries out as operations. From a row come the schema and type of its request, and
- * for a datasource also the console's help and completion. `shared/core/cluster/requests/` has what each does.
+ * The table of the commands that the coordinator runs as operations. The schema and type of each request are generated
+ * from its row, and for datasource commands also the console's help and completion. The commands are implemented in
+ * `shared/core/cluster/requests/`.
  */
 import type { ListedKind } from "./jobs.ts";
 import type { HostName, MemberName } from "./names.ts";
 import type { LogAmount } from "./position.ts";
 
 /**
- * What can hold when a command has succeeded. The simulator checks each against its hosts and connectors at that moment. Hosts
- * that the operation names as `unconfirmed` are excepted.
- * Spec: COMMAND-1
+ * The conditions that a command can guarantee when it succeeds. The simulator checks them against its hosts and
+ * connectors at that moment, except on hosts that the operation lists as `unconfirmed`. Spec: COMMAND-1
  */
 export const POSTCONDITIONS = {
   "primary-open": "A primary accepts writes: the member that was named, or one in the site that was named.",
@@ -43,7 +43,7 @@ export const POSTCONDITIONS = {
 export type Postcondition = keyof typeof POSTCONDITIONS;
 
 export interface CommandRow {
-  /** The fields of its request. */
+  /** The fields of the command's request. */
   takes: readonly (
     | "member"
     | "to"
@@ -62,12 +62,12 @@ export interface CommandRow {
     | "hba"
     | "restart"
   )[];
-  /** What holds when it has succeeded. */
+  /** The postconditions that hold when the command has succeeded. */
   ensures: readonly [Postcondition, ...Postcondition[]];
   summary: string;
   /** Whether the console asks for confirmation. */
   isExpert?: true;
-  /** The `kind` of its operation, if programs of the first release do not know the command. */
+  /** The `kind` under which the operation is reported, for commands that clients of the first release do not know. */
   listedAs?: string;
 }
 
@@ -222,7 +222,10 @@ export const OPERATOR_COMMANDS = {
   },
 } as const satisfies Record<string, CommandRow>;
 
-/** The other requests that change a dataservice. They are no operations, and have succeeded when the API has answered. */
+/**
+ * The other requests that change a dataservice. They are not operations: they have succeeded once the API has
+ * responded. `typed` is the console command.
+ */
 export const OPERATOR_CHANGES = {
   settings: { typed: "set SETTING VALUE", ensures: ["settings-in-force"] },
   "add-member": { typed: "member add", ensures: ["recorded"] },
@@ -240,7 +243,7 @@ export const OPERATOR_CHANGES = {
   "cancel-verify": { typed: "cancel verify", ensures: ["verification-ended"] },
 } as const satisfies Record<string, Pick<CommandRow, "ensures"> & { typed: string }>;
 
-/** What hosts must confirm of a request. Spec: COMMAND-2 */
+/** What hosts must confirm before a request counts as successful. Spec: COMMAND-2 */
 export type Awaited =
   | { kind: "policy" | "settings" | "sites" | "routes" | "takeover" }
   | { kind: "bar" | "connector"; host: HostName }
@@ -251,12 +254,15 @@ export type Awaited =
 export type CommandName = keyof typeof OPERATOR_COMMANDS;
 export type DatasourceCommand = Extract<CommandName, `datasource-${string}`>;
 
-/** Null for a name that is no command. */
+/** Returns null if there is no such command. */
 export function commandRow(name: string): CommandRow | null {
   return Object.hasOwn(OPERATOR_COMMANDS, name) ? OPERATOR_COMMANDS[name as CommandName] : null;
 }
 
-/** What a failover to a site would lose, as its refusal states it: `member` is the best candidate, and lacks this much log. */
+/**
+ * The loss that a failover to another site would cause, as stated when that failover is refused: the best candidate,
+ * and how much log it is missing.
+ */
 export interface ShownLoss extends LogAmount {
   member: MemberName;
 }

@@ -1,4 +1,4 @@
-/** When the commits in a piece of log were made, for people. */
+/** Formats the period in which the commits of a piece of log were made. */
 import { utcDateAndTime } from "./utc.ts";
 
 /** `from 2026-03-14 02:10:04 to 2026-03-14 02:10:07 UTC (3 s)`. */

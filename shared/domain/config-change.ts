@@ -1,53 +1,67 @@
-/** What the coordinator stores of the servers' configuration, and the events of a change. */
+/**
+ * What the coordinator stores for `rex config`: the servers' configuration, the rollout of a change, and its events.
+ */
 import type { MemberName } from "./names.ts";
 import type { ConfigDocument } from "./server-config.ts";
 
 export interface ConfigState {
-  /** What every member is to hold, unless the change under way has reached it. */
+  /** The document that every member should have, unless the change in progress has already reached that member. */
   current: ConfigDocument;
-  /** What `config undo` brings back. */
+  /** The document that `config undo` restores. */
   previous: ConfigDocument | null;
-  /** The highest number that was given out. */
+  /** The highest document number assigned so far. */
   issued: number;
   change: ConfigChange | null;
 }
 
-/** It is an operation beside the one under way, so a failover begins without regard to it. */
+/** The rollout of a new document. It runs in parallel with the main operation, so it never delays a failover. */
 export interface ConfigChange {
   op: number;
   kind: "config" | "config-undo";
   startedWallMs: number;
   document: ConfigDocument;
-  /** The settings that it is about. */
+  /** The names of the settings that change. */
   names: string[];
   mayRestart: boolean;
-  /** The reign in which it is carried out. */
+  /** The epoch in which the change runs. */
   epoch: number;
   step: ConfigStep;
-  /** Counts the steps. It names their orders. */
+  /** Increases with each step. The ids of the step's orders are derived from it. */
   serial: number;
-  /** When the step began, in the time and the nonces of that instance of the coordinator. */
+  /** When the step began: the coordinator instance, and that instance's time and nonce. */
   since: { generation: number; at: number; nonce: number };
-  /** The members whose turn comes after this step's. */
+  /** The members that come after the current step. */
   waiting: MemberName[];
-  /** Those that were ordered to apply the document, and those that were seen to run with it. */
+  /**
+   * `reached` lists the members that were ordered to apply the document, and `proved` those that were seen running with
+   * it.
+   */
   reached: MemberName[];
   proved: MemberName[];
-  /** Set once it has failed. The steps then put `current` back, and `restored` names those that have it again. */
+  /**
+   * Set once the change has failed. The remaining steps then roll back to `current`, and `restored` lists the members
+   * that are rolled back.
+   */
   failure: ConfigFailure | null;
   restored: MemberName[];
 }
 
 export type ConfigStep =
-  /** Every member in `waiting` tries the document, and changes nothing. */
+  /** Every member in `waiting` tests the document without changing anything. */
   | { kind: "trying" }
   | MemberStep
-  /** An operation of its own restarts the server, the primary's by a switch to `target`. `op` is null until it can begin. */
+  /**
+   * A separate operation restarts the server; for the primary that is a switch to `target`. `op` is null until that
+   * operation can start.
+   */
   | { kind: "restarting"; member: MemberName; op: number | null; target: MemberName | null }
-  /** The change has failed, and waits for the end of the restart or switch `op`. */
+  /** The change has failed, and waits for the restart or switch `op` to end. */
   | { kind: "stopping"; op: number | null };
 
-/** The member applies the document; then it must replicate; then it logs in and reads the values back once more. */
+/**
+ * The steps of one member: it applies the document, it must be seen to replicate, and then its agent logs in and reads
+ * the values back again.
+ */
 export interface MemberStep {
   kind: "applying" | "streaming" | "verifying";
   member: MemberName;
@@ -55,25 +69,25 @@ export interface MemberStep {
 }
 
 export type ConfigFailure =
-  /** The trial has failed, so nothing was changed. */
+  /** `config-rejected` means that the trial failed, so nothing was changed. */
   "config-rejected" | "restart-needed" | "config-failed" | "primary-lost" | "coordinator-restored" | "cancelled";
 
 export type ConfigEvent =
   | { kind: "config-started"; op: number; number: number; names: string[]; hasRules: boolean; by: string }
   | { kind: "config-tried"; op: number; number: number; members: MemberName[] }
   | { kind: "config-applied"; op: number; number: number; member: MemberName }
-  /** `by` is the operation that does it. */
+  /** `byOp` is the operation that performs the restart. */
   | { kind: "config-restarting"; op: number; member: MemberName; target: MemberName | null; byOp: number }
   | { kind: "config-failed"; op: number; number: number; member: MemberName | null; code: string; detail: string }
-  /** `number` is the version in force. `unconfirmed`: the members that were not seen to run with it. */
+  /** `number` is the version now in effect. `unconfirmed` lists the members that were not seen running with it. */
   | { kind: "config-ended"; op: number; number: number; outcome: ConfigEnd; unconfirmed: MemberName[] }
-  /** A restored coordinator has taken the primary's version. */
+  /** A restored coordinator has adopted the primary's version of the configuration. */
   | { kind: "config-adopted"; number: number; member: MemberName };
 
-/** `kept`: it has failed after the primary was seen to run with the new version. */
+/** How a change ended. `kept` means that it failed after the primary was already seen running with the new version. */
 export type ConfigEnd = "completed" | "unchanged" | "undone" | "kept";
 
-/** Whether a member may hold a document with which it was not seen to work. */
+/** Whether the member may have a new document with which it has not yet been seen to work. */
 export function isOnTrial(config: ConfigState | undefined, member: MemberName): boolean {
   const change = config?.change;
   return !!change?.reached.includes(member) && ![...change.proved, ...change.restored].includes(member);

@@ -1,4 +1,7 @@
-/** Which settings `rex config` accepts, and how an operator's edit becomes the next document. The hosts judge the values. */
+/**
+ * Decides which settings `rex config` accepts, and applies an operator's edit to produce the next document. The values
+ * themselves are validated on the hosts.
+ */
 import { settingKind } from "./host-settings.ts";
 import type { EngineName } from "./position.ts";
 import { type ConfigContent, MAX_CONFIG } from "./server-config.ts";
@@ -11,11 +14,14 @@ export interface ConfigEdit {
 }
 
 interface Rules {
-  /** Each member has its own value. */
+  /** Settings that have a different value on each member. */
   own: RegExp;
-  /** A guarantee or a failover rests on these, and no replica would show that they are wrong. */
+  /** Settings that a guarantee or a failover depends on. A trial on a replica would not reveal a harmful value. */
   guarded: RegExp;
-  /** Guarded too, but these values are safe. */
+  /**
+   * Settings that are guarded too, but may be set to these safe values. `text` describes the values in the error
+   * message.
+   */
   only: Record<string, [values: RegExp, text: string]>;
 }
 
@@ -57,13 +63,13 @@ const BINLOG: Rules = {
 
 const RULES: Record<EngineName, Rules> = { postgres: POSTGRES, mariadb: BINLOG, mysql: BINLOG };
 const NAME = /^[a-z][a-z0-9_]*(?:\.[a-z_][a-z0-9_]*)*$/;
-/** They could end a line of a file, or hide a part of it from a reader. */
+/** Control characters could end a line in a configuration file, or hide part of it from a reader. */
 const CONTROL = /[\p{Cc}\p{Cs}\u2028\u2029\ufeff]/u;
 
 /** What is shown in place of a secret. */
 export const MASK = "***";
 
-/** Why a setting cannot be in a document, as a sentence with its remedy; null if it can. */
+/** Returns why a setting is not allowed in a document, with the remedy, or null if it is allowed. */
 export function whyRefused(engine: EngineName, name: string, value?: string): string | null {
   if (!NAME.test(name) || name.length > MAX_CONFIG.name)
     return `${JSON.stringify(name.slice(0, MAX_CONFIG.name))} is not the name of a setting: give letters, digits, _ and .`;
@@ -80,7 +86,7 @@ export function whyRefused(engine: EngineName, name: string, value?: string): st
   return values && !values.test(value) ? `replication or a failover depends on ${name}: it must be ${text}` : null;
 }
 
-/** The next content, or a sentence that says why there is none. */
+/** Returns the edited content, or an error message if the edit is refused. */
 export function edited(engine: EngineName, before: ConfigContent, edit: ConfigEdit): ConfigContent | string {
   const settings = new Map(Object.entries(before.settings));
   const seen = new Set<string>();
@@ -88,7 +94,7 @@ export function edited(engine: EngineName, before: ConfigContent, edit: ConfigEd
     const name = plainName(typed);
     if (seen.has(name)) return `${name} is given twice: give it once`;
     seen.add(name);
-    // An extension may have been removed, or a rule added, since the setting was stored.
+    // A stored setting can always be removed, even if an extension was dropped or a rule was added since it was stored.
     if (value === null && settings.delete(name)) continue;
     const why = whyRefused(engine, name, value ?? undefined);
     if (why !== null) return why;
@@ -116,7 +122,9 @@ export function plainName(typed: string): string {
   return typed.trim().toLowerCase().replaceAll("-", "_");
 }
 
-/** The servers know one spelling of each unit. Only settings that hold an amount are touched. */
+/**
+ * Rewrites a unit to the one spelling that the server accepts. Only settings that hold a size or a time are changed.
+ */
 function withPlainUnit(engine: EngineName, name: string, value: string): string {
   const isAmount =
     /_(?:size|mem|memory|buffers|limit|packet|depth|after|timeout|delay|naptime|interval|age)$|^log_.*duration/;
@@ -129,7 +137,7 @@ function withPlainUnit(engine: EngineName, name: string, value: string): string 
   return engine === "postgres" ? `${digits}${prefix === "K" ? "k" : prefix}B` : `${digits}${prefix}`;
 }
 
-/** The settings that one has and the other lacks, or has with another value. */
+/** Lists the settings that only one document has, or that have different values in the two. */
 export function differingNames({ settings: a }: ConfigContent, { settings: b }: ConfigContent): string[] {
   return [...new Set([...Object.keys(a), ...Object.keys(b)])].filter((name) => a[name] !== b[name]);
 }

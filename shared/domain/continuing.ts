@@ -1,4 +1,7 @@
-/** What an agent answers to `rex agent continue`. Spec: ALONE-9 */
+/**
+ * An agent's response to `rex agent continue`, with which an operator lets the primary write while the coordinator is
+ * unreachable. Spec: ALONE-9
+ */
 import type { MemberName } from "./names.ts";
 import type { Epoch } from "./reign.ts";
 
@@ -9,9 +12,9 @@ export type ContinueRefusal =
   | "server-not-ready"
   | "too-many-epochs"
   | "unknown-member"
-  /** Members give no promise, and the operator has not named them. */
+  /** Some members have not given a promise, and the operator did not list them in `--without`. */
   | "promise-missing"
-  /** Members know that a successor is being elected, or was. */
+  /** Some members know that a successor is being elected, or has been elected. */
   | "reign-superseded"
   | "promotion-failed";
 
@@ -24,7 +27,7 @@ export type ContinueAnswer =
       /** Too few replicas are left for synchronous durability. */
       commitsWait: boolean;
     }
-  /** `members`: those that the code is about. */
+  /** `members` lists the members that the code refers to. */
   | { ok: false; code: ContinueRefusal; members: MemberName[] };
 
 export function continueCommand(without: readonly string[]): string {

@@ -1,32 +1,38 @@
-/** `rex coordinator check`: the names of its dataservices, and what its simulated agents tell the console. */
+/**
+ * Shared by both sides of `rex coordinator check`: the names of its test dataservices, and what its simulated agents
+ * report to the console.
+ */
 import type { DataserviceName, MemberName } from "./names.ts";
 import type { Epoch } from "./reign.ts";
 
 const NAME = /^rex-check-(\d{4})(\d\d)(\d\d)-(\d\d)(\d\d)(\d\d)-[0-9a-f]{4}$/;
 
-/** `rex-check-20261230-101500-3fa2`: the time of its start in UTC, and four random hexadecimal digits. */
+/**
+ * Builds a name such as `rex-check-20261230-101500-3fa2` from the check's start time in UTC and four random hexadecimal
+ * digits.
+ */
 export function checkName(wallMs: number, random: string): DataserviceName {
   const time = new Date(wallMs).toISOString().slice(0, 19).replaceAll(/[-:]/g, "").replace("T", "-");
   return `rex-check-${time}-${random}`;
 }
 
-/** Whether a check has made this dataservice. It then has no servers. */
+/** Whether a check created this dataservice. Such a dataservice has no real servers. */
 export function isOfCheck(name: DataserviceName): boolean {
   return NAME.test(name);
 }
 
-/** When the check began that has made this dataservice; NaN for any other. */
+/** Returns the start time of the check that created this dataservice, or NaN for any other dataservice. */
 export function checkBeganWallMs(name: DataserviceName): number {
   return isOfCheck(name) ? Date.parse(name.replace(NAME, "$1-$2-$3T$4:$5:$6Z")) : Number.NaN;
 }
 
-/** All moments here are those of `performance.now()`. */
+/** All points in time in these types are values of `performance.now()`. */
 export interface TimedPoll {
   member: MemberName;
   isFirst: boolean;
   sentMs: number;
   tookMs: number;
-  /** The epoch of the lease that the reply has granted or extended; null without one. */
+  /** The epoch of the lease that the reply granted or extended; null if it did neither. */
   leaseEpoch: Epoch | null;
   /** Why there was no reply; null if there was one. */
   failure: { detail: string; remedy: string } | null;
@@ -42,15 +48,15 @@ export interface Opening {
 export interface Observed {
   polls: TimedPoll[];
   openings: Opening[];
-  /** Two leases at once, or a broken invariant of an agent. */
+  /** Safety violations: two leases at once, or a broken invariant in an agent. */
   violations: Set<string>;
 }
 
 export interface SimulatedAgents {
   observed: Observed;
-  /** Its agent notices at once. */
+  /** Simulates a server crash, which the member's agent notices immediately. */
   killServer: (member: MemberName) => void;
-  /** Agent and server fall silent. */
+  /** Simulates the loss of a host: both agent and server stop responding. */
   loseHost: (member: MemberName) => void;
   stop: () => void;
 }

@@ -1,6 +1,9 @@
-/** The lines of a self-hosted coordinator's log. The Worker writes those of events, and `rex coordinator` its own. */
+/**
+ * Formats the log lines of a self-hosted coordinator. The Worker uses it for events, and `rex coordinator` for its own
+ * messages.
+ */
 
-/** `journal` is `text` with the priority in front, as systemd reads it, and without the time. */
+/** `journal` is like `text`, but has no timestamp, and starts with the priority prefix that systemd reads. */
 export type LogFormat = "text" | "journal" | "json" | "off";
 
 const PRIORITIES = { error: 3, warn: 4, notice: 5, info: 6 } as const;
@@ -10,11 +13,11 @@ export interface LogEntry {
   level: LogLevel;
   wallMs: number;
   text: string;
-  /** What an event adds. */
+  /** Set if the line reports an event. */
   event?: { dataservice: string; id: number; kind: string; data: unknown };
 }
 
-/** One line, whatever an agent or an operator has put into the text. */
+/** Always returns a single line, even if an agent or an operator has put line breaks into the text. */
 export function logLine(format: LogFormat, { level, wallMs, text, event }: LogEntry): string {
   const time = new Date(wallMs).toISOString();
   if (format === "json") return JSON.stringify({ time, level, ...event, msg: text });

@@ -1,20 +1,20 @@
-/** How far a copy of a server's data has come, as its agent reports it while it is being made. */
+/** The progress of a copy of a server's data, as the agent reports it while the copy runs. */
 import { formatDuration } from "./durations.ts";
 
 export interface CopyProgress {
   copiedBytes: number;
-  /** An estimate by the server that is copied; null if the clone command does not tell. */
+  /** The source server's estimate; null if the clone command does not report one. */
   totalBytes: number | null;
   /** How long the copy has taken so far. */
   forMs: number;
 }
 
-/** As the value of a command's result: `1048576/8388608 1200`, or `1048576/? 1200`. */
+/** Encodes the progress for `CommandResult.value`: `1048576/8388608 1200`, or `1048576/? 1200`. */
 export function copyProgressValue({ copiedBytes, totalBytes, forMs }: CopyProgress): string {
   return `${Math.floor(copiedBytes)}/${totalBytes === null ? "?" : Math.floor(totalBytes)} ${Math.floor(forMs)}`;
 }
 
-/** Parses such a value; null for any other text. */
+/** Parses the output of `encodeCopyProgress`. Returns null for any other text. */
 export function parseCopyProgress(value: string): CopyProgress | null {
   const match = /^(\d{1,15})\/(\d{1,15}|\?) (\d{1,15})$/.exec(value);
   if (!match) return null;
@@ -44,7 +44,7 @@ function unitOf(size: number): [unit: string, bytes: number] {
   return size >= 1e9 ? ["GB", 1e9] : ["MB", 1e6];
 }
 
-/** How long the rest will take at the same pace; null if that is unknown. */
+/** Estimates the remaining time at the average rate so far. Returns null if there is no estimate. */
 export function copyLeftMs({ copiedBytes, totalBytes, forMs }: CopyProgress): number | null {
   if (totalBytes === null || copiedBytes === 0 || forMs === 0) return null;
   return Math.round((Math.max(0, totalBytes - copiedBytes) * forMs) / copiedBytes);

@@ -1,31 +1,40 @@
-/** Which open sessions a switch would cut, as far as their connectors know without asking them. Spec: KEEP-6 */
+/**
+ * Predicts which open sessions a switch would cut, from what connectors know without querying those sessions.
+ * Spec: KEEP-6
+ */
 import { CUT_REASONS, type CutCount, remedyFor, whyCut } from "./kept-sessions.ts";
 import type { HostName, MemberName } from "./names.ts";
 
-/** The reason of all sessions of a connector without `keep_sessions`. */
+/** The reason given for every session of a connector that does not have `keep_sessions`. */
 export const NOT_KEPT = "not-kept";
-/** The most entries of a forecast in a poll. */
+/** The maximum number of forecast entries in a poll. */
 export const MAX_FORECAST = 500;
 
 export interface WouldCut extends CutCount {
-  /** For readers on a replica: only a switch to this member cuts them. Absent for sessions that every switch cuts. */
+  /**
+   * Set for readers on a replica, which are cut only by a switch to this member. Absent for sessions that every switch
+   * cuts.
+   */
   target?: MemberName | undefined;
 }
 
 export interface CutForecast {
   keepsSessions: boolean;
-  /** No count is 0. */
+  /** Entries with a count of 0 are left out. */
   wouldCut: WouldCut[];
 }
 
 export interface ExplainedCut extends WouldCut {
-  /** Why they are cut, as a clause. For an unknown reason, its code. */
+  /** Why the sessions are cut, as a clause. For an unknown reason this is the reason's code. */
   detail: string;
-  /** Empty if none is known. */
+  /** Empty if no remedy is known. */
   remedy: string;
 }
 
-/** `keepsSessions` is of the host's newest connector. Sessions from before it stay in the process that accepted them. */
+/**
+ * Adds the explanation and the remedy. `keepsSessions` describes the host's newest connector process. Older sessions
+ * stay in the process that accepted them, which may have had another setting.
+ */
 export function explained(cut: WouldCut, keepsSessions: boolean): ExplainedCut {
   if (cut.reason !== NOT_KEPT)
     return { ...cut, detail: whyCut(cut.reason) ?? cut.reason, remedy: remedyFor(cut.reason) };
@@ -41,7 +50,10 @@ export function explained(cut: WouldCut, keepsSessions: boolean): ExplainedCut {
   };
 }
 
-/** The samples of a gauge. Each reason has one for every switch, so that a graph falls to 0 and does not end. */
+/**
+ * Builds the samples of the gauge. Every reason always gets a sample without a target, so that its graph drops to 0
+ * instead of ending.
+ */
 export function forecastSamples({ keepsSessions, wouldCut }: CutForecast) {
   const absent = (keepsSessions ? Object.keys(CUT_REASONS) : [NOT_KEPT]).filter(
     (reason) => !wouldCut.some((each) => each.reason === reason && each.target === undefined),
@@ -57,8 +69,9 @@ interface Router {
 }
 
 /**
- * The forecast for people: a sentence for each reason and target, with its remedy. Nothing while no connector keeps sessions: that a
- * switch ends them is no news then. `mayBeTarget` leaves out readers that a certain switch does not concern.
+ * Describes the forecast with one sentence and remedy for each reason and target. Returns nothing if no connector keeps
+ * sessions, because operators then expect a switch to end them. `mayBeTarget` filters out the readers that a particular
+ * switch does not affect.
  */
 export function forecastSentences(
   routers: readonly Router[],

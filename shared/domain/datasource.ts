@@ -1,4 +1,7 @@
-/** A datasource: a member as the dataservice sees it, in the words that every screen, event and test uses. */
+/**
+ * The roles and states of a datasource, which is a member as the dataservice sees it. Screens, events and tests all use
+ * these terms.
+ */
 import type { MemberName } from "./names.ts";
 
 export type Role = "primary" | "replica";
@@ -14,22 +17,31 @@ export type StateReason =
   | { kind: "manually-failed" }
   | { kind: "manually-shunned" }
   | { kind: "failed-over-to"; to: MemberName }
-  /** Its log holds records that the primary's lacks, or is of a reign that was passed over. It may not follow. */
+  /**
+   * The member's log has records that the primary's does not, or comes from a reign that is not an ancestor of the
+   * current one. It must not replicate from the primary.
+   */
   | { kind: "diverged" }
   /** A rebuild was begun and failed. Only another rebuild, or `provision`, makes the member usable again. */
   | { kind: "needs-provision" }
-  /** Two agents use its identity, usually because a machine was copied. The polls of both are refused. */
+  /** Two agents use the member's identity, usually because a machine was copied. The polls of both are refused. */
   | { kind: "identity-forked" }
-  /** Its data directory is an older copy: it lacks log that it was seen to have. */
+  /** The data directory is an older copy: it is missing log that the member was seen to have. */
   | { kind: "log-lost" }
-  /** It receives or replays nothing of what the primary writes. */
+  /** The member does not receive or replay the primary's writes. */
   | { kind: "not-replicating" }
-  /** The log that it needs next is gone from the primary's disk. Only a rebuild or a clone makes it usable again. */
+  /**
+   * The primary has already removed the log that the member needs next. Only a rebuild or a clone makes it usable
+   * again.
+   */
   | { kind: "log-removed" }
   | { kind: "failsafe-shun" }
   | { kind: "failover-aborted" };
 
-/** The reasons that the API has named since the first release. Programs that know no others can still read them. */
+/**
+ * The reasons that the API has had since the first release. Only these are published, so that old clients can still
+ * read them.
+ */
 export type PublishedReason = Exclude<StateReason, { kind: "not-replicating" | "log-removed" }>;
 
 /** Translates a reason into one that the first release knew. */
@@ -41,12 +53,11 @@ export function publishedReason(reason: StateReason): PublishedReason {
 /** The STATUS column. `diminished` is an online datasource with a component down. */
 export type StatusWord = "ok" | "diminished" | "warn" | "critical" | "shunned";
 
-/** What the server's own replication does. */
+/** The state of the database server's built-in replication. */
 export type ReplicatorState = "online" | "synchronizing" | "offline" | "degraded" | "unknown";
 export type DataserverState = "online" | "stopped" | "unknown";
 export type ManagerState = "online" | "stopped";
 
-/** Whether two reasons say the same. */
 export function stateReasonsEqual(a: StateReason, b: StateReason): boolean {
   if (a.kind === "failed-over-to" && b.kind === "failed-over-to") return a.to === b.to;
   return a.kind === b.kind;

@@ -1,22 +1,22 @@
-/** What the console and this host's part of `rex diag` tell each other. */
+/** The interface between the console and the part of `rex diag` that collects data on this host. */
 
-/** A part that is not in the file. */
+/** A part that could not be included in the diagnostic file. */
 export interface Missing {
   part: string;
   why: string;
 }
 
 export interface DiagOrder {
-  /** What the coordinator has answered, by the name of the part, and what it has not. */
+  /** The coordinator's responses by the name of the part, and the parts that it did not deliver. */
   answers: Record<string, unknown>;
   missing: Missing[];
   /** The addresses of the coordinator. */
   names: string[];
   agentConfig: string | undefined;
-  /** For hosts without systemd's journal. */
+  /** Log files to read on hosts without systemd's journal. */
   agentLog: string | undefined;
   coordinatorLog: string | undefined;
 }
 
-/** What it returns holds no secret and no row. */
+/** The result contains no secrets and no table data. */
 export type Diagnose = (order: DiagOrder) => Promise<{ parts: Record<string, unknown>; missing: Missing[] }>;

@@ -1,4 +1,7 @@
-/** How a member's profile differs from the primary's, and how much each difference matters. Spec: ALIKE-2 */
+/**
+ * Compares a member's profile (its server configuration) with the primary's, and rates how much each difference
+ * matters. Spec: ALIKE-2
+ */
 import { NOT_LOWER_ON_STANDBYS } from "./engines.ts";
 import { settingKind } from "./host-settings.ts";
 import { type LoginRule, ruleText, turnedAway } from "./login-rules.ts";
@@ -7,24 +10,27 @@ import type { EngineName } from "./position.ts";
 import { HASHED, type ServerProfile } from "./server-profile.ts";
 
 /**
- * The worst first.
- * - `logins`: as the primary, the member would turn away logins that the primary admits.
- * - `results`: statements or logins may have other results there.
- * - `minor`: it changes speed or logs, or follows from the server's version.
+ * The effects of a difference, worst first.
+ * - `logins`: as the primary, the member would reject logins that the current primary accepts.
+ * - `results`: statements or logins may have different results on the member.
+ * - `minor`: the difference affects only speed or logging, or follows from the server's version.
  */
 export const EFFECTS = ["logins", "results", "minor"] as const;
 export type Effect = (typeof EFFECTS)[number];
 
 export interface Difference {
-  /** By this name it is allowed. */
+  /** The name to put in `allowed_differences` to allow this difference. */
   name: string;
   effect: Effect;
-  /** For people. Null where that side has nothing of the kind. */
+  /** The two values, for display. Null if that side has no such setting or rule. */
   onPrimary: string | null;
   onMember: string | null;
 }
 
-/** The event of a switch: the first of `count` differences. `isUnsure`: a profile was not read for this switch. */
+/**
+ * The event that a switch logs if its target differs. `differences` holds the first few of `count`. `isUnsure` is set
+ * if one of the profiles was not read again for this switch.
+ */
 export interface TargetDiffers {
   kind: "target-differs";
   member: MemberName;
@@ -36,7 +42,7 @@ export interface TargetDiffers {
 
 const HBA = "pg_hba.conf";
 const IDENT = "pg_ident.conf";
-/** The value of a collation whose locale the host lacks. */
+/** The value of a collation whose locale is not installed on the host. */
 export const NO_LOCALE = "not installed";
 
 interface Pair {
@@ -45,7 +51,7 @@ interface Pair {
   member: ServerProfile;
 }
 
-/** A failover asks at every poll, and profiles seldom change. */
+/** Caches comparisons, because a failover compares profiles at every poll and they rarely change. */
 const compared = new WeakMap<ServerProfile, WeakMap<ServerProfile, readonly Difference[]>>();
 
 export function differencesOf(pair: Pair): readonly Difference[] {
@@ -76,14 +82,14 @@ function ofValues(pair: Pair): Difference[] {
   });
 }
 
-/** Null if it is no difference. */
+/** Rates a pair of differing values. Returns null if the difference is to be ignored. */
 function effectOf(pair: Pair, name: string, first: string | null, second: string | null): Effect | null {
   const { engine, primary, member } = pair;
   const isDefault =
     primary.version !== member.version && ![primary, member].some(({ chosen }) => chosen.includes(name));
   const isOnBoth = first !== null && second !== null;
   switch (name === HBA ? HBA : (/^\w+(?=:)/.exec(name)?.[0] ?? "setting")) {
-    // Its value says why the rules in force may not be those in the file.
+    // The value under this name says why the rules in effect may not be those in the file.
     case HBA:
       return second === null ? "results" : "logins";
     case "ident":
@@ -102,7 +108,8 @@ function effectOf(pair: Pair, name: string, first: string | null, second: string
       if (second === null && primary.needed.includes(name)) return "logins";
       return isDefault ? null : "results";
     default:
-      // The server lacks the variable: its version or a plugin differs. Only PostgreSQL takes names that it does not know.
+      // One server does not have the variable, because its version or plugins differ. Only PostgreSQL accepts names
+      // that it does not know (those with a dot).
       if (!isOnBoth) return engine === "postgres" && name.includes(".") ? usualEffect(engine, name) : null;
       if (TURNS_AWAY.get(name)?.(first, second) === true) return "logins";
       if (engine === "postgres" && NOT_LOWER_ON_STANDBYS.includes(name) && +second < +first) return "results";
@@ -114,7 +121,7 @@ function usualEffect(engine: EngineName, name: string): Effect {
   return settingKind(engine, name) === "size" ? "minor" : "results";
 }
 
-/** Whether a rule for the network uses the map of this line. */
+/** Whether any non-local rule of pg_hba.conf uses the map that this line of pg_ident.conf belongs to. */
 function isMapped({ rules }: ServerProfile, name: string): boolean {
   const map = `map=${name.slice("ident:".length).split(" ")[0]}`;
   return rules.some(({ type, options }) => type !== "local" && options.includes(map));
@@ -126,7 +133,9 @@ const isOn: Test = (_, value) => /^on$/i.test(value);
 const isOff: Test = (_, value) => /^(?:off|no|disabled|)$/i.test(value);
 const lacksItem: Test = (first, second) => itemsOf(first).some((item) => !itemsOf(second).includes(item));
 
-/** The settings by whose values a server refuses clients that another one lets in. */
+/**
+ * The settings that can make the member reject clients that the primary accepts, each with a test of the two values.
+ */
 const TURNS_AWAY: ReadonlyMap<string, Test> = new Map<string, Test>([
   ["ssl", isOff],
   ["ssl_ca_file", isOff],
@@ -146,7 +155,10 @@ function itemsOf(list: string): string[] {
 
 const MAX_SHOWN = 100;
 
-/** Of two long lists, such as `optimizer_switch`, only the items that differ. */
+/**
+ * Prepares two values for display. Hashes are hidden, and long lists such as `optimizer_switch` are reduced to the
+ * items that differ.
+ */
 function shown(first: string | null, second: string | null): Pick<Difference, "onPrimary" | "onMember"> {
   const isLong = [first, second].some((value) => value !== null && value.length > MAX_SHOWN);
   const text = (value: string | null, other: string | null): string | null => {
@@ -179,7 +191,10 @@ function ofRules({ primary, member }: Pair): Difference[] {
   ];
 }
 
-/** The rules for the Unix socket and for replication streams that only the first list has. No connector's client meets them. */
+/**
+ * Lists the rules for the Unix socket and for replication that only the first list has. They never apply to a
+ * connector's clients.
+ */
 function besideClients(rules: readonly LoginRule[], others: readonly LoginRule[]): LoginRule[] {
   const known = new Set(others.map(ruleText));
   return rules.filter(
@@ -187,12 +202,15 @@ function besideClients(rules: readonly LoginRule[], others: readonly LoginRule[]
   );
 }
 
-/** An entry of the setting `allowed_differences`. */
+/** Builds an entry of the setting `allowed_differences`. */
 export function allowanceOf(name: string, member: MemberName | null): string {
   return member === null ? name : `${name}@${member}`;
 }
 
-/** `members`: the two that are compared. What one member may have stays allowed while it is the primary. */
+/**
+ * `members` are the two members being compared. An allowance for either counts, so it still applies while that member
+ * is the primary.
+ */
 export function isAllowed(allowed: readonly string[], name: string, members: readonly MemberName[]): boolean {
   const entries = new Set([null, ...members].map((member) => allowanceOf(name, member).toLowerCase()));
   return allowed.some((entry) => entries.has(entry.toLowerCase()));

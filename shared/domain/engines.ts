@@ -1,22 +1,22 @@
-/** What coordinator and agents know about each engine. `agent/engine/registry.ts` has their drivers. */
+/** What the coordinator and agents know about each engine. The drivers are in `agent/engine/registry.ts`. */
 import type { EngineName } from "./position.ts";
 
 export interface EngineFacts {
   title: string;
-  /** The names of the server's programs. A fence looks for these. */
+  /** The names of the server's executables. A fence looks for processes with these names. */
   programs: readonly string[];
-  /** What its clients speak. */
+  /** The wire protocol of the engine's clients. */
   protocol: "postgres" | "mysql";
   /** The account with which the agent logs in by default. */
   superuser: string;
-  /** What it replicates, and where that is located, as its administrators call them. */
+  /** What administrators call the replicated log and its location, for messages. */
   log: string;
   logDirectory: string;
-  /** For how many replicas a commit can wait with synchronous durability. */
+  /** The maximum number of replicas that a commit can wait for with synchronous durability. */
   maxAcknowledgements: number;
-  /** Whether a copy of a replica says exactly what it holds. */
+  /** Whether a replica can be the source of a clone. That requires the copy to record its exact position. */
   canCopyReplica: boolean;
-  /** What a host's agent.toml must say before a server is rebuilt. */
+  /** The line that a host's agent.toml needs before its server can be rebuilt, for messages. */
   rebuildSetting: string;
 }
 
@@ -32,7 +32,7 @@ export const ENGINES: Readonly<Record<EngineName, EngineFacts>> = {
     canCopyReplica: true,
     rebuildSetting: 'rebuild = "rewind" or "clone"',
   },
-  // A backup of a replica that applies several transactions at once does not say exactly what it holds.
+  // A backup of a replica that applies transactions in parallel does not record its exact position.
   mariadb: {
     title: "MariaDB",
     programs: ["mariadbd", "mysqld"],
@@ -57,7 +57,9 @@ export const ENGINES: Readonly<Record<EngineName, EngineFacts>> = {
   },
 };
 
-/** The settings of PostgreSQL that may not be lower on a standby than on its primary: it would stop applying the log. */
+/**
+ * The PostgreSQL settings that must not be lower on a standby than on its primary, or the standby stops replaying WAL.
+ */
 export const NOT_LOWER_ON_STANDBYS: readonly string[] = [
   "max_connections",
   "max_worker_processes",
@@ -66,11 +68,14 @@ export const NOT_LOWER_ON_STANDBYS: readonly string[] = [
   "max_locks_per_transaction",
 ];
 
-/** The code of a start that an agent refuses until an operator has acted. Trying again changes nothing. */
+/** The code with which an agent refuses to start the server until an operator has acted. Retrying does not help. */
 export const START_REFUSED = "start-refused";
 
 /** The code with which an agent reports a cluster that `pg_upgrade` has left half-done. */
 export const UPGRADE_UNFINISHED = "upgrade-unfinished";
 
-/** Among the `names` of `not-streaming`: the upstream cannot send its binary log from where the replica's ends. */
+/**
+ * Appears in the `names` of the problem `not-streaming` if the upstream cannot send its binary log from the replica's
+ * position.
+ */
 export const POSITION_REFUSED = "position-refused";

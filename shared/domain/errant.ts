@@ -1,24 +1,30 @@
-/** The transactions that a MariaDB or MySQL server has and its primary lacks, as its agent reports them. */
+/**
+ * Errant transactions: those that a MariaDB or MySQL server has and its primary does not, as the server's agent reports
+ * them.
+ */
 
 export interface ErrantTransaction {
   gtid: string;
-  /** Its statements up to their first values, or the tables whose rows it has changed. */
+  /** The transaction's statements, cut off before their first values, or the tables whose rows it changed. */
   statement: string;
 }
 
 export interface Errant {
   count: number;
-  /** All of them, as ranges. */
+  /** The GTIDs of all errant transactions, as ranges. */
   gtids: string;
-  /** The first ones. Those that may have changed data come first. */
+  /** The first few transactions. Those that may have changed data come first. */
   listed: ErrantTransaction[];
-  /** How many could not be read: their binary log is purged or encrypted, or there are too many. */
+  /**
+   * How many transactions were not read, because their binary log is purged or encrypted, or because there are too
+   * many.
+   */
   unread: number;
-  /** Whether all were read, and none has changed data. */
+  /** Whether all transactions were read, and none of them changed data. */
   isHarmless: boolean;
 }
 
-/** How many transactions are listed, and the longest texts, in characters. */
+/** The maximum number of listed transactions, and the maximum length of each text in characters. */
 export const MAX_ERRANT = { listed: 8, gtid: 100, gtids: 400, statement: 120 } as const;
 
 /** For people: `2 errant transactions: 0-3-11 (FLUSH STATUS), 0-3-12 (INSERT app.t)`. */
@@ -33,7 +39,10 @@ export function errantText({ count, gtids, listed, unread }: Omit<Errant, "isHar
   return `${count} errant transaction${count === 1 ? "" : "s"}${all}: ${parts.join(", ")}`;
 }
 
-/** Cuts a rebuild's report off where `errantText` begins to list statements. Agents of all versions send the report as text. */
+/**
+ * Cuts a rebuild's report off before the statements that `formatErrant` lists. This works on text because agents of all
+ * versions send the report as text.
+ */
 export function withoutStatements(report: string): string {
   return report.replace(/(\d errant transactions?)[^]*/, "$1");
 }

@@ -1,9 +1,12 @@
 /** How many failovers there were, and how long each of their steps took. */
 
 /**
- * `ending`: until the old reign was over for certain, from the last poll of the primary's agent, or from the order to stop.
- * `waiting`: for an operator, or for members that may hold more. `electing`: until a successor was chosen. `promoting`: until it
- * accepted writes.
+ * The steps of a failover.
+ * - `ending`: from the last poll of the primary's agent, or from the order to stop, until the old reign is proved to be
+ *   over.
+ * - `waiting`: for an operator, or for members that may have more log.
+ * - `electing`: until a successor is chosen.
+ * - `promoting`: until the successor accepts writes.
  */
 export const FAILOVER_STEPS = ["ending", "waiting", "electing", "promoting"] as const;
 export type FailoverStep = (typeof FAILOVER_STEPS)[number];
@@ -11,12 +14,12 @@ export type StepTimes = Record<FailoverStep, number>;
 
 export interface FailoverTimes {
   completed: number;
-  /** How often nobody could take over. The same failover may complete later. */
+  /** How many times no member could take over. The same failover may still complete later. */
   aborted: number;
-  /** Of all that were completed. */
+  /** The sum over all completed failovers. */
   totalMs: StepTimes;
   last: { wallMs: number; stepMs: StepTimes } | null;
-  /** Where the one under way is, and since when. */
+  /** The step that the running failover is in, and since when; null if none is running. */
   current: { step: FailoverStep; sinceWallMs: number; stepMs: StepTimes } | null;
 }
 

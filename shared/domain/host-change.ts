@@ -1,25 +1,28 @@
-/** A change of a dataservice's hosts: as it is asked for, and as it is logged. */
+/** Changes to a dataservice's hosts: the requests, and the events that record them. */
 import type { ConnectorOrder } from "./messages.ts";
 import type { HostName, MemberName, SiteName } from "./names.ts";
 
 export type HostChange =
   | { kind: "add-member"; name: MemberName; priority: number; neverPrimary: boolean; site?: SiteName | undefined }
-  /** `force`: also a former primary that may still accept writes. */
+  /** With `force`, this also removes a former primary that may still accept writes. */
   | { kind: "remove-member"; name: MemberName; force?: boolean | undefined }
-  /** Gives the name of a member or router to a new host. `force`: also of one that is still heard, or may accept writes. */
+  /**
+   * Gives the name of a member or router to a new host. With `force`, the old host may still be reporting, or may still
+   * accept writes.
+   */
   | { kind: "replace-member"; name: HostName; force?: boolean | undefined }
-  /** What is left out stays as it is. */
+  /** Omitted fields keep their values. */
   | { kind: "set-member"; name: MemberName; priority?: number | undefined; neverPrimary?: boolean | undefined }
   | { kind: "add-router"; name: HostName; site?: SiteName | undefined }
   | { kind: "remove-router"; name: HostName }
-  /** Null takes the hosts out of their sites. */
+  /** A `site` of null removes the hosts from their sites. */
   | { kind: "set-site"; hosts: HostName[]; site: SiteName | null }
-  /** Its last token is revoked. */
+  /** The host's last token was revoked. */
   | { kind: "bar-host"; name: HostName }
-  /** For the connector of any host. */
+  /** Applies to the connector of a member or of a router host. */
   | { kind: "order-connector"; name: HostName; order: ConnectorOrder };
 
-/** Asked for by `by`. */
+/** The request as an input of the state machine. `by` names who made it. */
 export interface HostsEvent {
   kind: "hosts";
   at: number;

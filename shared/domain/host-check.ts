@@ -1,49 +1,64 @@
-/** What `rex agent --check` has found on a host, as its agent tells the coordinator. */
+/** The results of `rex agent --check` on a host, as its agent reports them to the coordinator. */
 
 export interface CheckResult {
   /** The stable code of the requirement. */
   code: string;
   /** The name of the line in `rex agent --check`, for people. */
   name: string;
-  /** The other member, the slot or the setting that it is about. */
+  /** The other member, the slot or the setting that the result is about. */
   subject?: string | undefined;
-  /** The codes under which the same may be known already, of the subject if that is a member, or else of this host. */
+  /**
+   * The codes of problems or check results that report the same thing, so that it is not shown twice. They are looked
+   * up for `subject` if that is a member, and otherwise for this host.
+   */
   sameAs?: string[] | undefined;
-  /** `fail` stops a failover or the agent, `warning` hurts one. */
+  /** A `fail` would prevent a failover or stop the agent. A `warning` would make a failover worse. */
   level: "fail" | "warning";
   found: string;
-  /** Empty if there is none. */
+  /** Empty if there is no remedy. */
   remedy: string;
 }
 
-/** Problems for `sameAs`. A former primary stays down until it is recovered. */
+/**
+ * This and the following lists are problem codes for `sameAs`. They include failover states because a former primary
+ * stays down until it is recovered.
+ */
 export const NO_DATA = ["needs-provision", "provisioning"];
 const SERVER_DOWN = [...NO_DATA, "dataserver-stopped", "server-stopping"];
 export const AGENT_DOWN = ["agent-silent", "manager-stopped", "primary-silent"];
 export const OTHER_DOWN = [...SERVER_DOWN, ...AGENT_DOWN];
 export const UNANSWERED = [...SERVER_DOWN, "failed-over-to", "manually-failed", "login-refused", "no-connection-free"];
 
-/** The limits of a report: its results, the characters of their names and other texts, and those of all results as JSON. */
+/**
+ * The limits of a report: the number of results, and the length in characters of a name, of any other text, and of all
+ * results as JSON.
+ */
 export const MAX_CHECK = { results: 50, name: 200, text: 1_000, json: 32_000 } as const;
 
-/** How long the coordinator waits for a report. The parts of a check have shorter limits of their own. */
+/** How long the coordinator waits for a report. The parts of a check have shorter timeouts of their own. */
 export const CHECK_TIMEOUT_MS = 20_000;
 
-/** What the coordinator knows of a host's checks. Times are in `at`. */
+/** What the coordinator knows about a host's checks. Times are on the coordinator's `at` clock. */
 export interface HostCheck {
-  /** What a check's results depend on, as of the host's last poll, and since when that is so. */
+  /**
+   * A summary of the facts that the results depend on, as of the host's last poll, and when it last changed. A change
+   * makes a new check due.
+   */
   basis: string;
   basisAt: number;
-  /** When something else last went first. */
+  /** When checks were last held back because other work had priority. */
   busyAt: number;
-  /** An operator waits for a check that has not begun. */
+  /** An operator has requested a check that has not started yet. */
   isRequested: boolean;
-  /** The earliest time for that check. */
+  /** The earliest start of the requested check. */
   notBeforeAt: number;
   running: { id: string; at: number; basis: string; isRequested: boolean } | null;
-  /** `at`: when that check began. `confirmed`: its failures that the check before it has found too. */
+  /**
+   * The last completed check. `at` is when it started. `confirmed` holds the failures that the check before it also
+   * found.
+   */
   last: { results: CheckResult[]; confirmed: CheckResult[]; at: number; basis: string } | null;
-  /** When a check timed out; null if one has reported since. */
+  /** When the last check timed out; null if a check has reported since. */
   timedOutAt: number | null;
   /** How many checks in a row have timed out. */
   timeouts: number;

@@ -1,21 +1,23 @@
 /**
- * Which of a server's settings may differ between members. A setting that is in no list here must be the same on all of them, because a
- * list of what matters would never be complete.
+ * Classifies a server's settings by whether they may differ between members. A setting that is in no list here must be
+ * the same on all members, because a list of the settings that matter would never be complete.
  */
 import type { EngineName } from "./position.ts";
 
 /**
- * - `host`: a path, an address, an id, or what an operator chooses for one member. It is neither compared nor copied.
- * - `agent`: the agent sets it, by the member's role. It is neither compared nor copied.
- * - `state`: no setting, but a fact about the running server or its build. It is neither compared nor copied.
- * - `size`: memory, workers, costs, background work and logging. Another value changes speed or logs, and is a warning.
- * - `shared`: everything else. Another value may change results or logins.
+ * The kinds of setting. The first three are neither compared between members nor copied to a new one.
+ * - `host`: a path, an address, an id, or a value that an operator chooses for one member.
+ * - `agent`: the agent sets it according to the member's role.
+ * - `state`: a fact about the running server or its build, rather than a setting.
+ * - `size`: memory, workers, costs, background work and logging. A different value affects only speed or logs, and
+ *   causes a warning.
+ * - `shared`: everything else. A different value may change results or logins.
  */
 export type SettingKind = "host" | "agent" | "state" | "size" | "shared";
 
 type Lists = Record<Exclude<SettingKind, "shared"> | "secret", RegExp>;
 
-/** Names, separated by white space. `*` stands for any text. */
+/** Compiles a whitespace-separated list of names to a regular expression. `*` matches any text. */
 function named(names: string): RegExp {
   return new RegExp(`^(?:${names.trim().replaceAll(".", "\\.").replaceAll("*", ".*").replaceAll(/\s+/g, "|")})$`);
 }
@@ -38,7 +40,7 @@ const POSTGRES: Lists = {
     hot_standby_feedback data_checksums recovery_prefetch recovery_init_sync_method sync_replication_slots tcp_* enable_* geqo* jit* default_statistics_target
     log_* logging_collector syslog_* debug_pr* trace_* track_activities track_*_timing track_functions update_process_title
     auto_explain.* pg_stat_statements.*`),
-  // What an extension keeps in its settings is unknown.
+  // The settings of extensions (`*.*`) count as secret, because their content is unknown.
   secret: named("*_command *conninfo* *.*"),
 };
 
@@ -63,7 +65,7 @@ const BINLOG: Lists = {
   secret: named("init_connect init_slave init_replica *_password *_pwd *secret* *_token *_auth wsrep_provider_options"),
 };
 
-/** These look like a path or a size, and are none. */
+/** These settings match a pattern for paths or sizes, but are neither. */
 const SHARED =
   named(`max_join_size large_files_support innodb_page_size innodb_ft_m*_token_size ngram_token_size *core_file
   aria_sync_log_dir block_size segment_size wal_block_size wal_segment_size`);
@@ -77,13 +79,15 @@ export function settingKind(engine: EngineName, name: string): SettingKind {
   return (["agent", "state", "host", "size"] as const).find((kind) => LISTS[engine][kind].test(plain)) ?? "shared";
 }
 
-/** Whether the setting is one that members have in common: it is compared, and a host that joins gets it. */
+/**
+ * Whether members should have the same value for this setting. It is then compared, and copied to a host that joins.
+ */
 export function isCommonSetting(engine: EngineName, name: string): boolean {
   const kind = settingKind(engine, name);
   return kind === "shared" || kind === "size";
 }
 
-/** Whether its value can hold a password or a key. Such a value is never printed. */
+/** Whether the setting's value can contain a password or a key. Such a value is never printed. */
 export function canHoldSecret(engine: EngineName, name: string): boolean {
   const plain = variableOf(name);
   return (
@@ -92,7 +96,7 @@ export function canHoldSecret(engine: EngineName, name: string): boolean {
   );
 }
 
-/** The name of an option as a variable has it. */
+/** Converts an option name, as spelled in a configuration file, to the name of the server variable. */
 export function variableOf(name: string): string {
   return name
     .toLowerCase()

@@ -1,11 +1,12 @@
 /**
- * Jobs: work that an agent does beside the operation under way, and that holds none up. A reply orders at most one of each kind,
- * by an id alone. The agent runs it once, only while it is ordered, and its polls report the progress and the result.
+ * Jobs: work that an agent does in parallel with the current operation, and that never delays an operation. A reply
+ * orders at most one job of each kind, by its id alone. The agent runs each job once, and only for as long as replies
+ * keep ordering it. Its polls report the progress and the result.
  */
 import type { CheckResult } from "./host-check.ts";
 import type { HostName, MemberName } from "./names.ts";
 
-/** The kinds of which the dataservice runs one at a time, and keeps a list. */
+/** The kinds of job that run one at a time in the whole dataservice, and of which the coordinator keeps a history. */
 export const LISTED_KINDS = ["backup", "verify"] as const;
 export const JOB_KINDS = ["check", ...LISTED_KINDS] as const;
 export type ListedKind = (typeof LISTED_KINDS)[number];
@@ -14,26 +15,26 @@ export type JobKind = (typeof JOB_KINDS)[number];
 /** What people call a job of each kind. */
 export const JOB_NOUNS: Record<JobKind, string> = { check: "check", backup: "backup", verify: "verification" };
 
-/** The longest texts of a run, in characters. */
+/** The maximum length of each text in a `JobRun`, in characters. */
 export const MAX_JOB_TEXT = { id: 64, label: 300, code: 64, detail: 1_000 } as const;
 
 export interface JobRun {
-  /** That of its order. */
+  /** The id from `JobOrders`. */
   id: string;
   /** A backup is `done` only once the tool has reported success and the backup is on disk. */
   state: "running" | "done" | "failed";
-  /** How much is copied, and how much is expected; null if that is unknown. */
+  /** The bytes copied so far, and the expected total; null if unknown. */
   bytes: number | null;
   totalBytes: number | null;
   /** The tool's name for the backup that is made or verified, or its path; empty if there is none. */
   label: string;
-  /** Why it has failed, as a stable code. Empty otherwise. */
+  /** A stable code for the failure; empty if the job has not failed. */
   code: string;
-  /** For people: what it is doing, what it has found, or why it has failed. */
+  /** For people: what the job is doing, what it found, or why it failed. */
   detail: string;
-  /** What its tools have warned of; absent if nothing. */
+  /** The warnings of the job's tools; absent if there are none. */
   warnings?: string[] | undefined;
-  /** What a check has found: failures first, and nothing that is well. */
+  /** The findings of a check, failures first. Requirements that are met are left out. */
   results?: CheckResult[] | undefined;
 }
 
@@ -47,18 +48,18 @@ export function newRun(id: string): JobRun {
   return { id, state: "running", bytes: null, totalBytes: null, label: "", code: "", detail: "" };
 }
 
-/** What the coordinator keeps of a job that it lists. */
+/** An entry in the coordinator's history of backups or verifications. */
 export interface JobRecord extends Omit<JobRun, "id" | "totalBytes" | "results"> {
   id: number;
   member: MemberName;
   epoch: number;
   /** The member's backup tool. */
   tool: string;
-  /** Who asked for it, or `schedule`. */
+  /** Who requested the job, or `schedule`. */
   by: string;
   startedWallMs: number;
   endedWallMs: number | null;
-  /** Of a backup: what its newest verification has found. */
+  /** For a backup: the result of its latest verification. */
   verified?: "passed" | "failed";
 }
 
@@ -69,7 +70,7 @@ export type ListedRequest =
 
 export type JobRequest =
   | ListedRequest
-  /** Every host is to be checked, at least `gapMs` after its last check. */
+  /** Checks every host, but no sooner than `gapMs` after its last check. */
   | { kind: "check"; gapMs: number }
   /** An agent of protocol version 3 reports a check outside its polls. */
   | { kind: "checked"; host: HostName; run: JobRun };
@@ -88,5 +89,7 @@ type Changed<Kind extends ListedKind> = Record<Kind, number> & { member: MemberN
     | { kind: `${Kind}-failed`; code: string; detail: string }
   );
 
-/** The events of listed jobs. The number of the job is in the field that is named as its kind. */
+/**
+ * The events of backups and verifications. The job's number is in a field named after its kind: `backup` or `verify`.
+ */
 export type JobChanged = { [Kind in ListedKind]: Changed<Kind> }[ListedKind];

@@ -1,4 +1,4 @@
-/** What a connector with `keep_sessions` reports of a switch. */
+/** What a connector with `keep_sessions` reports about moving its sessions in a switch. */
 import type { Epoch } from "./reign.ts";
 
 /** Why a session did not move. */
@@ -21,7 +21,7 @@ export const CUT_REASONS = {
 
 export type CutReason = keyof typeof CUT_REASONS;
 
-/** What lets such sessions move in the next switch. Commands stand in backticks. */
+/** What an operator can do so that such sessions move in the next switch. Commands are in backticks. */
 const CUT_REMEDIES: Partial<Record<CutReason, string>> = {
   "client-tls":
     'Set `client_tls = "terminate"`: run `rex agent setup --keep-sessions --apply` on the connector\'s host.',
@@ -41,21 +41,24 @@ const CUT_REMEDIES: Partial<Record<CutReason, string>> = {
   "too-large": "Prepare fewer or shorter statements, or have the pool renew its connections sooner.",
 };
 
-/** Undefined for a reason that only a newer agent knows. */
+/** Returns undefined for a reason that only a newer agent knows. */
 export function whyCut(reason: string): string | undefined {
   return Object.entries(CUT_REASONS).find(([known]) => known === reason)?.[1];
 }
 
-/** Empty if none is known. */
+/** Returns an empty string if no remedy is known. */
 export function remedyFor(reason: string): string {
   return Object.entries(CUT_REMEDIES).find(([known]) => known === reason)?.[1] ?? "";
 }
 
-/** Of the latest switch. */
+/** What happened to a connector's sessions in the latest switch. */
 export interface SessionMoves {
-  /** The epoch in which it began. */
+  /** The epoch in which the switch began. */
   epoch: Epoch;
-  /** Its operation, once the catalogs are read and the idle sessions saved; protocol version 5. */
+  /**
+   * The switch's operation number, set once the connector has read the catalogs and saved the idle sessions. Protocol
+   * version 5.
+   */
   preparedFor?: number | undefined;
   /** Sessions that may still move, and need their old server for that. */
   leaving: number;
@@ -65,7 +68,7 @@ export interface SessionMoves {
   cut: CutCount[];
 }
 
-/** A newer agent may know more reasons. */
+/** `reason` is a plain string, because a newer agent may report reasons that `CUT_REASONS` does not have. */
 export interface CutCount {
   reason: string;
   count: number;

@@ -1,25 +1,29 @@
-/** The rules of `pg_hba.conf`, and which logins one list of them admits and another does not. */
+/** Compares two lists of `pg_hba.conf` rules, to find logins that one accepts and the other does not. */
 
 /** A row of `pg_hba_file_rules`. */
 export interface LoginRule {
   type: string;
   databases: string[];
   users: string[];
-  /** `10.0.0.0/8`, a host's name or a keyword; empty for the Unix socket. */
+  /** A network such as `10.0.0.0/8`, a host name or a keyword; empty for the Unix socket. */
   address: string;
   method: string;
   options: string[];
 }
 
-/** `admitting` lets a login in. The other list has `instead` for it, or no rule. */
+/**
+ * A login that only one list accepts. `admitting` is the rule that accepts it. `instead` is the rule that matches it in
+ * the other list, or null if none does.
+ */
 export interface TurnedAway {
   admitting: LoginRule;
   instead: LoginRule | null;
 }
 
 /**
- * Any login of a kind. A role's members, a pattern and a host's name are not known here, so these stand only for themselves, and
- * `all` for whatever no rule names. `address` is a name, or the family and the bits of a network.
+ * A class of logins. Role membership, patterns and host names cannot be resolved here, so each matches only itself, and
+ * `all` stands for any name that no rule mentions. `address` is a name, or a network in the form that `networkToBits`
+ * returns.
  */
 interface Login {
   transport: string;
@@ -33,12 +37,15 @@ type Expanded = Login & { rule: LoginRule };
 /** Limits the work for two long lists that have little in common. */
 const MAX_OVERLAPS = 2_000;
 
-/** As a line of the file. */
+/** Formats a rule as a line of pg_hba.conf. */
 export function ruleText({ type, databases, users, address, method, options }: LoginRule): string {
   return [type, databases.join(), users.join(), address, method, ...options].filter(Boolean).join(" ");
 }
 
-/** The rules by which `before` admits logins over the network that `after` rejects, or admits only with other credentials. */
+/**
+ * Finds the rules of `before` that accept network logins which `after` rejects, or accepts only with different
+ * credentials.
+ */
 export function turnedAway(before: readonly LoginRule[], after: readonly LoginRule[], hasTls: boolean): TurnedAway[] {
   const hasGss = before.some(({ type }) => type === "hostgssenc");
   const transports = ["plain", ...(hasTls ? ["tls"] : []), ...(hasGss ? ["gss"] : [])];
@@ -54,7 +61,10 @@ export function turnedAway(before: readonly LoginRule[], after: readonly LoginRu
   return [...found.values()];
 }
 
-/** A rule that comes first in `next` may take a part of what a later one admits. */
+/**
+ * Lists the intersections of old and new rules. They need their own test, because a narrow rule early in `next` may
+ * catch some of the logins that a later rule would accept.
+ */
 function overlaps(old: readonly Expanded[], next: readonly Expanded[]): Login[] {
   const logins: Login[] = [];
   for (const other of next) {
@@ -96,7 +106,10 @@ function coversAddress(wide: string, narrow: string): boolean {
   return /^[46]:/.test(wide) && narrow.startsWith(wide);
 }
 
-/** `md5` and `password` accept a password however it is stored. */
+/**
+ * Whether `rule` accepts the credentials that `former` accepts. The methods `md5` and `password` accept a password no
+ * matter how it is stored.
+ */
 function admitsAsWell(rule: LoginRule, former: LoginRule): boolean {
   if (!rule.options.every((option) => former.options.includes(option))) return false;
   if (rule.method === "trust") return true;
@@ -113,7 +126,10 @@ const TRANSPORTS: Record<string, readonly string[]> = {
   hostnogssenc: ["plain", "tls"],
 };
 
-/** Without the Unix socket and replication streams. */
+/**
+ * Expands a rule to one login class for each transport, database, user and address. Unix socket and replication
+ * connections are left out.
+ */
 function expand(rule: LoginRule, possible: readonly string[]): Expanded[] {
   const transports = Object.hasOwn(TRANSPORTS, rule.type) ? (TRANSPORTS[rule.type] ?? []) : [];
   const addresses = rule.address === "all" ? ["4:", "6:"] : [bitsOf(rule.address) ?? rule.address.toLowerCase()];
@@ -125,7 +141,10 @@ function expand(rule: LoginRule, possible: readonly string[]): Expanded[] {
   return logins;
 }
 
-/** Null for what is no network. */
+/**
+ * Converts a network to its IP version and the bits of its prefix: `10.0.0.0/8` becomes `4:00001010`. Returns null if
+ * the text is not a network.
+ */
 function bitsOf(network: string): string | null {
   const [, address, prefix] = /^([\da-f.:]+)\/(\d{1,3})$/i.exec(network) ?? [];
   if (address === undefined) return null;

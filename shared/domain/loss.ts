@@ -1,27 +1,33 @@
-/** Writes that clients may have seen committed, and that the primary lacks. */
+/** Lost writes: writes that clients may have seen committed, and that the current primary does not have. */
 import type { MemberName } from "./names.ts";
 import type { LogAmount } from "./position.ts";
 import type { Epoch } from "./reign.ts";
 
 export interface Loss {
-  /** Of the data directory that had them. */
+  /** The incarnation of the data directory that had the writes. */
   incarnation: string;
   /** Null if it is not known how much is lost, or whether anything is. */
   amount: LogAmount | null;
   wallMs: number;
-  /** Absent if an automatic rebuild has found it: then the member's host holds the saved data until it is acknowledged. */
+  /**
+   * Absent if an automatic rebuild found the loss. The member's host then keeps the saved data until an operator
+   * acknowledges the loss.
+   */
   foundBy?: "failover" | "operator";
-  /** The newest epoch when a failover found it. */
+  /** The newest epoch at the time when a failover found the loss. */
   epoch?: Epoch;
-  /** Why the member's log may lack some of them. Such a loss cannot be disproved. */
+  /** Why even the member's own log may be missing some of the writes. Comparing logs can never disprove such a loss. */
   cause?: string;
-  /** The operation that has found it. */
+  /** The operation that found the loss. */
   op?: number;
-  /** What the agent has said when its rebuild ended: what it has saved, and where. */
+  /** The agent's report at the end of the rebuild: what it saved, and where. */
   report?: string;
-  /** The member that had them, if that was removed. */
+  /** The member that had the writes, if it has since been removed. */
   of?: MemberName;
 }
 
-/** An agent's report of a rebuild has this, in parentheses, if it has read all of the WAL that it saved. Spec: LOSS-2 */
+/**
+ * An agent's report of a rebuild contains this text, in parentheses, if the agent has read all the WAL that it saved
+ * and found no commit. Spec: LOSS-2
+ */
 export const NO_COMMIT = "it holds no commit";

@@ -1,9 +1,10 @@
 /**
- * What an agent tells the coordinator and what the coordinator answers, as the two state machines see it. The wire
- * schemas in `protocol/` describe the same shapes, and the compiler checks them against these types.
+ * The poll that an agent sends and the coordinator's reply, as the two state machines see them. The wire schemas in
+ * `protocol/` describe the same shapes, and the compiler checks them against these types. The field names are part of
+ * the protocol.
  *
- * Every time in a reply is a duration that the agent counts from sending the poll. Clock times of different hosts are
- * never compared.
+ * Every time in a reply is a duration that the agent counts from when it sent the poll. Clock times of different hosts
+ * are never compared.
  */
 import type { AutomaticRebuild, RebuildReport } from "./auto-rebuild.ts";
 import type { Coordinators } from "./standby.ts";
@@ -37,7 +38,7 @@ export interface Upstream extends Endpoint {
   member: MemberName;
 }
 
-/** A server to which an agent is to connect: at once when the id is new, and then every `everyMs`. */
+/** Orders an agent to test a connection to another server: immediately when `id` is new, and then every `everyMs`. */
 export interface ReachOrder {
   server: Upstream;
   id: string;
@@ -57,20 +58,22 @@ export function isInRecovery(report: ServerReport | undefined): report is Extrac
   return report?.state === "running" && report.inRecovery;
 }
 
-/** The server's own replication. */
+/** The state of the server's replication receiver (the WAL receiver, or the I/O thread). */
 export type Receiver =
   /** Receiving from `upstream`. */
   | { state: "streaming"; upstream: MemberName | null }
-  /** Told to follow `upstream`, but not receiving. What it has received is final until it streams again. */
+  /**
+   * Configured to follow `upstream`, but not receiving. The received position does not change until it streams again.
+   */
   | { state: "ended"; upstream: MemberName | null }
-  /** Stopped durably by the freeze of operation `op`. */
+  /** Stopped by the `freeze` command of operation `op`, in a way that survives a restart. */
   | { state: "frozen"; op: number }
   /** Follows no server. */
   | { state: "none" };
 
 /**
- * The phase of the member's state machine: `observing` is not bootstrapped yet; `closed` is read-only or down; `opening`,
- * `open` and `fencing` belong to an epoch.
+ * The phase of the member's state machine. In `observing` the member is not bootstrapped yet. In `closed` its server is
+ * read-only or down. `opening`, `open` and `fencing` each belong to an epoch.
  */
 export type MemberPhase = "observing" | "closed" | "opening" | "open" | "fencing";
 
@@ -92,60 +95,66 @@ export interface CommandResult {
   outcome: "accepted" | "done" | "failed" | "refused";
   /** A stable code for a failure or refusal; empty otherwise. */
   code: string;
-  /** What the command found out or counted, in a form that its sender can parse; empty otherwise. */
+  /** The command's result in a form that the coordinator parses; empty if there is none. */
   value: string;
   /** For people; no decision depends on it. */
   detail: string;
-  /** Those that `prepare` has found, or that it or `shut` has terminated; protocol version 3. */
+  /** The transactions that `prepare` found, or that `prepare` or `shut` terminated. Protocol version 3. */
   transactions?: Transactions | undefined;
 }
 
-/** The connector that an agent runs. */
+/** The state of the connector that an agent runs. */
 export interface ConnectorReport {
   pid: number;
   state: "online" | "offline" | "on-hold";
   /** How many connections were accepted since the connector started, and how many of them are open. */
   created: number;
   active: number;
-  /** The same, for each member that served them. */
+  /** The same counts for each member that served the connections. */
   targets: { member: MemberName; created: number; active: number }[];
-  /** With `keep_sessions`, from the first switch on; protocol version 3. */
+  /** Present with `keep_sessions`, from the first switch on. Protocol version 3. */
   sessions?: SessionMoves | undefined;
-  /** Protocol version 4. */
+  /** The sessions that a switch would cut. Protocol version 4. */
   forecast?: CutForecast | undefined;
 }
 
-/** The longest `value` and `detail` of a command's result in a poll, in characters. */
+/** The maximum length of a command result's `value` and `detail` in a poll, in characters. */
 export const MAX_TOLD = { value: 200, detail: 2_000 } as const;
 
-/** A promise that a member has given and that still binds it (Spec: ALONE-4). */
+/**
+ * A promise not to take over that this member has given to the primary `holder`, and that has not expired (Spec:
+ * ALONE-4).
+ */
 export interface PromiseReport {
   holder: MemberName;
   epoch: Epoch;
   remainingMs: number;
-  /** Set while the holder can return it. `asker`: as in the request. Protocol version 5. */
+  /**
+   * Set for a long promise, which the holder can return early. `asker` is copied from the `PromiseRequest`. Protocol
+   * version 5.
+   */
   long?: { id: string; asker: string } | undefined;
 }
 
-/** Names a long promise (Spec: ALONE-8). */
+/** Identifies a long promise, and the member that gave it (Spec: ALONE-8). */
 export interface LongPromiseId {
   by: MemberName;
   id: string;
 }
 
-/** An epoch that a primary has started by itself, on an operator's word (Spec: ALONE-9). */
+/** An epoch that a primary started without the coordinator, on an operator's command (Spec: ALONE-9). */
 export interface LocalReign {
   epoch: Epoch;
   timeline: number;
   fork: Position;
 }
 
-/** How many of them can follow each other without a coordinator. */
+/** How many local reigns can follow each other without a coordinator. */
 export const MAX_LOCAL_REIGNS = 10;
 
 /**
- * The replicas of which `k` must acknowledge each commit. Versions of a dataservice only grow, and none is used twice.
- * With `k` 0 no commit waits: asynchronous.
+ * The replicas of which `k` must acknowledge each commit. If `k` is 0, commits are asynchronous. Within a dataservice
+ * `version` only grows, and is never reused.
  */
 export interface SyncSet {
   version: number;
@@ -153,104 +162,143 @@ export interface SyncSet {
   members: MemberName[];
 }
 
-/** What a primary that cannot reach the coordinator asks of the other members of its electorate. */
+/**
+ * The request for a promise, which a primary sends to the other members of its electorate when it cannot reach the
+ * coordinator.
+ */
 export interface PromiseRequest {
   holder: MemberName;
   epoch: Epoch;
-  /** How long the promise binds its giver, counted from when the giver receives the request. */
+  /** How long the promise is binding, counted from when the other member receives the request. */
   bindsMs: number;
-  /** The holder's machine, or else its location. Only an agent that returns long promises names it; protocol version 5. */
+  /**
+   * Identifies the holder's host: its `Poll.machine`, or else its `Poll.place`. Only agents that can return long
+   * promises send it. Protocol version 5.
+   */
   asker?: string | undefined;
-  /** Set if the holder has started `epoch` by itself: its last epoch that a coordinator has started. Protocol version 5. */
+  /**
+   * Set if the holder started `epoch` without the coordinator. It is the holder's last epoch that a coordinator
+   * started. Protocol version 5.
+   */
   continues?: Epoch | undefined;
 }
 
-/** A problem that an agent has found with its server. `problems/servers.ts` has the sentences. */
+/** A problem that an agent has found with its server. The message texts are in `problems/servers.ts`. */
 export interface ProblemReport {
   /** A stable code, such as `login-refused` or `replay-paused`. */
   code: string;
   /** What was observed, for people; the server's own message if there is one. */
   detail: string;
-  /** The settings, standbys or slots that it is about; protocol version 3. */
+  /** The settings, standbys or slots that the problem is about. Protocol version 3. */
   names?: string[] | undefined;
-  /** What to type or do, where only the agent knows that; protocol version 3. */
+  /** The remedy, if only the agent can know it. Protocol version 3. */
   remedy?: string | undefined;
-  /** The guarantees that do not hold while it lasts; protocol version 3. */
+  /** The guarantees that do not hold while the problem lasts. Protocol version 3. */
   breaks?: Guarantee[] | undefined;
 }
 
-/** The guarantees of the specification that rest on a server's settings. */
+/** The guarantees of the specification that depend on a server's settings. */
 export const GUARANTEES = ["G1", "G2", "G3", "G4", "G5", "G6", "G7"] as const;
 export type Guarantee = (typeof GUARANTEES)[number];
 
-/** A condition that was changed behind the agent's back, and that the agent has restored. */
+/** A required condition of the server that somebody else changed, and that the agent has restored. */
 export interface Repair {
   /** Counts the repairs since the agent's start, from 1. */
   seq: number;
   code: string;
   /** What was found and what was done, for people. */
   detail: string;
-  /** The guarantees that did not hold meanwhile. */
+  /** The guarantees that did not hold until the repair. */
   breaks: Guarantee[];
-  /** For how long at most: from the last time that the condition was seen to hold. */
+  /** An upper bound on how long the condition was broken, counted from when it was last seen to hold. */
   gapMs: number;
 }
 
 /** What an agent knows about its server besides state and position. */
 export interface ServerHealth {
+  /** The problems that the agent currently finds with its server. */
   troubles: ProblemReport[];
-  /** How long a commit of the agent's own has been waiting on this primary; null while none waits. */
+  /** How long the agent's own test commit has been waiting on this primary; null if none is waiting. */
   commitWaitMs: number | null;
-  /** How long this primary has answered no new connection; absent while it does. Protocol version 3. */
+  /** How long this primary has not responded to new connections; absent while it responds. Protocol version 3. */
   acceptWaitMs?: number | undefined;
   /** How long this replica's agent has been unable to connect to an upstream that it had reached before. Protocol version 3. */
   upstreamWaitMs?: number | undefined;
-  /** The address that it has tried meanwhile. Protocol version 4. */
+  /** The address that the agent has been trying during `upstreamWaitMs`. Protocol version 4. */
   unreached?: Endpoint | undefined;
-  /** Its latest attempt there was refused: the host lives, and nothing listens. Protocol version 5. */
+  /**
+   * The latest connection to that address was refused, so the host is up but nothing listens on the port. Protocol
+   * version 5.
+   */
   isUpstreamRefused?: boolean | undefined;
-  /** How long the disk of the data directory, or of the binary log, has had no space at all. Protocol version 3. */
+  /** How long the disk of the data directory, or of the binary log, has been completely full. Protocol version 3. */
   noSpaceMs?: number | undefined;
   /** A disk of the server is full, or was so recently that the server may still be waiting for space. Protocol version 6. */
   wasDiskFull?: boolean | undefined;
-  /** Where the log on this disk begins. A replica that needs an earlier part cannot stream from here. */
+  /** The oldest position that this server still has on disk. A replica that needs earlier log cannot stream from it. */
   logStart: Lsn | null;
-  /** How many bytes hold no records because the last whole log files were ended early. */
+  /**
+   * How many bytes of the log contain no records, because the latest complete log files were switched before they were
+   * full.
+   */
   paddingBytes: number;
-  /** Where these bytes end, if records follow them; those between them count as following. Otherwise the position. */
+  /**
+   * Where the padding ends, if records follow it. Records between two stretches of padding are counted as following it.
+   * If absent, the padding ends at the position.
+   */
   paddingEnd?: Lsn | undefined;
-  /** How many bytes before the position are the beginning of a record that ends after it; protocol version 3. */
+  /**
+   * How many bytes before the position belong to an incomplete record, which ends after the position. Protocol version
+   * 3.
+   */
   partialBytes?: number | undefined;
   /** The latest repairs, oldest first; protocol version 3. */
   repairs?: Repair[] | undefined;
-  /** What the server has and the primary of `Reply.diverged` lacks; protocol version 3. */
+  /** The transactions that this server has and the primary named in `Reply.diverged` does not. Protocol version 3. */
   errant?: Errant | undefined;
-  /** How many transactions this replica lacks that its primary has, and never logged: no stream brings them. Protocol version 4. */
+  /**
+   * How many transactions this replica is missing that its primary has but never logged, so that replication cannot
+   * deliver them. Protocol version 4.
+   */
   unlogged?: number | undefined;
-  /** How long the server has been starting, and how much it has read and written meanwhile. Protocol version 4. */
+  /**
+   * How long the server has been starting, and how many bytes it has read and written in that time. Protocol version 4.
+   */
   start?: { forMs: number; bytes: number } | undefined;
   /** The highest timeline above the server's own that its agent has found in the WAL archive. Protocol version 4. */
   archivedTimeline?: number | undefined;
-  /** Grows while this replica receives its upstream's binary log, also inside a transaction. Protocol version 5. */
+  /**
+   * Increases while this replica receives its upstream's binary log, even in the middle of a transaction. Protocol
+   * version 5.
+   */
   streamOffset?: number | undefined;
-  /** PostgreSQL's logical replication slots; of a replica only the usable copies of its primary's. Protocol version 5. */
+  /**
+   * PostgreSQL's logical replication slots. A replica lists only the usable copies of its primary's slots. Protocol
+   * version 5.
+   */
   logicalSlots?: string[] | undefined;
-  /** Of a delayed replica. `awaited`: it cannot stream until it has applied what it had received. Protocol version 5. */
+  /**
+   * Present on a delayed replica. `awaited` means that it cannot stream until it has applied what it already received.
+   * Protocol version 5.
+   */
   delay?: "set" | "awaited" | undefined;
 }
 
 export type Padding = Pick<ServerHealth, "paddingBytes" | "paddingEnd">;
 
-/** The padding alone; none where nothing is known. */
+/** Copies only the padding fields. Without input, it returns a padding of 0 bytes. */
 export function paddingOf(known: Padding | null | undefined): Padding {
   const { paddingBytes = 0, paddingEnd } = known ?? {};
   return paddingEnd === undefined ? { paddingBytes } : { paddingBytes, paddingEnd };
 }
 
-/** For agents of protocol version 1, and for a server that was not observed yet. */
+/** The health that is assumed for agents of protocol version 1, and for a server that has not been observed yet. */
 export const NOTHING_SAID: ServerHealth = { troubles: [], commitWaitMs: null, logStart: null, paddingBytes: 0 };
 
-/** How many troubles a poll can report, and the longest `detail` of each, in characters. */
+/**
+ * The limits of `ServerHealth` in a poll: the number of problems, repairs and names, and the length of a `detail` and
+ * of a name in characters.
+ */
 export const MAX_TROUBLES = { count: 16, detail: 500, repairs: 4, names: 32, name: 100 } as const;
 
 export interface MemberServerReport {
@@ -260,69 +308,79 @@ export interface MemberServerReport {
   engineVersion: string;
   systemId: string | null;
   report: ServerReport;
-  /** The newest known position; null until the server has answered once. */
+  /** The newest known position; null until the server has responded once. */
   position: Position | null;
-  /** Whether the position is the end of the log: the data directory holds nothing that is still to be read. */
+  /**
+   * Whether `position` is the true end of the log. It is false while the data directory may hold log that the server
+   * has not read yet.
+   */
   isWhole: boolean;
   /** The furthest position that this data directory was seen to reach, as its agent remembers it; null if unknown. */
   furthest: Position | null;
-  /** How much of the log is applied, as a display number. */
+  /** How far the log is applied, as a number in the form of `positionNumber`. */
   applied: number | null;
-  /** How old the newest applied change is; 0 when all that was received is applied. */
+  /** The age of the newest applied change; 0 if everything that was received is applied. */
   latencyMs: number | null;
   receiver: Receiver;
   /**
-   * The newest nonce when the agent began this observation of the server. What it saw is not older than that nonce.
-   * Null before the first nonce, and from agents of an earlier version.
+   * The newest nonce that the agent had when it began this observation of the server. It proves that the observation is
+   * no older than that nonce. Null before the first nonce, and from older agents.
    */
   lookedAfter: string | null;
   /**
-   * Where the last shutdown checkpoint begins, if the server was stopped in good order: all that its clients wrote is
+   * The start of the last shutdown checkpoint, if the server was shut down cleanly. Everything that clients wrote comes
    * before it. Null while the server runs, and after a crash.
    */
   shutdownLsn: Lsn | null;
   /**
-   * Where the log of a dead server ends, read from its files; `position` is then the same. Null while the server runs,
-   * after a stop in good order, and if the log could not be read.
+   * The end of a dead server's log, read from its files; `position` is then the same. Null while the server runs, after
+   * a clean shutdown, and if the log could not be read.
    */
   tail: LogPoint | null;
-  /** The session block of a switch: `shut` while every client session is terminated. Replication continues. */
+  /**
+   * The state of a switch's session block: `shut` while the agent terminates every client session. Replication
+   * continues. This is unrelated to the lease firewall (`hasLeaseDoor`).
+   */
   door: "open" | "shut";
   /** A rebuild of the data directory was begun and not finished: nothing in it can be trusted. */
   isDamaged: boolean;
   /** The sync set that every process of the server was seen to use since its last start; null if there was none. */
   sync: SyncSet | null;
   /**
-   * Whether the server was seen to accept writes without a reign of its own, for example after a promotion by hand. Its
-   * log may then hold records that no other server has, under a timeline number that others also use. Only a rebuild
-   * ends this.
+   * Whether the server was seen to accept writes outside a reign, for example after a manual promotion. Its log may
+   * then hold records that no other server has, under a timeline number that other servers also use. Only a rebuild
+   * clears this.
    */
   wroteOutsideReign: boolean;
   health: ServerHealth;
 }
 
-/** The number of a coordinator that has taken over from another, and its signature. Spec: ONE-2 */
+/** The installation number of a coordinator that has taken over from another, with its signature. Spec: ONE-2 */
 export interface SignedInstallation {
   number: number;
   mac: string;
 }
 
-/** What a host's service manager is doing with the server: `systemctl stop` or the host's shutdown, or `systemctl start`. */
+/**
+ * What the host's service manager is doing with the server: `stop` for `systemctl stop` or a shutdown of the host,
+ * `start` for `systemctl start`.
+ */
 export type HostOrder = "stop" | "start";
 
 export interface Poll {
   protocol: number;
   dataservice: DataserviceName;
   host: HostName;
-  /** How often this agent has started. Fsynced before the first poll of a start. */
+  /** How many times this agent has started. It is fsynced before the first poll of each start. */
   startCount: number;
-  /** Grows with every poll since that start. */
+  /** Increases with every poll since that start. */
   seq: number;
   /** The nonce of the newest reply received, and the clocks when it was received; null before the first. */
   nonce: string | null;
   nonceClocks: Clocks | null;
-  /** Read when the poll is sent. */
+  /** The clocks when the poll is sent. */
   clocks: Clocks;
+  /** The highest epoch and operation number that this agent has seen. */
   epochSeen: Epoch;
   opSeen: number;
   /** The highest epoch in which this member has begun to open its server. */
@@ -334,52 +392,68 @@ export interface Poll {
   releaseCause: ReleaseCause;
   version: number;
   mac: string;
+  /** The id of the data directory's content. It changes with every rebuild. */
   incarnation: string;
   /**
-   * The boot of the kernel that this agent runs under, and the directory that holds its state. A copy of that state
-   * that is started elsewhere reports another location. Null from agents of an earlier version.
+   * Identifies where this agent runs: the kernel's current boot, and the agent's state directory. A copy of that state
+   * that is started elsewhere reports a different value. Null from older agents.
    */
   place: string | null;
-  /** How long this agent may need to fence. */
+  /** The longest time that this agent may need to fence its server. */
   fenceMs: number;
-  /** Whether a lease firewall closes the server's port when the lease ends. The coordinator then waits for no fence. */
+  /**
+   * Whether the host has a lease firewall ("door"), which closes the server's port when the lease ends. The coordinator
+   * then does not wait for a fence.
+   */
   hasLeaseDoor: boolean;
   electorateVersion: number;
   policyVersion: number;
-  /** The policy is MAINTENANCE, and the lease firewall may still close the port by itself; protocol version 4. */
+  /**
+   * Set if the policy is MAINTENANCE, but the lease firewall may still close the port automatically. Protocol version
+   * 4.
+   */
   awaitsFirewall?: true | undefined;
   /** The version of the newest sync set that this member has received. */
   syncSeen: number;
-  /** What is left of the lease; null without a lease. */
+  /** The remaining time of the lease; null without a lease. */
   leaseRemainingMs: number | null;
-  /** The member's server; null on a host that carries only a connector. */
+  /** The member's server; null on a host that runs only a connector. */
   server: MemberServerReport | null;
   connector: ConnectorReport | null;
   /** Where this agent's peer channel listens; null when it has none. */
   peer: Endpoint | null;
   results: CommandResult[];
   promises: PromiseReport[];
-  /** The long promises on which this agent no longer counts; protocol version 5. */
+  /** The long promises that this agent, as their holder, no longer relies on. Protocol version 5. */
   returnedPromises?: LongPromiseId[] | undefined;
-  /** Like `place`, but the same after a reboot; absent if the host cannot be told from its copies. Protocol version 5. */
+  /**
+   * Identifies the host like `place`, but does not change with a reboot. Absent if the host cannot be distinguished
+   * from its copies. Protocol version 5.
+   */
   machine?: string | undefined;
   /** The members whose promises an operator has waived; protocol version 5. */
   waived?: MemberName[] | undefined;
-  /** Oldest first, until a coordinator has answered; protocol version 5. */
+  /**
+   * The epochs that this member started without a coordinator, oldest first. They are sent until a coordinator has
+   * replied. Protocol version 5.
+   */
   localReigns?: LocalReign[] | undefined;
-  /** The highest installation that this host has heard, and the electorate as it knows it; protocol version 3. */
+  /**
+   * The highest coordinator installation that this host has seen, and the electorate as the host knows it. Protocol
+   * version 3.
+   */
   installation?: (SignedInstallation & { electorate: MemberName[] }) | undefined;
-  /** For how long no coordinator that decides has replied; absent if one replied to the last poll. Protocol version 3. */
+  /** How long no active coordinator has replied; absent if one replied to the last poll. Protocol version 3. */
   unansweredMs?: number | undefined;
-  /** With `unansweredMs`: how long ago the agent last saw its server write or receive log. Protocol version 6. */
+  /** Sent with `unansweredMs`: how long ago the agent last saw its server write or receive log. Protocol version 6. */
   logGrewMsAgo?: number | undefined;
-  /** The `id` of the coordinators' addresses that this host has stored; protocol version 3. */
+  /** The `id` of the `Coordinators` addresses that this host has stored. Protocol version 3. */
   coordinatorsId?: number | undefined;
-  /** What it has made of `Reply.secrets`; protocol version 4. */
+  /** The agent's progress with `Reply.secrets`. Protocol version 4. */
   secrets?: SecretsReport | undefined;
-  /** `stop` stands until the next start or boot, `start` until the server runs. Protocol version 3. */
+  /** `stop` is reported until the next start or boot, and `start` until the server runs. Protocol version 3. */
   hostOrder?: HostOrder | undefined;
-  /** Absent while all of the host's processes are well; protocol version 5. */
+  /** Absent while all of the host's processes are healthy. Protocol version 5. */
   processes?: ProcessTroubles | undefined;
   /** Protocol version 5. */
   serverExit?: ServerExit | undefined;
@@ -389,13 +463,13 @@ export interface Poll {
   backup?: BackupReport | undefined;
   /** Protocol version 4. */
   jobs?: JobRuns | undefined;
-  /** For a host that replaces this one. Protocol version 4. */
+  /** The keys of agent.toml that a replacement for this host inherits. Protocol version 4. */
   agentKeys?: AgentKeys | undefined;
-  /** Of a host that has replaced another: see `streamNameOf`. Protocol version 4. */
+  /** Sent by a host that has replaced another: see `buildStreamName`. Protocol version 4. */
   streamTag?: string | undefined;
-  /** Absent from a host that has never had a document or an order. Protocol version 4. */
+  /** Absent if the host has never had a document or an order of `rex config`. Protocol version 4. */
   config?: ConfigReport | undefined;
-  /** The results of `Reply.reach`; absent from a host that cannot try. Protocol version 4. */
+  /** The results of `Reply.reach`; absent if the host cannot test connections. Protocol version 4. */
   reach?: Reach[] | undefined;
   /** Absent on a host without a server. Protocol version 4. */
   profile?: ProfileReport | undefined;
@@ -403,7 +477,10 @@ export interface Poll {
   watch?: WatchReport | undefined;
 }
 
-/** `id` is never used for another command. `deadlineMs` counts from sending the poll that brought the command. */
+/**
+ * The fields of every command. `id` is never reused. `deadlineMs` counts from when the agent sent the poll whose reply
+ * brought the command.
+ */
 interface CommandHead {
   id: string;
   op: number;
@@ -413,37 +490,38 @@ interface CommandHead {
 
 /** What the coordinator can command a member to do. */
 export type Command =
-  /** Found this member as the primary while its server already serves. No session is interrupted. */
+  /** Bootstrap this member as the primary while its server is already serving clients. No session is interrupted. */
   | ({ kind: "adopt" } & CommandHead)
   /**
    * Open the server in `epoch`; always sent together with the lease of that epoch. The log continues on timeline
    * `timeline` or a higher one, which no earlier epoch can have used.
    */
   | ({ kind: "promote"; proof: ProofKind; timeline: number } & CommandHead)
-  /** Stream from `upstream`. Ends a freeze of this or an earlier operation. */
+  /** Stream from `upstream`. This ends a freeze by this or an earlier operation. */
   | ({ kind: "follow"; upstream: Upstream } & CommandHead)
-  /** Stop receiving, durably, and report the final position. */
+  /** Stop receiving log, in a way that survives a restart, and report the final position. */
   | ({ kind: "freeze"; proof: ProofKind } & CommandHead)
   /**
-   * Make the server unable to write, for certain, and report `released`. The orderly stop may take `patienceMs`, but no
-   * longer than the lease runs. After that the fence gets harder. With `mayDemote` (protocol version 5) the server may continue as a
-   * replica instead: the result's value is then `DEMOTED`.
+   * Make certain that the server cannot write, and report `released`. A clean shutdown may take up to `patienceMs`, but
+   * no longer than the lease runs. After that the fence escalates. With `mayDemote` (protocol version 5) the server may
+   * keep running as a replica instead, and the result's value is then `DEMOTED`.
    */
   | ({ kind: "fence"; patienceMs: number; mayDemote?: true | undefined } & CommandHead)
   /**
-   * Write a checkpoint while clients continue, so that the stop that follows is short, and report long transactions.
-   * Only an agent that has reported some is given `transactions`.
+   * Write a checkpoint while clients continue, so that the following shutdown is short, and report long transactions.
+   * `transactions` is sent only to an agent that has reported some.
    */
   | ({ kind: "prepare"; transactions?: TransactionOrder | undefined } & StopKind & CommandHead)
   /**
-   * Block sessions. New and idle ones are terminated at once, those in a transaction when it ends or after `drainMs`.
-   * Done when no session is left. The value says how many were ended, and whether the stream of `heir`, the successor,
-   * has confirmed all that they wrote (`shared/domain/session-block.ts`). The block ends by itself at the deadline.
+   * Block sessions. New and idle sessions are terminated immediately, and the others when their transaction ends or
+   * after `drainMs`. The command is done when no session is left. `heir` is the successor. The result's value says how
+   * many sessions were terminated, and whether the successor has confirmed all of their writes
+   * (`shared/domain/session-block.ts`). The block ends automatically at the deadline.
    */
   | ({ kind: "shut"; drainMs: number; heir: MemberName } & CommandHead)
   /** Lift the session block. */
   | ({ kind: "reopen" } & CommandHead)
-  /** Ask `upstream` whether it accepts writes. The value is `writable`, `read-only` or `no-answer`. */
+  /** Query whether `upstream` accepts writes. The result's value is `writable`, `read-only` or `no-answer`. */
   | ({ kind: "ask-upstream"; upstream: Upstream } & CommandHead)
   /**
    * Discard what this server's log holds beyond `fork`, and rebuild the data directory from `upstream`, by the method
@@ -451,16 +529,18 @@ export type Command =
    */
   | ({ kind: "rebuild"; upstream: Upstream; fork: LogPoint; automatic?: AutomaticRebuild | undefined } & CommandHead)
   /**
-   * Fetch the log that the dead server of `from` holds beyond this server's, up to `until`, from its agent. The dead
-   * server's epoch is that of the command. Done when the log is replayed; the value is its number of bytes.
+   * Fetch from the agent `from` the log that its dead server has beyond this server's, up to `until`. The command's
+   * epoch is that of the dead server. The command is done when the log is replayed, and its value is the number of
+   * bytes.
    */
   | ({ kind: "fetch-tail"; from: Peer; until: LogPoint } & CommandHead)
   /** Start a stopped server, read-only. */
   | ({ kind: "start" } & CommandHead)
   /**
-   * Rebuild the data directory as a copy of `upstream`, whatever it holds. What it held is kept beside it. Leaves the
-   * server stopped. Until it is done, the value is that of `copyProgressValue` (`shared/domain/copy-progress.ts`).
-   * With `fromBackup` the host's newest backup is restored instead; only an agent that reports `canRestore` gets that.
+   * Replace the data directory with a copy of `upstream`, whatever it contains. The old content is kept next to it.
+   * Leaves the server stopped. While the copy runs, the result's value comes from `encodeCopyProgress`
+   * (`shared/domain/copy-progress.ts`). With `fromBackup` the host's newest backup is restored instead; that is sent
+   * only to an agent that reports `canRestore`.
    */
   | ({
       kind: "provision";
@@ -468,21 +548,26 @@ export type Command =
       fromBackup?: true | undefined;
       automatic?: AutomaticRebuild | undefined;
     } & CommandHead)
-  /** Stop a read-only server in good order, and start it again. */
+  /** Shut a read-only server down cleanly, and start it again. */
   | ({ kind: "restart" } & CommandHead)
-  /** End the copy that a `provision` or `rebuild` is making. Done when no copy is being made any more. */
+  /** Abort the copy that a `provision` or `rebuild` is making. The command is done when no copy is running. */
   | ({ kind: "cancel" } & CommandHead);
 
-/** The right to write in `epoch`, counted from sending the poll that brought it. */
+/**
+ * The right to write in `epoch` for `ttlMs`, counted from when the agent sent the poll whose reply brought the lease.
+ */
 export interface Lease {
   epoch: Epoch;
   ttlMs: number;
-  /** Whether the holder has a lease firewall. The coordinator then waits for no fence when the lease ends. */
+  /**
+   * Whether the holder has a lease firewall ("door"). The coordinator then does not wait for a fence when the lease
+   * ends.
+   */
   hasLeaseDoor: boolean;
   /** The members that may be elected, and the version of that list. */
   electorateVersion: number;
   electorate: MemberName[];
-  /** How long a promise to the holder binds its giver: the whole wait for the end of this lease. */
+  /** How long a promise to the holder is binding. It equals the coordinator's whole wait for this lease to expire. */
   promiseBindsMs: number;
 }
 
@@ -492,7 +577,7 @@ export interface LogPoint {
   lsn: Lsn;
 }
 
-/** Where a connector sends traffic. The proof holds for `validMs`, counted from sending the poll. */
+/** Where a connector sends traffic. The route is valid for `validMs`, counted from when the agent sent the poll. */
 export type Route =
   /** While `hold` is set, open sessions continue and new connections wait. */
   | {
@@ -505,15 +590,21 @@ export type Route =
       heardMsAgo?: number | undefined;
       /** The target of the switch for which new connections wait; protocol version 3. */
       switchTo?: MemberName | undefined;
-      /** The switch for which idle sessions are to be saved, while clients continue; protocol version 5. */
+      /** The switch for which the connector is to save idle sessions, while clients continue. Protocol version 5. */
       prepareFor?: SessionPreparation | undefined;
-      /** The epoch of which this one has every commit, because a switch has handed over; protocol version 3. */
+      /**
+       * The earlier epoch that handed over to this one in a switch, so that this one has all of its commits. Protocol
+       * version 3.
+       */
       inherits?: Epoch | undefined;
     }
   /** The replicas that may serve readers. None has data older than `maxLatencyMs`. */
   | { service: "read-only"; epoch: Epoch; targets: Upstream[]; maxLatencyMs: number; validMs: number };
 
-/** What a connector that cannot reach the coordinator asks a replica: may it serve readers in this primary's reign? */
+/**
+ * The request with which a connector that cannot reach the coordinator asks whether a replica may serve readers in this
+ * primary's reign.
+ */
 export interface ReaderQuestion {
   primary: MemberName;
   epoch: Epoch;
@@ -526,37 +617,46 @@ export interface Peer {
   endpoint: Endpoint;
 }
 
-/** The log that another member needs: all from `from` on. Null while that is unknown: no log may be removed then. */
+/**
+ * Another member still needs all log from `from` on. While that position is unknown, `from` is null and no log may be
+ * removed.
+ */
 export interface LogNeed {
   member: MemberName;
   from: Lsn | null;
 }
 
-/** A member as its dataservice sees it. Its agent answers load balancers by this, and decides nothing by it. */
+/**
+ * The agent's own member as the dataservice sees it. The agent uses this only to respond to load balancers' health
+ * checks.
+ */
 export interface OwnDatasource {
   state: State;
-  /** Whether connectors lead readers to it. */
+  /** Whether connectors route readers to this member. */
   isReadable: boolean;
-  /** Whether it is one of the replicas of which commits wait for some. */
+  /** Whether this member is in the sync set. */
   isSync: boolean;
-  /** Where the primary's log ended when its agent was heard last; null while there is no primary. */
+  /** The end of the primary's log at its last poll; null while there is no primary. */
   primaryEnd: Lsn | null;
 }
 
-/** For a member of MariaDB or MySQL that has diverged. Its agent then reports its errant transactions. */
+/** Sent to a MariaDB or MySQL member that has diverged. Its agent then reports the errant transactions. */
 export interface Divergence {
   primary: Upstream;
-  /** Whether a `rebuild` may do without a copy, if the agent finds that they changed no data. */
+  /** Whether a `rebuild` may skip the clone if the agent finds that the errant transactions changed no data. */
   mayRepair: boolean;
 }
 
-/** `drain`: new clients are refused, and open sessions continue. `offline`: these are ended, too. */
+/**
+ * With `drain` the connector refuses new clients, and open sessions continue. With `offline` it also ends the open
+ * sessions.
+ */
 export type ConnectorOrder = "online" | "drain" | "offline";
 
 /** What operators have ordered for a host's connector. */
 export interface ConnectorOrders {
   order: ConnectorOrder;
-  /** Replicas that get no new sessions. The list of readers still names them, so that open sessions continue. */
+  /** Replicas that get no new sessions. The read-only route still lists them, so that open sessions continue. */
   draining: MemberName[];
   /** Members in other sites, which get readers only if no other replica can serve them; protocol version 3. */
   remote?: MemberName[] | undefined;
@@ -564,7 +664,7 @@ export interface ConnectorOrders {
 
 export interface Reply {
   protocol: number;
-  /** The sequence number of the poll that this answers. */
+  /** The sequence number of the poll that this reply is for. */
   answersSeq: number;
   nonce: string;
   version: number;
@@ -572,12 +672,12 @@ export interface Reply {
   nextPollMs: number;
   policy: Policy;
   policyVersion: number;
-  /** Set if this reply grants or extends a lease. Null changes nothing about the time left. */
+  /** Set if this reply grants or extends a lease. Null does not shorten or end the current lease. */
   lease: Lease | null;
-  /** The only authoritative refusal: the holder's reign in this epoch is over. */
+  /** Says that the holder's reign in this epoch is over. This is the only authoritative refusal of a lease. */
   leaseEnded: { epoch: Epoch; mac: string } | null;
   commands: Command[];
-  /** The sync set for this member's server, used at once or when it becomes the primary. Null changes nothing. */
+  /** The sync set for this member's server, used immediately or when it becomes the primary. Null means no change. */
   sync: SyncSet | null;
   /** The log that the other members need; absent for agents of protocol version 1, and while it is unknown. */
   logNeeds?: LogNeed[] | undefined;
@@ -590,18 +690,21 @@ export interface Reply {
   connector?: ConnectorOrders | undefined;
   /** The jobs that the agent is to run; it runs no others. Protocol version 4. */
   jobs?: JobOrders | undefined;
-  /** The same in protocol version 3 (`protocol/released-jobs.ts`). */
+  /** `check` and `backup` order jobs in protocol version 3 (`protocol/released-jobs.ts`). */
   check?: string | undefined;
   backup?: string | undefined;
   /** Protocol version 4. */
   config?: ConfigOrder | undefined;
-  /** Answers the host's order `stop`: no switch is to be waited for. Protocol version 3. */
+  /**
+   * The response to `Poll.hostOrder` being `stop`: the host need not wait for a switch, and may stop the server.
+   * Protocol version 3.
+   */
   mayStop?: true | undefined;
-  /** The servers to which the agent is to connect; protocol version 4. */
+  /** The servers to which the agent is to test connections. Protocol version 4. */
   reach?: ReachOrder[] | undefined;
-  /** Only for a poll with `profile`, and while the server may be asked. Protocol version 4. */
+  /** Sent only if the poll had `profile`, and while the server may be queried. Protocol version 4. */
   profile?: ProfileOrder | undefined;
-  /** The dataservice is only watched: nothing is ordered, and there is no route. Protocol version 4. */
+  /** The dataservice is only watched, so the reply has no orders and no routes. Protocol version 4. */
   watched?: true | undefined;
   /** The long promises that this host is to return; protocol version 5. */
   returnPromises?: LongPromiseId[] | undefined;
@@ -609,7 +712,10 @@ export interface Reply {
   promiseReturned?: string | undefined;
   /** The hosts that were removed, or whose last token was revoked; protocol version 4. */
   barred?: HostName[] | undefined;
-  /** The hosts to nudge if this poll has brought news: those that hold up the operation, or must react at once. */
+  /**
+   * The hosts that the agent is to nudge if this poll reported a change: those that the operation is waiting for, or
+   * that must react immediately.
+   */
   call: HostName[];
   /** The other agents that can be reached, and the key that all of them share. */
   peers: Peer[];
@@ -617,27 +723,30 @@ export interface Reply {
   /** The secrets that the host is to hold, until it has confirmed them; protocol version 4. */
   secrets?: SecretsOrder | undefined;
   /**
-   * Absent from a coordinator that never took over; protocol version 3. One that does not decide yet gives no lease, no
-   * command and no route, and what it says of policy and version does not count.
+   * Absent if the coordinator never took over from another. While `decides` is false, the coordinator is not active
+   * yet: it sends no lease, command or route, and the reply's policy and version must be ignored. Protocol version 3.
    */
   installation?: (SignedInstallation & { decides: boolean }) | undefined;
-  /** Only while the host has stored other addresses; protocol version 3. */
+  /** Sent only while the host has stored different addresses. Protocol version 3. */
   coordinators?: Coordinators | undefined;
 }
 
-/** The value of a fence that has left its server running, read-only. Spec: PROOF-8 */
+/** The result value of a fence that left the server running read-only. Spec: PROOF-8 */
 export const DEMOTED = "demoted";
 
-/** What a MariaDB or MySQL primary prepares for in a switch; protocol version 5. */
+/** How a MariaDB or MySQL primary will be stopped in a switch, so that it can prepare for that. Protocol version 5. */
 export interface StopKind {
   mayDemote?: true | undefined;
-  /** Its host stops the server soon, whether the switch has ended or not. */
+  /** The host is about to stop the server, whether or not the switch has finished. */
   isUrgent?: true | undefined;
 }
 
 export interface SessionPreparation {
   op: number;
   target: MemberName;
-  /** How long the target's readers have to end their transactions beforehand. Without it the hold waits for them. */
+  /**
+   * How long readers on the target have to finish their transactions before clients are held. If absent, the hold waits
+   * for them.
+   */
   readersMs?: number | undefined;
 }

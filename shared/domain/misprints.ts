@@ -1,4 +1,7 @@
-/** What word processors, web pages and other systems' editors leave in a file, and people cannot see. */
+/**
+ * Detects hard-to-see damage that word processors, web pages and editors of other systems leave in a configuration
+ * file.
+ */
 
 export interface Misprint {
   found: string;
@@ -15,12 +18,15 @@ const MISPRINTS: [RegExp, Misprint][] = [
   ],
 ];
 
-/** It does not quote the line, which may hold a secret. */
+/** The result never quotes the line, because it may contain a secret. */
 export function misprintIn(line: string): Misprint | undefined {
   return MISPRINTS.find(([pattern]) => pattern.test(line))?.[1];
 }
 
-/** What to say of a line that is no TOML: its key, the cause and the remedy. Undefined if the parser knows better. */
+/**
+ * Explains why a line is not valid TOML: its key, the cause and the remedy. Returns undefined if no known cause
+ * applies, so that the caller shows the parser's message.
+ */
 export function whyNotToml(text: string, lineNumber: number): string | undefined {
   const line = text.replace(/^\uFEFF/, "").split("\n")[lineNumber - 1] ?? "";
   const [, key = "the line", value = ""] = /^\s*([\w.-]+)\s*=\s*(.*)/.exec(line) ?? [];

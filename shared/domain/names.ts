@@ -1,31 +1,33 @@
 /**
- * The names of things: host names as people write them, in lower case. They are safe in a URL, a file name, a token and
- * a quoted SQL identifier, and PostgreSQL cuts none of them off.
+ * The names of dataservices, hosts and sites. They look like lower-case host names, so they are safe in a URL, a file
+ * name, a token and a quoted SQL identifier, and PostgreSQL never truncates them.
  */
 
-/** What a dataservice, member or router host may be called. Not `constructor`: every object has that property. */
+/**
+ * The valid names of a dataservice, member or router host. `constructor` is excluded because every object has that
+ * property.
+ */
 export const NAME_PATTERN = /^(?!constructor$)(?=.{1,63}$)[a-z][a-z0-9-]*(?:\.[a-z0-9-]+)*$/;
 
 /** The remedy shown with a refused name. */
 export const NAME_RULE = "a lower-case letter, then up to 62 of a-z, 0-9, - and single dots between them";
 
-/** The names that agents of protocol version 1 know. They refuse a reply with any other. */
+/** The names that agents of protocol version 1 accept. They reject a reply that contains any other name. */
 const FIRST_PATTERN = /^[a-z][a-z0-9-]{0,31}$/;
 
 export type DataserviceName = string;
-/** A host of a dataservice that carries a database server. */
+/** A host of a dataservice that runs a database server. */
 export type MemberName = string;
-/** A host that an agent may speak for: a member, or a host that carries only a connector. */
+/** Any host with an agent: a member, or a router host, which runs only a connector. */
 export type HostName = string;
 /** A data centre, region or availability zone. */
 export type SiteName = string;
 
-/** Whether `text` may name a dataservice, a member or a router host. */
 export function isName(text: string): boolean {
   return NAME_PATTERN.test(text);
 }
 
-/** Whether agents of protocol version 1 can read a name. */
+/** Whether agents of protocol version 1 accept this name. */
 export function isKnownToFirstAgents(name: string): boolean {
   return FIRST_PATTERN.test(name);
 }

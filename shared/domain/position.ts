@@ -1,19 +1,19 @@
 /**
  * Positions: how far a server's log reaches.
  *
- * Positions form a partial order: each of two servers can hold something that the other lacks. No number and no
+ * Positions form a partial order: each of two servers can hold something that the other does not. No number and no
  * comparison of strings can express that, so every comparison in Interrex goes through `comparePositions`.
  *
- * PostgreSQL counts its log in bytes, MariaDB and MySQL in transactions. All give each reign's part of the log a number of
- * its own, the timeline, so one type and one order serve both.
+ * PostgreSQL counts its log in bytes, MariaDB and MySQL in transactions. On all engines each reign's part of the log
+ * has a number of its own, the timeline, so one type and one order serve them all.
  */
 
 /** The database server that wrote a log. */
 export type EngineName = "postgres" | "mariadb" | "mysql";
 
 /**
- * A place in a log, as PostgreSQL prints it: two hexadecimal halves, `0/3000060`. For MariaDB the sequence number of a
- * transaction, and for MySQL how many there are, in the same form.
+ * An offset in a log, as PostgreSQL prints it: two hexadecimal halves, `0/3000060`. The same form holds a transaction's
+ * sequence number for MariaDB, and the number of transactions for MySQL.
  */
 export type Lsn = string;
 
@@ -26,7 +26,10 @@ export interface TimelineEnd {
 /** How far a log reaches. */
 export interface Position {
   engine: EngineName;
-  /** Servers that differ in it share no history at all. For PostgreSQL it is the identifier that initdb chose. */
+  /**
+   * Servers with different system ids share no history at all. For PostgreSQL this is the system identifier that initdb
+   * chose.
+   */
   systemId: string;
   timeline: number;
   /** The end of the log: flushed, and for a replica the greater of received and applied. */
@@ -34,37 +37,40 @@ export interface Position {
   /** The timelines before `timeline`, oldest first. */
   history: TimelineEnd[];
   /**
-   * The newest transaction that somebody wrote on a replica, beside what it receives. MariaDB and MySQL allow that. No
-   * other server has it, and neither `lsn` nor `history` counts it. Missing where there is none.
+   * The newest transaction that somebody wrote directly on a replica, which MariaDB and MySQL allow. No other server
+   * has it, and neither `lsn` nor `history` includes it. Absent if there is none.
    */
   own?: string | undefined;
 }
 
 /**
- * How the first position compares with the second. `covers`: it holds everything that the other holds, and more.
- * `behind`: the reverse. `diverged`: each holds, or may hold, something that the other lacks.
+ * How the first position compares with the second. `covers`: the first has everything that the second has, and more.
+ * `behind`: the reverse. `diverged`: each has, or may have, something that the other does not.
  */
 export type Coverage = "equal" | "covers" | "behind" | "diverged";
 
-/** The byte number of an LSN. Throws on any other text, which only a broken engine can produce. */
+/** Converts an LSN to a number. Throws if the text is not an LSN, which only a broken engine can cause. */
 export function lsnBytes(lsn: Lsn): bigint {
   const match = /^([0-9A-Fa-f]{1,8})\/([0-9A-Fa-f]{1,8})$/.exec(lsn);
   if (!match) throw new Error(`not an LSN: ${lsn}`);
   return (BigInt(`0x${match[1]}`) << 32n) | BigInt(`0x${match[2]}`);
 }
 
-/** Without the zeros that PostgreSQL prints from 19 on, `0/03000060`: equal places must have equal texts. Throws as `lsnBytes` does. */
+/**
+ * Removes the leading zeros that PostgreSQL 19 and later print (`0/03000060`), because equal LSNs must be equal
+ * strings. Throws like `parseLsn`.
+ */
 export function plainLsn(printed: string): Lsn {
   return lsnOf(lsnBytes(printed));
 }
 
-/** The LSN of a byte number. */
+/** The inverse of `parseLsn`. */
 export function lsnOf(bytes: bigint): Lsn {
   const hex = (half: bigint) => half.toString(16).toUpperCase();
   return `${hex(bytes >> 32n)}/${hex(bytes & 0xffff_ffffn)}`;
 }
 
-/** How many bytes of log `behind` lacks compared with `ahead`; negative if `behind` is longer. */
+/** How many bytes of log `behind` is missing compared with `ahead`; negative if `behind` is longer. */
 export function lsnDistance(ahead: Lsn, behind: Lsn): bigint {
   return lsnBytes(ahead) - lsnBytes(behind);
 }
@@ -91,23 +97,23 @@ export function coversPosition(a: Position, b: Position): boolean {
 }
 
 /**
- * Whether a log that ends at `position` still holds what it held when it ended at `mark`. A log on a later timeline
- * always passes: the table of reigns, not the mark, says whether that line lacks anything. What was written on a
- * replica beside its log takes nothing away from that.
+ * Whether a log that now ends at `position` still has everything that it had when it ended at `mark`. A log on a later
+ * timeline always passes, because the table of reigns decides whether that branch is missing anything. Transactions
+ * written directly on a replica (`own`) are ignored.
  */
 export function hasReached(position: Position, mark: Position): boolean {
   return position.timeline > mark.timeline || coversPosition(withoutOwn(position), withoutOwn(mark));
 }
 
-/** The same log without what somebody wrote on the replica. */
+/** Returns the position without the transactions that were written directly on the replica. */
 export function withoutOwn(position: Position): Position {
   const { own: _, ...rest } = position;
   return rest;
 }
 
 /**
- * The furthest position that a log is known to have reached, `position` included. An end at a page boundary is not
- * remembered: it may be inside a record, and a server forgets an incomplete record at its next start.
+ * Advances the high-water `mark` of a log to `position`, if that is further. A position at a page boundary is ignored:
+ * it may be inside a record, and a server discards an incomplete record at its next start.
  */
 export function furtherPosition(mark: Position | null, position: Position): Position | null {
   if (position.engine === "postgres" && lsnBytes(position.lsn) % SMALLEST_PAGE === 0n) return mark;
@@ -128,8 +134,8 @@ export function logBeyond(a: Position, point: { timeline: number; lsn: Lsn }): n
 }
 
 /**
- * The part of a position that a crash of the host cannot take back; null if unknown. PostgreSQL syncs what it receives.
- * MariaDB syncs only what it has applied.
+ * The part of a position that survives a crash of the host; null if unknown. PostgreSQL syncs what it receives. MariaDB
+ * syncs only what it has applied.
  */
 export function syncedPosition(position: Position, applied: number | null): Position | null {
   if (position.engine === "postgres") return position;
@@ -154,8 +160,8 @@ export function commonPoint(a: Position, b: Position): { timeline: number; lsn: 
 }
 
 /**
- * The same log without final timelines on which it holds no records. A promotion that failed before it wrote anything
- * can leave one.
+ * Drops trailing timelines that contain no records. A promotion that failed before it wrote anything can leave such a
+ * timeline.
  */
 export function withoutEmptyEnd(position: Position): Position {
   const last = position.history.at(-1);
@@ -168,19 +174,19 @@ export function wentThrough({ timeline, history }: Position, sought: number): bo
   return timeline === sought || history.some((end) => end.timeline === sought);
 }
 
-/** Every timeline of a log with the position at which the log left it; the current one comes last. */
+/** Lists every timeline of a log with the LSN at which it ends. The current timeline comes last. */
 function pathOf({ history, timeline, lsn }: Position): TimelineEnd[] {
   return [...history, { timeline, endLsn: lsn }];
 }
 
-/** The display number of a position: the LSN as one number, of bytes or of transactions. */
+/** The LSN as a plain number of bytes or transactions, as it is displayed. */
 export function positionNumber(position: Position): number {
   return Number(lsnBytes(position.lsn));
 }
 
 /**
- * Where the records of a log end, as a byte number. A server that has filled a page may include the header of the next
- * one in its position; its replicas do not.
+ * The byte offset at which the log's records end. A server that has just filled a page may include the next page's
+ * header in its position, while its replicas do not.
  */
 export function recordsEnd(position: Position): number {
   const end = positionNumber(position);
@@ -191,12 +197,12 @@ export function recordsEnd(position: Position): number {
 
 const LONGEST_PAGE_HEAD = 40;
 
-/** Whether a log ends, by `recordsEnd`, at a page boundary. That may be inside a record. */
+/** Whether `recordsEnd` is at a page boundary. Such a position may be inside a record. */
 export function isPageBorder(position: Position): boolean {
   return position.engine === "postgres" && recordsEnd(position) % Number(SMALLEST_PAGE) === 0;
 }
 
-/** What the numbers of an engine's log count. */
+/** The units in which engines count their log. */
 export const LOG_UNITS = ["bytes", "transactions"] as const;
 export type LogUnit = (typeof LOG_UNITS)[number];
 
@@ -215,10 +221,10 @@ export function amountOf({ engine }: Pick<Position, "engine">, amount: number): 
   return unit === "bytes" ? { bytes: amount } : { bytes: amount, unit };
 }
 
-/** A replica that lacks no more than this has it in a moment. */
+/** A replica that is at most this far behind catches up almost immediately. */
 const NEAR: Record<LogUnit, number> = { bytes: 1_048_576, transactions: 1_000 };
 
-/** Whether a log whose display number is `reached` has nearly everything up to `end`. */
+/** Whether a log that has reached `reached` (a `positionNumber`) has nearly caught up with `end`. */
 export function isNear(end: Position, reached: number): boolean {
   return positionNumber(end) - reached <= NEAR[unitOf(end.engine)];
 }
@@ -230,8 +236,8 @@ function compareLsn(a: Lsn, b: Lsn): Coverage {
 }
 
 /**
- * Two histories agree if they left every shared timeline at the same position and, on the same timeline, arrived the same
- * way. An empty history on a later timeline is one that is not known yet.
+ * Two histories agree if they left every shared timeline at the same position and, when both are on the same timeline,
+ * got there through the same timelines. An empty history on a later timeline means that the history is not known yet.
  */
 function historiesAgree(a: Position, b: Position): boolean {
   const known = a.history.length > 0 && b.history.length > 0;
@@ -239,7 +245,7 @@ function historiesAgree(a: Position, b: Position): boolean {
   return !haveParted(a, b);
 }
 
-/** Whether two logs left the same timeline at different positions. What follows then differs. */
+/** Whether two logs left the same timeline at different positions. Everything after that point then differs. */
 export function haveParted(a: Position, b: Position): boolean {
   return a.history.some((end) => {
     const other = b.history.find((candidate) => candidate.timeline === end.timeline);
@@ -248,8 +254,10 @@ export function haveParted(a: Position, b: Position): boolean {
 }
 
 /**
- * MariaDB knows only the last transaction of each server id, and all ids but those of reigns count as timeline 1. So the end of
- * that timeline moves when a later primary logs under such an id. Logs that left it for the same timeline left it together.
+ * Whether the recorded end of this timeline may differ between two logs that really agree. MariaDB knows only the last
+ * transaction of each server id, and all ids that belong to no reign count as timeline 1. So the end of that timeline
+ * moves when a later primary logs under such an id. Two logs that went from timeline 1 to the same next timeline did so
+ * at the same point.
  */
 function isEndBlurred(a: Position, b: Position, timeline: number): boolean {
   const [nextOfA, nextOfB] = [pathOf(a)[1]?.timeline, pathOf(b)[1]?.timeline];

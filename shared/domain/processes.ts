@@ -1,4 +1,4 @@
-/** The processes of a host whose health its agent reports. No decision depends on it. */
+/** The processes of a host whose health the agent reports. The report is only displayed: no decision depends on it. */
 export const PROCESS_NAMES = ["agent", "connector", "backup"] as const;
 export type ProcessName = (typeof PROCESS_NAMES)[number];
 

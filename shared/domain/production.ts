@@ -1,4 +1,4 @@
-/** What `validate --production` asks of a dataservice beyond a working failover. */
+/** What `validate --production` requires of a dataservice beyond a working failover. */
 
 export const PRODUCTION_TOPICS = [
   "durability",
@@ -11,26 +11,29 @@ export const PRODUCTION_TOPICS = [
 ] as const;
 export type ProductionTopic = (typeof PRODUCTION_TOPICS)[number];
 
-/** A line for a shell. Words in capitals are the operator's to fill in. */
+/** A shell command line. Words in capitals are placeholders for the operator to fill in. */
 export interface ShellCommand {
-  /** The host on which it is typed; null for any with a console. */
+  /** The host on which to run the command; null for any host with the console. */
   host: string | null;
   line: string;
 }
 
 export interface ProductionItem {
-  /** A later coordinator may know more than `PRODUCTION_TOPICS`. */
+  /** A plain string, because a newer coordinator may report topics that are not in `PRODUCTION_TOPICS`. */
   topic: string;
-  /** A stable name for what is lacking; null if nothing is. */
+  /** A stable code for what is missing; null if the requirement is met. */
   lacks: string | null;
   detail: string;
   commands: ShellCommand[];
 }
 
-/** The commands that take several settings or options at once: their beginning, these, and their end. */
+/**
+ * Matches the commands that accept several settings or options at once. The groups are the command, its arguments, and
+ * a trailing `--apply`.
+ */
 const COMBINABLE = /^(rex set|rex agent setup) (.*?)((?: --apply)?)$/;
 
-/** The commands of all items in their order, with those combined that can be typed as one. */
+/** Lists the commands of all items in order, and merges those that can be run as one. */
 export function allCommands(items: readonly ProductionItem[]): ShellCommand[] {
   const combined = new Map<string, { host: string | null; words: string[]; end: string }>();
   for (const { host, line } of items.flatMap(({ commands }) => commands)) {

@@ -5,9 +5,11 @@
 
 // Version 2
 //
-// A poll says more about its server (`ServerHealth`), and a reply what the others need of the log (`LogNeed`), how
-// the dataservice sees the member (`OwnDatasource`) and what operators have ordered for the host's connector
-// (`ConnectorOrders`). Agents know the commands `provision`, `restart` and `cancel`. Names may be longer, and have dots.
+// - Polls report more about the server (`ServerHealth`).
+// - Replies say which log the other members need (`LogNeed`), how the dataservice sees the member (`OwnDatasource`),
+//   and what operators have ordered for the host's connector (`ConnectorOrders`).
+// - Agents run the commands `provision`, `restart` and `cancel`.
+// - Names may be longer, and may contain dots.
 
 /** Agents accept an operator's orders for their connector (`ConnectorOrders`). */
 export const KNOWS_ORDERS = 2;
@@ -20,18 +22,24 @@ export const KNOWS_OWN_DATASOURCE = 2;
 
 // Version 3
 //
-// A `ProblemReport` can bring its remedy and its facts, and name the guarantees that it breaks, and a poll says what the agent has
-// restored (`Repair`).
-// A reply can ask for a check of the host (`Reply.check`).
-// Polls and replies name the coordinator's installation (`SignedInstallation`).
-// A reply names the standby coordinator (`Coordinators`), and a poll for how long none has replied (`unansweredMs`).
-// A poll says how long new connections have waited (`acceptWaitMs`), and a route how old its news is (`heardMsAgo`).
-// A poll says how long its upstream has been unreachable (`upstreamWaitMs`), and its disk full (`noSpaceMs`).
-// A poll says that its host stops or starts the server (`HostOrder`), and the reply when it may stop (`mayStop`).
-// A reply says that a member has diverged (`Divergence`), and its polls name its errant transactions (`Errant`).
-// A route names the target of a switch and the epoch that it inherits, and a poll the sessions that move (`SessionMoves`).
-// A result names open transactions (`Transactions`), and `prepare` says what to do about them (`TransactionOrder`).
-// A poll says which rebuilds its host allows and what it holds (`RebuildReport`), and a command that no operator asked for one (`AutomaticRebuild`).
+// - A `ProblemReport` can carry its remedy, its facts and the guarantees that it breaks. Polls list what the agent has
+//   restored (`Repair`).
+// - Replies can request a check of the host (`Reply.check`).
+// - Polls and replies name the coordinator's installation (`SignedInstallation`).
+// - Replies name the standby coordinator (`Coordinators`), and polls say how long no coordinator has replied
+//   (`unansweredMs`).
+// - Polls say how long new connections have waited (`acceptWaitMs`), the upstream has been unreachable
+//   (`upstreamWaitMs`), and the disk has been full (`noSpaceMs`).
+// - Routes carry the age of their target's last poll (`heardMsAgo`).
+// - Polls say that the host is stopping or starting the server (`HostOrder`), and replies say when it may stop
+//   (`mayStop`).
+// - Replies say that a member has diverged (`Divergence`), and its polls list its errant transactions (`Errant`).
+// - Routes name the target of a switch and the epoch that it inherits, and polls count the sessions that move
+//   (`SessionMoves`).
+// - Command results list open transactions (`Transactions`), and `prepare` says what to do about them
+//   (`TransactionOrder`).
+// - Polls say which rebuilds the host allows and which lost writes it keeps (`RebuildReport`). Commands mark automatic
+//   rebuilds (`AutomaticRebuild`).
 
 /** Agents check their host when a reply asks for it. */
 export const KNOWS_CHECKS = 3;
@@ -54,20 +62,27 @@ export const KNOWS_MYSQL_WAITS = 3;
 
 // Version 4, since release 0.4.0
 //
-// A poll says what a replica cannot get from its primary's log (`unlogged`), and how far a server's start is (`start`).
-// A poll says that MAINTENANCE has not reached the lease firewall yet (`awaitsFirewall`).
-// A poll says which sessions a switch would cut (`CutForecast`).
-// A reply names servers to connect to (`ReachOrder`) and hosts that are shut out (`barred`), and a poll what has answered (`Reach`).
-// A poll names the highest timeline in the WAL archive (`archivedTimeline`).
-// A poll says which moments can be recovered from the backups and the archive (`ArchiveReport`).
-// A reply orders checks, backups and verifications as jobs (`JobOrders`), and a poll reports them, with their tools' warnings (`JobRuns`).
-// Each result of a check has the code of its requirement (`CheckResult`).
-// A reply asks for the server's configuration (`ProfileOrder`), and a poll has its digest, or all of it (`ProfileReport`).
-// A reply orders a trial or a change of the server's configuration (`ConfigOrder`), and a poll names its version (`ConfigReport`).
-// A poll says what a host that replaces its own takes over (`AgentKeys`), and the tag of its stream's name (`streamTag`).
-// A poll names the address at which a replica's upstream does not answer (`unreached`).
-// A reply gives a host new secrets (`SecretsOrder`), and a poll confirms them (`SecretsReport`).
-// A reply says that the dataservice is only watched (`watched`), and a poll who manages its host (`WatchReport`).
+// - Polls report transactions that a replica cannot get from its primary's log (`unlogged`), and the progress of a
+//   server's start (`start`).
+// - Polls say that the lease firewall is not yet in MAINTENANCE (`awaitsFirewall`).
+// - Polls say which sessions a switch would cut (`CutForecast`).
+// - Replies name servers to connect to (`ReachOrder`), and polls report the results (`Reach`).
+// - Replies list the hosts that are shut out (`barred`).
+// - Polls report the highest timeline in the WAL archive (`archivedTimeline`), and which points in time can be
+//   recovered (`ArchiveReport`).
+// - Replies order checks, backups and verifications as jobs (`JobOrders`), and polls report them with their tools'
+//   warnings (`JobRuns`).
+// - Each result of a check has the code of its requirement (`CheckResult`).
+// - Replies request the server's configuration (`ProfileOrder`), and polls carry its digest or all of it
+//   (`ProfileReport`).
+// - Replies order a trial or a change of the server's configuration (`ConfigOrder`), and polls report its version
+//   (`ConfigReport`).
+// - Polls carry the keys that a replacement host inherits (`AgentKeys`), and the tag in the replication stream's name
+//   (`streamTag`).
+// - Polls name the address at which a replica's upstream does not respond (`unreached`).
+// - Replies give a host new secrets (`SecretsOrder`), and polls confirm them (`SecretsReport`).
+// - Replies say that the dataservice is only watched (`watched`), and polls say who else manages the host
+//   (`WatchReport`).
 
 /** Polls and replies carry checks, backups and verifications in the field `jobs`. */
 export const KNOWS_JOBS = 4;
@@ -82,12 +97,15 @@ export const KNOWS_WATCH = 4;
 
 // Version 5, since release 0.5.0
 //
-// A poll names its host's machine (`machine`), and what an operator has ordered there without the coordinator (`waived`, `LocalReign`).
-// Polls and replies return long promises (`LongPromiseId`).
-// A poll shows that a replica is receiving a large transaction (`streamOffset`), or is delayed (`delay`).
-// A poll names logical replication slots (`logicalSlots`).
-// The commands of a switch permit the old primary to continue as a replica (`mayDemote`), or leave no time to flush (`isUrgent`).
-// A route has idle sessions saved before a switch holds clients (`prepareFor`), and a poll says when they are (`preparedFor`).
+// - Polls identify the host's machine (`machine`), and report what an operator has ordered there without the
+//   coordinator (`waived`, `LocalReign`).
+// - Polls and replies return long promises (`LongPromiseId`).
+// - Polls show that a replica is receiving a large transaction (`streamOffset`), or is delayed (`delay`).
+// - Polls list logical replication slots (`logicalSlots`).
+// - The commands of a switch can let the old primary continue as a replica (`mayDemote`), or say that there is no time
+//   to flush (`isUrgent`).
+// - Routes order idle sessions to be saved before a switch holds clients (`prepareFor`), and polls confirm that
+//   (`preparedFor`).
 
 /** Agents give, hold and return long promises (`LongPromiseId`). */
 export const KNOWS_LONG_PROMISES = 5;
@@ -100,11 +118,12 @@ export const KNOWS_OWN_BAR = 5;
 
 // Version 6, since release 0.6.0
 //
-// A poll names the collations whose version may not be the one that built the indexes (`IndexCollation`).
-// A poll after an unanswered one says when its server's log last grew (`logGrewMsAgo`).
-// A poll says that its server may still be waiting for disk space (`wasDiskFull`).
-// A refusal can order an agent that has lost its state to stop its server (`fenceOrder`).
-// A poll says that a member's name was not resolved (`isUnresolved`), and which readers a promotion has terminated (`Transactions`).
+// - Polls list the collations whose version may differ from the one that built the indexes (`IndexCollation`).
+// - A poll that follows an unanswered one says when the server's log last grew (`logGrewMsAgo`).
+// - Polls say that the server may still be waiting for disk space (`wasDiskFull`).
+// - A refusal can order an agent that has lost its state to stop its server (`fenceOrder`).
+// - Polls say that a member's name could not be resolved (`isUnresolved`), and which readers a promotion has terminated
+//   (`Transactions`).
 
 /** An agent that has lost its state stops its server when a refusal orders it to (`fenceOrder`). */
 export const KNOWS_FENCE_ORDER = 6;

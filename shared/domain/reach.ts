@@ -1,13 +1,16 @@
-/** Whether members reach each other's servers at the addresses that their agents report. Protocol version 4. */
+/**
+ * Tests of whether members can connect to each other's servers at the addresses that their agents report. Protocol
+ * version 4.
+ */
 import type { MemberName } from "./names.ts";
 
-/** What the last attempt under an order has found. A refused login is an answer. */
+/** The result of the last connection attempt for a `ReachOrder`. A refused login counts as reached. */
 export interface Reach {
   member: MemberName;
   id: string;
   isReached: boolean;
-  /** The attempt has got no address for the server's name; protocol version 6. */
+  /** The server's host name could not be resolved. Protocol version 6. */
   isUnresolved?: true | undefined;
-  /** From the first to the last of the attempts in a row with this result. */
+  /** The time from the first to the last of the consecutive attempts with this result. */
   forMs: number;
 }

@@ -1,8 +1,10 @@
-/** Going back to a time on one host: what the console asks for, and what comes of it. */
+/** Point-in-time recovery on one host: the console's request, the progress and the result. */
 import type { EngineName } from "./position.ts";
 import { utcDateAndTime } from "./utc.ts";
 
-/** A time stands for all transactions that committed before it, and no other. It may have a fraction of a millisecond. */
+/**
+ * A time includes exactly the transactions that committed before it. It is in milliseconds, and may have a fraction.
+ */
 export type RecoveryTarget = number | "latest";
 
 export const RECOVERY_CODES = [
@@ -41,33 +43,39 @@ export const RECOVERY_STEPS: Record<RecoveryProgress["step"], string> = {
 
 export interface ChosenBackup {
   label: string;
-  /** The first moment that it can be recovered to. An operator's command tells neither this nor the size. */
+  /**
+   * The earliest time to which the backup can be recovered. This and `bytes` are null for a backup made by an
+   * operator's own command.
+   */
   consistentWallMs: number | null;
-  /** Unpacked. */
+  /** The unpacked size. */
   bytes: number | null;
 }
 
 export interface LastTransaction {
-  /** A GTID, or a transaction ID; null if the server does not tell. */
+  /** A GTID or a transaction ID; null if the server does not report it. */
   id: string | null;
   committedWallMs: number;
 }
 
-/** Each is lines for a shell, with names quoted. They work for the account that has typed the command. */
+/** Shell commands to show after a restore, with names quoted. They work for the account that ran the restore. */
 export interface Advice {
   connect: string[];
-  /** These use the variables that the first line sets to examples. */
+  /** The first line sets shell variables to example values, and the other lines use them. */
   copyTable: string[];
   stop: string[];
   start: string[];
-  /** What makes it an ordinary server with an identity of its own, which `rex agent setup` can take over. */
+  /**
+   * These commands turn the restored server into an ordinary one with its own identity, which `rex agent setup` can
+   * take over.
+   */
   newDataservice: string[];
 }
 
 export interface RecoveryResult {
   engine: EngineName;
   backup: ChosenBackup;
-  /** Null if the log has none between the backup and the target. */
+  /** Null if the log has no transaction between the backup and the target. */
   lastTransaction: LastTransaction | null;
   tookMs: number;
   warnings: string[];
@@ -85,7 +93,7 @@ export interface Verified extends RecoveryResult {
   tables: number;
 }
 
-/** `Signal` is AbortSignal, which this folder does not know. */
+/** `Signal` is AbortSignal. It is a type parameter because this folder is compiled without the platform's types. */
 export interface RecoveryTask<Signal> {
   signal: Signal;
   onProgress: (progress: RecoveryProgress) => void;
@@ -119,7 +127,10 @@ export type LocalRestore<Signal> = (
 ) => Promise<Restored>;
 export type LocalVerify<Signal> = (flags: RecoveryFlags, task: RecoveryTask<Signal>) => Promise<Verified>;
 
-/** `2026-03-14 09:26:53.042117 UTC`, without a fraction that is zero. `--to` and PostgreSQL read it. */
+/**
+ * Formats a time as `2026-03-14 09:26:53.042117 UTC`, omitting a fraction of zero. Both `--to` and PostgreSQL accept
+ * this form.
+ */
 export function momentText(wallMs: number): string {
   const micros = Math.round(wallMs * 1_000);
   const fraction = `.${String(micros % 1e6).padStart(6, "0")}`.replace(/\.0{6}$|000$/, "");

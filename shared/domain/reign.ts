@@ -1,9 +1,9 @@
 /**
  * Reigns: which member was primary in which epoch, and whose log it continued.
  *
- * Timeline numbers cannot distinguish two promotions from the same position; the table of reigns can. A member's log
- * belongs to the current primary's line only if the last epoch in which the member itself may have written is an
- * ancestor of the current one.
+ * Timeline numbers cannot distinguish two promotions from the same position, but the table of reigns can. A member's
+ * log belongs to the current primary's lineage only if the last epoch in which the member itself may have written is an
+ * ancestor of the current epoch.
  */
 import type { MemberName } from "./names.ts";
 import { comparePositions, haveParted, type Position, wentThrough, withoutEmptyEnd } from "./position.ts";
@@ -17,31 +17,32 @@ export type ProofKind = "founded" | "released" | "expired" | "revoked" | "assert
 export interface Reign {
   epoch: Epoch;
   member: MemberName;
-  /** The epoch whose log this reign continues; 0 for the bootstrap one. */
+  /** The epoch whose log this reign continues; 0 for the first reign. */
   parent: Epoch;
-  /** `restated`: a restored coordinator knows that there was a proof, but not which one. */
+  /** `restated` means that a restored coordinator knows that there was a proof, but not which one. */
   proof: ProofKind | "restated";
   /**
-   * Where this reign's log left the parent's: the new primary's position when the epoch was started, corrected from its
-   * own history once it is open. Null if a running server was adopted.
+   * Where this reign's log branched off from the parent's. This is the new primary's position when the epoch started,
+   * corrected from its own timeline history once it is open. Null if a running server was adopted.
    */
   fork: Position | null;
   /**
-   * The timeline that the reign writes on: the number that it was given at its start, above all that earlier epochs
-   * were given, or the higher one on which it was seen open. So each timeline number names one branch of the log.
+   * The timeline on which the reign writes. It is assigned at the reign's start, above the timelines of all earlier
+   * epochs, and is raised if the member is seen open on a higher one. So each timeline number names one branch of the
+   * log.
    */
   timeline: number;
   /** Whether the member was ever seen writable in this epoch. */
   opened: boolean;
-  /** Set if it is known to have begun with every commit that was acknowledged before. */
+  /** Set if the reign is known to have begun with every commit that was acknowledged before it. */
   isLossless?: true;
-  /** Set if its member has started it without the coordinator (Spec: ALONE-9). */
+  /** Set if the member started this reign without the coordinator (Spec: ALONE-9). */
   isLocal?: true;
-  /** Display only. */
+  /** When the epoch was created, in wall time. */
   mintedWallMs: number;
 }
 
-/** The epochs from `epoch` back to the bootstrap one, newest first. */
+/** Lists the reigns from `epoch` back through its parents to the first one, newest first. */
 export function ancestry(reigns: readonly Reign[], epoch: Epoch): Reign[] {
   const chain: Reign[] = [];
   let at = epoch;
@@ -54,22 +55,23 @@ export function ancestry(reigns: readonly Reign[], epoch: Epoch): Reign[] {
   return chain;
 }
 
-/** A log, and what is known about its writers. */
+/** A member's position, and what is known about the member's own writes. */
 export interface MemberLog {
   /** The last epoch in which the member itself may have written; 0 if it never has. */
   ownEpoch: Epoch;
   position: Position;
-  /** Whether the position is the end of all that the data directory holds. */
+  /** Whether `position` is the true end of the log in the data directory. */
   isWhole?: boolean;
 }
 
 /**
- * Whether a member's log belongs to the line that ends in `epoch`. It does if it continues in the newest reign, or if
- * it ends no later than that reign's fork and holds no writes of an epoch outside the line. Earlier forks need no
- * check: a log that ends before the newest fork holds nothing that the newest reign lacks.
+ * Whether a member's log belongs to the lineage that ends in `epoch`. It does if it continues in the newest reign, or
+ * if it ends no later than that reign's fork and holds no writes of an epoch outside the lineage. Earlier forks need no
+ * check, because the newest reign has everything in a log that ends before the newest fork.
  *
- * A log that left the newest reign's timeline for one that belongs to no reign was promoted by hand: what it holds from
- * there on is its own. So is what somebody wrote on a replica (`Position.own`). `primary` is the log of the newest reign's member, if known. Spec: CHOOSE-2
+ * A log that left the newest reign's timeline for one that belongs to no reign was promoted manually, and no other
+ * member has what it wrote from there on. The same holds for transactions written directly on a replica
+ * (`Position.own`). `primary` is the position of the newest reign's member, if known. Spec: CHOOSE-2
  */
 export function onLineage(
   reigns: readonly Reign[],
@@ -92,7 +94,10 @@ export function onLineage(
   return coverage === "equal" || coverage === "behind";
 }
 
-/** Whether a log has left the newest reign's line: for a timeline that is neither the primary's nor a later reign's. */
+/**
+ * Whether a log has branched off from the newest reign, onto a timeline that belongs neither to the primary nor to a
+ * later reign.
+ */
 function hasLeft(
   { reigns, newest, primary }: { reigns: readonly Reign[]; newest: Reign; primary: Position | null },
   position: Position,
@@ -116,7 +121,10 @@ function mayHoldOwn(reigns: readonly Reign[], { ownEpoch, position, isWhole = fa
   return !isPromotion || !isWhole || withoutEmptyEnd(position).timeline >= own.timeline;
 }
 
-/** `epoch`, or the nearest earlier one that was opened. An epoch that never opened has left no log. */
+/**
+ * Returns `epoch` if it was opened, and otherwise its nearest opened ancestor. An epoch that never opened has written
+ * no log.
+ */
 export function lastOpenedEpoch(reigns: readonly Reign[], epoch: Epoch): Epoch {
   const reign = reigns.find((entry) => entry.epoch === epoch);
   if (!reign || reign.opened || reign.parent === 0) return epoch;
@@ -124,8 +132,8 @@ export function lastOpenedEpoch(reigns: readonly Reign[], epoch: Epoch): Epoch {
 }
 
 /**
- * The epochs on the line that ends in `epoch` that were started after the last opened one, and never seen open. A
- * member may have opened in any of them unseen, and its own log then continues there.
+ * Lists the epochs in the lineage of `epoch` that started after the last opened one, and were never seen open. A member
+ * may have opened in any of them without the coordinator seeing it, and its log then continues in that epoch.
  */
 export function unseenEpochs(reigns: readonly Reign[], epoch: Epoch): Epoch[] {
   const line = ancestry(reigns, epoch);
@@ -134,29 +142,34 @@ export function unseenEpochs(reigns: readonly Reign[], epoch: Epoch): Epoch[] {
 }
 
 /**
- * How far a server's timeline number may be above all that were given out. Each number in between costs a promotion
- * one file. Promotions by hand do not explain a larger gap: the report is false, and would make every later promotion
- * take far too long.
+ * How far a server's timeline number may be above all assigned numbers. A promotion needs one file for each number that
+ * it skips. Manual promotions cannot explain a larger gap, so such a report is false, and trusting it would make every
+ * later promotion take far too long.
  */
 export const TIMELINE_LEEWAY = 100;
 
 /**
- * The timeline number for the next reign, if it continues `position`: above all that were given out and, within
- * `TIMELINE_LEEWAY`, above `seen`. Spec: OPEN-9
+ * Chooses the timeline for a new reign that continues `position`. It is above all assigned timelines, and also above
+ * `seen` as far as `TIMELINE_LEEWAY` allows. Spec: OPEN-9
  */
 export function nextTimeline(reigns: readonly Reign[], position: Position, seen = 0): number {
   const given = Math.max(position.timeline, ...reigns.map((reign) => reign.timeline));
   return Math.max(given, Math.min(seen, given + TIMELINE_LEEWAY)) + 1;
 }
 
-/** The fork as the history of an open primary states it; `fork` itself if that history is unknown. */
+/**
+ * Corrects `fork` from the timeline history of the open primary. Returns `fork` unchanged if that history is unknown.
+ */
 export function exactFork(fork: Position | null, primary: Position): Position | null {
   const last = primary.history.at(-1);
   if (!fork || !last || primary.timeline === fork.timeline) return fork;
   return { ...fork, timeline: last.timeline, lsn: last.endLsn, history: primary.history.slice(0, -1) };
 }
 
-/** A reign whose member was seen open at `position`. It may have received more log after it was elected. */
+/**
+ * Updates a reign whose member was seen open at `position`. The fork is corrected because the member may have received
+ * more log after it was elected.
+ */
 export function seenOpen(entry: Reign, position: Position | null): Reign {
   if (!position) return { ...entry, opened: true };
   return {

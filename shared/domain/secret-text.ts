@@ -1,6 +1,9 @@
-/** Tokens and secrets in text: which text can be a token, and how secrets are removed before people read a text. */
+/** Checks whether a text can be a token, and redacts tokens and passwords from texts that people will read. */
 
-/** Whether an HTTP header can carry the text as a token. Other text is no token, or holds more than the token. */
+/**
+ * Whether an HTTP header can carry the text as a token. Any other text is not a token, or contains something besides
+ * the token.
+ */
 export function canBeToken(text: string): boolean {
   return /^[\x21-\x7e]+$/.test(text);
 }
@@ -13,20 +16,25 @@ export function withoutSecrets(text: string): string {
   return (
     text
       .replaceAll(/\brex_(operator|viewer|monitor|agent|join)_[\w.-]*[\w-]/g, "rex_$1_...")
-      // The administrator's token, as a coordinator generates it.
+      // This matches the administrator's token, in the form that a coordinator generates.
       .replaceAll(/\b[0-9a-f]{48}\b/g, "...")
       .replaceAll(/\bwhsec_[\w+/=-]+/g, "whsec_...")
   );
 }
 
-/** An escaped quote ends at the next of its kind: a search for an unescaped one would take quadratic time. */
+/**
+ * Matches a secret's value, quoted or not. A string that starts with an escaped quote ends at the next quote of the
+ * same kind, because searching for an unescaped one would take quadratic time.
+ */
 const VALUE = String.raw`(?:(?<!\\)'(?:\\.|[^'\\])*'|(?<!\\)"(?:\\.|[^"\\])*"|'[^']*'|"[^"]*"|\S)+`;
 const SECRET = String.raw`(?:pass(?:word|wd|phrase)?|pwd|secret|token|[_-]key)`;
 
-/** What stands before a secret in the options, addresses and configuration that tools quote when they fail. */
+/**
+ * Patterns for the text that precedes a secret in the options, URLs and configuration that tools print when they fail.
+ */
 const BEFORE_SECRETS = [
   String.raw`(?:pass|pwd|secret|token|key|signature|\bsig)[\w-]{0,40}(?:=| = )`,
-  // The servers' own `(using password: YES)` tells nothing.
+  // The servers' own message `(using password: YES)` reveals nothing, so it is not masked.
   String.raw`${SECRET}["']?[ \t]*:[ \t]*(?![ \t]|(?:YES|NO)\))`,
   String.raw`--[\w-]{0,40}${SECRET} +(?!-)`,
   String.raw`(?<![^\s'"[(])-p(?=\S)`,
@@ -36,7 +44,7 @@ const BEFORE_SECRETS = [
   String.raw`(?<!\S)(?:-u|--user)[ =]?[^\s:]+:`,
 ].map((before) => new RegExp(`(${before})${VALUE}`, "gi"));
 
-/** Masks the passwords and keys in a line of another program's output. In doubt it masks too much. */
+/** Masks the passwords and keys in a line of another program's output. When in doubt, it masks too much. */
 export function withoutPasswords(line: string): string {
   const text = line.replaceAll(/(:\/\/[^:@/\s]*:)(\S*)/g, (whole, user: string, rest: string) =>
     rest.includes("@") ? `${user}***${rest.slice(rest.lastIndexOf("@"))}` : whole,

@@ -1,14 +1,14 @@
-/** The secrets that a dataservice's hosts hold, and what coordinator and agents tell each other to replace them. */
+/** The secrets that a dataservice's hosts hold, and the messages with which the coordinator and agents rotate them. */
 
 export const DATASERVICE_SECRETS = ["tokens", "peer-key", "replication", "connector-ca"] as const;
 export type DataserviceSecret = (typeof DATASERVICE_SECRETS)[number];
 
 /**
- * A rotation passes through these, and each ends when every host has confirmed it.
+ * The stages of a rotation. Each ends when every host has confirmed it.
  *
- * - `begun`: nothing new is told yet. Tokens that no agent uses are revoked.
- * - `offered`: hosts store their new tokens, and accept the new peer key beside the old one.
- * - `used`: they use the new peer key, and the servers get the new password.
+ * - `begun`: no new secret is sent yet. Tokens that no agent uses are revoked.
+ * - `offered`: hosts store their new tokens, and accept the new peer key as well as the old one.
+ * - `used`: hosts use the new peer key, and the servers get the new password.
  * - `retired`: the old peer key is refused, and sessions that began with the old password are terminated.
  */
 export const ROTATION_STAGES = ["begun", "offered", "used", "retired"] as const;
@@ -18,42 +18,42 @@ export type RotationStage = (typeof ROTATION_STAGES)[number];
 export interface Trust {
   /** As PEM. */
   ca: string;
-  /** The fingerprints of the CAs in whose place these are trusted. */
+  /** The fingerprints of the CAs that these replace. */
   replaces: string[];
 }
 
-/** For the login that setup has made for replicas. */
+/** The password of the replication account that setup created. */
 export interface PasswordOrder {
   wanted: string;
-  /** Present while the servers are to change from it. */
+  /** The old password; present while the servers are to change from it to `wanted`. */
   former?: string | undefined;
-  /** Sessions that are open now may have begun with an earlier password. */
+  /** Set if open sessions are to be terminated, because they may have logged in with an earlier password. */
   endsSessions?: true | undefined;
-  /** Absent while there is none. */
+  /** Absent while there is no primary. */
   primary?: { host: string; port: number } | undefined;
 }
 
-/** What a host is to hold. */
+/** The secrets that a host is to store. */
 export interface SecretsOrder {
-  /** Names this order. */
+  /** Identifies this order. */
   revision: string;
   /** Replaces the token with which the host has polled. */
   token?: string | undefined;
-  /** Accepted from peers, beside `Reply.peerKey`. */
+  /** Keys to accept from peers in addition to `Reply.peerKey`. */
   peerKeys: string[];
   trust?: Trust | undefined;
   password?: PasswordOrder | undefined;
-  /** Changes with the CA that signs the connectors' certificates. */
+  /** Changes whenever the CA that signs the connectors' certificates changes. */
   connectorCa?: string | undefined;
 }
 
 export const MAX_SECRETS_WAIT_CHARS = 300;
 
 export interface SecretsReport {
-  /** Of the last order. */
+  /** The revision of the last order. */
   revision: string;
   /** What is not done yet, for people. */
   waits?: string | undefined;
-  /** Its server replicates with a login of the operator's, whose password no rotation changes. */
+  /** The server replicates with an account that the operator manages. A rotation does not change its password. */
   hasOwnLogin?: true | undefined;
 }

@@ -1,9 +1,9 @@
 /**
- * The configuration that `rex config` keeps for all servers of a dataservice: one numbered document. A reply orders an agent to try or
- * to apply a document, and every poll says which one the host holds.
+ * The configuration that `rex config` manages for all servers of a dataservice, as one numbered document. A reply
+ * orders an agent to try or to apply a document, and every poll says which document the host has.
  */
 
-/** The limits of a document and of a report, in entries and characters. `json` is that of a whole document. */
+/** The limits of a document and of a report, in entries and characters. `json` limits a whole document as JSON. */
 export const MAX_CONFIG = {
   settings: 200,
   name: 128,
@@ -20,11 +20,11 @@ export const MAX_CONFIG = {
 export interface ConfigContent {
   /** Names are in lower case. A value is text as the operator typed it, without the quotes of any file's syntax. */
   settings: Record<string, string>;
-  /** The lines of the block in pg_hba.conf, comments included. Empty on MariaDB and MySQL. */
+  /** The lines of the managed block in pg_hba.conf, including comments. Empty on MariaDB and MySQL. */
   hba: string[];
 }
 
-/** A restored coordinator may give a number out again, so the time is part of a document's name. */
+/** Identifies a document. It includes the time, because a restored coordinator may reuse a number. */
 export interface ConfigVersion {
   number: number;
   wallMs: number;
@@ -32,38 +32,46 @@ export interface ConfigVersion {
 
 export interface ConfigDocument extends ConfigVersion, ConfigContent {}
 
-/** What a host holds before the first change. Applying it removes all that `rex config` has written. */
+/**
+ * The document that a host has before the first change. Applying it removes everything that `rex config` has written.
+ */
 export const NO_CONFIG: ConfigDocument = { number: 0, wallMs: 0, settings: {}, hba: [] };
 
 export function isSameVersion(a: ConfigVersion, b: ConfigVersion): boolean {
   return a.number === b.number && a.wallMs === b.wallMs;
 }
 
-/** A setting of the document whose value the server takes from elsewhere. `by` says from where, and what to type. */
+/**
+ * A setting of the document whose value the server takes from another source. `by` names that source, and the command
+ * that fixes it.
+ */
 export interface Overridden {
   name: string;
   by: string;
 }
 
-/** How a trial, or the application of a document, has ended. */
+/** The result of trying or applying a document. */
 export type ConfigOutcome =
-  /** `awaitsRestart`: the settings that take effect, or would, only when the server is started again. Removed ones count too. */
+  /**
+   * `awaitsRestart` lists the settings that take effect, or would, only after a restart of the server. It includes
+   * removed settings.
+   */
   | { ok: true; awaitsRestart: string[]; overridden: Overridden[] }
-  /** The host holds what it held before. */
+  /** The host keeps its previous document. */
   | { ok: false; code: string; detail: string };
 
-/** An agent carries out each order once, and only while it is ordered. */
+/** An agent runs each order once, and only for as long as replies keep sending it. */
 export interface ConfigOrder {
   id: string;
-  /** `tell`: the next poll is to bring the document that the host holds. */
+  /** `tell` asks the agent to send the host's current document with its next poll. */
   action: "try" | "apply" | "tell";
-  /** Absent with `tell`, and once a poll has named the order. */
+  /** Absent with `tell`, and once a poll has reported this order's id. */
   document?: ConfigDocument | undefined;
 }
 
 export interface ConfigReport extends ConfigVersion {
-  /** The newest order. It has no outcome while it is being carried out. */
+  /** The newest order. It has no `outcome` while it is still running. */
   run?: { id: string; outcome?: ConfigOutcome | undefined } | undefined;
-  /** Only while `tell` is ordered. */
+  /** Sent only in response to `tell`. */
   document?: ConfigDocument | undefined;
 }

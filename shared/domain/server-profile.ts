@@ -1,11 +1,15 @@
 /**
- * A server's profile: its configuration as the running server reports it, without what belongs to its host. Members are compared by
- * their profiles. Each poll names the profile by a digest, and brings it only when the coordinator lacks it.
+ * A server's profile: its configuration as the running server reports it, without host-specific settings. Members are
+ * compared by their profiles. Each poll carries the profile's digest, and includes the profile itself only if the
+ * coordinator does not have it.
  */
 import type { LoginRule } from "./login-rules.ts";
 import type { MemberName } from "./names.ts";
 
-/** The limits of a profile, in entries and characters. `json` is that of a whole one, `logins` that of all rules multiplied out. */
+/**
+ * The limits of a profile, in entries and characters. `json` limits a whole profile as JSON. `logins` limits the number
+ * of combinations that all login rules expand to.
+ */
 export const MAX_PROFILE = {
   name: 200,
   value: 1_500,
@@ -15,51 +19,55 @@ export const MAX_PROFILE = {
   collations: 8,
 } as const;
 
-/** How long the server may take to answer. */
+/** The timeout for reading a profile from the server. */
 export const PROFILE_TIMEOUT_MS = 3_000;
 
-/** Begins the hash that stands for a value which can hold a secret, or is too long. */
+/** The prefix of a hash that replaces a value which may contain a secret, or is too long. */
 export const HASHED = "hmac:";
 
 export interface ServerProfile {
   version: string;
-  /** Names the key of its hashes. */
+  /** Identifies the key with which the profile's hashes were computed. */
   key: string;
   /**
-   * Settings by their names in lower case. Other names say what they are: `extension:`, `plugin:`, `component:`, `collation:`,
-   * `library:`, and `ident:` for a line of `pg_ident.conf`.
+   * The settings, by their names in lower case. Other entries have a prefix: `extension:`, `plugin:`, `component:`,
+   * `collation:`, `library:`, or `ident:` for a line of `pg_ident.conf`.
    */
   values: Record<string, string>;
-  /** The names whose values an operator has chosen. The others may differ between versions of the server. */
+  /** The names whose values an operator has set. The others have defaults, which may differ between server versions. */
   chosen: string[];
-  /** The plugins by which accounts log in. */
+  /** The authentication plugins that accounts use. */
   needed: string[];
-  /** Without the agent's own. */
+  /** The rules of pg_hba.conf, except the agent's own. */
   rules: LoginRule[];
 }
 
 export interface ProfileOrder {
-  /** The agent reads the profile at once when this is new. */
+  /** The agent reads the profile immediately when this id is new. */
   id: number;
-  /** Of the profile that the coordinator has; empty if it has none. */
+  /** The digest of the profile that the coordinator has; empty if it has none. */
   digest: string;
 }
 
 export interface ProfileReport {
-  /** The order after which the last reading began; 0 before the first. */
+  /** The id of the newest order when the agent last began to read the profile; 0 before the first. */
   id: number;
-  /** Empty if no reading has succeeded. */
+  /** Empty if the profile has never been read successfully. */
   digest: string;
-  /** Why the last reading has failed. */
+  /** Why the last read failed. */
   failure?: string | undefined;
   /** How many clients were connected, on MariaDB and MySQL. */
   sessions?: number | undefined;
-  /** Each poll has them, so that a restarted coordinator sends no reader there. Protocol version 6. */
+  /**
+   * Sent with every poll, so that a restarted coordinator routes no reader to an affected member. Protocol version 6.
+   */
   collations?: IndexCollation[] | undefined;
   profile?: ServerProfile | undefined;
 }
 
-/** A collation by which PostgreSQL indexes are sorted, and whose version on this host is not known to be the one that built them. */
+/**
+ * A collation that PostgreSQL indexes use, and whose version on this host may differ from the version that built them.
+ */
 export interface IndexCollation {
   /** Both are quoted for SQL. `collation` is empty for the database's default. */
   database: string;
@@ -70,24 +78,31 @@ export interface IndexCollation {
   actual: string;
 }
 
-/** What the coordinator knows. It is not stored: another instance asks again. */
+/**
+ * What the coordinator knows about the members' profiles. It is not stored: a new instance requests the profiles again.
+ */
 export interface Profiles {
-  /** The id of the newest order, and when it was given, in `at`. */
+  /** The id of the newest order, and when it was given, on the coordinator's `at` clock. */
   asked: number;
   askedAt: number;
-  /** The id that an operator waits for, and the one that the switch under way does. */
+  /**
+   * `requested` is the order id that an operator waits for, and `forSwitch` the one that the running switch waits for.
+   */
   requested: number;
   forSwitch: number;
-  /** The switch whose target was compared. */
+  /** The operation number of the last switch whose target was compared. */
   comparedOp: number;
   members: Readonly<Record<MemberName, KnownProfile>>;
 }
 
 export interface KnownProfile {
-  /** The newest order that was answered, with a profile or with `failure`. */
+  /** The id of the newest order to which the member has responded, with a profile or with `failure`. */
   answered: number;
   failure: string | null;
-  /** The order that was given because this profile was new, or `basis` had changed. */
+  /**
+   * The id of the order that was given because this profile was new, or because `basis` changed. `basis` summarizes the
+   * facts of the member's poll that the profile depends on.
+   */
   changed: number;
   basis: string;
   digest: string;
@@ -96,7 +111,8 @@ export interface KnownProfile {
 }
 
 export function noProfiles(wallMs: number): Profiles {
-  // An agent must not take the order of a new instance for one that it has answered.
+  // Order ids start at the wall time, so that an agent cannot mistake a new instance's order for one that it has
+  // already handled.
   const asked = Math.floor(wallMs) + 1;
   return { asked, askedAt: 0, requested: 0, forSwitch: asked, comparedOp: 0, members: {} };
 }

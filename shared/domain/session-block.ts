@@ -1,20 +1,23 @@
-/** What a primary's agent answers when new sessions are blocked and no old one is left. */
+/**
+ * The result of the `shut` command, which a primary's agent reports once new sessions are blocked and no old session is
+ * left.
+ */
 
 const SUCCESSOR_HAS_ALL = "heir-has-all";
 
 export interface BlockResult {
-  /** How many sessions were ended. */
+  /** How many sessions were terminated. */
   ended: number;
-  /** Whether the successor's stream has confirmed, as flushed, everything that the sessions had written. */
+  /** Whether the successor has confirmed that it has flushed everything that the sessions wrote. */
   hasSuccessorAll: boolean;
 }
 
-/** As the value of a command's result: `2`, or `2 heir-has-all`. */
+/** Encodes the result for `CommandResult.value`: `2`, or `2 heir-has-all`. */
 export function blockResultValue({ ended, hasSuccessorAll }: BlockResult): string {
   return hasSuccessorAll ? `${ended} ${SUCCESSOR_HAS_ALL}` : String(ended);
 }
 
-/** Parses such a value. Unknown text counts as no sessions and no confirmation. */
+/** Parses the output of `encodeBlockResult`. Unknown text counts as no sessions and no confirmation. */
 export function parseBlockResult(value: string): BlockResult {
   const [ended, word] = value.split(" ");
   return { ended: Number(ended) || 0, hasSuccessorAll: word === SUCCESSOR_HAS_ALL };

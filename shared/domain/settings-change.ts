@@ -1,10 +1,10 @@
-/** A change of a dataservice's settings: as it is asked for, and as it is logged. */
+/** Changes to a dataservice's settings: the request, and the event that records it. */
 import type { Settings } from "./settings.ts";
 import type { Value } from "./values.ts";
 
 export type SettingsChange = { [K in keyof Settings]?: Settings[K] | undefined };
 
-/** `by` names who asked. The change has been validated before. */
+/** The request as an input of the state machine, already validated. `by` names who made it. */
 export interface SettingsEvent {
   kind: "settings";
   at: number;

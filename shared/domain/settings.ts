@@ -1,6 +1,7 @@
 /**
- * The settings of a dataservice. From a row come its type and default, the API's schemas, the console's help and
- * completion, and docs/reference/settings.md. Durations are in milliseconds, sizes in bytes.
+ * The table of a dataservice's settings. Each row yields the setting's type and default, the API's schemas, the
+ * console's help and completion, and its entry in docs/reference/settings.md. Durations are in milliseconds, sizes in
+ * bytes.
  */
 import { amountOf, type EngineName, type LogAmount, unitOf } from "./position.ts";
 import { MIN_LEASE_MS } from "./short-lease.ts";
@@ -8,12 +9,14 @@ import type { ValueOf, ValueType } from "./values.ts";
 
 export type SettingRow = { [T in ValueType]: { type: T; default: ValueOf<T> } }[ValueType] & {
   meaning: string;
-  /** The limits of a number. Below `min` there is no real margin, no time for a fence, or no failover at all. */
+  /**
+   * The limits of a number. A value below `min` would leave no real margin, no time for a fence, or no failover at all.
+   */
   min?: number;
   max?: number;
-  /** The values of a string, or of a list's items; any if left out. */
+  /** The allowed values of a string or of a list's items. If absent, any value is allowed. */
   choices?: readonly string[];
-  /** Whether it can be changed during an operation, because no lease, fence or step is timed by it. */
+  /** Whether the setting can be changed during an operation, because it does not time any lease, fence or step. */
   anyTime?: true;
 };
 
@@ -222,7 +225,7 @@ export const SETTING_KEYS = Object.keys(ROWS) as (keyof Settings)[];
 const DEFAULTS: object = Object.fromEntries(SETTING_KEYS.map((key) => [key, ROWS[key].default]));
 export const DEFAULT_SETTINGS = DEFAULTS as Settings;
 
-/** The name as it is typed: `auto_rejoin` for `autoRejoin`. */
+/** Converts a key to the name that operators type: `autoRejoin` becomes `auto_rejoin`. */
 export function typedName(key: string): string {
   return key.replaceAll(/[A-Z]/g, (letter) => `_${letter.toLowerCase()}`);
 }
@@ -235,8 +238,8 @@ export interface SettingProblem {
 }
 
 /**
- * Checks the settings, also against each other. A lease must leave room for one lost renewal: its holder must still be
- * able to poll again, time out, and hear the answer before the lease ends. Spec: LEASE-9
+ * Validates the settings, individually and against each other. A lease must leave room for one lost renewal: its holder
+ * must still be able to poll again, time out, and receive a reply before the lease ends. Spec: LEASE-9
  */
 export function checkSettings(settings: Settings): SettingProblem[] {
   const problems: SettingProblem[] = [];
@@ -271,9 +274,8 @@ export function checkSettings(settings: Settings): SettingProblem[] {
 }
 
 /**
- * Combinations in which a healthy dataservice would look ill. The first release creates such dataservices, so only a
- * change is refused for them.
- * Spec: SETTING-1
+ * Finds combinations of settings with which a healthy dataservice would appear to fail. The first release can create
+ * such dataservices, so these conflicts are rejected only when settings are changed. Spec: SETTING-1
  */
 export function findConflicts(settings: Settings): SettingProblem[] {
   const { pollMs, pollTimeoutMs, collectMs } = settings;
@@ -293,7 +295,7 @@ export function findConflicts(settings: Settings): SettingProblem[] {
     .map(([key, leastMs, why]) => ({ key, value: settings[key], remedy: `use at least ${leastMs}: ${why}` }));
 }
 
-/** The longest time that a promise may bind, and so the longest wait for the end of a lease. */
+/** The longest time that a promise may be binding, and therefore the longest wait for a lease to expire. */
 export const MAX_PROMISE_MS = 3_600_000;
 
 /** The longest fence time that an agent may declare. */
@@ -309,7 +311,7 @@ export function expiryWaitMs(
   return Math.max(lease.ttlMs, settings.ttlMs) + fenceMs + Math.max(lease.marginMs ?? 0, settings.marginMs);
 }
 
-/** How much of the primary's log a successor may lack. Spec: CHOOSE-6 */
+/** How much of the primary's log a successor may be missing, in the engine's unit. Spec: CHOOSE-6 */
 export function lossLimitOf({ maxLossBytes, maxLossTransactions }: Settings, engine: EngineName): LogAmount {
   return amountOf({ engine }, unitOf(engine) === "bytes" ? maxLossBytes : maxLossTransactions);
 }

@@ -1,22 +1,22 @@
-/** A coordinator and its standby: their addresses, and what they tell each other. */
+/** A coordinator and its standby: their addresses, and the status that they exchange. */
 
 export interface Address {
   url: string;
-  /** The certificates of its CA, as PEM; null for a public CA, and for plain http. */
+  /** The certificates of the coordinator's CA, as PEM; null for a public CA, and for plain http. */
   ca: string | null;
 }
 
-/** Two coordinators of a dataservice, as one of them stores it. Whichever does not decide is the standby. */
+/** The two coordinators of a dataservice, as one of them stores them. Whichever is not active is the standby. */
 export interface Pair {
-  /** When it was set up or ended, in wall time. The later of two pairs counts. */
+  /** The wall time at which the pair was set up or ended. Of two records, the later one wins. */
   id: number;
   own: Address;
   other: Address;
-  /** Neither takes over by itself any more. One that is superseded still refers agents to the other. */
+  /** Neither coordinator takes over automatically any more. A superseded one still refers agents to the other. */
   isEnded: boolean;
 }
 
-/** Whether there is a pair in which either takes over by itself. */
+/** Whether there is a pair whose standby takes over automatically. */
 export function isInForce(pair: Pair | null | undefined): pair is Pair & { isEnded: false } {
   return pair?.isEnded === false;
 }
@@ -26,10 +26,13 @@ export function mirrored(pair: Pair): Pair {
   return { ...pair, own: pair.other, other: pair.own };
 }
 
-/** What a coordinator says of itself to the other. */
+/** The status that a coordinator reports to the other one. `deciding` means active. */
 export interface Standing {
   role: "deciding" | "taking-over" | "superseded";
-  /** Its installation, or the one that it has copied, and the version of that state. */
+  /**
+   * The number of its own installation, or of the installation whose state it has copied, and the version of that
+   * state.
+   */
   number: number;
   version: number;
 }

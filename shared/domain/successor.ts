@@ -1,10 +1,16 @@
-/** What a host that replaces another takes over from it, and what tells its data and its stream from the old host's. */
+/**
+ * Host replacement: the configuration that a new host inherits from the host that it replaces, and how its data and its
+ * replication stream are told apart from the old host's.
+ */
 import { isKnownToFirstAgents, type MemberName } from "./names.ts";
 
-/** Keys of `agent.toml`, such as `monitoring.port`, with their values. Null stands for a value that is not told. */
+/**
+ * Keys of `agent.toml`, such as `monitoring.port`, with their values. Null means that the key is set, but its value is
+ * not sent.
+ */
 export type AgentKeys = Record<string, string | number | boolean | null>;
 
-/** The limits of a report: its keys, and the characters of a name and of a value. */
+/** The limits of `AgentKeys`: the number of keys, and the length of a name and of a value in characters. */
 export const MAX_AGENT_KEYS = { count: 64, name: 64, value: 512 } as const;
 
 export interface Legacy {
@@ -15,7 +21,7 @@ export interface Legacy {
 
 const COPY = "copy-";
 
-/** The data incarnation of an agent whose state begins with a copy of the primary. */
+/** Builds the data incarnation of a new agent whose data directory starts as a copy of the primary. */
 export function incarnationOfCopy(random: string): string {
   return `${COPY}${random}`;
 }
@@ -27,8 +33,9 @@ export function isIncarnationOfCopy(incarnation: string): boolean {
 export const STREAM_TAG = /^[0-9a-f]{6}$/;
 
 /**
- * The name under which a member's server streams and acknowledges. The old host's server may still do that under the member's own name,
- * so a host that has replaced it adds a tag. Every agent that can read the member's name can read this one. Spec: HOSTS-3
+ * Builds the name under which a member's server streams and acknowledges commits. The old host's server may still do
+ * that under the member's own name, so a replacement host adds a tag. The result is truncated so that every agent that
+ * accepts the member's name also accepts it. Spec: HOSTS-3
  */
 export function streamNameOf(member: MemberName, tag: string | undefined): string {
   if (tag === undefined) return member;
@@ -36,7 +43,7 @@ export function streamNameOf(member: MemberName, tag: string | undefined): strin
   return `${member.slice(0, (isKnownToFirstAgents(member) ? 32 : 63) - suffix.length)}${suffix}`;
 }
 
-/** Whether this is a member's name, with any tag or with none. */
+/** Whether `name` is this member's stream name, with any tag or without one. */
 export function isStreamOf(name: string, member: MemberName): boolean {
   return name === streamNameOf(member, /--([0-9a-f]{6})$/.exec(name)?.[1]) || name === member;
 }

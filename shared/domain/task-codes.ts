@@ -91,7 +91,10 @@ export type TaskCode =
   | "unsupported-version"
   | "writable";
 
-/** Compares a code that an agent has reported with codes that the compiler checks. */
+/**
+ * Whether a result has one of these codes. Use this instead of comparing strings, so that the compiler checks the
+ * codes.
+ */
 export function hasCode(result: { code: string } | null, ...codes: TaskCode[]): boolean {
   return codes.some((code) => code === result?.code);
 }

@@ -1,4 +1,7 @@
-/** A workflow of Teams has the address of any other Microsoft flow. It accepts all JSON, and shows only cards. */
+/**
+ * Whether a webhook URL may be a Microsoft Teams workflow. The URL cannot prove it, because it looks like that of any
+ * other Microsoft flow. A Teams workflow accepts any JSON, but displays only cards.
+ */
 export function mayBeTeams(url: string): boolean {
   return /^https:\/\/[^/]+\.(?:logic\.azure|api\.powerplatform|webhook\.office)\.com[:/]/i.test(url);
 }

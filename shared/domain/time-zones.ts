@@ -4,7 +4,7 @@ const MINUTE_MS = 60_000;
 const DAY_MS = 86_400_000;
 const MAX_OFFSET_MINUTES = 14 * 60;
 
-/** Why a text is no time, or more than one. */
+/** Thrown when a text is not a valid time, or is ambiguous. */
 export class TimeError extends Error {
   readonly remedy: string;
   constructor(fault: string, remedy: string) {
@@ -13,14 +13,19 @@ export class TimeError extends Error {
   }
 }
 
-/** A reading is what a clock in the zone shows, counted as if it were UTC. */
+/**
+ * Converts between instants and local times. A local time is what a clock in the zone shows, in milliseconds as if it
+ * were UTC.
+ */
 export interface Zone {
   readingAt: (wallMs: number) => number;
-  /** Throws a TimeError if clocks there never show that reading, or twice. */
+  /** Throws a TimeError if that local time is skipped or occurs twice in the zone. */
   instantOf: (reading: number) => number;
 }
 
-/** Each with its offset in hours and, if people also use it for a region's summer time, that region. */
+/**
+ * Each abbreviation has its offset in hours. It also names a region if people use it for that region's summer time too.
+ */
 const ABBREVIATIONS: Record<string, [hours: number, region?: string]> = {
   wet: [0, "Europe/Lisbon"],
   west: [1],
@@ -66,7 +71,10 @@ const AMBIGUOUS: Record<string, string> = {
   ist: "Asia/Kolkata, Europe/Dublin or Asia/Jerusalem",
 };
 
-/** `word` is in lower case; an empty one means UTC. Null if it does not look like a zone. Throws a TimeError. */
+/**
+ * Parses a zone in lower case; an empty string means UTC. Returns null if the text does not look like a zone, and
+ * throws a TimeError if the zone is unknown or ambiguous.
+ */
 export function parseZone(word: string): Zone | null {
   const offset = /^(?:utc?|gmt|z)? ?(?:([+-])(\d\d?):?([0-5]\d)?)?$/.exec(word);
   if (offset) {
@@ -95,7 +103,10 @@ function fixed(offsetMs: number): Zone {
   return { readingAt: (wallMs) => wallMs + offsetMs, instantOf: (reading) => reading - offsetMs };
 }
 
-/** `09:00 CET` in July is meant as +01:00 by some, and as the time in Berlin by others. */
+/**
+ * Rejects a standard-time abbreviation during summer time: by `09:00 CET` in July, some people mean +01:00 and others
+ * the local time in Berlin.
+ */
 function abbreviated(name: string, hours: number, region?: string): Zone {
   const zone = fixed(hours * 60 * MINUTE_MS);
   if (region === undefined) return zone;

@@ -1,12 +1,15 @@
 /**
- * The reader for points in time. It takes what Interrex prints, what `date`, the journal and the servers' logs print, and
- * ages. A time without a zone is in UTC. What could mean two instants, or none, is refused.
+ * Parses points in time. It accepts ages, and the formats that Interrex, `date`, the journal and the servers' logs
+ * print. A time without a zone is in UTC. A text that could mean two instants, or none, is rejected.
  */
 import { parseZone, TimeError, type Zone } from "./time-zones.ts";
 import { parseDuration } from "./values.ts";
 
 const DAY_MS = 86_400_000;
-/** A time this little ahead is today's: the clock that it was read from may be fast. */
+/**
+ * A time of day up to this far in the future still counts as today's, because the clock that it was read from may be
+ * fast.
+ */
 const CLOCK_SKEW_MS = 300_000;
 const FORMS = "give an age such as 15min, or a time such as 03:00 or '2026-12-27 03:00 CET'";
 const ISO_DATE = "give the date as YYYY-MM-DD";
@@ -26,26 +29,29 @@ const DATES = [
   /^(?<word>today|yesterday)\b/,
 ];
 const CLOCK = /^(\d\d?)(?::(\d\d)(?::(\d\d)(?:\.(\d+))?)?|(?= ?[ap]\.?m))(?: ?([ap])\.?m\b\.?)?/;
-/** ISO 8601's basic format. The directory of a backup has it, with milliseconds and the member's name. */
+/** ISO 8601's basic format. Backup directories are named this way, followed by milliseconds and the member's name. */
 const COMPACT = /^(\d{4})(\d\d)(\d\d)(?:[t-](\d\d)(\d\d)(\d\d)?\.?(\d{3})?(?:z-[a-z].*)?|$)/;
 
 type DateParts = Partial<Record<"year" | "month" | "day" | "first" | "second" | "word", string>>;
 
 export interface TimeContext {
   nowMs: number;
-  /** For the end of a period: a time of day is not taken as yesterday's if that is before this. */
+  /**
+   * The start of the period, when parsing its end. A time of day is not taken as yesterday's if that would be before
+   * the start.
+   */
   notBeforeMs?: number;
 }
 
 /**
- * Milliseconds since 1970. A time without a date is the last one that has passed, and so is a date without a year.
- * Throws a TimeError.
+ * Returns milliseconds since 1970, or throws a TimeError. A time without a date means its most recent occurrence, and
+ * so does a date without a year.
  */
 export function parseTime(typed: string, context: TimeContext): number {
   const text = normalized(typed);
   const ageMs = parseAge(text);
   if (ageMs !== null) return context.nowMs - ageMs;
-  // Seconds, or milliseconds as JSON has them.
+  // Unix time, in seconds or in milliseconds as JSON output has it.
   if (/^@?\d{10}(?:\.\d+)?$/.test(text)) return Math.round(Number(text.replace("@", "")) * 1_000);
   if (/^@?\d{13}$/.test(text)) return Number(text.replace("@", ""));
   if (/^\d{8}-\d{6}f/.test(text))
@@ -53,7 +59,10 @@ export function parseTime(typed: string, context: TimeContext): number {
   return parseCalendarTime(text.replace(COMPACT, expanded), context);
 }
 
-/** In lower case, without the brackets of `ls`, and without what browsers and word processors put in. */
+/**
+ * Converts to lower case, and removes the brackets that `ls` prints and the characters that browsers and word
+ * processors insert.
+ */
 function normalized(typed: string): string {
   return typed
     .normalize("NFKC")
@@ -137,7 +146,7 @@ function startOfDay(reading: number): number {
   return Math.floor(reading / DAY_MS) * DAY_MS;
 }
 
-/** The reading at the beginning of that day. `now` is a reading too. */
+/** Returns the local time at the start of the given day. `now` is a local time too. */
 function dayOf(parts: DateParts, now: number): number {
   if (parts.word !== undefined) return startOfDay(now) - (parts.word === "yesterday" ? DAY_MS : 0);
   const [month, day] = monthAndDay(parts);

@@ -1,4 +1,4 @@
-/** The tested sets of the settings that decide how soon a silent primary is replaced. Spec: SETTING-5 */
+/** Timings: the tested presets for the settings that decide how soon a silent primary is replaced. Spec: SETTING-5 */
 import type { Durability } from "./datasource.ts";
 import { DEFAULT_SETTINGS, expiryWaitMs, type Settings } from "./settings.ts";
 import { isTolerantLease, leastLeftMs } from "./short-lease.ts";
@@ -14,7 +14,7 @@ const DEFAULT = Object.fromEntries(KEYS.map((key) => [key, DEFAULT_SETTINGS[key]
 
 const MEDIUM: Timing = { ...DEFAULT, ttlMs: 5_000, silentMs: 10_000, suspicionMs: 2_000 };
 
-/** Each has all the keys, so that none leaves a value of another behind. */
+/** Every preset has all the keys, so that changing presets leaves no value of the previous one behind. */
 export const TIMINGS: Readonly<Record<TimingName, Timing>> = {
   fast: { ...MEDIUM, ttlMs: 1_800, marginMs: 250, pollMs: 200, pollTimeoutMs: 400, suspicionMs: 1_200 },
   medium: MEDIUM,
@@ -34,8 +34,8 @@ export const TIMINGS: Readonly<Record<TimingName, Timing>> = {
 export const MEDIUM_SETTINGS: Settings = { ...DEFAULT_SETTINGS, ...MEDIUM, takeoverMs: 10_000, promoteMs: 10_000 };
 
 /**
- * The longest disturbance that is harmless whenever it begins. After it there is time for one poll on a new connection.
- * Spec: CALM-1
+ * The longest disturbance that is harmless no matter when it begins. It leaves time for one poll on a new connection
+ * afterwards. Spec: CALM-1
  */
 export function toleranceMs(timing: Timing, durability: Durability): number {
   const { silentMs, suspicionMs, pollMs, pollTimeoutMs } = timing;
@@ -43,7 +43,10 @@ export function toleranceMs(timing: Timing, durability: Durability): number {
   return Math.max(0, Math.floor(Math.min(leastLeftMs(timing), silenceMs - pollMs)) - 2 * pollTimeoutMs);
 }
 
-/** How long after its last poll a silent primary without a lease firewall is waited for. The election follows. */
+/**
+ * How long after its last poll the coordinator waits for a silent primary without a lease firewall, before the election
+ * starts.
+ */
 export function lostHostMs(timing: Timing, durability: Durability): number {
   const settings = { ...DEFAULT_SETTINGS, ...timing };
   return Math.min(expiryWaitMs(settings, settings), durability === "sync" ? timing.suspicionMs : Infinity);
@@ -55,7 +58,7 @@ const BEYOND_TOLERANCE_MS = [
   ["takeoverMs", 5_000],
 ] as const;
 
-/** What `set timing` changes. Timeouts outside the set are only ever raised. */
+/** Returns the settings that `set timing` changes. Timeouts outside the preset are only ever raised. */
 export function changeToTiming(name: TimingName, settings: Settings): Partial<Settings> {
   const timing = TIMINGS[name];
   if (!isTolerantLease(timing.ttlMs)) return timing;
@@ -63,10 +66,10 @@ export function changeToTiming(name: TimingName, settings: Settings): Partial<Se
   return { ...timing, ...Object.fromEntries(least.filter(([key, ms]) => settings[key] < ms)) };
 }
 
-/** Null if the settings are none of the sets. */
+/** Returns the name of the preset that matches the settings, or null if none does. */
 export function timingOf(settings: Timing): TimingName | null {
   return TIMING_NAMES.find((name) => KEYS.every((key) => settings[key] === TIMINGS[name][key])) ?? null;
 }
 
-/** The fetch of a tail has this many times `salvageMs` for a step while both agents answer. Spec: CHOOSE-10 */
+/** While both agents respond, a step of fetching a tail may take this many times `salvageMs`. Spec: CHOOSE-10 */
 export const BUSY_TIMES = 5;

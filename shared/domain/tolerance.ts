@@ -1,4 +1,7 @@
-/** What a timing tolerates, beside the silences that its hosts have had. For people: no decision rests on it. Spec: SETTING-6 */
+/**
+ * Compares the silence that a timing tolerates with the silences that the hosts have actually had, and recommends a
+ * timing. This is only advice for operators: no decision depends on it. Spec: SETTING-6
+ */
 import type { Durability } from "./datasource.ts";
 import { formatDuration, formatSeconds } from "./durations.ts";
 import type { HostName } from "./names.ts";
@@ -9,11 +12,13 @@ export const DAY_MS = 86_400_000;
 export const SILENCES_KEPT_MS = 30 * DAY_MS;
 /** A longer silence is an outage, which a failover is meant to end. */
 export const MAX_SILENCE_MS = 30_000;
-/** Backups and snapshots are often weekly. */
+/**
+ * Hosts must be observed for a week before a shorter timing is advised, because backups and snapshots often run weekly.
+ */
 const MIN_OBSERVED_MS = 7 * DAY_MS;
 
 export interface Silence {
-  /** How much later than it was due the host's poll came. */
+  /** How late the host's poll was. */
   ms: number;
   endedWallMs: number;
 }
@@ -23,7 +28,7 @@ export interface HostSilences {
   /** A router's silence causes no failover. */
   isMember: boolean;
   observedMs: number;
-  /** The longest of each day, the longest first. */
+  /** The longest silence of each day, longest first. */
   silences: Silence[];
 }
 
@@ -46,7 +51,8 @@ export function toleranceOf(settings: Timing, durability: Durability, hosts: Hos
     .toSorted((a, b) => b.ms - a.ms);
   const ownMs = toleranceMs(settings, durability);
   const isKnown = members.every(({ observedMs }) => observedMs >= MIN_OBSERVED_MS);
-  // A disturbance may have begun just after a poll, and is seen only when the next one is due.
+  // One poll interval is added, because a disturbance may begin just after a poll and is noticed only when the next
+  // poll is due.
   const neededMs = (longest?.ms ?? 0) + Math.min(settings.pollMs, TIMINGS.default.pollMs);
   const leastMs = isKnown ? neededMs : Math.max(neededMs, toleranceMs(TIMINGS.default, durability));
   const found = {
@@ -95,7 +101,7 @@ function adviceOf(
       `No tested timing is sure to outlast that, as the pause may have begun a poll earlier: find out what held up ${longest?.host}.`,
     );
   if (!isEnough && affordable !== timing) return offer("These hosts need a more tolerant timing.", affordable);
-  // A dataservice of an earlier version hears of the default here.
+  // This is how operators of a dataservice from an earlier version learn about the current default.
   const usual: TimingName[] = ownMs < toleranceMs(TIMINGS.default, durability) ? ["default"] : [];
   if (!isKnown) return offer("How short a timing these hosts can afford is known after 7 days.", ...usual);
   const others = new Set([affordable, ...usual].filter((name) => name !== timing));

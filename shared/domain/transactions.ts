@@ -1,9 +1,12 @@
-/** The open transactions that a switch waits for, or terminates. Their statements are left out: those may hold secrets. */
+/**
+ * The open transactions that a switch waits for or terminates. Their statements are never reported, because they may
+ * contain secrets.
+ */
 
-/** A transaction of this age is a long one. */
+/** A transaction counts as long from this age on. */
 export const LONG_TRANSACTION_MS = 1_000;
 
-/** How many a poll names, and the longest text of each, in characters. */
+/** The maximum number of transactions that a poll lists, and the maximum length of each text in characters. */
 export const MAX_TRANSACTIONS = { named: 10, text: 80 } as const;
 
 export interface Transaction {
@@ -24,22 +27,22 @@ export interface Transactions {
 }
 
 /**
- * What a primary's agent does about long transactions before it prepares its stop. It reports those older than `minAgeMs`:
- * the ones that have outlasted the wait, or that it has terminated.
+ * What a primary's agent is to do about long transactions before it prepares to stop. It reports the transactions older
+ * than `minAgeMs` that outlasted the wait, or that it terminated.
  */
 export type TransactionOrder =
   | { kind: "wait"; forMs: number; minAgeMs: number }
   | { kind: "terminate"; minAgeMs: number }
-  /** Of those that it has terminated last. */
+  /** Waits for the rollback of the transactions that the agent terminated last. */
   | { kind: "await-rollback"; forMs: number };
 
-/** What a switch has done about some. `spared`: it is refused because of them. */
+/** What a switch did about some transactions. `spared` means that the switch was refused because of them. */
 export type TransactionFate =
   | { fate: "awaited"; forMs: number }
   | { fate: "terminated"; rollbackMs?: number }
   | { fate: "spared" };
 
-/** The part of a command's result that reports `all`, within the limits of a poll. */
+/** Builds the `transactions` field of a command's result, within the limits of a poll. */
 export function reportOf(all: readonly Transaction[]): { transactions?: Transactions } {
   if (all.length === 0) return {};
   const oldest = all.toSorted((a, b) => b.ageMs - a.ageMs).slice(0, MAX_TRANSACTIONS.named);
@@ -58,7 +61,10 @@ export function transactionLines(transactions: Transactions): string[] {
   return sessionLines(transactions, (ageMs) => `, open for ${Math.floor(ageMs / 1_000)} s`);
 }
 
-/** One line for each that is named, and one for the rest. Clients choose the names, so control characters are replaced. */
+/**
+ * Returns one line for each listed session, and one for the rest. Control characters are replaced, because clients
+ * choose the names.
+ */
 export function sessionLines({ count, oldest }: Transactions, ageText: (ageMs: number) => string = () => ""): string[] {
   const named = oldest.map(({ session, user, database, client, ageMs, isIdle }) =>
     `session ${session} (user=${user}, database=${database}, client=${client})${ageText(ageMs)}, ${isIdle ? "idle" : "active"}`.replaceAll(

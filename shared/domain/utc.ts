@@ -1,4 +1,4 @@
-/** Points in time for people, to the second. */
+/** Formats points in time for people, in UTC and to the second. */
 
 /** `2026-03-14T02:10:04Z`. */
 export function utcSecond(wallMs: number): string {

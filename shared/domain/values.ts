@@ -1,4 +1,7 @@
-/** Values as people type them, in the console, in flags and in configuration files. Each parser returns null for anything else. */
+/**
+ * Parses the values that people type in the console, in flags and in configuration files. Each parser returns null for
+ * invalid text.
+ */
 
 /** As in PostgreSQL, a kB has 1024 bytes. */
 const BYTES = {
@@ -40,22 +43,22 @@ function parseAmount(text: string, units: Readonly<Record<string, number>>, bare
   const amount = Number(digits) * factor;
   // Rounding would turn a forgotten unit, as in `0.5`, into 0 or 1.
   if (factor === 1 && !Number.isInteger(amount)) return null;
-  // Where there are no fractions, `1.000` is more likely a thousand than 1.
+  // In a unit without fractions, `1.000` more likely means a thousand than 1, so it is rejected.
   if (factor === 1 && hasThousands(digits)) return null;
   return Number.isSafeInteger(Math.round(amount)) ? Math.round(amount) : null;
 }
 
-/** Whether the number that begins a text looks as if its thousands were separated: `1.000`, `10,000`, `1 000 000`. */
+/** Whether the text starts with a number that seems to have thousands separators: `1.000`, `10,000`, `1 000 000`. */
 export function hasThousands(text: string): boolean {
   return /^\s*[1-9]\d{0,2}(?:[.,'\s]\d{3})+(?!\d)/.test(text);
 }
 
-/** What to give in place of a text that is no value of the type. */
+/** Describes the expected form of a value, for the error message about an invalid `text`. */
 export function expectedFor(type: ValueType, text: string): string {
   return VALUE_TYPES[type].form + (hasThousands(text) ? ", without separators between thousands" : "");
 }
 
-/** In milliseconds. `bareMs`: the unit of a number without one. */
+/** Returns milliseconds. `bareMs` is the unit of a number that has none. */
 export function parseDuration(text: string, bareMs = 1): number | null {
   return parseAmount(text, MILLISECONDS, bareMs);
 }

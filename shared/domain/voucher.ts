@@ -1,7 +1,8 @@
 /**
- * The coordinator's signed summary of its own state. Members keep the newest voucher and return it with each poll. They
- * need not understand it: it is the coordinator's memory in a place that a restore of its storage does not reach.
- * Members see only the text, which travels as `mac`. The shell signs it, and checks the signature when it returns.
+ * The voucher: the coordinator's signed summary of its own state. Members keep the newest voucher and return it with
+ * each poll, so it survives when the coordinator's storage is restored from an older backup. Members need not
+ * understand it: they see only the text, which is sent in the field `mac`. The coordinator's shell signs it, and checks
+ * the signature when it comes back.
  */
 import type { Policy } from "./datasource.ts";
 import type { MemberName } from "./names.ts";
@@ -14,10 +15,16 @@ export interface Exclusion {
 }
 
 export interface Voucher {
-  /** The installation that has signed it; 0 for one that never took over. Each counts versions by itself. */
+  /**
+   * The installation that signed the voucher; 0 for one that never took over. Each installation counts versions
+   * separately.
+   */
   installation: number;
   version: number;
-  /** The highest epoch, and when it was started; 0 for none. After a restore the time tells reused numbers apart. */
+  /**
+   * The highest epoch, and when it was created; 0 if there is none. After a restore, the time distinguishes epochs with
+   * the same number.
+   */
   epoch: Epoch;
   mintedWallMs: number;
   op: number;
@@ -28,12 +35,13 @@ export interface Voucher {
   electorateVersion: number;
   syncVersion: number;
   /**
-   * How many replicas must acknowledge a commit, and what happens when fewer are left; null if nothing is promised.
-   * `unknown` in a voucher of an earlier version.
+   * How many replicas must acknowledge a commit, and what happens when fewer are left. It is null if synchronous
+   * durability is not promised, and `unknown` in a voucher of an earlier version.
    */
   sync: { k: number; onLoss: "block" | "degrade" } | null | "unknown";
+  /** The members that an operator has failed or shunned. */
   aside: Exclusion[];
-  /** The other members whose replication an operator has stopped; absent if there are none. */
+  /** The members, other than those in `aside`, whose replication an operator has stopped; absent if there are none. */
   stopped?: MemberName[] | undefined;
   /** When an operator last changed the dataservice; absent without a standby, and if two vouchers disagree. */
   operatedWallMs?: number | undefined;
@@ -58,7 +66,7 @@ type Text = [
   operatedWallMs?: number,
 ];
 
-/** The text that is signed. */
+/** Serializes a voucher to the text that is signed. */
 export function voucherText(voucher: Voucher): string {
   const named = (as: Exclusion["as"]): MemberName[] =>
     voucher.aside.filter((entry) => entry.as === as).map((entry) => entry.member);
@@ -76,7 +84,7 @@ export function voucherText(voucher: Voucher): string {
   return JSON.stringify(said);
 }
 
-/** Parses the text of a voucher. Only for one whose signature was checked: its shape is not. */
+/** Parses the text of a voucher. It does not validate the shape, so call it only after checking the signature. */
 export function voucherOfText(text: string): Voucher {
   const [version, epoch, mintedWallMs, op, timeline, policy, ...rest] = JSON.parse(text) as Text;
   const [
@@ -100,7 +108,10 @@ export function voucherOfText(text: string): Voucher {
   return { installation, ...numbers, policy, sync, aside, ...optional };
 }
 
-/** The voucher behind its signature, as a member has stored it; null if there is none. */
+/**
+ * Parses a voucher as a member stores it, skipping the signature without checking it. Returns null if there is no
+ * voucher.
+ */
 export function voucherIn(signed: string): Voucher | null {
   try {
     return voucherOfText(signed.slice(signed.indexOf("[")));

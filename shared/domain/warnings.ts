@@ -1,7 +1,7 @@
-/** What a tool has warned of during a backup, a restore or a copy, on its way to the operator. */
+/** Collects the warnings that tools print during a backup, a restore or a copy, and passes them on to the operator. */
 import { withoutPasswords } from "./secret-text.ts";
 
-/** How many are reported, and the characters of each. */
+/** The maximum number of reported warnings, and the maximum length of each in characters. */
 export const MAX_WARNINGS = { count: 6, text: 300 } as const;
 
 const MORE = "there were more warnings: the agent's log has them";
@@ -14,17 +14,20 @@ export function withWarning(warnings: readonly string[], text: string): string[]
   return [...warnings, warnings.length < MAX_WARNINGS.count - 1 ? line : MORE];
 }
 
-/** The `detail` of a command's result, followed by the warnings. */
+/** Appends the warnings to the `detail` of a command's result. */
 export function detailWith(detail: string, warnings: readonly string[]): string {
   return [detail, ...warnings].join(SEPARATOR);
 }
 
-/** Gives each warning in such a text a line of its own. */
+/** Splits the output of `appendWarnings` into the detail and one line for each warning. */
 export function warningLines(text: string): string[] {
   return text.split(SEPARATOR).map((part, index) => (index === 0 ? part : `WARNING: ${part}`));
 }
 
-/** The lines that begin as those of most tools do: `WARNING:`, `pg_basebackup: warning:`, `[Warning]`. */
+/**
+ * Returns the lines that are marked as warnings in the way of most tools: `WARNING:`, `pg_basebackup: warning:`,
+ * `[Warning]`.
+ */
 export function warningsIn(output: string): string[] {
   return output.split(/[\r\n]+/).filter((line) => /\bwarn(?:ing)?[:\]]/i.test(line));
 }

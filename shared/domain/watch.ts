@@ -3,8 +3,11 @@ import type { MemberName } from "./names.ts";
 import { utcDateAndTime } from "./utc.ts";
 
 /**
- * Whether another manager can move the primary from a host. `paused`: it runs, and says that it moves nothing. `none`: the host
- * was searched, and has none. `unknown`: that cannot be seen from the host, as with a manager that works from elsewhere.
+ * Whether another manager can move the primary, as seen from one host.
+ * - `acting`: it can.
+ * - `paused`: a manager runs, but reports that it moves nothing.
+ * - `none`: the host was searched, and has no other manager.
+ * - `unknown`: the host cannot tell, as with a manager that runs elsewhere.
  */
 export const MANAGER_STATES = ["acting", "paused", "none", "unknown"] as const;
 
@@ -12,43 +15,46 @@ export interface OtherManager {
   state: (typeof MANAGER_STATES)[number];
   /** Such as `Patroni`; empty if none is known. */
   name: string;
-  /** How to make it stop acting, such as "type `patronictl pause --wait`"; empty if that is not known. */
+  /** How to stop the manager from acting, such as "type `patronictl pause --wait`"; empty if that is not known. */
   remedy: string;
 }
 
-/** What the agent of a member says of its host. */
+/** What a member's agent reports about its host. */
 export interface HostWatch {
-  /** What keeps the agent from managing its server, each with what to type. Empty: the host is ready. */
+  /** What keeps the agent from managing its server, each entry with its remedy. Empty if the host is ready. */
   lacks: string[];
   manager: OtherManager;
 }
 
 export interface WatchReport extends HostWatch {
-  /** The address from which its server is set to replicate; null if there is none. */
+  /** The address from which the server is configured to replicate; null if there is none. */
   source: { host: string; port: number } | null;
 }
 
 export const MAX_WATCH = { lacks: 8, text: 500, name: 64 } as const;
 
-/** What the coordinator stores of a watched dataservice. Its size does not grow with time. */
+/** What the coordinator stores for a watched dataservice. Its size does not grow over time. */
 export interface Watch {
   /** The member that was last seen to be the only writable one; null before the first. */
   primary: MemberName | null;
-  /** The loss of that primary, while no server accepts writes. */
+  /** The ongoing loss of that primary; set while no server accepts writes. */
   loss: OpenLoss | null;
-  /** How many losses have ended. */
+  /** How many losses of the primary have ended. */
   losses: number;
   /** Since when each member has been observed in its present role and state, which `as` names. */
   since: Record<MemberName, { as: string; wallMs: number }>;
-  /** Whether the operator of the last `adopt` has vouched for the hosts on which another manager cannot be seen. */
+  /**
+   * Whether the last `adopt` had `--force`, with which the operator asserts that no other manager is active where
+   * agents cannot check.
+   */
   isVouched: boolean;
 }
 
 export const NEW_WATCH: Watch = { primary: null, loss: null, losses: 0, since: {}, isVouched: false };
 
 /**
- * What was seen of a primary that no longer accepts writes. `stopped`: without a sign of an orderly shutdown. `restarting`: its
- * end was not seen. `silent`: only its agent, so the server may have run on.
+ * How a primary stopped accepting writes. `stopped`: there was no sign of a clean shutdown. `restarting`: the server
+ * was not seen to stop. `silent`: only the agent stopped reporting, so the server may have kept running.
  */
 export type LossKind = "stopped" | "shut-down" | "restarting" | "read-only" | "unresponsive" | "silent";
 
@@ -56,12 +62,15 @@ export type LossKind = "stopped" | "shut-down" | "restarting" | "read-only" | "u
 export interface WatchedLoss {
   member: MemberName;
   how: LossKind;
-  /** When its agent reported that, or was last heard. */
+  /** When the agent reported the loss, or when it last polled. */
   seenWallMs: number;
   /** When the election would have been decided; null if the loss was over before that. */
   couldActWallMs: number | null;
   wouldChoose: MemberName | null;
-  /** Why nobody would have been elected, as a stable code; empty if somebody would, or the loss was over before. */
+  /**
+   * Why no member would have been elected, as a stable code. Empty if one would have been, or if the loss was over
+   * before the election.
+   */
   whyNobody: keyof typeof WHY_NOBODY | "";
 }
 
@@ -69,17 +78,23 @@ export type OpenLoss = WatchedLoss & { isAnnounced: boolean };
 
 export type WatchEvent =
   | ({ kind: "watched-loss" } & WatchedLoss)
-  /** `successor` accepts writes, and may be `member` again. `doneWallMs`: when its agent reported that. */
+  /** `successor` accepts writes, and may be `member` itself. `doneWallMs` is when its agent reported that. */
   | ({ kind: "watched-loss-over"; successor: MemberName; doneWallMs: number } & WatchedLoss);
 
 export type AdoptionEvent =
-  /** From the adoption on commits wait for `k` replicas. */
+  /** After the adoption, commits will wait for `k` replicas. */
   | { kind: "durability-planned"; k: number }
-  /** `vouched`: the hosts on which another manager cannot be seen. */
+  /**
+   * `vouched` lists the hosts that cannot check for another manager, and for which the operator asserts that there is
+   * none.
+   */
   | { kind: "adoption-begun"; member: MemberName; vouched: MemberName[] }
   /** No server was touched, and the dataservice is still watched. */
   | { kind: "adoption-withdrawn"; reasons: string[] }
-  /** The dataservice is managed. `lacking`: the members that were not seen to hold the lease, or to follow. */
+  /**
+   * The dataservice is now managed. `lacking` lists the members that were not seen to hold the lease, or to follow the
+   * primary.
+   */
   | { kind: "adoption-ended"; member: MemberName; lacking: MemberName[] };
 
 const WHY_NOBODY = {
@@ -101,12 +116,12 @@ const SEEN: Record<LossKind, (member: string, time: string) => string> = {
     `The agent of the primary ${member} stopped reporting at ${time}; the state of its server was unknown.`,
 };
 
-/** Whether nothing shows that the primary has failed: somebody may have moved it on purpose. */
+/** Whether the loss shows no sign of a failure, so that somebody may have moved the primary on purpose. */
 export function mayBePlanned({ how }: WatchedLoss): boolean {
   return how === "shut-down" || how === "restarting" || how === "read-only";
 }
 
-/** The event in sentences. Times are compared only after a failure. */
+/** Describes the event in sentences. Interrex's time is compared with the actual time only after a real failure. */
 export function lossText(event: WatchEvent): string {
   const { member, how, seenWallMs } = event;
   const seen = SEEN[how](member, `${utcDateAndTime(seenWallMs)} UTC`);

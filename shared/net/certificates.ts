@@ -1,4 +1,4 @@
-/** The certificates of a coordinator, as its clients see them. */
+/** Parses and inspects a coordinator's certificates, on the client's side. */
 import { X509Certificate } from "node:crypto";
 import { once } from "node:events";
 import type { DetailedPeerCertificate } from "node:tls";
@@ -6,7 +6,7 @@ import type { Trust } from "../domain/secrets.ts";
 import { dial } from "./dial.ts";
 import { secure, type Way } from "./way.ts";
 
-/** The certificates in a PEM text; none if one of them is damaged. */
+/** Parses the certificates in a PEM text. Returns an empty list if any of them is invalid. */
 export function certificatesIn(pem: string): X509Certificate[] {
   try {
     const blocks = pem.match(/-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----/g) ?? [];
@@ -21,7 +21,10 @@ export function fingerprintOf({ fingerprint256 }: X509Certificate): string {
   return fingerprint256.replaceAll(":", "").toLowerCase();
 }
 
-/** What to trust in place of the certificates in `ca`, after a rotation. Those of other CAs stay. */
+/**
+ * Applies a CA rotation to the PEM bundle `ca`: the replaced certificates give way to the new ones, and those of other
+ * CAs stay. A bundle without any replaced certificate is returned unchanged.
+ */
 export function renewedCa(ca: string, trust: Trust | undefined): string {
   if (!trust) return ca;
   const all = certificatesIn(ca);
@@ -32,16 +35,18 @@ export function renewedCa(ca: string, trust: Trust | undefined): string {
 export interface Handshake {
   /** The server's certificate, and then its issuers. */
   chain: X509Certificate[];
-  /** The code of the error that a request would get for it; null if it is trusted. */
+  /** The TLS error code that a request to this server would get; null if the certificate is trusted. */
   distrust: string | null;
 }
 
-/** Looks at the coordinator's certificates, trusted or not. Nothing is sent on the connection. */
+/**
+ * Performs a TLS handshake to get the coordinator's certificates, trusted or not. No data is sent on the connection.
+ */
 export async function handshake(way: Way, signal: AbortSignal): Promise<Handshake> {
   const socket = secure(await dial(way, { signal }), way, { rejectUnauthorized: false });
   try {
     await once(socket, "secureConnect", { signal });
-    // A root is its own issuer.
+    // A root certificate is its own issuer, so the loop ends at the first repetition.
     const seen = new Set<DetailedPeerCertificate>();
     let next: DetailedPeerCertificate | undefined = socket.getPeerCertificate(true);
     for (; next?.raw && !seen.has(next); next = next.issuerCertificate) seen.add(next);

@@ -14,13 +14,13 @@ export interface Destination {
 }
 
 export interface Dialing {
-  /** Ends the attempt. It has no effect on a connection that was handed over. */
+  /** Aborts the attempt. It has no effect once the socket has been returned. */
   signal: AbortSignal;
   /** The system's resolver by default. */
   lookup?: LookupFunction | undefined;
 }
 
-/** The proxy cannot be reached, or does not connect. The message holds no password. */
+/** The proxy cannot be reached, or refuses to open the tunnel. The message never contains a password. */
 export class ProxyError extends Error {
   readonly code = "ERR_PROXY";
   constructor(proxy: URL, what: string) {
@@ -28,10 +28,10 @@ export class ProxyError extends Error {
   }
 }
 
-/** The head start of the preferred way. */
+/** The head start of the preferred attempt, direct or through the proxy. */
 const STAGGER_MS = 250;
 
-/** Resolves to a connected socket. If no way leads there, it rejects with the error of the preferred one. */
+/** Resolves to a connected socket. If all attempts fail, it rejects with the error of the preferred one. */
 export function dial(to: Destination, dialing: Dialing): Promise<Socket> {
   const { proxy } = to;
   if (!proxy) return directly(to, dialing);
@@ -78,7 +78,7 @@ async function through(proxy: URL, to: Destination, { signal, lookup }: Dialing)
   const login = Buffer.from(unescape(`${proxy.username}:${proxy.password}`)).toString("base64");
   const headers = { host: path, ...(proxy.username !== "" && { "proxy-authorization": `Basic ${login}` }) };
   const at = endpointOf(proxy);
-  // Node would take the name in `Host` for that of the proxy's certificate.
+  // Without `servername`, Node would check the proxy's certificate against the name in the `Host` header.
   const servername = isIP(at.host) === 0 ? at.host : "";
   const send = proxy.protocol === "https:" ? httpsRequest : httpRequest;
   const request = send({ ...at, servername, method: "CONNECT", path, headers, lookup, agent: false });

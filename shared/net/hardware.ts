@@ -1,10 +1,16 @@
-/** The hardware addresses of this host. A cloned machine has the files of its original, and needs other addresses to run beside it. */
+/**
+ * Reads this host's MAC addresses. They distinguish a cloned machine, which has the same files as its original, but
+ * needs different addresses to run at the same time.
+ */
 import { existsSync, readdirSync } from "node:fs";
 import { readOrEmpty } from "../io/read-file.ts";
 
 const INTERFACES = "/sys/class/net";
 
-/** Bridges and tunnels come and go, and have no device. A bond changes the addresses of its members. */
+/**
+ * By default this skips interfaces without a device, such as bridges and tunnels, because they come and go. For a
+ * member of a bond it reads the permanent address, because bonding changes the current one.
+ */
 export function hardwareAddresses({ withVirtual = false } = {}): string[] {
   const names = existsSync(INTERFACES) ? readdirSync(INTERFACES) : [];
   return names

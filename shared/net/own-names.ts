@@ -1,8 +1,8 @@
-/** What clients may call this host, for its certificates. */
+/** The names and addresses by which clients may reach this host, for its certificates. */
 import { hostname, networkInterfaces } from "node:os";
 import { readOrEmpty } from "../io/read-file.ts";
 
-/** No name server is asked, because a start must not wait for one. */
+/** This reads only /etc/hosts and does not query DNS, because startup must not wait for a name server. */
 export function ownNames(): string[] {
   const lines = readOrEmpty("/etc/hosts").replaceAll(/#.*/g, "").split("\n");
   const aliases = lines.map((line) => line.trim().split(/\s+/).slice(1)).filter((names) => names.includes(hostname()));

@@ -1,11 +1,12 @@
-/** Which egress proxy leads to a coordinator: the one that is configured, else the one that the environment names. */
+/** Chooses the egress proxy for a coordinator: the configured one, or else the one that environment variables name. */
 import { BlockList, isIP } from "node:net";
 
 export interface Proxy {
   url: URL;
   /**
-   * A configured proxy is the `only` way. The environment may be meant for other programs, and must not cut an agent off. So its
-   * proxy is tried beside a direct connection: `first` for https, and `second` for http, whose tokens it could read.
+   * When the proxy is tried, relative to a direct connection. A configured proxy is the `only` route. A proxy from the
+   * environment may be meant for other programs and must not cut an agent off, so a direct connection is tried too.
+   * That proxy comes `first` for https, and `second` for http, where it could read the tokens.
    */
   order: "only" | "first" | "second";
 }
@@ -20,7 +21,7 @@ export function isProxySetting(text: string): boolean {
   return text === NONE || parseProxy(text) !== null;
 }
 
-/** Undefined for a direct connection. A variable that names no HTTP proxy is ignored. */
+/** Returns undefined for a direct connection. An environment variable that does not name an HTTP proxy is ignored. */
 export function proxyFor(target: URL, configured: string | undefined, environment: Environment): Proxy | undefined {
   if (configured !== undefined) {
     const url = configured === NONE ? null : parseProxy(configured);
@@ -33,13 +34,13 @@ export function proxyFor(target: URL, configured: string | undefined, environmen
   return { url, order: isSecure ? "first" : "second" };
 }
 
-/** As curl does, this takes `proxy:3128` for `http://proxy:3128`. */
+/** Like curl, this reads `proxy:3128` as `http://proxy:3128`. */
 function parseProxy(text: string): URL | null {
   const whole = text.includes("://") ? text.trim() : `http://${text.trim()}`;
   return /^https?:\/\/./i.test(whole) && URL.canParse(whole) ? new URL(whole) : null;
 }
 
-/** Where a URL leads. An IPv6 address has no brackets. */
+/** Returns a URL's host and port. An IPv6 address is returned without brackets. */
 export function endpointOf({ protocol, hostname, port }: URL): { host: string; port: number } {
   return { host: hostname.replace(/^\[(.*)\]$/, "$1"), port: Number(port || (protocol === "https:" ? 443 : 80)) };
 }

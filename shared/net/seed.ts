@@ -1,13 +1,13 @@
-/** How the folder of a new coordinator gets the secrets of another: for a restore, a move or a standby. */
+/** Seeds the data folder of a new coordinator with the secrets of another one, for a restore, a move or a standby. */
 import { createHash } from "node:crypto";
 import type { Address, Pair } from "../domain/standby.ts";
 import { isLoopback } from "./proxy.ts";
 import { mayFollow } from "./way.ts";
 
 export const SECRETS_FILE = "secrets.json";
-/** The key and the certificate of its own CA. */
+/** The key and the certificate of the coordinator's own CA. */
 export const AUTHORITY_FILE = "ca-key.pem";
-/** At the coordinator that was set up as the standby. */
+/** Exists only on the coordinator that was set up as the standby. */
 export const STANDBY_FILE = "standby.json";
 
 /** `url`: the standby's own address. */
@@ -17,7 +17,10 @@ export interface Seed {
   secret: string;
   adminToken: string;
   authority: string | null;
-  /** For a standby: the coordinator that it follows, and an `id` above that of every earlier pair there. */
+  /**
+   * For a standby: the coordinator that it follows, and an `id` higher than that of any earlier pair of that
+   * coordinator.
+   */
   standby: Pick<Pair, "id" | "other"> | null;
 }
 
@@ -25,7 +28,10 @@ export function secretFingerprint(secret: string): string {
   return createHash("sha256").update(`interrex fingerprint\n${secret}`).digest("hex").slice(0, 16);
 }
 
-/** The files that the folder needs, by name; null if it belongs to another coordinator. `read` gives null for a missing file. */
+/**
+ * Returns the files to write into the folder, by name, or null if the folder belongs to another coordinator. `read`
+ * returns null for a missing file.
+ */
 export function seedFiles(
   { secret, adminToken, authority, standby }: Seed,
   read: (name: string) => string | null,
@@ -36,7 +42,8 @@ export function seedFiles(
   const isTokenKept =
     isRetired(adminToken, read) ||
     [secret, adminToken].every((text) => read(SECRETS_FILE)?.includes(JSON.stringify(text)));
-  // A standby that was away in a rotation has the old CA.
+  // A standby that was down during a rotation still has the old CA, so it takes the seed's CA unless that one is
+  // retired.
   const isCaTaken = authority !== null && (read(AUTHORITY_FILE) === null || (standby && !isRetired(authority, read)));
   return { ...(!isTokenKept && { [SECRETS_FILE]: secrets }), ...(isCaTaken && { [AUTHORITY_FILE]: authority }) };
 }
@@ -46,7 +53,7 @@ export function isRetired(text: string, read: (name: string) => string | null): 
   return read(SECRETS_FILE)?.includes(secretFingerprint(text.trim())) === true;
 }
 
-/** Why agents could not use these two addresses; null if they can. */
+/** Returns why agents could not use these two addresses as a coordinator and its standby, or null if they can. */
 export function whyNoPair(own: string, { url: other }: Address): string | null {
   const [here, there] = [new URL(own), new URL(other)];
   if (own === other)

@@ -1,13 +1,13 @@
-/** What `rex coordinator`, its setup and the connector know about serving TLS. */
+/** Options and certificate files for serving TLS, shared by `rex coordinator`, its setup and the connector. */
 import { createPrivateKey, type X509Certificate } from "node:crypto";
 import { readFileSync } from "node:fs";
 import { createSecureContext } from "node:tls";
 import { certificatesIn } from "./certificates.ts";
 
 export interface TlsOptions {
-  /** More names and addresses for a certificate of its own CA. */
+  /** Additional names and addresses for a certificate that the coordinator's own CA issues. */
   names: string[];
-  /** The operator's files, in place of its own CA. */
+  /** The operator's certificate and key, used instead of the coordinator's own CA. */
   files: CertificateFiles | null;
   /** Whether the same port also serves plain http. */
   servesHttp: boolean;
@@ -18,12 +18,12 @@ export interface CertificateFiles {
   key: string;
 }
 
-/** In the data folder: the certificate of its own CA. */
+/** The file in the data folder that holds the certificate of the coordinator's own CA. */
 export const CA_FILE = "ca.pem";
-/** In the data folder: when each address last sent plain http, as JSON. */
+/** The JSON file in the data folder that records when each client address last used plain http. */
 export const HTTP_CLIENTS_FILE = "http-clients.json";
 
-/** A chain of certificates and the key of the first, as PEM. */
+/** A certificate chain and the private key of its first certificate, as PEM. */
 export interface Identity {
   cert: string;
   key: string;
@@ -32,7 +32,10 @@ export interface Identity {
 
 const FLAGS = { cert: "--tls-cert", key: "--tls-key" };
 
-/** Throws an Error whose message names the setting, the file and the remedy. `settings`: where the operator has named the files. */
+/**
+ * Reads and validates a certificate and its key. Throws an Error whose message names the setting, the file and the
+ * remedy. `settings` holds the names of the flags or keys with which the operator gave the files.
+ */
 export function readIdentity(files: CertificateFiles, settings: CertificateFiles = FLAGS): Identity {
   const [cert, key] = [read(settings.cert, files.cert), read(settings.key, files.key)];
   const chain = certificatesIn(cert);

@@ -1,4 +1,7 @@
-/** How agents and the console reach a coordinator: its address with any path prefix, the CA that they trust, and a proxy. */
+/**
+ * Sends HTTP requests from agents and the console to a coordinator. An `HttpTarget` holds what that takes: the address
+ * with any path prefix, the trusted CA, and the proxy.
+ */
 import { once } from "node:events";
 import { Agent as HttpAgent, request as httpRequest, type AgentOptions, type IncomingMessage } from "node:http";
 import { Agent as HttpsAgent, request as httpsRequest } from "node:https";
@@ -28,17 +31,20 @@ export function wayTo(address: string | URL, { ca, proxy }: WayOptions = {}, env
   return { url, ...endpointOf(url), ca, proxy: proxyFor(url, proxy, env) };
 }
 
-/** The address as people write it: with its prefix, without a last slash or a password. */
+/** Formats the address as people write it: with its path prefix, and without a trailing slash or a password. */
 export function addressOf({ origin, pathname }: URL): string {
   return origin + pathname.replace(/\/+$/, "");
 }
 
-/** Whether a token for one coordinator may go to another that it names: never from TLS to plain http on the network. */
+/**
+ * Whether a client may follow a coordinator's referral to another one, and send its token there. A referral from https
+ * to plain http is refused, except on loopback.
+ */
 export function mayFollow(from: string, to: string): boolean {
   return !from.startsWith("https:") || to.startsWith("https:") || isLoopback(new URL(to));
 }
 
-/** A route of the API, below the prefix. */
+/** Resolves an API path relative to the target's path prefix. */
 export function urlOf({ url }: Way, path: string): URL {
   return new URL(path.replace(/^\//, ""), url);
 }
@@ -48,7 +54,9 @@ export function secure(socket: Socket, { host, ca }: Way, more: ConnectionOption
   return connect({ socket, host, ca, ...(isIP(host) === 0 && { servername: host }), ...more });
 }
 
-/** The connections of requests. `connectMs` limits the wait for a proxy. */
+/**
+ * Creates the Node HTTP agent for requests to the target. `connectMs` is the connection timeout when there is a proxy.
+ */
 export function agentFor(way: Way, { connectMs, ...options }: AgentOptions & { connectMs: number }): HttpAgent {
   const isSecure = way.url.protocol === "https:";
   const agent = isSecure ? new HttpsAgent({ ...options, ca: way.ca }) : new HttpAgent(options);
@@ -67,25 +75,25 @@ export interface Asked {
   method?: string;
   headers: Record<string, string>;
   body?: string | null;
-  /** None is ever followed, because it could carry the token to another host. */
+  /** Redirects are never followed, because they could send the token to another host. */
   redirect: "error" | "manual";
   signal: AbortSignal;
 }
 
-/** Less than callers wait for an answer, so that the error names a silent proxy. */
+/** This is shorter than the callers' own timeouts, so that the error names a proxy that does not respond. */
 const CONNECT_TIMEOUT_MS = 2_500;
 const WITHOUT_BODY = new Set([204, 205, 304]);
 
 /**
- * In place of Node's `fetch`, which takes neither a CA nor a proxy. On Node 20 that also never settles if its first connection is closed
- * at once, and the process then ends without a word.
+ * Replaces Node's `fetch`, which accepts neither a CA nor a proxy. On Node 20, `fetch` also never settles if its first
+ * connection is closed immediately, and the process then exits without a message.
  */
 export async function fetchBy(way: Way, path: string, asked: Asked): Promise<Response> {
   const url = urlOf(way, path);
   const { method = "GET", headers, body, redirect, signal } = asked;
   const agent = agentFor(way, { connectMs: CONNECT_TIMEOUT_MS });
   const request = (url.protocol === "https:" ? httpsRequest : httpRequest)(url, { method, headers, signal, agent });
-  // After the answer has begun, its stream reports errors.
+  // Once the response has begun, errors are reported through its stream.
   request.on("error", () => {}).end(body ?? undefined);
   const [answer] = (await once(request, "response", { signal })) as [IncomingMessage];
   const { statusCode: status = 0 } = answer;
@@ -98,7 +106,7 @@ export async function fetchBy(way: Way, path: string, asked: Asked): Promise<Res
   return new Response(WITHOUT_BODY.has(status) ? null : Readable.toWeb(answer), { status, headers: fields });
 }
 
-/** Asks a port of this host or of a peer by plain http, past any proxy, and reads the whole answer. */
+/** Sends a plain http GET to a port of this host or of a peer, bypassing any proxy, and reads the whole response. */
 export async function getDirectly(
   address: string,
   path: string,

@@ -1,13 +1,13 @@
-/** Makes the CA of a self-hosted coordinator. */
+/** Creates the CA of a self-hosted coordinator. */
 import { issueAuthority, issuerOf, newKey, pemOf } from "./issue.ts";
 
 export const AUTHORITY_TITLE = "Interrex CA";
 const DAY_MS = 86_400_000;
 const AUTHORITY_MS = 30 * 365 * DAY_MS;
-/** Hosts whose clocks are behind must accept it too. */
+/** The certificate is backdated so that hosts whose clocks are behind accept it too. */
 const BACKDATED_MS = 30 * DAY_MS;
 
-/** Its key and its certificate, as PEM. */
+/** Returns the new CA's private key and certificate, as PEM. */
 export function newAuthority(nowMs: number): string {
   const key = newKey();
   const validity = { fromMs: nowMs - BACKDATED_MS, untilMs: nowMs + AUTHORITY_MS };

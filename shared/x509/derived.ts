@@ -1,4 +1,4 @@
-/** A CA that is computed from a seed: wherever the seed is, its key and its certificate are the same, byte for byte. */
+/** Derives a CA from a seed. The same seed gives the same key and certificate on every host, byte for byte. */
 import { createECDH, createHash, createHmac, createPrivateKey, type KeyObject } from "node:crypto";
 import { encodeSignature, issueAuthority, issuerOf, type Issuer } from "./issue.ts";
 
@@ -12,8 +12,9 @@ export function derivedIssuer(seed: string, title: string): Issuer {
 }
 
 /**
- * The CA's certificate, as PEM. The platform's ECDSA draws a random nonce, and would give another file each time. So this one
- * signature takes its nonce from the seed and the signed bytes, for the reasons of RFC 6979.
+ * Returns the CA's certificate, as PEM. The platform's ECDSA uses a random nonce, and would produce a different file
+ * each time. So this signature derives its nonce from the seed and the signed bytes, following the reasoning of RFC
+ * 6979.
  */
 export function derivedCertificate(seed: string, title: string): string {
   const sign = (signed: Uint8Array): Uint8Array => {
@@ -25,7 +26,7 @@ export function derivedCertificate(seed: string, title: string): string {
   return issueAuthority({ ...derivedIssuer(seed, title), sign }, VALIDITY);
 }
 
-/** From 1 to ORDER - 1. It is reduced from 512 bits, so it has no bias that could be measured. */
+/** Derives a number from 1 to ORDER - 1. It is reduced from 512 bits, so it has no measurable bias. */
 function scalarOf(seed: string, purpose: string): bigint {
   return (numberOf(createHmac("sha512", seed).update(purpose).digest("hex")) % (ORDER - 1n)) + 1n;
 }
@@ -36,7 +37,7 @@ function keyOf(scalar: bigint): KeyObject {
   return createPrivateKey({ format: "jwk", key: { kty: "EC", crv: "P-256", ...numbers } });
 }
 
-/** That multiple of the curve's generator. */
+/** Multiplies the curve's generator by the scalar. */
 function pointOf(scalar: bigint): { x: Buffer; y: Buffer } {
   const curve = createECDH("prime256v1");
   curve.setPrivateKey(bytesOf(scalar));
@@ -44,7 +45,7 @@ function pointOf(scalar: bigint): { x: Buffer; y: Buffer } {
   return { x: point.subarray(1, 33), y: point.subarray(33) };
 }
 
-/** By Fermat's little theorem. */
+/** Computes the inverse modulo ORDER, by Fermat's little theorem. */
 function inverseOf(number: bigint): bigint {
   let result = 1n;
   for (const bit of (ORDER - 2n).toString(2)) result = (result * result * (bit === "1" ? number : 1n)) % ORDER;

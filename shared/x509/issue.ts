@@ -1,4 +1,7 @@
-/** Issues certificates of CAs and servers (RFC 5280, ECDSA P-256), on Node and on workerd. Both read certificates, but make none. */
+/**
+ * Issues CA and server certificates (RFC 5280, ECDSA P-256), on Node and on workerd. Both platforms can parse
+ * certificates, but neither can create them.
+ */
 import { createHash, createPublicKey, generateKeyPairSync, randomBytes, sign, type KeyObject } from "node:crypto";
 import { isIP } from "node:net";
 
@@ -67,14 +70,14 @@ export function publicPartOf(key: KeyObject): Buffer {
   return createPublicKey(key).export({ type: "spki", format: "der" });
 }
 
-/** The name ends in a hash of the key: two CAs differ in name, so one file can hold both. */
+/** The issuer's name ends in a hash of its key. Two CAs therefore have different names, and one file can hold both. */
 export function issuerOf(key: KeyObject, title: string): Issuer {
   const publicKey = publicPartOf(key);
   const name = `${title} ${identifierOf(publicKey).toString("hex", 0, 4)}`;
   return { name, publicKey, sign: (signed) => sign("sha256", signed, key) };
 }
 
-/** The certificate of a CA that may sign only servers' certificates, and no further CA; as PEM. */
+/** Issues a self-signed CA certificate, as PEM. The CA may sign only server certificates, and no intermediate CA. */
 export function issueAuthority(authority: Issuer, validity: Validity): string {
   return issue(authority, authority, {
     serial: identifierOf(authority.publicKey).subarray(0, SERIAL_BYTES),
@@ -106,7 +109,7 @@ export function issueServer(issuer: Issuer, server: Subject, names: readonly str
 export function encodeSignature(...numbers: [r: bigint, s: bigint]): Buffer {
   const encoded = numbers.map((number) => {
     const digits = number.toString(16);
-    // A first bit that is set would make the number negative.
+    // DER integers are signed, so a number whose top bit is set needs a leading zero byte.
     const padding = digits.length % 2 === 1 ? "0" : /^[89a-f]/.test(digits) ? "00" : "";
     return integer(Buffer.from(padding + digits, "hex"));
   });
@@ -157,7 +160,7 @@ function time(ms: number): Buffer {
 function alternativeName(name: string): Buffer {
   if (isIP(name) === 0) return der(0x82, Buffer.from(name));
   if (isIP(name) === 4) return der(0x87, Buffer.from(name.split(".").map(Number)));
-  // A URL spells every IPv6 address with hexadecimal groups only.
+  // The URL parser normalizes an IPv6 address to hexadecimal groups only, without a dotted IPv4 part.
   const spelled = new URL(`http://[${name.replace(/%.*/, "")}]`).hostname.slice(1, -1);
   const [head = "", tail = ""] = spelled
     .split("::")

@@ -1,4 +1,4 @@
-/** Problems with the configuration that `rex config` keeps. */
+/** Problems with the configuration that `rex config` manages. */
 import { rowsWith, sentence } from "./declare.ts";
 
 export const CONFIG_PROBLEMS = {

@@ -1,4 +1,6 @@
-/** Problems of the bootstrap and of the coordinator, and what would stop or hurt a failover. */
+/**
+ * Problems with the bootstrap and with the coordinator, and conditions that would prevent a failover or make it worse.
+ */
 import { typedName } from "../settings.ts";
 import { listed, rex, rowsWith, say, type Severity } from "./declare.ts";
 
@@ -6,10 +8,13 @@ export type Bootstrap = {
   dataservice: string;
   primary: string;
   members: readonly string[];
-  /** The servers' own setting by which commits wait, and for how many replicas. */
+  /** The server setting that makes commits wait for replicas, and for how many replicas they wait. */
   setting?: string;
   k?: number;
-  /** Those of `members` whose agents report, and whose servers have no position, and why each has none. */
+  /**
+   * `unplaced` lists the `members` whose agents report but whose servers have no position. `causes` has the reason for
+   * each.
+   */
   unplaced?: readonly string[];
   causes?: readonly string[];
 };
@@ -39,7 +44,9 @@ function ownDurabilityText(members: string, { setting = STANDBY_NAMES, k = 1 }: 
   return `${setting} of ${members} makes commits wait for replicas, and the dataservice is asynchronous, so they would hang or lose that protection. To keep it, run \`set durability sync ${k}\`. To give it up, run ${off} there`;
 }
 
-/** `obstacle` is also `founding.detail` of the status. */
+/**
+ * Declares a problem that blocks the bootstrap. The text from `describeBlocker` is also the status's `founding.detail`.
+ */
 function bootstrap(
   obstacle: (members: string, primary: string, facts: Bootstrap) => string,
   note: string,
@@ -206,20 +213,20 @@ export const COORDINATOR_PROBLEMS = {
 const FORECAST = {
   primary: "db1",
   policy: "manual",
-  /** The best candidate, or those that are the obstacle. */
+  /** The best candidate, or the members that block the failover. */
   members: ["db2"] as readonly string[],
   lossLimit: 1_048_576,
   lossUnit: "bytes",
   heldBackMs: 4_000,
 };
-/** `lacksUnlogged`: one of `members` lacks transactions that the primary has not logged. */
+/** `lacksUnlogged` is set if one of `members` is missing transactions that the primary has not logged. */
 export type Forecast = typeof FORECAST & { lacksUnlogged?: boolean };
 const forecast = rowsWith<Forecast>(FORECAST);
 const nobody = ({ primary }: Forecast): string => `If ${primary} fails now, no member takes over`;
 
 export const SHUN_ONE = "Shun the member whose writes may be lost: `datasource MEMBER shun`.";
 
-/** What a failover would meet. */
+/** The problems that a failover would run into if the primary failed now. */
 export const FORECASTS = {
   "no-candidate": forecast({
     detail: (facts) => `${nobody(facts)}: none is eligible.`,
@@ -277,7 +284,7 @@ export const FORECASTS = {
 const BY_HAND = () => "Run `rex agent --check` there.";
 
 const GAP = {
-  /** Since the last check; null if there was none. */
+  /** The time since the last check; null if there was none. */
   age: "3 h" as string | null,
   why: "due" as "due" | "silent" | "busy" | "changed",
 };
@@ -300,7 +307,7 @@ const UNCHECKED = {
   note: "A warning: what is shown of that host may be out of date.",
 };
 
-/** What does no harm while the primary serves, and would hurt a failover. */
+/** Conditions that do no harm while the primary is up, but would make a failover worse. */
 export const RISKS = {
   "promises-in-use": rowsWith<{ primary: string; members: readonly string[]; forS: number; isAfterTakeover: boolean }>({
     primary: "db1",

@@ -1,15 +1,17 @@
 /**
- * How a problem is declared. Each is one row of a table in this folder. From the row come the type of its code and facts,
- * what `ls`, the API and the page say, and its entry in docs/reference/. `shared/core/cluster/problems/` detects them.
+ * The types and helpers with which problems are declared. Each problem is one row of a table in this folder. The row
+ * yields the types of its code and facts, its texts in `ls`, the API and the status page, and its entry in
+ * docs/reference/. Problems are detected in `shared/core/cluster/problems/`.
  */
 import type { MemberName } from "../names.ts";
 
 export type Facts = Readonly<Record<string, string | number | boolean | null | readonly string[]>>;
 
 /**
- * `critical`: clients cannot write, or acknowledged writes are lost. Somebody is paged.
- * `warning`: clients can write, and somebody should act before the next failure.
- * `info`: an operator has asked for it, or it ends by itself.
+ * The severities of a problem.
+ * - `critical`: clients cannot write, or acknowledged writes are lost. Somebody is paged.
+ * - `warning`: clients can write, but somebody should act before the next failure.
+ * - `info`: an operator caused the state on purpose, or it ends by itself.
  */
 export const SEVERITIES = ["critical", "warning", "info"] as const;
 export type Severity = (typeof SEVERITIES)[number];
@@ -24,9 +26,9 @@ export interface Problem {
   detail: string;
   /** What to type or do about it; empty if it resolves by itself. */
   remedy: string;
-  /** The commands of the console that the remedy names, in its order. Some are alternatives. */
+  /** The console commands that the remedy mentions, in the same order. Some may be alternatives. */
   commands: string[];
-  /** What the sentences were made from. */
+  /** The values from which `detail` and `remedy` were built. */
   facts: Facts;
 }
 
@@ -35,18 +37,18 @@ export function isOutage({ code, severity }: { code: string; severity?: Severity
   return severity === "critical" && code !== "writes-lost";
 }
 
-/** A text, with the commands of the console that it names. */
+/** A text, with the console commands that it mentions. */
 export interface Remedy {
   text: string;
   commands: string[];
 }
 
-/** A command of the console, for `say`. */
+/** Marks a console command inside an `advise` template. */
 export function rex(line: string): Remedy {
   return { text: `\`${line}\``, commands: [line] };
 }
 
-/** A template that collects the commands of its values. */
+/** A template tag that builds a remedy, and collects the commands of the interpolated values. */
 export function say(texts: TemplateStringsArray, ...values: (Remedy | string)[]): Remedy {
   const parts = values.map(remedyOf);
   return {
@@ -66,16 +68,19 @@ export interface Row<F extends Facts = never> {
   remedy?: (facts: F) => Remedy | string;
   /** For the manual: what is at risk, and what the remedy does not say. */
   note: string;
-  /** For the manual: facts with which to show the sentences. */
+  /** For the manual: example facts with which to render the texts. */
   example: Facts;
 }
 
-/** Makes rows whose facts have the type of `example`. A row can replace some of them in its own example. */
+/**
+ * Returns a function that declares rows whose facts have the type of `example`. Its second argument overrides example
+ * facts for one row.
+ */
 export function rowsWith<F extends Facts>(example: F) {
   return (row: Omit<Row<F>, "example">, own: Partial<F> = {}): Row<F> => ({ ...row, example: { ...example, ...own } });
 }
 
-/** The problem of a row. The fact `member` says whom it concerns. */
+/** Builds the problem for a row of a table. The fact `member` says which member it concerns. */
 export function problemOf<Code extends string, F extends Facts>(
   table: Readonly<Record<NoInfer<Code>, Row<NoInfer<F>>>>,
   code: Code,
@@ -88,7 +93,7 @@ export function problemOf<Code extends string, F extends Facts>(
   return { member, code, severity, detail: row.detail(facts), remedy: text, commands, facts };
 }
 
-/** What an agent or a tool has said may lack its full stop. */
+/** Adds a full stop if the text has none, as messages from an agent or a tool often do not. */
 export function sentence(text: string): string {
   return /[.!?]$/.test(text) ? text : `${text}.`;
 }

@@ -1,4 +1,4 @@
-/** Members whose servers are not configured alike. */
+/** Problems of members whose servers are configured differently from the primary. */
 import { listed, rex, rowsWith, say } from "./declare.ts";
 
 interface Differing {
@@ -7,7 +7,7 @@ interface Differing {
   primary: string;
   /** The first differences, with their values. */
   shown: readonly string[];
-  /** All that differ, and those of them that are not shown. */
+  /** The names of all differences, and the names of those that are not in `shown`. */
   names: readonly string[];
   further: readonly string[];
   refusesLogins: boolean;
@@ -42,9 +42,9 @@ const COLLATION = {
   locale: "en_US.UTF-8",
   built: "2.27",
   actual: "2.36",
-  /** Further databases with such indexes. */
+  /** Other databases that have affected indexes. */
   others: [] as readonly string[],
-  /** Whether the primary's library has the member's version. */
+  /** Whether the primary's collation library has the same version as the member's. */
   isPrimaryAlike: false as boolean,
 };
 

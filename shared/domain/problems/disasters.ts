@@ -1,4 +1,4 @@
-/** What would make a disaster worse: badly placed hosts, and missing backups. */
+/** Problems that would make a disaster worse: hosts that are badly distributed over sites, and missing backups. */
 import { formatDuration } from "../durations.ts";
 import { listed, rex, rowsWith, say } from "./declare.ts";
 

@@ -1,4 +1,7 @@
-/** Why a member is not ONLINE, or its agent is refused. The codes of states are also the `cause` of `ls --json`. */
+/**
+ * Problems that explain why a member is not ONLINE, or why its agent is refused. The codes in `STATE_PROBLEMS` are also
+ * the `cause` in `ls --json`.
+ */
 import { MAX_HELD, type RebuildObstacle } from "../auto-rebuild.ts";
 import { listed, type Remedy, rex, rowsWith, say, sentence } from "./declare.ts";
 import { leaseExpired, recover } from "./primary.ts";
@@ -6,11 +9,14 @@ import { PROCESS_NOUNS, type ProcessName } from "../processes.ts";
 
 const MEMBER = {
   member: "db2",
-  /** The living primary. */
+  /** The running primary; null if there is none. */
   primary: "db1" as string | null,
-  /** The member that has replaced it. */
+  /** The member that replaced this one as the primary. */
   successor: null as string | null,
-  /** `impossible`: there is no primary to follow, or the member has two agents. */
+  /**
+   * How the member can be recovered. It is `impossible` if there is no primary to follow, or if the member has two
+   * agents.
+   */
   recovery: "manual" as "manual" | "automatic" | "needs-agent" | "impossible",
   server: "stopped" as "stopped" | "restarting" | "failing" | "running",
   agent: "silent" as "silent" | "reporting" | "new",
@@ -20,19 +26,19 @@ const MEMBER = {
   rebuildSetting: 'rebuild = "rewind" or "clone"',
 };
 export type MemberFacts = typeof MEMBER & {
-  /** Its errant transactions changed no data. */
+  /** The member's errant transactions changed no data. */
   isRepairable?: boolean;
-  /** What its agent has found, and has stopped its server for. */
+  /** The unexpected state in which the agent found its server, and because of which it stopped the server. */
   found?: "read-only" | "writable";
-  /** Whether it has written is not known yet. */
+  /** It is not known yet whether the member has writes of its own. */
   isInDoubt?: boolean;
-  /** Its server has forgotten GTIDs. */
+  /** The server has lost GTIDs, because its binary log was reset. */
   isLogReset?: boolean;
-  /** Set if `auto_rebuild` applies to it. */
+  /** Set if `auto_rebuild` applies to the member: `due`, or what blocks the rebuild. */
   autoRebuild?: RebuildObstacle | "due";
-  /** Set if its agent is silent, and this setting takes it up when that reports again. */
+  /** Set while the agent is silent: the setting under which the member is recovered once the agent reports again. */
   onReturn?: "auto_rejoin" | "auto_rebuild";
-  /** What is left of the pause before its next automatic recovery. */
+  /** The time until the next automatic recovery attempt. */
   nextAttemptMs?: number;
 };
 const state = rowsWith<MemberFacts>(MEMBER);
@@ -62,12 +68,17 @@ const ON_RETURN = {
     "Start its agent. The member is then recovered automatically, with a rebuild if it needs one and its host allows that.",
 };
 
-/** It is not among the remedy's commands: only a person knows whether a host will return. Without a primary it is refused. */
+/**
+ * Advises `member replace`. This is plain text rather than one of the remedy's commands, because only a person knows
+ * whether a host will return. The command is refused while there is no primary.
+ */
 function ifGone({ member, primary }: MemberFacts): string {
   return primary === null ? "" : ` If the host is lost for good, run \`member replace ${member}\`.`;
 }
 
-/** What `auto_rebuild` does about a member, and else what to type. */
+/**
+ * Describes what `auto_rebuild` will do for the member, and falls back to the `manual` remedy if it will do nothing.
+ */
 function unlessAutomatic(facts: MemberFacts, command: Remedy, manual: Remedy): Remedy {
   const { autoRebuild, onReturn } = facts;
   if (onReturn === "auto_rebuild") return say`${ON_RETURN[onReturn]}${ifGone(facts)}`;
@@ -78,7 +89,7 @@ function unlessAutomatic(facts: MemberFacts, command: Remedy, manual: Remedy): R
   return say`It is not rebuilt automatically while ${OBSTACLES[autoRebuild]}. ${manual}`;
 }
 
-/** How a member that needs no new data comes back. */
+/** The remedy for a member that needs no new data. */
 function recovery(facts: MemberFacts) {
   const { member, recovery: how, autoRebuild = "due", onReturn } = facts;
   if (onReturn) return `${ON_RETURN[onReturn]}${ifGone(facts)}`;
@@ -101,7 +112,10 @@ function manualRebuild({ member, rebuildSetting, isRepairable }: MemberFacts) {
   return say`Run ${recover(member)}: this rebuilds its server, if /etc/interrex/agent.toml on its host has ${rebuildSetting}.`;
 }
 
-/** The sentence that says why an agent has stopped its server, with a space before it; empty if it has not. */
+/**
+ * Returns a sentence, with a leading space, that says why the agent stopped its server. It is empty if the agent did
+ * not stop it.
+ */
 function whyStopped({ member, found, log }: MemberFacts): string {
   if (found === undefined) return "";
   const how = {
@@ -111,11 +125,11 @@ function whyStopped({ member, found, log }: MemberFacts): string {
   return ` The agent of ${member} found its server ${found}, as after ${how}, and fenced it.`;
 }
 
-/** In place of an agent's code: only a clone helps, and the recovery could not make one. */
+/** Used in place of an agent's error code when only a clone can help, and the recovery could not make one. */
 export const NEEDS_CLONE = "needs-clone";
 const ONLY_A_CLONE = new Set([NEEDS_CLONE, "rebuild-not-allowed", "rewind-not-possible", "log-not-kept"]);
 
-/** For a member as which two agents report. */
+/** The remedy for a member under whose name two agents report. */
 export function endFork(member: string) {
   return say`Shut down the duplicate machine and make sure that it does not start again. Then run ${rex(`datasource ${member} recover --force`)}.`;
 }
@@ -276,19 +290,19 @@ export function recoveryCause(code: string): string {
 
 const LOSS = {
   member: "db1",
-  /** The members that had them. One that was removed has left its losses to `member`. */
+  /** The members that had the lost writes. When a member is removed, its losses are passed on to `member`. */
   writers: ["db1"] as readonly string[],
   losses: ["568 bytes at 2026-03-14T02:10:07Z"] as readonly string[],
-  /** Why its log may lack some of them. */
+  /** Why the member's log may be missing some of the writes. */
   causes: [] as readonly string[],
-  /** What its agent has said of each rebuild. */
+  /** The agent's report of each rebuild. */
   reports: [
     "pg_rewind; the WAL beyond 0/17A0BA8 (2 commits at 2026-03-14 02:09:58 UTC, with changes to shop.public.orders) is kept in ...",
   ] as readonly string[],
-  /** The paths that its agent reports. */
+  /** The paths of the saved data, as the agent reports them. */
   saved: [] as readonly string[],
   isCertain: true as boolean,
-  /** An automatic rebuild has found them. */
+  /** An automatic rebuild found the loss, so the host keeps the saved data. */
   isHeld: false as boolean,
   isRebuilt: true as boolean,
 };
@@ -375,7 +389,10 @@ export const MEMBER_PROBLEMS = {
     member: "db2",
     source: "db3",
     progress: "31.4 of 80.2 GB, about 14 min left",
-    /** `later`: `cancel` would end another operation now. `never`: the agent is too old. */
+    /**
+     * Whether `cancel` can stop the copy. `later`: right now it would cancel another operation. `never`: the agent is
+     * too old.
+     */
     cancel: "now",
   })({
     detail: ({ member, source, progress, isRewind }) =>
@@ -392,7 +409,7 @@ export const MEMBER_PROBLEMS = {
   >({
     member: "db1",
     cause: "rebuild-refused",
-    /** The code and the words with which its agent has refused. */
+    /** The code and the message (`said`) with which the member's agent refused. */
     agentCode: "rebuild-not-allowed",
     said: "",
     rebuildSetting: MEMBER.rebuildSetting,
@@ -403,7 +420,8 @@ export const MEMBER_PROBLEMS = {
       if (agentCode === "rebuild-not-allowed" && !mayRewind)
         return say`Set ${rebuildSetting} in /etc/interrex/agent.toml on ${member}, run \`systemctl restart interrex-agent\` there, then ${recover(member)}.`;
       const clone = rex(`datasource ${member} provision`);
-      // A rewind is often chosen because a clone does not fit, and what has prevented it can be removed.
+      // Operators often choose a rewind because a clone does not fit on the disk, so first advise removing what
+      // prevented the rewind.
       if (mayRewind && cause === "rebuild-refused" && agentCode === "rewind-not-possible")
         return say`Remove that cause, then run ${recover(member)}. If that is impossible, ${clone} clones another member, as \`recover\` does with rebuild = "clone" in /etc/interrex/agent.toml on ${member}.`;
       if (ONLY_A_CLONE.has(agentCode ?? ""))

@@ -55,13 +55,13 @@ const OUTAGE = {
   welcomed: null as string | null,
   /** In MAINTENANCE a stopped primary is still ONLINE. */
   isOnline: false as boolean,
-  /** The members that are waited for. */
+  /** The members that the failover is waiting for. */
   awaited: ["db3"] as readonly string[],
-  /** `db2 (its server is down)`, for each member. */
+  /** Why each member cannot take over, such as `db2 (its server is down)`. */
   obstacles: ["db2 (its server is down)"] as readonly string[],
-  /** The members with several GTID domains, if no other one can take over. */
+  /** The members that have several GTID domains, and so cannot be compared. Empty if another member can take over. */
   uncompared: [] as readonly string[],
-  /** Whether the best replica lacks transactions that the last primary has not logged. */
+  /** Whether the best replica is missing transactions that the last primary has not logged. */
   lacksUnlogged: false as boolean,
   /** The active site, and the others in which a member could take over. */
   site: "east" as string | null,
@@ -75,7 +75,10 @@ type Outage = typeof OUTAGE & {
   hasLostLog?: boolean;
 };
 
-/** Several GTID domains, or an operator's choice of the next primary, replace what the row says. */
+/**
+ * Declares a problem of a dataservice without a primary. The row's own texts are replaced if members have several GTID
+ * domains, or if an operator has chosen the next primary.
+ */
 function outage({ detail, remedy, note }: Required<Omit<Row<Outage>, "example" | "severity">>): Row<Outage> {
   const chosen = (name: string) =>
     `An operator has chosen ${name} as the next primary (\`datasource ${name} welcome --force\`).`;
@@ -96,10 +99,16 @@ function outage({ detail, remedy, note }: Required<Omit<Row<Outage>, "example" |
   });
 }
 
-/** Set if no member of the active site reports, and another site could take over. `needsForce`: none of them is in the electorate. */
+/**
+ * Set if no member of the active site reports, and another site could take over. `needsForce` is set if no member of
+ * the other sites is in the electorate.
+ */
 export type LostSite = Partial<Pick<Outage, "site" | "otherSites"> & { isSiteSilent: true; needsForce: true }>;
 
-/** For a row whose remedy is a `failover` without a target, which would stay in the active site. */
+/**
+ * Wraps a row whose remedy is a `failover` without a target. That command stays in the active site, so if the whole
+ * site is silent the remedy advises a failover to another site instead.
+ */
 function orLeaveSite<F extends Facts>(row: Row<F>): Row<F & LostSite> {
   const remedy = (facts: F) => row.remedy?.(facts) ?? "";
   const mustLeave = (facts: F & LostSite): boolean => facts.isSiteSilent === true && remedy(facts) !== "";
@@ -134,7 +143,7 @@ function leaveSite({ site, otherSites = [], needsForce }: LostSite) {
     : back;
 }
 
-/** By the code with which the failover was aborted. */
+/** The problems of a dataservice without a primary, by the code with which the failover was aborted. */
 export const OUTAGES = {
   "no-candidate": outage({
     detail: ({ obstacles }) => `No member can take over: ${obstacles.join(", ") || "none is left"}.`,
@@ -234,9 +243,9 @@ const PRIMARY = {
   policy: "automatic",
   isReporting: false as boolean,
   hasTwoAgents: false as boolean,
-  /** A lease of MAINTENANCE does not expire. */
+  /** False for a lease granted in MAINTENANCE, which does not expire. */
   leaseExpires: true as boolean,
-  /** AUTOMATIC will act within seconds, and safely. */
+  /** The policy AUTOMATIC will fail over safely within seconds. */
   isFailoverNear: false as boolean,
 };
 export type Primary = typeof PRIMARY;
@@ -257,7 +266,7 @@ const LOSING = {
   },
 };
 
-/** Set while the successor has log to apply: how much, and the age of its data if that is known. */
+/** Set while the successor (`applier`) has log to apply: how much, and the age of its data if that is known. */
 export type Backlog = { applier?: string; toApply?: number; unit?: string; ageMs?: number };
 
 function backlogText({ applier, toApply, unit, ageMs = 0 }: Backlog): string {
@@ -286,7 +295,7 @@ function afterStall({ member, policy, stallMs }: typeof STALL) {
 }
 
 const SYNC = {
-  /** How many acknowledgements each commit waits for, and how many were asked for. */
+  /** `k` is how many acknowledgements each commit waits for, and `wanted` how many the operator configured. */
   k: 1,
   wanted: 1,
   members: ["db2", "db3"] as readonly string[],
@@ -294,7 +303,7 @@ const SYNC = {
   missing: ["db2", "db3"] as readonly string[],
   /** The value of sync_site with which other replicas would acknowledge; null if there is none. */
   otherSyncSite: null as string | null,
-  /** The primary, if its server does not answer. */
+  /** The primary's name if its server does not respond; otherwise null. */
   hanging: null as string | null,
 };
 

@@ -1,4 +1,7 @@
-/** Problems that an agent reports about its server. The conditions of `agent/engine/conditions.ts` bring their own words. */
+/**
+ * Problems that an agent reports about its server. The conditions in `agent/engine/conditions.ts` are not listed here,
+ * because the agent sends their texts.
+ */
 import { NOT_LOWER_ON_STANDBYS } from "../engines.ts";
 import { errantText } from "../errant.ts";
 import { standbysAwaited } from "../standby-names.ts";
@@ -9,23 +12,29 @@ const SERVER = {
   isPrimary: false as boolean,
   engine: "PostgreSQL",
   log: "WAL",
-  /** `ProblemReport.detail`, `.names` and `.remedy`, as the agent has sent them. */
+  /** `said`, `names` and `advice` are the `detail`, `names` and `remedy` of the agent's `ProblemReport`. */
   said: "...",
   names: [] as readonly string[],
   advice: "",
 };
-/** `auto_rebuild` deals with it. */
+/** Set if `auto_rebuild` will fix the problem. */
 type Automatic = { isAutomatic?: boolean };
-/** The server does not answer, or has no space at all, so it cannot purge its binary logs. */
+/** Set if the server does not respond or its disk is completely full, so that it cannot purge its binary logs. */
 type Stuck = { isStuck?: boolean };
 export type ServerFacts = typeof SERVER & Automatic & Stuck & Needed & { primary?: string };
 const server = rowsWith<ServerFacts>(SERVER);
 const MARIADB = { engine: "MariaDB", log: "binary log" };
 
-/** Set if a clone is refused, because each commit waits for so many replicas and would have too few without this one. */
+/**
+ * Set if a clone would be refused, because commits wait for `syncK` replicas and too few would be left without this
+ * one.
+ */
 type Needed = { syncK?: number; syncOnLoss?: string };
 
-/** The replica is not able to take over as it is, so commits lose no protection while it is repaired. */
+/**
+ * Builds the commands that repair a replica, and turns synchronous durability off around them if necessary. The replica
+ * cannot take over in its present state, so commits lose no protection during the repair.
+ */
 function repairOf(member: string, how: "recover" | "provision", { syncK, syncOnLoss }: Needed): Remedy {
   const repair = rex(`datasource ${member} ${how}`);
   if (syncK === undefined) return repair;
@@ -37,7 +46,7 @@ const VACUUM_EXAMPLE = "Run `vacuumdb --all ...` on its host, as the server's ac
 
 const hasWal = ({ log }: ServerFacts): boolean => log === "WAL";
 
-/** It keeps clients from writing if the member is the primary. */
+/** The severity of a problem that keeps clients from writing if the member is the primary. */
 const ofPrimary = ({ isPrimary }: ServerFacts): Severity => (isPrimary ? "critical" : "warning");
 
 function freeSpace(facts: ServerFacts): string {
@@ -48,7 +57,7 @@ function freeSpace(facts: ServerFacts): string {
     : `${makeRoom} \`PURGE BINARY LOGS TO 'FILE'\` removes the binary logs before FILE. Keep those that a replica or a backup still needs. Never delete these files yourself.`;
 }
 
-/** For a problem that only the agent can word. */
+/** The texts of a problem whose whole message comes from the agent. */
 export const AS_REPORTED = {
   detail: ({ member, said }: ServerFacts) => `${member}: ${said}`,
   remedy: ({ advice }: ServerFacts) => advice,
@@ -89,7 +98,10 @@ export const SERVER_PROBLEMS = {
     severity: "warning",
     note: "No failover or switch takes that number.",
   }),
-  /** `names`: "expired" once it has, and "not-loaded" if the file holds another certificate than the server shows. */
+  /**
+   * `names` contains "expired" once the certificate has expired, and "not-loaded" if the file holds a different
+   * certificate from the one that the server presents.
+   */
   "certificate-ends": server({
     detail: ({ member, said, names }) =>
       names.includes("expired")
@@ -233,7 +245,9 @@ export const SERVER_PROBLEMS = {
     severity: "warning",
     note: "It cannot be promoted, and its data grows old. The message says if a setting is lower than the primary's. On MariaDB and MySQL the SQL thread is stopped.",
   }),
-  /** `names`: the settings. Their values are not reported, so it is not known whether one is raised. */
+  /**
+   * `names`: the settings. Their values are not reported, so the remedy cannot tell whether a value is being raised.
+   */
   "restart-pending": server({
     detail: ({ member, said, names }) =>
       names.length === 0 && said.startsWith("/")
@@ -493,9 +507,9 @@ const ERRANT = {
   primary: "db1",
   count: 1,
   unread: 0,
-  /** All their GTIDs. */
+  /** The GTIDs of all errant transactions, as a range. */
   range: "after 0-1-10 up to 0-2-11",
-  /** The first ones, each with its statement. */
+  /** The GTIDs of the first few transactions, and the statement of each. */
   gtids: ["0-2-11"] as readonly string[],
   statements: ["ANALYZE TABLE app.t"] as readonly string[],
   isHarmless: true,

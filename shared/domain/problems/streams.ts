@@ -1,4 +1,4 @@
-/** Problems of replication that are found by comparing members. */
+/** Replication problems that the coordinator finds by comparing members. */
 import { formatDuration } from "../durations.ts";
 import { listed, rex, rowsWith, say, sentence } from "./declare.ts";
 

@@ -5,7 +5,7 @@ const service = rowsWith({ members: ["db1", "db2"] as readonly string[] });
 const member = rowsWith({ member: "db2", said: "" });
 const manager = rowsWith({ member: "db2", name: "Patroni", said: "run `patronictl pause --wait`" });
 
-/** In place of every remedy that names a command which a watched dataservice refuses. */
+/** Replaces every remedy that mentions a command which a watched dataservice refuses. */
 export const NOT_OURS_TO_REPAIR = "Interrex only watches: repair it as you do today.";
 const remedy = () => NOT_OURS_TO_REPAIR;
 
