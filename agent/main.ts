@@ -7,33 +7,33 @@ import {
   freshDurable,
   freshLive,
   NO_LEASE_FIREWALL,
-  UNSEEN,
+  UNOBSERVED_SERVER,
   type MemberDurable,
   type MemberLive,
   type ServerView,
 } from "#shared/core/member/state.ts";
 import { makeDirectory } from "#shared/io/write-file.ts";
-import { isAhead } from "./process/preload.ts";
+import { hasRaisedPriority } from "./process/preload.ts";
 import { checkWork } from "./member/jobs/check.ts";
 import { readBootId, readClocks, readStateLocation } from "./os/clocks.ts";
 import { ConfigError, parseConfig, readText, type AgentConfig } from "./config/config.ts";
 import type { Engine } from "./engine/engine.ts";
 import { makeEngine, restoreOwnConfiguration } from "./engine/registry.ts";
-import { awaitState, LockError, lockData } from "./os/lock.ts";
-import { formatOptions, LogStream, stderrOut, tellOfChange } from "./process/log.ts";
+import { waitForStateLock, LockError, lockData } from "./os/lock.ts";
+import { buildLoggerOptions, LogStream, createStderrStream, skipRepeats } from "./process/log.ts";
 import { keysToPassOn } from "./member/inherited-config.ts";
 import { findFirewall } from "./member/firewall/find.ts";
-import { noteLoaded } from "./member/state/loaded.ts";
+import { recordLoaded } from "./member/state/loaded.ts";
 import { readMachine } from "./member/state/machine.ts";
 import { StateFile, StateFileError } from "./member/state/state-file.ts";
 import { undoExchange } from "./engine/exchange.ts";
-import { watchStandstills } from "./os/standstill.ts";
+import { detectPauses } from "./os/standstill.ts";
 import { crash } from "./process/faults.ts";
 import { managedServer, serve } from "./member/serve.ts";
 
 export { continueMain } from "./member/service/continue.ts";
 
-const ENDING = ["SIGTERM", "SIGINT"] as const;
+const STOP_SIGNALS = ["SIGTERM", "SIGINT"] as const;
 const READ_ONLY_NEXT_MS = 1_000;
 const FLUSH_TIMEOUT_MS = 500;
 
@@ -55,9 +55,11 @@ export async function agentMain(argv: { config: string }): Promise<number> {
 
 /** Spec: LOG-1 */
 async function runAgent(config: AgentConfig, source: ConfigSource): Promise<number> {
-  const stream = new LogStream(stderrOut(), (lines) => log.warn({ lines }, "nobody read the log: lines were dropped"));
-  const log: Logger = pino({ level: config.log_level, ...formatOptions(config.log_format, config.host) }, stream);
-  watchStandstills();
+  const stream = new LogStream(createStderrStream(), (lines) =>
+    log.warn({ lines }, "nobody read the log: lines were dropped"),
+  );
+  const log: Logger = pino({ level: config.log_level, ...buildLoggerOptions(config.log_format, config.host) }, stream);
+  detectPauses();
   const status = await runLogged(config, source, log);
   await stream.flush(FLUSH_TIMEOUT_MS);
   return status;
@@ -66,23 +68,24 @@ async function runAgent(config: AgentConfig, source: ConfigSource): Promise<numb
 async function runLogged(config: AgentConfig, { path: configPath, text }: ConfigSource, log: Logger): Promise<number> {
   makeStateDirectory(config.state_directory);
   if (!(await lockDirectories(config, log))) return 0;
-  noteLoaded(config, text);
-  const tellKeepFailure = tellOfChange((message) => log.error(message));
-  const onKeepFailure = ({ message }: StateFileError) => tellKeepFailure(message);
+  recordLoaded(config, text);
+  const logWriteFailure = skipRepeats((message) => log.error(message));
+  const onKeepFailure = ({ message }: StateFileError) => logWriteFailure(message);
   const file = new StateFile(config.state_directory, onKeepFailure);
   for (const { found, remedy } of config.warnings) log.warn(`${found}: ${remedy}`);
-  if (!isAhead) log.info("this account may not put the agent before other processes: CAP_SYS_NICE would let it");
+  if (!hasRaisedPriority)
+    log.info("this account may not put the agent before other processes: CAP_SYS_NICE would let it");
   const durable = countStart(file, config);
   const managed = managedServer(config);
   if (managed) await restoreOwnConfiguration(managed, log);
   const engine = config.server ? await makeEngine(config.server, config.host, log) : null;
   const firewall = managed ? await findFirewall(config, managed, { lease: durable.lease, log }) : null;
-  const view = engine ? await engine.observe() : UNSEEN;
+  const view = engine ? await engine.observe() : UNOBSERVED_SERVER;
   if (engine && durable.founded) await startReadOnlyNext(engine, view, log);
-  const live = { ...liveFor(config, engine, view), leaseFirewall: firewall?.asFound ?? NO_LEASE_FIREWALL };
+  const live = { ...buildLiveState(config, engine, view), leaseFirewall: firewall?.asFound ?? NO_LEASE_FIREWALL };
   const first = begin(durable, live, readClocks());
   if (first.state.durable !== durable) file.write(first.state.durable, first.fsync);
-  const check = checkWork({ config, configPath, isAhead });
+  const check = checkWork({ config, configPath, isAhead: hasRaisedPriority });
   const agentKeys = keysToPassOn(configPath);
   return serve({ config, agentKeys, check, log, file, onKeepFailure, engine, firewall: firewall?.port ?? null, first });
 }
@@ -110,24 +113,26 @@ async function lockDirectories(config: AgentConfig, log: Logger): Promise<boolea
   const end = (): void => ending.abort();
   const onWait = (holder: string): void => {
     refuseForeign(new StateFile(state).read(), config);
-    for (const signal of ENDING) process.once(signal, end);
+    for (const signal of STOP_SIGNALS) process.once(signal, end);
     log.warn({ state_directory: state }, `another agent runs on this state directory (${holder}): waiting for its end`);
   };
-  const isMine = await naming("state_directory", state, () => awaitState(state, { onWait, signal: ending.signal }));
-  for (const signal of ENDING) process.off(signal, end);
+  const isMine = await withConfigError("state_directory", state, () =>
+    waitForStateLock(state, { onWait, signal: ending.signal }),
+  );
+  for (const signal of STOP_SIGNALS) process.off(signal, end);
   if (!isMine || server === undefined) return isMine;
   const { data_directory: data } = server;
   const former = undoExchange(server.data_directory);
   if (former !== null) log.warn({ former }, "the data directory was put back: its exchange for a copy had not ended");
   // Agents of two dataservices have separate state directories, so the data directory is locked too. They must not both
   // control one server.
-  if (await naming("server.data_directory", data, async () => lockData(data))) return true;
+  if (await withConfigError("server.data_directory", data, async () => lockData(data))) return true;
   throw new ConfigError([
     `server.data_directory = "${data}": another agent uses it: stop that agent, or name another data directory`,
   ]);
 }
 
-async function naming<T>(key: string, directory: string, lock: () => Promise<T>): Promise<T> {
+async function withConfigError<T>(key: string, directory: string, lock: () => Promise<T>): Promise<T> {
   try {
     return await lock();
   } catch (error) {
@@ -146,10 +151,10 @@ async function startReadOnlyNext(engine: Engine, view: ServerView, log: Logger):
 }
 
 /** Throws a ConfigError if the state directory belongs to another host's agent, or to another dataservice. */
-function refuseForeign(kept: MemberDurable | null, { state_directory, dataservice, host }: AgentConfig): void {
-  if (!kept || (kept.dataservice === dataservice && kept.host === host)) return;
+function refuseForeign(stored: MemberDurable | null, { state_directory, dataservice, host }: AgentConfig): void {
+  if (!stored || (stored.dataservice === dataservice && stored.host === host)) return;
   throw new ConfigError([
-    `state_directory = "${state_directory}" belongs to '${kept.host}@${kept.dataservice}', not to '${host}@${dataservice}': give this agent its own`,
+    `state_directory = "${state_directory}" belongs to '${stored.host}@${stored.dataservice}', not to '${host}@${dataservice}': give this agent its own`,
   ]);
 }
 
@@ -158,14 +163,14 @@ function refuseForeign(kept: MemberDurable | null, { state_directory, dataservic
  * Spec: ID-2
  */
 function countStart(file: StateFile, config: AgentConfig): MemberDurable {
-  const kept = file.read();
-  refuseForeign(kept, config);
-  if (kept?.founded && config.server?.watch_only) {
+  const stored = file.read();
+  refuseForeign(stored, config);
+  if (stored?.founded && config.server?.watch_only) {
     throw new ConfigError([
       "server.watch_only = true: this agent has managed its server, and must be able to stop it: remove the key, or run `rex agent remove`",
     ]);
   }
-  const before = kept ?? freshDurable({ dataservice: config.dataservice, host: config.host }, randomUUID());
+  const before = stored ?? freshDurable({ dataservice: config.dataservice, host: config.host }, randomUUID());
   // A system id that was recorded while only watching may not belong to the system that the agent will manage.
   const systemId = before.founded ? before.systemId : null;
   const durable = { ...before, systemId, startCount: before.startCount + 1 };
@@ -173,7 +178,7 @@ function countStart(file: StateFile, config: AgentConfig): MemberDurable {
   return durable;
 }
 
-function liveFor(config: AgentConfig, engine: Engine | null, view: ServerView): MemberLive {
+function buildLiveState(config: AgentConfig, engine: Engine | null, view: ServerView): MemberLive {
   return freshLive({
     bootId: readBootId(),
     place: readStateLocation(config.state_directory),

@@ -39,7 +39,7 @@ import type {
   zCreate,
   zOperatorCommand,
 } from "#shared/protocol/api.ts";
-import { ACCOUNT_LIMIT_REMEDY, accountLimitIn } from "#shared/domain/account-limit.ts";
+import { ACCOUNT_LIMIT_REMEDY, detectAccountLimit } from "#shared/domain/account-limit.ts";
 import { USER_AGENT } from "#shared/domain/version.ts";
 import {
   zConnectorOrder,
@@ -62,12 +62,12 @@ import { type ToleranceView, zTolerance } from "#shared/protocol/tolerance.ts";
 import { ERRORS, type ErrorCode } from "#shared/protocol/errors.ts";
 import { isUnknownIssuer } from "#shared/net/certificates.ts";
 import { ProxyError } from "#shared/net/dial.ts";
-import { addressOf, wayTo, type Way } from "#shared/net/way.ts";
+import { formatBaseUrl, createHttpTarget, type HttpTarget } from "#shared/net/way.ts";
 import { Failure, failure, REMEDIES } from "./failure.ts";
-import { fetchDeciding } from "./reach.ts";
-import type { Settings } from "./settings.ts";
+import { fetchFromActive } from "./reach.ts";
+import type { ConsoleSettings } from "./settings.ts";
 import { type Config, zConfig } from "#shared/protocol/config.ts";
-import type { ListedKind } from "#shared/domain/jobs.ts";
+import type { ListedJobKind } from "#shared/domain/jobs.ts";
 import {
   type Backup,
   type BackupList,
@@ -80,7 +80,10 @@ import { type Differences, zDifferences } from "#shared/protocol/differences.ts"
 import { type Incident, type Incidents, zIncident, zIncidents } from "#shared/protocol/incidents.ts";
 
 /** The settings that a request needs. */
-export type Access = Pick<Settings, "url" | "otherUrls" | "isPinned" | "token" | "ca" | "requestTimeoutMs">;
+export type ClientSettings = Pick<
+  ConsoleSettings,
+  "url" | "otherUrls" | "isPinned" | "token" | "ca" | "requestTimeoutMs"
+>;
 
 /** The request body that creates a dataservice. Fields with defaults may be left out. */
 export type CreateRequest = z.input<typeof zCreate>;
@@ -96,45 +99,48 @@ const EVENTS_PAGE = 1_000;
  * Creates a client. `signal` aborts all pending requests. `onUnconfirmed` is called with the hosts that have not
  * confirmed a change.
  */
-export function createClient(settings: Access, signal: AbortSignal, onUnconfirmed?: (hosts: string[]) => void) {
-  const ask = (request: Request) => askJson(settings, signal, { ...request, onUnconfirmed });
-  const get = (path: string) => ask({ method: "GET", path });
-  const post = (path: string, body: unknown) => ask({ method: "POST", path, body });
+export function createClient(settings: ClientSettings, signal: AbortSignal, onUnconfirmed?: (hosts: string[]) => void) {
+  const call = (request: ApiRequest) => requestJson(settings, signal, { ...request, onUnconfirmed });
+  const get = (path: string) => call({ method: "GET", path });
+  const post = (path: string, body: unknown) => call({ method: "POST", path, body });
   const remove = async (path: string) => void (await send(settings, signal, { method: "DELETE", path, onUnconfirmed }));
   const servicePath = (service: string) => `/v1/dataservices/${service}`;
   const webhookPath = (service: string, id: string) => `${servicePath(service)}/webhooks/${encodeURIComponent(id)}`;
   return {
     /** The names of all dataservices, for the administrator. */
     dataservices: async (): Promise<string[]> =>
-      checked(zDataservices, await get("/v1/dataservices")).dataservices.map(({ name }) => name),
-    status: async (service: string): Promise<Status> => checked(zStatus, await get(servicePath(service))),
+      validateResponse(zDataservices, await get("/v1/dataservices")).dataservices.map(({ name }) => name),
+    status: async (service: string): Promise<Status> => validateResponse(zStatus, await get(servicePath(service))),
     readiness: async (service: string): Promise<Readiness> =>
-      checked(zReadiness, await get(`${servicePath(service)}/readiness`)),
+      validateResponse(zReadiness, await get(`${servicePath(service)}/readiness`)),
     production: async (service: string): Promise<ProductionItem[]> =>
-      checked(zProduction, await get(`${servicePath(service)}/production`)).items,
+      validateResponse(zProduction, await get(`${servicePath(service)}/production`)).items,
     monitorToken: async (): Promise<string> =>
-      checked(zTokenCreated.pick({ token: true }), await post("/v1/monitor-token", {})).token,
+      validateResponse(zTokenCreated.pick({ token: true }), await post("/v1/monitor-token", {})).token,
     deleteDataservice: (service: string, isForced: boolean): Promise<void> =>
       remove(`${servicePath(service)}?confirm=${service}&force=${isForced}`),
     incidents: async (service: string): Promise<Incidents> =>
-      checked(zIncidents, await get(`${servicePath(service)}/incidents`)),
+      validateResponse(zIncidents, await get(`${servicePath(service)}/incidents`)),
     incident: async (service: string, id: number): Promise<Incident> =>
-      checked(zIncident, await get(`${servicePath(service)}/incidents/${id}`)),
+      validateResponse(zIncident, await get(`${servicePath(service)}/incidents/${id}`)),
     differences: async (service: string): Promise<Differences> =>
-      checked(zDifferences, await get(`${servicePath(service)}/differences`)),
+      validateResponse(zDifferences, await get(`${servicePath(service)}/differences`)),
     /** Asks every host to run its checks again. `readiness` shows when they have reported. */
     requestChecks: async (service: string): Promise<void> => void (await post(`${servicePath(service)}/checks`, {})),
     /**
      * Returns at most one page of the events after number `after`. `last` is the number of the newest event in the log.
      */
     events: async (service: string, after: number): Promise<Events> =>
-      checked(zEvents, await get(`${servicePath(service)}/events?after=${after}&limit=${EVENTS_PAGE}`)),
+      validateResponse(zEvents, await get(`${servicePath(service)}/events?after=${after}&limit=${EVENTS_PAGE}`)),
     /** Returns the latest 100 operations, newest first. */
     operations: async (service: string): Promise<OperationStatus[]> =>
-      checked(zOperations, await get(`${servicePath(service)}/operations`)).operations,
+      validateResponse(zOperations, await get(`${servicePath(service)}/operations`)).operations,
     allOperations: (service: string): Promise<OperationStatus[]> =>
-      allPages(async (cursor) => {
-        const page = checked(zOperations, await get(`${servicePath(service)}/operations${cursor && `?${cursor}`}`));
+      fetchAllPages(async (cursor) => {
+        const page = validateResponse(
+          zOperations,
+          await get(`${servicePath(service)}/operations${cursor && `?${cursor}`}`),
+        );
         return [page.operations, page.next];
       }),
     /**
@@ -142,87 +148,96 @@ export function createClient(settings: Access, signal: AbortSignal, onUnconfirme
      * coordinator responds at once.
      */
     operation: async (service: string, op: number, waitMs?: number): Promise<OperationStatus> =>
-      checked(zOperation, await get(`${servicePath(service)}/operations/${op}${waitMs ? `?waitMs=${waitMs}` : ""}`)),
+      validateResponse(
+        zOperation,
+        await get(`${servicePath(service)}/operations/${op}${waitMs ? `?waitMs=${waitMs}` : ""}`),
+      ),
     /** Sends a command, and returns the operation that carries it out. */
     command: async (service: string, command: CommandRequest): Promise<OperationStatus> =>
-      checked(zAccepted, await post(`${servicePath(service)}/commands`, command)).operation,
+      validateResponse(zAccepted, await post(`${servicePath(service)}/commands`, command)).operation,
     create: async (dataservice: CreateRequest): Promise<Created> =>
-      checked(zCreated, await post("/v1/dataservices", dataservice)),
+      validateResponse(zCreated, await post("/v1/dataservices", dataservice)),
     settings: async (service: string): Promise<SettingsInForce> =>
-      checked(zSettingsInForce, await get(`${servicePath(service)}/settings`)),
+      validateResponse(zSettingsInForce, await get(`${servicePath(service)}/settings`)),
     tolerance: async (service: string): Promise<ToleranceView> =>
-      checked(zTolerance, await get(`${servicePath(service)}/tolerance`)),
+      validateResponse(zTolerance, await get(`${servicePath(service)}/tolerance`)),
     /** Returns all settings as they are after the change. */
     changeSettings: async (service: string, change: SettingsChange): Promise<SettingsInForce> =>
-      checked(zSettingsInForce, await ask({ method: "PATCH", path: `${servicePath(service)}/settings`, body: change })),
+      validateResponse(
+        zSettingsInForce,
+        await call({ method: "PATCH", path: `${servicePath(service)}/settings`, body: change }),
+      ),
     /** Returns the backups, newest first. */
     backups: async (service: string): Promise<Backup[]> =>
-      checked(zBackups, await get(`${servicePath(service)}/backups`)).backups,
+      validateResponse(zBackups, await get(`${servicePath(service)}/backups`)).backups,
     /** Returns the backups together with the times that can be recovered. */
     backupList: async (service: string): Promise<BackupList> =>
-      checked(zBackups, await get(`${servicePath(service)}/backups`)),
+      validateResponse(zBackups, await get(`${servicePath(service)}/backups`)),
     beginBackup: async (service: string, spec: { member?: string }): Promise<Backup> =>
-      checked(zBackup, await post(`${servicePath(service)}/backups`, spec)),
+      validateResponse(zBackup, await post(`${servicePath(service)}/backups`, spec)),
     verifications: async (service: string): Promise<Backup[]> =>
-      checked(zVerifications, await get(`${servicePath(service)}/verifications`)).verifications,
-    beginJob: async (service: string, kind: ListedKind, spec: { member?: string }): Promise<Backup> =>
-      checked(zBackup, await post(`${servicePath(service)}/${JOB_LISTS[kind]}`, spec)),
-    cancelJob: async (service: string, kind: ListedKind): Promise<Backup> =>
-      checked(zBackup, await post(`${servicePath(service)}/${JOB_LISTS[kind]}/cancel`, {})),
-    config: async (service: string): Promise<Config> => checked(zConfig, await get(`${servicePath(service)}/config`)),
-    hosts: async (service: string): Promise<Hosts> => checked(zHosts, await get(`${servicePath(service)}/hosts`)),
+      validateResponse(zVerifications, await get(`${servicePath(service)}/verifications`)).verifications,
+    beginJob: async (service: string, kind: ListedJobKind, spec: { member?: string }): Promise<Backup> =>
+      validateResponse(zBackup, await post(`${servicePath(service)}/${JOB_LISTS[kind]}`, spec)),
+    cancelJob: async (service: string, kind: ListedJobKind): Promise<Backup> =>
+      validateResponse(zBackup, await post(`${servicePath(service)}/${JOB_LISTS[kind]}/cancel`, {})),
+    config: async (service: string): Promise<Config> =>
+      validateResponse(zConfig, await get(`${servicePath(service)}/config`)),
+    hosts: async (service: string): Promise<Hosts> =>
+      validateResponse(zHosts, await get(`${servicePath(service)}/hosts`)),
     /** The token of the new host's agent appears only in this response. */
     addMember: async (service: string, member: z.input<typeof zMemberToAdd>): Promise<HostAdded> =>
-      checked(zHostAdded, await post(`${servicePath(service)}/members`, member)),
+      validateResponse(zHostAdded, await post(`${servicePath(service)}/members`, member)),
     changeMember: async (service: string, member: string, change: MemberChange): Promise<MemberConfiguration> =>
-      checked(
+      validateResponse(
         zMemberConfiguration,
-        await ask({ method: "PATCH", path: `${servicePath(service)}/members/${member}`, body: change }),
+        await call({ method: "PATCH", path: `${servicePath(service)}/members/${member}`, body: change }),
       ),
     replaceMember: async (service: string, host: string, force: boolean): Promise<HostAdded> =>
-      checked(zHostAdded, await post(`${servicePath(service)}/members/${host}/replace`, { force })),
+      validateResponse(zHostAdded, await post(`${servicePath(service)}/members/${host}/replace`, { force })),
     removeMember: (service: string, member: string, isForced: boolean): Promise<void> =>
       remove(`${servicePath(service)}/members/${member}${isForced ? "?force=true" : ""}`),
     changeSite: async (service: string, change: z.input<typeof zSiteChange>): Promise<void> =>
-      void (await ask({ method: "PATCH", path: `${servicePath(service)}/sites`, body: change })),
+      void (await call({ method: "PATCH", path: `${servicePath(service)}/sites`, body: change })),
     addRouter: async (service: string, host: string, site?: string): Promise<HostAdded> =>
-      checked(zHostAdded, await post(`${servicePath(service)}/routers`, { name: host, site })),
+      validateResponse(zHostAdded, await post(`${servicePath(service)}/routers`, { name: host, site })),
     removeRouter: (service: string, host: string): Promise<void> => remove(`${servicePath(service)}/routers/${host}`),
     orderConnector: async (service: string, host: string, order: ConnectorOrder): Promise<void> =>
-      void checked(
+      void validateResponse(
         zConnectorOrder,
-        await ask({ method: "PATCH", path: `${servicePath(service)}/routers/${host}`, body: { order } }),
+        await call({ method: "PATCH", path: `${servicePath(service)}/routers/${host}`, body: { order } }),
       ),
     /** The CA that signs the connectors' certificates. */
     authority: async (service: string): Promise<AuthorityCertificate> =>
-      checked(zAuthorityCertificate, await get(`${servicePath(service)}/ca`)),
+      validateResponse(zAuthorityCertificate, await get(`${servicePath(service)}/ca`)),
     tokens: async (service: string): Promise<TokenLine[]> =>
-      checked(zTokens, await get(`${servicePath(service)}/tokens`)).tokens,
+      validateResponse(zTokens, await get(`${servicePath(service)}/tokens`)).tokens,
     /** The token itself appears only in this response. */
     createToken: async (service: string, token: TokenSpec): Promise<TokenCreated> =>
-      checked(zTokenCreated, await post(`${servicePath(service)}/tokens`, token)),
+      validateResponse(zTokenCreated, await post(`${servicePath(service)}/tokens`, token)),
     revokeToken: (service: string, id: string): Promise<void> =>
       remove(`${servicePath(service)}/tokens/${encodeURIComponent(id)}`),
     webhooks: async (service: string): Promise<WebhookLine[]> =>
-      checked(zWebhooks, await get(`${servicePath(service)}/webhooks`)).webhooks,
+      validateResponse(zWebhooks, await get(`${servicePath(service)}/webhooks`)).webhooks,
     /** The signing secret appears only in this response. */
     createWebhook: async (service: string, webhook: WebhookSpec): Promise<WebhookCreated> =>
-      checked(zWebhookCreated, await post(`${servicePath(service)}/webhooks`, webhook)),
+      validateResponse(zWebhookCreated, await post(`${servicePath(service)}/webhooks`, webhook)),
     deleteWebhook: (service: string, id: string): Promise<void> => remove(webhookPath(service, id)),
     enableWebhook: async (service: string, id: string): Promise<WebhookLine> =>
-      checked(zWebhook, await post(`${webhookPath(service, id)}/enable`, {})),
+      validateResponse(zWebhook, await post(`${webhookPath(service, id)}/enable`, {})),
     deliveries: async (service: string, webhook: string): Promise<Deliveries> => {
       const list = (state: "pending" | "delivered" | "dead") =>
-        allPages(async (cursor) => {
+        fetchAllPages(async (cursor) => {
           const path = `${webhookPath(service, webhook)}/deliveries?state=${state}${cursor && `&${cursor}`}`;
-          const page = checked(zDeliveries, await get(path));
+          const page = validateResponse(zDeliveries, await get(path));
           return [page[state], page.next];
         });
       return { pending: await list("pending"), delivered: await list("delivered"), dead: await list("dead") };
     },
     /** Retries dead delivery `n`, or all dead deliveries if `n` is null. Returns how many were retried. */
     retryDeliveries: async (service: string, webhook: string, n: number | null): Promise<number> => {
-      if (n === null) return checked(zRetried, await post(`${webhookPath(service, webhook)}/retry`, {})).retried;
+      if (n === null)
+        return validateResponse(zRetried, await post(`${webhookPath(service, webhook)}/retry`, {})).retried;
       await post(`${webhookPath(service, webhook)}/deliveries/${n}/retry`, {});
       return 1;
     },
@@ -233,18 +248,20 @@ export function createClient(settings: Access, signal: AbortSignal, onUnconfirme
  * Reads all pages of a list. `fetchPage` receives the query string for one page, and returns that page and its `next`
  * cursor.
  */
-async function allPages<T>(ask: (cursor: string) => Promise<[T[], number | null | undefined]>): Promise<T[]> {
+async function fetchAllPages<T>(
+  fetchPage: (cursor: string) => Promise<[T[], number | null | undefined]>,
+): Promise<T[]> {
   const all: T[] = [];
   let cursor = "";
   for (;;) {
-    const [page, next] = await ask(cursor);
+    const [page, next] = await fetchPage(cursor);
     all.push(...page);
     if (typeof next !== "number") return all;
     cursor = `cursor=${next}`;
   }
 }
 
-interface Request {
+interface ApiRequest {
   method: "GET" | "POST" | "PUT" | "PATCH" | "DELETE";
   path: string;
   body?: unknown;
@@ -252,8 +269,8 @@ interface Request {
 }
 
 /** Returns the route to the configured coordinator. Throws a Failure if no URL is configured. */
-export function wayOf({ url, ca }: Pick<Access, "url" | "ca">): Way {
-  if (url) return wayTo(url, { ca });
+export function getConfiguredRoute({ url, ca }: Pick<ClientSettings, "url" | "ca">): HttpTarget {
+  if (url) return createHttpTarget(url, { ca });
   throw failure(
     "invalid-configuration",
     "no coordinator is named",
@@ -261,36 +278,46 @@ export function wayOf({ url, ca }: Pick<Access, "url" | "ca">): Way {
   );
 }
 
-export async function askJson(settings: Access, signal: AbortSignal, request: Request): Promise<unknown> {
-  return parseJson(await send(settings, signal, request), addressOf(wayOf(settings).url));
+export async function requestJson(
+  settings: ClientSettings,
+  signal: AbortSignal,
+  request: ApiRequest,
+): Promise<unknown> {
+  return parseJson(await send(settings, signal, request), formatBaseUrl(getConfiguredRoute(settings).url));
 }
 
 /** Sends one request and returns the body of a successful response. Throws a Failure in every other case. */
-async function send(settings: Access, signal: AbortSignal, request: Request): Promise<string> {
-  const way = wayOf(settings);
-  const { url } = way;
+async function send(settings: ClientSettings, signal: AbortSignal, request: ApiRequest): Promise<string> {
+  const route = getConfiguredRoute(settings);
+  const { url } = route;
   const deadline = AbortSignal.timeout(settings.requestTimeoutMs);
   try {
-    const response = await fetchDeciding(settings, way, request.path, {
+    const response = await fetchFromActive(settings, route, request.path, {
       method: request.method,
-      headers: headersFor(settings.token, request),
+      headers: buildHeaders(settings.token, request),
       body: request.body === undefined ? null : JSON.stringify(request.body),
       redirect: "error",
       signal: AbortSignal.any([signal, deadline]),
     });
     const text = await response.text();
-    if (!response.ok) throw refusal(response.status, text, url);
+    if (!response.ok) throw errorResponseFailure(response.status, text, url);
     const unconfirmed = response.headers.get(UNCONFIRMED_HEADER);
     if (unconfirmed !== null) request.onUnconfirmed?.(unconfirmed.split(", "));
     return text;
   } catch (error) {
     throw error instanceof Failure
       ? error
-      : silence(error, { settings, request, url, isInterrupted: signal.aborted, isLate: deadline.aborted });
+      : noResponseFailure(error, {
+          settings,
+          request,
+          url,
+          isInterrupted: signal.aborted,
+          isTimedOut: deadline.aborted,
+        });
   }
 }
 
-export function headersFor(token: string | null, request: Request): Record<string, string> {
+export function buildHeaders(token: string | null, request: ApiRequest): Record<string, string> {
   return {
     accept: "application/json",
     "user-agent": USER_AGENT.console,
@@ -300,25 +327,25 @@ export function headersFor(token: string | null, request: Request): Record<strin
 }
 
 /** Converts an error response to a Failure. */
-export function refusal(status: number, text: string, url: URL): Failure {
+export function errorResponseFailure(status: number, text: string, url: URL): Failure {
   const problem = zProblem.safeParse(jsonOrNull(text));
   if (!problem.success) {
-    const limit = accountLimitIn(text);
+    const limit = detectAccountLimit(text);
     if (limit !== null) {
-      const detail = `${addressOf(url)} is blocked: ${limit}`;
+      const detail = `${formatBaseUrl(url)} is blocked: ${limit}`;
       return new Failure({
         code: "coordinator-unavailable",
         detail,
-        remedy: `${ACCOUNT_LIMIT_REMEDY}. ${IN_AN_OUTAGE}`,
+        remedy: `${ACCOUNT_LIMIT_REMEDY}. ${OUTAGE_HINT}`,
         retryable: true,
       });
     }
     return new Failure({
       code: "unexpected-answer",
-      detail: `${addressOf(url)} answered with status ${status} and no problem details`,
+      detail: `${formatBaseUrl(url)} answered with status ${status} and no problem details`,
       remedy:
         status >= 500
-          ? `try again; see the coordinator's log. ${IN_AN_OUTAGE}`
+          ? `try again; see the coordinator's log. ${OUTAGE_HINT}`
           : "check --url: it must be a coordinator's address",
       retryable: status >= 500,
     });
@@ -349,12 +376,12 @@ const zProblem = z.object({
   loss: zShownLoss.optional(),
 });
 
-interface Silence {
-  settings: Access;
-  request: Request;
+interface NoResponseContext {
+  settings: ClientSettings;
+  request: ApiRequest;
   url: URL;
   isInterrupted: boolean;
-  isLate: boolean;
+  isTimedOut: boolean;
 }
 
 /** With these error codes, the request has certainly not reached the coordinator. */
@@ -367,66 +394,77 @@ const NOT_SENT: ReadonlySet<string> = new Set([
 ]);
 
 /** Builds the Failure for a request that got no response. The coordinator may still have carried out such a command. */
-export function silence(error: unknown, { settings, request, url, isInterrupted, isLate }: Silence): Failure {
-  const cause = causeOf(error);
-  const maybe =
+export function noResponseFailure(
+  error: unknown,
+  { settings, request, url, isInterrupted, isTimedOut }: NoResponseContext,
+): Failure {
+  const cause = findErrorCode(error);
+  const caveat =
     request.method === "GET" || NOT_SENT.has(cause)
       ? ""
       : "; the command may still have been carried out: check before you repeat it";
   if (isInterrupted) {
-    return failure("interrupted", `interrupted while asking ${addressOf(url)}`, maybe.slice(2));
+    return failure("interrupted", `interrupted while asking ${formatBaseUrl(url)}`, caveat.slice(2));
   }
-  if (isLate) {
+  if (isTimedOut) {
     return new Failure({
       code: "timed-out",
-      detail: `${addressOf(url)} did not answer within ${settings.requestTimeoutMs / 1_000} s`,
-      remedy: `try again, or raise --timeout${maybe}. ${IN_AN_OUTAGE}`,
+      detail: `${formatBaseUrl(url)} did not answer within ${settings.requestTimeoutMs / 1_000} s`,
+      remedy: `try again, or raise --timeout${caveat}. ${OUTAGE_HINT}`,
       retryable: true,
     });
   }
-  const early = beforeSending(error, cause);
-  if (early) return new Failure({ code: "unreachable", ...early, detail: `${addressOf(url)} ${early.detail}` });
+  const connectError = explainConnectError(error, cause);
+  if (connectError)
+    return new Failure({
+      code: "unreachable",
+      ...connectError,
+      detail: `${formatBaseUrl(url)} ${connectError.detail}`,
+    });
   return new Failure({
     code: "unreachable",
-    detail: `${addressOf(url)} cannot be reached (${cause})`,
-    remedy: `check --url, the network and that the coordinator runs${maybe}. ${IN_AN_OUTAGE}`,
+    detail: `${formatBaseUrl(url)} cannot be reached (${cause})`,
+    remedy: `check --url, the network and that the coordinator runs${caveat}. ${OUTAGE_HINT}`,
     retryable: true,
   });
 }
 
-const IN_AN_OUTAGE = "If a member is down too, run `rex agent continue` on the primary's host";
+const OUTAGE_HINT = "If a member is down too, run `rex agent continue` on the primary's host";
 
 /** Explains a proxy or certificate error, or returns null for any other. These occur before the request is sent. */
-function beforeSending(error: unknown, cause: string): { detail: string; remedy: string; retryable: boolean } | null {
+function explainConnectError(
+  error: unknown,
+  cause: string,
+): { detail: string; remedy: string; retryable: boolean } | null {
   if (error instanceof ProxyError) {
     const remedy = "check HTTPS_PROXY and NO_PROXY, and that the proxy allows CONNECT to this port";
     return { detail: `cannot be reached: ${error.message}`, remedy, retryable: true };
   }
-  const distrusted = (what: string, remedy: string) => ({
+  const untrusted = (what: string, remedy: string) => ({
     detail: `has a certificate ${what} (${cause})`,
     remedy,
     retryable: false,
   });
   if (isUnknownIssuer(cause)) {
-    return distrusted(
+    return untrusted(
       "of a CA that is not trusted here",
       "name that CA's certificate by --ca-file, REX_CA_FILE or ca_file; a coordinator's own is ca.pem in its data folder",
     );
   }
   if (cause === "ERR_TLS_CERT_ALTNAME_INVALID") {
-    return distrusted(
+    return untrusted(
       "for other names",
       "give --url one of them, or add this one: `rex coordinator setup --tls-name NAME`",
     );
   }
-  if (cause.startsWith("CERT_")) return distrusted("that is not valid now", "check this host's clock, or renew it");
+  if (cause.startsWith("CERT_")) return untrusted("that is not valid now", "check this host's clock, or renew it");
   return null;
 }
 
 /** Returns the system error code, which may be at the end of a chain of causes. */
-function causeOf(error: unknown): string {
+function findErrorCode(error: unknown): string {
   if (!(error instanceof Error)) return String(error);
-  if (error.cause !== undefined) return causeOf(error.cause);
+  if (error.cause !== undefined) return findErrorCode(error.cause);
   const { code } = error as NodeJS.ErrnoException;
   return code ?? error.message;
 }
@@ -455,15 +493,15 @@ function jsonOrNull(text: string): unknown {
  * Returns the value if it has the documented shape. Unknown fields are accepted, so that operators can use this console
  * with a newer coordinator.
  */
-export function checked<S extends z.ZodType>(schema: S, value: unknown): z.output<S> {
+export function validateResponse<S extends z.ZodType>(schema: S, value: unknown): z.output<S> {
   const result = schema.safeParse(value);
   if (result.success) return result.data;
-  const offence = result.error.issues.find(({ code }) => code !== "unrecognized_keys");
-  if (!offence) return value as z.output<S>;
-  const place = offence.path.join(".") || "the answer";
+  const issue = result.error.issues.find(({ code }) => code !== "unrecognized_keys");
+  if (!issue) return value as z.output<S>;
+  const field = issue.path.join(".") || "the answer";
   throw failure(
     "unexpected-answer",
-    `the coordinator's answer is not of the documented shape: ${place}: ${offence.message}`,
+    `the coordinator's answer is not of the documented shape: ${field}: ${issue.message}`,
     "upgrade rex or the coordinator",
   );
 }

@@ -9,26 +9,26 @@ import { followOperation } from "./follow.ts";
 import { confirmExpert, isYes } from "./order.ts";
 import { poll } from "./poll.ts";
 import { withProgress } from "./progress.ts";
-import { plain } from "./render/text.ts";
-import { clientOf, serviceOf, type Session } from "./session.ts";
+import { sanitize } from "./render/text.ts";
+import { getClient, requireService, type Session } from "./session.ts";
 
-type Failover = Extract<CommandRequest, { command: "failover" }>;
+type FailoverCommand = Extract<CommandRequest, { command: "failover" }>;
 
 /** This is longer than a lease under the timing `distant`. */
 const PROOF_TIMEOUT_MS = 15_000;
-const ASK_EVERY_MS = 1_000;
+const RETRY_INTERVAL_MS = 1_000;
 
-export async function failOver(session: Session, command: Failover): Promise<void> {
-  const service = serviceOf(session);
+export async function failOver(session: Session, command: FailoverCommand): Promise<void> {
+  const service = requireService(session);
   await confirmExpert(session, "failover");
   await followOperation(session, await sendWithConsent(session, service, command));
 }
 
 /** The operator accepts only the loss that was shown. If the loss has grown meanwhile, the question is asked again. */
-async function sendWithConsent(session: Session, service: string, command: Failover): Promise<OperationStatus> {
-  const send = () => clientOf(session).command(service, command);
+async function sendWithConsent(session: Session, service: string, command: FailoverCommand): Promise<OperationStatus> {
+  const send = () => getClient(session).command(service, command);
   try {
-    return await withProgress(session, "asking for the failover", untilProved(session, send));
+    return await withProgress(session, "asking for the failover", retryUntilProof(session, send));
   } catch (error) {
     const { ask, write } = session.screen;
     // --yes does not accept a loss, because the operator gave it before seeing the loss.
@@ -36,14 +36,14 @@ async function sendWithConsent(session: Session, service: string, command: Failo
     // An older coordinator states the loss only in its message, so it gets a plain `true`, and only once.
     const acceptLoss = error.parts.loss ?? (command.acceptLoss === undefined || null);
     if (acceptLoss === null) throw error;
-    write(`\nWARNING: ${plain(error.parts.detail)}, or answer here.\n\n`);
+    write(`\nWARNING: ${sanitize(error.parts.detail)}, or answer here.\n\n`);
     if (!isYes(await ask("Do you accept this loss? (y/n)> ")))
       throw failure("not-confirmed", "'failover' was not carried out", "");
     return sendWithConsent(session, service, { ...command, acceptLoss });
   }
 }
 
-async function untilProved({ signal }: Session, send: () => Promise<OperationStatus>): Promise<OperationStatus> {
+async function retryUntilProof({ signal }: Session, send: () => Promise<OperationStatus>): Promise<OperationStatus> {
   const attempt = async (): Promise<OperationStatus | Failure> => {
     if (signal.aborted) throw failure("interrupted", "'failover' was not carried out", "");
     return send().catch((error: unknown) => {
@@ -52,7 +52,11 @@ async function untilProved({ signal }: Session, send: () => Promise<OperationSta
     });
   };
   const endMs = performance.now() + PROOF_TIMEOUT_MS;
-  const result = await poll(attempt, { until: (each) => !(each instanceof Failure), intervalMs: ASK_EVERY_MS, endMs });
+  const result = await poll(attempt, {
+    until: (each) => !(each instanceof Failure),
+    intervalMs: RETRY_INTERVAL_MS,
+    endMs,
+  });
   if (result instanceof Failure) throw result;
   return result;
 }

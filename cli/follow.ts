@@ -1,11 +1,11 @@
 /** Follows an operation to its end. The operation runs in the coordinator, and continues if this console ends. */
-import { copyText } from "#shared/domain/copy-progress.ts";
+import { formatCopyProgress } from "#shared/domain/copy-progress.ts";
 import type { OperationStatus } from "#shared/protocol/api.ts";
 import { Failure, failure, operationRemedy } from "./failure.ts";
 import { poll } from "./poll.ts";
 import { startProgress } from "./progress.ts";
-import { plain } from "./render/text.ts";
-import { clientOf, serviceOf, writeJson, type Session } from "./session.ts";
+import { sanitize } from "./render/text.ts";
+import { getClient, requireService, writeJson, type Session } from "./session.ts";
 
 /**
  * How long each long-poll request waits for the operation to end, and so how often new lines appear. More frequent
@@ -20,37 +20,41 @@ const MIN_INTERVAL_MS = 100;
  * Throws a Failure if the operation fails or times out, or on Ctrl-C. An operation that ends with `expectedCode` counts
  * as a success.
  */
-export async function followOperation(session: Session, accepted: OperationStatus, wanted = ""): Promise<void> {
-  const ended = await untilEnded(session, accepted, session.json ? () => {} : (lines) => printLines(session, lines));
+export async function followOperation(session: Session, accepted: OperationStatus, expectedCode = ""): Promise<void> {
+  const ended = await waitForOperation(
+    session,
+    accepted,
+    session.json ? () => {} : (lines) => printLines(session, lines),
+  );
   if (session.json) writeJson(session, ended);
   const { op, code } = ended;
-  if (ended.state === "succeeded" || code === wanted) return;
-  throw failure("operation-failed", `${nameOf(ended)} failed: ${plain(code)}`, operationRemedy(code, op));
+  if (ended.state === "succeeded" || code === expectedCode) return;
+  throw failure("operation-failed", `${describeOperation(ended)} failed: ${sanitize(code)}`, operationRemedy(code, op));
 }
 
 /** An older coordinator sends only the kind, and no command. */
-function nameOf({ op, kind, command = kind }: OperationStatus): string {
+function describeOperation({ op, kind, command = kind }: OperationStatus): string {
   return `operation ${op} (${command})`;
 }
 
 /** Returns the progress label. It includes how far a copy has come, if the operation makes one. */
-function progressOf(operation: OperationStatus): string {
+function describeProgress(operation: OperationStatus): string {
   const { copy, unconfirmed } = operation;
-  if (unconfirmed) return `${nameOf(operation)}: waiting for ${unconfirmed.join(", ")}`;
-  if (!copy) return nameOf(operation);
+  if (unconfirmed) return `${describeOperation(operation)}: waiting for ${unconfirmed.join(", ")}`;
+  if (!copy) return describeOperation(operation);
   const { copiedBytes, totalBytes, leftMs } = copy;
-  return `${nameOf(operation)}: ${copyText({ copiedBytes, totalBytes, leftMs })}`;
+  return `${describeOperation(operation)}: ${formatCopyProgress({ copiedBytes, totalBytes, leftMs })}`;
 }
 
 /** Polls the operation until it ends. `onLines` receives each transcript line once, in order. */
-async function untilEnded(
+async function waitForOperation(
   session: Session,
   accepted: OperationStatus,
   onLines: (lines: string[]) => void,
 ): Promise<OperationStatus> {
-  let [seen, current, copiedBytes, askedMs] = [0, accepted, 0, 0];
+  let [seen, current, copiedBytes, requestedMs] = [0, accepted, 0, 0];
   let deadlineMs = performance.now() + session.settings().followMs;
-  const progress = startProgress(session, () => progressOf(current));
+  const progress = startProgress(session, () => describeProgress(current));
   const showChanges = (): void => {
     // The deadline restarts whenever a copy makes progress, so that a copy of any size is followed to its end.
     if ((current.copy?.copiedBytes ?? 0) > copiedBytes) {
@@ -68,16 +72,16 @@ async function untilEnded(
     seen = Math.max(seen, current.transcript.length);
   };
   const refresh = async (): Promise<void> => {
-    askedMs = performance.now();
-    current = await ask(session, current);
+    requestedMs = performance.now();
+    current = await fetchOperation(session, current);
     showChanges();
   };
   const isOver = (): boolean => current.state !== "running" || performance.now() >= deadlineMs;
-  const intervalMs = (): number => Math.max(0, askedMs + MIN_INTERVAL_MS - performance.now());
+  const intervalMs = (): number => Math.max(0, requestedMs + MIN_INTERVAL_MS - performance.now());
   try {
     showChanges();
     if (!isOver()) await poll(refresh, { until: isOver, intervalMs, signal: session.signal });
-    if (current.state === "running") throw stillRunning(session, current);
+    if (current.state === "running") throw stillRunningFailure(session, current);
     return current;
   } finally {
     progress.stop();
@@ -85,34 +89,38 @@ async function untilEnded(
 }
 
 function printLines(session: Session, lines: string[]): void {
-  session.screen.write(lines.map((line) => `${plain(line)}\n`).join(""));
+  session.screen.write(lines.map((line) => `${sanitize(line)}\n`).join(""));
 }
 
 /**
  * Fetches the operation. After a retryable error it returns the previous state, so that the caller retries until its
  * deadline.
  */
-async function ask(session: Session, current: OperationStatus): Promise<OperationStatus> {
+async function fetchOperation(session: Session, current: OperationStatus): Promise<OperationStatus> {
   try {
     const waitMs = Math.min(WAIT_MS, Math.floor(session.settings().requestTimeoutMs / 2));
-    return await clientOf(session).operation(serviceOf(session), current.op, waitMs);
+    return await getClient(session).operation(requireService(session), current.op, waitMs);
   } catch (error) {
-    if (session.signal.aborted) throw interrupted(current);
+    if (session.signal.aborted) throw interruptedFailure(current);
     if (error instanceof Failure && error.parts.retryable) return current;
     throw error;
   }
 }
 
-function interrupted(operation: OperationStatus): Failure {
-  return failure("interrupted", `${nameOf(operation)} continues without this console`, howToSee(operation));
+function interruptedFailure(operation: OperationStatus): Failure {
+  return failure(
+    "interrupted",
+    `${describeOperation(operation)} continues without this console`,
+    followUpRemedy(operation),
+  );
 }
 
-function stillRunning(session: Session, operation: OperationStatus): Failure {
+function stillRunningFailure(session: Session, operation: OperationStatus): Failure {
   const waitedS = session.settings().followMs / 1_000;
-  const detail = `${nameOf(operation)} has not ended within ${waitedS} s; it continues`;
-  return failure("operation-still-running", detail, howToSee(operation));
+  const detail = `${describeOperation(operation)} has not ended within ${waitedS} s; it continues`;
+  return failure("operation-still-running", detail, followUpRemedy(operation));
 }
 
-function howToSee({ op }: OperationStatus): string {
+function followUpRemedy({ op }: OperationStatus): string {
   return `see it with \`rex operations ${op}\`, and end it with \`rex cancel\``;
 }

@@ -20,7 +20,7 @@ export async function readUpTo(path: string, maxBytes: number): Promise<Buffer |
  * Detects UTF-16, which PowerShell's `>` writes. Without a byte order mark, the zero byte of the first character
  * reveals it.
  */
-export function encodingOf([first, second]: Buffer): "utf-8" | "utf-16le" | "utf-16be" {
+export function detectEncoding([first, second]: Buffer): "utf-8" | "utf-16le" | "utf-16be" {
   if (first === 0xff || second === 0) return "utf-16le";
   return first === 0xfe || first === 0 ? "utf-16be" : "utf-8";
 }

@@ -1,7 +1,7 @@
 /** Shares one stream of input lines between two readers: the prompt, and the questions that commands ask. */
 import type { Interface } from "node:readline";
 
-export interface Lines {
+export interface PromptReader {
   /** Shows `prompt` and returns the next line; null at the end of the input. Lines that were typed ahead come first. */
   next: (prompt: string) => Promise<string | null>;
   /**
@@ -14,13 +14,13 @@ export interface Lines {
 }
 
 /** Becomes the only reader of the lines of `input`. */
-export function createLines(input: Interface): Lines {
-  const ahead: string[] = [];
+export function createPromptReader(input: Interface): PromptReader {
+  const typedAhead: string[] = [];
   let hasEnded = false;
   let isQuestion = false;
   let deliver: ((line: string | null) => void) | null = null;
 
-  const hand = (line: string | null) => {
+  const resolvePending = (line: string | null) => {
     const waiting = deliver;
     deliver = null;
     waiting?.(line);
@@ -30,10 +30,10 @@ export function createLines(input: Interface): Lines {
     input.prompt();
     return new Promise<string | null>((resolve) => (deliver = resolve));
   };
-  input.on("line", (line) => (deliver ? hand(line) : ahead.push(line)));
+  input.on("line", (line) => (deliver ? resolvePending(line) : typedAhead.push(line)));
   input.on("close", () => {
     hasEnded = true;
-    hand(null);
+    resolvePending(null);
   });
   // Keeps answers out of the history, because they are not commands. Readline uses the array that it passes here.
   input.on("history", (history) => {
@@ -42,14 +42,14 @@ export function createLines(input: Interface): Lines {
 
   return {
     next: async (prompt) => {
-      const line = ahead.shift();
+      const line = typedAhead.shift();
       if (line !== undefined) process.stdout.write(`${prompt}${line}\n`);
       return line ?? (hasEnded ? null : wait(prompt));
     },
     ask: async (question) => {
       if (hasEnded) return null;
       // Lines typed before the question was visible are neither its answer nor commands to run after it.
-      ahead.length = 0;
+      typedAhead.length = 0;
       isQuestion = true;
       const answer = await wait(question);
       isQuestion = false;
@@ -57,7 +57,7 @@ export function createLines(input: Interface): Lines {
     },
     dismiss: () => {
       if (!isQuestion) return false;
-      hand(null);
+      resolvePending(null);
       return true;
     },
   };

@@ -1,19 +1,19 @@
 /** Sends a command to the coordinator, after any confirmation that it needs, and follows its operation. */
 import type { OperationStatus, Status } from "#shared/protocol/api.ts";
 import type { CommandRequest } from "./client.ts";
-import type { Call, OptionSpec } from "./commands/command.ts";
+import type { CommandCall, OptionSpec } from "./commands/command.ts";
 import { followOperation } from "./follow.ts";
-import { plain } from "./render/text.ts";
-import { clientOf, serviceOf, type Session } from "./session.ts";
+import { sanitize } from "./render/text.ts";
+import { getClient, requireService, type Session } from "./session.ts";
 import { failure } from "./failure.ts";
-import { commandRow } from "#shared/domain/commands.ts";
+import { findCommandRow } from "#shared/domain/commands.ts";
 
 /** A command for the coordinator. `label` names it in confirmation questions and errors. */
-export interface Order {
-  words: string;
+export interface CommandSubmission {
+  label: string;
   command: CommandRequest;
   /** An operation that ends with this code counts as a success, such as `cancelled` for `cancel`. */
-  wanted?: string;
+  expectedCode?: string;
 }
 
 /** The flag of commands that can be forced. */
@@ -27,35 +27,35 @@ export const FORCE: OptionSpec = {
  * only the final operation. Throws a Failure if the coordinator refuses the command, or if the operation fails. Forced
  * commands are expert-level.
  */
-export async function carryOut(session: Session, order: Order): Promise<void> {
-  await followOperation(session, await send(session, order), order.wanted);
+export async function submitAndFollow(session: Session, submission: CommandSubmission): Promise<void> {
+  await followOperation(session, await submitCommand(session, submission), submission.expectedCode);
 }
 
 /** Asks for any confirmation that is needed, sends the command, and returns its operation. */
-export async function send(session: Session, { words, command }: Order): Promise<OperationStatus> {
-  const service = serviceOf(session);
+export async function submitCommand(session: Session, { label, command }: CommandSubmission): Promise<OperationStatus> {
+  const service = requireService(session);
   const isForced = session.state.isForced || ("force" in command && command.force === true);
-  if (commandRow(command.command)?.isExpert || isForced) await confirmExpert(session, words);
-  if (maySwitch(command)) await confirmSlotLoss(session, { words, command });
-  return clientOf(session).command(service, command);
+  if (findCommandRow(command.command)?.isExpert || isForced) await confirmExpert(session, label);
+  if (maySwitch(command)) await confirmSlotLoss(session, { label, command });
+  return getClient(session).command(service, command);
 }
 
 /**
  * Asks before a switch that would lose logical replication slots, but only on a terminal. A script finds the same
  * warning in the transcript.
  */
-async function confirmSlotLoss(session: Session, { words, command }: Order): Promise<void> {
+async function confirmSlotLoss(session: Session, { label, command }: CommandSubmission): Promise<void> {
   const { ask, write } = session.screen;
   if (!ask || session.json || session.isAssumingYes || session.state.isExpert) return;
-  const status = await clientOf(session).status(serviceOf(session));
+  const status = await getClient(session).status(requireService(session));
   const warning = slotWarning(status, command.command === "switch" ? command.to : undefined);
   if (warning === null) return;
   write(`\n${warning}\n\n`);
-  if (!isYes(await ask(QUESTION))) throw failure("not-confirmed", `'${words}' was not carried out`, "");
+  if (!isYes(await ask(QUESTION))) throw failure("not-confirmed", `'${label}' was not carried out`, "");
 }
 
 /** Returns the `force` field of a command. It is absent unless --force or the session's `set force` is on. */
-export function forceOf(call: Call, session: Session): { force?: true } {
+export function parseForce(call: CommandCall, session: Session): { force?: true } {
   return session.state.isForced || call.options["force"] === true ? { force: true } : {};
 }
 
@@ -106,7 +106,7 @@ function slotWarning({ primary, datasources }: Status, target: string | undefine
     .filter(({ member, state }) => (target === undefined ? state === "online" : member === target))
     .flatMap(({ member, logicalSlots: copies = slots }) => {
       const missing = slots.filter((slot) => !copies.includes(slot));
-      return missing.length === 0 ? [] : `  ${plain(`${member} lacks ${missing.join(", ")}`)}`;
+      return missing.length === 0 ? [] : `  ${sanitize(`${member} lacks ${missing.join(", ")}`)}`;
     });
   if (lines.length === 0) return null;
   return [

@@ -1,32 +1,32 @@
 /** Parses arguments into a command, by building a commander program from the command table. */
 import { Command, CommanderError } from "commander";
-import type { Call, CommandSpec, OptionSpec } from "./commands/command.ts";
-import type { Place } from "./commands/help.ts";
-import { commandsIn, noSuchCommand } from "./commands/table.ts";
+import type { CommandCall, CommandSpec, OptionSpec } from "./commands/command.ts";
+import type { CommandContext } from "./commands/help.ts";
+import { listCommands, noSuchCommand } from "./commands/table.ts";
 import { failure, usageFailure } from "./failure.ts";
 import { COMMON_OPTIONS, renderCommandHelp, renderHelp } from "./render/help.ts";
-import type { Flags } from "./settings.ts";
+import type { CommonFlags } from "./settings.ts";
 import packageJson from "../package.json" with { type: "json" };
 
 /** What the arguments request. */
-export type Parsed =
-  | { kind: "command"; spec: CommandSpec; call: Call; flags: Flags }
+export type ParsedArgs =
+  | { kind: "command"; spec: CommandSpec; call: CommandCall; flags: CommonFlags }
   /** No command was given, so a session starts, or the script of `-e` runs. */
-  | { kind: "session"; script: string | null; flags: Flags }
+  | { kind: "session"; script: string | null; flags: CommonFlags }
   /** The help or the version, which only needs to be printed. */
   | { kind: "text"; text: string };
 
 const EXECUTE = { flags: "-e, --execute <commands>", summary: "run the commands, separated by ; or lines" };
 
 /** Parses the arguments of one command. Throws a Failure if they are not a valid command. */
-export function parseWords(words: readonly string[], place: Place): Parsed {
-  let parsed: Parsed | null = null;
+export function parseCommandArgs(args: readonly string[], context: CommandContext): ParsedArgs {
+  let parsed: ParsedArgs | null = null;
   let text = "";
-  const program = buildProgram(place, (found) => (parsed = found));
+  const program = buildProgram(context, (found) => (parsed = found));
   const quiet = { writeOut: (out: string) => void (text += out), writeErr: () => {} };
   for (const command of [program, ...program.commands]) command.configureOutput(quiet).exitOverride();
   try {
-    program.parse(words, { from: "user" });
+    program.parse(args, { from: "user" });
   } catch (error) {
     if (!(error instanceof CommanderError)) throw error;
     if (error.exitCode === 0) return { kind: "text", text };
@@ -36,49 +36,49 @@ export function parseWords(words: readonly string[], place: Place): Parsed {
   return parsed ?? { kind: "text", text };
 }
 
-function buildProgram(place: Place, found: (parsed: Parsed) => void): Command {
+function buildProgram(context: CommandContext, onParsed: (parsed: ParsedArgs) => void): Command {
   // Positional options: `rex agent --config F` sets the agent's option, `rex --config F ls` the console's.
   const program = new Command("rex")
     .enablePositionalOptions()
     .allowUnknownOption()
     .helpCommand(false)
     .argument("[words...]");
-  program.configureHelp({ formatHelp: () => renderHelp(commandsIn(place), place) });
-  addOptions(program, place === "command-line" ? [...COMMON_OPTIONS, EXECUTE] : COMMON_OPTIONS);
-  if (place === "command-line") program.version(packageJson.version, "-V, --version");
-  program.action((rest: string[], options: Flags & { execute?: string }) => {
+  program.configureHelp({ formatHelp: () => renderHelp(listCommands(context), context) });
+  addOptions(program, context === "command-line" ? [...COMMON_OPTIONS, EXECUTE] : COMMON_OPTIONS);
+  if (context === "command-line") program.version(packageJson.version, "-V, --version");
+  program.action((rest: string[], options: CommonFlags & { execute?: string }) => {
     const [word] = rest;
     if (word?.startsWith("-")) throw usageFailure(`unknown option '${word}'`, "rex [options] [COMMAND ...]");
-    if (word !== undefined) throw noSuchCommand(word, place);
+    if (word !== undefined) throw noSuchCommand(word, context);
     const { execute, ...flags } = options;
-    found({ kind: "session", script: execute ?? null, flags });
+    onParsed({ kind: "session", script: execute ?? null, flags });
   });
-  for (const spec of commandsIn(place)) addCommand(program, spec, found);
+  for (const spec of listCommands(context)) addCommand(program, spec, onParsed);
   return program;
 }
 
-function addCommand(program: Command, spec: CommandSpec, found: (parsed: Parsed) => void): void {
+function addCommand(program: Command, spec: CommandSpec, onParsed: (parsed: ParsedArgs) => void): void {
   const names = [spec.name, ...spec.aliases];
   const aliases = [...spec.aliases, ...names.flatMap(otherCases)];
   const command = program.command(spec.name).aliases(aliases).argument("[operands...]");
   command.configureHelp({
-    formatHelp: ({ args }) => renderCommandHelp({ ...spec, ...spec.partOf?.(args[0]?.toLowerCase() ?? "") }),
+    formatHelp: ({ args }) => renderCommandHelp({ ...spec, ...spec.findSubcommand?.(args[0]?.toLowerCase() ?? "") }),
   });
-  const inLowerCase = keywordsOf(spec);
+  const normalizeKeyword = createKeywordNormalizer(spec);
   const own = new Set(spec.options.map(({ flags }) => longName(flags)));
   const common = COMMON_OPTIONS.filter(({ flags }) => !own.has(longName(flags)));
   addOptions(command, [...spec.options, ...common]);
   command.action((operands: string[], options: Record<string, string | true>) => {
     const isOwn = ([key]: [string, unknown]) => own.has(key);
     const call = {
-      operands: operands.map(inLowerCase),
+      operands: operands.map(normalizeKeyword),
       options: Object.fromEntries(Object.entries(options).filter(isOwn)),
     };
     const flags = {
       ...program.opts(),
       ...Object.fromEntries(Object.entries(options).filter((entry) => !isOwn(entry))),
     };
-    found({ kind: "command", spec, call, flags });
+    onParsed({ kind: "command", spec, call, flags });
   });
 }
 
@@ -90,7 +90,7 @@ function otherCases(name: string): string[] {
 }
 
 /** Returns a function that converts the command's keywords to lower case, and leaves names and values unchanged. */
-function keywordsOf(spec: CommandSpec): (word: string) => string {
+function createKeywordNormalizer(spec: CommandSpec): (word: string) => string {
   const keywords = new Set(spec.operands.match(/\b[a-z]+(?:-[a-z]+)*\b/g));
   return (word) => (keywords.has(word.toLowerCase()) ? word.toLowerCase() : word);
 }

@@ -1,7 +1,7 @@
 /** A progress line for slow commands. It appears only if standard error is a terminal. */
 import type { Session } from "./session.ts";
 
-const FIRST_AFTER_MS = 1_000;
+const UPDATE_INTERVAL_MS = 1_000;
 const ERASE_LINE = "\r\u001b[2K";
 
 export interface Progress {
@@ -25,7 +25,7 @@ export function startProgress(session: Session, label: string | (() => string)):
     isShown = true;
     const text = typeof label === "string" ? label : label();
     process.stderr.write(`${ERASE_LINE}${text} ... ${Math.round((performance.now() - startedMs) / 1_000)} s`);
-  }, FIRST_AFTER_MS);
+  }, UPDATE_INTERVAL_MS);
   return {
     clear,
     stop: () => {

@@ -3,75 +3,83 @@
  * referral.
  */
 import { USER_AGENT } from "#shared/domain/version.ts";
-import { type Asked, fetchBy, mayFollow, type Way, wayTo } from "#shared/net/way.ts";
+import { type FetchOptions, fetchFrom, isSafeReferral, type HttpTarget, createHttpTarget } from "#shared/net/way.ts";
 import { DECIDING_HEADER } from "#shared/protocol/copies.ts";
 import { zAddress } from "#shared/protocol/wire.ts";
-import type { Settings } from "./settings.ts";
+import type { ConsoleSettings } from "./settings.ts";
 
 const PROBE_TIMEOUT_MS = 2_000;
 
-type Reach = Pick<Settings, "otherUrls" | "isPinned">;
+type RouteSettings = Pick<ConsoleSettings, "otherUrls" | "isPinned">;
 
 /** The coordinator that last responded successfully, for each command's settings. */
-const found = new WeakMap<Reach, Way>();
+const lastRoutes = new WeakMap<RouteSettings, HttpTarget>();
 
 /**
  * Sends a request to `first`, or to the coordinator that is active instead. A request is repeated only after a standby
  * has refused it, so no command runs twice. If no coordinator is active, the standby serves reads from its copy.
  */
-export async function fetchDeciding(settings: Reach, first: Way, path: string, asked: Asked): Promise<Response> {
-  if (settings.isPinned) return fetchBy(first, path, asked);
-  const ask = async (way: Way): Promise<Response> => {
-    found.delete(settings);
-    const response = await fetchBy(way, path, { ...asked, headers: { ...asked.headers, [DECIDING_HEADER]: "1" } });
-    if (response.ok) found.set(settings, way);
+export async function fetchFromActive(
+  settings: RouteSettings,
+  first: HttpTarget,
+  path: string,
+  request: FetchOptions,
+): Promise<Response> {
+  if (settings.isPinned) return fetchFrom(first, path, request);
+  const send = async (route: HttpTarget): Promise<Response> => {
+    lastRoutes.delete(settings);
+    const response = await fetchFrom(route, path, {
+      ...request,
+      headers: { ...request.headers, [DECIDING_HEADER]: "1" },
+    });
+    if (response.ok) lastRoutes.set(settings, route);
     return response;
   };
-  const way = found.get(settings) ?? (await firstAlive(first, settings.otherUrls ?? [], asked.signal));
-  const response = await ask(way);
-  const other = await referralOf(response);
+  const route = lastRoutes.get(settings) ?? (await firstAlive(first, settings.otherUrls ?? [], request.signal));
+  const response = await send(route);
+  const other = await readReferral(response);
   if (!other) return response;
-  if (mayFollow(way.url.href, other.url.href) && (await isAlive(other, asked.signal))) {
-    const second = await ask(other);
-    if (!(await referralOf(second))) return second;
+  if (isSafeReferral(route.url.href, other.url.href) && (await isAlive(other, request.signal))) {
+    const second = await send(other);
+    if (!(await readReferral(second))) return second;
   }
-  return asked.method === "DELETE" ? response : fetchBy(way, path, asked);
+  return request.method === "DELETE" ? response : fetchFrom(route, path, request);
 }
 
 /** Returns the route to the coordinator that last responded successfully, or undefined if none has. */
-export function reached(settings: Reach): Way | undefined {
-  return found.get(settings);
+export function getLastRoute(settings: RouteSettings): HttpTarget | undefined {
+  return lastRoutes.get(settings);
 }
 
-async function firstAlive(first: Way, others: URL[], signal: AbortSignal): Promise<Way> {
+async function firstAlive(first: HttpTarget, others: URL[], signal: AbortSignal): Promise<HttpTarget> {
   if (others.length === 0) return first;
-  for (const way of [first, ...others.map((url) => wayTo(url, { ca: first.ca }))])
-    if (await isAlive(way, signal)) return way;
+  for (const route of [first, ...others.map((url) => createHttpTarget(url, { ca: first.ca }))])
+    if (await isAlive(route, signal)) return route;
   return first;
 }
 
-async function isAlive(way: Way, signal: AbortSignal): Promise<boolean> {
-  const late = AbortSignal.timeout(PROBE_TIMEOUT_MS);
+async function isAlive(route: HttpTarget, signal: AbortSignal): Promise<boolean> {
+  const timeout = AbortSignal.timeout(PROBE_TIMEOUT_MS);
   const headers = { "user-agent": USER_AGENT.console };
   try {
-    const response = await fetchBy(way, "healthz", {
+    const response = await fetchFrom(route, "healthz", {
       headers,
       redirect: "error",
-      signal: AbortSignal.any([signal, late]),
+      signal: AbortSignal.any([signal, timeout]),
     });
     await response.text();
-    return response.ok && !late.aborted;
+    return response.ok && !timeout.aborted;
   } catch {
     return false;
   }
 }
 
-async function referralOf(response: Response): Promise<Way | null> {
+async function readReferral(response: Response): Promise<HttpTarget | null> {
   if (response.status !== 409) return null;
   const body = (await response
     .clone()
     .json()
     .catch(() => null)) as { code?: unknown; coordinator?: unknown } | null;
   const address = body?.code === "coordinator-standby" ? zAddress.safeParse(body.coordinator).data : undefined;
-  return address ? wayTo(address.url, { ca: address.ca ?? undefined }) : null;
+  return address ? createHttpTarget(address.url, { ca: address.ca ?? undefined }) : null;
 }

@@ -1,17 +1,17 @@
 /** The data that `validate` collects: fresh checks of all hosts, and the expiry of the coordinator's certificate. */
 import { CHECK_TIMEOUT_MS } from "#shared/domain/host-check.ts";
-import { handshake } from "#shared/net/certificates.ts";
+import { inspectCertificates } from "#shared/net/certificates.ts";
 import { isLoopback } from "#shared/net/proxy.ts";
-import { wayTo } from "#shared/net/way.ts";
+import { createHttpTarget } from "#shared/net/way.ts";
 import type { Readiness } from "#shared/protocol/readiness.ts";
 import { Failure } from "./failure.ts";
 import { poll } from "./poll.ts";
 import { startProgress } from "./progress.ts";
-import { clientOf, serviceOf, type Session } from "./session.ts";
-import type { Settings } from "./settings.ts";
-import { counted } from "#shared/domain/plural.ts";
+import { getClient, requireService, type Session } from "./session.ts";
+import type { ConsoleSettings } from "./settings.ts";
+import { pluralize } from "#shared/domain/plural.ts";
 
-const ASK_EVERY_MS = 300;
+const POLL_INTERVAL_MS = 300;
 /** A check that is already running may have to time out first, and then the requested one may too. */
 const MAX_WAIT_MS = 2 * CHECK_TIMEOUT_MS + 10_000;
 
@@ -19,8 +19,8 @@ const MAX_WAIT_MS = 2 * CHECK_TIMEOUT_MS + 10_000;
  * Requests new checks on all hosts, and waits for the results. The coordinator reports which hosts are pending, and why
  * the results of others are old. Spec: VALIDATE-2
  */
-export async function freshReadiness(session: Session): Promise<Readiness> {
-  const [client, service] = [clientOf(session), serviceOf(session)];
+export async function fetchFreshReadiness(session: Session): Promise<Readiness> {
+  const [client, service] = [getClient(session), requireService(session)];
   const startedMs = performance.now();
   let [hosts, waitedMs] = ["", 0];
   const progress = startProgress(session, () => (hosts === "" ? "asking the coordinator" : `checking ${hosts}`));
@@ -35,19 +35,19 @@ export async function freshReadiness(session: Session): Promise<Readiness> {
   };
   const until = (): boolean => hosts === "" || waitedMs > MAX_WAIT_MS;
   try {
-    await client.requestChecks(service).catch(unlessOlderCoordinator);
-    const readiness = await poll(attempt, { until, intervalMs: ASK_EVERY_MS, signal: session.signal });
-    return hosts === "" ? readiness : withTimeout(readiness, hosts);
+    await client.requestChecks(service).catch(ignoreNotFound);
+    const readiness = await poll(attempt, { until, intervalMs: POLL_INTERVAL_MS, signal: session.signal });
+    return hosts === "" ? readiness : addTimeoutFinding(readiness, hosts);
   } finally {
     progress.stop();
   }
 }
 
-export function unlessOlderCoordinator(error: unknown): undefined {
+export function ignoreNotFound(error: unknown): undefined {
   if (!(error instanceof Failure) || error.parts.code !== "not-found") throw error;
 }
 
-function withTimeout(readiness: Readiness, hosts: string): Readiness {
+function addTimeoutFinding(readiness: Readiness, hosts: string): Readiness {
   const detail = `${hosts}: no check has reported within ${MAX_WAIT_MS / 1_000} s.`;
   const finding = { member: null, code: "check-timed-out", detail, remedy: "Run `rex agent --check` there." };
   return { ...readiness, ready: false, findings: [...readiness.findings, finding] };
@@ -58,9 +58,9 @@ const DAY_MS = 86_400_000;
  * The warning starts this many days before the expiry. Certificates that are renewed automatically are replaced earlier
  * than that.
  */
-const NEAR_DAYS = 14;
+const EXPIRY_WARNING_DAYS = 14;
 
-interface Finding {
+interface ConsoleFinding {
   member: null;
   code: string;
   detail: string;
@@ -72,20 +72,23 @@ interface Finding {
  * https.
  */
 export async function certificateFinding(
-  { url, requestTimeoutMs }: Pick<Settings, "url" | "requestTimeoutMs">,
+  { url, requestTimeoutMs }: Pick<ConsoleSettings, "url" | "requestTimeoutMs">,
   signal: AbortSignal,
   nowMs = Date.now(),
-): Promise<Finding | null> {
+): Promise<ConsoleFinding | null> {
   if (url?.protocol !== "https:") return null;
   try {
     // Only the expiry date is read here. The API requests verify the certificate.
-    const { chain } = await handshake(wayTo(url), AbortSignal.any([signal, AbortSignal.timeout(requestTimeoutMs)]));
+    const { chain } = await inspectCertificates(
+      createHttpTarget(url),
+      AbortSignal.any([signal, AbortSignal.timeout(requestTimeoutMs)]),
+    );
     const leftDays = Math.floor((Date.parse(chain[0]?.validTo ?? "") - nowMs) / DAY_MS);
-    if (!(leftDays < NEAR_DAYS)) return null;
+    if (!(leftDays < EXPIRY_WARNING_DAYS)) return null;
     return {
       member: null,
       code: "certificate-ends",
-      detail: `The certificate of ${url.host} expires in ${counted(leftDays, "day")}: then no agent reaches the coordinator.`,
+      detail: `The certificate of ${url.host} expires in ${pluralize(leftDays, "day")}: then no agent reaches the coordinator.`,
       remedy: "Renew it.",
     };
   } catch {
@@ -98,7 +101,7 @@ export async function certificateFinding(
  * Returns a warning if the console uses plain http. Each agent warns about its own connection, unless it is of an older
  * version.
  */
-export function plainHttpWarning({ url }: Pick<Settings, "url">): Finding | null {
+export function plainHttpWarning({ url }: Pick<ConsoleSettings, "url">): ConsoleFinding | null {
   if (url?.protocol !== "http:" || isLoopback(url)) return null;
   return {
     member: null,

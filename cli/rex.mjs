@@ -20,12 +20,12 @@ const runningMajor = Number(process.versions.node.split(".")[0]);
 // `AbortSignal.any` is the newest Node 20 feature that rex needs. Node 18 has it too, so the major version is checked
 // as well.
 if (runningMajor < OLDEST_MAJOR || typeof AbortSignal.any !== "function")
-  refuse(`rex needs Node ${OLDEST_MAJOR}.3 or newer; this is Node ${process.versions.node}.`);
+  printError(`rex needs Node ${OLDEST_MAJOR}.3 or newer; this is Node ${process.versions.node}.`);
 else if (!isCheckout && !existsSync(bundle)) {
-  refuse(`${bundle} is missing.\nInstall Interrex again; from git, npm must be allowed to run its scripts.`);
+  printError(`${bundle} is missing.\nInstall Interrex again; from git, npm must be allowed to run its scripts.`);
 } else {
   // The compile cache matters, because a short command spends most of its time compiling.
-  const cache = ownCache();
+  const cache = findCacheDirectory();
   if (cache !== null) module.enableCompileCache?.(cache);
   process.once("beforeExit", endUnfinished);
   process.exitCode = await run(process.argv.slice(2));
@@ -41,20 +41,22 @@ function endUnfinished() {
   const remedy =
     "part of it may have been done: check the state, and run it again. This is a bug in rex: please report it";
   const error = { code: "unfinished", detail, remedy, retryable: false };
-  refuse(process.argv.includes("--json") ? JSON.stringify({ error }) : `ERROR: ${detail} (${error.code})\n  ${remedy}`);
+  printError(
+    process.argv.includes("--json") ? JSON.stringify({ error }) : `ERROR: ${detail} (${error.code})\n  ${remedy}`,
+  );
 }
 
-function refuse(message) {
+function printError(message) {
   process.stderr.write(`${message}\n`);
   process.exitCode = 1;
 }
 
 /** Runs the command line, and returns the exit status. */
-async function run(words) {
-  const [command, option, config] = words;
+async function run(args) {
+  const [command, option, config] = args;
   // Hosts start their agent with exactly these arguments. Its lease may be about to expire, so it is started without
   // loading the console.
-  if (command === "agent" && option === "--config" && words.length === 3) {
+  if (command === "agent" && option === "--config" && args.length === 3) {
     raisePriority();
     const { AGENT, isBundleFresh } = await import(join(here, "..", "scripts", "bundled.mjs"));
     // The agent starts child programs whose TypeScript sources an older Node could not load, so it must be bundled.
@@ -64,15 +66,15 @@ async function run(words) {
       return agentMain({ config });
     }
   }
-  if (isCheckout && runningMajor < FIRST_WITH_TYPESCRIPT && !(await readTypeScript())) {
-    refuse(
+  if (isCheckout && runningMajor < FIRST_WITH_TYPESCRIPT && !(await registerTsx())) {
+    printError(
       `rex needs Node ${FIRST_WITH_TYPESCRIPT} or newer; this is Node ${process.versions.node}.\n` +
         `Install the dependencies beside it (npm install), or put a newer node first on the PATH.`,
     );
     return 1;
   }
   const { main } = isCheckout ? await import(sources) : module.createRequire(bundle)(bundle);
-  return main(words);
+  return main(args);
 }
 
 /**
@@ -89,7 +91,7 @@ function raisePriority() {
 }
 
 /** Returns the directory for the compile cache, or null if there is none that only this account can write to. */
-function ownCache() {
+function findCacheDirectory() {
   try {
     const directory = join(process.env.XDG_CACHE_HOME || join(homedir(), ".cache"), "rex");
     mkdirSync(directory, { recursive: true, mode: 0o700 });
@@ -107,13 +109,13 @@ async function buildAgent() {
     return true;
   } catch (error) {
     const remedy = `Run \`npm run build\` in ${dirname(here)}, as its owner.`;
-    refuse(`On Node ${process.versions.node} the agent must be built first: ${error.message}\n${remedy}`);
+    printError(`On Node ${process.versions.node} the agent must be built first: ${error.message}\n${remedy}`);
     return false;
   }
 }
 
 /** Registers tsx, so that this process can import TypeScript. Returns whether that succeeded. */
-async function readTypeScript() {
+async function registerTsx() {
   try {
     const { register } = await import("tsx/esm/api");
     register();

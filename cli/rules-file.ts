@@ -1,7 +1,7 @@
 /** Reads lines for pg_hba.conf from a file, with any common encoding and line ending. */
 import { MAX_CONFIG } from "#shared/domain/server-config.ts";
 import { type Failure, failure } from "./failure.ts";
-import { encodingOf, readUpTo } from "./input-file.ts";
+import { detectEncoding, readUpTo } from "./input-file.ts";
 
 /** This is enough for the largest allowed configuration, even in UTF-16. */
 const MAX_BYTES = 4 * MAX_CONFIG.json;
@@ -15,7 +15,7 @@ export async function readRules(path: string): Promise<string[]> {
     throw invalid(`cannot be read (${error.code})`, "give a file with lines of pg_hba.conf");
   });
   if (bytes === null) throw invalid(`is larger than ${MAX_BYTES} bytes`, shorten);
-  const text = decoded(bytes);
+  const text = tryDecode(bytes);
   if (text === null) throw invalid("is not text in UTF-8 or UTF-16", "save it as UTF-8");
   const lines = text.trimEnd().split(/\r\n?|\n/);
   // Empty input may come from a failed command earlier in a pipeline, and must not remove every rule.
@@ -27,9 +27,9 @@ export async function readRules(path: string): Promise<string[]> {
   return lines.map((line) => line.trimEnd());
 }
 
-function decoded(bytes: Buffer): string | null {
+function tryDecode(bytes: Buffer): string | null {
   try {
-    return new TextDecoder(encodingOf(bytes), { fatal: true }).decode(bytes);
+    return new TextDecoder(detectEncoding(bytes), { fatal: true }).decode(bytes);
   } catch {
     return null;
   }

@@ -14,5 +14,5 @@ export function parseScript(text: string): string[][] {
     if (token === ";" || token === "\n") commands.push([]);
     else if (!token.startsWith("#")) commands.at(-1)?.push(token.replaceAll(QUOTED, "$1$2"));
   }
-  return commands.filter((words) => words.length > 0);
+  return commands.filter((args) => args.length > 0);
 }

@@ -1,7 +1,7 @@
 /** The context in which a command runs: the connection settings, the screen, and the modes that are switched on. */
 import { createClient, type Client } from "./client.ts";
 import { Failure, failure } from "./failure.ts";
-import type { Settings } from "./settings.ts";
+import type { ConsoleSettings } from "./settings.ts";
 
 /** The operator's terminal, or the pipes in its place. */
 export interface Screen {
@@ -28,7 +28,7 @@ export interface SessionState {
   /** Set by `set force true`: forces every command that can be forced. */
   isForced: boolean;
   /** Set by `exit`. */
-  isOver: boolean;
+  shouldExit: boolean;
   /** Set by `use`, and then overrides the configured dataservice. Null after `cd ..`. */
   service?: string | null;
   /** The members in the latest status, for completion. */
@@ -39,8 +39,8 @@ export interface SessionState {
   unconfirmed: string[];
 }
 
-export function freshState(): SessionState {
-  return { isExpert: false, isForced: false, isOver: false, members: [], warned: new Set(), unconfirmed: [] };
+export function createSessionState(): SessionState {
+  return { isExpert: false, isForced: false, shouldExit: false, members: [], warned: new Set(), unconfirmed: [] };
 }
 
 export interface Session {
@@ -51,12 +51,12 @@ export interface Session {
   json: boolean;
   isAssumingYes: boolean;
   /** Resolves the settings on first use, because `help` must work without any. */
-  settings: () => Settings;
+  settings: () => ConsoleSettings;
   /** Fires when the operator interrupts the command. */
   signal: AbortSignal;
 }
 
-export function clientOf(session: Session): Client {
+export function getClient(session: Session): Client {
   return createClient(session.settings(), session.signal, (hosts) => session.state.unconfirmed.push(...hosts));
 }
 
@@ -73,17 +73,17 @@ export class NoService extends Failure {
  * Returns the selected dataservice, or throws `NoService`. Call it before prompting or printing anything, because
  * `runCommand` may then run the command again from the start.
  */
-export function serviceOf(session: Session): string {
+export function requireService(session: Session): string {
   const { service } = session.settings();
   if (service === null) throw new NoService();
   return service;
 }
 
 /** Returns the coordinator's only dataservice. Throws a Failure if it has several, or none. */
-export async function onlyService(session: Session): Promise<string> {
+export async function findOnlyService(session: Session): Promise<string> {
   const { url, token } = session.settings();
   if (url === null || token === null) throw new NoService();
-  const known = await clientOf(session).dataservices();
+  const known = await getClient(session).dataservices();
   const [only, second] = known;
   if (only === undefined)
     throw failure(

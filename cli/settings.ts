@@ -6,16 +6,16 @@ import { existsSync, readFileSync, statSync } from "node:fs";
 import { homedir } from "node:os";
 import { join } from "node:path";
 import { parse } from "smol-toml";
-import { whyNotToml } from "#shared/domain/misprints.ts";
-import { isName, NAME_RULE } from "#shared/domain/names.ts";
+import { explainTomlError } from "#shared/domain/misprints.ts";
+import { isValidName, NAME_RULE } from "#shared/domain/names.ts";
 import { canBeToken, TOKEN_REMEDY } from "#shared/domain/secret-text.ts";
-import { certificatesIn } from "#shared/net/certificates.ts";
-import { addressOf } from "#shared/net/way.ts";
+import { parseCertificates } from "#shared/net/certificates.ts";
+import { formatBaseUrl } from "#shared/net/way.ts";
 import { failure } from "./failure.ts";
 import { parseDuration } from "#shared/domain/values.ts";
 
 /** The flags that every command takes. */
-export interface Flags {
+export interface CommonFlags {
   url?: string;
   token?: string;
   tokenFile?: string;
@@ -30,7 +30,7 @@ export interface Flags {
   yes?: boolean;
 }
 
-export interface Settings {
+export interface ConsoleSettings {
   url: URL | null;
   /** The addresses after the first one. They are used while the first does not respond. */
   otherUrls?: URL[];
@@ -51,27 +51,31 @@ export interface Settings {
 type Environment = Record<string, string | undefined>;
 
 /** The host-wide configuration file, which `rex coordinator setup --tls` writes. */
-const HOSTS_FILE = "/etc/interrex/rex.toml";
+const SYSTEM_CONFIG = "/etc/interrex/rex.toml";
 const DEFAULT_TIMEOUT_S = 10;
 const DEFAULT_WAIT_S = 120;
 
 /** Resolves the settings; throws a Failure that names the field, its value and the remedy. */
-export function resolveSettings(flags: Flags, environment: Environment, hostsFile = HOSTS_FILE): Settings {
+export function resolveSettings(
+  flags: CommonFlags,
+  environment: Environment,
+  systemFile = SYSTEM_CONFIG,
+): ConsoleSettings {
   const warnings: string[] = [];
   const typed = parseUrls(flags.url ?? nonEmpty(environment["REX_URL"]));
-  const own = join(homedir(), ".config", "rex.toml");
+  const userFile = join(homedir(), ".config", "rex.toml");
   const file =
-    flags.config !== undefined || existsSync(own)
-      ? readConfig(flags.config ?? own, warnings)
-      : readHostsConfig(hostsFile, typed, warnings);
+    flags.config !== undefined || existsSync(userFile)
+      ? readConfig(flags.config ?? userFile, warnings)
+      : readSystemConfig(systemFile, typed, warnings);
   const given = (
     flags.token ??
-    fromFile(flags.tokenFile, warnings) ??
+    readTokenFile(flags.tokenFile, warnings) ??
     nonEmpty(environment["REX_TOKEN"]) ??
     file.token ??
-    fromFile(file.token_file, warnings)
+    readTokenFile(file.token_file, warnings)
   )?.trim();
-  const token = given?.startsWith("{") ? administrators(given) : given;
+  const token = given?.startsWith("{") ? extractAdminToken(given) : given;
   if (token !== undefined && !canBeToken(token)) {
     throw failure(
       "invalid-configuration",
@@ -86,7 +90,7 @@ export function resolveSettings(flags: Flags, environment: Environment, hostsFil
     ca: readCa(flags.caFile ?? nonEmpty(environment["REX_CA_FILE"]) ?? file.ca_file),
     token: token ?? null,
     service: parseService(
-      flags.service ?? nonEmpty(environment["REX_SERVICE"]) ?? file.service ?? serviceOfToken(token),
+      flags.service ?? nonEmpty(environment["REX_SERVICE"]) ?? file.service ?? parseTokenService(token),
     ),
     requestTimeoutMs: parseSeconds("--timeout", flags.timeout, DEFAULT_TIMEOUT_S),
     followMs: parseSeconds("--wait", flags.wait, DEFAULT_WAIT_S),
@@ -95,7 +99,7 @@ export function resolveSettings(flags: Flags, environment: Environment, hostsFil
 }
 
 /** Takes the administrator's token from a coordinator's `secrets.json`. The other secrets in it are never used. */
-function administrators(secrets: string): string {
+function extractAdminToken(secrets: string): string {
   try {
     const { adminToken } = JSON.parse(secrets) as { adminToken?: unknown };
     if (typeof adminToken === "string") return adminToken;
@@ -118,9 +122,9 @@ export function parseSeconds(flag: string, text: string | undefined, fallbackS: 
 }
 
 /** Returns the dataservice whose name is part of the token, so that the user need not give it. */
-export function serviceOfToken(token: string | undefined): string | undefined {
+export function parseTokenService(token: string | undefined): string | undefined {
   const match = /^rex_[a-z]+_([^_]+)_[^_]+_[^_]+$/.exec(token ?? "");
-  return match?.[1] !== undefined && isName(match[1]) ? match[1] : undefined;
+  return match?.[1] !== undefined && isValidName(match[1]) ? match[1] : undefined;
 }
 
 interface ConfigFile {
@@ -137,15 +141,15 @@ const CONFIG_KEYS = ["url", "token", "token_file", "service", "ca_file"] as cons
  * The host-wide file describes one coordinator and its standby. It is ignored for any other URL, so that its token is
  * never sent elsewhere.
  */
-function readHostsConfig(path: string, typed: URL[], warnings: string[]): ConfigFile {
+function readSystemConfig(path: string, typed: URL[], warnings: string[]): ConfigFile {
   const file = existsSync(path) ? readConfig(path, warnings) : {};
-  const its = parseUrls(file.url).map(addressOf);
-  return its.length === 0 || typed.every((url) => its.includes(addressOf(url))) ? file : {};
+  const configured = parseUrls(file.url).map(formatBaseUrl);
+  return configured.length === 0 || typed.every((url) => configured.includes(formatBaseUrl(url))) ? file : {};
 }
 
 function readCa(path: string | undefined): string | undefined {
   if (path === undefined) return undefined;
-  const certificates = certificatesIn(readText(path));
+  const certificates = parseCertificates(readText(path));
   if (certificates.length > 0) return certificates.join("");
   throw failure(
     "invalid-configuration",
@@ -164,7 +168,7 @@ function readConfig(path: string, warnings: string[]): ConfigFile {
       throw failure("invalid-configuration", `${key} in ${path} is not a string`, `write ${key} = "..."`);
     }
   }
-  if (table["token"] !== undefined) warnings.push(...exposed(path));
+  if (table["token"] !== undefined) warnings.push(...permissionWarnings(path));
   return table;
 }
 
@@ -177,20 +181,20 @@ function parseToml(path: string, text: string): Record<string, unknown> {
     throw failure(
       "invalid-configuration",
       `${path} is not valid TOML${line === undefined ? "" : ` (line ${line})`}`,
-      whyNotToml(text, line ?? 0) ?? "correct the line",
+      explainTomlError(text, line ?? 0) ?? "correct the line",
     );
   }
 }
 
-function fromFile(path: string | undefined, warnings: string[]): string | undefined {
+function readTokenFile(path: string | undefined, warnings: string[]): string | undefined {
   if (path === undefined) return undefined;
   const token = nonEmpty(readText(path).trim());
-  if (token !== undefined) warnings.push(...exposed(path));
+  if (token !== undefined) warnings.push(...permissionWarnings(path));
   return token;
 }
 
 /** Returns a warning if other users can read a file that holds a token. A pipe gets none. */
-function exposed(path: string): string[] {
+function permissionWarnings(path: string): string[] {
   const stat = statSync(path, { throwIfNoEntry: false });
   if (!stat?.isFile() || (stat.mode & 0o077) === 0) return [];
   return [`${path} holds a token and is readable by others: chmod 600 it`];
@@ -233,7 +237,7 @@ function parseUrl(text: string): URL {
 function parseService(text: string | undefined): string | null {
   if (text === undefined) return null;
   const name = text.toLowerCase();
-  if (!isName(name)) throw failure("usage", `the dataservice is '${text}'`, `give ${NAME_RULE}`);
+  if (!isValidName(name)) throw failure("usage", `the dataservice is '${text}'`, `give ${NAME_RULE}`);
   return name;
 }
 

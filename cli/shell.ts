@@ -4,13 +4,13 @@ import { readFileSync, writeFileSync } from "node:fs";
 import { homedir } from "node:os";
 import { join } from "node:path";
 import { createClient } from "./client.ts";
-import { commandsIn } from "./commands/table.ts";
+import { listCommands } from "./commands/table.ts";
 import { Failure } from "./failure.ts";
-import { createLines } from "./lines.ts";
-import { runWords, type Console } from "./run.ts";
+import { createPromptReader } from "./lines.ts";
+import { runArgs, type ConsoleContext } from "./run.ts";
 import { parseScript } from "./script.ts";
 import type { SessionState } from "./session.ts";
-import { resolveSettings, type Settings } from "./settings.ts";
+import { resolveSettings, type ConsoleSettings } from "./settings.ts";
 import { COMMON_OPTIONS } from "./render/help.ts";
 import type { CommandSpec } from "./commands/command.ts";
 
@@ -18,7 +18,7 @@ import type { CommandSpec } from "./commands/command.ts";
  * Reads commands at a prompt until `exit` or Ctrl-D. Ctrl-C clears the line, or ends the running command. A failed
  * command does not end the session, because an operator reads the error.
  */
-export async function runShell(console: Console): Promise<void> {
+export async function runShell(console: ConsoleContext): Promise<void> {
   const settings = resolveSettings(console.flags, console.environment);
   const input = createInterface({
     input: process.stdin,
@@ -26,43 +26,46 @@ export async function runShell(console: Console): Promise<void> {
     history: readHistory(),
     historySize: HISTORY_LINES,
     removeHistoryDuplicates: true,
-    completer: (line: string) => complete(line, commandsIn("session"), console.state.members),
+    completer: (line: string) => complete(line, listCommands("session"), console.state.members),
   });
   let history: readonly string[] = [];
   input.on("history", (lines) => (history = lines));
-  learnMembers(settings, console.state);
+  prefetchMembers(settings, console.state);
   await readCommands(console, input, settings.service);
   input.close();
   if (history.length > 0) writeHistory(history);
 }
 
-async function readCommands(console: Console, input: Interface, service: string | null): Promise<void> {
-  const lines = createLines(input);
+async function readCommands(console: ConsoleContext, input: Interface, service: string | null): Promise<void> {
+  const lines = createPromptReader(input);
   let running: AbortController | null = null;
   input.on("SIGINT", () => {
     if (lines.dismiss()) process.stdout.write("\n");
     else if (running) running.abort();
     else clearLine(input);
   });
-  const asking: Console = { ...console, screen: { ...console.screen, ask: (question) => lines.ask(question) } };
-  while (!console.state.isOver) {
-    const line = await lines.next(promptOf(console.state, service));
+  const interactive: ConsoleContext = {
+    ...console,
+    screen: { ...console.screen, ask: (question) => lines.ask(question) },
+  };
+  while (!console.state.shouldExit) {
+    const line = await lines.next(formatPrompt(console.state, service));
     if (line === null) return void process.stdout.write("\n");
     running = new AbortController();
-    await runLine(asking, line, running.signal);
+    await runLine(interactive, line, running.signal);
     running = null;
   }
 }
 
-async function runLine(console: Console, line: string, signal: AbortSignal): Promise<void> {
-  for (const words of parseScript(line)) {
-    const status = await runWords(console, words, { input: "prompt", signal });
+async function runLine(console: ConsoleContext, line: string, signal: AbortSignal): Promise<void> {
+  for (const args of parseScript(line)) {
+    const status = await runArgs(console, args, { input: "prompt", signal });
     if (status !== 0 || signal.aborted) return;
   }
 }
 
 /** `[LOGICAL] /alpha > ` */
-export function promptOf(state: Pick<SessionState, "isExpert" | "service">, configured: string | null): string {
+export function formatPrompt(state: Pick<SessionState, "isExpert" | "service">, configured: string | null): string {
   const { service = configured } = state;
   return `[LOGICAL${state.isExpert ? ":EXPERT" : ""}] /${service ?? ""} > `;
 }
@@ -76,7 +79,7 @@ function clearLine(input: Interface): void {
 }
 
 /** Fetches the members' names for completion. Errors are ignored, because the first command will report them. */
-function learnMembers(settings: Settings, state: SessionState): void {
+function prefetchMembers(settings: ConsoleSettings, state: SessionState): void {
   const { service, url } = settings;
   if (service === null || url === null) return;
   createClient(settings, new AbortController().signal)
@@ -98,22 +101,26 @@ export function complete(
 ): [string[], string] {
   const words = line.trimStart().split(/\s+/);
   const last = words.at(-1) ?? "";
-  const candidates = candidatesFor(words.slice(0, -1), last, { commands, members });
+  const candidates = listCandidates(words.slice(0, -1), last, { commands, members });
   return [candidates.filter((candidate) => candidate.startsWith(last)).map((candidate) => `${candidate} `), last];
 }
 
-interface Known {
+interface CompletionSources {
   commands: readonly CommandSpec[];
   members: readonly string[];
 }
 
-function candidatesFor(before: readonly string[], last: string, { commands, members }: Known): readonly string[] {
+function listCandidates(
+  before: readonly string[],
+  last: string,
+  { commands, members }: CompletionSources,
+): readonly string[] {
   const [name, ...operands] = before;
   if (name === undefined) return commands.flatMap((spec) => [spec.name, spec.aliases]).flat();
   const spec = commands.find((each) => each.name === name || each.aliases.includes(name));
   if (!spec) return [];
   if (last.startsWith("-")) return [...spec.options, ...COMMON_OPTIONS].map(({ flags }) => flags.split(" ")[0] ?? "");
-  return spec.next(operands, members);
+  return spec.complete(operands, members);
 }
 
 export const HISTORY_LINES = 500;

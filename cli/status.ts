@@ -2,19 +2,19 @@
 import type { Status, DatasourceStatus } from "#shared/protocol/api.ts";
 import { pause, poll } from "./poll.ts";
 import { PLAIN_LS, renderDatasource, renderLs } from "./render/ls.ts";
-import { clientOf, serviceOf, type Session } from "./session.ts";
+import { getClient, requireService, type Session } from "./session.ts";
 import { failure } from "./failure.ts";
 import { withProgress } from "./progress.ts";
 
 /** Fetches the current status, and remembers the members' names for completion. */
 export async function fetchStatus(session: Session): Promise<Status> {
-  const status = await clientOf(session).status(serviceOf(session));
+  const status = await getClient(session).status(requireService(session));
   session.state.members = status.datasources.map(({ member }) => member);
   return status;
 }
 
 /** Returns the datasource with this name. Throws a Failure that lists the members if there is none. */
-export function datasourceOf({ dataservice, datasources }: Status, name: string): DatasourceStatus {
+export function requireDatasource({ dataservice, datasources }: Status, name: string): DatasourceStatus {
   const datasource = datasources.find(({ member }) => member === name);
   if (datasource) return datasource;
   const known = datasources.map(({ member }) => member).join(", ");
@@ -24,30 +24,30 @@ export function datasourceOf({ dataservice, datasources }: Status, name: string)
 /**
  * Renders the status, in colour if the screen supports it. With `isPart`, it renders only the boxes of the datasources.
  */
-export function draw(status: Status, session: Session, isPart = false): string {
+export function renderStatus(status: Status, session: Session, isPart = false): string {
   const options = session.screen.hasColour ? { ...PLAIN_LS, paint: colour } : PLAIN_LS;
   if (!isPart) return renderLs(status, options);
   return status.datasources.map((datasource) => renderDatasource(datasource, status.dataservice, options)).join("");
 }
 
-const ASK_EVERY_MS = 500;
+const POLL_INTERVAL_MS = 500;
 
-export interface Awaited {
+export interface StatusCondition {
   /** Names the awaited thing in the progress line. */
   what: string;
-  isSo: (status: Status) => boolean;
+  isDone: (status: Status) => boolean;
   /** The default is the time that --wait sets. */
   withinMs?: number | undefined;
 }
 
 /** Polls until `isDone` accepts a status, and returns that status. Returns null after `withinMs`. */
-export async function untilStatus(
+export async function waitForStatus(
   session: Session,
-  { what, isSo, withinMs = session.settings().followMs }: Awaited,
+  { what, isDone, withinMs = session.settings().followMs }: StatusCondition,
 ): Promise<Status | null> {
   const endMs = performance.now() + withinMs;
   const { signal } = session;
-  const intervalMs = (): number => Math.min(ASK_EVERY_MS, Math.max(0, endMs - performance.now()));
+  const intervalMs = (): number => Math.min(POLL_INTERVAL_MS, Math.max(0, endMs - performance.now()));
   const attempt = async (): Promise<Status | null> => {
     if (signal.aborted)
       throw failure(
@@ -56,7 +56,7 @@ export async function untilStatus(
         "`ls` shows the progress",
       );
     const status = await fetchStatus(session);
-    return isSo(status) ? status : null;
+    return isDone(status) ? status : null;
   };
   const wait = async (): Promise<Status | null> => {
     // Agents receive an order with their next poll and report its result with the one after, so an immediate request

@@ -2,7 +2,7 @@
 
 export interface StreamDeadlines {
   /** The timeout until the response starts. */
-  answerMs: number;
+  responseTimeoutMs: number;
   /** The timeout between two chunks after that. */
   silentMs: number;
 }
@@ -12,25 +12,25 @@ export interface StreamDeadlines {
  * Its signal aborts the request on a timeout.
  */
 export async function* streamText(
-  open: (late: AbortSignal) => Promise<Response>,
-  { answerMs, silentMs }: StreamDeadlines,
+  open: (timeout: AbortSignal) => Promise<Response>,
+  { responseTimeoutMs, silentMs }: StreamDeadlines,
 ): AsyncGenerator<string, void> {
-  const late = new AbortController();
-  let timer = setTimeout(() => late.abort(), answerMs);
+  const timeout = new AbortController();
+  let timer = setTimeout(() => timeout.abort(), responseTimeoutMs);
   const decoder = new TextDecoder();
   try {
-    const { body } = await open(late.signal);
+    const { body } = await open(timeout.signal);
     if (!body) return;
     const reader = body.getReader();
     for (;;) {
       clearTimeout(timer);
-      timer = setTimeout(() => late.abort(), silentMs);
+      timer = setTimeout(() => timeout.abort(), silentMs);
       const { done, value } = await reader.read();
       if (done) return;
       yield decoder.decode(value as Uint8Array, { stream: true });
     }
   } finally {
     clearTimeout(timer);
-    late.abort();
+    timeout.abort();
   }
 }

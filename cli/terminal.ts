@@ -8,7 +8,7 @@ const SCREEN_WIDTH = 83;
 
 export function processScreen(environment: Record<string, string | undefined>): Screen {
   const isTerminal = isatty(1);
-  endQuietlyWithTheReader();
+  exitOnBrokenPipe();
   return {
     write: (text) => void process.stdout.write(text),
     note: (text) => void process.stderr.write(text),
@@ -23,10 +23,10 @@ export function processScreen(environment: Record<string, string | undefined>): 
 /** Asks one question outside a session. Null after Ctrl-C or Ctrl-D. */
 async function askOnce(question: string): Promise<string | null> {
   const lines = createInterface({ input: process.stdin, output: process.stdout });
-  const gone = new AbortController();
-  lines.once("close", () => gone.abort());
+  const closed = new AbortController();
+  lines.once("close", () => closed.abort());
   try {
-    return await lines.question(question, { signal: gone.signal });
+    return await lines.question(question, { signal: closed.signal });
   } catch {
     process.stdout.write("\n");
     return null;
@@ -36,7 +36,7 @@ async function askOnce(question: string): Promise<string | null> {
 }
 
 /** Exits quietly if the reader of standard output has gone, as in `rex watch | head -5`. */
-function endQuietlyWithTheReader(): void {
+function exitOnBrokenPipe(): void {
   process.stdout.on("error", (error: NodeJS.ErrnoException) => {
     if (error.code === "EPIPE") process.exit(0);
     throw error;
@@ -49,7 +49,7 @@ export function inputLines(): AsyncIterable<string> {
 }
 
 /** Returns a signal that aborts at the first SIGINT or SIGTERM. A second one ends the process as usual. */
-export function interruption(): AbortSignal {
+export function createInterruptSignal(): AbortSignal {
   const controller = new AbortController();
   const abort = () => controller.abort();
   process.once("SIGINT", abort);

@@ -5,10 +5,10 @@
  * words, as in `2/set/policy`. The first pattern that matches the key has the candidates.
  */
 import type { CommandSpec, OptionSpec } from "../cli/commands/command.ts";
-import { commandsIn } from "../cli/commands/table.ts";
+import { listCommands } from "../cli/commands/table.ts";
 import { COMMON_OPTIONS } from "../cli/render/help.ts";
 
-const COMMANDS = commandsIn("command-line");
+const COMMANDS = listCommands("command-line");
 const MAX_OPERANDS = 4;
 /** Stands for a member's name, and is the pattern for one. */
 const ANY = "*";
@@ -16,7 +16,7 @@ const ANY = "*";
 type Rule = [pattern: string, candidates: string[]];
 
 function operandRules(spec: CommandSpec, before: string[]): Rule[] {
-  const next = before.length < MAX_OPERANDS ? spec.next(before, [ANY]) : [];
+  const next = before.length < MAX_OPERANDS ? spec.complete(before, [ANY]) : [];
   const words = next.filter((word) => word !== ANY);
   const keys = [spec.name, ...spec.aliases].map((name) => [before.length + 1, name, ...before].join("/"));
   const own = words.length === 0 ? [] : keys.map((key): Rule => [key, words]);

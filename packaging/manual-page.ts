@@ -1,7 +1,7 @@
 /** rex(1), from the command table. */
-import { usageOf, type CommandSpec, type OptionSpec } from "../cli/commands/command.ts";
-import { commandsIn } from "../cli/commands/table.ts";
-import { COMMON_OPTIONS, termIn } from "../cli/render/help.ts";
+import { formatUsage, type CommandSpec, type OptionSpec } from "../cli/commands/command.ts";
+import { listCommands } from "../cli/commands/table.ts";
+import { COMMON_OPTIONS, parseTermLine } from "../cli/render/help.ts";
 
 const ENVIRONMENT: [string, string][] = [
   ["REX_URL, REX_TOKEN, REX_SERVICE", "as --url, --token and --service"],
@@ -32,7 +32,7 @@ export function manualPage(version: string): string {
     ".SH OPTIONS",
     ...COMMON_OPTIONS.flatMap(option),
     ".SH COMMANDS",
-    ...commandsIn("command-line").flatMap(command),
+    ...listCommands("command-line").flatMap(command),
     ".SH ENVIRONMENT",
     ...ENVIRONMENT.flatMap(term),
     ".SH FILES",
@@ -46,7 +46,7 @@ export function manualPage(version: string): string {
 function command(spec: CommandSpec): string[] {
   return [
     `.SS ${escaped([spec.name, ...spec.aliases].join(", "))}`,
-    `\\fBrex ${escaped(usageOf(spec))}\\fR`,
+    `\\fBrex ${escaped(formatUsage(spec))}\\fR`,
     ".PP",
     escaped(`${spec.summary.charAt(0).toUpperCase()}${spec.summary.slice(1)}.`),
     ...(spec.isExpert ? [escaped("It asks first; without a terminal it needs --yes.")] : []),
@@ -58,11 +58,11 @@ function command(spec: CommandSpec): string[] {
 
 /** An indented line continues the one before it. */
 function detail(line: string, index: number, all: string[]): string[] {
-  const found = termIn(line);
+  const found = parseTermLine(line);
   if (found) return term(found);
   if (line === "") return [];
   const before = all[index - 1] ?? "the summary";
-  const isNewParagraph = !line.startsWith(" ") && (before === "" || before.startsWith(" ") || termIn(before));
+  const isNewParagraph = !line.startsWith(" ") && (before === "" || before.startsWith(" ") || parseTermLine(before));
   return [...(isNewParagraph ? [".PP"] : []), escaped(line.trim())];
 }
 

@@ -10,7 +10,7 @@ export interface Refused extends Pick<Problem, "code" | "detail" | "coordinator"
   mustFence?: true;
 }
 
-export type Answer<T> = { ok: true; value: T } | Refused;
+export type RpcResult<T> = { ok: true; value: T } | Refused;
 
 export function refuse(code: ErrorCode, detail: string): Refused {
   return { ok: false, code, detail };
@@ -24,14 +24,18 @@ export interface PageRequest {
 }
 
 /** Builds a page from `rows`. The caller fetches `limit + 1` rows, so an extra row means that there is a next page. */
-export function pageOf<T>(rows: T[], limit: number, numberOf: (row: T) => number): { page: T[]; next: number | null } {
+export function buildPage<T>(
+  rows: T[],
+  limit: number,
+  getCursor: (row: T) => number,
+): { page: T[]; next: number | null } {
   const page = rows.slice(0, limit);
   const last = page.at(-1);
-  return { page, next: rows.length > limit && last !== undefined ? numberOf(last) : null };
+  return { page, next: rows.length > limit && last !== undefined ? getCursor(last) : null };
 }
 
 /** The context of an operator's change to tokens or webhooks. Such changes bypass the cluster's state machine. */
-export interface Change<Store> {
+export interface ChangeContext<Store> {
   store: Store;
   dataservice: string;
   /** The caller's name in the event log. */

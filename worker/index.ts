@@ -9,13 +9,13 @@ import { OpenAPIHono } from "@hono/zod-openapi";
 import { bodyLimit } from "hono/body-limit";
 import { methodNotAllowed } from "hono/method-not-allowed";
 import { MAX_COPY_BYTES } from "#shared/protocol/copies.ts";
-import { authenticated } from "./http/authenticate.ts";
+import { authenticate } from "./http/authenticate.ts";
 import { docsPage, serveStatusPage } from "./http/pages.ts";
 import type { App, Env } from "./http/env.ts";
 import { collectGarbage } from "./http/garbage.ts";
-import { refuseInput, shortened } from "./http/invalid-input.ts";
-import { shallowBody } from "./http/nesting.ts";
-import { problemOf, problemResponse, HttpProblem } from "./http/problems.ts";
+import { refuseInput, redactAndTruncate } from "./http/invalid-input.ts";
+import { limitBodyDepth } from "./http/nesting.ts";
+import { errorToResponse, problemResponse, HttpProblem } from "./http/problems.ts";
 import { serveCertificates } from "./http/routes/certificates.ts";
 import { serveCommands } from "./http/routes/commands.ts";
 import { serveConfig } from "./http/routes/config.ts";
@@ -41,7 +41,7 @@ export { Registry } from "./object/registry.ts";
 const BODY_LIMIT_BYTES = 262_144;
 
 /** The body of a copy is streamed to its Durable Object without being read here. */
-const isCopy = (path: string): boolean => /^\/v1\/copies\/[^/]+$/.test(path);
+const isCopyPath = (path: string): boolean => /^\/v1\/copies\/[^/]+$/.test(path);
 
 const DOCUMENT = {
   openapi: "3.1.0",
@@ -66,17 +66,17 @@ app.use(
   }),
 );
 // The caller is authenticated before any of the body is read.
-app.use("/v1/*", authenticated);
+app.use("/v1/*", authenticate);
 app.use(
   "/v1/*",
   (c, next) => {
-    const maxSize = isCopy(c.req.path) ? MAX_COPY_BYTES : BODY_LIMIT_BYTES;
+    const maxSize = isCopyPath(c.req.path) ? MAX_COPY_BYTES : BODY_LIMIT_BYTES;
     const onError = (): never => {
       throw new HttpProblem("payload-too-large", `the body is larger than ${maxSize} bytes: send less`);
     };
     return bodyLimit({ maxSize, onError })(c, next);
   },
-  (c, next) => (isCopy(c.req.path) ? next() : shallowBody(c, next)),
+  (c, next) => (isCopyPath(c.req.path) ? next() : limitBodyDepth(c, next)),
 );
 
 // `/docs` and `/openapi.json` list the routes in this order.
@@ -111,9 +111,9 @@ app.notFound((c) =>
   problemResponse(
     c,
     "not-found",
-    `${c.req.method} ${shortened(c.req.path)} is not a route of this API: /docs lists them`,
+    `${c.req.method} ${redactAndTruncate(c.req.path)} is not a route of this API: /docs lists them`,
   ),
 );
-app.onError(problemOf);
+app.onError(errorToResponse);
 
 export default app satisfies ExportedHandler<Env>;

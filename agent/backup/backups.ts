@@ -1,26 +1,26 @@
 /** Makes, restores and checks this host's backups, with the tool that its configuration names. */
 import type { Logger } from "pino";
 import type { JobRun } from "#shared/domain/jobs.ts";
-import { warningsIn } from "#shared/domain/warnings.ts";
+import { extractWarnings } from "#shared/domain/warnings.ts";
 import type { ServerConfig } from "../config/config.ts";
-import type { ArchiveHost, ArchiveWatcher, BackupDriver, MadeBackup, ServerFacts } from "./driver.ts";
+import type { ArchiveHost, ArchiveWatcher, BackupDriver, CompletedBackup, ServerFacts } from "./driver.ts";
 import { ArchiveWatch } from "./binlog/archive/watch.ts";
-import { judge, type EngineCheck } from "../engine/requirements.ts";
+import { evaluateRequirements, type EngineCheck } from "../engine/requirements.ts";
 import { Deadline } from "../os/deadline.ts";
-import { sizeOf } from "../os/files.ts";
-import { BACKUPS, CREATE_DIRECTORY } from "./check.ts";
-import { assertZstd, BackupDirectory, bytesIn, runRestoreCommand } from "./directory.ts";
-import { type Guard, guarded, lockGuard, timeGuard } from "./guards.ts";
-import { jobOf, runScript, type Job } from "../os/job.ts";
+import { measureDirectory } from "../os/files.ts";
+import { BACKUP_REQUIREMENTS, CREATE_DIRECTORY_HINT } from "./check.ts";
+import { assertZstd, BackupDirectory, measureBytes, runRestoreCommand } from "./directory.ts";
+import { type BackupGuard, runGuarded, lockGuard, timeGuard } from "./guards.ts";
+import { makeJob, runScript, type Job } from "../os/job.ts";
 import { deleteExpired } from "./retention.ts";
-import { assertRoom, spaceAt, watchDataDisk } from "./space.ts";
-import { type RestorePlace, NOT_COPIED, type RestoreTask } from "../engine/restore.ts";
+import { assertFreeSpace, readDiskSpace, watchDataDisk } from "./space.ts";
+import { type RestoreDestination, NOT_COPIED, type RestoreTask } from "../engine/restore.ts";
 import { postgresBackups } from "./postgres/driver.ts";
-import { binlogOptionsOf, optionsOf } from "../engine/options.ts";
+import { buildBinlogOptions, buildPostgresOptions } from "../engine/options.ts";
 
 /** Receives the progress and the warnings of a running backup. */
-interface Reporting {
-  onProgress: (progress: Pick<JobRun, "bytes" | "totalBytes">) => void;
+interface BackupCallbacks {
+  onProgress: (progressGuard: Pick<JobRun, "bytes" | "totalBytes">) => void;
   warn: Job["warn"];
 }
 
@@ -53,28 +53,28 @@ export class Backups {
    * Makes a backup. If this rejects, the caller must call `discard`, and after a Refusal it must call `endSessions`
    * first. Spec: BACKUP-1
    */
-  async make(outer: AbortSignal, reporting: Reporting): Promise<MadeBackup> {
+  async make(outerSignal: AbortSignal, callbacks: BackupCallbacks): Promise<CompletedBackup> {
     const { isBlocking } = this.#driver;
     const { data_directory: data, backup_lock_timeout_ms: lockTimeoutMs } = this.#server;
-    const late = "the backup has not ended in time: check its storage, or raise server.backup_timeout_ms";
+    const timeoutMessage = "the backup has not ended in time: check its storage, or raise server.backup_timeout_ms";
     const guards = [
-      timeGuard(new Deadline(this.#server.backup_timeout_ms), late),
+      timeGuard(new Deadline(this.#server.backup_timeout_ms), timeoutMessage),
       await watchDataDisk(data),
       ...(isBlocking ? [lockGuard(isBlocking, lockTimeoutMs)] : []),
     ];
-    return guarded(outer, guards, async (signal) => {
-      if (this.#directory) return this.#makeIn(this.#directory, signal, reporting);
-      return (await this.#runTool(signal, "", reporting.warn)) ?? { label: "", bytes: null };
+    return runGuarded(outerSignal, guards, async (signal) => {
+      if (this.#directory) return this.#makeInDirectory(this.#directory, signal, callbacks);
+      return (await this.#runTool(signal, "", callbacks.warn)) ?? { label: "", bytes: null };
     });
   }
 
   watchArchive(host: Omit<ArchiveHost, "job">): ArchiveWatcher | undefined {
-    const whole = { ...host, job: (signal: AbortSignal) => this.#job(signal) };
-    const { engine, data_directory: dataDirectory, backup_archive: isWanted = true } = this.#server;
+    const archiveHost = { ...host, job: (signal: AbortSignal) => this.#job(signal) };
+    const { engine, data_directory: dataDirectory, backup_archive: isEnabled = true } = this.#server;
     const directory = this.#directory;
-    if (engine === "postgres" || directory === null) return this.#driver.watchArchive?.(whole);
-    if (!isWanted) return undefined;
-    return new ArchiveWatch({ dataDirectory, runAs: this.#driver.runAs, applicationName: this.#host }, whole, {
+    if (engine === "postgres" || directory === null) return this.#driver.watchArchive?.(archiveHost);
+    if (!isEnabled) return undefined;
+    return new ArchiveWatch({ dataDirectory, runAs: this.#driver.runAs, applicationName: this.#host }, archiveHost, {
       path: directory.path,
       isCompressed: this.#server.backup_compression === "zstd",
       list: (job) => directory.list(job),
@@ -95,29 +95,32 @@ export class Backups {
    * does not time out. Spec: BACKUP-3
    */
   async restore(
-    place: RestorePlace,
-    task: Omit<RestoreTask, "deadline"> & { deadline: Pick<Deadline, "beginAgain"> },
+    location: RestoreDestination,
+    task: Omit<RestoreTask, "deadline"> & { deadline: Pick<Deadline, "restart"> },
   ): Promise<string> {
     const beganMs = performance.now();
     let copiedBytes = 0;
-    let checking = new Deadline(0);
-    const onCheck = (bytes: number) => void (checking = new Deadline(bytes / MIN_CHECKED_BYTES_PER_MS));
-    const progress: Guard = async (signal) => {
-      if (!checking.isOver) task.deadline.beginAgain();
-      const bytes = await bytesIn(this.#job(signal), [place.directory, ...(place.tablespaces?.values() ?? [])]);
+    let checksumDeadline = new Deadline(0);
+    const onCheck = (bytes: number) => void (checksumDeadline = new Deadline(bytes / MIN_CHECKED_BYTES_PER_MS));
+    const progressGuard: BackupGuard = async (signal) => {
+      if (!checksumDeadline.isExpired) task.deadline.restart();
+      const bytes = await measureBytes(this.#job(signal), [
+        location.directory,
+        ...(location.tablespaces?.values() ?? []),
+      ]);
       if (bytes <= copiedBytes || signal.aborted) return;
       copiedBytes = bytes;
-      task.deadline.beginAgain();
+      task.deadline.restart();
       task.onProgress({ copiedBytes, totalBytes: null, forMs: performance.now() - beganMs });
     };
     const fetch = async (signal: AbortSignal): Promise<string> => {
-      const label = await this.#fetch(this.#job(signal, task.warn), place, onCheck);
-      await progress(signal);
-      await this.#job(signal).run(["find", place.directory, "!", "-type", "l", "-exec", "sync", "{}", "+"]);
+      const label = await this.#fetch(this.#job(signal, task.warn), location, onCheck);
+      await progressGuard(signal);
+      await this.#job(signal).run(["find", location.directory, "!", "-type", "l", "-exec", "sync", "{}", "+"]);
       return label;
     };
-    const guards = [progress, await watchDataDisk(place.directory)];
-    return guarded(task.signal, guards, fetch);
+    const guards = [progressGuard, await watchDataDisk(location.directory)];
+    return runGuarded(task.signal, guards, fetch);
   }
 
   /** Checks the backup configuration. No failover depends on a backup, so all problems are only warnings. */
@@ -125,13 +128,17 @@ export class Backups {
     const job = this.#job(AbortSignal.timeout(CHECK_TIMEOUT_MS));
     const facts = { job, server: this.#server, directory: this.#directory, variables: this.#variables };
     const tool = this.#server.backup_command === undefined ? this.#driver.tool.check(job) : [];
-    return (await Promise.all([tool, judge(BACKUPS, facts)])).flat();
+    return (await Promise.all([tool, evaluateRequirements(BACKUP_REQUIREMENTS, facts)])).flat();
   }
 
-  async #makeIn(directory: BackupDirectory, outer: AbortSignal, { onProgress, warn }: Reporting): Promise<MadeBackup> {
-    const job = this.#job(outer, warn);
+  async #makeInDirectory(
+    directory: BackupDirectory,
+    outerSignal: AbortSignal,
+    { onProgress, warn }: BackupCallbacks,
+  ): Promise<CompletedBackup> {
+    const job = this.#job(outerSignal, warn);
     await directory.assertWritable(job).catch((error: Error) => {
-      throw new Error(`${error.message}: ${CREATE_DIRECTORY}`);
+      throw new Error(`${error.message}: ${CREATE_DIRECTORY_HINT}`);
     });
     // A backup that `backup_restore_command` unpacks has the operator's own format, so it is not compressed here.
     const isCompressed =
@@ -140,22 +147,25 @@ export class Backups {
     await directory.begin(job);
     // `backup_command` may compress, so the size of its output cannot be estimated.
     const isPlain = this.#server.backup_command === undefined;
-    const expected = isPlain ? await sizeOf(this.#server.data_directory, NOT_COPIED) : null;
-    assertRoom(directory.path, await spaceAt(job, directory.path), expected ?? 0);
-    const room: Guard = async (signal) =>
-      assertRoom(directory.path, await spaceAt(this.#job(signal), directory.path), 0);
-    const progress: Guard = async (signal) => {
-      const bytes = await bytesIn(this.#job(signal), [directory.target]);
-      if (!signal.aborted) onProgress({ bytes, totalBytes: expected === null ? null : Math.max(expected, bytes) });
+    const expectedBytes = isPlain ? await measureDirectory(this.#server.data_directory, NOT_COPIED) : null;
+    assertFreeSpace(directory.path, await readDiskSpace(job, directory.path), expectedBytes ?? 0);
+    const spaceGuard: BackupGuard = async (signal) =>
+      assertFreeSpace(directory.path, await readDiskSpace(this.#job(signal), directory.path), 0);
+    const progressGuard: BackupGuard = async (signal) => {
+      const bytes = await measureBytes(this.#job(signal), [directory.target]);
+      if (!signal.aborted)
+        onProgress({ bytes, totalBytes: expectedBytes === null ? null : Math.max(expectedBytes, bytes) });
     };
     const facts = await this.#describe(job);
-    await guarded(outer, [room, progress], (signal) => this.#runTool(signal, directory.target, warn));
+    await runGuarded(outerSignal, [spaceGuard, progressGuard], (signal) =>
+      this.#runTool(signal, directory.target, warn),
+    );
     const manifest = { engine: this.#server.engine, consistentWallMs: Date.now(), ...facts };
-    const label = await guarded(outer, [room], (signal) =>
-      directory.complete(jobOf(this.#driver.runAs, signal, { isBackground: true }), { manifest, isCompressed }),
+    const label = await runGuarded(outerSignal, [spaceGuard], (signal) =>
+      directory.complete(makeJob(this.#driver.runAs, signal, { isBackground: true }), { manifest, isCompressed }),
     );
     // The backup is complete, so no error from here on may fail it.
-    const bytes = await bytesIn(job, [label]).catch(() => null);
+    const bytes = await measureBytes(job, [label]).catch(() => null);
     await this.#applyRetention(job, directory, label).catch((error: Error) =>
       warn(`server.backup_retention_ms was not applied: ${error.message}`),
     );
@@ -175,17 +185,17 @@ export class Backups {
     return facts ?? unknown;
   }
 
-  async #applyRetention(job: Job, directory: BackupDirectory, made: string): Promise<void> {
+  async #applyRetention(job: Job, directory: BackupDirectory, newBackup: string): Promise<void> {
     const { backup_retention_ms: retentionMs } = this.#server;
     if (retentionMs === undefined) return;
-    const kept = await deleteExpired(job, directory, { made, fromWallMs: Date.now() - retentionMs });
+    const kept = await deleteExpired(job, directory, { made: newBackup, fromWallMs: Date.now() - retentionMs });
     const starts = kept.flatMap(({ gtids, systemId }) => (gtids === null ? [] : [{ gtids, systemId }]));
     // A backup with unknown GTIDs may need the whole archive, so nothing is pruned while one is kept.
     if (starts.length === kept.length) await this.#driver.pruneArchive?.(job, directory.path, starts);
   }
 
-  async #runTool(signal: AbortSignal, target: string, warn: Job["warn"]): Promise<MadeBackup | void> {
-    const job = jobOf(this.#driver.runAs, signal, { isBackground: true, warn });
+  async #runTool(signal: AbortSignal, target: string, warn: Job["warn"]): Promise<CompletedBackup | void> {
+    const job = makeJob(this.#driver.runAs, signal, { isBackground: true, warn });
     const { backup_command: command } = this.#server;
     const variables = { ...this.#variables, ...(target && { INTERREX_TARGET_DIRECTORY: target }) };
     let output = "";
@@ -193,27 +203,27 @@ export class Backups {
       if (command === undefined) return await this.#driver.tool.backUp(job, target);
       await runScript(job, command, [], variables, (end) => ({ output } = end));
     } finally {
-      warningsIn(output).forEach((line) => warn(line));
+      extractWarnings(output).forEach((line) => warn(line));
       if (!signal.aborted) await this.#driver.examine?.(job, output);
     }
   }
 
-  async #fetch(job: Job, place: RestorePlace, onCheck: (bytes: number) => void): Promise<string> {
+  async #fetch(job: Job, location: RestoreDestination, onCheck: (bytes: number) => void): Promise<string> {
     const { backup_restore_command: command, backup_tool: name } = this.#server;
     const { restore } = this.#driver.tool;
-    const variables = { PATH: this.#path, ...place.variables, INTERREX_TARGET_DIRECTORY: place.directory };
+    const variables = { PATH: this.#path, ...location.variables, INTERREX_TARGET_DIRECTORY: location.directory };
     if (this.#directory) {
       const backup = await this.#directory.latest(job);
       this.#directory.hold(job, backup);
-      const how = { script: command, variables, onCheck: () => onCheck(backup.bytes) };
-      await this.#directory.unpack(job, backup, place.directory, how);
+      const unpackOptions = { script: command, variables, onCheck: () => onCheck(backup.bytes) };
+      await this.#directory.unpack(job, backup, location.directory, unpackOptions);
       return backup.path;
     }
     if (command !== undefined) {
       await runRestoreCommand(job, command, [], variables);
       return "of backup_restore_command";
     }
-    if (name !== "command" && restore) return restore(job, place);
+    if (name !== "command" && restore) return restore(job, location);
     throw new Error("this host cannot restore its backups: set server.backup_restore_command");
   }
 
@@ -226,16 +236,17 @@ export class Backups {
   }
 
   #job(signal: AbortSignal, warn?: Job["warn"]): Job {
-    return jobOf(this.#driver.runAs, signal, { warn });
+    return makeJob(this.#driver.runAs, signal, { warn });
   }
 }
 
 async function makeBackupDriver(server: ServerConfig, host: string, log: Logger): Promise<BackupDriver> {
   const { engine, backup_stanza: stanza = "", backup_config_file: configFile } = server;
   if (engine === "mariadb")
-    return (await import("./binlog-drivers.ts")).mariadbBackups(binlogOptionsOf(server, host, log));
-  if (engine === "mysql") return (await import("./binlog-drivers.ts")).mysqlBackups(binlogOptionsOf(server, host, log));
-  return postgresBackups(optionsOf(server, host, log), {
+    return (await import("./binlog-drivers.ts")).mariadbBackups(buildBinlogOptions(server, host, log));
+  if (engine === "mysql")
+    return (await import("./binlog-drivers.ts")).mysqlBackups(buildBinlogOptions(server, host, log));
+  return postgresBackups(buildPostgresOptions(server, host, log), {
     stanza,
     configFile,
     fullEveryMs: server.backup_full_every_ms,

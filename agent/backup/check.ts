@@ -3,20 +3,25 @@
  * only warnings.
  */
 import type { ServerConfig } from "../config/config.ts";
-import { messageOf, type Requirement, warning, well } from "../engine/requirements.ts";
+import { getErrorMessage, type Requirement, warning, passing } from "../engine/requirements.ts";
 import { assertZstd, type BackupDirectory } from "./directory.ts";
 import { runScript, type Job } from "../os/job.ts";
 
-export const CREATE_DIRECTORY = "mount or create it, and give it to that account";
+export const CREATE_DIRECTORY_HINT = "mount or create it, and give it to that account";
 
-type Facts = { job: Job; server: ServerConfig; directory: BackupDirectory | null; variables: Record<string, string> };
+type BackupCheckFacts = {
+  job: Job;
+  server: ServerConfig;
+  directory: BackupDirectory | null;
+  variables: Record<string, string>;
+};
 
-export const BACKUPS: Requirement<Facts>[] = [
+export const BACKUP_REQUIREMENTS: Requirement<BackupCheckFacts>[] = [
   {
     code: "backup-command",
     line: "backup_command",
     must: "the server's account finds the program of `backup_command`, and its backups can be restored",
-    async judge({ job, server, directory, variables }) {
+    async evaluate({ job, server, directory, variables }) {
       if (server.backup_command === undefined) return [];
       const program = /^\s*([\w./-]+)(?=\s|$)/.exec(server.backup_command)?.[1] ?? "sh";
       try {
@@ -24,7 +29,7 @@ export const BACKUPS: Requirement<Facts>[] = [
       } catch {
         return warning(`the server's account does not find ${program}`, "install it, or correct server.backup_command");
       }
-      if (directory || server.backup_restore_command !== undefined) return well(`runs ${program}`);
+      if (directory || server.backup_restore_command !== undefined) return passing(`runs ${program}`);
       return warning("`datasource M restore` cannot use its backups", "set server.backup_restore_command");
     },
   },
@@ -32,17 +37,17 @@ export const BACKUPS: Requirement<Facts>[] = [
     code: "backup-directory",
     line: "backup_directory",
     must: "`backup_directory` can be written, and is not on the disk of the data",
-    async judge({ job, server, directory }) {
+    async evaluate({ job, server, directory }) {
       if (!directory) return [];
       try {
         await directory.assertWritable(job);
         const devices = await job.run(["stat", "-L", "-c", "%d", directory.path, server.data_directory]);
         if (new Set(devices.trim().split("\n")).size > 1)
-          return well((await directory.newest(job)) ?? `${directory.path} holds no backup yet`);
-        const found = `${directory.path} is on the disk of the data, and would be lost with it`;
-        return warning(found, "mount storage there that all members share");
+          return passing((await directory.newest(job)) ?? `${directory.path} holds no backup yet`);
+        const problem = `${directory.path} is on the disk of the data, and would be lost with it`;
+        return warning(problem, "mount storage there that all members share");
       } catch (error) {
-        return warning(messageOf(error), CREATE_DIRECTORY);
+        return warning(getErrorMessage(error), CREATE_DIRECTORY_HINT);
       }
     },
   },
@@ -50,9 +55,9 @@ export const BACKUPS: Requirement<Facts>[] = [
     code: "backup-compression",
     line: "backup_compression",
     must: "`zstd` and `tar` are installed where backups are compressed",
-    judge({ job, server }) {
+    evaluate({ job, server }) {
       const missing = () => warning("zstd or tar is missing, so backups fail", "install the packages zstd and tar");
-      return server.backup_compression === "zstd" ? assertZstd(job).then(() => well("zstd"), missing) : [];
+      return server.backup_compression === "zstd" ? assertZstd(job).then(() => passing("zstd"), missing) : [];
     },
   },
 ];

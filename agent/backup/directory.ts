@@ -13,10 +13,10 @@
  * may refuse root.
  */
 import { basename, join } from "node:path";
-import { warningsIn } from "#shared/domain/warnings.ts";
+import { extractWarnings } from "#shared/domain/warnings.ts";
 import { RecoveryFailure } from "./recovery/driver.ts";
 import { runScript, type Job } from "../os/job.ts";
-import { type Manifest, parseManifest } from "./manifest.ts";
+import { type BackupManifest, parseManifest } from "./manifest.ts";
 
 export interface StoredBackup {
   /** The path is also the backup's label. */
@@ -35,10 +35,10 @@ export interface StoredBackup {
   bytes: number;
   isCompressed: boolean;
   isProved: boolean;
-  manifest: Manifest | null;
+  manifest: BackupManifest | null;
 }
 
-interface Unpacking {
+interface UnpackOptions {
   /** `backup_restore_command`, which then does the copying, and its environment variables. */
   script?: string | undefined;
   variables?: Record<string, string>;
@@ -50,9 +50,9 @@ interface Unpacking {
   onCheck?: () => void;
 }
 
-const PACKED = "data.tar.zst";
-const DELETED = ".deleted-";
-const NAMES = String.raw`ls | grep -E '^[0-9]{8}T[0-9]{9}Z-'`;
+const COMPRESSED_FILE = "data.tar.zst";
+const DELETED_PREFIX = ".deleted-";
+const LIST_NAMES = String.raw`ls | grep -E '^[0-9]{8}T[0-9]{9}Z-'`;
 const LIST_FILES = String.raw`find data -type f -printf '%s %p\n' | sort`;
 /**
  * Prints the checksums of the files in the working directory. A CRC is enough to find accidental damage, and keeps up
@@ -63,9 +63,9 @@ const SYNC = "find . ! -type l -exec sync {} +";
 const MAX_NAMED_FILES = 5;
 
 /** One line for each backup, with tabs between the fields. */
-const LIST = String.raw`cd "$1" || exit; ${NAMES} | while IFS= read -r name; do (
-  test ! -L "$name" && cd "./$name" && test -s files && { test -d data || test -f ${PACKED}; } || exit 0
-  printf '%s\t' backup "$name" "$(awk '{ n += $1 } END { printf "%.0f", n }' files)" "$(ls ${PACKED})" "$(ls proved)" \
+const LIST_BACKUPS = String.raw`cd "$1" || exit; ${LIST_NAMES} | while IFS= read -r name; do (
+  test ! -L "$name" && cd "./$name" && test -s files && { test -d data || test -f ${COMPRESSED_FILE}; } || exit 0
+  printf '%s\t' backup "$name" "$(awk '{ n += $1 } END { printf "%.0f", n }' files)" "$(ls ${COMPRESSED_FILE})" "$(ls proved)" \
     "$(cut -sf3 *_binlog_info data/*_binlog_info | head -n 1)" "$(tr -d '\n\t' <backup.json)"; echo
 ) 2>/dev/null; done`;
 
@@ -73,7 +73,7 @@ const LIST = String.raw`cd "$1" || exit; ${NAMES} | while IFS= read -r name; do 
  * Prints the names of the files in `$2` that differ from the checksums of the backup `$1`. If `$3` is set, the files
  * are flushed at the same time.
  */
-const DIFFERENCES = String.raw`cd "$2" || exit; test -e "$1/checksums" || exit 0; test -z "$3" || ${SYNC} &
+const LIST_CHANGED_FILES = String.raw`cd "$2" || exit; test -e "$1/checksums" || exit 0; test -z "$3" || ${SYNC} &
   { ${CHECKSUMS}; cat "$1/checksums"; } | sort | uniq -u | cut -d ' ' -f 3- | cut -c 3- | sort -u | head -n ${MAX_NAMED_FILES}; wait`;
 
 export class BackupDirectory {
@@ -110,33 +110,35 @@ export class BackupDirectory {
    * Records the file list, the checksums and the manifest, flushes everything, and gives the backup its final name.
    * Returns its path.
    */
-  async complete(job: Job, how: { manifest?: Manifest; isCompressed?: boolean } = {}): Promise<string> {
-    const seal = how.isCompressed
+  async complete(job: Job, options: { manifest?: BackupManifest; isCompressed?: boolean } = {}): Promise<string> {
+    const seal = options.isCompressed
       ? `find data -maxdepth 1 -type f -name '*_binlog_info' -exec cp {} . ';'
-        tar -c --sparse --dereference -I 'zstd -q --check -T2' -f ${PACKED} data; rm -rf data; zstd -qt ${PACKED}`
+        tar -c --sparse --dereference -I 'zstd -q --check -T2' -f ${COMPRESSED_FILE} data; rm -rf data; zstd -qt ${COMPRESSED_FILE}`
       : `(cd data; ${SYNC}) & flushed=$!; (cd data; ${CHECKSUMS}) >checksums; wait $flushed`;
     const script = `set -e; cd "$1"; ${LIST_FILES} >files
       test -s files || { echo 'no file was written to $INTERREX_TARGET_DIRECTORY' >&2; exit 1; }
       ${seal}; sync *`;
     await runScript(job, script, [this.#partial]);
     // The manifest is written in parts, because a GTID set may exceed the maximum length of an argument.
-    for (const part of JSON.stringify(how.manifest)?.match(/.{1,30000}/gsu) ?? [])
+    for (const part of JSON.stringify(options.manifest)?.match(/.{1,30000}/gsu) ?? [])
       await runScript(job, 'printf %s "$2" >>"$1" && sync "$1"', [join(this.#partial, "backup.json"), part]);
-    const whole = join(this.path, `${new Date().toISOString().replaceAll(/[-:.]/g, "")}-${this.#host}`);
-    await runScript(job, 'sync "$1" && mv -T "$1" "$2" && sync "$2/.."', [this.#partial, whole]);
-    return whole;
+    const finalPath = join(this.path, `${new Date().toISOString().replaceAll(/[-:.]/g, "")}-${this.#host}`);
+    await runScript(job, 'sync "$1" && mv -T "$1" "$2" && sync "$2/.."', [this.#partial, finalPath]);
+    return finalPath;
   }
 
   /** Oldest first. */
   async list(job: Job): Promise<StoredBackup[]> {
-    const lines = (await runScript(job, LIST, [this.path])).split("\n").filter((line) => line.startsWith("backup\t"));
+    const lines = (await runScript(job, LIST_BACKUPS, [this.path]))
+      .split("\n")
+      .filter((line) => line.startsWith("backup\t"));
     return lines.map((line) => {
       const [, name = "", bytes, packed, proved, position, text = ""] = line.split("\t");
       const manifest = parseManifest(text);
-      const named = name.replace(/^(....)(..)(..T..)(..)(..)(...)Z.*/s, "$1-$2-$3:$4:$5.$6Z");
+      const nameTimestamp = name.replace(/^(....)(..)(..T..)(..)(..)(...)Z.*/s, "$1-$2-$3:$4:$5.$6Z");
       return {
         path: join(this.path, name),
-        consistentWallMs: manifest?.consistentWallMs ?? Date.parse(named),
+        consistentWallMs: manifest?.consistentWallMs ?? Date.parse(nameTimestamp),
         gtids: position || (manifest?.gtids ?? null),
         systemId: manifest?.systemId ?? null,
         bytes: Number(bytes),
@@ -149,7 +151,7 @@ export class BackupDirectory {
 
   /** Returns the path of the newest backup, even if it is incomplete, or null if there is none. */
   async newest(job: Job): Promise<string | null> {
-    const name = (await runScript(job, `cd "$1" && ${NAMES} | tail -n 1`, [this.path])).trim();
+    const name = (await runScript(job, `cd "$1" && ${LIST_NAMES} | tail -n 1`, [this.path])).trim();
     return name === "" ? null : join(this.path, name);
   }
 
@@ -162,7 +164,7 @@ export class BackupDirectory {
     if (path === null)
       throw new Error(`${this.path} holds no backup: make one, or mount the directory that all members share`);
     const backup = (await this.list(job)).find((each) => each.path === path);
-    if (backup === undefined) throw damaged(path);
+    if (backup === undefined) throw damagedBackupError(path);
     return backup;
   }
 
@@ -177,35 +179,45 @@ export class BackupDirectory {
   /**
    * Restores the backup into the empty `directory`. Rejects if any file differs from what was backed up. Spec: BACKUP-3
    */
-  async unpack(job: Job, backup: StoredBackup, directory: string, how: Unpacking = {}): Promise<void> {
-    const { script, variables, isScratch, onCheck } = how;
+  async unpack(job: Job, backup: StoredBackup, directory: string, options: UnpackOptions = {}): Promise<void> {
+    const { script, variables, isScratch, onCheck } = options;
     const { path } = backup;
     const data = join(path, "data");
     if (backup.isCompressed) {
       await assertZstd(job);
-      const words = ["-x", "-I", "zstd -q", "--strip-components=1", "--no-same-owner", "-f", join(path, PACKED)];
-      await job.run(["tar", ...words, "-C", directory]).catch((error: Error) => {
+      const args = [
+        "-x",
+        "-I",
+        "zstd -q",
+        "--strip-components=1",
+        "--no-same-owner",
+        "-f",
+        join(path, COMPRESSED_FILE),
+      ];
+      await job.run(["tar", ...args, "-C", directory]).catch((error: Error) => {
         const isDamaged = /corrupt|checksum|premature|unsupported format|decoding error|unexpected EOF/i;
-        throw isDamaged.test(error.message) && !/no space/i.test(error.message) ? damaged(path, error.message) : error;
+        throw isDamaged.test(error.message) && !/no space/i.test(error.message)
+          ? damagedBackupError(path, error.message)
+          : error;
       });
       return;
     }
     await runScript(job, `cd "$1" && test "$(${LIST_FILES})" = "$(cat files)"`, [path]).catch(() => {
       job.signal.throwIfAborted();
-      throw damaged(path);
+      throw damagedBackupError(path);
     });
     // Symbolic links are dereferenced, because a link would let the server write into the backup.
     if (script === undefined) await job.run(["cp", "-RLT", "--reflink=auto", data, directory]);
     onCheck?.();
     const checked = script === undefined ? [directory, isScratch ? "" : "flush"] : [data];
-    const changed = (await runScript(job, DIFFERENCES, [path, ...checked])).trim();
-    if (changed !== "") throw damaged(path, changed.replaceAll("\n", ", "));
+    const changed = (await runScript(job, LIST_CHANGED_FILES, [path, ...checked])).trim();
+    if (changed !== "") throw damagedBackupError(path, changed.replaceAll("\n", ", "));
     if (script !== undefined)
       await runRestoreCommand(job, script, [data], { ...variables, INTERREX_TARGET_DIRECTORY: directory });
   }
 
   /** Marks the backup as verified. Retention keeps the newest backup that has this mark. */
-  async markProved(job: Job, backup: StoredBackup): Promise<void> {
+  async markVerified(job: Job, backup: StoredBackup): Promise<void> {
     await runScript(job, 'date -u +%FT%TZ >"$1/proved" && sync "$1/proved" "$1"', [backup.path]);
   }
 
@@ -216,12 +228,12 @@ export class BackupDirectory {
   async remove(job: Job, { path }: StoredBackup): Promise<void> {
     const script =
       'exec 9>>"$1/files"; flock -xn -E 99 9; case $? in 0) mv -T "$1" "$2" && sync "$2/..";; 99) ;; *) exit 1;; esac';
-    await runScript(job, script, [path, join(this.path, DELETED + basename(path))]);
+    await runScript(job, script, [path, join(this.path, DELETED_PREFIX + basename(path))]);
   }
 
   /** Deletes the files of removed backups, including those that an interrupted sweep left behind. */
   async sweep(job: Job): Promise<void> {
-    await runScript(job, `cd "$1" && rm -rf ${DELETED}[0-9]*T*Z-*`, [this.path]);
+    await runScript(job, `cd "$1" && rm -rf ${DELETED_PREFIX}[0-9]*T*Z-*`, [this.path]);
   }
 }
 
@@ -231,12 +243,14 @@ export async function runRestoreCommand(
   args: readonly string[],
   variables: Record<string, string>,
 ): Promise<void> {
-  await runScript(job, script, args, variables, ({ output }) => warningsIn(output).forEach((line) => job.warn(line)));
+  await runScript(job, script, args, variables, ({ output }) =>
+    extractWarnings(output).forEach((line) => job.warn(line)),
+  );
 }
 
-function damaged(path: string, which?: string): RecoveryFailure {
-  const found = `${path} is incomplete, or was changed${which === undefined ? "" : ` (${which})`}`;
-  return new RecoveryFailure("damaged", found, "move it away, or make a new backup");
+function damagedBackupError(path: string, detail?: string): RecoveryFailure {
+  const problem = `${path} is incomplete, or was changed${detail === undefined ? "" : ` (${detail})`}`;
+  return new RecoveryFailure("damaged", problem, "move it away, or make a new backup");
 }
 
 export async function assertZstd(job: Job): Promise<void> {
@@ -247,6 +261,6 @@ export async function assertZstd(job: Job): Promise<void> {
 }
 
 /** Returns the total size of the paths. Files that appear or vanish during the scan cause no error. */
-export async function bytesIn(job: Job, paths: readonly string[]): Promise<number> {
+export async function measureBytes(job: Job, paths: readonly string[]): Promise<number> {
   return Number.parseInt(await runScript(job, 'du -sbc "$@" 2>/dev/null | tail -n 1', paths), 10) || 0;
 }

@@ -4,28 +4,28 @@
  */
 import type { Logger } from "pino";
 import type { ArchiveReport } from "#shared/domain/archive.ts";
-import type { Manifest } from "./manifest.ts";
+import type { BackupManifest } from "./manifest.ts";
 import type { RunAs } from "../os/account.ts";
 import type { Job } from "../os/job.ts";
-import type { RestorePlace } from "../engine/restore.ts";
+import type { RestoreDestination } from "../engine/restore.ts";
 import type { EngineCheck } from "../engine/requirements.ts";
 import type { ArchivingMember } from "./messages.ts";
 import type { GapCloser } from "../engine/postgres/archive/old-log.ts";
 
-export interface MadeBackup {
+export interface CompletedBackup {
   label: string;
   bytes: number | null;
 }
 
 /** An engine's own backup tool. Its methods reject with messages that can be shown to an operator. */
-export interface Tool {
+export interface NativeBackupTool {
   /**
    * Writes the backup to `directory`, as a data directory. A tool with its own repository gets no directory, and
    * returns the backup's label and size instead.
    */
-  backUp: (job: Job, directory: string) => Promise<MadeBackup | void>;
+  backUp: (job: Job, directory: string) => Promise<CompletedBackup | void>;
   /** Restores the newest backup from the tool's own repository, and returns its name. */
-  restore?: (job: Job, place: RestorePlace) => Promise<string>;
+  restore?: (job: Job, place: RestoreDestination) => Promise<string>;
   /** Never rejects. */
   check: (job: Job) => Promise<EngineCheck[]>;
 }
@@ -52,10 +52,10 @@ export interface ArchiveWatcher {
   closeGaps?: GapCloser | undefined;
 }
 
-export type ServerFacts = Omit<Manifest, "engine" | "consistentWallMs">;
+export type ServerFacts = Omit<BackupManifest, "engine" | "consistentWallMs">;
 
 export interface BackupDriver {
-  tool: Tool;
+  tool: NativeBackupTool;
   runAs: RunAs | null;
   /** The environment variables with which an operator's command finds the server. */
   variables: Record<string, string>;

@@ -4,7 +4,7 @@ import { Deadline } from "../os/deadline.ts";
 import { pause, repeat } from "../os/wait.ts";
 
 /** A guard aborts the work by throwing a Refusal. Any other error only means that it could not check this time. */
-export type Guard = (signal: AbortSignal) => Promise<void>;
+export type BackupGuard = (signal: AbortSignal) => Promise<void>;
 
 const CHECK_EVERY_MS = 1_000;
 
@@ -12,17 +12,17 @@ const CHECK_EVERY_MS = 1_000;
  * Runs `work` under the guards. Each guard has its own loop, because one may hang on its disk. If the work was aborted,
  * this rejects with the abort reason.
  */
-export async function guarded<T>(
-  outer: AbortSignal,
-  guards: readonly Guard[],
+export async function runGuarded<T>(
+  outerSignal: AbortSignal,
+  guards: readonly BackupGuard[],
   work: (signal: AbortSignal) => Promise<T>,
 ): Promise<T> {
-  const ending = new AbortController();
-  const signal = AbortSignal.any([outer, ending.signal]);
-  const watch = async (guard: Guard): Promise<void> => {
+  const abort = new AbortController();
+  const signal = AbortSignal.any([outerSignal, abort.signal]);
+  const watch = async (guard: BackupGuard): Promise<void> => {
     await pause(CHECK_EVERY_MS, { signal });
     await repeat({ everyMs: CHECK_EVERY_MS, signal }, () =>
-      guard(signal).catch((error: unknown) => error instanceof Refusal && ending.abort(error)),
+      guard(signal).catch((error: unknown) => error instanceof Refusal && abort.abort(error)),
     );
   };
   for (const guard of guards) void watch(guard);
@@ -31,13 +31,13 @@ export async function guarded<T>(
   } catch (error) {
     throw signal.aborted ? signal.reason : error;
   } finally {
-    ending.abort();
+    abort.abort();
   }
 }
 
-export function timeGuard(deadline: Deadline, detail: string): Guard {
+export function timeGuard(deadline: Deadline, detail: string): BackupGuard {
   return async () => {
-    if (deadline.isOver) throw new Refusal("not-in-time", detail);
+    if (deadline.isExpired) throw new Refusal("not-in-time", detail);
   };
 }
 
@@ -46,11 +46,11 @@ export function timeGuard(deadline: Deadline, detail: string): Guard {
  * and no failover would follow. Clients may time out and retry, so the waiting statement need not be the same one each
  * time. Spec: BACKUP-2
  */
-export function lockGuard(isBlocking: () => Promise<boolean>, timeoutMs: number): Guard {
+export function lockGuard(isBlocking: () => Promise<boolean>, timeoutMs: number): BackupGuard {
   let timeout: Deadline | null = null;
   return async () => {
     timeout = (await isBlocking()) ? (timeout ?? new Deadline(timeoutMs)) : null;
-    if (timeout?.isOver !== true) return;
+    if (timeout?.isExpired !== true) return;
     const remedy = "back up when no long DDL runs, or raise server.backup_lock_timeout_ms";
     throw new Refusal("blocks-writes", `statements have waited ${timeoutMs} ms for the backup's lock: ${remedy}`);
   };

@@ -5,11 +5,11 @@ import { Refusal } from "../engine/refusal.ts";
 import { bootNowMs } from "../os/clocks.ts";
 import { type ChildMessage, inheritedSocket, startChild } from "../process/child-side.ts";
 import { crash } from "../process/faults.ts";
-import { staySmall } from "../process/memory.ts";
+import { limitMemoryUse } from "../process/memory.ts";
 import { MessageSocket } from "../process/message-socket.ts";
 import { Backups } from "./backups.ts";
-import type { FromBackup, Progress, Request, ToBackup } from "./messages.ts";
-import { carryOut, type Opened } from "./requests.ts";
+import type { FromBackup, BackupProgress, BackupProcessRequest, ToBackup } from "./messages.ts";
+import { handleBackupRequest, type BackupProcessState } from "./requests.ts";
 import { watchInReigns, watchTimer } from "./watches.ts";
 
 const STATUS_EVERY_MS = 1_000;
@@ -25,8 +25,8 @@ const socket = inheritedSocket().once("close", () => process.kill(process.pid, "
 const agent = new MessageSocket<ToBackup, FromBackup | ChildMessage>(socket);
 const log = startChild((message) => agent.send(message)) as Logger;
 const calls = new Map<number, AbortController>();
-let opening: Promise<Opened>;
-let latest: Extract<ToBackup, { kind: "member" }> | undefined;
+let opening: Promise<BackupProcessState>;
+let lastMemberMessage: Extract<ToBackup, { kind: "member" }> | undefined;
 
 agent.onMessage = (message) => {
   switch (message.kind) {
@@ -34,20 +34,21 @@ agent.onMessage = (message) => {
       opening = open(message.server, message.host);
       return void opening.catch(crash);
     case "member":
-      latest = message;
+      lastMemberMessage = message;
       return;
     case "call":
-      return void answer(message.id, message.request);
+      return void handleCall(message.id, message.request);
     case "cancel":
       calls.get(message.id)?.abort(new Refusal("cancelled", "the agent has cancelled it"));
       agent.send({ kind: "cancelling", id: message.id });
   }
 };
 
-async function open(server: ServerConfig, host: string): Promise<Opened> {
+async function open(server: ServerConfig, host: string): Promise<BackupProcessState> {
   const backups = await Backups.open(server, host, log);
   const archive = watchInReigns(
-    () => (latest && bootNowMs() - latest.atBootMs < MEMBER_VALID_MS ? latest.member : null),
+    () =>
+      lastMemberMessage && bootNowMs() - lastMemberMessage.atBootMs < MEMBER_VALID_MS ? lastMemberMessage.member : null,
     (member) => backups.watchArchive({ member, log }),
   );
   let hasTimer: boolean | undefined;
@@ -56,16 +57,16 @@ async function open(server: ServerConfig, host: string): Promise<Opened> {
     () => agent.send({ kind: "status", atBootMs: bootNowMs(), archive: archive.report, hasTimer }),
     STATUS_EVERY_MS,
   );
-  staySmall("backup");
+  limitMemoryUse("backup");
   return { server, backups, archive };
 }
 
-async function answer(id: number, request: Request): Promise<void> {
+async function handleCall(id: number, request: BackupProcessRequest): Promise<void> {
   const cancel = new AbortController();
   calls.set(id, cancel);
-  const onProgress = (progress: Progress): void => agent.send({ kind: "progress", id, progress });
+  const onProgress = (progress: BackupProgress): void => agent.send({ kind: "progress", id, progress });
   try {
-    const findings = await carryOut(await opening, request, { signal: cancel.signal, onProgress });
+    const findings = await handleBackupRequest(await opening, request, { signal: cancel.signal, onProgress });
     agent.send({ kind: "done", id, findings: findings ?? {} });
   } catch (error) {
     const code = error instanceof Refusal ? error.code : undefined;

@@ -24,10 +24,10 @@ const zManifest = z.object({
   keyPlugins: z.array(z.string()).default([]),
 });
 
-export type Manifest = z.infer<typeof zManifest>;
+export type BackupManifest = z.infer<typeof zManifest>;
 
 /** Returns null for a backup of version 0.3, which has no manifest, and for a manifest that cannot be parsed. */
-export function parseManifest(text: string): Manifest | null {
+export function parseManifest(text: string): BackupManifest | null {
   try {
     return zManifest.parse(JSON.parse(text));
   } catch {

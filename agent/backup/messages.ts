@@ -2,11 +2,11 @@
 import type { MemberState } from "#shared/core/member/state.ts";
 import type { BackupReport } from "#shared/domain/backup.ts";
 import type { CopyProgress } from "#shared/domain/copy-progress.ts";
-import type { JobRun, ListedKind } from "#shared/domain/jobs.ts";
+import type { JobRun, ListedJobKind } from "#shared/domain/jobs.ts";
 import type { LogPoint } from "#shared/domain/messages.ts";
 import type { TaskCode } from "#shared/domain/task-codes.ts";
 import type { ServerConfig } from "../config/config.ts";
-import type { RestorePlace } from "../engine/restore.ts";
+import type { RestoreDestination } from "../engine/restore.ts";
 
 /** The part of the member's state that decides what may be archived. */
 export interface ArchivingMember {
@@ -15,17 +15,17 @@ export interface ArchivingMember {
   live: { view: Pick<MemberState["live"]["view"], "engine" | "report" | "position" | "applied" | "receiver"> };
 }
 
-export type Findings = Partial<Pick<JobRun, "label" | "bytes" | "totalBytes" | "detail">>;
+export type JobFindings = Partial<Pick<JobRun, "label" | "bytes" | "totalBytes" | "detail">>;
 
-export type Request =
-  | { name: "run" | "discard"; job: ListedKind }
+export type BackupProcessRequest =
+  | { name: "run" | "discard"; job: ListedJobKind }
   | { name: "end-sessions" | "hand-over" }
   | { name: "close-gaps"; fork: LogPoint }
-  | { name: "restore"; place: Omit<RestorePlace, "tablespaces">; tablespaces: [string, string][] | undefined };
+  | { name: "restore"; place: Omit<RestoreDestination, "tablespaces">; tablespaces: [string, string][] | undefined };
 
 /** An empty message is a heartbeat: the work is still making progress. */
-export interface Progress {
-  findings?: Findings;
+export interface BackupProgress {
+  findings?: JobFindings;
   copy?: CopyProgress;
   warning?: string;
 }
@@ -33,14 +33,14 @@ export interface Progress {
 export type ToBackup =
   | { kind: "start"; server: ServerConfig; host: string }
   | { kind: "member"; member: ArchivingMember; atBootMs: number }
-  | { kind: "call"; id: number; request: Request }
+  | { kind: "call"; id: number; request: BackupProcessRequest }
   | { kind: "cancel"; id: number };
 
 export type FromBackup =
   | ({ kind: "status"; atBootMs: number } & Pick<BackupReport, "archive" | "hasTimer">)
-  | { kind: "progress"; id: number; progress: Progress }
+  | { kind: "progress"; id: number; progress: BackupProgress }
   /** The call's programs are being killed. The call still cleans up before it ends. */
   | { kind: "cancelling"; id: number }
-  | { kind: "done"; id: number; findings: Findings }
+  | { kind: "done"; id: number; findings: JobFindings }
   /** `code` is set if the error was a Refusal. */
   | { kind: "failed"; id: number; code: TaskCode | undefined; detail: string };

@@ -1,32 +1,32 @@
 /** Handles the requests that the agent sends to its backup process. */
-import { momentText, RECOVERY_STEPS } from "#shared/domain/recovery.ts";
+import { formatRecoveryTime, RECOVERY_STEPS } from "#shared/domain/recovery.ts";
 import type { ServerConfig } from "../config/config.ts";
 import type { Backups } from "./backups.ts";
 import type { ArchiveWatcher } from "./driver.ts";
-import type { Findings, Progress, Request } from "./messages.ts";
+import type { JobFindings, BackupProgress, BackupProcessRequest } from "./messages.ts";
 
-export interface Opened {
+export interface BackupProcessState {
   server: ServerConfig;
   backups: Backups;
   archive: ArchiveWatcher;
 }
 
-interface Call {
+interface CallContext {
   signal: AbortSignal;
-  onProgress: (progress: Progress) => void;
+  onProgress: (progress: BackupProgress) => void;
 }
 
 /** The verification code is loaded on demand, because most hosts never need it and can save the memory. */
 const loadVerification = () => import("./verify.ts");
 
-export async function carryOut(
-  { server, backups, archive }: Opened,
-  request: Request,
-  call: Call,
-): Promise<Findings | void> {
+export async function handleBackupRequest(
+  { server, backups, archive }: BackupProcessState,
+  request: BackupProcessRequest,
+  call: CallContext,
+): Promise<JobFindings | void> {
   const { signal, onProgress } = call;
   const warn = (warning: string): void => onProgress({ warning });
-  const advance = (): void => onProgress({});
+  const sendHeartbeat = (): void => onProgress({});
   switch (request.name) {
     case "run": {
       if (request.job === "verify") return verify(server, call);
@@ -40,20 +40,20 @@ export async function carryOut(
     case "hand-over":
       return archive.handOver?.();
     case "close-gaps":
-      return archive.closeGaps?.(request.fork, { signal, onStored: advance });
+      return archive.closeGaps?.(request.fork, { signal, onStored: sendHeartbeat });
     case "restore": {
-      const place = { ...request.place, ...(request.tablespaces && { tablespaces: new Map(request.tablespaces) }) };
+      const location = { ...request.place, ...(request.tablespaces && { tablespaces: new Map(request.tablespaces) }) };
       // The agent keeps the deadline, so restarting it means sending a heartbeat.
-      const deadline = { beginAgain: advance };
+      const deadline = { restart: sendHeartbeat };
       return {
-        label: await backups.restore(place, { signal, deadline, warn, onProgress: (copy) => onProgress({ copy }) }),
+        label: await backups.restore(location, { signal, deadline, warn, onProgress: (copy) => onProgress({ copy }) }),
       };
     }
   }
 }
 
 /** Spec: VERIFY-1 */
-async function verify(server: ServerConfig, { signal, onProgress }: Call): Promise<Findings> {
+async function verify(server: ServerConfig, { signal, onProgress }: CallContext): Promise<JobFindings> {
   const { verifyBackup } = await loadVerification();
   const {
     backup,
@@ -69,7 +69,7 @@ async function verify(server: ServerConfig, { signal, onProgress }: Call): Promi
       }),
   });
   for (const warning of warnings) onProgress({ warning });
-  const reached = last === null ? "the end of the backup" : `the commit at ${momentText(last.committedWallMs)}`;
+  const reached = last === null ? "the end of the backup" : `the commit at ${formatRecoveryTime(last.committedWallMs)}`;
   const detail = `recovered to ${reached}; tables read: ${tables}, databases: ${databases}`;
   return { label: backup.label, bytes: backup.bytes, detail };
 }

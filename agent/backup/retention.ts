@@ -2,7 +2,7 @@
 import type { BackupDirectory, StoredBackup } from "./directory.ts";
 import type { Job } from "../os/job.ts";
 
-interface Keeping {
+interface BackupRetention {
   /** The path of the backup that was just made. Backups of other dataservices are never deleted. */
   made: string;
   /** The earliest moment that must stay recoverable. */
@@ -10,13 +10,17 @@ interface Keeping {
 }
 
 /** Returns the remaining backups. A backup that a restore has locked is skipped, and deleted on a later run. */
-export async function deleteExpired(job: Job, directory: BackupDirectory, keeping: Keeping): Promise<StoredBackup[]> {
-  for (const backup of expired(await directory.list(job), keeping)) await directory.remove(job, backup);
+export async function deleteExpired(
+  job: Job,
+  directory: BackupDirectory,
+  options: BackupRetention,
+): Promise<StoredBackup[]> {
+  for (const backup of listExpired(await directory.list(job), options)) await directory.remove(job, backup);
   await directory.sweep(job);
   return directory.list(job);
 }
 
-function expired(all: readonly StoredBackup[], { made, fromWallMs }: Keeping): StoredBackup[] {
+function listExpired(all: readonly StoredBackup[], { made, fromWallMs }: BackupRetention): StoredBackup[] {
   const own = all.find(({ path }) => path === made);
   if (own === undefined) return [];
   const ours = all.filter(

@@ -1,13 +1,13 @@
 /** Monitors the archive and the backup timer between backups, on a host with a backup tool. */
-import { type ArchiveReport, boundedReport } from "#shared/domain/archive.ts";
+import { type ArchiveReport, clampArchiveReport } from "#shared/domain/archive.ts";
 import type { ArchiveHost, ArchiveWatcher } from "./driver.ts";
-import { askProgram } from "../os/programs.ts";
+import { runQuick } from "../os/programs.ts";
 import { repeat } from "../os/wait.ts";
 import { BACKUP_TIMER } from "../config/backup-keys.ts";
 
 /** A timer that is off is checked more often, so that the warning clears soon after the operator enables it. */
 const TIMER_EVERY_MS = { off: 30_000, otherwise: 600_000 };
-const SYSTEMCTL_MS = 10_000;
+const SYSTEMCTL_TIMEOUT_MS = 10_000;
 /** A watcher may round the age of its report. */
 const ROUNDING_MS = 5;
 
@@ -17,20 +17,20 @@ export function watchInReigns(
   watch: (member: ArchiveHost["member"]) => ArchiveWatcher | undefined,
 ): ArchiveWatcher {
   let reign: { epoch: number; sinceMs: number } | null = null;
-  const noted: typeof member = () => {
+  const trackReign: typeof member = () => {
     const state = member();
     if (state?.phase.kind !== "open") reign = null;
     else if (reign?.epoch !== state.phase.epoch) reign = { epoch: state.phase.epoch, sinceMs: performance.now() };
     return state;
   };
-  const watcher = watch(noted);
+  const watcher = watch(trackReign);
   return {
     get report(): ArchiveReport | undefined {
-      noted();
+      trackReign();
       const report = watcher?.report;
       if (!report) return undefined;
-      const isOfReign = reign !== null && performance.now() - report.ageMs + ROUNDING_MS >= reign.sinceMs;
-      return { ...boundedReport(report), epoch: isOfReign ? reign?.epoch : undefined };
+      const isFromThisReign = reign !== null && performance.now() - report.ageMs + ROUNDING_MS >= reign.sinceMs;
+      return { ...clampArchiveReport(report), epoch: isFromThisReign ? reign?.epoch : undefined };
     },
     handOver: async () => watcher?.handOver?.(),
     closeGaps: watcher?.closeGaps,
@@ -46,7 +46,7 @@ export function watchTimer(onState: (isOn: boolean | undefined) => void): void {
   let isOn: boolean | undefined;
   const everyMs = () => (isOn === false ? TIMER_EVERY_MS.off : TIMER_EVERY_MS.otherwise);
   void repeat({ everyMs, ref: false }, async () => {
-    const { stdout } = await askProgram(command, { timeoutMs: SYSTEMCTL_MS });
+    const { stdout } = await runQuick(command, { timeoutMs: SYSTEMCTL_TIMEOUT_MS });
     isOn = /^LoadState=loaded$/m.test(stdout) ? /^ActiveState=active$/m.test(stdout) : undefined;
     onState(isOn);
   });

@@ -5,23 +5,23 @@ import type { BackupReport, BackupTool } from "#shared/domain/backup.ts";
 import type { EngineName } from "#shared/domain/position.ts";
 import type { zServer } from "./keys.ts";
 
-type Server = z.infer<typeof zServer>;
-type Key = keyof Server;
+type ServerSection = z.infer<typeof zServer>;
+type Key = keyof ServerSection;
 
-export const OWN_TOOL: Record<EngineName, BackupTool> = {
+export const NATIVE_TOOL: Record<EngineName, BackupTool> = {
   postgres: "pgbackrest",
   mariadb: "mariadb-backup",
   mysql: "clone",
 };
 
-const OF_DIRECTORY: Key[] = ["backup_archive", "backup_compression", "backup_retention_ms"];
+const DIRECTORY_KEYS: Key[] = ["backup_archive", "backup_compression", "backup_retention_ms"];
 
 /** The keys that each tool accepts. The first is required. */
 const KEYS: Record<BackupTool, [Key, ...Key[]]> = {
   pgbackrest: ["backup_stanza", "backup_config_file", "backup_full_every_ms", "backup_on"],
-  "mariadb-backup": ["backup_directory", ...OF_DIRECTORY],
-  clone: ["backup_directory", "backup_on", ...OF_DIRECTORY],
-  command: ["backup_command", "backup_restore_command", "backup_directory", "backup_on", ...OF_DIRECTORY],
+  "mariadb-backup": ["backup_directory", ...DIRECTORY_KEYS],
+  clone: ["backup_directory", "backup_on", ...DIRECTORY_KEYS],
+  command: ["backup_command", "backup_restore_command", "backup_directory", "backup_on", ...DIRECTORY_KEYS],
 };
 
 export const BACKUP_TIMER = "interrex-backup.timer";
@@ -29,29 +29,30 @@ export const BACKUP_TIMER = "interrex-backup.timer";
 export const DUE_FILE = "backup-due";
 
 /** Returns one message for each contradiction between the keys. Paths must already be absolute. */
-export function backupComplaints(server: Server): string[] {
+export function checkBackupKeys(server: ServerSection): string[] {
   const { backup_tool: tool, backup_directory: directory, data_directory: data, engine } = server;
   const given = [...new Set(Object.values(KEYS).flat())].filter((key) => server[key] !== undefined);
-  const choices = `"${OWN_TOOL[engine]}" or "command"`;
+  const choices = `"${NATIVE_TOOL[engine]}" or "command"`;
   if (tool === undefined) return given.map((key) => `server.${key} needs a tool: set server.backup_tool to ${choices}`);
   const named = `server.backup_tool = "${tool}"`;
-  if (tool !== "command" && tool !== OWN_TOOL[engine]) return [`${named} is for another engine: use ${choices}`];
+  if (tool !== "command" && tool !== NATIVE_TOOL[engine]) return [`${named} is for another engine: use ${choices}`];
   const [needed] = KEYS[tool];
   if (!given.includes(needed)) return [`${named} needs server.${needed}: add it`];
   if (`${directory}/`.startsWith(join(data, "/")))
     return [`server.backup_directory = "${directory}" is in the data directory: choose one on another disk`];
-  const homeless =
-    tool === "command" && directory === undefined ? OF_DIRECTORY.find((key) => given.includes(key)) : undefined;
-  if (homeless) return [`server.${homeless} applies to server.backup_directory: add that, or remove it`];
+  const keyWithoutDirectory =
+    tool === "command" && directory === undefined ? DIRECTORY_KEYS.find((key) => given.includes(key)) : undefined;
+  if (keyWithoutDirectory)
+    return [`server.${keyWithoutDirectory} applies to server.backup_directory: add that, or remove it`];
   return given
     .filter((key) => !KEYS[tool].includes(key))
     .map((key) => `${named} has no use for server.${key}: remove it`);
 }
 
-export type Abilities = Pick<BackupReport, "tool" | "needsPrimary" | "canRestore">;
+export type BackupCapabilities = Pick<BackupReport, "tool" | "needsPrimary" | "canRestore">;
 
 /** Returns null on a host that makes no backups. */
-export function abilitiesOf(server: Server): Abilities | null {
+export function getBackupCapabilities(server: ServerSection): BackupCapabilities | null {
   const { backup_tool: tool, backup_on: role, engine } = server;
   if (tool === undefined) return null;
   return {

@@ -6,13 +6,13 @@ import { TomlError } from "smol-toml";
 import type * as z from "zod";
 import { canBeToken, TOKEN_REMEDY } from "#shared/domain/secret-text.ts";
 import { ENGINES } from "#shared/domain/engines.ts";
-import { whyNotToml } from "#shared/domain/misprints.ts";
+import { explainTomlError } from "#shared/domain/misprints.ts";
 import type { EngineName } from "#shared/domain/position.ts";
-import { certificatesIn } from "#shared/net/certificates.ts";
-import { backupComplaints } from "./backup-keys.ts";
+import { parseCertificates } from "#shared/net/certificates.ts";
+import { checkBackupKeys } from "./backup-keys.ts";
 import { parseToml, TABLES, zConfig, type zConnector, type zServer } from "./keys.ts";
-import { inForce, type Configured, type Rotated, rotatedIn } from "./rotated-secrets.ts";
-import type { Fault } from "../engine/requirements.ts";
+import { effectiveSecrets, type ConfiguredSecrets, type RotatedSecrets, readRotated } from "./rotated-secrets.ts";
+import type { ProblemWithRemedy } from "../engine/requirements.ts";
 
 export type ServerConfig = z.infer<typeof zServer> & {
   user: string;
@@ -44,11 +44,11 @@ export type AgentConfig = Omit<z.infer<typeof zConfig>, "token" | "token_file" |
   /** The token and the CA in effect. After a rotation they differ from the configured ones. */
   token: string;
   ca?: string;
-  configured: Configured;
-  rotated: Rotated;
+  configured: ConfiguredSecrets;
+  rotated: RotatedSecrets;
   server?: ServerConfig;
   /** Problems in the file that do not stop the agent. */
-  warnings: Fault[];
+  warnings: ProblemWithRemedy[];
 };
 
 /** The configuration cannot be used; one line per problem. */
@@ -69,7 +69,7 @@ export function readConfig(path: string): AgentConfig {
 export function parseConfig(path: string, text: string): AgentConfig {
   const raw = readToml(path, text);
   const parsed = zConfig.safeParse(raw);
-  if (!parsed.success) throw new ConfigError(parsed.error.issues.flatMap((issue) => complaints(path, issue, raw)));
+  if (!parsed.success) throw new ConfigError(parsed.error.issues.flatMap((issue) => describeIssue(path, issue, raw)));
   const { token: inline, token_file, server, ...config } = parsed.data;
   if (server && server.engine !== "postgres") refusePostgresKeys(path, raw, server);
   if (server?.engine === "postgres" && server.socket_name !== undefined)
@@ -81,28 +81,33 @@ export function parseConfig(path: string, text: string): AgentConfig {
   if (hooks && !server) throw new ConfigError([`${path}: [hooks]: a host without [server] has no role: remove it`]);
   const base = dirname(resolve(path));
   refuseUnexpanded(path, base, parsed.data);
-  const connector = config.connector && placeConnector(speaking(config.connector, server?.engine), base);
+  const connector =
+    config.connector && resolveConnectorPaths(withDefaultProtocol(config.connector, server?.engine), base);
   const token = readToken(path, base, inline, token_file);
-  const state_directory = within(base, config.state_directory);
+  const state_directory = resolvePath(base, config.state_directory);
   const configured = {
     token,
-    ...(token_file !== undefined && { tokenFile: within(base, token_file) }),
+    ...(token_file !== undefined && { tokenFile: resolvePath(base, token_file) }),
     ...(config.ca_file !== undefined && {
       ca: readCa(path, base, config.ca_file),
-      caFile: within(base, config.ca_file),
+      caFile: resolvePath(base, config.ca_file),
     }),
   };
-  const { rotated, faults } = rotatedIn(state_directory);
+  const { rotated, faults } = readRotated(state_directory);
   return {
     ...config,
     ...(connector && { connector }),
-    ...(hooks && { hooks: { ...hooks, on_role_change: within(base, hooks.on_role_change) } }),
-    ...inForce(rotated, configured),
+    ...(hooks && { hooks: { ...hooks, on_role_change: resolvePath(base, hooks.on_role_change) } }),
+    ...effectiveSecrets(rotated, configured),
     configured,
     rotated,
-    warnings: [...(inline === undefined ? [] : exposedToken(path)), ...doubtfulNumbers(path, text), ...faults],
+    warnings: [
+      ...(inline === undefined ? [] : checkTokenExposure(path)),
+      ...checkThousandsSeparators(path, text),
+      ...faults,
+    ],
     state_directory,
-    ...(server && { server: placeServer(server, { path, base, state_directory }) }),
+    ...(server && { server: resolveServerPaths(server, { path, base, state_directory }) }),
   };
 }
 
@@ -111,24 +116,26 @@ export function readServerConfig(path: string): ServerConfig | null {
   const raw = readToml(path, readText(path));
   if (Object.keys(raw as object).length === 0) return null;
   const parsed = zConfig.safeParse(raw);
-  if (!parsed.success) throw new ConfigError(parsed.error.issues.flatMap((issue) => complaints(path, issue, raw)));
+  if (!parsed.success) throw new ConfigError(parsed.error.issues.flatMap((issue) => describeIssue(path, issue, raw)));
   const base = dirname(resolve(path));
   const { server, state_directory } = parsed.data;
-  return server ? placeServer(server, { path, base, state_directory: within(base, state_directory) }) : null;
+  return server
+    ? resolveServerPaths(server, { path, base, state_directory: resolvePath(base, state_directory) })
+    : null;
 }
 
 type ConnectorConfig = z.infer<typeof zConnector>;
 
 /** Defaults the connector's protocol to that of this host's server. */
-function speaking(connector: ConnectorConfig, engine: EngineName = "postgres"): ConnectorConfig {
+function withDefaultProtocol(connector: ConnectorConfig, engine: EngineName = "postgres"): ConnectorConfig {
   return { ...connector, protocol: connector.protocol ?? ENGINES[engine].protocol };
 }
 
 /** The connector's section with absolute paths. */
-function placeConnector(connector: ConnectorConfig, base: string): ConnectorConfig {
+function resolveConnectorPaths(connector: ConnectorConfig, base: string): ConnectorConfig {
   const named = CONNECTOR_PATHS.flatMap((key) => {
     const value = connector[key];
-    return value === undefined ? [] : [[key, within(base, value)] as const];
+    return value === undefined ? [] : [[key, resolvePath(base, value)] as const];
   });
   return { ...connector, ...Object.fromEntries(named) };
 }
@@ -146,36 +153,39 @@ function refusePostgresKeys(path: string, raw: unknown, server: z.infer<typeof z
   if (lines.length > 0) throw new ConfigError(lines);
 }
 
-interface Place {
+interface ConfigLocation {
   path: string;
   base: string;
   state_directory: string;
 }
 
 /** The server's section with absolute paths. */
-function placeServer(server: z.infer<typeof zServer>, { path, base, state_directory }: Place): ServerConfig {
+function resolveServerPaths(
+  server: z.infer<typeof zServer>,
+  { path, base, state_directory }: ConfigLocation,
+): ServerConfig {
   const named = SERVER_PATHS.flatMap((key) => {
     const value = server[key];
-    return value === undefined ? [] : [[key, within(base, value)] as const];
+    return value === undefined ? [] : [[key, resolvePath(base, value)] as const];
   });
-  const placed = { ...server, ...(Object.fromEntries(named) as Partial<typeof server>) };
-  const { data_directory, keep_directory = join(state_directory, "diverged") } = placed;
+  const resolved = { ...server, ...(Object.fromEntries(named) as Partial<typeof server>) };
+  const { data_directory, keep_directory = join(state_directory, "diverged") } = resolved;
   if (`${keep_directory}/`.startsWith(`${data_directory}/`)) {
     throw new ConfigError([
       `${path}: server.keep_directory = "${keep_directory}" is in the data directory, which a rebuild replaces: choose one outside`,
     ]);
   }
-  const contradictions = backupComplaints(placed);
+  const contradictions = checkBackupKeys(resolved);
   if (contradictions.length > 0) throw new ConfigError(contradictions.map((line) => `${path}: ${line}`));
   return {
-    ...placed,
+    ...resolved,
     user: server.user ?? ENGINES[server.engine].superuser,
     keep_directory,
     state_directory,
   };
 }
 
-function within(base: string, path: string): string {
+function resolvePath(base: string, path: string): string {
   return isAbsolute(path) ? path : resolve(base, path);
 }
 
@@ -194,10 +204,10 @@ function refuseUnexpanded(path: string, base: string, config: z.infer<typeof zCo
     "hooks.on_role_change": hooks?.on_role_change,
   };
   const lines = Object.entries(paths).flatMap(([key, value = ""]) => {
-    const doubtful = /^[~$][^/]*|^\s.*|.*\s$/s.exec(value)?.[0];
-    if (doubtful === undefined || existsSync(within(base, doubtful))) return [];
+    const suspicious = /^[~$][^/]*|^\s.*|.*\s$/s.exec(value)?.[0];
+    if (suspicious === undefined || existsSync(resolvePath(base, suspicious))) return [];
     const why = /^[~$]/.test(value)
-      ? `${doubtful} is not expanded here: write the whole path`
+      ? `${suspicious} is not expanded here: write the whole path`
       : "begins or ends with a space: remove that";
     return [`${path}: ${key} = ${JSON.stringify(value)}: ${why}`];
   });
@@ -208,7 +218,7 @@ function refuseUnexpanded(path: string, base: string, config: z.infer<typeof zCo
  * Warns about a thousands separator: in TOML, `15.000` is 15. It is only a warning, because an agent that runs with
  * such a file must survive its next restart.
  */
-function doubtfulNumbers(path: string, text: string): Fault[] {
+function checkThousandsSeparators(path: string, text: string): ProblemWithRemedy[] {
   return [...text.matchAll(/^[ \t]*([\w.]+)[ \t]*=[ \t]*([1-9]\d{0,2})\.000[ \t]*(?:#|\r?$)/gm)].map(
     ([, key, number]) => ({
       found: `${path}: ${key} = ${number}.000 is read as ${number}`,
@@ -230,7 +240,9 @@ function readToml(path: string, text: string): unknown {
     return parseToml(text);
   } catch (error) {
     if (!(error instanceof TomlError)) throw error;
-    throw new ConfigError([`${path}:${error.line}: ${whyNotToml(text, error.line) ?? error.message.split("\n")[0]}`]);
+    throw new ConfigError([
+      `${path}:${error.line}: ${explainTomlError(text, error.line) ?? error.message.split("\n")[0]}`,
+    ]);
   }
 }
 
@@ -238,12 +250,12 @@ function readCa(path: string, base: string, file: string): string {
   const remedy = "put the certificate of the coordinator's CA there, as PEM";
   let text: string;
   try {
-    text = readFileSync(within(base, file), "utf8");
+    text = readFileSync(resolvePath(base, file), "utf8");
   } catch (error) {
     const { code } = error as NodeJS.ErrnoException;
     throw new ConfigError([`${path}: ca_file = "${file}" cannot be read (${code}): ${remedy}`]);
   }
-  const certificates = certificatesIn(text);
+  const certificates = parseCertificates(text);
   if (certificates.length > 0) return certificates.join("");
   throw new ConfigError([`${path}: ca_file = "${file}" holds no certificate: ${remedy}`]);
 }
@@ -254,13 +266,13 @@ function readToken(path: string, base: string, inline: string | undefined, file:
       `${path}: give one of token and token_file: the token that creating the dataservice printed`,
     ]);
   }
-  if (inline !== undefined) return tokenIn(inline, `${path}: the token`);
-  const tokenPath = within(base, file ?? "");
+  if (inline !== undefined) return extractToken(inline, `${path}: the token`);
+  const tokenPath = resolvePath(base, file ?? "");
   try {
     if (isExposed(tokenPath)) {
       throw new ConfigError([`${path}: token_file = "${file}" is readable by others: chmod 600 it`]);
     }
-    return tokenIn(readFileSync(tokenPath, "utf8"), `${path}: token_file = "${file}"`);
+    return extractToken(readFileSync(tokenPath, "utf8"), `${path}: token_file = "${file}"`);
   } catch (error) {
     if (error instanceof ConfigError) throw error;
     const { code } = error as NodeJS.ErrnoException;
@@ -272,11 +284,11 @@ function readToken(path: string, base: string, inline: string | undefined, file:
  * Extracts the token from a text, which may be the entire output of `rex token create`. The ConfigError never quotes
  * the text.
  */
-function tokenIn(text: string, where: string): string {
+function extractToken(text: string, where: string): string {
   // Trimming removes line ends of every kind, and a byte-order mark.
-  const whole = text.trim();
-  if (canBeToken(whole)) return whole;
-  const found = new Set(whole.split(/\s+/).filter((word) => /^rex_(?:operator|viewer|agent)_/.test(word)));
+  const trimmed = text.trim();
+  if (canBeToken(trimmed)) return trimmed;
+  const found = new Set(trimmed.split(/\s+/).filter((word) => /^rex_(?:operator|viewer|agent)_/.test(word)));
   const [token = ""] = found;
   if (found.size === 1 && canBeToken(token)) return token;
   const what = found.size > 1 ? `holds ${found.size} tokens` : "is empty, or holds more than a token";
@@ -287,7 +299,7 @@ function tokenIn(text: string, where: string): string {
  * Warns if others can read a file with an inline token. It is only a warning, because an agent that runs with such a
  * file must survive its next restart.
  */
-function exposedToken(path: string): Fault[] {
+function checkTokenExposure(path: string): ProblemWithRemedy[] {
   if (!isExposed(path)) return [];
   return [
     {
@@ -301,12 +313,12 @@ function isExposed(path: string): boolean {
   return (statSync(path).mode & 0o077) !== 0;
 }
 
-function complaints(path: string, issue: z.core.$ZodIssue, raw: unknown): string[] {
+function describeIssue(path: string, issue: z.core.$ZodIssue, raw: unknown): string[] {
   if (issue.code === "unrecognized_keys") {
     return issue.keys.map((key) => {
       const table = issue.path.join(".");
       const known = Object.keys((TABLES[table] ?? zConfig).shape);
-      return `${path}: ${[...issue.path, key].join(".")} is no key of this file: ${suggestion(key, known)}`;
+      return `${path}: ${[...issue.path, key].join(".")} is no key of this file: ${suggestKey(key, known)}`;
     });
   }
   const key = issue.path.join(".");
@@ -316,7 +328,7 @@ function complaints(path: string, issue: z.core.$ZodIssue, raw: unknown): string
   return [`${path}: ${key} = ${shown}: ${issue.message}`];
 }
 
-function suggestion(key: string, known: string[]): string {
+function suggestKey(key: string, known: string[]): string {
   const nearest = closest(key, known);
   return distance(key, nearest) <= 3 ? `did you mean ${nearest}?` : `known are ${known.join(", ")}`;
 }

@@ -56,7 +56,7 @@ function isHost(host: string): boolean {
   return isIP(host) !== 0 || (/^[\p{L}\d_.-]+$/u.test(host) && !/^\d+(?:\.\d+){3,}$/.test(host));
 }
 
-function whyNoHost(text: string): string {
+function explainInvalidHost(text: string): string {
   const [, bracketed, host = bracketed, port] = /^(?:\[(.+)\]|([^:]+)):(\d+)$/.exec(text) ?? [];
   return host === undefined
     ? 'must be one IP address or host name, such as "10.0.0.1"'
@@ -67,13 +67,13 @@ const zBoolean = typed("boolean", z.boolean("must be true or false"));
 const AT_LEAST_ONE = "must be a whole number of at least 1";
 const zPort = typed("count", z.int().min(1, "must be a port, 1 to 65535").max(65_535, "must be a port, 1 to 65535"));
 /** A listening port. 0 lets the system choose. */
-const zOpenPort = typed("count", z.int().min(0).max(65_535));
+const zListenPort = typed("count", z.int().min(0).max(65_535));
 const zText = z.string().min(1, "must not be empty");
 const zHost = z
   .string()
   .trim()
   .overwrite((host) => host.replace(/^\[(.*)\]$/, "$1"))
-  .refine(isHost, { error: ({ input }) => whyNoHost(String(input)) });
+  .refine(isHost, { error: ({ input }) => explainInvalidHost(String(input)) });
 const zListenHost = zHost.default("127.0.0.1").describe("the address that it listens on");
 
 export const zServer = z.strictObject({
@@ -214,8 +214,8 @@ function isNameList(text: string): boolean {
 export const zConnector = z
   .strictObject({
     host: zListenHost,
-    port: zOpenPort.describe("for writers: always leads to the primary"),
-    read_only_port: zOpenPort.optional().describe("for readers: leads to replicas"),
+    port: zListenPort.describe("for writers: always leads to the primary"),
+    read_only_port: zListenPort.optional().describe("for readers: leads to replicas"),
     read_only_fallback: zBoolean
       .default(false)
       .describe("whether readers go to the primary while no replica serves them; otherwise they wait"),
@@ -336,14 +336,14 @@ export const zConnector = z
 
 const zPeer = z.strictObject({
   host: zHost.optional().describe("the address that it listens on; by default that of `[server]`"),
-  port: zOpenPort
+  port: zListenPort
     .default(0)
     .describe("the port, open between the members' hosts. 0: any free one. `rex agent setup` writes 7432"),
 });
 
 const zMonitoring = z.strictObject({
   host: zListenHost,
-  port: zOpenPort.describe("the port, open to them alone"),
+  port: zListenPort.describe("the port, open to them alone"),
   tags: z
     .string()
     .regex(/^[^\s=,]+=[^\s,]+(?:, *[^\s=,]+=[^\s,]+)*$/, {

@@ -17,10 +17,10 @@ import {
 import { join } from "node:path";
 import * as z from "zod";
 import { writeAtomically } from "#shared/io/write-file.ts";
-import { renewedCa } from "#shared/net/certificates.ts";
+import { applyCaRotation } from "#shared/net/certificates.ts";
 import { zTrust } from "#shared/protocol/rotation.ts";
 import { writeDurably } from "../os/files.ts";
-import type { Fault } from "../engine/requirements.ts";
+import type { ProblemWithRemedy } from "../engine/requirements.ts";
 
 const zRotated = z.object({
   format: z.literal(1),
@@ -30,18 +30,18 @@ const zRotated = z.object({
   /** The keys that are accepted from peers while the peer key is being rotated. */
   peerKeys: z.array(z.string()),
 });
-export type Rotated = z.infer<typeof zRotated>;
+export type RotatedSecrets = z.infer<typeof zRotated>;
 
 /** The secrets in agent.toml and the files that it names. */
-export interface Configured {
+export interface ConfiguredSecrets {
   token: string;
   tokenFile?: string;
   ca?: string;
   caFile?: string;
 }
 
-const MAX_FORMER_TOKENS = 32;
-const NOT_ROTATED: Rotated = { format: 1, peerKeys: [] };
+const MAX_PREVIOUS_TOKENS = 32;
+const NOT_ROTATED: RotatedSecrets = { format: 1, peerKeys: [] };
 
 export const rotatedFile = (stateDirectory: string): string => join(stateDirectory, "secrets.json");
 
@@ -49,7 +49,7 @@ export const rotatedFile = (stateDirectory: string): string => join(stateDirecto
  * An unreadable file does not stop the agent. The server may depend on the agent, and peers can keep that server open
  * for writes.
  */
-export function rotatedIn(stateDirectory: string): { rotated: Rotated; faults: Fault[] } {
+export function readRotated(stateDirectory: string): { rotated: RotatedSecrets; faults: ProblemWithRemedy[] } {
   const path = rotatedFile(stateDirectory);
   try {
     return {
@@ -66,29 +66,36 @@ export function rotatedIn(stateDirectory: string): { rotated: Rotated; faults: F
 }
 
 /** Throws the file system's error if the write fails. */
-export function writeRotated(stateDirectory: string, rotated: Rotated): void {
+export function writeRotated(stateDirectory: string, rotated: RotatedSecrets): void {
   writeDurably(rotatedFile(stateDirectory), `${JSON.stringify(rotated)}\n`);
 }
 
 /**
  * Records `text` as the new token. It remembers the hashes of the host's original token, and of the most recent ones.
  */
-export function withToken({ token }: Rotated, text: string, former: string): NonNullable<Rotated["token"]> {
+export function withToken(
+  { token }: RotatedSecrets,
+  text: string,
+  previous: string,
+): NonNullable<RotatedSecrets["token"]> {
   if (token?.text === text) return token;
-  const [first, ...later] = [...(token?.text === former ? token.replaces : []), digestOf(former)];
-  return { replaces: [first, ...later.slice(-MAX_FORMER_TOKENS)], text };
+  const [first, ...later] = [...(token?.text === previous ? token.replaces : []), hashToken(previous)];
+  return { replaces: [first, ...later.slice(-MAX_PREVIOUS_TOKENS)], text };
 }
 
 /**
  * Writes the secrets into the configured files too, where this account may, so that they survive a loss of the state
  * directory. Returns what the files contain afterwards.
  */
-export function writeBack(configured: Configured, { token, ca }: { token: string; ca?: string }): Configured {
+export function writeBack(
+  configured: ConfiguredSecrets,
+  { token, ca }: { token: string; ca?: string },
+): ConfiguredSecrets {
   const { tokenFile, caFile } = configured;
   return {
     ...configured,
-    ...(token !== configured.token && isReplaced(tokenFile, `${token}\n`) && { token }),
-    ...(ca !== undefined && ca !== configured.ca && isReplaced(caFile, ca) && { ca }),
+    ...(token !== configured.token && tryReplaceFile(tokenFile, `${token}\n`) && { token }),
+    ...(ca !== undefined && ca !== configured.ca && tryReplaceFile(caFile, ca) && { ca }),
   };
 }
 
@@ -96,7 +103,7 @@ export function writeBack(configured: Configured, { token, ca }: { token: string
  * Replaces a file's content, and returns whether that worked. The modification time is kept, because setup would
  * otherwise restart the agent.
  */
-function isReplaced(file: string | undefined, content: string): boolean {
+function tryReplaceFile(file: string | undefined, content: string): boolean {
   try {
     if (file === undefined) return false;
     const [path, { uid, gid, mode, atime, mtime }] = [realpathSync(file), statSync(file)];
@@ -113,14 +120,17 @@ function isReplaced(file: string | undefined, content: string): boolean {
   }
 }
 
-function digestOf(token: string): string {
+function hashToken(token: string): string {
   return createHash("sha256").update(token).digest("hex");
 }
 
 /** Returns the token and the CA in effect, which may supersede the configured ones. */
-export function inForce({ token, trust }: Rotated, configured: Configured): { token: string; ca?: string } {
+export function effectiveSecrets(
+  { token, trust }: RotatedSecrets,
+  configured: ConfiguredSecrets,
+): { token: string; ca?: string } {
   return {
-    token: token?.replaces.includes(digestOf(configured.token)) ? token.text : configured.token,
-    ...(configured.ca !== undefined && { ca: renewedCa(configured.ca, trust) }),
+    token: token?.replaces.includes(hashToken(configured.token)) ? token.text : configured.token,
+    ...(configured.ca !== undefined && { ca: applyCaRotation(configured.ca, trust) }),
   };
 }

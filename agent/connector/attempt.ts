@@ -19,7 +19,7 @@ export interface AttemptOptions {
   /** The server's kernel has accepted the connection. */
   onConnected: () => void;
   /** The server has sent its first response, which is buffered until `handOver`. */
-  onAnswer: () => void;
+  onResponse: () => void;
   /**
    * The attempt has failed: the connection was refused, timed out or closed early, or the server is not ready for
    * clients. Called at most once. `isDown` is true if nothing listens on the port, or the server is starting or
@@ -32,10 +32,10 @@ export class Attempt {
   readonly #options: AttemptOptions;
   readonly #socket: Socket;
   readonly #dialTimer: NodeJS.Timeout;
-  #isOver = false;
+  #isFinished = false;
   #isConnected = false;
-  #hasAnswered = false;
-  #answer: Buffer = Buffer.alloc(0);
+  #hasResponded = false;
+  #response: Buffer = Buffer.alloc(0);
 
   constructor(options: AttemptOptions) {
     this.#options = options;
@@ -60,8 +60,8 @@ export class Attempt {
     return this.#isConnected;
   }
 
-  get hasAnswered(): boolean {
-    return this.#hasAnswered;
+  get hasResponded(): boolean {
+    return this.#hasResponded;
   }
 
   write(bytes: Buffer): void {
@@ -69,17 +69,17 @@ export class Attempt {
   }
 
   /** Hands over the socket, paused and without listeners, with the bytes that the server has sent so far. */
-  handOver(): { server: Socket; answer: Buffer } {
+  handOver(): { server: Socket; response: Buffer } {
     this.#end();
     this.#socket.pause();
     this.#socket.off("error", this.#onError);
     keepAlive(this.#socket);
-    return { server: this.#socket, answer: this.#answer };
+    return { server: this.#socket, response: this.#response };
   }
 
   /** Ends the attempt without calling `onFailed`. */
   abandon(): void {
-    if (this.#isOver) return;
+    if (this.#isFinished) return;
     this.#end();
     resetServer(this.#socket);
   }
@@ -92,16 +92,16 @@ export class Attempt {
   };
 
   readonly #onData = (chunk: Buffer): void => {
-    this.#answer = Buffer.concat([this.#answer, chunk]);
-    const answer = this.#options.protocol.readFirstAnswer(this.#answer);
-    if (answer.kind === "incomplete") return;
-    if (answer.kind === "not-now") {
-      this.#fail(`not now (${answer.sqlState})`, true);
+    this.#response = Buffer.concat([this.#response, chunk]);
+    const response = this.#options.protocol.readFirstResponse(this.#response);
+    if (response.kind === "incomplete") return;
+    if (response.kind === "not-now") {
+      this.#fail(`not now (${response.sqlState})`, true);
       return;
     }
     this.#socket.pause();
-    this.#hasAnswered = true;
-    this.#options.onAnswer();
+    this.#hasResponded = true;
+    this.#options.onResponse();
   };
 
   readonly #onEnd = (): void => {
@@ -113,14 +113,14 @@ export class Attempt {
     this.#fail(error.code ?? error.message, error.code === "ECONNREFUSED");
 
   #fail(why: string, isDown = false): void {
-    if (this.#isOver) return;
+    if (this.#isFinished) return;
     this.abandon();
     this.#options.onFailed(why, isDown);
   }
 
   /** The error listener stays: a socket that is being torn down may still report an error. */
   #end(): void {
-    this.#isOver = true;
+    this.#isFinished = true;
     clearTimeout(this.#dialTimer);
     this.#socket.off("connect", this.#onConnect).off("data", this.#onData).off("end", this.#onEnd);
   }

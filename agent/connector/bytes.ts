@@ -32,12 +32,12 @@ export class ByteQueue {
    * `chunk`.
    */
   feed(chunk: Buffer, scan: (bytes: Buffer, passed: Buffer[]) => number): Buffer {
-    const hasKept = this.#length > 0;
-    if (hasKept) this.push(chunk);
+    const hasQueued = this.#length > 0;
+    if (hasQueued) this.push(chunk);
     const passed: Buffer[] = [];
-    const used = scan(hasKept ? this.bytes : chunk, passed);
-    if (hasKept) this.take(used);
-    else if (used < chunk.length) this.push(chunk.subarray(used));
+    const consumed = scan(hasQueued ? this.bytes : chunk, passed);
+    if (hasQueued) this.take(consumed);
+    else if (consumed < chunk.length) this.push(chunk.subarray(consumed));
     return passed.length > 1 ? Buffer.concat(passed) : (passed[0] ?? NOTHING);
   }
 

@@ -7,21 +7,22 @@
  * advances it together with the boot clock.
  */
 
-const READING_MS = 10;
+const REFRESH_INTERVAL_MS = 10;
 
 /**
  * Returns a clock that follows `readMs`, and lags the true time no more than `readMs` does. It never goes backward.
  * Spec: DOOR-2
  */
 export function chunkClock(readMs: () => number): () => number {
-  let read = { monoMs: Number.NEGATIVE_INFINITY, wallMs: 0, bootMs: 0 };
+  let sample = { monoMs: Number.NEGATIVE_INFINITY, wallMs: 0, bootMs: 0 };
   let latestMs = Number.NEGATIVE_INFINITY;
   return () => {
     const monoMs = performance.now();
     const wallMs = Date.now();
-    const isRecent = monoMs - read.monoMs < READING_MS && Math.abs(wallMs - read.wallMs) < READING_MS;
-    if (!isRecent) read = { monoMs, wallMs, bootMs: readMs() };
-    latestMs = Math.max(latestMs, read.bootMs + monoMs - read.monoMs);
+    const isRecent =
+      monoMs - sample.monoMs < REFRESH_INTERVAL_MS && Math.abs(wallMs - sample.wallMs) < REFRESH_INTERVAL_MS;
+    if (!isRecent) sample = { monoMs, wallMs, bootMs: readMs() };
+    latestMs = Math.max(latestMs, sample.bootMs + monoMs - sample.monoMs);
     return latestMs;
   };
 }

@@ -21,20 +21,20 @@ import { Attempt, type AttemptOptions } from "./attempt.ts";
 import type { Carrier } from "./carrier/carrier.ts";
 import { sendCancel } from "./keep/cancel-request.ts";
 import { readFirstPacket } from "./first-packet.ts";
-import { landLater } from "./keep/cancels.ts";
+import { completeCancelLater } from "./keep/cancels.ts";
 import { ChannelClosed, type Link } from "./keep/channel.ts";
 import { isFromThisHost } from "./keep/client-tls.ts";
-import type { LacksPassword } from "./keep/filed-passwords.ts";
-import { KeptSession, type Purpose, Talk } from "./keep/kept-session.ts";
+import type { IsPasswordMissing } from "./keep/filed-passwords.ts";
+import { KeptSession, type ExchangePurpose, KeeperExchange } from "./keep/kept-session.ts";
 import type { Moves } from "./keep/moves.ts";
 import { Reception } from "./keep/reception.ts";
-import { LastWords } from "./last-words.ts";
+import { TerminationDetector } from "./last-words.ts";
 import { proxyHeader } from "./proxy-protocol.ts";
 import type { ReadOnlyFilter, SessionEnds, WireProtocol } from "./protocol/wire-protocol.ts";
-import { closeWith, partWith, type ClientError } from "./refusal.ts";
+import { closeWith, closeNowWith, type ClientError } from "./refusal.ts";
 import type { Destination, RouteChange } from "#shared/core/connector/route-rules.ts";
 import { resetLink, Session } from "./session.ts";
-import { BeginAgain, CannotMove, LoginRefused, ServerUnavailable } from "./keep/errors.ts";
+import { RestartLogin, CannotMove, LoginRefused, ServerUnavailable } from "./keep/errors.ts";
 import { reportFault } from "../process/faults.ts";
 
 /**
@@ -46,7 +46,7 @@ export type SendProxy = boolean | number;
 /**
  * Extra hold time for a saved session whose client has sent nothing, because other sessions may still have to be saved.
  */
-const DORMANT_MS = 60_000;
+const DORMANT_EXTRA_HOLD_MS = 60_000;
 
 /** The queries and notifications that a connection directs at the listener that accepted it. */
 export interface ConnectionContext {
@@ -74,7 +74,7 @@ export interface ConnectionContext {
   /** Whether a session saved on `from` may continue on `to` without its client noticing. */
   mayMove: (from: Destination, to: Destination) => boolean;
   /** Moves a saved session ahead of the idle ones, because its client has sent a request. */
-  hurry: (connection: Connection) => void;
+  prioritize: (connection: Connection) => void;
   /** The servers where a session of this port may be open now. */
   reachable: () => Destination[];
   /** Whether a valid proof allows bytes to be forwarded to and from this destination right now. */
@@ -100,14 +100,14 @@ export interface ConnectionContext {
    * A client that dialled now has a session, is held again or has gone, so the next waiting clients may dial.
    * `responseMs` is the server's response time, or null if it did not respond.
    */
-  turnEnded: (answerMs: number | null) => void;
+  turnEnded: (responseMs: number | null) => void;
   sessionBegan: (member: MemberName) => void;
   sessionEnded: (member: MemberName) => void;
   refused: () => void;
   closed: (connection: Connection) => void;
 }
 
-type Phase =
+type ConnectionPhase =
   | { kind: "received"; reception: Reception }
   /** `retry` is null while there is no server to dial. In that case only a new route starts an attempt. */
   | { kind: "held"; retry: NodeJS.Timeout | null }
@@ -121,21 +121,21 @@ type Phase =
       sinceMs: number;
     }
   /** `dialledMs` is null once the client's admission turn has ended. */
-  | { kind: "talking"; destination: Destination; talk: Talk; kept: KeptSession; dialledMs: number | null }
+  | { kind: "talking"; destination: Destination; talk: KeeperExchange; kept: KeptSession; dialledMs: number | null }
   | { kind: "session"; destination: Destination; session: Session }
   /** `waits` maps each server that has not handled the cancel request yet to a function that stops waiting for it. */
   | { kind: "cancelling"; waits: Map<Destination, () => void> }
   | { kind: "refusing" }
   | { kind: "closed" };
 
-type PhaseOf<K extends Phase["kind"]> = Extract<Phase, { kind: K }>;
+type PhaseOf<K extends ConnectionPhase["kind"]> = Extract<ConnectionPhase, { kind: K }>;
 
 const RETRY_MS = 100;
 /** The time that a login is assumed to take at most, from the server's first response. */
 const LOGIN_MS = 1_000;
 const STOPPING = "the connector is stopping, or was set offline";
 /** Larger than any startup packet. If a client sends more than this before the server responds, reading pauses. */
-const EARLY_BYTES = 65_536;
+const MAX_EARLY_BYTES = 65_536;
 
 export class Connection {
   /** Replaced when the connector terminates the client's TLS. */
@@ -145,9 +145,9 @@ export class Connection {
   readonly #proxyHeader: Buffer | null;
   readonly #kept: KeptSession | null;
   #holdTimer: NodeJS.Timeout;
-  #phase: Phase = { kind: "held", retry: null };
+  #phase: ConnectionPhase = { kind: "held", retry: null };
   #early: Buffer = NOTHING;
-  #isHoldOver = false;
+  #hasHoldTimedOut = false;
   #isOverdue = false;
   /** Members that have failed in this round of attempts, and that the next attempt skips. */
   readonly #tried = new Set<MemberName>();
@@ -160,12 +160,12 @@ export class Connection {
     this.#link = { raw: client, stream: client };
     this.#context = context;
     this.#proxyHeader = context.sendProxy === false ? null : (received ?? proxyHeader(client));
-    this.#holdTimer = setTimeout(this.#holdOver, context.holdTimeoutMs);
+    this.#holdTimer = setTimeout(this.#onHoldTimeout, context.holdTimeoutMs);
     client.on("error", ignoreError);
-    client.once("close", this.#clientClosed);
-    this.#kept = context.moves && new KeptSession(context.moves, this.#ends());
+    client.once("close", this.#onClientClosed);
+    this.#kept = context.moves && new KeptSession(context.moves, this.#createSessionEnds());
     if (this.#receive()) return;
-    client.on("data", this.#earlyBytes).once("end", this.#earlyEnd);
+    client.on("data", this.#onEarlyData).once("end", this.#onEarlyEnd);
     this.#dial();
   }
 
@@ -176,29 +176,29 @@ export class Connection {
   #receive(): boolean {
     const { moves } = this.#context;
     if (!moves?.clientTls || !moves.protocol.receive) return false;
-    const reception = new Reception(this.#link, moves, this.#encrypted);
+    const reception = new Reception(this.#link, moves, this.#onEncrypted);
     const phase = { kind: "received", reception } as const;
     this.#phase = phase;
     moves.protocol
       .receive(reception.client)
       .then(
-        () => this.#phase === phase && this.#received(reception),
-        (error: unknown) => this.#phase === phase && this.#notReceived(error),
+        () => this.#phase === phase && this.#onReceived(reception),
+        (error: unknown) => this.#phase === phase && this.#onReceiveFailed(error),
       )
       .catch(this.#fail);
     return true;
   }
 
-  #received(reception: Reception): void {
+  #onReceived(reception: Reception): void {
     this.#phase = { kind: "held", retry: null };
     this.#readEarly(reception.end());
     this.#dial();
   }
 
-  #notReceived(error: unknown): void {
+  #onReceiveFailed(error: unknown): void {
     if (!(error instanceof LoginRefused)) return void this.#client.destroy();
-    this.#context.moves?.failed({ step: "login", member: "", why: error.message });
-    this.#closeWith(error.last);
+    this.#context.moves?.logFailure({ step: "login", member: "", why: error.message });
+    this.#closeWith(error.errorPacket);
   }
 
   /** The stream for all client traffic: the TLS stream if there is one, otherwise the raw socket. */
@@ -206,18 +206,18 @@ export class Connection {
     return this.#link.stream;
   }
 
-  readonly #encrypted = (link: Link): void => {
-    this.#client.off("close", this.#clientClosed);
+  readonly #onEncrypted = (link: Link): void => {
+    this.#client.off("close", this.#onClientClosed);
     this.#link = link;
-    this.#client.once("close", this.#clientClosed);
+    this.#client.once("close", this.#onClientClosed);
   };
 
-  get phase(): Phase["kind"] {
+  get phase(): ConnectionPhase["kind"] {
     return this.#phase.kind;
   }
 
   /** Whether the client's login has been sent to a server that has not responded yet. */
-  get awaitsAnswer(): boolean {
+  get isWaitingForResponse(): boolean {
     const phase = this.#phase;
     if (phase.kind === "talking") return phase.talk.purpose === "login" && phase.dialledMs !== null;
     return phase.kind === "opening" && phase.sent > 0;
@@ -234,12 +234,12 @@ export class Connection {
   }
 
   /** When the session last forwarded bytes. */
-  get lastPassMs(): number {
-    return this.#kept?.lastPassMs ?? 0;
+  get lastTrafficMs(): number {
+    return this.#kept?.lastTrafficMs ?? 0;
   }
 
   get idleMs(): number {
-    return this.#context.now() - this.lastPassMs;
+    return this.#context.now() - this.lastTrafficMs;
   }
 
   get isOverdue(): boolean {
@@ -250,12 +250,13 @@ export class Connection {
    * Only a reader inside a transaction or statement can be overdue, and it stops being overdue when it becomes idle.
    * Spec: KEEP-7
    */
-  setOverdue(isSo: boolean): void {
-    this.#isOverdue = isSo && this.#context.isForReaders && this.#kept?.passesFor === null && !this.#kept.keeper.isIdle;
+  setOverdue(isOverdue: boolean): void {
+    this.#isOverdue =
+      isOverdue && this.#context.isForReaders && this.#kept?.passthroughReason === null && !this.#kept.keeper.isIdle;
   }
 
   get catalogKey(): string | null {
-    const key = this.#kept?.passesFor === null ? this.#kept.keeper.catalogKey : null;
+    const key = this.#kept?.passthroughReason === null ? this.#kept.keeper.catalogKey : null;
     return key && `${this.destination?.target.member} ${key}`;
   }
 
@@ -268,20 +269,24 @@ export class Connection {
     if (!destination || !kept || catalogKey === null) return;
     const dialled = await new Promise<ReturnType<Attempt["handOver"]> | null>((resolve) => {
       const onConnected = (): void => resolve(attempt.handOver());
-      const attempt = this.#attempt(destination, { onConnected, onAnswer: () => {}, onFailed: () => resolve(null) });
+      const attempt = this.#startAttempt(destination, {
+        onConnected,
+        onResponse: () => {},
+        onFailed: () => resolve(null),
+      });
     });
     if (!dialled) return;
     const raw = dialled.server.on("error", ignoreError);
     const mayPass = (): boolean => this.#context.covers(destination);
     await kept.readCatalog(
-      { destination, server: { link: { raw, stream: raw }, first: dialled.answer }, mayPass },
+      { destination, server: { link: { raw, stream: raw }, first: dialled.response }, mayPass },
       signal,
     );
   }
 
   /** A session that is known to be unmovable is left alone, because the switch may still be cancelled. Spec: KEEP-7 */
-  async saveIfIdle(lacksPassword: LacksPassword): Promise<void> {
-    if (this.obstacle(lacksPassword) === null) await this.#save().catch(this.#fail);
+  async saveIfIdle(isPasswordMissing: IsPasswordMissing): Promise<void> {
+    if (this.findBlocker(isPasswordMissing) === null) await this.#save().catch(this.#fail);
   }
 
   /** Whether a switch wants the session off its server, and the session may still be able to move. */
@@ -295,15 +300,15 @@ export class Connection {
    * Returns why a switch would cut the session, as far as is known without querying the server. Returns null if no
    * reason is known, or there is no session. Spec: KEEP-6
    */
-  obstacle(lacksPassword: LacksPassword): CutReason | typeof NOT_KEPT | null {
+  findBlocker(isPasswordMissing: IsPasswordMissing): CutReason | typeof NOT_KEPT | null {
     const [phase, kept] = [this.#phase, this.#kept];
-    if (phase.kind !== "session" || !phase.session.isClientThere) return null;
+    if (phase.kind !== "session" || !phase.session.isClientOpen) return null;
     if (!kept?.moves.keepsSessions) return NOT_KEPT;
-    const { obstacle } = kept;
+    const { blocker } = kept;
     // Being busy is no blocker, because a switch gives sessions time to become idle.
-    if (obstacle !== null && obstacle !== "busy") return obstacle;
-    const account = kept.keeper.filedAccount;
-    return account && lacksPassword(account, phase.destination.target) ? "no-password" : null;
+    if (blocker !== null && blocker !== "busy") return blocker;
+    const account = kept.keeper.passwordFileAccount;
+    return account && isPasswordMissing(account, phase.destination.target) ? "no-password" : null;
   }
 
   /** The server that is being dialled or used, or null if there is none. */
@@ -313,8 +318,8 @@ export class Connection {
   }
 
   /** Called when the route has changed, or its proof has been extended. Spec: DOOR-3 */
-  routeArrived(change: Exclude<RouteChange, "ignored">): void {
-    this.#contain(() => this.#followRoute(change));
+  onRoute(change: Exclude<RouteChange, "ignored">): void {
+    this.#runGuarded(() => this.#followRoute(change));
   }
 
   #followRoute(change: Exclude<RouteChange, "ignored">): void {
@@ -358,7 +363,7 @@ export class Connection {
    * Called when no proof has arrived for the whole hold timeout. Cuts a session, or refuses a waiting client.
    * Spec: DOOR-5
    */
-  proofStayedAway(): void {
+  onProofTimeout(): void {
     if (this.#phase.kind === "session") this.destroy();
     else if (this.#phase.kind === "talking") this.#phase.talk.interrupt("no proof came");
     else if (this.#phase.kind === "opening") this.#refuse();
@@ -366,30 +371,30 @@ export class Connection {
 
   /** Called when a switch begins. Spec: KEEP-2 */
   vacate(): void {
-    if (this.#kept) this.#kept.staysFor = null;
+    if (this.#kept) this.#kept.stayReason = null;
     if (this.isDormant) this.#holdParked();
-    this.#watchLastWords();
+    this.#watchForTermination();
     this.#leaveIfIdle();
   }
 
-  #watchLastWords(): void {
+  #watchForTermination(): void {
     const phase = this.#phase;
     if (phase.kind !== "session" || !this.#context.isVacated(phase.destination)) return;
-    phase.session.watch(new LastWords(this.#kept?.passesFor === "client-tls", this.#context.now));
+    phase.session.watch(new TerminationDetector(this.#kept?.passthroughReason === "client-tls", this.#context.now));
   }
 
   /** Refuses the connection if it is waiting for a server. */
   stopWaiting(): void {
-    if (this.#phase.kind === "received") this.#isHoldOver = true;
+    if (this.#phase.kind === "received") this.#hasHoldTimedOut = true;
     if (!this.isParked && (this.#phase.kind === "held" || this.#phase.kind === "opening")) this.#refuse();
   }
 
   /** Ends both sides at once. Spec: DOOR-3 */
   destroy(): void {
-    this.#contain(() => this.#end());
+    this.#runGuarded(() => this.#end());
   }
 
-  #contain(work: () => void): void {
+  #runGuarded(work: () => void): void {
     try {
       work();
     } catch (error) {
@@ -411,23 +416,23 @@ export class Connection {
     const phase = this.#phase;
     if (phase.kind === "talking") resetLink(phase.talk.server.link);
     if (phase.kind === "session") {
-      if (phase.session.isClientThere || phase.session.isDismissed) this.#countCut(phase.destination);
+      if (phase.session.isClientOpen || phase.session.isTerminatedByServer) this.#countCut(phase.destination);
       phase.session.resetServer();
-      return phase.session.closeClient(this.#whyEnded(phase.destination));
+      return phase.session.closeClient(this.#describeEnd(phase.destination));
     }
     const isMoving = this.isParked || (phase.kind === "talking" && phase.talk.purpose === "save");
-    const last = isMoving && phase.kind !== "refusing" && this.#kept?.keeper.parting(STOPPING);
-    if (last && this.#client.writable) this.#closeWith(last, partWith);
+    const last = isMoving && phase.kind !== "refusing" && this.#kept?.keeper.buildMidstreamError(STOPPING);
+    if (last && this.#client.writable) this.#closeWith(last, closeNowWith);
     else this.#client.destroy();
   }
 
-  #whyEnded(destination: Destination): string {
+  #describeEnd(destination: Destination): string {
     if (this.#context.isSuperseded(destination)) return "its server is no longer the one for this port";
     return this.#context.covers(destination) ? STOPPING : "its server is not known to be in service any more";
   }
 
   #dial(): void {
-    if (this.#cancel()) return;
+    if (this.#relayCancel()) return;
     this.#leavePhase();
     this.#tried.clear();
     const staysSaved = this.isDormant && this.#context.isPreparing();
@@ -437,26 +442,26 @@ export class Connection {
       return;
     }
     this.#phase = { kind: "held", retry: null };
-    if (this.#isHoldOver) this.#refuse();
+    if (this.#hasHoldTimedOut) this.#refuse();
   }
 
   #open(destination: Destination): void {
     const from = this.#kept?.from;
     if (from && !this.#context.mayMove(from, destination)) return this.#cut("no-handover");
-    const attempt = this.#attempt(destination, {
+    const attempt = this.#startAttempt(destination, {
       onConnected: () => this.#feed(),
-      onAnswer: () => this.#feed(),
+      onResponse: () => this.#feed(),
       onFailed: (why, isDown) => {
         if (isDown) this.#context.foundDown(destination);
-        this.#attemptFailed(destination.target.member, why);
+        this.#onAttemptFailed(destination.target.member, why);
       },
     });
-    const filter = destination.isFallback ? this.#context.protocol.readOnly(this.#ends()) : null;
+    const filter = destination.isFallback ? this.#context.protocol.readOnly(this.#createSessionEnds()) : null;
     this.#phase = { kind: "opening", destination, attempt, sent: 0, filter, sinceMs: this.#context.now() };
     this.#context.openingBegan(destination.target.member);
   }
 
-  #ends(): SessionEnds {
+  #createSessionEnds(): SessionEnds {
     return {
       isReader: this.#context.isForReaders,
       wakeClient: () => {
@@ -469,7 +474,10 @@ export class Connection {
     };
   }
 
-  #attempt({ target }: Destination, events: Pick<AttemptOptions, "onConnected" | "onAnswer" | "onFailed">): Attempt {
+  #startAttempt(
+    { target }: Destination,
+    events: Pick<AttemptOptions, "onConnected" | "onResponse" | "onFailed">,
+  ): Attempt {
     const { sendProxy, dialTimeoutMs, lookup, protocol } = this.#context;
     return new Attempt({
       target: typeof sendProxy === "number" ? { ...target, port: sendProxy } : target,
@@ -486,12 +494,12 @@ export class Connection {
    * and the others ignore it. Returns false if this is not a cancel request, or if no server is reachable now.
    * Spec: DOOR-4
    */
-  #cancel(): boolean {
+  #relayCancel(): boolean {
     if (this.isParked || !this.#context.protocol.isCancel(this.#early)) return false;
-    const request = this.#context.moves?.protocol.cancelFor(this.#early) ?? this.#early;
+    const request = this.#context.moves?.protocol.translateCancel(this.#early) ?? this.#early;
     const destinations = this.#context.reachable();
     if (destinations.length === 0) return false;
-    const land = this.#context.moves?.protocol.noteCancel?.(this.#early) ?? (() => {});
+    const markDone = this.#context.moves?.protocol.recordCancel?.(this.#early) ?? (() => {});
     this.#leavePhase();
     this.#stopReadingEarly();
     const waits = new Map<Destination, () => void>();
@@ -504,54 +512,54 @@ export class Connection {
         abandon();
         waits.delete(destination);
         if (waits.size > 0) return;
-        if (this.#isHoldOver || this.#client.destroyed) landLater(land);
-        else land();
+        if (this.#hasHoldTimedOut || this.#client.destroyed) completeCancelLater(markDone);
+        else markDone();
         this.#client.destroySoon();
       };
-      const ask = (): void => {
+      const sendRequest = (): void => {
         const { moves, covers } = this.#context;
         const mayPass = (): boolean => covers(destination);
         if (moves) abandon = sendCancel(attempt, { request, target: destination.target, moves, mayPass, onEnd: end });
         else if (mayPass()) attempt.write(request);
         else end();
       };
-      const attempt = this.#attempt(destination, { onConnected: ask, onAnswer: end, onFailed: end });
+      const attempt = this.#startAttempt(destination, { onConnected: sendRequest, onResponse: end, onFailed: end });
       waits.set(destination, end);
     }
     return true;
   }
 
   /** Tries another server immediately. The client waits for `RETRY_MS` only after all servers have failed. */
-  #attemptFailed(member: MemberName, why: string, hasTurn = true): void {
+  #onAttemptFailed(member: MemberName, why: string, hasTurn = true): void {
     this.#phase = { kind: "held", retry: null };
     this.#context.openingEnded(member);
     this.#context.failed(member, why);
     this.#tried.add(member);
-    const next = this.#isHoldOver ? null : this.#context.nextDestination(this.#tried, this.isParked);
+    const next = this.#hasHoldTimedOut ? null : this.#context.nextDestination(this.#tried, this.isParked);
     if (next) {
       this.#open(next);
       return;
     }
     this.#phase = { kind: "held", retry: setTimeout(() => this.#dial(), RETRY_MS) };
     if (hasTurn) this.#context.turnEnded(null);
-    if (this.#isHoldOver) this.#refuse();
+    if (this.#hasHoldTimedOut) this.#refuse();
   }
 
-  readonly #feed = (): void => this.#contain(() => this.#advanceOpening());
+  readonly #feed = (): void => this.#runGuarded(() => this.#advanceOpening());
 
   /**
    * Advances the `opening` phase as far as the proof, the client's bytes and the server's response allow. Spec: DOOR-4
    */
   #advanceOpening(): void {
-    if (this.#cancel()) return;
+    if (this.#relayCancel()) return;
     const phase = this.#phase;
     if (phase.kind !== "opening" || !phase.attempt.isConnected || !this.#context.covers(phase.destination)) return;
     const kept = phase.sent > 0 ? null : this.#kept;
-    const isTaken = kept === null ? false : this.isParked || kept.moves.protocol.takes(this.#early);
-    if (isTaken === null && !phase.attempt.hasAnswered) return;
-    if (kept && isTaken !== false) return this.#beginKept(phase, kept);
+    const isHandledByKeeper = kept === null ? false : this.isParked || kept.moves.protocol.handlesLogin(this.#early);
+    if (isHandledByKeeper === null && !phase.attempt.hasResponded) return;
+    if (kept && isHandledByKeeper !== false) return this.#beginKept(phase, kept);
     const resendable = this.#context.protocol.resendable(this.#early);
-    if (phase.attempt.hasAnswered || resendable === "never") {
+    if (phase.attempt.hasResponded || resendable === "never") {
       this.#beginSession(phase);
       return;
     }
@@ -562,12 +570,16 @@ export class Connection {
   }
 
   #beginSession({ destination, attempt, sent, filter, sinceMs }: PhaseOf<"opening">): void {
-    const { server, answer } = attempt.handOver();
+    const { server, response } = attempt.handOver();
     server.on("error", ignoreError);
-    if (this.#kept && readFirstPacket(this.#early).kind === "tls-hello") this.#kept.passesFor = "client-tls";
+    if (this.#kept && readFirstPacket(this.#early).kind === "tls-hello") this.#kept.passthroughReason = "client-tls";
     this.#early = this.#early.subarray(sent);
     this.#opened(destination, sinceMs);
-    this.#pass(destination, { server: { raw: server, stream: server }, fromServer: answer, edits: filter });
+    this.#startForwarding(destination, {
+      server: { raw: server, stream: server },
+      fromServer: response,
+      edits: filter,
+    });
   }
 
   /** `dialledMs` is when the client's admission turn began, or null if the turn has already ended. */
@@ -582,7 +594,7 @@ export class Connection {
    * Starts forwarding, beginning with the bytes that are already buffered. `own` holds the connector's own messages to
    * the client, which go first. Spec: DOOR-2
    */
-  #pass(
+  #startForwarding(
     destination: Destination,
     passed: { server: Link; fromServer: Buffer; own?: Buffer; edits: ReadOnlyFilter | null },
   ): void {
@@ -592,7 +604,7 @@ export class Connection {
     this.#stopReadingEarly();
     let [greeting, first]: [Buffer, Buffer] = [NOTHING, NOTHING];
     // If a filter throws, the session is still created, so that it is closed and counted like any other.
-    this.#contain(() => {
+    this.#runGuarded(() => {
       greeting = Buffer.concat([own, toClient?.(fromServer) ?? fromServer]);
       first = toServer?.(this.#early) ?? this.#early;
     });
@@ -604,21 +616,22 @@ export class Connection {
       server,
       toServer: { first, edit: toServer, isHolding },
       toClient: { first: greeting, edit: toClient },
-      hasLoggedIn: this.#kept?.passesFor === null,
+      hasLoggedIn: this.#kept?.passthroughReason === null,
       mayForward: () => covers(destination),
       // During a switch the flow is taken back from the carrier, because the connector must see how the session ends.
       lending: carrier && { carrier, provedForMs: () => (isVacated(destination) ? 0 : coveredForMs(destination)) },
-      onPassed: this.#kept?.passesFor === null ? this.#passed : undefined,
-      parting: (why) => (this.#kept?.passesFor === null ? this.#kept.keeper.parting(why) : null),
-      onServerLeft: (how) => this.#serverLeft(destination, { how, ageMs: now() - sinceMs }),
+      onForwarded: this.#kept?.passthroughReason === null ? this.#onForwarded : undefined,
+      buildFinalError: (why) =>
+        this.#kept?.passthroughReason === null ? this.#kept.keeper.buildMidstreamError(why) : null,
+      onServerLeft: (how) => this.#onServerLeft(destination, { how, ageMs: now() - sinceMs }),
       onFault: this.#fail,
       onServerClosed: () => {
-        if (session.isDismissed) this.#countCut(destination);
+        if (session.isTerminatedByServer) this.#countCut(destination);
         this.#closeIfDone();
       },
     });
     this.#phase = { kind: "session", destination, session };
-    this.#watchLastWords();
+    this.#watchForTermination();
     session.advance();
   }
 
@@ -628,9 +641,9 @@ export class Connection {
    * it decides by the session's age. If a server is killed during a login, older sessions and the next new connection
    * reveal that at once.
    */
-  #serverLeft(destination: Destination, { how, ageMs }: { how: "closed" | "reset"; ageMs: number }): void {
+  #onServerLeft(destination: Destination, { how, ageMs }: { how: "closed" | "reset"; ageMs: number }): void {
     this.#countCut(destination);
-    const hasLoggedIn = this.#kept?.passesFor === null;
+    const hasLoggedIn = this.#kept?.passthroughReason === null;
     if (how === "closed" && ageMs < LOGIN_MS && !hasLoggedIn) this.#context.endedEarly();
     else this.#context.failed(destination.target.member, `${how} by the server`);
   }
@@ -641,16 +654,16 @@ export class Connection {
 
   /** Has the keeper relay the client's login, or restore its saved session. */
   #beginKept({ destination, attempt, sinceMs }: PhaseOf<"opening">, kept: KeptSession): void {
-    const { server, answer } = attempt.handOver();
+    const { server, response } = attempt.handOver();
     server.on("error", ignoreError);
     const link = { raw: server, stream: server };
     const purpose = this.isParked ? "restore" : "login";
     if (purpose === "login") this.#stopReadingEarly();
-    void this.#talk({ purpose, destination, kept, server: { link, first: answer }, dialledMs: sinceMs });
+    void this.#runExchange({ purpose, destination, kept, server: { link, first: response }, dialledMs: sinceMs });
   }
 
-  readonly #passed = (): void => {
-    if (this.#kept) this.#kept.lastPassMs = this.#context.now();
+  readonly #onForwarded = (): void => {
+    if (this.#kept) this.#kept.lastTrafficMs = this.#context.now();
     this.#isOverdue &&= this.#kept?.keeper.isIdle === false;
     this.#leaveIfIdle();
   };
@@ -664,32 +677,35 @@ export class Connection {
 
   async #save(): Promise<void> {
     const [phase, kept] = [this.#phase, this.#kept];
-    if (phase.kind !== "session" || kept?.passesFor !== null) return;
+    if (phase.kind !== "session" || kept?.passthroughReason !== null) return;
     const { destination, session } = phase;
     if (!kept.keeper.isIdle || !session.isQuiet) return;
     if (!kept.moves.saves.take(this.#leaveIfIdle)) return;
     session.detach();
     this.#readEarly();
     const server = { link: session.server, first: NOTHING };
-    await this.#talk({ purpose: "save", destination, kept, server, dialledMs: null });
+    await this.#runExchange({ purpose: "save", destination, kept, server, dialledMs: null });
   }
 
-  async #talk(
-    about: Omit<PhaseOf<"talking">, "kind" | "talk"> & { purpose: Purpose; server: { link: Link; first: Buffer } },
+  async #runExchange(
+    options: Omit<PhaseOf<"talking">, "kind" | "talk"> & {
+      purpose: ExchangePurpose;
+      server: { link: Link; first: Buffer };
+    },
   ): Promise<void> {
-    const { purpose, server, destination, kept, dialledMs } = about;
+    const { purpose, server, destination, kept, dialledMs } = options;
     const { covers, turnEnded, now, acceptProxy } = this.#context;
     const isLocal = !acceptProxy && isFromThisHost(this.#link.raw);
-    const talk = new Talk({
+    const talk = new KeeperExchange({
       purpose,
       destination,
       server,
-      client: purpose === "login" ? { link: this.#link, first: this.#early, isLocal, onLink: this.#encrypted } : null,
+      client: purpose === "login" ? { link: this.#link, first: this.#early, isLocal, onLink: this.#onEncrypted } : null,
       wasEncrypted: kept.wasEncrypted,
       moves: kept.moves,
       mayPass: () => covers(destination),
       // The turn ends at the first response, because the client controls how long the rest of the login takes.
-      onAnswer: () => {
+      onServerData: () => {
         const sinceMs = phase.dialledMs;
         if (purpose !== "login" || sinceMs === null) return;
         phase.dialledMs = null;
@@ -701,13 +717,13 @@ export class Connection {
     await kept
       .run(talk)
       .then(
-        (outcome) => this.#phase === phase && this.#talked(phase, outcome),
-        (error: unknown) => this.#phase === phase && this.#talkFailed(phase, error),
+        (outcome) => this.#phase === phase && this.#onExchangeDone(phase, outcome),
+        (error: unknown) => this.#phase === phase && this.#onExchangeFailed(phase, error),
       )
       .catch(this.#fail);
   }
 
-  #talked({ destination, talk, kept, dialledMs }: PhaseOf<"talking">, outcome: "saved" | "continues"): void {
+  #onExchangeDone({ destination, talk, kept, dialledMs }: PhaseOf<"talking">, outcome: "saved" | "continues"): void {
     const { fromServer, fromClient } = talk.end();
     const server = talk.server.link;
     this.#early = fromClient ?? this.#early;
@@ -722,8 +738,8 @@ export class Connection {
       return this.#dial();
     }
     if (talk.purpose !== "save") this.#opened(destination, dialledMs);
-    const edits = kept.passesFor === null ? kept.keeper : (kept.keeper.filter ?? null);
-    this.#pass(destination, { server, fromServer, own: kept.arrive(!this.#context.isPreparing()), edits });
+    const edits = kept.passthroughReason === null ? kept.keeper : (kept.keeper.filter ?? null);
+    this.#startForwarding(destination, { server, fromServer, own: kept.resume(!this.#context.isPreparing()), edits });
     // The route may have changed, or the socket closed, while the keeper was finishing.
     if (this.#context.isSuperseded(destination) || server.stream.destroyed) this.destroy();
   }
@@ -731,16 +747,19 @@ export class Connection {
   /** Restarts the hold timer of a saved session. The normal timeout counts from when the client sends a request. */
   #holdParked(): void {
     clearTimeout(this.#holdTimer);
-    this.#isHoldOver = false;
-    this.#holdTimer = setTimeout(this.#holdOver, this.#context.holdTimeoutMs + (this.isDormant ? DORMANT_MS : 0));
+    this.#hasHoldTimedOut = false;
+    this.#holdTimer = setTimeout(
+      this.#onHoldTimeout,
+      this.#context.holdTimeoutMs + (this.isDormant ? DORMANT_EXTRA_HOLD_MS : 0),
+    );
   }
 
-  #talkFailed({ destination, talk, kept, dialledMs }: PhaseOf<"talking">, error: unknown): void {
+  #onExchangeFailed({ destination, talk, kept, dialledMs }: PhaseOf<"talking">, error: unknown): void {
     const { member } = destination.target;
     const why = error instanceof Error ? error.message : String(error);
     const isClosed = error instanceof ChannelClosed;
     if (this.#client.destroyed) return;
-    if (error instanceof BeginAgain) {
+    if (error instanceof RestartLogin) {
       const { fromClient } = talk.end();
       talk.server.link.raw.destroy();
       this.#readEarly(fromClient ?? NOTHING);
@@ -751,10 +770,10 @@ export class Connection {
       resetLink(talk.server.link);
       if (fromClient) this.#readEarly(fromClient);
       if (error instanceof ServerUnavailable && error.isDown) this.#context.foundDown(destination);
-      return this.#attemptFailed(member, why, dialledMs !== null);
+      return this.#onAttemptFailed(member, why, dialledMs !== null);
     }
-    if (!(error instanceof CannotMove)) kept.moves.failed({ step: talk.purpose, member, why });
-    if (error instanceof LoginRefused) return this.#closeWith(error.last);
+    if (!(error instanceof CannotMove)) kept.moves.logFailure({ step: talk.purpose, member, why });
+    if (error instanceof LoginRefused) return this.#closeWith(error.errorPacket);
     this.#cut(error instanceof CannotMove ? error.reason : "failed", talk.purpose === "login" ? why : null);
   }
 
@@ -767,7 +786,7 @@ export class Connection {
       loginFailure === null
         ? `the connector cannot keep some sessions in a switch: ${CUT_REASONS[reason]}`
         : `the connector could not pass the login on: ${loginFailure}`;
-    this.#closeWith(kept.keeper.farewell(text));
+    this.#closeWith(kept.keeper.buildCutError(text));
   }
 
   #closeWith(last: Buffer, close = closeWith): void {
@@ -782,7 +801,7 @@ export class Connection {
     this.#phase = { kind: "refusing" };
   }
 
-  readonly #clientClosed = (hadError: boolean): void => {
+  readonly #onClientClosed = (hadError: boolean): void => {
     clearTimeout(this.#holdTimer);
     const phase = this.#phase;
     if (phase.kind === "session" && (hadError || !this.#client.readableEnded)) phase.session.server.stream.destroy();
@@ -802,12 +821,12 @@ export class Connection {
     this.#context.closed(this);
   }
 
-  readonly #earlyBytes = (chunk: Buffer): void => {
+  readonly #onEarlyData = (chunk: Buffer): void => {
     const wasDormant = this.isDormant;
     this.#early = Buffer.concat([this.#early, chunk]);
     if (wasDormant && this.#phase.kind === "held") this.#holdParked();
-    if (this.#early.length >= EARLY_BYTES) this.#client.pause();
-    if (this.isParked) this.#context.hurry(this);
+    if (this.#early.length >= MAX_EARLY_BYTES) this.#client.pause();
+    if (this.isParked) this.#context.prioritize(this);
     this.#feed();
   };
 
@@ -815,33 +834,33 @@ export class Connection {
    * A client that half-closes before any response has given up, unless its bytes need no response or belong to a kept
    * session.
    */
-  readonly #earlyEnd = (): void => {
-    const isSession = this.#kept?.passesFor === null;
+  readonly #onEarlyEnd = (): void => {
+    const isSession = this.#kept?.passthroughReason === null;
     const isWanted = isSession ? this.#early.length > 0 : this.#context.protocol.resendable(this.#early) === "never";
     if (!isWanted) this.#client.destroy();
   };
 
   #readEarly(early: Buffer = NOTHING): void {
     this.#early = early;
-    this.#client.on("data", this.#earlyBytes).once("end", this.#earlyEnd).resume();
+    this.#client.on("data", this.#onEarlyData).once("end", this.#onEarlyEnd).resume();
   }
 
   #stopReadingEarly(): void {
     this.#client.pause();
-    this.#client.off("data", this.#earlyBytes).off("end", this.#earlyEnd);
+    this.#client.off("data", this.#onEarlyData).off("end", this.#onEarlyEnd);
   }
 
   /**
    * If the server is connected and the proof is valid, the server is merely slow. The client then decides how long to
    * wait. Spec: DOOR-5
    */
-  readonly #holdOver = (): void => {
+  readonly #onHoldTimeout = (): void => {
     const moreMs = this.#context.turnWaitMs(this);
     if (moreMs > 0) {
-      this.#holdTimer = setTimeout(this.#holdOver, moreMs);
+      this.#holdTimer = setTimeout(this.#onHoldTimeout, moreMs);
       return;
     }
-    this.#isHoldOver = true;
+    this.#hasHoldTimedOut = true;
     const phase = this.#phase;
     if (phase.kind === "cancelling") for (const end of phase.waits.values()) end();
     if (phase.kind === "held") this.#refuse();
@@ -851,7 +870,7 @@ export class Connection {
 
   #refuse(): void {
     if (this.isParked) {
-      this.#kept?.moves.failed({ step: "restore", member: "", why: "no server within hold_timeout_ms" });
+      this.#kept?.moves.logFailure({ step: "restore", member: "", why: "no server within hold_timeout_ms" });
       return this.#cut("failed");
     }
     this.#beginRefusing();
@@ -864,14 +883,14 @@ export class Connection {
     if (this.#phase.kind === "received") this.#phase.reception.end();
     if (this.#phase.kind === "held" && this.#phase.retry) clearTimeout(this.#phase.retry);
     if (this.#phase.kind === "cancelling") for (const end of this.#phase.waits.values()) end();
-    if (this.#phase.kind === "talking") this.#abandonTalk(this.#phase);
+    if (this.#phase.kind === "talking") this.#abandonExchange(this.#phase);
     if (this.#phase.kind !== "opening") return;
     this.#phase.attempt.abandon();
     this.#context.openingEnded(this.#phase.destination.target.member);
     this.#context.turnEnded(null);
   }
 
-  #abandonTalk({ talk, destination, dialledMs }: PhaseOf<"talking">): void {
+  #abandonExchange({ talk, destination, dialledMs }: PhaseOf<"talking">): void {
     talk.end();
     resetLink(talk.server.link);
     if (talk.purpose === "save") this.#context.sessionEnded(destination.target.member);

@@ -12,18 +12,18 @@ import type { ConnectorOrders, ConnectorReport, Route } from "#shared/domain/mes
 import type { DataserviceName, MemberName } from "#shared/domain/names.ts";
 import type { Carrier } from "./carrier/carrier.ts";
 import type { SendProxy } from "./connection.ts";
-import { type Fate, Forecast } from "./forecast.ts";
-import { lacksPasswordIn } from "./keep/filed-passwords.ts";
+import { type PredictedCut, Forecast } from "./forecast.ts";
+import { createMissingPasswordCheck } from "./keep/filed-passwords.ts";
 import { type Keeping, type MoveCounts, Moves } from "./keep/moves.ts";
 import { prepareSessions } from "./keep/preparation.ts";
-import { Listener, type Served } from "./listener.ts";
+import { Listener, type SessionCounts } from "./listener.ts";
 import type { ConnectorLog, WireProtocol } from "./protocol/wire-protocol.ts";
 import { type FallbackState, READ_ONLY_OR_PRIMARY } from "#shared/core/connector/read-only.ts";
 import { POSTGRES_PROTOCOL } from "./protocol/postgres.ts";
 import type { ClientError } from "./refusal.ts";
 import { READ_WRITE, type RouteState } from "#shared/core/connector/route-proof.ts";
 import type { ReadWriteRoute } from "#shared/core/connector/route-rules.ts";
-import { SpacedSignal } from "../os/spaced-signal.ts";
+import { ThrottledSignal } from "../os/spaced-signal.ts";
 
 export interface ConnectorOptions {
   /** Appears in the error messages for refused clients. */
@@ -72,7 +72,7 @@ export interface ConnectorOptions {
 }
 
 const DEFAULT_HOLD_TIMEOUT_MS = 30_000;
-const TROUBLE_SPACING_MS = 50;
+const TROUBLE_INTERVAL_MS = 50;
 
 export class Connector {
   /**
@@ -80,33 +80,33 @@ export class Connector {
    */
   isWatched = false;
   readonly #options: ConnectorOptions;
-  readonly #trouble: SpacedSignal;
+  readonly #troubleSignal: ThrottledSignal;
   readonly #readWrite: Listener<RouteState, ReadWriteRoute>;
   readonly #readOnly: Listener<FallbackState, Route> | null;
   /** Null unless the connector takes part in logins. */
   readonly #logins: Moves | null;
   /** The same object as `#logins` if the connector also keeps sessions, otherwise null. */
   readonly #moves: Moves | null;
-  readonly #forecast = new Forecast(() => this.#fates());
+  readonly #forecast = new Forecast(() => this.#predictCuts());
   /** The latest switch that moved sessions. `isHolding` is true until writers are admitted again. */
   #switch: { epoch: number; isHolding: boolean; preparedFor?: number } | null = null;
   /** Set from the first route with `prepareFor` until writers are held or the switch is cancelled. */
   #preparation: { op: number; ended: AbortController } | null = null;
   #newestRouteMs = -Infinity;
   /** The session counts that the coordinator is waiting on, as of the last change. */
-  #awaited = { leaving: 0, parked: 0 };
+  #pendingMoves = { leaving: 0, parked: 0 };
   #isEnabled = true;
 
   constructor(options: ConnectorOptions) {
     this.#options = options;
-    this.#trouble = new SpacedSignal(TROUBLE_SPACING_MS, options.onTrouble);
+    this.#troubleSignal = new ThrottledSignal(TROUBLE_INTERVAL_MS, options.onTrouble);
     const { listenHost, listenPort, readOnlyPort, dialTimeoutMs, lookup, now, log } = options;
     const { acceptProxy = false, sendProxy = false, protocol = POSTGRES_PROTOCOL, carriers = [] } = options;
     const holdTimeoutMs = options.holdTimeoutMs ?? DEFAULT_HOLD_TIMEOUT_MS;
-    const onTrouble = (): void => this.#trouble.raise();
+    const onTrouble = (): void => this.#troubleSignal.raise();
     let sessions = 0;
     const nextCarrier = (): Carrier | null => carriers[sessions++ % carriers.length] ?? null;
-    this.#logins = options.keeping ? new Moves(options.keeping, log, () => this.#tellMoved()) : null;
+    this.#logins = options.keeping ? new Moves(options.keeping, log, () => this.#notifyIfMovesDone()) : null;
     this.#moves = this.#logins?.keepsSessions ? this.#logins : null;
     const passing = { acceptProxy, sendProxy, nextCarrier, moves: this.#logins };
     const common = { protocol, listenHost, holdTimeoutMs, dialTimeoutMs, lookup, ...passing, now, onTrouble, log };
@@ -115,7 +115,7 @@ export class Connector {
       service: "read-write",
       rules: READ_WRITE,
       listenPort,
-      refusals: refusalsOf({ ...options, holdTimeoutMs }, "no primary", () => this.isWatched),
+      refusals: buildRefusals({ ...options, holdTimeoutMs }, "no primary", () => this.isWatched),
     });
     this.#readOnly =
       readOnlyPort === undefined
@@ -126,7 +126,11 @@ export class Connector {
             rules: READ_ONLY_OR_PRIMARY,
             listenPort: readOnlyPort,
             isSticky: options.readOnlySticky,
-            refusals: refusalsOf({ ...options, holdTimeoutMs }, nobodyToRead(options), () => this.isWatched),
+            refusals: buildRefusals(
+              { ...options, holdTimeoutMs },
+              describeMissingReadServer(options),
+              () => this.isWatched,
+            ),
           });
   }
 
@@ -193,7 +197,7 @@ export class Connector {
       if (!this.#preparation) this.#moves.beginSwitch();
       this.#readWrite.vacate(target.member);
       this.#readOnly?.vacate(switchTo);
-      this.#awaited = this.#moving();
+      this.#pendingMoves = this.#countMoving();
     }
   }
 
@@ -212,24 +216,24 @@ export class Connector {
       ...this.#readWrite.prepare(target.member, signal),
       ...(this.#readOnly?.prepare(prepareFor.target, signal, prepareFor.readersMs) ?? []),
     ];
-    const lacksPassword = lacksPasswordIn(this.#moves.passwordFor);
-    void prepareSessions(sessions, { readersMs: prepareFor.readersMs, lacksPassword }, signal).finally(() => {
+    const isPasswordMissing = createMissingPasswordCheck(this.#moves.passwordFor);
+    void prepareSessions(sessions, { readersMs: prepareFor.readersMs, isPasswordMissing }, signal).finally(() => {
       if (signal.aborted) return;
       this.#switch = { epoch, isHolding: false, preparedFor: op };
       this.#options.onHeld();
     });
   }
 
-  #moving(): Pick<SessionMoves, "leaving" | "parked"> {
+  #countMoving(): Pick<SessionMoves, "leaving" | "parked"> {
     const all = this.#listeners().map(({ moving }) => moving);
     return all.reduce((a, b) => ({ leaving: a.leaving + b.leaving, parked: a.parked + b.parked }));
   }
 
-  #tellMoved(): void {
-    const before = this.#awaited;
+  #notifyIfMovesDone(): void {
+    const before = this.#pendingMoves;
     if (!this.#switch?.isHolding && before.leaving + before.parked === 0) return;
-    this.#awaited = this.#moving();
-    const { leaving, parked } = this.#awaited;
+    this.#pendingMoves = this.#countMoving();
+    const { leaving, parked } = this.#pendingMoves;
     if ((leaving === 0 && before.leaving > 0) || (parked === 0 && before.parked > 0)) this.#options.onHeld();
   }
 
@@ -239,7 +243,7 @@ export class Connector {
   }
 
   /** Applies the operators' orders. Existing sessions on a draining replica continue. Spec: ROUTER-1, ROUTER-2 */
-  obey({ order, draining, remote }: ConnectorOrders): void {
+  applyOrders({ order, draining, remote }: ConnectorOrders): void {
     this.setEnabled(order === "online");
     if (order === "offline") for (const listener of this.#listeners()) listener.endSessions();
     this.#readOnly?.setRemote(new Set(remote));
@@ -269,15 +273,15 @@ export class Connector {
     return { pid: process.pid, state, created, active, targets, ...(sessions && { sessions }), forecast };
   }
 
-  *#fates(): Generator<Fate> {
-    for (const listener of this.#listeners()) yield* listener.fates();
+  *#predictCuts(): Generator<PredictedCut> {
+    for (const listener of this.#listeners()) yield* listener.predictCuts();
   }
 
   #sessionMoves(): SessionMoves | null {
     if (!this.#moves || !this.#switch) return null;
     const { moved, cut } = this.#moves.latest;
     const { epoch, preparedFor } = this.#switch;
-    return { epoch, ...(preparedFor !== undefined && { preparedFor }), ...this.#moving(), moved, cut };
+    return { epoch, ...(preparedFor !== undefined && { preparedFor }), ...this.#countMoving(), moved, cut };
   }
 
   /** The file descriptors of the listening sockets. */
@@ -298,7 +302,7 @@ export class Connector {
 
   /** Stops listening and ends every connection; resolves when every client's socket is closed. */
   async close(): Promise<void> {
-    this.#trouble.close();
+    this.#troubleSignal.close();
     this.#forecast.close();
     await Promise.all(this.#listeners().map((listener) => listener.close()));
     this.#preparation?.ended.abort();
@@ -311,25 +315,25 @@ export class Connector {
   }
 }
 
-function servedBy(member: MemberName, counts: { served: ReadonlyMap<MemberName, Served> }[]): Served[] {
+function servedBy(member: MemberName, counts: { served: ReadonlyMap<MemberName, SessionCounts> }[]): SessionCounts[] {
   return counts.flatMap(({ served }) => served.get(member) ?? []);
 }
 
-function sum(counts: Served[]): Served {
+function sum(counts: SessionCounts[]): SessionCounts {
   return counts.reduce(
     (total, { created, active }) => ({ created: total.created + created, active: total.active + active }),
     { created: 0, active: 0 },
   );
 }
 
-function nobodyToRead({ readOnlyFallback }: ConnectorOptions): string {
+function describeMissingReadServer({ readOnlyFallback }: ConnectorOptions): string {
   return readOnlyFallback ? "neither a replica within max_latency nor a primary" : "no replica within max_latency";
 }
 
 /** `missing` describes the server that is unavailable, such as "no primary". */
-function refusalsOf(
+function buildRefusals(
   { dataservice, holdTimeoutMs }: { dataservice: DataserviceName; holdTimeoutMs: number },
-  nobody: string,
+  missing: string,
   isWatched: () => boolean,
 ): { unavailable: ClientError; offline: ClientError; unproxied: ClientError } {
   return {
@@ -339,7 +343,7 @@ function refusalsOf(
         return { message: `dataservice '${dataservice}' is only watched`, hint };
       }
       return {
-        message: `${nobody} of dataservice '${dataservice}' is available: held for ${holdTimeoutMs / 1_000} s`,
+        message: `${missing} of dataservice '${dataservice}' is available: held for ${holdTimeoutMs / 1_000} s`,
         hint: "Nothing was executed: connecting again is safe. `ls` in the console shows what the dataservice waits for.",
       };
     },

@@ -20,7 +20,7 @@ export type FirstPacket =
   | { kind: "other" };
 
 /** PostgreSQL refuses longer startup packets itself. */
-export const LONGEST_STARTUP_BYTES = 10_000;
+export const MAX_STARTUP_BYTES = 10_000;
 const HEADER_BYTES = 8;
 const CANCEL_REQUEST = 80877102;
 const SSL_REQUEST = 80877103;
@@ -32,7 +32,7 @@ export function readFirstPacket(bytes: Buffer): FirstPacket {
   if (bytes.length < 4) return { kind: "incomplete" };
   if (bytes[0] === TLS_HANDSHAKE && bytes[1] === 3) return { kind: "tls-hello" };
   const length = bytes.readUInt32BE(0);
-  if (length < HEADER_BYTES || length > LONGEST_STARTUP_BYTES) return { kind: "other" };
+  if (length < HEADER_BYTES || length > MAX_STARTUP_BYTES) return { kind: "other" };
   if (bytes.length < HEADER_BYTES) return { kind: "incomplete" };
   const code = bytes.readUInt32BE(4);
   if (code === SSL_REQUEST) return { kind: "ssl-request", length };

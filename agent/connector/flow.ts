@@ -38,7 +38,7 @@ export interface FlowOptions {
   /** Ignored if `edit` is set. */
   lending?: Lending | null;
   /** Called when everything read has been forwarded: once at the start, and then after each chunk. */
-  onPassed?: (() => void) | undefined;
+  onForwarded?: (() => void) | undefined;
   /** `edit` has thrown. Nothing more is forwarded. */
   onFault?: (error: unknown) => void;
 }
@@ -49,14 +49,14 @@ export class Flow {
   readonly #mayForward: () => boolean;
   readonly #edit: FlowOptions["edit"];
   readonly #isHolding: FlowOptions["isHolding"];
-  readonly #onPassed: FlowOptions["onPassed"];
+  readonly #onForwarded: FlowOptions["onForwarded"];
   readonly #stopReading: () => void;
-  #waiting: Buffer | null;
+  #pending: Buffer | null;
   #isStopped = false;
   #isFlushing = false;
   #hasForwarded = false;
   /** Whether `onForwarded` is due. A renewed proof alone must not make an idle session look busy. */
-  #hasNews = true;
+  #isNotificationDue = true;
   #sourceEnded: boolean;
   #smallChunks = 0;
   #loan: Loan | null = null;
@@ -71,7 +71,7 @@ export class Flow {
     isHolding,
     mayForward,
     lending,
-    onPassed,
+    onForwarded,
     onFault = crash,
   }: FlowOptions) {
     this.#source = source;
@@ -89,28 +89,28 @@ export class Flow {
         }
       });
     this.#isHolding = isHolding;
-    this.#waiting = first.length > 0 ? first : null;
+    this.#pending = first.length > 0 ? first : null;
     this.#sourceEnded = source.readableEnded;
-    this.#onPassed = onPassed;
+    this.#onForwarded = onForwarded;
     this.#stopReading = readChunks(source, (chunk) => {
-      this.#waiting = this.#edit ? this.#edit(chunk) : chunk;
+      this.#pending = this.#edit ? this.#edit(chunk) : chunk;
       this.advance();
       this.#smallChunks = chunk.length < LEND_AFTER.belowBytes ? this.#smallChunks + 1 : 0;
       if (lending && !edit && this.#smallChunks >= LEND_AFTER.chunks) this.#lend(lending);
     });
-    source.once("end", this.#ended);
+    source.once("end", this.#onSourceEnd);
   }
 
   /** Whether everything that was read has been forwarded. */
   get isEmpty(): boolean {
-    return this.#waiting === null && !this.#isFlushing && this.#isHolding?.() !== true;
+    return this.#pending === null && !this.#isFlushing && this.#isHolding?.() !== true;
   }
 
   /** Pauses the source and stops reading it, so that the caller can take over. The flow must be empty and not lent. */
   stop(): void {
     this.#isStopped = true;
     this.#stopReading();
-    this.#source.off("end", this.#ended).pause();
+    this.#source.off("end", this.#onSourceEnd).pause();
   }
 
   /** Passes `watcher` each chunk that this thread forwards. That is every chunk while `provedForMs` returns 0. */
@@ -131,7 +131,7 @@ export class Flow {
   advance(): void {
     if (this.#loan) return this.#loan.renew();
     if (this.#isFlushing || this.#isStopped) return;
-    if (this.#waiting && !this.#forward(this.#waiting)) {
+    if (this.#pending && !this.#forward(this.#pending)) {
       this.#source.pause();
       return;
     }
@@ -139,63 +139,63 @@ export class Flow {
     // EOF carries no data and acknowledges nothing, so forwarding it needs no proof.
     if (this.#sourceEnded) this.#destination.end();
     else if (this.#source.isPaused()) this.#source.resume();
-    if (!this.#hasNews) return;
-    this.#hasNews = false;
-    this.#onPassed?.();
+    if (!this.#isNotificationDue) return;
+    this.#isNotificationDue = false;
+    this.#onForwarded?.();
   }
 
   /** Forwards the bytes that `edit` held back, if it now releases them. */
   wake(): void {
-    this.#waiting = Buffer.concat([this.#waiting ?? NOTHING, this.#edit?.(NOTHING) ?? NOTHING]);
+    this.#pending = Buffer.concat([this.#pending ?? NOTHING, this.#edit?.(NOTHING) ?? NOTHING]);
     this.advance();
   }
 
   /** Writes `chunk` if allowed. Returns true if the kernel has accepted all of it. Spec: DOOR-2 */
   #forward(chunk: Buffer): boolean {
     if (!this.#mayForward()) return false;
-    this.#waiting = null;
-    this.#hasForwarded = this.#hasNews = true;
+    this.#pending = null;
+    this.#hasForwarded = this.#isNotificationDue = true;
     this.#watcher?.(chunk);
     if (chunk.length > 0 && "encrypted" in this.#destination) {
       // A TLS socket completes every write asynchronously. The callback goes on this write, because an extra empty
       // write would cost a system call.
       this.#isFlushing = true;
-      this.#destination.write(chunk, this.#flushed);
+      this.#destination.write(chunk, this.#onFlushed);
       return false;
     }
-    const taken = writeAtOnce(this.#destination, chunk);
-    if (taken === chunk.length) return true;
-    this.#destination.write(chunk.subarray(taken));
+    const written = writeAtOnce(this.#destination, chunk);
+    if (written === chunk.length) return true;
+    this.#destination.write(chunk.subarray(written));
     this.#isFlushing = this.#destination.writableLength > 0;
     // The kernel accepts most chunks at once. A callback is requested only for the others, because each costs an extra
     // tick.
-    if (this.#isFlushing) this.#destination.write(NOTHING, this.#flushed);
+    if (this.#isFlushing) this.#destination.write(NOTHING, this.#onFlushed);
     return !this.#isFlushing;
   }
 
   #lend({ carrier, provedForMs }: Lending): void {
-    carrier.noteChunk();
-    if (this.#waiting || this.#isFlushing) return;
+    carrier.countChunk();
+    if (this.#pending || this.#isFlushing) return;
     const [source, destination] = [this.#source, this.#destination];
     if (!(source instanceof KeptBufferSocket && destination instanceof KeptBufferSocket)) return;
-    this.#loan = carrier.take({ source, destination, provedForMs, onBack: this.#cameBack });
+    this.#loan = carrier.take({ source, destination, provedForMs, onReturned: this.#onReturned });
     if (this.#loan) source.pause();
   }
 
-  readonly #cameBack = (bytes: Buffer | null): void => {
+  readonly #onReturned = (bytes: Buffer | null): void => {
     this.#loan = null;
     this.#smallChunks = 0;
-    this.#waiting = bytes;
+    this.#pending = bytes;
     // A session that is being cut gets no more bytes.
     if (!this.#source.destroyed && !this.#destination.destroyed) this.advance();
   };
 
-  readonly #ended = (): void => {
+  readonly #onSourceEnd = (): void => {
     this.#sourceEnded = true;
     this.advance();
   };
 
-  readonly #flushed = (): void => {
+  readonly #onFlushed = (): void => {
     this.#isFlushing = false;
     this.advance();
   };

@@ -1,7 +1,7 @@
 /**
  * Counts the open sessions that a switch would cut, using only a small share of the connector's CPU time. Spec: KEEP-6
  */
-import { MAX_FORECAST, type WouldCut } from "#shared/domain/cut-forecast.ts";
+import { MAX_FORECAST_ENTRIES, type WouldCut } from "#shared/domain/cut-forecast.ts";
 
 /** Counting blocks traffic for at most this long at a time. */
 const SLICE_MS = 2;
@@ -11,18 +11,18 @@ const PAUSE_FACTOR = 50;
 const MAX_PAUSE_MS = 1_000;
 
 /** Why a switch would cut one session, or null if no reason is known. */
-export type Fate = Omit<WouldCut, "count"> | null;
+export type PredictedCut = Omit<WouldCut, "count"> | null;
 
 export class Forecast {
-  readonly #fates: () => Iterator<Fate>;
+  readonly #predictCuts: () => Iterator<PredictedCut>;
   #latest: WouldCut[] = [];
-  #restsUntilMs = 0;
+  #pausedUntilMs = 0;
   /** Set while a count is in progress. */
   #timer: NodeJS.Timeout | null = null;
 
   /** `predictCuts` iterates over the sessions lazily, so that the work can be spread over several slices. */
-  constructor(fates: () => Iterator<Fate>) {
-    this.#fates = fates;
+  constructor(predictCuts: () => Iterator<PredictedCut>) {
+    this.#predictCuts = predictCuts;
   }
 
   /**
@@ -30,7 +30,7 @@ export class Forecast {
    * at once.
    */
   read(): WouldCut[] {
-    if (this.#timer === null && performance.now() >= this.#restsUntilMs) this.#count(this.#fates(), new Map());
+    if (this.#timer === null && performance.now() >= this.#pausedUntilMs) this.#count(this.#predictCuts(), new Map());
     return this.#latest;
   }
 
@@ -38,23 +38,24 @@ export class Forecast {
     if (this.#timer) clearTimeout(this.#timer);
   }
 
-  #count(fates: Iterator<Fate>, counts: Map<string, WouldCut>): void {
+  #count(cuts: Iterator<PredictedCut>, counts: Map<string, WouldCut>): void {
     const sinceMs = performance.now();
-    let next = fates.next();
-    for (; !next.done; next = fates.next()) {
+    let next = cuts.next();
+    for (; !next.done; next = cuts.next()) {
       if (next.value) add(counts, next.value);
       if (performance.now() - sinceMs >= SLICE_MS) break;
     }
     const pauseMs = Math.min(MAX_PAUSE_MS, PAUSE_FACTOR * (performance.now() - sinceMs));
-    this.#restsUntilMs = performance.now() + pauseMs;
-    this.#timer = next.done ? null : setTimeout(() => this.#count(fates, counts), pauseMs).unref();
-    if (next.done) this.#latest = [...counts.values()].toSorted((a, b) => b.count - a.count).slice(0, MAX_FORECAST);
+    this.#pausedUntilMs = performance.now() + pauseMs;
+    this.#timer = next.done ? null : setTimeout(() => this.#count(cuts, counts), pauseMs).unref();
+    if (next.done)
+      this.#latest = [...counts.values()].toSorted((a, b) => b.count - a.count).slice(0, MAX_FORECAST_ENTRIES);
   }
 }
 
-function add(counts: Map<string, WouldCut>, fate: NonNullable<Fate>): void {
-  const key = fate.target === undefined ? fate.reason : `${fate.reason} ${fate.target}`;
+function add(counts: Map<string, WouldCut>, cut: NonNullable<PredictedCut>): void {
+  const key = cut.target === undefined ? cut.reason : `${cut.reason} ${cut.target}`;
   const counted = counts.get(key);
   if (counted) counted.count += 1;
-  else counts.set(key, { ...fate, count: 1 });
+  else counts.set(key, { ...cut, count: 1 });
 }

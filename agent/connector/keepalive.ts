@@ -13,7 +13,7 @@ export const KEEP_ALIVE_MS = 30_000;
  */
 export const KEEP_ALIVE_SOON_MS = 1_000;
 const NOT_DUE_MS = 7_200_000;
-const TURN_MS = 250;
+const ROTATION_INTERVAL_MS = 250;
 
 /**
  * The groups rotate, so that updating thousands of sockets never blocks the event loop. Keepalive is due for the last
@@ -21,14 +21,14 @@ const TURN_MS = 250;
  */
 const groups = Array.from({ length: 20 }, () => new Set<Socket>());
 let added = 0;
-let turns: NodeJS.Timeout | null = null;
+let rotationTimer: NodeJS.Timeout | null = null;
 
 /** Closes `socket` when its peer has been unreachable for about 80 s. */
 export function keepAlive(socket: Socket): void {
   const group = groups[added++ % groups.length];
   group?.add(socket.setKeepAlive(true, KEEP_ALIVE_MS));
   socket.once("close", () => group?.delete(socket));
-  turns ??= setTimeout(nextTurn, TURN_MS).unref();
+  rotationTimer ??= setTimeout(rotateGroups, ROTATION_INTERVAL_MS).unref();
 }
 
 export function keepAliveSoon(socket: Socket): void {
@@ -36,7 +36,7 @@ export function keepAliveSoon(socket: Socket): void {
   socket.setKeepAlive(true, KEEP_ALIVE_SOON_MS);
 }
 
-function nextTurn(): void {
+function rotateGroups(): void {
   for (const socket of groups.at(-1) ?? []) socket.setKeepAlive(true, NOT_DUE_MS);
   const due = groups.shift() ?? new Set<Socket>();
   groups.push(due);
@@ -44,5 +44,5 @@ function nextTurn(): void {
     if (socket.destroyed) due.delete(socket);
     else socket.setKeepAlive(true, KEEP_ALIVE_MS);
   }
-  turns = groups.some(({ size }) => size > 0) ? setTimeout(nextTurn, TURN_MS).unref() : null;
+  rotationTimer = groups.some(({ size }) => size > 0) ? setTimeout(rotateGroups, ROTATION_INTERVAL_MS).unref() : null;
 }

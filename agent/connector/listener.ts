@@ -9,12 +9,12 @@ import type { Route } from "#shared/domain/messages.ts";
 import type { MemberName } from "#shared/domain/names.ts";
 import { keepAlive } from "./keepalive.ts";
 import { Connection, type ConnectionContext, type SendProxy } from "./connection.ts";
-import type { Fate } from "./forecast.ts";
-import { lacksPasswordIn } from "./keep/filed-passwords.ts";
-import { withKeptBuffer, descriptorOf } from "./socket-io.ts";
-import { LetInPace, Spread } from "./spread.ts";
+import type { PredictedCut } from "./forecast.ts";
+import { createMissingPasswordCheck } from "./keep/filed-passwords.ts";
+import { withKeptBuffer, getDescriptor } from "./socket-io.ts";
+import { AdmissionPacer, Spread } from "./spread.ts";
 import type { ConnectorLog, WireProtocol } from "./protocol/wire-protocol.ts";
-import { clientIn, receiveProxyHeader } from "./proxy-protocol.ts";
+import { readClientAddress, receiveProxyHeader } from "./proxy-protocol.ts";
 import type { ClientError } from "./refusal.ts";
 import {
   type Destination,
@@ -22,14 +22,14 @@ import {
   type RouteChange,
   type RouteRules,
 } from "#shared/core/connector/route-rules.ts";
-import { SpacedSignal } from "../os/spaced-signal.ts";
-import { type Choose, Sticky } from "./sticky.ts";
+import { ThrottledSignal } from "../os/spaced-signal.ts";
+import { type ChooseDestination, Sticky } from "./sticky.ts";
 
 /**
  * Limits the accounts that a forecast checks, because forecasts are frequent and each account costs a search of the
  * password file.
  */
-const FORECAST_ACCOUNTS = 100;
+const MAX_FORECAST_ACCOUNTS = 100;
 
 export interface ListenerOptions<State, AnyRoute extends Route> {
   /** Appears in log entries. */
@@ -65,7 +65,7 @@ export interface ListenerOptions<State, AnyRoute extends Route> {
 }
 
 /** A member's session counts: the total since the start, and those open now. */
-export interface Served {
+export interface SessionCounts {
   created: number;
   active: number;
 }
@@ -74,26 +74,26 @@ export interface Served {
  * How many waiting clients are admitted at first when a server becomes available. `AdmissionPacer` decides how many
  * follow.
  */
-const LET_IN_AT_A_TIME = 6;
+const INITIAL_ADMISSIONS = 6;
 /** Restoring more idle sessions at once would only slow down the active clients. */
-const UNASKED_AT_A_TIME = 6;
+const MAX_IDLE_RESTORES = 6;
 /**
  * The listen backlog. It must absorb bursts, as when all sessions of a dead primary are cut and their pools reconnect
  * at once. The kernel caps it at `net.core.somaxconn` and drops the excess connections, whose clients retry after a
  * second.
  */
 const BACKLOG = 65_535;
-const REFUSALS_SPACING_MS = 10_000;
+const REFUSAL_LOG_INTERVAL_MS = 10_000;
 /**
  * Rate limit for the polls that are triggered when a server closes sessions early. The first is immediate, and later
  * ones back off.
  */
-const EARLY_ENDS_SPACING_MS = { first: 100, longest: 10_000 };
+const EARLY_END_BACKOFF_MS = { first: 100, longest: 10_000 };
 /**
  * The longest time that a switch waits for connections opened just before the hold to get their server's first
  * response.
  */
-const LAST_OPENINGS_MS = 1_000;
+const PENDING_LOGINS_TIMEOUT_MS = 1_000;
 
 export class Listener<State, AnyRoute extends Route> {
   readonly #options: ListenerOptions<State, AnyRoute>;
@@ -103,9 +103,9 @@ export class Listener<State, AnyRoute extends Route> {
   /** Clients whose PROXY header has not arrived yet, or that came without one. */
   readonly #unproxied = new Set<Socket>();
   readonly #spread = new Spread();
-  readonly #leastLoaded: Choose = (destinations) => this.#spread.take(destinations, this.#options.now());
+  readonly #leastLoaded: ChooseDestination = (destinations) => this.#spread.take(destinations, this.#options.now());
   readonly #sticky = new Sticky(this.#leastLoaded);
-  readonly #served = new Map<MemberName, Served>();
+  readonly #served = new Map<MemberName, SessionCounts>();
   /** Clients that were held when the route changed and have not been admitted yet, in order of arrival. */
   #waiting = new Set<Connection>();
   /** The waiting clients that go first: all except saved sessions whose clients have sent nothing. */
@@ -115,8 +115,8 @@ export class Listener<State, AnyRoute extends Route> {
    */
   readonly #admitted = new WeakSet<Connection>();
   /** Sessions that are being restored although their clients have sent nothing. */
-  readonly #unasked = new Set<Connection>();
-  #pace: LetInPace;
+  readonly #idleRestores = new Set<Connection>();
+  #pace: AdmissionPacer;
   #route: State;
   #isEnabled = true;
   #drained: ReadonlySet<MemberName> = new Set();
@@ -137,19 +137,19 @@ export class Listener<State, AnyRoute extends Route> {
    * cause many refusals.
    */
   #refused = 0;
-  readonly #refusals = new SpacedSignal(REFUSALS_SPACING_MS, () => this.#tellRefusals());
-  readonly #missingHeaders = new SpacedSignal(REFUSALS_SPACING_MS, () =>
+  readonly #refusals = new ThrottledSignal(REFUSAL_LOG_INTERVAL_MS, () => this.#logRefusals());
+  readonly #missingHeaders = new ThrottledSignal(REFUSAL_LOG_INTERVAL_MS, () =>
     this.#warn({}, "a client without a PROXY header was refused: accept_proxy expects load balancers that send one"),
   );
-  readonly #earlyEnds: SpacedSignal;
-  #stayedAwayTimer: NodeJS.Timeout | null = null;
+  readonly #earlyEnds: ThrottledSignal;
+  #proofTimer: NodeJS.Timeout | null = null;
 
   constructor(options: ListenerOptions<State, AnyRoute>) {
     this.#options = options;
-    this.#route = options.rules.unheard;
-    this.#pace = new LetInPace(options.now());
-    const { first, longest } = EARLY_ENDS_SPACING_MS;
-    this.#earlyEnds = new SpacedSignal(first, options.onTrouble, longest);
+    this.#route = options.rules.initial;
+    this.#pace = new AdmissionPacer(options.now());
+    const { first, longest } = EARLY_END_BACKOFF_MS;
+    this.#earlyEnds = new ThrottledSignal(first, options.onTrouble, longest);
     this.#context = this.#makeContext();
     const listening = { allowHalfOpen: true, noDelay: true, pauseOnConnect: true };
     this.#server = createServer(listening, (client) => this.#accept(withKeptBuffer(client)));
@@ -159,34 +159,34 @@ export class Listener<State, AnyRoute extends Route> {
   }
 
   /** Connections accepted since the start, open ones, and the sessions of each member. */
-  get counts(): Served & { served: ReadonlyMap<MemberName, Served> } {
+  get counts(): SessionCounts & { served: ReadonlyMap<MemberName, SessionCounts> } {
     return { created: this.#created, active: this.#connections.size, served: this.#served };
   }
 
   get state(): "online" | "offline" | "on-hold" {
     if (!this.#isListening || !this.#isEnabled) return "offline";
-    return this.#destinations().length > 0 || this.#isLettingIn() ? "online" : "on-hold";
+    return this.#destinations().length > 0 || this.#hasPendingLogins() ? "online" : "on-hold";
   }
 
   /**
    * Whether clients that connected before the hold are still waiting for their server's first response. Spec: SWITCH-2
    */
-  #isLettingIn(): boolean {
-    const isOpening = [...this.#connections].some(({ awaitsAnswer }) => awaitsAnswer);
-    return isOpening && this.#options.now() - this.#heldSinceMs < LAST_OPENINGS_MS;
+  #hasPendingLogins(): boolean {
+    const isOpening = [...this.#connections].some(({ isWaitingForResponse }) => isWaitingForResponse);
+    return isOpening && this.#options.now() - this.#heldSinceMs < PENDING_LOGINS_TIMEOUT_MS;
   }
 
   /** Calls `listener` once, as soon as this listener is `on-hold`. The next call replaces this one. */
   onceHeld(listener: () => void): void {
     this.#onHeld = listener;
-    this.#tellHeld();
+    this.#notifyIfHeld();
   }
 
-  #tellHeld(): void {
-    const tell = this.#onHeld;
-    if (tell === null || this.state !== "on-hold") return;
+  #notifyIfHeld(): void {
+    const notify = this.#onHeld;
+    if (notify === null || this.state !== "on-hold") return;
     this.#onHeld = null;
-    tell();
+    notify();
   }
 
   /**
@@ -207,7 +207,7 @@ export class Listener<State, AnyRoute extends Route> {
 
   /** The file descriptor of the listening socket, or -1 if it is not listening. */
   get descriptor(): number {
-    return descriptorOf(this.#server);
+    return getDescriptor(this.#server);
   }
 
   get hasClients(): boolean {
@@ -233,9 +233,9 @@ export class Listener<State, AnyRoute extends Route> {
     if (change === "changed") this.#queueHeld();
     for (const connection of this.#connections) {
       if (change === "changed") connection.followHandover();
-      if (!this.#waiting.has(connection)) connection.routeArrived(change);
+      if (!this.#waiting.has(connection)) connection.onRoute(change);
     }
-    if (change === "changed") this.#letIn(LET_IN_AT_A_TIME);
+    if (change === "changed") this.#admit(INITIAL_ADMISSIONS);
     return change;
   }
 
@@ -255,7 +255,7 @@ export class Listener<State, AnyRoute extends Route> {
     if (isSame) return;
     this.#drained = members;
     this.#queueHeld();
-    this.#letIn(LET_IN_AT_A_TIME);
+    this.#admit(INITIAL_ADMISSIONS);
   }
 
   /**
@@ -267,7 +267,7 @@ export class Listener<State, AnyRoute extends Route> {
     const leaving = member === null ? [] : this.#idlestFirst();
     for (const connection of leaving) connection.vacate();
     this.#queueHeld();
-    this.#letIn(LET_IN_AT_A_TIME);
+    this.#admit(INITIAL_ADMISSIONS);
   }
 
   /**
@@ -281,13 +281,13 @@ export class Listener<State, AnyRoute extends Route> {
       // A long read query that started during the preparation may also have used up its grace period.
       for (const connection of this.#connections) if (connection.idleMs >= readersMs) connection.setOverdue(true);
       this.#queueHeld();
-      this.#letIn(LET_IN_AT_A_TIME);
+      this.#admit(INITIAL_ADMISSIONS);
     });
     return this.#idlestFirst().filter(({ destination }) => destination?.target.member === member);
   }
 
   #idlestFirst(): Connection[] {
-    return [...this.#connections].toSorted((a, b) => a.lastPassMs - b.lastPassMs);
+    return [...this.#connections].toSorted((a, b) => a.lastTrafficMs - b.lastTrafficMs);
   }
 
   /** Whether the newest route lets new clients in. */
@@ -309,12 +309,12 @@ export class Listener<State, AnyRoute extends Route> {
    * Yields what a switch would do to each connection. Readers on a replica are cut only if that replica is promoted, so
    * their entries name it as `target`. Spec: KEEP-6
    */
-  *fates(): Generator<Fate> {
+  *predictCuts(): Generator<PredictedCut> {
     const isForReaders = this.#options.service === "read-only";
-    const lacksPassword = lacksPasswordIn(this.#options.moves?.passwordFor, FORECAST_ACCOUNTS);
+    const isPasswordMissing = createMissingPasswordCheck(this.#options.moves?.passwordFor, MAX_FORECAST_ACCOUNTS);
     // Iterates over a copy, or the count would never finish while clients connect faster than they are counted.
     for (const connection of Array.from(this.#connections)) {
-      const [reason, { destination }] = [connection.obstacle(lacksPassword), connection];
+      const [reason, { destination }] = [connection.findBlocker(isPasswordMissing), connection];
       if (reason === null || destination === null) yield null;
       else yield isForReaders && !destination.isFallback ? { reason, target: destination.target.member } : { reason };
     }
@@ -330,7 +330,7 @@ export class Listener<State, AnyRoute extends Route> {
     const held = [...this.#connections].filter(({ phase }) => phase === "held");
     this.#waiting = new Set(held);
     this.#urgent = new Set(held.filter(({ isDormant }) => !isDormant));
-    this.#pace = new LetInPace(this.#options.now());
+    this.#pace = new AdmissionPacer(this.#options.now());
   }
 
   /**
@@ -348,8 +348,8 @@ export class Listener<State, AnyRoute extends Route> {
 
   /** Stops listening and ends every connection; resolves when every client's socket is closed. */
   close(): Promise<void> {
-    if (this.#stayedAwayTimer) clearTimeout(this.#stayedAwayTimer);
-    this.#stayedAwayTimer = null;
+    if (this.#proofTimer) clearTimeout(this.#proofTimer);
+    this.#proofTimer = null;
     this.#isListening = false;
     this.#refusals.close();
     this.#missingHeaders.close();
@@ -393,23 +393,24 @@ export class Listener<State, AnyRoute extends Route> {
   }
 
   /** Lets the next few waiting clients dial. A client that cannot dial uses up no turn. */
-  #letIn(turns: number): void {
+  #admit(turns: number): void {
     for (let left = turns; left > 0;) {
       const [connection] = this.#urgent.size > 0 ? this.#urgent : this.#waiting;
-      if (!connection || (connection.isDormant && this.#restoresUnasked() >= UNASKED_AT_A_TIME)) return;
+      if (!connection || (connection.isDormant && this.#countIdleRestores() >= MAX_IDLE_RESTORES)) return;
       this.#urgent.delete(connection);
       this.#waiting.delete(connection);
-      connection.routeArrived("changed");
+      connection.onRoute("changed");
       if (connection.phase !== "opening") continue;
       this.#admitted.add(connection);
-      if (connection.isDormant) this.#unasked.add(connection);
+      if (connection.isDormant) this.#idleRestores.add(connection);
       left -= 1;
     }
   }
 
-  #restoresUnasked(): number {
-    for (const each of this.#unasked) if (!each.isParked || each.destination === null) this.#unasked.delete(each);
-    return this.#unasked.size;
+  #countIdleRestores(): number {
+    for (const connection of this.#idleRestores)
+      if (!connection.isParked || connection.destination === null) this.#idleRestores.delete(connection);
+    return this.#idleRestores.size;
   }
 
   #destinations(): Destination[] {
@@ -419,7 +420,7 @@ export class Listener<State, AnyRoute extends Route> {
     return destinations.filter(({ target, isFallback }) => isFallback || isOpen(target.member));
   }
 
-  #choosing(choose: Choose): ConnectionContext["nextDestination"] {
+  #createDestinationPicker(choose: ChooseDestination): ConnectionContext["nextDestination"] {
     return (tried, isMoving) => {
       const untried = this.#destinations().filter(({ target }) => !tried.has(target.member));
       // A restored session would not be read-only on the primary, so it cannot use the fallback.
@@ -429,9 +430,9 @@ export class Listener<State, AnyRoute extends Route> {
 
   #contextFor(client: Socket, header: Buffer | null): ConnectionContext {
     if (!this.#options.isSticky) return this.#context;
-    const { choose, leave } = this.#sticky.join(header ? clientIn(header) : (client.remoteAddress ?? ""));
+    const { choose, leave } = this.#sticky.join(header ? readClientAddress(header) : (client.remoteAddress ?? ""));
     client.once("close", leave);
-    return { ...this.#context, nextDestination: this.#choosing(choose) };
+    return { ...this.#context, nextDestination: this.#createDestinationPicker(choose) };
   }
 
   #makeContext(): ConnectionContext {
@@ -448,21 +449,21 @@ export class Listener<State, AnyRoute extends Route> {
       lookup,
       moves: this.#options.moves,
       isForReaders: this.#options.service === "read-only",
-      nextDestination: this.#choosing(this.#leastLoaded),
+      nextDestination: this.#createDestinationPicker(this.#leastLoaded),
       // Every switch ends the readers on the primary.
       isVacated: ({ target, isFallback }) => (isFallback ? this.#vacated !== null : target.member === this.#vacated),
       isPreparing: () => this.#isPreparing,
       mayMove: (from, to) => rules.mayMove?.(from, to) ?? true,
-      hurry: (connection) => {
+      prioritize: (connection) => {
         if (this.#waiting.has(connection)) this.#urgent.add(connection);
-        else if (this.#isPreparing && connection.phase === "held") connection.routeArrived("renewed");
+        else if (this.#isPreparing && connection.phase === "held") connection.onRoute("renewed");
       },
       reachable: () => rules.reachable(this.#route, now()),
       covers: (destination) => rules.covers(this.#route, destination, now()),
       coveredForMs: (destination) => coveredForMs(rules, this.#route, destination, now()),
       isSuperseded: (destination) => rules.isSuperseded(this.#route, destination),
       refusal: () => (this.#isEnabled ? refusals.unavailable : refusals.offline),
-      failed: (member, why) => this.#failed(member, why),
+      failed: (member, why) => this.#onServerFailed(member, why),
       foundDown: (destination) => {
         this.#route = rules.foundDown?.(this.#route, destination, now()) ?? this.#route;
       },
@@ -472,10 +473,10 @@ export class Listener<State, AnyRoute extends Route> {
       openingBegan: (member) => this.#spread.began(member),
       openingEnded: (member) => this.#spread.ended(member),
       turnWaitMs: (connection) => this.#turnWaitMs(connection),
-      turnEnded: (answerMs) => {
-        this.#letIn(answerMs === null ? 1 : this.#pace.answered(answerMs, now()));
+      turnEnded: (responseMs) => {
+        this.#admit(responseMs === null ? 1 : this.#pace.recordResponse(responseMs, now()));
         // This is deferred because the connection changes its phase only after this call returns.
-        queueMicrotask(() => this.#tellHeld());
+        queueMicrotask(() => this.#notifyIfHeld());
       },
       sessionBegan: (member) => this.#sessionBegan(member),
       sessionEnded: (member) => this.#sessionEnded(member),
@@ -502,7 +503,7 @@ export class Listener<State, AnyRoute extends Route> {
     this.#count(member, { created: 0, active: -1 });
   }
 
-  #count(member: MemberName, by: Served): void {
+  #count(member: MemberName, by: SessionCounts): void {
     const { created, active } = this.#served.get(member) ?? { created: 0, active: 0 };
     this.#served.set(member, { created: created + by.created, active: active + by.active });
   }
@@ -513,15 +514,15 @@ export class Listener<State, AnyRoute extends Route> {
    */
   #logRoute(route: AnyRoute): void {
     const { log, service } = this.#options;
-    const timeless = JSON.stringify({ ...route, validMs: 0, heardMsAgo: 0 });
-    if (timeless === this.#lastRoute) return;
-    this.#lastRoute = timeless;
+    const routeKey = JSON.stringify({ ...route, validMs: 0, heardMsAgo: 0 });
+    if (routeKey === this.#lastRoute) return;
+    this.#lastRoute = routeKey;
     this.#lastFailure = "";
     log.info({ service, route, connections: this.#connections.size }, "the route changed");
   }
 
   /** Logs a failure once, not once per waiting client and retry. */
-  #failed(member: MemberName, why: string): void {
+  #onServerFailed(member: MemberName, why: string): void {
     this.#spread.failed(member, this.#options.now());
     const failure = `${member}: ${why}`;
     if (failure !== this.#lastFailure) this.#warn({ member, why }, "a server failed a client");
@@ -530,7 +531,7 @@ export class Listener<State, AnyRoute extends Route> {
   }
 
   /** Spec: LOG-1 */
-  #tellRefusals(): void {
+  #logRefusals(): void {
     this.#warn({ state: this.state, clients: this.#refused }, "clients were refused");
     this.#refused = 0;
   }
@@ -544,13 +545,13 @@ export class Listener<State, AnyRoute extends Route> {
    * wait forever. Proofs that expired at or before `afterMs` have already been handled. Spec: DOOR-5
    */
   #watchProof(afterMs = Number.NEGATIVE_INFINITY): void {
-    if (this.#stayedAwayTimer) clearTimeout(this.#stayedAwayTimer);
-    this.#stayedAwayTimer = null;
+    if (this.#proofTimer) clearTimeout(this.#proofTimer);
+    this.#proofTimer = null;
     const { rules, now, holdTimeoutMs } = this.#options;
     const endMs = Math.min(...rules.proofEndsMs(this.#route).filter((instant) => instant > afterMs));
     if (endMs === Number.POSITIVE_INFINITY) return;
     const cutMs = endMs + holdTimeoutMs;
-    this.#stayedAwayTimer = setTimeout(
+    this.#proofTimer = setTimeout(
       () => {
         if (now() < cutMs) {
           this.#watchProof(afterMs);
@@ -571,6 +572,6 @@ export class Listener<State, AnyRoute extends Route> {
     );
     if (unproved.length === 0) return;
     this.#warn({ route: this.#route }, "no proof came: the sessions that waited for it are cut");
-    for (const connection of unproved) connection.proofStayedAway();
+    for (const connection of unproved) connection.onProofTimeout();
   }
 }

@@ -40,8 +40,8 @@ export type ReceivedHeader =
 
 /** Parses the first bytes that a load balancer has sent. */
 export function readProxyHeader(bytes: Buffer): ReceivedHeader {
-  const begun = Math.min(bytes.length, SIGNATURE.length);
-  if (!bytes.subarray(0, begun).equals(SIGNATURE.subarray(0, begun))) return { kind: "missing" };
+  const prefixLength = Math.min(bytes.length, SIGNATURE.length);
+  if (!bytes.subarray(0, prefixLength).equals(SIGNATURE.subarray(0, prefixLength))) return { kind: "missing" };
   if (bytes.length < FIXED_BYTES) return { kind: "incomplete" };
   const command = bytes.readUInt8(12);
   const family = bytes.readUInt8(13);
@@ -55,14 +55,14 @@ export function readProxyHeader(bytes: Buffer): ReceivedHeader {
 }
 
 /** Returns the client's address in hexadecimal. The header must name a client. */
-export function clientIn(header: Buffer): string {
+export function readClientAddress(header: Buffer): string {
   return header.toString("hex", FIXED_BYTES, FIXED_BYTES + (header[13] === TCP_OVER_IPV4 ? 4 : 16));
 }
 
-type Ends = Pick<Socket, "remoteAddress" | "remotePort" | "localAddress" | "localPort">;
+type SocketAddresses = Pick<Socket, "remoteAddress" | "remotePort" | "localAddress" | "localPort">;
 
 /** Builds the header for a client connection with these addresses. */
-export function proxyHeader({ remoteAddress, remotePort = 0, localAddress, localPort = 0 }: Ends): Buffer {
+export function proxyHeader({ remoteAddress, remotePort = 0, localAddress, localPort = 0 }: SocketAddresses): Buffer {
   // A socket that has already closed no longer has addresses.
   if (remoteAddress === undefined || localAddress === undefined) return encode(LOCAL, 0, []);
   const addresses = [remoteAddress, localAddress].map((address) => addressBytes(address));
@@ -98,7 +98,7 @@ function addressBytes(address: string): Buffer {
 }
 
 /** A load balancer sends the header as soon as it is connected. */
-const HEADER_MS = 5_000;
+const HEADER_TIMEOUT_MS = 5_000;
 
 export interface HeaderEvents {
   /**
@@ -114,7 +114,7 @@ export interface HeaderEvents {
 export function receiveProxyHeader(client: Socket, { onHeader, onMissing }: HeaderEvents): void {
   let early: Buffer = Buffer.alloc(0);
   const giveUp = (): void => void client.destroy();
-  const timer = setTimeout(giveUp, HEADER_MS);
+  const timer = setTimeout(giveUp, HEADER_TIMEOUT_MS);
   const read = (chunk: Buffer): void => {
     early = Buffer.concat([early, chunk]);
     const found = readProxyHeader(early);

@@ -6,7 +6,7 @@
  * default, which the session may change. Under end-to-end TLS or GSS encryption the connector cannot see the startup
  * packet, so the session can write.
  */
-import { LONGEST_STARTUP_BYTES, readFirstPacket } from "./first-packet.ts";
+import { MAX_STARTUP_BYTES, readFirstPacket } from "./first-packet.ts";
 
 const SETTING = Buffer.from("default_transaction_read_only\0on\0", "latin1");
 
@@ -15,27 +15,27 @@ const SETTING = Buffer.from("default_transaction_read_only\0on\0", "latin1");
  * incomplete packet until the rest arrives. Spec: READ-3
  */
 export function readOnlyStartup(): (bytes: Buffer) => Buffer {
-  let kept: Buffer = Buffer.alloc(0);
-  let isOver = false;
+  let buffered: Buffer = Buffer.alloc(0);
+  let isDone = false;
   return (bytes) => {
-    if (isOver) return bytes;
-    kept = Buffer.concat([kept, bytes]);
+    if (isDone) return bytes;
+    buffered = Buffer.concat([buffered, bytes]);
     const passed: Buffer[] = [];
-    while (!isOver) {
-      const packet = readFirstPacket(kept);
+    while (!isDone) {
+      const packet = readFirstPacket(buffered);
       if (packet.kind === "incomplete") break;
       if (packet.kind === "cancel" || packet.kind === "tls-hello" || packet.kind === "other") {
-        isOver = true;
+        isDone = true;
         break;
       }
-      if (kept.length < packet.length) break;
-      const whole = kept.subarray(0, packet.length);
-      kept = kept.subarray(packet.length);
+      if (buffered.length < packet.length) break;
+      const complete = buffered.subarray(0, packet.length);
+      buffered = buffered.subarray(packet.length);
       // A request for encryption is followed by its handshake or, if the server has declined, by another packet.
-      isOver = packet.kind === "startup";
-      passed.push(isOver ? withSetting(whole) : whole);
+      isDone = packet.kind === "startup";
+      passed.push(isDone ? withSetting(complete) : complete);
     }
-    if (isOver) passed.push(kept);
+    if (isDone) passed.push(buffered);
     return Buffer.concat(passed);
   };
 }
@@ -45,7 +45,7 @@ export function readOnlyStartup(): (bytes: Buffer) => Buffer {
  */
 function withSetting(startup: Buffer): Buffer {
   const length = startup.length + SETTING.length;
-  if (startup.at(-1) !== 0 || length > LONGEST_STARTUP_BYTES) return startup;
+  if (startup.at(-1) !== 0 || length > MAX_STARTUP_BYTES) return startup;
   const packet = Buffer.concat([startup.subarray(0, -1), SETTING, startup.subarray(-1)]);
   packet.writeUInt32BE(length, 0);
   return packet;

@@ -8,7 +8,7 @@ export interface ClientError {
 }
 
 /** How long a client may take to send its startup packet and to close after the refusal. */
-const CONVERSATION_MS = 5_000;
+const REFUSAL_TIMEOUT_MS = 5_000;
 /** cannot_connect_now: tells drivers that trying again can help. */
 const CANNOT_CONNECT_NOW = "57P03";
 /** Declines a request for encryption. */
@@ -34,9 +34,9 @@ export function encodeRefusal(refusal: ClientError, sqlState = CANNOT_CONNECT_NO
  * One step in refusing a client. `consumed` is the number of client bytes handled. `close` ends the connection after
  * the response, and `hang-up` ends it at once.
  */
-export interface Utterance {
-  answer: Buffer;
-  said: number;
+export interface RefusalStep {
+  response: Buffer;
+  consumed: number;
   next: "listen" | "close" | "hang-up";
 }
 
@@ -44,23 +44,27 @@ export interface Utterance {
  * Computes the response to a client that has sent `bytes` so far. Encryption requests are declined, and the startup
  * packet is refused.
  */
-export function converse(bytes: Buffer, refusal: ClientError): Utterance {
+export function computeRefusalStep(bytes: Buffer, refusal: ClientError): RefusalStep {
   const packet = readFirstPacket(bytes);
   switch (packet.kind) {
     case "cancel":
     case "tls-hello":
     case "other":
-      return { answer: Buffer.alloc(0), said: 0, next: "hang-up" };
+      return { response: Buffer.alloc(0), consumed: 0, next: "hang-up" };
     case "incomplete":
-      return { answer: Buffer.alloc(0), said: 0, next: "listen" };
+      return { response: Buffer.alloc(0), consumed: 0, next: "listen" };
     case "startup":
     case "ssl-request":
     case "gss-request":
   }
-  if (bytes.length < packet.length) return { answer: Buffer.alloc(0), said: 0, next: "listen" };
-  if (packet.kind === "startup") return { answer: encodeRefusal(refusal), said: packet.length, next: "close" };
-  const rest = converse(bytes.subarray(packet.length), refusal);
-  return { answer: Buffer.concat([DECLINED, rest.answer]), said: packet.length + rest.said, next: rest.next };
+  if (bytes.length < packet.length) return { response: Buffer.alloc(0), consumed: 0, next: "listen" };
+  if (packet.kind === "startup") return { response: encodeRefusal(refusal), consumed: packet.length, next: "close" };
+  const rest = computeRefusalStep(bytes.subarray(packet.length), refusal);
+  return {
+    response: Buffer.concat([DECLINED, rest.response]),
+    consumed: packet.length + rest.consumed,
+    next: rest.next,
+  };
 }
 
 /**
@@ -68,40 +72,40 @@ export function converse(bytes: Buffer, refusal: ClientError): Utterance {
  * have removed its `data` and `end` listeners, and learns of the end from `close`.
  */
 export function refuse(client: Socket, early: Buffer, refusal: ClientError): void {
-  let heard = early;
+  let received = early;
   let closing = false;
-  const deadline = setTimeout(() => client.destroy(), CONVERSATION_MS);
+  const deadline = setTimeout(() => client.destroy(), REFUSAL_TIMEOUT_MS);
   client.once("close", () => clearTimeout(deadline));
   client.once("end", () => client.end());
-  const listen = (chunk: Buffer): void => {
+  const onData = (chunk: Buffer): void => {
     // What comes after the refusal is read and dropped. Closing a socket with unread bytes would reset it, and the
     // reset could overtake the refusal.
     if (closing) return;
-    heard = Buffer.concat([heard, chunk]);
-    const { answer, said, next } = converse(heard, refusal);
-    heard = heard.subarray(said);
+    received = Buffer.concat([received, chunk]);
+    const { response, consumed, next } = computeRefusalStep(received, refusal);
+    received = received.subarray(consumed);
     if (next === "hang-up") {
       client.destroy();
       return;
     }
     closing = next === "close";
-    if (answer.length > 0) client.write(answer);
+    if (response.length > 0) client.write(response);
     if (closing) client.end();
   };
-  client.on("data", listen);
-  listen(Buffer.alloc(0));
+  client.on("data", onData);
+  onData(Buffer.alloc(0));
   client.resume();
 }
 
 /** How long to wait for a client to accept the final bytes of its session. */
-const PARTING_MS = 1_000;
+const FINAL_WRITE_TIMEOUT_MS = 1_000;
 
 /**
  * Sends the final bytes of a session and closes without waiting for the client, as a server does. An idle client may
  * not read for hours.
  */
-export function partWith(client: Socket, last: Buffer): void {
-  const deadline = setTimeout(() => client.destroy(), PARTING_MS);
+export function closeNowWith(client: Socket, last: Buffer): void {
+  const deadline = setTimeout(() => client.destroy(), FINAL_WRITE_TIMEOUT_MS);
   client.once("close", () => clearTimeout(deadline));
   client.write(last);
   client.destroySoon();
@@ -109,7 +113,7 @@ export function partWith(client: Socket, last: Buffer): void {
 
 /** Sends a client its final bytes, in any protocol, and waits for it to close. This takes ownership of the socket. */
 export function closeWith(client: Socket, last: Buffer): void {
-  const deadline = setTimeout(() => client.destroy(), CONVERSATION_MS);
+  const deadline = setTimeout(() => client.destroy(), REFUSAL_TIMEOUT_MS);
   client.once("close", () => clearTimeout(deadline));
   // What the client sends is read and dropped. Closing a socket with unread bytes would reset it, and the reset could
   // overtake these bytes.

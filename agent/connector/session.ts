@@ -4,12 +4,12 @@ import { resetServer } from "./attempt.ts";
 import { keepAliveSoon } from "./keepalive.ts";
 import { Flow, type FlowOptions } from "./flow.ts";
 import type { Link } from "./keep/channel.ts";
-import { partWith } from "./refusal.ts";
-import type { LastWords } from "./last-words.ts";
+import { closeNowWith } from "./refusal.ts";
+import type { TerminationDetector } from "./last-words.ts";
 
 type Direction = Pick<FlowOptions, "first" | "edit" | "isHolding">;
 
-export interface SessionOptions extends Pick<FlowOptions, "mayForward" | "lending" | "onPassed"> {
+export interface SessionOptions extends Pick<FlowOptions, "mayForward" | "lending" | "onForwarded"> {
   client: Socket;
   server: Link;
   toServer: Direction;
@@ -24,7 +24,7 @@ export interface SessionOptions extends Pick<FlowOptions, "mayForward" | "lendin
    * Builds the error that tells the client why its session ends. Returns null if no error can follow the bytes already
    * sent.
    */
-  parting?: ((why: string) => Buffer | null) | undefined;
+  buildFinalError?: ((why: string) => Buffer | null) | undefined;
 }
 
 const SERVER_LEFT = "the server has closed the connection";
@@ -34,22 +34,22 @@ export class Session {
   readonly #options: SessionOptions;
   readonly #up: Flow;
   readonly #down: Flow;
-  #lastWords: LastWords | null = null;
+  #termination: TerminationDetector | null = null;
   /** Whether the server ended the session before the client did. */
   #hasServerLeft = false;
-  #isParting = false;
+  #isClosingClient = false;
 
   /** Takes over reading both paused sockets; nothing moves before the first `advance`. */
   constructor(options: SessionOptions) {
-    const { client, server, toServer, toClient, mayForward, lending = null, onPassed, onFault } = options;
+    const { client, server, toServer, toClient, mayForward, lending = null, onForwarded, onFault } = options;
     this.#options = options;
     this.server = server;
-    const rules = { mayForward, lending, onPassed, onFault };
+    const rules = { mayForward, lending, onForwarded, onFault };
     this.#up = new Flow({ source: client, destination: server.stream, ...toServer, ...rules });
     this.#down = new Flow({ source: server.stream, destination: client, ...toClient, ...rules });
-    client.once("end", this.#clientEnded);
+    client.once("end", this.#onClientEnd);
     // The listener is prepended so that it runs before the flow forwards the EOF.
-    server.stream.prependOnceListener("end", this.#serverEnded).once("close", this.#serverClosed);
+    server.stream.prependOnceListener("end", this.#onServerEnd).once("close", this.#onServerClose);
   }
 
   get isServerClosed(): boolean {
@@ -57,25 +57,25 @@ export class Session {
   }
 
   /** Whether the client has neither closed nor ended its side. */
-  get isClientThere(): boolean {
+  get isClientOpen(): boolean {
     const { client } = this.#options;
-    return !client.readableEnded && !client.destroyed && !this.#isParting;
+    return !client.readableEnded && !client.destroyed && !this.#isClosingClient;
   }
 
   /** Whether both sides are open, and no bytes are in flight. */
   get isQuiet(): boolean {
-    return this.isClientThere && this.server.stream.readable && this.#up.isEmpty && this.#down.isEmpty;
+    return this.isClientOpen && this.server.stream.readable && this.#up.isEmpty && this.#down.isEmpty;
   }
 
   /** Whether the server has ended the session, or has announced that since `watch` was called. */
-  get isDismissed(): boolean {
-    return this.#hasServerLeft || this.#lastWords?.areServers === true;
+  get isTerminatedByServer(): boolean {
+    return this.#hasServerLeft || this.#termination?.isTerminatedByServer === true;
   }
 
-  watch(lastWords: LastWords): void {
-    this.#lastWords = lastWords;
-    this.#up.watch(lastWords.fromClient);
-    this.#down.watch(lastWords.fromServer);
+  watch(termination: TerminationDetector): void {
+    this.#termination = termination;
+    this.#up.watch(termination.fromClient);
+    this.#down.watch(termination.fromServer);
   }
 
   advance(): void {
@@ -95,18 +95,18 @@ export class Session {
 
   /** Closes the client's side, and sends it `why` as an error if possible. Spec: DOOR-8 */
   closeClient(why: string): void {
-    if (this.#isParting) return;
-    const last = this.#parting(why);
+    if (this.#isClosingClient) return;
+    const last = this.#buildFinalError(why);
     if (!last) return void this.#options.client.destroy();
-    this.#isParting = true;
+    this.#isClosingClient = true;
     this.#up.stop();
     this.#down.stop();
-    partWith(this.#options.client, last);
+    closeNowWith(this.#options.client, last);
   }
 
-  #parting(why: string): Buffer | null {
-    const { client, parting } = this.#options;
-    return parting && this.isClientThere && client.writable && this.#down.isEmpty ? parting(why) : null;
+  #buildFinalError(why: string): Buffer | null {
+    const { client, buildFinalError } = this.#options;
+    return buildFinalError && this.isClientOpen && client.writable && this.#down.isEmpty ? buildFinalError(why) : null;
   }
 
   /**
@@ -116,30 +116,30 @@ export class Session {
   detach(): void {
     this.#up.stop();
     this.#down.stop();
-    this.#options.client.off("end", this.#clientEnded);
-    this.server.stream.off("end", this.#serverEnded).off("close", this.#serverClosed);
+    this.#options.client.off("end", this.#onClientEnd);
+    this.server.stream.off("end", this.#onServerEnd).off("close", this.#onServerClose);
   }
 
-  readonly #clientEnded = (): void => keepAliveSoon(this.server.raw);
+  readonly #onClientEnd = (): void => keepAliveSoon(this.server.raw);
 
-  readonly #serverEnded = (): void => {
-    const last = this.#parting(SERVER_LEFT);
+  readonly #onServerEnd = (): void => {
+    const last = this.#buildFinalError(SERVER_LEFT);
     if (last) this.#options.client.write(last);
-    this.#serverLeft("closed");
+    this.#reportServerLeft("closed");
   };
 
-  readonly #serverClosed = (hadError: boolean): void => {
+  readonly #onServerClose = (hadError: boolean): void => {
     const { readableEnded } = this.server.stream;
     // A server that has closed responds to further client bytes with a reset, so a reset after EOF is no new failure.
-    if (hadError && !readableEnded) this.#serverLeft("reset");
+    if (hadError && !readableEnded) this.#reportServerLeft("reset");
     if (hadError || !readableEnded) this.closeClient(SERVER_LEFT);
     this.#options.onServerClosed();
   };
 
-  #serverLeft(how: "closed" | "reset"): void {
+  #reportServerLeft(how: "closed" | "reset"): void {
     const { hasLoggedIn, onServerLeft } = this.#options;
-    this.#hasServerLeft ||= this.isClientThere;
-    if (this.isClientThere && (hasLoggedIn || this.#down.hasForwarded)) onServerLeft(how);
+    this.#hasServerLeft ||= this.isClientOpen;
+    if (this.isClientOpen && (hasLoggedIn || this.#down.hasForwarded)) onServerLeft(how);
   }
 }
 

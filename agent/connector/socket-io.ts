@@ -43,10 +43,10 @@ export class KeptBufferSocket extends Socket {
  * future Node version has no `_handle`, this returns `accepted` itself, which is read as usual.
  */
 export function withKeptBuffer(accepted: Socket): Socket {
-  const inside = accepted as unknown as { _handle?: NonNullable<SocketConstructorOpts["handle"]> | null };
-  const handle = inside._handle;
+  const internals = accepted as unknown as { _handle?: NonNullable<SocketConstructorOpts["handle"]> | null };
+  const handle = internals._handle;
   if (!handle) return accepted.resume();
-  inside._handle = null;
+  internals._handle = null;
   const socket = new KeptBufferSocket({ handle });
   socket.once("close", () => accepted.destroy());
   return socket;
@@ -74,7 +74,7 @@ export function readChunks(source: Socket, onChunk: (chunk: Buffer) => void): ()
 export function writeAtOnce(socket: Socket, chunk: Buffer): number {
   // Writing to a TLS socket's descriptor would bypass the encryption.
   if ("encrypted" in socket) return 0;
-  const descriptor = descriptorOf(socket);
+  const descriptor = getDescriptor(socket);
   if (descriptor < 0 || !socket.writable || socket.writableLength > 0) return 0;
   try {
     return writeSync(descriptor, chunk);
@@ -87,6 +87,6 @@ export function writeAtOnce(socket: Socket, chunk: Buffer): number {
  * Returns the file descriptor, or -1 if there is none. After the socket closes, the number may be reused for another
  * file.
  */
-export function descriptorOf(socket: Socket | Server): number {
+export function getDescriptor(socket: Socket | Server): number {
   return (socket as unknown as { _handle?: { fd?: number } | null })._handle?.fd ?? -1;
 }

@@ -16,7 +16,7 @@ interface Load {
 }
 
 /** Longer than an idle poll takes to bring a replica list without the dead server. */
-const LATELY_MS = 2_000;
+const FAILURE_PENALTY_MS = 2_000;
 const UNUSED: Load = { connections: 0, turn: 0, failedMs: Number.NEGATIVE_INFINITY };
 
 export class Spread {
@@ -27,7 +27,7 @@ export class Spread {
 
   /** Chooses the destination for the next connection. Returns null if there is none. Spec: READ-1 */
   take(destinations: Destination[], nowMs: number): Destination | null {
-    const chosen = destinations.toSorted((a, b) => this.#order(a, b, nowMs))[0];
+    const chosen = destinations.toSorted((a, b) => this.#compare(a, b, nowMs))[0];
     if (!chosen) return null;
     this.#turn += 1;
     this.#change(chosen.target.member, { turn: this.#turn });
@@ -51,9 +51,9 @@ export class Spread {
   }
 
   /** Negative when `a` comes first. */
-  #order(a: Destination, b: Destination, nowMs: number): number {
+  #compare(a: Destination, b: Destination, nowMs: number): number {
     const [left, right] = [this.#load(a.target.member), this.#load(b.target.member)];
-    const hasFailed = (load: Load): number => (nowMs - load.failedMs < LATELY_MS ? 1 : 0);
+    const hasFailed = (load: Load): number => (nowMs - load.failedMs < FAILURE_PENALTY_MS ? 1 : 0);
     return (
       Number(a.isFallback ?? false) - Number(b.isFallback ?? false) ||
       hasFailed(left) - hasFailed(right) ||
@@ -79,9 +79,9 @@ export class Spread {
 // fastest. If more clients only slow the responses down, one client follows each.
 
 /** A response counts as fast if it takes at most this multiple of the fastest one. */
-const AS_SOON = 1.5;
+const FAST_RESPONSE_FACTOR = 1.5;
 
-export class LetInPace {
+export class AdmissionPacer {
   #fastestMs = Number.POSITIVE_INFINITY;
   #latestMs: number;
 
@@ -96,9 +96,9 @@ export class LetInPace {
   }
 
   /** Records a server response that came `tookMs` after the client dialled. Returns how many clients to admit next. */
-  answered(tookMs: number, nowMs: number): number {
+  recordResponse(tookMs: number, nowMs: number): number {
     this.#latestMs = nowMs;
     this.#fastestMs = Math.min(this.#fastestMs, tookMs);
-    return tookMs <= AS_SOON * this.#fastestMs ? 2 : 1;
+    return tookMs <= FAST_RESPONSE_FACTOR * this.#fastestMs ? 2 : 1;
   }
 }

@@ -3,19 +3,19 @@ import { randomInt } from "node:crypto";
 import type { MemberName } from "#shared/domain/names.ts";
 import type { Destination } from "#shared/core/connector/route-rules.ts";
 
-export type Choose = (destinations: Destination[]) => Destination | null;
+export type ChooseDestination = (destinations: Destination[]) => Destination | null;
 
 export class Sticky {
   readonly #clients = new Map<string, { connections: number; member: MemberName | null }>();
-  readonly #spread: Choose;
+  readonly #spread: ChooseDestination;
 
   /** `spread` chooses for a client that has no replica yet, or whose replica is unavailable. */
-  constructor(spread: Choose) {
+  constructor(spread: ChooseDestination) {
     this.#spread = spread;
   }
 
   /** Registers one connection, which must call `leave` when it closes. */
-  join(address: string): { choose: Choose; leave: () => void } {
+  join(address: string): { choose: ChooseDestination; leave: () => void } {
     const client = this.#clients.get(address) ?? { connections: 0, member: null };
     this.#clients.set(address, client);
     client.connections += 1;

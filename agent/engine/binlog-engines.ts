@@ -6,6 +6,6 @@ export { mariadbEngine, mariadbWatcher } from "./mariadb/engine.ts";
 export { mariadbCopySource } from "./mariadb/copy-source.ts";
 export { mysqlEngine, mysqlWatcher } from "./mysql/engine.ts";
 export { binlogConfiguration } from "./binlog/configuration-source.ts";
-export { persistedIn } from "./mysql/start.ts";
+export { readPersisted } from "./mysql/start.ts";
 export { binlogLogin } from "./binlog/replication/login-password.ts";
 export { mysqlCopySource } from "./mysql/copy-source.ts";

@@ -2,12 +2,12 @@
 import { randomUUID } from "node:crypto";
 import type { Task } from "#shared/core/member/state.ts";
 import type { RebuildMethod } from "#shared/domain/auto-rebuild.ts";
-import { copyProgressValue, type CopyProgress } from "#shared/domain/copy-progress.ts";
-import { withoutPasswords } from "#shared/domain/secret-text.ts";
-import { BUSY_TIMES } from "#shared/domain/timing.ts";
-import { reportOf, type Transaction } from "#shared/domain/transactions.ts";
-import { detailWith, withWarning } from "#shared/domain/warnings.ts";
-import type { Copying, CopyRequest, Engine, EngineOutcome, MayOpen, Saving, TailRange } from "./engine.ts";
+import { encodeCopyProgress, type CopyProgress } from "#shared/domain/copy-progress.ts";
+import { redactPasswords } from "#shared/domain/secret-text.ts";
+import { TAIL_TIMEOUT_FACTOR } from "#shared/domain/timing.ts";
+import { buildTransactionsReport, type Transaction } from "#shared/domain/transactions.ts";
+import { appendWarnings, withWarning } from "#shared/domain/warnings.ts";
+import type { CopyOptions, CopyRequest, Engine, EngineOutcome, MayOpen, RetentionHooks, TailRange } from "./engine.ts";
 import type { Retention } from "./retention.ts";
 import type { Restore } from "./restore.ts";
 
@@ -16,20 +16,20 @@ type FetchTailTask = Extract<Task, { kind: "fetch-tail" }>;
 export type FetchTail = (task: FetchTailTask, range: TailRange) => Promise<Buffer>;
 
 /** The host's rebuild settings. */
-export interface Rebuilds {
+export interface RebuildSettings {
   method: RebuildMethod;
   retention: Retention;
 }
 
 /** What a task needs besides the engine. */
-export interface Means {
+export interface TaskDeps {
   fetchTail: FetchTail;
   /** Asks the agent of `member` to send a copy of its server. */
   fetchCopy?: (member: string, request: CopyRequest) => Promise<void>;
   mayOpen: MayOpen;
-  mayReplace: Copying["mayReplace"];
+  mayReplace: CopyOptions["mayReplace"];
   mayRepair?: boolean;
-  rebuilds?: Rebuilds | undefined;
+  rebuilds?: RebuildSettings | undefined;
   /** Absent on a host that makes no backups. */
   restore?: Restore | undefined;
   onProgress: (value: string) => void;
@@ -38,23 +38,23 @@ export interface Means {
 }
 
 /** Runs `task` on `engine`. After a successful rebuild, the outcome's value is the id of the new data incarnation. */
-export async function carryOut(engine: Engine, task: Task, means: Means): Promise<EngineOutcome> {
-  const { fetchTail, mayOpen } = means;
+export async function runEngineTask(engine: Engine, task: Task, deps: TaskDeps): Promise<EngineOutcome> {
+  const { fetchTail, mayOpen } = deps;
   switch (task.kind) {
     case "adopt": {
-      const may = await mayOpen();
-      return may.ok ? engine.adopt(task.deadlineMs) : may;
+      const permission = await mayOpen();
+      return permission.ok ? engine.adopt(task.deadlineMs) : permission;
     }
     case "promote": {
       const terminated: Transaction[] = [];
       const outcome = await engine.promote(task.timeline, task.deadlineMs, mayOpen, terminated);
-      return { ...outcome, ...reportOf(terminated) };
+      return { ...outcome, ...buildTransactionsReport(terminated) };
     }
     case "freeze":
       return engine.freeze(task.deadlineMs);
     case "start": {
-      const alone = task.isAlone ? await engine.freeze(task.deadlineMs) : null;
-      return alone === null || alone.ok ? engine.start(task.deadlineMs) : alone;
+      const frozen = task.isAlone ? await engine.freeze(task.deadlineMs) : null;
+      return frozen === null || frozen.ok ? engine.start(task.deadlineMs) : frozen;
     }
     case "follow":
       return engine.follow(task.upstream, task.deadlineMs);
@@ -69,7 +69,7 @@ export async function carryOut(engine: Engine, task: Task, means: Means): Promis
     case "reopen":
       return engine.unblockSessions(task.deadlineMs);
     case "ask-upstream":
-      return engine.askUpstream(task.upstream, task.deadlineMs);
+      return engine.probeUpstream(task.upstream, task.deadlineMs);
     case "sync":
       return engine.sync(task.set, task.deadlineMs);
     case "fetch-tail":
@@ -78,14 +78,14 @@ export async function carryOut(engine: Engine, task: Task, means: Means): Promis
       return engine.takeTail(
         task.until,
         (range) => fetchTail(task, { ...range, withinMs: task.deadlineMs }),
-        BUSY_TIMES * task.deadlineMs,
+        TAIL_TIMEOUT_FACTOR * task.deadlineMs,
       );
     case "rebuild":
     case "provision":
-      return replaceData(engine, task, means);
+      return replaceData(engine, task, deps);
     case "restart": {
-      const alone = task.isAlone ? await engine.freeze(task.deadlineMs) : null;
-      return alone === null || alone.ok ? engine.restart(task.deadlineMs) : alone;
+      const frozen = task.isAlone ? await engine.freeze(task.deadlineMs) : null;
+      return frozen === null || frozen.ok ? engine.restart(task.deadlineMs) : frozen;
     }
   }
 }
@@ -94,22 +94,22 @@ export async function carryOut(engine: Engine, task: Task, means: Means): Promis
 async function replaceData(
   engine: Engine,
   task: Extract<Task, { kind: "rebuild" | "provision" }>,
-  means: Means,
+  deps: TaskDeps,
 ): Promise<EngineOutcome> {
-  const { fetchCopy, mayReplace, mayRepair, rebuilds, restore } = means;
+  const { fetchCopy, mayReplace, mayRepair, rebuilds, restore } = deps;
   const { upstream, deadlineMs, automatic } = task;
   const isRestore = task.kind === "provision" && task.fromBackup === true;
   if (isRestore && !restore)
     return { ok: false, code: "clone-failed", detail: "this host knows of no backups: set server.backup_tool" };
-  const replace = async (saving?: Saving): Promise<EngineOutcome> => {
+  const replace = async (saving?: RetentionHooks): Promise<EngineOutcome> => {
     let warnings: string[] = [];
-    const copying: Copying = {
+    const copying: CopyOptions = {
       mayReplace,
       warn: (text) => {
-        means.onWarning?.(withoutPasswords(text));
+        deps.onWarning?.(redactPasswords(text));
         warnings = withWarning(warnings, text);
       },
-      onProgress: (progress: CopyProgress) => means.onProgress(copyProgressValue(progress)),
+      onProgress: (progress: CopyProgress) => deps.onProgress(encodeCopyProgress(progress)),
       ...(fetchCopy && { fetchCopy: (request) => fetchCopy(upstream.member, request) }),
       ...(isRestore && restore && { restore }),
       ...(saving && { saving }),
@@ -117,12 +117,13 @@ async function replaceData(
     const outcome = await (task.kind === "provision"
       ? engine.provision(upstream, deadlineMs, copying)
       : engine.rebuild(upstream, task.fork, deadlineMs, { ...copying, ...(mayRepair === true && { mayRepair }) }));
-    const told = warnings.length === 0 ? outcome : { ...outcome, detail: detailWith(outcome.detail ?? "", warnings) };
-    return told.ok ? { ...told, value: randomUUID() } : told;
+    const withWarnings =
+      warnings.length === 0 ? outcome : { ...outcome, detail: appendWarnings(outcome.detail ?? "", warnings) };
+    return withWarnings.ok ? { ...withWarnings, value: randomUUID() } : withWarnings;
   };
   if (!automatic) return replace();
   if (rebuilds?.method === "clone" || (rebuilds?.method === "rewind" && task.kind === "rebuild"))
-    return rebuilds.retention.during(automatic, replace);
+    return rebuilds.retention.wrapRebuild(automatic, replace);
   return { ok: false, code: "rebuild-not-allowed", detail: 'this host allows no copy: set server.rebuild to "clone"' };
 }
 

@@ -4,7 +4,7 @@
  */
 import { totalmem } from "node:os";
 import * as z from "zod";
-import { askProgram } from "../os/programs.ts";
+import { runQuick } from "../os/programs.ts";
 
 const PACKAGE_QUERY_MS = 5_000;
 
@@ -47,10 +47,10 @@ export interface ConfigurationSource {
 }
 
 /** The account with which replicas log in, unless the operator names another. */
-export const LOGIN = "interrex";
+export const DEFAULT_REPLICATION_USER = "interrex";
 
 /** The memory and the time zone of this host. */
-export function hostFacts(): Pick<Configuration, "memoryBytes" | "zone"> {
+export function readHostFacts(): Pick<Configuration, "memoryBytes" | "zone"> {
   const year = new Date().getUTCFullYear();
   // One zone can have several names, so its UTC offsets in January and July are sent too.
   const offsets = [0, 6].map((month) => new Date(year, month).getTimezoneOffset()).join();
@@ -58,9 +58,9 @@ export function hostFacts(): Pick<Configuration, "memoryBytes" | "zone"> {
 }
 
 /** Finds the package that installed each library. `files` maps a library's name to its path. */
-export async function withPackages(files: ReadonlyMap<string, string>): Promise<Configuration["libraries"]> {
+export async function findLibraryPackages(files: ReadonlyMap<string, string>): Promise<Configuration["libraries"]> {
   const query = { file: "dpkg-query", args: ["--search", "--", ...files.values()] };
-  const { stdout } = await askProgram(query, { timeoutMs: PACKAGE_QUERY_MS });
-  const packageOf = (path: string) => stdout.split("\n").find((line) => line.endsWith(`: ${path}`));
-  return [...files].map(([name, path]) => ({ name, package: packageOf(path)?.split(":")[0] ?? null }));
+  const { stdout } = await runQuick(query, { timeoutMs: PACKAGE_QUERY_MS });
+  const findPackageLine = (path: string) => stdout.split("\n").find((line) => line.endsWith(`: ${path}`));
+  return [...files].map(([name, path]) => ({ name, package: findPackageLine(path)?.split(":")[0] ?? null }));
 }

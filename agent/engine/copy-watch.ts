@@ -2,19 +2,19 @@
 import type { CopyProgress } from "#shared/domain/copy-progress.ts";
 import { freeBytes, MIB } from "../os/disks.ts";
 import { repeat } from "../os/wait.ts";
-import type { Copying } from "./engine.ts";
+import type { CopyOptions } from "./engine.ts";
 
 /** The space to leave free, because the member's own server keeps running on the same disk. */
 const RESERVE_BYTES = 16 * MIB;
 /** After this many bytes, the space that the whole copy needs can be estimated. */
 const SAMPLE_BYTES = 256 * MIB;
-const ROOM_EVERY_MS = 20;
+const SPACE_CHECK_EVERY_MS = 20;
 
-export interface Copy extends Pick<Copying, "onProgress"> {
+export interface WatchedCopy extends Pick<CopyOptions, "onProgress"> {
   signal: AbortSignal;
 }
 
-interface Watch {
+interface CopyWatch {
   everyMs: number;
   /** Throws if the copy must be aborted. */
   check: () => void | Promise<void>;
@@ -22,29 +22,29 @@ interface Watch {
 }
 
 /** Runs `copy`. If `watch.check` throws, the copy is aborted and this rejects with that error. */
-export async function withWatch<Task extends Copy, T>(
+export async function withCopyWatch<Task extends WatchedCopy, T>(
   control: Task,
-  watch: Watch,
+  watch: CopyWatch,
   copy: (control: Task) => Promise<T>,
 ): Promise<T> {
-  const ending = new AbortController();
-  const { signal } = ending;
+  const controller = new AbortController();
+  const { signal } = controller;
   const onProgress = (progress: CopyProgress): void => {
     watch.onProgress(progress);
     control.onProgress(progress);
   };
-  repeat({ everyMs: watch.everyMs, signal }, watch.check).catch((error: unknown) => ending.abort(error));
+  repeat({ everyMs: watch.everyMs, signal }, watch.check).catch((error: unknown) => controller.abort(error));
   try {
     return await copy({ ...control, signal: AbortSignal.any([control.signal, signal]), onProgress });
   } catch (error) {
     throw signal.aborted ? signal.reason : error;
   } finally {
-    ending.abort();
+    controller.abort();
   }
 }
 
 /** Runs `copy`, and aborts it if it would fill the disk of `directory`. */
-export function withRoomWatch<Task extends Copy, T>(
+export function withDiskSpaceWatch<Task extends WatchedCopy, T>(
   control: Task,
   directory: string,
   copy: (control: Task) => Promise<T>,
@@ -54,14 +54,14 @@ export function withRoomWatch<Task extends Copy, T>(
   let neededBytes = 0;
   const onProgress = ({ copiedBytes, totalBytes }: CopyProgress): void => {
     // On a compressing file system, the copy takes less space than the bytes that were copied.
-    const share = Math.min(1, (freeBefore - freeBytes(directory)) / copiedBytes);
-    if (totalBytes !== null && copiedBytes >= SAMPLE_BYTES && share > 0) neededBytes = share * totalBytes;
+    const diskRatio = Math.min(1, (freeBefore - freeBytes(directory)) / copiedBytes);
+    if (totalBytes !== null && copiedBytes >= SAMPLE_BYTES && diskRatio > 0) neededBytes = diskRatio * totalBytes;
   };
   const check = (): void => {
-    const lackingBytes = RESERVE_BYTES + Math.max(neededBytes - freeBefore, -freeBytes(directory));
-    if (lackingBytes <= 0) return;
-    const remedy = neededBytes > 0 ? `free ${Math.ceil(lackingBytes / 1e6)} MB there` : "free space there";
+    const missingBytes = RESERVE_BYTES + Math.max(neededBytes - freeBefore, -freeBytes(directory));
+    if (missingBytes <= 0) return;
+    const remedy = neededBytes > 0 ? `free ${Math.ceil(missingBytes / 1e6)} MB there` : "free space there";
     throw new Error(`a second copy of the data would fill the disk of ${directory}: ${remedy}`);
   };
-  return withWatch(control, { everyMs: ROOM_EVERY_MS, check, onProgress }, copy);
+  return withCopyWatch(control, { everyMs: SPACE_CHECK_EVERY_MS, check, onProgress }, copy);
 }

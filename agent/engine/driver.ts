@@ -3,25 +3,25 @@
  * driver throws when an operation fails; the supervisor handles queueing and cancellation, and turns errors into
  * outcomes.
  */
-import type { Endpoint, LogPoint, StopKind, SyncSet } from "#shared/domain/messages.ts";
+import type { Endpoint, LogPoint, SwitchStopOptions, SyncSet } from "#shared/domain/messages.ts";
 import type { Position } from "#shared/domain/position.ts";
 import type { Transaction } from "#shared/domain/transactions.ts";
 import type { Deadline } from "../os/deadline.ts";
-import type { Conditions } from "./conditions.ts";
+import type { ConditionMonitor } from "./conditions.ts";
 import type { Configurer } from "./config/configurer.ts";
 import type {
   BlockTask,
-  Copying,
+  CopyOptions,
   Engine,
   EngineHint,
   EngineOutcome,
   MayOpen,
   Observation,
-  Rights,
+  ObserveOptions,
   TailRange,
 } from "./engine.ts";
 
-export interface Task {
+export interface TaskContext {
   deadline: Deadline;
   /** Aborted by a fence, even after the task has returned. During a copy, `cancelCopy` aborts it too. */
   signal: AbortSignal;
@@ -29,16 +29,16 @@ export interface Task {
   terminated?: Transaction[] | undefined;
 }
 
-export interface SyncTask extends Task {
+export interface SyncTask extends TaskContext {
   /** Whether a newer set has been requested, or a fence has begun. */
   isSuperseded: () => boolean;
 }
 
-export interface CopyTask extends Task, Copying {
+export interface CopyTask extends TaskContext, CopyOptions {
   upstream: Endpoint;
 }
 
-export interface Tail {
+export interface TakeTailOptions {
   /** The standby's own position; null if it is unknown. */
   own: Position | null;
   until: LogPoint;
@@ -61,34 +61,34 @@ export interface BackgroundWork {
   risk: string;
 }
 
-type Direct =
+type PassThroughMethod =
   | "endpoint"
   | "observe"
   | "fence"
-  | "askUpstream"
+  | "probeUpstream"
   | "keepLog"
   | "readTail"
   | "readProfile"
   | "check"
   | "close";
 
-export interface Driver extends Pick<Engine, Direct> {
+export interface Driver extends Pick<Engine, PassThroughMethod> {
   // These run one at a time, in the order in which they were requested.
-  start(task: Task): Promise<void>;
-  restart(task: Task): Promise<void>;
-  adopt(task: Task): Promise<void>;
-  promote(task: Task, timeline: number, mayOpen: MayOpen): Promise<void>;
-  follow(task: Task, upstream: Endpoint): Promise<void>;
-  freeze(task: Task): Promise<void>;
+  start(task: TaskContext): Promise<void>;
+  restart(task: TaskContext): Promise<void>;
+  adopt(task: TaskContext): Promise<void>;
+  promote(task: TaskContext, timeline: number, mayOpen: MayOpen): Promise<void>;
+  follow(task: TaskContext, upstream: Endpoint): Promise<void>;
+  freeze(task: TaskContext): Promise<void>;
   /** Returns the number of bytes that were taken. */
-  takeTail(task: Task, tail: Tail): Promise<number>;
+  takeTail(task: TaskContext, tail: TakeTailOptions): Promise<number>;
   /** `end` is the server's position before the rebuild. Returns a description of the method used, for the operator. */
   rebuild(task: CopyTask, log: { fork: LogPoint; end: Position | null }): Promise<string>;
   provision(task: CopyTask): Promise<string>;
 
   // These run concurrently with other tasks.
   sync(task: SyncTask, set: SyncSet): Promise<void>;
-  prepareStop(task: Task, stop: StopKind): Promise<void>;
+  prepareStop(task: TaskContext, stop: SwitchStopOptions): Promise<void>;
   withTransactions<T>(deadline: Deadline, use: (open: OpenTransactions) => Promise<T>): Promise<T>;
   awaitOldProcesses(deadline: Deadline): Promise<EngineOutcome>;
   blockSessions(task: BlockTask): Promise<EngineOutcome>;
@@ -101,8 +101,8 @@ export interface Driver extends Pick<Engine, Direct> {
    * Yields the work that is due after this observation. Each item is started before the next is computed, so `isIdle`
    * is up to date.
    */
-  backgroundWork(observation: Observation, rights: Rights): Iterable<BackgroundWork>;
-  readonly conditions: Pick<Conditions<unknown, unknown, unknown>, "observe">;
+  backgroundWork(observation: Observation, options: ObserveOptions): Iterable<BackgroundWork>;
+  readonly conditions: Pick<ConditionMonitor<unknown, unknown, unknown>, "observe">;
 
   /** Whether the probe has a connection to the server. */
   readonly isConnected: boolean;
@@ -117,7 +117,7 @@ export interface Driver extends Pick<Engine, Direct> {
 
 export interface Supervision extends Pick<Engine, "observe" | "sync" | "follow" | "freeze"> {
   /** Whether the engine is not closed, and no task, fence or wait for old processes is running. */
-  readonly isAtRest: boolean;
+  readonly isIdle: boolean;
   readonly isFencing: boolean;
   readonly isClosed: boolean;
   /** When the last task ended, by `performance.now()`. */
@@ -125,7 +125,7 @@ export interface Supervision extends Pick<Engine, "observe" | "sync" | "follow" 
   /** Aborted by the next fence. */
   readonly nextFence: AbortSignal;
   /** Queues a task that the driver itself initiates. Never rejects. */
-  run(deadlineMs: number, work: (task: Task) => Promise<void>): Promise<EngineOutcome>;
+  run(deadlineMs: number, work: (task: TaskContext) => Promise<void>): Promise<EngineOutcome>;
   hint(hint: EngineHint): void;
   /** Emits a hint for the lost connection at once, and another if the server's process then exits. */
   connectionLost(): void;

@@ -11,27 +11,27 @@ import {
   type Endpoint,
   type LogNeed,
   type LogPoint,
-  type StopKind,
+  type SwitchStopOptions,
   type SyncSet,
-  MAX_TROUBLES,
+  MAX_HEALTH_REPORT,
   type ProblemReport,
 } from "#shared/domain/messages.ts";
 import type { Lsn } from "#shared/domain/position.ts";
 import type { Transaction, TransactionOrder, Transactions } from "#shared/domain/transactions.ts";
-import type { OrdersNow } from "./conditions.ts";
+import type { GetDesiredState } from "./conditions.ts";
 import type { ConfigDriver } from "./config-driver.ts";
 import type { ServerProblemCode } from "#shared/domain/problems/servers.ts";
 import type { EngineCheck } from "./requirements.ts";
-import type { Reading } from "./reading.ts";
+import type { RawProfile } from "./reading.ts";
 import type { Restore } from "./restore.ts";
 
 /** The state of the server at one moment. It is passed to the member's state machine unchanged. */
 export type Observation = ServerView;
 
 /** What an engine may do on its own initiative while it observes the server. */
-export interface Rights {
+export interface ObserveOptions {
   mayRestart: boolean;
-  orders?: OrdersNow;
+  getDesired?: GetDesiredState;
   /** The primary's address, for as long as the coordinator reports that this server has diverged from it. */
   divergedFrom?: Endpoint | undefined;
 }
@@ -57,7 +57,7 @@ export interface OtherMember {
 }
 
 /** The other members, as the coordinator knows them. After a failover this server replicates with them. */
-export interface Surroundings {
+export interface ClusterContext {
   durability: "async" | "sync";
   others: OtherMember[];
 }
@@ -84,32 +84,32 @@ export interface BlockTask {
 export type MayOpen = () => Promise<EngineOutcome>;
 
 /** Always gives permission. For an engine that runs without an agent that could refuse. */
-export const always: MayOpen = async () => ({ ok: true });
+export const alwaysAllow: MayOpen = async () => ({ ok: true });
 
 /** The calls through which an automatic rebuild lets the retention manage the data that it saves. */
-export interface Saving {
+export interface RetentionHooks {
   /** Called before anything is saved at `path`. */
-  enter: (path: string) => Promise<void>;
+  register: (path: string) => Promise<void>;
   /** Throws the Refusal `clone-failed` unless there is space for a second copy next to the data directory. */
-  makeRoom: (data: string) => Promise<void>;
+  ensureSpace: (data: string) => Promise<void>;
 }
 
 /** The callbacks and options for copying another server. */
-export interface Copying {
+export interface CopyOptions {
   onProgress: (progress: CopyProgress) => void;
   /** Passes a warning on to the transcript of the operation. The copy continues. */
   warn?: (text: string) => void;
   /** Called just before the server's data is replaced. If it refuses, nothing is changed. */
   mayReplace: () => Promise<EngineOutcome>;
   /** Edits the files of a PostgreSQL copy for a new host, before its first start. */
-  inCopy?: ((directory: string) => void) | undefined;
+  editCopy?: ((directory: string) => void) | undefined;
   /**
    * Whether a rebuild may keep the data of a server whose errant transactions changed nothing. Such a server is left
    * running.
    */
   mayRepair?: boolean;
   /** Absent if an operator requested the copy. */
-  saving?: Saving;
+  saving?: RetentionHooks;
   /** Set if the data is to come from a backup. The upstream is then the primary. */
   restore?: Restore;
   /**
@@ -119,17 +119,17 @@ export interface Copying {
   fetchCopy?: (request: CopyRequest) => Promise<void>;
 }
 
-export type CopyRequest = CopyOrder | CopyQuestion;
+export type CopyRequest = CopyTransferRequest | CopyCheckRequest;
 
 /** A request that transfers nothing, and only checks whether a copy would be complete. */
-export interface CopyQuestion {
+export interface CopyCheckRequest {
   into: null;
   signal: AbortSignal;
   /** Called if the source's agent reports why the copy would be incomplete. */
-  onObstacle: (why: string) => void;
+  onBlocker: (why: string) => void;
 }
 
-export interface CopyOrder {
+export interface CopyTransferRequest {
   /** The replication account's password. Both sides prove that they know it. */
   password: string;
   /** The stream is only ended if the copy is complete. */
@@ -146,7 +146,7 @@ export interface CopyOrder {
 /** Makes copies of this host's server, for engines whose servers cannot send a copy themselves. */
 export interface CopySource {
   /** Returns why a copy would be incomplete whichever member sends it, or null if there is no such reason. */
-  obstacle: () => Promise<string | null>;
+  findBlocker: () => Promise<string | null>;
   /** Returns the replication account's password, or an empty string if it has none. */
   password: () => Promise<string>;
   /** Estimates the size of a copy in bytes. Rejects with a message for the operator if no copy can be made. */
@@ -155,11 +155,11 @@ export interface CopySource {
    * Writes a copy for the host `requester`, and leaves `into` open. Returns the backup tool's warnings. Rejects unless
    * the copy is complete.
    */
-  write: (asker: string, into: Writable, signal: AbortSignal) => Promise<string[] | void>;
+  write: (requester: string, into: Writable, signal: AbortSignal) => Promise<string[] | void>;
 }
 
 /** Options for a copy whose progress nobody watches. */
-export const UNWATCHED: Copying = { onProgress: () => {}, mayReplace: always };
+export const UNWATCHED_COPY: CopyOptions = { onProgress: () => {}, mayReplace: alwaysAllow };
 
 export interface Engine {
   /** Where clients and replicas reach this server. */
@@ -172,7 +172,7 @@ export interface Engine {
    * `mayRestart` allows restarting a standby whose replay is stuck until a restart, for example because its settings
    * are too low. With `getDesired`, the engine's conditions are evaluated too (`conditions.ts`).
    */
-  observe(rights?: Rights): Promise<Observation>;
+  observe(options?: ObserveOptions): Promise<Observation>;
   /** Calls `listener` on every hint, until `close`. */
   onHint(listener: (hint: EngineHint) => void): void;
   /**
@@ -217,11 +217,11 @@ export interface Engine {
    * transactions. With `order`, it first waits for those transactions or terminates them. The next call cancels that
    * wait.
    */
-  prepareStop(deadlineMs: number, order?: TransactionOrder, stop?: StopKind): Promise<EngineOutcome>;
+  prepareStop(deadlineMs: number, order?: TransactionOrder, stop?: SwitchStopOptions): Promise<EngineOutcome>;
   /**
    * Blocks client sessions for a switch. New and idle sessions are terminated at once, and the others when their
    * transaction ends or after `drainMs`. Replication continues. Succeeds when no client session is left; the value
-   * comes from `blockResultValue`.
+   * comes from `encodeBlockResult`.
    *
    * The block lasts until `unblockSessions`, the server's exit, or `deadlineMs`, and never outlives this process. If it
    * fails with `sessions-left`, new sessions are admitted again.
@@ -233,7 +233,7 @@ export interface Engine {
    * Checks whether another server accepts writes. The value is `writable`, `read-only` or `no-answer`. A server that
    * responds with an error is alive, and so counts as writable; `detail` has its message.
    */
-  askUpstream(upstream: Endpoint, deadlineMs: number): Promise<EngineOutcome>;
+  probeUpstream(upstream: Endpoint, deadlineMs: number): Promise<EngineOutcome>;
   /**
    * Rebuilds the data directory from `upstream`, with pg_rewind or the configured clone command. The server's own log
    * beyond `fork` is saved first. Leaves the server stopped, with this host's configuration, and read-only at its next
@@ -243,7 +243,7 @@ export interface Engine {
    * `clone-stuck` (the clone was put in place, does not work, and could not be removed again). After
    * `rebuild-not-allowed` and `log-not-kept`, nothing has been changed.
    */
-  rebuild(upstream: Endpoint, fork: LogPoint, deadlineMs: number, copying?: Copying): Promise<EngineOutcome>;
+  rebuild(upstream: Endpoint, fork: LogPoint, deadlineMs: number, options?: CopyOptions): Promise<EngineOutcome>;
   /**
    * Replaces the data directory, whatever it contains, with a copy of `upstream`, which may be a primary or a replica.
    * The old content is kept next to it, and this host's configuration is preserved. Leaves the server stopped, and
@@ -252,7 +252,7 @@ export interface Engine {
    * The timeout restarts whenever the copy makes progress. Fails with `clone-failed` or `called-off` (nothing was
    * changed), or with `clone-stuck`.
    */
-  provision(upstream: Endpoint, deadlineMs: number, copying?: Copying): Promise<EngineOutcome>;
+  provision(upstream: Endpoint, deadlineMs: number, options?: CopyOptions): Promise<EngineOutcome>;
   /**
    * Cancels the copy in a running `provision`, `rebuild` or `takeTail`, or the wait in a `follow`. That task fails with
    * `called-off`.
@@ -291,12 +291,12 @@ export interface Engine {
    * Checks the server and its configuration, without changing anything. `among` has the other members, if they are
    * known.
    */
-  check(among?: Promise<Surroundings | null>): Promise<EngineCheck[]>;
+  check(among?: Promise<ClusterContext | null>): Promise<EngineCheck[]>;
   /**
    * Queries the running server's configuration. Runs concurrently with other tasks. Rejects if the server does not
    * respond.
    */
-  readProfile(deadlineMs: number): Promise<Reading>;
+  readProfile(deadlineMs: number): Promise<RawProfile>;
   /** Closes connections, watches and timers. The server keeps running. */
   close(): Promise<void>;
 }
@@ -304,13 +304,13 @@ export interface Engine {
 /** Truncates `detail` and `names` to their limits, because the coordinator would reject the whole poll otherwise. */
 export function problemReport(code: ServerProblemCode, detail: string, names?: readonly string[]): ProblemReport {
   const facts = names && {
-    names: names.slice(0, MAX_TROUBLES.names).map((name) => name.slice(0, MAX_TROUBLES.name)),
+    names: names.slice(0, MAX_HEALTH_REPORT.names).map((name) => name.slice(0, MAX_HEALTH_REPORT.name)),
   };
-  return { code, detail: detail.slice(0, MAX_TROUBLES.detail), ...facts };
+  return { code, detail: detail.slice(0, MAX_HEALTH_REPORT.detail), ...facts };
 }
 
 /** A delayed replica only switches to another upstream after its delay has passed. */
-export const AWAITS_ITS_DELAY = problemReport(
+export const DELAYED_REPLICA_PROBLEM = problemReport(
   "not-streaming",
   "it is a delayed replica, and first applies what it has received",
   ["delay"],

@@ -13,8 +13,8 @@ export function undoExchange(data: string): string | null {
   const names = readdirSync(dirname(data));
   const name = basename(data);
   const old = names.find((each) => {
-    const moment = /^(.*)\.(?:diverged|replaced)-(\d{8}T\d{9}Z)$/.exec(each);
-    return moment?.[1] === name && names.includes(`${name}.clone-${moment[2]}`);
+    const match = /^(.*)\.(?:diverged|replaced)-(\d{8}T\d{9}Z)$/.exec(each);
+    return match?.[1] === name && names.includes(`${name}.clone-${match[2]}`);
   });
   if (old === undefined) return null;
   renameSync(join(dirname(data), old), data);
@@ -22,19 +22,19 @@ export function undoExchange(data: string): string | null {
   return old;
 }
 
-export const STUCK = "clone-stuck";
+export const CLONE_STUCK = "clone-stuck";
 
 /**
  * Runs `rollBack`, and fails with `clone-stuck` if that fails too. The content of the data directory must not be
  * trusted then.
  */
-export async function orStuck(
+export async function rollBackOrStuck(
   { data, old }: { data: string; old: string },
-  goBack: () => Promise<void>,
+  rollBack: () => Promise<void>,
 ): Promise<void> {
   try {
-    await goBack();
+    await rollBack();
   } catch (error) {
-    throw new Refusal(STUCK, `${(error as Error).message}: stop the server and rename ${old} to ${data} by hand`);
+    throw new Refusal(CLONE_STUCK, `${(error as Error).message}: stop the server and rename ${old} to ${data} by hand`);
   }
 }

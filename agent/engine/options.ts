@@ -4,16 +4,16 @@ import { join } from "node:path";
 import type { Logger } from "pino";
 import { ConfigError, type ServerConfig } from "../config/config.ts";
 import type { BinlogOptions } from "./binlog/options.ts";
-import { accountNamed, type RunAs } from "../os/account.ts";
+import { lookUpAccount, type RunAs } from "../os/account.ts";
 import { CLONE_COMMAND } from "./postgres/rebuild/clone-command.ts";
 import type { PostgresOptions, RebuildOptions } from "./postgres/options.ts";
 import { CannotSeeProcesses, serverProcesses } from "../os/processes.ts";
 import { socketDirectories } from "./postgres/server/socket-directories.ts";
 
 /** Throws like `buildPostgresOptions`. */
-export function binlogOptionsOf(server: ServerConfig, host: string, log: Logger): BinlogOptions {
+export function buildBinlogOptions(server: ServerConfig, host: string, log: Logger): BinlogOptions {
   const provision = { command: server.clone_command ?? "", keepDirectory: server.keep_directory };
-  const common = commonOptionsOf(server, host, log);
+  const common = buildCommonOptions(server, host, log);
   const isJournal = server.log_file === undefined && common.runAs !== null && existsSync("/run/systemd/journal/stdout");
   return {
     ...common,
@@ -25,25 +25,25 @@ export function binlogOptionsOf(server: ServerConfig, host: string, log: Logger)
 }
 
 /** Throws a ConfigError if the server's account does not exist, or the agent cannot see the server's processes. */
-export function optionsOf(server: ServerConfig, host: string, log: Logger): PostgresOptions {
+export function buildPostgresOptions(server: ServerConfig, host: string, log: Logger): PostgresOptions {
   return {
-    ...commonOptionsOf(server, host, log),
-    socketDirectories: socketDirectoriesOf(server),
+    ...buildCommonOptions(server, host, log),
+    socketDirectories: listSocketDirectories(server),
     database: server.database,
     keepDirectory: server.keep_directory,
     spoolDirectory: join(server.keep_directory, "unarchived"),
     isArchiveListed: server.backup_tool === "pgbackrest",
     memberSlots: server.member_slots === "on",
     foreignSlots: server.foreign_slots,
-    rebuild: rebuildOf(server),
+    rebuild: buildRebuildOptions(server),
     cloneCommand: server.clone_command ?? CLONE_COMMAND,
   };
 }
 
-function commonOptionsOf(server: ServerConfig, host: string, log: Logger): Omit<BinlogOptions, "rebuild"> {
+function buildCommonOptions(server: ServerConfig, host: string, log: Logger): Omit<BinlogOptions, "rebuild"> {
   assertCanSeeProcesses(server.data_directory);
   return {
-    ...placeOf(server),
+    ...getServerPaths(server),
     stateDirectory: server.state_directory,
     listenHost: server.host,
     port: server.port,
@@ -52,10 +52,10 @@ function commonOptionsOf(server: ServerConfig, host: string, log: Logger): Omit<
     passwordFile: server.password_file ?? null,
     applicationName: host,
     streamTag: server.stream_tag,
-    runAs: server.run_as === undefined ? accountOfRoot() : accountOf(server.run_as),
+    runAs: server.run_as === undefined ? assertNotRoot() : resolveRunAs(server.run_as),
     probeTimeoutMs: server.probe_timeout_ms,
     configAllow: server.config_allow?.toLowerCase().match(/[^\s,]+/g) ?? [],
-    logFile: logFileOf(server),
+    logFile: getServerLogFile(server),
     log,
   };
 }
@@ -64,13 +64,13 @@ function commonOptionsOf(server: ServerConfig, host: string, log: Logger): Omit<
  * Returns the directories of the server's Unix sockets. The check of the lease firewall must use the same list. If the
  * firewall is required, only the agent's own directory is used, because the firewall does not filter Unix sockets.
  */
-export function socketDirectoriesOf(server: ServerConfig): string[] {
+export function listSocketDirectories(server: ServerConfig): string[] {
   return server.kernel_door === "require" || server.engine !== "postgres"
     ? [server.socket_directory]
-    : socketDirectories(placeOf(server));
+    : socketDirectories(getServerPaths(server));
 }
 
-export function placeOf(server: ServerConfig) {
+export function getServerPaths(server: ServerConfig) {
   return {
     dataDirectory: server.data_directory,
     binDirectory: server.bin_directory,
@@ -79,7 +79,7 @@ export function placeOf(server: ServerConfig) {
   };
 }
 
-function rebuildOf(server: ServerConfig): RebuildOptions | null {
+function buildRebuildOptions(server: ServerConfig): RebuildOptions | null {
   const { rebuild: kind, clone_command: command = CLONE_COMMAND, keep_directory: keepDirectory } = server;
   switch (kind) {
     case "refuse":
@@ -102,7 +102,7 @@ function assertCanSeeProcesses(dataDirectory: string): void {
 }
 
 /** Database servers refuse to run as root, so an agent that runs as root must know the server's account. */
-function accountOfRoot(): null {
+function assertNotRoot(): null {
   if (process.getuid?.() === 0) {
     throw new ConfigError([
       `server.run_as is missing: the agent runs as root and the server must not: name its account`,
@@ -111,15 +111,15 @@ function accountOfRoot(): null {
   return null;
 }
 
-function accountOf(name: string): RunAs | null {
+function resolveRunAs(name: string): RunAs | null {
   try {
-    const account = accountNamed(name);
+    const account = lookUpAccount(name);
     return process.getuid?.() === account.uid ? null : account;
   } catch {
     throw new ConfigError([`server.run_as = "${name}": no such account: name the one that owns the data directory`]);
   }
 }
 
-export function logFileOf(server: ServerConfig): string {
+export function getServerLogFile(server: ServerConfig): string {
   return server.log_file ?? join(server.state_directory ?? server.data_directory, `${server.engine}.log`);
 }

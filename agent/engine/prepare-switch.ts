@@ -1,8 +1,13 @@
 /** Prepares a primary for a switch, before any client is held: handles long transactions, and prepares the stop. */
-import type { StopKind } from "#shared/domain/messages.ts";
-import { LONG_TRANSACTION_MS, reportOf, type Transaction, type TransactionOrder } from "#shared/domain/transactions.ts";
+import type { SwitchStopOptions } from "#shared/domain/messages.ts";
+import {
+  LONG_TRANSACTION_MS,
+  buildTransactionsReport,
+  type Transaction,
+  type TransactionOrder,
+} from "#shared/domain/transactions.ts";
 import { Deadline } from "../os/deadline.ts";
-import type { Driver, OpenTransactions, Task } from "./driver.ts";
+import type { Driver, OpenTransactions, TaskContext } from "./driver.ts";
 import type { EngineOutcome } from "./engine.ts";
 import { assertNotCancelled, Refusal } from "./refusal.ts";
 import { until } from "../os/wait.ts";
@@ -15,14 +20,18 @@ const POLL_EVERY_MS = 100;
  */
 export async function prepareSwitch(
   driver: Driver,
-  task: Task,
-  { order, terminated, stop }: { order: TransactionOrder | undefined; terminated: Transaction[]; stop: StopKind },
+  task: TaskContext,
+  {
+    order,
+    terminated,
+    stop,
+  }: { order: TransactionOrder | undefined; terminated: Transaction[]; stop: SwitchStopOptions },
 ): Promise<EngineOutcome> {
   const { deadline } = task;
   if (order?.kind === "wait") {
-    const left = await driver.withTransactions(deadline, (open) => awaitLong(open, task, order.forMs));
+    const left = await driver.withTransactions(deadline, (open) => waitForLongTransactions(open, task, order.forMs));
     const old = olderThan(order.minAgeMs, left);
-    if (old.length > 0) return { ok: true, ...reportOf(old) };
+    if (old.length > 0) return { ok: true, ...buildTransactionsReport(old) };
   }
   if (order?.kind === "terminate") {
     await driver.withTransactions(deadline, async (open) => {
@@ -39,33 +48,38 @@ export async function prepareSwitch(
   }
   if (order?.kind === "await-rollback") {
     const sessions = new Set(terminated.map(({ session }) => session));
-    await driver.withTransactions(deadline, (open) => awaitRollbacks(open, task, sessions, order.forMs));
+    await driver.withTransactions(deadline, (open) => waitForRollbacks(open, task, sessions, order.forMs));
   }
   assertNotCancelled(task);
   await driver.prepareStop(task, stop);
   if (order) return { ok: true };
   const all = await driver.withTransactions(deadline, (open) => open.list());
-  return { ok: true, ...reportOf(olderThan(LONG_TRANSACTION_MS, all)) };
+  return { ok: true, ...buildTransactionsReport(olderThan(LONG_TRANSACTION_MS, all)) };
 }
 
 /** Waits up to `forMs` for long transactions to end, and returns those that are left. */
-function awaitLong(open: OpenTransactions, task: Task, forMs: number): Promise<Transaction[]> {
+function waitForLongTransactions(open: OpenTransactions, task: TaskContext, forMs: number): Promise<Transaction[]> {
   const wait = new Deadline(forMs);
   return until({ everyMs: POLL_EVERY_MS }, async () => {
     assertNotCancelled(task);
     const long = olderThan(LONG_TRANSACTION_MS, await open.list());
-    return (long.length === 0 || wait.isOver) && long;
+    return (long.length === 0 || wait.isExpired) && long;
   });
 }
 
-async function awaitRollbacks(open: OpenTransactions, task: Task, sessions: Set<number>, forMs: number): Promise<void> {
-  const patience = { everyMs: POLL_EVERY_MS, deadline: new Deadline(forMs), signal: task.signal };
+async function waitForRollbacks(
+  open: OpenTransactions,
+  task: TaskContext,
+  sessions: Set<number>,
+  forMs: number,
+): Promise<void> {
+  const pollOptions = { everyMs: POLL_EVERY_MS, deadline: new Deadline(forMs), signal: task.signal };
   const haveEnded = async (): Promise<boolean> => {
     const [all, committing] = [await open.list(), new Set(await open.committing?.())];
     const isLongCommit = ({ session, ageMs }: Transaction) => committing.has(session) && ageMs >= LONG_TRANSACTION_MS;
     return !all.some((each) => sessions.has(each.session) || isLongCommit(each));
   };
-  if (await until(patience, haveEnded)) return;
+  if (await until(pollOptions, haveEnded)) return;
   assertNotCancelled(task);
   throw new Refusal("sessions-left", "a transaction is still rolling back or committing: switch again after that");
 }

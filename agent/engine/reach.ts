@@ -1,11 +1,11 @@
 /** Checks whether another member's server is reachable at its address. */
 import { connect, isIP } from "node:net";
 import type { Endpoint } from "#shared/domain/messages.ts";
-import { shellWord } from "../os/shell-words.ts";
+import { shellQuote } from "../os/shell-words.ts";
 import type { Engine } from "./engine.ts";
 
 /** `unresolved`: the DNS lookup failed or timed out. */
-type Attempt = "reached" | "unreached" | "unresolved";
+type Reachability = "reached" | "unreached" | "unresolved";
 
 const TIMEOUT_MS = 2_000;
 
@@ -13,18 +13,18 @@ const TIMEOUT_MS = 2_000;
  * Tries a login first, because MariaDB and MySQL block a host that keeps connecting without logging in. Then tries a
  * plain connection, which even a server too busy for a login accepts. Never rejects. Spec: REACH-1
  */
-export async function tryServer(engine: Engine, server: Endpoint): Promise<Attempt> {
-  const answer = await engine.askUpstream(server, TIMEOUT_MS);
-  return answer.ok && answer.value !== "no-answer" ? "reached" : tryConnection(server);
+export async function tryServer(engine: Engine, server: Endpoint): Promise<Reachability> {
+  const outcome = await engine.probeUpstream(server, TIMEOUT_MS);
+  return outcome.ok && outcome.value !== "no-answer" ? "reached" : tryConnection(server);
 }
 
-export function tryConnection({ host, port }: Endpoint): Promise<Attempt> {
+export function tryConnection({ host, port }: Endpoint): Promise<Reachability> {
   return new Promise((resolve) => {
     const socket = connect({ host, port, timeout: TIMEOUT_MS });
-    let failure: Attempt = isIP(host) === 0 ? "unresolved" : "unreached";
-    const end = (attempt: Attempt): void => {
+    let failure: Reachability = isIP(host) === 0 ? "unresolved" : "unreached";
+    const end = (reachability: Reachability): void => {
       socket.destroy();
-      resolve(attempt);
+      resolve(reachability);
     };
     socket.once("lookup", (error) => (failure = error ? "unresolved" : "unreached"));
     socket.once("connect", () => end("reached"));
@@ -34,8 +34,8 @@ export function tryConnection({ host, port }: Endpoint): Promise<Attempt> {
 }
 
 /** Prefixes the remedy for an unreachable host with a DNS check, because a lookup that hangs looks like a firewall. */
-export function withNameService(host: string, remedy: string): string {
+export function withDnsHint(host: string, remedy: string): string {
   return isIP(host) === 0
-    ? `see that \`getent hosts ${shellWord(host)}\` answers at once here; if so, ${remedy}`
+    ? `see that \`getent hosts ${shellQuote(host)}\` answers at once here; if so, ${remedy}`
     : remedy;
 }

@@ -5,7 +5,7 @@
 import type { EngineName } from "#shared/domain/position.ts";
 import type { IndexCollation, ServerProfile } from "#shared/domain/server-profile.ts";
 
-export interface Reading extends Omit<ServerProfile, "key" | "values"> {
+export interface RawProfile extends Omit<ServerProfile, "key" | "values"> {
   engine: EngineName;
   values: ReadonlyMap<string, string>;
   sessions?: number;

@@ -1,5 +1,5 @@
 import type { TaskCode } from "#shared/domain/task-codes.ts";
-import { type Attempt, type Patience, until } from "../os/wait.ts";
+import { type PollAttempt, type PollOptions, until } from "../os/wait.ts";
 import type { EngineOutcome } from "./engine.ts";
 
 /** An operation was refused or failed. The supervisor turns this into an outcome. */
@@ -22,14 +22,14 @@ export async function assertOk(pending: Promise<EngineOutcome>): Promise<void> {
  * Throws if the task has been cancelled. After a fence, a task must not continue with steps whose effect would outlive
  * the server.
  */
-export function assertNotCancelled({ signal }: Pick<Patience, "signal">): void {
+export function assertNotCancelled({ signal }: Pick<PollOptions, "signal">): void {
   if (signal?.aborted) throw new Refusal("called-off", "cancelled by a fence or a newer command");
 }
 
 /** Like `until`, for a task that cannot continue without `awaited`. Throws if the task is cancelled or times out. */
-export async function waitFor<T>(awaited: string, patience: Patience, attempt: Attempt<T>): Promise<T> {
-  const found = await until(patience, attempt);
+export async function waitFor<T>(awaited: string, pollOptions: PollOptions, attempt: PollAttempt<T>): Promise<T> {
+  const found = await until(pollOptions, attempt);
   if (found !== undefined) return found;
-  assertNotCancelled(patience);
+  assertNotCancelled(pollOptions);
   throw new Refusal("not-in-time", `${awaited} did not come in time`);
 }

@@ -6,32 +6,32 @@ import type { Logger } from "pino";
 import type { ServerConfig } from "../config/config.ts";
 import type { ConfigurationSource } from "./configuration.ts";
 import type { CopySource, Engine } from "./engine.ts";
-import { postgresConfiguration } from "./postgres/configuration-source.ts";
+import { createPostgresConfigurationSource } from "./postgres/configuration-source.ts";
 import { postgresEngine } from "./postgres/driver.ts";
 import { postgresWatcher } from "./postgres/watcher.ts";
 import { restoreAfterRewind } from "./postgres/rebuild/damage.ts";
-import { partsOfOld } from "./postgres/rebuild/parts.ts";
-import type { Rebuilds } from "./carry-out.ts";
+import { listRemovableParts } from "./postgres/rebuild/parts.ts";
+import type { RebuildSettings } from "./carry-out.ts";
 import { Retention } from "./retention.ts";
 import type { EngineName } from "#shared/domain/position.ts";
 import { postgresLogin } from "./postgres/replication/login-password.ts";
 import type { ReplicationLogin } from "./replication-login.ts";
-import { binlogOptionsOf, optionsOf } from "./options.ts";
+import { buildBinlogOptions, buildPostgresOptions } from "./options.ts";
 
 type Factory = (server: ServerConfig, host: string, log: Logger) => Promise<Engine>;
 
 const binlogEngines = () => import("./binlog-engines.ts");
 
 const FACTORIES: Readonly<Record<EngineName, Factory>> = {
-  postgres: async (...config) => postgresEngine(optionsOf(...config)),
-  mariadb: async (...config) => (await binlogEngines()).mariadbEngine(binlogOptionsOf(...config)),
-  mysql: async (...config) => (await binlogEngines()).mysqlEngine(binlogOptionsOf(...config)),
+  postgres: async (...config) => postgresEngine(buildPostgresOptions(...config)),
+  mariadb: async (...config) => (await binlogEngines()).mariadbEngine(buildBinlogOptions(...config)),
+  mysql: async (...config) => (await binlogEngines()).mysqlEngine(buildBinlogOptions(...config)),
 };
 
 const WATCHERS: Readonly<Record<EngineName, Factory>> = {
-  postgres: async (...config) => postgresWatcher(optionsOf(...config)),
-  mariadb: async (...config) => (await binlogEngines()).mariadbWatcher(binlogOptionsOf(...config)),
-  mysql: async (...config) => (await binlogEngines()).mysqlWatcher(binlogOptionsOf(...config)),
+  postgres: async (...config) => postgresWatcher(buildPostgresOptions(...config)),
+  mariadb: async (...config) => (await binlogEngines()).mariadbWatcher(buildBinlogOptions(...config)),
+  mysql: async (...config) => (await binlogEngines()).mysqlWatcher(buildBinlogOptions(...config)),
 };
 
 /** `host` is the name under which this member appears on its upstream. */
@@ -42,7 +42,7 @@ export const makeEngine: Factory = (server, host, log) =>
 export async function makeCopySource(server: ServerConfig, host: string, log: Logger): Promise<CopySource | null> {
   if (server.engine === "postgres") return null;
   const { mariadbCopySource, mysqlCopySource } = await binlogEngines();
-  return (server.engine === "mariadb" ? mariadbCopySource : mysqlCopySource)(binlogOptionsOf(server, host, log));
+  return (server.engine === "mariadb" ? mariadbCopySource : mysqlCopySource)(buildBinlogOptions(server, host, log));
 }
 
 export async function makeConfigurationSource(
@@ -51,11 +51,11 @@ export async function makeConfigurationSource(
   log: Logger,
 ): Promise<ConfigurationSource> {
   const { engine } = server;
-  if (engine === "postgres") return postgresConfiguration(optionsOf(server, host, log));
-  const { binlogConfiguration, persistedIn } = await binlogEngines();
-  return binlogConfiguration(binlogOptionsOf(server, host, log), {
+  if (engine === "postgres") return createPostgresConfigurationSource(buildPostgresOptions(server, host, log));
+  const { binlogConfiguration, readPersisted } = await binlogEngines();
+  return binlogConfiguration(buildBinlogOptions(server, host, log), {
     engine,
-    ...(engine === "mysql" && { persisted: persistedIn }),
+    ...(engine === "mysql" && { persisted: readPersisted }),
   });
 }
 
@@ -64,8 +64,8 @@ export async function makeReplicationLogin(
   engine: Engine,
   { host, log }: { host: string; log: Logger },
 ): Promise<ReplicationLogin> {
-  if (server.engine === "postgres") return postgresLogin(optionsOf(server, host, log));
-  return (await binlogEngines()).binlogLogin(binlogOptionsOf(server, host, log), engine, server.engine === "mysql");
+  if (server.engine === "postgres") return postgresLogin(buildPostgresOptions(server, host, log));
+  return (await binlogEngines()).binlogLogin(buildBinlogOptions(server, host, log), engine, server.engine === "mysql");
 }
 
 /**
@@ -79,13 +79,14 @@ export async function restoreOwnConfiguration(server: ServerConfig, log: Logger)
   );
 }
 
-export function rebuildsOf(server: ServerConfig, log: Logger): Rebuilds {
+export function makeRebuildSettings(server: ServerConfig, log: Logger): RebuildSettings {
   const {
     rebuild: method,
     data_directory: dataDirectory,
     keep_directory: keepDirectory,
     keep_rebuilds: count,
   } = server;
-  const partsOf = (old: string) => (server.engine === "postgres" ? partsOfOld(old, dataDirectory) : []);
-  return { method, retention: new Retention({ dataDirectory, keepDirectory, count, partsOf, log }) };
+  const listExternalParts = (old: string) =>
+    server.engine === "postgres" ? listRemovableParts(old, dataDirectory) : [];
+  return { method, retention: new Retention({ dataDirectory, keepDirectory, count, listExternalParts, log }) };
 }

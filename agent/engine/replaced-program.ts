@@ -5,17 +5,17 @@
 import { readlinkSync } from "node:fs";
 import type { ProblemReport } from "#shared/domain/messages.ts";
 import { Deadline } from "../os/deadline.ts";
-import { isServerOf, processSeen } from "../os/processes.ts";
+import { isServerPid, tryFindServerProcess } from "../os/processes.ts";
 import { problemReport } from "./engine.ts";
 
-const LOOK_EVERY_MS = 5_000;
+const CHECK_EVERY_MS = 5_000;
 const DELETED = " (deleted)";
 
-export class ReplacedProgram {
+export class ReplacedProgramWatch {
   readonly #dataDirectory: string;
   #pid: number | null = null;
   #program = "";
-  #next = new Deadline(LOOK_EVERY_MS);
+  #nextCheck = new Deadline(CHECK_EVERY_MS);
 
   constructor(dataDirectory: string) {
     this.#dataDirectory = dataDirectory;
@@ -25,17 +25,17 @@ export class ReplacedProgram {
    * Only for a running server. Once a replacement is found, it is rechecked on every call, so that the problem clears
    * with the restart.
    */
-  get trouble(): ProblemReport | null {
-    if (this.#next.isOver || this.#program.endsWith(DELETED)) this.#look();
+  get problem(): ProblemReport | null {
+    if (this.#nextCheck.isExpired || this.#program.endsWith(DELETED)) this.#check();
     if (!this.#program.endsWith(DELETED)) return null;
     return { ...problemReport("restart-pending", this.#program.slice(0, -DELETED.length)), names: [] };
   }
 
-  #look(): void {
-    this.#next = new Deadline(LOOK_EVERY_MS);
+  #check(): void {
+    this.#nextCheck = new Deadline(CHECK_EVERY_MS);
     try {
-      if (this.#pid === null || !isServerOf(this.#pid, this.#dataDirectory))
-        this.#pid = processSeen(this.#dataDirectory);
+      if (this.#pid === null || !isServerPid(this.#pid, this.#dataDirectory))
+        this.#pid = tryFindServerProcess(this.#dataDirectory);
       this.#program = this.#pid === null ? "" : readlinkSync(`/proc/${this.#pid}/exe`);
     } catch {
       this.#program = "";

@@ -25,7 +25,7 @@ export interface ReplicationLogin {
    * Inspects the local server, and returns null while it is stopped. `hasPassword` is null if the server has no such
    * login, or if it is the agent's own login.
    */
-  look: (password: string) => Promise<{ isWritable: boolean; hasPassword: boolean | null } | null>;
+  inspect: (password: string) => Promise<{ isWritable: boolean; hasPassword: boolean | null } | null>;
   /** Changes the password on the local server, unless it is read-only. Replication carries the change to the others. */
   change: (password: string) => Promise<void>;
   /**
@@ -34,7 +34,7 @@ export interface ReplicationLogin {
    */
   repair?: (primary: Endpoint, password: string) => Promise<boolean>;
   /** Copies the password to the accounts that this server has derived from the login. */
-  passOn: () => Promise<void>;
+  updateDerivedAccounts: () => Promise<void>;
   /** Lists the sessions of the login and of the derived accounts. */
   sessions: () => Promise<LoginSession[]>;
   terminate: (id: number) => Promise<void>;

@@ -3,10 +3,10 @@
  * Setup, `rex agent --check` and `validate` print the same rows, and the agent monitors those that are conditions
  * (`conditions.ts`).
  */
-import { counted } from "#shared/domain/plural.ts";
+import { pluralize } from "#shared/domain/plural.ts";
 import { isTimeout } from "../os/deadline.ts";
 
-export interface Verdict {
+export interface CheckFinding {
   /** `fail` prevents a failover or stops the agent. `warning` makes a failover worse. */
   level: "ok" | "warning" | "fail";
   found: string;
@@ -19,7 +19,7 @@ export interface Verdict {
 }
 
 /** The static description of a requirement, which docs/reference/requirements.md lists. */
-export interface Declared {
+export interface RequirementInfo {
   /** A stable identifier. If a problem reports the same thing, this is that problem's code. */
   code: string;
   /** The name of the line in `rex agent --check`, if it is not the code. `*` stands for the finding's subject. */
@@ -42,30 +42,30 @@ export interface Declared {
   warningSameAs?: readonly string[];
 }
 
-export interface Requirement<Facts> extends Declared {
+export interface Requirement<Facts> extends RequirementInfo {
   /** Returns an empty list, and so prints no line, if the requirement does not apply to this host. */
-  judge(facts: Facts): Verdicts | Promise<Verdicts>;
+  evaluate(facts: Facts): CheckFindings | Promise<CheckFindings>;
 }
 
-type Verdicts = Verdict | readonly Verdict[];
+type CheckFindings = CheckFinding | readonly CheckFinding[];
 
 /** One line of `rex agent --check`: a finding, together with the requirement that it is about. */
-export interface EngineCheck extends Verdict, Pick<Declared, "code" | "alias" | "setup" | "sameAs"> {
+export interface EngineCheck extends CheckFinding, Pick<RequirementInfo, "code" | "alias" | "setup" | "sameAs"> {
   /** The name of the line, for people. */
   name: string;
   /** False if the level is `fail`. */
   ok: boolean;
 }
 
-export function well(found: string): Verdict {
+export function passing(found: string): CheckFinding {
   return { level: "ok", found };
 }
 
-export function warning(found: string, remedy?: string): Verdict {
+export function warning(found: string, remedy?: string): CheckFinding {
   return { level: "warning", found, remedy };
 }
 
-export function failing(found: string, remedy?: string): Verdict {
+export function failing(found: string, remedy?: string): CheckFinding {
   return { level: "fail", found, remedy };
 }
 
@@ -76,44 +76,44 @@ export const SERVER_TIMED_OUT = {
 } as const;
 
 /** For a program that timed out. On a busy host, that says nothing about the requirement. */
-export function timedOut(command: string): Verdict {
+export function timedOut(command: string): CheckFinding {
   return warning(`could not be checked: ${command} timed out`);
 }
 
 /** Marks the finding if `error` is a timeout. */
-export function causedBy(error: unknown, verdict: Verdict): Verdict {
-  return isTimeout(error) ? { ...verdict, hasTimedOut: true } : verdict;
+export function causedBy(error: unknown, finding: CheckFinding): CheckFinding {
+  return isTimeout(error) ? { ...finding, hasTimedOut: true } : finding;
 }
 
-export function about(subject: string, verdict: Verdict): Verdict {
-  return { ...verdict, subject };
+export function withSubject(subject: string, finding: CheckFinding): CheckFinding {
+  return { ...finding, subject };
 }
 
-export function messageOf(error: unknown): string {
+export function getErrorMessage(error: unknown): string {
   return error instanceof Error ? error.message : String(error);
 }
 
 /**
  * Evaluates all requirements concurrently. If one throws, `onError` makes its finding, and the others are unaffected.
  */
-export async function judge<Facts>(
+export async function evaluateRequirements<Facts>(
   rows: readonly Requirement<Facts>[],
   facts: Facts,
-  unknown: (found: string) => Verdict = warning,
+  onError: (found: string) => CheckFinding = warning,
 ): Promise<EngineCheck[]> {
-  const judged = rows.map(async (row) => {
+  const evaluated = rows.map(async (row) => {
     try {
-      return [await row.judge(facts)].flat().map((verdict) => lineOf(row, verdict));
+      return [await row.evaluate(facts)].flat().map((finding) => toEngineCheck(row, finding));
     } catch (error) {
-      return [lineOf(row, causedBy(error, unknown(`could not be checked: ${messageOf(error)}`)))];
+      return [toEngineCheck(row, causedBy(error, onError(`could not be checked: ${getErrorMessage(error)}`)))];
     }
   });
-  return (await Promise.all(judged)).flat();
+  return (await Promise.all(evaluated)).flat();
 }
 
-export function lineOf(
-  row: Omit<Declared, "must">,
-  { level, found, remedy, subject, hasTimedOut }: Verdict,
+export function toEngineCheck(
+  row: Omit<RequirementInfo, "must">,
+  { level, found, remedy, subject, hasTimedOut }: CheckFinding,
 ): EngineCheck {
   const { code, line = code, alias, setup } = row;
   const sameAs = [...(row.sameAs ?? []), ...((level === "warning" && row.warningSameAs) || [])];
@@ -133,7 +133,7 @@ export function lineOf(
 }
 
 /** Joins the finding and its remedy, for output that has only one text for both. */
-export function formatVerdict({ found, remedy }: Verdict): string {
+export function formatFinding({ found, remedy }: CheckFinding): string {
   return remedy === undefined ? found : `${found}: ${remedy}`;
 }
 
@@ -142,13 +142,13 @@ export type CheckJson = Omit<EngineCheck, "found"> & { detail: string };
 
 export function checkToJson(check: EngineCheck): CheckJson {
   const { code, name, ok, found: _found, ...rest } = check;
-  return { code, name, ok, detail: formatVerdict(check), ...rest };
+  return { code, name, ok, detail: formatFinding(check), ...rest };
 }
 
 type Settings = Readonly<Record<string, string>>;
 
 /** A setting that has values with which the server runs, but a dataservice does not work. */
-export interface Limit {
+export interface SettingLimit {
   name: string;
   /** Not called if the server has no such setting. */
   isBroken: (value: string, all: Settings) => boolean;
@@ -161,38 +161,38 @@ export interface Limit {
 }
 
 /** `remedy` describes how to change a setting on this engine. Spec: FOUND-5 */
-export function limitRow(
-  { name, isBroken, harm, wanted, isShown }: Limit,
+export function toLimitRequirement(
+  { name, isBroken, harm, wanted, isShown }: SettingLimit,
   remedy: (name: string, wanted: string, all: Settings) => string,
 ): Requirement<{ settings: Settings }> {
   return {
     code: name.replaceAll("_", "-"),
     line: name,
     must: `\`${name}\` has a value that works, such as \`${wanted}\`. Otherwise ${harm}`,
-    judge({ settings, settings: { [name]: value } }) {
+    evaluate({ settings, settings: { [name]: value } }) {
       if (value === undefined) return [];
       if (isBroken(value, settings)) return failing(`it is ${value}, so ${harm}`, remedy(name, wanted, settings));
-      return isShown ? well(value) : [];
+      return isShown ? passing(value) : [];
     },
   };
 }
 
 /** For a limit or a timeout that 0 disables. */
-export function isBelow(least: number): Limit["isBroken"] {
-  return (value) => Number(value) !== 0 && Number(value) < least;
+export function isBelow(minimum: number): SettingLimit["isBroken"] {
+  return (value) => Number(value) !== 0 && Number(value) < minimum;
 }
 
 const DAY_MS = 86_400_000;
 
 /** `harm` describes what happens when the certificate has expired. */
-export function judgeExpiry(validTo: string, harm: string, remedy: string, soonDays = 30): Verdict {
+export function checkCertificateExpiry(validTo: string, harm: string, remedy: string, soonDays = 30): CheckFinding {
   const days = Math.floor((Date.parse(validTo) - Date.now()) / DAY_MS);
-  if (days >= soonDays) return well(`until ${validTo}`);
-  return warning(`${days < 0 ? "has ended" : `ends in ${counted(days, "day")}`} (${validTo}): ${harm}`, remedy);
+  if (days >= soonDays) return passing(`until ${validTo}`);
+  return warning(`${days < 0 ? "has ended" : `ends in ${pluralize(days, "day")}`} (${validTo}): ${harm}`, remedy);
 }
 
 /** What is wrong, and what to do about it. */
-export interface Fault {
+export interface ProblemWithRemedy {
   found: string;
   remedy: string;
 }

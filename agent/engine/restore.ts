@@ -3,7 +3,7 @@ import type { CopyProgress } from "#shared/domain/copy-progress.ts";
 import type { Deadline } from "../os/deadline.ts";
 
 /** Where a backup is restored to. */
-export interface RestorePlace {
+export interface RestoreDestination {
   /** Must exist and be empty. */
   directory: string;
   /** PostgreSQL: a new directory for each tablespace, by oid. */
@@ -21,7 +21,7 @@ export interface RestoreTask {
 }
 
 /** Restores the newest complete backup, and returns its name. Rejects with a message for the operator. */
-export type Restore = (place: RestorePlace, task: RestoreTask) => Promise<string>;
+export type Restore = (destination: RestoreDestination, task: RestoreTask) => Promise<string>;
 
 /**
  * The files that no copy of a MariaDB or MySQL server includes: binary logs, relay logs, the redo log and temporary

@@ -8,14 +8,14 @@ import { rm, statfs } from "node:fs/promises";
 import { dirname, join, resolve } from "node:path";
 import type { Logger } from "pino";
 import * as z from "zod";
-import { type AutomaticRebuild, MAX_REPORTED, type SavedLoss } from "#shared/domain/auto-rebuild.ts";
+import { type AutomaticRebuild, MAX_REBUILD_REPORT, type SavedLoss } from "#shared/domain/auto-rebuild.ts";
 import { readIfExists } from "#shared/io/read-file.ts";
 import { makeDirectory } from "#shared/io/write-file.ts";
-import { sizeOf, writeDurably } from "../os/files.ts";
-import type { EngineOutcome, Saving } from "./engine.ts";
+import { measureDirectory, writeDurably } from "../os/files.ts";
+import type { EngineOutcome, RetentionHooks } from "./engine.ts";
 import { Refusal } from "./refusal.ts";
 
-const LIST = "automatic-rebuilds.json";
+const LIST_FILE = "automatic-rebuilds.json";
 /** Oldest first. All attempts to rebuild one incarnation count as one rebuild. */
 const zList = z.array(
   z.object({
@@ -25,7 +25,7 @@ const zList = z.array(
      * Set from when the saved data is known to contain lost writes, until the coordinator reports that the loss is
      * acknowledged.
      */
-    lostWallMs: z.int().min(0).max(MAX_REPORTED.wallMs).optional(),
+    lostWallMs: z.int().min(0).max(MAX_REBUILD_REPORT.wallMs).optional(),
   }),
 );
 type Entry = z.infer<typeof zList>[number];
@@ -41,7 +41,7 @@ export interface RetentionOptions {
   /** The number of rebuilds whose saved data is kept; at least 1. */
   count: number;
   /** Lists the directories elsewhere that belong only to the given old data directory. */
-  partsOf: (old: string) => string[];
+  listExternalParts: (old: string) => string[];
   log: Logger;
 }
 
@@ -57,38 +57,41 @@ export class Retention {
 
   constructor(options: RetentionOptions) {
     this.#options = options;
-    this.losses = lossesIn(this.#present());
+    this.losses = collectLosses(this.#readExisting());
   }
 
-  async during(order: AutomaticRebuild, rebuild: (saving: Saving) => Promise<EngineOutcome>): Promise<EngineOutcome> {
-    const entered = new Set<string>();
+  async wrapRebuild(
+    order: AutomaticRebuild,
+    rebuild: (hooks: RetentionHooks) => Promise<EngineOutcome>,
+  ): Promise<EngineOutcome> {
+    const registered = new Set<string>();
     const outcome = await rebuild({
-      enter: (path) => this.#enter(order, path, entered),
-      makeRoom: (data) => this.#makeRoom(order, data),
+      register: (path) => this.#register(order, path, registered),
+      ensureSpace: (data) => this.#ensureSpace(order, data),
     });
-    this.losses = lossesIn(this.#present());
+    this.losses = collectLosses(this.#readExisting());
     if (outcome.ok) this.pruning = this.pruning.then(() => this.#prune(order, this.#options.count, []));
     return outcome;
   }
 
-  async #enter(order: AutomaticRebuild, path: string, entered: Set<string>): Promise<void> {
+  async #register(order: AutomaticRebuild, path: string, registered: Set<string>): Promise<void> {
     const { keepDirectory } = this.#options;
     const { incarnation } = order;
     makeDirectory(keepDirectory);
-    await this.#lackingBytes(order, keepDirectory, 0);
-    const before = this.#read().filter((entry) => entered.has(entry.path) || existsSync(entry.path));
-    const entries = [...before, { incarnation, path }].map((entry) => marked(entry, order));
-    entered.add(path);
-    writeDurably(join(keepDirectory, LIST), JSON.stringify(entries, null, 2));
-    this.losses = lossesIn(entries);
+    await this.#freeUpSpace(order, keepDirectory, 0);
+    const before = this.#read().filter((entry) => registered.has(entry.path) || existsSync(entry.path));
+    const entries = [...before, { incarnation, path }].map((entry) => withLossMark(entry, order));
+    registered.add(path);
+    writeDurably(join(keepDirectory, LIST_FILE), JSON.stringify(entries, null, 2));
+    this.losses = collectLosses(entries);
   }
 
-  async #makeRoom(order: AutomaticRebuild, data: string): Promise<void> {
-    const lacking = await this.#lackingBytes(order, dirname(data), await sizeOf(data, LOGS));
-    if (lacking <= 0) return;
+  async #ensureSpace(order: AutomaticRebuild, data: string): Promise<void> {
+    const missingBytes = await this.#freeUpSpace(order, dirname(data), await measureDirectory(data, LOGS));
+    if (missingBytes <= 0) return;
     throw new Refusal(
       "clone-failed",
-      `a second copy of the data would fill the disk of ${dirname(data)}: free ${Math.ceil(lacking / 1e6)} MB there`,
+      `a second copy of the data would fill the disk of ${dirname(data)}: free ${Math.ceil(missingBytes / 1e6)} MB there`,
     );
   }
 
@@ -96,25 +99,25 @@ export class Retention {
    * Returns how many bytes are missing for `bytes` to fit into `directory`. If they do not fit, all but the newest
    * saved data is deleted first.
    */
-  async #lackingBytes(order: AutomaticRebuild, directory: string, bytes: number): Promise<number> {
-    const lacking = async () => {
+  async #freeUpSpace(order: AutomaticRebuild, directory: string, bytes: number): Promise<number> {
+    const missingBytes = async () => {
       const { bavail, blocks, bsize } = await statfs(directory);
       return bytes + Math.min(RESERVE.share * blocks * bsize, RESERVE.bytes) - bavail * bsize;
     };
     await this.pruning;
-    if ((await lacking()) > 0) await this.#prune(order, 1, [order.incarnation]);
-    return lacking();
+    if ((await missingBytes()) > 0) await this.#prune(order, 1, [order.incarnation]);
+    return missingBytes();
   }
 
   async #prune(order: AutomaticRebuild, count: number, unfinished: readonly string[]): Promise<void> {
-    const { log, partsOf } = this.#options;
-    const entries = this.#present().filter(({ incarnation }) => !unfinished.includes(incarnation));
+    const { log, listExternalParts } = this.#options;
+    const entries = this.#readExisting().filter(({ incarnation }) => !unfinished.includes(incarnation));
     const newest = new Set([...new Set(entries.map(({ incarnation }) => incarnation))].slice(-count));
-    for (const { incarnation, path, lostWallMs } of entries.map((entry) => marked(entry, order))) {
+    for (const { incarnation, path, lostWallMs } of entries.map((entry) => withLossMark(entry, order))) {
       if (newest.has(incarnation) || lostWallMs !== undefined) continue;
       try {
-        if (!this.#isInItsPlace(path)) continue;
-        for (const each of [...partsOf(path), path]) await rm(each, { recursive: true, force: true });
+        if (!this.#isInExpectedLocation(path)) continue;
+        for (const each of [...listExternalParts(path), path]) await rm(each, { recursive: true, force: true });
         log.info({ path }, "deleted what an earlier automatic rebuild had saved");
       } catch (error) {
         log.warn({ path, error: String(error) }, "could not delete what an earlier automatic rebuild had saved");
@@ -126,19 +129,19 @@ export class Retention {
    * The agent may run as root while the server's account can write the list, so only paths in the expected locations
    * are deleted.
    */
-  #isInItsPlace(path: string): boolean {
+  #isInExpectedLocation(path: string): boolean {
     const { dataDirectory, keepDirectory } = this.#options;
-    const former = path.replace(/\.(?:diverged|replaced)-\d{8}T\d{9}Z$/, "");
-    if (former === path) return dirname(path) === resolve(keepDirectory);
-    return former === dataDirectory || former === realpathSync(dataDirectory);
+    const original = path.replace(/\.(?:diverged|replaced)-\d{8}T\d{9}Z$/, "");
+    if (original === path) return dirname(path) === resolve(keepDirectory);
+    return original === dataDirectory || original === realpathSync(dataDirectory);
   }
 
-  #present(): Entry[] {
+  #readExisting(): Entry[] {
     return this.#read().filter(({ path }) => existsSync(path));
   }
 
   #read(): Entry[] {
-    const path = join(this.#options.keepDirectory, LIST);
+    const path = join(this.#options.keepDirectory, LIST_FILE);
     try {
       return zList.parse(JSON.parse(readIfExists(path) ?? "[]"));
     } catch (error) {
@@ -148,19 +151,19 @@ export class Retention {
   }
 }
 
-function marked({ lostWallMs, ...entry }: Entry, { held, acknowledged }: AutomaticRebuild): Entry {
+function withLossMark({ lostWallMs, ...entry }: Entry, { held, acknowledged }: AutomaticRebuild): Entry {
   const isLost =
     held.includes(entry.incarnation) || (lostWallMs !== undefined && !acknowledged.includes(entry.incarnation));
   return isLost ? { ...entry, lostWallMs: lostWallMs ?? Date.now() } : entry;
 }
 
-function lossesIn(entries: readonly Entry[]): SavedLoss[] | undefined {
+function collectLosses(entries: readonly Entry[]): SavedLoss[] | undefined {
   const losses = new Map<string, SavedLoss>();
   for (const { incarnation, path, lostWallMs } of entries) {
     if (lostWallMs === undefined) continue;
     const loss = losses.get(incarnation) ?? { incarnation, wallMs: lostWallMs, paths: [] };
-    if (loss.paths.length < MAX_REPORTED.paths) loss.paths.push(path.slice(0, MAX_REPORTED.pathChars));
+    if (loss.paths.length < MAX_REBUILD_REPORT.paths) loss.paths.push(path.slice(0, MAX_REBUILD_REPORT.pathChars));
     losses.set(incarnation, loss);
   }
-  return losses.size > 0 ? [...losses.values()].slice(-MAX_REPORTED.losses) : undefined;
+  return losses.size > 0 ? [...losses.values()].slice(-MAX_REBUILD_REPORT.losses) : undefined;
 }

@@ -3,8 +3,8 @@
  * down.
  */
 import { realpathSync, statfsSync, statSync } from "node:fs";
-import { MAX_TROUBLES, type ProblemReport } from "#shared/domain/messages.ts";
-import { FULL_BYTES, lowBytesOf, MIB } from "../os/disks.ts";
+import { MAX_HEALTH_REPORT, type ProblemReport } from "#shared/domain/messages.ts";
+import { FULL_BYTES, computeLowSpaceLimit, MIB } from "../os/disks.ts";
 import { awakeMs } from "../os/standstill.ts";
 import { problemReport, type Observation } from "./engine.ts";
 
@@ -36,19 +36,19 @@ export class SpaceWatch {
   }
 
   /** Adds `disk-full`, `disk-low`, `noSpaceMs` and `wasDiskFull` to an observation. */
-  after(observation: Observation, directories: ServerDirectories): Observation {
+  annotate(observation: Observation, directories: ServerDirectories): Observation {
     const nowMs = awakeMs();
     const essential = directories.essential.flatMap(readDisk);
-    const ofServer = [...essential, ...directories.others.flatMap(readDisk)];
-    const all = [...ofServer, ...(this.#stateDirectory === undefined ? [] : readDisk(this.#stateDirectory))];
+    const serverDisks = [...essential, ...directories.others.flatMap(readDisk)];
+    const all = [...serverDisks, ...(this.#stateDirectory === undefined ? [] : readDisk(this.#stateDirectory))];
     this.#noSpaceSinceMs = essential.some(({ hasNoSpace }) => hasNoSpace) ? (this.#noSpaceSinceMs ?? nowMs) : null;
-    if (ofServer.some(({ level }) => level === "full")) this.#lastFullMs = nowMs;
+    if (serverDisks.some(({ level }) => level === "full")) this.#lastFullMs = nowMs;
     // A full disk goes first, because it is the usual cause of the other problems, and a poll only has room for a
     // limited number.
     const troubles = [...reportDisks(all, "full"), ...observation.health.troubles, ...reportDisks(all, "low")];
     const health = {
       ...observation.health,
-      troubles: troubles.slice(0, MAX_TROUBLES.count),
+      troubles: troubles.slice(0, MAX_HEALTH_REPORT.count),
       ...(this.#noSpaceSinceMs !== null && { noSpaceMs: Math.round(nowMs - this.#noSpaceSinceMs) }),
       ...(nowMs - this.#lastFullMs < RETRY_MS && { wasDiskFull: true }),
     };
@@ -76,7 +76,7 @@ function readDisk(directory: string): Disk[] {
     const [free, size] = [bavail * bsize, blocks * bsize];
     // A file system without a fixed number of inodes reports 0 of 0.
     const hasNoInode = files > 0 && ffree === 0;
-    const level = free < FULL_BYTES || hasNoInode ? "full" : free < lowBytesOf(size) ? "low" : "ok";
+    const level = free < FULL_BYTES || hasNoInode ? "full" : free < computeLowSpaceLimit(size) ? "low" : "ok";
     const left = hasNoInode ? "no inode is" : `${Math.floor(free / MIB)} of ${Math.floor(size / MIB)} MiB are`;
     const detail = level === "ok" ? "" : `${realpathSync(directory)}: ${left} free`;
     return [{ device: statSync(directory).dev, level, hasNoSpace: free < MIB, detail }];

@@ -24,7 +24,7 @@ export class StartProgress {
   }
 
   /** Adds `start` to the observation if the server is starting and making progress. Spec: RECOVER-4 */
-  after(observation: Observation): Observation {
+  annotate(observation: Observation): Observation {
     const { state } = observation.report;
     const bytes = state === "starting" || state === "unresponsive" ? this.#bytesMoved(observation) : null;
     if (bytes === null) {

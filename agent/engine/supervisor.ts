@@ -6,34 +6,34 @@ import {
   type Endpoint,
   type LogNeed,
   type LogPoint,
-  MAX_TROUBLES,
-  type StopKind,
+  MAX_HEALTH_REPORT,
+  type SwitchStopOptions,
   type SyncSet,
 } from "#shared/domain/messages.ts";
-import { reportOf, type Transaction, type TransactionOrder } from "#shared/domain/transactions.ts";
+import { buildTransactionsReport, type Transaction, type TransactionOrder } from "#shared/domain/transactions.ts";
 import type { Logger } from "pino";
 import { Deadline, OutOfTime } from "../os/deadline.ts";
 import { ConfigKeeper } from "./config/keeper.ts";
-import type { BackgroundWork, CopyTask, Driver, Supervision, Tail, Task } from "./driver.ts";
+import type { BackgroundWork, CopyTask, Driver, Supervision, TakeTailOptions, TaskContext } from "./driver.ts";
 import {
-  always,
+  alwaysAllow,
   problemReport,
-  UNWATCHED,
+  UNWATCHED_COPY,
   type BlockTask,
-  type Copying,
+  type CopyOptions,
   type Engine,
   type EngineHint,
   type EngineOutcome,
   type MayOpen,
   type Observation,
-  type Rights,
+  type ObserveOptions,
   type TailRange,
-  type Surroundings,
+  type ClusterContext,
 } from "./engine.ts";
 import { prepareSwitch } from "./prepare-switch.ts";
 import { assertNotCancelled, Refusal } from "./refusal.ts";
 import { until } from "../os/wait.ts";
-import type { Reading } from "./reading.ts";
+import type { RawProfile } from "./reading.ts";
 import { countingAllTime } from "../os/standstill.ts";
 import type { EngineCheck } from "./requirements.ts";
 
@@ -55,14 +55,14 @@ const COPY_FAILURES = new Set([
   "called-off",
 ]);
 
-type Work = (task: Task) => Promise<EngineOutcome | void>;
+type Work = (task: TaskContext) => Promise<EngineOutcome | void>;
 
 export class Supervisor implements Engine, Supervision {
   readonly config: ConfigKeeper;
   readonly #driver: Driver;
   readonly #log: Logger;
   /** For each risk, the time until which it is not logged again. */
-  readonly #quiet = new Map<string, Deadline>();
+  readonly #mutedUntil = new Map<string, Deadline>();
   readonly #listeners = new Set<(hint: EngineHint) => void>();
   /** The tasks that `cancelCopy` would abort. */
   readonly #copies = new Set<AbortController>();
@@ -91,7 +91,7 @@ export class Supervisor implements Engine, Supervision {
     return this.#driver.endpoint;
   }
 
-  get isAtRest(): boolean {
+  get isIdle(): boolean {
     return this.#tasks === 0 && !this.isClosed;
   }
 
@@ -103,9 +103,9 @@ export class Supervisor implements Engine, Supervision {
     return this.#fence.signal;
   }
 
-  observe(rights?: Rights): Promise<Observation> {
-    if (this.#driver.isConnected) this.config.watch(rights?.orders);
-    return this.#driver.conditions.observe(() => this.#probe(rights), rights?.orders);
+  observe(options?: ObserveOptions): Promise<Observation> {
+    if (this.#driver.isConnected) this.config.watch(options?.getDesired);
+    return this.#driver.conditions.observe(() => this.#probe(options), options?.getDesired);
   }
 
   onHint(listener: (hint: EngineHint) => void): void {
@@ -113,11 +113,11 @@ export class Supervisor implements Engine, Supervision {
   }
 
   start(deadlineMs: number): Promise<EngineOutcome> {
-    return this.run(deadlineMs, (task) => this.#starting("start", task));
+    return this.run(deadlineMs, (task) => this.#startServer("start", task));
   }
 
   restart(deadlineMs: number): Promise<EngineOutcome> {
-    return this.run(deadlineMs, (task) => this.#starting("restart", task));
+    return this.run(deadlineMs, (task) => this.#startServer("restart", task));
   }
 
   adopt(deadlineMs: number): Promise<EngineOutcome> {
@@ -127,7 +127,7 @@ export class Supervisor implements Engine, Supervision {
   promote(
     timeline: number,
     deadlineMs: number,
-    mayOpen: MayOpen = always,
+    mayOpen: MayOpen = alwaysAllow,
     terminated?: Transaction[],
   ): Promise<EngineOutcome> {
     this.config.cancel();
@@ -145,58 +145,67 @@ export class Supervisor implements Engine, Supervision {
 
   fence(limits: Parameters<Engine["fence"]>[0], mayDemote = false): Promise<EngineOutcome> {
     this.#fences += 1;
-    return this.#overtake(() =>
+    return this.#preempt(() =>
       countingAllTime(() => this.#driver.fence(limits, mayDemote)).finally(() => (this.#fences -= 1)),
     );
   }
 
   awaitOldProcesses(deadlineMs: number): Promise<EngineOutcome> {
-    return this.#overtake(() => this.#driver.awaitOldProcesses(new Deadline(deadlineMs)));
+    return this.#preempt(() => this.#driver.awaitOldProcesses(new Deadline(deadlineMs)));
   }
 
-  async prepareStop(deadlineMs: number, order?: TransactionOrder, stop: StopKind = {}): Promise<EngineOutcome> {
+  async prepareStop(
+    deadlineMs: number,
+    order?: TransactionOrder,
+    stop: SwitchStopOptions = {},
+  ): Promise<EngineOutcome> {
     this.#preparation.abort();
     this.#preparation = new AbortController();
     const signal = AbortSignal.any([this.nextFence, this.#preparation.signal]);
     const task = { deadline: new Deadline(deadlineMs), signal };
     if (order?.kind === "terminate") this.#terminated = [];
     const terminated = this.#terminated;
-    const outcome = await this.#attempt(() => prepareSwitch(this.#driver, task, { order, terminated, stop }));
-    return order?.kind === "terminate" ? { ...outcome, ...reportOf(terminated) } : outcome;
+    const outcome = await this.#toOutcome(() => prepareSwitch(this.#driver, task, { order, terminated, stop }));
+    return order?.kind === "terminate" ? { ...outcome, ...buildTransactionsReport(terminated) } : outcome;
   }
 
   blockSessions(task: BlockTask): Promise<EngineOutcome> {
-    return this.#attempt(() => this.#driver.blockSessions(task));
+    return this.#toOutcome(() => this.#driver.blockSessions(task));
   }
 
   /** The switch is being undone, so its wait for transactions is cancelled too. */
   unblockSessions(deadlineMs: number): Promise<EngineOutcome> {
     this.#preparation.abort();
-    return this.#attempt(() => this.#driver.unblockSessions(deadlineMs));
+    return this.#toOutcome(() => this.#driver.unblockSessions(deadlineMs));
   }
 
-  askUpstream(upstream: Endpoint, deadlineMs: number): Promise<EngineOutcome> {
-    return this.#attempt(() => this.#driver.askUpstream(upstream, deadlineMs));
+  probeUpstream(upstream: Endpoint, deadlineMs: number): Promise<EngineOutcome> {
+    return this.#toOutcome(() => this.#driver.probeUpstream(upstream, deadlineMs));
   }
 
   sync(set: SyncSet, deadlineMs: number): Promise<EngineOutcome> {
     const request = (this.#syncRequests += 1);
     const signal = this.nextFence;
     const isSuperseded = () => this.#syncRequests !== request || signal.aborted;
-    return this.#attempt(() => this.#driver.sync({ deadline: new Deadline(deadlineMs), signal, isSuperseded }, set));
+    return this.#toOutcome(() => this.#driver.sync({ deadline: new Deadline(deadlineMs), signal, isSuperseded }, set));
   }
 
-  async rebuild(upstream: Endpoint, fork: LogPoint, deadlineMs: number, copying = UNWATCHED): Promise<EngineOutcome> {
+  async rebuild(
+    upstream: Endpoint,
+    fork: LogPoint,
+    deadlineMs: number,
+    options = UNWATCHED_COPY,
+  ): Promise<EngineOutcome> {
     const { position: end } = await this.observe();
-    return this.#copy(deadlineMs, { upstream, ...copying }, (task) => this.#driver.rebuild(task, { fork, end }));
+    return this.#copy(deadlineMs, { upstream, ...options }, (task) => this.#driver.rebuild(task, { fork, end }));
   }
 
-  async provision(upstream: Endpoint, deadlineMs: number, copying = UNWATCHED): Promise<EngineOutcome> {
-    const outcome = await this.#copy(deadlineMs, { upstream, ...copying }, (task) => this.#driver.provision(task));
+  async provision(upstream: Endpoint, deadlineMs: number, options = UNWATCHED_COPY): Promise<EngineOutcome> {
+    const outcome = await this.#copy(deadlineMs, { upstream, ...options }, (task) => this.#driver.provision(task));
     return !outcome.ok && outcome.code === "rebuild-not-allowed" ? { ...outcome, code: "clone-failed" } : outcome;
   }
 
-  takeTail(end: LogPoint, fetch: Tail["fetch"], deadlineMs: number): Promise<EngineOutcome> {
+  takeTail(end: LogPoint, fetch: TakeTailOptions["fetch"], deadlineMs: number): Promise<EngineOutcome> {
     return this.#cancellable(async (signal) => {
       const { position: own } = await this.observe();
       const take: Work = async (task) => ({
@@ -219,11 +228,11 @@ export class Supervisor implements Engine, Supervision {
     return this.#driver.readTail(range);
   }
 
-  readProfile(deadlineMs: number): Promise<Reading> {
+  readProfile(deadlineMs: number): Promise<RawProfile> {
     return this.#driver.readProfile(deadlineMs);
   }
 
-  check(among?: Promise<Surroundings | null>): Promise<EngineCheck[]> {
+  check(among?: Promise<ClusterContext | null>): Promise<EngineCheck[]> {
     return this.#driver.check(among);
   }
 
@@ -239,9 +248,9 @@ export class Supervisor implements Engine, Supervision {
   run(deadlineMs: number, work: Work, signal = this.nextFence): Promise<EngineOutcome> {
     const task = { deadline: new Deadline(deadlineMs), signal };
     const previous = this.#lastTask;
-    const outcome = this.#counted(async () => {
+    const outcome = this.#runCounted(async () => {
       await previous;
-      if (task.deadline.isOver) throw new Refusal("busy", "timed out while waiting for the previous task");
+      if (task.deadline.isExpired) throw new Refusal("busy", "timed out while waiting for the previous task");
       assertNotCancelled(task);
       return work(task);
     });
@@ -260,49 +269,49 @@ export class Supervisor implements Engine, Supervision {
     if (this.#isAwaitingExit) return;
     this.#isAwaitingExit = true;
     // This only brings the next probe forward. If the processes cannot be seen, that probe reports it.
-    void this.#attempt(() => this.#awaitExit()).finally(() => (this.#isAwaitingExit = false));
+    void this.#toOutcome(() => this.#waitForExit()).finally(() => (this.#isAwaitingExit = false));
   }
 
-  async #probe(rights?: Rights): Promise<Observation> {
+  async #probe(options?: ObserveOptions): Promise<Observation> {
     const fence = this.nextFence;
-    const observation = await this.#driver.observe(rights);
+    const observation = await this.#driver.observe(options);
     if (this.isClosed) return observation;
-    const mayRestart = rights?.mayRestart === true && !fence.aborted;
-    for (const work of this.#driver.backgroundWork(observation, { ...rights, mayRestart }))
+    const mayRestart = options?.mayRestart === true && !fence.aborted;
+    for (const work of this.#driver.backgroundWork(observation, { ...options, mayRestart }))
       void this.#inBackground(work);
-    return this.#withOwnTroubles(observation);
+    return this.#addOwnProblems(observation);
   }
 
   /**
    * Adds the supervisor's own problems. Only the start sees why a server exits, and an operator needs that reason for
    * as long as the server is down.
    */
-  #withOwnTroubles(observation: Observation): Observation {
+  #addOwnProblems(observation: Observation): Observation {
     const { report, health } = observation;
     if (report.state === "running") this.#startError = null;
     const { overridden } = this.config;
     const troubles = [...health.troubles];
     if (this.#startError !== null) troubles.push(problemReport("start-failed", this.#startError));
     if (overridden.length > 0) troubles.push(problemReport("config-overridden", overridden.join(", "), overridden));
-    return { ...observation, health: { ...health, troubles: troubles.slice(0, MAX_TROUBLES.count) } };
+    return { ...observation, health: { ...health, troubles: troubles.slice(0, MAX_HEALTH_REPORT.count) } };
   }
 
   async #inBackground({ start, risk }: BackgroundWork): Promise<void> {
     try {
       await start();
     } catch (error) {
-      if (this.#quiet.get(risk)?.isOver === false) return;
-      this.#quiet.set(risk, new Deadline(WARN_EVERY_MS));
+      if (this.#mutedUntil.get(risk)?.isExpired === false) return;
+      this.#mutedUntil.set(risk, new Deadline(WARN_EVERY_MS));
       this.#log.warn({ error: String(error) }, risk);
     }
   }
 
-  async #starting(kind: "start" | "restart", task: Task): Promise<void> {
+  async #startServer(kind: "start" | "restart", task: TaskContext): Promise<void> {
     const start = () => this.#driver[kind](task);
     try {
-      await this.config.during(kind, start, () => {
+      await this.config.wrapStart(kind, start, () => {
         assertNotCancelled(task);
-        task.deadline.beginAgain();
+        task.deadline.restart();
         return this.#driver.start(task);
       });
     } catch (error) {
@@ -311,11 +320,11 @@ export class Supervisor implements Engine, Supervision {
     }
   }
 
-  async #awaitExit(): Promise<void> {
+  async #waitForExit(): Promise<void> {
     const hasExited = this.#driver.watchProcess();
     if (hasExited === null) return;
     const deadline = new Deadline(EXIT_TIMEOUT_MS);
-    const asLongAs = () => !deadline.isOver && !this.isClosed && !this.#driver.isConnected;
+    const asLongAs = () => !deadline.isExpired && !this.isClosed && !this.#driver.isConnected;
     if (asLongAs() && (await until({ everyMs: EXIT_POLL_MS, asLongAs }, hasExited))) this.hint("server-lost");
   }
 
@@ -323,25 +332,25 @@ export class Supervisor implements Engine, Supervision {
    * Runs `work` without waiting for other tasks. Running tasks stop before their next step, and queued ones never
    * start. Spec: OPEN-7
    */
-  #overtake(work: () => Promise<EngineOutcome>): Promise<EngineOutcome> {
+  #preempt(work: () => Promise<EngineOutcome>): Promise<EngineOutcome> {
     this.#fence.abort();
     this.#fence = new AbortController();
-    return this.#counted(work);
+    return this.#runCounted(work);
   }
 
   /** Once `mayReplace` has allowed replacing the data directory, only a fence can stop the task. */
   async #copy(
     deadlineMs: number,
-    copy: Copying & { upstream: Endpoint },
+    copy: CopyOptions & { upstream: Endpoint },
     work: (task: CopyTask) => Promise<string>,
   ): Promise<EngineOutcome> {
     const outcome = await this.#cancellable((signal, commit) => {
       const mayReplace = async () => {
-        const may = await copy.mayReplace();
-        if (!may.ok) return may;
+        const permission = await copy.mayReplace();
+        if (!permission.ok) return permission;
         assertNotCancelled({ signal });
         commit();
-        return may;
+        return permission;
       };
       return this.run(
         deadlineMs,
@@ -361,15 +370,15 @@ export class Supervisor implements Engine, Supervision {
     return work(AbortSignal.any([this.nextFence, copy.signal]), commit).finally(commit);
   }
 
-  async #counted(work: () => Promise<EngineOutcome | void>): Promise<EngineOutcome> {
+  async #runCounted(work: () => Promise<EngineOutcome | void>): Promise<EngineOutcome> {
     this.#tasks += 1;
-    const outcome = await this.#attempt(work);
+    const outcome = await this.#toOutcome(work);
     this.#tasks -= 1;
     this.lastTaskEndMs = performance.now();
     return outcome;
   }
 
-  async #attempt(work: () => Promise<EngineOutcome | void>): Promise<EngineOutcome> {
+  async #toOutcome(work: () => Promise<EngineOutcome | void>): Promise<EngineOutcome> {
     try {
       return (await work()) ?? { ok: true };
     } catch (error) {

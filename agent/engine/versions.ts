@@ -5,9 +5,9 @@
  */
 import { ENGINES } from "#shared/domain/engines.ts";
 import type { EngineName } from "#shared/domain/position.ts";
-import { failing, type Verdict, warning } from "./requirements.ts";
+import { failing, type CheckFinding, warning } from "./requirements.ts";
 
-export interface Tried {
+export interface TestedVersion {
   engine: EngineName;
   series: string;
   /** The release that was tested. */
@@ -19,51 +19,60 @@ export interface Tried {
   isPrerelease?: true;
 }
 
-const SOME = ["test:versions"] as const;
+const VERSION_SUITE = ["test:versions"] as const;
 
-export const TRIED: readonly Tried[] = [
-  { engine: "postgres", series: "13", release: "13.23", from: "conda-forge", suites: SOME },
-  { engine: "postgres", series: "14", release: "14.23", from: "conda-forge", suites: SOME },
-  { engine: "postgres", series: "15", release: "15.18", from: "Debian 12", suites: SOME },
-  { engine: "postgres", series: "16", release: "16.14", from: "conda-forge", suites: SOME },
-  { engine: "postgres", series: "17", release: "17.10", from: "conda-forge", suites: ["test:hosts", ...SOME] },
+export const TESTED_VERSIONS: readonly TestedVersion[] = [
+  { engine: "postgres", series: "13", release: "13.23", from: "conda-forge", suites: VERSION_SUITE },
+  { engine: "postgres", series: "14", release: "14.23", from: "conda-forge", suites: VERSION_SUITE },
+  { engine: "postgres", series: "15", release: "15.18", from: "Debian 12", suites: VERSION_SUITE },
+  { engine: "postgres", series: "16", release: "16.14", from: "conda-forge", suites: VERSION_SUITE },
+  { engine: "postgres", series: "17", release: "17.10", from: "conda-forge", suites: ["test:hosts", ...VERSION_SUITE] },
   { engine: "postgres", series: "18", release: "18.6", from: "conda-forge", suites: ["test:all"] },
-  { engine: "postgres", series: "19", release: "19rc1", from: "Debian experimental", suites: SOME, isPrerelease: true },
+  {
+    engine: "postgres",
+    series: "19",
+    release: "19rc1",
+    from: "Debian experimental",
+    suites: VERSION_SUITE,
+    isPrerelease: true,
+  },
   { engine: "mariadb", series: "10.11", release: "10.11.19", from: "Debian 12", suites: ["test:all"] },
-  { engine: "mariadb", series: "11.8", release: "11.8.9", from: "Debian 13", suites: ["test:hosts", ...SOME] },
-  { engine: "mysql", series: "8.0", release: "8.0.33", from: "conda-forge", suites: SOME },
-  { engine: "mysql", series: "8.4", release: "8.4.2", from: "conda-forge", suites: ["test:all", ...SOME] },
-  { engine: "mysql", series: "9.6", release: "9.6.0", from: "conda-forge", suites: SOME },
-  { engine: "mysql", series: "9.7", release: "9.7.4", from: "Debian unstable", suites: SOME },
+  { engine: "mariadb", series: "11.8", release: "11.8.9", from: "Debian 13", suites: ["test:hosts", ...VERSION_SUITE] },
+  { engine: "mysql", series: "8.0", release: "8.0.33", from: "conda-forge", suites: VERSION_SUITE },
+  { engine: "mysql", series: "8.4", release: "8.4.2", from: "conda-forge", suites: ["test:all", ...VERSION_SUITE] },
+  { engine: "mysql", series: "9.6", release: "9.6.0", from: "conda-forge", suites: VERSION_SUITE },
+  { engine: "mysql", series: "9.7", release: "9.7.4", from: "Debian unstable", suites: VERSION_SUITE },
 ];
 
 const PAGE = "docs/reference/versions.md";
 
 /** The behaviour that Interrex can only know by testing a version. */
-const UNPROVEN: Readonly<Record<EngineName, string>> = {
+const ASSUMED_BEHAVIOUR: Readonly<Record<EngineName, string>> = {
   postgres: "what a crash leaves in its WAL and what a kept session must carry",
   mariadb: "what its relay log keeps, when a commit stops waiting for a replica and what a kept session must carry",
   mysql: "what its relay log keeps, when a commit stops waiting for a replica and what a kept session must carry",
 };
 
-export function isTried(engine: EngineName, series: string): boolean {
-  return TRIED.some((each) => each.engine === engine && each.series === series && !each.isPrerelease);
+export function isTestedVersion(engine: EngineName, series: string): boolean {
+  return TESTED_VERSIONS.some((each) => each.engine === engine && each.series === series && !each.isPrerelease);
 }
 
 /** `found` is the server's name and version. */
-export function untried(engine: EngineName, found: string): Verdict {
+export function untestedVersion(engine: EngineName, found: string): CheckFinding {
   return warning(
-    `${found} is not among the tried versions. It is used, but ${UNPROVEN[engine]} are assumed to be as in those versions`,
+    `${found} is not among the tried versions. It is used, but ${ASSUMED_BEHAVIOUR[engine]} are assumed to be as in those versions`,
     `rehearse a switch and a failover before you rely on it (${PAGE})`,
   );
 }
 
 /** `missing` lists the missing features, each with its kind, as in `the variable read_only`. */
-export function lacking(engine: EngineName, found: string, lacks: readonly string[]): Verdict {
-  return unusable(engine, `${found} lacks ${lacks.join(", ")}`);
+export function missingFeatures(engine: EngineName, found: string, missing: readonly string[]): CheckFinding {
+  return unusableVersion(engine, `${found} lacks ${missing.join(", ")}`);
 }
 
-export function unusable(engine: EngineName, found: string): Verdict {
-  const series = TRIED.filter((each) => each.engine === engine && !each.isPrerelease).map((each) => each.series);
+export function unusableVersion(engine: EngineName, found: string): CheckFinding {
+  const series = TESTED_VERSIONS.filter((each) => each.engine === engine && !each.isPrerelease).map(
+    (each) => each.series,
+  );
   return failing(found, `use ${ENGINES[engine].title} ${series.slice(0, -1).join(", ")} or ${series.at(-1)}`);
 }

@@ -3,9 +3,9 @@
  * server. Spec: FOUND-13
  */
 import type { Engine, EngineHint, EngineOutcome, Observation } from "./engine.ts";
-import { formatVerdict, type EngineCheck } from "./requirements.ts";
+import { formatFinding, type EngineCheck } from "./requirements.ts";
 
-export interface Observer extends Pick<Engine, "endpoint" | "check" | "readProfile"> {
+export interface ServerObserver extends Pick<Engine, "endpoint" | "check" | "readProfile"> {
   observe(): Promise<Observation>;
   /** Discards everything cached about the data directory, so that it is not reported again. */
   forget(): void;
@@ -13,7 +13,7 @@ export interface Observer extends Pick<Engine, "endpoint" | "check" | "readProfi
 }
 
 /** Stands in for the actions that restore a condition, which are never used before the bootstrap. */
-export const refuse = (): Promise<never> => Promise.reject(new Error("this agent only watches"));
+export const rejectAsWatchOnly = (): Promise<never> => Promise.reject(new Error("this agent only watches"));
 
 const refused = async (): Promise<EngineOutcome> => ({
   ok: false,
@@ -22,25 +22,25 @@ const refused = async (): Promise<EngineOutcome> => ({
 });
 
 /** `makeObserver` receives the callback for when the server closes the probe's connection. */
-export function watcher(make: (onLost: () => void) => Observer): Engine {
+export function makeWatchOnlyEngine(makeObserver: (onLost: () => void) => ServerObserver): Engine {
   const listeners = new Set<(hint: EngineHint) => void>();
   let wasLost = false;
-  const observer = make(() => {
+  const observer = makeObserver(() => {
     wasLost = true;
     for (const listener of listeners) listener("server-lost");
   });
   return {
     endpoint: observer.endpoint,
     async observe() {
-      const seen = await observer.observe();
-      if (!wasLost || seen.report.state !== "running") return seen;
+      const observation = await observer.observe();
+      if (!wasLost || observation.report.state !== "running") return observation;
       // The other manager may have rewound or replaced the data while the connection was down.
       wasLost = false;
       observer.forget();
       return observer.observe();
     },
     onHint: (listener) => void listeners.add(listener),
-    check: async (among) => (await observer.check(among)).map(whileWatched),
+    check: async (among) => (await observer.check(among)).map(adaptCheckForWatchOnly),
     readProfile: (deadlineMs) => observer.readProfile(deadlineMs),
     close: async () => {
       listeners.clear();
@@ -56,13 +56,13 @@ export function watcher(make: (onLost: () => void) => Observer): Engine {
     prepareStop: refused,
     blockSessions: refused,
     unblockSessions: refused,
-    askUpstream: refused,
+    probeUpstream: refused,
     rebuild: refused,
     provision: refused,
     restart: refused,
     sync: refused,
     takeTail: refused,
-    readTail: refuse,
+    readTail: rejectAsWatchOnly,
     cancelCopy: () => {},
     keepLog: () => {},
   };
@@ -82,22 +82,22 @@ const MET_BY_TAKEOVER = new Set([
 ]);
 
 /** Returns a replacement for a remedy that would undo the other manager's work. */
-function remedyBesideManager({ code, remedy }: EngineCheck): string | undefined {
+function adaptRemedy({ code, remedy }: EngineCheck): string | undefined {
   if (code !== "own-standby-names" && code !== "own-semi-sync") return undefined;
   const command = /rex set durability sync \d+/.exec(remedy ?? "")?.[0] ?? "rex set durability sync 1";
   return `leave it to the manager that sets it. To keep commits synchronous after the takeover: ${command}`;
 }
 
 /** Rewrites a line of `rex agent --check` for watch-only mode. */
-export function whileWatched(check: EngineCheck): EngineCheck {
+export function adaptCheckForWatchOnly(check: EngineCheck): EngineCheck {
   const { code, level, setup, found } = check;
-  const remedy = level === "ok" ? undefined : remedyBesideManager(check);
+  const remedy = level === "ok" ? undefined : adaptRemedy(check);
   if (remedy !== undefined) return { ...check, remedy };
   // The primary has no password until the takeover creates the login `interrex`.
   const isMet =
     MET_BY_TAKEOVER.has(code) ||
     setup === "meets" ||
-    (code === "streaming-from" && formatVerdict(check).includes("password_file"));
+    (code === "streaming-from" && formatFinding(check).includes("password_file"));
   if (level === "ok" || !(EXPECTED.has(code) || isMet)) return check;
   const { remedy: _remedy, ...line } = check;
   const why = EXPECTED.has(code) ? "Interrex only watches" : "`rex agent setup --take-over` sees to that";

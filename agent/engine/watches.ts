@@ -3,7 +3,7 @@
  */
 import type { Endpoint } from "#shared/domain/messages.ts";
 import type { Observation } from "./engine.ts";
-import { Deadline, OutOfTime, within } from "../os/deadline.ts";
+import { Deadline, OutOfTime, withTimeout } from "../os/deadline.ts";
 import { until } from "../os/wait.ts";
 import { awakeMs } from "../os/standstill.ts";
 
@@ -44,7 +44,7 @@ export class AcceptWatch {
   }
 
   /** Adds `acceptWaitMs` to an observation. */
-  after(observation: Observation): Observation {
+  annotate(observation: Observation): Observation {
     const { report, health } = observation;
     // A server that has never responded to this agent may be a primary, so it is watched too. If a known primary stops
     // responding, that counts as a stalled commit instead.
@@ -93,7 +93,7 @@ const BACKOFF_MS = { first: 250, last: 2_000 };
 const SETTLE_MS = 300;
 const SETTLE_EVERY_MS = 5;
 /** The timeout of one query about the receiver. */
-const QUESTION_MS = 300;
+const QUERY_TIMEOUT_MS = 300;
 
 interface IdleConnection {
   connect: () => Promise<unknown>;
@@ -126,7 +126,7 @@ export class UpstreamWatch {
   /**
    * Adds to an observation how long the upstream has been unreachable, its address, and whether it refuses connections.
    */
-  after(observation: Observation): Observation {
+  annotate(observation: Observation): Observation {
     if (!this.#upstream || !this.#wasReached || this.#unreachedSinceMs === null) return observation;
     const { host, port } = this.#upstream;
     const upstreamWaitMs = Math.round(awakeMs() - this.#unreachedSinceMs);
@@ -152,11 +152,11 @@ export class UpstreamWatch {
   }
 
   async #connect(upstream: Endpoint, backoffMs: number): Promise<void> {
-    const connection = this.#options.connectionTo(upstream, () => void this.#ended(connection, upstream));
+    const connection = this.#options.connectionTo(upstream, () => void this.#onConnectionEnd(connection, upstream));
     this.#connection = connection;
     const beganMs = awakeMs();
     try {
-      await within(connection.connect(), CONNECT_TIMEOUT_MS, "the upstream");
+      await withTimeout(connection.connect(), CONNECT_TIMEOUT_MS, "the upstream");
       if (this.#connection === connection) [this.#wasReached, this.#unreachedSinceMs] = [true, null];
     } catch (error) {
       connection.discard();
@@ -177,11 +177,12 @@ export class UpstreamWatch {
     this.#timer.unref();
   }
 
-  async #ended(connection: IdleConnection, upstream: Endpoint): Promise<void> {
+  async #onConnectionEnd(connection: IdleConnection, upstream: Endpoint): Promise<void> {
     const isWatched = () => this.#connection === connection;
-    const hasEnded = () => within(this.#options.hasReceiverEnded(), QUESTION_MS, "the server").catch(() => true);
+    const hasEnded = () =>
+      withTimeout(this.#options.hasReceiverEnded(), QUERY_TIMEOUT_MS, "the server").catch(() => true);
     const deadline = new Deadline(SETTLE_MS);
-    await until({ everyMs: SETTLE_EVERY_MS }, () => !isWatched() || deadline.isOver || hasEnded());
+    await until({ everyMs: SETTLE_EVERY_MS }, () => !isWatched() || deadline.isExpired || hasEnded());
     if (!isWatched()) return;
     this.#options.onLost();
     this.#retry(upstream, BACKOFF_MS.first);

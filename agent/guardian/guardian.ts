@@ -13,9 +13,23 @@ import { join } from "node:path";
 import { readJsonIfReadable } from "#shared/io/read-file.ts";
 import { readBootId, readClocks } from "../os/clocks.ts";
 import { serverProcesses } from "../os/processes.ts";
-import { judge, newest, type Attendance, type Verdict, type LeaseView } from "./lease-view.ts";
+import {
+  decideGuardianAction,
+  mergeLeaseViews,
+  type AgentStatus,
+  type GuardianDecision,
+  type LeaseView,
+} from "./lease-view.ts";
 import { killAll } from "./kill.ts";
-import { GUARDIAN_VERSION, LineReader, lineOf, type Line, type AgentReport, asLeaseView, asLease } from "./lines.ts";
+import {
+  GUARDIAN_VERSION,
+  GuardianMessageReader,
+  encodeGuardianMessage,
+  type GuardianMessage,
+  type AgentReport,
+  asLeaseView,
+  asLease,
+} from "./lines.ts";
 import { listenAsGuardian } from "./socket.ts";
 
 /**
@@ -46,16 +60,16 @@ export class Guardian {
   readonly #options: GuardianOptions;
   readonly #bootId = readBootId();
   readonly #startedMs = performance.now();
-  readonly #directory: string | null;
+  readonly #directoryId: string | null;
   #report: AgentReport;
   #agent: Socket | null = null;
-  #hasMetAgent = false;
+  #hasAgentReported = false;
   #timer: NodeJS.Timeout | null = null;
-  #isAtTheEnd = false;
+  #hasHandledExpiry = false;
   #isKilling = false;
   #lastError: string | null = null;
   /** The error of the last attempt to kill the server; null if that attempt did not fail. */
-  #trouble: string | null = null;
+  #lastKillError: string | null = null;
   /**
    * The epoch whose server this guardian has killed. It is killed only once, because a server that is started
    * afterwards starts read-only.
@@ -66,40 +80,40 @@ export class Guardian {
   constructor(options: GuardianOptions) {
     this.#options = options;
     this.#report = options.report;
-    this.#directory = identityOf(options.stateDirectory);
+    this.#directoryId = readDirectoryId(options.stateDirectory);
     this.#readFiles();
   }
 
   /** Listens for the agent and starts watching the deadline. Resolves when an agent can connect. */
   async start(): Promise<void> {
-    const server = createServer((socket) => this.#meet(socket));
+    const server = createServer((socket) => this.#acceptConnection(socket));
     await new Promise<void>((resolve, reject) => {
       server.once("error", reject);
       server.once("listening", resolve);
       listenAsGuardian(server, this.#options.stateDirectory);
     });
-    setInterval(() => this.#keepHouse(), HOUSEKEEPING_MS);
-    this.look();
+    setInterval(() => this.#exitIfUnneeded(), HOUSEKEEPING_MS);
+    this.check();
   }
 
   /**
    * Reads the clocks and acts on the deadline. It never throws, and an error schedules another check, because nothing
    * else watches the deadline.
    */
-  look(): void {
+  check(): void {
     if (this.#timer) clearTimeout(this.#timer);
     try {
       this.#act();
     } catch (error) {
-      this.stumble(error);
+      this.handleError(error);
     }
   }
 
   /** Logs an error unless it repeats the previous one, and schedules another check. */
-  stumble(error: unknown): void {
+  handleError(error: unknown): void {
     if (String(error) !== this.#lastError) this.#options.log("stumbled", { error: String(error) });
     this.#lastError = String(error);
-    this.#lookIn(POLL_EVERY_MS);
+    this.#scheduleCheck(POLL_EVERY_MS);
   }
 
   /**
@@ -108,51 +122,51 @@ export class Guardian {
    */
   #act(): void {
     if (this.#isKilling) return;
-    const verdict = this.#verdict();
-    switch (verdict.kind) {
+    const decision = this.#decide();
+    switch (decision.kind) {
       case "rest":
-        this.#isAtTheEnd = false;
+        this.#hasHandledExpiry = false;
         this.#killedEpoch = null;
         return;
       case "wait":
-        if (verdict.isOver) this.#meetTheEnd();
-        else this.#isAtTheEnd = false;
+        if (decision.isOver) this.#handleExpiryOnce();
+        else this.#hasHandledExpiry = false;
         this.#killedEpoch = null;
-        return this.#lookIn(Math.min(verdict.forMs, POLL_EVERY_MS));
+        return this.#scheduleCheck(Math.min(decision.forMs, POLL_EVERY_MS));
       case "kill":
         if (this.#killedEpoch === this.#report.held.attempted) return;
         // The agent's files may hold an extension that was never reported, so read them and decide again before
         // killing.
-        if (this.#meetTheEnd()) return this.look();
+        if (this.#handleExpiryOnce()) return this.check();
         void this.#kill();
     }
   }
 
   /** Decides from the present clocks, not from the timer that fired, which may be late. Spec: GUARD-2 */
-  #verdict(): Verdict {
+  #decide(): GuardianDecision {
     const clocks = readClocks();
     const { held, isFencing, fenceMs } = this.#report;
-    const attendance: Attendance = this.#agent === null ? "gone" : isFencing ? "fencing" : "silent";
-    const verdict = judge(held, { attendance, fenceMs }, { bootId: this.#bootId, clocks });
-    const earlyMs = this.#hasMetAgent ? 0 : START_TIMEOUT_MS - (performance.now() - this.#startedMs);
-    return verdict.kind === "kill" && earlyMs > 0 ? { kind: "wait", forMs: earlyMs, isOver: true } : verdict;
+    const agentStatus: AgentStatus = this.#agent === null ? "gone" : isFencing ? "fencing" : "silent";
+    const decision = decideGuardianAction(held, { agentStatus, fenceMs }, { bootId: this.#bootId, clocks });
+    const earlyMs = this.#hasAgentReported ? 0 : START_TIMEOUT_MS - (performance.now() - this.#startedMs);
+    return decision.kind === "kill" && earlyMs > 0 ? { kind: "wait", forMs: earlyMs, isOver: true } : decision;
   }
 
   /**
    * Runs once when a lease expires: reads the agent's files in case they hold an extension, and wakes an agent whose
    * timer is late. Returns false if that was done already. Spec: GUARD-2
    */
-  #meetTheEnd(): boolean {
-    if (this.#isAtTheEnd) return false;
-    this.#isAtTheEnd = true;
+  #handleExpiryOnce(): boolean {
+    if (this.#hasHandledExpiry) return false;
+    this.#hasHandledExpiry = true;
     this.#readFiles();
-    this.#agent?.write(lineOf({ kind: "look" }));
+    this.#agent?.write(encodeGuardianMessage({ kind: "look" }));
     return true;
   }
 
-  #lookIn(ms: number): void {
+  #scheduleCheck(ms: number): void {
     if (this.#timer) clearTimeout(this.#timer);
-    this.#timer = setTimeout(() => this.look(), Math.max(1, Math.ceil(ms)));
+    this.#timer = setTimeout(() => this.check(), Math.max(1, Math.ceil(ms)));
   }
 
   /** Kills the server, unless a report that arrives meanwhile makes that unnecessary. Spec: GUARD-1 */
@@ -162,83 +176,83 @@ export class Guardian {
     const { log } = this.#options;
     const beganMs = performance.now();
     let isDone = false;
-    let trouble: string | null = null;
+    let killError: string | null = null;
     try {
-      const killed = await killAll(dataDirectory, () => this.#verdict().kind === "kill");
+      const killed = await killAll(dataDirectory, () => this.#decide().kind === "kill");
       isDone = killed !== null;
       const data = { epoch: held.attempted, agent: this.#agent === null ? "gone" : "silent", processes: killed };
       log(isDone ? "killed" : "called-off", { ...data, tookMs: Math.round(performance.now() - beganMs) });
     } catch (error) {
       // The kill is retried indefinitely, so the same error is logged only once.
-      if (String(error) !== this.#trouble) log("cannot-kill", { epoch: held.attempted, error: String(error) });
-      trouble = String(error);
+      if (String(error) !== this.#lastKillError) log("cannot-kill", { epoch: held.attempted, error: String(error) });
+      killError = String(error);
     }
-    this.#trouble = trouble;
+    this.#lastKillError = killError;
     this.#isKilling = false;
     if (isDone) this.#killedEpoch = held.attempted;
-    this.#lookIn(isDone ? 0 : RETRY_KILL_MS);
+    this.#scheduleCheck(isDone ? 0 : RETRY_KILL_MS);
   }
 
   #readFiles(): void {
-    const kept = readMetadata(this.#options.stateDirectory);
-    if (kept) this.#report = { ...this.#report, held: newest(this.#report.held, kept, this.#bootId) };
+    const stored = readStoredLeaseView(this.#options.stateDirectory);
+    if (stored) this.#report = { ...this.#report, held: mergeLeaseViews(this.#report.held, stored, this.#bootId) };
   }
 
-  #meet(socket: Socket): void {
-    const reader = new LineReader();
+  #acceptConnection(socket: Socket): void {
+    const reader = new GuardianMessageReader();
     socket.setEncoding("utf8");
     socket.on("error", () => socket.destroy());
-    socket.on("close", () => this.#part(socket));
+    socket.on("close", () => this.#onDisconnect(socket));
     socket.on("data", (chunk: string) => {
       try {
-        for (const line of reader.push(chunk)) this.#receive(socket, line);
+        for (const message of reader.push(chunk)) this.#receive(socket, message);
       } catch (error) {
         this.#options.log("connection-dropped", { error: String(error) });
         socket.destroy();
       }
     });
-    socket.write(lineOf({ kind: "hello", version: GUARDIAN_VERSION, pid: process.pid }));
+    socket.write(encodeGuardianMessage({ kind: "hello", version: GUARDIAN_VERSION, pid: process.pid }));
   }
 
-  #receive(socket: Socket, line: Line): void {
-    switch (line.kind) {
+  #receive(socket: Socket, message: GuardianMessage): void {
+    switch (message.kind) {
       case "told": {
         if (this.#agent !== socket) this.#agent?.destroy();
         this.#agent = socket;
-        this.#hasMetAgent = true;
-        const { kind: _, ...report } = line;
+        this.#hasAgentReported = true;
+        const { kind: _, ...report } = message;
         // An agent that has lost its state file reports no epoch. Its report is merged with the known state, so that
         // the guardian still enforces the lease of a server that may be writable.
         const { held } = this.#report;
-        const isOver = held.attempted <= held.released || this.#killedEpoch === held.attempted;
-        this.#report = isOver ? report : { ...report, held: newest(held, report.held, this.#bootId) };
-        return this.look();
+        const isReignOver = held.attempted <= held.released || this.#killedEpoch === held.attempted;
+        this.#report = isReignOver ? report : { ...report, held: mergeLeaseViews(held, report.held, this.#bootId) };
+        return this.check();
       }
       case "yield":
         this.#options.log("yielded", {});
-        socket.end(lineOf({ kind: "told", ...this.#report }), () => this.#options.onEnd());
+        socket.end(encodeGuardianMessage({ kind: "told", ...this.#report }), () => this.#options.onEnd());
         return;
       case "hello":
       case "look":
-        throw new Error(`"${line.kind}" is not said to a guardian`);
+        throw new Error(`"${message.kind}" is not said to a guardian`);
     }
   }
 
   /** Reads the agent's files again, because an agent may have stored a change and exited before it reported it. */
-  #part(socket: Socket): void {
+  #onDisconnect(socket: Socket): void {
     if (this.#agent !== socket) return;
     this.#agent = null;
     this.#report = { ...this.#report, isFencing: false };
     this.#readFiles();
-    this.look();
+    this.check();
   }
 
-  #keepHouse(): void {
+  #exitIfUnneeded(): void {
     const { stateDirectory, log, onEnd } = this.#options;
     // While the server may be writable the guardian must not exit, even if the state directory was deleted.
-    const isGuarding = this.#verdict().kind !== "rest" && this.#killedEpoch !== this.#report.held.attempted;
+    const isGuarding = this.#decide().kind !== "rest" && this.#killedEpoch !== this.#report.held.attempted;
     if (this.#isKilling || isGuarding) return;
-    if (identityOf(stateDirectory) !== this.#directory) {
+    if (readDirectoryId(stateDirectory) !== this.#directoryId) {
       log("ended", { why: "the state directory is gone" });
       return onEnd();
     }
@@ -263,7 +277,7 @@ export class Guardian {
   }
 }
 
-function identityOf(directory: string): string | null {
+function readDirectoryId(directory: string): string | null {
   const stat = statSync(directory, { throwIfNoEntry: false });
   return stat ? `${stat.dev}:${stat.ino}` : null;
 }
@@ -272,7 +286,7 @@ function identityOf(directory: string): string | null {
  * Reads the lease state from the agent's files. Returns null if they are unreadable, and the caller then keeps the last
  * report.
  */
-export function readMetadata(stateDirectory: string): LeaseView | null {
+export function readStoredLeaseView(stateDirectory: string): LeaseView | null {
   const state = readJson(join(stateDirectory, "state.json"));
   if (state === null) return null;
   try {

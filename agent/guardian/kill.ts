@@ -1,8 +1,8 @@
 /** How the guardian kills a server: it sends SIGKILL to all of the server's processes at once. */
 import { setImmediate as turn } from "node:timers/promises";
-import { postmasterSeen } from "../engine/postgres/host/postmaster.ts";
+import { tryFindPostmaster } from "../engine/postgres/host/postmaster.ts";
 import { serverProcesses, signal } from "../os/processes.ts";
-import { hurry } from "../os/priority.ts";
+import { setHighestPriority } from "../os/priority.ts";
 import { until } from "../os/wait.ts";
 
 const POLL_EVERY_MS = 2;
@@ -14,7 +14,7 @@ const POLL_EVERY_MS = 2;
  * `shouldContinue` is called before each round, after all reports that the agent sent before the scan have been read.
  * So a server that was started after its epoch was released is not killed.
  */
-export async function killAll(dataDirectory: string, mayGoOn: () => boolean): Promise<number | null> {
+export async function killAll(dataDirectory: string, shouldContinue: () => boolean): Promise<number | null> {
   const killed = new Set<number>();
   // A scan of the process table is not atomic. It can miss both a child that is forked during the scan and its parent
   // that exits, so one empty scan proves nothing.
@@ -22,15 +22,15 @@ export async function killAll(dataDirectory: string, mayGoOn: () => boolean): Pr
   const areAllGone = () => emptyScans === 2;
   await until({ everyMs: () => (emptyScans > 0 ? 0 : POLL_EVERY_MS) }, async () => {
     const pids = serverProcesses(dataDirectory);
-    const postmaster = postmasterSeen(dataDirectory)?.pid ?? null;
+    const postmaster = tryFindPostmaster(dataDirectory)?.pid ?? null;
     // One turn of the event loop reads the pending reports from the socket. Two are needed, because the first may have
     // begun before the scan.
     await turn();
     await turn();
-    if (!mayGoOn()) return true;
+    if (!shouldContinue()) return true;
     emptyScans = pids.length === 0 ? emptyScans + 1 : 0;
     if (pids.length === 0) return areAllGone();
-    killThese(pids, postmaster);
+    killProcesses(pids, postmaster);
     for (const pid of pids) killed.add(pid);
     return false;
   });
@@ -38,18 +38,18 @@ export async function killAll(dataDirectory: string, mayGoOn: () => boolean): Pr
 }
 
 /** Suspends the postmaster first, so that it cannot fork new processes. */
-function killThese(pids: number[], postmaster: number | null): void {
+function killProcesses(pids: number[], postmaster: number | null): void {
   const isKnown = postmaster !== null && pids.includes(postmaster);
   if (isKnown) signal(postmaster, "SIGSTOP");
   for (const pid of pids) if (pid !== postmaster) signal(pid, "SIGKILL");
   if (isKnown) signal(postmaster, "SIGKILL");
-  for (const pid of pids) hurryAlong(pid);
+  for (const pid of pids) tryRaisePriority(pid);
 }
 
 /** Raises the priority of a killed process, because it needs CPU time to exit. */
-function hurryAlong(pid: number): void {
+function tryRaisePriority(pid: number): void {
   try {
-    hurry(pid);
+    setHighestPriority(pid);
   } catch {
     // The process has exited already, or the guardian's account may not change its priority.
   }

@@ -2,7 +2,7 @@
  * What the guardian knows about the lease, and the decision that follows from it. All grace periods count from the
  * lease's expiry, not from when a process woke up, so an agent that was suspended past the expiry gets no extra time.
  */
-import { covers, remainingMs } from "#shared/core/member/lease.ts";
+import { holdsLease, leaseRemainingMs } from "#shared/core/member/lease.ts";
 import type { HeldLease, MemberDurable } from "#shared/core/member/state.ts";
 import type { Clocks } from "#shared/domain/clocks.ts";
 
@@ -16,7 +16,7 @@ export type LeaseView = Pick<MemberDurable, "attempted" | "released" | "policy" 
  * `gone`: the agent is not connected. `silent`: it is connected, but has not reported a fence. `fencing`: it has
  * reported one.
  */
-export type Attendance = "gone" | "silent" | "fencing";
+export type AgentStatus = "gone" | "silent" | "fencing";
 
 /** How long after the lease's expiry a connected agent has to report that it is fencing. */
 export const SILENCE_MS = 40;
@@ -26,7 +26,7 @@ export const SILENCE_MS = 40;
  */
 const FENCING_SHARE = 0.6;
 
-export type Verdict =
+export type GuardianDecision =
   /** The server cannot be writable, or the lease does not expire (MAINTENANCE). */
   | { kind: "rest" }
   /** With `isOver` the lease has expired, but the agent still has time to fence. */
@@ -34,26 +34,26 @@ export type Verdict =
   | { kind: "kill" };
 
 /** Decides whether the guardian must kill the server now, wait, or do nothing. Spec: GUARD-1, GUARD-3 */
-export function judge(
+export function decideGuardianAction(
   held: LeaseView,
-  agent: { attendance: Attendance; fenceMs: number },
+  agent: { agentStatus: AgentStatus; fenceMs: number },
   now: { bootId: string; clocks: Clocks },
-): Verdict {
+): GuardianDecision {
   if (held.attempted <= held.released) return { kind: "rest" };
-  if (held.policy === "maintenance" && covers(held, held.attempted, now)) return { kind: "rest" };
+  if (held.policy === "maintenance" && holdsLease(held, held.attempted, now)) return { kind: "rest" };
   const leftMs = leaseLeftMs(held, now);
-  const forMs = leftMs + patienceMs(agent);
+  const forMs = leftMs + graceMs(agent);
   return forMs > 0 ? { kind: "wait", forMs, isOver: leftMs <= 0 } : { kind: "kill" };
 }
 
 /** Negative after the lease's expiry. Minus infinity if there is no lease for the attempted epoch and this boot. */
 function leaseLeftMs({ lease, attempted }: LeaseView, { bootId, clocks }: { bootId: string; clocks: Clocks }): number {
   if (lease === null || lease.epoch !== attempted || lease.bootId !== bootId) return Number.NEGATIVE_INFINITY;
-  return remainingMs(lease, bootId, clocks);
+  return leaseRemainingMs(lease, bootId, clocks);
 }
 
-function patienceMs({ attendance, fenceMs }: { attendance: Attendance; fenceMs: number }): number {
-  switch (attendance) {
+function graceMs({ agentStatus, fenceMs }: { agentStatus: AgentStatus; fenceMs: number }): number {
+  switch (agentStatus) {
     case "gone":
       return 0;
     case "silent":
@@ -67,13 +67,13 @@ function patienceMs({ attendance, fenceMs }: { attendance: Attendance; fenceMs: 
  * Merges the update `b` into `a`. The higher epochs and policy version win, and `b`'s lease wins if it began or ends
  * later. Spec: GUARD-2
  */
-export function newest(a: LeaseView, b: LeaseView, bootId: string): LeaseView {
-  const policyOf = b.policyVersion > a.policyVersion ? b : a;
+export function mergeLeaseViews(a: LeaseView, b: LeaseView, bootId: string): LeaseView {
+  const newerPolicy = b.policyVersion > a.policyVersion ? b : a;
   return {
     attempted: Math.max(a.attempted, b.attempted),
     released: Math.max(a.released, b.released),
-    policy: policyOf.policy,
-    policyVersion: policyOf.policyVersion,
+    policy: newerPolicy.policy,
+    policyVersion: newerPolicy.policyVersion,
     lease: laterLease(a.lease, b.lease, bootId),
   };
 }

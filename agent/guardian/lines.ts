@@ -22,7 +22,7 @@ export interface AgentReport {
   isFencing: boolean;
 }
 
-export type Line =
+export type GuardianMessage =
   /** The guardian's first message. */
   | { kind: "hello"; version: number; pid: number }
   /** The agent's report. A guardian that yields also sends it to its successor, as its last message. */
@@ -32,23 +32,23 @@ export type Line =
   /** From a newer guardian to an older one: hand over the report and exit. */
   | { kind: "yield" };
 
-export function lineOf(line: Line): string {
-  return `${JSON.stringify(line)}\n`;
+export function encodeGuardianMessage(message: GuardianMessage): string {
+  return `${JSON.stringify(message)}\n`;
 }
 
 /** Splits a stream into messages. Throws on an invalid line, and the caller must then close the connection. */
-export class LineReader {
+export class GuardianMessageReader {
   #rest = "";
 
-  push(chunk: string): Line[] {
-    const texts = (this.#rest + chunk).split("\n");
-    this.#rest = texts.pop() ?? "";
+  push(chunk: string): GuardianMessage[] {
+    const lines = (this.#rest + chunk).split("\n");
+    this.#rest = lines.pop() ?? "";
     if (this.#rest.length > MAX_LINE_BYTES) throw new Error("a line is too long");
-    return texts.map(parseLine);
+    return lines.map(parseMessage);
   }
 }
 
-function parseLine(text: string): Line {
+function parseMessage(text: string): GuardianMessage {
   const raw = asRecord(JSON.parse(text));
   switch (raw["kind"]) {
     case "hello":
@@ -56,7 +56,7 @@ function parseLine(text: string): Line {
     case "told":
       return {
         kind: "told",
-        dataDirectory: asText(raw["dataDirectory"]),
+        dataDirectory: asString(raw["dataDirectory"]),
         fenceMs: asCount(raw["fenceMs"]),
         held: asLeaseView(raw["held"]),
         isFencing: raw["isFencing"] === true,
@@ -89,7 +89,7 @@ export function asLease(value: unknown): HeldLease | null {
     epoch: asCount(raw["epoch"]),
     ttlMs: asCount(raw["ttlMs"]),
     base: asClocks(raw["base"]),
-    bootId: asText(raw["bootId"]),
+    bootId: asString(raw["bootId"]),
     hasLeaseDoor: raw["hasLeaseDoor"] === true,
   };
 }
@@ -119,7 +119,7 @@ function asNumber(value: unknown): number {
   throw new Error("not a number");
 }
 
-function asText(value: unknown): string {
+function asString(value: unknown): string {
   if (typeof value === "string") return value;
   throw new Error("not a text");
 }

@@ -9,31 +9,33 @@ import { fileURLToPath } from "node:url";
 import type { Logger } from "pino";
 import type { MemberState } from "#shared/core/member/state.ts";
 import { readIfReadable } from "#shared/io/read-file.ts";
-import { compileCache } from "../process/compile-cache.ts";
-import { GUARDIAN_VERSION, LineReader, lineOf, type Line } from "./lines.ts";
+import { getCompileCacheDirectory } from "../process/compile-cache.ts";
+import { GUARDIAN_VERSION, GuardianMessageReader, encodeGuardianMessage, type GuardianMessage } from "./lines.ts";
 import { connectGuardian } from "./socket.ts";
 import { startProcess, type ChildProcess } from "../os/programs.ts";
 
 /** The guardian's entry point is next to this file in the sources, and next to the agent's in a bundle. */
 const PROGRAM = fileURLToPath(new URL(import.meta.url.endsWith(".ts") ? "main.ts" : "guardian.cjs", import.meta.url));
 /** The guardian needs little memory. These limits keep V8 from accumulating garbage. */
-const SMALL = ["--max-old-space-size=16", "--max-semi-space-size=1"];
+const SMALL_HEAP_FLAGS = ["--max-old-space-size=16", "--max-semi-space-size=1"];
 /** Only running from the TypeScript sources causes this warning, and Node before 20.11 does not start with the flag. */
-const NODE_FLAGS = PROGRAM.endsWith(".ts") ? [...SMALL, "--disable-warning=ExperimentalWarning"] : SMALL;
+const NODE_FLAGS = PROGRAM.endsWith(".ts")
+  ? [...SMALL_HEAP_FLAGS, "--disable-warning=ExperimentalWarning"]
+  : SMALL_HEAP_FLAGS;
 /** The delay before the next attempt when no guardian comes up. It doubles each time, up to `MAX_RETRY_MS`. */
 const FIRST_RETRY_MS = 50;
-const LONGEST_RETRY_MS = 5_000;
+const MAX_RETRY_MS = 5_000;
 /**
  * A guardian sends `hello` as soon as the agent connects. Without it after this long, the guardian is taken to hang.
  */
-const HELLO_MS = 2_000;
+const HELLO_TIMEOUT_MS = 2_000;
 
 export interface GuardianLinkOptions {
   stateDirectory: string;
   dataDirectory: string;
   fenceMs: number;
   /** Called when the lease has expired according to the guardian's clocks. The agent must then check its deadlines. */
-  onLook: () => void;
+  onLeaseExpired: () => void;
   log: Logger;
 }
 
@@ -41,16 +43,16 @@ export class GuardianLink {
   readonly #options: GuardianLinkOptions;
   #socket: Socket | null = null;
   /** Whether the guardian has sent `hello` on the present connection. */
-  #isMet = false;
+  #isConnected = false;
   #helloTimer: NodeJS.Timeout | null = null;
-  #isSilent = false;
+  #hasHelloTimedOut = false;
   #reported: { state: Pick<MemberState, "durable" | "phase">; line: string } | null = null;
-  #said = "";
+  #lastSentLine = "";
   #retryMs = FIRST_RETRY_MS;
   #retryTimer: NodeJS.Timeout | null = null;
   #isStarting = false;
   #stopped = false;
-  #onMet: () => void = () => {};
+  #onConnected: () => void = () => {};
 
   constructor(options: GuardianLinkOptions) {
     this.#options = options;
@@ -58,11 +60,11 @@ export class GuardianLink {
   }
 
   /** Resolves to true as soon as a guardian is connected, or to false after `timeoutMs`. */
-  async met(patienceMs: number): Promise<boolean> {
-    if (this.#isMet) return true;
+  async waitUntilConnected(timeoutMs: number): Promise<boolean> {
+    if (this.#isConnected) return true;
     return new Promise((resolve) => {
-      const timer = setTimeout(() => resolve(false), patienceMs);
-      this.#onMet = () => {
+      const timer = setTimeout(() => resolve(false), timeoutMs);
+      this.#onConnected = () => {
         clearTimeout(timer);
         resolve(true);
       };
@@ -73,14 +75,14 @@ export class GuardianLink {
    * Sends the state to the guardian if it has changed. Call this before any effect that depends on the change, such as
    * opening the server.
    */
-  tell(state: Pick<MemberState, "durable" | "phase">): void {
+  report(state: Pick<MemberState, "durable" | "phase">): void {
     if (this.#reported?.state.durable === state.durable && this.#reported.state.phase === state.phase) return;
     const { attempted, released, policy, policyVersion, lease } = state.durable;
     const { dataDirectory, fenceMs } = this.#options;
     const held = { attempted, released, policy, policyVersion, lease };
     const isFencing = state.phase.kind === "fencing";
-    this.#reported = { state, line: lineOf({ kind: "told", dataDirectory, fenceMs, held, isFencing }) };
-    this.#say();
+    this.#reported = { state, line: encodeGuardianMessage({ kind: "told", dataDirectory, fenceMs, held, isFencing }) };
+    this.#sendReport();
   }
 
   /** Disconnects from the guardian, which keeps running. */
@@ -90,37 +92,38 @@ export class GuardianLink {
     this.#socket?.destroy();
   }
 
-  #say(): void {
+  #sendReport(): void {
     const line = this.#reported?.line;
     const socket = this.#socket;
     // Reports are not queued for a guardian that does not read. It gets the newest one when the socket drains.
-    if (!socket || !this.#isMet || line === undefined || line === this.#said || socket.writableNeedDrain) return;
-    this.#said = line;
+    if (!socket || !this.#isConnected || line === undefined || line === this.#lastSentLine || socket.writableNeedDrain)
+      return;
+    this.#lastSentLine = line;
     socket.write(line);
   }
 
   #connect(): void {
     try {
-      this.#converse(connectGuardian(this.#options.stateDirectory));
+      this.#attachSocket(connectGuardian(this.#options.stateDirectory));
     } catch (error) {
       this.#retry(String(error));
     }
   }
 
-  #converse(socket: Socket): void {
-    const reader = new LineReader();
+  #attachSocket(socket: Socket): void {
+    const reader = new GuardianMessageReader();
     this.#socket = socket;
     this.#helloTimer = setTimeout(() => {
-      this.#isSilent = true;
+      this.#hasHelloTimedOut = true;
       socket.destroy();
-    }, HELLO_MS);
+    }, HELLO_TIMEOUT_MS);
     socket.setEncoding("utf8");
     socket.on("error", () => socket.destroy());
-    socket.on("drain", () => this.#say());
-    socket.on("close", () => this.#lose());
+    socket.on("drain", () => this.#sendReport());
+    socket.on("close", () => this.#onDisconnect());
     socket.on("data", (chunk: string) => {
       try {
-        for (const line of reader.push(chunk)) this.#receive(line);
+        for (const message of reader.push(chunk)) this.#receive(message);
       } catch (error) {
         this.#options.log.error({ error: String(error) }, "the guardian's message is not understood");
         socket.destroy();
@@ -128,50 +131,50 @@ export class GuardianLink {
     });
   }
 
-  #receive(line: Line): void {
-    switch (line.kind) {
+  #receive(message: GuardianMessage): void {
+    switch (message.kind) {
       case "hello":
-        this.#stopWaiting();
-        this.#isMet = true;
-        this.#said = "";
+        this.#clearHelloTimer();
+        this.#isConnected = true;
+        this.#lastSentLine = "";
         this.#retryMs = FIRST_RETRY_MS;
-        this.#options.log.info({ pid: line.pid, version: line.version }, "guardian stands");
-        this.#say();
-        this.#onMet();
+        this.#options.log.info({ pid: message.pid, version: message.version }, "guardian stands");
+        this.#sendReport();
+        this.#onConnected();
         // The old guardian keeps watching the deadline until the new one has taken over.
-        if (line.version < GUARDIAN_VERSION) this.#start();
+        if (message.version < GUARDIAN_VERSION) this.#start();
         return;
       case "look":
-        return this.#options.onLook();
+        return this.#options.onLeaseExpired();
       case "told":
       case "yield":
-        throw new Error(`"${line.kind}" is not said to an agent`);
+        throw new Error(`"${message.kind}" is not said to an agent`);
     }
   }
 
-  #stopWaiting(): void {
+  #clearHelloTimer(): void {
     if (this.#helloTimer) clearTimeout(this.#helloTimer);
     this.#helloTimer = null;
   }
 
-  #lose(): void {
-    const wasMet = this.#isMet;
-    const isSilent = this.#isSilent;
-    this.#stopWaiting();
+  #onDisconnect(): void {
+    const wasConnected = this.#isConnected;
+    const hasHelloTimedOut = this.#hasHelloTimedOut;
+    this.#clearHelloTimer();
     this.#socket = null;
-    this.#isMet = false;
-    this.#isSilent = false;
+    this.#isConnected = false;
+    this.#hasHelloTimedOut = false;
     if (this.#stopped) return;
     // A guardian that hangs still holds the directory's lock, so starting another one would not help.
-    if (isSilent)
-      return this.#retry(`process ${this.#pidOnDisk()} does not answer: kill it, and another one is started`);
-    if (wasMet) this.#options.log.warn("guardian lost");
+    if (hasHelloTimedOut)
+      return this.#retry(`process ${this.#readPidFile()} does not answer: kill it, and another one is started`);
+    if (wasConnected) this.#options.log.warn("guardian lost");
     // Reconnect first: if the guardian has yielded, its successor is listening already or will be in a moment.
-    if (wasMet) this.#connect();
+    if (wasConnected) this.#connect();
     else this.#start();
   }
 
-  #pidOnDisk(): string {
+  #readPidFile(): string {
     return readIfReadable(join(this.#options.stateDirectory, "guardian.pid"))?.trim() ?? "of the guardian";
   }
 
@@ -188,17 +191,17 @@ export class GuardianLink {
       return this.#retry(String(error));
     }
     this.#isStarting = true;
-    const goOn = (word: string) => {
+    const onStartResult = (output: string) => {
       if (!this.#isStarting) return;
       this.#isStarting = false;
       child.stdout?.destroy();
       if (this.#stopped || this.#socket !== null) return;
-      if (word === "ready") this.#connect();
-      else this.#retry(word);
+      if (output === "ready") this.#connect();
+      else this.#retry(output);
     };
-    child.stdout?.setEncoding("utf8").once("data", (word: string) => goOn(word.trim()));
-    child.once("exit", (code, signal) => goOn(`ended with ${signal ?? code}`));
-    child.once("error", (error) => goOn(error.message));
+    child.stdout?.setEncoding("utf8").once("data", (output: string) => onStartResult(output.trim()));
+    child.once("exit", (code, signal) => onStartResult(`ended with ${signal ?? code}`));
+    child.once("error", (error) => onStartResult(error.message));
   }
 
   #retry(why: string): void {
@@ -207,14 +210,14 @@ export class GuardianLink {
       "no guardian: an agent that hangs would hold the server open",
     );
     this.#retryTimer = setTimeout(() => this.#connect(), this.#retryMs);
-    this.#retryMs = Math.min(this.#retryMs * 2, LONGEST_RETRY_MS);
+    this.#retryMs = Math.min(this.#retryMs * 2, MAX_RETRY_MS);
   }
 
   #spawn(): ChildProcess {
     const { stateDirectory, dataDirectory, fenceMs } = this.#options;
     const log = openLog(join(stateDirectory, "guardian.log"));
     try {
-      const cache = compileCache();
+      const cache = getCompileCacheDirectory();
       const args = [...NODE_FLAGS, PROGRAM, stateDirectory, dataDirectory, String(fenceMs)];
       const child = startProcess(
         { file: process.execPath, args, env: cache === undefined ? {} : { NODE_COMPILE_CACHE: cache } },

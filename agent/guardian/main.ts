@@ -4,12 +4,12 @@
  */
 import { writeFileSync, writeSync } from "node:fs";
 import { join } from "node:path";
-import { keepCompiled } from "../process/compile-cache.ts";
+import { saveCompileCache } from "../process/compile-cache.ts";
 import { lockState } from "../os/lock.ts";
 import { Guardian } from "./guardian.ts";
-import { hurry } from "../os/priority.ts";
+import { setHighestPriority } from "../os/priority.ts";
 import { GUARDIAN_VERSION, type AgentReport } from "./lines.ts";
-import { askToYield, succeed } from "./succession.ts";
+import { requestYield, takeOverFromOlderGuardian } from "./succession.ts";
 
 /** If the host runs out of memory, the kernel should kill other processes first. */
 const OOM_SCORE = "-900";
@@ -22,36 +22,38 @@ void run();
 async function run(): Promise<void> {
   // Even if the lock is free, a guardian of an older version may be running, because it used another kind of lock.
   const report = lockState(stateDirectory, "guardian")
-    ? ((await askToYield(stateDirectory)) ?? noReport())
-    : await succeed(stateDirectory);
+    ? ((await requestYield(stateDirectory)) ?? emptyReport())
+    : await takeOverFromOlderGuardian(stateDirectory);
   if (report === null) writeSync(STDOUT, "taken\n");
-  else await guard(report);
+  else await startGuardian(report);
 }
 
-function noReport(): AgentReport {
+function emptyReport(): AgentReport {
   const held = { attempted: 0, released: 0, policy: "automatic", policyVersion: 0, lease: null } as const;
   return { dataDirectory, fenceMs: Number(fenceMs), held, isFencing: false };
 }
 
 /** Starts the guardian. The caller holds the directory's lock, so there is only one. Spec: GUARD-4 */
-async function guard(known: AgentReport): Promise<void> {
-  attempt("priority", () => hurry(process.pid));
-  attempt("memory", () => writeFileSync("/proc/self/oom_score_adj", OOM_SCORE));
-  attempt("pid-file", () => writeFileSync(join(stateDirectory, "guardian.pid"), `${process.pid}\n`, { mode: 0o600 }));
-  const guardian = new Guardian({ stateDirectory, report: known, log, onEnd: () => process.exit(0) });
+async function startGuardian(report: AgentReport): Promise<void> {
+  tryOptional("priority", () => setHighestPriority(process.pid));
+  tryOptional("memory", () => writeFileSync("/proc/self/oom_score_adj", OOM_SCORE));
+  tryOptional("pid-file", () =>
+    writeFileSync(join(stateDirectory, "guardian.pid"), `${process.pid}\n`, { mode: 0o600 }),
+  );
+  const guardian = new Guardian({ stateDirectory, report, log, onEnd: () => process.exit(0) });
   await guardian.start();
-  process.on("uncaughtException", (error) => guardian.stumble(error));
+  process.on("uncaughtException", (error) => guardian.handleError(error));
   log("started", { version: GUARDIAN_VERSION });
   writeSync(STDOUT, "ready\n");
   // This lets the next guardian start without compiling. Node would write the cache at exit, but a guardian usually
   // ends by being killed.
-  keepCompiled();
+  saveCompileCache();
 }
 
 /** Runs an optional step. The guardian also works if the system does not permit it. */
-function attempt(what: string, act: () => void): void {
+function tryOptional(what: string, action: () => void): void {
   try {
-    act();
+    action();
   } catch (error) {
     log("not-allowed", { what, code: (error as NodeJS.ErrnoException).code });
   }

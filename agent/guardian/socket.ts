@@ -1,12 +1,12 @@
 /** The Unix socket in the state directory on which the guardian listens. */
 import type { Server, Socket } from "node:net";
-import { connectIn, listenIn } from "../os/private-socket.ts";
+import { connectPrivateSocket, listenOnPrivateSocket } from "../os/private-socket.ts";
 
 const NAME = "guardian.sock";
 
 /** Starts connecting. Success or failure is emitted as an event of the socket. */
 export function connectGuardian(stateDirectory: string): Socket {
-  return connectIn(stateDirectory, NAME);
+  return connectPrivateSocket(stateDirectory, NAME);
 }
 
 /**
@@ -14,5 +14,5 @@ export function connectGuardian(stateDirectory: string): Socket {
  * Spec: GUARD-4
  */
 export function listenAsGuardian(server: Server, stateDirectory: string): void {
-  listenIn(server, stateDirectory, NAME);
+  listenOnPrivateSocket(server, stateDirectory, NAME);
 }

@@ -4,7 +4,7 @@
  */
 import { once } from "node:events";
 import { lockState } from "../os/lock.ts";
-import { GUARDIAN_VERSION, LineReader, lineOf, type AgentReport } from "./lines.ts";
+import { GUARDIAN_VERSION, GuardianMessageReader, encodeGuardianMessage, type AgentReport } from "./lines.ts";
 import { connectGuardian } from "./socket.ts";
 import { until } from "../os/wait.ts";
 import { Deadline } from "../os/deadline.ts";
@@ -17,26 +17,27 @@ const LOCK_RETRY_MS = 2;
  * Takes over from an older guardian and returns its last report. Returns null if the running guardian is not older, or
  * does not exit in time. Spec: GUARD-4
  */
-export async function succeed(stateDirectory: string): Promise<AgentReport | null> {
-  const patience = { everyMs: LOCK_RETRY_MS, deadline: new Deadline(DEADLINE_MS) };
-  const known = await askToYield(stateDirectory);
-  if (known === null) return null;
-  return (await until(patience, () => lockState(stateDirectory, "guardian"))) ? known : null;
+export async function takeOverFromOlderGuardian(stateDirectory: string): Promise<AgentReport | null> {
+  const pollOptions = { everyMs: LOCK_RETRY_MS, deadline: new Deadline(DEADLINE_MS) };
+  const lastReport = await requestYield(stateDirectory);
+  if (lastReport === null) return null;
+  return (await until(pollOptions, () => lockState(stateDirectory, "guardian"))) ? lastReport : null;
 }
 
 /**
  * Asks the running guardian to exit and returns its last report. Returns null if there is none, it is not older, or it
  * does not close the connection in time.
  */
-export async function askToYield(stateDirectory: string): Promise<AgentReport | null> {
+export async function requestYield(stateDirectory: string): Promise<AgentReport | null> {
   const socket = connectGuardian(stateDirectory);
-  const reader = new LineReader();
-  let known: AgentReport | null = null;
+  const reader = new GuardianMessageReader();
+  let lastReport: AgentReport | null = null;
   socket.setEncoding("utf8");
   socket.on("data", (chunk: string) => {
-    for (const line of reader.push(chunk)) {
-      if (line.kind === "hello" && line.version < GUARDIAN_VERSION) socket.write(lineOf({ kind: "yield" }));
-      else if (line.kind === "told") known = line;
+    for (const message of reader.push(chunk)) {
+      if (message.kind === "hello" && message.version < GUARDIAN_VERSION)
+        socket.write(encodeGuardianMessage({ kind: "yield" }));
+      else if (message.kind === "told") lastReport = message;
       else socket.destroy();
     }
   });
@@ -46,5 +47,5 @@ export async function askToYield(stateDirectory: string): Promise<AgentReport | 
     socket.destroy();
     return null;
   }
-  return known;
+  return lastReport;
 }

@@ -5,15 +5,15 @@ import type { Engine } from "../engine/engine.ts";
  * Tries once to fence the server, and then resolves. The server of a member that was never bootstrapped is left alone,
  * because its agent only observes it. Spec: ID-11
  */
-export async function breakDown(parts: {
+export async function breakDown(options: {
   error: unknown;
   engine: Pick<Engine, "fence"> | null;
   isFounded: boolean;
   fenceMs: number;
   log: { fatal(fields: object, message: string): void };
 }): Promise<void> {
-  const { engine, isFounded, fenceMs: deadlineMs, log } = parts;
-  const error = String(parts.error);
+  const { engine, isFounded, fenceMs: deadlineMs, log } = options;
+  const error = String(options.error);
   if (!isFounded || !engine) return log.fatal({ error }, "broken rule: ending");
   log.fatal({ error }, "broken rule: fencing and ending");
   try {

@@ -2,13 +2,13 @@
 import type { Socket } from "node:net";
 import type { Logger } from "pino";
 import * as z from "zod";
-import { PROCESS_NOUNS, type ProcessName, type ProcessTrouble } from "#shared/domain/processes.ts";
+import { PROCESS_NOUNS, type ProcessName, type ProcessProblem } from "#shared/domain/processes.ts";
 import { Deadline } from "../os/deadline.ts";
 import { signal } from "../os/processes.ts";
-import { lastOutput, startProcess } from "../os/programs.ts";
-import { afterAwake, awakeMs } from "../os/standstill.ts";
+import { formatLastOutput, startProcess } from "../os/programs.ts";
+import { setAwakeTimeout, awakeMs } from "../os/standstill.ts";
 import { LOG_LEVELS } from "../process/child-side.ts";
-import { compileCache } from "../process/compile-cache.ts";
+import { getCompileCacheDirectory } from "../process/compile-cache.ts";
 import { type Message, MessageSocket } from "../process/message-socket.ts";
 import type { Vitals } from "../process/vitals.ts";
 
@@ -18,7 +18,7 @@ export const HUNG_MS = 30_000;
 /** A killed process exits at once, unless it is blocked on disk I/O. */
 const EXIT_TIMEOUT_MS = 5_000;
 /** How long each kind of problem stays in the report after the event. */
-const SHOWN_MS = { restarted: 60_000, fault: 600_000 };
+const PROBLEM_SHOWN_MS = { restarted: 60_000, fault: 600_000 };
 const RESTART_DELAY_MS = { first: 100, longest: 5_000 };
 const KEPT_STDERR_CHARS = 4_000;
 
@@ -32,7 +32,7 @@ export class ProcessHealth {
   readonly running = new Set<{ isSilent: boolean; silentMs: number; vitals: Vitals | null }>();
   faults = 0;
   restarts = 0;
-  lacksPort = false;
+  isMissingPort = false;
   #restarted = new Deadline(0);
   #faulted = new Deadline(0);
   #delayMs = 0;
@@ -41,35 +41,35 @@ export class ProcessHealth {
     this.name = name;
   }
 
-  get trouble(): ProcessTrouble | null {
+  get trouble(): ProcessProblem | null {
     if ([...this.running].some(({ isSilent }) => isSilent)) return "silent";
-    if (this.lacksPort) return "not-listening";
-    if (!this.#restarted.isOver) return "restarted";
-    return this.#faulted.isOver ? null : "fault";
+    if (this.isMissingPort) return "not-listening";
+    if (!this.#restarted.isExpired) return "restarted";
+    return this.#faulted.isExpired ? null : "fault";
   }
 
   addFaults(count: number): void {
     if (count <= 0) return;
     this.faults += count;
-    this.#faulted = new Deadline(SHOWN_MS.fault);
+    this.#faulted = new Deadline(PROBLEM_SHOWN_MS.fault);
   }
 
   /** Counts an unexpected exit, and returns how long to wait before the next start. */
-  noteExit(): number {
+  recordExit(): number {
     const { first, longest } = RESTART_DELAY_MS;
-    this.#delayMs = this.#restarted.isOver ? 0 : Math.min(longest, 2 * this.#delayMs || first);
-    this.#restarted = new Deadline(SHOWN_MS.restarted);
+    this.#delayMs = this.#restarted.isExpired ? 0 : Math.min(longest, 2 * this.#delayMs || first);
+    this.#restarted = new Deadline(PROBLEM_SHOWN_MS.restarted);
     this.restarts += 1;
     return this.#delayMs;
   }
 }
 
-export interface Connected {
+export interface ChildHandle {
   pid: number;
   socket: Socket;
 }
 
-interface Spawning {
+interface ChildSpawnOptions {
   program: string;
   env: NodeJS.ProcessEnv;
   cwd: string;
@@ -82,9 +82,9 @@ interface Spawning {
  * Throws if the process cannot be started. The child does not share the agent's stderr, because Node would switch that
  * to blocking writes.
  */
-export function spawnChild({ program, env, inherited = [], ...options }: Spawning, log: Logger): Connected {
+export function spawnChild({ program, env, inherited = [], ...options }: ChildSpawnOptions, log: Logger): ChildHandle {
   const child = startProcess(
-    { file: process.execPath, args: [program], env: { ...env, NODE_COMPILE_CACHE: compileCache() } },
+    { file: process.execPath, args: [program], env: { ...env, NODE_COMPILE_CACHE: getCompileCacheDirectory() } },
     { ...options, detached: true, stdio: ["ignore", "ignore", "pipe", "pipe", ...inherited] },
   );
   const { pid } = child;
@@ -94,7 +94,10 @@ export function spawnChild({ program, env, inherited = [], ...options }: Spawnin
   child.stderr?.setEncoding("utf8").on("data", (text: string) => (output = (output + text).slice(-KEPT_STDERR_CHARS)));
   child.once("close", (status, killer) => {
     if (status !== 0)
-      log.warn({ pid }, `${program} has exited: ${lastOutput({ how: killer ?? `exit status ${status}`, output })}`);
+      log.warn(
+        { pid },
+        `${program} has exited: ${formatLastOutput({ how: killer ?? `exit status ${status}`, output })}`,
+      );
   });
   return { pid, socket: child.stdio[3] as Socket };
 }
@@ -111,10 +114,10 @@ export class Child<In extends Message, Out extends Message> {
   vitals: Vitals | null = null;
   readonly #options: ChildOptions<In>;
   readonly #messages: MessageSocket<Message, Out>;
-  #heardMs = awakeMs();
+  #lastMessageMs = awakeMs();
   #isKilled = false;
 
-  constructor({ pid, socket }: Connected, options: ChildOptions<In>) {
+  constructor({ pid, socket }: ChildHandle, options: ChildOptions<In>) {
     this.pid = pid;
     this.#options = options;
     this.#messages = new MessageSocket(socket);
@@ -128,7 +131,7 @@ export class Child<In extends Message, Out extends Message> {
 
   /** Time during which the agent itself was stalled does not count. */
   get silentMs(): number {
-    return awakeMs() - this.#heardMs;
+    return awakeMs() - this.#lastMessageMs;
   }
 
   get isSilent(): boolean {
@@ -145,7 +148,7 @@ export class Child<In extends Message, Out extends Message> {
     if (this.#isKilled || this.#messages.socket.destroyed) return;
     this.#isKilled = true;
     log.error({ pid: this.pid }, `${PROCESS_NOUNS[health.name]} ${why}, and is killed`);
-    afterAwake(EXIT_TIMEOUT_MS, () => this.disconnect());
+    setAwakeTimeout(EXIT_TIMEOUT_MS, () => this.disconnect());
     signal(this.pid, "SIGKILL");
   }
 
@@ -155,7 +158,7 @@ export class Child<In extends Message, Out extends Message> {
 
   #receive(message: Message & { vitals?: unknown }): void {
     const { health, log, onMessage } = this.#options;
-    this.#heardMs = awakeMs();
+    this.#lastMessageMs = awakeMs();
     if (message.kind === "log") {
       const { level, fields, text } = zLogLine.parse(message);
       log[level](fields, text);

@@ -1,11 +1,11 @@
 /** Runs the operator's hook when the role of this host's server changes. Nothing waits for the hook. */
 import { PassThrough } from "node:stream";
 import type { Logger } from "pino";
-import { checkPrimary, whyNoStandby } from "#shared/core/member/health-checks.ts";
-import { receiverOf } from "#shared/core/member/poll.ts";
+import { checkPrimary, findStandbyProblem } from "#shared/core/member/health-checks.ts";
+import { getReceiver } from "#shared/core/member/poll.ts";
 import type { MemberState, ServerView } from "#shared/core/member/state.ts";
 import type { Clocks } from "#shared/domain/clocks.ts";
-import { MAX_TROUBLES } from "#shared/domain/messages.ts";
+import { MAX_HEALTH_REPORT } from "#shared/domain/messages.ts";
 import type { AgentConfig } from "../config/config.ts";
 import { commandAs } from "../os/account.ts";
 import { readClocks } from "../os/clocks.ts";
@@ -26,14 +26,14 @@ const LAUNCHER = 'exec 3<&0 </dev/null; ( (read -r _ <&3; kill -KILL 0) & ); exe
  * Computes the role to announce. A replica keeps its role while its state is undecided. A newly started agent also
  * waits for the decision, unless its member has no upstream: that may be an old primary whose hook has not run yet.
  */
-export function roleOf(state: MemberState, clocks: Clocks, before: Role): Role {
+export function computeRole(state: MemberState, clocks: Clocks, before: Role): Role {
   const { kind } = state.phase;
   if (kind === "observing") return "unknown";
   if (checkPrimary(state, clocks).isOk) return "primary";
-  const isAwaited = before === "unknown" && (kind === "opening" || state.durable.upstream !== null);
-  if (isUndecided(state) && (before === "replica" || isAwaited)) return before;
-  const isFollowing = before === "replica" || receiverOf(state).state !== "none";
-  return isFollowing && whyNoStandby(state) === null ? "replica" : "none";
+  const mustWait = before === "unknown" && (kind === "opening" || state.durable.upstream !== null);
+  if (isUndecided(state) && (before === "replica" || mustWait)) return before;
+  const isFollowing = before === "replica" || getReceiver(state).state !== "none";
+  return isFollowing && findStandbyProblem(state) === null ? "replica" : "none";
 }
 
 /** Whether the server is being opened or pointed at a primary, or has not responded to a probe. */
@@ -59,7 +59,7 @@ export class RoleHook {
   }
 
   observe(state: MemberState): void {
-    const role = roleOf(state, readClocks(), this.#observed);
+    const role = computeRole(state, readClocks(), this.#observed);
     if (role !== "unknown") this.announce(role, state.durable.epochSeen);
   }
 
@@ -78,14 +78,14 @@ export class RoleHook {
   withFailure(view: ServerView): ServerView {
     if (this.#failure === null) return view;
     const troubles = [...view.health.troubles, { code: "hook-failed", detail: this.#failure }];
-    return { ...view, health: { ...view.health, troubles: troubles.slice(0, MAX_TROUBLES.count) } };
+    return { ...view, health: { ...view.health, troubles: troubles.slice(0, MAX_HEALTH_REPORT.count) } };
   }
 
   async #runPending(): Promise<void> {
     if (this.#isRunning || this.#pending === null) return;
     const { role, epoch } = this.#pending;
     const { on_role_change: program, timeout_ms: timeoutMs, dataservice, host } = this.#options;
-    const own = {
+    const forcedEnv = {
       INTERREX_ROLE: role,
       INTERREX_PREVIOUS_ROLE: this.#announced,
       INTERREX_DATASERVICE: dataservice,
@@ -97,13 +97,13 @@ export class RoleHook {
     this.#isRunning = true;
     const args = ["-c", LAUNCHER, "hook", program, "on_role_change", role, dataservice];
     const { ok, how, output } = await run({
-      command: () => commandAs(null, { path: "/bin/sh", args, usual: {}, given: {}, own }),
+      command: () => commandAs(null, { path: "/bin/sh", args, defaultEnv: {}, fileEnv: {}, forcedEnv }),
       workingDirectory: "/",
       stdin: new PassThrough(),
       deadline: new Deadline(timeoutMs),
     });
     this.#isRunning = false;
-    this.#failure = ok ? null : `role ${role}: ${how}`.slice(0, MAX_TROUBLES.detail);
+    this.#failure = ok ? null : `role ${role}: ${how}`.slice(0, MAX_HEALTH_REPORT.detail);
     const facts = { program, role, how, output: output.trim().slice(-MAX_LOGGED_CHARS) };
     if (ok) this.#log.info(facts, "the hook has run");
     else this.#log.error(facts, "the hook has failed");

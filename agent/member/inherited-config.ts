@@ -9,7 +9,7 @@ import { type AgentKeys, MAX_AGENT_KEYS } from "#shared/domain/successor.ts";
 import { readOrEmpty } from "#shared/io/read-file.ts";
 import { parseToml } from "../config/keys.ts";
 
-const PASSED = [
+const INHERITED_KEYS = [
   /^(?:fence_ms|poll_timeout_ms|log_level)$/,
   /^server\.(?:host|member_slots|foreign_slots|rebuild|keep_directory|keep_rebuilds|probe_timeout_ms|kernel_door)$/,
   /^server\.backup_(?!\w*command$)\w+$/,
@@ -17,11 +17,11 @@ const PASSED = [
 ];
 
 /** For these keys only the name is reported, not the value. */
-const NAMED = /^(?:server\.(?:\w+_command|config_allow)|hooks\.\w+)$/;
+const NAME_ONLY_KEYS = /^(?:server\.(?:\w+_command|config_allow)|hooks\.\w+)$/;
 const PATH = /_(?:file|directory)$/;
 
 export function isPassedOn(key: string): boolean {
-  return PASSED.some((pattern) => pattern.test(key));
+  return INHERITED_KEYS.some((pattern) => pattern.test(key));
 }
 
 /** `file` must be a configuration that the agent has already validated. */
@@ -31,14 +31,14 @@ export function keysToPassOn(file: string): AgentKeys {
       ? Object.entries(value).map(([key, inner]) => [`${name}.${key}`, inner])
       : [[name, value]],
   );
-  const told = entries.flatMap(([key, value]): [string, AgentKeys[string]][] => {
-    if (!isPassedOn(key)) return NAMED.test(key) ? [[key, null]] : [];
+  const reported = entries.flatMap(([key, value]): [string, AgentKeys[string]][] => {
+    if (!isPassedOn(key)) return NAME_ONLY_KEYS.test(key) ? [[key, null]] : [];
     if (typeof value === "number" || typeof value === "boolean") return [[key, value]];
     if (typeof value !== "string") return [[key, null]];
     const text = PATH.test(key) ? resolve(dirname(file), value) : value;
     return [[key, text.length > MAX_AGENT_KEYS.value ? null : text]];
   });
-  return Object.fromEntries([...stanzaKeys(), ...told].slice(0, MAX_AGENT_KEYS.count));
+  return Object.fromEntries([...stanzaKeys(), ...reported].slice(0, MAX_AGENT_KEYS.count));
 }
 
 /**

@@ -27,8 +27,8 @@ export class Membership {
   }
 
   /** Never blocks, and never throws. */
-  hear(outcome: PollOutcome, state: MemberState | undefined): void {
-    if (!this.#pause.isOver) return;
+  handlePollOutcome(outcome: PollOutcome, state: MemberState | undefined): void {
+    if (!this.#pause.isExpired) return;
     if (outcome.kind === "reply") void this.#admit(outcome.reply);
     else if (outcome.kind === "problem" && outcome.code === "host-replaced" && state) void this.#stopReceiving(state);
     else if (outcome.kind === "problem" && outcome.mustFence && state?.phase.kind === "observing") void this.#fence();

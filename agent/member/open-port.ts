@@ -3,13 +3,13 @@ import type { Logger } from "pino";
 import { ConfigError } from "../config/config.ts";
 import { pause, until } from "../os/wait.ts";
 
-const AGAIN_MS = 1_000;
+const RETRY_MS = 1_000;
 
 export interface PortOptions {
   /** Listens. Rejects with the system's error if that is not possible. */
   open: () => Promise<unknown>;
   /** Describes the error and its remedy. */
-  complaintOf: (error: NodeJS.ErrnoException & { port?: number }) => string;
+  describeError: (error: NodeJS.ErrnoException & { port?: number }) => string;
   /** Whether the agent may run without this port. */
   mayWait: boolean;
   /** Stops the retries. */
@@ -22,11 +22,11 @@ export interface PortOptions {
  * retries in the background. An agent that exited over a port would take a healthy primary out of service.
  */
 export async function openPort(options: PortOptions): Promise<void> {
-  const { open, complaintOf, mayWait, log } = options;
+  const { open, describeError, mayWait, log } = options;
   try {
     await open();
   } catch (error) {
-    const complaint = complaintOf(error as NodeJS.ErrnoException);
+    const complaint = describeError(error as NodeJS.ErrnoException);
     if (!mayWait) throw new ConfigError([complaint]);
     log.error({ complaint }, "the agent continues, and tries again to listen");
     void openLater(options, complaint);
@@ -34,13 +34,13 @@ export async function openPort(options: PortOptions): Promise<void> {
 }
 
 async function openLater({ open, ending, log }: PortOptions, complaint: string): Promise<void> {
-  await pause(AGAIN_MS, { signal: ending });
+  await pause(RETRY_MS, { signal: ending });
   const isOpen = async () =>
     !ending.aborted &&
     (await open().then(
       () => true,
       () => false,
     ));
-  if (await until({ everyMs: AGAIN_MS, signal: ending }, isOpen))
+  if (await until({ everyMs: RETRY_MS, signal: ending }, isOpen))
     log.info({ complaint }, "this is over: the agent listens");
 }

@@ -1,5 +1,5 @@
 /** The health of this host's processes, for polls and metrics. */
-import type { ProcessName, ProcessTroubles } from "#shared/domain/processes.ts";
+import type { ProcessName, ProcessProblems } from "#shared/domain/processes.ts";
 import { faultCount } from "../process/faults.ts";
 import { readVitals, type Vitals } from "../process/vitals.ts";
 import { ProcessHealth } from "./child.ts";
@@ -14,7 +14,7 @@ export class HostProcesses {
     this.#children = children.filter((each) => each !== undefined);
   }
 
-  readonly troubles = (): ProcessTroubles | undefined => {
+  readonly troubles = (): ProcessProblems | undefined => {
     this.#agent.addFaults(faultCount() - this.#agent.faults);
     const found = [this.#agent, ...this.#children].flatMap(({ name, trouble }) =>
       trouble ? [[name, trouble] as const] : [],

@@ -3,16 +3,16 @@ import { createHash, createHmac } from "node:crypto";
 import { canHoldSecret } from "#shared/domain/host-settings.ts";
 import type { Reply } from "#shared/domain/messages.ts";
 import type { EngineName } from "#shared/domain/position.ts";
-import { withoutPasswords } from "#shared/domain/secret-text.ts";
+import { redactPasswords } from "#shared/domain/secret-text.ts";
 import {
-  HASHED,
+  HASH_PREFIX,
   MAX_PROFILE,
   PROFILE_TIMEOUT_MS,
   type ProfileReport,
   type ServerProfile,
 } from "#shared/domain/server-profile.ts";
 import { zServerProfile } from "#shared/protocol/server-profile.ts";
-import type { Reading } from "../engine/reading.ts";
+import type { RawProfile } from "../engine/reading.ts";
 
 /** Each read costs the server a login and a few milliseconds. */
 const READ_EVERY_MS = 30_000;
@@ -24,12 +24,12 @@ const RESEND_AFTER_MS = 10_000;
 const PLAIN_OPTION =
   /^(?:map|clientcert|clientname|include_realm|krb_realm|pamservice|ldap(?:server|port|scheme|tls))=/;
 
-interface Readable {
-  readProfile: (deadlineMs: number) => Promise<Reading>;
+interface ProfileSource {
+  readProfile: (deadlineMs: number) => Promise<RawProfile>;
 }
 
 export class ProfileWatch {
-  readonly #engine: Readable;
+  readonly #engine: ProfileSource;
   readonly #onNews: () => void;
   #last: ProfileReport = { id: 0, digest: "" };
   #key = "";
@@ -39,7 +39,7 @@ export class ProfileWatch {
   #sent = { digest: "", ms: -Infinity };
 
   /** `onNews` is called when there is a new result for the coordinator. */
-  constructor(engine: Readable, onNews: () => void) {
+  constructor(engine: ProfileSource, onNews: () => void) {
     this.#engine = engine;
     this.#onNews = onNews;
   }
@@ -54,7 +54,7 @@ export class ProfileWatch {
     return this.#last;
   }
 
-  hear({ profile: order, peerKey }: Pick<Reply, "profile" | "peerKey">): void {
+  handleReply({ profile: order, peerKey }: Pick<Reply, "profile" | "peerKey">): void {
     this.#isWanted = order !== undefined && order.digest !== this.#last.digest;
     if (!order) return;
     if (!this.#isWanted) this.#sent = { digest: "", ms: -Infinity };
@@ -68,7 +68,7 @@ export class ProfileWatch {
     this.#isReading = true;
     try {
       const reading = await this.#engine.readProfile(PROFILE_TIMEOUT_MS);
-      const profile = profileOf(reading, key);
+      const profile = buildProfile(reading, key);
       const digest = createHash("sha256").update(JSON.stringify(profile)).digest("hex").slice(0, 32);
       const { sessions, collations = [] } = reading;
       this.#last = {
@@ -79,7 +79,7 @@ export class ProfileWatch {
         ...(collations.length > 0 && { collations }),
       };
     } catch (error) {
-      const why = withoutPasswords(error instanceof Error ? error.message : String(error));
+      const why = redactPasswords(error instanceof Error ? error.message : String(error));
       this.#last = { ...before, id, failure: why.slice(0, MAX_PROFILE.failure) };
     }
     this.#isReading = false;
@@ -94,19 +94,23 @@ export class ProfileWatch {
  * Replaces values that may be secret with their HMAC under the key that all agents share, so that they can be compared
  * but not guessed. Throws if the coordinator would reject a poll with the result.
  */
-export function profileOf({ engine, version, values, chosen, needed, rules }: Reading, key: string): ServerProfile {
-  const hash = (...words: string[]) =>
+export function buildProfile(
+  { engine, version, values, chosen, needed, rules }: RawProfile,
+  key: string,
+): ServerProfile {
+  const hash = (...parts: string[]) =>
     createHmac("sha256", key)
-      .update(JSON.stringify(["interrex-profile", ...words]))
+      .update(JSON.stringify(["interrex-profile", ...parts]))
       .digest("hex")
       .slice(0, 32);
   const entries = [...values].toSorted(([a], [b]) => (a < b ? -1 : 1));
-  const option = (text: string) => (PLAIN_OPTION.test(text) ? text : `${text.split("=", 1)[0]}=${HASHED}${hash(text)}`);
+  const option = (text: string) =>
+    PLAIN_OPTION.test(text) ? text : `${text.split("=", 1)[0]}=${HASH_PREFIX}${hash(text)}`;
   const profile = {
     version,
     key: hash(),
     values: Object.fromEntries(
-      entries.map(([name, value]) => [name, isHidden(engine, name, value) ? HASHED + hash(name, value) : value]),
+      entries.map(([name, value]) => [name, isHidden(engine, name, value) ? HASH_PREFIX + hash(name, value) : value]),
     ),
     chosen: chosen.filter((name) => values.has(name)).toSorted(),
     needed: needed.toSorted(),

@@ -10,10 +10,15 @@ import type { AgentConfig, ServerConfig } from "../config/config.ts";
 import { configuredFor } from "./coordinator/addresses.ts";
 import { CoordinatorClients } from "./coordinator/coordinators.ts";
 import type { CopySource, Engine } from "../engine/engine.ts";
-import { makeConfigurationSource, makeCopySource, makeReplicationLogin, rebuildsOf } from "../engine/registry.ts";
+import {
+  makeConfigurationSource,
+  makeCopySource,
+  makeReplicationLogin,
+  makeRebuildSettings,
+} from "../engine/registry.ts";
 import { GuardianLink } from "../guardian/link.ts";
 import { RoleHook } from "./hooks.ts";
-import { JobRunner, type Work } from "./jobs/runner.ts";
+import { JobRunner, type JobDefinition } from "./jobs/runner.ts";
 import { keepUnitTidy, unitJob } from "./service/control-groups.ts";
 import { ServiceLink } from "./service/link.ts";
 import { prolongLease } from "./service/restart.ts";
@@ -24,22 +29,22 @@ import { Monitoring } from "./monitoring/monitoring.ts";
 import { openPort, type PortOptions } from "./open-port.ts";
 import { AddressBook } from "./peer/address-book.ts";
 import { PeerChannel, type PeerChannelOptions } from "./peer/channel.ts";
-import { destinationOf } from "./peer/tunnel.ts";
+import { resolveTunnelDestination } from "./peer/tunnel.ts";
 import type { TailRequest } from "./peer/tail.ts";
-import { tellOutcomes } from "./coordinator/failures.ts";
+import { createOutcomeLogger } from "./coordinator/failures.ts";
 import type { StateFile, StateFileError } from "./state/state-file.ts";
 import { ManagerWatch } from "./watch/other-manager.ts";
 import { Secrets } from "./secrets/secrets.ts";
-import { systemNames } from "../os/name-service.ts";
+import { makeSystemNameService } from "../os/name-service.ts";
 import { HostProcesses } from "./processes.ts";
 import { breakDown } from "./break-down.ts";
 import { pause } from "../os/wait.ts";
-import { logEvent, withFewRenewals } from "../process/log.ts";
+import { logEvent, throttleRenewals } from "../process/log.ts";
 import { listenToOperator } from "./service/continue.ts";
-import { staySmall } from "../process/memory.ts";
+import { limitMemoryUse } from "../process/memory.ts";
 import { surviveFaults } from "../process/faults.ts";
 import { ServerExitWatch } from "./server-exit.ts";
-import { IN_EFFECT_TIMEOUT_MS, noteInEffect } from "./state/loaded.ts";
+import { IN_EFFECT_TIMEOUT_MS, recordInEffect } from "./state/loaded.ts";
 
 /** A guardian normally starts in a fraction of a second. If it does not, the agent logs that and continues. */
 const GUARDIAN_TIMEOUT_MS = 2_000;
@@ -49,7 +54,7 @@ export const CLOSE_TIMEOUT_MS = 500;
 
 export const CONNECTOR_TIMEOUT_MS = 1_000;
 
-type Waiting = Pick<PortOptions, "mayWait" | "ending"> & { log: Logger };
+type PortRetryOptions = Pick<PortOptions, "mayWait" | "ending"> & { log: Logger };
 
 /**
  * Returns the server's configuration, unless the agent only watches the server. Everything that can act on a server is
@@ -60,10 +65,10 @@ export function managedServer({ server }: AgentConfig): ServerConfig | undefined
 }
 
 /** Spec: PEER-3 */
-export async function serve(parts: {
+export async function serve(deps: {
   config: AgentConfig;
   agentKeys: AgentKeys;
-  check: Work;
+  check: JobDefinition;
   log: Logger;
   file: StateFile;
   onKeepFailure: (error: StateFileError) => void;
@@ -71,22 +76,26 @@ export async function serve(parts: {
   firewall: FirewallPort | null;
   first: ReturnType<typeof begin>;
 }): Promise<number> {
-  const { config, check, log, file, onKeepFailure, engine, firewall, first } = parts;
+  const { config, check, log, file, onKeepFailure, engine, firewall, first } = deps;
   const server = managedServer(config);
   const watchesOnly = config.server?.watch_only === true;
-  const names = systemNames(log);
+  const names = makeSystemNameService(log);
   const { lookup } = names;
   const client = new CoordinatorClients(config, lookup, log);
   let shell: AgentShell | null = null;
   const pollSoon = () => shell?.pollSoon();
   const ending = new AbortController();
   // Before the bootstrap nobody depends on this agent, and its operator should see the error at once.
-  const waiting = { mayWait: config.server !== undefined && first.state.durable.founded, ending: ending.signal, log };
+  const retryOptions = {
+    mayWait: config.server !== undefined && first.state.durable.founded,
+    ending: ending.signal,
+    log,
+  };
   const { connector, certificate } = config.connector
     ? await (
         await import("./connector/open.ts")
       ).openConnector(config, {
-        ...waiting,
+        ...retryOptions,
         keys: config.connector,
         requester: () => configuredFor(config, client.addresses.current),
         lookup,
@@ -109,28 +118,28 @@ export async function serve(parts: {
     { stateDirectory: config.state_directory, log, onEnd: pollSoon },
   );
   const processes = new HostProcesses([connector?.health, backups?.link.health]);
-  const peers = await openPeerChannel(config, waiting, {
-    copySource: await copySourceOf(config, jobs, log),
+  const peers = await openPeerChannel(config, retryOptions, {
+    copySource: await openCopySource(config, jobs, log),
     configuration: server ? await makeConfigurationSource(server, config.host, log) : null,
     lookup,
-    coordinator: () => destinationOf(client.addresses.current.url, config.proxy),
+    coordinator: () => resolveTunnelDestination(client.addresses.current.url, config.proxy),
     onNudge: () => shell?.pollForPeer(),
     handlers: {
       onPromise: async (request) => {
         if (!shell) throw new Error("not ready");
         return shell.promise(request);
       },
-      giveTail: async (wanted) => (engine && shell ? tailOf(engine, shell.state, wanted) : null),
+      giveTail: async (wanted) => (engine && shell ? readTailIfAllowed(engine, shell.state, wanted) : null),
       route: (asker) => shell?.route(asker) ?? null,
       readable: (question) => shell?.readable(question) ?? null,
     },
   });
   // An open server needs its lease renewed or must be fenced, and neither can wait for a guardian.
   const isUrgent = first.state.phase.kind === "open" || first.state.phase.kind === "fencing";
-  const guardian = await meetGuardian(config, log, { isUrgent, onLook: () => shell?.lookAtTheTime() });
+  const guardian = await connectGuardian(config, log, { isUrgent, onLook: () => shell?.checkDeadlines() });
   // Waits for the connector, so that the first poll does not report it as offline.
   if (!isUrgent) await connector?.untilStarted(CONNECTOR_TIMEOUT_MS);
-  const tell = tellOutcomes(log);
+  const logOutcome = createOutcomeLogger(log);
   const connectorReport = () => connector?.report() ?? null;
   const monitoring = config.monitoring
     ? new Monitoring({
@@ -154,19 +163,19 @@ export async function serve(parts: {
   });
   let endsConnector = false;
   /** The connector survives a restart of the agent, but not a stop, after which its clients should try another host. */
-  const stop = (isForGood: boolean): void => {
-    endsConnector = isForGood;
+  const stop = (isFinal: boolean): void => {
+    endsConnector = isFinal;
     end(0);
   };
   shell = startShell(
     {
       engine,
-      rebuilds: server ? rebuildsOf(server, log) : undefined,
+      rebuilds: server ? makeRebuildSettings(server, log) : undefined,
       managers: config.server && new ManagerWatch(config.server),
       watchesOnly,
       backups,
       jobs,
-      agentKeys: parts.agentKeys,
+      agentKeys: deps.agentKeys,
       streamTag: config.server?.stream_tag,
       firewall,
       get peers() {
@@ -178,31 +187,31 @@ export async function serve(parts: {
         config.hooks &&
         new RoleHook({ ...config.hooks, dataservice: config.dataservice, host: config.host }, log),
       guard: (state) => {
-        guardian?.tell(state);
+        guardian?.report(state);
         backups?.link.observe(state);
         tidy?.(state.live.view.report.state);
       },
       poll: (poll, isAlone, onLate) =>
-        client.poll(secrets.reportIn(poll), isAlone || client.isDetoured ? peers.channel?.detours() : [], onLate),
+        client.poll(secrets.addReport(poll), isAlone || client.isDetoured ? peers.channel?.detours() : [], onLate),
       coordinatorsId: () => client.addresses.id,
       keep: (durable, fsync) => file.write(durable, fsync),
       connectorReport,
       onRoutes: (routes, sentBootMs) => connector?.setRoutes(routes, sentBootMs),
-      onConnectorOrders: (orders, isWatched) => connector?.obey(orders, isWatched),
+      onConnectorOrders: (orders, isWatched) => connector?.applyOrders(orders, isWatched),
       processTroubles: processes.troubles,
-      onLogEvent: withFewRenewals((reason) => {
+      onLogEvent: throttleRenewals((reason) => {
         logEvent(log, reason, config.log_format);
-        exits?.hear(reason);
+        exits?.handleEvent(reason);
       }),
       serverExit: () => exits?.report,
       onWarning: (text) => log.warn(text),
       onPollOutcome: (outcome) => {
-        tell(outcome);
-        if (outcome.kind === "reply") secrets.hear(outcome.reply);
-        membership?.hear(outcome, shell?.state);
+        logOutcome(outcome);
+        if (outcome.kind === "reply") secrets.handleReply(outcome.reply);
+        membership?.handlePollOutcome(outcome, shell?.state);
         monitoring?.recordPoll(outcome);
         // Deferred, so that the reply's orders are handled first.
-        if (!hasPolled) setImmediate(() => staySmall("agent"));
+        if (!hasPolled) setImmediate(() => limitMemoryUse("agent"));
         hasPolled = true;
       },
       onKeepFailure,
@@ -234,7 +243,9 @@ export async function serve(parts: {
     },
     "agent started",
   );
-  void Promise.resolve(connector?.untilStarted(IN_EFFECT_TIMEOUT_MS)).then(() => noteInEffect(config.state_directory));
+  void Promise.resolve(connector?.untilStarted(IN_EFFECT_TIMEOUT_MS)).then(() =>
+    recordInEffect(config.state_directory),
+  );
   const status = await ended;
   ending.abort();
   shell.stop();
@@ -257,14 +268,14 @@ export async function serve(parts: {
  * A copy cancels a running backup, because a server allows only one at a time and commits may be waiting for the
  * replica that needs the copy.
  */
-async function copySourceOf(config: AgentConfig, jobs: JobRunner, log: Logger): Promise<CopySource | null> {
+async function openCopySource(config: AgentConfig, jobs: JobRunner, log: Logger): Promise<CopySource | null> {
   const server = managedServer(config);
   const source = server ? await makeCopySource(server, config.host, log) : null;
   return source && { ...source, write: (...request) => jobs.giveWayTo("copy", () => source.write(...request)) };
 }
 
 /** A guardian should run before a server is opened. Without one the agent logs that, and keeps trying. */
-async function meetGuardian(
+async function connectGuardian(
   config: AgentConfig,
   log: Logger,
   { isUrgent, onLook }: { isUrgent: boolean; onLook: () => void },
@@ -273,8 +284,9 @@ async function meetGuardian(
   if (!server) return null;
   const { state_directory: stateDirectory, fence_ms: fenceMs } = config;
   const { data_directory: dataDirectory } = server;
-  const guardian = new GuardianLink({ stateDirectory, dataDirectory, fenceMs, onLook, log });
-  if (!isUrgent && !(await guardian.met(GUARDIAN_TIMEOUT_MS))) log.error("no guardian yet: continuing without");
+  const guardian = new GuardianLink({ stateDirectory, dataDirectory, fenceMs, onLeaseExpired: onLook, log });
+  if (!isUrgent && !(await guardian.waitUntilConnected(GUARDIAN_TIMEOUT_MS)))
+    log.error("no guardian yet: continuing without");
   return guardian;
 }
 
@@ -282,7 +294,7 @@ async function meetGuardian(
  * Reads a piece of the local log that the successor is missing. Returns null if the log may not be handed out.
  * Spec: PEER-2
  */
-async function tailOf(engine: Engine, state: MemberState, wanted: TailRequest): Promise<Buffer | null> {
+async function readTailIfAllowed(engine: Engine, state: MemberState, wanted: TailRequest): Promise<Buffer | null> {
   if (!mayGiveTail(state, wanted)) return null;
   const { until, from, bytes, offset } = wanted;
   return engine.readTail({ timeline: until.timeline, from, bytes, offset });
@@ -291,25 +303,28 @@ async function tailOf(engine: Engine, state: MemberState, wanted: TailRequest): 
 /** The channel is null until the agent can listen for peers. */
 async function openPeerChannel(
   config: AgentConfig,
-  { mayWait, ending, log }: Waiting,
-  heard: Pick<PeerChannelOptions, "onNudge" | "handlers" | "lookup" | "coordinator" | "copySource" | "configuration">,
+  { mayWait, ending, log }: PortRetryOptions,
+  channelOptions: Pick<
+    PeerChannelOptions,
+    "onNudge" | "handlers" | "lookup" | "coordinator" | "copySource" | "configuration"
+  >,
 ): Promise<{ channel: PeerChannel | null }> {
   const host = config.peer?.host ?? config.server?.host ?? "127.0.0.1";
   const port = config.peer?.port ?? 0;
   const reachedAt = ["0.0.0.0", "::"].includes(host) ? config.server?.host : undefined;
   const onFailure = (peer: string, error: Error) => log.debug({ peer, error: error.message }, "peer not reached");
-  const book = new AddressBook(config.state_directory, (complaint) => log.warn(complaint));
+  const book = new AddressBook(config.state_directory, (message) => log.warn(message));
   const peers: { channel: PeerChannel | null } = { channel: null };
   await openPort({
     open: async () => {
-      const options = { self: config.host, host, port, reachedAt, onFailure, book, ...heard };
+      const options = { self: config.host, host, port, reachedAt, onFailure, book, ...channelOptions };
       peers.channel = await PeerChannel.open({
         ...options,
         otherKeys: () => config.rotated.peerKeys,
         staysConnectedTo: config.server ? "all" : "primary",
       });
     },
-    complaintOf: ({ code }) =>
+    describeError: ({ code }) =>
       `peer.host = "${host}", peer.port = ${port}: cannot listen (${code}): choose a free port of this host, with \`rex agent setup --peer-port PORT --apply\``,
     mayWait: mayWait || !config.peer,
     ending,

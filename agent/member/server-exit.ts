@@ -8,13 +8,13 @@ import type { MemberLogEvent } from "#shared/core/member/state.ts";
 import { ENGINES } from "#shared/domain/engines.ts";
 import type { ExitSign, ServerExit } from "#shared/domain/server-exit.ts";
 import type { ServerConfig } from "../config/config.ts";
-import { logFileOf } from "../engine/options.ts";
-import { isAlive, parentOf, serverProcesses } from "../os/processes.ts";
-import { askProgram, SERVER_EXITS } from "../os/programs.ts";
+import { getServerLogFile } from "../engine/options.ts";
+import { isAlive, readParentPid, serverProcesses } from "../os/processes.ts";
+import { runQuick, SERVER_EXITS } from "../os/programs.ts";
 import { pause, repeat } from "../os/wait.ts";
 
 /** How often the log's size and the server's pid are sampled. Log lines up to twice this old are examined. */
-const MARK_EVERY_MS = 5_000;
+const SAMPLE_INTERVAL_MS = 5_000;
 /** The investigation is delayed so that the failover goes first. */
 const DELAY_MS = 500;
 const DMESG_TIMEOUT_MS = 2_000;
@@ -22,7 +22,7 @@ const MAX_LOG_BYTES = 65_536;
 
 /** Log levels that no ordinary statement can cause. */
 const FATAL = String.raw`(?:PANIC|FATAL|\[ERROR\]).{0,300}`;
-const LOGGED: [ExitSign, RegExp][] = [
+const LOG_PATTERNS: [ExitSign, RegExp][] = [
   ["no-space", new RegExp(`${FATAL}No space left on device`)],
   ["io-error", new RegExp(`${FATAL}Input/output error`)],
   ["shutdown-request", /LOG: {2}received \w+ shutdown request|: Normal shutdown|Received SHUTDOWN from/],
@@ -42,14 +42,14 @@ export class ServerExitWatch {
   constructor(server: ServerConfig, signal: AbortSignal) {
     this.#server = server;
     subscribe(SERVER_EXITS, (killer) => (this.#exit = { signal: killer as string | null, atMs: performance.now() }));
-    void repeat({ everyMs: MARK_EVERY_MS, signal }, async (before) => {
-      const { size } = await stat(logFileOf(server)).catch(() => ({ size: 0 }));
+    void repeat({ everyMs: SAMPLE_INTERVAL_MS, signal }, async (before) => {
+      const { size } = await stat(getServerLogFile(server)).catch(() => ({ size: 0 }));
       this.#sizes = [before === 0 ? size : (this.#sizes[1] ?? 0), size];
       this.#pids = [this.#pids[1] ?? null, mainProcess(server.data_directory, this.#pids[1] ?? null)];
     });
   }
 
-  hear(event: MemberLogEvent): void {
+  handleEvent(event: MemberLogEvent): void {
     if (event.kind === "fencing" && (event.cause === "server-died" || event.cause === "found-in-recovery"))
       void this.#investigate(event.releases, event.cause === "server-died");
   }
@@ -60,13 +60,13 @@ export class ServerExitWatch {
    */
   async #investigate(epoch: number, isGone: boolean): Promise<void> {
     const pids = this.#pids;
-    const log = await readFrom(logFileOf(this.#server), this.#sizes[0] ?? 0).catch(() => "");
-    const logged = exitIn(log);
+    const log = await readFrom(getServerLogFile(this.#server), this.#sizes[0] ?? 0).catch(() => "");
+    const logged = parseExitCause(log);
     await pause(DELAY_MS);
-    const { stdout } = await askProgram({ file: "dmesg", args: ["--level=err"] }, { timeoutMs: DMESG_TIMEOUT_MS });
+    const { stdout } = await runQuick({ file: "dmesg", args: ["--level=err"] }, { timeoutMs: DMESG_TIMEOUT_MS });
     const isKilled = isOomKilled(stdout, { log, pids, programs: ENGINES[this.#server.engine].programs });
     const signs = logged.signs.filter((sign) => isGone || sign !== "shutdown-request");
-    const own = isGone && performance.now() - this.#exit.atMs < MARK_EVERY_MS ? this.#exit.signal : null;
+    const own = isGone && performance.now() - this.#exit.atMs < SAMPLE_INTERVAL_MS ? this.#exit.signal : null;
     this.report = {
       epoch,
       signal: logged.signal ?? (own?.startsWith("SIG") ? own : null),
@@ -95,16 +95,16 @@ function mainProcess(dataDirectory: string, known: number | null): number | null
   try {
     if (known !== null && isAlive(known)) return known;
     const pids = serverProcesses(dataDirectory);
-    return pids.find((pid) => !pids.includes(parentOf(pid) ?? 0)) ?? null;
+    return pids.find((pid) => !pids.includes(readParentPid(pid) ?? 0)) ?? null;
   } catch {
     return null;
   }
 }
 
-export function exitIn(log: string): Omit<ServerExit, "epoch"> {
+export function parseExitCause(log: string): Omit<ServerExit, "epoch"> {
   const number = Number(SIGNAL.exec(log)?.[1]);
   const [signal = null] = Object.entries(constants.signals).find(([, each]) => each === number) ?? [];
-  return { signal, signs: LOGGED.flatMap(([sign, pattern]) => (pattern.test(log) ? sign : [])) };
+  return { signal, signs: LOG_PATTERNS.flatMap(([sign, pattern]) => (pattern.test(log) ? sign : [])) };
 }
 
 async function readFrom(path: string, from: number): Promise<string> {

@@ -12,11 +12,11 @@ import type { BackupHost } from "./backup/host.ts";
 import { readClocks } from "../os/clocks.ts";
 import type { OnLate } from "./coordinator/client.ts";
 import type { FirewallPort } from "./firewall/lease-firewall.ts";
-import { carryOut, type Means, type Rebuilds } from "../engine/carry-out.ts";
+import { runEngineTask, type TaskDeps, type RebuildSettings } from "../engine/carry-out.ts";
 import type { Engine, EngineOutcome } from "../engine/engine.ts";
 import type { ConfigDriver } from "../engine/config-driver.ts";
 import { tryServer } from "../engine/reach.ts";
-import { ordersOf } from "../engine/conditions.ts";
+import { computeDesiredState } from "../engine/conditions.ts";
 import type { RoleHook } from "./hooks.ts";
 import type { JobRunner } from "./jobs/runner.ts";
 import type { PeerPort } from "./peer/port.ts";
@@ -33,7 +33,7 @@ const NO_FIREWALL: EngineOutcome = { ok: false, code: "no-door", detail: "this h
 /** What this host provides to the shell. `engine` is null on a host that has only a connector. */
 export interface HostPorts {
   engine: Engine | null;
-  rebuilds?: Rebuilds | undefined;
+  rebuilds?: RebuildSettings | undefined;
   backups?: BackupHost | null;
   jobs?: JobRunner;
   agentKeys?: Poll["agentKeys"];
@@ -41,7 +41,7 @@ export interface HostPorts {
   /** The server's lease firewall; null on a host without a server. */
   firewall: FirewallPort | null;
   /** The orders of the server's service unit; null on a host without a server. */
-  service?: Pick<ServiceLink, "order" | "hear"> | null;
+  service?: Pick<ServiceLink, "order" | "handlePollOutcome"> | null;
   hook?: RoleHook | undefined;
   managers?: ManagerWatch | undefined;
   /** If true, the agent takes no orders, and logs in to no other server. */
@@ -75,19 +75,19 @@ export function startShell(ports: HostPorts, first: MemberStep): AgentShell {
   const { engine, firewall, service, hook, managers, connectorReport } = ports;
   let starts = 0;
   let diverged: Reply["diverged"];
-  const orders = () => ordersOf(shell.state);
+  const getDesired = () => computeDesiredState(shell.state);
   const profile = engine && new ProfileWatch(engine, () => shell.pollSoon());
   const shell: AgentShell = new AgentShell(
     {
       machine: { step, nextDeadlineMs },
       clocks: readClocks,
       after: (ms, then) => {
-        const timer = setTimeout(essential(then), ms);
+        const timer = setTimeout(crashOnError(then), ms);
         return () => clearTimeout(timer);
       },
-      soon: (then) => void setImmediate(essential(then)),
-      keep: (durable, fsync) => isKept(ports, durable, fsync),
-      guard: (state) => {
+      soon: (then) => void setImmediate(crashOnError(then)),
+      store: (durable, fsync) => tryStore(ports, durable, fsync),
+      reportToGuardian: (state) => {
         ports.guard(state);
         contain("the hook", () => hook?.observe(state));
       },
@@ -96,7 +96,7 @@ export function startShell(ports: HostPorts, first: MemberStep): AgentShell {
         void engine
           ?.observe({
             mayRestart: mayRestart(shell.state) && service?.order !== "stop",
-            orders,
+            getDesired,
             divergedFrom: diverged?.primary,
           })
           .then((view) => managers?.withTrouble(view, shell.state) ?? view)
@@ -119,7 +119,7 @@ export function startShell(ports: HostPorts, first: MemberStep): AgentShell {
       },
       cancelCopy: () => engine?.cancelCopy(),
       setFirewall: (rule, then) => void (firewall?.set(rule) ?? Promise.resolve(NO_FIREWALL)).then(then).catch(crash),
-      aboutHost: () => ({
+      describeHost: () => ({
         connector: connectorReport(),
         peer: ports.peers?.endpoint ?? null,
         hostOrder: service?.order,
@@ -135,17 +135,17 @@ export function startShell(ports: HostPorts, first: MemberStep): AgentShell {
         coordinatorsId: ports.coordinatorsId?.(),
       }),
       poll: (poll, isAlone, then, onLate) => {
-        const hearLate: OnLate = (outcome) => {
-          if (poll.seq > shell.state.live.answeredSeq) hear(poll, outcome, (reply) => reply && onLate(reply));
+        const handleLate: OnLate = (outcome) => {
+          if (poll.seq > shell.state.live.answeredSeq) handleOutcome(poll, outcome, (reply) => reply && onLate(reply));
         };
         void ports
-          .poll(poll, isAlone, hearLate)
-          .then((outcome) => hear(poll, outcome, then))
+          .poll(poll, isAlone, handleLate)
+          .then((outcome) => handleOutcome(poll, outcome, then))
           .catch(crash);
       },
       letsClientsThrough: () => routes.letsClientsThrough,
       nudge: (hosts) => ports.peers?.nudge(hosts),
-      askPromises: (...asked) => ports.peers?.askPromises(...asked),
+      askPromises: (...args) => ports.peers?.askPromises(...args),
       reach:
         engine && ports.watchesOnly !== true
           ? (server, then) =>
@@ -157,13 +157,13 @@ export function startShell(ports: HostPorts, first: MemberStep): AgentShell {
     },
     first,
   );
-  const routes = routesOf(ports, shell);
-  const hear = (poll: Poll, outcome: PollOutcome, then: (reply: Reply | null) => void): void => {
+  const routes = createRoutes(ports, shell);
+  const handleOutcome = (poll: Poll, outcome: PollOutcome, then: (reply: Reply | null) => void): void => {
     if (shell.isStopped) return;
     contain("the handling of a reply", () => ports.onPollOutcome(outcome));
-    service?.hear(poll, outcome, starts > 0);
+    service?.handlePollOutcome(poll, outcome, starts > 0);
     if (outcome.kind !== "reply") {
-      routes.askPeers();
+      routes.requestRoutesFromPeers();
       return then(null);
     }
     const reply = ports.watchesOnly === true ? withoutOrders(outcome.reply) : outcome.reply;
@@ -171,10 +171,10 @@ export function startShell(ports: HostPorts, first: MemberStep): AgentShell {
     // Orders are applied before the routes, so that no client gets in whom an operator has locked out.
     ports.onConnectorOrders(reply.connector ?? NO_ORDERS, reply.watched === true);
     ports.peers?.learn(reply);
-    routes.hear(reply.routes, poll.clocks);
+    routes.handleRoutes(reply.routes, poll.clocks);
     then(reply);
-    if (reply.installation?.decides !== false) contain("a job", () => ports.jobs?.obey(reply.jobs));
-    contain("the server's profile", () => profile?.hear(reply));
+    if (reply.installation?.decides !== false) contain("a job", () => ports.jobs?.applyOrders(reply.jobs));
+    contain("the server's profile", () => profile?.handleReply(reply));
     const { logNeeds } = reply;
     // Before the bootstrap, the agent must not change the server.
     if (logNeeds && shell.state.durable.founded) contain("the retention of the log", () => engine?.keepLog(logNeeds));
@@ -188,7 +188,7 @@ export function startShell(ports: HostPorts, first: MemberStep): AgentShell {
  * Crashes the agent if `work` throws. The shell would otherwise wait forever and lose its lease, whereas a restarted
  * agent keeps the lease. Spec: PROC-1
  */
-function essential(work: () => void): () => void {
+function crashOnError(work: () => void): () => void {
   return () => {
     try {
       work();
@@ -211,7 +211,7 @@ function configPort(driver: ConfigDriver): ConfigPort {
 
 const NO_ORDERS: ConnectorOrders = { order: "online", draining: [] };
 
-function isKept({ keep, onKeepFailure }: HostPorts, durable: MemberState["durable"], fsync: boolean): boolean {
+function tryStore({ keep, onKeepFailure }: HostPorts, durable: MemberState["durable"], fsync: boolean): boolean {
   try {
     keep(durable, fsync);
     return true;
@@ -232,10 +232,10 @@ function mayRestart({ durable, phase }: MemberState): boolean {
 async function run(
   { engine, peers, backups, jobs }: HostPorts,
   task: Task,
-  during: Omit<Means, "fetchTail">,
+  during: Omit<TaskDeps, "fetchTail">,
 ): Promise<EngineOutcome> {
   if (!engine) return NO_SERVER;
-  const means: Means = {
+  const deps: TaskDeps = {
     ...during,
     restore: backups?.restore,
     mayReplace: async () => {
@@ -248,7 +248,7 @@ async function run(
       return peers.fetchTail(peer, { epoch, until, from, bytes, ...(offset !== undefined && { offset }) }, withinMs);
     },
   };
-  const work = () => carryOut(engine, task, means);
+  const work = () => runEngineTask(engine, task, deps);
   return jobs ? jobs.giveWayTo(task.kind, work) : work();
 }
 
@@ -258,11 +258,11 @@ interface RouteHost extends Pick<RoutePorts, "onRoutes"> {
 }
 
 /** Connects the shell's `Routes` to this host's clocks and peer channel. */
-function routesOf(host: RouteHost, shell: AgentShell): Routes {
+function createRoutes(host: RouteHost, shell: AgentShell): Routes {
   const ports: RoutePorts = {
     clocks: readClocks,
     hasConnector: () => host.connectorReport() !== null,
-    storedWriters: () => host.peers?.writers ?? null,
+    storedPrimary: () => host.peers?.writers ?? null,
     askRoute: (member, then) => void Promise.resolve(host.peers?.askRoute(member) ?? null).then(then),
     askReader: (member, question, then) =>
       void Promise.resolve(host.peers?.askReader(member, question) ?? null).then(then),

@@ -3,8 +3,8 @@
  * nothing else from the agent, such as tokens and passwords.
  */
 import { existsSync } from "node:fs";
-import { type Command, runSync, outputOf } from "./programs.ts";
-import { ENVIRONMENT } from "./processes.ts";
+import { type Command, runSync, runForOutput } from "./programs.ts";
+import { ENVIRONMENT_CARRIER } from "./processes.ts";
 
 /** The account that the server runs as when the agent runs as root. */
 export interface RunAs {
@@ -19,33 +19,33 @@ export interface AccountCommand {
   path: string;
   args: readonly string[];
   /** The engine's default variables. */
-  usual: Record<string, string>;
+  defaultEnv: Record<string, string>;
   /** Variables from a file that the server's account can write. They are only applied in a process of that account. */
-  given: Record<string, string>;
+  fileEnv: Record<string, string>;
   /** These variables override all others. */
-  own: Record<string, string>;
+  forcedEnv: Record<string, string>;
 }
 
-const LOOK_UP_MS = 5_000;
+const LOOKUP_TIMEOUT_MS = 5_000;
 const INHERITED_VARIABLES = ["PATH", "LANG", "LC_ALL", "LC_CTYPE", "TZ", "LD_LIBRARY_PATH"];
-const ACCOUNTS_VARIABLES = ["HOME", "USER", "LOGNAME"];
+const ACCOUNT_VARIABLES = ["HOME", "USER", "LOGNAME"];
 /**
  * `setpriv` is part of util-linux, like `flock`. It is named by its full path, because the server's environment may set
  * its own PATH.
  */
 const SETPRIV = ["/usr/bin/setpriv", "/bin/setpriv"].find((path) => existsSync(path)) ?? "setpriv";
 
-const TAKE_ENVIRONMENT = `eval "$${ENVIRONMENT}"; unset ${ENVIRONMENT}; exec "$@"`;
+const APPLY_ENVIRONMENT_SCRIPT = `eval "$${ENVIRONMENT_CARRIER}"; unset ${ENVIRONMENT_CARRIER}; exec "$@"`;
 
 /** Looks up an account by name. Throws if there is none. */
-export function accountNamed(name: string): Required<RunAs> {
+export function lookUpAccount(name: string): Required<RunAs> {
   const { status, stdout: entry } = runSync(
     { file: "getent", args: ["passwd", "--", name] },
-    { timeoutMs: LOOK_UP_MS },
+    { timeoutMs: LOOKUP_TIMEOUT_MS },
   );
   if (status !== 0) throw new Error(`getent finds no account '${name}'`);
-  const [own = name, , uid, gid, , home = "/"] = entry.trimEnd().split(":");
-  return { uid: Number(uid), gid: Number(gid), name: own, home };
+  const [canonicalName = name, , uid, gid, , home = "/"] = entry.trimEnd().split(":");
+  return { uid: Number(uid), gid: Number(gid), name: canonicalName, home };
 }
 
 /**
@@ -55,31 +55,31 @@ export function accountNamed(name: string): Required<RunAs> {
  */
 export function commandAs(
   runAs: RunAs | null,
-  { path, args, usual, given, own }: AccountCommand,
+  { path, args, defaultEnv, fileEnv, forcedEnv }: AccountCommand,
 ): Command & { env: Record<string, string> } {
-  const env = { ...environmentOf(runAs), ...usual };
+  const env = { ...buildBaseEnvironment(runAs), ...defaultEnv };
   const uid = process.getuid?.();
   // Only root may change its account, even to the one that it already has.
   if (runAs === null || (uid !== 0 && uid === runAs.uid)) {
-    const taken = uid === 0 ? {} : given;
-    return { file: path, args: [...args], env: { ...env, ...taken, ...own } };
+    const appliedFileEnv = uid === 0 ? {} : fileEnv;
+    return { file: path, args: [...args], env: { ...env, ...appliedFileEnv, ...forcedEnv } };
   }
-  const exports = Object.entries(given)
-    .filter(([name]) => !(name in own))
+  const exports = Object.entries(fileEnv)
+    .filter(([name]) => !(name in forcedEnv))
     .map(([name, value]) => `export ${name}='${value.replaceAll("'", `'\\''`)}'`);
   const account = [`--reuid=${runAs.uid}`, `--regid=${runAs.gid}`, "--init-groups"];
   return {
     file: SETPRIV,
-    args: [...account, "--", "/bin/sh", "-c", TAKE_ENVIRONMENT, "sh", path, ...args],
-    env: { ...env, ...own, [ENVIRONMENT]: exports.join("\n") },
+    args: [...account, "--", "/bin/sh", "-c", APPLY_ENVIRONMENT_SCRIPT, "sh", path, ...args],
+    env: { ...env, ...forcedEnv, [ENVIRONMENT_CARRIER]: exports.join("\n") },
   };
 }
 
 /** Returns the variables that are inherited from the agent, and those that describe the account. */
-function environmentOf(runAs: RunAs | null): Record<string, string> {
+function buildBaseEnvironment(runAs: RunAs | null): Record<string, string> {
   // HOME is not passed on to another account. It could not read the agent's home, and libpq would give up TLS because
   // of that.
-  const names = runAs === null ? [...INHERITED_VARIABLES, ...ACCOUNTS_VARIABLES] : INHERITED_VARIABLES;
+  const names = runAs === null ? [...INHERITED_VARIABLES, ...ACCOUNT_VARIABLES] : INHERITED_VARIABLES;
   const inherited = names.flatMap((name) => {
     const value = process.env[name];
     return value === undefined ? [] : [[name, value] as const];
@@ -93,9 +93,9 @@ function environmentOf(runAs: RunAs | null): Record<string, string> {
 }
 
 /** Returns the name of an account, or the uid as text if it has none. */
-export async function accountName(uid: number): Promise<string> {
+export async function lookUpAccountName(uid: number): Promise<string> {
   try {
-    return (await outputOf({ file: "id", args: ["-un", String(uid)] }, { timeoutMs: LOOK_UP_MS })).trim();
+    return (await runForOutput({ file: "id", args: ["-un", String(uid)] }, { timeoutMs: LOOKUP_TIMEOUT_MS })).trim();
   } catch {
     return String(uid);
   }
@@ -113,7 +113,7 @@ export function dropRoot(): string | null {
   if (process.getuid?.() !== 0) return null;
   let account: RunAs = NOBODY;
   try {
-    account = accountNamed(CONNECTOR_ACCOUNT);
+    account = lookUpAccount(CONNECTOR_ACCOUNT);
   } catch {
     // A host that was set up by hand may not have the account.
   }

@@ -6,7 +6,7 @@ import { serverProcesses } from "./processes.ts";
  * Returns the running server's profile, or all profiles if it is not running, as the kernel prints them. Empty if
  * unknown.
  */
-export function confinementOf(dataDirectory: string): string {
+export function readAppArmorProfiles(dataDirectory: string): string {
   try {
     const [pid] = serverProcesses(dataDirectory);
     return readFileSync(

@@ -28,7 +28,7 @@ export function uptimeClock(path: string): () => number {
     if (Number.isNaN(uptimeMs)) throw new Error(`${path} holds no time`);
     return uptimeMs;
   };
-  const forget = (): void => {
+  const closeFile = (): void => {
     const broken = file;
     file = null;
     try {
@@ -43,7 +43,7 @@ export function uptimeClock(path: string): () => number {
       last = { uptimeMs: read(), monoMs };
       return last.uptimeMs;
     } catch (error) {
-      forget();
+      closeFile();
       if (last === null) throw error;
       return last.uptimeMs + Math.floor((monoMs - last.monoMs) / UPTIME_STEP_MS) * UPTIME_STEP_MS;
     }

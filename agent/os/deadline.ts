@@ -1,26 +1,26 @@
 /** Deadlines that are immune to steps of the wall clock, and do not count time in which the agent was paused. */
-import { afterAwake, awakeMs } from "./standstill.ts";
+import { setAwakeTimeout, awakeMs } from "./standstill.ts";
 
 /** The time that is left for an operation. */
 export class Deadline {
-  readonly #wholeMs: number;
+  readonly #timeoutMs: number;
   #endMs: number;
 
-  constructor(fromNowMs: number) {
-    this.#wholeMs = fromNowMs;
-    this.#endMs = awakeMs() + fromNowMs;
+  constructor(timeoutMs: number) {
+    this.#timeoutMs = timeoutMs;
+    this.#endMs = awakeMs() + timeoutMs;
   }
 
   /** Restarts the full timeout, for a wait that may last as long as there is progress. */
-  beginAgain(): void {
-    this.#endMs = awakeMs() + this.#wholeMs;
+  restart(): void {
+    this.#endMs = awakeMs() + this.#timeoutMs;
   }
 
   get remainingMs(): number {
     return Math.max(0, this.#endMs - awakeMs());
   }
 
-  get isOver(): boolean {
+  get isExpired(): boolean {
     return this.remainingMs === 0;
   }
 }
@@ -38,13 +38,13 @@ export function isTimeout(error: unknown): boolean {
 }
 
 /** Settles like `promise`, or rejects with OutOfTime after `ms`. */
-export async function within<T>(promise: Promise<T>, ms: number, awaited: string): Promise<T> {
+export async function withTimeout<T>(promise: Promise<T>, ms: number, awaited: string): Promise<T> {
   let cancel!: () => void;
-  const late = new Promise<never>((_, reject) => {
-    cancel = afterAwake(ms, () => reject(new OutOfTime(awaited)));
+  const timeout = new Promise<never>((_, reject) => {
+    cancel = setAwakeTimeout(ms, () => reject(new OutOfTime(awaited)));
   });
   try {
-    return await Promise.race([promise, late]);
+    return await Promise.race([promise, timeout]);
   } finally {
     cancel();
   }

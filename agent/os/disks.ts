@@ -14,7 +14,7 @@ const LOW_BYTES = 2_048 * MIB;
 const LOW_SHARE = 0.05;
 
 /** Returns the free space below which a disk of this size is reported as low. */
-export function lowBytesOf(sizeBytes: number): number {
+export function computeLowSpaceLimit(sizeBytes: number): number {
   return Math.max(FULL_BYTES, Math.min(LOW_BYTES, sizeBytes * LOW_SHARE));
 }
 
@@ -34,7 +34,7 @@ const POLL_EVERY_MS = 100;
 export class DiskProgress {
   readonly #pids: () => readonly number[];
   #countedBytes: number | null = null;
-  #lookedMs = -Infinity;
+  #checkedMs = -Infinity;
 
   /** `pids` is called at most ten times a second. */
   constructor(pids: () => readonly number[]) {
@@ -43,9 +43,9 @@ export class DiskProgress {
 
   /** Whether the processes have read or written data since this last returned true. */
   hasAdvanced(): boolean {
-    if (awakeMs() - this.#lookedMs < POLL_EVERY_MS) return false;
-    this.#lookedMs = awakeMs();
-    const bytes = this.#pids().reduce((sum, pid) => sum + bytesMovedBy(pid), 0);
+    if (awakeMs() - this.#checkedMs < POLL_EVERY_MS) return false;
+    this.#checkedMs = awakeMs();
+    const bytes = this.#pids().reduce((sum, pid) => sum + readProcessIoBytes(pid), 0);
     // The sum drops when a process exits.
     this.#countedBytes = Math.min(this.#countedBytes ?? bytes, bytes);
     if (bytes - this.#countedBytes < MIN_BYTES) return false;
@@ -58,7 +58,7 @@ export class DiskProgress {
  * Returns the bytes that a process has read from or written to disk, plus its reads from the cache unless `isDiskOnly`.
  * Returns 0 if the kernel does not report them.
  */
-export function bytesMovedBy(pid: number, { isDiskOnly = false } = {}): number {
+export function readProcessIoBytes(pid: number, { isDiskOnly = false } = {}): number {
   const counts = readOrEmpty(`/proc/${pid}/io`, "latin1").matchAll(/^(rchar|read_bytes|write_bytes): (\d+)$/gm);
   return [...counts].reduce((sum, [, name, bytes]) => sum + (isDiskOnly && name === "rchar" ? 0 : Number(bytes)), 0);
 }
@@ -69,7 +69,7 @@ const SECTOR_BYTES = 512;
  * Returns the bytes that the block device `dev` has finished writing since boot, or null for a file system without one,
  * such as NFS.
  */
-export function bytesWrittenTo(dev: number): number | null {
+export function readDeviceWrittenBytes(dev: number): number | null {
   // In a device number, the high bits of the minor number lie above the major number.
   const [major, minor] = [(dev >>> 8) & 0xfff, (dev & 0xff) | ((dev >>> 12) & 0xfff00)];
   const stat = readIfReadable(`/sys/dev/block/${major}:${minor}/stat`, "latin1");

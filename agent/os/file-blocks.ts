@@ -2,7 +2,7 @@
 import { lstatSync, readFileSync, realpathSync, statSync } from "node:fs";
 import { putFile, SetupError, readIfExistsForSetup, type Change } from "./file-changes.ts";
 
-export interface Block {
+export interface FileBlock {
   /** Follows "Interrex: " in the opening marker, and distinguishes the block from others in the file. */
   title: string;
   lines: readonly string[];
@@ -17,15 +17,15 @@ export interface Block {
 
 const MARK = "# Interrex: ";
 const END = `${MARK}end\n`;
-const beginOf = (title: string): string => `${MARK}${title}\n`;
+const formatBeginMarker = (title: string): string => `${MARK}${title}\n`;
 
 /**
  * Splits `text` into the part before a block, the block's lines, and the part after it. Returns null if there is no
  * such block. A block whose end marker was deleted is ignored, because it would swallow the operator's lines up to the
  * next end marker.
  */
-function around(text: string, title: string): [before: string, inside: string, after: string] | null {
-  const begin = beginOf(title);
+function splitAtBlock(text: string, title: string): [before: string, inside: string, after: string] | null {
+  const begin = formatBeginMarker(title);
   for (let from = text.indexOf(begin); from >= 0; from = text.indexOf(begin, from + 1)) {
     const to = text.indexOf(END, from);
     if (to < 0) return null;
@@ -35,13 +35,13 @@ function around(text: string, title: string): [before: string, inside: string, a
   return null;
 }
 
-export function blockIn(text: string, title: string): string[] {
-  return around(text, title)?.[1].split("\n") ?? [];
+export function getBlockLines(text: string, title: string): string[] {
+  return splitAtBlock(text, title)?.[1].split("\n") ?? [];
 }
 
-export function withBlock(text: string, { title, lines, place }: Block): string {
-  const block = `${beginOf(title)}${lines.join("\n")}\n${END}`;
-  const parts = around(text, title);
+export function withBlock(text: string, { title, lines, place }: FileBlock): string {
+  const block = `${formatBeginMarker(title)}${lines.join("\n")}\n${END}`;
+  const parts = splitAtBlock(text, title);
   if (parts !== null) return parts[0] + block + parts[2];
   if (place === "last") return `${text}${text === "" || text.endsWith("\n") ? "" : "\n"}${block}`;
   const at = place === "next" && text.includes(END) ? text.lastIndexOf(END) + END.length : 0;
@@ -49,7 +49,7 @@ export function withBlock(text: string, { title, lines, place }: Block): string 
 }
 
 export function withoutBlock(text: string, title: string): string {
-  return around(text, title)?.toSpliced(1, 1).join("") ?? text;
+  return splitAtBlock(text, title)?.toSpliced(1, 1).join("") ?? text;
 }
 
 /**
@@ -58,16 +58,17 @@ export function withoutBlock(text: string, title: string): string {
  */
 const asBytes = (text: string): string => Buffer.from(text).toString("latin1");
 
-const ROOTS_FILE = { uid: 0, gid: 0, mode: 0o644 };
+const ROOT_OWNED = { uid: 0, gid: 0, mode: 0o644 };
 
 /**
  * Returns no change if the file already has the block. `newFile` has the owner and mode for a file that does not exist
  * yet.
  */
-export function putBlock(path: string, block: Block, fresh = ROOTS_FILE): Change[] {
+export function putBlock(path: string, block: FileBlock, newFile = ROOT_OWNED): Change[] {
   if (block.lines.length === 0 || withBlock(readIfExistsForSetup(path) ?? "", block) === readIfExistsForSetup(path))
     return [];
-  const apply = (): void => edit(path, (text) => withBlock(text, { ...block, lines: block.lines.map(asBytes) }), fresh);
+  const apply = (): void =>
+    edit(path, (text) => withBlock(text, { ...block, lines: block.lines.map(asBytes) }), newFile);
   return [
     { what: `write into ${path}: ${block.title}`, details: block.isSecret === true ? [] : [...block.lines], apply },
   ];
@@ -75,9 +76,9 @@ export function putBlock(path: string, block: Block, fresh = ROOTS_FILE): Change
 
 /** Returns no change if the file does not have the block. */
 export function deleteBlock(path: string, title: string): Change[] {
-  if (around(readIfExistsForSetup(path) ?? "", title) === null) return [];
+  if (splitAtBlock(readIfExistsForSetup(path) ?? "", title) === null) return [];
   const without = (text: string): string => withoutBlock(text, title);
-  return [{ what: `take out of ${path}: ${title}`, details: [], apply: () => edit(path, without, ROOTS_FILE) }];
+  return [{ what: `take out of ${path}: ${title}`, details: [], apply: () => edit(path, without, ROOT_OWNED) }];
 }
 
 /**
@@ -85,19 +86,23 @@ export function deleteBlock(path: string, title: string): Change[] {
  * the file does not have the block.
  */
 export function dissolveBlock(path: string, title: string, lines?: readonly string[]): Change[] {
-  if (around(readIfExistsForSetup(path) ?? "", title) === null) return [];
-  const plain = (text: string): string => {
-    const [before, inside, after] = around(text, title) ?? [text, null, ""];
+  if (splitAtBlock(readIfExistsForSetup(path) ?? "", title) === null) return [];
+  const removeMarkers = (text: string): string => {
+    const [before, inside, after] = splitAtBlock(text, title) ?? [text, null, ""];
     return inside === null ? text : before + (lines ? asBytes(`${lines.join("\n")}\n`) : inside) + after;
   };
   return [
-    { what: `keep as plain lines of ${path}: ${title}`, details: [], apply: () => edit(path, plain, ROOTS_FILE) },
+    {
+      what: `keep as plain lines of ${path}: ${title}`,
+      details: [],
+      apply: () => edit(path, removeMarkers, ROOT_OWNED),
+    },
   ];
 }
 
-function edit(path: string, change: (text: string) => string, fresh: typeof ROOTS_FILE): void {
+function edit(path: string, change: (text: string) => string, newFile: typeof ROOT_OWNED): void {
   const link = lstatSync(path, { throwIfNoEntry: false });
-  const { uid, gid, mode } = link ? statSync(path) : fresh;
+  const { uid, gid, mode } = link ? statSync(path) : newFile;
   if (link && link.uid !== 0 && link.uid !== uid)
     throw new SetupError([`${path} is a link to a file of another account: write the lines there yourself`]);
   const content = Buffer.from(change(link ? readFileSync(path, "latin1") : ""), "latin1");

@@ -44,11 +44,11 @@ interface FileContent {
 
 /** Returns no change if the file already has this content, mode and owner. */
 export function writeFile(file: FileContent, what: string, details: string[] = []): Change[] {
-  if (readIfExistsForSetup(file.path) === file.content && hasAccess(file)) return [];
+  if (readIfExistsForSetup(file.path) === file.content && hasModeAndOwner(file)) return [];
   return [{ what, details, apply: () => putFile(file) }];
 }
 
-function hasAccess({ path, mode, owner }: FileContent): boolean {
+function hasModeAndOwner({ path, mode, owner }: FileContent): boolean {
   const found = statSync(path);
   return (found.mode & 0o777) === mode && (!owner || (found.uid === owner.uid && found.gid === owner.gid));
 }
@@ -73,6 +73,6 @@ export function deleteFile(path: string): Change[] {
 }
 
 /** Resolves a path that the host's packages define against the host's root directory. */
-export function on(host: { root: string }, path: string): string {
+export function hostPath(host: { root: string }, path: string): string {
   return host.root === "" ? path : join(host.root, path);
 }

@@ -11,7 +11,7 @@ import { syncDirectory, writeAtomically } from "#shared/io/write-file.ts";
 export function writeDurably(path: string, content: string | Uint8Array): void {
   const directory = dirname(path);
   const finish = (file: number) => {
-    handToOwner(file, directory);
+    chownToDirectoryOwner(file, directory);
     fchmodSync(file, 0o600);
     fsyncSync(file);
   };
@@ -20,7 +20,7 @@ export function writeDurably(path: string, content: string | Uint8Array): void {
 }
 
 /** Lists a directory, or returns an empty list if it does not exist. Throws if it cannot be read. */
-export function namesIn(directory: string): string[] {
+export function listIfExists(directory: string): string[] {
   try {
     return readdirSync(directory);
   } catch (error) {
@@ -33,7 +33,7 @@ export function namesIn(directory: string): string[] {
  * Returns an empty list if the directory cannot be read. Use it for searches only: the result does not prove that the
  * directory is empty.
  */
-export function namesSeenIn(directory: string): string[] {
+export function listIfReadable(directory: string): string[] {
   try {
     return readdirSync(directory);
   } catch {
@@ -45,7 +45,7 @@ export function namesSeenIn(directory: string): string[] {
  * An agent that runs as root must give its files to the directory's owner, the server's account, which reads and
  * replaces them.
  */
-export function handToOwner(fd: number, directory: string): void {
+export function chownToDirectoryOwner(fd: number, directory: string): void {
   if (process.getuid?.() !== 0) return;
   const { uid, gid } = statSync(directory);
   fchownSync(fd, uid, gid);
@@ -55,7 +55,7 @@ export function handToOwner(fd: number, directory: string): void {
  * Sums the sizes of the files below `directory`. Skips files that vanish meanwhile, and those whose relative path
  * matches `except`.
  */
-export async function sizeOf(directory: string, except?: RegExp): Promise<number> {
+export async function measureDirectory(directory: string, except?: RegExp): Promise<number> {
   const names = await readdir(directory, { recursive: true }).catch(() => []);
   let bytes = 0;
   for (const name of names.filter((each) => !except?.test(each))) {
@@ -66,7 +66,7 @@ export async function sizeOf(directory: string, except?: RegExp): Promise<number
 }
 
 /** Returns a value that changes when the file does, or when a symlink is pointed at another file. */
-export function stampOf(path: string): string {
+export function readFileStamp(path: string): string {
   try {
     const { ino, size, ctimeMs } = statSync(path);
     return `${ino} ${size} ${ctimeMs};`;

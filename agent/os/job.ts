@@ -2,27 +2,31 @@
 import { basename } from "node:path";
 import { commandAs, type RunAs } from "./account.ts";
 import { Deadline } from "./deadline.ts";
-import { lastOutput, type ProgramEnd, run } from "./programs.ts";
+import { formatLastOutput, type ProgramResult, run } from "./programs.ts";
 import { tethered } from "./tether.ts";
 
 /** pgBackRest lists its backups on one line, with about a kilobyte for each. */
 const MAX_OUTPUT_CHARS = 4_000_000;
 
-interface Options {
+interface JobOptions {
   isBackground?: boolean;
   warn?: Job["warn"] | undefined;
 }
 
-export function jobOf(runAs: RunAs | null, signal: AbortSignal, { isBackground = false, warn }: Options = {}): Job {
+export function makeJob(
+  runAs: RunAs | null,
+  signal: AbortSignal,
+  { isBackground = false, warn }: JobOptions = {},
+): Job {
   return {
     signal,
     warn: warn ?? (() => {}),
-    run: async (words, variables = {}, onEnd) => {
+    run: async (argv, variables = {}, onEnd) => {
       signal.throwIfAborted();
-      const { stdin, ...program } = tethered([...(isBackground ? ["nice", "-n", "10"] : []), ...words]);
-      const own = { LC_ALL: "C", ...variables };
+      const { stdin, ...program } = tethered([...(isBackground ? ["nice", "-n", "10"] : []), ...argv]);
+      const forcedEnv = { LC_ALL: "C", ...variables };
       const end = await run({
-        command: () => commandAs(runAs, { ...program, usual: {}, given: {}, own }),
+        command: () => commandAs(runAs, { ...program, defaultEnv: {}, fileEnv: {}, forcedEnv }),
         workingDirectory: "/",
         stdin,
         keptChars: MAX_OUTPUT_CHARS,
@@ -32,7 +36,7 @@ export function jobOf(runAs: RunAs | null, signal: AbortSignal, { isBackground =
       });
       onEnd?.(end);
       if (end.ok) return end.stdout;
-      throw new Error(`${basename(words[0])}: ${lastOutput(end)}`);
+      throw new Error(`${basename(argv[0])}: ${formatLastOutput(end)}`);
     },
   };
 }
@@ -43,7 +47,7 @@ export function runScript(
   script: string,
   args: readonly string[],
   variables: Record<string, string> = {},
-  onEnd?: (end: ProgramEnd) => void,
+  onEnd?: (end: ProgramResult) => void,
 ): Promise<string> {
   return job.run(
     ["sh", "-c", 'eval "$INTERREX_SCRIPT"', "sh", ...args],
@@ -66,8 +70,8 @@ export interface Job {
    * lines of output. In both cases `onEnd` is first called with the full result.
    */
   run: (
-    words: readonly [string, ...string[]],
+    argv: readonly [string, ...string[]],
     variables?: Record<string, string>,
-    onEnd?: (end: ProgramEnd) => void,
+    onEnd?: (end: ProgramResult) => void,
   ) => Promise<string>;
 }

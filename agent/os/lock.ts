@@ -12,16 +12,16 @@ import { closeSync, constants, existsSync, ftruncateSync, openSync, readFileSync
 import { join } from "node:path";
 import { runSync, startProcess } from "./programs.ts";
 
-type Role = "agent" | "guardian" | "container";
+type LockRole = "agent" | "guardian" | "container";
 
-const HELD = 75;
+const EXIT_LOCK_HELD = 75;
 const TIMEOUT_MS = 5_000;
 /** If an agent is killed while it waits for a lock, its `flock` process lives at most this much longer. */
-const ROUND_S = 60;
+const WAIT_ROUND_S = 60;
 /** The descriptor under which `flock` inherits the file. */
-const LENT = 3;
+const INHERITED_FD = 3;
 
-const FOR_STATE = constants.O_CREAT | constants.O_NOFOLLOW | constants.O_RDWR;
+const LOCK_FILE_FLAGS = constants.O_CREAT | constants.O_NOFOLLOW | constants.O_RDWR;
 
 const REMEDY = "make it accessible to the agent, and to nobody else";
 const REMEDIES: Record<string, string> = {
@@ -37,9 +37,9 @@ const dataLocks = ((globalThis as Record<symbol, number[] | undefined>)[Symbol.f
 export class LockError extends Error {}
 
 /** Takes the lock of a state directory until this process exits. Returns false if another process holds it. */
-export function lockState(directory: string, role: Role): boolean {
-  const file = lock(lockFile(directory, role), FOR_STATE);
-  if (file !== null) leaveName(file);
+export function lockState(directory: string, role: LockRole): boolean {
+  const file = lock(lockFile(directory, role), LOCK_FILE_FLAGS);
+  if (file !== null) writePid(file);
   return file !== null;
 }
 
@@ -47,22 +47,29 @@ export function lockState(directory: string, role: Role): boolean {
  * Like `lockState`, but waits without a timeout for the holder to exit. If it has to wait, it first calls `onWait` with
  * the holder. Returns false if `signal` ended the wait. Spec: ID-7
  */
-export async function awaitState(
+export async function waitForStateLock(
   directory: string,
   { onWait, signal }: { onWait: (holder: string) => void; signal: AbortSignal },
 ): Promise<boolean> {
   if (lockState(directory, "agent")) return true;
-  onWait(holderOf(directory));
-  const file = open(lockFile(directory, "agent"), FOR_STATE);
-  const words = ["--exclusive", "--wait", String(ROUND_S), "--conflict-exit-code", String(HELD), String(LENT)];
+  onWait(describeAgentHolder(directory));
+  const file = open(lockFile(directory, "agent"), LOCK_FILE_FLAGS);
+  const args = [
+    "--exclusive",
+    "--wait",
+    String(WAIT_ROUND_S),
+    "--conflict-exit-code",
+    String(EXIT_LOCK_HELD),
+    String(INHERITED_FD),
+  ];
   while (!signal.aborted) {
-    const flock = startProcess({ file: "flock", args: words }, { stdio: ["ignore", "ignore", "ignore", file] });
+    const flock = startProcess({ file: "flock", args }, { stdio: ["ignore", "ignore", "ignore", file] });
     const end = (): void => void flock.kill();
     signal.addEventListener("abort", end);
     const [status] = (await once(flock, "exit")) as [number | null];
     signal.removeEventListener("abort", end);
     if (status === 0) {
-      leaveName(file);
+      writePid(file);
       return true;
     }
   }
@@ -71,38 +78,38 @@ export async function awaitState(
 }
 
 /** Returns the agent that runs on a state directory, as `process 1234`, or null if none does. Keeps no lock. */
-export function runningAgent(directory: string): string | null {
+export function findRunningAgent(directory: string): string | null {
   const path = lockFile(directory, "agent");
   if (!existsSync(path)) return null;
-  const words = ["--shared", "--nonblock", "--conflict-exit-code", String(HELD), path, "true"];
-  const { status } = runSync({ file: "flock", args: words }, { timeoutMs: TIMEOUT_MS });
-  return status === HELD ? holderOf(directory) : null;
+  const args = ["--shared", "--nonblock", "--conflict-exit-code", String(EXIT_LOCK_HELD), path, "true"];
+  const { status } = runSync({ file: "flock", args }, { timeoutMs: TIMEOUT_MS });
+  return status === EXIT_LOCK_HELD ? describeAgentHolder(directory) : null;
 }
 
-function lockFile(directory: string, role: Role): string {
+function lockFile(directory: string, role: LockRole): string {
   return join(directory, `${role}.lock`);
 }
 
-function holderOf(directory: string): string {
-  return holderOfFile(lockFile(directory, "agent"));
+function describeAgentHolder(directory: string): string {
+  return describeLockHolder(lockFile(directory, "agent"));
 }
 
 /** Locks any file, and returns a function that releases the lock. Returns null if another process holds it. */
 export function lockUntilFreed(path: string): (() => void) | null {
-  const file = lock(path, FOR_STATE);
+  const file = lock(path, LOCK_FILE_FLAGS);
   if (file === null) return null;
-  leaveName(file);
+  writePid(file);
   return () => closeSync(file);
 }
 
 /** Describes the holder of a lock by the pid that it wrote into the file: `process 1234`. */
-export function holderOfFile(path: string): string {
+export function describeLockHolder(path: string): string {
   const pid = readFileSync(path, "utf8").trim();
   return /^[0-9]+$/.test(pid) ? `process ${pid}` : "another process";
 }
 
 /** Writes this process's id into the file, for information only. The lock is valid even if that fails. */
-function leaveName(file: number): void {
+function writePid(file: number): void {
   try {
     ftruncateSync(file);
     writeSync(file, `${process.pid}\n`, 0);
@@ -126,11 +133,11 @@ export function unlockData(): void {
 /** Returns the descriptor that holds the lock while it stays open, or null if another process holds the lock. */
 function lock(path: string, flags: number): number | null {
   const file = open(path, flags);
-  const args = ["--exclusive", "--nonblock", "--conflict-exit-code", String(HELD), String(LENT)];
+  const args = ["--exclusive", "--nonblock", "--conflict-exit-code", String(EXIT_LOCK_HELD), String(INHERITED_FD)];
   const { status, error, stderr } = runSync({ file: "flock", args }, { lent: file, timeoutMs: TIMEOUT_MS });
   if (status === 0) return file;
   closeSync(file);
-  if (status === HELD) return null;
+  if (status === EXIT_LOCK_HELD) return null;
   if (error) throw new LockError(`flock cannot be run (${error.message}): install util-linux`);
   throw new LockError(`${path} cannot be locked (${stderr.trim()}): move its directory to a local disk`);
 }

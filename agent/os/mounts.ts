@@ -10,10 +10,10 @@ interface Mount {
   mountPoint: string;
 }
 
-export function mountsOf(pid: number | "self"): Mount[] {
+export function readMounts(pid: number | "self"): Mount[] {
   const lines = readFileSync(`/proc/${pid}/mountinfo`, "utf8").split("\n").filter(Boolean);
   return lines.map((line) => {
-    const [, , device = "", root = "", mountPoint = ""] = line.split(" ", 5).map(unescaped);
+    const [, , device = "", root = "", mountPoint = ""] = line.split(" ", 5).map(unescapeOctal);
     return { device, root: root.replace(/\/\/deleted$/, ""), mountPoint };
   });
 }
@@ -23,9 +23,9 @@ export function mountsOf(pid: number | "self"): Mount[] {
  * its mounts contains that directory, under any name.
  */
 export function mayReach(pid: number, path: string): boolean {
-  const theirs = mountsOf(pid);
+  const theirs = readMounts(pid);
   // One of these mounts hides the others. Counting all of them errs on the safe side.
-  const ours = mountsOf("self").filter(({ mountPoint }) => contains(mountPoint, path));
+  const ours = readMounts("self").filter(({ mountPoint }) => contains(mountPoint, path));
   // After chroot, the mount that contains the new root is not listed.
   if (ours.length === 0 || !theirs.some(({ mountPoint }) => mountPoint === "/")) return true;
   return ours.some(({ device, root, mountPoint }) => {
@@ -38,6 +38,6 @@ function contains(directory: string, path: string): boolean {
   return directory === "/" || `${path}/`.startsWith(`${directory}/`);
 }
 
-function unescaped(field: string): string {
+function unescapeOctal(field: string): string {
   return field.replaceAll(/\\(\d{3})/g, (_, octal: string) => String.fromCharCode(Number.parseInt(octal, 8)));
 }

@@ -11,7 +11,7 @@
 import { lookup as askOnThread } from "node:dns/promises";
 import { isIP, type LookupFunction } from "node:net";
 import { pause } from "./wait.ts";
-import { askProgram } from "./programs.ts";
+import { runQuick } from "./programs.ts";
 
 export interface Address {
   address: string;
@@ -19,40 +19,40 @@ export interface Address {
 }
 
 /** Queries the system's resolver. Rejects with its error, or when `signal` is aborted. */
-export type Ask = (name: string, signal: AbortSignal) => Promise<Address[]>;
+export type ResolveName = (name: string, signal: AbortSignal) => Promise<Address[]>;
 
 export interface NameServiceOptions {
-  ask: Ask;
+  resolveName: ResolveName;
   /** A monotonic clock, in ms. */
   nowMs: () => number;
   /**
    * Called when a lookup has failed and the name's last address is used instead. Called once per outage of that name.
    */
-  onTrouble: (name: string, address: string, why: string) => void;
+  onFailure: (name: string, address: string, why: string) => void;
 }
 
 /** After a result or a failure, no new lookup starts for this long. */
 const FRESH_MS = 1_000;
 /** How long to wait for a new result if there is an earlier one, counted from the start of the lookup. */
-const TIMEOUT_MS = 100;
+const REFRESH_WAIT_MS = 100;
 /** Longer than a resolver takes to skip one or two servers that are down. */
-const LONGEST_MS = 15_000;
+const LOOKUP_TIMEOUT_MS = 15_000;
 /** The exit status of getent for a name that is unknown or cannot be resolved. */
 const NOT_FOUND = 2;
 
-interface Known {
+interface NameCacheEntry {
   /** The last result, which is empty before the first. */
   addresses: Address[];
   /** When the last lookup began, and when it settled. */
-  askedMs: number;
+  startedMs: number;
   settledMs: number;
-  asking: Promise<Address[]> | null;
-  isInTrouble: boolean;
+  pending: Promise<Address[]> | null;
+  isFailing: boolean;
 }
 
 export class NameService {
   readonly #options: NameServiceOptions;
-  readonly #known = new Map<string, Known>();
+  readonly #cache = new Map<string, NameCacheEntry>();
   readonly #closing = new AbortController();
 
   constructor(options: NameServiceOptions) {
@@ -60,20 +60,20 @@ export class NameService {
   }
 
   /** Replaces Node's own lookup wherever a connection is made. */
-  readonly lookup: LookupFunction = (name, options, callback) => void this.#answer(name, options, callback);
+  readonly lookup: LookupFunction = (name, options, callback) => void this.#handleLookup(name, options, callback);
 
   /**
    * Returns at least one address. Rejects with the system's error if the name has never been resolved. Settles within
    * 15 s. Spec: NET-4
    */
   async resolve(name: string): Promise<Address[]> {
-    const known = this.#entryOf(name);
-    const { addresses } = known;
+    const entry = this.#getEntry(name);
+    const { addresses } = entry;
     const nowMs = this.#options.nowMs();
-    if (addresses.length > 0 && nowMs - known.settledMs < FRESH_MS) return addresses;
-    const asking = (known.asking ??= this.#askFor(name, known));
+    if (addresses.length > 0 && nowMs - entry.settledMs < FRESH_MS) return addresses;
+    const asking = (entry.pending ??= this.#refresh(name, entry));
     if (addresses.length === 0) return asking;
-    const leftMs = known.askedMs + TIMEOUT_MS - nowMs;
+    const leftMs = entry.startedMs + REFRESH_WAIT_MS - nowMs;
     return leftMs > 0 ? Promise.race([asking, pause(leftMs, { ref: false }).then(() => addresses)]) : addresses;
   }
 
@@ -82,7 +82,7 @@ export class NameService {
     this.#closing.abort();
   }
 
-  async #answer(...[name, { all, family }, callback]: Parameters<LookupFunction>): Promise<void> {
+  async #handleLookup(...[name, { all, family }, callback]: Parameters<LookupFunction>): Promise<void> {
     let addresses: Address[];
     try {
       addresses = await this.resolve(name);
@@ -90,55 +90,55 @@ export class NameService {
       return callback(error as NodeJS.ErrnoException, "");
     }
     const wanted = family === 4 || family === "IPv4" ? 4 : family === 6 || family === "IPv6" ? 6 : 0;
-    const fitting = addresses.filter((address) => wanted === 0 || address.family === wanted);
-    const [first] = fitting;
+    const matching = addresses.filter((address) => wanted === 0 || address.family === wanted);
+    const [first] = matching;
     if (!first) callback(notFound(name), "");
-    else if (all === true) callback(null, fitting);
+    else if (all === true) callback(null, matching);
     else callback(null, first.address, first.family);
   }
 
-  #entryOf(name: string): Known {
-    const before = this.#known.get(name);
+  #getEntry(name: string): NameCacheEntry {
+    const before = this.#cache.get(name);
     if (before) return before;
-    const entry = { addresses: [], askedMs: 0, settledMs: 0, asking: null, isInTrouble: false };
-    this.#known.set(name, entry);
+    const entry = { addresses: [], startedMs: 0, settledMs: 0, pending: null, isFailing: false };
+    this.#cache.set(name, entry);
     return entry;
   }
 
   /** Only rejects if there is no earlier result. */
-  async #askFor(name: string, known: Known): Promise<Address[]> {
-    const { ask, nowMs, onTrouble } = this.#options;
-    known.askedMs = nowMs();
+  async #refresh(name: string, entry: NameCacheEntry): Promise<Address[]> {
+    const { resolveName, nowMs, onFailure } = this.#options;
+    entry.startedMs = nowMs();
     try {
-      const signal = AbortSignal.any([this.#closing.signal, AbortSignal.timeout(LONGEST_MS)]);
-      const answer = await ask(name, signal);
-      if (answer.length === 0) throw notFound(name);
-      known.addresses = answer;
-      known.isInTrouble = false;
+      const signal = AbortSignal.any([this.#closing.signal, AbortSignal.timeout(LOOKUP_TIMEOUT_MS)]);
+      const addresses = await resolveName(name, signal);
+      if (addresses.length === 0) throw notFound(name);
+      entry.addresses = addresses;
+      entry.isFailing = false;
     } catch (error) {
-      if (known.addresses.length === 0) throw error;
-      if (!known.isInTrouble)
-        onTrouble(name, known.addresses[0]?.address ?? "", (error as NodeJS.ErrnoException).code ?? String(error));
-      known.isInTrouble = true;
+      if (entry.addresses.length === 0) throw error;
+      if (!entry.isFailing)
+        onFailure(name, entry.addresses[0]?.address ?? "", (error as NodeJS.ErrnoException).code ?? String(error));
+      entry.isFailing = true;
     } finally {
-      known.settledMs = nowMs();
-      known.asking = null;
+      entry.settledMs = nowMs();
+      entry.pending = null;
     }
-    return known.addresses;
+    return entry.addresses;
   }
 }
 
 /** Creates a name service that uses the system's resolver, and logs outages. */
-export function systemNames(log: { warn: (fields: object, message: string) => void }): NameService {
-  const onTrouble = (name: string, address: string, why: string) =>
+export function makeSystemNameService(log: { warn: (fields: object, message: string) => void }): NameService {
+  const onFailure = (name: string, address: string, why: string) =>
     log.warn({ name, address, why }, "the name service does not answer: continuing with the last address of this name");
-  return new NameService({ ask: askSystem, nowMs: () => performance.now(), onTrouble });
+  return new NameService({ resolveName: resolveWithGetent, nowMs: () => performance.now(), onFailure });
 }
 
 /** Resolves a name through the system's configured sources, such as its files and name servers. */
-export async function askSystem(name: string, signal: AbortSignal): Promise<Address[]> {
-  const end = await askProgram({ file: "getent", args: ["ahosts", "--", name] }, { timeoutMs: Infinity, signal });
-  if (end.ok) return addressesIn(end.stdout);
+export async function resolveWithGetent(name: string, signal: AbortSignal): Promise<Address[]> {
+  const end = await runQuick({ file: "getent", args: ["ahosts", "--", name] }, { timeoutMs: Infinity, signal });
+  if (end.ok) return parseAddresses(end.stdout);
   if (signal.aborted) throw Object.assign(new Error(`the lookup of ${name} timed out`), { code: "ETIMEDOUT" });
   if (end.status === NOT_FOUND) throw notFound(name);
   // This system has no getent.
@@ -147,7 +147,7 @@ export async function askSystem(name: string, signal: AbortSignal): Promise<Addr
 }
 
 /** getent prints each address once for each socket type. */
-function addressesIn(text: string): Address[] {
+function parseAddresses(text: string): Address[] {
   const addresses = new Set(text.split("\n").map((line) => line.split(/\s/, 1)[0] ?? ""));
   return [...addresses].flatMap((address) => (isIP(address) === 0 ? [] : [{ address, family: isIP(address) }]));
 }

@@ -5,17 +5,17 @@ import { readOrEmpty } from "#shared/io/read-file.ts";
 
 const { PRIORITY_HIGHEST, PRIORITY_NORMAL } = constants.priority;
 /** This nice value ranks above a busy database, but below the kernel's own processes and the guardian. */
-const AHEAD = -10;
+const ABOVE_DATABASE = -10;
 
-const ORDER = "/proc/self/oom_score_adj";
+const OOM_SCORE_FILE = "/proc/self/oom_score_adj";
 /** The same value as in the systemd units of Debian's packages. */
-const SPARED = -900;
+const PROTECTED_OOM_SCORE = -900;
 
 /**
  * Gives a process the highest priority. Throws if this account may not, or if the process has exited. With the kernel's
  * autogroup scheduling, a priority only counts within a session, so the session of a session leader is raised too.
  */
-export function hurry(pid: number): void {
+export function setHighestPriority(pid: number): void {
   raise(pid, PRIORITY_HIGHEST);
 }
 
@@ -26,7 +26,7 @@ export function hurry(pid: number): void {
  */
 export function raisePriority(pid = process.pid): boolean {
   try {
-    raise(pid, AHEAD);
+    raise(pid, ABOVE_DATABASE);
     return true;
   } catch {
     return false;
@@ -34,7 +34,7 @@ export function raisePriority(pid = process.pid): boolean {
 }
 
 /** Resets a process that was just started to the normal priority, which its children inherit. */
-export function stepBack(pid: number | undefined): void {
+export function resetPriority(pid: number | undefined): void {
   try {
     if (pid !== undefined) setPriority(pid, PRIORITY_NORMAL);
   } catch {
@@ -46,21 +46,21 @@ export function stepBack(pid: number | undefined): void {
  * Starts a process with its own OOM score, whatever score the agent's unit gives the agent. A server is protected, as
  * in its own packages, and removes that protection from its children itself. Everything else gets the normal score.
  */
-export function withOomScore<T>(isSpared: boolean, start: () => T): T {
-  const own = Number(readOrEmpty(ORDER, "latin1"));
-  const order = isSpared ? Math.min(own, SPARED) : Math.max(own, 0);
-  const isChanged = order !== own && writeOrder(order);
+export function withOomScore<T>(isProtected: boolean, start: () => T): T {
+  const own = Number(readOrEmpty(OOM_SCORE_FILE, "latin1"));
+  const score = isProtected ? Math.min(own, PROTECTED_OOM_SCORE) : Math.max(own, 0);
+  const isChanged = score !== own && writeOomScore(score);
   try {
     return start();
   } finally {
-    if (isChanged) writeOrder(own);
+    if (isChanged) writeOomScore(own);
   }
 }
 
 /** Returns false if this account may not set the score. The new process then inherits the agent's. */
-function writeOrder(order: number): boolean {
+function writeOomScore(score: number): boolean {
   try {
-    writeFileSync(ORDER, `${order}`);
+    writeFileSync(OOM_SCORE_FILE, `${score}`);
     return true;
   } catch {
     return false;
@@ -70,10 +70,10 @@ function writeOrder(order: number): boolean {
 function raise(pid: number, priority: number): void {
   setPriority(pid, priority);
   // If the process is not the session's leader, the session is left alone, because it outlives the process.
-  if (sessionOf(pid) === pid) raiseSession(pid, priority);
+  if (readSessionId(pid) === pid) raiseSession(pid, priority);
 }
 
-function sessionOf(pid: number): number {
+function readSessionId(pid: number): number {
   const stat = readFileSync(`/proc/${pid}/stat`, "latin1");
   // The name in parentheses may itself contain spaces and parentheses.
   return Number(stat.slice(stat.lastIndexOf(")") + 2).split(" ")[3]);

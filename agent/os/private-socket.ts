@@ -7,23 +7,23 @@ import { connect, type Server, type Socket } from "node:net";
 import { join } from "node:path";
 
 /** Starts to connect. The socket reports the result as an event. */
-export function connectIn(directory: string, name: string): Socket {
-  return throughShortPath(directory, name, (path) => connect({ path }));
+export function connectPrivateSocket(directory: string, name: string): Socket {
+  return withShortPath(directory, name, (path) => connect({ path }));
 }
 
 /**
  * Replaces the socket of an earlier process, and listens. The caller must hold a lock that keeps other listeners out.
  */
-export function listenIn(server: Server, directory: string, name: string): void {
+export function listenOnPrivateSocket(server: Server, directory: string, name: string): void {
   rmSync(join(directory, name), { force: true });
-  throughShortPath(directory, name, (path) => server.listen({ path }));
+  withShortPath(directory, name, (path) => server.listen({ path }));
 }
 
 /**
  * A socket's path is limited to 107 bytes, which is too short for some directories. So the directory is addressed by a
  * file descriptor.
  */
-function throughShortPath<T>(directory: string, name: string, use: (path: string) => T): T {
+function withShortPath<T>(directory: string, name: string, use: (path: string) => T): T {
   const descriptor = openSync(directory, "r");
   try {
     return use(`/proc/self/fd/${descriptor}/${name}`);

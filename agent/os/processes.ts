@@ -17,7 +17,7 @@ export type ProcessState = string;
  */
 export function processState(pid: number): ProcessState | null {
   try {
-    return stateIn(readFileSync(`/proc/${pid}/stat`, "latin1"));
+    return parseProcessState(readFileSync(`/proc/${pid}/stat`, "latin1"));
   } catch (error) {
     if (isGone(error)) return null;
     throw error;
@@ -25,7 +25,7 @@ export function processState(pid: number): ProcessState | null {
 }
 
 /** The name in parentheses may itself contain spaces and parentheses. */
-export function stateIn(stat: string): ProcessState {
+export function parseProcessState(stat: string): ProcessState {
   return stat.charAt(stat.lastIndexOf(")") + 2);
 }
 
@@ -39,7 +39,7 @@ export function isGone(error: unknown): boolean {
 }
 
 /** Returns the parent's pid, or null if the process does not exist. Throws if it cannot be read. */
-export function parentOf(pid: number): number | null {
+export function readParentPid(pid: number): number | null {
   try {
     const stat = readFileSync(`/proc/${pid}/stat`, "latin1");
     return Number(stat.slice(stat.lastIndexOf(")") + 2).split(" ")[1]);
@@ -50,7 +50,7 @@ export function parentOf(pid: number): number | null {
 }
 
 /** Returns the command line of a process, or an empty string if it does not exist. Throws if it cannot be read. */
-export function titleOf(pid: number): string {
+export function readProcessTitle(pid: number): string {
   try {
     return readFileSync(`/proc/${pid}/cmdline`, "latin1").replaceAll("\0", " ").trim();
   } catch (error) {
@@ -89,7 +89,7 @@ export function serverProcesses(dataDirectory: string): number[] {
  * Returns one of the server's pids, for callers that can do without. Null means that there is none, or that it could
  * not be determined.
  */
-export function processSeen(dataDirectory: string): number | null {
+export function tryFindServerProcess(dataDirectory: string): number | null {
   try {
     return serverProcesses(dataDirectory)[0] ?? null;
   } catch {
@@ -98,7 +98,7 @@ export function processSeen(dataDirectory: string): number | null {
 }
 
 /** Whether `pid` is a live process of the server of `dataDirectory`. */
-export function isServerOf(pid: number, dataDirectory: string): boolean {
+export function isServerPid(pid: number, dataDirectory: string): boolean {
   return isServerProcess(pid, identify(dataDirectory));
 }
 
@@ -108,7 +108,7 @@ const SERVER_PROGRAM = new RegExp(`^(${PROGRAMS.join("|")})\\b`);
  * The variable that carries the server's environment until its process has changed its account. Such a process is
  * recognised by this name in its command line.
  */
-export const ENVIRONMENT = "INTERREX_ENVIRONMENT";
+export const ENVIRONMENT_CARRIER = "INTERREX_ENVIRONMENT";
 
 interface DirectoryIdentity {
   /** The uid of the directory's owner; null when that is not known. */
@@ -123,7 +123,7 @@ function identify(directory: string): DirectoryIdentity {
     const { dev, ino, uid } = statSync(directory);
     return { path: realpathSync(directory), node: `${dev}:${ino}`, owner: uid };
   } catch (error) {
-    if (isGone(error)) return { path: directory, node: null, owner: ownerOfMissing(directory) };
+    if (isGone(error)) return { path: directory, node: null, owner: guessOwner(directory) };
     const { code } = error as NodeJS.ErrnoException;
     throw new CannotSeeProcesses(
       `data directory ${directory} cannot be inspected (${code}), so the server's processes cannot be identified`,
@@ -135,13 +135,13 @@ function identify(directory: string): DirectoryIdentity {
  * Guesses the owner of a missing data directory. If this account is not root and owns the nearest existing parent, the
  * directory was its own, so another account's server cannot belong to it.
  */
-function ownerOfMissing(directory: string): number | null {
+function guessOwner(directory: string): number | null {
   const parent = dirname(directory);
   try {
     const { uid } = statSync(parent);
     return uid !== 0 && uid === process.getuid?.() ? uid : null;
   } catch (error) {
-    return isGone(error) && parent !== directory ? ownerOfMissing(parent) : null;
+    return isGone(error) && parent !== directory ? guessOwner(parent) : null;
   }
 }
 
@@ -166,7 +166,7 @@ function cannotSee(pid: number): CannotSeeProcesses {
 }
 
 function isServerProcess(pid: number, directory: DirectoryIdentity): boolean {
-  const isThere = worksIn(pid, directory);
+  const isThere = hasWorkingDirectory(pid, directory);
   if (isThere === null) return hasStuckThread(pid, directory);
   return isThere && isAlive(pid) && runsServerProgram(pid);
 }
@@ -186,11 +186,11 @@ function hasStuckThread(pid: number, directory: DirectoryIdentity): boolean {
 }
 
 function isServerThread(pid: number, id: number, directory: DirectoryIdentity): boolean {
-  return worksIn(id, directory) === true && runsServerProgram(pid, id);
+  return hasWorkingDirectory(id, directory) === true && runsServerProgram(pid, id);
 }
 
 /** Whether `directory` is the process's working directory. Returns null if the process no longer has one. */
-function worksIn(pid: number, directory: DirectoryIdentity): boolean | null {
+function hasWorkingDirectory(pid: number, directory: DirectoryIdentity): boolean | null {
   const link = `/proc/${pid}/cwd`;
   try {
     if (directory.node !== null) {
@@ -244,12 +244,12 @@ function runsServerProgram(pid: number, thread = pid): boolean {
 
 /** Recognizes a process that is still changing its account and environment, before it execs the server's program. */
 function isBecomingServer(pid: number): boolean {
-  const title = titleOf(pid);
-  if (!title.includes(ENVIRONMENT)) return false;
+  const title = readProcessTitle(pid);
+  if (!title.includes(ENVIRONMENT_CARRIER)) return false;
   return title.split(" ").some((word) => word.startsWith("/") && SERVER_PROGRAM.test(basename(word)));
 }
 
 /** The service in whose control group a process runs; null without one, as for a login session. */
-export function unitOf(pid: number): string | null {
+export function readSystemdUnit(pid: number): string | null {
   return /\/([^/\n]+\.service)(?:\/|$)/m.exec(readOrEmpty(`/proc/${pid}/cgroup`))?.[1] ?? null;
 }

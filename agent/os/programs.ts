@@ -12,9 +12,9 @@ import {
 } from "node:child_process";
 import { channel } from "node:diagnostics_channel";
 import type { Readable, Writable } from "node:stream";
-import { withoutPasswords } from "#shared/domain/secret-text.ts";
+import { redactPasswords } from "#shared/domain/secret-text.ts";
 import { Deadline } from "./deadline.ts";
-import { withOomScore, stepBack } from "./priority.ts";
+import { withOomScore, resetPriority } from "./priority.ts";
 
 export type { ChildProcess };
 
@@ -25,7 +25,7 @@ export interface Command {
   env?: NodeJS.ProcessEnv | undefined;
 }
 
-export interface Run {
+export interface RunProgramOptions {
   /** Called once. If it throws, the program counts as not started. */
   command: () => Command;
   workingDirectory: string | undefined;
@@ -46,7 +46,7 @@ export interface Run {
   deadline: Deadline;
 }
 
-export interface ProgramEnd {
+export interface ProgramResult {
   /** Whether the program exited by itself with status 0. */
   ok: boolean;
   /** Null if it could not be started, or a signal ended it. */
@@ -65,10 +65,10 @@ export interface ProgramEnd {
  * process share it.
  */
 export const SERVER_EXITS = "interrex.server-exit";
-export const NOT_IN_TIME = "timed out";
+export const PROGRAM_TIMED_OUT = "timed out";
 const KEPT_OUTPUT_CHARS = 65_536;
-const KEPT_ANSWER_CHARS = 1_048_576;
-const TOLD_LINES = 5;
+const KEPT_QUICK_OUTPUT_CHARS = 1_048_576;
+const MAX_QUOTED_LINES = 5;
 const MAX_LINE_CHARS = 4_000;
 /** `pg_basebackup --progress` writes such a line every second. */
 const PROGRESS = /^\d+\/\d+ kB \(/;
@@ -79,37 +79,37 @@ const OUTPUT_GRACE_MS = 1_000;
 const KILL_GRACE_MS = 5_000;
 
 /** Never rejects. When the program exits or times out, the rest of its process group is killed. */
-export function run(program: Run): Promise<ProgramEnd> {
-  const said = { output: "", stdout: "", stderr: "" };
+export function run(program: RunProgramOptions): Promise<ProgramResult> {
+  const outputs = { output: "", stdout: "", stderr: "" };
   let child: ChildProcess;
   try {
     child = start(program);
   } catch (error) {
-    return Promise.resolve({ ok: false, status: null, how: howNotStarted(error), ...said });
+    return Promise.resolve({ ok: false, status: null, how: describeSpawnError(error), ...outputs });
   }
-  const take = (from: "stdout" | "stderr", text: string) => {
+  const append = (from: "stdout" | "stderr", text: string) => {
     for (const kept of ["output", from] as const)
-      said[kept] = (said[kept] + text).slice(-(program.keptChars ?? KEPT_OUTPUT_CHARS));
-    program.onOutput?.(said.output);
+      outputs[kept] = (outputs[kept] + text).slice(-(program.keptChars ?? KEPT_OUTPUT_CHARS));
+    program.onOutput?.(outputs.output);
   };
   const stream = typeof program.stdout === "object" ? program.stdout : null;
   const captured = stream ? [child.stderr] : [child.stdout, child.stderr];
   for (const each of captured)
-    each?.setEncoding("utf8").on("data", (text: string) => take(each === child.stdout ? "stdout" : "stderr", text));
+    each?.setEncoding("utf8").on("data", (text: string) => append(each === child.stdout ? "stdout" : "stderr", text));
   if (stream) child.stdout?.pipe(stream, { end: false });
   // Write errors are ignored: a program that stops reading reports the reason in its exit status.
   if (child.stdin) program.stdin?.pipe(child.stdin.on("error", () => {}));
   return new Promise((resolve) => {
-    let isLate = false;
+    let hasTimedOut = false;
     /** Whether output was dropped before the stream had consumed it. */
-    let isCut = false;
+    let isTruncated = false;
     let timer: NodeJS.Timeout | undefined;
     let killTimer: NodeJS.Timeout | undefined;
     const watch = () => {
       timer = setTimeout(
         () => {
-          isLate = program.deadline.isOver;
-          if (isLate) kill();
+          hasTimedOut = program.deadline.isExpired;
+          if (hasTimedOut) kill();
           else watch();
         },
         Math.min(program.deadline.remainingMs, LONGEST_TIMER_MS),
@@ -118,15 +118,15 @@ export function run(program: Run): Promise<ProgramEnd> {
     const kill = () => {
       if (program.isOwnWork) child.kill("SIGKILL");
       else killGroup(child);
-      isCut = stream !== null;
-      if (isCut) child.stdout?.destroy();
+      isTruncated = stream !== null;
+      if (isTruncated) child.stdout?.destroy();
       killTimer ??= setTimeout(() => {
         for (const each of captured) each?.destroy();
         child.unref();
-        settle({ ok: false, status: null, how: `process ${child.pid} does not end, even by SIGKILL`, ...said });
+        settle({ ok: false, status: null, how: `process ${child.pid} does not end, even by SIGKILL`, ...outputs });
       }, KILL_GRACE_MS);
     };
-    const settle = (end: ProgramEnd) => {
+    const settle = (end: ProgramResult) => {
       clearTimeout(timer);
       clearTimeout(killTimer);
       program.signal?.removeEventListener("abort", kill);
@@ -134,7 +134,7 @@ export function run(program: Run): Promise<ProgramEnd> {
     };
     watch();
     program.signal?.addEventListener("abort", kill, { once: true });
-    child.once("error", (error) => settle({ ok: false, status: null, how: howNotStarted(error), ...said }));
+    child.once("error", (error) => settle({ ok: false, status: null, how: describeSpawnError(error), ...outputs }));
     // Only the program's own exit counts. Processes that it left behind are killed; if they have left the group, their
     // output is no longer read.
     child.once("exit", () => {
@@ -142,31 +142,31 @@ export function run(program: Run): Promise<ProgramEnd> {
       setTimeout(() => captured.forEach((each) => each?.destroy()), OUTPUT_GRACE_MS).unref();
     });
     child.once("close", (status, signal) => {
-      const how = isLate ? NOT_IN_TIME : (signal ?? `exit status ${status}`);
-      settle({ ok: status === 0 && !isLate && !isCut, status, how, ...said });
+      const how = hasTimedOut ? PROGRAM_TIMED_OUT : (signal ?? `exit status ${status}`);
+      settle({ ok: status === 0 && !hasTimedOut && !isTruncated, status, how, ...outputs });
     });
   });
 }
 
-type Question = { timeoutMs: number; cwd?: string; signal?: AbortSignal };
+type QuickRunOptions = { timeoutMs: number; cwd?: string; signal?: AbortSignal };
 
 /** Runs a short command whose result the agent is waiting for. Never rejects. */
-export function askProgram(command: Command, { timeoutMs, cwd, signal }: Question): Promise<ProgramEnd> {
-  const how = { workingDirectory: cwd, signal, isOwnWork: true, keptChars: KEPT_ANSWER_CHARS };
-  return run({ ...how, command: () => command, deadline: new Deadline(timeoutMs) });
+export function runQuick(command: Command, { timeoutMs, cwd, signal }: QuickRunOptions): Promise<ProgramResult> {
+  const options = { workingDirectory: cwd, signal, isOwnWork: true, keptChars: KEPT_QUICK_OUTPUT_CHARS };
+  return run({ ...options, command: () => command, deadline: new Deadline(timeoutMs) });
 }
 
 /** Like `runQuick`, but returns the stdout, and rejects with the last lines of output on failure. */
-export async function outputOf(command: Command, question: Question): Promise<string> {
-  const end = await askProgram(command, question);
-  if (!end.ok) throw new Error(`${command.file}: ${lastOutput(end)}`);
+export async function runForOutput(command: Command, options: QuickRunOptions): Promise<string> {
+  const end = await runQuick(command, options);
+  if (!end.ok) throw new Error(`${command.file}: ${formatLastOutput(end)}`);
   return end.stdout;
 }
 
 /** Blocks the agent's event loop. `lent` is a descriptor that the program inherits as descriptor 3. */
 export function runSync(
   { file, args, env }: Command,
-  { timeoutMs, cwd, lent }: Omit<Question, "signal"> & { lent?: number },
+  { timeoutMs, cwd, lent }: Omit<QuickRunOptions, "signal"> & { lent?: number },
 ): SpawnSyncReturns<string> {
   const stdio: StdioOptions = ["ignore", "pipe", "pipe", ...(lent === undefined ? [] : [lent])];
   return spawnSync(file, args, { env, cwd, stdio, timeout: timeoutMs, encoding: "utf8" });
@@ -182,7 +182,7 @@ export function startProcess(
 ): ChildProcess {
   if (rank === undefined) return spawn(file, args, { ...options, env });
   const child = withOomScore(rank === "server", () => spawn(file, args, { ...options, env, detached: true }));
-  stepBack(child.pid);
+  resetPriority(child.pid);
   if (rank === "server") child.once("exit", (_, signal) => channel(SERVER_EXITS).publish(signal));
   return child;
 }
@@ -191,18 +191,20 @@ export function startProcess(
  * Formats how a program ended and the last lines of its output, on one line. Viewers may read it, so passwords are
  * masked.
  */
-export function lastOutput({ how, output }: Pick<ProgramEnd, "how" | "output">): string {
+export function formatLastOutput({ how, output }: Pick<ProgramResult, "how" | "output">): string {
   const lines = output.split(/[\r\n]+/).map((line) => line.trim());
-  const told = lines.filter((line) => line !== "" && !PROGRESS.test(line));
-  return [how, ...told.slice(-TOLD_LINES).map((line) => withoutPasswords(line.slice(0, MAX_LINE_CHARS)))].join(" | ");
+  const relevant = lines.filter((line) => line !== "" && !PROGRESS.test(line));
+  return [how, ...relevant.slice(-MAX_QUOTED_LINES).map((line) => redactPasswords(line.slice(0, MAX_LINE_CHARS)))].join(
+    " | ",
+  );
 }
 
-function start({ command, workingDirectory, stdin, stdout, isOwnWork }: Run): ChildProcess {
+function start({ command, workingDirectory, stdin, stdout, isOwnWork }: RunProgramOptions): ChildProcess {
   const stdio: StdioOptions = [stdin ? "pipe" : "ignore", typeof stdout === "number" ? stdout : "pipe", "pipe"];
   return startProcess(command(), { cwd: workingDirectory, stdio, rank: isOwnWork ? undefined : "tool" });
 }
 
-function howNotStarted(error: unknown): string {
+function describeSpawnError(error: unknown): string {
   const { code, message } = error as NodeJS.ErrnoException;
   return `could not be started (${code ?? message})`;
 }

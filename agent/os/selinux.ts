@@ -6,21 +6,21 @@
 import { existsSync } from "node:fs";
 import { runSync } from "./programs.ts";
 
-const LABEL_MS = 2_000;
+const LABEL_TIMEOUT_MS = 2_000;
 
 /**
  * Gives `directory` the label of `reference`, which files created in it then inherit. The policy is not consulted,
  * because it may not know a data directory that an operator labelled by hand. Does nothing if `reference` has no label.
  */
-export function labelLike(directory: string, model: string): void {
+export function labelLike(directory: string, reference: string): void {
   runSync(
-    { file: "chcon", args: ["--no-dereference", `--reference=${model}`, "--", directory] },
-    { timeoutMs: LABEL_MS },
+    { file: "chcon", args: ["--no-dereference", `--reference=${reference}`, "--", directory] },
+    { timeoutMs: LABEL_TIMEOUT_MS },
   );
 }
 
 /** Gives a file the label that the policy has for its path. */
 export function restoreLabel(path: string): void {
   if (existsSync("/sys/fs/selinux/enforce"))
-    runSync({ file: "restorecon", args: ["--", path] }, { timeoutMs: LABEL_MS });
+    runSync({ file: "restorecon", args: ["--", path] }, { timeoutMs: LABEL_TIMEOUT_MS });
 }

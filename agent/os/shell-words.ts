@@ -1,5 +1,5 @@
 /** Quotes text, if necessary, so that a POSIX shell reads it as one word. */
 
-export function shellWord(text: string): string {
+export function shellQuote(text: string): string {
   return /^[\w/.:@%+,=-]+$/.test(text) ? text : `'${text.replaceAll("'", `'\\''`)}'`;
 }

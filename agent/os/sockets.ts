@@ -7,7 +7,7 @@ import { isGone } from "./processes.ts";
  * Returns the inodes of a process's sockets, as the kernel's tables list them. Throws if this account may not read
  * them.
  */
-export function socketsOf(pid: number): Set<string> {
+export function readSocketInodes(pid: number): Set<string> {
   const directory = `/proc/${pid}/fd`;
   const files = unlessGone(() => readdirSync(directory), []);
   const links = files.map((file) => unlessGone(() => readlinkSync(`${directory}/${file}`), ""));
@@ -25,11 +25,11 @@ function unlessGone<T>(read: () => T, otherwise: T): T {
 }
 
 /** Returns the Unix sockets on which a process listens, as far as the kernel shows them. */
-export function listeningSocketsOf(pid: number): string[] {
+export function listListeningSockets(pid: number): string[] {
   try {
     const table = readFileSync(`/proc/${pid}/net/unix`, "utf8");
     const listening = [...table.matchAll(/^\S+ \S+ \S+ 00010000 \S+ \S+ +(\d+) (\/.+)$/gm)];
-    const own = socketsOf(pid);
+    const own = readSocketInodes(pid);
     return listening.flatMap(([, inode = "", path = ""]) => (own.has(inode) ? [path] : []));
   } catch {
     // The process has exited, or this account may not inspect it.
@@ -43,12 +43,12 @@ const TIMEOUT_MS = 100;
 export function isListening(path: string): Promise<boolean> {
   return new Promise((resolve) => {
     const socket = connect(path);
-    const tell = (answer: boolean): void => {
+    const finish = (result: boolean): void => {
       socket.destroy();
-      resolve(answer);
+      resolve(result);
     };
-    socket.setTimeout(TIMEOUT_MS, () => tell(true));
-    socket.once("connect", () => tell(true));
-    socket.once("error", ({ code }: NodeJS.ErrnoException) => tell(code === "EAGAIN"));
+    socket.setTimeout(TIMEOUT_MS, () => finish(true));
+    socket.once("connect", () => finish(true));
+    socket.once("error", ({ code }: NodeJS.ErrnoException) => finish(code === "EAGAIN"));
   });
 }

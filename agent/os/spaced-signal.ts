@@ -2,13 +2,13 @@
  * A throttle: it passes a signal on at once, but at most one per `spacingMs`. A signal that comes sooner is delayed
  * until then. The spacing doubles with each signal that is passed on, up to `longestMs`.
  */
-export class SpacedSignal {
+export class ThrottledSignal {
   readonly #shortestMs: number;
   readonly #longestMs: number;
   readonly #signal: () => void;
   #spacingMs: number;
   #timer: NodeJS.Timeout | null = null;
-  #isOwed = false;
+  #isPending = false;
 
   constructor(spacingMs: number, signal: () => void, longestMs = spacingMs) {
     this.#shortestMs = spacingMs;
@@ -19,10 +19,10 @@ export class SpacedSignal {
 
   raise(): void {
     if (this.#timer) {
-      this.#isOwed = true;
+      this.#isPending = true;
       return;
     }
-    this.#timer = setTimeout(this.#spaced, this.#spacingMs);
+    this.#timer = setTimeout(this.#onTimer, this.#spacingMs);
     this.#spacingMs = Math.min(2 * this.#spacingMs, this.#longestMs);
     this.#signal();
   }
@@ -31,14 +31,14 @@ export class SpacedSignal {
   close(): void {
     if (this.#timer) clearTimeout(this.#timer);
     this.#timer = null;
-    this.#isOwed = false;
+    this.#isPending = false;
     this.#spacingMs = this.#shortestMs;
   }
 
-  readonly #spaced = (): void => {
+  readonly #onTimer = (): void => {
     this.#timer = null;
-    if (!this.#isOwed) return;
-    this.#isOwed = false;
+    if (!this.#isPending) return;
+    this.#isPending = false;
     this.raise();
   };
 }

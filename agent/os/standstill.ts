@@ -9,8 +9,8 @@ const TICK_MS = 250;
 const MAX_GAP_MS = 1_000;
 
 /** When the clock was last read, or null unless pauses are being detected. */
-let seenMs: number | null = null;
-let stoodMs = 0;
+let lastReadMs: number | null = null;
+let pausedMs = 0;
 let fences = 0;
 /** How late each tick of the last minute was. */
 const delaysMs = new Float64Array(60_000 / TICK_MS);
@@ -19,9 +19,9 @@ const delaysMs = new Float64Array(60_000 / TICK_MS);
  * Starts detecting pauses, and returns a function that stops it. Without this call all time counts, as it should in the
  * guardian and the console.
  */
-export function watchStandstills(): () => void {
-  seenMs = performance.now();
-  let [count, tickedMs] = [0, seenMs];
+export function detectPauses(): () => void {
+  lastReadMs = performance.now();
+  let [count, tickedMs] = [0, lastReadMs];
   const ticks = setInterval(() => {
     delaysMs[count++ % delaysMs.length] = performance.now() - tickedMs - TICK_MS;
     tickedMs = performance.now();
@@ -29,7 +29,7 @@ export function watchStandstills(): () => void {
   }, TICK_MS).unref();
   return () => {
     clearInterval(ticks);
-    seenMs = null;
+    lastReadMs = null;
   };
 }
 
@@ -41,11 +41,11 @@ export function longestDelayMs(): number {
 /** Monotonic milliseconds, without the time in which this process was paused. */
 export function awakeMs(): number {
   const nowMs = performance.now();
-  if (seenMs !== null) {
-    if (nowMs - seenMs > MAX_GAP_MS && fences === 0) stoodMs += nowMs - seenMs - TICK_MS;
-    seenMs = nowMs;
+  if (lastReadMs !== null) {
+    if (nowMs - lastReadMs > MAX_GAP_MS && fences === 0) pausedMs += nowMs - lastReadMs - TICK_MS;
+    lastReadMs = nowMs;
   }
-  return nowMs - stoodMs;
+  return nowMs - pausedMs;
 }
 
 /** Counts pauses as normal time until `fence` has settled, because the coordinator relies on the fence's time limit. */
@@ -60,14 +60,14 @@ export async function countingAllTime<T>(fence: () => Promise<T>): Promise<T> {
 }
 
 /** Like `setTimeout`, but on this clock. Returns a function that cancels it. */
-export function afterAwake(ms: number, then: () => void): () => void {
+export function setAwakeTimeout(ms: number, callback: () => void): () => void {
   const endMs = awakeMs() + ms;
   let timer: NodeJS.Timeout;
   const wait = (forMs: number): void => {
-    const stoodBeforeMs = stoodMs;
+    const pausedBeforeMs = pausedMs;
     timer = setTimeout(() => {
       const leftMs = endMs - awakeMs();
-      if (stoodMs === stoodBeforeMs) then();
+      if (pausedMs === pausedBeforeMs) callback();
       else wait(Math.max(leftMs, TICK_MS));
     }, forMs);
   };

@@ -17,10 +17,10 @@ exec "$@" 3<&-`;
  * `isOwnWork` must not be set.
  */
 export function tethered(
-  words: readonly string[],
+  argv: readonly string[],
   signal: "KILL" | "QUIT" = "KILL",
 ): { path: string; args: string[]; stdin: PassThrough } {
   const stdin = new PassThrough();
   stdin.write(`${signal}\n`);
-  return { path: "/bin/sh", args: ["-c", TETHER, "sh", ...words], stdin };
+  return { path: "/bin/sh", args: ["-c", TETHER, "sh", ...argv], stdin };
 }

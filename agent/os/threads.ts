@@ -1,7 +1,7 @@
 /** Inspects the threads of another process to see whether they compute or wait, and wakes one up. */
 import { readdirSync } from "node:fs";
 import { readOrEmpty } from "#shared/io/read-file.ts";
-import { stateIn } from "./processes.ts";
+import { parseProcessState } from "./processes.ts";
 import { pause } from "./wait.ts";
 
 const INTERVAL_MS = 500;
@@ -13,11 +13,13 @@ const BUSY_MS = 50;
  * sleep, as for disk I/O. Returns false if that is unknown.
  */
 export async function isComputing(pid: number): Promise<boolean> {
-  const before = threadsOf(pid).map((thread) => ({ thread, ms: runnableMs(thread) }));
+  const before = listThreads(pid).map((thread) => ({ thread, ms: runnableMs(thread) }));
   await pause(INTERVAL_MS);
   const changes = before.map(({ thread, ms }) => ({ thread, ms: runnableMs(thread) - ms }));
   if (!changes.some(({ ms }) => ms >= BUSY_MS)) return false;
-  return !changes.some(({ thread, ms }) => ms === 0 && stateIn(readOrEmpty(`${thread}/stat`, "latin1")) === "D");
+  return !changes.some(
+    ({ thread, ms }) => ms === 0 && parseProcessState(readOrEmpty(`${thread}/stat`, "latin1")) === "D",
+  );
 }
 
 /** glibc handles this signal in every multithreaded program, and ignores it if it comes from another process. */
@@ -34,7 +36,7 @@ export function interruptThread(pid: number, tid: number): void {
 }
 
 /** Returns the threads' directories under /proc. */
-function threadsOf(pid: number): string[] {
+function listThreads(pid: number): string[] {
   try {
     return readdirSync(`/proc/${pid}/task`).map((id) => `/proc/${pid}/task/${id}`);
   } catch {

@@ -5,15 +5,15 @@
 import { setTimeout } from "node:timers/promises";
 import type { Deadline } from "./deadline.ts";
 
-interface Pausing {
+interface PauseOptions {
   signal?: AbortSignal | undefined;
   /** With `false` the wait does not keep the process alive. */
   ref?: boolean;
 }
 
-export interface Patience extends Pausing {
+export interface PollOptions extends PauseOptions {
   /** The pause after each attempt. With 0 the next attempt follows at once, before any other event is handled. */
-  everyMs: number | ((before: number) => number);
+  everyMs: number | ((attemptIndex: number) => number);
   /**
    * Checked after each attempt, so the last attempt may start up to one pause after it has expired. It may be restarted
    * meanwhile.
@@ -28,11 +28,12 @@ export interface Patience extends Pausing {
 type Falsy = false | null | undefined | void | 0 | "";
 
 /** `attemptIndex` is 0 for the first attempt. */
-export type Attempt<T> = (before: number) => T | Falsy | Promise<T | Falsy>;
+export type PollAttempt<T> = (attemptIndex: number) => T | Falsy | Promise<T | Falsy>;
 
-type Endless = Pick<Patience, "everyMs" | "ref"> & Partial<Record<"deadline" | "signal" | "times" | "asLongAs", never>>;
+type UnlimitedPollOptions = Pick<PollOptions, "everyMs" | "ref"> &
+  Partial<Record<"deadline" | "signal" | "times" | "asLongAs", never>>;
 
-export async function pause(ms: number, { signal, ref = true }: Pausing = {}): Promise<void> {
+export async function pause(ms: number, { signal, ref = true }: PauseOptions = {}): Promise<void> {
   await setTimeout(ms, undefined, { signal, ref }).catch(() => {});
 }
 
@@ -40,37 +41,37 @@ export async function pause(ms: number, { signal, ref = true }: Pausing = {}): P
  * Calls `attempt` at once, and again after each pause, until it returns a truthy value. Resolves with that value, or
  * with undefined once a limit in `options` is reached. Rejects if `attempt` does.
  */
-export function until<T>(patience: Endless, attempt: Attempt<T>): Promise<T>;
-export function until<T>(patience: Patience, attempt: Attempt<T>): Promise<T | undefined>;
-export async function until<T>(patience: Patience, attempt: Attempt<T>): Promise<T | undefined> {
-  const { everyMs, deadline, times } = patience;
-  for (let before = 0; ; before += 1) {
-    const found = await attempt(before);
+export function until<T>(options: UnlimitedPollOptions, attempt: PollAttempt<T>): Promise<T>;
+export function until<T>(options: PollOptions, attempt: PollAttempt<T>): Promise<T | undefined>;
+export async function until<T>(options: PollOptions, attempt: PollAttempt<T>): Promise<T | undefined> {
+  const { everyMs, deadline, times } = options;
+  for (let attemptIndex = 0; ; attemptIndex += 1) {
+    const found = await attempt(attemptIndex);
     if (found) return found;
-    if (deadline?.isOver || before + 1 === times) return undefined;
-    const ms = typeof everyMs === "number" ? everyMs : everyMs(before);
-    if (ms > 0) await pause(ms, patience);
-    if (!isWanted(patience)) return undefined;
+    if (deadline?.isExpired || attemptIndex + 1 === times) return undefined;
+    const ms = typeof everyMs === "number" ? everyMs : everyMs(attemptIndex);
+    if (ms > 0) await pause(ms, options);
+    if (!shouldContinue(options)) return undefined;
   }
 }
 
 /** Calls `work` at once, and again after each pause, until a limit in `options` is reached. Rejects if `work` does. */
-export async function repeat(patience: Patience, work: (before: number) => unknown): Promise<void> {
-  if (isWanted(patience)) await until(patience, async (before) => void (await work(before)));
+export async function repeat(options: PollOptions, work: (attemptIndex: number) => unknown): Promise<void> {
+  if (shouldContinue(options)) await until(options, async (attemptIndex) => void (await work(attemptIndex)));
 }
 
 /** Calls `work` again after each error for which `isTransient` is true. Rejects with the last error. */
 export async function retry<T>(
-  patience: Patience,
-  work: (before: number) => Promise<T>,
-  isPassing: (error: Error) => boolean | Promise<boolean>,
+  options: PollOptions,
+  work: (attemptIndex: number) => Promise<T>,
+  isTransient: (error: Error) => boolean | Promise<boolean>,
 ): Promise<T> {
   let last: unknown;
-  const done = await until(patience, async (before) => {
+  const done = await until(options, async (attemptIndex) => {
     try {
-      return { value: await work(before) };
+      return { value: await work(attemptIndex) };
     } catch (error) {
-      if (!(await isPassing(error as Error))) throw error;
+      if (!(await isTransient(error as Error))) throw error;
       last = error;
       return null;
     }
@@ -80,13 +81,13 @@ export async function retry<T>(
 }
 
 /** Settles like `pending`, and until then calls `work` after each pause. Rejects if `work` does. */
-export async function meanwhile<T>(pending: Promise<T>, everyMs: number, work: () => unknown): Promise<T> {
+export async function pollWhilePending<T>(pending: Promise<T>, everyMs: number, work: () => unknown): Promise<T> {
   const settled = new AbortController();
   pending.finally(() => settled.abort()).catch(() => {});
-  await until({ everyMs, signal: settled.signal }, async (before) => before > 0 && void (await work()));
+  await until({ everyMs, signal: settled.signal }, async (attemptIndex) => attemptIndex > 0 && void (await work()));
   return pending;
 }
 
-function isWanted({ signal, asLongAs }: Patience): boolean {
+function shouldContinue({ signal, asLongAs }: PollOptions): boolean {
   return !signal?.aborted && (asLongAs?.() ?? true);
 }

@@ -3,7 +3,7 @@
  * send it heartbeats.
  */
 import { Socket } from "node:net";
-import { watchStandstills } from "../os/standstill.ts";
+import { detectPauses } from "../os/standstill.ts";
 import { surviveFaults } from "./faults.ts";
 import { readVitals, type Vitals } from "./vitals.ts";
 
@@ -25,14 +25,14 @@ export function inheritedSocket(): Socket {
 }
 
 export function startChild(send: (message: ChildMessage) => void): ChildLog {
-  const at =
+  const logAt =
     (level: Level): ChildLog[Level] =>
     (fields, text = "") =>
       send({ kind: "log", level, ...(typeof fields === "string" ? { fields: {}, text: fields } : { fields, text }) });
-  const log = { debug: at("debug"), info: at("info"), warn: at("warn"), error: at("error") };
+  const log = { debug: logAt("debug"), info: logAt("info"), warn: logAt("warn"), error: logAt("error") };
   // The agent that reads this pipe may have exited, which must not end this process.
   process.stderr.on("error", () => {});
-  watchStandstills();
+  detectPauses();
   surviveFaults(log);
   setInterval(() => send({ kind: "heartbeat", vitals: readVitals() }), HEARTBEAT_EVERY_MS);
   return log;

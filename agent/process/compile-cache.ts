@@ -5,12 +5,12 @@ import { dirname } from "node:path";
 const { flushCompileCache, getCompileCacheDir } = module as Partial<typeof module>;
 
 /** Writes the code compiled so far to the cache. Node would otherwise do that only at exit. */
-export function keepCompiled(): void {
+export function saveCompileCache(): void {
   flushCompileCache?.();
 }
 
 /** The directory of the cache, as it was given to Node; undefined without one. */
-export function compileCache(): string | undefined {
+export function getCompileCacheDirectory(): string | undefined {
   const directory = getCompileCacheDir?.();
   return directory === undefined ? undefined : dirname(directory);
 }

@@ -3,7 +3,7 @@ import { once } from "node:events";
 import { existsSync, readdirSync, rmSync } from "node:fs";
 import type { Socket } from "node:net";
 import { join } from "node:path";
-import { connectIn } from "../os/private-socket.ts";
+import { connectPrivateSocket } from "../os/private-socket.ts";
 
 export const CONNECTOR_SOCKET = /^connector\.([1-9]\d*)\.sock$/;
 
@@ -12,7 +12,7 @@ export function connectorSocketName(pid: number): string {
 }
 
 /** The pids of all connector sockets, including those left by processes that have exited. */
-export function connectorPids(stateDirectory: string): number[] {
+export function listConnectorPids(stateDirectory: string): number[] {
   const names = existsSync(stateDirectory) ? readdirSync(stateDirectory) : [];
   return names.flatMap((name) => Number(CONNECTOR_SOCKET.exec(name)?.[1]) || []);
 }
@@ -23,7 +23,7 @@ export function connectorPids(stateDirectory: string): number[] {
  */
 export async function dialConnector(stateDirectory: string, pid: number): Promise<Socket | null> {
   const name = connectorSocketName(pid);
-  const socket = connectIn(stateDirectory, name);
+  const socket = connectPrivateSocket(stateDirectory, name);
   try {
     await once(socket, "connect");
     return socket.on("error", () => {});
@@ -33,9 +33,9 @@ export async function dialConnector(stateDirectory: string, pid: number): Promis
   }
 }
 
-export async function runningConnectors(stateDirectory: string): Promise<number[]> {
+export async function listRunningConnectors(stateDirectory: string): Promise<number[]> {
   const running: number[] = [];
-  for (const pid of connectorPids(stateDirectory))
+  for (const pid of listConnectorPids(stateDirectory))
     if ((await dialConnector(stateDirectory, pid))?.destroy()) running.push(pid);
   return running;
 }

@@ -3,7 +3,7 @@ import type { MemberLogEvent } from "#shared/core/member/state.ts";
 import type { ReleaseCause } from "#shared/domain/messages.ts";
 import type { Position } from "#shared/domain/position.ts";
 
-type Said = [level: "debug" | "info" | "warn" | "error", sentence: string];
+type LogMessage = [level: "debug" | "info" | "warn" | "error", sentence: string];
 
 const CAUSES: Record<ReleaseCause, string> = {
   "server-died": "the server has died",
@@ -22,7 +22,7 @@ const FIREWALL = {
   endless: "the lease firewall is open without a deadline, for maintenance",
 };
 
-export function sentenceOf(event: MemberLogEvent): Said {
+export function describeMemberEvent(event: MemberLogEvent): LogMessage {
   switch (event.kind) {
     case "started":
       return ["info", `the agent begins in the phase ${event.phase}`];
@@ -44,7 +44,7 @@ export function sentenceOf(event: MemberLogEvent): Said {
         `the primary of epoch ${event.epoch} keeps writing without the coordinator, with promises from ${event.by.join(", ") || "nobody else"}`,
       ];
     case "promise-missing":
-      return ["warn", missingPromise(event)];
+      return ["warn", describeMissingPromise(event)];
     case "continued":
       return [
         "warn",
@@ -63,7 +63,7 @@ export function sentenceOf(event: MemberLogEvent): Said {
     case "log-lost":
       return [
         "error",
-        `the data directory is an older copy: it ends at ${at(event.has)}, and had reached ${at(event.had)}`,
+        `the data directory is an older copy: it ends at ${formatPosition(event.has)}, and had reached ${formatPosition(event.had)}`,
       ];
     case "fence-failed":
       return ["error", `the server could not be fenced: ${event.detail} (code=${event.code})`];
@@ -86,12 +86,12 @@ export function sentenceOf(event: MemberLogEvent): Said {
   }
 }
 
-function at({ timeline, lsn }: Position): string {
+function formatPosition({ timeline, lsn }: Position): string {
   return `${lsn} on timeline ${timeline}`;
 }
 
-function missingPromise({ of, leftMs }: Extract<MemberLogEvent, { kind: "promise-missing" }>): string {
-  const [who, agents] = of.length === 1 ? ["has", "its agent"] : ["have", "their agents"];
+function describeMissingPromise({ of, leftMs }: Extract<MemberLogEvent, { kind: "promise-missing" }>): string {
+  const [verb, agents] = of.length === 1 ? ["has", "its agent"] : ["have", "their agents"];
   const when = `the right to write ends in ${Math.ceil(leftMs / 1_000)} s, and the server is then closed until the coordinator answers`;
-  return `${when}: ${of.join(", ")} ${who} not promised; start ${agents} in time, or bring the coordinator back. To write without both, run \`rex agent continue\` on this host, now or later: it says who is still missing`;
+  return `${when}: ${of.join(", ")} ${verb} not promised; start ${agents} in time, or bring the coordinator back. To write without both, run \`rex agent continue\` on this host, now or later: it says who is still missing`;
 }

@@ -1,7 +1,7 @@
 /**
  * Confines an unexpected error to the session or task in which it occurred, so that the process survives. Spec: PROC-1
  */
-import { withoutPasswords } from "#shared/domain/secret-text.ts";
+import { redactPasswords } from "#shared/domain/secret-text.ts";
 
 /** Logging is rate-limited, because a client may be able to trigger the same error repeatedly. */
 const LOG_EVERY_MS = 1_000;
@@ -22,7 +22,7 @@ export function surviveFaults(faultLog: FaultLog): void {
   log = faultLog;
   process.on("uncaughtException", (error) => {
     if (!(error instanceof FatalError)) return reportFault("a background task", error);
-    faultLog.error({ error: stackOf(error.cause) }, "internal error: the process exits");
+    faultLog.error({ error: formatStack(error.cause) }, "internal error: the process exits");
     process.exit(1);
   });
 }
@@ -36,7 +36,7 @@ export function reportFault(where: string, error: unknown): void {
   count += 1;
   if (performance.now() - loggedMs < LOG_EVERY_MS) return;
   loggedMs = performance.now();
-  log.error({ error: stackOf(error), faults: count }, `internal error in ${where}: please report it`);
+  log.error({ error: formatStack(error), faults: count }, `internal error in ${where}: please report it`);
 }
 
 /** Runs `work`. If it throws, reports the error and returns undefined. */
@@ -60,6 +60,6 @@ export function faultCount(): number {
   return count;
 }
 
-function stackOf(error: unknown): string {
-  return withoutPasswords(((error instanceof Error && error.stack) || String(error)).slice(0, MAX_STACK_CHARS));
+function formatStack(error: unknown): string {
+  return redactPasswords(((error instanceof Error && error.stack) || String(error)).slice(0, MAX_STACK_CHARS));
 }

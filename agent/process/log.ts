@@ -7,7 +7,7 @@ import { fstatSync, writeSync } from "node:fs";
 import { Writable } from "node:stream";
 import type { Logger, LoggerOptions } from "pino";
 import type { MemberLogEvent } from "#shared/core/member/state.ts";
-import { sentenceOf } from "./event-sentences.ts";
+import { describeMemberEvent } from "./event-sentences.ts";
 import { pause } from "../os/wait.ts";
 
 type LogFormat = "json" | "text";
@@ -33,14 +33,14 @@ export class LogStream {
   readonly [METADATA] = true;
   lastLevel = 0;
   readonly #out: Writable;
-  readonly #onFlow: (dropped: number) => void;
+  readonly #onResume: (dropped: number) => void;
   #dropped = 0;
 
   /** `onResume` is called with the number of dropped lines when the log is being read again. */
-  constructor(out: Writable, onFlow: (dropped: number) => void) {
+  constructor(out: Writable, onResume: (dropped: number) => void) {
     this.#out = out;
-    this.#onFlow = onFlow;
-    out.on("drain", () => this.#flows());
+    this.#onResume = onResume;
+    out.on("drain", () => this.#onDrain());
     // When the log's reader is gone, there is nowhere to report that.
     out.on("error", () => {});
   }
@@ -51,15 +51,15 @@ export class LogStream {
   }
 
   /** Resolves when everything is written, or after `timeoutMs`. */
-  async flush(withinMs: number): Promise<void> {
+  async flush(timeoutMs: number): Promise<void> {
     if (this.#out.writableLength === 0) return;
-    await Promise.race([new Promise((resolve) => this.#out.once("drain", resolve)), pause(withinMs)]);
+    await Promise.race([new Promise((resolve) => this.#out.once("drain", resolve)), pause(timeoutMs)]);
   }
 
-  #flows(): void {
+  #onDrain(): void {
     const dropped = this.#dropped;
     this.#dropped = 0;
-    if (dropped > 0) this.#onFlow(dropped);
+    if (dropped > 0) this.#onResume(dropped);
   }
 }
 
@@ -67,12 +67,12 @@ export class LogStream {
  * This process's stderr as a stream. Only a pipe or socket needs buffering, because its reader can stall. A write to a
  * file succeeds or fails at once. Spec: LOG-1
  */
-export function stderrOut(): Writable {
+export function createStderrStream(): Writable {
   const stat = fstatSync(STDERR);
-  return stat.isFIFO() || stat.isSocket() ? process.stderr : new FileOut(STDERR);
+  return stat.isFIFO() || stat.isSocket() ? process.stderr : new FileStream(STDERR);
 }
 
-class FileOut extends Writable {
+class FileStream extends Writable {
   readonly #fd: number;
 
   constructor(fd: number) {
@@ -96,13 +96,13 @@ class FileOut extends Writable {
  */
 export function logEvent(
   log: Pick<Logger, "debug" | "info" | "warn" | "error">,
-  reason: MemberLogEvent,
+  event: MemberLogEvent,
   format: LogFormat,
 ): void {
-  const { kind, ...data } = reason;
-  const [level, sentence] = sentenceOf(reason);
-  if (format === "text") log[level]({}, sentence);
-  else if (kind === "promise-missing") log.warn(reason, sentence);
+  const { kind, ...data } = event;
+  const [level, message] = describeMemberEvent(event);
+  if (format === "text") log[level]({}, message);
+  else if (kind === "promise-missing") log.warn(event, message);
   else if (["lease-extended", "lease-door-failed", "continued"].includes(kind)) log[level](data, kind);
   else log.info(data, kind);
 }
@@ -114,8 +114,8 @@ const REPEAT_AFTER_MS = 60_000;
  * Wraps `emit` so that an identical promise event is logged only once a minute. Promises are renewed every second,
  * possibly for hours.
  */
-export function withFewRenewals(
-  tell: (event: MemberLogEvent) => void,
+export function throttleRenewals(
+  emit: (event: MemberLogEvent) => void,
   nowMs = () => performance.now(),
 ): (event: MemberLogEvent) => void {
   let last = { text: "", atMs: 0 };
@@ -123,22 +123,22 @@ export function withFewRenewals(
     const text = RENEWALS.has(event.kind) ? JSON.stringify(event) : "";
     if (text !== "" && text === last.text && nowMs() - last.atMs < REPEAT_AFTER_MS) return;
     last = { text, atMs: nowMs() };
-    tell(event);
+    emit(event);
   };
 }
 
 /** The options that make pino write this format to stderr. */
-export function formatOptions(format: LogFormat, host: string): LoggerOptions {
+export function buildLoggerOptions(format: LogFormat, host: string): LoggerOptions {
   if (format === "json") return { base: { host } };
   const isForJournal = isJournal(STDERR, process.env);
-  return { base: null, hooks: { streamWrite: (line) => textLine(line, isForJournal) } };
+  return { base: null, hooks: { streamWrite: (line) => formatTextLine(line, isForJournal) } };
 }
 
 /** Wraps `emit` so that it skips a message that equals the previous one. */
-export function tellOfChange(tell: (message: string) => void): (message: string) => void {
+export function skipRepeats(emit: (message: string) => void): (message: string) => void {
   let last = "";
   return (message) => {
-    if (message !== last) tell(message);
+    if (message !== last) emit(message);
     last = message;
   };
 }
@@ -156,20 +156,20 @@ function isJournal(descriptor: number, environment: NodeJS.ProcessEnv): boolean 
  * Formats a line of pino's JSON for `log_format = "text"`: the message, followed by its fields.
  * The journal takes the priority from the prefix, and adds time and host itself.
  */
-function textLine(json: string, isForJournal: boolean): string {
+function formatTextLine(json: string, isForJournal: boolean): string {
   const { level, time, msg = "", ...rest } = JSON.parse(json) as { level: number; time: number; msg?: string };
   const [name, priority] = LEVELS[level] ?? ["INFO", 6];
   const prefix = isForJournal ? `<${priority}>` : `${new Date(time).toISOString()} ${name}: `;
-  const facts = factsOf(rest, "");
+  const facts = formatFields(rest, "");
   const line = facts.length === 0 ? msg : `${msg} (${facts.join(", ")})`;
   return `${prefix}${line.replaceAll(/\p{Cc}+/gu, " ")}\n`;
 }
 
 /** Flattens a record into `key=value` pairs, omitting null and empty strings. */
-function factsOf(record: object, path: string): string[] {
+function formatFields(record: object, path: string): string[] {
   return Object.entries(record).flatMap(([key, value]: [string, unknown]) => {
     if (value === null || value === "") return [];
-    if (typeof value === "object" && !Array.isArray(value)) return factsOf(value, `${path}${key}.`);
+    if (typeof value === "object" && !Array.isArray(value)) return formatFields(value, `${path}${key}.`);
     const isPlain = typeof value === "string" && /^[\w./:@+-]+$/.test(value);
     return [`${path}${key}=${isPlain ? value : JSON.stringify(value)}`];
   });

@@ -4,7 +4,7 @@
  */
 import { getHeapStatistics, setFlagsFromString } from "node:v8";
 import { runInNewContext } from "node:vm";
-import { keepCompiled } from "./compile-cache.ts";
+import { saveCompileCache } from "./compile-cache.ts";
 import type { ProcessName } from "#shared/domain/processes.ts";
 
 const FLAGS = [
@@ -44,8 +44,8 @@ export function liveHeapBytes(): number | null {
  * Limits the memory use of this process from now on. Call it after startup, which these flags would slow down. The
  * compile cache is saved first, because cached code is used only under the V8 flags with which it was saved.
  */
-export function staySmall(name: ProcessName): void {
-  keepCompiled();
+export function limitMemoryUse(name: ProcessName): void {
+  saveCompileCache();
   for (const flag of name === "agent" ? [...FLAGS, ...AGENT_FLAGS] : FLAGS) setFlagsFromString(flag);
   // `--expose-gc` adds the function only to contexts that are created after the flag is set.
   const gc = runInNewContext("gc") as () => void;

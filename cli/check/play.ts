@@ -2,42 +2,42 @@
  * The scenario that `rex coordinator check` runs with simulated agents: a bootstrap, an idle period, a killed server
  * and a lost host.
  */
-import type { Observed, Opening, SimulatedAgents } from "#shared/domain/coordinator-check.ts";
+import type { CheckObservations, ObservedOpening, SimulatedAgents } from "#shared/domain/coordinator-check.ts";
 import { expiryWaitMs, type Settings } from "#shared/domain/settings.ts";
 import type { Status } from "#shared/protocol/api.ts";
-import { eventLogOf } from "../event-stream.ts";
+import { createEventLog } from "../event-stream.ts";
 import { Failure, failure } from "../failure.ts";
 import { pause, poll } from "../poll.ts";
-import { clientOf, type Session } from "../session.ts";
+import { getClient, type Session } from "../session.ts";
 
 export type Fault = "server-killed" | "host-lost";
 
-export interface PlayedFailover {
+export interface SimulatedFailover {
   fault: Fault;
   atMs: number;
-  from: Opening;
+  from: ObservedOpening;
   /** Null if no member became writable within the time limit. */
-  to: Opening | null;
+  to: ObservedOpening | null;
 }
 
-export interface Played extends Observed {
-  failovers: PlayedFailover[];
+export interface ScenarioResult extends CheckObservations {
+  failovers: SimulatedFailover[];
   /**
    * When the event stream delivered the first failover event, or why it did not. Null if the stream has no result yet.
    */
   stream: { atMs: number } | { detail: string } | null;
   /** Describes the step that timed out. Null if the scenario ran to its end. */
-  missed: string | null;
+  timedOutStep: string | null;
 }
 
 const SETTLE_TIMEOUT_MS = 30_000;
 const MAX_FAILOVER_MS = 120_000;
 /** How long the event stream stays open before the first fault. The coordinator closes a stream after a minute. */
 const HOLD_MS = 10_000;
-const LOOK_EVERY_MS = 20;
-const ASK_EVERY_MS = 250;
+const CHECK_INTERVAL_MS = 20;
+const REQUEST_INTERVAL_MS = 250;
 
-class Missed extends Error {}
+class StepTimeout extends Error {}
 
 /**
  * Returns the longest acceptable failover time for this fault. After a lost host, it includes waiting for the lease to
@@ -48,96 +48,98 @@ export function failoverLimitMs(fault: Fault, settings: Settings): number {
   return settings.failoverMs + (fault === "host-lost" ? expiryMs : 0);
 }
 
-interface Stage {
+interface ScenarioOptions {
   name: string;
   agents: SimulatedAgents;
   settings: Settings;
   onStep: (step: string) => void;
 }
 
-export class Play {
+export class Scenario {
   readonly #session: Session;
-  readonly #stage: Stage;
-  readonly #played: Played;
-  readonly #over = new AbortController();
+  readonly #options: ScenarioOptions;
+  readonly #result: ScenarioResult;
+  readonly #finished = new AbortController();
 
-  constructor(session: Session, stage: Stage) {
+  constructor(session: Session, options: ScenarioOptions) {
     this.#session = session;
-    this.#stage = stage;
-    this.#played = { ...stage.agents.observed, failovers: [], stream: null, missed: null };
+    this.#options = options;
+    this.#result = { ...options.agents.observed, failovers: [], stream: null, timedOutStep: null };
   }
 
   /** Runs the scenario. Throws a Failure after an interrupt, or if the coordinator refuses a request. */
-  async run(restMs: number): Promise<Played> {
-    const { onStep } = this.#stage;
+  async run(idleMs: number): Promise<ScenarioResult> {
+    const { onStep } = this.#options;
     try {
       onStep("bootstrapping");
-      await this.#settle(2);
-      onStep(`measuring polls for ${Math.round(restMs / 1_000)} s`);
-      await this.#pause(Math.max(0, restMs - HOLD_MS));
+      await this.#waitUntilStable(2);
+      onStep(`measuring polls for ${Math.round(idleMs / 1_000)} s`);
+      await this.#pause(Math.max(0, idleMs - HOLD_MS));
       const holding = this.#holdStream();
-      await this.#pause(Math.min(restMs, HOLD_MS));
-      await this.#awaitRenewal();
+      await this.#pause(Math.min(idleMs, HOLD_MS));
+      await this.#waitForRenewal();
       onStep("failing over after a killed server");
-      await this.#failOver("server-killed", await this.#settle(2));
-      const second = await this.#settle(1);
+      await this.#failOver("server-killed", await this.#waitUntilStable(2));
+      const second = await this.#waitUntilStable(1);
       onStep("failing over after a lost host");
       await this.#failOver("host-lost", second);
-      await this.#settle(0);
-      this.#over.abort();
+      await this.#waitUntilStable(0);
+      this.#finished.abort();
       await holding;
     } catch (error) {
       if (this.#session.signal.aborted) throw failure("interrupted", "the check was interrupted", "");
-      if (!(error instanceof Missed)) throw error;
-      this.#played.missed = error.message;
+      if (!(error instanceof StepTimeout)) throw error;
+      this.#result.timedOutStep = error.message;
     } finally {
-      this.#over.abort();
+      this.#finished.abort();
     }
-    return this.#played;
+    return this.#result;
   }
 
   /**
    * Waits until the coordinator reports the most recently opened member as its primary, with at least `replicas`
    * replicas streaming from it.
    */
-  async #settle(replicas: number): Promise<Opening> {
-    const { name, settings } = this.#stage;
-    const { openings, polls } = this.#played;
-    const settled = await this.#until(SETTLE_TIMEOUT_MS, ASK_EVERY_MS, async () => {
-      const status = await clientOf(this.#session).status(name).catch(nullIfPassing);
+  async #waitUntilStable(replicas: number): Promise<ObservedOpening> {
+    const { name, settings } = this.#options;
+    const { openings, polls } = this.#result;
+    const settled = await this.#waitFor(SETTLE_TIMEOUT_MS, REQUEST_INTERVAL_MS, async () => {
+      const status = await getClient(this.#session).status(name).catch(nullIfRetryable);
       const last = openings.at(-1);
-      return status && last && isSettled(status, last, replicas) ? last : undefined;
+      return status && last && isStable(status, last, replicas) ? last : undefined;
     });
     if (!settled) {
       const what = openings.length === 0 ? "was not bootstrapped" : "did not become stable";
-      throw new Missed(`the dataservice ${what} within ${SETTLE_TIMEOUT_MS / 1_000} s`);
+      throw new StepTimeout(`the dataservice ${what} within ${SETTLE_TIMEOUT_MS / 1_000} s`);
     }
     if (replicas === 0) return settled;
     // A replica can be elected only after the primary has confirmed the electorate, which takes two polls.
     const sinceMs = performance.now();
-    const isHeard = () =>
+    const hasPolledTwice = () =>
       polls.filter((each) => each.member === settled.member && each.sentMs > sinceMs && !each.failure).length >= 2;
-    await this.#until(settings.ttlMs, LOOK_EVERY_MS, isHeard);
+    await this.#waitFor(settings.ttlMs, CHECK_INTERVAL_MS, hasPolledTwice);
     return openings.at(-1) ?? settled;
   }
 
   /** Waits for a lease renewal, so that the report measures at least one even after a very short idle period. */
-  async #awaitRenewal(): Promise<void> {
-    const { polls, openings } = this.#played;
+  async #waitForRenewal(): Promise<void> {
+    const { polls, openings } = this.#result;
     const isRenewed = () => polls.filter(({ leaseEpoch }) => leaseEpoch === openings.at(-1)?.epoch).length >= 2;
-    const isSeen = await this.#until(this.#stage.settings.ttlMs, LOOK_EVERY_MS, isRenewed);
-    if (!isSeen) throw new Missed("the primary's lease was not renewed");
+    const isSeen = await this.#waitFor(this.#options.settings.ttlMs, CHECK_INTERVAL_MS, isRenewed);
+    if (!isSeen) throw new StepTimeout("the primary's lease was not renewed");
   }
 
-  async #failOver(fault: Fault, from: Opening): Promise<void> {
-    const { agents, settings } = this.#stage;
+  async #failOver(fault: Fault, from: ObservedOpening): Promise<void> {
+    const { agents, settings } = this.#options;
     const atMs = performance.now();
     if (fault === "server-killed") agents.killServer(from.member);
     else agents.loseHost(from.member);
     const limitMs = failoverLimitMs(fault, { ...settings, failoverMs: Math.min(settings.failoverMs, MAX_FAILOVER_MS) });
-    const to = await this.#until(limitMs, LOOK_EVERY_MS, () => this.#played.openings.find((each) => each.atMs > atMs));
-    this.#played.failovers.push({ fault, atMs, from, to: to ?? null });
-    if (!to) throw new Missed(`no member succeeded ${from.member} within ${limitMs / 1_000} s`);
+    const to = await this.#waitFor(limitMs, CHECK_INTERVAL_MS, () =>
+      this.#result.openings.find((each) => each.atMs > atMs),
+    );
+    this.#result.failovers.push({ fault, atMs, from, to: to ?? null });
+    if (!to) throw new StepTimeout(`no member succeeded ${from.member} within ${limitMs / 1_000} s`);
   }
 
   /**
@@ -145,25 +147,25 @@ export class Play {
    * Never rejects.
    */
   async #holdStream(): Promise<void> {
-    const access = { ...this.#session.settings(), service: this.#stage.name };
-    const log = eventLogOf({ ...this.#session, settings: () => access, signal: this.#over.signal });
+    const access = { ...this.#session.settings(), service: this.#options.name };
+    const log = createEventLog({ ...this.#session, settings: () => access, signal: this.#finished.signal });
     let [text, detail] = ["", "it was closed before the failover"];
     try {
-      for await (const piece of log.stream(0)) {
-        text += piece;
+      for await (const chunk of log.stream(0)) {
+        text += chunk;
         if (!text.includes('"failover-completed"')) continue;
-        this.#played.stream = { atMs: performance.now() };
+        this.#result.stream = { atMs: performance.now() };
         return;
       }
     } catch (error) {
-      detail = this.#over.signal.aborted
+      detail = this.#finished.signal.aborted
         ? "it did not deliver the failover event"
         : `it was cut: ${(error as Error).message}`;
     }
-    this.#played.stream = { detail };
+    this.#result.stream = { detail };
   }
 
-  #until<T>(withinMs: number, intervalMs: number, find: () => T | Promise<T>): Promise<T> {
+  #waitFor<T>(withinMs: number, intervalMs: number, find: () => T | Promise<T>): Promise<T> {
     const { signal } = this.#session;
     const attempt = (): T | Promise<T> => {
       signal.throwIfAborted();
@@ -178,14 +180,18 @@ export class Play {
   }
 }
 
-function isSettled({ primary, epoch, operation, datasources }: Status, last: Opening, replicas: number): boolean {
+function isStable(
+  { primary, epoch, operation, datasources }: Status,
+  last: ObservedOpening,
+  replicas: number,
+): boolean {
   const streaming = datasources.filter(
     ({ role, state, replicator }) => role === "replica" && state === "online" && replicator.upstream === primary,
   );
   return primary === last.member && epoch === last.epoch && operation === null && streaming.length >= replicas;
 }
 
-function nullIfPassing(error: unknown): null {
+function nullIfRetryable(error: unknown): null {
   if (error instanceof Failure && error.parts.retryable) return null;
   throw error;
 }

@@ -1,31 +1,38 @@
 /** Formats the report of `rex coordinator check` as text. */
 import { formatSeconds } from "#shared/domain/durations.ts";
 import { formatTable } from "../render/columns.ts";
-import { plain } from "../render/text.ts";
-import type { Line, Verdict } from "./verdict.ts";
+import { sanitize } from "../render/text.ts";
+import type { CheckLine, CheckVerdict } from "./verdict.ts";
 
 export interface CheckReport {
   url: string;
   timing: string | null;
   toleranceMs: { async: number; sync: number };
   like: string | null;
-  verdict: Verdict;
-  lines: Line[];
+  verdict: CheckVerdict;
+  lines: CheckLine[];
   leftovers: { name: string; isDeleted: boolean }[];
 }
 
-const HEAD = ["", "milliseconds", "count", "median", "longest", "limit", "margin", "the limit is"];
+const HEADER = ["", "milliseconds", "count", "median", "longest", "limit", "margin", "the limit is"];
 const NUMBER_COLUMNS = [2, 3, 4, 5, 6];
 
 export function renderCheck({ url, timing, toleranceMs, like, verdict, lines, leftovers }: CheckReport): string {
   const settings = like === null ? `timing '${timing}'` : `the settings of '${like}'`;
   const rows = lines.flatMap(({ latency: l, ...line }) =>
     l
-      ? [[word(line), line.what, ...[l.count, l.medianMs, l.longestMs, l.limitMs, l.marginMs].map(String), l.setting]]
+      ? [
+          [
+            formatVerdict(line),
+            line.what,
+            ...[l.count, l.medianMs, l.longestMs, l.limitMs, l.marginMs].map(String),
+            l.setting,
+          ],
+        ]
       : [],
   );
-  const table = formatTable([HEAD, ...rows], { alignRight: NUMBER_COLUMNS }).map((line) => line.trimEnd());
-  const told = lines.filter((line) => line.latency === null || line.verdict !== "ok");
+  const table = formatTable([HEADER, ...rows], { alignRight: NUMBER_COLUMNS }).map((line) => line.trimEnd());
+  const findings = lines.filter((line) => line.latency === null || line.verdict !== "ok");
   const conclusion = {
     ok: `From this host the coordinator fits ${settings}.`,
     warning: `From this host the coordinator fits ${settings}, with warnings.`,
@@ -35,11 +42,11 @@ export function renderCheck({ url, timing, toleranceMs, like, verdict, lines, le
     `Coordinator ${url}, with simulated agents and servers`,
     "",
     ...(rows.length === 0 ? [] : [...table, ""]),
-    ...told.map((line, index) => {
+    ...findings.map((line, index) => {
       // Consecutive lines with the same remedy show it only once, after the last of them.
       const remedy =
-        line.remedy === "" || line.remedy === told[index + 1]?.remedy ? "" : `\n         -> ${line.remedy}`;
-      return `${word(line)}  ${line.what}: ${plain(line.detail)}${remedy}`;
+        line.remedy === "" || line.remedy === findings[index + 1]?.remedy ? "" : `\n         -> ${line.remedy}`;
+      return `${formatVerdict(line)}  ${line.what}: ${sanitize(line.detail)}${remedy}`;
     }),
     "",
     ...leftovers.map(({ name, isDeleted }) =>
@@ -53,6 +60,6 @@ export function renderCheck({ url, timing, toleranceMs, like, verdict, lines, le
   ].join("\n");
 }
 
-function word({ verdict }: Pick<Line, "verdict">): string {
+function formatVerdict({ verdict }: Pick<CheckLine, "verdict">): string {
   return verdict.toUpperCase().padEnd("WARNING".length);
 }

@@ -2,9 +2,9 @@
 import type { TimedPoll } from "#shared/domain/coordinator-check.ts";
 import { DEFAULT_SETTINGS, type Settings } from "#shared/domain/settings.ts";
 import { TIMING_NAMES, TIMINGS } from "#shared/domain/timing.ts";
-import { failoverLimitMs, type Played, type PlayedFailover } from "./play.ts";
+import { failoverLimitMs, type ScenarioResult, type SimulatedFailover } from "./play.ts";
 
-export type Verdict = "ok" | "warning" | "failed";
+export type CheckVerdict = "ok" | "warning" | "failed";
 
 export interface Latency {
   count: number;
@@ -17,10 +17,10 @@ export interface Latency {
   setting: string;
 }
 
-export interface Line {
+export interface CheckLine {
   code: string;
   what: string;
-  verdict: Verdict;
+  verdict: CheckVerdict;
   /** Null if this line is not about a latency, or if none could be measured. */
   latency: Latency | null;
   detail: string;
@@ -33,108 +33,125 @@ const TOLERATED_ONE_IN = 20;
 const COMFORTABLE_SHARE = 0.6;
 /** The lease firewall counts in whole seconds. */
 const FIREWALL_STEP_MS = 1_000;
-const AS_ABOVE = "fix the polls first; if they are within limits, see the coordinator's log";
+const FIX_POLLS_FIRST = "fix the polls first; if they are within limits, see the coordinator's log";
 
-export function verdictOf(lines: readonly Line[]): Verdict {
+export function worstVerdict(lines: readonly CheckLine[]): CheckVerdict {
   return (["failed", "warning"] as const).find((bad) => lines.some(({ verdict }) => verdict === bad)) ?? "ok";
 }
 
-export function judge(played: Played, settings: Settings): Line[] {
-  const answered = played.polls.filter(({ failure }) => failure === null);
+export function evaluateCheck(result: ScenarioResult, settings: Settings): CheckLine[] {
+  const answered = result.polls.filter(({ failure }) => failure === null);
   const [first, later] = [answered.filter(({ isFirst }) => isFirst), answered.filter(({ isFirst }) => !isFirst)];
   const renewals = later.filter(({ leaseEpoch }) => leaseEpoch !== null);
   const { pollTimeoutMs, ttlMs, suspicionMs } = settings;
-  const slower = slowerTiming(settings, Math.max(usualMs(tookOf(later)), usualMs(tookOf(renewals))));
+  const slower = suggestSlowerTiming(
+    settings,
+    Math.max(usualMs(listDurations(later)), usualMs(listDurations(renewals))),
+  );
   const timeout = { limitMs: pollTimeoutMs, setting: "poll_timeout_ms", remedy: slower };
   const twice = { limitMs: 2 * pollTimeoutMs, setting: "2 x poll_timeout_ms" };
   return [
-    ...measured("first-poll", "first poll, with connecting", tookOf(first), {
+    ...evaluateLatency("first-poll", "first poll, with connecting", listDurations(first), {
       ...twice,
       verdict: "warning",
       detail: "an agent would give up its first poll on a new connection",
-      remedy: slowerTiming(settings, Math.max(0, ...tookOf(first)) / 2),
+      remedy: suggestSlowerTiming(settings, Math.max(0, ...listDurations(first)) / 2),
     }),
-    ...polled("poll", "poll", tookOf(later), timeout),
-    ...polled("renewal", "poll that renews the lease", tookOf(renewals), timeout),
-    ...measured("lease-age", "age of the lease at its renewal", leaseAges(answered), {
+    ...evaluatePolls("poll", "poll", listDurations(later), timeout),
+    ...evaluatePolls("renewal", "poll that renews the lease", listDurations(renewals), timeout),
+    ...evaluateLatency("lease-age", "age of the lease at its renewal", leaseAges(answered), {
       limitMs: ttlMs - FIREWALL_STEP_MS,
       setting: "ttl_ms - 1 s",
       verdict: "failed",
       detail: "the primary would depend on the promises of all replicas, or close its port",
       remedy: slower,
     }),
-    ...measured("silence", "time between an agent's replies", silences(answered), {
+    ...evaluateLatency("silence", "time between an agent's replies", silences(answered), {
       limitMs: suspicionMs,
       setting: "suspicion_ms",
       verdict: "warning",
       detail: "with synchronous durability a healthy primary could be suspected",
       remedy: slower,
     }),
-    ...played.failovers.flatMap((failover) => failedOver(failover, settings)),
-    ...streamed(played, twice),
-    ...agentTimeout(settings, usualMs(tookOf(later))),
-    lostPolls(played.polls),
-    succession(played),
+    ...result.failovers.flatMap((failover) => evaluateFailover(failover, settings)),
+    ...evaluateStream(result, twice),
+    ...evaluateAgentTimeout(settings, usualMs(listDurations(later))),
+    evaluateLostPolls(result.polls),
+    evaluateSuccession(result),
   ];
 }
 
 type Limit = Pick<Latency, "limitMs" | "setting">;
-type Excess = Pick<Line, "verdict" | "detail" | "remedy">;
+type LineOutcome = Pick<CheckLine, "verdict" | "detail" | "remedy">;
 
-const FINE: Excess = { verdict: "ok", detail: "", remedy: "" };
+const OK: LineOutcome = { verdict: "ok", detail: "", remedy: "" };
 
 /**
  * Builds the line for one latency, or no line if there are no values. The given verdict, detail and remedy apply only
  * if a value exceeds the limit.
  */
-function measured(
+function evaluateLatency(
   code: string,
   what: string,
   valuesMs: number[],
-  { limitMs, setting, ...excess }: Limit & Excess,
-): Line[] {
+  { limitMs, setting, ...overLimit }: Limit & LineOutcome,
+): CheckLine[] {
   if (valuesMs.length === 0) return [];
   const [medianMs, longestMs] = [quantile(valuesMs, 0.5), quantile(valuesMs, 1)];
   const latency = { count: valuesMs.length, medianMs, longestMs, limitMs, marginMs: limitMs - longestMs, setting };
-  return [{ code, what, latency, ...(longestMs > limitMs ? excess : FINE) }];
+  return [{ code, what, latency, ...(longestMs > limitMs ? overLimit : OK) }];
 }
 
-function polled(code: string, what: string, valuesMs: number[], limit: Limit & { remedy: string }): Line[] {
+function evaluatePolls(code: string, what: string, valuesMs: number[], limit: Limit & { remedy: string }): CheckLine[] {
   const late = valuesMs.filter((ms) => Math.ceil(ms) > limit.limitMs).length;
   const detail = `${late} of ${valuesMs.length} took longer than an agent waits`;
-  const lines = measured(code, what, valuesMs, { ...limit, verdict: severityOf(late, valuesMs.length), detail });
+  const lines = evaluateLatency(code, what, valuesMs, {
+    ...limit,
+    verdict: computeSeverity(late, valuesMs.length),
+    detail,
+  });
   const [line] = lines;
   if (!line || late > 0 || quantile(valuesMs, 0.5) <= COMFORTABLE_SHARE * limit.limitMs) return lines;
   return [{ ...line, verdict: "warning", detail: "most leave little margin", remedy: limit.remedy }];
 }
 
-function severityOf(bad: number, all: number): Verdict {
+function computeSeverity(bad: number, all: number): CheckVerdict {
   return bad > Math.max(1, all / TOLERATED_ONE_IN) || bad === all ? "failed" : "warning";
 }
 
-function failedOver({ fault, atMs, to }: PlayedFailover, settings: Settings): Line[] {
+function evaluateFailover({ fault, atMs, to }: SimulatedFailover, settings: Settings): CheckLine[] {
   const isLost = fault === "host-lost";
-  return measured(fault, `failover after a ${isLost ? "lost host" : "killed server"}`, to ? [to.atMs - atMs] : [], {
-    limitMs: failoverLimitMs(fault, settings),
-    setting: isLost ? "ttl_ms + margin_ms + failover_ms" : "failover_ms",
-    verdict: "failed",
-    detail: "it took too long",
-    remedy: AS_ABOVE,
-  });
+  return evaluateLatency(
+    fault,
+    `failover after a ${isLost ? "lost host" : "killed server"}`,
+    to ? [to.atMs - atMs] : [],
+    {
+      limitMs: failoverLimitMs(fault, settings),
+      setting: isLost ? "ttl_ms + margin_ms + failover_ms" : "failover_ms",
+      verdict: "failed",
+      detail: "it took too long",
+      remedy: FIX_POLLS_FIRST,
+    },
+  );
 }
 
 /** Agents do not use long-lived requests, so a problem with the event stream is only a warning. */
-function streamed({ stream, failovers: [failover] }: Played, limit: Limit): Line[] {
+function evaluateStream({ stream, failovers: [failover] }: ScenarioResult, limit: Limit): CheckLine[] {
   if (!stream || !failover?.to) return [];
   const [code, what] = ["event-stream", "event on a held request"];
   const remedy = "let proxies pass /events/stream unbuffered, and hold it for a minute; no failover depends on that";
   if ("detail" in stream) return [{ code, what, verdict: "warning", latency: null, detail: stream.detail, remedy }];
   const detail = "the status page shows events late";
-  return measured(code, what, [stream.atMs - failover.to.atMs], { ...limit, verdict: "warning", detail, remedy });
+  return evaluateLatency(code, what, [stream.atMs - failover.to.atMs], {
+    ...limit,
+    verdict: "warning",
+    detail,
+    remedy,
+  });
 }
 
 /** Warns if the agents need a longer timeout. They read it from agent.toml, regardless of the dataservice's setting. */
-function agentTimeout({ pollTimeoutMs }: Settings, usual: number): Line[] {
+function evaluateAgentTimeout({ pollTimeoutMs }: Settings, usual: number): CheckLine[] {
   const defaultMs = DEFAULT_SETTINGS.pollTimeoutMs;
   if (pollTimeoutMs <= defaultMs || usual <= COMFORTABLE_SHARE * defaultMs || usual > pollTimeoutMs) return [];
   const detail = `polls take up to ${usual} ms, and by default an agent waits ${defaultMs} ms`;
@@ -144,30 +161,30 @@ function agentTimeout({ pollTimeoutMs }: Settings, usual: number): Line[] {
   ];
 }
 
-function lostPolls(polls: readonly TimedPoll[]): Line {
+function evaluateLostPolls(polls: readonly TimedPoll[]): CheckLine {
   const head = { code: "lost-polls", what: "lost polls", latency: null };
   const lost = polls.flatMap(({ failure }) => failure ?? []);
   const [last, share] = [lost.at(-1), `${lost.length} of ${polls.length}`];
-  if (!last) return { ...head, ...FINE, detail: share };
-  const verdict = severityOf(lost.length, polls.length);
+  if (!last) return { ...head, ...OK, detail: share };
+  const verdict = computeSeverity(lost.length, polls.length);
   return { ...head, verdict, detail: `${share}; the last: ${last.detail}`, remedy: last.remedy };
 }
 
-function succession({ openings, failovers, violations, missed }: Played): Line {
+function evaluateSuccession({ openings, failovers, violations, timedOutStep }: ScenarioResult): CheckLine {
   const head = { code: "succession", what: "succession", latency: null };
-  const failed = (detail: string, remedy: string): Line => ({ ...head, verdict: "failed", detail, remedy });
+  const failed = (detail: string, remedy: string): CheckLine => ({ ...head, verdict: "failed", detail, remedy });
   const order = openings.map(({ member, epoch }) => `${member} in epoch ${epoch}`).join(", ");
   const isRepeated = openings.some(({ epoch }, index) => epoch <= (openings[index - 1]?.epoch ?? 0));
   const broken = [...violations, ...(isRepeated ? [`an epoch did not grow: ${order}`] : [])];
   if (broken.length > 0) return failed(broken.join("; "), "do not use this coordinator, and report this with its log");
-  if (missed !== null) return failed(missed, AS_ABOVE);
+  if (timedOutStep !== null) return failed(timedOutStep, FIX_POLLS_FIRST);
   if (openings.length !== failovers.length + 1 || failovers.some(({ from, to }) => from.member === to?.member))
-    return failed(`not exactly one successor for each fault: ${order}`, AS_ABOVE);
-  return { ...head, ...FINE, detail: `${order}; never two leases at once` };
+    return failed(`not exactly one successor for each fault: ${order}`, FIX_POLLS_FIRST);
+  return { ...head, ...OK, detail: `${order}; never two leases at once` };
 }
 
 /** Returns the remedy that raises the timing settings far enough for polls that take `pollMs`. */
-function slowerTiming(settings: Settings, pollMs: number): string {
+function suggestSlowerTiming(settings: Settings, pollMs: number): string {
   const neededMs = Math.max(settings.pollTimeoutMs + 1, pollMs / COMFORTABLE_SHARE);
   const name = TIMING_NAMES.find(
     (each) => TIMINGS[each].pollTimeoutMs >= neededMs && TIMINGS[each].ttlMs >= settings.ttlMs,
@@ -177,39 +194,43 @@ function slowerTiming(settings: Settings, pollMs: number): string {
   // two timeouts.
   const scaled = (key: "ttlMs" | "silentMs" | "suspicionMs") =>
     Math.max(settings[key], TIMINGS.distant[key] + 3 * (timeoutMs - TIMINGS.distant.pollTimeoutMs));
-  const words = name
+  const args = name
     ? `timing ${name}`
     : `poll_timeout_ms ${timeoutMs} ttl_ms ${scaled("ttlMs")} silent_ms ${scaled("silentMs")} suspicion_ms ${scaled("suspicionMs")}`;
   const isRaised = timeoutMs > DEFAULT_SETTINGS.pollTimeoutMs;
   const agents = isRaised ? `, and write poll_timeout_ms = ${timeoutMs} into each agent.toml` : "";
-  return `run \`rex set ${words}\`${agents}; or use a nearer coordinator`;
+  return `run \`rex set ${args}\`${agents}; or use a nearer coordinator`;
 }
 
 /** Returns each lease's age when it was renewed: from sending the poll that granted it to the reply that renewed it. */
 function leaseAges(answered: readonly TimedPoll[]): number[] {
   const grants = answered.filter(({ leaseEpoch }) => leaseEpoch !== null);
-  return pairsOf(grants, ({ leaseEpoch }) => leaseEpoch).map(([before, poll]) => endOf(poll) - before.sentMs);
+  return pairWithPrevious(grants, ({ leaseEpoch }) => leaseEpoch).map(
+    ([before, poll]) => replyTimeMs(poll) - before.sentMs,
+  );
 }
 
 function silences(answered: readonly TimedPoll[]): number[] {
-  return pairsOf(answered, ({ member }) => member).map(([before, poll]) => endOf(poll) - endOf(before));
+  return pairWithPrevious(answered, ({ member }) => member).map(
+    ([before, poll]) => replyTimeMs(poll) - replyTimeMs(before),
+  );
 }
 
 /** Pairs each poll with the previous poll that has the same key. */
-function pairsOf(polls: readonly TimedPoll[], keyOf: (poll: TimedPoll) => unknown): [TimedPoll, TimedPoll][] {
+function pairWithPrevious(polls: readonly TimedPoll[], getKey: (poll: TimedPoll) => unknown): [TimedPoll, TimedPoll][] {
   const last = new Map<unknown, TimedPoll>();
   return polls.flatMap((poll): [TimedPoll, TimedPoll][] => {
-    const before = last.get(keyOf(poll));
-    last.set(keyOf(poll), poll);
+    const before = last.get(getKey(poll));
+    last.set(getKey(poll), poll);
     return before ? [[before, poll]] : [];
   });
 }
 
-function endOf({ sentMs, tookMs }: TimedPoll): number {
+function replyTimeMs({ sentMs, tookMs }: TimedPoll): number {
   return sentMs + tookMs;
 }
 
-function tookOf(polls: readonly TimedPoll[]): number[] {
+function listDurations(polls: readonly TimedPoll[]): number[] {
   return polls.map(({ tookMs }) => tookMs);
 }
 

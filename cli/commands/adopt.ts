@@ -1,10 +1,10 @@
-import { carryOut, forceOf } from "../order.ts";
-import { ORDINARY, type CommandSpec } from "./command.ts";
+import { submitAndFollow, parseForce } from "../order.ts";
+import { COMMAND_DEFAULTS, type CommandSpec } from "./command.ts";
 import { expectNoOperands } from "./operands.ts";
 
 /** `adopt`: starts managing a dataservice that has only been watched so far. */
 export const ADOPT: CommandSpec = {
-  ...ORDINARY,
+  ...COMMAND_DEFAULTS,
   name: "adopt",
   summary: "begin to manage a dataservice that was created with --watch",
   details: [
@@ -22,6 +22,9 @@ export const ADOPT: CommandSpec = {
   ],
   run: async (call, session) => {
     expectNoOperands(call, ADOPT);
-    await carryOut(session, { words: "adopt --force", command: { command: "adopt", ...forceOf(call, session) } });
+    await submitAndFollow(session, {
+      label: "adopt --force",
+      command: { command: "adopt", ...parseForce(call, session) },
+    });
   },
 };

@@ -2,13 +2,13 @@
  * `rex agent continue`: lets the primary keep accepting writes while the coordinator and a member are both down.
  * Spec: ALONE-9
  */
-import { type ContinueAnswer, continueCommand, type ContinueRefusal } from "#shared/domain/continuing.ts";
+import { type ContinueResult, formatContinueCommand, type ContinueRefusal } from "#shared/domain/continuing.ts";
 import { failure, usageFailure } from "../failure.ts";
 import type { Session } from "../session.ts";
-import type { Call, CommandSpec, OptionSpec } from "./command.ts";
+import type { CommandCall, CommandSpec, OptionSpec } from "./command.ts";
 import { optionText, parseName } from "./operands.ts";
 
-export type ContinueMain = (config: string, without: string[]) => Promise<ContinueAnswer>;
+export type ContinueMain = (config: string, without: string[]) => Promise<ContinueResult>;
 
 export const WITHOUT_OPTION: OptionSpec = {
   flags: "--without <members>",
@@ -26,7 +26,7 @@ export const CONTINUE_HELP: Partial<CommandSpec> = {
     "You guarantee that no member which you name has been promoted, or can be: its host is down, or the coordinator is down",
     "for everybody. If only this host is cut off from them, the command causes a split brain.",
   ],
-  example: continueCommand(["db2"]),
+  example: formatContinueCommand(["db2"]),
   options: [
     WITHOUT_OPTION,
     { flags: "--config <file>", summary: "the agent's configuration, if it is not /etc/interrex/agent.toml" },
@@ -56,7 +56,7 @@ const REFUSALS: Record<ContinueRefusal, (members: string[]) => [detail: string, 
   ],
   "promise-missing": (members) => [
     `there is no promise of ${members.join(", ")}`,
-    `make sure that no other member has been promoted or can be, then run \`${continueCommand(members)}\``,
+    `make sure that no other member has been promoted or can be, then run \`${formatContinueCommand(members)}\``,
   ],
   "reign-superseded": (members) => [
     `according to ${members.join(", ")}, the coordinator has begun to replace this primary`,
@@ -65,7 +65,7 @@ const REFUSALS: Record<ContinueRefusal, (members: string[]) => [detail: string, 
   "promotion-failed": () => ["the server could not be opened", "see the agent's log, and run the command again"],
 };
 
-export function parseContinue(call: Call): string[] {
+export function parseContinue(call: CommandCall): string[] {
   if (call.operands.length > 1 || Object.keys(call.options).some((name) => name !== "without" && name !== "config"))
     throw usageFailure("'agent continue' takes only --without and --config", USAGE);
   return (
@@ -75,19 +75,19 @@ export function parseContinue(call: Call): string[] {
   );
 }
 
-export async function runContinue(session: Session, order: () => Promise<ContinueAnswer>): Promise<number> {
+export async function runContinue(session: Session, sendOrder: () => Promise<ContinueResult>): Promise<number> {
   if (!session.json) session.screen.write("Asking the other members ...\n");
-  const answer = await order().catch((error: NodeJS.ErrnoException) => {
+  const response = await sendOrder().catch((error: NodeJS.ErrnoException) => {
     const remedy = "run the command as root on the primary's host, while its agent runs";
     throw failure("unreachable", `this host's agent cannot be asked: ${error.code ?? error.message}`, remedy);
   });
-  if (!answer.ok) throw failure(answer.code, ...REFUSALS[answer.code](answer.members));
-  const { ok: _, ...result } = answer;
-  session.screen.write(`${session.json ? JSON.stringify(result) : linesOf(answer).join("\n")}\n`);
+  if (!response.ok) throw failure(response.code, ...REFUSALS[response.code](response.members));
+  const { ok: _, ...result } = response;
+  session.screen.write(`${session.json ? JSON.stringify(result) : formatResult(response).join("\n")}\n`);
   return 0;
 }
 
-function linesOf({ epoch, without, isReopened, commitsWait }: ContinueAnswer & { ok: true }): string[] {
+function formatResult({ epoch, without, isReopened, commitsWait }: ContinueResult & { ok: true }): string[] {
   const names = without.join(", ");
   return [
     isReopened

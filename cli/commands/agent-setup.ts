@@ -3,7 +3,7 @@ import { isIP } from "node:net";
 import { resolve } from "node:path";
 import { CERTIFICATE_NAME_RULE, isCertificateName } from "#shared/protocol/certificates.ts";
 import { failure, usageFailure } from "../failure.ts";
-import type { Call, OptionSpec } from "./command.ts";
+import type { CommandCall, OptionSpec } from "./command.ts";
 import { optionText, parseValue, parseName } from "./operands.ts";
 
 export const SETUP_DETAILS = [
@@ -78,7 +78,7 @@ export const SETUP_OPTIONS: OptionSpec[] = [
   { flags: "--apply", summary: "setup, remove: do what was shown" },
 ];
 
-export type Deed = "setup" | "remove";
+export type SetupAction = "setup" | "remove";
 
 const USAGE = {
   "rehearse-upgrade": "agent rehearse-upgrade {VERSION | BIN_DIRECTORY} [--cluster NAME | --data-directory DIR]",
@@ -88,20 +88,21 @@ const USAGE = {
 };
 
 /** Returns `setup` or `remove`, or null for any other subcommand. */
-export function deedOf({ operands: [word, ...extra] }: Call): Deed | null {
-  if (word !== "setup" && word !== "remove") return null;
-  if (extra.length > 0) throw usageFailure(`'${extra[0]}' is not understood after 'agent ${word}'`, USAGE[word]);
-  return word;
+export function parseSetupAction({ operands: [subcommand, ...extra] }: CommandCall): SetupAction | null {
+  if (subcommand !== "setup" && subcommand !== "remove") return null;
+  if (extra.length > 0)
+    throw usageFailure(`'${extra[0]}' is not understood after 'agent ${subcommand}'`, USAGE[subcommand]);
+  return subcommand;
 }
 
 /** Parses the options of `setup`, and validates each one separately. */
-export function parseSetup(call: Call): Record<string, string | number | boolean | string[]> {
-  mustKnow(
+export function parseSetup(call: CommandCall): Record<string, string | number | boolean | string[]> {
+  rejectUnknownOptions(
     call,
     "setup",
-    optionsOf("setup").map(({ flags }) => nameOf(flags)),
+    listActionOptions("setup").map(({ flags }) => toOptionName(flags)),
   );
-  const words: ReturnType<typeof parseSetup> = {};
+  const parsed: ReturnType<typeof parseSetup> = {};
   for (const name of [
     "coordinator",
     "tokenFile",
@@ -112,20 +113,20 @@ export function parseSetup(call: Call): Record<string, string | number | boolean
     "watchUser",
   ]) {
     const text = optionText(call, name);
-    if (text !== undefined) words[name] = text;
+    if (text !== undefined) parsed[name] = text;
   }
   for (const name of ["dataservice", "host"]) {
     const text = optionText(call, name);
-    if (text !== undefined) words[name] = parseName(text, `--${name}`);
+    if (text !== undefined) parsed[name] = parseName(text, `--${name}`);
   }
   const rebuild = optionText(call, "rebuild");
   if (rebuild !== undefined && !["clone", "rewind", "refuse"].includes(rebuild))
     throw failure("usage", `--rebuild is '${rebuild}'`, "give clone, rewind or refuse");
-  if (rebuild !== undefined) words["rebuild"] = rebuild;
+  if (rebuild !== undefined) parsed["rebuild"] = rebuild;
   const engine = optionText(call, "engine");
   if (engine !== undefined && !["postgres", "mariadb", "mysql"].includes(engine))
     throw failure("usage", `--engine is '${engine}'`, "give postgres, mariadb or mysql");
-  if (engine !== undefined) words["engine"] = engine;
+  if (engine !== undefined) parsed["engine"] = engine;
   for (const [name, flag] of [
     ["connectorPort", "--connector-port"],
     ["readOnlyPort", "--read-only-port"],
@@ -133,32 +134,32 @@ export function parseSetup(call: Call): Record<string, string | number | boolean
     ["peerPort", "--peer-port"],
   ] as const) {
     const text = optionText(call, name);
-    if (text !== undefined) words[name] = parsePort(text, flag);
+    if (text !== undefined) parsed[name] = parsePort(text, flag);
   }
-  if (call.options["withoutServer"] === true) words["isWithoutServer"] = true;
-  if (call.options["firewall"] === true) words["hasFirewall"] = true;
+  if (call.options["withoutServer"] === true) parsed["isWithoutServer"] = true;
+  if (call.options["firewall"] === true) parsed["hasFirewall"] = true;
   const { join, caFile, allow } = call.options;
-  if (join !== undefined) words["join"] = join === true ? "-" : join;
+  if (join !== undefined) parsed["join"] = join === true ? "-" : join;
   const backups = optionText(call, "backups");
   if (call.options["takeOver"] === true) {
-    if ((join ?? backups ?? words["watchUser"]) !== undefined)
+    if ((join ?? backups ?? parsed["watchUser"]) !== undefined)
       throw failure(
         "usage",
         "--take-over is for a member that watches",
         "run it without --join, --backups and --watch-user",
       );
-    words["isTakenOver"] = true;
+    parsed["isTakenOver"] = true;
   }
-  if (backups !== undefined) words["backups"] = parseStorage(backups, join !== undefined);
+  if (backups !== undefined) parsed["backups"] = parseStorage(backups, join !== undefined);
   const ownSettings = optionText(call, "ownSettings");
-  if (ownSettings !== undefined) words["ownSettings"] = parseOwnSettings(ownSettings, join !== undefined);
-  if (typeof caFile === "string") words["caFile"] = resolve(caFile);
+  if (ownSettings !== undefined) parsed["ownSettings"] = parseOwnSettings(ownSettings, join !== undefined);
+  if (typeof caFile === "string") parsed["caFile"] = resolve(caFile);
   if (typeof allow === "string")
-    words["allow"] = allow
+    parsed["allow"] = allow
       .split(/[\s,]+/)
       .filter(Boolean)
       .map(parseNetwork);
-  return { ...words, ...parseKeeping(call) };
+  return { ...parsed, ...parseKeepSessions(call) };
 }
 
 function parseStorage(text: string, isJoining: boolean): string {
@@ -183,15 +184,16 @@ function parseOwnSettings(text: string, isJoining: boolean): string[] {
 }
 
 /** Parses `rehearse-upgrade VERSION`. Returns null for any other subcommand. */
-export function rehearsalOf(call: Call): Record<string, string | undefined> | null {
-  const [word, to, ...extra] = call.operands;
-  if (word !== "rehearse-upgrade") return null;
-  if (to === undefined || extra.length > 0) throw usageFailure(`'agent ${word}' wants one version`, USAGE[word]);
-  mustKnow(call, word, ["cluster", "dataDirectory"]);
+export function parseRehearsal(call: CommandCall): Record<string, string | undefined> | null {
+  const [subcommand, to, ...extra] = call.operands;
+  if (subcommand !== "rehearse-upgrade") return null;
+  if (to === undefined || extra.length > 0)
+    throw usageFailure(`'agent ${subcommand}' wants one version`, USAGE[subcommand]);
+  rejectUnknownOptions(call, subcommand, ["cluster", "dataDirectory"]);
   return { to, cluster: optionText(call, "cluster"), dataDirectory: optionText(call, "dataDirectory") };
 }
 
-function parseKeeping(call: Call): Record<string, string | boolean> {
+function parseKeepSessions(call: CommandCall): Record<string, string | boolean> {
   const { keepSessions } = call.options;
   const [clientTls, cert, key, names] = ["clientTls", "tlsCert", "tlsKey", "tlsName"].map((name) =>
     optionText(call, name),
@@ -203,8 +205,8 @@ function parseKeeping(call: Call): Record<string, string | boolean> {
   if (clientTls === "passthrough" && keepSessions === true)
     throw failure("usage", "--client-tls passthrough needs the applications' passwords", "give --keep-sessions FILE");
   const list = names?.match(/[^\s,]+/g) ?? [names ?? "none"];
-  const odd = list.find((name) => !isCertificateName(name));
-  if (odd !== undefined) throw failure("usage", `--tls-name has '${odd}'`, `give ${CERTIFICATE_NAME_RULE}`);
+  const invalid = list.find((name) => !isCertificateName(name));
+  if (invalid !== undefined) throw failure("usage", `--tls-name has '${invalid}'`, `give ${CERTIFICATE_NAME_RULE}`);
   return {
     ...(keepSessions !== undefined && { keepSessions: keepSessions === true || resolve(keepSessions) }),
     ...(clientTls !== undefined && { clientTls }),
@@ -217,10 +219,10 @@ function parseKeeping(call: Call): Record<string, string | boolean> {
 /** Returns the network in the notation of `pg_hba.conf`. */
 function parseNetwork(text: string): string {
   const [address = "", bits, ...more] = text.toLowerCase().split("/");
-  const most = isIP(address) === 4 ? 32 : 128;
+  const maxBits = isIP(address) === 4 ? 32 : 128;
   if (bits === undefined && ["all", "samenet"].includes(address)) return address;
-  if (isIP(address) !== 0 && more.length === 0 && /^\d+$/.test(bits ?? "0") && Number(bits ?? 0) <= most)
-    return `${address}/${bits ?? most}`;
+  if (isIP(address) !== 0 && more.length === 0 && /^\d+$/.test(bits ?? "0") && Number(bits ?? 0) <= maxBits)
+    return `${address}/${bits ?? maxBits}`;
   throw failure(
     "usage",
     `--allow has '${text}'`,
@@ -229,8 +231,8 @@ function parseNetwork(text: string): string {
 }
 
 /** Parses `service {start | stop | reload}` and returns the verb. Returns null for any other subcommand. */
-export function serviceVerbOf({ operands: [word, verb = "", ...extra] }: Call): string | null {
-  if (word !== "service") return null;
+export function parseServiceVerb({ operands: [subcommand, verb = "", ...extra] }: CommandCall): string | null {
+  if (subcommand !== "service") return null;
   if (["start", "stop", "reload"].includes(verb) && extra.length === 0) return verb;
   throw usageFailure("'agent service' wants start, stop or reload", "agent service {start | stop | reload}");
 }
@@ -239,32 +241,32 @@ export function serviceVerbOf({ operands: [word, verb = "", ...extra] }: Call): 
  * Parses `container [OPTIONS] -- ARGUMENTS` into setup's options for the first start and the server's arguments.
  * Returns null for any other subcommand.
  */
-export function containerCallOf(call: Call): { words: object; command: string[] } | null {
-  const [word, ...command] = call.operands;
-  return word === "container"
+export function parseContainerCall(call: CommandCall): { words: object; command: string[] } | null {
+  const [subcommand, ...command] = call.operands;
+  return subcommand === "container"
     ? { words: parseSetup({ ...call, options: { join: "", ...call.options } }), command }
     : null;
 }
 
-export function parseRemove(call: Call): void {
-  mustKnow(call, "remove", ["apply", "purge", "force"]);
+export function parseRemove(call: CommandCall): void {
+  rejectUnknownOptions(call, "remove", ["apply", "purge", "force"]);
   if (call.options["force"] && !call.options["purge"]) throw usageFailure("--force belongs to --purge", USAGE.remove);
 }
 
 /** Returns the options that `setup` or `remove` accepts. */
-export function optionsOf(deed: Deed): OptionSpec[] {
-  return SETUP_OPTIONS.filter(({ flags, summary }) => flags === "--apply" || summary.startsWith(`${deed}:`));
+export function listActionOptions(action: SetupAction): OptionSpec[] {
+  return SETUP_OPTIONS.filter(({ flags, summary }) => flags === "--apply" || summary.startsWith(`${action}:`));
 }
 
 /** Rejects options that belong to another subcommand. They would otherwise be ignored silently. */
-function mustKnow(call: Call, deed: keyof typeof USAGE, known: string[]): void {
+function rejectUnknownOptions(call: CommandCall, action: keyof typeof USAGE, known: string[]): void {
   const other = Object.keys(call.options).find((name) => !known.includes(name));
   if (other === undefined) return;
   const flag = other.replaceAll(/[A-Z]/g, (letter) => `-${letter.toLowerCase()}`);
-  throw usageFailure(`--${flag} does not apply to 'agent ${deed}'`, USAGE[deed]);
+  throw usageFailure(`--${flag} does not apply to 'agent ${action}'`, USAGE[action]);
 }
 
-function nameOf(flags: string): string {
+function toOptionName(flags: string): string {
   return (/--([a-z-]+)/.exec(flags)?.[1] ?? "").replaceAll(/-([a-z])/g, (_, letter: string) => letter.toUpperCase());
 }
 

@@ -4,8 +4,8 @@ import { Failure } from "../failure.ts";
 import { withProgress } from "../progress.ts";
 import { renderArchive } from "../render/archive.ts";
 import { renderBackup, renderVerifications } from "../render/jobs.ts";
-import { clientOf, serviceOf, writeJson } from "../session.ts";
-import { type CommandSpec, ORDINARY } from "./command.ts";
+import { getClient, requireService, writeJson } from "../session.ts";
+import { type CommandSpec, COMMAND_DEFAULTS } from "./command.ts";
 import { DETACH, runJob } from "./jobs.ts";
 import { expectNoOperands } from "./operands.ts";
 import { isLocal, RECOVERY_OPTIONS, RESTORE_HELP, runLocally } from "./recovery.ts";
@@ -23,7 +23,7 @@ const VERIFY_HELP: typeof RESTORE_HELP = {
 };
 
 export const BACKUP: CommandSpec = {
-  ...ORDINARY,
+  ...COMMAND_DEFAULTS,
   name: "backup",
   operands: "[verify | restore]",
   summary: "back up a replica, or the primary where the tool needs that",
@@ -35,8 +35,8 @@ export const BACKUP: CommandSpec = {
   ],
   example: "backup",
   options: [DETACH, ...RECOVERY_OPTIONS],
-  next: (before) => (before.length === 0 ? ["verify", "restore"] : []),
-  partOf: (word) => (word === "restore" ? RESTORE_HELP : word === "verify" ? VERIFY_HELP : null),
+  complete: (before) => (before.length === 0 ? ["verify", "restore"] : []),
+  findSubcommand: (word) => (word === "restore" ? RESTORE_HELP : word === "verify" ? VERIFY_HELP : null),
   run: (call, session) => {
     if (isLocal(call)) return runLocally(call, session);
     if (call.operands.join(" ") === "verify") return runJob(call, session, "verify", {});
@@ -46,7 +46,7 @@ export const BACKUP: CommandSpec = {
 };
 
 export const BACKUPS: CommandSpec = {
-  ...ORDINARY,
+  ...COMMAND_DEFAULTS,
   name: "backups",
   summary: "list the last backups and verifications, and the times that can be recovered",
   details: [
@@ -55,9 +55,9 @@ export const BACKUPS: CommandSpec = {
   example: "backups",
   run: async (call, session) => {
     expectNoOperands(call, BACKUPS);
-    const [client, service] = [clientOf(session), serviceOf(session)];
-    const asked = Promise.all([client.backupList(service), client.verifications(service).catch(noneIfOlder)]);
-    const [list, verifications] = await withProgress(session, "asking the coordinator", asked);
+    const [client, service] = [getClient(session), requireService(session)];
+    const request = Promise.all([client.backupList(service), client.verifications(service).catch(emptyIfNotFound)]);
+    const [list, verifications] = await withProgress(session, "asking the coordinator", request);
     if (session.json) return writeJson(session, { ...list, verifications });
     const { backups, archive } = list;
     if (backups.length === 0) session.screen.note("There is no backup yet: `backup` takes one.\n");
@@ -69,7 +69,7 @@ export const BACKUPS: CommandSpec = {
 };
 
 /** A coordinator of version 0.3 does not have this route. */
-function noneIfOlder(error: unknown): Backup[] {
+function emptyIfNotFound(error: unknown): Backup[] {
   if (error instanceof Failure && error.parts.code === "not-found") return [];
   throw error;
 }

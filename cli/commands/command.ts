@@ -9,7 +9,7 @@ export interface OptionSpec {
 }
 
 /** What was typed after the command's name. An option without a value is `true`. */
-export interface Call {
+export interface CommandCall {
   operands: string[];
   options: Record<string, string | true>;
 }
@@ -30,14 +30,14 @@ export interface CommandSpec {
   /** Whether it asks for confirmation outside expert mode. */
   isExpert: boolean;
   /** Where the command is available. Some commands need a session, and others run as a process of their own. */
-  place: "anywhere" | "session" | "command-line";
+  availability: "anywhere" | "session" | "command-line";
   /** Returns the completions that can follow the words in `before`. */
-  next: (before: readonly string[], members: readonly string[]) => readonly string[];
+  complete: (before: readonly string[], members: readonly string[]) => readonly string[];
   /**
    * Returns the help of the subcommand that `operand` names, for `help NAME OPERAND`. Returns null if there is no such
    * subcommand.
    */
-  partOf?: (
+  findSubcommand?: (
     operand: string,
   ) =>
     | (Pick<CommandSpec, "operands" | "summary" | "details" | "example"> & Partial<Pick<CommandSpec, "options">>)
@@ -46,22 +46,22 @@ export interface CommandSpec {
    * Runs the command, or throws a Failure. A returned number is the exit status, and means that the command has printed
    * its own result.
    */
-  run: (call: Call, session: Session) => Promise<number | void>;
+  run: (call: CommandCall, session: Session) => Promise<number | void>;
 }
 
-export const ORDINARY = {
+export const COMMAND_DEFAULTS = {
   aliases: [],
   operands: "",
   details: [],
   example: "",
   options: [],
   isExpert: false,
-  place: "anywhere",
-  next: () => [],
+  availability: "anywhere",
+  complete: () => [],
 } satisfies Partial<CommandSpec>;
 
 /** The usage line: `failover [to MEMBER]`. */
-export function usageOf(spec: CommandSpec): string {
+export function formatUsage(spec: CommandSpec): string {
   const options = spec.options.map(({ flags, isRequired }) => (isRequired ? flags : `[${flags}]`)).join(" ");
   return [spec.name, spec.operands, options].filter(Boolean).join(" ");
 }

@@ -1,24 +1,24 @@
 /** `config`: shows, changes and reverts the configuration that all database servers share. */
-import { plainName } from "#shared/domain/config-rules.ts";
+import { normalizeConfigName } from "#shared/domain/config-rules.ts";
 import type { Config } from "#shared/protocol/config.ts";
 import { failure, usageFailure } from "../failure.ts";
-import { carryOut } from "../order.ts";
+import { submitAndFollow } from "../order.ts";
 import { withProgress } from "../progress.ts";
 import { formatTable } from "../render/columns.ts";
 import { renderConfig, renderRules } from "../render/config.ts";
 import { readRules } from "../rules-file.ts";
-import { clientOf, serviceOf, type Session, writeJson } from "../session.ts";
-import { type Call, type CommandSpec, ORDINARY } from "./command.ts";
+import { getClient, requireService, type Session, writeJson } from "../session.ts";
+import { type CommandCall, type CommandSpec, COMMAND_DEFAULTS } from "./command.ts";
 import { DIFFERENCE_VERBS } from "./config-diff.ts";
-import { nearest, parsePairs } from "./operands.ts";
+import { findClosestMatch, parsePairs } from "./operands.ts";
 
 /** A subcommand of `config`. `run` receives the operands that follow it. */
 interface ConfigVerb extends Pick<CommandSpec, "operands" | "summary" | "details" | "example"> {
-  run: (call: Call, session: Session) => Promise<number | void>;
+  run: (call: CommandCall, session: Session) => Promise<number | void>;
 }
 
 /** In `config reset`, this name stands for all common lines of pg_hba.conf. */
-const RULES = "hba";
+const HBA = "hba";
 
 const VERBS: Record<string, ConfigVerb> = {
   set: {
@@ -31,7 +31,7 @@ const VERBS: Record<string, ConfigVerb> = {
     example: "config set work_mem 64MB timezone Europe/Berlin",
     run: (call, session) => {
       const pairs = parsePairs(call.operands);
-      if (!pairs?.length) throw misused("set", "a name or a value is missing");
+      if (!pairs?.length) throw verbUsageFailure("set", "a name or a value is missing");
       return change(call, session, { settings: byName(pairs) });
     },
   },
@@ -41,8 +41,8 @@ const VERBS: Record<string, ConfigVerb> = {
     details: ["`config reset hba` removes the lines that `config hba` has put into pg_hba.conf."],
     example: "config reset work_mem",
     run: (call, session) => {
-      if (call.operands.length === 0) throw misused("reset", "a name is missing");
-      const names = call.operands.filter((name) => name !== RULES);
+      if (call.operands.length === 0) throw verbUsageFailure("reset", "a name is missing");
+      const names = call.operands.filter((name) => name !== HBA);
       const settings = byName(names.map((name) => [name, null]));
       return change(call, session, { settings, ...(names.length < call.operands.length && { hba: [] }) });
     },
@@ -57,10 +57,10 @@ const VERBS: Record<string, ConfigVerb> = {
     example: "config hba rules.conf",
     run: async (call, session) => {
       const [path, extra] = call.operands;
-      if (extra !== undefined) throw misused("hba", `'${extra}' is not understood`);
+      if (extra !== undefined) throw verbUsageFailure("hba", `'${extra}' is not understood`);
       // This throws early if no dataservice is selected. The command is then run again with one, and a pipe can be read
       // only once.
-      serviceOf(session);
+      requireService(session);
       if (path !== undefined) return change(call, session, { hba: await readRules(path) });
       const { hba } = await fetchConfig(session);
       return session.json ? writeJson(session, { hba }) : session.screen.write(renderRules(hba));
@@ -72,15 +72,18 @@ const VERBS: Record<string, ConfigVerb> = {
     details: ["It is tried and applied like any other change. A second `config undo` brings the change back."],
     example: "config undo",
     run: (call, session) => {
-      if (call.operands.length > 0) throw misused("undo", `'${call.operands[0]}' is not understood`);
-      return carryOut(session, { words: "config undo", command: { command: "config-undo", ...restartOf(call) } });
+      if (call.operands.length > 0) throw verbUsageFailure("undo", `'${call.operands[0]}' is not understood`);
+      return submitAndFollow(session, {
+        label: "config undo",
+        command: { command: "config-undo", ...parseRestart(call) },
+      });
     },
   },
   ...DIFFERENCE_VERBS,
 };
 
 export const CONFIG: CommandSpec = {
-  ...ORDINARY,
+  ...COMMAND_DEFAULTS,
   name: "config",
   operands: "[set | reset | hba | undo | diff] ...",
   summary: "show or change the configuration of all database servers",
@@ -93,19 +96,19 @@ export const CONFIG: CommandSpec = {
   ],
   example: "config set work_mem 64MB",
   options: [{ flags: "--restart", summary: "restart servers where a setting needs it; the primary's by a switch" }],
-  next: (before) => (before.length === 0 ? Object.keys(VERBS) : []),
-  partOf: (word) => verbOf(word) ?? null,
+  complete: (before) => (before.length === 0 ? Object.keys(VERBS) : []),
+  findSubcommand: (word) => findVerb(word) ?? null,
   run: async ({ operands: [word, ...operands], options }, session) => {
     if (word === undefined) {
       const config = await fetchConfig(session);
       if (session.json) return writeJson(session, config);
       session.screen.write(renderConfig(config));
-      return noteOverrides(session, config);
+      return warnOfOverrides(session, config);
     }
-    const verb = verbOf(word);
+    const verb = findVerb(word);
     if (verb) return verb.run({ operands, options }, session);
-    const meant = nearest(word.toLowerCase(), Object.keys(VERBS));
-    const remedy = meant === null ? "`help config` lists what can follow" : `did you mean '${meant}'?`;
+    const suggestion = findClosestMatch(word.toLowerCase(), Object.keys(VERBS));
+    const remedy = suggestion === null ? "`help config` lists what can follow" : `did you mean '${suggestion}'?`;
     throw failure("usage", `'${word}' is not understood after 'config'`, remedy);
   },
 };
@@ -114,9 +117,9 @@ export const CONFIG: CommandSpec = {
  * Warns of settings that a host overrides. A member can have the newest version of the configuration and still use
  * another value.
  */
-async function noteOverrides(session: Session, { settings, change: underWay }: Config): Promise<void> {
+async function warnOfOverrides(session: Session, { settings, change: underWay }: Config): Promise<void> {
   if (underWay || Object.keys(settings).length === 0) return;
-  const { members } = await clientOf(session).differences(serviceOf(session));
+  const { members } = await getClient(session).differences(requireService(session));
   const differing = members.flatMap(({ differences }) => differences ?? []).filter(({ isPassing }) => !isPassing);
   const names = Object.keys(settings).filter((name) => differing.some((each) => each.name === name));
   if (names.length === 0) return;
@@ -125,33 +128,33 @@ async function noteOverrides(session: Session, { settings, change: underWay }: C
   );
 }
 
-function verbOf(word: string): ConfigVerb | undefined {
+function findVerb(word: string): ConfigVerb | undefined {
   return Object.hasOwn(VERBS, word.toLowerCase()) ? VERBS[word.toLowerCase()] : undefined;
 }
 
-function misused(verb: string, what: string): Error {
+function verbUsageFailure(verb: string, what: string): Error {
   return usageFailure(what, `config ${VERBS[verb]?.operands}`);
 }
 
 function byName<T>(pairs: [name: string, value: T][]): Record<string, T> {
-  const names = pairs.map(([name]) => plainName(name));
-  const twice = names.find((name, index) => names.indexOf(name) < index);
-  if (twice !== undefined) throw failure("usage", `${twice} is given twice`, "give it once");
-  return Object.fromEntries(pairs.map(([name, value]) => [plainName(name), value]));
+  const names = pairs.map(([name]) => normalizeConfigName(name));
+  const duplicate = names.find((name, index) => names.indexOf(name) < index);
+  if (duplicate !== undefined) throw failure("usage", `${duplicate} is given twice`, "give it once");
+  return Object.fromEntries(pairs.map(([name, value]) => [normalizeConfigName(name), value]));
 }
 
-function restartOf({ options }: Call): { restart: boolean } {
+function parseRestart({ options }: CommandCall): { restart: boolean } {
   return { restart: options["restart"] === true };
 }
 
 function change(
-  call: Call,
+  call: CommandCall,
   session: Session,
   edit: { settings?: Record<string, string | null>; hba?: string[] },
 ): Promise<void> {
-  return carryOut(session, { words: "config", command: { command: "config", ...edit, ...restartOf(call) } });
+  return submitAndFollow(session, { label: "config", command: { command: "config", ...edit, ...parseRestart(call) } });
 }
 
 function fetchConfig(session: Session): Promise<Config> {
-  return withProgress(session, "asking the coordinator", clientOf(session).config(serviceOf(session)));
+  return withProgress(session, "asking the coordinator", getClient(session).config(requireService(session)));
 }

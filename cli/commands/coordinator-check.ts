@@ -1,11 +1,11 @@
 /** The options and the help of `rex coordinator check`. */
 import type { StartAgents } from "#shared/domain/coordinator-check.ts";
 import { TIMING_NAMES } from "#shared/domain/timing.ts";
-import type { Wanted } from "../check/run.ts";
+import type { CheckOptions } from "../check/run.ts";
 import { failure, usageFailure } from "../failure.ts";
 import type { Session } from "../session.ts";
-import type { Call, OptionSpec } from "./command.ts";
-import { locationOf } from "./location.ts";
+import type { CommandCall, OptionSpec } from "./command.ts";
+import { parseLocation } from "./location.ts";
 import { optionText, parseName, parseValue } from "./operands.ts";
 
 const USAGE = "rex coordinator check [--timing NAME | --like DATASERVICE] [--location PLACE] [--duration TIME]";
@@ -35,30 +35,39 @@ export const CHECK_HELP = {
   options: CHECK_OPTIONS,
 };
 
-export async function runCheck(call: Call, session: Session, loadAgents: () => Promise<StartAgents>): Promise<number> {
-  const wanted = parseCheck(call, session);
+export async function runCheck(
+  call: CommandCall,
+  session: Session,
+  loadAgents: () => Promise<StartAgents>,
+): Promise<number> {
+  const checkOptions = parseCheck(call, session);
   const [{ checkCoordinator }, startAgents] = await Promise.all([import("../check/run.ts"), loadAgents()]);
-  return checkCoordinator(session, wanted, startAgents);
+  return checkCoordinator(session, checkOptions, startAgents);
 }
 
 /** Returns the given flags as they were typed: either those that belong to the check, or all others. */
-export function givenFlags({ options }: Call, whose: "check" | "others"): string[] {
+export function givenFlags({ options }: CommandCall, whose: "check" | "others"): string[] {
   const isOwn = (flag: string) => CHECK_OPTIONS.some(({ flags }) => flags.startsWith(`${flag} `));
   return Object.keys(options)
     .map((option) => `--${option.replaceAll(/[A-Z]/g, (letter) => `-${letter.toLowerCase()}`)}`)
     .filter((flag) => isOwn(flag) === (whose === "check"));
 }
 
-function parseCheck(call: Call, session: Session): Wanted {
-  const [foreign] = givenFlags(call, "others");
-  if (foreign) throw usageFailure(`check takes no ${foreign}: it asks the running coordinator, like \`ls\``, USAGE);
+function parseCheck(call: CommandCall, session: Session): CheckOptions {
+  const [unrelated] = givenFlags(call, "others");
+  if (unrelated) throw usageFailure(`check takes no ${unrelated}: it asks the running coordinator, like \`ls\``, USAGE);
   if (call.operands.length > 1) throw usageFailure(`'${call.operands.at(-1)}' is one word too many`, USAGE);
   const [name, like, duration] = ["timing", "like", "duration"].map((option) => optionText(call, option));
   if (name !== undefined && like !== undefined) throw usageFailure("--timing and --like exclude each other", USAGE);
   const timing = TIMING_NAMES.find((each) => each === (name ?? "default").toLowerCase());
   if (!timing) throw failure("usage", `--timing is '${name}'`, `give one of ${TIMING_NAMES.join(", ")}`);
-  const restMs = duration === undefined ? null : parseValue("duration", duration, "--duration");
-  if (restMs !== null && (restMs < DURATION_MS.min || restMs > DURATION_MS.max))
+  const idleMs = duration === undefined ? null : parseValue("duration", duration, "--duration");
+  if (idleMs !== null && (idleMs < DURATION_MS.min || idleMs > DURATION_MS.max))
     throw failure("usage", `--duration is '${duration}'`, "give 1s to 30min, with its unit");
-  return { timing, like: like === undefined ? null : parseName(like, "--like"), restMs, ...locationOf(call, session) };
+  return {
+    timing,
+    like: like === undefined ? null : parseName(like, "--like"),
+    idleMs,
+    ...parseLocation(call, session),
+  };
 }

@@ -1,22 +1,22 @@
 /** `rex coordinator backup`, `restore` and `remove-standby`, and the options that name a backup. */
-import type { Seed } from "#shared/net/seed.ts";
+import type { CoordinatorSeed } from "#shared/net/seed.ts";
 import { backUp, restore } from "../copies/backup.ts";
-import { removeStandby, seedOf } from "../copies/standby.ts";
+import { removeStandby, readSeed } from "../copies/standby.ts";
 import { failure, usageFailure } from "../failure.ts";
 import type { Session } from "../session.ts";
-import type { Call } from "./command.ts";
-import { locationOf } from "./location.ts";
+import type { CommandCall } from "./command.ts";
+import { parseLocation } from "./location.ts";
 import { optionText } from "./operands.ts";
 
-interface Verb {
+interface CopyVerb {
   usage: string;
   /** The minimum and maximum number of operands. */
   operands: [number, number];
   options: string[];
-  run: (session: Session, call: Call) => Promise<void>;
+  run: (session: Session, call: CommandCall) => Promise<void>;
 }
 
-export const COPY_VERBS: Record<string, Verb> = {
+export const COPY_VERBS: Record<string, CopyVerb> = {
   backup: {
     usage: "FILE",
     operands: [1, 1],
@@ -34,7 +34,7 @@ export const COPY_VERBS: Record<string, Verb> = {
         only,
         isMoved: move === true,
         isForced: force === true,
-        ...locationOf(call, session),
+        ...parseLocation(call, session),
       });
     },
   },
@@ -43,14 +43,14 @@ export const COPY_VERBS: Record<string, Verb> = {
 
 /** Runs the subcommand. Returns null if the call is none of these subcommands. */
 export function runCopyVerb(
-  { operands: [word = "", ...operands], options }: Call,
+  { operands: [word = "", ...operands], options }: CommandCall,
   session: Session,
 ): Promise<void> | null {
   const verb = Object.hasOwn(COPY_VERBS, word) ? COPY_VERBS[word] : undefined;
   if (!verb) return null;
   const usage = `rex coordinator ${word} ${verb.usage}`.trim();
-  const foreign = Object.keys(options).find((option) => !verb.options.includes(option));
-  const flag = foreign?.replaceAll(/[A-Z]/g, (letter) => `-${letter.toLowerCase()}`);
+  const unrelated = Object.keys(options).find((option) => !verb.options.includes(option));
+  const flag = unrelated?.replaceAll(/[A-Z]/g, (letter) => `-${letter.toLowerCase()}`);
   if (flag !== undefined)
     throw usageFailure(`${word} takes no --${flag}: it asks the running coordinator, like \`ls\``, usage);
   if (operands.length < verb.operands[0]) throw usageFailure("the file is missing", usage);
@@ -59,7 +59,11 @@ export function runCopyVerb(
 }
 
 /** Reads the backup file that `--from` or `--standby` names. Returns undefined if neither is given. */
-export async function typedSeed(call: Call, session: Session, isSetup: boolean): Promise<Seed | undefined> {
+export async function readSeedOption(
+  call: CommandCall,
+  session: Session,
+  isSetup: boolean,
+): Promise<CoordinatorSeed | undefined> {
   if (call.options["move"]) throw failure("usage", "--move belongs to 'coordinator restore'", "leave it out");
   const [from, standby] = [optionText(call, "from"), optionText(call, "standby")];
   if (from !== undefined && standby !== undefined)
@@ -67,5 +71,5 @@ export async function typedSeed(call: Call, session: Session, isSetup: boolean):
   const path = standby ?? from;
   return path === undefined
     ? undefined
-    : seedOf(session, path, { isStandby: standby !== undefined, isChecked: isSetup });
+    : readSeed(session, path, { isStandby: standby !== undefined, isChecked: isSetup });
 }

@@ -3,16 +3,16 @@ import { isIP } from "node:net";
 import { resolve } from "node:path";
 import type { TlsOptions } from "#shared/net/served.ts";
 import { failure } from "../failure.ts";
-import type { Call, OptionSpec } from "./command.ts";
+import type { CommandCall, OptionSpec } from "./command.ts";
 import { optionText, parseValue } from "./operands.ts";
 import { siteOption } from "./site.ts";
 
-export const USUAL_ADDRESS = { port: 8787, host: "127.0.0.1" };
+export const DEFAULT_LISTEN_ADDRESS = { port: 8787, host: "127.0.0.1" };
 const LOG_FORMATS = ["text", "json", "off"] as const;
 
 export const COORDINATOR_OPTIONS: OptionSpec[] = [
   { flags: "--data <dir>", summary: "where it keeps its state" },
-  { flags: "--port <port>", summary: `where it listens (default ${USUAL_ADDRESS.port}; 0: any free one)` },
+  { flags: "--port <port>", summary: `where it listens (default ${DEFAULT_LISTEN_ADDRESS.port}; 0: any free one)` },
   {
     flags: "--host <address>",
     summary: "on which address (default 127.0.0.1; for `setup --tls` the host's only external one)",
@@ -35,7 +35,7 @@ export const COORDINATOR_OPTIONS: OptionSpec[] = [
 ];
 
 /** Holds only the options that were given, without defaults. */
-export interface TypedOptions {
+export interface CoordinatorFlags {
   port?: number;
   host?: string;
   site?: string;
@@ -43,7 +43,7 @@ export interface TypedOptions {
   logFormat?: (typeof LOG_FORMATS)[number];
 }
 
-export function parseCoordinator(call: Call): TypedOptions {
+export function parseCoordinator(call: CommandCall): CoordinatorFlags {
   const [port, host, format] = ["port", "host", "logFormat"].map((option) => optionText(call, option));
   const number = port === undefined ? undefined : parseValue("count", port, "--port");
   if (number !== undefined && number > 65_535) throw failure("usage", `--port is '${number}'`, "give 0 to 65535");
@@ -61,7 +61,7 @@ export function parseCoordinator(call: Call): TypedOptions {
   };
 }
 
-function parseTls(call: Call): Partial<TlsOptions> {
+function parseTls(call: CommandCall): Partial<TlsOptions> {
   const [names, cert, key, http] = ["tlsName", "tlsCert", "tlsKey", "http"].map((option) => optionText(call, option));
   if ((cert === undefined || cert === "none") !== (key === undefined)) {
     throw failure(

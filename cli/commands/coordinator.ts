@@ -1,12 +1,12 @@
 /** The commands for a coordinator that was restored or copied: `restored` and `takeover`. */
-import { awaitTakeover } from "../copies/takeover.ts";
-import { carryOut, FORCE, forceOf } from "../order.ts";
-import { ORDINARY, type CommandSpec } from "./command.ts";
+import { waitForTakeover } from "../copies/takeover.ts";
+import { submitAndFollow, FORCE, parseForce } from "../order.ts";
+import { COMMAND_DEFAULTS, type CommandSpec } from "./command.ts";
 import { expectNoOperands } from "./operands.ts";
 
 /** Tells the coordinator that its storage was restored, which it cannot always find out by itself. */
 export const RESTORED: CommandSpec = {
-  ...ORDINARY,
+  ...COMMAND_DEFAULTS,
   name: "restored",
   summary: "say that the coordinator's storage was restored from a backup",
   details: [
@@ -19,18 +19,18 @@ export const RESTORED: CommandSpec = {
   isExpert: true,
   run: async (call, session) => {
     expectNoOperands(call, RESTORED);
-    const command = { command: "coordinator-restored", ...forceOf(call, session) } as const;
-    await carryOut(session, { words: "restored", command });
+    const command = { command: "coordinator-restored", ...parseForce(call, session) } as const;
+    await submitAndFollow(session, { label: "restored", command });
     if (session.json) return;
     session.screen.write("all members must report first, and then the policy is MANUAL: `ls` shows the progress\n");
   },
 };
 
-const BEGUN = "this coordinator takes over: `ls` names the members that it waits for";
+const TAKEOVER_STARTED = "this coordinator takes over: `ls` names the members that it waits for";
 
 /** Makes this coordinator the one that members obey. */
 export const TAKEOVER: CommandSpec = {
-  ...ORDINARY,
+  ...COMMAND_DEFAULTS,
   name: "takeover",
   summary: "make this coordinator the active one, in place of any other",
   details: [
@@ -45,11 +45,11 @@ export const TAKEOVER: CommandSpec = {
   isExpert: true,
   run: async (call, session) => {
     expectNoOperands(call, TAKEOVER);
-    const command = { command: "coordinator-takeover", ...forceOf(call, session) } as const;
+    const command = { command: "coordinator-takeover", ...parseForce(call, session) } as const;
     const pinned = { ...session.settings(), isPinned: true } as const;
-    const here = { ...session, settings: () => pinned };
-    await carryOut(here, { words: "takeover", command });
-    const outcome = call.options["detach"] === true ? BEGUN : await awaitTakeover(here);
+    const pinnedSession = { ...session, settings: () => pinned };
+    await submitAndFollow(pinnedSession, { label: "takeover", command });
+    const outcome = call.options["detach"] === true ? TAKEOVER_STARTED : await waitForTakeover(pinnedSession);
     if (!session.json) session.screen.write(`${outcome}\n`);
   },
 };

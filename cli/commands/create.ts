@@ -1,16 +1,16 @@
 import { failure, usageFailure } from "../failure.ts";
-import { EXPIRES, hintAtJoin, JOIN, joinerOf } from "../join.ts";
+import { EXPIRES, printJoinHint, JOIN, prepareJoinLines } from "../join.ts";
 import { withProgress } from "../progress.ts";
 import { renderCreated } from "../render/lists.ts";
 import type { CreateRequest } from "../client.ts";
-import { clientOf, writeJson } from "../session.ts";
-import { ORDINARY, usageOf, type Call, type CommandSpec } from "./command.ts";
-import { locationOf, PLACES } from "./location.ts";
+import { getClient, writeJson } from "../session.ts";
+import { COMMAND_DEFAULTS, formatUsage, type CommandCall, type CommandSpec } from "./command.ts";
+import { parseLocation, LOCATIONS } from "./location.ts";
 import { optionText, parseName, parseNames } from "./operands.ts";
 
 /** Creates a dataservice. */
 export const CREATE: CommandSpec = {
-  ...ORDINARY,
+  ...COMMAND_DEFAULTS,
   name: "create",
   operands: "NAME",
   summary: "create a dataservice and show its agents' tokens, once",
@@ -34,16 +34,16 @@ export const CREATE: CommandSpec = {
     { flags: "--auto-rejoin", summary: "in AUTOMATIC, recover failed members without an operator: `help settings`" },
     {
       flags: "--location <place>",
-      summary: `on Cloudflare, near which place the coordinator runs: ${PLACES.join(", ")}`,
+      summary: `on Cloudflare, near which place the coordinator runs: ${LOCATIONS.join(", ")}`,
     },
     { flags: "--restored", summary: "its members were bootstrapped before, and their coordinator's storage is lost" },
     { ...JOIN, summary: "print a row `HOST LINE` for each host: its join line, for `rex agent setup --join`" },
     EXPIRES,
   ],
   run: async (call, session) => {
-    const wanted = { ...parseCreate(call), ...locationOf(call, session) };
-    const joiner = await joinerOf(call, session);
-    const created = await withProgress(session, `creating ${wanted.name}`, clientOf(session).create(wanted));
+    const request = { ...parseCreate(call), ...parseLocation(call, session) };
+    const joiner = await prepareJoinLines(call, session);
+    const created = await withProgress(session, `creating ${request.name}`, getClient(session).create(request));
     const tokens = await Promise.all(
       created.tokens.map(async (each) => ({ ...each, join: await joiner?.({ ...each, dataservice: created.name }) })),
     );
@@ -52,16 +52,16 @@ export const CREATE: CommandSpec = {
     session.screen.write(
       joiner ? tokens.map(({ host, join }) => `${host} ${join}\n`).join("") : renderCreated(created),
     );
-    hintAtJoin(session, joiner !== null);
+    printJoinHint(session, joiner !== null);
   },
 };
 
-function parseCreate(call: Call): CreateRequest {
+function parseCreate(call: CommandCall): CreateRequest {
   const [name, ...extra] = call.operands;
   const [members, primary] = [optionText(call, "members"), optionText(call, "primary")?.toLowerCase()];
   const watch = call.options["watch"] === true;
   if (name === undefined || extra.length > 0 || members === undefined || (primary === undefined && !watch)) {
-    throw usageFailure("create wants one name, --members and --primary (or --watch)", usageOf(CREATE));
+    throw usageFailure("create wants one name, --members and --primary (or --watch)", formatUsage(CREATE));
   }
   const names = parseNames(members, "a name in --members");
   if (primary !== undefined && !names.includes(primary))
@@ -72,14 +72,14 @@ function parseCreate(call: Call): CreateRequest {
     ...(primary !== undefined && { primary }),
     ...(watch && { watch }),
     routers: parseNames(optionText(call, "routers"), "a name in --routers"),
-    ...durabilityOf(call, names.length - 1),
+    ...parseDurability(call, names.length - 1),
     ...(call.options["restored"] === true ? { restored: true } : {}),
     ...(call.options["autoRejoin"] === true ? { autoRejoin: true } : {}),
   };
 }
 
 /** Selects synchronous durability if `--sync` is given. Invalid values are rejected before any request is sent. */
-function durabilityOf(call: Call, replicas: number): Pick<CreateRequest, "durability" | "sync"> {
+function parseDurability(call: CommandCall, replicas: number): Pick<CreateRequest, "durability" | "sync"> {
   const [text, given] = [optionText(call, "sync"), optionText(call, "loss")];
   if (text === undefined) {
     if (given === undefined) return {};

@@ -1,15 +1,15 @@
-import { LISTED_KINDS } from "#shared/domain/jobs.ts";
+import { LISTED_JOB_KINDS } from "#shared/domain/jobs.ts";
 import { type CommandRow, type DatasourceCommand, OPERATOR_COMMANDS } from "#shared/domain/commands.ts";
 import { failure, usageFailure } from "../failure.ts";
-import { carryOut, FORCE, forceOf } from "../order.ts";
-import { datasourceOf, fetchStatus, untilStatus } from "../status.ts";
+import { submitAndFollow, FORCE, parseForce } from "../order.ts";
+import { requireDatasource, fetchStatus, waitForStatus } from "../status.ts";
 import { withProgress } from "../progress.ts";
-import { plain } from "../render/text.ts";
+import { sanitize } from "../render/text.ts";
 import { writeJson, type Session } from "../session.ts";
-import { ORDINARY, usageOf, type Call, type CommandSpec, type OptionSpec } from "./command.ts";
+import { COMMAND_DEFAULTS, formatUsage, type CommandCall, type CommandSpec, type OptionSpec } from "./command.ts";
 import { parseStrict, STRICT, warnOfSessions } from "./drain.ts";
 import { parseName } from "./operands.ts";
-import { notCarried } from "./unsupported.ts";
+import { unsupportedCommandFailure } from "./unsupported.ts";
 import { parseDuration } from "#shared/domain/values.ts";
 import { DETACH, runJob } from "./jobs.ts";
 
@@ -17,12 +17,12 @@ const ROWS = Object.entries<CommandRow>(OPERATOR_COMMANDS).filter(([name]) => na
 const ACTIONS = new Map(ROWS.map(([name, row]) => [name.slice("datasource-".length), row]));
 
 /** The subcommands that can follow the member's name. */
-const WORDS: readonly string[] = [...ACTIONS.keys(), ...LISTED_KINDS, "drain", "connections"];
+const SUBCOMMANDS: readonly string[] = [...ACTIONS.keys(), ...LISTED_JOB_KINDS, "drain", "connections"];
 const LONG: OptionSpec = { flags: "-l, --long", summary: "`connections`: by connector" };
 
 /** Changes the state of one datasource. */
 export const DATASOURCE: CommandSpec = {
-  ...ORDINARY,
+  ...COMMAND_DEFAULTS,
   name: "datasource",
   operands: `MEMBER {${[...ACTIONS.keys()].join("|")} | backup | verify | drain [SECONDS] | connections} [from MEMBER]`,
   summary: "change the state of one datasource, rebuild its data, or restart its server",
@@ -35,31 +35,31 @@ export const DATASOURCE: CommandSpec = {
   ],
   example: "datasource db1 recover",
   options: [FORCE, LONG, DETACH, STRICT],
-  next: (before, members) => {
+  complete: (before, members) => {
     if (before.length === 0 || (before.length === 3 && before[2] === "from")) return members;
-    if (before.length === 1) return WORDS;
+    if (before.length === 1) return SUBCOMMANDS;
     return before.length === 2 && before[1] === "provision" ? ["from"] : [];
   },
   run: async (call, session) => {
     const [typed = "", word, ...rest] = call.operands;
     const isStrict = parseStrict(call);
-    const job = LISTED_KINDS.find((kind) => kind === word);
+    const job = LISTED_JOB_KINDS.find((kind) => kind === word);
     if (job && rest.length === 0) return runJob(call, session, job, { member: parseName(typed, "the member") });
     if (call.options["detach"] === true)
-      throw usageFailure("--detach belongs to `datasource MEMBER backup` and `verify`", usageOf(DATASOURCE));
+      throw usageFailure("--detach belongs to `datasource MEMBER backup` and `verify`", formatUsage(DATASOURCE));
     if (word === "connections" && rest.length === 0)
       return showConnections(session, parseName(typed, "the member"), call.options["long"] === true);
     if (word === "drain" && rest.length <= 1)
       return (await drain(session, parseName(typed, "the member"), rest[0])) > 0 && isStrict ? 1 : 0;
     const { member, action, row, from } = parseAction(call);
-    const words = `datasource ${member} ${action}${from === undefined ? "" : ` from ${from}`}`;
+    const label = `datasource ${member} ${action}${from === undefined ? "" : ` from ${from}`}`;
     const isForceable = row.takes.includes("force");
     if (call.options["force"] === true && !isForceable)
-      throw failure("usage", `there is nothing to force in '${words}'`, "leave --force out");
-    const force = isForceable ? forceOf(call, session) : {};
+      throw failure("usage", `there is nothing to force in '${label}'`, "leave --force out");
+    const force = isForceable ? parseForce(call, session) : {};
     const source = from === undefined ? {} : { from };
-    await carryOut(session, {
-      words,
+    await submitAndFollow(session, {
+      label,
       command: { command: `datasource-${action}` as DatasourceCommand, member, ...source, ...force },
     });
   },
@@ -70,12 +70,12 @@ async function drain(session: Session, member: string, seconds: string | undefin
   const drainMs = seconds === undefined ? null : parseDuration(seconds, 1_000);
   if (seconds !== undefined && drainMs === null)
     throw failure("usage", `the time is '${seconds}'`, "give seconds, or a time such as 2min");
-  const words = `datasource ${member} drain`;
-  await carryOut(session, { words, command: { command: "datasource-shun", member, drainMs } });
+  const label = `datasource ${member} drain`;
+  await submitAndFollow(session, { label, command: { command: "datasource-shun", member, drainMs } });
   let active = 0;
-  const isDrained = await untilStatus(session, {
+  const isDrained = await waitForStatus(session, {
     what: "the last sessions",
-    isSo: ({ datasources }) =>
+    isDone: ({ datasources }) =>
       (active = datasources.find((each) => each.member === member)?.connections.active ?? 0) === 0,
     withinMs: drainMs ?? undefined,
   });
@@ -90,29 +90,32 @@ async function drain(session: Session, member: string, seconds: string | undefin
 
 async function showConnections(session: Session, member: string, isLong: boolean): Promise<void> {
   const status = await withProgress(session, "asking the coordinator", fetchStatus(session));
-  const datasource = datasourceOf(status, member);
+  const datasource = requireDatasource(status, member);
   const connectors = status.routers.flatMap(({ name, pid, targets = [] }) =>
     targets.filter((target) => target.member === member).map(({ active }) => ({ name: `${name}[${pid}]`, active })),
   );
   const { active } = datasource.connections;
   if (session.json) return writeJson(session, { member, active, connectors });
-  const lines = isLong ? connectors.map((each) => `${plain(each.name)} (${each.active})\n`) : [];
+  const lines = isLong ? connectors.map((each) => `${sanitize(each.name)} (${each.active})\n`) : [];
   session.screen.write(`${active}\n${lines.join("")}`);
 }
 
-function parseAction({ operands }: Call): { member: string; action: string; row: CommandRow; from?: string } {
+function parseAction({ operands }: CommandCall): { member: string; action: string; row: CommandRow; from?: string } {
   const [member, action, ...extra] = operands;
   if (member === undefined || action === undefined)
-    throw usageFailure("datasource wants a member and what to do with it", usageOf(DATASOURCE));
+    throw usageFailure("datasource wants a member and what to do with it", formatUsage(DATASOURCE));
   const row = ACTIONS.get(action);
   if (!row) {
-    const misunderstood = `'${action}' is not understood after 'datasource ${member}'`;
-    throw notCarried(`datasource ${action}`) ?? usageFailure(misunderstood, usageOf(DATASOURCE));
+    const message = `'${action}' is not understood after 'datasource ${member}'`;
+    throw unsupportedCommandFailure(`datasource ${action}`) ?? usageFailure(message, formatUsage(DATASOURCE));
   }
   const [word, source, ...more] = extra;
   if (row.takes.includes("from") && word === "from" && source !== undefined && more.length === 0)
     return { member: parseName(member, "the member"), action, row, from: parseName(source, "the member to copy") };
   if (extra.length > 0)
-    throw usageFailure(`'${extra[0]}' is not understood after 'datasource ${member} ${action}'`, usageOf(DATASOURCE));
+    throw usageFailure(
+      `'${extra[0]}' is not understood after 'datasource ${member} ${action}'`,
+      formatUsage(DATASOURCE),
+    );
   return { member: parseName(member, "the member"), action, row };
 }

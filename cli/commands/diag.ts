@@ -2,14 +2,14 @@
 import { existsSync, rmSync, writeFileSync } from "node:fs";
 import { hostname } from "node:os";
 import { resolve } from "node:path";
-import type { DiagOrder } from "#shared/domain/diag.ts";
+import type { DiagRequest } from "#shared/domain/diag.ts";
 import packageJson from "../../package.json" with { type: "json" };
 import type { Client } from "../client.ts";
 import { Failure, failure, usageFailure } from "../failure.ts";
 import { withProgress } from "../progress.ts";
-import { plain } from "../render/text.ts";
-import { clientOf, onlyService, type Session, writeJson } from "../session.ts";
-import { ORDINARY, usageOf, type CommandSpec } from "./command.ts";
+import { sanitize } from "../render/text.ts";
+import { getClient, findOnlyService, type Session, writeJson } from "../session.ts";
+import { COMMAND_DEFAULTS, formatUsage, type CommandSpec } from "./command.ts";
 import { optionText } from "./operands.ts";
 import { loadDiag } from "./process.ts";
 
@@ -17,7 +17,7 @@ const LAST_EVENTS = 1_000;
 const LAST_OPERATIONS = 20;
 
 /** The requests that follow the status request. A viewer's token is enough for all of them. */
-const QUESTIONS: Record<string, (client: Client, service: string) => Promise<unknown>> = {
+const REQUESTS: Record<string, (client: Client, service: string) => Promise<unknown>> = {
   validate: (client, service) => client.readiness(service),
   settings: (client, service) => client.settings(service),
   hosts: (client, service) => client.hosts(service),
@@ -32,7 +32,7 @@ const QUESTIONS: Record<string, (client: Client, service: string) => Promise<unk
 };
 
 export const DIAG: CommandSpec = {
-  ...ORDINARY,
+  ...COMMAND_DEFAULTS,
   name: "diag",
   operands: "[FILE]",
   summary: "write one file of diagnostics, to send when you ask for help",
@@ -49,50 +49,53 @@ export const DIAG: CommandSpec = {
     { flags: "--agent-log <file>", summary: "the agent's log, if it is not in the journal" },
     { flags: "--coordinator-log <file>", summary: "the coordinator's log, if it is not in the journal" },
   ],
-  place: "command-line",
+  availability: "command-line",
   run: async (call, session) => {
     const time = new Date().toISOString();
     const [typed = `interrex-diag-${hostname()}-${time.replaceAll(/[-:]|\.\d+/g, "")}.json`, extra] = call.operands;
-    if (extra !== undefined) throw usageFailure(`'${extra}' is not understood after 'diag ${typed}'`, usageOf(DIAG));
+    if (extra !== undefined)
+      throw usageFailure(`'${extra}' is not understood after 'diag ${typed}'`, formatUsage(DIAG));
     if (typed !== "-" && existsSync(typed)) throw failure("usage", `${typed} exists`, "name another file");
     const [agentConfig, agentLog, coordinatorLog] = ["agentConfig", "agentLog", "coordinatorLog"].map((option) => {
       const path = optionText(call, option);
       return path && resolve(path);
     });
-    const asked = await withProgress(session, "asking the coordinator", askCoordinator(session));
+    const collected = await withProgress(session, "asking the coordinator", collectFromCoordinator(session));
     const diagnose = await loadDiag();
-    const order = { ...asked, agentConfig, agentLog, coordinatorLog };
-    const { parts, missing } = await withProgress(session, "reading this host", diagnose(order));
+    const input = { ...collected, agentConfig, agentLog, coordinatorLog };
+    const { parts, missing } = await withProgress(session, "reading this host", diagnose(input));
     if (session.signal.aborted) throw failure("interrupted", "no file was written", "");
     const text = `${JSON.stringify({ time, version: packageJson.version, missing, ...parts }, null, 1)}\n`;
     const file = resolve(typed);
     if (typed === "-") session.screen.write(text);
     else writeNew(file, text);
     if (session.json) return typed === "-" ? 0 : writeJson(session, { file, missing });
-    for (const { part, why } of missing) session.screen.note(`not collected: ${plain(`${part}: ${why}`)}\n`);
-    if (typed !== "-") session.screen.write(`WROTE ${plain(file)}\nIt names your hosts, addresses and accounts.\n`);
+    for (const { part, why } of missing) session.screen.note(`not collected: ${sanitize(`${part}: ${why}`)}\n`);
+    if (typed !== "-") session.screen.write(`WROTE ${sanitize(file)}\nIt names your hosts, addresses and accounts.\n`);
   },
 };
 
-async function askCoordinator(session: Session): Promise<Pick<DiagOrder, "answers" | "missing" | "names">> {
-  const asked: Pick<DiagOrder, "answers" | "missing" | "names"> = { answers: {}, missing: [], names: [] };
-  const noting = (part: string) => (error: unknown) => {
+async function collectFromCoordinator(session: Session): Promise<Pick<DiagRequest, "answers" | "missing" | "names">> {
+  const collected: Pick<DiagRequest, "answers" | "missing" | "names"> = { answers: {}, missing: [], names: [] };
+  const recordMissing = (part: string) => (error: unknown) => {
     if (!(error instanceof Failure) || session.signal.aborted) throw error;
     const { code, detail, remedy } = error.parts;
-    asked.missing.push({ part, why: [code, detail, remedy].filter(Boolean).join(": ") });
+    collected.missing.push({ part, why: [code, detail, remedy].filter(Boolean).join(": ") });
   };
   try {
     const { url, otherUrls = [], service: named } = session.settings();
-    asked.names = [url ?? [], otherUrls].flat().map((each) => each.hostname);
-    const [client, service] = [clientOf(session), named ?? (url === null ? "" : await onlyService(session))];
-    asked.answers["status"] = await client.status(service);
-    const questions = Object.entries(QUESTIONS);
-    const answers = await Promise.all(questions.map(([part, ask]) => ask(client, service).catch(noting(part))));
-    for (const [index, [part]] of questions.entries()) asked.answers[part] = answers[index];
+    collected.names = [url ?? [], otherUrls].flat().map((each) => each.hostname);
+    const [client, service] = [getClient(session), named ?? (url === null ? "" : await findOnlyService(session))];
+    collected.answers["status"] = await client.status(service);
+    const requests = Object.entries(REQUESTS);
+    const responses = await Promise.all(
+      requests.map(([part, request]) => request(client, service).catch(recordMissing(part))),
+    );
+    for (const [index, [part]] of requests.entries()) collected.answers[part] = responses[index];
   } catch (error) {
-    noting(["status", ...Object.keys(QUESTIONS)].join(", "))(error);
+    recordMissing(["status", ...Object.keys(REQUESTS)].join(", "))(error);
   }
-  return asked;
+  return collected;
 }
 
 function writeNew(file: string, text: string): void {

@@ -1,8 +1,8 @@
 /** How `router HOST drain` and `datasource MEMBER drain` report sessions that remain open. */
-import { counted } from "#shared/domain/plural.ts";
+import { pluralize } from "#shared/domain/plural.ts";
 import { failure } from "../failure.ts";
 import type { Session } from "../session.ts";
-import type { Call, OptionSpec } from "./command.ts";
+import type { CommandCall, OptionSpec } from "./command.ts";
 
 export const STRICT: OptionSpec = {
   flags: "--strict",
@@ -10,7 +10,7 @@ export const STRICT: OptionSpec = {
 };
 
 /** Throws a Failure if `--strict` is given to any command other than `drain`. */
-export function parseStrict({ options, operands }: Call): boolean {
+export function parseStrict({ options, operands }: CommandCall): boolean {
   const isStrict = options["strict"] === true;
   if (isStrict && operands[1] !== "drain") throw failure("usage", "--strict belongs to `drain`", "leave it out");
   return isStrict;
@@ -18,6 +18,6 @@ export function parseStrict({ options, operands }: Call): boolean {
 
 export function warnOfSessions({ json, screen }: Session, name: string, count: number): void {
   if (json || count === 0) return;
-  const remaining = counted(count, "session remains", "sessions remain");
+  const remaining = pluralize(count, "session remains", "sessions remain");
   screen.note(`WARNING: ${name} is not drained: ${remaining}. Run the command again to wait longer.\n`);
 }

@@ -1,18 +1,18 @@
 import type { EventLine } from "#shared/protocol/api.ts";
 import { followEvents } from "#shared/protocol/follow-events.ts";
-import { type EventFilter, passes, TOPICS } from "#shared/protocol/event-filter.ts";
-import { eventLogOf } from "../event-stream.ts";
+import { type EventFilter, matchesEventFilter, TOPICS } from "#shared/protocol/event-filter.ts";
+import { createEventLog } from "../event-stream.ts";
 import { withProgress } from "../progress.ts";
 import { renderEvent, renderSentence } from "../render/events.ts";
-import { logTime, plain } from "../render/text.ts";
-import { clientOf, serviceOf, writeJson, type Session } from "../session.ts";
-import { ORDINARY, type CommandSpec, type Call } from "./command.ts";
+import { formatLogTime, sanitize } from "../render/text.ts";
+import { getClient, requireService, writeJson, type Session } from "../session.ts";
+import { COMMAND_DEFAULTS, type CommandSpec, type CommandCall } from "./command.ts";
 import { expectNoOperands, optionText, optionTime, parseValue, parseNames } from "./operands.ts";
 import { failure } from "../failure.ts";
 
 /** Shows the event log. */
 export const EVENTS: CommandSpec = {
-  ...ORDINARY,
+  ...COMMAND_DEFAULTS,
   name: "events",
   summary: "show what happened and why, oldest first",
   details: [
@@ -37,17 +37,19 @@ export const EVENTS: CommandSpec = {
     expectQuotedTimes(call);
     expectNoOperands(call, EVENTS);
     const after = parseValue("count", optionText(call, "after") ?? "0", "--after");
-    const unseen = namesIn(call);
-    const printWanted = printerFor(call, session);
+    const unmatched = buildNameFilters(call);
+    const printMatching = createPrinter(call, session);
     const print: Printer = (events) => {
-      for (const [name, filter] of unseen) if (events.some((event) => passes(event, filter))) unseen.delete(name);
-      return printWanted(events);
+      for (const [name, filter] of unmatched)
+        if (events.some((event) => matchesEventFilter(event, filter))) unmatched.delete(name);
+      return printMatching(events);
     };
     const { reached, count } = await printAll(session, after, print);
-    if (call.options["follow"]) await follow(session, reached, printWanted);
+    if (call.options["follow"]) await follow(session, reached, printMatching);
     else if (session.screen.isTerminal && !session.json) {
       if (count === 0) session.screen.note("No event matches.\n");
-      for (const name of unseen.keys()) session.screen.note(`The log has nothing for ${name}: check the spelling.\n`);
+      for (const name of unmatched.keys())
+        session.screen.note(`The log has nothing for ${name}: check the spelling.\n`);
     }
   },
 };
@@ -56,19 +58,19 @@ export const EVENTS: CommandSpec = {
  * Returns a separate filter for each name that was given. A name that matches nothing can then be reported, so a typo
  * does not look as if nothing had happened.
  */
-function namesIn(call: Call): Map<string, EventFilter> {
+function buildNameFilters(call: CommandCall): Map<string, EventFilter> {
   const by = optionText(call, "by");
-  const names = new Map<string, EventFilter>(by === undefined ? [] : [[`--by ${plain(by)}`, { by }]]);
-  for (const member of membersIn(call)) names.set(`--member ${member}`, { members: [member] });
-  for (const kind of kindsIn(call)) if (!isTopic(kind)) names.set(`--kind ${plain(kind)}`, { kinds: [kind] });
+  const names = new Map<string, EventFilter>(by === undefined ? [] : [[`--by ${sanitize(by)}`, { by }]]);
+  for (const member of parseMembers(call)) names.set(`--member ${member}`, { members: [member] });
+  for (const kind of parseKinds(call)) if (!isTopic(kind)) names.set(`--kind ${sanitize(kind)}`, { kinds: [kind] });
   return names;
 }
 
-function membersIn(call: Call): readonly string[] {
+function parseMembers(call: CommandCall): readonly string[] {
   return parseNames(optionText(call, "member"), "a name in --member");
 }
 
-function kindsIn(call: Call): string[] {
+function parseKinds(call: CommandCall): string[] {
   return parseValue("list", optionText(call, "kind")?.toLowerCase() ?? "", "--kind");
 }
 
@@ -79,31 +81,31 @@ function isTopic(kind: string): boolean {
 /** Prints the events that match the options, and returns how many. */
 type Printer = (events: readonly EventLine[]) => number;
 
-function printerFor(call: Call, session: Session): Printer {
+function createPrinter(call: CommandCall, session: Session): Printer {
   const format = optionText(call, "format")?.toLowerCase() ?? (session.screen.isTerminal ? "text" : "raw");
   if (format !== "text" && format !== "raw") throw failure("usage", `--format is '${format}'`, "give text or raw");
   const isText = format === "text" && !session.json;
-  const kinds = kindsIn(call);
+  const kinds = parseKinds(call);
   // A kind that is named explicitly is shown even if it is internal.
   const isNamed = !kinds.every(isTopic);
   const filter = {
-    ...periodIn(call, session),
-    members: membersIn(call),
+    ...parsePeriod(call, session),
+    members: parseMembers(call),
     kinds,
     by: optionText(call, "by"),
     withoutInternal: isText && !isNamed && call.options["all"] !== true,
   };
   return (events) => {
-    const wanted = events.filter((event) => passes(event, filter));
-    for (const event of wanted) {
+    const matching = events.filter((event) => matchesEventFilter(event, filter));
+    for (const event of matching) {
       if (session.json) writeJson(session, event);
       else session.screen.write(`${isText ? renderSentence(event) : renderEvent(event)}\n`);
     }
-    return wanted.length;
+    return matching.length;
   };
 }
 
-function expectQuotedTimes(call: Call): void {
+function expectQuotedTimes(call: CommandCall): void {
   const [extra] = call.operands;
   if (extra === undefined || (optionText(call, "since") ?? optionText(call, "until")) === undefined) return;
   throw failure(
@@ -119,12 +121,12 @@ const HALF_A_DAY_MS = 43_200_000;
  * Parses `--since` and `--until`. An `--until` without a date is the first such time after `--since`. Without
  * `--since`, it is the occurrence nearest to now.
  */
-function periodIn(call: Call, session: Session): Pick<EventFilter, "sinceWallMs" | "untilWallMs"> {
+function parsePeriod(call: CommandCall, session: Session): Pick<EventFilter, "sinceWallMs" | "untilWallMs"> {
   const nowMs = Date.now();
   const since = optionTime(call, "since", { nowMs });
   const until = optionTime(call, "until", { nowMs, notBeforeMs: since ?? nowMs - HALF_A_DAY_MS });
   if (since !== undefined && until !== undefined && until < since && !session.json)
-    session.screen.note(`--until is before --since: ${logTime(until)} and ${logTime(since)}.\n`);
+    session.screen.note(`--until is before --since: ${formatLogTime(until)} and ${formatLogTime(since)}.\n`);
   return { sinceWallMs: since, untilWallMs: until };
 }
 
@@ -132,7 +134,7 @@ function periodIn(call: Call, session: Session): Pick<EventFilter, "sinceWallMs"
 async function printAll(session: Session, from: number, print: Printer): Promise<{ reached: number; count: number }> {
   let [reached, count] = [from, 0];
   for (;;) {
-    const page = clientOf(session).events(serviceOf(session), reached);
+    const page = getClient(session).events(requireService(session), reached);
     const { events, last } = await withProgress(session, "asking the coordinator", page);
     count += print(events);
     reached = events.at(-1)?.id ?? reached;
@@ -147,7 +149,7 @@ async function printAll(session: Session, from: number, print: Printer): Promise
  */
 async function follow(session: Session, from: number, print: Printer): Promise<void> {
   try {
-    for await (const events of followEvents(eventLogOf(session), from)) print(events);
+    for await (const events of followEvents(createEventLog(session), from)) print(events);
   } catch (error) {
     if (!session.signal.aborted) throw error;
   }

@@ -1,17 +1,17 @@
 import type { Status } from "#shared/protocol/api.ts";
 import { usageFailure } from "../failure.ts";
-import { datasourceOf, draw, fetchStatus } from "../status.ts";
+import { requireDatasource, renderStatus, fetchStatus } from "../status.ts";
 import { withProgress } from "../progress.ts";
-import { renderBeside, renderProblems, renderUnderWay } from "../render/problems.ts";
+import { renderStatusNotes, renderProblems, renderUnderWay } from "../render/problems.ts";
 import { renderVersions } from "../render/versions.ts";
 import { writeJson } from "../session.ts";
-import { ORDINARY, usageOf, type Call, type CommandSpec } from "./command.ts";
+import { COMMAND_DEFAULTS, formatUsage, type CommandCall, type CommandSpec } from "./command.ts";
 import { parseName } from "./operands.ts";
 import { showServices } from "./services.ts";
 
 /** Shows the status screen, or one member's part of it. */
 export const LS: CommandSpec = {
-  ...ORDINARY,
+  ...COMMAND_DEFAULTS,
   name: "ls",
   operands: "[MEMBER]",
   summary: "show the dataservice, or one member: states, what is wrong, and what to run",
@@ -24,35 +24,35 @@ export const LS: CommandSpec = {
   ],
   example: "ls db1",
   options: [{ flags: "-l, --long", summary: "show the versions also without a terminal" }],
-  next: (before, members) => (before.length === 0 ? members : []),
+  complete: (before, members) => (before.length === 0 ? members : []),
   run: async (call, session) => {
     const name = parseMember(call);
     const isAtRoot = session.state.service === null && session.settings().service === null;
     if (isAtRoot && name === null) return showServices(session);
     const status = await withProgress(session, "asking the coordinator", fetchStatus(session));
-    const shown = name === null ? status : only(status, name);
+    const shown = name === null ? status : filterToMember(status, name);
     if (session.json) return writeJson(session, shown);
     // Tungsten prints an empty line between the typed command and the screen, as operators' transcripts show.
-    session.screen.write((session.input === "prompt" ? "\n" : "") + draw(shown, session, name !== null));
+    session.screen.write((session.input === "prompt" ? "\n" : "") + renderStatus(shown, session, name !== null));
     const width = session.screen.width();
     session.screen.note(
       name === null
-        ? renderBeside(status, width)
+        ? renderStatusNotes(status, width)
         : renderUnderWay(status, width) + renderProblems(shown.problems ?? [], width),
     );
     session.screen.note(renderVersions(shown, session.screen.isNoteTerminal || call.options["long"] === true));
   },
 };
 
-function parseMember({ operands }: Call): string | null {
+function parseMember({ operands }: CommandCall): string | null {
   const [name, extra] = operands;
-  if (extra !== undefined) throw usageFailure(`'${extra}' is not understood after 'ls ${name}'`, usageOf(LS));
+  if (extra !== undefined) throw usageFailure(`'${extra}' is not understood after 'ls ${name}'`, formatUsage(LS));
   return name === undefined ? null : parseName(name, "the member");
 }
 
 /** Returns the status without the other members and their problems. */
-function only(status: Status, name: string): Status {
-  const datasources = [datasourceOf(status, name)];
+function filterToMember(status: Status, name: string): Status {
+  const datasources = [requireDatasource(status, name)];
   const { problems, ...rest } = status;
   const own = problems?.filter(({ member }) => member === name || member === null);
   return { ...rest, datasources, ...(own && { problems: own }) };

@@ -1,11 +1,11 @@
 import type { MemberChange } from "#shared/protocol/hosts.ts";
 import { failure, usageFailure } from "../failure.ts";
-import { EXPIRES, JOIN, joinerOf, showAgentToken } from "../join.ts";
+import { EXPIRES, JOIN, prepareJoinLines, showAgentToken } from "../join.ts";
 import { withProgress } from "../progress.ts";
 import { renderConfiguration, renderHostAdded } from "../render/lists.ts";
-import { FORCE, forceOf } from "../order.ts";
-import { clientOf, serviceOf, writeJson, type Session } from "../session.ts";
-import { ORDINARY, usageOf, type Call, type CommandSpec } from "./command.ts";
+import { FORCE, parseForce } from "../order.ts";
+import { getClient, requireService, writeJson, type Session } from "../session.ts";
+import { COMMAND_DEFAULTS, formatUsage, type CommandCall, type CommandSpec } from "./command.ts";
 import { optionText, parseValue, parseName, parsePairs } from "./operands.ts";
 import { setSite, SITE_OPTION, siteOption } from "./site.ts";
 
@@ -14,7 +14,7 @@ const SETTABLE = ["priority", "never-primary", "site"] as const;
 
 /** Lists, adds, removes, replaces and configures the members of a running dataservice. */
 export const MEMBER: CommandSpec = {
-  ...ORDINARY,
+  ...COMMAND_DEFAULTS,
   name: "member",
   operands: "{ls | add NAME | remove NAME | replace NAME | set NAME {priority N | never-primary {on|off} | site SITE}}",
   summary: "add, remove and replace members while the dataservice runs, and say which may become the primary",
@@ -35,41 +35,42 @@ export const MEMBER: CommandSpec = {
     EXPIRES,
     FORCE,
   ],
-  next: (before, members) => {
-    const [deed, , setting] = before;
-    if (deed === undefined) return ["ls", "add", "remove", "replace", "set"];
-    if (deed === "add" || deed === "ls") return [];
+  complete: (before, members) => {
+    const [action, , setting] = before;
+    if (action === undefined) return ["ls", "add", "remove", "replace", "set"];
+    if (action === "add" || action === "ls") return [];
     if (before.length === 1) return members;
-    if (deed !== "set") return [];
+    if (action !== "set") return [];
     if (before.length === 2) return SETTABLE;
     return setting === "never-primary" && before.length === 3 ? ["on", "off"] : [];
   },
   run: (call, session) => {
-    const [deed, name, ...more] = call.operands;
+    const [action, name, ...more] = call.operands;
     if (
-      deed !== "add" &&
+      action !== "add" &&
       Object.keys(call.options).some((option) => option === "priority" || option === "neverPrimary")
     ) {
-      throw usageFailure("--priority and --never-primary belong to `member add`", usageOf(MEMBER));
+      throw usageFailure("--priority and --never-primary belong to `member add`", formatUsage(MEMBER));
     }
-    if (deed !== "add" && deed !== "replace" && call.options["join"])
-      throw usageFailure("--join belongs to `member add`", usageOf(MEMBER));
-    if (deed !== "add" && deed !== "replace" && call.options["expires"])
-      throw usageFailure("--expires belongs to `member add` and `member replace`", usageOf(MEMBER));
-    if (deed !== "add" && call.options["site"]) throw usageFailure("--site belongs to `member add`", usageOf(MEMBER));
-    if (deed === "ls" && name === undefined) return list(session);
-    if (deed === "add" && name !== undefined && more.length === 0)
+    if (action !== "add" && action !== "replace" && call.options["join"])
+      throw usageFailure("--join belongs to `member add`", formatUsage(MEMBER));
+    if (action !== "add" && action !== "replace" && call.options["expires"])
+      throw usageFailure("--expires belongs to `member add` and `member replace`", formatUsage(MEMBER));
+    if (action !== "add" && call.options["site"])
+      throw usageFailure("--site belongs to `member add`", formatUsage(MEMBER));
+    if (action === "ls" && name === undefined) return list(session);
+    if (action === "add" && name !== undefined && more.length === 0)
       return add(session, call, parseName(name, "the member"));
-    if (deed === "remove" && name !== undefined && more.length === 0)
-      return remove(session, parseName(name, "the member"), forceOf(call, session).force === true);
-    if (deed === "replace" && name !== undefined && more.length === 0)
+    if (action === "remove" && name !== undefined && more.length === 0)
+      return remove(session, parseName(name, "the member"), parseForce(call, session).force === true);
+    if (action === "replace" && name !== undefined && more.length === 0)
       return replace(session, call, parseName(name, "the member"));
     const [pair, ...others] = parsePairs(more) ?? [];
-    if (deed === "set" && name !== undefined && pair && others.length === 0) {
+    if (action === "set" && name !== undefined && pair && others.length === 0) {
       if (pair[0].toLowerCase() === "site") return setSite(session, pair[1], [name]);
       return change(session, parseName(name, "the member"), parseChange(pair));
     }
-    throw usageFailure(`'${["member", ...call.operands].join(" ")}' is not understood`, usageOf(MEMBER));
+    throw usageFailure(`'${["member", ...call.operands].join(" ")}' is not understood`, formatUsage(MEMBER));
   },
 };
 
@@ -92,13 +93,13 @@ async function list(session: Session): Promise<void> {
   const { members } = await withProgress(
     session,
     "asking the coordinator",
-    clientOf(session).hosts(serviceOf(session)),
+    getClient(session).hosts(requireService(session)),
   );
   if (session.json) return writeJson(session, { members });
   session.screen.write(members.map((member) => `${renderConfiguration(member)}\n`).join(""));
 }
 
-async function add(session: Session, call: Call, name: string): Promise<void> {
+async function add(session: Session, call: CommandCall, name: string): Promise<void> {
   const priority = optionText(call, "priority");
   const member = {
     name,
@@ -106,25 +107,29 @@ async function add(session: Session, call: Call, name: string): Promise<void> {
     ...siteOption(call),
     ...(priority === undefined ? {} : { priority: parsePriority(priority) }),
   };
-  const dataservice = serviceOf(session);
-  const joiner = await joinerOf(call, session);
-  const added = await withProgress(session, `adding ${name}`, clientOf(session).addMember(dataservice, member));
+  const dataservice = requireService(session);
+  const joiner = await prepareJoinLines(call, session);
+  const added = await withProgress(session, `adding ${name}`, getClient(session).addMember(dataservice, member));
   const join = await joiner?.({ dataservice, host: name, token: added.token });
   showAgentToken(session, added, { join, remark: renderHostAdded(name) });
 }
 
-async function replace(session: Session, call: Call, name: string): Promise<void> {
-  const dataservice = serviceOf(session);
-  const joiner = await joinerOf({ ...call, options: { ...call.options, join: true } }, session);
-  const asked = clientOf(session).replaceMember(dataservice, name, forceOf(call, session).force === true);
-  const made = await withProgress(session, `replacing ${name}`, asked);
-  const join = await joiner?.({ dataservice, host: name, token: made.token });
+async function replace(session: Session, call: CommandCall, name: string): Promise<void> {
+  const dataservice = requireService(session);
+  const joiner = await prepareJoinLines({ ...call, options: { ...call.options, join: true } }, session);
+  const request = getClient(session).replaceMember(dataservice, name, parseForce(call, session).force === true);
+  const replaced = await withProgress(session, `replacing ${name}`, request);
+  const join = await joiner?.({ dataservice, host: name, token: replaced.token });
   const remark = `The old host of ${name} is shut out. The join line of the new host is shown this once:\n`;
-  showAgentToken(session, made, { join, remark });
+  showAgentToken(session, replaced, { join, remark });
 }
 
 async function remove(session: Session, name: string, isForced: boolean): Promise<void> {
-  await withProgress(session, `removing ${name}`, clientOf(session).removeMember(serviceOf(session), name, isForced));
+  await withProgress(
+    session,
+    `removing ${name}`,
+    getClient(session).removeMember(requireService(session), name, isForced),
+  );
   if (session.json) return writeJson(session, { removed: name });
   session.screen.write(
     `Member ${name} removed. Its server stays read-only: \`rex agent remove\` on its host releases it\n`,
@@ -132,8 +137,8 @@ async function remove(session: Session, name: string, isForced: boolean): Promis
 }
 
 async function change(session: Session, name: string, to: MemberChange): Promise<void> {
-  const asked = clientOf(session).changeMember(serviceOf(session), name, to);
-  const changed = await withProgress(session, `changing ${name}`, asked);
+  const request = getClient(session).changeMember(requireService(session), name, to);
+  const changed = await withProgress(session, `changing ${name}`, request);
   if (session.json) return writeJson(session, changed);
   session.screen.write(`${renderConfiguration(changed)}\n`);
 }

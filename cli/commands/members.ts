@@ -3,11 +3,11 @@ import { withProgress } from "../progress.ts";
 import { renderMember, renderPing } from "../render/lists.ts";
 import { renderVersions } from "../render/versions.ts";
 import { writeJson } from "../session.ts";
-import { ORDINARY, type CommandSpec } from "./command.ts";
+import { COMMAND_DEFAULTS, type CommandSpec } from "./command.ts";
 import { expectNoOperands } from "./operands.ts";
 
 export const MEMBERS: CommandSpec = {
-  ...ORDINARY,
+  ...COMMAND_DEFAULTS,
   name: "members",
   summary: "list the members, whether their managers run, and where their servers are",
   details: [
@@ -28,7 +28,7 @@ export const MEMBERS: CommandSpec = {
 
 /** Shows which hosts report to the coordinator. */
 export const PING: CommandSpec = {
-  ...ORDINARY,
+  ...COMMAND_DEFAULTS,
   name: "ping",
   summary: "show which hosts report to the coordinator",
   details: ["A host is ALIVE while its agent reports: a running host whose agent is stopped is not ALIVE."],

@@ -1,21 +1,21 @@
 /** Parses operands and option values. Each function throws a Failure that shows what is expected. */
 import { distance } from "fastest-levenshtein";
-import { isName, NAME_RULE } from "#shared/domain/names.ts";
+import { isValidName, NAME_RULE } from "#shared/domain/names.ts";
 import { TimeError } from "#shared/domain/time-zones.ts";
 import { parseTime, type TimeContext } from "#shared/domain/times.ts";
-import { expectedFor, isUnit, VALUE_TYPES, type ValueOf, type ValueType } from "#shared/domain/values.ts";
+import { describeExpectedValue, isUnit, VALUE_TYPES, type ValueOf, type ValueType } from "#shared/domain/values.ts";
 import { failure, usageFailure } from "../failure.ts";
-import { usageOf, type Call, type CommandSpec } from "./command.ts";
+import { formatUsage, type CommandCall, type CommandSpec } from "./command.ts";
 
-export function expectNoOperands(call: Call, spec: CommandSpec): void {
+export function expectNoOperands(call: CommandCall, spec: CommandSpec): void {
   const [extra] = call.operands;
-  if (extra !== undefined) throw usageFailure(`'${extra}' is not understood after '${spec.name}'`, usageOf(spec));
+  if (extra !== undefined) throw usageFailure(`'${extra}' is not understood after '${spec.name}'`, formatUsage(spec));
 }
 
-/** Validates a name and returns it in lower case. `what` identifies it in the error message, such as `the member`. */
-export function parseName(text: string, what: string): string {
+/** Validates a name and returns it in lower case. `label` identifies it in the error message, such as `the member`. */
+export function parseName(text: string, label: string): string {
   const name = text.toLowerCase();
-  if (!isName(name)) throw failure("usage", `${what} is '${text}'`, `give ${NAME_RULE}`);
+  if (!isValidName(name)) throw failure("usage", `${label} is '${text}'`, `give ${NAME_RULE}`);
   return name;
 }
 
@@ -23,16 +23,16 @@ export function parseName(text: string, what: string): string {
  * Validates an id that the coordinator issued. It becomes part of a URL, so other characters could change the request's
  * path.
  */
-export function parseId(text: string, what: string): string {
+export function parseId(text: string, label: string): string {
   if (!/^[A-Za-z0-9_-]{1,100}$/.test(text))
-    throw failure("usage", `${what} is '${text}'`, "give its id, as the list shows it");
+    throw failure("usage", `${label} is '${text}'`, "give its id, as the list shows it");
   return text;
 }
 
-/** Parses a value of the given type. `what` identifies it in the error message. */
-export function parseValue<T extends ValueType>(type: T, text: string, what: string): ValueOf<T> {
+/** Parses a value of the given type. `label` identifies it in the error message. */
+export function parseValue<T extends ValueType>(type: T, text: string, label: string): ValueOf<T> {
   const value = VALUE_TYPES[type].parse(text);
-  if (value === null) throw failure("usage", `${what} is '${text}'`, `give ${expectedFor(type, text)}`);
+  if (value === null) throw failure("usage", `${label} is '${text}'`, `give ${describeExpectedValue(type, text)}`);
   return value as ValueOf<T>;
 }
 
@@ -54,13 +54,13 @@ export function parsePairs(words: readonly string[]): [name: string, value: stri
 }
 
 /** Returns the option's value, or undefined if it was not given. */
-export function optionText(call: Call, name: string): string | undefined {
+export function optionText(call: CommandCall, name: string): string | undefined {
   const value = call.options[name];
   return typeof value === "string" ? value : undefined;
 }
 
 /** Parses an option as a point in time. Returns undefined if it was not given. */
-export function optionTime(call: Call, name: string, context: TimeContext): number | undefined {
+export function optionTime(call: CommandCall, name: string, context: TimeContext): number | undefined {
   const text = optionText(call, name);
   try {
     return text === undefined ? undefined : parseTime(text, context);
@@ -71,15 +71,15 @@ export function optionTime(call: Call, name: string, context: TimeContext): numb
 }
 
 /** Parses a comma-separated list of names. The list is empty if the option was not given. */
-export function parseNames(text: string | undefined, what: string): string[] {
-  return text === undefined ? [] : text.split(",").map((name) => parseName(name.trim(), what));
+export function parseNames(text: string | undefined, label: string): string[] {
+  return text === undefined ? [] : text.split(",").map((name) => parseName(name.trim(), label));
 }
 
 /**
  * Returns the entry of `known` with the smallest edit distance from `word`. Returns null if that distance exceeds a
  * third of the word's length.
  */
-export function nearest(word: string, known: readonly string[]): string | null {
+export function findClosestMatch(word: string, known: readonly string[]): string | null {
   const ranked = known
     .map((candidate) => ({ candidate, distance: distance(word, candidate) }))
     .toSorted((a, b) => a.distance - b.distance);

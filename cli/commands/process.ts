@@ -6,28 +6,33 @@ import { existsSync } from "node:fs";
 import type { StartAgents } from "#shared/domain/coordinator-check.ts";
 import type { Diagnose } from "#shared/domain/diag.ts";
 import type { LocalRestore, LocalVerify } from "#shared/domain/recovery.ts";
-import type { Seed } from "#shared/net/seed.ts";
-import { awaitStandby } from "../copies/standby.ts";
+import type { CoordinatorSeed } from "#shared/net/seed.ts";
+import { waitForStandby } from "../copies/standby.ts";
 import { failure, usageFailure } from "../failure.ts";
 import { reportingHosts } from "../reporting-hosts.ts";
 import type { Session } from "../session.ts";
 import { CONTINUE_HELP, type ContinueMain, parseContinue, runContinue, WITHOUT_OPTION } from "./agent-continue.ts";
 import {
-  containerCallOf,
-  deedOf,
-  optionsOf,
+  parseContainerCall,
+  parseSetupAction,
+  listActionOptions,
   parseRemove,
   parseSetup,
-  rehearsalOf,
-  serviceVerbOf,
+  parseRehearsal,
+  parseServiceVerb,
   SETUP_DETAILS,
   SETUP_OPTIONS,
-  type Deed,
+  type SetupAction,
 } from "./agent-setup.ts";
-import { ORDINARY, usageOf, type Call, type CommandSpec } from "./command.ts";
+import { COMMAND_DEFAULTS, formatUsage, type CommandCall, type CommandSpec } from "./command.ts";
 import { CHECK_HELP, CHECK_OPTIONS, givenFlags, runCheck } from "./coordinator-check.ts";
-import { COPY_VERBS, runCopyVerb, typedSeed } from "./coordinator-copies.ts";
-import { COORDINATOR_OPTIONS, parseCoordinator, USUAL_ADDRESS, type TypedOptions } from "./coordinator-options.ts";
+import { COPY_VERBS, runCopyVerb, readSeedOption } from "./coordinator-copies.ts";
+import {
+  COORDINATOR_OPTIONS,
+  parseCoordinator,
+  DEFAULT_LISTEN_ADDRESS,
+  type CoordinatorFlags,
+} from "./coordinator-options.ts";
 import { expectNoOperands, optionText } from "./operands.ts";
 
 const AGENT_MODULE = "../../agent/main.ts";
@@ -41,39 +46,46 @@ const SELFHOST_MODULE = "../../selfhost/main.ts";
 const COORDINATOR_MODULE = "../../selfhost/runtime/run.ts";
 /** This directory exists only if systemd is running. Without systemd, setup starts no service. */
 const SYSTEMD = "/run/systemd/system";
-const USUAL_CONFIG = "/etc/interrex/agent.toml";
+const DEFAULT_CONFIG = "/etc/interrex/agent.toml";
 
 type AgentMain = (argv: { config: string; json: boolean }) => Promise<number>;
-type SetupMain = (words: object, how: { apply: boolean; json: boolean }) => Promise<number>;
-type ContainerMain = (words: object, command: string[]) => Promise<number>;
-type RehearseMain = (words: object, json: boolean) => Promise<number>;
+type SetupMain = (options: object, mode: { apply: boolean; json: boolean }) => Promise<number>;
+type ContainerMain = (options: object, command: string[]) => Promise<number>;
+type RehearseMain = (options: object, json: boolean) => Promise<number>;
 type ServiceMain = (verb: string) => Promise<number>;
 type RemoveCoordinatorMain = (
-  words: { isForced: boolean; reporting: () => Promise<string[]> },
-  how: { apply: boolean; json: boolean },
+  options: { isForced: boolean; reporting: () => Promise<string[]> },
+  mode: { apply: boolean; json: boolean },
 ) => Promise<number>;
-type RemoveMain = (how: { apply: boolean; json: boolean; isPurged: boolean; isForced: boolean }) => Promise<number>;
+type RemoveMain = (mode: { apply: boolean; json: boolean; isPurged: boolean; isForced: boolean }) => Promise<number>;
 type SetupCoordinatorMain = (
-  words: { typed: TypedOptions; usual: typeof USUAL_ADDRESS; isForced: boolean; seed: Seed | undefined },
-  how: { apply: boolean; json: boolean },
+  options: {
+    typed: CoordinatorFlags;
+    usual: typeof DEFAULT_LISTEN_ADDRESS;
+    isForced: boolean;
+    seed: CoordinatorSeed | undefined;
+  },
+  mode: { apply: boolean; json: boolean },
 ) => Promise<number>;
-type CoordinatorMain = (argv: TypedOptions & { data: string; seed: Seed | undefined }) => Promise<number>;
+type CoordinatorMain = (
+  argv: CoordinatorFlags & { data: string; seed: CoordinatorSeed | undefined },
+) => Promise<number>;
 
 /** Runs this host's agent. */
-const RUNNING: CommandSpec = {
-  ...ORDINARY,
+const AGENT_RUN: CommandSpec = {
+  ...COMMAND_DEFAULTS,
   name: "agent",
   summary: "run this host's agent",
   example: "rex agent --check",
   options: [
-    { flags: "--config <file>", summary: `the agent's configuration (with --check ${USUAL_CONFIG} is the default)` },
+    { flags: "--config <file>", summary: `the agent's configuration (with --check ${DEFAULT_CONFIG} is the default)` },
     { flags: "--check", summary: "check that the host is ready for the agent, and change nothing" },
   ],
-  place: "command-line",
+  availability: "command-line",
   run: async (call, session) => {
-    expectNoOperands(call, RUNNING);
+    expectNoOperands(call, AGENT_RUN);
     const check = call.options["check"] === true;
-    const config = check ? configOf(call) : required(call, "config", RUNNING);
+    const config = check ? resolveConfigPath(call) : requireOption(call, "config", AGENT_RUN);
     const main = await (check
       ? load<AgentMain>(CHECK_MODULE, "checkMain")
       : load<AgentMain>(AGENT_MODULE, "agentMain"));
@@ -83,60 +95,62 @@ const RUNNING: CommandSpec = {
 
 /** Sets up, runs or removes this host's agent. */
 export const AGENT: CommandSpec = {
-  ...RUNNING,
+  ...AGENT_RUN,
   operands: "[setup | remove | continue | rehearse-upgrade VERSION]",
   summary: "set up, run or remove this host's agent",
   details: SETUP_DETAILS,
   example: "rex agent setup --join --apply",
-  options: [...RUNNING.options, ...SETUP_OPTIONS, WITHOUT_OPTION],
-  next: (before) => (before.length === 0 ? ["setup", "remove", "continue", "rehearse-upgrade"] : []),
-  partOf: (word) => {
+  options: [...AGENT_RUN.options, ...SETUP_OPTIONS, WITHOUT_OPTION],
+  complete: (before) => (before.length === 0 ? ["setup", "remove", "continue", "rehearse-upgrade"] : []),
+  findSubcommand: (word) => {
     if (word === "continue") return { ...AGENT, ...CONTINUE_HELP };
-    return word === "setup" || word === "remove" ? { ...AGENT, operands: word, options: optionsOf(word) } : null;
+    return word === "setup" || word === "remove"
+      ? { ...AGENT, operands: word, options: listActionOptions(word) }
+      : null;
   },
   run: (call, session) => {
-    if (call.operands[0] === "continue") return orderToContinue(call, session);
-    const verb = serviceVerbOf(call);
+    if (call.operands[0] === "continue") return runContinueCommand(call, session);
+    const verb = parseServiceVerb(call);
     if (verb !== null) return load<ServiceMain>(SETUP_MODULE, "serviceMain").then((main) => main(verb));
-    const entry = containerCallOf(call);
+    const entry = parseContainerCall(call);
     if (entry)
       return load<ContainerMain>(CONTAINER_MODULE, "containerMain").then((main) => main(entry.words, entry.command));
-    const rehearsal = rehearsalOf(call);
+    const rehearsal = parseRehearsal(call);
     if (rehearsal)
       return load<RehearseMain>(SETUP_MODULE, "rehearseMain").then((main) => main(rehearsal, session.json));
-    const deed = deedOf(call);
-    return deed === null ? RUNNING.run(call, session) : arrange(deed, call, session);
+    const action = parseSetupAction(call);
+    return action === null ? AGENT_RUN.run(call, session) : setUpOrRemove(action, call, session);
   },
 };
 
 /** Returns the path given by `--config`, or else the file that `rex agent setup` writes. */
-export function configOf(call: Call, usual = USUAL_CONFIG): string {
+export function resolveConfigPath(call: CommandCall, defaultPath = DEFAULT_CONFIG): string {
   const named = optionText(call, "config");
   if (named !== undefined) return named;
-  if (existsSync(usual)) return usual;
-  throw usageFailure(`--config is missing, and there is no ${usual}`, usageOf(RUNNING));
+  if (existsSync(defaultPath)) return defaultPath;
+  throw usageFailure(`--config is missing, and there is no ${defaultPath}`, formatUsage(AGENT_RUN));
 }
 
-async function orderToContinue(call: Call, session: Session): Promise<number> {
-  const [without, config] = [parseContinue(call), configOf(call)];
+async function runContinueCommand(call: CommandCall, session: Session): Promise<number> {
+  const [without, config] = [parseContinue(call), resolveConfigPath(call)];
   const main = await load<ContinueMain>(AGENT_MODULE, "continueMain");
   return runContinue(session, () => main(config, without));
 }
 
-async function arrange(deed: Deed, call: Call, session: Session): Promise<number> {
-  const how = { apply: call.options["apply"] === true, json: session.json };
-  if (deed === "setup") {
-    const words = parseSetup(call);
-    return (await load<SetupMain>(SETUP_MODULE, "setupMain"))(words, how);
+async function setUpOrRemove(action: SetupAction, call: CommandCall, session: Session): Promise<number> {
+  const mode = { apply: call.options["apply"] === true, json: session.json };
+  if (action === "setup") {
+    const options = parseSetup(call);
+    return (await load<SetupMain>(SETUP_MODULE, "setupMain"))(options, mode);
   }
   parseRemove(call);
   const [isPurged, isForced] = [call.options["purge"] === true, call.options["force"] === true];
-  return (await load<RemoveMain>(SETUP_MODULE, "removeMain"))({ ...how, isPurged, isForced });
+  return (await load<RemoveMain>(SETUP_MODULE, "removeMain"))({ ...mode, isPurged, isForced });
 }
 
 /** Runs a coordinator on this host. */
 export const COORDINATOR: CommandSpec = {
-  ...ORDINARY,
+  ...COMMAND_DEFAULTS,
   name: "coordinator",
   operands: "[setup | remove | check | backup FILE | restore FILE [DATASERVICE] | remove-standby]",
   summary: "run, check, back up or restore a coordinator",
@@ -155,9 +169,9 @@ export const COORDINATOR: CommandSpec = {
   ],
   example: "rex coordinator setup --tls --apply",
   options: [...COORDINATOR_OPTIONS, ...CHECK_OPTIONS],
-  place: "command-line",
-  next: (before) => (before.length === 0 ? ["setup", "remove", "check", ...Object.keys(COPY_VERBS)] : []),
-  partOf: (word) => (word === "check" ? CHECK_HELP : null),
+  availability: "command-line",
+  complete: (before) => (before.length === 0 ? ["setup", "remove", "check", ...Object.keys(COPY_VERBS)] : []),
+  findSubcommand: (word) => (word === "check" ? CHECK_HELP : null),
   run: async (call, session) => {
     if (call.operands[0] === "check")
       return runCheck(call, session, () => load<StartAgents>(SIMULATED_MODULE, "startAgents"));
@@ -174,7 +188,7 @@ export const COORDINATOR: CommandSpec = {
     const isSetup = call.operands[0] === "setup";
     expectNoOperands({ ...call, operands: call.operands.slice(Number(isSetup)) }, COORDINATOR);
     const typed = parseCoordinator(call);
-    const seed = await typedSeed(call, session, isSetup);
+    const seed = await readSeedOption(call, session, isSetup);
     if (seed?.standby?.other.url.startsWith("https:") ?? seed?.authority) typed.tls ??= {};
     const isForced = call.options["force"] === true;
     const isApplied = call.options["apply"] === true;
@@ -183,27 +197,27 @@ export const COORDINATOR: CommandSpec = {
       if (wrong !== null) throw failure("usage", `setup takes no ${wrong}`, "leave it out");
       const main = await load<SetupCoordinatorMain>(SELFHOST_MODULE, "setupCoordinatorMain");
       const status = await main(
-        { typed, usual: USUAL_ADDRESS, isForced, seed },
+        { typed, usual: DEFAULT_LISTEN_ADDRESS, isForced, seed },
         { apply: isApplied, json: session.json },
       );
-      if (status === 0 && isApplied && seed && existsSync(SYSTEMD)) await awaitStandby(session, seed);
+      if (status === 0 && isApplied && seed && existsSync(SYSTEMD)) await waitForStandby(session, seed);
       return status;
     }
     if (isApplied || isForced) {
       throw failure("usage", `${isApplied ? "--apply" : "--force"} belongs to 'coordinator setup'`, "leave it out");
     }
-    const data = required(call, "data", COORDINATOR);
+    const data = requireOption(call, "data", COORDINATOR);
     const coordinatorMain = await load<CoordinatorMain>(COORDINATOR_MODULE, "coordinatorMain");
-    return coordinatorMain({ data, seed, ...USUAL_ADDRESS, ...typed });
+    return coordinatorMain({ data, seed, ...DEFAULT_LISTEN_ADDRESS, ...typed });
   },
 };
 
-async function removeCoordinator({ operands, options }: Call, session: Session): Promise<number> {
+async function removeCoordinator({ operands, options }: CommandCall, session: Session): Promise<number> {
   if (operands.length > 1 || Object.keys(options).some((name) => name !== "apply" && name !== "force"))
     throw usageFailure("'coordinator remove' takes only --apply and --force", "coordinator remove [--force] [--apply]");
   const main = await load<RemoveCoordinatorMain>(SELFHOST_MODULE, "removeCoordinatorMain");
-  const words = { isForced: options["force"] === true, reporting: () => reportingHosts(session) };
-  return main(words, { apply: options["apply"] === true, json: session.json });
+  const request = { isForced: options["force"] === true, reporting: () => reportingHosts(session) };
+  return main(request, { apply: options["apply"] === true, json: session.json });
 }
 
 export async function loadRecovery(): Promise<{
@@ -220,9 +234,9 @@ export function loadDiag(): Promise<Diagnose> {
   return load(DIAG_MODULE, "diagMain");
 }
 
-function required(call: Call, option: string, spec: CommandSpec): string {
+function requireOption(call: CommandCall, option: string, spec: CommandSpec): string {
   const text = optionText(call, option);
-  if (text === undefined) throw usageFailure(`--${option} is missing`, usageOf(spec));
+  if (text === undefined) throw usageFailure(`--${option} is missing`, formatUsage(spec));
   return text;
 }
 

@@ -2,30 +2,37 @@
 import type { Readiness } from "#shared/protocol/readiness.ts";
 import { PRODUCTION_TOPICS } from "#shared/domain/production.ts";
 import { renderProduction } from "../render/production.ts";
-import { certificateFinding, freshReadiness, plainHttpWarning } from "../readiness.ts";
+import { certificateFinding, fetchFreshReadiness, plainHttpWarning } from "../readiness.ts";
 import { failure, usageFailure } from "../failure.ts";
 import { withProgress } from "../progress.ts";
 import { renderOutlook, renderReadiness } from "../render/problems.ts";
-import { clientOf, serviceOf, writeJson } from "../session.ts";
-import { ORDINARY, usageOf, type Call, type CommandSpec } from "./command.ts";
+import { getClient, requireService, writeJson } from "../session.ts";
+import { COMMAND_DEFAULTS, formatUsage, type CommandCall, type CommandSpec } from "./command.ts";
 import { expectNoOperands, optionText, parseName } from "./operands.ts";
 
 /** Explains for each member what a failover would do with it. */
 export const WHY: CommandSpec = {
-  ...ORDINARY,
+  ...COMMAND_DEFAULTS,
   name: "why",
   operands: "[MEMBER]",
   summary: "explain what a failover would do now with each member, or with one",
   details: ["The coordinator judges by the rules of a real failover. Nothing is changed."],
   example: "why db2",
-  next: (before, members) => (before.length === 0 ? members : []),
+  complete: (before, members) => (before.length === 0 ? members : []),
   run: async ({ operands }, session) => {
     const [typed, extra] = operands;
-    if (extra !== undefined) throw usageFailure(`'${extra}' is not understood after 'why ${typed}'`, usageOf(WHY));
+    if (extra !== undefined) throw usageFailure(`'${extra}' is not understood after 'why ${typed}'`, formatUsage(WHY));
     const name = typed === undefined ? null : parseName(typed, "the member");
-    const asked = clientOf(session).readiness(serviceOf(session));
-    const told = await withProgress(session, "asking the coordinator", asked);
-    const { findings: _, ready: __, warnings: _warnings, checks: _checks, tolerance: _tolerance, ...outlook } = told;
+    const request = getClient(session).readiness(requireService(session));
+    const reported = await withProgress(session, "asking the coordinator", request);
+    const {
+      findings: _,
+      ready: __,
+      warnings: _warnings,
+      checks: _checks,
+      tolerance: _tolerance,
+      ...outlook
+    } = reported;
     const members = outlook.members.filter(({ member }) => name === null || member === name);
     if (name !== null && members.length === 0 && outlook.members.length > 0) {
       const known = outlook.members.map(({ member }) => member).join(", ");
@@ -40,7 +47,7 @@ export const WHY: CommandSpec = {
  * The name of the agents' own check of this certificate's expiry. Its warning is dropped when the console reports the
  * same.
  */
-const CERTIFICATE = "coordinator's certificate";
+const CERTIFICATE_CHECK = "coordinator's certificate";
 const UNCHECKED: Readiness["findings"][number] = {
   member: null,
   code: "check-unsupported",
@@ -50,7 +57,7 @@ const UNCHECKED: Readiness["findings"][number] = {
 
 /** Lists everything that would stop or hurt a failover. Its exit status is 0 only if nothing would. */
 export const VALIDATE: CommandSpec = {
-  ...ORDINARY,
+  ...COMMAND_DEFAULTS,
   name: "validate",
   summary: "list what would stop or hurt a failover now, each with its remedy",
   details: [
@@ -68,19 +75,22 @@ export const VALIDATE: CommandSpec = {
   example: "validate",
   run: async (call, session) => {
     expectNoOperands(call, VALIDATE);
-    const excepted = exceptedBy(call);
-    const [told, certificate] = await Promise.all([
+    const excepted = parseExceptions(call);
+    const [reported, certificate] = await Promise.all([
       call.options["cached"] === true
-        ? withProgress(session, "asking the coordinator", clientOf(session).readiness(serviceOf(session)))
-        : freshReadiness(session),
+        ? withProgress(session, "asking the coordinator", getClient(session).readiness(requireService(session)))
+        : fetchFreshReadiness(session),
       certificateFinding(session.settings(), session.signal),
     ]);
-    const findings = certificate === null ? told.findings : [...told.findings, certificate];
-    const warnings = (told.warnings ?? [UNCHECKED]).filter(({ check }) => !certificate || check !== CERTIFICATE);
-    const plain = plainHttpWarning(session.settings());
-    if (plain) warnings.push(plain);
-    const readiness = { ...told, ready: findings.length === 0, findings, warnings };
-    const items = call.options["production"] === true ? await clientOf(session).production(serviceOf(session)) : null;
+    const findings = certificate === null ? reported.findings : [...reported.findings, certificate];
+    const warnings = (reported.warnings ?? [UNCHECKED]).filter(
+      ({ check }) => !certificate || check !== CERTIFICATE_CHECK,
+    );
+    const httpWarning = plainHttpWarning(session.settings());
+    if (httpWarning) warnings.push(httpWarning);
+    const readiness = { ...reported, ready: findings.length === 0, findings, warnings };
+    const items =
+      call.options["production"] === true ? await getClient(session).production(requireService(session)) : null;
     const production = items?.map((item) => Object.assign(item, { isExcepted: excepted.includes(item.topic) }));
     const width = session.screen.width();
     if (session.json) writeJson(session, { ...readiness, production });
@@ -92,7 +102,7 @@ export const VALIDATE: CommandSpec = {
   },
 };
 
-function exceptedBy(call: Call): string[] {
+function parseExceptions(call: CommandCall): string[] {
   const text = optionText(call, "except");
   if (text === undefined) return [];
   if (call.options["production"] !== true)

@@ -3,7 +3,7 @@ import { resolve } from "node:path";
 import { ENGINES } from "#shared/domain/engines.ts";
 import type { EngineName } from "#shared/domain/position.ts";
 import {
-  momentText,
+  formatRecoveryTime,
   RECOVERY_CODES,
   RECOVERY_STEPS,
   type RecoveryFlags,
@@ -13,9 +13,9 @@ import {
 import { failure, usageFailure } from "../failure.ts";
 import { startProgress } from "../progress.ts";
 import { renderChosen, renderRestored, renderVerified } from "../render/recovery.ts";
-import { plain } from "../render/text.ts";
+import { sanitize } from "../render/text.ts";
 import { type Session, writeJson } from "../session.ts";
-import type { Call, CommandSpec, OptionSpec } from "./command.ts";
+import type { CommandCall, CommandSpec, OptionSpec } from "./command.ts";
 import { optionText, optionTime, parseValue } from "./operands.ts";
 import { loadRecovery } from "./process.ts";
 
@@ -68,30 +68,30 @@ export const RESTORE_HELP: Pick<CommandSpec, "operands" | "summary" | "details" 
 /**
  * Whether this form of `backup` runs on this host. Throws a Failure if another form has an option that it would ignore.
  */
-export function isLocal({ operands: [word], options }: Call): boolean {
+export function isLocal({ operands: [word], options }: CommandCall): boolean {
   if (word === "restore" || (word === "verify" && options["here"] === true)) return true;
-  const other = Object.keys(options).find((name) => RECOVERY_OPTIONS.some(({ flags }) => isFlagOf(name, flags)));
+  const other = Object.keys(options).find((name) => RECOVERY_OPTIONS.some(({ flags }) => matchesFlag(name, flags)));
   if (other === undefined) return false;
-  throw usageFailure(`${flagOf(other)} belongs to 'backup restore' or 'backup verify --here'`, USAGE);
+  throw usageFailure(`${toFlag(other)} belongs to 'backup restore' or 'backup verify --here'`, USAGE);
 }
 
-export async function runLocally(call: Call, session: Session): Promise<void> {
-  const flags = flagsIn(call);
+export async function runLocally(call: CommandCall, session: Session): Promise<void> {
+  const flags = parseRecoveryFlags(call);
   const { to, into } = flags;
   if (call.operands[0] === "verify") {
-    const verified = await attended(session, to, async (task) => (await loadRecovery()).verifyMain(flags, task));
+    const verified = await runWithProgress(session, to, async (task) => (await loadRecovery()).verifyMain(flags, task));
     return session.json ? writeJson(session, verified) : session.screen.write(renderVerified(verified));
   }
   if (to === undefined || into === undefined)
     throw usageFailure(`${to === undefined ? "--to" : "--into"} is missing`, USAGE);
-  const restored = await attended(session, to, async (task) =>
+  const restored = await runWithProgress(session, to, async (task) =>
     (await loadRecovery()).restoreMain({ ...flags, to, into }, task),
   );
   if (session.json) writeJson(session, { toWallMs: to === "latest" ? null : to, ...restored });
   else session.screen.write(renderRestored(restored, to));
 }
 
-function flagsIn(call: Call): RecoveryFlags {
+function parseRecoveryFlags(call: CommandCall): RecoveryFlags {
   const [word, extra] = call.operands;
   if (extra !== undefined) {
     const detail = `'${extra}' is not understood after 'backup ${word}'`;
@@ -99,14 +99,14 @@ function flagsIn(call: Call): RecoveryFlags {
     throw failure("usage", detail, "put a time that has spaces in quotes: --to '2026-03-14 09:26 CET'");
   }
   for (const [name, value] of Object.entries(call.options)) {
-    if (value === "") throw usageFailure(`${flagOf(name)} is empty`, USAGE);
-    if (!RECOVERY_OPTIONS.some(({ flags }) => isFlagOf(name, flags)))
-      throw usageFailure(`${flagOf(name)} does not apply to 'backup ${word}' on this host`, USAGE);
+    if (value === "") throw usageFailure(`${toFlag(name)} is empty`, USAGE);
+    if (!RECOVERY_OPTIONS.some(({ flags }) => matchesFlag(name, flags)))
+      throw usageFailure(`${toFlag(name)} does not apply to 'backup ${word}' on this host`, USAGE);
   }
   const text = (name: string) => optionText(call, name);
   const path = (name: string) => {
     const typed = text(name);
-    if (typed?.startsWith("~")) throw failure("usage", `${flagOf(name)} is '${typed}'`, "write the whole path");
+    if (typed?.startsWith("~")) throw failure("usage", `${toFlag(name)} is '${typed}'`, "write the whole path");
     return typed === undefined ? undefined : resolve(typed);
   };
   const [engine, timeline] = [text("engine")?.toLowerCase(), text("timeline")];
@@ -119,7 +119,7 @@ function flagsIn(call: Call): RecoveryFlags {
       "give the options of only one backup tool",
     );
   return {
-    to: targetIn(call),
+    to: parseRecoveryTarget(call),
     into: path("into"),
     backup: text("backup"),
     agentConfig: path("agentConfig"),
@@ -137,7 +137,7 @@ function flagsIn(call: Call): RecoveryFlags {
   };
 }
 
-function targetIn(call: Call): RecoveryTarget | undefined {
+function parseRecoveryTarget(call: CommandCall): RecoveryTarget | undefined {
   const typed = optionText(call, "to") ?? "";
   if (typed.trim().toLowerCase() === "latest") return "latest";
   const nowMs = Date.now();
@@ -145,7 +145,7 @@ function targetIn(call: Call): RecoveryTarget | undefined {
   if (wallMs === undefined) return undefined;
   if (wallMs > nowMs) {
     const remedy = "a time without a zone is in UTC: add yours, or give `latest`";
-    throw failure("usage", `--to is '${typed}', and ${momentText(wallMs)} is in the future`, remedy);
+    throw failure("usage", `--to is '${typed}', and ${formatRecoveryTime(wallMs)} is in the future`, remedy);
   }
   // Servers print commit times in microseconds, so the digits after the milliseconds are kept as a fraction.
   return wallMs + Number(`0.${/:\d\d:\d\d[.,]\d{3}(\d{1,3})/.exec(typed)?.[1] ?? 0}`);
@@ -155,7 +155,7 @@ function targetIn(call: Call): RecoveryTarget | undefined {
  * Runs `work` with a progress display, and aborts it on Ctrl-C or SIGHUP. Nothing is written to standard output
  * meanwhile, because a closed pipe would end this process with status 0.
  */
-async function attended<T>(
+async function runWithProgress<T>(
   session: Session,
   to: RecoveryTarget | undefined,
   work: (task: RecoveryTask<AbortSignal>) => Promise<T>,
@@ -167,17 +167,17 @@ async function attended<T>(
   const progress = startProgress(session, () => label);
   const note = (line: string) => {
     progress.clear();
-    if (!session.json) session.screen.note(`${plain(line)}\n`);
+    if (!session.json) session.screen.note(`${sanitize(line)}\n`);
   };
-  const onProgress: RecoveryTask<AbortSignal>["onProgress"] = (now) => {
-    label = plain([RECOVERY_STEPS[now.step], now.detail].filter(Boolean).join(": "));
-    if (session.screen.isNoteTerminal || (now.step === step && performance.now() - loggedMs < LOG_EVERY_MS)) return;
-    [step, loggedMs] = [now.step, performance.now()];
+  const onProgress: RecoveryTask<AbortSignal>["onProgress"] = (update) => {
+    label = sanitize([RECOVERY_STEPS[update.step], update.detail].filter(Boolean).join(": "));
+    if (session.screen.isNoteTerminal || (update.step === step && performance.now() - loggedMs < LOG_EVERY_MS)) return;
+    [step, loggedMs] = [update.step, performance.now()];
     note(label);
   };
   note(
     typeof to === "number"
-      ? `RECOVERING WHAT COMMITTED BEFORE ${momentText(to)}`
+      ? `RECOVERING WHAT COMMITTED BEFORE ${formatRecoveryTime(to)}`
       : "RECOVERING TO THE END OF THE ARCHIVE",
   );
   process.once("SIGHUP", onHangUp);
@@ -195,10 +195,10 @@ async function attended<T>(
   }
 }
 
-function flagOf(name: string): string {
+function toFlag(name: string): string {
   return `--${name.replaceAll(/[A-Z]/g, (letter) => `-${letter.toLowerCase()}`)}`;
 }
 
-function isFlagOf(name: string, flags: string): boolean {
-  return flags.split(" ")[0] === flagOf(name);
+function matchesFlag(name: string, flags: string): boolean {
+  return flags.split(" ")[0] === toFlag(name);
 }

@@ -1,20 +1,20 @@
 import type { DatasourceStatus, Status } from "#shared/protocol/api.ts";
 import { failure, usageFailure } from "../failure.ts";
-import { FORCE, forceOf, send } from "../order.ts";
+import { FORCE, parseForce, submitCommand } from "../order.ts";
 import { withProgress } from "../progress.ts";
-import { renderReplicator, replicatorOf } from "../render/replication.ts";
+import { renderReplicator, summarizeReplicator } from "../render/replication.ts";
 import { writeJson, type Session } from "../session.ts";
-import { datasourceOf, fetchStatus, untilStatus } from "../status.ts";
-import { ORDINARY, usageOf, type Call, type CommandSpec } from "./command.ts";
+import { requireDatasource, fetchStatus, waitForStatus } from "../status.ts";
+import { COMMAND_DEFAULTS, formatUsage, type CommandCall, type CommandSpec } from "./command.ts";
 import { parseName } from "./operands.ts";
 
-const WORDS = ["offline", "online", "status"] as const;
+const SUBCOMMANDS = ["offline", "online", "status"] as const;
 
 /** Stops, starts or shows the native replication of a member's server. */
 export const REPLICATOR: CommandSpec = {
-  ...ORDINARY,
+  ...COMMAND_DEFAULTS,
   name: "replicator",
-  operands: `MEMBER {${WORDS.join("|")}}`,
+  operands: `MEMBER {${SUBCOMMANDS.join("|")}}`,
   summary: "stop or start the replication of one replica, or show it",
   details: [
     "offline  it receives nothing more, in every policy, and applies what it has. It serves no readers and is not elected",
@@ -24,38 +24,38 @@ export const REPLICATOR: CommandSpec = {
   ],
   example: "replicator db3 offline",
   options: [{ ...FORCE, summary: "`offline`: also if too few replicas are left for synchronous commits" }],
-  next: (before, members) => (before.length === 0 ? members : before.length === 1 ? WORDS : []),
+  complete: (before, members) => (before.length === 0 ? members : before.length === 1 ? SUBCOMMANDS : []),
   run: async (call, session) => {
-    const [typed, said, ...more] = call.operands;
-    const word = WORDS.find((each) => each === said);
-    if (typed === undefined || word === undefined || more.length > 0)
-      throw usageFailure(`'${["replicator", ...call.operands].join(" ")}' is not understood`, usageOf(REPLICATOR));
+    const [typed, verb, ...more] = call.operands;
+    const subcommand = SUBCOMMANDS.find((each) => each === verb);
+    if (typed === undefined || subcommand === undefined || more.length > 0)
+      throw usageFailure(`'${["replicator", ...call.operands].join(" ")}' is not understood`, formatUsage(REPLICATOR));
     const member = parseName(typed, "the member");
-    if (call.options["force"] === true && word !== "offline")
-      throw failure("usage", `there is nothing to force in 'replicator ${member} ${word}'`, "leave --force out");
-    if (word !== "status") return change(session, call, { member, to: word });
+    if (call.options["force"] === true && subcommand !== "offline")
+      throw failure("usage", `there is nothing to force in 'replicator ${member} ${subcommand}'`, "leave --force out");
+    if (subcommand !== "status") return change(session, call, { member, to: subcommand });
     const status = await withProgress(session, "asking the coordinator", fetchStatus(session));
-    const replicator = replicatorOf(status, datasourceOf(status, member));
+    const replicator = summarizeReplicator(status, requireDatasource(status, member));
     if (session.json) writeJson(session, replicator);
     else session.screen.write(renderReplicator(replicator));
   },
 };
 
-interface Change {
+interface ReplicatorChange {
   member: string;
   to: "offline" | "online";
 }
 
-async function change(session: Session, call: Call, { member, to }: Change): Promise<void> {
+async function change(session: Session, call: CommandCall, { member, to }: ReplicatorChange): Promise<void> {
   const command =
     to === "offline"
-      ? ({ command: "replicator-offline", member, ...forceOf(call, session) } as const)
+      ? ({ command: "replicator-offline", member, ...parseForce(call, session) } as const)
       : ({ command: "replicator-online", member } as const);
-  await send(session, { words: `replicator ${member} ${to}`, command });
-  const isDone = (status: Status) => hasObeyed(datasourceOf(status, member), to);
+  await submitCommand(session, { label: `replicator ${member} ${to}`, command });
+  const isDone = (status: Status) => hasReachedState(requireDatasource(status, member), to);
   // Without a primary there is nothing to replicate from, and so nothing to wait for.
-  const isSettled = (status: Status) => isDone(status) || (to === "online" && !isPrimaryHeard(status));
-  const seen = await untilStatus(session, { what: `the replicator of ${member}`, isSo: isSettled });
+  const isSettled = (status: Status) => isDone(status) || (to === "online" && !isPrimaryReporting(status));
+  const seen = await waitForStatus(session, { what: `the replicator of ${member}`, isDone: isSettled });
   if (seen === null) {
     throw failure(
       "not-in-time",
@@ -63,7 +63,7 @@ async function change(session: Session, call: Call, { member, to }: Change): Pro
       `\`ls ${member}\` shows why`,
     );
   }
-  if (session.json) return writeJson(session, replicatorOf(seen, datasourceOf(seen, member)));
+  if (session.json) return writeJson(session, summarizeReplicator(seen, requireDatasource(seen, member)));
   const waiting =
     seen.primary === null
       ? "goes ONLINE when there is a primary, and may be elected"
@@ -72,10 +72,10 @@ async function change(session: Session, call: Call, { member, to }: Change): Pro
   session.screen.write(`Replicator '${member}' ${state}\n`);
 }
 
-function isPrimaryHeard(status: Status): boolean {
-  return status.primary !== null && datasourceOf(status, status.primary).manager.state === "online";
+function isPrimaryReporting(status: Status): boolean {
+  return status.primary !== null && requireDatasource(status, status.primary).manager.state === "online";
 }
 
-function hasObeyed({ replicator: { state, order } }: DatasourceStatus, to: Change["to"]): boolean {
+function hasReachedState({ replicator: { state, order } }: DatasourceStatus, to: ReplicatorChange["to"]): boolean {
   return state === to && order === (to === "offline" ? "offline" : undefined);
 }

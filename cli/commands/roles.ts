@@ -1,7 +1,7 @@
 /** The operations on the whole dataservice: switch, failover, recover, restart, cancel. */
-import { LISTED_KINDS } from "#shared/domain/jobs.ts";
-import { carryOut, FORCE, forceOf } from "../order.ts";
-import { ORDINARY, type CommandSpec, usageOf, type Call } from "./command.ts";
+import { LISTED_JOB_KINDS } from "#shared/domain/jobs.ts";
+import { submitAndFollow, FORCE, parseForce } from "../order.ts";
+import { COMMAND_DEFAULTS, type CommandSpec, formatUsage, type CommandCall } from "./command.ts";
 import { Failure, usageFailure } from "../failure.ts";
 import { parseName, expectNoOperands } from "./operands.ts";
 import { fetchStatus } from "../status.ts";
@@ -10,7 +10,7 @@ import { failOver } from "../failover.ts";
 
 /** Moves the primary role to another member in a planned switch. */
 export const SWITCH: CommandSpec = {
-  ...ORDINARY,
+  ...COMMAND_DEFAULTS,
   name: "switch",
   operands: "[to MEMBER | to site SITE]",
   summary: "move the primary to a replica, losing no commit",
@@ -25,20 +25,20 @@ export const SWITCH: CommandSpec = {
   ],
   example: "switch to db2",
   options: [{ flags: "--no-kill", summary: "give the switch up instead of terminating an open transaction" }, FORCE],
-  next: nextTarget,
+  complete: completeTarget,
   run: async (call, session) => {
     const to = parseTarget(call, SWITCH);
     const noKill = call.options["noKill"] === true;
-    await carryOut(session, {
-      words: "switch",
-      command: { command: "switch", ...to, ...forceOf(call, session), ...(noKill && { noKill }) },
+    await submitAndFollow(session, {
+      label: "switch",
+      command: { command: "switch", ...to, ...parseForce(call, session), ...(noKill && { noKill }) },
     });
   },
 };
 
 /** Starts a manual failover. */
 export const FAILOVER: CommandSpec = {
-  ...ORDINARY,
+  ...COMMAND_DEFAULTS,
   name: "failover",
   operands: "[to MEMBER | to site SITE]",
   summary: "promote a replica in place of a FAILED primary",
@@ -51,39 +51,39 @@ export const FAILOVER: CommandSpec = {
   example: "failover to db2",
   options: [FORCE, { flags: "--accept-loss", summary: "continue although acknowledged writes may be lost" }],
   isExpert: true,
-  next: nextTarget,
+  complete: completeTarget,
   run: async (call, session) => {
     const to = parseTarget(call, FAILOVER);
     const acceptLoss = call.options["acceptLoss"] === true;
     await failOver(session, {
       command: "failover",
       ...to,
-      ...forceOf(call, session),
+      ...parseForce(call, session),
       ...(acceptLoss && { acceptLoss }),
     });
   },
 };
 
 /** Parses the member or site that the operator named. The result is empty if the coordinator is to choose. */
-export function parseTarget({ operands }: Call, spec: CommandSpec): { to?: string; site?: string } {
+export function parseTarget({ operands }: CommandCall, spec: CommandSpec): { to?: string; site?: string } {
   if (operands.length === 0) return {};
   const [to, member, site = ""] = operands;
   if (operands.length === 3 && to === "to" && member === "site") return { site: parseName(site, "the site") };
   if (operands.length !== 2 || to !== "to" || member === undefined) {
-    throw usageFailure(`'${operands.join(" ")}' is not understood after '${spec.name}'`, usageOf(spec));
+    throw usageFailure(`'${operands.join(" ")}' is not understood after '${spec.name}'`, formatUsage(spec));
   }
   return { to: parseName(member, "the member") };
 }
 
 /** Completes the operands `to MEMBER`. */
-export function nextTarget(before: readonly string[], members: readonly string[]): readonly string[] {
+export function completeTarget(before: readonly string[], members: readonly string[]): readonly string[] {
   if (before.length === 0) return ["to"];
   return before.length === 1 && before[0] === "to" ? members : [];
 }
 
 /** Recovers all members that are out of service. */
 export const RECOVER: CommandSpec = {
-  ...ORDINARY,
+  ...COMMAND_DEFAULTS,
   name: "recover",
   summary: "bring every FAILED or SHUNNED datasource back as a replica",
   details: [
@@ -93,13 +93,13 @@ export const RECOVER: CommandSpec = {
   example: "recover",
   run: async (call, session) => {
     expectNoOperands(call, RECOVER);
-    await carryOut(session, { words: "recover", command: { command: "recover" } });
+    await submitAndFollow(session, { label: "recover", command: { command: "recover" } });
   },
 };
 
 /** Restarts all servers of a dataservice one by one, while it keeps serving clients. */
 export const RESTART: CommandSpec = {
-  ...ORDINARY,
+  ...COMMAND_DEFAULTS,
   name: "restart",
   summary: "restart all servers, one after the other, while clients are served",
   details: [
@@ -115,16 +115,16 @@ export const RESTART: CommandSpec = {
   run: async (call, session) => {
     expectNoOperands(call, RESTART);
     if (call.options["rolling"] !== true) {
-      throw usageFailure("say which: `datasource MEMBER restart` restarts one server", usageOf(RESTART));
+      throw usageFailure("say which: `datasource MEMBER restart` restarts one server", formatUsage(RESTART));
     }
     const command = { command: "restart", onlyPending: call.options["pending"] === true } as const;
-    await carryOut(session, { words: "restart --rolling", command });
+    await submitAndFollow(session, { label: "restart --rolling", command });
   },
 };
 
 /** Cancels the running operation. */
 export const CANCEL: CommandSpec = {
-  ...ORDINARY,
+  ...COMMAND_DEFAULTS,
   name: "cancel",
   operands: "[backup | verify]",
   summary: "end the operation under way, if it can still be undone",
@@ -134,14 +134,14 @@ export const CANCEL: CommandSpec = {
     "`backup` and `verify` end the backup or the verification under way. So does `cancel` alone if there is no operation.",
   ],
   example: "cancel",
-  next: (before) => (before.length === 0 ? LISTED_KINDS : []),
+  complete: (before) => (before.length === 0 ? LISTED_JOB_KINDS : []),
   run: async (call, session) => {
-    const job = LISTED_KINDS.find((kind) => kind === call.operands.join(" "));
+    const job = LISTED_JOB_KINDS.find((kind) => kind === call.operands.join(" "));
     if (job) return cancelJob(session, job);
     expectNoOperands(call, CANCEL);
     const command = { command: "cancel" } as const;
     try {
-      await carryOut(session, { words: "cancel", command, wanted: "cancelled" });
+      await submitAndFollow(session, { label: "cancel", command, expectedCode: "cancelled" });
     } catch (error) {
       const isIdle = error instanceof Failure && error.parts.code === "wrong-state";
       const backups = isIdle ? (await fetchStatus(session)).backups : undefined;

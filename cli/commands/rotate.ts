@@ -1,20 +1,20 @@
-import { listed } from "#shared/domain/problems/declare.ts";
+import { joinWithAnd } from "#shared/domain/problems/declare.ts";
 import { DATASERVICE_SECRETS, type DataserviceSecret } from "#shared/domain/secrets.ts";
 import { Failure, failure } from "../failure.ts";
 import { confirmExpert } from "../order.ts";
-import { awaitHosts } from "../rotation/confirmation.ts";
-import { Coordinators, type Reached } from "../rotation/coordinators.ts";
-import { fileWith, rotateAdminToken, rotateCa } from "../rotation/own-secrets.ts";
-import { mustBeDispensable, removeOther, revokeTokensOf } from "../rotation/shut-out.ts";
-import { serviceOf, type Session, writeJson } from "../session.ts";
-import { type Call, type CommandSpec, ORDINARY } from "./command.ts";
+import { waitForConfirmations } from "../rotation/confirmation.ts";
+import { Coordinators, type CoordinatorInfo } from "../rotation/coordinators.ts";
+import { findFileContaining, rotateAdminToken, rotateCa } from "../rotation/own-secrets.ts";
+import { assertCanShutOut, removeOtherCoordinator, revokeHostTokens } from "../rotation/shut-out.ts";
+import { requireService, type Session, writeJson } from "../session.ts";
+import { type CommandCall, type CommandSpec, COMMAND_DEFAULTS } from "./command.ts";
 import { optionText, parseName } from "./operands.ts";
 
 /** The secrets in the order in which they are rotated. Anyone who holds an earlier one could learn the later ones. */
 const SECRETS = ["admin-token", "ca", ...DATASERVICE_SECRETS] as const;
 type Secret = (typeof SECRETS)[number];
 
-const NEWS: Record<DataserviceSecret, string> = {
+const SUCCESS_MESSAGES: Record<DataserviceSecret, string> = {
   tokens: "Every agent has a new token.",
   "peer-key": "The agents have a new peer key.",
   replication: "The replicas' login has a new password, and its earlier sessions are terminated.",
@@ -22,7 +22,7 @@ const NEWS: Record<DataserviceSecret, string> = {
 };
 
 export const ROTATE: CommandSpec = {
-  ...ORDINARY,
+  ...COMMAND_DEFAULTS,
   name: "rotate",
   operands: "[SECRET...]",
   summary: "replace every secret, or the named ones, while clients write",
@@ -43,25 +43,25 @@ export const ROTATE: CommandSpec = {
     { flags: "--clients-ready", summary: "with connector-ca: all clients that verify have the next CA" },
   ],
   isExpert: true,
-  next: (before) => SECRETS.filter((secret) => !before.includes(secret)),
+  complete: (before) => SECRETS.filter((secret) => !before.includes(secret)),
   run: rotate,
 };
 
-interface Outcome {
+interface RotationOutcome {
   rotated: Secret[];
   /** The secrets that were not rotated, each with what to do about it. */
   left: { secret: string; remedy: string }[];
 }
 
-interface Rotating {
+interface RotationContext {
   session: Session;
   coordinators: Coordinators;
   service: string;
-  outcome: Outcome;
-  say: (sentence: string) => void;
+  outcome: RotationOutcome;
+  print: (sentence: string) => void;
 }
 
-async function rotate(call: Call, session: Session): Promise<void> {
+async function rotate(call: CommandCall, session: Session): Promise<void> {
   const isAll = call.operands.length === 0;
   const secrets = isAll ? SECRETS.filter((secret) => secret !== "connector-ca") : call.operands.map(parseSecret);
   const hosts = (optionText(call, "without")?.split(",") ?? []).map((host) => parseName(host.trim(), "--without"));
@@ -71,20 +71,21 @@ async function rotate(call: Call, session: Session): Promise<void> {
     throw failure("usage", `--standby is '${standby}'`, "give keep or remove");
   if (isReady && !secrets.includes("connector-ca"))
     throw failure("usage", "--clients-ready belongs to `rotate connector-ca`", "name that, or leave it out");
-  const [service, coordinators] = [serviceOf(session), new Coordinators(session)];
-  const say = (sentence: string): void => (session.json ? undefined : session.screen.write(`${sentence}\n`));
-  const rotating: Rotating = { session, coordinators, service, outcome: { rotated: [], left: [] }, say };
+  const [service, coordinators] = [requireService(session), new Coordinators(session)];
+  const print = (sentence: string): void => (session.json ? undefined : session.screen.write(`${sentence}\n`));
+  const context: RotationContext = { session, coordinators, service, outcome: { rotated: [], left: [] }, print };
   await coordinators.rotation(service);
-  await mustBeDispensable(coordinators, { service, hosts, standby });
+  await assertCanShutOut(coordinators, { service, hosts, standby });
   await confirmExpert(session, "rotate");
-  for (const url of standby === "remove" ? await removeOther(session) : []) say(`${url} is no longer the standby.`);
-  await revokeTokensOf(coordinators, service, hosts);
+  for (const url of standby === "remove" ? await removeOtherCoordinator(session) : [])
+    print(`${url} is no longer the standby.`);
+  await revokeHostTokens(coordinators, service, hosts);
   for (const host of hosts)
-    say(`${host} is shut out. \`rex token create agent --host ${host} --join\` lets it join again.`);
-  await rotateOwn(rotating, secrets, isAll);
-  await rotateHosts(rotating, secrets, isReady);
-  if (isAll) await noteLeft(rotating, hosts.length > 0 || standby === "remove");
-  report(rotating, hosts);
+    print(`${host} is shut out. \`rex token create agent --host ${host} --join\` lets it join again.`);
+  await rotateCoordinatorSecrets(context, secrets, isAll);
+  await rotateHostSecrets(context, secrets, isReady);
+  if (isAll) await recordRemainingSecrets(context, hosts.length > 0 || standby === "remove");
+  report(context, hosts);
 }
 
 function parseSecret(word: string): Secret {
@@ -101,19 +102,19 @@ function parseSecret(word: string): Secret {
  * Rotates the administrator's token and the coordinator's CA. One that this console cannot change is skipped and
  * reported if all secrets are rotated, and is an error if it was named.
  */
-async function rotateOwn(rotating: Rotating, secrets: Secret[], isAll: boolean): Promise<void> {
-  const { session, coordinators, outcome, say } = rotating;
+async function rotateCoordinatorSecrets(context: RotationContext, secrets: Secret[], isAll: boolean): Promise<void> {
+  const { session, coordinators, outcome, print } = context;
   const own = (["admin-token", "ca"] as const).filter((secret) => secrets.includes(secret));
   if (own.length === 0) return;
-  const leave = (secret: Secret, remedy: string): void => {
+  const skip = (secret: Secret, remedy: string): void => {
     if (!isAll) throw failure("operation-failed", `${secret} cannot be rotated here`, remedy);
     outcome.left.push({ secret, remedy });
   };
-  const all = await coordinators.all().catch((error: unknown): Reached[] => {
+  const all = await coordinators.all().catch((error: unknown): CoordinatorInfo[] => {
     if (!(error instanceof Failure)) throw error;
     const { code, detail, retryable } = error.parts;
-    if (code === "not-supported") leave(own[0] ?? "ca", detail);
-    else if (code === "forbidden") for (const secret of own) leave(secret, onItsHost(secret));
+    if (code === "not-supported") skip(own[0] ?? "ca", detail);
+    else if (code === "forbidden") for (const secret of own) skip(secret, runOnCoordinatorRemedy(secret));
     else if (!retryable) throw error;
     else
       throw new Failure({
@@ -125,33 +126,34 @@ async function rotateOwn(rotating: Rotating, secrets: Secret[], isAll: boolean):
   if (all.length === 0) return;
   if (own.includes("admin-token")) {
     const files = all.map(({ tokenFile }) => tokenFile);
-    const file = fileWith(coordinators.token, files);
-    if (files.includes(null))
-      leave("admin-token", "REX_ADMIN_TOKEN gives it: change that, and restart the coordinator");
-    else if (file === undefined) leave("admin-token", onItsHost("admin-token"));
+    const file = findFileContaining(coordinators.token, files);
+    if (files.includes(null)) skip("admin-token", "REX_ADMIN_TOKEN gives it: change that, and restart the coordinator");
+    else if (file === undefined) skip("admin-token", runOnCoordinatorRemedy("admin-token"));
     else {
       await rotateAdminToken(coordinators, all);
       outcome.rotated.push("admin-token");
-      say(`The administrator has a new token, in ${file}.`);
+      print(`The administrator has a new token, in ${file}.`);
     }
   }
   if (!own.includes("ca")) return;
   const signing = all.filter(({ caFile }) => caFile !== null);
-  const [file] = signing.flatMap(({ ca, caFile }) => fileWith(ca, [caFile]) ?? []);
+  const [file] = signing.flatMap(({ ca, caFile }) => findFileContaining(ca, [caFile]) ?? []);
   if (signing.length === 0)
-    return leave("ca", "the coordinator has no CA of its own. Replace your own certificate yourself");
-  if (file === undefined) return leave("ca", onItsHost("ca"));
+    return skip("ca", "the coordinator has no CA of its own. Replace your own certificate yourself");
+  if (file === undefined) return skip("ca", runOnCoordinatorRemedy("ca"));
   await rotateCa(session, coordinators, signing);
   outcome.rotated.push("ca");
-  say(`The coordinator has a new CA, and the agents trust no other. Give ${file} to other consoles and to Prometheus.`);
+  print(
+    `The coordinator has a new CA, and the agents trust no other. Give ${file} to other consoles and to Prometheus.`,
+  );
 }
 
-function onItsHost(secret: Secret): string {
+function runOnCoordinatorRemedy(secret: Secret): string {
   return `run \`rex rotate ${secret}\` as root on the coordinator's host`;
 }
 
-async function rotateHosts(rotating: Rotating, named: Secret[], isReady: boolean): Promise<void> {
-  const { session, coordinators, service, outcome, say } = rotating;
+async function rotateHostSecrets(context: RotationContext, named: Secret[], isReady: boolean): Promise<void> {
+  const { session, coordinators, service, outcome, print } = context;
   const announceConnectorCa = named.includes("connector-ca") && !isReady;
   const secrets = DATASERVICE_SECRETS.filter((each) => named.includes(each) && (each !== "connector-ca" || isReady));
   if (secrets.length === 0 && !announceConnectorCa) return;
@@ -163,24 +165,27 @@ async function rotateHosts(rotating: Rotating, named: Secret[], isReady: boolean
   }
   if (secrets.length === 0) return;
   const isAboutHosts = secrets.some((secret) => secret !== "peer-key");
-  const { ownLogins } = await awaitHosts(session, coordinators, { service, isAboutHosts });
+  const { ownLogins } = await waitForConfirmations(session, coordinators, { service, isAboutHosts });
   const { members } = await coordinators.client.hosts(service);
   const valid = new Set((await coordinators.client.tokens(service)).map(({ host }) => host));
   const isAllOwn = members.every(({ name }) => ownLogins.includes(name) || !valid.has(name));
   for (const secret of secrets.filter((each) => each !== "replication" || !isAllOwn)) {
     outcome.rotated.push(secret);
-    say(NEWS[secret]);
+    print(SUCCESS_MESSAGES[secret]);
   }
   if (secrets.includes("replication") && ownLogins.length > 0) {
-    const remedy = `the login of ${listed(ownLogins)} is your own: change its password in the database, and in each password_file`;
+    const remedy = `the login of ${joinWithAnd(ownLogins)} is your own: change its password in the database, and in each password_file`;
     outcome.left.push({ secret: "replication", remedy });
   }
 }
 
-async function noteLeft({ coordinators, service, outcome }: Rotating, isAfterTheft: boolean): Promise<void> {
-  const people = (await coordinators.client.tokens(service)).filter(({ kind }) => kind === "operator");
-  if (people.length > 0) {
-    const names = people.map(({ id, label }) => (label === null ? id : `${id} (${label})`));
+async function recordRemainingSecrets(
+  { coordinators, service, outcome }: RotationContext,
+  isAfterTheft: boolean,
+): Promise<void> {
+  const operatorTokens = (await coordinators.client.tokens(service)).filter(({ kind }) => kind === "operator");
+  if (operatorTokens.length > 0) {
+    const names = operatorTokens.map(({ id, label }) => (label === null ? id : `${id} (${label})`));
     const remedy = `if one of ${names.join(", ")} was stolen, run \`rex token revoke ID\`, and rotate again`;
     outcome.left.push({ secret: "operator-tokens", remedy });
   }
@@ -194,13 +199,15 @@ async function noteLeft({ coordinators, service, outcome }: Rotating, isAfterThe
   );
 }
 
-function report({ session, outcome, say }: Rotating, shutOut: string[]): void {
+function report({ session, outcome, print }: RotationContext, shutOut: string[]): void {
   if (session.json) return writeJson(session, { ...outcome, shutOut });
-  for (const { secret, remedy } of outcome.left) say(`Not rotated: ${secret}: ${remedy}.`);
+  for (const { secret, remedy } of outcome.left) print(`Not rotated: ${secret}: ${remedy}.`);
   if (outcome.rotated.length === 0) return;
-  say(
+  print(
     "Earlier backups of the coordinator would lock the hosts out: take a new one with `rex coordinator backup FILE`.",
   );
-  const isWhole = !outcome.left.some(({ secret }) => secret === "replication");
-  say(isWhole ? "The old secrets are refused." : "The old secrets are refused, except for the replicas' password.");
+  const isComplete = !outcome.left.some(({ secret }) => secret === "replication");
+  print(
+    isComplete ? "The old secrets are refused." : "The old secrets are refused, except for the replicas' password.",
+  );
 }

@@ -1,23 +1,23 @@
 import type { ConnectorOrder } from "#shared/domain/messages.ts";
 import type { Status } from "#shared/protocol/api.ts";
 import { usageFailure } from "../failure.ts";
-import { fetchStatus, untilStatus } from "../status.ts";
-import { EXPIRES, JOIN, joinerOf, showAgentToken } from "../join.ts";
+import { fetchStatus, waitForStatus } from "../status.ts";
+import { EXPIRES, JOIN, prepareJoinLines, showAgentToken } from "../join.ts";
 import { withProgress } from "../progress.ts";
 import { renderHostAdded } from "../render/lists.ts";
-import { clientOf, serviceOf, writeJson, type Session } from "../session.ts";
-import { ORDINARY, usageOf, type Call, type CommandSpec } from "./command.ts";
+import { getClient, requireService, writeJson, type Session } from "../session.ts";
+import { COMMAND_DEFAULTS, formatUsage, type CommandCall, type CommandSpec } from "./command.ts";
 import { parseStrict, STRICT, warnOfSessions } from "./drain.ts";
 import { parseName } from "./operands.ts";
 import { SITE_OPTION, siteOption } from "./site.ts";
 
 const ORDERS = ["online", "offline", "drain"] as const;
 /** A connector receives an order within a second or two, unless its agent is cut off. */
-const OBEYED_WITHIN_MS = 10_000;
+const ORDER_TIMEOUT_MS = 10_000;
 
 /** Manages connectors, and the hosts that run only a connector. */
 export const ROUTER: CommandSpec = {
-  ...ORDINARY,
+  ...COMMAND_DEFAULTS,
   name: "router",
   operands: `{ls | ca | add NAME | remove NAME | HOST {${ORDERS.join("|")}}}`,
   summary: "take connectors offline and online; add and remove hosts that carry only one",
@@ -34,24 +34,25 @@ export const ROUTER: CommandSpec = {
   ],
   example: "router app1 drain",
   options: [SITE_OPTION, { ...JOIN, summary: `with \`add\`: ${JOIN.summary}` }, EXPIRES, STRICT],
-  next: (before) => (before.length === 0 ? ["ls", "ca", "add", "remove"] : before.length === 1 ? ORDERS : []),
+  complete: (before) => (before.length === 0 ? ["ls", "ca", "add", "remove"] : before.length === 1 ? ORDERS : []),
   run: (call, session) => {
-    const [deed, name, ...more] = call.operands;
+    const [action, name, ...more] = call.operands;
     const isStrict = parseStrict(call);
     for (const flag of ["join", "expires"])
-      if (deed !== "add" && call.options[flag])
-        throw usageFailure(`--${flag} belongs to \`router add\``, usageOf(ROUTER));
-    if (deed !== "add" && call.options["site"]) throw usageFailure("--site belongs to `router add`", usageOf(ROUTER));
-    if (deed === "ls" && name === undefined) return list(session);
-    if (deed === "ca" && name === undefined) return showAuthority(session);
-    if (deed === "add" && name !== undefined && more.length === 0)
+      if (action !== "add" && call.options[flag])
+        throw usageFailure(`--${flag} belongs to \`router add\``, formatUsage(ROUTER));
+    if (action !== "add" && call.options["site"])
+      throw usageFailure("--site belongs to `router add`", formatUsage(ROUTER));
+    if (action === "ls" && name === undefined) return list(session);
+    if (action === "ca" && name === undefined) return showAuthority(session);
+    if (action === "add" && name !== undefined && more.length === 0)
       return add(session, call, parseName(name, "the host"));
-    if (deed === "remove" && name !== undefined && more.length === 0)
+    if (action === "remove" && name !== undefined && more.length === 0)
       return remove(session, parseName(name, "the host"));
     const order = ORDERS.find((each) => each === name);
-    if (deed !== undefined && order !== undefined && more.length === 0)
-      return obey(session, deed, order).then((isDrained) => (isStrict && !isDrained ? 1 : 0));
-    throw usageFailure(`'${["router", ...call.operands].join(" ")}' is not understood`, usageOf(ROUTER));
+    if (action !== undefined && order !== undefined && more.length === 0)
+      return orderConnectors(session, action, order).then((isDrained) => (isStrict && !isDrained ? 1 : 0));
+    throw usageFailure(`'${["router", ...call.operands].join(" ")}' is not understood`, formatUsage(ROUTER));
   },
 };
 
@@ -59,33 +60,33 @@ async function list(session: Session): Promise<void> {
   const { routers } = await withProgress(
     session,
     "asking the coordinator",
-    clientOf(session).hosts(serviceOf(session)),
+    getClient(session).hosts(requireService(session)),
   );
   if (session.json) return writeJson(session, { routers });
   session.screen.write(routers.map((name) => `${name}\n`).join(""));
 }
 
 async function showAuthority(session: Session): Promise<void> {
-  const asked = clientOf(session).authority(serviceOf(session));
-  const authority = await withProgress(session, "asking the coordinator", asked);
+  const request = getClient(session).authority(requireService(session));
+  const authority = await withProgress(session, "asking the coordinator", request);
   if (session.json) return writeJson(session, authority);
   session.screen.write(authority.certificate);
 }
 
-async function add(session: Session, call: Call, name: string): Promise<void> {
-  const dataservice = serviceOf(session);
-  const joiner = await joinerOf(call, session);
+async function add(session: Session, call: CommandCall, name: string): Promise<void> {
+  const dataservice = requireService(session);
+  const joiner = await prepareJoinLines(call, session);
   const added = await withProgress(
     session,
     `adding ${name}`,
-    clientOf(session).addRouter(dataservice, name, siteOption(call).site),
+    getClient(session).addRouter(dataservice, name, siteOption(call).site),
   );
   const join = await joiner?.({ dataservice, host: name, token: added.token });
   showAgentToken(session, added, { join, remark: renderHostAdded(name) });
 }
 
 async function remove(session: Session, name: string): Promise<void> {
-  await withProgress(session, `removing ${name}`, clientOf(session).removeRouter(serviceOf(session), name));
+  await withProgress(session, `removing ${name}`, getClient(session).removeRouter(requireService(session), name));
   if (session.json) return writeJson(session, { removed: name });
   session.screen.write(`Router host ${name} removed\n`);
 }
@@ -94,45 +95,46 @@ async function remove(session: Session, name: string): Promise<void> {
  * Sends the order to the connectors, and waits until they have carried it out. Returns the `isDrained` that `--json`
  * prints.
  */
-async function obey(session: Session, typed: string, order: ConnectorOrder): Promise<boolean> {
-  const hosts = typed === "*" ? (await fetchStatus(session)).routers.map(({ host }) => host) : [hostOf(typed)];
-  const [client, service] = [clientOf(session), serviceOf(session)];
+async function orderConnectors(session: Session, typed: string, order: ConnectorOrder): Promise<boolean> {
+  const hosts =
+    typed === "*" ? (await fetchStatus(session)).routers.map(({ host }) => host) : [parseConnectorHost(typed)];
+  const [client, service] = [getClient(session), requireService(session)];
   const ordered = Promise.all(hosts.map((host) => client.orderConnector(service, host, order)));
   await withProgress(session, "waiting for the connector", ordered);
   // The status shows a connector that does not report as offline, whatever its real state. So only hosts that confirmed
   // the order count.
-  const heard = hosts.filter((host) => !session.state.unconfirmed.includes(host));
+  const confirmed = hosts.filter((host) => !session.state.unconfirmed.includes(host));
   let connectors: Status["routers"] = [];
-  const hasObeyed = (host: string): boolean =>
-    heard.includes(host) && connectors.some((router) => router.host === host && obeys(router, order));
-  const status = await untilStatus(session, {
+  const isDone = (host: string): boolean =>
+    confirmed.includes(host) && connectors.some((router) => router.host === host && matchesOrder(router, order));
+  const status = await waitForStatus(session, {
     what: order === "drain" ? "the last sessions" : "the connector",
-    isSo: ({ routers }) => {
+    isDone: ({ routers }) => {
       connectors = routers;
-      return heard.every(hasObeyed);
+      return confirmed.every(isDone);
     },
-    ...(order !== "drain" && { withinMs: OBEYED_WITHIN_MS }),
+    ...(order !== "drain" && { withinMs: ORDER_TIMEOUT_MS }),
   });
-  const isDrained = heard.length === hosts.length && (order !== "drain" || status !== null);
+  const isDrained = confirmed.length === hosts.length && (order !== "drain" || status !== null);
   const state = order === "online" ? "ONLINE" : "OFFLINE";
   const outcome = (host: string): string => {
-    if (hasObeyed(host)) return state;
-    if (heard.includes(host) && order === "drain") return "OFFLINE, and its last sessions continue";
+    if (isDone(host)) return state;
+    if (confirmed.includes(host) && order === "drain") return "OFFLINE, and its last sessions continue";
     return `to be ${state}, and has not reported that yet`;
   };
   if (session.json) writeJson(session, { hosts, order, isDrained });
   else session.screen.write(hosts.map((host) => `Router 'connector@${host}' is now ${outcome(host)}\n`).join(""));
   for (const { host, active } of order === "drain" ? connectors : [])
-    if (heard.includes(host)) warnOfSessions(session, `connector@${host}`, active);
+    if (confirmed.includes(host)) warnOfSessions(session, `connector@${host}`, active);
   return isDrained;
 }
 
-function obeys({ state, active }: Status["routers"][number], order: ConnectorOrder): boolean {
+function matchesOrder({ state, active }: Status["routers"][number], order: ConnectorOrder): boolean {
   if (order === "online") return state !== "offline";
   return state === "offline" && (order === "offline" || active === 0);
 }
 
 /** Parses a host that is given as `app1`, `connector@app1` or `connector@app1[7435]`. */
-function hostOf(typed: string): string {
+function parseConnectorHost(typed: string): string {
   return parseName(typed.replace(/^connector@/, "").replace(/\[\d+\]$/, ""), "the host");
 }

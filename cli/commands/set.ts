@@ -1,9 +1,9 @@
 import { formatSeconds } from "#shared/domain/durations.ts";
 import type { SettingsChange } from "#shared/protocol/api.ts";
-import { SETTING_KEYS, SETTINGS, type Settings, typedName } from "#shared/domain/settings.ts";
+import { SETTING_KEYS, SETTINGS, type Settings, toSettingName } from "#shared/domain/settings.ts";
 import {
-  changeToTiming,
-  lostHostMs,
+  computeTimingChange,
+  lostHostWaitMs,
   TIMING_NAMES,
   type TimingName,
   TIMINGS,
@@ -12,23 +12,23 @@ import {
 import { parseBoolean, type Value } from "#shared/domain/values.ts";
 import { Failure, failure, usageFailure } from "../failure.ts";
 import type { CommandRequest } from "../client.ts";
-import { carryOut } from "../order.ts";
+import { submitAndFollow } from "../order.ts";
 import { withProgress } from "../progress.ts";
 import { formatTable } from "../render/columns.ts";
-import { clientOf, serviceOf, writeJson, type Session } from "../session.ts";
-import { ORDINARY, usageOf, type Call, type CommandSpec } from "./command.ts";
-import { nearest, parseValue, parsePairs } from "./operands.ts";
-import { valueText, withTypedNames } from "../render/settings.ts";
+import { getClient, requireService, writeJson, type Session } from "../session.ts";
+import { COMMAND_DEFAULTS, formatUsage, type CommandCall, type CommandSpec } from "./command.ts";
+import { findClosestMatch, parseValue, parsePairs } from "./operands.ts";
+import { formatSettingValue, toConsoleNames } from "../render/settings.ts";
 
 const POLICIES = ["automatic", "manual", "maintenance"] as const;
-const TRUTHS = ["true", "false"] as const;
+const BOOLEANS = ["true", "false"] as const;
 const DURABILITIES = ["async", "sync"] as const;
-const LOSSES = ["block", "degrade"] as const;
-const TYPED_NAMES = SETTING_KEYS.map(typedName);
+const LOSS_MODES = ["block", "degrade"] as const;
+const TYPED_NAMES = SETTING_KEYS.map(toSettingName);
 const UNITS = "Values can have units (5s, 2min, 10MB); yes and on mean true; NAME=VALUE works too.";
 
 /** The subcommands of `set` that are not settings, each with its own help. */
-const PARTS = {
+const SUBCOMMANDS = {
   policy: {
     operands: `policy {${POLICIES.join("|")}}`,
     summary: "set what the coordinator does automatically after a failure",
@@ -40,7 +40,7 @@ const PARTS = {
     example: "set policy maintenance",
   },
   durability: {
-    operands: `durability {async | sync [K] [${LOSSES.join("|")}]}`,
+    operands: `durability {async | sync [K] [${LOSS_MODES.join("|")}]}`,
     summary: "set whether commits wait for replicas",
     details: [
       "sync K       K replicas (1) acknowledge every commit; with fewer left commits wait (block) or continue (degrade)",
@@ -55,7 +55,7 @@ const PARTS = {
     details: [
       "timing       how long a host may be silent without harm, and how long a lost one is waited for; `settings` advises",
       ...formatTable(
-        TIMING_NAMES.map((name) => [name, priceOf(name)]),
+        TIMING_NAMES.map((name) => [name, describeTiming(name)]),
         { indent: "  ", minWidths: [9] },
       ),
     ],
@@ -71,33 +71,34 @@ const PARTS = {
     example: "set force true",
   },
 };
-const OTHERS: ReadonlySet<string> = new Set(Object.keys(PARTS));
+const SUBCOMMAND_NAMES: ReadonlySet<string> = new Set(Object.keys(SUBCOMMANDS));
 
 /** Sets the dataservice's policy, durability, timing or a setting, or this session's force. */
 export const SET: CommandSpec = {
-  ...ORDINARY,
+  ...COMMAND_DEFAULTS,
   name: "set",
-  operands: `{${PARTS.policy.operands} | ${PARTS.durability.operands} | ${PARTS.timing.operands} | NAME VALUE ... | ${PARTS.force.operands}}`,
+  operands: `{${SUBCOMMANDS.policy.operands} | ${SUBCOMMANDS.durability.operands} | ${SUBCOMMANDS.timing.operands} | NAME VALUE ... | ${SUBCOMMANDS.force.operands}}`,
   summary: "set the dataservice's policy, durability, timing or a setting, or this session's force",
   details: [
-    ...PARTS.policy.details,
-    ...PARTS.durability.details,
-    ...PARTS.timing.details,
+    ...SUBCOMMANDS.policy.details,
+    ...SUBCOMMANDS.durability.details,
+    ...SUBCOMMANDS.timing.details,
     "NAME VALUE   a setting: `settings` shows which there are, and what each is for. Several are changed together, also after the durability",
     UNITS,
-    ...PARTS.force.details,
+    ...SUBCOMMANDS.force.details,
   ],
-  partOf: (what) => (OTHERS.has(what) ? PARTS[what as keyof typeof PARTS] : settingHelp(what)),
+  findSubcommand: (what) =>
+    SUBCOMMAND_NAMES.has(what) ? SUBCOMMANDS[what as keyof typeof SUBCOMMANDS] : settingHelp(what),
   example: "set policy maintenance",
-  next: ([what, value, ...rest]) => {
+  complete: ([what, value, ...rest]) => {
     if (what === undefined) return ["policy", "durability", "timing", "force", ...TYPED_NAMES];
-    if (what === "durability" && value === "sync" && !rest.some((word) => isOneOf(LOSSES, word))) return LOSSES;
+    if (what === "durability" && value === "sync" && !rest.some((word) => isOneOf(LOSS_MODES, word))) return LOSS_MODES;
     if (value !== undefined) return [];
     if (what === "policy" || what === "durability") return what === "policy" ? POLICIES : DURABILITIES;
     if (what === "timing") return TIMING_NAMES;
-    const key = keyOf(what);
+    const key = findSettingKey(what);
     return what === "force" || (key && SETTINGS[key].type === "boolean")
-      ? TRUTHS
+      ? BOOLEANS
       : ((key && SETTINGS[key].choices) ?? []);
   },
   run: async (call, session) => {
@@ -108,70 +109,75 @@ export const SET: CommandSpec = {
     if (setting.what === "durability") {
       // The settings are changed before the durability, so that an invalid value changes nothing.
       if (setting.settings) await changeSettings(session, setting.settings, { isQuiet: session.json });
-      return carryOut(session, { words: "set durability", command: setting.value });
+      return submitAndFollow(session, { label: "set durability", command: setting.value });
     }
     const policy = setting.value;
-    await carryOut(session, { words: "set policy", command: { command: "set-policy", policy } });
+    await submitAndFollow(session, { label: "set policy", command: { command: "set-policy", policy } });
     if (!session.json) session.screen.write(`policy mode is now ${policy.toUpperCase()}\n`);
   },
 };
 
 type DurabilityRequest = Extract<CommandRequest, { command: "set-durability" }>;
 
-type Setting =
+type SetRequest =
   | { what: "policy"; value: (typeof POLICIES)[number] }
   | { what: "durability"; value: DurabilityRequest; settings: SettingsChange | null }
   | { what: "settings"; value: SettingsChange }
   | { what: "timing"; value: TimingName }
   | { what: "force"; value: boolean };
 
-function parseSetting({ operands }: Call): Setting {
-  const [what = "", ...words] = operands.flatMap((word) => word.toLowerCase().split("=")).filter(Boolean);
-  const word = words.length === 1 ? words[0] : undefined;
+function parseSetting({ operands }: CommandCall): SetRequest {
+  const [what = "", ...args] = operands.flatMap((word) => word.toLowerCase().split("=")).filter(Boolean);
+  const word = args.length === 1 ? args[0] : undefined;
   const policy = POLICIES.find((each) => each === word);
   if (what === "policy" && policy) return { what, value: policy };
   if (what === "timing" && isOneOf(TIMING_NAMES, word)) return { what, value: word };
   const isForced = what === "force" ? parseBoolean(word ?? "") : null;
   if (isForced !== null) return { what: "force", value: isForced };
-  const settingsIn = (given: readonly string[]): SettingsChange => {
+  const parseChange = (given: readonly string[]): SettingsChange => {
     const pairs = parsePairs(given);
-    if (!pairs?.length) throw usageFailure(`'${["set", ...operands].join(" ")}' is not understood`, usageOf(SET));
-    return Object.fromEntries(pairs.map(([name, text]) => settingOf(name, text)));
+    if (!pairs?.length) throw usageFailure(`'${["set", ...operands].join(" ")}' is not understood`, formatUsage(SET));
+    return Object.fromEntries(pairs.map(([name, text]) => parseSettingValue(name, text)));
   };
-  const end = [...words, ""].findIndex((each) => !/^\d+$/.test(each) && !isOneOf([...DURABILITIES, ...LOSSES], each));
-  const durability = what === "durability" ? parseDurability(words.slice(0, end)) : null;
-  if (durability === null) return { what: "settings", value: settingsIn(OTHERS.has(what) ? [] : operands) };
-  return { what: "durability", value: durability, settings: end < words.length ? settingsIn(words.slice(end)) : null };
+  const end = [...args, ""].findIndex(
+    (each) => !/^\d+$/.test(each) && !isOneOf([...DURABILITIES, ...LOSS_MODES], each),
+  );
+  const durability = what === "durability" ? parseDurability(args.slice(0, end)) : null;
+  if (durability === null) return { what: "settings", value: parseChange(SUBCOMMAND_NAMES.has(what) ? [] : operands) };
+  return { what: "durability", value: durability, settings: end < args.length ? parseChange(args.slice(end)) : null };
 }
 
-function priceOf(name: TimingName): string {
-  const [tolerated, waited] = [toleranceMs, lostHostMs].map((msOf) => {
-    const [async, sync] = DURABILITIES.map((durability) => formatSeconds(msOf(TIMINGS[name], durability)));
+function describeTiming(name: TimingName): string {
+  const [tolerated, waited] = [toleranceMs, lostHostWaitMs].map((computeMs) => {
+    const [async, sync] = DURABILITIES.map((durability) => formatSeconds(computeMs(TIMINGS[name], durability)));
     return async === sync ? async : `${async} (sync: ${sync})`;
   });
   return `tolerates ${tolerated}, waits up to ${waited}`;
 }
 
 async function setTiming(session: Session, name: TimingName): Promise<void> {
-  const asked = clientOf(session).settings(serviceOf(session));
-  await changeSettings(session, changeToTiming(name, await withProgress(session, "asking the coordinator", asked)));
+  const request = getClient(session).settings(requireService(session));
+  await changeSettings(
+    session,
+    computeTimingChange(name, await withProgress(session, "asking the coordinator", request)),
+  );
   if (session.json) return;
   const lines = [
-    `The timing ${name} ${priceOf(name)} for a lost host.`,
+    `The timing ${name} ${describeTiming(name)} for a lost host.`,
     `An asynchronous primary that is cut off can lose ${formatSeconds(TIMINGS[name].ttlMs)} of commits.`,
     "`settings` compares the timing with the silences of these hosts.",
   ];
   session.screen.note(`${lines.join("\n")}\n`);
 }
 
-function settingHelp(name: string): typeof PARTS.policy | null {
-  const key = keyOf(name) ?? keyOf(`${name}_ms`) ?? keyOf(`${name}_bytes`);
+function settingHelp(name: string): typeof SUBCOMMANDS.policy | null {
+  const key = findSettingKey(name) ?? findSettingKey(`${name}_ms`) ?? findSettingKey(`${name}_bytes`);
   if (key === null) return null;
   const { type, choices, meaning, default: usual } = SETTINGS[key];
-  const values = type === "boolean" ? TRUTHS : choices;
+  const values = type === "boolean" ? BOOLEANS : choices;
   const hasUnits = type === "duration" || type === "size";
   return {
-    operands: `${typedName(key)} ${values ? `{${values.join("|")}}` : "VALUE"}`,
+    operands: `${toSettingName(key)} ${values ? `{${values.join("|")}}` : "VALUE"}`,
     summary: meaning,
     details: [`The default is ${String(usual)}. \`settings\` shows the value in force.`, ...(hasUnits ? [UNITS] : [])],
     example: "",
@@ -179,49 +185,59 @@ function settingHelp(name: string): typeof PARTS.policy | null {
 }
 
 /** Finds the setting that is written as `auto_rejoin`, `autoRejoin` or `AUTO-REJOIN`. Returns null if there is none. */
-function keyOf(name: string): keyof Settings | null {
+function findSettingKey(name: string): keyof Settings | null {
   return SETTING_KEYS.find((key) => key.toLowerCase() === name.toLowerCase().replaceAll(/[_-]/g, "")) ?? null;
 }
 
-function settingOf(name: string, text: string): [keyof Settings, Value] {
+function parseSettingValue(name: string, text: string): [keyof Settings, Value] {
   // The suffix `_ms` or `_bytes` may be left out only if the value is unambiguous: `ttl 5s` and `ttl 0` are, `ttl 5` is
   // not.
-  const key = keyOf(name) ?? (/\d ?[a-z]+$|^0$/i.test(text) ? (keyOf(`${name}_ms`) ?? keyOf(`${name}_bytes`)) : null);
+  const key =
+    findSettingKey(name) ??
+    (/\d ?[a-z]+$|^0$/i.test(text) ? (findSettingKey(`${name}_ms`) ?? findSettingKey(`${name}_bytes`)) : null);
   const choices = key && SETTINGS[key].choices;
   if (choices) {
     if (choices.includes(text.toLowerCase())) return [key, text.toLowerCase()];
-    throw failure("usage", `${typedName(key)} is '${text}'`, `give one of ${choices.join(", ")}`);
+    throw failure("usage", `${toSettingName(key)} is '${text}'`, `give one of ${choices.join(", ")}`);
   }
-  if (key !== null) return [key, parseValue(SETTINGS[key].type, text, typedName(key))];
-  const duration = keyOf(`${name}_ms`);
+  if (key !== null) return [key, parseValue(SETTINGS[key].type, text, toSettingName(key))];
+  const duration = findSettingKey(`${name}_ms`);
   if (duration !== null)
     throw failure(
       "usage",
       `${name} is '${text}', without a unit`,
-      `give a time such as 5s, 2min or 7d; or did you mean '${typedName(duration)}'?`,
+      `give a time such as 5s, 2min or 7d; or did you mean '${toSettingName(duration)}'?`,
     );
-  const meant =
-    nearest(name.toLowerCase(), [...TYPED_NAMES, ...OTHERS]) ?? nearest(`${name.toLowerCase()}_ms`, TYPED_NAMES);
-  const suggestion = meant === null ? "" : `did you mean '${meant}'? `;
+  const closest =
+    findClosestMatch(name.toLowerCase(), [...TYPED_NAMES, ...SUBCOMMAND_NAMES]) ??
+    findClosestMatch(`${name.toLowerCase()}_ms`, TYPED_NAMES);
+  const suggestion = closest === null ? "" : `did you mean '${closest}'? `;
   throw failure("usage", `there is no setting '${name}'`, `${suggestion}\`settings\` shows them all`);
 }
 
 async function changeSettings(session: Session, change: SettingsChange, { isQuiet = false } = {}): Promise<void> {
   const keys = Object.keys(change) as (keyof SettingsChange)[];
-  const asked = clientOf(session).changeSettings(serviceOf(session), change);
-  const settings = await withProgress(session, `setting ${keys.map(typedName).join(", ")}`, typed(asked));
+  const request = getClient(session).changeSettings(requireService(session), change);
+  const settings = await withProgress(
+    session,
+    `setting ${keys.map(toSettingName).join(", ")}`,
+    withConsoleNames(request),
+  );
   if (isQuiet) return;
   if (session.json) writeJson(session, settings);
-  else session.screen.write(keys.map((key) => `${typedName(key)} is now ${valueText(key, settings[key])}\n`).join(""));
+  else
+    session.screen.write(
+      keys.map((key) => `${toSettingName(key)} is now ${formatSettingValue(key, settings[key])}\n`).join(""),
+    );
 }
 
 /** Rewrites the setting names in an error from the API's spelling (`ttlMs`) to the console's (`ttl_ms`). */
-async function typed<T>(asked: Promise<T>): Promise<T> {
+async function withConsoleNames<T>(request: Promise<T>): Promise<T> {
   try {
-    return await asked;
+    return await request;
   } catch (error) {
     if (!(error instanceof Failure) || error.parts.code !== "invalid-settings") throw error;
-    throw new Failure({ ...error.parts, detail: withTypedNames(error.parts.detail) });
+    throw new Failure({ ...error.parts, detail: toConsoleNames(error.parts.detail) });
   }
 }
 
@@ -231,7 +247,7 @@ function parseDurability([durability, ...rest]: readonly string[]): DurabilityRe
   if (durability === "async" && rest.length === 0) return { command, durability };
   if (durability !== "sync") return null;
   const [k, loss, ...extra] = /^[0-9]+$/.test(rest[0] ?? "") ? rest : ["1", ...rest];
-  const onLoss = LOSSES.find((each) => each === (loss ?? "block"));
+  const onLoss = LOSS_MODES.find((each) => each === (loss ?? "block"));
   const count = Number(k);
   if (extra.length > 0 || onLoss === undefined || count < 1 || count > 14) return null;
   return { command, durability, sync: { k: count, onLoss } };

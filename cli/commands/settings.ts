@@ -1,13 +1,13 @@
 import { withProgress } from "../progress.ts";
-import { unlessOlderCoordinator } from "../readiness.ts";
+import { ignoreNotFound } from "../readiness.ts";
 import { renderConflicts, renderSettings } from "../render/settings.ts";
-import { clientOf, serviceOf, writeJson } from "../session.ts";
-import { ORDINARY, type CommandSpec } from "./command.ts";
+import { getClient, requireService, writeJson } from "../session.ts";
+import { COMMAND_DEFAULTS, type CommandSpec } from "./command.ts";
 import { expectNoOperands } from "./operands.ts";
 
 /** Shows the dataservice's settings. */
 export const SETTINGS: CommandSpec = {
-  ...ORDINARY,
+  ...COMMAND_DEFAULTS,
   name: "settings",
   summary: "show the dataservice's settings; `set NAME VALUE` changes one",
   details: [
@@ -18,9 +18,9 @@ export const SETTINGS: CommandSpec = {
   example: "settings",
   run: async (call, session) => {
     expectNoOperands(call, SETTINGS);
-    const [client, service] = [clientOf(session), serviceOf(session)];
-    const asked = Promise.all([client.settings(service), client.tolerance(service).catch(unlessOlderCoordinator)]);
-    const [settings, tolerance] = await withProgress(session, "asking the coordinator", asked);
+    const [client, service] = [getClient(session), requireService(session)];
+    const request = Promise.all([client.settings(service), client.tolerance(service).catch(ignoreNotFound)]);
+    const [settings, tolerance] = await withProgress(session, "asking the coordinator", request);
     if (session.json) writeJson(session, { ...settings, tolerance });
     else {
       session.screen.write(renderSettings(settings, tolerance, session.screen.width()));

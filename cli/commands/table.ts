@@ -9,11 +9,11 @@ import { DATASOURCE } from "./datasource.ts";
 import { DIAG } from "./diag.ts";
 import { EVENTS } from "./events.ts";
 import { EXIT, EXPERT } from "./session.ts";
-import { helpCommand, type Place } from "./help.ts";
+import { helpCommand, type CommandContext } from "./help.ts";
 import { LS } from "./ls.ts";
 import { MEMBER } from "./member.ts";
 import { MEMBERS, PING } from "./members.ts";
-import { nearest } from "./operands.ts";
+import { findClosestMatch } from "./operands.ts";
 import { OPERATIONS } from "./operations.ts";
 import { AGENT, COORDINATOR } from "./process.ts";
 import { VALIDATE, WHY } from "./readiness.ts";
@@ -24,7 +24,7 @@ import { ROUTER } from "./router.ts";
 import { SET } from "./set.ts";
 import { SETTINGS } from "./settings.ts";
 import { TOKEN } from "./token.ts";
-import { notCarried, WORDS_NOT_CARRIED } from "./unsupported.ts";
+import { unsupportedCommandFailure, UNSUPPORTED_COMMANDS } from "./unsupported.ts";
 import { WATCH } from "./watch.ts";
 import { WEBHOOK } from "./webhook.ts";
 import { BACKUP, BACKUPS } from "./backups.ts";
@@ -42,38 +42,38 @@ const GROUPS: Record<string, CommandSpec[]> = {
   Configuration: [SET, SETTINGS, CONFIG, TOKEN, ROTATE, WEBHOOK],
   "Dataservices and hosts": [CREATE, ADOPT, DELETE, MEMBER, ROUTER, SITE, AGENT],
   "The coordinator": [COORDINATOR, TAKEOVER, RESTORED],
-  "The console": [USE, EXPERT, helpCommand({ commandsIn, findCommand, noSuchCommand }), EXIT],
+  "The console": [USE, EXPERT, helpCommand({ listCommands, findCommand, noSuchCommand }), EXIT],
 };
 
 export const COMMANDS: readonly CommandSpec[] = Object.entries(GROUPS).flatMap(([group, specs]) =>
   specs.map((spec) => Object.assign(spec, { group })),
 );
 
-export function commandsIn(place: Place): CommandSpec[] {
-  return COMMANDS.filter((spec) => spec.place === "anywhere" || spec.place === place);
+export function listCommands(context: CommandContext): CommandSpec[] {
+  return COMMANDS.filter((spec) => spec.availability === "anywhere" || spec.availability === context);
 }
 
-export function findCommand(typed: string, place: Place): CommandSpec | null {
+export function findCommand(typed: string, context: CommandContext): CommandSpec | null {
   const word = typed.toLowerCase();
-  return commandsIn(place).find((spec) => spec.name === word || spec.aliases.includes(word)) ?? null;
+  return listCommands(context).find((spec) => spec.name === word || spec.aliases.includes(word)) ?? null;
 }
 
 /** Builds the Failure for a name that is not a command in this context. */
-export function noSuchCommand(typed: string, place: Place): Failure {
+export function noSuchCommand(typed: string, context: CommandContext): Failure {
   const word = typed.toLowerCase();
   const elsewhere = COMMANDS.find((spec) => spec.name === word || spec.aliases.includes(word));
   if (elsewhere) {
     const remedy =
-      place === "session"
+      context === "session"
         ? `run it from the command line: rex ${word}`
         : `it works at the prompt and in scripts; on the command line, ${elsewhere === USE ? "--service names the dataservice" : "--yes answers the questions of other commands"}`;
     return failure("unknown-command", `'${word}' does not work here`, remedy);
   }
-  const known = commandsIn(place)
+  const known = listCommands(context)
     .flatMap(({ name, aliases }) => [name, aliases])
     .flat();
-  const suggestion = nearest(word, [...known, ...WORDS_NOT_CARRIED]);
+  const suggestion = findClosestMatch(word, [...known, ...UNSUPPORTED_COMMANDS]);
   const remedy =
     suggestion === null ? "`help` lists the commands" : `did you mean '${suggestion}'? \`help\` lists the commands`;
-  return notCarried(word) ?? failure("unknown-command", `'${typed}' is not a command`, remedy);
+  return unsupportedCommandFailure(word) ?? failure("unknown-command", `'${typed}' is not a command`, remedy);
 }

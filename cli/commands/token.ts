@@ -1,10 +1,10 @@
 import type { TokenSpec } from "#shared/protocol/api.ts";
 import { failure, usageFailure } from "../failure.ts";
-import { EXPIRES, JOIN, joinerOf, showAgentToken } from "../join.ts";
+import { EXPIRES, JOIN, prepareJoinLines, showAgentToken } from "../join.ts";
 import { withProgress } from "../progress.ts";
 import { renderToken } from "../render/lists.ts";
-import { clientOf, serviceOf, writeJson, type Session } from "../session.ts";
-import { ORDINARY, usageOf, type Call, type CommandSpec } from "./command.ts";
+import { getClient, requireService, writeJson, type Session } from "../session.ts";
+import { COMMAND_DEFAULTS, formatUsage, type CommandCall, type CommandSpec } from "./command.ts";
 import { optionText, parseId, parseName } from "./operands.ts";
 import { isYes } from "../order.ts";
 
@@ -12,7 +12,7 @@ const KINDS = ["operator", "viewer", "agent", "monitor"] as const;
 
 /** Manages the tokens of a dataservice. */
 export const TOKEN: CommandSpec = {
-  ...ORDINARY,
+  ...COMMAND_DEFAULTS,
   name: "token",
   operands: `{create {${KINDS.join("|")}} | ls | revoke ID}`,
   summary: "create, list and revoke tokens",
@@ -30,30 +30,30 @@ export const TOKEN: CommandSpec = {
     JOIN,
     EXPIRES,
   ],
-  next: ([deed, ...more]) =>
-    deed === undefined ? ["create", "ls", "revoke"] : deed === "create" && more.length === 0 ? KINDS : [],
+  complete: ([action, ...more]) =>
+    action === undefined ? ["create", "ls", "revoke"] : action === "create" && more.length === 0 ? KINDS : [],
   run: (call, session) => {
-    const [deed, word, ...extra] = call.operands;
+    const [action, word, ...extra] = call.operands;
     if (word !== "agent" && call.options["join"])
-      throw usageFailure("--join belongs to `token create agent`", usageOf(TOKEN));
+      throw usageFailure("--join belongs to `token create agent`", formatUsage(TOKEN));
     if (word !== "agent" && call.options["expires"])
-      throw usageFailure("--expires belongs to `token create agent --join`", usageOf(TOKEN));
-    if (deed === "ls" && word === undefined) return list(session);
-    if (deed === "create" && word !== undefined && extra.length === 0)
+      throw usageFailure("--expires belongs to `token create agent --join`", formatUsage(TOKEN));
+    if (action === "ls" && word === undefined) return list(session);
+    if (action === "create" && word !== undefined && extra.length === 0)
       return create(session, call, parseSpec(call, word));
-    if (deed === "revoke" && word !== undefined && extra.length === 0)
+    if (action === "revoke" && word !== undefined && extra.length === 0)
       return revoke(session, parseId(word, "the token"));
-    throw usageFailure(`'${["token", ...call.operands].join(" ")}' is not understood`, usageOf(TOKEN));
+    throw usageFailure(`'${["token", ...call.operands].join(" ")}' is not understood`, formatUsage(TOKEN));
   },
 };
 
-function parseSpec(call: Call, word: string): TokenSpec | "monitor" {
+function parseSpec(call: CommandCall, word: string): TokenSpec | "monitor" {
   const kind = KINDS.find((each) => each === word);
   const [host, label] = [optionText(call, "host"), optionText(call, "label")];
   if (!kind) throw failure("usage", `the kind is '${word}'`, `give one of ${KINDS.join(", ")}`);
   if (kind === "monitor") {
     if ((host ?? label) !== undefined)
-      throw usageFailure("the monitor's token has no host and no label", usageOf(TOKEN));
+      throw usageFailure("the monitor's token has no host and no label", formatUsage(TOKEN));
     return kind;
   }
   if (kind !== "agent") {
@@ -67,14 +67,14 @@ function parseSpec(call: Call, word: string): TokenSpec | "monitor" {
   return { kind, host: parseName(host, "the host") };
 }
 
-async function create(session: Session, call: Call, spec: TokenSpec | "monitor"): Promise<void> {
+async function create(session: Session, call: CommandCall, spec: TokenSpec | "monitor"): Promise<void> {
   if (spec === "monitor") {
-    const token = await withProgress(session, "asking the coordinator", clientOf(session).monitorToken());
+    const token = await withProgress(session, "asking the coordinator", getClient(session).monitorToken());
     return session.json ? writeJson(session, { kind: spec, token }) : session.screen.write(`${token}\n`);
   }
-  const dataservice = serviceOf(session);
-  const joiner = await joinerOf(call, session);
-  const created = await withProgress(session, "creating the token", clientOf(session).createToken(dataservice, spec));
+  const dataservice = requireService(session);
+  const joiner = await prepareJoinLines(call, session);
+  const created = await withProgress(session, "creating the token", getClient(session).createToken(dataservice, spec));
   const remark = `Token ${created.id} created. It is shown this once:\n`;
   if (spec.kind === "agent") {
     const join = await joiner?.({ dataservice, host: spec.host, token: created.token });
@@ -86,7 +86,11 @@ async function create(session: Session, call: Call, spec: TokenSpec | "monitor")
 }
 
 async function list(session: Session): Promise<void> {
-  const tokens = await withProgress(session, "asking the coordinator", clientOf(session).tokens(serviceOf(session)));
+  const tokens = await withProgress(
+    session,
+    "asking the coordinator",
+    getClient(session).tokens(requireService(session)),
+  );
   if (session.json) return writeJson(session, { tokens });
   session.screen.write(tokens.map((token) => `${renderToken(token)}\n`).join(""));
 }
@@ -96,7 +100,11 @@ async function list(session: Session): Promise<void> {
  * still revoke a stolen host's token unattended.
  */
 async function warnOfLastToken(session: Session, id: string): Promise<void> {
-  const tokens = await withProgress(session, "asking the coordinator", clientOf(session).tokens(serviceOf(session)));
+  const tokens = await withProgress(
+    session,
+    "asking the coordinator",
+    getClient(session).tokens(requireService(session)),
+  );
   const host = tokens.find((token) => token.id === id)?.host;
   if (!host || tokens.some((token) => token.host === host && token.id !== id)) return;
   const { ask, note } = session.screen;
@@ -113,7 +121,7 @@ async function warnOfLastToken(session: Session, id: string): Promise<void> {
 
 async function revoke(session: Session, id: string): Promise<void> {
   await warnOfLastToken(session, id);
-  await withProgress(session, "revoking the token", clientOf(session).revokeToken(serviceOf(session), id));
+  await withProgress(session, "revoking the token", getClient(session).revokeToken(requireService(session), id));
   if (session.json) return writeJson(session, { revoked: id });
   session.screen.write(`Token ${id} revoked\n`);
 }

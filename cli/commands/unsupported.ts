@@ -3,7 +3,7 @@ import { failure, type Failure } from "../failure.ts";
 
 const COPY = "`datasource MEMBER provision` copies another member";
 
-const INSTEAD: Record<string, string> = {
+const ALTERNATIVES: Record<string, string> = {
   status: "`ls` shows the dataservice",
   list: "`ls` shows the dataservice",
   topology: "`show topology` shows which member replicates from which",
@@ -33,10 +33,10 @@ const INSTEAD: Record<string, string> = {
 };
 
 /** Returns the Failure for a known but unsupported command, or null for any other word. */
-export function notCarried(word: string): Failure | null {
-  if (!Object.hasOwn(INSTEAD, word)) return null;
-  return failure("not-carried", `'${word}' is not a command of this console`, INSTEAD[word] ?? "");
+export function unsupportedCommandFailure(word: string): Failure | null {
+  if (!Object.hasOwn(ALTERNATIVES, word)) return null;
+  return failure("not-carried", `'${word}' is not a command of this console`, ALTERNATIVES[word] ?? "");
 }
 
 /** The unsupported commands that are a single word, for spelling suggestions. */
-export const WORDS_NOT_CARRIED: readonly string[] = Object.keys(INSTEAD).filter((word) => !word.includes(" "));
+export const UNSUPPORTED_COMMANDS: readonly string[] = Object.keys(ALTERNATIVES).filter((word) => !word.includes(" "));

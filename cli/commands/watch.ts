@@ -1,11 +1,11 @@
 import { Failure } from "../failure.ts";
 import { poll } from "../poll.ts";
-import { draw, fetchStatus } from "../status.ts";
-import { renderBeside } from "../render/problems.ts";
+import { renderStatus, fetchStatus } from "../status.ts";
+import { renderStatusNotes } from "../render/problems.ts";
 import { renderFailure, renderFailureJson } from "../render/failure.ts";
 import type { Session } from "../session.ts";
 import { parseSeconds } from "../settings.ts";
-import { ORDINARY, type CommandSpec } from "./command.ts";
+import { COMMAND_DEFAULTS, type CommandSpec } from "./command.ts";
 import { expectNoOperands, optionText } from "./operands.ts";
 
 const CLEAR_SCREEN = "\u001b[H\u001b[2J\u001b[3J";
@@ -13,7 +13,7 @@ const DEFAULT_INTERVAL_S = 1;
 
 /** Repeats `ls`. */
 export const WATCH: CommandSpec = {
-  ...ORDINARY,
+  ...COMMAND_DEFAULTS,
   name: "watch",
   summary: "show `ls` again whenever it changes, until Ctrl-C",
   details: [
@@ -25,7 +25,7 @@ export const WATCH: CommandSpec = {
   run: async (call, session) => {
     expectNoOperands(call, WATCH);
     const intervalMs = parseSeconds("--interval", optionText(call, "interval"), DEFAULT_INTERVAL_S);
-    let last: Frame = { text: "", trouble: "" };
+    let last: Frame = { text: "", notes: "" };
     const refresh = async (): Promise<void> => {
       const frame = await nextFrame(session, last);
       show(session, frame, last);
@@ -41,27 +41,27 @@ export const WATCH: CommandSpec = {
  */
 interface Frame {
   text: string;
-  trouble: string;
+  notes: string;
 }
 
 async function nextFrame(session: Session, last: Frame): Promise<Frame> {
   try {
     const status = await fetchStatus(session);
-    if (session.json) return { text: `${JSON.stringify(status)}\n`, trouble: "" };
-    return { text: draw(status, session), trouble: renderBeside(status, session.screen.width()) };
+    if (session.json) return { text: `${JSON.stringify(status)}\n`, notes: "" };
+    return { text: renderStatus(status, session), notes: renderStatusNotes(status, session.screen.width()) };
   } catch (error) {
     if (session.signal.aborted) return last;
     if (!(error instanceof Failure) || !error.parts.retryable) throw error;
-    return { text: last.text, trouble: session.json ? renderFailureJson(error.parts) : renderFailure(error.parts) };
+    return { text: last.text, notes: session.json ? renderFailureJson(error.parts) : renderFailure(error.parts) };
   }
 }
 
 /** Prints what has changed since the last frame. A terminal is cleared, so everything is printed again. */
-function show(session: Session, { text, trouble }: Frame, last: Frame): void {
+function show(session: Session, { text, notes }: Frame, last: Frame): void {
   const { screen } = session;
-  if (text === last.text && trouble === last.trouble) return;
+  if (text === last.text && notes === last.notes) return;
   const isRedrawn = screen.isTerminal && !session.json;
   if (isRedrawn) screen.write(`${CLEAR_SCREEN}${text}`);
   else if (text !== last.text) screen.write(text);
-  if (isRedrawn || trouble !== last.trouble) screen.note(trouble);
+  if (isRedrawn || notes !== last.notes) screen.note(notes);
 }

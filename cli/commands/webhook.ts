@@ -3,16 +3,16 @@ import type { WebhookSpec, WebhookTemplate } from "#shared/protocol/api.ts";
 import { failure, usageFailure } from "../failure.ts";
 import { withProgress } from "../progress.ts";
 import { renderDelivery, renderWebhook } from "../render/lists.ts";
-import { clientOf, serviceOf, writeJson, type Session } from "../session.ts";
-import { ORDINARY, usageOf, type Call, type CommandSpec } from "./command.ts";
+import { getClient, requireService, writeJson, type Session } from "../session.ts";
+import { COMMAND_DEFAULTS, formatUsage, type CommandCall, type CommandSpec } from "./command.ts";
 import { optionText, parseValue, parseId } from "./operands.ts";
 
 const TEMPLATES = ["standard", "slack", "pagerduty", "teams", "heartbeat"] as const satisfies WebhookTemplate[];
-const DEEDS = ["create", "ls", "deliveries", "retry", "enable", "delete"];
+const ACTIONS = ["create", "ls", "deliveries", "retry", "enable", "delete"];
 
 /** Manages the webhooks of a dataservice. */
 export const WEBHOOK: CommandSpec = {
-  ...ORDINARY,
+  ...COMMAND_DEFAULTS,
   name: "webhook",
   operands: "{create URL | ls | deliveries ID | retry ID [N] | enable ID | delete ID}",
   summary: "have events sent to an address of yours, to Slack, Teams or PagerDuty",
@@ -36,27 +36,27 @@ export const WEBHOOK: CommandSpec = {
       summary: "standard, slack, pagerduty, teams or heartbeat, if the address does not show which",
     },
   ],
-  next: (before) => (before.length === 0 ? DEEDS : []),
+  complete: (before) => (before.length === 0 ? ACTIONS : []),
   run: (call, session) => {
-    const [deed, word, n, ...extra] = call.operands;
-    if (deed === "ls" && word === undefined) return list(session);
-    if (deed === "retry" && word !== undefined && extra.length === 0)
+    const [action, word, n, ...extra] = call.operands;
+    if (action === "ls" && word === undefined) return list(session);
+    if (action === "retry" && word !== undefined && extra.length === 0)
       return retry(
         session,
         parseId(word, "the webhook"),
         n === undefined ? null : parseValue("count", n, "the delivery"),
       );
-    const deeds = { deliveries, enable, delete: remove };
+    const handlers = { deliveries, enable, delete: remove };
     if (word !== undefined && n === undefined) {
-      if (deed === "create") return create(session, parseSpec(call, word));
-      if (deed === "deliveries" || deed === "enable" || deed === "delete")
-        return deeds[deed](session, parseId(word, "the webhook"));
+      if (action === "create") return create(session, parseSpec(call, word));
+      if (action === "deliveries" || action === "enable" || action === "delete")
+        return handlers[action](session, parseId(word, "the webhook"));
     }
-    throw usageFailure(`'${["webhook", ...call.operands].join(" ")}' is not understood`, usageOf(WEBHOOK));
+    throw usageFailure(`'${["webhook", ...call.operands].join(" ")}' is not understood`, formatUsage(WEBHOOK));
   },
 };
 
-function parseSpec(call: Call, url: string): WebhookSpec {
+function parseSpec(call: CommandCall, url: string): WebhookSpec {
   if (!URL.canParse(url))
     throw failure("usage", `the address is '${url}'`, "give one such as https://example.com/hook");
   const kinds = optionText(call, "events");
@@ -86,8 +86,8 @@ function parseKind(text: string): string {
 }
 
 async function create(session: Session, spec: WebhookSpec): Promise<void> {
-  const asked = clientOf(session).createWebhook(serviceOf(session), spec);
-  const created = await withProgress(session, "creating the webhook", asked);
+  const request = getClient(session).createWebhook(requireService(session), spec);
+  const created = await withProgress(session, "creating the webhook", request);
   if (session.json) return writeJson(session, created);
   // Only receivers of the standard template verify a signature, so the others need no secret.
   if ((created.template ?? "standard") !== "standard") {
@@ -102,23 +102,23 @@ async function list(session: Session): Promise<void> {
   const webhooks = await withProgress(
     session,
     "asking the coordinator",
-    clientOf(session).webhooks(serviceOf(session)),
+    getClient(session).webhooks(requireService(session)),
   );
   if (session.json) return writeJson(session, { webhooks });
   session.screen.write(webhooks.map((webhook) => `${renderWebhook(webhook)}\n`).join(""));
 }
 
 async function deliveries(session: Session, id: string): Promise<void> {
-  const asked = clientOf(session).deliveries(serviceOf(session), id);
-  const found = await withProgress(session, "asking the coordinator", asked);
+  const request = getClient(session).deliveries(requireService(session), id);
+  const found = await withProgress(session, "asking the coordinator", request);
   if (session.json) return writeJson(session, found);
   const all = [...found.delivered, ...found.dead, ...found.pending].toSorted((a, b) => a.n - b.n);
   session.screen.write(all.map((delivery) => `${renderDelivery(delivery)}\n`).join(""));
 }
 
 async function retry(session: Session, id: string, n: number | null): Promise<void> {
-  const asked = clientOf(session).retryDeliveries(serviceOf(session), id, n);
-  const retried = await withProgress(session, "asking the coordinator", asked);
+  const request = getClient(session).retryDeliveries(requireService(session), id, n);
+  const retried = await withProgress(session, "asking the coordinator", request);
   if (session.json) return writeJson(session, { retried });
   session.screen.write(`${retried} ${retried === 1 ? "delivery is" : "deliveries are"} sent again\n`);
 }
@@ -127,14 +127,14 @@ async function enable(session: Session, id: string): Promise<void> {
   const enabled = await withProgress(
     session,
     "enabling the webhook",
-    clientOf(session).enableWebhook(serviceOf(session), id),
+    getClient(session).enableWebhook(requireService(session), id),
   );
   if (session.json) return writeJson(session, enabled);
   session.screen.write(`Webhook ${id} enabled\n`);
 }
 
 async function remove(session: Session, id: string): Promise<void> {
-  await withProgress(session, "deleting the webhook", clientOf(session).deleteWebhook(serviceOf(session), id));
+  await withProgress(session, "deleting the webhook", getClient(session).deleteWebhook(requireService(session), id));
   if (session.json) return writeJson(session, { deleted: id });
   session.screen.write(`Webhook ${id} deleted\n`);
 }

@@ -6,12 +6,12 @@ import * as z from "zod";
 import { zCopy, zSecrets } from "#shared/protocol/copies.ts";
 import { zAddress } from "#shared/protocol/wire.ts";
 import { failure, type Failure } from "../failure.ts";
-import { encodingOf, readUpTo } from "../input-file.ts";
+import { detectEncoding, readUpTo } from "../input-file.ts";
 
 export const BACKUP_FORMAT = 1;
 const MAX_BYTES = 256 * 1_048_576;
 
-const zBackup = z.object({
+const zCoordinatorBackup = z.object({
   interrexBackup: z.literal(BACKUP_FORMAT),
   madeAt: z.iso.datetime(),
   /** The address of the coordinator on which the backup was taken. */
@@ -20,16 +20,16 @@ const zBackup = z.object({
   ...zSecrets.shape,
   dataservices: z.array(zCopy),
 });
-export type Backup = z.infer<typeof zBackup>;
+export type CoordinatorBackup = z.infer<typeof zCoordinatorBackup>;
 
-export function backupText(backup: Backup): string {
-  return `${JSON.stringify({ ...backup, sha256: digestOf(backup) })}\n`;
+export function serializeBackup(backup: CoordinatorBackup): string {
+  return `${JSON.stringify({ ...backup, sha256: computeDigest(backup) })}\n`;
 }
 
 /**
  * Reads and validates a backup. `-` is standard input. Error messages never quote the file, because it holds secrets.
  */
-export async function readBackup(path: string): Promise<Backup> {
+export async function readBackup(path: string): Promise<CoordinatorBackup> {
   const name = path === "-" ? "standard input" : path;
   const invalid = (why: string, remedy = "give a file of `rex coordinator backup`"): Failure =>
     failure("invalid-backup", `${name} ${why}`, remedy);
@@ -41,23 +41,24 @@ export async function readBackup(path: string): Promise<Backup> {
   if (bytes.length === 0) throw invalid("is empty");
   if (bytes[0] === 0x1f && bytes[1] === 0x8b)
     throw invalid("is compressed", "unpack it first: `zcat FILE | rex ... -`");
-  const value = jsonOf(bytes);
+  const value = tryParseJson(bytes);
   if (typeof value?.interrexBackup !== "number") throw invalid("is not a coordinator backup, or is truncated");
   if (value.interrexBackup > BACKUP_FORMAT) throw invalid("is of a later version", "upgrade rex");
-  const backup = zBackup.safeParse(value).data;
-  if (!backup || digestOf(backup) !== value.sha256) throw invalid("is damaged, or was edited", "use another backup");
+  const backup = zCoordinatorBackup.safeParse(value).data;
+  if (!backup || computeDigest(backup) !== value.sha256)
+    throw invalid("is damaged, or was edited", "use another backup");
   return backup;
 }
 
 /** Whether the file is empty or a backup of any version, and so may be overwritten. False if it cannot be read. */
 export async function isReplaceable(path: string): Promise<boolean> {
   const bytes = await readUpTo(path, MAX_BYTES).catch(() => null);
-  return bytes !== null && (bytes.length === 0 || typeof jsonOf(bytes)?.interrexBackup === "number");
+  return bytes !== null && (bytes.length === 0 || typeof tryParseJson(bytes)?.interrexBackup === "number");
 }
 
-function jsonOf(bytes: Buffer): { interrexBackup?: unknown; sha256?: unknown } | null {
+function tryParseJson(bytes: Buffer): { interrexBackup?: unknown; sha256?: unknown } | null {
   try {
-    return JSON.parse(new TextDecoder(encodingOf(bytes)).decode(bytes)) as object | null;
+    return JSON.parse(new TextDecoder(detectEncoding(bytes)).decode(bytes)) as object | null;
   } catch {
     return null;
   }
@@ -67,7 +68,7 @@ function jsonOf(bytes: Buffer): { interrexBackup?: unknown; sha256?: unknown } |
  * Hashes the content, regardless of layout and key order. The address and the token are left out, so that they can be
  * corrected by hand.
  */
-function digestOf({ secret, authority, dataservices }: Backup): string {
+function computeDigest({ secret, authority, dataservices }: CoordinatorBackup): string {
   const sorted = (_: string, value: unknown): unknown =>
     value?.constructor === Object ? Object.entries(value).toSorted(([a], [b]) => (a < b ? -1 : 1)) : value;
   return createHash("sha256")

@@ -3,15 +3,18 @@
  * copy from the active one. This code only relays messages. Each coordinator evaluates them itself
  * (shared/core/cluster/identity/standby.ts).
  */
-import { mirrored, type Pair } from "#shared/domain/standby.ts";
+import { mirrorPair, type StandbyPair } from "#shared/domain/standby.ts";
 import type { Side } from "#shared/protocol/copies.ts";
 import type { CopyClient } from "./client.ts";
 
-/** One value for each coordinator, named as in `Pair`. */
-export type Both<T> = Record<"own" | "other", T>;
+/** One value for each coordinator, named as in `StandbyPair`. */
+export type PerCoordinator<T> = Record<"own" | "other", T>;
 
-export async function sidesOf({ own, other }: Both<CopyClient>, name: string): Promise<Both<Side | null>> {
-  const sides = await Promise.all([own.side(name), other.side(name)]);
+export async function fetchSides(
+  { own, other }: PerCoordinator<CopyClient>,
+  name: string,
+): Promise<PerCoordinator<Side | null>> {
+  const sides = await Promise.all([own.getSide(name), other.getSide(name)]);
   return { own: sides[0], other: sides[1] };
 }
 
@@ -19,17 +22,22 @@ export async function sidesOf({ own, other }: Both<CopyClient>, name: string): P
  * Returns whether one coordinator follows the other. If so, the call has waited up to `waitMs` for a change to copy.
  */
 export async function exchange(
-  clients: Both<CopyClient>,
-  { name, pair, sides, waitMs }: { name: string; pair: Pair; sides: Both<Side | null>; waitMs: number },
+  clients: PerCoordinator<CopyClient>,
+  {
+    name,
+    pair,
+    sides,
+    waitMs,
+  }: { name: string; pair: StandbyPair; sides: PerCoordinator<Side | null>; waitMs: number },
 ): Promise<boolean> {
-  const own = sides.own && (await clients.own.tell(name, { pair, other: sides.other }));
-  const other = sides.other && (await clients.other.tell(name, { pair: mirrored(pair), other: own }));
-  const told = { own, other };
+  const own = sides.own && (await clients.own.putPair(name, { pair, other: sides.other }));
+  const other = sides.other && (await clients.other.putPair(name, { pair: mirrorPair(pair), other: own }));
+  const updated = { own, other };
   const [from, to] = own?.role === "deciding" ? (["own", "other"] as const) : (["other", "own"] as const);
-  const follower = told[to] ?? { role: "superseded", cursor: "" };
-  if (pair.isEnded || told[from]?.role !== "deciding" || follower.role !== "superseded") return false;
-  const copy = await clients[from].give(name, follower.cursor, waitMs);
-  if (copy.cursor !== follower.cursor) await clients[to].take(copy, "follow");
+  const follower = updated[to] ?? { role: "superseded", cursor: "" };
+  if (pair.isEnded || updated[from]?.role !== "deciding" || follower.role !== "superseded") return false;
+  const copy = await clients[from].getCopy(name, follower.cursor, waitMs);
+  if (copy.cursor !== follower.cursor) await clients[to].putCopy(copy, "follow");
   return true;
 }
 

@@ -3,25 +3,25 @@
  * No agent has to be restarted. If the members cannot reach the new coordinator, the old one takes over again
  * automatically, even if this console has exited.
  */
-import type { Address } from "#shared/domain/standby.ts";
-import { mayFollow } from "#shared/net/way.ts";
-import { type Access, type Client, createClient } from "../client.ts";
+import type { CoordinatorAddress } from "#shared/domain/standby.ts";
+import { isSafeReferral } from "#shared/net/way.ts";
+import { type ClientSettings, type Client, createClient } from "../client.ts";
 import { failure } from "../failure.ts";
 import type { Session } from "../session.ts";
-import type { Backup } from "./backup-file.ts";
-import { accessTo, CopyClient } from "./client.ts";
-import { exchange, nextPairId, sidesOf } from "./exchange.ts";
-import { standbyLacks, unconfirmedBy, WAIT_TIMEOUT_MS, waitFor } from "./waiting.ts";
+import type { CoordinatorBackup } from "./backup-file.ts";
+import { pinnedSettings, CopyClient } from "./client.ts";
+import { exchange, nextPairId, fetchSides } from "./exchange.ts";
+import { findStandbyBlocker, describeUnconfirmed, WAIT_TIMEOUT_MS, waitFor } from "./waiting.ts";
 
 const FOLLOW_TIMEOUT_MS = 10_000;
 
-interface Move {
+interface MoveOptions {
   name: string;
   /** The backup supplies the old coordinator's address. The current state is copied from there, not from the backup. */
-  backup: Backup;
+  backup: CoordinatorBackup;
   /** The new coordinator. */
-  here: Address;
-  access: Access;
+  here: CoordinatorAddress;
+  access: ClientSettings;
   /** The client of the new coordinator. It carries the location hint, so it must send the first request there. */
   target: CopyClient;
 }
@@ -30,59 +30,59 @@ interface Move {
  * Moves the dataservice, and returns the hosts that do not yet report to the new coordinator. None of them is a
  * possible successor. Spec: STORAGE-2
  */
-export async function move(session: Session, { name, backup, here, access, target }: Move): Promise<string[]> {
+export async function move(session: Session, { name, backup, here, access, target }: MoveOptions): Promise<string[]> {
   const { signal } = session;
-  const there = backup.coordinator;
-  mustBeApart(here.url, there.url);
-  const oldAccess = accessTo(there, backup.adminToken);
-  const [atNew, atOld] = [createClient(access, signal), createClient(oldAccess, signal)];
+  const oldAddress = backup.coordinator;
+  checkAddresses(here.url, oldAddress.url);
+  const oldAccess = pinnedSettings(oldAddress, backup.adminToken);
+  const [newClient, oldClient] = [createClient(access, signal), createClient(oldAccess, signal)];
   const clients = { own: target, other: new CopyClient(oldAccess, signal) };
-  let sides = await sidesOf(clients, name);
+  let sides = await fetchSides(clients, name);
   if (sides.own && sides.own.role !== "superseded" && sides.own.creation !== sides.other?.creation)
     throw failure("operation-failed", `${here.url} has another dataservice named '${name}'`, "delete that first");
   if (sides.other?.role !== "deciding" && (sides.own?.role ?? "superseded") === "superseded")
     throw failure(
       "operation-failed",
-      `${there.url} is not the active coordinator of '${name}'`,
+      `${oldAddress.url} is not the active coordinator of '${name}'`,
       "take the backup on the active coordinator",
     );
   // An earlier restore without --move has left an older state at the new coordinator. It is replaced first, or it would
   // take over as it is.
   if (sides.own?.role === "taking-over" && sides.other?.role === "deciding")
-    await clients.own.take(await clients.other.give(name), "replace");
-  let pair = { id: nextPairId(sides.own, sides.other), own: here, other: there, isEnded: false };
-  const round = async (): Promise<void> => {
+    await clients.own.putCopy(await clients.other.getCopy(name), "replace");
+  let pair = { id: nextPairId(sides.own, sides.other), own: here, other: oldAddress, isEnded: false };
+  const exchangeOnce = async (): Promise<void> => {
     await exchange(clients, { name, pair, sides, waitMs: 0 });
-    sides = await sidesOf(clients, name);
+    sides = await fetchSides(clients, name);
   };
-  const end = (): Promise<void> => {
+  const endPair = (): Promise<void> => {
     pair = { ...pair, id: pair.id + 1, isEnded: true };
-    return round();
+    return exchangeOnce();
   };
   const giveUp = async (why: string, remedy: string): Promise<never> => {
-    await end();
-    throw failure("operation-failed", `'${name}' stays at ${there.url}: ${why}`, remedy);
+    await endPair();
+    throw failure("operation-failed", `'${name}' stays at ${oldAddress.url}: ${why}`, remedy);
   };
 
-  const { takeoverMs } = await atOld.settings(name);
+  const { takeoverMs } = await oldClient.settings(name);
   if ((sides.own?.role ?? "superseded") === "superseded") {
-    const obstacle = await waitFor(session, async () => {
-      await round();
-      const status = await atOld.status(name);
+    const blocker = await waitFor(session, async () => {
+      await exchangeOnce();
+      const status = await oldClient.status(name);
       if (status.operation) return `a ${status.operation.kind} is under way`;
-      return status.primary === null ? "it has no primary" : standbyLacks(status);
+      return status.primary === null ? "it has no primary" : findStandbyBlocker(status);
     });
-    if (obstacle !== null) await giveUp(obstacle, "`rex ls` there shows more; agents need version 0.3.0");
-    await atNew.command(name, { command: "coordinator-takeover" });
+    if (blocker !== null) await giveUp(blocker, "`rex ls` there shows more; agents need version 0.3.0");
+    await newClient.command(name, { command: "coordinator-takeover" });
   }
-  sides = await sidesOf(clients, name);
+  sides = await fetchSides(clients, name);
   // The names are remembered, because the new coordinator no longer reports them once the old one has taken over again.
   let awaited = "the members";
   const undecided = await waitFor(
     session,
     async () => {
-      awaited = unconfirmedBy(await atNew.status(name)) ?? awaited;
-      await round();
+      awaited = describeUnconfirmed(await newClient.status(name)) ?? awaited;
+      await exchangeOnce();
       return [sides.own?.role, sides.other?.role].includes("deciding") ? null : `it is not confirmed by ${awaited}`;
     },
     takeoverMs + WAIT_TIMEOUT_MS,
@@ -98,36 +98,36 @@ export async function move(session: Session, { name, backup, here, access, targe
       `${awaited} did not reach ${here.url}`,
       "check that the agents there run, and that no firewall or proxy keeps them from that address; then run this command again",
     );
-  await end();
-  return unheardHosts(session, atNew, name);
+  await endPair();
+  return waitForHosts(session, newClient, name);
 }
 
-async function unheardHosts(session: Session, client: Client, name: string): Promise<string[]> {
+async function waitForHosts(session: Session, client: Client, name: string): Promise<string[]> {
   const { members, routers } = await client.hosts(name);
-  let unheard = [...members.map((member) => member.name), ...routers];
-  const lacking = async (): Promise<string | null> => {
+  let silent = [...members.map((member) => member.name), ...routers];
+  const describeMissing = async (): Promise<string | null> => {
     const status = await client.status(name);
-    const heard = new Set(
+    const reporting = new Set(
       status.datasources.filter(({ manager }) => manager.state === "online").map(({ member }) => member),
     );
-    unheard = unheard.filter((each) => !heard.has(each) && !status.routers.some(({ host }) => host === each));
-    return unheard.length === 0 ? null : `waiting for ${unheard.join(", ")}`;
+    silent = silent.filter((each) => !reporting.has(each) && !status.routers.some(({ host }) => host === each));
+    return silent.length === 0 ? null : `waiting for ${silent.join(", ")}`;
   };
-  await waitFor(session, lacking, FOLLOW_TIMEOUT_MS);
-  return unheard;
+  await waitFor(session, describeMissing, FOLLOW_TIMEOUT_MS);
+  return silent;
 }
 
 /**
  * Checks that the two addresses differ, and that agents may follow from the old to the new one. Agents get both exactly
  * as written here.
  */
-function mustBeApart(own: string, other: string): void {
+function checkAddresses(own: string, other: string): void {
   if (own === other)
     throw failure(
       "invalid-configuration",
       `the backup was made at ${own} itself`,
       "give --url the address of the new coordinator",
     );
-  if (!mayFollow(other, own))
+  if (!isSafeReferral(other, own))
     throw failure("invalid-configuration", `${own} has no TLS, and ${other} has`, "set it up with --tls");
 }

@@ -1,8 +1,8 @@
 /** Waits for an operator's takeover, which continues after the operation that starts it has ended. */
 import type { Status } from "#shared/protocol/api.ts";
 import { Failure, failure } from "../failure.ts";
-import { clientOf, serviceOf, type Session } from "../session.ts";
-import { unconfirmedBy, waitFor } from "./waiting.ts";
+import { getClient, requireService, type Session } from "../session.ts";
+import { describeUnconfirmed, waitFor } from "./waiting.ts";
 
 const OUTCOMES: Record<Status["coordinator"]["state"], string> = {
   online: "this coordinator is now active",
@@ -14,15 +14,15 @@ const OUTCOMES: Record<Status["coordinator"]["state"], string> = {
  * Returns a message once the coordinator has taken over. Throws a Failure on a timeout, or if another coordinator has
  * superseded it again.
  */
-export async function awaitTakeover(session: Session): Promise<string> {
-  const [client, service, { followMs }] = [clientOf(session), serviceOf(session), session.settings()];
+export async function waitForTakeover(session: Session): Promise<string> {
+  const [client, service, { followMs }] = [getClient(session), requireService(session), session.settings()];
   let coordinator: Status["coordinator"] | undefined;
   let awaited = "the members";
-  const lacking = async (): Promise<string | null> => {
+  const describeMissing = async (): Promise<string | null> => {
     try {
       const status = await client.status(service);
       ({ coordinator } = status);
-      awaited = unconfirmedBy(status) ?? awaited;
+      awaited = describeUnconfirmed(status) ?? awaited;
       if (coordinator.standing !== "taking-over") return null;
     } catch (error) {
       if (session.signal.aborted)
@@ -32,7 +32,7 @@ export async function awaitTakeover(session: Session): Promise<string> {
     return `waiting for ${awaited}`;
   };
   const remedy = "check that the agents there run, have this coordinator's address, and can reach it";
-  if ((await waitFor(session, lacking, followMs)) !== null || !coordinator)
+  if ((await waitFor(session, describeMissing, followMs)) !== null || !coordinator)
     throw failure(
       "not-in-time",
       `the takeover was not confirmed by ${awaited} within ${followMs / 1_000} s; it continues`,

@@ -1,17 +1,20 @@
 /** Renders the output of `config diff`. */
-import type { Effect } from "#shared/domain/differences.ts";
+import type { DifferenceEffect } from "#shared/domain/differences.ts";
 import type { Differences } from "#shared/protocol/differences.ts";
 import { formatTable } from "./columns.ts";
-import { plain } from "./text.ts";
+import { sanitize } from "./text.ts";
 
-type Member = Differences["members"][number];
-type Difference = NonNullable<Member["differences"]>[number];
+type MemberDifferences = Differences["members"][number];
+type Difference = NonNullable<MemberDifferences["differences"]>[number];
 
-export function fails({ neverPrimary }: Member, { effect, isAllowed, isPassing }: Difference): boolean {
+export function isFailingDifference(
+  { neverPrimary }: MemberDifferences,
+  { effect, isAllowed, isPassing }: Difference,
+): boolean {
   return effect !== "minor" && !isAllowed && !isPassing && !neverPrimary;
 }
 
-export const EFFECT_TEXTS: Record<Effect, string> = {
+export const EFFECT_TEXTS: Record<DifferenceEffect, string> = {
   logins: " (logins would be refused)",
   results: "",
   minor: "",
@@ -35,7 +38,7 @@ export function renderDifferences({ primary, members, allowed }: Differences): s
       ...gap,
       `${member} differs from the primary ${primary}${when}:`,
       ...differences.flatMap((difference) => {
-        const title = [labelOf(each, difference), difference.name + EFFECT_TEXTS[difference.effect]];
+        const title = [labelDifference(each, difference), difference.name + EFFECT_TEXTS[difference.effect]];
         const sides = [side(primary, difference.onPrimary), side(member, difference.onMember)];
         const below = formatTable(sides, { minWidths: [width] }).map((line) => ["", line]);
         return formatTable([title, ...below], { indent: "  ", minWidths: ["allowed".length] });
@@ -43,11 +46,11 @@ export function renderDifferences({ primary, members, allowed }: Differences): s
     ];
   });
   if (allowed.length > 0) lines.push(`Allowed to differ: ${allowed.join(", ")}`);
-  return lines.map((line) => `${plain(line)}\n`).join("");
+  return lines.map((line) => `${sanitize(line)}\n`).join("");
 }
 
-export function labelOf(member: Member, difference: Difference): string {
+export function labelDifference(member: MemberDifferences, difference: Difference): string {
   if (difference.isAllowed) return "allowed";
   if (difference.isPassing) return "pending";
-  return fails(member, difference) ? "FAIL" : "WARN";
+  return isFailingDifference(member, difference) ? "FAIL" : "WARN";
 }

@@ -1,10 +1,10 @@
 /** Renders an event as one line. */
 import type { EventLine } from "#shared/protocol/api.ts";
-import { plain, logTime } from "./text.ts";
+import { sanitize, formatLogTime } from "./text.ts";
 
 /** `12 2025-01-27 13:51:23.042 UTC failover-started cause=server-died deposed=db1`, with sorted keys. */
 export function renderEvent(event: EventLine): string {
-  return [String(event.id), logTime(event.wallMs), plain(event.kind), ...particularsOf(event)].join(" ");
+  return [String(event.id), formatLogTime(event.wallMs), sanitize(event.kind), ...formatEventData(event)].join(" ");
 }
 
 /**
@@ -12,12 +12,12 @@ export function renderEvent(event: EventLine): string {
  * `key=value` for an older coordinator, which sends no sentence.
  */
 export function renderSentence(event: EventLine): string {
-  return event.text === undefined ? renderEvent(event) : `${logTime(event.wallMs)}  ${plain(event.text)}`;
+  return event.text === undefined ? renderEvent(event) : `${formatLogTime(event.wallMs)}  ${sanitize(event.text)}`;
 }
 
 /** Formats the event's data as `key=value` pairs. */
-export function particularsOf({ data }: EventLine): string[] {
-  return sortedEntries(data).map(([key, value]) => `${plain(key)}=${renderValue(value)}`);
+export function formatEventData({ data }: EventLine): string[] {
+  return sortedEntries(data).map(([key, value]) => `${sanitize(key)}=${renderValue(value)}`);
 }
 
 /**
@@ -31,14 +31,14 @@ function renderValue(value: unknown): string {
   const { kind, ...rest } = value as Record<string, unknown>;
   const isTyped = typeof kind === "string";
   const parts = sortedEntries(isTyped ? rest : (value as Record<string, unknown>)).map(
-    ([key, each]) => `${plain(key)}=${renderValue(each)}`,
+    ([key, each]) => `${sanitize(key)}=${renderValue(each)}`,
   );
   if (!isTyped) return `{${parts.join(",")}}`;
   return parts.length === 0 ? renderText(kind) : `${renderText(kind)}(${parts.join(",")})`;
 }
 
 function renderText(text: string): string {
-  return /^[\w.:/@+-]+$/.test(text) ? text : plain(JSON.stringify(text));
+  return /^[\w.:/@+-]+$/.test(text) ? text : sanitize(JSON.stringify(text));
 }
 
 function sortedEntries(data: Record<string, unknown>): [string, unknown][] {

@@ -1,13 +1,13 @@
 /** Renders help from the command table. */
-import { usageOf, type CommandSpec, type OptionSpec } from "../commands/command.ts";
+import { formatUsage, type CommandSpec, type OptionSpec } from "../commands/command.ts";
 import { formatTable, hangingIndent } from "./columns.ts";
 
 /** Lists the commands, one per line. On the command line, the help also shows how to invoke rex. */
-export function renderHelp(commands: readonly CommandSpec[], place: "command-line" | "session"): string {
-  const listed = columns(commands.map((spec) => [briefly(spec), spec.summary])).flatMap((line, index) =>
+export function renderHelp(commands: readonly CommandSpec[], context: "command-line" | "session"): string {
+  const listed = columns(commands.map((spec) => [shortUsage(spec), spec.summary])).flatMap((line, index) =>
     commands[index]?.group === commands[index - 1]?.group ? [line] : ["", `${commands[index]?.group}:`, line],
   );
-  if (place === "session") return ["Commands (`help COMMAND` explains one):", ...listed, ""].join("\n");
+  if (context === "session") return ["Commands (`help COMMAND` explains one):", ...listed, ""].join("\n");
   return [
     "rex: the console of Interrex",
     "",
@@ -34,7 +34,7 @@ export function renderCommandHelp(spec: CommandSpec): string {
     ? ["Expert-level: asks first; without a terminal it needs --yes, or `expert` first in the script."]
     : [];
   return [
-    `usage: ${usageOf(spec)}`,
+    `usage: ${formatUsage(spec)}`,
     ...aliases,
     "",
     `${spec.summary.charAt(0).toUpperCase()}${spec.summary.slice(1)}.`,
@@ -50,15 +50,15 @@ export function renderCommandHelp(spec: CommandSpec): string {
  * Splits a line of help into a term and its meaning, which two or more spaces separate. Returns null for any other
  * line.
  */
-export function termIn(line: string): [term: string, meaning: string] | null {
+export function parseTermLine(line: string): [term: string, meaning: string] | null {
   const [, term, meaning] = /^(\S.{0,22}?) {2,}(.*)$/.exec(line) ?? [];
   return term === undefined || meaning === undefined ? null : [term, meaning];
 }
 
 function renderDetails(details: readonly string[]): string[] {
-  const indent = Math.max(0, ...details.map((line) => termIn(line)?.[0].length ?? 0)) + 2;
+  const indent = Math.max(0, ...details.map((line) => parseTermLine(line)?.[0].length ?? 0)) + 2;
   return details.flatMap((line) => {
-    const [term, meaning] = termIn(line) ?? [];
+    const [term, meaning] = parseTermLine(line) ?? [];
     if (term === undefined || meaning === undefined) return [line];
     return hangingIndent(term, [meaning], indent, WIDTH);
   });
@@ -67,11 +67,11 @@ function renderDetails(details: readonly string[]): string[] {
 const WIDTH = 120;
 
 /** Long operands are left out of the list, to keep it readable. The help on the command shows them. */
-function briefly({ name, operands }: CommandSpec): string {
-  return operands === "" ? name : `${name} ${operands.length > LONG ? "..." : operands}`;
+function shortUsage({ name, operands }: CommandSpec): string {
+  return operands === "" ? name : `${name} ${operands.length > MAX_OPERANDS_LENGTH ? "..." : operands}`;
 }
 
-const LONG = 20;
+const MAX_OPERANDS_LENGTH = 20;
 
 function columns(rows: readonly (readonly [string, string])[]): string[] {
   return formatTable(rows, { indent: "  " });

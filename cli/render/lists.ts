@@ -8,33 +8,33 @@ import type {
   WebhookLine,
   Created,
 } from "#shared/protocol/api.ts";
-import { personOf } from "#shared/protocol/event-filter.ts";
+import { formatRequester } from "#shared/protocol/event-filter.ts";
 import type { MemberConfiguration } from "#shared/protocol/hosts.ts";
 import { formatTable } from "./columns.ts";
-import { plain, logTime } from "./text.ts";
-import { counted } from "#shared/domain/plural.ts";
+import { sanitize, formatLogTime } from "./text.ts";
+import { pluralize } from "#shared/domain/plural.ts";
 
-type Member = Pick<DatasourceStatus, "member" | "manager" | "endpoint">;
+type MemberSummary = Pick<DatasourceStatus, "member" | "manager" | "endpoint">;
 
 /** `alpha/db1(ONLINE)/10.0.0.11:5432`; without the address until it is known. */
-export function renderMember({ member, manager, endpoint }: Member, dataservice: string): string {
-  const address = endpoint === null ? "" : `/${plain(endpoint.host)}:${endpoint.port}`;
+export function renderMember({ member, manager, endpoint }: MemberSummary, dataservice: string): string {
+  const address = endpoint === null ? "" : `/${sanitize(endpoint.host)}:${endpoint.port}`;
   return `${dataservice}/${member}(${manager.state.toUpperCase()})${address}`;
 }
 
 /** `HOST db1/10.0.0.11: ALIVE` */
-export function renderPing({ member, manager, endpoint }: Member): string {
-  const address = endpoint === null ? "" : `/${plain(endpoint.host)}`;
+export function renderPing({ member, manager, endpoint }: MemberSummary): string {
+  const address = endpoint === null ? "" : `/${sanitize(endpoint.host)}`;
   return `HOST ${member}${address}: ${manager.state === "online" ? "ALIVE" : "NOT REACHABLE"}`;
 }
 
 /** `db2 priority 100`, `db4 priority 50 never-primary` */
 export function renderConfiguration({ name, priority, neverPrimary }: MemberConfiguration): string {
-  return [plain(name), "priority", String(priority), ...(neverPrimary ? ["never-primary"] : [])].join(" ");
+  return [sanitize(name), "priority", String(priority), ...(neverPrimary ? ["never-primary"] : [])].join(" ");
 }
 
 export function renderHostAdded(name: string): string {
-  return `${plain(name)} added. The token of its agent is shown this once:\n`;
+  return `${sanitize(name)} added. The token of its agent is shown this once:\n`;
 }
 
 /**
@@ -44,13 +44,13 @@ export function renderHostAdded(name: string): string {
 export function renderOperation(operation: OperationStatus): string {
   const { op, kind, command = kind, requestedBy, state, code, startedWallMs, endedWallMs, by } = operation;
   const took = endedWallMs === null ? "" : ` (${formatSecondsWithMillis(endedWallMs - startedWallMs)})`;
-  const asker = by === undefined ? "" : ` by ${plain(personOf(by))}`;
-  return `${op} ${plain(command)} ${requestedBy} ${state}${code ? `(${plain(code)})` : ""} ${logTime(startedWallMs)}${took}${asker}`;
+  const requester = by === undefined ? "" : ` by ${sanitize(formatRequester(by))}`;
+  return `${op} ${sanitize(command)} ${requestedBy} ${state}${code ? `(${sanitize(code)})` : ""} ${formatLogTime(startedWallMs)}${took}${requester}`;
 }
 
 /** Renders the operation's line with its transcript below it. Ends in a newline. */
-export function renderOperationWhole(operation: OperationStatus): string {
-  return [renderOperation(operation), ...operation.transcript.map((line) => `  ${plain(line)}`)]
+export function renderOperationDetails(operation: OperationStatus): string {
+  return [renderOperation(operation), ...operation.transcript.map((line) => `  ${sanitize(line)}`)]
     .map((line) => `${line}\n`)
     .join("");
 }
@@ -60,8 +60,8 @@ export function renderOperationWhole(operation: OperationStatus): string {
  * other.
  */
 export function renderToken({ id, kind, host, label, createdWallMs, expiresWallMs }: TokenLine): string {
-  const expiry = expiresWallMs === undefined ? [] : ["expires", logTime(expiresWallMs)];
-  return [plain(id), kind, plain(host ?? label ?? "-"), logTime(createdWallMs), ...expiry].join(" ");
+  const expiry = expiresWallMs === undefined ? [] : ["expires", formatLogTime(expiresWallMs)];
+  return [sanitize(id), kind, sanitize(host ?? label ?? "-"), formatLogTime(createdWallMs), ...expiry].join(" ");
 }
 
 /**
@@ -77,15 +77,15 @@ export function renderWebhook({
   disabledWallMs = null,
 }: WebhookLine): string {
   const content = template === "standard" ? (events?.join(",") ?? "all") : template;
-  const disabled = disabledWallMs === null ? [] : [`DISABLED since ${logTime(disabledWallMs)}`];
-  return [plain(id), plain(url), plain(content), logTime(createdWallMs), ...disabled].join(" ");
+  const disabled = disabledWallMs === null ? [] : [`DISABLED since ${formatLogTime(disabledWallMs)}`];
+  return [sanitize(id), sanitize(url), sanitize(content), formatLogTime(createdWallMs), ...disabled].join(" ");
 }
 
 /** `17 failover-completed dead 2025-01-27 13:51:23.042 UTC (83 tries: answered 500)` */
 export function renderDelivery({ n, type, state, createdWallMs, tries, lastError }: Delivery): string {
-  const trouble =
-    state === "delivered" || lastError === null ? "" : ` (${counted(tries, "try", "tries")}: ${plain(lastError)})`;
-  return `${n} ${plain(type)} ${state} ${logTime(createdWallMs)}${trouble}`;
+  const errorNote =
+    state === "delivered" || lastError === null ? "" : ` (${pluralize(tries, "try", "tries")}: ${sanitize(lastError)})`;
+  return `${n} ${sanitize(type)} ${state} ${formatLogTime(createdWallMs)}${errorNote}`;
 }
 
 /** Lists each host with its token. The tokens are never shown again. */

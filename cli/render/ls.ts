@@ -3,7 +3,7 @@
  * `slave` that operators' scripts look for.
  */
 import type { DatasourceStatus, Status } from "#shared/protocol/api.ts";
-import { box, plain, statusTime } from "./text.ts";
+import { box, sanitize, formatStatusTime } from "./text.ts";
 import { reasonRow, reasonText } from "./reason.ts";
 
 export interface LsOptions {
@@ -29,9 +29,9 @@ export function renderLs(status: Status, options: LsOptions): string {
   const { name, state, url, standby } = status.coordinator;
   const boxes = status.datasources.map((datasource) => renderDatasource(datasource, status.dataservice, options));
   return [
-    `COORDINATOR[${plain(name)}:${status.watch ? "WATCHING" : status.policy.toUpperCase()}:${(status.coordinator.standing ?? state).toUpperCase()}]\n`,
-    url === undefined ? "" : `DECIDING[${plain(url)}]\n`,
-    standby ? `STANDBY[${plain(standby.url)}:${standby.state.toUpperCase()}]\n` : "",
+    `COORDINATOR[${sanitize(name)}:${status.watch ? "WATCHING" : status.policy.toUpperCase()}:${(status.coordinator.standing ?? state).toUpperCase()}]\n`,
+    url === undefined ? "" : `DECIDING[${sanitize(url)}]\n`,
+    standby ? `STANDBY[${sanitize(standby.url)}:${standby.state.toUpperCase()}]\n` : "",
     status.sites ? `\nSITES:\n${lines(box([siteRows(status)], options.width))}` : "",
     `\nROUTERS:\n`,
     lines(box([status.routers.map(routerRow)], options.width)),
@@ -47,7 +47,7 @@ export function renderDatasource(datasource: DatasourceStatus, dataservice: stri
   const word = datasource.status.toUpperCase();
   const rows = [
     headRow(datasource, dataservice),
-    `STATUS [${word}] [${statusTime(datasource.sinceWallMs, options.timeZone)}]`,
+    `STATUS [${word}] [${formatStatusTime(datasource.sinceWallMs, options.timeZone)}]`,
     ...(reason === null ? [] : [`REASON[${reason}]`]),
   ];
   const text = lines(box([rows, componentRows(datasource)], options.width));
@@ -77,7 +77,7 @@ export function siteRows({ sites = [], datasources }: Status): string[] {
 
 function routerRow(router: Status["routers"][number]): string {
   const state = router.state === "on-hold" ? "ON HOLD" : router.state.toUpperCase();
-  return `${plain(router.name)}[${router.pid}](${state}, created=${router.created}, active=${router.active})`;
+  return `${sanitize(router.name)}[${router.pid}](${state}, created=${router.created}, active=${router.active})`;
 }
 
 function headRow(datasource: DatasourceStatus, dataservice: string): string {

@@ -1,16 +1,16 @@
 /** Renders the problems and their remedies, which appear below the status screen. */
-import { forecastSentences } from "#shared/domain/cut-forecast.ts";
+import { describeCutForecast } from "#shared/domain/cut-forecast.ts";
 import { formatDuration } from "#shared/domain/durations.ts";
 import type { Status } from "#shared/protocol/api.ts";
 import { type Readiness, STANDBY_CHECK } from "#shared/protocol/readiness.ts";
 import { withCode } from "#shared/protocol/released-checks.ts";
 import { describeOperation } from "#shared/protocol/running-operation.ts";
-import { plain } from "./text.ts";
-import { watchText } from "#shared/protocol/watch.ts";
+import { sanitize } from "./text.ts";
+import { formatWatchNotice } from "#shared/protocol/watch.ts";
 
 type Problem = NonNullable<Status["problems"]>[number];
 
-const NARROWEST = 40;
+const MIN_WIDTH = 40;
 const BULLET = "* ";
 
 /** Renders each problem as a sentence with its remedy below it. Empty if there are no problems. */
@@ -25,10 +25,10 @@ export function bulleted(
   bullet = BULLET,
 ): string[] {
   const indent = " ".repeat(bullet.length);
-  const room = Math.max(NARROWEST, width) - indent.length;
+  const textWidth = Math.max(MIN_WIDTH, width) - indent.length;
   return sentences.flatMap(({ detail, remedy }) => [
-    ...folded(detail, room).map((line, index) => (index === 0 ? bullet : indent) + line),
-    ...(remedy === "" ? [] : folded(remedy, room).map((line) => indent + line)),
+    ...wrapWords(detail, textWidth).map((line, index) => (index === 0 ? bullet : indent) + line),
+    ...(remedy === "" ? [] : wrapWords(remedy, textWidth).map((line) => indent + line)),
   ]);
 }
 
@@ -36,9 +36,9 @@ export function bulleted(
 const WORD = /(?:`[^`]*`|(?<=[ (=])'[^']*'|(?<=[ (=])"[^"]*"|\S)+/g;
 
 /** Wraps `text` at `width`. A longer word is not split, so that it can be copied. */
-function folded(text: string, width: number): string[] {
+function wrapWords(text: string, width: number): string[] {
   const lines: string[] = [];
-  for (const word of plain(text).match(WORD) ?? []) {
+  for (const word of sanitize(text).match(WORD) ?? []) {
     const last = lines.at(-1);
     if (last !== undefined && last.length + word.length < width) lines[lines.length - 1] = `${last} ${word}`;
     else lines.push(word);
@@ -59,28 +59,30 @@ export function renderReadiness(
   { dataservice, detail, findings, standby, backups, tolerance, warnings = [], isWatched }: Readiness,
   width: number,
 ): string {
-  const ready = `${plain(dataservice)} is ready for ${isWatched ? "`adopt`" : "a failover"}. ${plain(detail)}`;
+  const ready = `${sanitize(dataservice)} is ready for ${isWatched ? "`adopt`" : "a failover"}. ${sanitize(detail)}`;
   const isUnreached = warnings.some(
     ({ facts, check = "" }) => (facts?.["requirement"] ?? withCode({ name: check }).code) === STANDBY_CHECK,
   );
-  const second =
+  const standbyLines =
     standby === undefined || isUnreached
       ? []
-      : [`If the coordinator fails, its standby at ${plain(standby)} takes over.`];
-  const verdict = findings.length === 0 ? [ready, ...second] : linesOf(findings, width);
+      : [`If the coordinator fails, its standby at ${sanitize(standby)} takes over.`];
+  const verdict = findings.length === 0 ? [ready, ...standbyLines] : renderFindings(findings, width);
   if (isWatched && findings.length > 0)
-    verdict.unshift(`Interrex only watches ${plain(dataservice)}. Before \`adopt\`:`);
+    verdict.unshift(`Interrex only watches ${sanitize(dataservice)}. Before \`adopt\`:`);
   if (typeof backups?.ageMs === "number") verdict.push(`The last good backup is ${formatDuration(backups.ageMs)} old.`);
   if (tolerance) verdict.push(...bulleted([tolerance], width, ""));
-  return [...verdict, ...(warnings.length === 0 ? [] : ["", "WARNINGS:", ...linesOf(warnings, width)]), ""].join("\n");
+  return [...verdict, ...(warnings.length === 0 ? [] : ["", "WARNINGS:", ...renderFindings(warnings, width)]), ""].join(
+    "\n",
+  );
 }
 
 /** The remedy of a host check is printed on one line, as `rex agent --check` does, so that it can be copied. */
-function linesOf(findings: Readiness["findings"], width: number): string[] {
+function renderFindings(findings: Readiness["findings"], width: number): string[] {
   return findings.flatMap(({ check, detail, remedy }) =>
     check === undefined || remedy === ""
       ? bulleted([{ detail, remedy }], width)
-      : [...bulleted([{ detail, remedy: "" }], width), `  -> ${plain(remedy)}`],
+      : [...bulleted([{ detail, remedy: "" }], width), `  -> ${sanitize(remedy)}`],
   );
 }
 
@@ -91,17 +93,19 @@ function linesOf(findings: Readiness["findings"], width: number): string[] {
  * Renders the running operation, the problems, the sessions that a switch would cut, and the durability guarantee
  * unless it is plain async. `width` is the line length.
  */
-export function renderBeside(status: Status, width: number): string {
+export function renderStatusNotes(status: Status, width: number): string {
   const { founding, durability, problems } = status;
   // An older coordinator reports no problems, but does say what the bootstrap waits for.
-  const wrong =
+  const problemText =
     problems === undefined && founding !== null
-      ? `Not founded yet: ${plain(founding.detail)}.\n`
+      ? `Not founded yet: ${sanitize(founding.detail)}.\n`
       : renderProblems(problems ?? [], width);
   // Before the bootstrap there are no commits, so no guarantee is shown.
-  const promised = founding !== null || isPlain(durability) ? "" : `Durability: ${promiseOf(durability)}.\n`;
-  const above = renderWatch(status, width) + renderUnderWay(status, width) + wrong + renderForecast(status, width);
-  return above + (above !== "" && promised !== "" ? "\n" : "") + promised;
+  const guarantee =
+    founding !== null || isPlainAsync(durability) ? "" : `Durability: ${describeGuarantee(durability)}.\n`;
+  const above =
+    renderWatch(status, width) + renderUnderWay(status, width) + problemText + renderForecast(status, width);
+  return above + (above !== "" && guarantee !== "" ? "\n" : "") + guarantee;
 }
 
 /**
@@ -114,35 +118,36 @@ export function renderUnderWay({ operation, coordinator }: Status, width: number
   const hint = `\`rex operations ${operation.op}\` shows its transcript.${operation.canCancel ? " `rex cancel` ends it." : ""}`;
   const lines = [
     ...bulleted([{ detail: sentence, remedy: "" }], width),
-    ...sessions.map((session) => `    ${plain(session)}`),
+    ...sessions.map((session) => `    ${sanitize(session)}`),
     ...bulleted([{ detail: hint, remedy: "" }], width, "  "),
   ];
   return ["", "UNDER WAY:", ...lines, ""].join("\n");
 }
 
 function renderForecast({ routers }: Status, width: number): string {
-  const sentences = forecastSentences(routers);
+  const sentences = describeCutForecast(routers);
   return sentences.length === 0 ? "" : ["", "SESSIONS:", ...bulleted(sentences, width), ""].join("\n");
 }
 
 function renderWatch(status: Status, width: number): string {
-  return status.watch ? ["", ...folded(watchText(status), Math.max(NARROWEST, width)), ""].join("\n") : "";
+  return status.watch ? ["", ...wrapWords(formatWatchNotice(status), Math.max(MIN_WIDTH, width)), ""].join("\n") : "";
 }
 
-function isPlain({ mode, goal, settled }: Status["durability"]): boolean {
+function isPlainAsync({ mode, goal, settled }: Status["durability"]): boolean {
   return mode === "async" && goal === "async" && settled;
 }
 
-function promiseOf({ mode, goal, k, members, settled, doubt }: Status["durability"]): string {
-  if (doubt?.kind === "broken") return `sync is not in effect, and a failover may lose commits: ${plain(doubt.detail)}`;
-  if (doubt && k > 0) return `sync is configured, but cannot be confirmed now: ${plain(doubt.detail)}`;
-  const now = mode === "async" ? "async" : syncOf(k, members, settled);
+function describeGuarantee({ mode, goal, k, members, settled, doubt }: Status["durability"]): string {
+  if (doubt?.kind === "broken")
+    return `sync is not in effect, and a failover may lose commits: ${sanitize(doubt.detail)}`;
+  if (doubt && k > 0) return `sync is configured, but cannot be confirmed now: ${sanitize(doubt.detail)}`;
+  const now = mode === "async" ? "async" : describeSync(k, members, settled);
   if (goal !== mode) return `${now}; it is being changed to ${goal}`;
   // Commits that were acknowledged before the change need a read quorum until every replica has them.
   return mode === "async" && !settled ? "async; commits acknowledged under sync are still protected" : now;
 }
 
-function syncOf(k: number, members: readonly string[], isSettled: boolean): string {
+function describeSync(k: number, members: readonly string[], isSettled: boolean): string {
   if (k === 0) return "sync, but no replica acknowledges: a failover may lose commits";
   const who = `sync, ${k === members.length ? "" : `${k} of `}${members.join(", ")} must acknowledge every commit`;
   return isSettled

@@ -1,28 +1,28 @@
 /** Renders the part of `validate --production` that follows the findings. */
-import { allCommands, type ProductionItem, type ShellCommand } from "#shared/domain/production.ts";
+import { mergeProductionCommands, type ProductionItem, type ShellCommand } from "#shared/domain/production.ts";
 import { bulleted } from "./problems.ts";
-import { plain } from "./text.ts";
+import { sanitize } from "./text.ts";
 
 /** The host is shown as a shell comment, so that the whole line can be pasted. */
 export const shellLine = ({ host, line }: ShellCommand): string =>
-  plain(host === null ? line : `${line}   # on ${host}`);
+  sanitize(host === null ? line : `${line}   # on ${host}`);
 
 export function renderProduction(
   service: string,
   items: readonly (ProductionItem & { isExcepted: boolean })[],
   width: number,
 ): string {
-  const open = items.filter(({ lacks, isExcepted }) => lacks !== null && !isExcepted);
+  const missing = items.filter(({ lacks, isExcepted }) => lacks !== null && !isExcepted);
   const rows = items.flatMap((item) => {
-    const isOpen = open.includes(item);
-    const verdict = item.lacks === null ? "ok" : isOpen ? "LACKING" : "excepted";
+    const isMissing = missing.includes(item);
+    const verdict = item.lacks === null ? "ok" : isMissing ? "LACKING" : "excepted";
     const sentence = bulleted([{ detail: `${item.topic}: ${verdict}. ${item.detail}`, remedy: "" }], width);
-    return [...sentence, ...(isOpen ? item.commands.map((command) => `  -> ${shellLine(command)}`) : [])];
+    return [...sentence, ...(isMissing ? item.commands.map((command) => `  -> ${shellLine(command)}`) : [])];
   });
-  const topics = open.map(({ topic }) => topic).join(", ");
-  const verdict = open.length === 0 ? "lacks nothing for production." : `still lacks: ${topics}.`;
-  const commands = open.length > 1 ? allCommands(open) : [];
+  const topics = missing.map(({ topic }) => topic).join(", ");
+  const verdict = missing.length === 0 ? "lacks nothing for production." : `still lacks: ${topics}.`;
+  const commands = missing.length > 1 ? mergeProductionCommands(missing) : [];
   const list = commands.length > 0 ? ["Run these in order, with your own values for the words in capitals:"] : [];
-  const lines = ["", "FOR PRODUCTION:", ...rows, "", plain(`${service} ${verdict}`), ...list];
+  const lines = ["", "FOR PRODUCTION:", ...rows, "", sanitize(`${service} ${verdict}`), ...list];
   return `${[...lines, ...commands.map((command) => `  ${shellLine(command)}`)].join("\n")}\n`;
 }

@@ -5,7 +5,7 @@ import type { DatasourceStatus } from "#shared/protocol/api.ts";
  * The reasons that were added after the first release. They arrive in `cause`, while `reason` holds an older substitute
  * for older consoles.
  */
-const NEWER: Record<string, string> = {
+const NEWER_REASONS: Record<string, string> = {
   "not-replicating": "NOT REPLICATING",
   "log-removed": "LOG REMOVED FROM THE MASTER",
 };
@@ -13,7 +13,7 @@ const NEWER: Record<string, string> = {
 /** Returns the text in parentheses after a state, or null if there is none. */
 export function reasonText(datasource: DatasourceStatus, dataservice: string): string | null {
   const { reason, cause = "", member } = datasource;
-  if (Object.hasOwn(NEWER, cause)) return NEWER[cause] ?? null;
+  if (Object.hasOwn(NEWER_REASONS, cause)) return NEWER_REASONS[cause] ?? null;
   switch (reason.kind) {
     case "none":
       return null;

@@ -1,30 +1,30 @@
 /** Renders the progress and the result of a recovery on this host. */
-import { copyText } from "#shared/domain/copy-progress.ts";
+import { formatCopyProgress } from "#shared/domain/copy-progress.ts";
 import { formatDuration } from "#shared/domain/durations.ts";
 import {
   type ChosenBackup,
-  momentText,
+  formatRecoveryTime,
   type RecoveryResult,
   type RecoveryTarget,
-  type Restored,
-  type Verified,
+  type RestoreOutcome,
+  type VerifyOutcome,
 } from "#shared/domain/recovery.ts";
-import { plain } from "./text.ts";
+import { sanitize } from "./text.ts";
 
 export function renderChosen({ label, consistentWallMs, bytes }: ChosenBackup): string {
   const facts = [
-    consistentWallMs === null ? "" : `of ${momentText(consistentWallMs)}`,
-    bytes === null ? "" : `(${copyText({ copiedBytes: bytes, totalBytes: null, leftMs: null })})`,
+    consistentWallMs === null ? "" : `of ${formatRecoveryTime(consistentWallMs)}`,
+    bytes === null ? "" : `(${formatCopyProgress({ copiedBytes: bytes, totalBytes: null, leftMs: null })})`,
   ];
   return ["FROM BACKUP", label, ...facts].filter(Boolean).join(" ");
 }
 
-export function renderRestored(restored: Restored, to: RecoveryTarget): string {
+export function renderRestored(restored: RestoreOutcome, to: RecoveryTarget): string {
   const { advice, engine, dataDirectory, socket, logFile } = restored;
   const block = (title: string, lines: string[]) => ["", title, ...lines.map((line) => `  ${line}`)];
-  return linesOf([
-    `RECOVERY TO ${to === "latest" ? "THE END OF THE ARCHIVE" : momentText(to)} WAS SUCCESSFUL`,
-    ...outcomeOf(restored),
+  return joinLines([
+    `RECOVERY TO ${to === "latest" ? "THE END OF THE ARCHIVE" : formatRecoveryTime(to)} WAS SUCCESSFUL`,
+    ...describeOutcome(restored),
     `A server runs in ${dataDirectory}. It listens only on ${socket}, and logs to ${logFile}.`,
     ...block("To connect:", advice.connect),
     ...block("To copy a table back, with your names in the first line:", [
@@ -45,23 +45,23 @@ export function renderRestored(restored: Restored, to: RecoveryTarget): string {
   ]);
 }
 
-export function renderVerified(verified: Verified): string {
+export function renderVerified(verified: VerifyOutcome): string {
   const { backup, tables, databases } = verified;
-  return linesOf([
+  return joinLines([
     `VERIFICATION OF BACKUP ${backup.label} WAS SUCCESSFUL`,
-    ...outcomeOf(verified),
+    ...describeOutcome(verified),
     `Tables read: ${tables}. Databases: ${databases}. No damage was found.`,
   ]);
 }
 
-function outcomeOf({ lastTransaction: last, tookMs, warnings }: RecoveryResult): string[] {
+function describeOutcome({ lastTransaction: last, tookMs, warnings }: RecoveryResult): string[] {
   const applied =
     last === null
       ? "No transaction was applied after the backup."
-      : `The last transaction applied${last.id === null ? "" : ` is ${last.id}, which`} committed at ${momentText(last.committedWallMs)}.`;
+      : `The last transaction applied${last.id === null ? "" : ` is ${last.id}, which`} committed at ${formatRecoveryTime(last.committedWallMs)}.`;
   return [`${applied} It took ${formatDuration(tookMs)}.`, ...warnings.map((text) => `WARNING: ${text}`)];
 }
 
-function linesOf(lines: string[]): string {
-  return lines.map((line) => `${plain(line)}\n`).join("");
+function joinLines(lines: string[]): string {
+  return lines.map((line) => `${sanitize(line)}\n`).join("");
 }

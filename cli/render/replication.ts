@@ -3,10 +3,10 @@ import { positionNumber } from "#shared/domain/position.ts";
 import type { DatasourceStatus, Status } from "#shared/protocol/api.ts";
 import { formatTable } from "./columns.ts";
 import { roleWord } from "./ls.ts";
-import { plain } from "./text.ts";
+import { sanitize } from "./text.ts";
 
 /** `stored` and `applied` are log positions, in the numbers that `ls` shows as progress. Null means unknown. */
-export interface Replicator extends Pick<DatasourceStatus, "member" | "latencyMs"> {
+export interface ReplicatorSummary extends Pick<DatasourceStatus, "member" | "latencyMs"> {
   dataservice: string;
   role: DatasourceStatus["role"];
   state: DatasourceStatus["replicator"]["state"];
@@ -17,7 +17,10 @@ export interface Replicator extends Pick<DatasourceStatus, "member" | "latencyMs
   problems: string[];
 }
 
-export function replicatorOf({ dataservice, problems = [] }: Status, datasource: DatasourceStatus): Replicator {
+export function summarizeReplicator(
+  { dataservice, problems = [] }: Status,
+  datasource: DatasourceStatus,
+): ReplicatorSummary {
   const { member, position, progress: applied, latencyMs } = datasource;
   const { role, state, upstream } = datasource.replicator;
   const stored = position && positionNumber(position);
@@ -26,7 +29,7 @@ export function replicatorOf({ dataservice, problems = [] }: Status, datasource:
 }
 
 /** Uses the field names that scripts look for in the status of Tungsten's replicator. As there, -1 means unknown. */
-export function renderReplicator(replicator: Replicator): string {
+export function renderReplicator(replicator: ReplicatorSummary): string {
   const { dataservice, member, role, state, upstream, stored, applied, latencyMs, problems } = replicator;
   const rows = {
     appliedLastSeqno: applied ?? -1,
@@ -39,18 +42,18 @@ export function renderReplicator(replicator: Replicator): string {
     sourceId: member,
     state: state.toUpperCase(),
   };
-  const cells = Object.entries(rows).map(([name, value]) => [name, plain(String(value))]);
+  const cells = Object.entries(rows).map(([name, value]) => [name, sanitize(String(value))]);
   return `${formatTable(cells, { separator: ": " }).join("\n")}\n`;
 }
 
 export interface Topology extends Pick<Status, "dataservice" | "primary"> {
   members: (Pick<DatasourceStatus, "member" | "role" | "state"> & {
-    replicator: Replicator["state"];
+    replicator: ReplicatorSummary["state"];
     upstream: string | null;
   })[];
 }
 
-export function topologyOf({ dataservice, primary, datasources }: Status): Topology {
+export function buildTopology({ dataservice, primary, datasources }: Status): Topology {
   const members = datasources.map(({ member, role, state, replicator }) => ({
     member,
     role,
@@ -76,9 +79,9 @@ export function renderTopology({ dataservice, primary, members }: Topology): str
   return `DATASERVICE '${dataservice}'\n${lines.join("")}`;
 }
 
-type Service = Pick<Status, "dataservice" | "primary" | "policy"> & { members: number; online: number };
+type ServiceSummary = Pick<Status, "dataservice" | "primary" | "policy"> & { members: number; online: number };
 
 /** `alpha(master=db1, policy=AUTOMATIC, online=3/3)` */
-export function renderService({ dataservice, primary, policy, members, online }: Service): string {
+export function renderService({ dataservice, primary, policy, members, online }: ServiceSummary): string {
   return `${dataservice}(master=${primary ?? "NONE"}, policy=${policy.toUpperCase()}, online=${online}/${members})`;
 }

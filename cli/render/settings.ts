@@ -1,11 +1,11 @@
 /** Renders the current settings, each with its meaning. */
-import { findConflicts, SETTINGS, type Settings, typedName } from "#shared/domain/settings.ts";
-import { timingOf } from "#shared/domain/timing.ts";
+import { findConflicts, SETTINGS, type Settings, toSettingName } from "#shared/domain/settings.ts";
+import { findTimingName } from "#shared/domain/timing.ts";
 import type { SettingsInForce } from "#shared/protocol/api.ts";
 import type { ToleranceView } from "#shared/protocol/tolerance.ts";
 import { formatTable } from "./columns.ts";
 import { bulleted } from "./problems.ts";
-import { plain } from "./text.ts";
+import { sanitize } from "./text.ts";
 
 /** `tolerance` is undefined for a coordinator before version 0.5. */
 export function renderSettings(
@@ -14,7 +14,7 @@ export function renderSettings(
   lineWidth: number,
 ): string {
   const rows = Object.entries(settings).map(([key, value]) => [
-    plain(typedName(key)),
+    sanitize(toSettingName(key)),
     String(value),
     // A newer coordinator may have settings that this console does not know.
     Object.hasOwn(SETTINGS, key) ? SETTINGS[key as keyof Settings].meaning : "",
@@ -22,14 +22,14 @@ export function renderSettings(
   const lines = formatTable(rows, { indent: "  ", alignRight: [1] }).map((line) => line.trimEnd());
   const timing = tolerance
     ? bulleted([tolerance], lineWidth, "")
-    : [`The timing is ${timingOf(settings) ?? "your own"}: \`set timing\` chooses a tested one.`];
+    : [`The timing is ${findTimingName(settings) ?? "your own"}: \`set timing\` chooses a tested one.`];
   return ["`set NAME VALUE` changes these:", ...lines, ...timing, ""].join("\n");
 }
 
 const LONG_UNITS = Object.entries({ d: 86_400_000, h: 3_600_000, min: 60_000 });
 
 /** `604800000 (7d)` */
-export function valueText(key: keyof Settings, value: unknown): string {
+export function formatSettingValue(key: keyof Settings, value: unknown): string {
   const ms = SETTINGS[key].type === "duration" ? Number(value) : 0;
   const unit = LONG_UNITS.find(([, size]) => ms > 0 && ms % size === 0);
   return unit ? `${ms} (${ms / unit[1]}${unit[0]})` : String(value);
@@ -40,13 +40,13 @@ export function valueText(key: keyof Settings, value: unknown): string {
  */
 export function renderConflicts(settings: SettingsInForce): string {
   return findConflicts(settings)
-    .map(({ key, value, remedy }) => `WARNING: ${typedName(key)} is ${value}: ${withTypedNames(remedy)}\n`)
+    .map(({ key, value, remedy }) => `WARNING: ${toSettingName(key)} is ${value}: ${toConsoleNames(remedy)}\n`)
     .join("");
 }
 
 /** Rewrites the setting names in a message of the coordinator to the console's spelling. */
-export function withTypedNames(text: string): string {
+export function toConsoleNames(text: string): string {
   return text.replaceAll(/\b[a-z]+(?:[A-Z][a-z]+)+\b/g, (word) =>
-    Object.hasOwn(SETTINGS, word) ? typedName(word) : word,
+    Object.hasOwn(SETTINGS, word) ? toSettingName(word) : word,
   );
 }

@@ -4,7 +4,7 @@
  * Escapes control and formatting characters. A server's error message or a name from the network must not be able to
  * move the cursor, change colours or forge another line.
  */
-export function plain(text: string): string {
+export function sanitize(text: string): string {
   return text.replaceAll(/[\p{Cc}\p{Cf}\p{Zl}\p{Zp}]/gu, (character) => {
     const hex = character.codePointAt(0)?.toString(16) ?? "";
     return `\\u${hex.padStart(4, "0")}`;
@@ -12,7 +12,7 @@ export function plain(text: string): string {
 }
 
 /** `2025/01/27 01:51:23 PM UTC`: the time of a STATUS row in `timeZone` (an IANA name). */
-export function statusTime(wallMs: number, timeZone: string): string {
+export function formatStatusTime(wallMs: number, timeZone: string): string {
   const format = new Intl.DateTimeFormat("en-GB", {
     timeZone,
     timeZoneName: "short",
@@ -31,7 +31,7 @@ export function statusTime(wallMs: number, timeZone: string): string {
 }
 
 /** `2025-01-27 13:51:23.042 UTC`: sorts as text, and keeps the milliseconds that a log needs. */
-export function logTime(wallMs: number): string {
+export function formatLogTime(wallMs: number): string {
   return `${new Date(wallMs).toISOString().replace("T", " ").replace("Z", "")} UTC`;
 }
 

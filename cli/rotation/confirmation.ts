@@ -1,7 +1,7 @@
 /**
  * Waits until the hosts of a dataservice have confirmed their new secrets, and says what to do about those that cannot.
  */
-import { listed } from "#shared/domain/problems/declare.ts";
+import { joinWithAnd } from "#shared/domain/problems/declare.ts";
 import type { Rotation } from "#shared/protocol/rotation.ts";
 import { waitFor } from "../copies/waiting.ts";
 import { Failure, failure } from "../failure.ts";
@@ -9,13 +9,13 @@ import type { Session } from "../session.ts";
 import type { Coordinators } from "./coordinators.ts";
 
 /** With `isAboutHosts: false`, it waits only for the rotation to end, not for every host's confirmation. */
-export async function awaitHosts(
+export async function waitForConfirmations(
   session: Session,
   coordinators: Coordinators,
   { service, isAboutHosts = true }: { service: string; isAboutHosts?: boolean },
 ): Promise<Rotation> {
   const last: { seen?: Rotation } = {};
-  const lacking = async (): Promise<string | null> => {
+  const describeMissing = async (): Promise<string | null> => {
     try {
       last.seen = await coordinators.rotation(service);
     } catch (error) {
@@ -25,13 +25,13 @@ export async function awaitHosts(
     }
     const { stage, secrets, waitsFor, waitsForStandby } = last.seen;
     if (stage === null && !isAboutHosts) return null;
-    if (isAboutHosts || secrets.some((secret) => secret !== "peer-key")) refuseHopeless(service, last.seen);
+    if (isAboutHosts || secrets.some((secret) => secret !== "peer-key")) throwIfHostsCannotConfirm(service, last.seen);
     const hosts = waitsFor.map(({ host, detail }) => (detail === undefined ? host : `${host} (${detail})`));
-    if (hosts.length > 0) return `waiting for ${listed(hosts)}`;
+    if (hosts.length > 0) return `waiting for ${joinWithAnd(hosts)}`;
     if (waitsForStandby !== null) return `waiting for the copy of the standby at ${waitsForStandby}`;
     return stage === null ? null : "waiting for the next report of a host";
   };
-  const missing = await waitFor(session, lacking, session.settings().followMs);
+  const missing = await waitFor(session, describeMissing, session.settings().followMs);
   if (missing === null && last.seen) return last.seen;
   const remedy = last.seen?.waitsForStandby
     ? "start the standby, or run this command again with `--standby remove`"
@@ -41,21 +41,21 @@ export async function awaitHosts(
 
 const MEANWHILE = "Old secrets stay valid meanwhile";
 
-function refuseHopeless(service: string, { waitsFor }: Rotation): void {
-  const hostsThat = (why: string) => waitsFor.filter((each) => each.why === why).map(({ host }) => host);
-  const [away, old] = [hostsThat("away"), hostsThat("old-agent")];
+function throwIfHostsCannotConfirm(service: string, { waitsFor }: Rotation): void {
+  const hostsWithReason = (why: string) => waitsFor.filter((each) => each.why === why).map(({ host }) => host);
+  const [away, old] = [hostsWithReason("away"), hostsWithReason("old-agent")];
   if (away.length + old.length === 0) return;
   const found = [
     ...away.map((host) => `${host} does not report`),
     ...old.map((host) => `the agent of ${host} is too old to receive new secrets`),
   ];
   const remedies = [
-    ...(away.length > 0 ? [`on ${listed(away)}, run \`systemctl start interrex-agent\`, or finish the join`] : []),
-    ...(old.length > 0 ? [`on ${listed(old)}, install the new package \`interrex\``] : []),
+    ...(away.length > 0 ? [`on ${joinWithAnd(away)}, run \`systemctl start interrex-agent\`, or finish the join`] : []),
+    ...(old.length > 0 ? [`on ${joinWithAnd(old)}, install the new package \`interrex\``] : []),
   ];
   throw failure(
     "operation-failed",
-    `the rotation in ${service} waits: ${listed(found)}`,
+    `the rotation in ${service} waits: ${joinWithAnd(found)}`,
     `${remedies.join("; ")}; then run this command again. ${MEANWHILE}. To shut out what is lost or stolen: \`rex rotate --service ${service} --without ${[...away, ...old].join(",")}\``,
   );
 }

@@ -1,6 +1,6 @@
 /** Keeps access to the coordinator and its standby during a rotation, while their token and their CA change. */
-import { isInForce } from "#shared/domain/standby.ts";
-import { addressOf } from "#shared/net/way.ts";
+import { isPairActive } from "#shared/domain/standby.ts";
+import { formatBaseUrl } from "#shared/net/way.ts";
 import {
   type OwnSecrets,
   type OwnSecretsChange,
@@ -9,18 +9,25 @@ import {
   zOwnSecrets,
   zRotation,
 } from "#shared/protocol/rotation.ts";
-import { type Access, askJson, checked, type Client, createClient, wayOf } from "../client.ts";
+import {
+  type ClientSettings,
+  requestJson,
+  validateResponse,
+  type Client,
+  createClient,
+  getConfiguredRoute,
+} from "../client.ts";
 import { CopyClient } from "../copies/client.ts";
 import { Failure, failure } from "../failure.ts";
 import type { Session } from "../session.ts";
 
-export interface Reached extends OwnSecrets {
+export interface CoordinatorInfo extends OwnSecrets {
   url: string;
 }
 
 export class Coordinators {
   readonly #signal: AbortSignal;
-  #access: Access;
+  #access: ClientSettings;
 
   constructor(session: Session) {
     this.#signal = session.signal;
@@ -40,7 +47,7 @@ export class Coordinators {
     return new CopyClient(this.#access, this.#signal);
   }
 
-  use(token: string): void {
+  useToken(token: string): void {
     this.#access = { ...this.#access, token };
   }
 
@@ -52,7 +59,7 @@ export class Coordinators {
   async rotation(service: string, body?: Partial<RotationRequest>): Promise<Rotation> {
     const request = { method: body ? "POST" : "GET", path: `/v1/dataservices/${service}/rotation`, body } as const;
     try {
-      return checked(zRotation, await askJson(this.#access, this.#signal, request));
+      return validateResponse(zRotation, await requestJson(this.#access, this.#signal, request));
     } catch (error) {
       if (!(error instanceof Failure) || error.parts.code !== "not-found") throw error;
       throw failure("not-carried", "the coordinator is too old to rotate secrets", "upgrade it");
@@ -60,17 +67,23 @@ export class Coordinators {
   }
 
   /** Returns the configured coordinator, or both coordinators of each pair. Throws if one does not respond. */
-  async all(): Promise<Reached[]> {
-    const sides = await Promise.all((await this.client.dataservices()).map((name) => this.copies.side(name)));
-    const addresses = sides.flatMap((side) => (isInForce(side?.pair) ? [side.pair.own, side.pair.other] : []));
+  async all(): Promise<CoordinatorInfo[]> {
+    const sides = await Promise.all((await this.client.dataservices()).map((name) => this.copies.getSide(name)));
+    const addresses = sides.flatMap((side) => (isPairActive(side?.pair) ? [side.pair.own, side.pair.other] : []));
     for (const { ca } of addresses) this.trust(ca ?? "");
-    const urls = addresses.length > 0 ? addresses.map(({ url }) => url) : [addressOf(wayOf(this.#access).url)];
-    return Promise.all([...new Set(urls)].map(async (url) => Object.assign(await this.change(url, {}), { url })));
+    const urls =
+      addresses.length > 0 ? addresses.map(({ url }) => url) : [formatBaseUrl(getConfiguredRoute(this.#access).url)];
+    return Promise.all(
+      [...new Set(urls)].map(async (url) => Object.assign(await this.changeSecrets(url, {}), { url })),
+    );
   }
 
-  async change(url: string, body: OwnSecretsChange): Promise<OwnSecrets> {
+  async changeSecrets(url: string, body: OwnSecretsChange): Promise<OwnSecrets> {
     const access = { ...this.#access, url: new URL(url), isPinned: true } as const;
-    return checked(zOwnSecrets, await askJson(access, this.#signal, { method: "PATCH", path: "/v1/secrets", body }));
+    return validateResponse(
+      zOwnSecrets,
+      await requestJson(access, this.#signal, { method: "PATCH", path: "/v1/secrets", body }),
+    );
   }
 
   /** Whether the coordinator at exactly this URL rejects `token`. */

@@ -4,36 +4,36 @@
  * Spec: TOKEN-9
  */
 import { randomBytes } from "node:crypto";
-import { isInForce, type Address } from "#shared/domain/standby.ts";
+import { isPairActive, type CoordinatorAddress } from "#shared/domain/standby.ts";
 import { readIfReadable } from "#shared/io/read-file.ts";
-import { certificatesIn, fingerprintOf, handshake, renewedCa } from "#shared/net/certificates.ts";
-import { wayTo } from "#shared/net/way.ts";
+import { parseCertificates, getFingerprint, inspectCertificates, applyCaRotation } from "#shared/net/certificates.ts";
+import { createHttpTarget } from "#shared/net/way.ts";
 import type { OwnSecretsChange } from "#shared/protocol/rotation.ts";
 import { newAuthority } from "#shared/x509/authority.ts";
 import { nextPairId } from "../copies/exchange.ts";
 import { failure } from "../failure.ts";
 import type { Session } from "../session.ts";
-import { awaitHosts } from "./confirmation.ts";
-import type { Coordinators, Reached } from "./coordinators.ts";
+import { waitForConfirmations } from "./confirmation.ts";
+import type { Coordinators, CoordinatorInfo } from "./coordinators.ts";
 
 /**
  * Returns the first of `paths` that exists on this host and contains `text`. On any other host, a rotation would lock
  * the console out.
  */
-export function fileWith(text: string | null, paths: (string | null)[]): string | undefined {
+export function findFileContaining(text: string | null, paths: (string | null)[]): string | undefined {
   if (text === null) return undefined;
   return paths.filter((path) => path !== null).find((path) => readIfReadable(path)?.includes(text.trim()));
 }
 
-async function changeAll(coordinators: Coordinators, all: Reached[], change: OwnSecretsChange): Promise<void> {
-  for (const { url } of all) await coordinators.change(url, change);
+async function changeAll(coordinators: Coordinators, all: CoordinatorInfo[], change: OwnSecretsChange): Promise<void> {
+  for (const { url } of all) await coordinators.changeSecrets(url, change);
 }
 
-export async function rotateAdminToken(coordinators: Coordinators, all: Reached[]): Promise<void> {
+export async function rotateAdminToken(coordinators: Coordinators, all: CoordinatorInfo[]): Promise<void> {
   const [old, next] = [coordinators.token, randomBytes(24).toString("hex")];
   // `isAlone` makes the coordinator forget a former standby, which must not be sent the new token.
   await changeAll(coordinators, all, { adminTokens: [old, next], ...(all.length === 1 && { isAlone: true }) });
-  coordinators.use(next);
+  coordinators.useToken(next);
   await changeAll(coordinators, all, { adminTokens: [next, old] });
   await changeAll(coordinators, all, { adminTokens: [next] });
   for (const { url } of all) {
@@ -43,46 +43,49 @@ export async function rotateAdminToken(coordinators: Coordinators, all: Reached[
 }
 
 /** `all` holds the coordinators that have their own CA. That CA signs for all their dataservices. */
-export async function rotateCa(session: Session, coordinators: Coordinators, all: Reached[]): Promise<void> {
+export async function rotateCa(session: Session, coordinators: Coordinators, all: CoordinatorInfo[]): Promise<void> {
   const services = await coordinators.client.dataservices();
-  for (const service of services) await awaitHosts(session, coordinators, { service });
+  for (const service of services) await waitForConfirmations(session, coordinators, { service });
   const authority = newAuthority(Date.now());
-  const next = certificatesIn(authority).join("");
+  const next = parseCertificates(authority).join("");
   const both = [...new Set(all.map(({ ca }) => ca ?? "")), next].join("");
-  const replaces = certificatesIn(both).map(fingerprintOf);
-  const haveTrusted = async (ca: string): Promise<void> => {
+  const replaces = parseCertificates(both).map(getFingerprint);
+  const distributeTrust = async (ca: string): Promise<void> => {
     const trust = { ca, replaces };
-    const renewed = (address: Address): Address => ({ ...address, ca: address.ca && renewedCa(address.ca, trust) });
+    const renewed = (address: CoordinatorAddress): CoordinatorAddress => ({
+      ...address,
+      ca: address.ca && applyCaRotation(address.ca, trust),
+    });
     await changeAll(coordinators, all, { trusted: ca });
     for (const service of services) {
-      const side = await coordinators.copies.side(service);
-      if (isInForce(side?.pair)) {
+      const side = await coordinators.copies.getSide(service);
+      if (isPairActive(side?.pair)) {
         const pair = {
           ...side.pair,
           id: nextPairId(side),
           own: renewed(side.pair.own),
           other: renewed(side.pair.other),
         };
-        await coordinators.copies.tell(service, { pair, other: null });
+        await coordinators.copies.putPair(service, { pair, other: null });
       }
       await coordinators.rotation(service, { trust });
     }
-    for (const service of services) await awaitHosts(session, coordinators, { service });
+    for (const service of services) await waitForConfirmations(session, coordinators, { service });
   };
   coordinators.trust(next);
-  await haveTrusted(both);
+  await distributeTrust(both);
   await changeAll(coordinators, all, { authority });
   for (const { url } of all) {
     const signal = AbortSignal.timeout(session.settings().requestTimeoutMs);
-    const seen = await handshake(wayTo(url, { ca: next }), signal).catch((error: Error) => ({
-      distrust: error.message,
+    const seen = await inspectCertificates(createHttpTarget(url, { ca: next }), signal).catch((error: Error) => ({
+      trustError: error.message,
     }));
-    if (seen.distrust !== null)
+    if (seen.trustError !== null)
       throw failure(
         "operation-failed",
-        `${url} shows no certificate of the new CA (${seen.distrust})`,
+        `${url} shows no certificate of the new CA (${seen.trustError})`,
         "run this command again",
       );
   }
-  await haveTrusted(next);
+  await distributeTrust(next);
 }

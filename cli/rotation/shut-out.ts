@@ -1,5 +1,5 @@
 /** Shuts stolen hosts out before a rotation, so that they learn none of the new secrets. */
-import { isInForce } from "#shared/domain/standby.ts";
+import { isPairActive } from "#shared/domain/standby.ts";
 import { CopyClient } from "../copies/client.ts";
 import { nextPairId } from "../copies/exchange.ts";
 import { failure } from "../failure.ts";
@@ -7,7 +7,7 @@ import type { Session } from "../session.ts";
 import type { Coordinators } from "./coordinators.ts";
 
 /** Throws unless `hosts` can be shut out safely. It changes nothing. `standby` is the value of --standby. */
-export async function mustBeDispensable(
+export async function assertCanShutOut(
   { client }: Coordinators,
   { service, hosts, standby }: { service: string; hosts: string[]; standby: string | undefined },
 ): Promise<void> {
@@ -36,21 +36,23 @@ export async function mustBeDispensable(
   }
 }
 
-export async function revokeTokensOf({ client }: Coordinators, service: string, hosts: string[]): Promise<void> {
-  const theirs = async () => (await client.tokens(service)).filter(({ host }) => host !== null && hosts.includes(host));
+export async function revokeHostTokens({ client }: Coordinators, service: string, hosts: string[]): Promise<void> {
+  const listHostTokens = async () =>
+    (await client.tokens(service)).filter(({ host }) => host !== null && hosts.includes(host));
   // The list is fetched again after each revocation, because an agent may be exchanging its token for a new one.
-  for (let [token] = await theirs(); token; [token] = await theirs()) await client.revokeToken(service, token.id);
+  for (let [token] = await listHostTokens(); token; [token] = await listHostTokens())
+    await client.revokeToken(service, token.id);
 }
 
 /**
  * Ends the pairs at exactly the first configured coordinator, because the other may be the stolen one. Returns the
  * other's addresses.
  */
-export async function removeOther(session: Session): Promise<string[]> {
+export async function removeOtherCoordinator(session: Session): Promise<string[]> {
   const client = new CopyClient({ ...session.settings(), isPinned: true }, session.signal);
   const names = (await client.list()).dataservices.map(({ name }) => name);
-  const paired = (await Promise.all(names.map(async (name) => ({ name, side: await client.side(name) })))).flatMap(
-    ({ name, side }) => (isInForce(side?.pair) ? [{ name, side, pair: side.pair }] : []),
+  const paired = (await Promise.all(names.map(async (name) => ({ name, side: await client.getSide(name) })))).flatMap(
+    ({ name, side }) => (isPairActive(side?.pair) ? [{ name, side, pair: side.pair }] : []),
   );
   const following = paired.find(({ side }) => side.role !== "deciding");
   if (following) {
@@ -62,6 +64,6 @@ export async function removeOther(session: Session): Promise<string[]> {
     );
   }
   for (const { name, side, pair } of paired)
-    await client.tell(name, { pair: { ...pair, id: nextPairId(side), isEnded: true }, other: null });
+    await client.putPair(name, { pair: { ...pair, id: nextPairId(side), isEnded: true }, other: null });
   return [...new Set(paired.map(({ pair }) => pair.other.url))];
 }

@@ -1,8 +1,8 @@
 /** The demo: starts a whole dataservice, to play with or to measure, and removes all of it again. */
 import { readFileSync } from "node:fs";
 import { PLAIN_LS, renderLs } from "../../cli/render/ls.ts";
-import type { Console } from "../../cli/run.ts";
-import { freshState } from "../../cli/session.ts";
+import type { ConsoleContext } from "../../cli/run.ts";
+import { createSessionState } from "../../cli/session.ts";
 import { processScreen } from "../../cli/terminal.ts";
 import { BinariesError } from "../../test/support/harness/binaries.ts";
 import { WritingClients } from "../../test/support/harness/clients.ts";
@@ -139,10 +139,10 @@ async function play(stage: Stage, script: string | null, json: boolean): Promise
   return 0;
 }
 
-function consoleFor(cluster: RealCluster, json: boolean): Console {
+function consoleFor(cluster: RealCluster, json: boolean): ConsoleContext {
   return {
     screen: processScreen(process.env),
-    state: freshState(),
+    state: createSessionState(),
     environment: { ...process.env, ...cluster.rexEnvironment() },
     flags: json ? { json } : {},
   };

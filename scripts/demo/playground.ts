@@ -1,6 +1,6 @@
 /** A running demo, and the commands that only its console has: they act on hosts, not on datasources. */
 import type { Status } from "#shared/protocol/api.ts";
-import { type CommandSpec, ORDINARY, usageOf } from "../../cli/commands/command.ts";
+import { type CommandSpec, COMMAND_DEFAULTS, formatUsage } from "../../cli/commands/command.ts";
 import { failure, usageFailure } from "../../cli/failure.ts";
 import { writeJson } from "../../cli/session.ts";
 import type { WritingClients } from "../../test/support/harness/clients.ts";
@@ -38,7 +38,7 @@ export class Playground {
 
   #hostCommand(): CommandSpec {
     const spec: CommandSpec = {
-      ...ORDINARY,
+      ...COMMAND_DEFAULTS,
       name: "host",
       operands: `HOST {${ACTIONS.join("|")}}`,
       summary: "strike a host of the demo, or bring it back",
@@ -48,12 +48,12 @@ export class Playground {
         "freeze, thaw: everything on it hangs, as a paused virtual machine does, and continues again.",
         "start: brings back what is down; the server comes up read-only.",
       ],
-      next: (before) => (before.length === 0 ? [...this.cluster.hosts.keys()] : before.length === 1 ? ACTIONS : []),
+      complete: (before) => (before.length === 0 ? [...this.cluster.hosts.keys()] : before.length === 1 ? ACTIONS : []),
       run: async ({ operands }, session) => {
         const [name, word, ...rest] = operands;
         const action = ACTIONS.find((each) => each === word);
         if (name === undefined || !action || rest.length > 0)
-          throw usageFailure(`'${["host", ...operands].join(" ")}'`, usageOf(spec));
+          throw usageFailure(`'${["host", ...operands].join(" ")}'`, formatUsage(spec));
         if (!this.cluster.hosts.has(name)) {
           throw failure(
             "usage",
@@ -111,7 +111,7 @@ export class Playground {
 
   #waitCommand(): CommandSpec {
     const spec: CommandSpec = {
-      ...ORDINARY,
+      ...COMMAND_DEFAULTS,
       name: "wait",
       operands: `{${GOALS.join("|")}}`,
       summary: "wait until the dataservice has recovered, at most a minute",
@@ -119,10 +119,10 @@ export class Playground {
         "primary: until a primary lives that is not the one that was struck.",
         "online: until every member is ONLINE, but for crashed or frozen hosts and shunned datasources.",
       ],
-      next: (before) => (before.length === 0 ? GOALS : []),
+      complete: (before) => (before.length === 0 ? GOALS : []),
       run: async ({ operands }, session) => {
         const goal = GOALS.find((each) => each === operands[0]);
-        if (!goal || operands.length > 1) throw usageFailure(`'${["wait", ...operands].join(" ")}'`, usageOf(spec));
+        if (!goal || operands.length > 1) throw usageFailure(`'${["wait", ...operands].join(" ")}'`, formatUsage(spec));
         const status = await this.#wait(goal);
         const text =
           goal === "primary" ? `'${status.primary}' is primary in epoch ${status.epoch}` : "all that can be is ONLINE";
@@ -152,7 +152,7 @@ export class Playground {
 
   #clientsCommand(): CommandSpec {
     return {
-      ...ORDINARY,
+      ...COMMAND_DEFAULTS,
       name: "clients",
       summary: "show what the writing and reading applications have met with",
       details: ["The longest pause is counted from the last strike at a primary, or from the start."],
@@ -213,6 +213,6 @@ async function startOrFail(host: RealHost, policy = "automatic"): Promise<string
 
 /** The text of `help` for the demo's own commands. */
 export function renderDemoHelp(commands: readonly CommandSpec[]): string {
-  const lines = commands.map((spec) => `  ${usageOf(spec).padEnd(32)} ${spec.summary}`);
+  const lines = commands.map((spec) => `  ${formatUsage(spec).padEnd(32)} ${spec.summary}`);
   return ["", "The demo adds:", ...lines, ""].join("\n");
 }

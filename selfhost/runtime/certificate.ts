@@ -1,6 +1,6 @@
 /** The certificate that the coordinator presents, and its renewal. A renewal does not affect open connections. */
 import { createSecureContext, type SecureContext } from "node:tls";
-import { isValidNow, readIdentity, type Identity, type TlsOptions } from "#shared/net/served.ts";
+import { isValidNow, readTlsIdentity, type TlsIdentity, type TlsOptions } from "#shared/net/served.ts";
 import { issueIdentity } from "./authority.ts";
 import { CannotStart } from "./config.ts";
 import type { Log } from "./log.ts";
@@ -13,16 +13,16 @@ const READ_FILES_EVERY_MS = 10_000;
 const ISSUE_EVERY_MS = 3_600_000;
 
 export class ServedCertificate {
-  readonly #load: () => Identity;
+  readonly #load: () => TlsIdentity;
   readonly #log: Log;
   readonly isOwn: boolean;
-  #identity: Identity;
-  #complaint = "";
+  #identity: TlsIdentity;
+  #lastError = "";
   context: SecureContext;
 
   /** Throws `CannotStart`. */
   constructor(folder: string, { files, names }: TlsOptions, log: Log) {
-    if (files) this.#load = () => readIdentity(files);
+    if (files) this.#load = () => readTlsIdentity(files);
     else this.#load = () => issueIdentity(folder, names);
     this.#log = log;
     this.isOwn = files === null;
@@ -44,24 +44,25 @@ export class ServedCertificate {
    * Reloads the certificate, and keeps the current one if the new one is unusable. `isRequested` logs the result even
    * if nothing has changed.
    */
-  renew(isAsked: boolean): void {
+  renew(isRequested: boolean): void {
     try {
       const next = this.#load();
-      const isNews = isAsked || (!this.isOwn && next.cert !== this.#identity.cert);
+      const shouldLog = isRequested || (!this.isOwn && next.cert !== this.#identity.cert);
       if (!isValid(next) && isValid(this.#identity)) {
         throw new Error(`the new one is valid only from ${next.chain[0]?.validFrom} to ${next.chain[0]?.validTo}`);
       }
       if (next.cert !== this.#identity.cert) this.context = createSecureContext(next);
-      [this.#identity, this.#complaint] = [next, ""];
-      if (isNews) this.#log("info", `The certificate was loaded. It is valid until ${next.chain[0]?.validTo}.`);
+      [this.#identity, this.#lastError] = [next, ""];
+      if (shouldLog) this.#log("info", `The certificate was loaded. It is valid until ${next.chain[0]?.validTo}.`);
     } catch (error) {
       const { message } = error as Error;
-      if (isAsked || message !== this.#complaint) this.#log("error", `The old certificate stays in use: ${message}.`);
-      this.#complaint = message;
+      if (isRequested || message !== this.#lastError)
+        this.#log("error", `The old certificate stays in use: ${message}.`);
+      this.#lastError = message;
     }
   }
 }
 
-function isValid({ chain: [own] }: Identity): boolean {
-  return own !== undefined && isValidNow(own);
+function isValid({ chain: [leaf] }: TlsIdentity): boolean {
+  return leaf !== undefined && isValidNow(leaf);
 }

@@ -5,7 +5,7 @@ import { hostname } from "node:os";
 import type { LogFormat } from "#shared/domain/coordinator-log.ts";
 import { hostAndPort } from "#shared/domain/names.ts";
 import { readOrEmpty } from "#shared/io/read-file.ts";
-import { hardwareAddresses } from "#shared/net/hardware.ts";
+import { readMacAddresses } from "#shared/net/hardware.ts";
 
 export interface ServeOptions {
   host: string;
@@ -109,9 +109,9 @@ export class CannotStart extends Error {
  * Returns a digest of the machine and of the objects' folder. It includes the hardware addresses: a cloned machine has
  * the same machine id and files as its original, but needs other addresses to run alongside it. Spec: ONE-1
  */
-export function placeOf(objects: string): string {
+export function computePlace(objects: string): string {
   const folder = [realpathSync(objects), String(statSync(objects, { bigint: true }).ino)];
   const machine = process.env["REX_MACHINE_ID"] || readOrEmpty("/etc/machine-id").trim() || hostname();
-  const parts = [machine, ...folder, ...hardwareAddresses()];
+  const parts = [machine, ...folder, ...readMacAddresses()];
   return createHash("sha256").update(parts.join("\n")).digest("hex").slice(0, 32);
 }

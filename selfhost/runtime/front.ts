@@ -13,7 +13,7 @@ const TLS_HANDSHAKE = 0x16;
 const HANDSHAKE_TIMEOUT_MS = 10_000;
 const KEEP_ALIVE_MS = 60_000;
 
-export interface FrontOptions {
+export interface TlsProxyOptions {
   host: string;
   port: number;
   /** Where workerd listens, on 127.0.0.1. */
@@ -23,36 +23,36 @@ export interface FrontOptions {
   onHttp: ((address: string) => void) | null;
 }
 
-export interface Front {
+export interface TlsProxy {
   port: number;
   close: () => void;
 }
 
 /** Rejects if it cannot listen. */
-export async function openFront(options: FrontOptions): Promise<Front> {
-  const open = new Set<Socket>();
+export async function startTlsProxy(options: TlsProxyOptions): Promise<TlsProxy> {
+  const sockets = new Set<Socket>();
   const listening = { noDelay: true, allowHalfOpen: true, keepAlive: true, keepAliveInitialDelay: KEEP_ALIVE_MS };
   const server = createServer(listening, (socket) => {
-    open.add(socket);
-    socket.on("close", () => open.delete(socket));
-    admit(socket, options);
+    sockets.add(socket);
+    socket.on("close", () => sockets.delete(socket));
+    handleConnection(socket, options);
   });
   await once(server.listen({ host: options.host, port: options.port }), "listening");
   // A failed accept(), such as for lack of file descriptors, must not end the coordinator.
   server.on("error", () => {});
   const close = (): void => {
     server.close();
-    for (const socket of open) socket.destroy();
+    for (const socket of sockets) socket.destroy();
   };
   return { port: (server.address() as AddressInfo).port, close };
 }
 
-function admit(socket: Socket, { innerPort, certificate, onHttp }: FrontOptions): void {
+function handleConnection(socket: Socket, { innerPort, certificate, onHttp }: TlsProxyOptions): void {
   const deadline = setTimeout(() => socket.destroy(), HANDSHAKE_TIMEOUT_MS);
   socket.on("error", () => {}).on("close", () => clearTimeout(deadline));
-  const carry = (client: Socket): void => {
+  const forward = (client: Socket): void => {
     clearTimeout(deadline);
-    pass(client, innerPort);
+    pipeToWorkerd(client, innerPort);
   };
   socket.once("readable", () => {
     const first = socket.read() as Buffer | null;
@@ -60,9 +60,9 @@ function admit(socket: Socket, { innerPort, certificate, onHttp }: FrontOptions)
     socket.unshift(first);
     if (first[0] === TLS_HANDSHAKE) {
       const secured = new TLSSocket(socket, { isServer: true, secureContext: certificate.context });
-      secured.on("error", () => secured.destroy()).once("secure", () => carry(secured));
+      secured.on("error", () => secured.destroy()).once("secure", () => forward(secured));
     } else if (onHttp) {
-      carry(socket);
+      forward(socket);
       const address = socket.remoteAddress?.replace(/^::ffff:/, "") ?? "";
       socket.on("data", () => onHttp(address));
     } else {
@@ -72,7 +72,7 @@ function admit(socket: Socket, { innerPort, certificate, onHttp }: FrontOptions)
 }
 
 /** Pipes the client to workerd. When workerd closes, the data that it has already sent is still delivered. */
-function pass(client: Socket, port: number): void {
+function pipeToWorkerd(client: Socket, port: number): void {
   const inner = connect({ host: "127.0.0.1", port, noDelay: true });
   inner.on("error", () => client.destroy()).on("end", () => client.destroySoon());
   client.on("close", () => inner.destroy());

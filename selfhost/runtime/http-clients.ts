@@ -7,7 +7,7 @@ const WRITE_EVERY_MS = 2_000;
 const MAX_CLIENTS = 200;
 
 /** Returns the callback that records a client's address. */
-export function noteHttpClients(folder: string): (address: string) => void {
+export function createHttpClientRecorder(folder: string): (address: string) => void {
   const path = join(folder, HTTP_CLIENTS_FILE);
   const seen = new Map<string, number>();
   let timer: NodeJS.Timeout | null = null;

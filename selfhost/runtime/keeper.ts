@@ -15,8 +15,8 @@ import { type OwnSecrets, type OwnSecretsChange, zOwnSecretsChange } from "#shar
 import { replaceAuthority } from "./authority.ts";
 import type { ServedCertificate } from "./certificate.ts";
 import type { Log } from "./log.ts";
-import { replaceAdminTokens, retire, type Secrets } from "./secrets.ts";
-import { forgetPair, retrustPair } from "./seeding.ts";
+import { replaceAdminTokens, retireSecrets, type Secrets } from "./secrets.ts";
+import { forgetPair, updatePairCa } from "./seeding.ts";
 
 export interface Keeper {
   port: number;
@@ -34,7 +34,7 @@ interface KeeperOptions {
 }
 
 /** Starts the keeper. It does not keep the process alive. */
-export async function openKeeper(options: KeeperOptions): Promise<Keeper> {
+export async function startKeeper(options: KeeperOptions): Promise<Keeper> {
   const key = randomBytes(32).toString("hex");
   const isWorker = ({ headers }: IncomingMessage): boolean => {
     const given = Buffer.from(headers.authorization ?? "");
@@ -44,7 +44,7 @@ export async function openKeeper(options: KeeperOptions): Promise<Keeper> {
     response.setHeader("connection", "close");
     if (!isWorker(request)) return void response.writeHead(403).end();
     json(request)
-      .then((body) => response.end(JSON.stringify(change(options, zOwnSecretsChange.parse(body)))))
+      .then((body) => response.end(JSON.stringify(applyChange(options, zOwnSecretsChange.parse(body)))))
       .catch((error: Error) => response.writeHead(409).end(error.message));
   });
   server.on("connection", (socket) => socket.unref());
@@ -53,7 +53,10 @@ export async function openKeeper(options: KeeperOptions): Promise<Keeper> {
   return { port: (server.address() as AddressInfo).port, key };
 }
 
-function change(options: KeeperOptions, { adminTokens, trusted, authority, isAlone }: OwnSecretsChange): OwnSecrets {
+function applyChange(
+  options: KeeperOptions,
+  { adminTokens, trusted, authority, isAlone }: OwnSecretsChange,
+): OwnSecrets {
   const { folder, secrets, certificate, onChange, log } = options;
   const isOwn = certificate?.isOwn === true;
   const isInFile = secrets.adminTokenIn !== "REX_ADMIN_TOKEN";
@@ -70,9 +73,9 @@ function change(options: KeeperOptions, { adminTokens, trusted, authority, isAlo
   }
   if (isAboutCa) {
     const before = readOrEmpty(join(folder, CA_FILE)).trim();
-    const former = replaceAuthority(folder, { trusted, authority });
-    if (former !== null) retire(folder, [former]);
-    if (trusted !== undefined) retrustPair(folder, { before, trusted });
+    const previous = replaceAuthority(folder, { trusted, authority });
+    if (previous !== null) retireSecrets(folder, [previous]);
+    if (trusted !== undefined) updatePairCa(folder, { before, trusted });
     if (authority !== undefined) certificate?.renew(true);
   }
   if (isAlone || adminTokens || trusted !== undefined) onChange();

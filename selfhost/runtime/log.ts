@@ -1,6 +1,6 @@
 /** The log of `rex coordinator`. It goes to standard error, because scripts read the address from standard output. */
 import { fstatSync } from "node:fs";
-import { logLine, type LogFormat, type LogLevel } from "#shared/domain/coordinator-log.ts";
+import { formatCoordinatorLogLine, type LogFormat, type LogLevel } from "#shared/domain/coordinator-log.ts";
 
 export type Log = (level: LogLevel, text: string) => void;
 
@@ -8,21 +8,24 @@ export type Log = (level: LogLevel, text: string) => void;
  * Chooses the journal format, which adds syslog priorities, if text was requested and standard error is systemd's
  * journal.
  */
-export function formatFor(wanted: LogFormat): LogFormat {
-  if (wanted !== "text") return wanted;
+export function resolveLogFormat(requested: LogFormat): LogFormat {
+  if (requested !== "text") return requested;
   const { dev, ino } = fstatSync(2);
   return process.env["JOURNAL_STREAM"] === `${dev}:${ino}` ? "journal" : "text";
 }
 
 /** Prints why the coordinator exits. The text is the same in every log format. */
-export function complain(why: string): void {
+export function logFatal(why: string): void {
   const text = `rex coordinator: ${why}`;
-  const isJournal = formatFor("text") === "journal";
-  process.stderr.write(`${isJournal ? logLine("journal", { level: "error", wallMs: 0, text }) : text}\n`);
+  const isJournal = resolveLogFormat("text") === "journal";
+  process.stderr.write(
+    `${isJournal ? formatCoordinatorLogLine("journal", { level: "error", wallMs: 0, text }) : text}\n`,
+  );
 }
 
-export function logIn(format: LogFormat): Log {
+export function createLog(format: LogFormat): Log {
   // A closed pipe on standard error must not end the coordinator.
   process.stderr.on("error", () => {});
-  return (level, text) => void process.stderr.write(`${logLine(format, { level, wallMs: Date.now(), text })}\n`);
+  return (level, text) =>
+    void process.stderr.write(`${formatCoordinatorLogLine(format, { level, wallMs: Date.now(), text })}\n`);
 }

@@ -25,31 +25,31 @@ import { setFlagsFromString } from "node:v8";
 import { runInNewContext } from "node:vm";
 import { USER_AGENT } from "#shared/domain/version.ts";
 import type { LogFormat } from "#shared/domain/coordinator-log.ts";
-import { AUTHORITY_FILE, type Seed } from "#shared/net/seed.ts";
+import { AUTHORITY_FILE, type CoordinatorSeed } from "#shared/net/seed.ts";
 import type { TlsOptions } from "#shared/net/served.ts";
 import { getDirectly } from "#shared/net/way.ts";
 import { ServedCertificate } from "./certificate.ts";
-import { openFront, type Front } from "./front.ts";
-import { noteHttpClients } from "./http-clients.ts";
-import { complain, formatFor, logIn } from "./log.ts";
-import { CannotStart, capnpConfig, placeOf } from "./config.ts";
-import { secretsOf, type Secrets } from "./secrets.ts";
+import { startTlsProxy, type TlsProxy } from "./front.ts";
+import { createHttpClientRecorder } from "./http-clients.ts";
+import { logFatal, resolveLogFormat, createLog } from "./log.ts";
+import { CannotStart, capnpConfig, computePlace } from "./config.ts";
+import { loadSecrets, type Secrets } from "./secrets.ts";
 import { readPair, seedFolder } from "./seeding.ts";
 import { StandbyLink } from "./standby.ts";
-import { makeFolder, makeLock, writeWhole } from "./whole-file.ts";
-import { goAhead, isLocked, serve, stop, type Serving } from "./workerd.ts";
+import { makeFolder, makeLock, writeDataFile } from "./whole-file.ts";
+import { raiseProcessPriority, isLocked, serve, stop, type WorkerdProcess } from "./workerd.ts";
 import { hostAndPort } from "#shared/domain/names.ts";
 import { readJsonIfReadable, readOrEmpty } from "#shared/io/read-file.ts";
-import { type Keeper, openKeeper } from "./keeper.ts";
+import { type Keeper, startKeeper } from "./keeper.ts";
 
-const START_MS = 15_000;
-const BUILD_MS = 120_000;
-const HEALTH_MS = 5_000;
+const START_TIMEOUT_MS = 15_000;
+const BUILD_TIMEOUT_MS = 120_000;
+const HEALTH_TIMEOUT_MS = 5_000;
 /**
  * Connections leave behind memory that V8 does not count, and that only a full garbage collection frees. The standby
  * link opens connections all the time.
  */
-const COLLECT_EVERY_MS = 60_000;
+const GC_INTERVAL_MS = 60_000;
 
 const BUNDLE = fileURLToPath(new URL("../../dist/worker/index.js", import.meta.url));
 const BUILD = fileURLToPath(new URL("../../scripts/build/worker.mjs", import.meta.url));
@@ -64,10 +64,10 @@ export interface CoordinatorOptions {
   tls?: Partial<TlsOptions>;
   logFormat?: LogFormat;
   site?: string;
-  seed?: Seed | undefined;
+  seed?: CoordinatorSeed | undefined;
 }
 
-interface Place {
+interface ListenOptions {
   host: string;
   port: number;
   logFormat: LogFormat;
@@ -76,7 +76,7 @@ interface Place {
 }
 
 /** Starts the TLS proxy on the public port, in front of workerd's port. */
-type OpenFront = (innerPort: number) => Promise<Front>;
+type StartProxy = (innerPort: number) => Promise<TlsProxy>;
 
 /** If this variable is "true", webhooks may use plain HTTP and private addresses. */
 const ALLOW_INSECURE_WEBHOOKS = "REX_ALLOW_INSECURE_WEBHOOKS";
@@ -84,48 +84,49 @@ const ALLOW_INSECURE_WEBHOOKS = "REX_ALLOW_INSECURE_WEBHOOKS";
 /** Runs a coordinator until a signal ends it. Resolves to the exit status: 0 after a signal, 1 otherwise. */
 export async function coordinatorMain(options: CoordinatorOptions): Promise<number> {
   const folder = resolve(options.data);
-  const signal = signalled(options.tls ? ["SIGTERM", "SIGINT"] : ["SIGTERM", "SIGINT", "SIGHUP"]);
+  const signal = listenForSignals(options.tls ? ["SIGTERM", "SIGINT"] : ["SIGTERM", "SIGINT", "SIGHUP"]);
   let certificate: ServedCertificate | null = null;
   if (options.tls) process.on("SIGHUP", () => certificate?.renew(true));
   const ending = new AbortController();
   try {
     const secrets = await prepare(folder, options);
-    const logFormat = formatFor(options.logFormat ?? "text");
+    const logFormat = resolveLogFormat(options.logFormat ?? "text");
     const { host, port, tls: { files = null, names = [], servesHttp = false } = {} } = options;
     const tls = { files, names: [...names, host], servesHttp };
-    const served = (certificate = options.tls ? new ServedCertificate(folder, tls, logIn(logFormat)) : null);
-    const onHttp = servesHttp ? noteHttpClients(folder) : null;
-    const open = served && ((innerPort: number) => openFront({ host, port, innerPort, certificate: served, onHttp }));
+    const served = (certificate = options.tls ? new ServedCertificate(folder, tls, createLog(logFormat)) : null);
+    const onHttp = servesHttp ? createHttpClientRecorder(folder) : null;
+    const open =
+      served && ((innerPort: number) => startTlsProxy({ host, port, innerPort, certificate: served, onHttp }));
     // This reads standby.json only to reject a damaged file before workerd starts.
     readPair(folder, null);
-    let relink = (): void => {};
-    const log = logIn(logFormat);
-    const keeper = await openKeeper({ folder, secrets, certificate: served, onChange: () => relink(), log });
+    let restartLink = (): void => {};
+    const log = createLog(logFormat);
+    const keeper = await startKeeper({ folder, secrets, certificate: served, onChange: () => restartLink(), log });
     const { child, front, innerUrl } = await start(
       folder,
       { host, port, logFormat, site: options.site ?? "", open, keeper },
       secrets,
     );
-    staySmall();
+    limitMemory();
     let link = new AbortController();
-    relink = () => {
+    restartLink = () => {
       link.abort();
       link = new AbortController();
       setMaxListeners(0, link.signal);
       const [pair, { adminToken }] = [readPair(folder, served?.ca ?? null), secrets];
       if (pair) void new StandbyLink({ pair, innerUrl, adminToken, log, signal: link.signal }).run();
     };
-    relink();
+    restartLink();
     ending.signal.addEventListener("abort", () => link.abort());
-    void signal.asked.then(() => ending.abort());
-    return await untilEnd(child, folder, signal.asked).finally(front?.close);
+    void signal.received.then(() => ending.abort());
+    return await waitForExit(child, folder, signal.received).finally(front?.close);
   } catch (error) {
     if (!(error instanceof CannotStart)) throw error;
-    complain(error.message);
+    logFatal(error.message);
     return 1;
   } finally {
     ending.abort();
-    signal.forget();
+    signal.dispose();
   }
 }
 
@@ -133,7 +134,7 @@ export async function coordinatorMain(options: CoordinatorOptions): Promise<numb
 async function prepare(folder: string, { host, port, tls, seed }: CoordinatorOptions): Promise<Secrets> {
   makeFolder(folder);
   makeLock(join(folder, "lock"));
-  if (isLocked(join(folder, "lock"))) throw new CannotStart(inUse(folder));
+  if (isLocked(join(folder, "lock"))) throw new CannotStart(describeFolderInUse(folder));
   await assertPortFree(host, port);
   await ensureBundle();
   makeFolder(join(folder, "objects"));
@@ -143,7 +144,7 @@ async function prepare(folder: string, { host, port, tls, seed }: CoordinatorOpt
       seed,
       new URL(`${tls ? "https" : "http"}://${hostAndPort(tls?.names?.[0] ?? host, port)}`).origin,
     );
-  return secretsOf(folder, process.env);
+  return loadSecrets(folder, process.env);
 }
 
 /**
@@ -152,22 +153,22 @@ async function prepare(folder: string, { host, port, tls, seed }: CoordinatorOpt
  */
 async function start(
   folder: string,
-  { host, port, open, ...more }: Place & { open: OpenFront | null },
+  { host, port, open, ...more }: ListenOptions & { open: StartProxy | null },
   secrets: Secrets,
-): Promise<{ child: ChildProcess; front: Front | undefined; innerUrl: string }> {
+): Promise<{ child: ChildProcess; front: TlsProxy | undefined; innerUrl: string }> {
   const inner = open ? { host: "127.0.0.1", port: 0 } : { host, port };
-  const { child, port: innerPort } = await serveFromScratch(folder, { ...inner, ...more }, secrets);
+  const { child, port: innerPort } = await startWorkerd(folder, { ...inner, ...more }, secrets);
   const innerUrl = `http://${hostAndPort(inner.host, innerPort)}`;
   let url = innerUrl;
-  let front: Front | undefined;
+  let front: TlsProxy | undefined;
   try {
-    await mustAnswer(url);
+    await assertHealthy(url);
     front = await open?.(innerPort).catch((error: unknown) => Promise.reject(cannotListen(host, port, error)));
     if (front) {
       url = `https://${hostAndPort(host, front.port)}`;
-      goAhead(process);
+      raiseProcessPriority(process);
     }
-    writeWhole(join(folder, "coordinator.json"), `${JSON.stringify({ pid: child.pid, url })}\n`, { isNew: false });
+    writeDataFile(join(folder, "coordinator.json"), `${JSON.stringify({ pid: child.pid, url })}\n`, { isNew: false });
   } catch (error) {
     front?.close();
     await stop(child);
@@ -177,9 +178,9 @@ async function start(
   return { child, front, innerUrl };
 }
 
-async function mustAnswer(url: string): Promise<void> {
-  const asked = { headers: { "user-agent": USER_AGENT.console }, signal: AbortSignal.timeout(HEALTH_MS) };
-  const { ok, status, text } = await getDirectly(url, "healthz", asked).catch((error: unknown) => {
+async function assertHealthy(url: string): Promise<void> {
+  const request = { headers: { "user-agent": USER_AGENT.console }, signal: AbortSignal.timeout(HEALTH_TIMEOUT_MS) };
+  const { ok, status, text } = await getDirectly(url, "healthz", request).catch((error: unknown) => {
     throw new CannotStart(`${url}/healthz does not answer: ${String(error)}`);
   });
   if (!ok) throw new CannotStart(`${url}/healthz answers ${status}: ${text}`);
@@ -189,13 +190,17 @@ async function mustAnswer(url: string): Promise<void> {
  * Starts workerd with its configuration and the bundle in a temporary folder. The folder is deleted afterwards, because
  * workerd reads both only at its start.
  */
-async function serveFromScratch(folder: string, { keeper, ...at }: Place, secrets: Secrets): Promise<Serving> {
+async function startWorkerd(
+  folder: string,
+  { keeper, ...at }: ListenOptions,
+  secrets: Secrets,
+): Promise<WorkerdProcess> {
   const scratch = mkdtempSync(join(tmpdir(), "rex-coordinator-"));
   try {
     copyFileSync(BUNDLE, join(scratch, "worker.js"));
     const allowInsecureWebhooks = process.env[ALLOW_INSECURE_WEBHOOKS] === "true";
     const objects = join(folder, "objects");
-    const options = { ...at, objects, place: placeOf(objects), allowInsecureWebhooks, keeperPort: keeper.port };
+    const options = { ...at, objects, place: computePlace(objects), allowInsecureWebhooks, keeperPort: keeper.port };
     writeFileSync(join(scratch, "config.capnp"), capnpConfig(options));
     return await serve(join(scratch, "config.capnp"), join(folder, "lock"), {
       secrets: {
@@ -205,27 +210,27 @@ async function serveFromScratch(folder: string, { keeper, ...at }: Place, secret
         REX_SECRET: secrets.secret,
         COORDINATOR_CA: readOrEmpty(join(folder, AUTHORITY_FILE)).trim(),
       },
-      deadlineMs: START_MS,
+      deadlineMs: START_TIMEOUT_MS,
     });
   } finally {
     rmSync(scratch, { recursive: true, force: true });
   }
 }
 
-async function untilEnd(child: ChildProcess, folder: string, asked: Promise<void>): Promise<number> {
+async function waitForExit(child: ChildProcess, folder: string, stopRequested: Promise<void>): Promise<number> {
   const ended = once(child, "exit").then(([code, by]): string => String(by ?? `exit ${code}`));
-  const first = await Promise.race([asked.then(() => null), ended]);
+  const first = await Promise.race([stopRequested.then(() => null), ended]);
   if (first === null) {
     await stop(child);
     return 0;
   }
-  complain(
+  logFatal(
     `workerd ended unexpectedly (${first}); the data in ${folder} has every acknowledged change: start the coordinator again`,
   );
   return 1;
 }
 
-function inUse(folder: string): string {
+function describeFolderInUse(folder: string): string {
   const holder = readJsonIfReadable(join(folder, "coordinator.json")) as { pid: number; url: string } | null;
   const who = holder ? ` by process ${holder.pid}, which serves ${holder.url}` : "";
   return `${folder} is in use${who}: use another --data folder, or end that process first`;
@@ -252,32 +257,32 @@ function cannotListen(host: string, port: number, error: unknown): CannotStart {
 async function ensureBundle(): Promise<void> {
   if (!existsSync(BUILD)) return;
   try {
-    await promisify(execFile)(process.execPath, [BUILD], { timeout: BUILD_MS });
+    await promisify(execFile)(process.execPath, [BUILD], { timeout: BUILD_TIMEOUT_MS });
   } catch (error) {
     throw new CannotStart(`the Worker cannot be built: ${(error as Error).message}`);
   }
 }
 
 /** Listens for `signals`. `received` resolves at the first one, and `dispose` removes the listeners. */
-function signalled(signals: NodeJS.Signals[]): { asked: Promise<void>; forget: () => void } {
+function listenForSignals(signals: NodeJS.Signals[]): { received: Promise<void>; dispose: () => void } {
   let listener = (): void => {};
-  const asked = new Promise<void>((ask) => {
-    listener = ask;
+  const received = new Promise<void>((onSignal) => {
+    listener = onSignal;
   });
   for (const name of signals) process.on(name, listener);
   return {
-    asked,
-    forget: () => {
+    received,
+    dispose: () => {
       for (const name of signals) process.off(name, listener);
     },
   };
 }
 
 /** Keeps this process's memory use small. Call it after startup, which it would slow down. */
-function staySmall(): void {
+function limitMemory(): void {
   // Few objects are long-lived, so a larger young generation would only fill with garbage.
   setFlagsFromString("--semi-space-growth-factor=1");
   setFlagsFromString("--expose-gc");
   // `--expose-gc` affects only contexts that are created afterwards.
-  setInterval(runInNewContext("gc") as () => void, COLLECT_EVERY_MS).unref();
+  setInterval(runInNewContext("gc") as () => void, GC_INTERVAL_MS).unref();
 }

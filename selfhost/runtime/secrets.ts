@@ -12,7 +12,7 @@ import { join } from "node:path";
 import { canBeToken, TOKEN_REMEDY } from "#shared/domain/secret-text.ts";
 import { secretFingerprint, SECRETS_FILE } from "#shared/net/seed.ts";
 import { CannotStart } from "./config.ts";
-import { writeWhole } from "./whole-file.ts";
+import { writeDataFile } from "./whole-file.ts";
 
 const MIN_LENGTH = 16;
 
@@ -35,37 +35,37 @@ interface StoredSecrets {
   retired?: string[];
 }
 
-type Given = Partial<Record<"REX_ADMIN_TOKEN" | "REX_SECRET", string | undefined>>;
+type SecretsEnvironment = Partial<Record<"REX_ADMIN_TOKEN" | "REX_SECRET", string | undefined>>;
 
 /**
  * Reads the secrets of `folder`, or generates them. Throws `CannotStart` if they are missing, or if the root secret
  * differs from that of the first start.
  */
-export function secretsOf(folder: string, given: Given): Secrets {
+export function loadSecrets(folder: string, env: SecretsEnvironment): Secrets {
   for (const name of ["REX_ADMIN_TOKEN", "REX_SECRET"] as const) {
-    const value = given[name];
+    const value = env[name];
     if (value !== undefined && value.length < MIN_LENGTH) {
       throw new CannotStart(
         `${name} has ${value.length} characters: give it at least ${MIN_LENGTH}, or leave it unset`,
       );
     }
   }
-  if (given.REX_ADMIN_TOKEN !== undefined && !canBeToken(given.REX_ADMIN_TOKEN)) {
+  if (env.REX_ADMIN_TOKEN !== undefined && !canBeToken(env.REX_ADMIN_TOKEN)) {
     throw new CannotStart(
       `REX_ADMIN_TOKEN holds a character that no request can carry: ${TOKEN_REMEDY}, or leave it unset`,
     );
   }
   const path = join(folder, SECRETS_FILE);
   const objects = join(folder, "objects");
-  if (!existsSync(path) && given.REX_SECRET === undefined && existsSync(objects) && readdirSync(objects).length > 0) {
+  if (!existsSync(path) && env.REX_SECRET === undefined && existsSync(objects) && readdirSync(objects).length > 0) {
     throw new CannotStart(
       `${path} is missing, but ${objects} holds dataservices whose tokens derive from it: restore it from a copy, or give REX_SECRET`,
     );
   }
-  const kept = existsSync(path) ? read(path) : create(path, given);
-  const secret = given.REX_SECRET ?? kept.secret;
-  const adminToken = given.REX_ADMIN_TOKEN ?? kept.adminToken;
-  if (secret === undefined || secretFingerprint(secret) !== kept.secretFingerprint) {
+  const stored = existsSync(path) ? read(path) : create(path, env);
+  const secret = env.REX_SECRET ?? stored.secret;
+  const adminToken = env.REX_ADMIN_TOKEN ?? stored.adminToken;
+  if (secret === undefined || secretFingerprint(secret) !== stored.secretFingerprint) {
     throw new CannotStart(
       `REX_SECRET is ${secret === undefined ? "not set" : "different"}, unlike at the first start on ${folder}: with another secret no agent's token is valid; set the original value`,
     );
@@ -75,20 +75,22 @@ export function secretsOf(folder: string, given: Given): Secrets {
       `REX_ADMIN_TOKEN is not set and ${path} keeps none, because it was given at the first start: give one`,
     );
   }
-  if (given.REX_ADMIN_TOKEN !== undefined) return { adminToken, secret, adminTokenIn: "REX_ADMIN_TOKEN" };
+  if (env.REX_ADMIN_TOKEN !== undefined) return { adminToken, secret, adminTokenIn: "REX_ADMIN_TOKEN" };
   return {
     adminToken,
     secret,
     adminTokenIn: path,
-    ...(kept.otherAdminToken && { otherAdminToken: kept.otherAdminToken }),
+    ...(stored.otherAdminToken && { otherAdminToken: stored.otherAdminToken }),
   };
 }
 
 /** Stores the tokens that are accepted from now on, and updates `secrets` in place. Throws `CannotStart`. */
 export function replaceAdminTokens(folder: string, secrets: Secrets, tokens: string[]): void {
   const [adminToken = secrets.adminToken, otherAdminToken] = tokens;
-  const former = [secrets.adminToken, secrets.otherAdminToken ?? []].flat().filter((token) => !tokens.includes(token));
-  retire(folder, former, { adminToken, otherAdminToken });
+  const replaced = [secrets.adminToken, secrets.otherAdminToken ?? []]
+    .flat()
+    .filter((token) => !tokens.includes(token));
+  retireSecrets(folder, replaced, { adminToken, otherAdminToken });
   Object.assign(secrets, { adminToken, otherAdminToken });
 }
 
@@ -96,22 +98,22 @@ export function replaceAdminTokens(folder: string, secrets: Secrets, tokens: str
  * Records the fingerprints of replaced secrets in secrets.json, and applies `change` in the same write. Throws
  * `CannotStart`.
  */
-export function retire(folder: string, former: string[], change: Partial<StoredSecrets> = {}): void {
+export function retireSecrets(folder: string, replaced: string[], change: Partial<StoredSecrets> = {}): void {
   const path = join(folder, SECRETS_FILE);
-  const kept = read(path);
-  const retired = [...(kept.retired ?? []), ...former.map(secretFingerprint)];
-  writeWhole(path, `${JSON.stringify({ ...kept, ...change, retired }, null, 2)}\n`, { isNew: false });
+  const stored = read(path);
+  const retired = [...(stored.retired ?? []), ...replaced.map(secretFingerprint)];
+  writeDataFile(path, `${JSON.stringify({ ...stored, ...change, retired }, null, 2)}\n`, { isNew: false });
 }
 
-function create(path: string, given: Given): StoredSecrets {
-  const secret = given.REX_SECRET ?? randomBytes(32).toString("hex");
-  const kept: StoredSecrets = {
-    ...(given.REX_ADMIN_TOKEN === undefined ? { adminToken: randomBytes(24).toString("hex") } : {}),
-    ...(given.REX_SECRET === undefined ? { secret } : {}),
+function create(path: string, env: SecretsEnvironment): StoredSecrets {
+  const secret = env.REX_SECRET ?? randomBytes(32).toString("hex");
+  const stored: StoredSecrets = {
+    ...(env.REX_ADMIN_TOKEN === undefined ? { adminToken: randomBytes(24).toString("hex") } : {}),
+    ...(env.REX_SECRET === undefined ? { secret } : {}),
     secretFingerprint: secretFingerprint(secret),
   };
-  writeWhole(path, `${JSON.stringify(kept, null, 2)}\n`, { isNew: true });
-  return kept;
+  writeDataFile(path, `${JSON.stringify(stored, null, 2)}\n`, { isNew: true });
+  return stored;
 }
 
 function read(path: string): StoredSecrets {

@@ -5,13 +5,20 @@
 import { rmSync } from "node:fs";
 import { join } from "node:path";
 import * as z from "zod";
-import type { Pair } from "#shared/domain/standby.ts";
+import type { StandbyPair } from "#shared/domain/standby.ts";
 import { readOrEmpty } from "#shared/io/read-file.ts";
-import { isRetired, type Seed, seedFiles, STANDBY_FILE, type StandbyFile, whyNoPair } from "#shared/net/seed.ts";
+import {
+  isRetired,
+  type CoordinatorSeed,
+  buildSeedFiles,
+  STANDBY_FILE,
+  type StandbyFile,
+  whyPairUnusable,
+} from "#shared/net/seed.ts";
 import { zAddress } from "#shared/protocol/wire.ts";
 import { CannotStart } from "./config.ts";
-import { writeWhole } from "./whole-file.ts";
-import { certificatesIn, fingerprintOf, renewedCa } from "#shared/net/certificates.ts";
+import { writeDataFile } from "./whole-file.ts";
+import { parseCertificates, getFingerprint, applyCaRotation } from "#shared/net/certificates.ts";
 
 const zStandbyFile = z.object({
   id: z.int(),
@@ -20,27 +27,27 @@ const zStandbyFile = z.object({
 }) satisfies z.ZodType<StandbyFile>;
 
 /** `url` is the address at which agents reach this coordinator. */
-export function seedFolder(folder: string, seed: Seed, url: string): void {
-  const obstacle = seed.standby && whyNoPair(url, seed.standby.other);
-  if (obstacle) throw new CannotStart(obstacle);
+export function seedFolder(folder: string, seed: CoordinatorSeed, url: string): void {
+  const blocker = seed.standby && whyPairUnusable(url, seed.standby.other);
+  if (blocker) throw new CannotStart(blocker);
   const read = (name: string): string | null => readOrEmpty(join(folder, name)).trim() || null;
   // The same command line at the next start must not undo a rotation.
   if (isRetired(seed.adminToken, read)) return;
-  const files = seedFiles(seed, read);
+  const files = buildSeedFiles(seed, read);
   if (!files)
     throw new CannotStart(`${folder} belongs to a coordinator with another secret: give --data an empty folder`);
   // The same command line at the next start must not undo `remove-standby`.
   const present = readPair(folder, null);
   if (seed.standby && (present?.own.url !== url || present.other.url !== seed.standby.other.url))
     files[STANDBY_FILE] = JSON.stringify({ ...seed.standby, url } satisfies StandbyFile);
-  for (const [name, text] of Object.entries(files)) writeWhole(join(folder, name), text, { isNew: false });
+  for (const [name, text] of Object.entries(files)) writeDataFile(join(folder, name), text, { isNew: false });
 }
 
 /**
  * Reads standby.json. Returns null if this coordinator was not set up as a standby. `ca` is the CA of this
  * coordinator's certificate.
  */
-export function readPair(folder: string, ca: string | null): Pair | null {
+export function readPair(folder: string, ca: string | null): StandbyPair | null {
   const path = join(folder, STANDBY_FILE);
   const text = readOrEmpty(path).trim();
   if (text === "") return null;
@@ -60,10 +67,10 @@ export function forgetPair(folder: string): void {
  * Updates the other coordinator's CA in standby.json. Both have the same CA, so `trusted` replaces the certificates
  * that were in ca.pem `before`.
  */
-export function retrustPair(folder: string, { before, trusted }: { before: string; trusted: string }): void {
+export function updatePairCa(folder: string, { before, trusted }: { before: string; trusted: string }): void {
   const pair = readPair(folder, null);
   if (!pair?.other.ca) return;
-  const ca = renewedCa(pair.other.ca, { ca: trusted, replaces: certificatesIn(before).map(fingerprintOf) });
+  const ca = applyCaRotation(pair.other.ca, { ca: trusted, replaces: parseCertificates(before).map(getFingerprint) });
   const file: StandbyFile = { id: pair.id, url: pair.own.url, other: { ...pair.other, ca } };
-  writeWhole(join(folder, STANDBY_FILE), JSON.stringify(file), { isNew: false });
+  writeDataFile(join(folder, STANDBY_FILE), JSON.stringify(file), { isNew: false });
 }

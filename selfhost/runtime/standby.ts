@@ -3,10 +3,10 @@
  * `--standby`, and copies in either direction. The other needs no configuration, and no copy is possible anyway while
  * either is down.
  */
-import { mirrored, type Pair } from "#shared/domain/standby.ts";
+import { mirrorPair, type StandbyPair } from "#shared/domain/standby.ts";
 import type { Side } from "#shared/protocol/copies.ts";
-import { accessTo, CopyClient } from "../../cli/copies/client.ts";
-import { type Both, exchange, sidesOf } from "../../cli/copies/exchange.ts";
+import { pinnedSettings, CopyClient } from "../../cli/copies/client.ts";
+import { type PerCoordinator, exchange, fetchSides } from "../../cli/copies/exchange.ts";
 import { pause, poll } from "../../cli/poll.ts";
 import type { Log } from "./log.ts";
 
@@ -15,13 +15,13 @@ const WAIT_MS = 3_000;
 /** The minimum pause between two copies, so that the many changes of a failover are copied in a few batches. */
 const SPACING_MS = 100;
 const RETRY_MS = 1_000;
-const ENDS = [
+const DIRECTIONS = [
   ["own", "other"],
   ["other", "own"],
 ] as const;
 
 export interface LinkOptions {
-  pair: Pair;
+  pair: StandbyPair;
   /** Where this host's workerd listens. */
   innerUrl: string;
   adminToken: string;
@@ -44,22 +44,22 @@ export class StandbyLink {
   /** Runs until the signal aborts. Never rejects. */
   async run(): Promise<void> {
     const { signal } = this.#options;
-    const keepAll = async ({ own, other }: Both<CopyClient>): Promise<boolean> => {
+    const syncAll = async ({ own, other }: PerCoordinator<CopyClient>): Promise<boolean> => {
       const lists = await Promise.all([own.list(), other.list()]);
-      for (const { name } of lists.flatMap(({ dataservices }) => dataservices)) void this.#keep(name);
+      for (const { name } of lists.flatMap(({ dataservices }) => dataservices)) void this.#syncDataservice(name);
       return true;
     };
-    await poll(() => this.#attempt("", keepAll), {
+    await poll(() => this.#attempt("", syncAll), {
       until: () => signal.aborted,
       intervalMs: (isListed) => (isListed ? WAIT_MS : RETRY_MS),
       signal,
     });
   }
 
-  async #keep(name: string): Promise<void> {
+  async #syncDataservice(name: string): Promise<void> {
     if (this.#running.has(name)) return;
     this.#running.add(name);
-    await poll(() => this.#attempt(name, (clients) => this.#round(clients, name)), {
+    await poll(() => this.#attempt(name, (clients) => this.#exchangeOnce(clients, name)), {
       until: (shouldContinue) => !shouldContinue,
       intervalMs: SPACING_MS,
       signal: this.#options.signal,
@@ -68,9 +68,9 @@ export class StandbyLink {
   }
 
   /** Runs one exchange for a dataservice. Returns whether the next one should follow at once. */
-  async #round(clients: Both<CopyClient>, name: string): Promise<boolean> {
-    const sides = await sidesOf(clients, name);
-    for (const [here, there] of ENDS) {
+  async #exchangeOnce(clients: PerCoordinator<CopyClient>, name: string): Promise<boolean> {
+    const sides = await fetchSides(clients, name);
+    for (const [here, there] of DIRECTIONS) {
       if (sides[here]?.role !== "superseded" || sides[there] !== null) continue;
       // The copy is deleted only if the other coordinator has recorded a deletion. One that has merely lost its storage
       // has no such record.
@@ -88,26 +88,26 @@ export class StandbyLink {
     return sides.own !== null && sides.other !== null;
   }
 
-  async #attempt(name: string, work: (clients: Both<CopyClient>) => Promise<boolean>): Promise<boolean> {
+  async #attempt(name: string, work: (clients: PerCoordinator<CopyClient>) => Promise<boolean>): Promise<boolean> {
     const { pair, innerUrl, adminToken, log, signal } = this.#options;
     // Each attempt has its own signal, because the long-lived signal of the process would keep a reference to every
     // request.
     const attempt = new AbortController();
     const end = (): void => attempt.abort();
     signal.addEventListener("abort", end);
-    const about = `${name === "" ? "The state" : name} is`;
+    const subject = `${name === "" ? "The state" : name} is`;
     try {
       signal.throwIfAborted();
       const result = await work({
-        own: new CopyClient(accessTo({ url: innerUrl, ca: null }, adminToken), attempt.signal),
-        other: new CopyClient(accessTo(pair.other, adminToken), attempt.signal),
+        own: new CopyClient(pinnedSettings({ url: innerUrl, ca: null }, adminToken), attempt.signal),
+        other: new CopyClient(pinnedSettings(pair.other, adminToken), attempt.signal),
       });
-      if (this.#failures.delete(name)) log("notice", `${about} exchanged with ${pair.other.url} again.`);
+      if (this.#failures.delete(name)) log("notice", `${subject} exchanged with ${pair.other.url} again.`);
       return result;
     } catch (error) {
       const { message } = error as Error;
       if (!signal.aborted && this.#failures.get(name) !== message)
-        log("warn", `${about} not exchanged with ${pair.other.url}: ${message}.`);
+        log("warn", `${subject} not exchanged with ${pair.other.url}: ${message}.`);
       this.#failures.set(name, message);
       return false;
     } finally {
@@ -120,13 +120,13 @@ export class StandbyLink {
  * Returns the configured pair, unless either coordinator has stored a newer one. A pair with a third coordinator
  * suspends this pair for as long as it lasts, or for good if the dataservice has moved there.
  */
-export function pairInForce(configured: Pair, sides: Both<Side | null>): Pair {
+export function pairInForce(configured: StandbyPair, sides: PerCoordinator<Side | null>): StandbyPair {
   let inForce = configured;
-  for (const [here, there] of ENDS) {
+  for (const [here, there] of DIRECTIONS) {
     const side = sides[here];
     if (!side?.pair || side.pair.id < inForce.id) continue;
     const { id, isEnded, other } = side.pair;
-    if (other.url === configured[there].url) inForce = here === "own" ? side.pair : mirrored(side.pair);
+    if (other.url === configured[there].url) inForce = here === "own" ? side.pair : mirrorPair(side.pair);
     else if (isEnded && side.role === "deciding") inForce = { ...configured, id: id + 1 };
     else inForce = { ...configured, id, isEnded: true };
   }

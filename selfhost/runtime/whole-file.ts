@@ -21,7 +21,7 @@ import { CannotStart } from "./config.ts";
  * Writes `path` atomically and durably, readable by its owner only. With `isNew` it must not exist yet. Throws
  * `CannotStart`.
  */
-export function writeWhole(path: string, content: string, { isNew }: { isNew: boolean }): void {
+export function writeDataFile(path: string, content: string, { isNew }: { isNew: boolean }): void {
   const temporary = `${path}.${process.pid}`;
   try {
     writeAtomically(path, { temporary, content, finish: fsyncSync, publish: isNew ? linkSync : renameSync });
@@ -62,10 +62,10 @@ export function makeLock(path: string): void {
 
 function cannotWrite(path: string, error: unknown): CannotStart {
   const { code = String(error) } = error as NodeJS.ErrnoException;
-  return new CannotStart(`${path} cannot be written (${code}): ${remedyOf(code)}`);
+  return new CannotStart(`${path} cannot be written (${code}): ${suggestRemedy(code)}`);
 }
 
-function remedyOf(code: string): string {
+function suggestRemedy(code: string): string {
   switch (code) {
     case "ENOSPC":
     case "EDQUOT":

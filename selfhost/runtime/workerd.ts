@@ -10,7 +10,7 @@ import { CannotStart } from "./config.ts";
 
 /** flock's exit status if another process holds the lock. */
 const LOCK_HELD = 75;
-const STOP_MS = 5_000;
+const STOP_TIMEOUT_MS = 5_000;
 
 /** The path of the real binary. The package's own launcher would put another process between flock and workerd. */
 export function workerdBinary(): string {
@@ -40,9 +40,9 @@ export function isLocked(lock: string): boolean {
 }
 
 /** The nice value that agents also give themselves. */
-const AHEAD = -10;
+const NICE = -10;
 
-export interface Serving {
+export interface WorkerdProcess {
   child: ChildProcess;
   /** The port that workerd listens on. */
   port: number;
@@ -56,13 +56,13 @@ export async function serve(
   config: string,
   lock: string,
   options: { secrets: NodeJS.ProcessEnv; deadlineMs: number },
-): Promise<Serving> {
+): Promise<WorkerdProcess> {
   const args = ["--no-fork", "--nonblock", "--conflict-exit-code", String(LOCK_HELD), lock];
   const child = spawn("flock", [...args, workerdBinary(), "serve", "--control-fd=3", config], {
     stdio: ["ignore", "inherit", "inherit", "pipe"],
     env: { ...process.env, ...options.secrets },
   });
-  goAhead(child);
+  raiseProcessPriority(child);
   const deadline = AbortSignal.timeout(options.deadlineMs);
   try {
     return { child, port: await listeningPort(child, deadline) };
@@ -77,11 +77,11 @@ export async function serve(
  * Raises the coordinator's scheduling priority if the account may, because every member depends on it. With autogroup
  * scheduling, the kernel divides CPU time by session, so the autogroup's nice value is set too.
  */
-export function goAhead({ pid }: { pid?: number | undefined }): void {
+export function raiseProcessPriority({ pid }: { pid?: number | undefined }): void {
   if (pid === undefined) return;
   try {
-    setPriority(pid, AHEAD);
-    writeFileSync(`/proc/${pid}/autogroup`, String(AHEAD));
+    setPriority(pid, NICE);
+    writeFileSync(`/proc/${pid}/autogroup`, String(NICE));
   } catch {
     // The account lacks the permission, or the kernel has no autogroups. The normal priority is good enough.
   }
@@ -92,14 +92,14 @@ export async function stop(child: ChildProcess): Promise<void> {
   if (child.pid === undefined || child.exitCode !== null || child.signalCode !== null) return;
   const ended = once(child, "exit");
   child.kill("SIGTERM");
-  const force = setTimeout(() => child.kill("SIGKILL"), STOP_MS);
+  const force = setTimeout(() => child.kill("SIGKILL"), STOP_TIMEOUT_MS);
   await ended;
   clearTimeout(force);
 }
 
 async function listeningPort(child: ChildProcess, deadline: AbortSignal): Promise<number> {
   const control = createInterface({ input: child.stdio[3] as Readable });
-  const gone = once(child, "exit", { signal: deadline }).then(([code]) => {
+  const exited = once(child, "exit", { signal: deadline }).then(([code]) => {
     throw new CannotStart(
       code === LOCK_HELD
         ? "another coordinator took the lock just now"
@@ -110,10 +110,10 @@ async function listeningPort(child: ChildProcess, deadline: AbortSignal): Promis
     ([line]) => (JSON.parse(String(line)) as { port: number }).port,
   );
   // The promise that loses the race could otherwise reject later, unhandled.
-  gone.catch(() => {});
+  exited.catch(() => {});
   listening.catch(() => {});
   try {
-    return await Promise.race([listening, gone]);
+    return await Promise.race([listening, exited]);
   } finally {
     control.close();
   }

@@ -5,52 +5,52 @@
 import { isIP } from "node:net";
 import { join } from "node:path";
 import { hostAndPort } from "#shared/domain/names.ts";
-import type { Seed } from "#shared/net/seed.ts";
-import { HTTP_CLIENTS_FILE, readIdentity, type CertificateFiles, type TlsOptions } from "#shared/net/served.ts";
-import { COORDINATOR_STATE, type Served } from "./unit.ts";
+import type { CoordinatorSeed } from "#shared/net/seed.ts";
+import { HTTP_CLIENTS_FILE, readTlsIdentity, type CertificateFiles, type TlsOptions } from "#shared/net/served.ts";
+import { COORDINATOR_STATE, type ServiceOptions } from "./unit.ts";
 import type { Host } from "../../agent/tools/setup/host.ts";
-import { SetupError, readIfExistsForSetup, on } from "../../agent/os/file-changes.ts";
-import { isInner } from "../../agent/os/networks.ts";
+import { SetupError, readIfExistsForSetup, hostPath } from "../../agent/os/file-changes.ts";
+import { isLoopbackAddress } from "../../agent/os/networks.ts";
 
 export interface CoordinatorSetup {
-  typed: Partial<Omit<Served, "tls">> & { tls?: Partial<TlsOptions> };
+  typed: Partial<Omit<ServiceOptions, "tls">> & { tls?: Partial<TlsOptions> };
   /** The defaults for a first setup. */
   usual: { port: number; host: string };
   /** Allows changes that may cut agents off. */
   isForced?: boolean;
-  seed?: Seed | undefined;
+  seed?: CoordinatorSeed | undefined;
 }
 
 /** `before` holds the options of the installed coordinator. `ownAddresses` are the addresses of this host. */
-export function chooseServed(
+export function mergeServiceOptions(
   { typed, usual, isForced }: CoordinatorSetup,
-  before: Served | null,
-  own: string[],
-): Served {
-  const { tls: wanted, ...rest } = typed;
-  if (!wanted) return { ...(before ?? usual), ...rest };
+  before: ServiceOptions | null,
+  ownAddresses: string[],
+): ServiceOptions {
+  const { tls: requestedTls, ...rest } = typed;
+  if (!requestedTls) return { ...(before ?? usual), ...rest };
   // If TLS is added to an existing coordinator, plain http stays on, because its agents still use it.
   const present = before?.tls ?? { names: [], files: null, servesHttp: before !== null };
-  const host = typed.host ?? before?.host ?? onlyAddress(own);
+  const host = typed.host ?? before?.host ?? onlyAddress(ownAddresses);
   // The earlier names are kept unless --force is given, because agents may still use them.
-  const kept = isForced === true && wanted.names ? [] : present.names;
-  const names = [...new Set([...(wanted.names ?? []), ...kept])];
-  return { ...(before ?? usual), ...rest, host, tls: { ...present, ...wanted, names } };
+  const kept = isForced === true && requestedTls.names ? [] : present.names;
+  const names = [...new Set([...(requestedTls.names ?? []), ...kept])];
+  return { ...(before ?? usual), ...rest, host, tls: { ...present, ...requestedTls, names } };
 }
 
-function onlyAddress(own: string[]): string {
-  const [only, second] = own;
+function onlyAddress(ownAddresses: string[]): string {
+  const [only, second] = ownAddresses;
   if (only !== undefined && second === undefined) return only;
-  const has = only === undefined ? "no address that other hosts can reach" : `the addresses ${own.join(", ")}`;
+  const has = only === undefined ? "no address that other hosts can reach" : `the addresses ${ownAddresses.join(", ")}`;
   throw new SetupError([`this host has ${has}: give --host ADDRESS, the one at which the agents reach it`]);
 }
 
 /** Returns the address that the console uses, and therefore puts into join lines. */
-export function publicUrl({ host, port, tls }: Served, own: string[]): string {
+export function publicUrl({ host, port, tls }: ServiceOptions, ownAddresses: string[]): string {
   if (!tls) return `http://${hostAndPort(host, port)}`;
   const [named] = tls.names;
-  const address = isWildcard(host) && named === undefined && !tls.files ? onlyAddress(own) : host;
-  return `https://${hostAndPort(tls.files ? nameIn(tls.files, named, address) : (named ?? address), port)}`;
+  const address = isWildcard(host) && named === undefined && !tls.files ? onlyAddress(ownAddresses) : host;
+  return `https://${hostAndPort(tls.files ? findCertificateName(tls.files, named, address) : (named ?? address), port)}`;
 }
 
 function isWildcard(address: string): boolean {
@@ -58,21 +58,21 @@ function isWildcard(address: string): boolean {
 }
 
 /** Returns a name that the operator's certificate is valid for. Throws a SetupError if there is none. */
-function nameIn(files: CertificateFiles, named: string | undefined, address: string): string {
-  const [own] = chainOf(files);
-  const listed = own?.subjectAltName ?? "";
+function findCertificateName(files: CertificateFiles, named: string | undefined, address: string): string {
+  const [leaf] = readCertificateChain(files);
+  const listed = leaf?.subjectAltName ?? "";
   const domains = [...listed.matchAll(/(?:DNS|IP Address):([\w.:-]+)/g)].map(([, name = ""]) => name);
-  const candidates = named === undefined ? [address, ...domains.filter((name) => !isInner(name))] : [named];
-  const fitting = candidates.find((name) => (isIP(name) === 0 ? own?.checkHost(name) : own?.checkIP(name)));
+  const candidates = named === undefined ? [address, ...domains.filter((name) => !isLoopbackAddress(name))] : [named];
+  const fitting = candidates.find((name) => (isIP(name) === 0 ? leaf?.checkHost(name) : leaf?.checkIP(name)));
   if (fitting !== undefined) return fitting;
   throw new SetupError([
     `--tls-cert ${files.cert} is for ${listed || "no name"}, not for ${named ?? address}: give --tls-name NAME, by which agents reach this host`,
   ]);
 }
 
-export function chainOf(files: CertificateFiles): ReturnType<typeof readIdentity>["chain"] {
+export function readCertificateChain(files: CertificateFiles): ReturnType<typeof readTlsIdentity>["chain"] {
   try {
-    return readIdentity(files).chain;
+    return readTlsIdentity(files).chain;
   } catch (error) {
     throw new SetupError([(error as Error).message]);
   }
@@ -82,7 +82,7 @@ export function chainOf(files: CertificateFiles): ReturnType<typeof readIdentity
 const QUIET_MS = 15_000;
 
 /** Refuses TLS changes that could cut agents off. An agent that is cut off loses its lease, and its primary stops. */
-export function mustNotCutOff(host: Host, before: Served | null, { tls }: Served): void {
+export function mustNotCutOff(host: Host, before: ServiceOptions | null, { tls }: ServiceOptions): void {
   if (!before || !tls) return;
   if (before.tls && (before.tls.files === null) !== (tls.files === null)) {
     throw new SetupError([
@@ -94,10 +94,9 @@ export function mustNotCutOff(host: Host, before: Served | null, { tls }: Served
   if (!before.tls) {
     throw new SetupError([`--http off: the agents still use plain http: leave it out, and move them first. ${anyway}`]);
   }
-  const seen = JSON.parse(readIfExistsForSetup(on(host, join(COORDINATOR_STATE, HTTP_CLIENTS_FILE))) || "{}") as Record<
-    string,
-    number
-  >;
+  const seen = JSON.parse(
+    readIfExistsForSetup(hostPath(host, join(COORDINATOR_STATE, HTTP_CLIENTS_FILE))) || "{}",
+  ) as Record<string, number>;
   const recent = Object.keys(seen).filter((address) => Date.now() - (seen[address] ?? 0) < QUIET_MS);
   if (recent.length === 0) return;
   throw new SetupError([

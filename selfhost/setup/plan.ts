@@ -4,25 +4,25 @@ import { lstatSync } from "node:fs";
 import { createServer } from "node:net";
 import { dirname, join } from "node:path";
 import { hostAndPort } from "#shared/domain/names.ts";
-import { handshake } from "#shared/net/certificates.ts";
+import { inspectCertificates } from "#shared/net/certificates.ts";
 import { isLoopback } from "#shared/net/proxy.ts";
-import { getDirectly, wayTo } from "#shared/net/way.ts";
+import { getDirectly, createHttpTarget } from "#shared/net/way.ts";
 import { ownAddresses } from "../../agent/tools/setup/address.ts";
-import { systemctl, unitIs, type Plan } from "../../agent/tools/setup/changes.ts";
-import { chooseServed, mustNotCutOff, publicUrl, type CoordinatorSetup } from "./choice.ts";
-import { consoleFile } from "./console.ts";
-import { seeding } from "./seed.ts";
+import { systemctl, queryUnitState, type Plan } from "../../agent/tools/setup/changes.ts";
+import { mergeServiceOptions, mustNotCutOff, publicUrl, type CoordinatorSetup } from "./choice.ts";
+import { planConsoleFile } from "./console.ts";
+import { planSeedFiles } from "./seed.ts";
 import {
   COORDINATOR_STATE,
   COORDINATOR_UNIT,
   coordinatorUnit,
-  coordinatorWords,
+  buildCoordinatorArgs,
   RENEWAL_PATH,
   RENEWAL_UNIT,
   renewalPath,
   renewalUnit,
-  servedBy,
-  type Served,
+  parseCoordinatorUnit,
+  type ServiceOptions,
 } from "./unit.ts";
 import type { Host } from "../../agent/tools/setup/host.ts";
 import { until } from "../../agent/os/wait.ts";
@@ -32,50 +32,50 @@ import type { Task } from "../../agent/tools/setup/tasks.ts";
 
 export type { CoordinatorSetup };
 
-const POLL_EVERY_MS = 100;
-const ANSWER_MS = 5_000;
+const POLL_INTERVAL_MS = 100;
+const HEALTH_TIMEOUT_MS = 5_000;
 
-export async function planCoordinator(host: Host, words: CoordinatorSetup): Promise<Plan> {
+export async function planCoordinator(host: Host, setup: CoordinatorSetup): Promise<Plan> {
   mustBeReadable([host.node, host.rex]);
   const path = join(host.units, COORDINATOR_UNIT);
-  const before = servedBy(readIfExistsForSetup(path) ?? "");
-  const served = chooseServed(words, before, ownAddresses());
-  if (words.isForced !== true) mustNotCutOff(host, before, served);
+  const before = parseCoordinatorUnit(readIfExistsForSetup(path) ?? "");
+  const served = mergeServiceOptions(setup, before, ownAddresses());
+  if (setup.isForced !== true) mustNotCutOff(host, before, served);
   const url = publicUrl(served, ownAddresses());
-  const { changes: seeds, other } = seeding(host, words.seed, url);
+  const { changes: seeds, other } = planSeedFiles(host, setup.seed, url);
   const console = served.tls
-    ? consoleFile(host, other === null ? url : `${url}, ${other}`, served.tls)
+    ? planConsoleFile(host, other === null ? url : `${url}, ${other}`, served.tls)
     : { changes: [], tasks: [] };
   const units = [
     ...seeds,
-    ...renewal(host, served),
+    ...planRenewalUnits(host, served),
     ...writeFile({ path, content: coordinatorUnit(host, served), mode: 0o644 }, `write ${path}`),
   ];
   const found = [
     `A coordinator on this host answers at ${url}. It keeps its state in ${COORDINATOR_STATE}.`,
     `The administrator's token is in ${COORDINATOR_STATE}/secrets.json as soon as it runs.`,
-    aboutTls(served),
+    describeTls(served),
     ...(other === null ? [] : [`It is the standby of ${other}: either takes over when the other is lost.`]),
   ];
   const files = [...units, ...console.changes];
-  const tasks = [...console.tasks, ...advice(served, url)];
+  const tasks = [...console.tasks, ...listAdvice(served, url)];
   if (!host.hasSystemd) {
-    const line = [host.node, host.rex, ...coordinatorWords(served)].join(" ");
+    const line = [host.node, host.rex, ...buildCoordinatorArgs(served)].join(" ");
     const why = "No systemd runs here. Have this started with the host, under an account of its own";
     return { found, changes: files, tasks: [{ why, lines: [line] }, ...tasks] };
   }
-  const service = await running(host, served, { url, before, isChanged: units.length > 0 });
+  const service = await planServiceStart(host, served, { url, before, isChanged: units.length > 0 });
   return { found, changes: [...files, ...service], tasks };
 }
 
-function aboutTls({ tls }: Served): string {
+function describeTls({ tls }: ServiceOptions): string {
   if (!tls) return "Put TLS in front of it for every other host: tokens travel in headers.";
   return tls.files
     ? `Its certificate is ${tls.files.cert}, which it loads again when the file changes.`
     : "Its certificate is signed by Interrex's private CA, and renews itself. Join lines carry the CA's fingerprint.";
 }
 
-function advice({ tls }: Served, url: string): Task[] {
+function listAdvice({ tls }: ServiceOptions, url: string): Task[] {
   const ending = {
     why: "Plain http is still served. When every host uses https, turn http off",
     lines: ["rex coordinator setup --http off --apply"],
@@ -86,7 +86,7 @@ function advice({ tls }: Served, url: string): Task[] {
 }
 
 /** Writes or deletes the units that watch the operator's certificate. */
-function renewal(host: Host, { tls }: Served): Change[] {
+function planRenewalUnits(host: Host, { tls }: ServiceOptions): Change[] {
   const texts = { [RENEWAL_PATH]: tls?.files && renewalPath(tls.files), [RENEWAL_UNIT]: tls?.files && renewalUnit() };
   return Object.entries(texts).flatMap(([name, content]) => {
     const path = join(host.units, name);
@@ -94,13 +94,13 @@ function renewal(host: Host, { tls }: Served): Change[] {
   });
 }
 
-async function running(
+async function planServiceStart(
   host: Host,
-  address: Served,
-  { url, before, isChanged }: { url: string; before: Served | null; isChanged: boolean },
+  address: ServiceOptions,
+  { url, before, isChanged }: { url: string; before: ServiceOptions | null; isChanged: boolean },
 ): Promise<Change[]> {
-  const isEnabled = (await unitIs(host, "is-enabled", COORDINATOR_UNIT)) === "enabled";
-  const isActive = (await unitIs(host, "is-active", COORDINATOR_UNIT)) === "active";
+  const isEnabled = (await queryUnitState(host, "is-enabled", COORDINATOR_UNIT)) === "enabled";
+  const isActive = (await queryUnitState(host, "is-active", COORDINATOR_UNIT)) === "active";
   // systemd also reports a unit as active between two failed starts, so its health is checked too.
   if (isEnabled && isActive && !isChanged && (await isHealthy(address))) return [];
   if (!isActive || before?.port !== address.port) await mustBeFree(address);
@@ -112,13 +112,13 @@ async function running(
     await systemctl(host, "daemon-reload");
     await systemctl(host, "enable", COORDINATOR_UNIT);
     await systemctl(host, "restart", COORDINATOR_UNIT);
-    await untilAnswers(host, address, url);
+    await waitUntilHealthy(host, address, url);
   };
   return [{ what: `enable and ${isActive ? "restart" : "start"} ${COORDINATOR_UNIT}`, details: [], apply }];
 }
 
 /** Fails if the port is in use, because another program that responds there would be mistaken for the coordinator. */
-async function mustBeFree({ host, port }: Served, tried = { port }): Promise<void> {
+async function mustBeFree({ host, port }: ServiceOptions, tried = { port }): Promise<void> {
   const probe = createServer().listen({ host, ...tried });
   try {
     await once(probe, "listening");
@@ -135,16 +135,21 @@ async function mustBeFree({ host, port }: Served, tried = { port }): Promise<voi
  * Waits for the health check. systemd reports a service as started before the coordinator responds, and even if it
  * never will.
  */
-async function untilAnswers(host: Host, served: Served, url: string): Promise<void> {
-  if (!(await until({ everyMs: POLL_EVERY_MS, deadline: new Deadline(host.patienceMs) }, () => isHealthy(served))))
+async function waitUntilHealthy(host: Host, served: ServiceOptions, url: string): Promise<void> {
+  if (
+    !(await until({ everyMs: POLL_INTERVAL_MS, deadline: new Deadline(host.startTimeoutMs) }, () => isHealthy(served)))
+  )
     throw new SetupError([`no coordinator answers at ${url}: journalctl --unit ${COORDINATOR_UNIT} says why`]);
 }
 
-async function isHealthy({ host, port, tls }: Served): Promise<boolean> {
-  const [address, signal] = [hostAndPort(host, port), AbortSignal.timeout(ANSWER_MS)];
+async function isHealthy({ host, port, tls }: ServiceOptions): Promise<boolean> {
+  const [address, signal] = [hostAndPort(host, port), AbortSignal.timeout(HEALTH_TIMEOUT_MS)];
   try {
     // With TLS, the port opens only after the Worker has responded, so a handshake is enough.
-    if (tls) return (await handshake(wayTo(`https://${address}`, { proxy: "none" }), signal)).chain.length > 0;
+    if (tls)
+      return (
+        (await inspectCertificates(createHttpTarget(`https://${address}`, { proxy: "none" }), signal)).chain.length > 0
+      );
     return (await getDirectly(`http://${address}`, "healthz", { headers: {}, signal })).ok;
   } catch {
     return false;

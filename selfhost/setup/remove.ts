@@ -6,12 +6,12 @@ import { existsSync, lstatSync, readdirSync, realpathSync, rmSync } from "node:f
 import { join } from "node:path";
 import { AUTHORITY_FILE, SECRETS_FILE, STANDBY_FILE } from "#shared/net/seed.ts";
 import { CA_FILE, HTTP_CLIENTS_FILE } from "#shared/net/served.ts";
-import { systemctl, unitIs, type Plan } from "../../agent/tools/setup/changes.ts";
+import { systemctl, queryUnitState, type Plan } from "../../agent/tools/setup/changes.ts";
 import { isOwnConsoleFile } from "./console.ts";
 import { COORDINATOR_STATE, COORDINATOR_UNIT, RENEWAL_PATH, RENEWAL_UNIT } from "./unit.ts";
 import type { Host } from "../../agent/tools/setup/host.ts";
 import { removeIfEmpty } from "../../agent/tools/setup/purge.ts";
-import { deleteFile, SetupError, readIfExistsForSetup, type Change, on } from "../../agent/os/file-changes.ts";
+import { deleteFile, SetupError, readIfExistsForSetup, type Change, hostPath } from "../../agent/os/file-changes.ts";
 
 /**
  * Only these files are deleted, because the directory may be a link to one that also holds the operator's files, such
@@ -39,7 +39,7 @@ export interface CoordinatorRemoval {
 }
 
 export async function planCoordinatorRemoval(host: Host, { isForced, reporting }: CoordinatorRemoval): Promise<Plan> {
-  const state = on(host, COORDINATOR_STATE);
+  const state = hostPath(host, COORDINATOR_STATE);
   const directory = existsSync(state) ? realpathSync(state) : null;
   const names = directory === null ? [] : readdirSync(directory);
   const kept = names.filter((name) => !isOwn(name));
@@ -94,7 +94,8 @@ async function mustBeUnused(reporting: CoordinatorRemoval["reporting"]): Promise
 function stop(host: Host, unit: string): Change {
   const apply = async (): Promise<void> => {
     await systemctl(host, ...(unit === COORDINATOR_UNIT ? ["disable", "--now"] : ["stop"]), unit);
-    if ((await unitIs(host, "is-active", unit)) === "active") throw new SetupError([`${unit} still runs: stop it`]);
+    if ((await queryUnitState(host, "is-active", unit)) === "active")
+      throw new SetupError([`${unit} still runs: stop it`]);
   };
   return { what: `stop ${unit}`, details: [], apply };
 }

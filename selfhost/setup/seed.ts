@@ -1,25 +1,31 @@
 /** Plans the files that `rex coordinator setup` writes into the coordinator's folder for `--from` and `--standby`. */
 import { mkdirSync, realpathSync, statSync } from "node:fs";
 import { join } from "node:path";
-import { type Seed, seedFiles, STANDBY_FILE, type StandbyFile, whyNoPair } from "#shared/net/seed.ts";
+import {
+  type CoordinatorSeed,
+  buildSeedFiles,
+  STANDBY_FILE,
+  type StandbyFile,
+  whyPairUnusable,
+} from "#shared/net/seed.ts";
 import { COORDINATOR_STATE, COORDINATOR_UNIT } from "./unit.ts";
 import type { Host } from "../../agent/tools/setup/host.ts";
-import { type Change, putFile, SetupError, readIfExistsForSetup, on } from "../../agent/os/file-changes.ts";
+import { type Change, putFile, SetupError, readIfExistsForSetup, hostPath } from "../../agent/os/file-changes.ts";
 import { indented } from "../../agent/tools/setup/tasks.ts";
 
 /**
  * `address` is this coordinator's address. The result's `other` is the address of the coordinator whose standby this
  * one is, by this or an earlier setup.
  */
-export function seeding(
+export function planSeedFiles(
   host: Host,
-  seed: Seed | undefined,
+  seed: CoordinatorSeed | undefined,
   address: string,
 ): { changes: Change[]; other: string | null } {
-  const folder = on(host, COORDINATOR_STATE);
+  const folder = hostPath(host, COORDINATOR_STATE);
   const url = new URL(address).origin;
   const read = (name: string): string | null => readIfExistsForSetup(join(folder, name));
-  const files = seed ? seedFiles(seed, read) : {};
+  const files = seed ? buildSeedFiles(seed, read) : {};
   if (!files) {
     const real = realpathSync(folder);
     throw new SetupError([
@@ -28,9 +34,9 @@ export function seeding(
       indented(`mv -T ${real} ${real}.old && rm -f ${COORDINATOR_STATE}`),
     ]);
   }
-  const standby = seed?.standby ? { ...seed.standby, url } : keptStandby(read(STANDBY_FILE), url);
-  const obstacle = seed?.standby && whyNoPair(url, seed.standby.other);
-  if (obstacle) throw new SetupError([obstacle]);
+  const standby = seed?.standby ? { ...seed.standby, url } : updateStoredStandby(read(STANDBY_FILE), url);
+  const blocker = seed?.standby && whyPairUnusable(url, seed.standby.other);
+  if (blocker) throw new SetupError([blocker]);
   if (standby) files[STANDBY_FILE] = JSON.stringify(standby);
   const changes = Object.entries(files)
     .filter(([name, content]) => read(name) !== content)
@@ -47,10 +53,10 @@ export function seeding(
 }
 
 /** Returns the stored standby file. If this standby's address has changed, it forms a new pair with a higher id. */
-function keptStandby(text: string | null, url: string): StandbyFile | null {
+function updateStoredStandby(text: string | null, url: string): StandbyFile | null {
   try {
-    const kept = JSON.parse(text ?? "null") as StandbyFile | null;
-    return kept === null || kept.url === url ? kept : { ...kept, url, id: Math.max(Date.now(), kept.id + 1) };
+    const stored = JSON.parse(text ?? "null") as StandbyFile | null;
+    return stored === null || stored.url === url ? stored : { ...stored, url, id: Math.max(Date.now(), stored.id + 1) };
   } catch {
     throw new SetupError([
       `${join(COORDINATOR_STATE, STANDBY_FILE)} is damaged: set the standby up again, with --standby`,

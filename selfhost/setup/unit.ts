@@ -12,7 +12,7 @@ export const RENEWAL_UNIT = "interrex-coordinator-certificate.service";
 export const COORDINATOR_STATE = "/var/lib/interrex-coordinator";
 
 /** The options with which the service runs the coordinator. */
-export interface Served {
+export interface ServiceOptions {
   port: number;
   host: string;
   tls?: TlsOptions | undefined;
@@ -20,11 +20,11 @@ export interface Served {
   site?: string | undefined;
 }
 
-const HEAD = [
+const HEADER = [
   "# Written by `rex coordinator setup`.",
   "# Changes of your own: `systemctl edit UNIT`; they stay when this file is written again.",
 ];
-const FIRST_OPEN_PORT = 1_024;
+const FIRST_UNPRIVILEGED_PORT = 1_024;
 /**
  * The unit's account cannot read the operator's files, and a reload does not refresh `LoadCredential=`. So root copies
  * the files to these paths.
@@ -34,10 +34,13 @@ const COPIES: CertificateFiles = {
   key: "/run/interrex-coordinator/key.pem",
 };
 /** The prefix of the comment in the unit from which a later setup reads the earlier options. */
-const KEPT = "# Setup's options: ";
+const OPTIONS_PREFIX = "# Setup's options: ";
 
 /** Returns the arguments with which the service runs `rex`. */
-export function coordinatorWords({ port, host, tls, logFormat, site }: Served, files = tls?.files): string[] {
+export function buildCoordinatorArgs(
+  { port, host, tls, logFormat, site }: ServiceOptions,
+  files = tls?.files,
+): string[] {
   return [
     ["coordinator", "--data", COORDINATOR_STATE],
     tls ? ["--tls"] : [],
@@ -51,14 +54,14 @@ export function coordinatorWords({ port, host, tls, logFormat, site }: Served, f
 }
 
 /** With `DynamicUser=` and `StateDirectory=`, systemd creates the coordinator's account and its directory. */
-export function coordinatorUnit(host: Host, served: Served): string {
+export function coordinatorUnit(host: Host, served: ServiceOptions): string {
   const { port, tls, logFormat, site } = served;
   // An account other than root needs this capability to listen on a privileged port.
-  const rights = port < FIRST_OPEN_PORT ? "CAP_NET_BIND_SERVICE" : "";
-  const words = coordinatorWords(served, tls?.files && COPIES);
+  const capabilities = port < FIRST_UNPRIVILEGED_PORT ? "CAP_NET_BIND_SERVICE" : "";
+  const args = buildCoordinatorArgs(served, tls?.files && COPIES);
   return text([
-    ...HEAD,
-    ...(tls || logFormat || site ? [KEPT + JSON.stringify({ tls, logFormat, site })] : []),
+    ...HEADER,
+    ...(tls || logFormat || site ? [OPTIONS_PREFIX + JSON.stringify({ tls, logFormat, site })] : []),
     "[Unit]",
     "Description=Interrex coordinator",
     `Wants=network-online.target${tls?.files ? ` ${RENEWAL_PATH}` : ""}`,
@@ -66,8 +69,8 @@ export function coordinatorUnit(host: Host, served: Served): string {
     "StartLimitIntervalSec=0",
     "",
     "[Service]",
-    `ExecStart=${[host.node, host.rex, ...words].map(quoted).join(" ")}`,
-    ...(tls?.files ? copying(tls.files) : []),
+    `ExecStart=${[host.node, host.rex, ...args].map(quoted).join(" ")}`,
+    ...(tls?.files ? copyCertificateLines(tls.files) : []),
     ...(tls ? ["ExecReload=/bin/sh -c 'kill -HUP $$MAINPID'"] : []),
     "SyslogIdentifier=interrex-coordinator",
     "Restart=always",
@@ -77,15 +80,15 @@ export function coordinatorUnit(host: Host, served: Served): string {
     "StateDirectoryMode=0700",
     "LimitNOFILE=65536",
     ...SANDBOX,
-    `CapabilityBoundingSet=${rights}`,
-    `AmbientCapabilities=${rights}`,
+    `CapabilityBoundingSet=${capabilities}`,
+    `AmbientCapabilities=${capabilities}`,
     "",
     "[Install]",
     "WantedBy=multi-user.target",
   ]);
 }
 
-function copying(files: CertificateFiles): string[] {
+function copyCertificateLines(files: CertificateFiles): string[] {
   const copies = (["cert", "key"] as const).map(
     (kind) => `+/usr/bin/install -T -m 0444 ${quoted(files[kind])} ${COPIES[kind]}`,
   );
@@ -98,14 +101,14 @@ function copying(files: CertificateFiles): string[] {
 }
 
 /** Reads the coordinator's options back from a unit that setup has written. Returns null for any other text. */
-export function servedBy(unit: string): Served | null {
+export function parseCoordinatorUnit(unit: string): ServiceOptions | null {
   const [, port, host] = /^ExecStart=.* --port (\d+) --host (\S+)$/m.exec(unit) ?? [];
   if (port === undefined || host === undefined) return null;
-  const kept = unit.split("\n").find((line) => line.startsWith(KEPT));
+  const optionsLine = unit.split("\n").find((line) => line.startsWith(OPTIONS_PREFIX));
   return {
     port: Number(port),
     host,
-    ...(kept !== undefined && (JSON.parse(kept.slice(KEPT.length)) as Partial<Served>)),
+    ...(optionsLine !== undefined && (JSON.parse(optionsLine.slice(OPTIONS_PREFIX.length)) as Partial<ServiceOptions>)),
   };
 }
 
@@ -113,7 +116,7 @@ export function servedBy(unit: string): Served | null {
 export function renewalPath({ cert, key }: CertificateFiles): string {
   const watched = new Set([cert, key, dirname(cert), dirname(key)]);
   return text([
-    ...HEAD,
+    ...HEADER,
     "[Unit]",
     "Description=Watches the certificate of the Interrex coordinator",
     "",
@@ -124,7 +127,7 @@ export function renewalPath({ cert, key }: CertificateFiles): string {
 
 export function renewalUnit(): string {
   return text([
-    ...HEAD,
+    ...HEADER,
     "[Unit]",
     "Description=Has the Interrex coordinator load its certificate again",
     "StartLimitIntervalSec=0",

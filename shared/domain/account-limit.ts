@@ -10,7 +10,7 @@ export const ACCOUNT_LIMIT_REMEDY =
  * Describes the account limit that a Cloudflare error page or a Durable Object's error mentions. Returns null if it
  * mentions none.
  */
-export function accountLimitIn(text: string): string | null {
+export function detectAccountLimit(text: string): string | null {
   // The number follows "error" in plain text, "error_code" in JSON, and tags in HTML.
   const number = /\berror(?:[ _]code)?(?:[\s":]|<[^<>]*>)+(1027|1103)\b/i.exec(text)?.[1];
   if (number) return `${number === "1027" ? FREE_PLAN : SPENDING_LIMIT} (error ${number})`;

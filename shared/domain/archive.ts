@@ -3,7 +3,7 @@
  * recovery. Protocol version 4.
  */
 import type { MemberName } from "./names.ts";
-import { utcDateAndTime } from "./utc.ts";
+import { formatUtcDateTime } from "./utc.ts";
 
 export const MAX_ARCHIVE_REPORT = { windows: 8, detail: 1_000 } as const;
 
@@ -68,28 +68,32 @@ export interface ArchiveSummary {
 /**
  * Formats a window in whole seconds. It rounds inwards, so that an operator can use either end as a recovery target.
  */
-export function windowText({ fromWallMs, toWallMs }: RecoveryWindow): string {
+export function formatRecoveryWindow({ fromWallMs, toWallMs }: RecoveryWindow): string {
   // pgBackRest reports the end of a backup only to the second.
-  if (fromWallMs === toWallMs) return `only to the backup of ${utcDateAndTime(toWallMs)} UTC, not to a point in time`;
+  if (fromWallMs === toWallMs)
+    return `only to the backup of ${formatUtcDateTime(toWallMs)} UTC, not to a point in time`;
   const fromMs = Math.min(Math.ceil(fromWallMs / 1_000) * 1_000, toWallMs);
-  return `from ${utcDateAndTime(fromMs)} to ${utcDateAndTime(toWallMs)} UTC`;
+  return `from ${formatUtcDateTime(fromMs)} to ${formatUtcDateTime(toWallMs)} UTC`;
 }
 
 /**
  * Truncates and rounds a report to the limits of the poll's schema. Otherwise the coordinator would reject the whole
  * poll.
  */
-export function boundedReport({ windows, failing, gap, ageMs }: ArchiveReport): ArchiveReport {
-  const text = (detail: string) => detail.slice(0, MAX_ARCHIVE_REPORT.detail);
-  const whole = (ms: number) => (ms > 0 ? Math.floor(Math.min(ms, Number.MAX_SAFE_INTEGER)) : 0);
+export function clampArchiveReport({ windows, failing, gap, ageMs }: ArchiveReport): ArchiveReport {
+  const truncate = (detail: string) => detail.slice(0, MAX_ARCHIVE_REPORT.detail);
+  const toWholeMs = (ms: number) => (ms > 0 ? Math.floor(Math.min(ms, Number.MAX_SAFE_INTEGER)) : 0);
   return {
     windows: windows
       .filter(({ fromWallMs, toWallMs }) => fromWallMs > 0 && Number.isFinite(toWallMs))
-      .map(({ fromWallMs, toWallMs }) => ({ fromWallMs: whole(Math.ceil(fromWallMs)), toWallMs: whole(toWallMs) }))
+      .map(({ fromWallMs, toWallMs }) => ({
+        fromWallMs: toWholeMs(Math.ceil(fromWallMs)),
+        toWallMs: toWholeMs(toWallMs),
+      }))
       .filter(({ fromWallMs, toWallMs }) => fromWallMs <= toWallMs)
       .slice(-MAX_ARCHIVE_REPORT.windows),
-    failing: failing && { forMs: whole(failing.forMs), detail: text(failing.detail) },
-    gap: gap && { detail: text(gap.detail) },
-    ageMs: whole(ageMs),
+    failing: failing && { forMs: toWholeMs(failing.forMs), detail: truncate(failing.detail) },
+    gap: gap && { detail: truncate(gap.detail) },
+    ageMs: toWholeMs(ageMs),
   };
 }

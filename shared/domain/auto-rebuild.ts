@@ -35,18 +35,18 @@ export interface RebuildReport {
 }
 
 /** The limits of `RebuildReport.losses` in a poll. The limit of `wallMs` keeps it within the range of a `Date`. */
-export const MAX_REPORTED = { losses: 8, paths: 6, pathChars: 512, wallMs: 2 ** 52 };
+export const MAX_REBUILD_REPORT = { losses: 8, paths: 6, pathChars: 512, wallMs: 2 ** 52 };
 
 /**
  * A member with this many unacknowledged losses is not rebuilt automatically, because each loss keeps a saved copy on
  * its disk.
  */
-export const MAX_HELD = 5;
+export const MAX_HELD_LOSSES = 5;
 
 /**
  * Why a member that needs a rebuild is not rebuilt automatically. `problems/members.ts` has a sentence for each code.
  */
-export type RebuildObstacle =
+export type RebuildBlocker =
   | "old-agent"
   | "not-allowed"
   | "needs-clone"

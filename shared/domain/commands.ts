@@ -3,7 +3,7 @@
  * from its row, and for datasource commands also the console's help and completion. The commands are implemented in
  * `shared/core/cluster/requests/`.
  */
-import type { ListedKind } from "./jobs.ts";
+import type { ListedJobKind } from "./jobs.ts";
 import type { HostName, MemberName } from "./names.ts";
 import type { LogAmount } from "./position.ts";
 
@@ -244,18 +244,18 @@ export const OPERATOR_CHANGES = {
 } as const satisfies Record<string, Pick<CommandRow, "ensures"> & { typed: string }>;
 
 /** What hosts must confirm before a request counts as successful. Spec: COMMAND-2 */
-export type Awaited =
+export type AwaitedConfirmation =
   | { kind: "policy" | "settings" | "sites" | "routes" | "takeover" }
   | { kind: "bar" | "connector"; host: HostName }
   | { kind: "adoption"; primary: MemberName }
-  | { kind: "job-end"; job: ListedKind; host: HostName }
+  | { kind: "job-end"; job: ListedJobKind; host: HostName }
   | { kind: "replicator"; member: MemberName; to: "offline" | "online" };
 
 export type CommandName = keyof typeof OPERATOR_COMMANDS;
 export type DatasourceCommand = Extract<CommandName, `datasource-${string}`>;
 
 /** Returns null if there is no such command. */
-export function commandRow(name: string): CommandRow | null {
+export function findCommandRow(name: string): CommandRow | null {
   return Object.hasOwn(OPERATOR_COMMANDS, name) ? OPERATOR_COMMANDS[name as CommandName] : null;
 }
 

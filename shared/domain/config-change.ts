@@ -88,7 +88,7 @@ export type ConfigEvent =
 export type ConfigEnd = "completed" | "unchanged" | "undone" | "kept";
 
 /** Whether the member may have a new document with which it has not yet been seen to work. */
-export function isOnTrial(config: ConfigState | undefined, member: MemberName): boolean {
+export function hasUnverifiedConfig(config: ConfigState | undefined, member: MemberName): boolean {
   const change = config?.change;
   return !!change?.reached.includes(member) && ![...change.proved, ...change.restored].includes(member);
 }

@@ -13,25 +13,26 @@ export interface ConfigEdit {
   hba?: string[] | undefined;
 }
 
-interface Rules {
+interface SettingRestrictions {
   /** Settings that have a different value on each member. */
-  own: RegExp;
+  hostSpecific: RegExp;
   /** Settings that a guarantee or a failover depends on. A trial on a replica would not reveal a harmful value. */
   guarded: RegExp;
   /**
    * Settings that are guarded too, but may be set to these safe values. `text` describes the values in the error
    * message.
    */
-  only: Record<string, [values: RegExp, text: string]>;
+  safeValues: Record<string, [values: RegExp, text: string]>;
 }
 
-const ON: Rules["only"][string] = [/^(?:on|true|yes|1)$/i, "on"];
+const ON: SettingRestrictions["safeValues"][string] = [/^(?:on|true|yes|1)$/i, "on"];
 
-const POSTGRES: Rules = {
-  own: /^(?:port|listen_addresses|unix_socket_\w+|data_directory|(?:config|hba|ident|external_pid)_file|cluster_name|recovery_min_apply_delay)$/,
+const POSTGRES: SettingRestrictions = {
+  hostSpecific:
+    /^(?:port|listen_addresses|unix_socket_\w+|data_directory|(?:config|hba|ident|external_pid)_file|cluster_name|recovery_min_apply_delay)$/,
   guarded:
     /^(?:include\w*|default_transaction_read_only|data_sync_retry|zero_damaged_pages|ignore_(?:checksum_failure|invalid_pages|system_indexes))$/,
-  only: {
+  safeValues: {
     fsync: ON,
     full_page_writes: ON,
     wal_log_hints: ON,
@@ -42,8 +43,9 @@ const POSTGRES: Rules = {
   },
 };
 
-const BINLOG: Rules = {
-  own: /^(?:user|(?:\w+_)?port|\w*socket|\w*bind_address|admin_address|datadir|basedir|pid_file|server_id|server_uuid|report_\w+|relay_log(?:_index)?)$/,
+const BINLOG: SettingRestrictions = {
+  hostSpecific:
+    /^(?:user|(?:\w+_)?port|\w*socket|\w*bind_address|admin_address|datadir|basedir|pid_file|server_id|server_uuid|report_\w+|relay_log(?:_index)?)$/,
   guarded: new RegExp(
     `^(?:${[
       "(?:loose|skip|disable|enable|maximum|defaults)_(?!name_resolve$|show_database$|external_locking$)\\w+",
@@ -53,7 +55,7 @@ const BINLOG: Rules = {
       "relay_log_(?:recovery|purge)|persisted_globals_load|innodb_(?:read_only|force_recovery)|(?:tx|transaction)_read_only|wsrep_\\w+",
     ].join("|")})$`,
   ),
-  only: {
+  safeValues: {
     sync_binlog: [/^1$/, "1"],
     innodb_flush_log_at_trx_commit: [/^1$/, "1"],
     binlog_format: [/^row$/i, "ROW"],
@@ -61,49 +63,50 @@ const BINLOG: Rules = {
   },
 };
 
-const RULES: Record<EngineName, Rules> = { postgres: POSTGRES, mariadb: BINLOG, mysql: BINLOG };
+const RULES: Record<EngineName, SettingRestrictions> = { postgres: POSTGRES, mariadb: BINLOG, mysql: BINLOG };
 const NAME = /^[a-z][a-z0-9_]*(?:\.[a-z_][a-z0-9_]*)*$/;
 /** Control characters could end a line in a configuration file, or hide part of it from a reader. */
-const CONTROL = /[\p{Cc}\p{Cs}\u2028\u2029\ufeff]/u;
+const CONTROL_CHARACTERS = /[\p{Cc}\p{Cs}\u2028\u2029\ufeff]/u;
 
 /** What is shown in place of a secret. */
-export const MASK = "***";
+export const SECRET_MASK = "***";
 
 /** Returns why a setting is not allowed in a document, with the remedy, or null if it is allowed. */
-export function whyRefused(engine: EngineName, name: string, value?: string): string | null {
+export function whySettingRefused(engine: EngineName, name: string, value?: string): string | null {
   if (!NAME.test(name) || name.length > MAX_CONFIG.name)
     return `${JSON.stringify(name.slice(0, MAX_CONFIG.name))} is not the name of a setting: give letters, digits, _ and .`;
-  const { own, guarded, only } = RULES[engine];
+  const { hostSpecific, guarded, safeValues } = RULES[engine];
   const kind = settingKind(engine, name);
   if (kind === "agent") return `${name} is set by the agent, as the member's role requires: leave it out`;
   if (kind === "state") return `${name} is not a configuration setting of a server: leave it out`;
-  if (own.test(name)) return `${name} belongs to one host: set it in that host's own files`;
+  if (hostSpecific.test(name)) return `${name} belongs to one host: set it in that host's own files`;
   if (guarded.test(name)) return `replication or a failover depends on ${name}: leave it out`;
   if (value === undefined) return null;
-  if (CONTROL.test(value)) return `the value of ${name} has a line break or another control character: remove that`;
-  if (value === MASK) return `${MASK} is a placeholder for the value of ${name}: give the value itself`;
-  const [values, text] = (Object.hasOwn(only, name) && only[name]) || [];
+  if (CONTROL_CHARACTERS.test(value))
+    return `the value of ${name} has a line break or another control character: remove that`;
+  if (value === SECRET_MASK) return `${SECRET_MASK} is a placeholder for the value of ${name}: give the value itself`;
+  const [values, text] = (Object.hasOwn(safeValues, name) && safeValues[name]) || [];
   return values && !values.test(value) ? `replication or a failover depends on ${name}: it must be ${text}` : null;
 }
 
 /** Returns the edited content, or an error message if the edit is refused. */
-export function edited(engine: EngineName, before: ConfigContent, edit: ConfigEdit): ConfigContent | string {
+export function applyConfigEdit(engine: EngineName, before: ConfigContent, edit: ConfigEdit): ConfigContent | string {
   const settings = new Map(Object.entries(before.settings));
   const seen = new Set<string>();
   for (const [typed, value] of Object.entries(edit.settings ?? {})) {
-    const name = plainName(typed);
+    const name = normalizeConfigName(typed);
     if (seen.has(name)) return `${name} is given twice: give it once`;
     seen.add(name);
     // A stored setting can always be removed, even if an extension was dropped or a rule was added since it was stored.
     if (value === null && settings.delete(name)) continue;
-    const why = whyRefused(engine, name, value ?? undefined);
+    const why = whySettingRefused(engine, name, value ?? undefined);
     if (why !== null) return why;
     if (value === null) return `${name} is not set by \`config\`: \`config\` shows what is`;
-    settings.set(name, withPlainUnit(engine, name, value));
+    settings.set(name, normalizeUnit(engine, name, value));
   }
   if (engine !== "postgres" && edit.hba?.length) return "only PostgreSQL has a pg_hba.conf: use CREATE USER and GRANT";
   const hba = edit.hba ?? before.hba;
-  const badLine = hba.map(whyNoRule).find((why) => why !== null);
+  const badLine = hba.map(whyHbaLineRefused).find((why) => why !== null);
   if (badLine) return badLine;
   const content = { settings: Object.fromEntries([...settings].toSorted(([a], [b]) => (a < b ? -1 : 1))), hba };
   const isTooLarge = settings.size > MAX_CONFIG.settings || JSON.stringify(content).length > MAX_CONFIG.json;
@@ -112,20 +115,23 @@ export function edited(engine: EngineName, before: ConfigContent, edit: ConfigEd
     : content;
 }
 
-function whyNoRule(line: string, index: number): string | null {
+function whyHbaLineRefused(line: string, index: number): string | null {
   const where = `line ${index + 1} of the rules`;
-  if (CONTROL.test(line.replaceAll("\t", " "))) return `${where} has a control character: save the file as plain text`;
-  return line.includes(`=${MASK}`) ? `${where} has ${MASK} in place of a secret: give the secret itself` : null;
+  if (CONTROL_CHARACTERS.test(line.replaceAll("\t", " ")))
+    return `${where} has a control character: save the file as plain text`;
+  return line.includes(`=${SECRET_MASK}`)
+    ? `${where} has ${SECRET_MASK} in place of a secret: give the secret itself`
+    : null;
 }
 
-export function plainName(typed: string): string {
+export function normalizeConfigName(typed: string): string {
   return typed.trim().toLowerCase().replaceAll("-", "_");
 }
 
 /**
  * Rewrites a unit to the one spelling that the server accepts. Only settings that hold a size or a time are changed.
  */
-function withPlainUnit(engine: EngineName, name: string, value: string): string {
+function normalizeUnit(engine: EngineName, name: string, value: string): string {
   const isAmount =
     /_(?:size|mem|memory|buffers|limit|packet|depth|after|timeout|delay|naptime|interval|age)$|^log_.*duration/;
   const [, digits, unit] = /^(\d+(?:\.\d+)?) ?([a-z]+)$/i.exec(value) ?? [];
@@ -138,6 +144,6 @@ function withPlainUnit(engine: EngineName, name: string, value: string): string 
 }
 
 /** Lists the settings that only one document has, or that have different values in the two. */
-export function differingNames({ settings: a }: ConfigContent, { settings: b }: ConfigContent): string[] {
+export function listChangedSettings({ settings: a }: ConfigContent, { settings: b }: ConfigContent): string[] {
   return [...new Set([...Object.keys(a), ...Object.keys(b)])].filter((name) => a[name] !== b[name]);
 }

@@ -18,7 +18,7 @@ export type ContinueRefusal =
   | "reign-superseded"
   | "promotion-failed";
 
-export type ContinueAnswer =
+export type ContinueResult =
   | {
       ok: true;
       epoch: Epoch;
@@ -30,6 +30,6 @@ export type ContinueAnswer =
   /** `members` lists the members that the code refers to. */
   | { ok: false; code: ContinueRefusal; members: MemberName[] };
 
-export function continueCommand(without: readonly string[]): string {
+export function formatContinueCommand(without: readonly string[]): string {
   return `rex agent continue --without ${without.join(",")}`;
 }

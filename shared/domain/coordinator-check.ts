@@ -11,19 +11,19 @@ const NAME = /^rex-check-(\d{4})(\d\d)(\d\d)-(\d\d)(\d\d)(\d\d)-[0-9a-f]{4}$/;
  * Builds a name such as `rex-check-20261230-101500-3fa2` from the check's start time in UTC and four random hexadecimal
  * digits.
  */
-export function checkName(wallMs: number, random: string): DataserviceName {
+export function buildCheckDataserviceName(wallMs: number, random: string): DataserviceName {
   const time = new Date(wallMs).toISOString().slice(0, 19).replaceAll(/[-:]/g, "").replace("T", "-");
   return `rex-check-${time}-${random}`;
 }
 
 /** Whether a check created this dataservice. Such a dataservice has no real servers. */
-export function isOfCheck(name: DataserviceName): boolean {
+export function isCheckDataservice(name: DataserviceName): boolean {
   return NAME.test(name);
 }
 
 /** Returns the start time of the check that created this dataservice, or NaN for any other dataservice. */
-export function checkBeganWallMs(name: DataserviceName): number {
-  return isOfCheck(name) ? Date.parse(name.replace(NAME, "$1-$2-$3T$4:$5:$6Z")) : Number.NaN;
+export function parseCheckStartTime(name: DataserviceName): number {
+  return isCheckDataservice(name) ? Date.parse(name.replace(NAME, "$1-$2-$3T$4:$5:$6Z")) : Number.NaN;
 }
 
 /** All points in time in these types are values of `performance.now()`. */
@@ -39,21 +39,21 @@ export interface TimedPoll {
 }
 
 /** A member has begun to accept writes. */
-export interface Opening {
+export interface ObservedOpening {
   member: MemberName;
   epoch: Epoch;
   atMs: number;
 }
 
-export interface Observed {
+export interface CheckObservations {
   polls: TimedPoll[];
-  openings: Opening[];
+  openings: ObservedOpening[];
   /** Safety violations: two leases at once, or a broken invariant in an agent. */
   violations: Set<string>;
 }
 
 export interface SimulatedAgents {
-  observed: Observed;
+  observed: CheckObservations;
   /** Simulates a server crash, which the member's agent notices immediately. */
   killServer: (member: MemberName) => void;
   /** Simulates the loss of a host: both agent and server stop responding. */

@@ -18,7 +18,7 @@ export interface LogEntry {
 }
 
 /** Always returns a single line, even if an agent or an operator has put line breaks into the text. */
-export function logLine(format: LogFormat, { level, wallMs, text, event }: LogEntry): string {
+export function formatCoordinatorLogLine(format: LogFormat, { level, wallMs, text, event }: LogEntry): string {
   const time = new Date(wallMs).toISOString();
   if (format === "json") return JSON.stringify({ time, level, ...event, msg: text });
   const sentence = `${event ? `${event.dataservice}: ` : ""}${text}`.replaceAll(/\p{Cc}+/gu, " ");

@@ -10,7 +10,7 @@ export interface CopyProgress {
 }
 
 /** Encodes the progress for `CommandResult.value`: `1048576/8388608 1200`, or `1048576/? 1200`. */
-export function copyProgressValue({ copiedBytes, totalBytes, forMs }: CopyProgress): string {
+export function encodeCopyProgress({ copiedBytes, totalBytes, forMs }: CopyProgress): string {
   return `${Math.floor(copiedBytes)}/${totalBytes === null ? "?" : Math.floor(totalBytes)} ${Math.floor(forMs)}`;
 }
 
@@ -23,29 +23,29 @@ export function parseCopyProgress(value: string): CopyProgress | null {
 }
 
 /** For people: `12.3 of 80.0 GB, about 14 min left`. */
-export function copyText({
+export function formatCopyProgress({
   copiedBytes,
   totalBytes,
   leftMs,
 }: Pick<CopyProgress, "copiedBytes" | "totalBytes"> & { leftMs: number | null }): string {
-  if (totalBytes === null) return sizeText(copiedBytes);
-  const [unit, bytes] = unitOf(totalBytes);
+  if (totalBytes === null) return formatSize(copiedBytes);
+  const [unit, bytes] = chooseSizeUnit(totalBytes);
   const sizes = `${(copiedBytes / bytes).toFixed(1)} of ${(totalBytes / bytes).toFixed(1)} ${unit}`;
   return leftMs === null ? sizes : `${sizes}, about ${formatDuration(leftMs)} left`;
 }
 
-function sizeText(size: number): string {
-  const [unit, bytes] = unitOf(size);
+function formatSize(size: number): string {
+  const [unit, bytes] = chooseSizeUnit(size);
   return `${(size / bytes).toFixed(1)} ${unit}`;
 }
 
-function unitOf(size: number): [unit: string, bytes: number] {
+function chooseSizeUnit(size: number): [unit: string, bytes: number] {
   if (size >= 1e12) return ["TB", 1e12];
   return size >= 1e9 ? ["GB", 1e9] : ["MB", 1e6];
 }
 
 /** Estimates the remaining time at the average rate so far. Returns null if there is no estimate. */
-export function copyLeftMs({ copiedBytes, totalBytes, forMs }: CopyProgress): number | null {
+export function estimateCopyRemainingMs({ copiedBytes, totalBytes, forMs }: CopyProgress): number | null {
   if (totalBytes === null || copiedBytes === 0 || forMs === 0) return null;
   return Math.round((Math.max(0, totalBytes - copiedBytes) * forMs) / copiedBytes);
 }

@@ -2,13 +2,13 @@
  * Predicts which open sessions a switch would cut, from what connectors know without querying those sessions.
  * Spec: KEEP-6
  */
-import { CUT_REASONS, type CutCount, remedyFor, whyCut } from "./kept-sessions.ts";
+import { CUT_REASONS, type CutCount, findCutRemedy, describeCutReason } from "./kept-sessions.ts";
 import type { HostName, MemberName } from "./names.ts";
 
 /** The reason given for every session of a connector that does not have `keep_sessions`. */
 export const NOT_KEPT = "not-kept";
 /** The maximum number of forecast entries in a poll. */
-export const MAX_FORECAST = 500;
+export const MAX_FORECAST_ENTRIES = 500;
 
 export interface WouldCut extends CutCount {
   /**
@@ -35,9 +35,9 @@ export interface ExplainedCut extends WouldCut {
  * Adds the explanation and the remedy. `keepsSessions` describes the host's newest connector process. Older sessions
  * stay in the process that accepted them, which may have had another setting.
  */
-export function explained(cut: WouldCut, keepsSessions: boolean): ExplainedCut {
+export function explainCut(cut: WouldCut, keepsSessions: boolean): ExplainedCut {
   if (cut.reason !== NOT_KEPT)
-    return { ...cut, detail: whyCut(cut.reason) ?? cut.reason, remedy: remedyFor(cut.reason) };
+    return { ...cut, detail: describeCutReason(cut.reason) ?? cut.reason, remedy: findCutRemedy(cut.reason) };
   if (keepsSessions) {
     const detail = "they were opened before keep_sessions was turned on, and are still in the old connector";
     return { ...cut, detail, remedy: "Have their applications reconnect once." };
@@ -54,7 +54,7 @@ export function explained(cut: WouldCut, keepsSessions: boolean): ExplainedCut {
  * Builds the samples of the gauge. Every reason always gets a sample without a target, so that its graph drops to 0
  * instead of ending.
  */
-export function forecastSamples({ keepsSessions, wouldCut }: CutForecast) {
+export function buildForecastSamples({ keepsSessions, wouldCut }: CutForecast) {
   const absent = (keepsSessions ? Object.keys(CUT_REASONS) : [NOT_KEPT]).filter(
     (reason) => !wouldCut.some((each) => each.reason === reason && each.target === undefined),
   );
@@ -62,7 +62,7 @@ export function forecastSamples({ keepsSessions, wouldCut }: CutForecast) {
   return all.map(({ reason, target, count }) => ({ labels: { reason, ...(target && { target }) }, value: count }));
 }
 
-interface Router {
+interface RouterForecast {
   host: HostName;
   keepsSessions?: boolean | undefined;
   wouldCut?: ExplainedCut[] | undefined;
@@ -73,8 +73,8 @@ interface Router {
  * sessions, because operators then expect a switch to end them. `mayBeTarget` filters out the readers that a particular
  * switch does not affect.
  */
-export function forecastSentences(
-  routers: readonly Router[],
+export function describeCutForecast(
+  routers: readonly RouterForecast[],
   mayBeTarget: (member: MemberName) => boolean = () => true,
 ): { detail: string; remedy: string }[] {
   if (!routers.some(({ keepsSessions }) => keepsSessions)) return [];
@@ -91,7 +91,7 @@ export function forecastSentences(
   const ordered = [...groups.values()].toSorted((a, b) => isReaders(a) - isReaders(b) || b.count - a.count);
   return ordered.map(({ reason, target, count, hosts, detail, remedy }, index) => {
     const sessions = `${count} ${count === 1 ? "session" : "sessions"}${target === undefined ? "" : " of readers"}`;
-    const where = hosts.map(([host, own]) => (hosts.length > 1 ? `${host} (${own})` : host)).join(", ");
+    const where = hosts.map(([host, hostCount]) => (hosts.length > 1 ? `${host} (${hostCount})` : host)).join(", ");
     const why = detail === reason ? reason : `${detail} (${reason})`;
     return {
       detail: `A switch${target === undefined ? "" : ` to ${target}`} would cut ${sessions} through ${where}: ${why}.`,

@@ -45,7 +45,7 @@ export type StateReason =
 export type PublishedReason = Exclude<StateReason, { kind: "not-replicating" | "log-removed" }>;
 
 /** Translates a reason into one that the first release knew. */
-export function publishedReason(reason: StateReason): PublishedReason {
+export function toPublishedReason(reason: StateReason): PublishedReason {
   if (reason.kind === "not-replicating") return { kind: "none" };
   return reason.kind === "log-removed" ? { kind: "needs-provision" } : reason;
 }

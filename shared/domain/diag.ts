@@ -1,15 +1,15 @@
 /** The interface between the console and the part of `rex diag` that collects data on this host. */
 
 /** A part that could not be included in the diagnostic file. */
-export interface Missing {
+export interface MissingDiagPart {
   part: string;
   why: string;
 }
 
-export interface DiagOrder {
+export interface DiagRequest {
   /** The coordinator's responses by the name of the part, and the parts that it did not deliver. */
   answers: Record<string, unknown>;
-  missing: Missing[];
+  missing: MissingDiagPart[];
   /** The addresses of the coordinator. */
   names: string[];
   agentConfig: string | undefined;
@@ -19,4 +19,6 @@ export interface DiagOrder {
 }
 
 /** The result contains no secrets and no table data. */
-export type Diagnose = (order: DiagOrder) => Promise<{ parts: Record<string, unknown>; missing: Missing[] }>;
+export type Diagnose = (
+  request: DiagRequest,
+) => Promise<{ parts: Record<string, unknown>; missing: MissingDiagPart[] }>;

@@ -4,10 +4,10 @@
  */
 import { NOT_LOWER_ON_STANDBYS } from "./engines.ts";
 import { settingKind } from "./host-settings.ts";
-import { type LoginRule, ruleText, turnedAway } from "./login-rules.ts";
+import { type LoginRule, formatLoginRule, findRejectedLogins } from "./login-rules.ts";
 import type { MemberName } from "./names.ts";
 import type { EngineName } from "./position.ts";
-import { HASHED, type ServerProfile } from "./server-profile.ts";
+import { HASH_PREFIX, type ServerProfile } from "./server-profile.ts";
 
 /**
  * The effects of a difference, worst first.
@@ -15,13 +15,13 @@ import { HASHED, type ServerProfile } from "./server-profile.ts";
  * - `results`: statements or logins may have different results on the member.
  * - `minor`: the difference affects only speed or logging, or follows from the server's version.
  */
-export const EFFECTS = ["logins", "results", "minor"] as const;
-export type Effect = (typeof EFFECTS)[number];
+export const DIFFERENCE_EFFECTS = ["logins", "results", "minor"] as const;
+export type DifferenceEffect = (typeof DIFFERENCE_EFFECTS)[number];
 
 export interface Difference {
   /** The name to put in `allowed_differences` to allow this difference. */
   name: string;
-  effect: Effect;
+  effect: DifferenceEffect;
   /** The two values, for display. Null if that side has no such setting or rule. */
   onPrimary: string | null;
   onMember: string | null;
@@ -45,79 +45,92 @@ const IDENT = "pg_ident.conf";
 /** The value of a collation whose locale is not installed on the host. */
 export const NO_LOCALE = "not installed";
 
-interface Pair {
+interface ProfilePair {
   engine: EngineName;
   primary: ServerProfile;
   member: ServerProfile;
 }
 
 /** Caches comparisons, because a failover compares profiles at every poll and they rarely change. */
-const compared = new WeakMap<ServerProfile, WeakMap<ServerProfile, readonly Difference[]>>();
+const comparisonCache = new WeakMap<ServerProfile, WeakMap<ServerProfile, readonly Difference[]>>();
 
-export function differencesOf(pair: Pair): readonly Difference[] {
+export function compareProfiles(pair: ProfilePair): readonly Difference[] {
   const { primary, member } = pair;
-  const known = compared.get(primary) ?? new WeakMap<ServerProfile, readonly Difference[]>();
-  const differences = known.get(member) ?? [...ofRules(pair), ...ofValues(pair)];
-  compared.set(primary, known.set(member, differences));
+  const known = comparisonCache.get(primary) ?? new WeakMap<ServerProfile, readonly Difference[]>();
+  const differences = known.get(member) ?? [...compareLoginRules(pair), ...compareValues(pair)];
+  comparisonCache.set(primary, known.set(member, differences));
   return differences;
 }
 
-export function worstFirst<T extends Difference>(differences: readonly T[]): T[] {
-  return differences.toSorted((a, b) => EFFECTS.indexOf(a.effect) - EFFECTS.indexOf(b.effect));
+export function sortWorstFirst<T extends Difference>(differences: readonly T[]): T[] {
+  return differences.toSorted((a, b) => DIFFERENCE_EFFECTS.indexOf(a.effect) - DIFFERENCE_EFFECTS.indexOf(b.effect));
 }
 
-export function valueIn({ values }: ServerProfile, name: string): string | null {
+export function getProfileValue({ values }: ServerProfile, name: string): string | null {
   return Object.hasOwn(values, name) ? (values[name] ?? null) : null;
 }
 
-function ofValues(pair: Pair): Difference[] {
+function compareValues(pair: ProfilePair): Difference[] {
   const names = new Set([...Object.keys(pair.primary.values), ...Object.keys(pair.member.values)]);
   return [...names].toSorted().flatMap((name): Difference[] => {
-    const [first, second] = [valueIn(pair.primary, name), valueIn(pair.member, name)];
-    const effect = first === second ? null : effectOf(pair, name, first, second);
+    const [primaryValue, memberValue] = [getProfileValue(pair.primary, name), getProfileValue(pair.member, name)];
+    const effect = primaryValue === memberValue ? null : rateDifference(pair, name, primaryValue, memberValue);
     if (effect === null) return [];
-    if (!name.startsWith("ident:")) return [{ name, effect, ...shown(first, second) }];
+    if (!name.startsWith("ident:")) return [{ name, effect, ...formatValues(primaryValue, memberValue) }];
     const line = name.slice("ident:".length);
-    return [{ name: IDENT, effect, onPrimary: first === null ? null : line, onMember: second === null ? null : line }];
+    return [
+      {
+        name: IDENT,
+        effect,
+        onPrimary: primaryValue === null ? null : line,
+        onMember: memberValue === null ? null : line,
+      },
+    ];
   });
 }
 
 /** Rates a pair of differing values. Returns null if the difference is to be ignored. */
-function effectOf(pair: Pair, name: string, first: string | null, second: string | null): Effect | null {
+function rateDifference(
+  pair: ProfilePair,
+  name: string,
+  primaryValue: string | null,
+  memberValue: string | null,
+): DifferenceEffect | null {
   const { engine, primary, member } = pair;
   const isDefault =
     primary.version !== member.version && ![primary, member].some(({ chosen }) => chosen.includes(name));
-  const isOnBoth = first !== null && second !== null;
+  const isOnBoth = primaryValue !== null && memberValue !== null;
   switch (name === HBA ? HBA : (/^\w+(?=:)/.exec(name)?.[0] ?? "setting")) {
     // The value under this name says why the rules in effect may not be those in the file.
     case HBA:
-      return second === null ? "results" : "logins";
+      return memberValue === null ? "results" : "logins";
     case "ident":
-      if (!isMapped(second === null ? primary : member, name)) return "minor";
-      return second === null ? "logins" : "results";
+      if (!isMapped(memberValue === null ? primary : member, name)) return "minor";
+      return memberValue === null ? "logins" : "results";
     case "collation":
       // A new database may not have reached the replica yet.
       if (!isOnBoth) return null;
-      return second === NO_LOCALE ? "logins" : "results";
+      return memberValue === NO_LOCALE ? "logins" : "results";
     case "library":
       return "minor";
     case "extension":
-      return second === null ? "results" : "minor";
+      return memberValue === null ? "results" : "minor";
     case "plugin":
     case "component":
-      if (second === null && primary.needed.includes(name)) return "logins";
+      if (memberValue === null && primary.needed.includes(name)) return "logins";
       return isDefault ? null : "results";
     default:
       // One server does not have the variable, because its version or plugins differ. Only PostgreSQL accepts names
       // that it does not know (those with a dot).
-      if (!isOnBoth) return engine === "postgres" && name.includes(".") ? usualEffect(engine, name) : null;
-      if (TURNS_AWAY.get(name)?.(first, second) === true) return "logins";
-      if (engine === "postgres" && NOT_LOWER_ON_STANDBYS.includes(name) && +second < +first) return "results";
-      return isDefault ? "minor" : usualEffect(engine, name);
+      if (!isOnBoth) return engine === "postgres" && name.includes(".") ? defaultEffect(engine, name) : null;
+      if (LOGIN_REJECTING_SETTINGS.get(name)?.(primaryValue, memberValue) === true) return "logins";
+      if (engine === "postgres" && NOT_LOWER_ON_STANDBYS.includes(name) && +memberValue < +primaryValue)
+        return "results";
+      return isDefault ? "minor" : defaultEffect(engine, name);
   }
 }
 
-function usualEffect(engine: EngineName, name: string): Effect {
+function defaultEffect(engine: EngineName, name: string): DifferenceEffect {
   return settingKind(engine, name) === "size" ? "minor" : "results";
 }
 
@@ -127,29 +140,33 @@ function isMapped({ rules }: ServerProfile, name: string): boolean {
   return rules.some(({ type, options }) => type !== "local" && options.includes(map));
 }
 
-type Test = (onPrimary: string, onMember: string) => boolean;
+type RejectsLogins = (onPrimary: string, onMember: string) => boolean;
 
-const isOn: Test = (_, value) => /^on$/i.test(value);
-const isOff: Test = (_, value) => /^(?:off|no|disabled|)$/i.test(value);
-const lacksItem: Test = (first, second) => itemsOf(first).some((item) => !itemsOf(second).includes(item));
+const isOn: RejectsLogins = (_, value) => /^on$/i.test(value);
+const isOff: RejectsLogins = (_, value) => /^(?:off|no|disabled|)$/i.test(value);
+const isMissingItem: RejectsLogins = (primaryValue, memberValue) =>
+  splitList(primaryValue).some((item) => !splitList(memberValue).includes(item));
 
 /**
  * The settings that can make the member reject clients that the primary accepts, each with a test of the two values.
  */
-const TURNS_AWAY: ReadonlyMap<string, Test> = new Map<string, Test>([
+const LOGIN_REJECTING_SETTINGS: ReadonlyMap<string, RejectsLogins> = new Map<string, RejectsLogins>([
   ["ssl", isOff],
   ["ssl_ca_file", isOff],
-  ["ssl_min_protocol_version", (first, second) => second > first],
+  ["ssl_min_protocol_version", (primaryValue, memberValue) => memberValue > primaryValue],
   ["db_user_namespace", () => true],
   ["require_secure_transport", isOn],
   ["skip_networking", isOn],
   ["skip_name_resolve", isOn],
-  ["tls_version", lacksItem],
-  ["proxy_protocol_networks", lacksItem],
-  ["max_user_connections", (first, second) => second !== "0" && (first === "0" || +second < +first)],
+  ["tls_version", isMissingItem],
+  ["proxy_protocol_networks", isMissingItem],
+  [
+    "max_user_connections",
+    (primaryValue, memberValue) => memberValue !== "0" && (primaryValue === "0" || +memberValue < +primaryValue),
+  ],
 ]);
 
-function itemsOf(list: string): string[] {
+function splitList(list: string): string[] {
   return list.split(",").flatMap((item) => item.trim() || []);
 }
 
@@ -159,35 +176,42 @@ const MAX_SHOWN = 100;
  * Prepares two values for display. Hashes are hidden, and long lists such as `optimizer_switch` are reduced to the
  * items that differ.
  */
-function shown(first: string | null, second: string | null): Pick<Difference, "onPrimary" | "onMember"> {
-  const isLong = [first, second].some((value) => value !== null && value.length > MAX_SHOWN);
+function formatValues(
+  primaryValue: string | null,
+  memberValue: string | null,
+): Pick<Difference, "onPrimary" | "onMember"> {
+  const isLong = [primaryValue, memberValue].some((value) => value !== null && value.length > MAX_SHOWN);
   const text = (value: string | null, other: string | null): string | null => {
     if (value === null) return null;
-    if (value.startsWith(HASHED)) return "(hidden)";
-    const all = itemsOf(value);
-    const own = all.filter((item) => !itemsOf(other ?? "").includes(item));
-    return isLong && own.length < all.length ? [...own, "..."].join(",") : value;
+    if (value.startsWith(HASH_PREFIX)) return "(hidden)";
+    const all = splitList(value);
+    const differing = all.filter((item) => !splitList(other ?? "").includes(item));
+    return isLong && differing.length < all.length ? [...differing, "..."].join(",") : value;
   };
-  return { onPrimary: text(first, second), onMember: text(second, first) };
+  return { onPrimary: text(primaryValue, memberValue), onMember: text(memberValue, primaryValue) };
 }
 
-function ofRules({ primary, member }: Pair): Difference[] {
-  const difference = (effect: Effect, first: LoginRule | null, second: LoginRule | null): Difference => {
+function compareLoginRules({ primary, member }: ProfilePair): Difference[] {
+  const difference = (
+    effect: DifferenceEffect,
+    primaryRule: LoginRule | null,
+    memberRule: LoginRule | null,
+  ): Difference => {
     const text = (rule: LoginRule | null) =>
-      rule && ruleText(rule).replaceAll(new RegExp(`${HASHED}\\w+`, "g"), "(hidden)");
-    return { name: HBA, effect, onPrimary: text(first), onMember: text(second) };
+      rule && formatLoginRule(rule).replaceAll(new RegExp(`${HASH_PREFIX}\\w+`, "g"), "(hidden)");
+    return { name: HBA, effect, onPrimary: text(primaryRule), onMember: text(memberRule) };
   };
-  const [own, other] = [primary.rules, member.rules];
-  if (JSON.stringify(own) === JSON.stringify(other)) return [];
-  const lost = turnedAway(own, other, valueIn(primary, "ssl") === "on");
-  const gained = turnedAway(other, own, valueIn(member, "ssl") === "on").filter(
+  const [primaryRules, memberRules] = [primary.rules, member.rules];
+  if (JSON.stringify(primaryRules) === JSON.stringify(memberRules)) return [];
+  const lost = findRejectedLogins(primaryRules, memberRules, getProfileValue(primary, "ssl") === "on");
+  const gained = findRejectedLogins(memberRules, primaryRules, getProfileValue(member, "ssl") === "on").filter(
     ({ admitting, instead }) => !lost.some((each) => each.admitting === instead && each.instead === admitting),
   );
   return [
     ...lost.map(({ admitting, instead }) => difference("logins", admitting, instead)),
     ...gained.map(({ admitting, instead }) => difference("results", instead, admitting)),
-    ...besideClients(own, other).map((rule) => difference("minor", rule, null)),
-    ...besideClients(other, own).map((rule) => difference("minor", null, rule)),
+    ...findExtraNonClientRules(primaryRules, memberRules).map((rule) => difference("minor", rule, null)),
+    ...findExtraNonClientRules(memberRules, primaryRules).map((rule) => difference("minor", null, rule)),
   ];
 }
 
@@ -195,15 +219,15 @@ function ofRules({ primary, member }: Pair): Difference[] {
  * Lists the rules for the Unix socket and for replication that only the first list has. They never apply to a
  * connector's clients.
  */
-function besideClients(rules: readonly LoginRule[], others: readonly LoginRule[]): LoginRule[] {
-  const known = new Set(others.map(ruleText));
+function findExtraNonClientRules(rules: readonly LoginRule[], others: readonly LoginRule[]): LoginRule[] {
+  const known = new Set(others.map(formatLoginRule));
   return rules.filter(
-    (rule) => (rule.type === "local" || rule.databases.includes("replication")) && !known.has(ruleText(rule)),
+    (rule) => (rule.type === "local" || rule.databases.includes("replication")) && !known.has(formatLoginRule(rule)),
   );
 }
 
 /** Builds an entry of the setting `allowed_differences`. */
-export function allowanceOf(name: string, member: MemberName | null): string {
+export function buildAllowance(name: string, member: MemberName | null): string {
   return member === null ? name : `${name}@${member}`;
 }
 
@@ -211,16 +235,16 @@ export function allowanceOf(name: string, member: MemberName | null): string {
  * `members` are the two members being compared. An allowance for either counts, so it still applies while that member
  * is the primary.
  */
-export function isAllowed(allowed: readonly string[], name: string, members: readonly MemberName[]): boolean {
-  const entries = new Set([null, ...members].map((member) => allowanceOf(name, member).toLowerCase()));
+export function isDifferenceAllowed(allowed: readonly string[], name: string, members: readonly MemberName[]): boolean {
+  const entries = new Set([null, ...members].map((member) => buildAllowance(name, member).toLowerCase()));
   return allowed.some((entry) => entries.has(entry.toLowerCase()));
 }
 
 /** `timezone: 'UTC' on db2, 'Europe/Berlin' on db1` */
-export function differenceText(
+export function formatDifference(
   { name, onPrimary, onMember }: Difference,
   { primary, member }: { primary: MemberName; member: MemberName },
 ): string {
-  const said = (value: string | null) => (value === null ? "none" : `'${value}'`);
-  return `${name}: ${said(onMember)} on ${member}, ${said(onPrimary)} on ${primary}`;
+  const quote = (value: string | null) => (value === null ? "none" : `'${value}'`);
+  return `${name}: ${quote(onMember)} on ${member}, ${quote(onPrimary)} on ${primary}`;
 }

@@ -28,7 +28,7 @@ export interface Errant {
 export const MAX_ERRANT = { listed: 8, gtid: 100, gtids: 400, statement: 120 } as const;
 
 /** For people: `2 errant transactions: 0-3-11 (FLUSH STATUS), 0-3-12 (INSERT app.t)`. */
-export function errantText({ count, gtids, listed, unread }: Omit<Errant, "isHarmless">): string {
+export function formatErrant({ count, gtids, listed, unread }: Omit<Errant, "isHarmless">): string {
   const more = count - unread - listed.length;
   const parts = [
     ...listed.map(({ gtid, statement }) => `${gtid} (${statement})`),

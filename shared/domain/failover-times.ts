@@ -23,5 +23,11 @@ export interface FailoverTimes {
   current: { step: FailoverStep; sinceWallMs: number; stepMs: StepTimes } | null;
 }
 
-export const NO_TIME: StepTimes = { ending: 0, waiting: 0, electing: 0, promoting: 0 };
-export const NO_FAILOVERS: FailoverTimes = { completed: 0, aborted: 0, totalMs: NO_TIME, last: null, current: null };
+export const ZERO_STEP_TIMES: StepTimes = { ending: 0, waiting: 0, electing: 0, promoting: 0 };
+export const NO_FAILOVERS: FailoverTimes = {
+  completed: 0,
+  aborted: 0,
+  totalMs: ZERO_STEP_TIMES,
+  last: null,
+  current: null,
+};

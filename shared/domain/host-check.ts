@@ -23,11 +23,17 @@ export interface CheckResult {
  * This and the following lists are problem codes for `sameAs`. They include failover states because a former primary
  * stays down until it is recovered.
  */
-export const NO_DATA = ["needs-provision", "provisioning"];
-const SERVER_DOWN = [...NO_DATA, "dataserver-stopped", "server-stopping"];
-export const AGENT_DOWN = ["agent-silent", "manager-stopped", "primary-silent"];
-export const OTHER_DOWN = [...SERVER_DOWN, ...AGENT_DOWN];
-export const UNANSWERED = [...SERVER_DOWN, "failed-over-to", "manually-failed", "login-refused", "no-connection-free"];
+export const NO_DATA_CODES = ["needs-provision", "provisioning"];
+const SERVER_DOWN_CODES = [...NO_DATA_CODES, "dataserver-stopped", "server-stopping"];
+export const AGENT_DOWN_CODES = ["agent-silent", "manager-stopped", "primary-silent"];
+export const OTHER_MEMBER_DOWN_CODES = [...SERVER_DOWN_CODES, ...AGENT_DOWN_CODES];
+export const NO_RESPONSE_CODES = [
+  ...SERVER_DOWN_CODES,
+  "failed-over-to",
+  "manually-failed",
+  "login-refused",
+  "no-connection-free",
+];
 
 /**
  * The limits of a report: the number of results, and the length in characters of a name, of any other text, and of all

@@ -7,9 +7,9 @@ import type { CheckResult } from "./host-check.ts";
 import type { HostName, MemberName } from "./names.ts";
 
 /** The kinds of job that run one at a time in the whole dataservice, and of which the coordinator keeps a history. */
-export const LISTED_KINDS = ["backup", "verify"] as const;
-export const JOB_KINDS = ["check", ...LISTED_KINDS] as const;
-export type ListedKind = (typeof LISTED_KINDS)[number];
+export const LISTED_JOB_KINDS = ["backup", "verify"] as const;
+export const JOB_KINDS = ["check", ...LISTED_JOB_KINDS] as const;
+export type ListedJobKind = (typeof LISTED_JOB_KINDS)[number];
 export type JobKind = (typeof JOB_KINDS)[number];
 
 /** What people call a job of each kind. */
@@ -44,7 +44,7 @@ export type JobOrders = Partial<Record<JobKind, string>>;
 /** A host's newest job of each kind. */
 export type JobRuns = Partial<Record<JobKind, JobRun>>;
 
-export function newRun(id: string): JobRun {
+export function newJobRun(id: string): JobRun {
   return { id, state: "running", bytes: null, totalBytes: null, label: "", code: "", detail: "" };
 }
 
@@ -64,12 +64,12 @@ export interface JobRecord extends Omit<JobRun, "id" | "totalBytes" | "results">
 }
 
 /** `member` is null if the coordinator is to choose. */
-export type ListedRequest =
-  | { kind: "begin"; job: ListedKind; member: MemberName | null }
-  | { kind: "cancel"; job: ListedKind };
+export type ListedJobRequest =
+  | { kind: "begin"; job: ListedJobKind; member: MemberName | null }
+  | { kind: "cancel"; job: ListedJobKind };
 
 export type JobRequest =
-  | ListedRequest
+  | ListedJobRequest
   /** Checks every host, but no sooner than `gapMs` after its last check. */
   | { kind: "check"; gapMs: number }
   /** An agent of protocol version 3 reports a check outside its polls. */
@@ -83,7 +83,7 @@ export interface JobEvent {
   by: string;
 }
 
-type Changed<Kind extends ListedKind> = Record<Kind, number> & { member: MemberName } & (
+type Changed<Kind extends ListedJobKind> = Record<Kind, number> & { member: MemberName } & (
     | { kind: `${Kind}-started`; by: string }
     | { kind: `${Kind}-completed`; label: string }
     | { kind: `${Kind}-failed`; code: string; detail: string }
@@ -92,4 +92,4 @@ type Changed<Kind extends ListedKind> = Record<Kind, number> & { member: MemberN
 /**
  * The events of backups and verifications. The job's number is in a field named after its kind: `backup` or `verify`.
  */
-export type JobChanged = { [Kind in ListedKind]: Changed<Kind> }[ListedKind];
+export type JobChanged = { [Kind in ListedJobKind]: Changed<Kind> }[ListedJobKind];

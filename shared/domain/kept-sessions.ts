@@ -42,12 +42,12 @@ const CUT_REMEDIES: Partial<Record<CutReason, string>> = {
 };
 
 /** Returns undefined for a reason that only a newer agent knows. */
-export function whyCut(reason: string): string | undefined {
+export function describeCutReason(reason: string): string | undefined {
   return Object.entries(CUT_REASONS).find(([known]) => known === reason)?.[1];
 }
 
 /** Returns an empty string if no remedy is known. */
-export function remedyFor(reason: string): string {
+export function findCutRemedy(reason: string): string {
   return Object.entries(CUT_REMEDIES).find(([known]) => known === reason)?.[1] ?? "";
 }
 
@@ -74,7 +74,7 @@ export interface CutCount {
   count: number;
 }
 
-export function cutText({ reason, count }: CutCount): string {
-  const why = whyCut(reason);
+export function formatCutCount({ reason, count }: CutCount): string {
+  const why = describeCutReason(reason);
   return `${count} (${why === undefined ? reason : `${reason}: ${why}`})`;
 }

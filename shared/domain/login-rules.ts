@@ -15,7 +15,7 @@ export interface LoginRule {
  * A login that only one list accepts. `admitting` is the rule that accepts it. `instead` is the rule that matches it in
  * the other list, or null if none does.
  */
-export interface TurnedAway {
+export interface RejectedLogin {
   admitting: LoginRule;
   instead: LoginRule | null;
 }
@@ -25,20 +25,20 @@ export interface TurnedAway {
  * `all` stands for any name that no rule mentions. `address` is a name, or a network in the form that `networkToBits`
  * returns.
  */
-interface Login {
+interface LoginClass {
   transport: string;
   database: string;
   user: string;
   address: string;
 }
 
-type Expanded = Login & { rule: LoginRule };
+type ExpandedRule = LoginClass & { rule: LoginRule };
 
 /** Limits the work for two long lists that have little in common. */
 const MAX_OVERLAPS = 2_000;
 
 /** Formats a rule as a line of pg_hba.conf. */
-export function ruleText({ type, databases, users, address, method, options }: LoginRule): string {
+export function formatLoginRule({ type, databases, users, address, method, options }: LoginRule): string {
   return [type, databases.join(), users.join(), address, method, ...options].filter(Boolean).join(" ");
 }
 
@@ -46,16 +46,20 @@ export function ruleText({ type, databases, users, address, method, options }: L
  * Finds the rules of `before` that accept network logins which `after` rejects, or accepts only with different
  * credentials.
  */
-export function turnedAway(before: readonly LoginRule[], after: readonly LoginRule[], hasTls: boolean): TurnedAway[] {
+export function findRejectedLogins(
+  before: readonly LoginRule[],
+  after: readonly LoginRule[],
+  hasTls: boolean,
+): RejectedLogin[] {
   const hasGss = before.some(({ type }) => type === "hostgssenc");
   const transports = ["plain", ...(hasTls ? ["tls"] : []), ...(hasGss ? ["gss"] : [])];
   const [old = [], next = []] = [before, after].map((rules) => rules.flatMap((rule) => expand(rule, transports)));
-  const found = new Map<string, TurnedAway>();
-  for (const login of [...old, ...overlaps(old, next)]) {
+  const found = new Map<string, RejectedLogin>();
+  for (const login of [...old, ...listOverlaps(old, next)]) {
     const admitting = old.find((each) => covers(each, login))?.rule;
     if (!admitting || admitting.method === "reject") continue;
     const instead = next.find((each) => covers(each, login))?.rule ?? null;
-    if (instead && admitsAsWell(instead, admitting)) continue;
+    if (instead && acceptsSameCredentials(instead, admitting)) continue;
     found.set(JSON.stringify([admitting, instead]), { admitting, instead });
   }
   return [...found.values()];
@@ -65,15 +69,16 @@ export function turnedAway(before: readonly LoginRule[], after: readonly LoginRu
  * Lists the intersections of old and new rules. They need their own test, because a narrow rule early in `next` may
  * catch some of the logins that a later rule would accept.
  */
-function overlaps(old: readonly Expanded[], next: readonly Expanded[]): Login[] {
-  const logins: Login[] = [];
-  for (const other of next) {
-    for (const one of old) {
-      if (one.transport !== other.transport || admitsAsWell(other.rule, one.rule)) continue;
-      const database = narrower(one.database, other.database, coversName);
-      const user = database && narrower(one.user, other.user, coversName);
-      const address = user && narrower(one.address, other.address, coversAddress);
-      if (address && logins.push({ transport: one.transport, database, user, address }) === MAX_OVERLAPS) return logins;
+function listOverlaps(old: readonly ExpandedRule[], next: readonly ExpandedRule[]): LoginClass[] {
+  const logins: LoginClass[] = [];
+  for (const newLogin of next) {
+    for (const oldLogin of old) {
+      if (oldLogin.transport !== newLogin.transport || acceptsSameCredentials(newLogin.rule, oldLogin.rule)) continue;
+      const database = narrower(oldLogin.database, newLogin.database, coversName);
+      const user = database && narrower(oldLogin.user, newLogin.user, coversName);
+      const address = user && narrower(oldLogin.address, newLogin.address, coversAddress);
+      if (address && logins.push({ transport: oldLogin.transport, database, user, address }) === MAX_OVERLAPS)
+        return logins;
     }
   }
   return logins;
@@ -84,7 +89,7 @@ function narrower(a: string, b: string, contains: (wide: string, narrow: string)
   return contains(b, a) ? a : null;
 }
 
-function covers(wide: Login, narrow: Login): boolean {
+function covers(wide: LoginClass, narrow: LoginClass): boolean {
   return (
     wide.transport === narrow.transport &&
     coversName(wide.user, narrow.user) &&
@@ -93,7 +98,7 @@ function covers(wide: Login, narrow: Login): boolean {
   );
 }
 
-function isOwnDatabase({ database, user }: Login): boolean {
+function isOwnDatabase({ database, user }: LoginClass): boolean {
   return database === user && user !== "all";
 }
 
@@ -110,7 +115,7 @@ function coversAddress(wide: string, narrow: string): boolean {
  * Whether `rule` accepts the credentials that `former` accepts. The methods `md5` and `password` accept a password no
  * matter how it is stored.
  */
-function admitsAsWell(rule: LoginRule, former: LoginRule): boolean {
+function acceptsSameCredentials(rule: LoginRule, former: LoginRule): boolean {
   if (!rule.options.every((option) => former.options.includes(option))) return false;
   if (rule.method === "trust") return true;
   if (rule.options.length !== former.options.length) return false;
@@ -130,10 +135,10 @@ const TRANSPORTS: Record<string, readonly string[]> = {
  * Expands a rule to one login class for each transport, database, user and address. Unix socket and replication
  * connections are left out.
  */
-function expand(rule: LoginRule, possible: readonly string[]): Expanded[] {
+function expand(rule: LoginRule, possible: readonly string[]): ExpandedRule[] {
   const transports = Object.hasOwn(TRANSPORTS, rule.type) ? (TRANSPORTS[rule.type] ?? []) : [];
-  const addresses = rule.address === "all" ? ["4:", "6:"] : [bitsOf(rule.address) ?? rule.address.toLowerCase()];
-  const logins: Expanded[] = [];
+  const addresses = rule.address === "all" ? ["4:", "6:"] : [networkToBits(rule.address) ?? rule.address.toLowerCase()];
+  const logins: ExpandedRule[] = [];
   for (const transport of transports.filter((each) => possible.includes(each)))
     for (const database of rule.databases.filter((each) => each !== "replication"))
       for (const user of rule.users)
@@ -145,7 +150,7 @@ function expand(rule: LoginRule, possible: readonly string[]): Expanded[] {
  * Converts a network to its IP version and the bits of its prefix: `10.0.0.0/8` becomes `4:00001010`. Returns null if
  * the text is not a network.
  */
-function bitsOf(network: string): string | null {
+function networkToBits(network: string): string | null {
   const [, address, prefix] = /^([\da-f.:]+)\/(\d{1,3})$/i.exec(network) ?? [];
   if (address === undefined) return null;
   const binary = (groups: string) =>

@@ -18,14 +18,14 @@ import type { EngineName, Lsn, Position } from "./position.ts";
 import type { Epoch, ProofKind } from "./reign.ts";
 import type { AgentKeys } from "./successor.ts";
 import type { TransactionOrder, Transactions } from "./transactions.ts";
-import type { Reach } from "./reach.ts";
+import type { ReachResult } from "./reach.ts";
 import type { BackupReport } from "./backup.ts";
 import type { JobOrders, JobRuns } from "./jobs.ts";
 import type { ConfigOrder, ConfigReport } from "./server-config.ts";
 import type { ProfileOrder, ProfileReport } from "./server-profile.ts";
 import type { SecretsOrder, SecretsReport } from "./secrets.ts";
 import type { WatchReport } from "./watch.ts";
-import type { ProcessTroubles } from "./processes.ts";
+import type { ProcessProblems } from "./processes.ts";
 import type { ServerExit } from "./server-exit.ts";
 
 /** Where clients and replicas reach a server. */
@@ -119,7 +119,7 @@ export interface ConnectorReport {
 }
 
 /** The maximum length of a command result's `value` and `detail` in a poll, in characters. */
-export const MAX_TOLD = { value: 200, detail: 2_000 } as const;
+export const MAX_RESULT_TEXT = { value: 200, detail: 2_000 } as const;
 
 /**
  * A promise not to take over that this member has given to the primary `holder`, and that has not expired (Spec:
@@ -287,19 +287,19 @@ export interface ServerHealth {
 export type Padding = Pick<ServerHealth, "paddingBytes" | "paddingEnd">;
 
 /** Copies only the padding fields. Without input, it returns a padding of 0 bytes. */
-export function paddingOf(known: Padding | null | undefined): Padding {
+export function pickPadding(known: Padding | null | undefined): Padding {
   const { paddingBytes = 0, paddingEnd } = known ?? {};
   return paddingEnd === undefined ? { paddingBytes } : { paddingBytes, paddingEnd };
 }
 
 /** The health that is assumed for agents of protocol version 1, and for a server that has not been observed yet. */
-export const NOTHING_SAID: ServerHealth = { troubles: [], commitWaitMs: null, logStart: null, paddingBytes: 0 };
+export const UNKNOWN_HEALTH: ServerHealth = { troubles: [], commitWaitMs: null, logStart: null, paddingBytes: 0 };
 
 /**
  * The limits of `ServerHealth` in a poll: the number of problems, repairs and names, and the length of a `detail` and
  * of a name in characters.
  */
-export const MAX_TROUBLES = { count: 16, detail: 500, repairs: 4, names: 32, name: 100 } as const;
+export const MAX_HEALTH_REPORT = { count: 16, detail: 500, repairs: 4, names: 32, name: 100 } as const;
 
 export interface MemberServerReport {
   phase: MemberPhase;
@@ -454,7 +454,7 @@ export interface Poll {
   /** `stop` is reported until the next start or boot, and `start` until the server runs. Protocol version 3. */
   hostOrder?: HostOrder | undefined;
   /** Absent while all of the host's processes are healthy. Protocol version 5. */
-  processes?: ProcessTroubles | undefined;
+  processes?: ProcessProblems | undefined;
   /** Protocol version 5. */
   serverExit?: ServerExit | undefined;
   /** Protocol version 3. */
@@ -470,7 +470,7 @@ export interface Poll {
   /** Absent if the host has never had a document or an order of `rex config`. Protocol version 4. */
   config?: ConfigReport | undefined;
   /** The results of `Reply.reach`; absent if the host cannot test connections. Protocol version 4. */
-  reach?: Reach[] | undefined;
+  reach?: ReachResult[] | undefined;
   /** Absent on a host without a server. Protocol version 4. */
   profile?: ProfileReport | undefined;
   /** Whether a member's host is ready to be managed, and who else manages it. Protocol version 4. */
@@ -511,7 +511,7 @@ export type Command =
    * Write a checkpoint while clients continue, so that the following shutdown is short, and report long transactions.
    * `transactions` is sent only to an agent that has reported some.
    */
-  | ({ kind: "prepare"; transactions?: TransactionOrder | undefined } & StopKind & CommandHead)
+  | ({ kind: "prepare"; transactions?: TransactionOrder | undefined } & SwitchStopOptions & CommandHead)
   /**
    * Block sessions. New and idle sessions are terminated immediately, and the others when their transaction ends or
    * after `drainMs`. The command is done when no session is left. `heir` is the successor. The result's value says how
@@ -605,7 +605,7 @@ export type Route =
  * The request with which a connector that cannot reach the coordinator asks whether a replica may serve readers in this
  * primary's reign.
  */
-export interface ReaderQuestion {
+export interface ReaderRequest {
   primary: MemberName;
   epoch: Epoch;
   maxLatencyMs: number;
@@ -735,7 +735,7 @@ export interface Reply {
 export const DEMOTED = "demoted";
 
 /** How a MariaDB or MySQL primary will be stopped in a switch, so that it can prepare for that. Protocol version 5. */
-export interface StopKind {
+export interface SwitchStopOptions {
   mayDemote?: true | undefined;
   /** The host is about to stop the server, whether or not the switch has finished. */
   isUrgent?: true | undefined;

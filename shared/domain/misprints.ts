@@ -19,7 +19,7 @@ const MISPRINTS: [RegExp, Misprint][] = [
 ];
 
 /** The result never quotes the line, because it may contain a secret. */
-export function misprintIn(line: string): Misprint | undefined {
+export function findMisprint(line: string): Misprint | undefined {
   return MISPRINTS.find(([pattern]) => pattern.test(line))?.[1];
 }
 
@@ -27,10 +27,10 @@ export function misprintIn(line: string): Misprint | undefined {
  * Explains why a line is not valid TOML: its key, the cause and the remedy. Returns undefined if no known cause
  * applies, so that the caller shows the parser's message.
  */
-export function whyNotToml(text: string, lineNumber: number): string | undefined {
+export function explainTomlError(text: string, lineNumber: number): string | undefined {
   const line = text.replace(/^\uFEFF/, "").split("\n")[lineNumber - 1] ?? "";
   const [, key = "the line", value = ""] = /^\s*([\w.-]+)\s*=\s*(.*)/.exec(line) ?? [];
-  const misprint = misprintIn(line.replace(/ #[^\r]*/, ""));
+  const misprint = findMisprint(line.replace(/ #[^\r]*/, ""));
   if (misprint) return `${key} ${misprint.found}: ${misprint.remedy}`;
   if (/^\d+(?:[,' ]\d{3})+\s*(?:#|$)/.test(value)) return `${key} has separators between thousands: leave them out`;
   const isBare = /^(?!(?:true|false|\d+)\s*(?:#|$))[\w/~.]/.test(value);

@@ -13,7 +13,7 @@ export const NAME_PATTERN = /^(?!constructor$)(?=.{1,63}$)[a-z][a-z0-9-]*(?:\.[a
 export const NAME_RULE = "a lower-case letter, then up to 62 of a-z, 0-9, - and single dots between them";
 
 /** The names that agents of protocol version 1 accept. They reject a reply that contains any other name. */
-const FIRST_PATTERN = /^[a-z][a-z0-9-]{0,31}$/;
+const PROTOCOL_1_NAME_PATTERN = /^[a-z][a-z0-9-]{0,31}$/;
 
 export type DataserviceName = string;
 /** A host of a dataservice that runs a database server. */
@@ -23,13 +23,13 @@ export type HostName = string;
 /** A data centre, region or availability zone. */
 export type SiteName = string;
 
-export function isName(text: string): boolean {
+export function isValidName(text: string): boolean {
   return NAME_PATTERN.test(text);
 }
 
 /** Whether agents of protocol version 1 accept this name. */
-export function isKnownToFirstAgents(name: string): boolean {
-  return FIRST_PATTERN.test(name);
+export function isProtocol1Name(name: string): boolean {
+  return PROTOCOL_1_NAME_PATTERN.test(name);
 }
 
 /** `db1:5432`, and `[::1]:5432` for an IPv6 address. */

@@ -50,7 +50,7 @@ export interface Position {
 export type Coverage = "equal" | "covers" | "behind" | "diverged";
 
 /** Converts an LSN to a number. Throws if the text is not an LSN, which only a broken engine can cause. */
-export function lsnBytes(lsn: Lsn): bigint {
+export function parseLsn(lsn: Lsn): bigint {
   const match = /^([0-9A-Fa-f]{1,8})\/([0-9A-Fa-f]{1,8})$/.exec(lsn);
   if (!match) throw new Error(`not an LSN: ${lsn}`);
   return (BigInt(`0x${match[1]}`) << 32n) | BigInt(`0x${match[2]}`);
@@ -60,19 +60,19 @@ export function lsnBytes(lsn: Lsn): bigint {
  * Removes the leading zeros that PostgreSQL 19 and later print (`0/03000060`), because equal LSNs must be equal
  * strings. Throws like `parseLsn`.
  */
-export function plainLsn(printed: string): Lsn {
-  return lsnOf(lsnBytes(printed));
+export function normalizeLsn(printed: string): Lsn {
+  return formatLsn(parseLsn(printed));
 }
 
 /** The inverse of `parseLsn`. */
-export function lsnOf(bytes: bigint): Lsn {
+export function formatLsn(bytes: bigint): Lsn {
   const hex = (half: bigint) => half.toString(16).toUpperCase();
   return `${hex(bytes >> 32n)}/${hex(bytes & 0xffff_ffffn)}`;
 }
 
 /** How many bytes of log `behind` is missing compared with `ahead`; negative if `behind` is longer. */
 export function lsnDistance(ahead: Lsn, behind: Lsn): bigint {
-  return lsnBytes(ahead) - lsnBytes(behind);
+  return parseLsn(ahead) - parseLsn(behind);
 }
 
 /**
@@ -84,9 +84,9 @@ export function comparePositions(a: Position, b: Position): Coverage {
   if (!historiesAgree(a, b)) return "diverged";
   if (a.timeline === b.timeline) return compareLsn(a.lsn, b.lsn);
   const forkOfB = a.history.find((end) => end.timeline === b.timeline);
-  if (forkOfB) return lsnBytes(b.lsn) <= lsnBytes(forkOfB.endLsn) ? "covers" : "diverged";
+  if (forkOfB) return parseLsn(b.lsn) <= parseLsn(forkOfB.endLsn) ? "covers" : "diverged";
   const forkOfA = b.history.find((end) => end.timeline === a.timeline);
-  if (forkOfA) return lsnBytes(a.lsn) <= lsnBytes(forkOfA.endLsn) ? "behind" : "diverged";
+  if (forkOfA) return parseLsn(a.lsn) <= parseLsn(forkOfA.endLsn) ? "behind" : "diverged";
   return "diverged";
 }
 
@@ -102,11 +102,11 @@ export function coversPosition(a: Position, b: Position): boolean {
  * written directly on a replica (`own`) are ignored.
  */
 export function hasReached(position: Position, mark: Position): boolean {
-  return position.timeline > mark.timeline || coversPosition(withoutOwn(position), withoutOwn(mark));
+  return position.timeline > mark.timeline || coversPosition(withoutLocalWrites(position), withoutLocalWrites(mark));
 }
 
 /** Returns the position without the transactions that were written directly on the replica. */
-export function withoutOwn(position: Position): Position {
+export function withoutLocalWrites(position: Position): Position {
   const { own: _, ...rest } = position;
   return rest;
 }
@@ -116,7 +116,7 @@ export function withoutOwn(position: Position): Position {
  * it may be inside a record, and a server discards an incomplete record at its next start.
  */
 export function furtherPosition(mark: Position | null, position: Position): Position | null {
-  if (position.engine === "postgres" && lsnBytes(position.lsn) % SMALLEST_PAGE === 0n) return mark;
+  if (position.engine === "postgres" && parseLsn(position.lsn) % MIN_PAGE_BYTES === 0n) return mark;
   if (mark === null) return position;
   const isFurther = hasReached(position, mark) && comparePositions(position, mark) !== "equal";
   return isFurther ? position : mark;
@@ -126,7 +126,7 @@ export function furtherPosition(mark: Position | null, position: Position): Posi
  * PostgreSQL is built with log pages of 1 to 64 kB, usually 8. All page boundaries are multiples of the smallest.
  * MariaDB's log has no pages.
  */
-const SMALLEST_PAGE = 1_024n;
+const MIN_PAGE_BYTES = 1_024n;
 
 /** How much log `a` holds beyond `point`, on the timeline of `point`, in the engine's unit; 0 if it ends before. */
 export function logBeyond(a: Position, point: { timeline: number; lsn: Lsn }): number {
@@ -140,21 +140,21 @@ export function logBeyond(a: Position, point: { timeline: number; lsn: Lsn }): n
 export function syncedPosition(position: Position, applied: number | null): Position | null {
   if (position.engine === "postgres") return position;
   if (applied === null || applied >= positionNumber(position)) return applied === null ? null : position;
-  const began = lsnBytes(position.history.at(-1)?.endLsn ?? "0/0");
-  return BigInt(applied) > began ? { ...position, lsn: lsnOf(BigInt(applied)) } : null;
+  const timelineStart = parseLsn(position.history.at(-1)?.endLsn ?? "0/0");
+  return BigInt(applied) > timelineStart ? { ...position, lsn: formatLsn(BigInt(applied)) } : null;
 }
 
 /** The last point that two logs have in common; null if they share none. Spec: RECOVER-1 */
 export function commonPoint(a: Position, b: Position): { timeline: number; lsn: Lsn } | null {
   if (a.systemId !== b.systemId) return null;
-  const [pathOfA, pathOfB] = [pathOf(a), pathOf(b)];
+  const [timelinesOfA, timelinesOfB] = [listTimelineEnds(a), listTimelineEnds(b)];
   let common: { timeline: number; lsn: Lsn } | null = null;
-  for (const [index, leg] of pathOfA.entries()) {
-    const other = pathOfB[index];
-    if (other?.timeline !== leg.timeline) return common;
-    const isShorter = lsnBytes(leg.endLsn) <= lsnBytes(other.endLsn);
-    common = { timeline: leg.timeline, lsn: isShorter ? leg.endLsn : other.endLsn };
-    if (leg.endLsn !== other.endLsn && !isEndBlurred(a, b, leg.timeline)) return common;
+  for (const [index, end] of timelinesOfA.entries()) {
+    const other = timelinesOfB[index];
+    if (other?.timeline !== end.timeline) return common;
+    const isShorter = parseLsn(end.endLsn) <= parseLsn(other.endLsn);
+    common = { timeline: end.timeline, lsn: isShorter ? end.endLsn : other.endLsn };
+    if (end.endLsn !== other.endLsn && !isTimelineEndImprecise(a, b, end.timeline)) return common;
   }
   return common;
 }
@@ -163,25 +163,25 @@ export function commonPoint(a: Position, b: Position): { timeline: number; lsn: 
  * Drops trailing timelines that contain no records. A promotion that failed before it wrote anything can leave such a
  * timeline.
  */
-export function withoutEmptyEnd(position: Position): Position {
+export function withoutEmptyTimelines(position: Position): Position {
   const last = position.history.at(-1);
-  if (!last || lsnBytes(position.lsn) > lsnBytes(last.endLsn)) return position;
-  return withoutEmptyEnd({ ...position, timeline: last.timeline, history: position.history.slice(0, -1) });
+  if (!last || parseLsn(position.lsn) > parseLsn(last.endLsn)) return position;
+  return withoutEmptyTimelines({ ...position, timeline: last.timeline, history: position.history.slice(0, -1) });
 }
 
 /** Whether a log is on this timeline, or has passed through it. */
-export function wentThrough({ timeline, history }: Position, sought: number): boolean {
-  return timeline === sought || history.some((end) => end.timeline === sought);
+export function includesTimeline({ timeline, history }: Position, wanted: number): boolean {
+  return timeline === wanted || history.some((end) => end.timeline === wanted);
 }
 
 /** Lists every timeline of a log with the LSN at which it ends. The current timeline comes last. */
-function pathOf({ history, timeline, lsn }: Position): TimelineEnd[] {
+function listTimelineEnds({ history, timeline, lsn }: Position): TimelineEnd[] {
   return [...history, { timeline, endLsn: lsn }];
 }
 
 /** The LSN as a plain number of bytes or transactions, as it is displayed. */
 export function positionNumber(position: Position): number {
-  return Number(lsnBytes(position.lsn));
+  return Number(parseLsn(position.lsn));
 }
 
 /**
@@ -191,22 +191,22 @@ export function positionNumber(position: Position): number {
 export function recordsEnd(position: Position): number {
   const end = positionNumber(position);
   if (position.engine !== "postgres") return end;
-  const intoPage = end % Number(SMALLEST_PAGE);
-  return intoPage <= LONGEST_PAGE_HEAD ? end - intoPage : end;
+  const intoPage = end % Number(MIN_PAGE_BYTES);
+  return intoPage <= MAX_PAGE_HEADER_BYTES ? end - intoPage : end;
 }
 
-const LONGEST_PAGE_HEAD = 40;
+const MAX_PAGE_HEADER_BYTES = 40;
 
 /** Whether `recordsEnd` is at a page boundary. Such a position may be inside a record. */
-export function isPageBorder(position: Position): boolean {
-  return position.engine === "postgres" && recordsEnd(position) % Number(SMALLEST_PAGE) === 0;
+export function isAtPageBoundary(position: Position): boolean {
+  return position.engine === "postgres" && recordsEnd(position) % Number(MIN_PAGE_BYTES) === 0;
 }
 
 /** The units in which engines count their log. */
 export const LOG_UNITS = ["bytes", "transactions"] as const;
 export type LogUnit = (typeof LOG_UNITS)[number];
 
-export function unitOf(engine: EngineName): LogUnit {
+export function getLogUnit(engine: EngineName): LogUnit {
   return engine === "postgres" ? "bytes" : "transactions";
 }
 
@@ -216,21 +216,21 @@ export interface LogAmount {
   unit?: "transactions" | undefined;
 }
 
-export function amountOf({ engine }: Pick<Position, "engine">, amount: number): LogAmount {
-  const unit = unitOf(engine);
+export function toLogAmount({ engine }: Pick<Position, "engine">, amount: number): LogAmount {
+  const unit = getLogUnit(engine);
   return unit === "bytes" ? { bytes: amount } : { bytes: amount, unit };
 }
 
 /** A replica that is at most this far behind catches up almost immediately. */
-const NEAR: Record<LogUnit, number> = { bytes: 1_048_576, transactions: 1_000 };
+const NEARLY_CAUGHT_UP: Record<LogUnit, number> = { bytes: 1_048_576, transactions: 1_000 };
 
 /** Whether a log that has reached `reached` (a `positionNumber`) has nearly caught up with `end`. */
-export function isNear(end: Position, reached: number): boolean {
-  return positionNumber(end) - reached <= NEAR[unitOf(end.engine)];
+export function isNearlyCaughtUp(end: Position, reached: number): boolean {
+  return positionNumber(end) - reached <= NEARLY_CAUGHT_UP[getLogUnit(end.engine)];
 }
 
 function compareLsn(a: Lsn, b: Lsn): Coverage {
-  const difference = lsnBytes(a) - lsnBytes(b);
+  const difference = parseLsn(a) - parseLsn(b);
   if (difference === 0n) return "equal";
   return difference > 0n ? "covers" : "behind";
 }
@@ -242,14 +242,18 @@ function compareLsn(a: Lsn, b: Lsn): Coverage {
 function historiesAgree(a: Position, b: Position): boolean {
   const known = a.history.length > 0 && b.history.length > 0;
   if (known && a.timeline === b.timeline && a.history.length !== b.history.length) return false;
-  return !haveParted(a, b);
+  return !haveForked(a, b);
 }
 
 /** Whether two logs left the same timeline at different positions. Everything after that point then differs. */
-export function haveParted(a: Position, b: Position): boolean {
+export function haveForked(a: Position, b: Position): boolean {
   return a.history.some((end) => {
     const other = b.history.find((candidate) => candidate.timeline === end.timeline);
-    return other !== undefined && lsnBytes(other.endLsn) !== lsnBytes(end.endLsn) && !isEndBlurred(a, b, end.timeline);
+    return (
+      other !== undefined &&
+      parseLsn(other.endLsn) !== parseLsn(end.endLsn) &&
+      !isTimelineEndImprecise(a, b, end.timeline)
+    );
   });
 }
 
@@ -259,7 +263,7 @@ export function haveParted(a: Position, b: Position): boolean {
  * moves when a later primary logs under such an id. Two logs that went from timeline 1 to the same next timeline did so
  * at the same point.
  */
-function isEndBlurred(a: Position, b: Position, timeline: number): boolean {
-  const [nextOfA, nextOfB] = [pathOf(a)[1]?.timeline, pathOf(b)[1]?.timeline];
+function isTimelineEndImprecise(a: Position, b: Position, timeline: number): boolean {
+  const [nextOfA, nextOfB] = [listTimelineEnds(a)[1]?.timeline, listTimelineEnds(b)[1]?.timeline];
   return a.engine === "mariadb" && timeline === 1 && nextOfA !== undefined && nextOfA === nextOfB;
 }

@@ -8,7 +8,7 @@ export const PROCESS_NOUNS: Record<ProcessName, string> = {
   backup: "the backup process",
 };
 
-export const PROCESS_TROUBLES = ["silent", "not-listening", "restarted", "fault"] as const;
-export type ProcessTrouble = (typeof PROCESS_TROUBLES)[number];
+export const PROCESS_PROBLEMS = ["silent", "not-listening", "restarted", "fault"] as const;
+export type ProcessProblem = (typeof PROCESS_PROBLEMS)[number];
 
-export type ProcessTroubles = Partial<Record<ProcessName, ProcessTrouble>>;
+export type ProcessProblems = Partial<Record<ProcessName, ProcessProblem>>;

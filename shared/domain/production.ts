@@ -34,7 +34,7 @@ export interface ProductionItem {
 const COMBINABLE = /^(rex set|rex agent setup) (.*?)((?: --apply)?)$/;
 
 /** Lists the commands of all items in order, and merges those that can be run as one. */
-export function allCommands(items: readonly ProductionItem[]): ShellCommand[] {
+export function mergeProductionCommands(items: readonly ProductionItem[]): ShellCommand[] {
   const combined = new Map<string, { host: string | null; words: string[]; end: string }>();
   for (const { host, line } of items.flatMap(({ commands }) => commands)) {
     const [, start = line, middle, end = ""] = COMBINABLE.exec(line) ?? [];

@@ -5,7 +5,7 @@
 import type { MemberName } from "./names.ts";
 
 /** The result of the last connection attempt for a `ReachOrder`. A refused login counts as reached. */
-export interface Reach {
+export interface ReachResult {
   member: MemberName;
   id: string;
   isReached: boolean;

@@ -1,6 +1,6 @@
 /** Point-in-time recovery on one host: the console's request, the progress and the result. */
 import type { EngineName } from "./position.ts";
-import { utcDateAndTime } from "./utc.ts";
+import { formatUtcDateTime } from "./utc.ts";
 
 /**
  * A time includes exactly the transactions that committed before it. It is in milliseconds, and may have a fraction.
@@ -59,7 +59,7 @@ export interface LastTransaction {
 }
 
 /** Shell commands to show after a restore, with names quoted. They work for the account that ran the restore. */
-export interface Advice {
+export interface RestoreAdvice {
   connect: string[];
   /** The first line sets shell variables to example values, and the other lines use them. */
   copyTable: string[];
@@ -81,14 +81,14 @@ export interface RecoveryResult {
   warnings: string[];
 }
 
-export interface Restored extends RecoveryResult {
+export interface RestoreOutcome extends RecoveryResult {
   dataDirectory: string;
   socket: string;
   logFile: string;
-  advice: Advice;
+  advice: RestoreAdvice;
 }
 
-export interface Verified extends RecoveryResult {
+export interface VerifyOutcome extends RecoveryResult {
   databases: number;
   tables: number;
 }
@@ -124,15 +124,15 @@ export type RecoveryFlags = Record<TextFlag, string | undefined> & {
 export type LocalRestore<Signal> = (
   flags: RecoveryFlags & { to: RecoveryTarget; into: string },
   task: RecoveryTask<Signal>,
-) => Promise<Restored>;
-export type LocalVerify<Signal> = (flags: RecoveryFlags, task: RecoveryTask<Signal>) => Promise<Verified>;
+) => Promise<RestoreOutcome>;
+export type LocalVerify<Signal> = (flags: RecoveryFlags, task: RecoveryTask<Signal>) => Promise<VerifyOutcome>;
 
 /**
  * Formats a time as `2026-03-14 09:26:53.042117 UTC`, omitting a fraction of zero. Both `--to` and PostgreSQL accept
  * this form.
  */
-export function momentText(wallMs: number): string {
+export function formatRecoveryTime(wallMs: number): string {
   const micros = Math.round(wallMs * 1_000);
   const fraction = `.${String(micros % 1e6).padStart(6, "0")}`.replace(/\.0{6}$|000$/, "");
-  return `${utcDateAndTime((micros - (micros % 1e6)) / 1_000)}${fraction} UTC`;
+  return `${formatUtcDateTime((micros - (micros % 1e6)) / 1_000)}${fraction} UTC`;
 }

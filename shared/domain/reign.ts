@@ -6,7 +6,7 @@
  * ancestor of the current epoch.
  */
 import type { MemberName } from "./names.ts";
-import { comparePositions, haveParted, type Position, wentThrough, withoutEmptyEnd } from "./position.ts";
+import { comparePositions, haveForked, type Position, includesTimeline, withoutEmptyTimelines } from "./position.ts";
 
 /** The number of a primary's reign; 0 if there was none yet. */
 export type Epoch = number;
@@ -43,7 +43,7 @@ export interface Reign {
 }
 
 /** Lists the reigns from `epoch` back through its parents to the first one, newest first. */
-export function ancestry(reigns: readonly Reign[], epoch: Epoch): Reign[] {
+export function listAncestry(reigns: readonly Reign[], epoch: Epoch): Reign[] {
   const chain: Reign[] = [];
   let at = epoch;
   while (at > 0) {
@@ -73,24 +73,24 @@ export interface MemberLog {
  * member has what it wrote from there on. The same holds for transactions written directly on a replica
  * (`Position.own`). `primary` is the position of the newest reign's member, if known. Spec: CHOOSE-2
  */
-export function onLineage(
+export function belongsToLineage(
   reigns: readonly Reign[],
   epoch: Epoch,
   log: MemberLog,
   primary: Position | null = null,
 ): boolean {
   const { ownEpoch, position } = log;
-  const chain = ancestry(reigns, epoch);
+  const chain = listAncestry(reigns, epoch);
   const [newest] = chain;
   if (newest && ownEpoch !== newest.epoch) {
     if (position.own !== undefined) return false;
-    if (hasLeft({ reigns, newest, primary }, withoutEmptyEnd(position))) return false;
+    if (hasLeftLineage({ reigns, newest, primary }, withoutEmptyTimelines(position))) return false;
   }
   // A log that passed through the newest reign's own timeline belongs to that reign, whatever was there before.
-  if (newest?.fork && wentThrough(position, newest.timeline)) return true;
-  if (!chain.some((reign) => reign.epoch === ownEpoch) && mayHoldOwn(reigns, log)) return false;
+  if (newest?.fork && includesTimeline(position, newest.timeline)) return true;
+  if (!chain.some((reign) => reign.epoch === ownEpoch) && mayHoldOwnWrites(reigns, log)) return false;
   if (!newest?.fork || ownEpoch === newest.epoch) return true;
-  const coverage = comparePositions(withoutEmptyEnd(position), newest.fork);
+  const coverage = comparePositions(withoutEmptyTimelines(position), newest.fork);
   return coverage === "equal" || coverage === "behind";
 }
 
@@ -98,27 +98,27 @@ export function onLineage(
  * Whether a log has branched off from the newest reign, onto a timeline that belongs neither to the primary nor to a
  * later reign.
  */
-function hasLeft(
+function hasLeftLineage(
   { reigns, newest, primary }: { reigns: readonly Reign[]; newest: Reign; primary: Position | null },
   position: Position,
 ): boolean {
-  if (primary !== null && haveParted(position, primary)) return true;
+  if (primary !== null && haveForked(position, primary)) return true;
   const left = position.history.findIndex((end) => end.timeline === newest.timeline);
   if (left === -1) return false;
   const next = position.history[left + 1]?.timeline ?? position.timeline;
-  if (primary !== null && wentThrough(primary, next)) return false;
-  return !reigns.some((reign) => reign.timeline === next && ancestry(reigns, reign.epoch).includes(newest));
+  if (primary !== null && includesTimeline(primary, next)) return false;
+  return !reigns.some((reign) => reign.timeline === next && listAncestry(reigns, reign.epoch).includes(newest));
 }
 
 /**
  * Whether a log may hold writes of the member's own epoch. A promotion starts a timeline with its reign's number or a
  * higher one. So a log that ends on a lower timeline holds none, even if the member attempted to open in that epoch.
  */
-function mayHoldOwn(reigns: readonly Reign[], { ownEpoch, position, isWhole = false }: MemberLog): boolean {
+function mayHoldOwnWrites(reigns: readonly Reign[], { ownEpoch, position, isWhole = false }: MemberLog): boolean {
   if (ownEpoch === 0) return false;
   const own = reigns.find((reign) => reign.epoch === ownEpoch);
   const isPromotion = own !== undefined && own.fork !== null;
-  return !isPromotion || !isWhole || withoutEmptyEnd(position).timeline >= own.timeline;
+  return !isPromotion || !isWhole || withoutEmptyTimelines(position).timeline >= own.timeline;
 }
 
 /**
@@ -135,10 +135,10 @@ export function lastOpenedEpoch(reigns: readonly Reign[], epoch: Epoch): Epoch {
  * Lists the epochs in the lineage of `epoch` that started after the last opened one, and were never seen open. A member
  * may have opened in any of them without the coordinator seeing it, and its log then continues in that epoch.
  */
-export function unseenEpochs(reigns: readonly Reign[], epoch: Epoch): Epoch[] {
-  const line = ancestry(reigns, epoch);
-  const opened = line.findIndex((reign) => reign.opened);
-  return line.slice(0, opened === -1 ? line.length : opened).map((reign) => reign.epoch);
+export function listUnopenedEpochs(reigns: readonly Reign[], epoch: Epoch): Epoch[] {
+  const lineage = listAncestry(reigns, epoch);
+  const opened = lineage.findIndex((reign) => reign.opened);
+  return lineage.slice(0, opened === -1 ? lineage.length : opened).map((reign) => reign.epoch);
 }
 
 /**
@@ -153,8 +153,8 @@ export const TIMELINE_LEEWAY = 100;
  * `seen` as far as `TIMELINE_LEEWAY` allows. Spec: OPEN-9
  */
 export function nextTimeline(reigns: readonly Reign[], position: Position, seen = 0): number {
-  const given = Math.max(position.timeline, ...reigns.map((reign) => reign.timeline));
-  return Math.max(given, Math.min(seen, given + TIMELINE_LEEWAY)) + 1;
+  const highestAssigned = Math.max(position.timeline, ...reigns.map((reign) => reign.timeline));
+  return Math.max(highestAssigned, Math.min(seen, highestAssigned + TIMELINE_LEEWAY)) + 1;
 }
 
 /**
@@ -170,7 +170,7 @@ export function exactFork(fork: Position | null, primary: Position): Position | 
  * Updates a reign whose member was seen open at `position`. The fork is corrected because the member may have received
  * more log after it was elected.
  */
-export function seenOpen(entry: Reign, position: Position | null): Reign {
+export function toOpenedReign(entry: Reign, position: Position | null): Reign {
   if (!position) return { ...entry, opened: true };
   return {
     ...entry,

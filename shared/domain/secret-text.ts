@@ -12,7 +12,7 @@ export function canBeToken(text: string): boolean {
 export const TOKEN_REMEDY = "give the token alone, without spaces, line breaks or other text around it";
 
 /** Removes tokens and webhook secrets from a text. The kind of a token stays visible if the token shows it. */
-export function withoutSecrets(text: string): string {
+export function redactSecrets(text: string): string {
   return (
     text
       .replaceAll(/\brex_(operator|viewer|monitor|agent|join)_[\w.-]*[\w-]/g, "rex_$1_...")
@@ -45,9 +45,9 @@ const BEFORE_SECRETS = [
 ].map((before) => new RegExp(`(${before})${VALUE}`, "gi"));
 
 /** Masks the passwords and keys in a line of another program's output. When in doubt, it masks too much. */
-export function withoutPasswords(line: string): string {
-  const text = line.replaceAll(/(:\/\/[^:@/\s]*:)(\S*)/g, (whole, user: string, rest: string) =>
-    rest.includes("@") ? `${user}***${rest.slice(rest.lastIndexOf("@"))}` : whole,
+export function redactPasswords(line: string): string {
+  const text = line.replaceAll(/(:\/\/[^:@/\s]*:)(\S*)/g, (match, user: string, rest: string) =>
+    rest.includes("@") ? `${user}***${rest.slice(rest.lastIndexOf("@"))}` : match,
   );
   return BEFORE_SECRETS.reduce((masked, pattern) => masked.replaceAll(pattern, "$1***"), text);
 }

@@ -15,7 +15,7 @@ export const ROTATION_STAGES = ["begun", "offered", "used", "retired"] as const;
 export type RotationStage = (typeof ROTATION_STAGES)[number];
 
 /** The CAs of a self-hosted coordinator that hosts are to trust. */
-export interface Trust {
+export interface TrustedCas {
   /** As PEM. */
   ca: string;
   /** The fingerprints of the CAs that these replace. */
@@ -41,7 +41,7 @@ export interface SecretsOrder {
   token?: string | undefined;
   /** Keys to accept from peers in addition to `Reply.peerKey`. */
   peerKeys: string[];
-  trust?: Trust | undefined;
+  trust?: TrustedCas | undefined;
   password?: PasswordOrder | undefined;
   /** Changes whenever the CA that signs the connectors' certificates changes. */
   connectorCa?: string | undefined;

@@ -45,7 +45,7 @@ export function isSameVersion(a: ConfigVersion, b: ConfigVersion): boolean {
  * A setting of the document whose value the server takes from another source. `by` names that source, and the command
  * that fixes it.
  */
-export interface Overridden {
+export interface OverriddenSetting {
   name: string;
   by: string;
 }
@@ -56,7 +56,7 @@ export type ConfigOutcome =
    * `awaitsRestart` lists the settings that take effect, or would, only after a restart of the server. It includes
    * removed settings.
    */
-  | { ok: true; awaitsRestart: string[]; overridden: Overridden[] }
+  | { ok: true; awaitsRestart: string[]; overridden: OverriddenSetting[] }
   /** The host keeps its previous document. */
   | { ok: false; code: string; detail: string };
 

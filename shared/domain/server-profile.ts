@@ -23,7 +23,7 @@ export const MAX_PROFILE = {
 export const PROFILE_TIMEOUT_MS = 3_000;
 
 /** The prefix of a hash that replaces a value which may contain a secret, or is too long. */
-export const HASHED = "hmac:";
+export const HASH_PREFIX = "hmac:";
 
 export interface ServerProfile {
   version: string;
@@ -110,7 +110,7 @@ export interface KnownProfile {
   collations: readonly IndexCollation[];
 }
 
-export function noProfiles(wallMs: number): Profiles {
+export function initialProfiles(wallMs: number): Profiles {
   // Order ids start at the wall time, so that an agent cannot mistake a new instance's order for one that it has
   // already handled.
   const asked = Math.floor(wallMs) + 1;

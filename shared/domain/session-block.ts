@@ -13,12 +13,12 @@ export interface BlockResult {
 }
 
 /** Encodes the result for `CommandResult.value`: `2`, or `2 heir-has-all`. */
-export function blockResultValue({ ended, hasSuccessorAll }: BlockResult): string {
+export function encodeBlockResult({ ended, hasSuccessorAll }: BlockResult): string {
   return hasSuccessorAll ? `${ended} ${SUCCESSOR_HAS_ALL}` : String(ended);
 }
 
 /** Parses the output of `encodeBlockResult`. Unknown text counts as no sessions and no confirmation. */
 export function parseBlockResult(value: string): BlockResult {
-  const [ended, word] = value.split(" ");
-  return { ended: Number(ended) || 0, hasSuccessorAll: word === SUCCESSOR_HAS_ALL };
+  const [ended, flag] = value.split(" ");
+  return { ended: Number(ended) || 0, hasSuccessorAll: flag === SUCCESSOR_HAS_ALL };
 }

@@ -3,7 +3,7 @@
  * console's help and completion, and its entry in docs/reference/settings.md. Durations are in milliseconds, sizes in
  * bytes.
  */
-import { amountOf, type EngineName, type LogAmount, unitOf } from "./position.ts";
+import { toLogAmount, type EngineName, type LogAmount, getLogUnit } from "./position.ts";
 import { MIN_LEASE_MS } from "./short-lease.ts";
 import type { ValueOf, ValueType } from "./values.ts";
 
@@ -226,7 +226,7 @@ const DEFAULTS: object = Object.fromEntries(SETTING_KEYS.map((key) => [key, ROWS
 export const DEFAULT_SETTINGS = DEFAULTS as Settings;
 
 /** Converts a key to the name that operators type: `autoRejoin` becomes `auto_rejoin`. */
-export function typedName(key: string): string {
+export function toSettingName(key: string): string {
   return key.replaceAll(/[A-Z]/g, (letter) => `_${letter.toLowerCase()}`);
 }
 
@@ -263,11 +263,11 @@ export function checkSettings(settings: Settings): SettingProblem[] {
   }
   const longestMs = expiryWaitMs({ ttlMs: settings.ttlMs, fenceMs: MAX_FENCE_MS }, settings);
   if (longestMs > MAX_PROMISE_MS) {
-    const most = Math.max(0, settings.ttlMs - (longestMs - MAX_PROMISE_MS));
+    const maxTtlMs = Math.max(0, settings.ttlMs - (longestMs - MAX_PROMISE_MS));
     problems.push({
       key: "ttlMs",
       value: settings.ttlMs,
-      remedy: `use at most ${most}: with the longest fence and the margin it is how long members are bound by a promise, ${MAX_PROMISE_MS} at most`,
+      remedy: `use at most ${maxTtlMs}: with the longest fence and the margin it is how long members are bound by a promise, ${MAX_PROMISE_MS} at most`,
     });
   }
   return problems;
@@ -280,7 +280,7 @@ export function checkSettings(settings: Settings): SettingProblem[] {
 export function findConflicts(settings: Settings): SettingProblem[] {
   const { pollMs, pollTimeoutMs, collectMs } = settings;
   const twoPollsMs = 2 * (pollMs + pollTimeoutMs);
-  const least: [Extract<keyof Settings, `${string}Ms`>, number, string][] = [
+  const minimums: [Extract<keyof Settings, `${string}Ms`>, number, string][] = [
     ["ttlMs", MIN_LEASE_MS, "lease firewalls count whole seconds, and would close the port of a healthy primary"],
     ["silentMs", twoPollsMs, "two polls and their timeouts must fit, or members fail between two polls"],
     [
@@ -290,9 +290,9 @@ export function findConflicts(settings: Settings): SettingProblem[] {
     ],
     ["failoverMs", collectMs + pollMs + pollTimeoutMs + 1, "it must be longer than the wait for candidates"],
   ];
-  return least
-    .filter(([key, leastMs]) => settings[key] < leastMs)
-    .map(([key, leastMs, why]) => ({ key, value: settings[key], remedy: `use at least ${leastMs}: ${why}` }));
+  return minimums
+    .filter(([key, minMs]) => settings[key] < minMs)
+    .map(([key, minMs, why]) => ({ key, value: settings[key], remedy: `use at least ${minMs}: ${why}` }));
 }
 
 /** The longest time that a promise may be binding, and therefore the longest wait for a lease to expire. */
@@ -312,6 +312,6 @@ export function expiryWaitMs(
 }
 
 /** How much of the primary's log a successor may be missing, in the engine's unit. Spec: CHOOSE-6 */
-export function lossLimitOf({ maxLossBytes, maxLossTransactions }: Settings, engine: EngineName): LogAmount {
-  return amountOf({ engine }, unitOf(engine) === "bytes" ? maxLossBytes : maxLossTransactions);
+export function getLossLimit({ maxLossBytes, maxLossTransactions }: Settings, engine: EngineName): LogAmount {
+  return toLogAmount({ engine }, getLogUnit(engine) === "bytes" ? maxLossBytes : maxLossTransactions);
 }

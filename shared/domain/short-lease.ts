@@ -14,7 +14,7 @@ export const MIN_LONG_LEASE_MS = 3_000;
 /** The longest pause between two polls under a short lease. */
 export const SHORT_LEASE_POLL_MS = 200;
 /** A short lease is renewed when this much is left, so that the port stays open for at least another 0.65 s. */
-const MIN_LEFT_MS = 1_650;
+const SHORT_LEASE_THRESHOLD_MS = 1_650;
 
 export function isShortLease(ttlMs: number): boolean {
   return ttlMs >= MIN_LEASE_MS && ttlMs < MIN_LONG_LEASE_MS;
@@ -31,14 +31,14 @@ export function isTolerantLease(ttlMs: number): boolean {
 }
 
 /** The minimum remaining time of a lease during normal operation. */
-export function leastLeftMs({ ttlMs, pollMs }: { ttlMs: number; pollMs: number }): number {
-  return isTolerantLease(ttlMs) ? ttlMs - Math.max(pollMs, RENEWAL_MS) : leftWhenDueMs(ttlMs) - pollMs;
+export function minLeaseRemainingMs({ ttlMs, pollMs }: { ttlMs: number; pollMs: number }): number {
+  return isTolerantLease(ttlMs) ? ttlMs - Math.max(pollMs, RENEWAL_MS) : renewalThresholdMs(ttlMs) - pollMs;
 }
 
 /** The remaining time at which a lease is due for renewal, by the coordinator or by promises. */
-export function leftWhenDueMs(ttlMs: number): number {
+export function renewalThresholdMs(ttlMs: number): number {
   if (isTolerantLease(ttlMs)) return ttlMs - RENEWAL_MS + EARLY_MS;
-  return Math.max((ttlMs * 2) / 3, isShortLease(ttlMs) ? MIN_LEFT_MS : 0);
+  return Math.max((ttlMs * 2) / 3, isShortLease(ttlMs) ? SHORT_LEASE_THRESHOLD_MS : 0);
 }
 
 /** The minimum length of a lease when its holder's agent is about to be restarted. */

@@ -1,33 +1,33 @@
 /** A coordinator and its standby: their addresses, and the status that they exchange. */
 
-export interface Address {
+export interface CoordinatorAddress {
   url: string;
   /** The certificates of the coordinator's CA, as PEM; null for a public CA, and for plain http. */
   ca: string | null;
 }
 
 /** The two coordinators of a dataservice, as one of them stores them. Whichever is not active is the standby. */
-export interface Pair {
+export interface StandbyPair {
   /** The wall time at which the pair was set up or ended. Of two records, the later one wins. */
   id: number;
-  own: Address;
-  other: Address;
+  own: CoordinatorAddress;
+  other: CoordinatorAddress;
   /** Neither coordinator takes over automatically any more. A superseded one still refers agents to the other. */
   isEnded: boolean;
 }
 
 /** Whether there is a pair whose standby takes over automatically. */
-export function isInForce(pair: Pair | null | undefined): pair is Pair & { isEnded: false } {
+export function isPairActive(pair: StandbyPair | null | undefined): pair is StandbyPair & { isEnded: false } {
   return pair?.isEnded === false;
 }
 
 /** The same pair, as the other coordinator stores it. */
-export function mirrored(pair: Pair): Pair {
+export function mirrorPair(pair: StandbyPair): StandbyPair {
   return { ...pair, own: pair.other, other: pair.own };
 }
 
 /** The status that a coordinator reports to the other one. `deciding` means active. */
-export interface Standing {
+export interface PairStatus {
   role: "deciding" | "taking-over" | "superseded";
   /**
    * The number of its own installation, or of the installation whose state it has copied, and the version of that
@@ -40,5 +40,5 @@ export interface Standing {
 /** The addresses that agents poll. `id` is that of the pair. */
 export interface Coordinators {
   id: number;
-  addresses: Address[];
+  addresses: CoordinatorAddress[];
 }

@@ -2,7 +2,7 @@
  * Host replacement: the configuration that a new host inherits from the host that it replaces, and how its data and its
  * replication stream are told apart from the old host's.
  */
-import { isKnownToFirstAgents, type MemberName } from "./names.ts";
+import { isProtocol1Name, type MemberName } from "./names.ts";
 
 /**
  * Keys of `agent.toml`, such as `monitoring.port`, with their values. Null means that the key is set, but its value is
@@ -13,21 +13,21 @@ export type AgentKeys = Record<string, string | number | boolean | null>;
 /** The limits of `AgentKeys`: the number of keys, and the length of a name and of a value in characters. */
 export const MAX_AGENT_KEYS = { count: 64, name: 64, value: 512 } as const;
 
-export interface Legacy {
+export interface InheritedConfig {
   keys: AgentKeys;
   /** Whether the timer for backups was enabled. */
   hasTimer: boolean;
 }
 
-const COPY = "copy-";
+const COPY_PREFIX = "copy-";
 
 /** Builds the data incarnation of a new agent whose data directory starts as a copy of the primary. */
-export function incarnationOfCopy(random: string): string {
-  return `${COPY}${random}`;
+export function buildCopyIncarnation(random: string): string {
+  return `${COPY_PREFIX}${random}`;
 }
 
-export function isIncarnationOfCopy(incarnation: string): boolean {
-  return incarnation.startsWith(COPY);
+export function isCopyIncarnation(incarnation: string): boolean {
+  return incarnation.startsWith(COPY_PREFIX);
 }
 
 export const STREAM_TAG = /^[0-9a-f]{6}$/;
@@ -37,13 +37,13 @@ export const STREAM_TAG = /^[0-9a-f]{6}$/;
  * that under the member's own name, so a replacement host adds a tag. The result is truncated so that every agent that
  * accepts the member's name also accepts it. Spec: HOSTS-3
  */
-export function streamNameOf(member: MemberName, tag: string | undefined): string {
+export function buildStreamName(member: MemberName, tag: string | undefined): string {
   if (tag === undefined) return member;
   const suffix = `--${tag}`;
-  return `${member.slice(0, (isKnownToFirstAgents(member) ? 32 : 63) - suffix.length)}${suffix}`;
+  return `${member.slice(0, (isProtocol1Name(member) ? 32 : 63) - suffix.length)}${suffix}`;
 }
 
 /** Whether `name` is this member's stream name, with any tag or without one. */
-export function isStreamOf(name: string, member: MemberName): boolean {
-  return name === streamNameOf(member, /--([0-9a-f]{6})$/.exec(name)?.[1]) || name === member;
+export function isMemberStream(name: string, member: MemberName): boolean {
+  return name === buildStreamName(member, /--([0-9a-f]{6})$/.exec(name)?.[1]) || name === member;
 }

@@ -7,8 +7,8 @@ const MAX_OFFSET_MINUTES = 14 * 60;
 /** Thrown when a text is not a valid time, or is ambiguous. */
 export class TimeError extends Error {
   readonly remedy: string;
-  constructor(fault: string, remedy: string) {
-    super(fault);
+  constructor(message: string, remedy: string) {
+    super(message);
     this.remedy = remedy;
   }
 }
@@ -17,10 +17,10 @@ export class TimeError extends Error {
  * Converts between instants and local times. A local time is what a clock in the zone shows, in milliseconds as if it
  * were UTC.
  */
-export interface Zone {
-  readingAt: (wallMs: number) => number;
+export interface TimeZone {
+  toLocalTime: (wallMs: number) => number;
   /** Throws a TimeError if that local time is skipped or occurs twice in the zone. */
-  instantOf: (reading: number) => number;
+  toInstant: (localMs: number) => number;
 }
 
 /**
@@ -75,78 +75,78 @@ const AMBIGUOUS: Record<string, string> = {
  * Parses a zone in lower case; an empty string means UTC. Returns null if the text does not look like a zone, and
  * throws a TimeError if the zone is unknown or ambiguous.
  */
-export function parseZone(word: string): Zone | null {
-  const offset = /^(?:utc?|gmt|z)? ?(?:([+-])(\d\d?):?([0-5]\d)?)?$/.exec(word);
+export function parseZone(text: string): TimeZone | null {
+  const offset = /^(?:utc?|gmt|z)? ?(?:([+-])(\d\d?):?([0-5]\d)?)?$/.exec(text);
   if (offset) {
     const [, sign, hours = 0, minutes = 0] = offset;
     const size = Number(hours) * 60 + Number(minutes);
     if (size > MAX_OFFSET_MINUTES)
       throw new TimeError("no time zone has that offset", "give one from -12:00 to +14:00");
-    return fixed((sign === "-" ? -size : size) * MINUTE_MS);
+    return fixedOffsetZone((sign === "-" ? -size : size) * MINUTE_MS);
   }
-  if (/^[a-z]+\/[\w/+-]+$/.test(word)) return named(word);
-  if (!/^[a-z]{3,4}$/.test(word)) return null;
-  const [name, known, choices] = [word.toUpperCase(), ABBREVIATIONS[word], AMBIGUOUS[word]];
-  if (known) return abbreviated(name, ...known);
+  if (/^[a-z]+\/[\w/+-]+$/.test(text)) return ianaZone(text);
+  if (!/^[a-z]{3,4}$/.test(text)) return null;
+  const [name, known, choices] = [text.toUpperCase(), ABBREVIATIONS[text], AMBIGUOUS[text]];
+  if (known) return abbreviatedZone(name, ...known);
   if (choices) throw new TimeError(`${name} names several time zones`, `give an offset, or a name such as ${choices}`);
-  throw unknownZone(name);
+  throw unknownZoneError(name);
 }
 
-function unknownZone(name: string): TimeError {
+function unknownZoneError(name: string): TimeError {
   return new TimeError(
     `the time zone ${name} is unknown`,
     "give an offset such as +01:00, or a name such as Europe/Berlin",
   );
 }
 
-function fixed(offsetMs: number): Zone {
-  return { readingAt: (wallMs) => wallMs + offsetMs, instantOf: (reading) => reading - offsetMs };
+function fixedOffsetZone(offsetMs: number): TimeZone {
+  return { toLocalTime: (wallMs) => wallMs + offsetMs, toInstant: (localMs) => localMs - offsetMs };
 }
 
 /**
  * Rejects a standard-time abbreviation during summer time: by `09:00 CET` in July, some people mean +01:00 and others
  * the local time in Berlin.
  */
-function abbreviated(name: string, hours: number, region?: string): Zone {
-  const zone = fixed(hours * 60 * MINUTE_MS);
+function abbreviatedZone(name: string, hours: number, region?: string): TimeZone {
+  const zone = fixedOffsetZone(hours * 60 * MINUTE_MS);
   if (region === undefined) return zone;
-  const instantOf = (reading: number): number => {
-    const wallMs = zone.instantOf(reading);
-    if (named(region).readingAt(wallMs) === reading) return wallMs;
+  const toInstant = (localMs: number): number => {
+    const wallMs = zone.toInstant(localMs);
+    if (ianaZone(region).toLocalTime(wallMs) === localMs) return wallMs;
     throw new TimeError(
       `${name} is standard time, and ${region} has daylight saving time then`,
-      `give ${region} or ${offsetText(reading - wallMs)} in its place`,
+      `give ${region} or ${formatOffset(localMs - wallMs)} in its place`,
     );
   };
-  return { ...zone, instantOf };
+  return { ...zone, toInstant };
 }
 
-function named(timeZone: string): Zone {
+function ianaZone(timeZone: string): TimeZone {
   let format: Intl.DateTimeFormat;
   try {
     format = new Intl.DateTimeFormat("en-US", { timeZone, timeZoneName: "longOffset" });
   } catch {
-    throw unknownZone(timeZone);
+    throw unknownZoneError(timeZone);
   }
   const offsetAt = (wallMs: number): number => {
     const [, sign, hours = 0, minutes = 0] = /GMT([+-])(\d\d):(\d\d)/.exec(format.format(wallMs)) ?? [];
     return (sign === "-" ? -1 : 1) * (Number(hours) * 60 + Number(minutes)) * MINUTE_MS;
   };
-  const instantOf = (reading: number): number => {
-    const around = [...new Set([offsetAt(reading - DAY_MS), offsetAt(reading + DAY_MS)])];
-    const [offset, second] = around.filter((each) => offsetAt(reading - each) === each);
-    if (offset !== undefined && second === undefined) return reading - offset;
+  const toInstant = (localMs: number): number => {
+    const around = [...new Set([offsetAt(localMs - DAY_MS), offsetAt(localMs + DAY_MS)])];
+    const [offset, second] = around.filter((each) => offsetAt(localMs - each) === each);
+    if (offset !== undefined && second === undefined) return localMs - offset;
     throw new TimeError(
       offset === undefined
         ? "clocks there skip that time when daylight saving time begins"
         : "clocks there show that time twice when daylight saving time ends",
-      `give an offset in place of the zone: ${around.map(offsetText).join(" before the change, ")} after it`,
+      `give an offset in place of the zone: ${around.map(formatOffset).join(" before the change, ")} after it`,
     );
   };
-  return { readingAt: (wallMs) => wallMs + offsetAt(wallMs), instantOf };
+  return { toLocalTime: (wallMs) => wallMs + offsetAt(wallMs), toInstant };
 }
 
 /** `+05:30` */
-function offsetText(offsetMs: number): string {
+function formatOffset(offsetMs: number): string {
   return `${offsetMs < 0 ? "-" : "+"}${new Date(Math.abs(offsetMs)).toISOString().slice(11, 16)}`;
 }

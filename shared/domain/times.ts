@@ -2,7 +2,7 @@
  * Parses points in time. It accepts ages, and the formats that Interrex, `date`, the journal and the servers' logs
  * print. A time without a zone is in UTC. A text that could mean two instants, or none, is rejected.
  */
-import { parseZone, TimeError, type Zone } from "./time-zones.ts";
+import { parseZone, TimeError, type TimeZone } from "./time-zones.ts";
 import { parseDuration } from "./values.ts";
 
 const DAY_MS = 86_400_000;
@@ -48,7 +48,7 @@ export interface TimeContext {
  * so does a date without a year.
  */
 export function parseTime(typed: string, context: TimeContext): number {
-  const text = normalized(typed);
+  const text = normalizeTimeText(typed);
   const ageMs = parseAge(text);
   if (ageMs !== null) return context.nowMs - ageMs;
   // Unix time, in seconds or in milliseconds as JSON output has it.
@@ -56,14 +56,14 @@ export function parseTime(typed: string, context: TimeContext): number {
   if (/^@?\d{13}$/.test(text)) return Number(text.replace("@", ""));
   if (/^\d{8}-\d{6}f/.test(text))
     throw new TimeError("pgBackRest's label does not say its time zone", "give the time that `backups` shows");
-  return parseCalendarTime(text.replace(COMPACT, expanded), context);
+  return parseCalendarTime(text.replace(COMPACT, expandCompactTime), context);
 }
 
 /**
  * Converts to lower case, and removes the brackets that `ls` prints and the characters that browsers and word
  * processors insert.
  */
-function normalized(typed: string): string {
+function normalizeTimeText(typed: string): string {
   return typed
     .normalize("NFKC")
     .toLowerCase()
@@ -81,7 +81,9 @@ function isInNumber(text: string, at: number): boolean {
   return /^\d,\d+ ?[a-z]/.test(text.slice(at - 1));
 }
 
-function expanded(...[, year, month, day, hours = "00", minutes = "00", seconds = "00", ms = "0"]: string[]): string {
+function expandCompactTime(
+  ...[, year, month, day, hours = "00", minutes = "00", seconds = "00", ms = "0"]: string[]
+): string {
   return `${year}-${month}-${day} ${hours}:${minutes}:${seconds}.${ms}`;
 }
 
@@ -116,40 +118,40 @@ function parseCalendarTime(text: string, context: TimeContext): number {
   const year = date?.month !== undefined && date.year === undefined ? take(/(?:^| )(\d{4})$/)?.[1] : undefined;
   const zone = date || (clock && weekday === undefined) ? parseZone(rest) : null;
   if (zone === null) throw new TimeError("that cannot be read as a time", FORMS);
-  const timeMs = clock ? timeOfDay(clock) : 0;
-  if (!date) return zone.instantOf(lastReading(timeMs, zone, context));
-  const dayMs = dayOf({ ...date, ...(year !== undefined && { year }) }, zone.readingAt(context.nowMs));
+  const timeMs = clock ? parseTimeOfDay(clock) : 0;
+  if (!date) return zone.toInstant(findLatestOccurrence(timeMs, zone, context));
+  const dayMs = resolveDay({ ...date, ...(year !== undefined && { year }) }, zone.toLocalTime(context.nowMs));
   const actual = WEEKDAYS[new Date(dayMs).getUTCDay()] ?? "";
   if (!actual.startsWith(weekday ?? ""))
-    throw new TimeError(`that date is a ${capitalized(actual)}`, "correct the date, or leave the weekday out");
-  return zone.instantOf(dayMs + timeMs);
+    throw new TimeError(`that date is a ${capitalize(actual)}`, "correct the date, or leave the weekday out");
+  return zone.toInstant(dayMs + timeMs);
 }
 
-function timeOfDay([, hourText, minutes = "0", seconds = "0", fraction = "", half]: RegExpExecArray): number {
+function parseTimeOfDay([, hourText, minutes = "0", seconds = "0", fraction = "", meridiem]: RegExpExecArray): number {
   const typedHour = Number(hourText);
-  const hour = half === undefined ? typedHour : (typedHour % 12) + (half === "p" ? 12 : 0);
+  const hour = meridiem === undefined ? typedHour : (typedHour % 12) + (meridiem === "p" ? 12 : 0);
   const ms =
     ((hour * 60 + Number(minutes)) * 60 + Number(seconds)) * 1_000 + Number(fraction.padEnd(3, "0").slice(0, 3));
-  const isHour = half === undefined || (typedHour >= 1 && typedHour <= 12);
+  const isHour = meridiem === undefined || (typedHour >= 1 && typedHour <= 12);
   if (isHour && Number(minutes) < 60 && Number(seconds) < 60 && ms <= DAY_MS) return ms;
   throw new TimeError("there is no such time of day", "give 00:00 to 24:00, or 1 to 12 with AM or PM");
 }
 
-function lastReading(timeMs: number, zone: Zone, { nowMs, notBeforeMs = -Infinity }: TimeContext): number {
-  const now = zone.readingAt(nowMs);
+function findLatestOccurrence(timeMs: number, zone: TimeZone, { nowMs, notBeforeMs = -Infinity }: TimeContext): number {
+  const now = zone.toLocalTime(nowMs);
   const today = startOfDay(now) + timeMs;
-  const isTooEarly = Number.isFinite(notBeforeMs) && today - DAY_MS < zone.readingAt(notBeforeMs);
+  const isTooEarly = Number.isFinite(notBeforeMs) && today - DAY_MS < zone.toLocalTime(notBeforeMs);
   return today <= now + CLOCK_SKEW_MS || isTooEarly ? today : today - DAY_MS;
 }
 
-function startOfDay(reading: number): number {
-  return Math.floor(reading / DAY_MS) * DAY_MS;
+function startOfDay(localMs: number): number {
+  return Math.floor(localMs / DAY_MS) * DAY_MS;
 }
 
 /** Returns the local time at the start of the given day. `now` is a local time too. */
-function dayOf(parts: DateParts, now: number): number {
+function resolveDay(parts: DateParts, now: number): number {
   if (parts.word !== undefined) return startOfDay(now) - (parts.word === "yesterday" ? DAY_MS : 0);
-  const [month, day] = monthAndDay(parts);
+  const [month, day] = parseMonthAndDay(parts);
   const thisYear = new Date(now).getUTCFullYear();
   const year = Number(parts.year ?? thisYear - Number(Date.UTC(thisYear, month - 1, day) > now + DAY_MS));
   const date = new Date(0);
@@ -158,10 +160,10 @@ function dayOf(parts: DateParts, now: number): number {
   const name = MONTHS[month - 1];
   if (name === undefined) throw new TimeError(`there is no month ${month}`, ISO_DATE);
   const days = new Date(Date.UTC(year, month, 0)).getUTCDate();
-  throw new TimeError(`${capitalized(name)} ${year} has ${days} days`, `give a day from 1 to ${days}`);
+  throw new TimeError(`${capitalize(name)} ${year} has ${days} days`, `give a day from 1 to ${days}`);
 }
 
-function monthAndDay({ year, month = "", day, first, second }: DateParts): [month: number, day: number] {
+function parseMonthAndDay({ year, month = "", day, first, second }: DateParts): [month: number, day: number] {
   if (first === undefined || second === undefined) {
     const number = /^\d/.test(month) ? Number(month) : MONTHS.findIndex((name) => name.startsWith(month)) + 1;
     return [number, Number(day)];
@@ -172,6 +174,6 @@ function monthAndDay({ year, month = "", day, first, second }: DateParts): [mont
   throw new TimeError("either the day or the month may come first", `give ${year}-${x}-${y} or ${year}-${y}-${x}`);
 }
 
-function capitalized(word: string): string {
+function capitalize(word: string): string {
   return word.charAt(0).toUpperCase() + word.slice(1);
 }

@@ -1,7 +1,7 @@
 /** Timings: the tested presets for the settings that decide how soon a silent primary is replaced. Spec: SETTING-5 */
 import type { Durability } from "./datasource.ts";
 import { DEFAULT_SETTINGS, expiryWaitMs, type Settings } from "./settings.ts";
-import { isTolerantLease, leastLeftMs } from "./short-lease.ts";
+import { isTolerantLease, minLeaseRemainingMs } from "./short-lease.ts";
 
 const KEYS = ["ttlMs", "marginMs", "pollMs", "pollTimeoutMs", "silentMs", "suspicionMs", "collectMs"] as const;
 
@@ -40,14 +40,14 @@ export const MEDIUM_SETTINGS: Settings = { ...DEFAULT_SETTINGS, ...MEDIUM, takeo
 export function toleranceMs(timing: Timing, durability: Durability): number {
   const { silentMs, suspicionMs, pollMs, pollTimeoutMs } = timing;
   const silenceMs = durability === "sync" ? Math.min(silentMs, suspicionMs) : silentMs;
-  return Math.max(0, Math.floor(Math.min(leastLeftMs(timing), silenceMs - pollMs)) - 2 * pollTimeoutMs);
+  return Math.max(0, Math.floor(Math.min(minLeaseRemainingMs(timing), silenceMs - pollMs)) - 2 * pollTimeoutMs);
 }
 
 /**
  * How long after its last poll the coordinator waits for a silent primary without a lease firewall, before the election
  * starts.
  */
-export function lostHostMs(timing: Timing, durability: Durability): number {
+export function lostHostWaitMs(timing: Timing, durability: Durability): number {
   const settings = { ...DEFAULT_SETTINGS, ...timing };
   return Math.min(expiryWaitMs(settings, settings), durability === "sync" ? timing.suspicionMs : Infinity);
 }
@@ -59,17 +59,17 @@ const BEYOND_TOLERANCE_MS = [
 ] as const;
 
 /** Returns the settings that `set timing` changes. Timeouts outside the preset are only ever raised. */
-export function changeToTiming(name: TimingName, settings: Settings): Partial<Settings> {
+export function computeTimingChange(name: TimingName, settings: Settings): Partial<Settings> {
   const timing = TIMINGS[name];
   if (!isTolerantLease(timing.ttlMs)) return timing;
-  const least = BEYOND_TOLERANCE_MS.map(([key, ms]) => [key, toleranceMs(timing, "async") + ms] as const);
-  return { ...timing, ...Object.fromEntries(least.filter(([key, ms]) => settings[key] < ms)) };
+  const minimums = BEYOND_TOLERANCE_MS.map(([key, ms]) => [key, toleranceMs(timing, "async") + ms] as const);
+  return { ...timing, ...Object.fromEntries(minimums.filter(([key, ms]) => settings[key] < ms)) };
 }
 
 /** Returns the name of the preset that matches the settings, or null if none does. */
-export function timingOf(settings: Timing): TimingName | null {
+export function findTimingName(settings: Timing): TimingName | null {
   return TIMING_NAMES.find((name) => KEYS.every((key) => settings[key] === TIMINGS[name][key])) ?? null;
 }
 
 /** While both agents respond, a step of fetching a tail may take this many times `salvageMs`. Spec: CHOOSE-10 */
-export const BUSY_TIMES = 5;
+export const TAIL_TIMEOUT_FACTOR = 5;

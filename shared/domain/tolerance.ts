@@ -5,8 +5,16 @@
 import type { Durability } from "./datasource.ts";
 import { formatDuration, formatSeconds } from "./durations.ts";
 import type { HostName } from "./names.ts";
-import { lostHostMs, type Timing, TIMING_NAMES, type TimingName, timingOf, TIMINGS, toleranceMs } from "./timing.ts";
-import { utcDateAndTime } from "./utc.ts";
+import {
+  lostHostWaitMs,
+  type Timing,
+  TIMING_NAMES,
+  type TimingName,
+  findTimingName,
+  TIMINGS,
+  toleranceMs,
+} from "./timing.ts";
+import { formatUtcDateTime } from "./utc.ts";
 
 export const DAY_MS = 86_400_000;
 export const SILENCES_KEPT_MS = 30 * DAY_MS;
@@ -44,47 +52,57 @@ export interface Tolerance {
   commands: string[];
 }
 
-export function toleranceOf(settings: Timing, durability: Durability, hosts: HostSilences[]): Tolerance {
+export function evaluateTolerance(settings: Timing, durability: Durability, hosts: HostSilences[]): Tolerance {
   const members = hosts.filter(({ isMember }) => isMember);
   const [longest = null] = members
     .flatMap(({ host, silences: [first] }) => (first ? [{ host, ...first }] : []))
     .toSorted((a, b) => b.ms - a.ms);
-  const ownMs = toleranceMs(settings, durability);
-  const isKnown = members.every(({ observedMs }) => observedMs >= MIN_OBSERVED_MS);
+  const currentToleranceMs = toleranceMs(settings, durability);
+  const isObservedLongEnough = members.every(({ observedMs }) => observedMs >= MIN_OBSERVED_MS);
   // One poll interval is added, because a disturbance may begin just after a poll and is noticed only when the next
   // poll is due.
   const neededMs = (longest?.ms ?? 0) + Math.min(settings.pollMs, TIMINGS.default.pollMs);
-  const leastMs = isKnown ? neededMs : Math.max(neededMs, toleranceMs(TIMINGS.default, durability));
-  const found = {
-    timing: timingOf(settings),
-    toleranceMs: ownMs,
+  const minToleranceMs = isObservedLongEnough ? neededMs : Math.max(neededMs, toleranceMs(TIMINGS.default, durability));
+  const findings = {
+    timing: findTimingName(settings),
+    toleranceMs: currentToleranceMs,
     observedMs: Math.max(0, ...members.map(({ observedMs }) => observedMs)),
     longest,
-    affordable: TIMING_NAMES.find((name) => toleranceMs(TIMINGS[name], durability) >= leastMs) ?? null,
+    affordable: TIMING_NAMES.find((name) => toleranceMs(TIMINGS[name], durability) >= minToleranceMs) ?? null,
   };
-  const advice = adviceOf(found, { settings, durability, isKnown, isEnough: ownMs >= neededMs || !longest });
-  return { ...found, hosts, detail: `${timingText(found, durability)} ${silenceText(found)}`, ...advice };
+  const advice = recommendTiming(findings, {
+    settings,
+    durability,
+    isKnown: isObservedLongEnough,
+    isEnough: currentToleranceMs >= neededMs || !longest,
+  });
+  return {
+    ...findings,
+    hosts,
+    detail: `${describeTiming(findings, durability)} ${describeLongestSilence(findings)}`,
+    ...advice,
+  };
 }
 
-type Found = Omit<Tolerance, "hosts" | "detail" | "remedy" | "commands">;
+type ToleranceFindings = Omit<Tolerance, "hosts" | "detail" | "remedy" | "commands">;
 
-function timingText({ timing, toleranceMs: ms }: Found, durability: Durability): string {
+function describeTiming({ timing, toleranceMs: ms }: ToleranceFindings, durability: Durability): string {
   const what = ms > 0 ? `a silence of ${formatSeconds(ms)}` : "no silence for certain";
   return `The timing is ${timing ?? "your own"}: ${durability === "sync" ? "under sync " : ""}it tolerates ${what}.`;
 }
 
-function silenceText({ observedMs, longest, toleranceMs: ms }: Found): string {
+function describeLongestSilence({ observedMs, longest, toleranceMs: ms }: ToleranceFindings): string {
   if (observedMs === 0 && !longest) return "No member has been observed yet.";
   const period = observedMs < 2 * DAY_MS ? formatDuration(observedMs) : `${Math.floor(observedMs / DAY_MS)} days`;
   const head = `In the last ${period}, restarts and outages aside,`;
   if (!longest) return `${head} no member was seen to be silent.`;
   const margin =
     longest.ms > ms ? `${formatSeconds(longest.ms - ms)} too long` : `${formatSeconds(ms - longest.ms)} to spare`;
-  return `${head} the longest was ${formatSeconds(longest.ms)}, of ${longest.host} at ${utcDateAndTime(longest.endedWallMs)} UTC: ${margin}.`;
+  return `${head} the longest was ${formatSeconds(longest.ms)}, of ${longest.host} at ${formatUtcDateTime(longest.endedWallMs)} UTC: ${margin}.`;
 }
 
-function adviceOf(
-  { timing, affordable, longest, toleranceMs: ownMs }: Found,
+function recommendTiming(
+  { timing, affordable, longest, toleranceMs: currentToleranceMs }: ToleranceFindings,
   {
     settings,
     durability,
@@ -93,7 +111,7 @@ function adviceOf(
   }: { settings: Timing; durability: Durability; isKnown: boolean; isEnough: boolean },
 ): Pick<Tolerance, "remedy" | "commands"> {
   const offer = (verdict: string, ...names: TimingName[]) => ({
-    remedy: [verdict, ...names.map((name) => offerText(name, settings, durability))].join(" "),
+    remedy: [verdict, ...names.map((name) => describeTimingOption(name, settings, durability))].join(" "),
     commands: names.map((name) => `set timing ${name}`),
   });
   if (affordable === null)
@@ -102,15 +120,15 @@ function adviceOf(
     );
   if (!isEnough && affordable !== timing) return offer("These hosts need a more tolerant timing.", affordable);
   // This is how operators of a dataservice from an earlier version learn about the current default.
-  const usual: TimingName[] = ownMs < toleranceMs(TIMINGS.default, durability) ? ["default"] : [];
+  const usual: TimingName[] = currentToleranceMs < toleranceMs(TIMINGS.default, durability) ? ["default"] : [];
   if (!isKnown) return offer("How short a timing these hosts can afford is known after 7 days.", ...usual);
   const others = new Set([affordable, ...usual].filter((name) => name !== timing));
   return offer(`The shortest timing that these hosts can afford is ${affordable}.`, ...others);
 }
 
-function offerText(name: TimingName, settings: Timing, durability: Durability): string {
+function describeTimingOption(name: TimingName, settings: Timing, durability: Durability): string {
   const timing = TIMINGS[name];
-  const [tolerated, lost] = [toleranceMs(timing, durability), lostHostMs(timing, durability)].map(formatSeconds);
+  const [tolerated, lost] = [toleranceMs(timing, durability), lostHostWaitMs(timing, durability)].map(formatSeconds);
   const check =
     timing.pollTimeoutMs < settings.pollTimeoutMs ? `; run \`rex coordinator check --timing ${name}\` first` : "";
   return `\`set timing ${name}\` tolerates ${tolerated}, and waits up to ${lost} for a lost host${check}.`;

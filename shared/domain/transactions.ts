@@ -43,31 +43,41 @@ export type TransactionFate =
   | { fate: "spared" };
 
 /** Builds the `transactions` field of a command's result, within the limits of a poll. */
-export function reportOf(all: readonly Transaction[]): { transactions?: Transactions } {
+export function buildTransactionsReport(all: readonly Transaction[]): { transactions?: Transactions } {
   if (all.length === 0) return {};
   const oldest = all.toSorted((a, b) => b.ageMs - a.ageMs).slice(0, MAX_TRANSACTIONS.named);
   return { transactions: { count: all.length, oldest: oldest.map(withinLimits) } };
 }
 
 function withinLimits({ session, user, database, client, ageMs, isIdle }: Transaction): Transaction {
-  return { session, user: cut(user), database: cut(database), client: cut(client), ageMs: Math.floor(ageMs), isIdle };
+  return {
+    session,
+    user: truncate(user),
+    database: truncate(database),
+    client: truncate(client),
+    ageMs: Math.floor(ageMs),
+    isIdle,
+  };
 }
 
-function cut(text: string): string {
+function truncate(text: string): string {
   return text.slice(0, MAX_TRANSACTIONS.text);
 }
 
-export function transactionLines(transactions: Transactions): string[] {
-  return sessionLines(transactions, (ageMs) => `, open for ${Math.floor(ageMs / 1_000)} s`);
+export function formatTransactionLines(transactions: Transactions): string[] {
+  return formatSessionLines(transactions, (ageMs) => `, open for ${Math.floor(ageMs / 1_000)} s`);
 }
 
 /**
  * Returns one line for each listed session, and one for the rest. Control characters are replaced, because clients
  * choose the names.
  */
-export function sessionLines({ count, oldest }: Transactions, ageText: (ageMs: number) => string = () => ""): string[] {
+export function formatSessionLines(
+  { count, oldest }: Transactions,
+  formatAge: (ageMs: number) => string = () => "",
+): string[] {
   const named = oldest.map(({ session, user, database, client, ageMs, isIdle }) =>
-    `session ${session} (user=${user}, database=${database}, client=${client})${ageText(ageMs)}, ${isIdle ? "idle" : "active"}`.replaceAll(
+    `session ${session} (user=${user}, database=${database}, client=${client})${formatAge(ageMs)}, ${isIdle ? "idle" : "active"}`.replaceAll(
       /\p{C}/gu,
       "?",
     ),

@@ -28,34 +28,34 @@ const MILLISECONDS: Record<string, number> = Object.fromEntries(
     "w week weeks": 604_800_000,
   }).flatMap(([words, ms]) => words.split(" ").map((word) => [word, ms])),
 );
-const TRUTHS = { true: true, yes: true, on: true, "1": true, false: false, no: false, off: false, "0": false };
+const BOOLEANS = { true: true, yes: true, on: true, "1": true, false: false, no: false, off: false, "0": false };
 
 function lookUp<T>(table: Readonly<Record<string, T>>, word: string): T | null {
   const key = word.trim().toLowerCase();
   return Object.hasOwn(table, key) ? (table[key] ?? null) : null;
 }
 
-function parseAmount(text: string, units: Readonly<Record<string, number>>, bare: number): number | null {
+function parseAmount(text: string, units: Readonly<Record<string, number>>, defaultFactor: number): number | null {
   const [, digits, unit = ""] =
     /^(\d{1,15}(?:\.\d{1,6})?|\.\d{1,6}) ?([a-z]*)$/i.exec(text.trim().replaceAll("_", "")) ?? [];
-  const factor = unit === "" ? bare : lookUp(units, unit);
+  const factor = unit === "" ? defaultFactor : lookUp(units, unit);
   if (digits === undefined || factor === null) return null;
   const amount = Number(digits) * factor;
   // Rounding would turn a forgotten unit, as in `0.5`, into 0 or 1.
   if (factor === 1 && !Number.isInteger(amount)) return null;
   // In a unit without fractions, `1.000` more likely means a thousand than 1, so it is rejected.
-  if (factor === 1 && hasThousands(digits)) return null;
+  if (factor === 1 && hasThousandsSeparators(digits)) return null;
   return Number.isSafeInteger(Math.round(amount)) ? Math.round(amount) : null;
 }
 
 /** Whether the text starts with a number that seems to have thousands separators: `1.000`, `10,000`, `1 000 000`. */
-export function hasThousands(text: string): boolean {
+export function hasThousandsSeparators(text: string): boolean {
   return /^\s*[1-9]\d{0,2}(?:[.,'\s]\d{3})+(?!\d)/.test(text);
 }
 
 /** Describes the expected form of a value, for the error message about an invalid `text`. */
-export function expectedFor(type: ValueType, text: string): string {
-  return VALUE_TYPES[type].form + (hasThousands(text) ? ", without separators between thousands" : "");
+export function describeExpectedValue(type: ValueType, text: string): string {
+  return VALUE_TYPES[type].form + (hasThousandsSeparators(text) ? ", without separators between thousands" : "");
 }
 
 /** Returns milliseconds. `bareMs` is the unit of a number that has none. */
@@ -68,7 +68,7 @@ export function parseSize(text: string): number | null {
 }
 
 export function parseBoolean(text: string): boolean | null {
-  return lookUp(TRUTHS, text);
+  return lookUp(BOOLEANS, text);
 }
 
 /** Whether a word is the unit of the number before it, as in `5 s`. */

@@ -47,7 +47,7 @@ export interface Voucher {
   operatedWallMs?: number | undefined;
 }
 
-type Text = [
+type VoucherTuple = [
   version: number,
   epoch: number,
   mintedWallMs: number,
@@ -67,26 +67,26 @@ type Text = [
 ];
 
 /** Serializes a voucher to the text that is signed. */
-export function voucherText(voucher: Voucher): string {
-  const named = (as: Exclusion["as"]): MemberName[] =>
+export function serializeVoucher(voucher: Voucher): string {
+  const listExcluded = (as: Exclusion["as"]): MemberName[] =>
     voucher.aside.filter((entry) => entry.as === as).map((entry) => entry.member);
   const { version, epoch, mintedWallMs, op, timeline, policy } = voucher;
   const { policyVersion, electorateVersion, syncVersion, sync } = voucher;
-  const sets = [policyVersion, electorateVersion, syncVersion] as const;
-  const words = [named("manually-failed"), named("manually-shunned")] as const;
-  const said: Text = [version, epoch, mintedWallMs, op, timeline, policy, ...sets, ...words];
-  const promised = sync === "unknown" ? sync : sync && ([sync.k, sync.onLoss] satisfies Text[11]);
+  const versions = [policyVersion, electorateVersion, syncVersion] as const;
+  const excluded = [listExcluded("manually-failed"), listExcluded("manually-shunned")] as const;
+  const fields: VoucherTuple = [version, epoch, mintedWallMs, op, timeline, policy, ...versions, ...excluded];
+  const promised = sync === "unknown" ? sync : sync && ([sync.k, sync.onLoss] satisfies VoucherTuple[11]);
   const { installation, stopped, operatedWallMs } = voucher;
-  if (operatedWallMs !== undefined) said.push(promised, installation, stopped ?? [], operatedWallMs);
-  else if (stopped) said.push(promised, installation, stopped);
-  else if (installation > 0) said.push(promised, installation);
-  else if (promised !== "unknown") said.push(promised);
-  return JSON.stringify(said);
+  if (operatedWallMs !== undefined) fields.push(promised, installation, stopped ?? [], operatedWallMs);
+  else if (stopped) fields.push(promised, installation, stopped);
+  else if (installation > 0) fields.push(promised, installation);
+  else if (promised !== "unknown") fields.push(promised);
+  return JSON.stringify(fields);
 }
 
 /** Parses the text of a voucher. It does not validate the shape, so call it only after checking the signature. */
-export function voucherOfText(text: string): Voucher {
-  const [version, epoch, mintedWallMs, op, timeline, policy, ...rest] = JSON.parse(text) as Text;
+export function parseVoucher(text: string): Voucher {
+  const [version, epoch, mintedWallMs, op, timeline, policy, ...rest] = JSON.parse(text) as VoucherTuple;
   const [
     policyVersion,
     electorateVersion,
@@ -112,9 +112,9 @@ export function voucherOfText(text: string): Voucher {
  * Parses a voucher as a member stores it, skipping the signature without checking it. Returns null if there is no
  * voucher.
  */
-export function voucherIn(signed: string): Voucher | null {
+export function parseStoredVoucher(signed: string): Voucher | null {
   try {
-    return voucherOfText(signed.slice(signed.indexOf("[")));
+    return parseVoucher(signed.slice(signed.indexOf("[")));
   } catch {
     return null;
   }

@@ -1,6 +1,6 @@
 /** A watched dataservice: another manager, or none, runs the servers, and Interrex changes nothing until `adopt`. Spec: TRIAL-1 */
 import type { MemberName } from "./names.ts";
-import { utcDateAndTime } from "./utc.ts";
+import { formatUtcDateTime } from "./utc.ts";
 
 /**
  * Whether another manager can move the primary, as seen from one host.
@@ -34,7 +34,7 @@ export interface WatchReport extends HostWatch {
 export const MAX_WATCH = { lacks: 8, text: 500, name: 64 } as const;
 
 /** What the coordinator stores for a watched dataservice. Its size does not grow over time. */
-export interface Watch {
+export interface WatchState {
   /** The member that was last seen to be the only writable one; null before the first. */
   primary: MemberName | null;
   /** The ongoing loss of that primary; set while no server accepts writes. */
@@ -50,18 +50,18 @@ export interface Watch {
   isVouched: boolean;
 }
 
-export const NEW_WATCH: Watch = { primary: null, loss: null, losses: 0, since: {}, isVouched: false };
+export const NEW_WATCH: WatchState = { primary: null, loss: null, losses: 0, since: {}, isVouched: false };
 
 /**
  * How a primary stopped accepting writes. `stopped`: there was no sign of a clean shutdown. `restarting`: the server
  * was not seen to stop. `silent`: only the agent stopped reporting, so the server may have kept running.
  */
-export type LossKind = "stopped" | "shut-down" | "restarting" | "read-only" | "unresponsive" | "silent";
+export type PrimaryLossKind = "stopped" | "shut-down" | "restarting" | "read-only" | "unresponsive" | "silent";
 
 /** A loss of the primary, and what Interrex would have done. Times are wall times of the coordinator. Spec: TRIAL-3 */
 export interface WatchedLoss {
   member: MemberName;
-  how: LossKind;
+  how: PrimaryLossKind;
   /** When the agent reported the loss, or when it last polled. */
   seenWallMs: number;
   /** When the election would have been decided; null if the loss was over before that. */
@@ -105,7 +105,7 @@ const WHY_NOBODY = {
   "not-automatic": "the policy is not AUTOMATIC",
 };
 
-const SEEN: Record<LossKind, (member: string, time: string) => string> = {
+const LOSS_TEXTS: Record<PrimaryLossKind, (member: string, time: string) => string> = {
   stopped: (member, time) => `The server of the primary ${member} was found stopped at ${time}.`,
   "shut-down": (member, time) =>
     `The server of the primary ${member} was shut down cleanly at ${time}, as in a planned switchover or restart.`,
@@ -122,25 +122,26 @@ export function mayBePlanned({ how }: WatchedLoss): boolean {
 }
 
 /** Describes the event in sentences. Interrex's time is compared with the actual time only after a real failure. */
-export function lossText(event: WatchEvent): string {
+export function describeWatchedLoss(event: WatchEvent): string {
   const { member, how, seenWallMs } = event;
-  const seen = SEEN[how](member, `${utcDateAndTime(seenWallMs)} UTC`);
-  if (event.kind === "watched-loss") return `${seen} ${forecastText(event)} It only watches, and does nothing.`;
+  const seen = LOSS_TEXTS[how](member, `${formatUtcDateTime(seenWallMs)} UTC`);
+  if (event.kind === "watched-loss")
+    return `${seen} ${describeWouldBeFailover(event)} It only watches, and does nothing.`;
   const { successor, doneWallMs } = event;
   const who =
     successor === member ? `${member} was seen to accept writes again` : `${successor} was seen as the new primary`;
-  const done = `${who} ${doneWallMs > seenWallMs ? after(event, doneWallMs) : "by then"}.`;
-  return mayBePlanned(event) ? `${seen} ${done}` : `${seen} ${done} ${forecastText(event)}`;
+  const done = `${who} ${doneWallMs > seenWallMs ? formatTimeSinceLoss(event, doneWallMs) : "by then"}.`;
+  return mayBePlanned(event) ? `${seen} ${done}` : `${seen} ${done} ${describeWouldBeFailover(event)}`;
 }
 
-function forecastText(loss: WatchedLoss): string {
+function describeWouldBeFailover(loss: WatchedLoss): string {
   const { couldActWallMs, wouldChoose, whyNobody } = loss;
   if (couldActWallMs === null) return "That was before Interrex could have chosen a successor.";
   if (whyNobody !== "") return `Interrex would not have promoted any member: ${WHY_NOBODY[whyNobody]}.`;
   if (mayBePlanned(loss)) return `In a failover Interrex would have chosen ${wouldChoose}.`;
-  return `Interrex would have chosen ${wouldChoose}, and could have begun its promotion ${after(loss, couldActWallMs)}.`;
+  return `Interrex would have chosen ${wouldChoose}, and could have begun its promotion ${formatTimeSinceLoss(loss, couldActWallMs)}.`;
 }
 
-function after({ seenWallMs }: WatchedLoss, wallMs: number): string {
+function formatTimeSinceLoss({ seenWallMs }: WatchedLoss, wallMs: number): string {
   return `after ${(Math.max(0, wallMs - seenWallMs) / 1_000).toFixed(1)} s`;
 }

@@ -2,12 +2,12 @@
 import { X509Certificate } from "node:crypto";
 import { once } from "node:events";
 import type { DetailedPeerCertificate } from "node:tls";
-import type { Trust } from "../domain/secrets.ts";
+import type { TrustedCas } from "../domain/secrets.ts";
 import { dial } from "./dial.ts";
-import { secure, type Way } from "./way.ts";
+import { startTlsClient, type HttpTarget } from "./way.ts";
 
 /** Parses the certificates in a PEM text. Returns an empty list if any of them is invalid. */
-export function certificatesIn(pem: string): X509Certificate[] {
+export function parseCertificates(pem: string): X509Certificate[] {
   try {
     const blocks = pem.match(/-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----/g) ?? [];
     return blocks.map((block) => new X509Certificate(block));
@@ -17,7 +17,7 @@ export function certificatesIn(pem: string): X509Certificate[] {
 }
 
 /** SHA-256 of a certificate, as 64 hexadecimal digits. */
-export function fingerprintOf({ fingerprint256 }: X509Certificate): string {
+export function getFingerprint({ fingerprint256 }: X509Certificate): string {
   return fingerprint256.replaceAll(":", "").toLowerCase();
 }
 
@@ -25,25 +25,25 @@ export function fingerprintOf({ fingerprint256 }: X509Certificate): string {
  * Applies a CA rotation to the PEM bundle `ca`: the replaced certificates give way to the new ones, and those of other
  * CAs stay. A bundle without any replaced certificate is returned unchanged.
  */
-export function renewedCa(ca: string, trust: Trust | undefined): string {
+export function applyCaRotation(ca: string, trust: TrustedCas | undefined): string {
   if (!trust) return ca;
-  const all = certificatesIn(ca);
-  const others = all.filter((each) => !trust.replaces.includes(fingerprintOf(each)));
+  const all = parseCertificates(ca);
+  const others = all.filter((each) => !trust.replaces.includes(getFingerprint(each)));
   return others.length === all.length ? ca : others.join("") + trust.ca;
 }
 
-export interface Handshake {
+export interface CertificateInspection {
   /** The server's certificate, and then its issuers. */
   chain: X509Certificate[];
   /** The TLS error code that a request to this server would get; null if the certificate is trusted. */
-  distrust: string | null;
+  trustError: string | null;
 }
 
 /**
  * Performs a TLS handshake to get the coordinator's certificates, trusted or not. No data is sent on the connection.
  */
-export async function handshake(way: Way, signal: AbortSignal): Promise<Handshake> {
-  const socket = secure(await dial(way, { signal }), way, { rejectUnauthorized: false });
+export async function inspectCertificates(target: HttpTarget, signal: AbortSignal): Promise<CertificateInspection> {
+  const socket = startTlsClient(await dial(target, { signal }), target, { rejectUnauthorized: false });
   try {
     await once(socket, "secureConnect", { signal });
     // A root certificate is its own issuer, so the loop ends at the first repetition.
@@ -51,7 +51,7 @@ export async function handshake(way: Way, signal: AbortSignal): Promise<Handshak
     let next: DetailedPeerCertificate | undefined = socket.getPeerCertificate(true);
     for (; next?.raw && !seen.has(next); next = next.issuerCertificate) seen.add(next);
     const chain = [...seen].map(({ raw }) => new X509Certificate(raw));
-    return { chain, distrust: socket.authorized ? null : String(socket.authorizationError) };
+    return { chain, trustError: socket.authorized ? null : String(socket.authorizationError) };
   } finally {
     socket.destroy();
   }

@@ -5,15 +5,15 @@ import { request as httpsRequest } from "node:https";
 import { connect, isIP, type LookupFunction, type Socket } from "node:net";
 import { unescape } from "node:querystring";
 import { hostAndPort } from "../domain/names.ts";
-import { endpointOf, type Proxy } from "./proxy.ts";
+import { getUrlEndpoint, type EgressProxy } from "./proxy.ts";
 
 export interface Destination {
   host: string;
   port: number;
-  proxy?: Proxy | undefined;
+  proxy?: EgressProxy | undefined;
 }
 
-export interface Dialing {
+export interface DialOptions {
   /** Aborts the attempt. It has no effect once the socket has been returned. */
   signal: AbortSignal;
   /** The system's resolver by default. */
@@ -23,8 +23,8 @@ export interface Dialing {
 /** The proxy cannot be reached, or refuses to open the tunnel. The message never contains a password. */
 export class ProxyError extends Error {
   readonly code = "ERR_PROXY";
-  constructor(proxy: URL, what: string) {
-    super(`the proxy ${proxy.host} ${what}`);
+  constructor(proxy: URL, problem: string) {
+    super(`the proxy ${proxy.host} ${problem}`);
   }
 }
 
@@ -32,28 +32,28 @@ export class ProxyError extends Error {
 const STAGGER_MS = 250;
 
 /** Resolves to a connected socket. If all attempts fail, it rejects with the error of the preferred one. */
-export function dial(to: Destination, dialing: Dialing): Promise<Socket> {
+export function dial(to: Destination, options: DialOptions): Promise<Socket> {
   const { proxy } = to;
-  if (!proxy) return directly(to, dialing);
-  if (proxy.order === "only") return through(proxy.url, to, dialing);
-  const direct: Attempt = (each) => directly(to, each);
-  const proxied: Attempt = (each) => through(proxy.url, to, each);
-  return proxy.order === "first" ? either(proxied, direct, dialing) : either(direct, proxied, dialing);
+  if (!proxy) return dialDirectly(to, options);
+  if (proxy.order === "only") return dialThroughProxy(proxy.url, to, options);
+  const direct: Attempt = (attemptOptions) => dialDirectly(to, attemptOptions);
+  const proxied: Attempt = (attemptOptions) => dialThroughProxy(proxy.url, to, attemptOptions);
+  return proxy.order === "first" ? raceAttempts(proxied, direct, options) : raceAttempts(direct, proxied, options);
 }
 
-type Attempt = (dialing: Dialing) => Promise<Socket>;
+type Attempt = (options: DialOptions) => Promise<Socket>;
 
 /** Tries `other` too when `preferred` fails or is slow. The first connection wins. */
-async function either(preferred: Attempt, other: Attempt, dialing: Dialing): Promise<Socket> {
+async function raceAttempts(preferred: Attempt, other: Attempt, options: DialOptions): Promise<Socket> {
   const won = new AbortController();
-  const each = { ...dialing, signal: AbortSignal.any([dialing.signal, won.signal]) };
-  const first = preferred(each);
+  const attemptOptions = { ...options, signal: AbortSignal.any([options.signal, won.signal]) };
+  const first = preferred(attemptOptions);
   const second = new Promise((begin) => {
     setTimeout(begin, STAGGER_MS).unref();
     first.catch(begin);
   }).then(() => {
-    each.signal.throwIfAborted();
-    return other(each);
+    attemptOptions.signal.throwIfAborted();
+    return other(attemptOptions);
   });
   const winner = await Promise.any([first, second]).catch(() => first);
   won.abort();
@@ -62,7 +62,7 @@ async function either(preferred: Attempt, other: Attempt, dialing: Dialing): Pro
   return winner;
 }
 
-async function directly({ host, port }: Destination, { signal, lookup }: Dialing): Promise<Socket> {
+async function dialDirectly({ host, port }: Destination, { signal, lookup }: DialOptions): Promise<Socket> {
   const socket = connect({ host, port, lookup, noDelay: true });
   try {
     await once(socket, "connect", { signal });
@@ -73,15 +73,15 @@ async function directly({ host, port }: Destination, { signal, lookup }: Dialing
   }
 }
 
-async function through(proxy: URL, to: Destination, { signal, lookup }: Dialing): Promise<Socket> {
+async function dialThroughProxy(proxy: URL, to: Destination, { signal, lookup }: DialOptions): Promise<Socket> {
   const path = hostAndPort(to.host, to.port);
   const login = Buffer.from(unescape(`${proxy.username}:${proxy.password}`)).toString("base64");
   const headers = { host: path, ...(proxy.username !== "" && { "proxy-authorization": `Basic ${login}` }) };
-  const at = endpointOf(proxy);
+  const proxyEndpoint = getUrlEndpoint(proxy);
   // Without `servername`, Node would check the proxy's certificate against the name in the `Host` header.
-  const servername = isIP(at.host) === 0 ? at.host : "";
+  const servername = isIP(proxyEndpoint.host) === 0 ? proxyEndpoint.host : "";
   const send = proxy.protocol === "https:" ? httpsRequest : httpRequest;
-  const request = send({ ...at, servername, method: "CONNECT", path, headers, lookup, agent: false });
+  const request = send({ ...proxyEndpoint, servername, method: "CONNECT", path, headers, lookup, agent: false });
   request.on("error", () => {}).end();
   const [{ statusCode = 0 }, socket] = (await once(request, "connect", { signal }).catch((error: unknown) => {
     request.destroy();

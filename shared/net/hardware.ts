@@ -11,7 +11,7 @@ const INTERFACES = "/sys/class/net";
  * By default this skips interfaces without a device, such as bridges and tunnels, because they come and go. For a
  * member of a bond it reads the permanent address, because bonding changes the current one.
  */
-export function hardwareAddresses({ withVirtual = false } = {}): string[] {
+export function readMacAddresses({ withVirtual = false } = {}): string[] {
   const names = existsSync(INTERFACES) ? readdirSync(INTERFACES) : [];
   return names
     .map((name) => `${INTERFACES}/${name}`)

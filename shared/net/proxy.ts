@@ -1,7 +1,7 @@
 /** Chooses the egress proxy for a coordinator: the configured one, or else the one that environment variables name. */
 import { BlockList, isIP } from "node:net";
 
-export interface Proxy {
+export interface EgressProxy {
   url: URL;
   /**
    * When the proxy is tried, relative to a direct connection. A configured proxy is the `only` route. A proxy from the
@@ -22,7 +22,11 @@ export function isProxySetting(text: string): boolean {
 }
 
 /** Returns undefined for a direct connection. An environment variable that does not name an HTTP proxy is ignored. */
-export function proxyFor(target: URL, configured: string | undefined, environment: Environment): Proxy | undefined {
+export function chooseProxy(
+  target: URL,
+  configured: string | undefined,
+  environment: Environment,
+): EgressProxy | undefined {
   if (configured !== undefined) {
     const url = configured === NONE ? null : parseProxy(configured);
     return url ? { url, order: "only" } : undefined;
@@ -30,18 +34,18 @@ export function proxyFor(target: URL, configured: string | undefined, environmen
   const variable = (name: string): string => environment[name] || environment[name.toUpperCase()] || "";
   const isSecure = target.protocol === "https:";
   const url = parseProxy(variable(isSecure ? "https_proxy" : "http_proxy"));
-  if (!url || isLoopback(target) || isExempt(target, variable("no_proxy"))) return undefined;
+  if (!url || isLoopback(target) || matchesNoProxy(target, variable("no_proxy"))) return undefined;
   return { url, order: isSecure ? "first" : "second" };
 }
 
 /** Like curl, this reads `proxy:3128` as `http://proxy:3128`. */
 function parseProxy(text: string): URL | null {
-  const whole = text.includes("://") ? text.trim() : `http://${text.trim()}`;
-  return /^https?:\/\/./i.test(whole) && URL.canParse(whole) ? new URL(whole) : null;
+  const withScheme = text.includes("://") ? text.trim() : `http://${text.trim()}`;
+  return /^https?:\/\/./i.test(withScheme) && URL.canParse(withScheme) ? new URL(withScheme) : null;
 }
 
 /** Returns a URL's host and port. An IPv6 address is returned without brackets. */
-export function endpointOf({ protocol, hostname, port }: URL): { host: string; port: number } {
+export function getUrlEndpoint({ protocol, hostname, port }: URL): { host: string; port: number } {
   return { host: hostname.replace(/^\[(.*)\]$/, "$1"), port: Number(port || (protocol === "https:" ? 443 : 80)) };
 }
 
@@ -50,8 +54,8 @@ export function isLoopback({ hostname }: URL): boolean {
 }
 
 /** `NO_PROXY` lists `*`, domains, addresses and networks. A domain or an address may have a port. */
-function isExempt(target: URL, list: string): boolean {
-  const { host, port } = endpointOf(target);
+function matchesNoProxy(target: URL, list: string): boolean {
+  const { host, port } = getUrlEndpoint(target);
   const entries = list.toLowerCase().split(/[\s,]+/);
   return entries.some((entry) => {
     if (entry === "*") return true;

@@ -1,8 +1,8 @@
 /** Seeds the data folder of a new coordinator with the secrets of another one, for a restore, a move or a standby. */
 import { createHash } from "node:crypto";
-import type { Address, Pair } from "../domain/standby.ts";
+import type { CoordinatorAddress, StandbyPair } from "../domain/standby.ts";
 import { isLoopback } from "./proxy.ts";
-import { mayFollow } from "./way.ts";
+import { isSafeReferral } from "./way.ts";
 
 export const SECRETS_FILE = "secrets.json";
 /** The key and the certificate of the coordinator's own CA. */
@@ -11,9 +11,9 @@ export const AUTHORITY_FILE = "ca-key.pem";
 export const STANDBY_FILE = "standby.json";
 
 /** `url`: the standby's own address. */
-export type StandbyFile = Pick<Pair, "id" | "other"> & { url: string };
+export type StandbyFile = Pick<StandbyPair, "id" | "other"> & { url: string };
 
-export interface Seed {
+export interface CoordinatorSeed {
   secret: string;
   adminToken: string;
   authority: string | null;
@@ -21,7 +21,7 @@ export interface Seed {
    * For a standby: the coordinator that it follows, and an `id` higher than that of any earlier pair of that
    * coordinator.
    */
-  standby: Pick<Pair, "id" | "other"> | null;
+  standby: Pick<StandbyPair, "id" | "other"> | null;
 }
 
 export function secretFingerprint(secret: string): string {
@@ -32,8 +32,8 @@ export function secretFingerprint(secret: string): string {
  * Returns the files to write into the folder, by name, or null if the folder belongs to another coordinator. `read`
  * returns null for a missing file.
  */
-export function seedFiles(
-  { secret, adminToken, authority, standby }: Seed,
+export function buildSeedFiles(
+  { secret, adminToken, authority, standby }: CoordinatorSeed,
   read: (name: string) => string | null,
 ): Record<string, string> | null {
   const fingerprint = secretFingerprint(secret);
@@ -54,14 +54,14 @@ export function isRetired(text: string, read: (name: string) => string | null): 
 }
 
 /** Returns why agents could not use these two addresses as a coordinator and its standby, or null if they can. */
-export function whyNoPair(own: string, { url: other }: Address): string | null {
-  const [here, there] = [new URL(own), new URL(other)];
+export function whyPairUnusable(own: string, { url: other }: CoordinatorAddress): string | null {
+  const [ownUrl, otherUrl] = [new URL(own), new URL(other)];
   if (own === other)
     return `the coordinator backup was taken at ${own}, which is this coordinator: set the standby up on another host`;
-  if (here.port === "0") return "a standby needs a fixed port: give --port";
-  if (["0.0.0.0", "[::]"].includes(here.hostname) || (isLoopback(here) && !isLoopback(there)))
+  if (ownUrl.port === "0") return "a standby needs a fixed port: give --port";
+  if (["0.0.0.0", "[::]"].includes(ownUrl.hostname) || (isLoopback(ownUrl) && !isLoopback(otherUrl)))
     return `agents cannot reach the standby at ${own}: give --host ADDRESS`;
-  if (isLoopback(there) && !isLoopback(here))
+  if (isLoopback(otherUrl) && !isLoopback(ownUrl))
     return `the coordinator backup was taken at ${other}, which other hosts cannot reach: take it with --url set to the address that agents use`;
-  return mayFollow(own, other) ? null : `${other} has no TLS: give both coordinators TLS, or neither`;
+  return isSafeReferral(own, other) ? null : `${other} has no TLS: give both coordinators TLS, or neither`;
 }

@@ -2,7 +2,7 @@
 import { createPrivateKey, type X509Certificate } from "node:crypto";
 import { readFileSync } from "node:fs";
 import { createSecureContext } from "node:tls";
-import { certificatesIn } from "./certificates.ts";
+import { parseCertificates } from "./certificates.ts";
 
 export interface TlsOptions {
   /** Additional names and addresses for a certificate that the coordinator's own CA issues. */
@@ -24,7 +24,7 @@ export const CA_FILE = "ca.pem";
 export const HTTP_CLIENTS_FILE = "http-clients.json";
 
 /** A certificate chain and the private key of its first certificate, as PEM. */
-export interface Identity {
+export interface TlsIdentity {
   cert: string;
   key: string;
   chain: X509Certificate[];
@@ -36,13 +36,13 @@ const FLAGS = { cert: "--tls-cert", key: "--tls-key" };
  * Reads and validates a certificate and its key. Throws an Error whose message names the setting, the file and the
  * remedy. `settings` holds the names of the flags or keys with which the operator gave the files.
  */
-export function readIdentity(files: CertificateFiles, settings: CertificateFiles = FLAGS): Identity {
-  const [cert, key] = [read(settings.cert, files.cert), read(settings.key, files.key)];
-  const chain = certificatesIn(cert);
-  const [own] = chain;
-  if (!own)
+export function readTlsIdentity(files: CertificateFiles, settings: CertificateFiles = FLAGS): TlsIdentity {
+  const [cert, key] = [readConfiguredFile(settings.cert, files.cert), readConfiguredFile(settings.key, files.key)];
+  const chain = parseCertificates(cert);
+  const [leaf] = chain;
+  if (!leaf)
     throw new Error(`${settings.cert} ${files.cert} holds no certificate: give PEM, the server's certificate first`);
-  if (!isKeyOf(own, key)) {
+  if (!matchesPrivateKey(leaf, key)) {
     throw new Error(
       `${settings.key} ${files.key} is not the key of ${files.cert}: give the matching key as PEM, without a passphrase`,
     );
@@ -61,7 +61,7 @@ export function isValidNow({ validFrom, validTo }: X509Certificate): boolean {
   return Date.parse(validFrom) <= Date.now() && Date.now() < Date.parse(validTo);
 }
 
-function isKeyOf(certificate: X509Certificate, key: string): boolean {
+function matchesPrivateKey(certificate: X509Certificate, key: string): boolean {
   try {
     return certificate.checkPrivateKey(createPrivateKey({ key, passphrase: "" }));
   } catch {
@@ -69,7 +69,7 @@ function isKeyOf(certificate: X509Certificate, key: string): boolean {
   }
 }
 
-function read(setting: string, path: string): string {
+function readConfiguredFile(setting: string, path: string): string {
   try {
     return readFileSync(path, "utf8");
   } catch (error) {

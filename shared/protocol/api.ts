@@ -12,7 +12,7 @@ import { CONFIG_FIELDS } from "./config.ts";
 const MAX_MS = 86_400_000;
 
 /** The schema of one setting. It leaves `min` to `checkSettings`, whose error message also names the remedy. */
-export function schemaOf({ type, max, choices, meaning }: SettingRow): z.ZodType {
+export function buildSettingSchema({ type, max, choices, meaning }: SettingRow): z.ZodType {
   const text = choices ? z.enum(choices) : z.string().max(1_000);
   const number = z
     .int()
@@ -31,7 +31,7 @@ export function schemaOf({ type, max, choices, meaning }: SettingRow): z.ZodType
 
 /** `GET /v1/dataservices/{s}/settings`: all settings in force. */
 export const zSettingsInForce = z.strictObject(
-  Object.fromEntries(SETTING_KEYS.map((key) => [key, schemaOf(SETTINGS[key])])) as {
+  Object.fromEntries(SETTING_KEYS.map((key) => [key, buildSettingSchema(SETTINGS[key])])) as {
     [Key in keyof Settings]: z.ZodType<Settings[Key], Settings[Key]>;
   },
 );

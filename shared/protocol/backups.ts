@@ -1,10 +1,13 @@
 /** The HTTP API's schemas for backups. */
 import * as z from "zod";
-import type { ListedKind } from "../domain/jobs.ts";
+import type { ListedJobKind } from "../domain/jobs.ts";
 import { zName } from "./wire.ts";
 
 /** For each kind of job, the last segment of its path, which is also the name of the list in the response. */
-export const JOB_LISTS = { backup: "backups", verify: "verifications" } as const satisfies Record<ListedKind, string>;
+export const JOB_LISTS = { backup: "backups", verify: "verifications" } as const satisfies Record<
+  ListedJobKind,
+  string
+>;
 
 /** `POST /v1/dataservices/{s}/backups`, and `/verifications` */
 export const zBackupSpec = z.strictObject({

@@ -77,7 +77,7 @@ export const zConfig = z.strictObject({
 
 export type Config = z.infer<typeof zConfig>;
 
-const ENDS: Record<ConfigEnd, (number: number) => string> = {
+const END_LINES: Record<ConfigEnd, (number: number) => string> = {
   completed: (number) => `CHANGE TO VERSION ${number} WAS SUCCESSFUL`,
   unchanged: () => "NOTHING WAS CHANGED",
   undone: (number) => `THE CHANGE IS UNDONE: VERSION ${number} IS IN FORCE`,
@@ -108,7 +108,7 @@ export const CONFIG_LINES: Renderers = {
       : [
           `WARNING: NOT CONFIRMED BY ${unconfirmed.join(", ")}. THE AGENT APPLIES VERSION ${number} WHEN IT CAN, WITHOUT A RESTART: config SHOWS THAT`,
         ]),
-    ENDS[outcome](number),
+    END_LINES[outcome](number),
   ],
   "config-adopted": () => [],
 };

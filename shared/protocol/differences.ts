@@ -1,12 +1,12 @@
 /** `GET /v1/dataservices/{s}/differences`: how the configuration of each member's server differs from the primary's. */
 import * as z from "zod";
-import { EFFECTS } from "../domain/differences.ts";
+import { DIFFERENCE_EFFECTS } from "../domain/differences.ts";
 import { zName } from "./wire.ts";
 
 const zDifference = z.strictObject({
   name: z.string().describe("a setting, pg_hba.conf, pg_ident.conf, or a name such as extension:postgis"),
   effect: z
-    .enum(EFFECTS)
+    .enum(DIFFERENCE_EFFECTS)
     .describe(
       "logins: it would turn away logins that the primary admits; results: results may differ; minor: a warning",
     ),

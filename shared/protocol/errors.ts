@@ -1,5 +1,5 @@
 import type { ShownLoss } from "../domain/commands.ts";
-import type { Address } from "../domain/standby.ts";
+import type { CoordinatorAddress } from "../domain/standby.ts";
 
 /**
  * Every error of the HTTP API: its stable code, its status, and whether a retry can help. Codes are never renamed, but
@@ -74,7 +74,7 @@ export interface Problem {
   detail: string;
   retryable: boolean;
   /** The address of the coordinator that decides. A standby sets it, and so does the old coordinator after a move. */
-  coordinator?: Address;
+  coordinator?: CoordinatorAddress;
   /** With `loss-not-accepted`: the value for `acceptLoss` that accepts this loss and no greater one. */
   loss?: ShownLoss;
   /**

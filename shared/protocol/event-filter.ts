@@ -18,22 +18,22 @@ export interface EventFilter {
 }
 
 /** The name to show for a requester: the label in `operator:ID:LABEL`, or else the kind and id. */
-export function personOf(by: string): string {
+export function formatRequester(by: string): string {
   const [kind, id, label] = by.split(":");
   return label ?? (id === undefined ? by : `${kind} ${id}`);
 }
 
-export function passes(event: EventLine, filter: EventFilter): boolean {
+export function matchesEventFilter(event: EventLine, filter: EventFilter): boolean {
   const { wallMs, kind, topic, data, isInternal } = event;
   const { sinceWallMs = wallMs, untilWallMs = wallMs, members = [], kinds = [], by } = filter;
-  const asker = typeof data["by"] === "string" ? data["by"].toLowerCase().split(":") : [];
+  const requester = typeof data["by"] === "string" ? data["by"].toLowerCase().split(":") : [];
   return (
     wallMs >= sinceWallMs &&
     wallMs <= untilWallMs &&
     !(isInternal && filter.withoutInternal) &&
     (members.length === 0 || members.some((member) => mentions(data, member))) &&
     (kinds.length === 0 || kinds.some((each) => each === topic || `${kind}-`.startsWith(`${each}-`))) &&
-    (by === undefined || asker.includes(by.normalize("NFC").toLowerCase()))
+    (by === undefined || requester.includes(by.normalize("NFC").toLowerCase()))
   );
 }
 

@@ -15,23 +15,23 @@ export interface EventLog {
   /** Waits until the next page may be requested. */
   pause: () => Promise<void>;
   /** Whether the error is transient, so that a retry may succeed. */
-  isPassing: (error: unknown) => boolean;
+  isTransient: (error: unknown) => boolean;
 }
 
 /** Yields the events after `after`, until the caller stops or a permanent error occurs. */
 export async function* followEvents(log: EventLog, after: number): AsyncGenerator<EventLine[], never> {
-  let reached = after;
+  let lastId = after;
   for (;;) {
     try {
-      for await (const events of parsed(log.stream(reached))) {
-        reached = events.at(-1)?.id ?? reached;
+      for await (const events of parseStream(log.stream(lastId))) {
+        lastId = events.at(-1)?.id ?? lastId;
         yield events;
       }
     } catch (error) {
-      if (!log.isPassing(error)) throw error;
+      if (!log.isTransient(error)) throw error;
     }
-    const events = await nextPage(log, reached);
-    reached = events.at(-1)?.id ?? reached;
+    const events = await nextPage(log, lastId);
+    lastId = events.at(-1)?.id ?? lastId;
     yield events;
   }
 }
@@ -47,17 +47,17 @@ async function nextPage(log: EventLog, after: number): Promise<EventLine[]> {
       if (last < from) from = 0;
       else await log.pause();
     } catch (error) {
-      if (!log.isPassing(error)) throw error;
+      if (!log.isTransient(error)) throw error;
       await log.pause();
     }
   }
 }
 
-async function* parsed(text: AsyncIterable<string>): AsyncGenerator<EventLine[]> {
+async function* parseStream(text: AsyncIterable<string>): AsyncGenerator<EventLine[]> {
   let events: EventLine[] = [];
   const parser = createParser({ onEvent: ({ data }) => events.push(JSON.parse(data) as EventLine) });
-  for await (const piece of text) {
-    parser.feed(piece);
+  for await (const chunk of text) {
+    parser.feed(chunk);
     if (events.length === 0) continue;
     yield events;
     events = [];

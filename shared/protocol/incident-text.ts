@@ -1,25 +1,25 @@
 /** Formats incidents as text, for the console, the status page and chat messages. */
 import { formatDurationInTwoUnits } from "../domain/durations.ts";
-import { utcDateAndTime } from "../domain/utc.ts";
+import { formatUtcDateTime } from "../domain/utc.ts";
 import type { Incident, IncidentLine, Incidents } from "./incidents.ts";
 
-export const LOSS_WORDS: Record<IncidentLine["loss"]["verdict"], string> = {
+export const LOSS_LABELS: Record<IncidentLine["loss"]["verdict"], string> = {
   none: "nothing",
   unknown: "not known yet",
   possible: "IN DOUBT",
   certain: "WRITES",
 };
 
-export function outageText({ durationMs, isAtMost, toWallMs }: IncidentLine): string {
+export function formatOutage({ durationMs, isAtMost, toWallMs }: IncidentLine): string {
   return `${isAtMost ? "up to " : ""}${formatDurationInTwoUnits(durationMs)}${toWallMs === null ? " so far" : ""}`;
 }
 
 /** `06:14:43.9`, in UTC. */
-export function stepTime({ fromWallMs }: IncidentLine, atMs: number): string {
+export function formatStepTime({ fromWallMs }: IncidentLine, atMs: number): string {
   return new Date(fromWallMs + atMs).toISOString().slice(11, 21);
 }
 
-export function titleOf({ kind, oldPrimary, newPrimary }: IncidentLine): string {
+export function formatIncidentTitle({ kind, oldPrimary, newPrimary }: IncidentLine): string {
   if (kind === "interruption") return `interruption on ${oldPrimary}`;
   // In MAINTENANCE, or without a candidate, no failover is under way.
   if (kind === "failover" && newPrimary === null) return `no primary since ${oldPrimary}`;
@@ -28,7 +28,7 @@ export function titleOf({ kind, oldPrimary, newPrimary }: IncidentLine): string 
 }
 
 /** The sections of an incident report, without the empty ones. */
-export function sectionsOf({
+export function buildIncidentSections({
   cause,
   evidence,
   loss,
@@ -46,16 +46,16 @@ export function sectionsOf({
   return all.filter(([, lines]) => lines.length > 0);
 }
 
-export function availabilityText({ availability, incidents }: Incidents): string {
+export function formatAvailability({ availability, incidents }: Incidents): string {
   if (!availability) return "Incidents are recorded once Interrex manages a primary.";
   const { percent, fromWallMs, plannedMs, unplannedMs, unobservedMs } = availability;
-  const blind =
+  const unobservedNote =
     unobservedMs > 0
       ? ` The coordinator was away, or heard no member, for ${formatDurationInTwoUnits(unobservedMs)}.`
       : "";
-  const bounds = incidents.filter(({ isAtMost, toWallMs }) => isAtMost && (toWallMs ?? Infinity) > fromWallMs);
+  const upperBounds = incidents.filter(({ isAtMost, toWallMs }) => isAtMost && (toWallMs ?? Infinity) > fromWallMs);
   const format = (ms: number, isPlanned: boolean): string =>
-    `${bounds.some((each) => each.isPlanned === isPlanned) ? "up to " : ""}${formatDurationInTwoUnits(ms)}`;
-  const share = `${bounds.length > 0 && unobservedMs === 0 ? "at least " : ""}${percent} %`;
-  return `Available for writes since ${utcDateAndTime(fromWallMs)} UTC: ${share}. Without writes: ${format(unplannedMs, false)} unplanned, ${format(plannedMs, true)} planned.${blind}`;
+    `${upperBounds.some((each) => each.isPlanned === isPlanned) ? "up to " : ""}${formatDurationInTwoUnits(ms)}`;
+  const share = `${upperBounds.length > 0 && unobservedMs === 0 ? "at least " : ""}${percent} %`;
+  return `Available for writes since ${formatUtcDateTime(fromWallMs)} UTC: ${share}. Without writes: ${format(unplannedMs, false)} unplanned, ${format(plannedMs, true)} planned.${unobservedNote}`;
 }

@@ -3,7 +3,7 @@
  * a secret.
  */
 import * as z from "zod";
-import { isName } from "../domain/names.ts";
+import { isValidName } from "../domain/names.ts";
 
 export interface Join {
   /** The address, with any path prefix. */
@@ -20,7 +20,7 @@ const VERSION = "1";
 const NONE = "-";
 
 /** Encodes the fields and their checksum, separated by spaces, in base64url. All fields are ASCII without spaces. */
-export function joinLine({ coordinator, fingerprint, dataservice, host, token }: Join): string {
+export function formatJoinLine({ coordinator, fingerprint, dataservice, host, token }: Join): string {
   const fields = [VERSION, coordinator, fingerprint ?? NONE, dataservice, host, token].join(" ");
   const text = `${fields} ${checksum(fields)}`;
   return PREFIX + z.util.uint8ArrayToBase64url(Uint8Array.from(text, (letter) => letter.charCodeAt(0)));
@@ -31,8 +31,8 @@ export function joinLine({ coordinator, fingerprint, dataservice, host, token }:
  * which may hold a secret.
  */
 export function parseJoin(text: string): Join | { refusal: string } {
-  const [word, ...others] = new Set(text.match(/rex_join_[\w-]*/g));
-  if (word === undefined) {
+  const [line, ...others] = new Set(text.match(/rex_join_[\w-]*/g));
+  if (line === undefined) {
     const found = text.includes("rex_agent_") ? "this is a token, not a join line" : "there is no join line";
     return {
       refusal: `${found}: \`rex token create agent --host HOST --join\` prints one, which begins with ${PREFIX}`,
@@ -40,7 +40,7 @@ export function parseJoin(text: string): Join | { refusal: string } {
   }
   if (others.length > 0)
     return { refusal: `there are ${others.length + 1} join lines: give only the line for this host` };
-  const fields = decoded(word.slice(PREFIX.length)).split(" ");
+  const fields = decodeBase64url(line.slice(PREFIX.length)).split(" ");
   const sum = fields.pop();
   if (sum !== checksum(fields.join(" "))) {
     return { refusal: "the join line is cut off or damaged: copy all of it again, as one line" };
@@ -49,13 +49,13 @@ export function parseJoin(text: string): Join | { refusal: string } {
   if (version !== VERSION) return { refusal: "the join line is of a later version: upgrade Interrex on this host" };
   const isAddress = /^https?:\/\/[!-~]+$/.test(coordinator) && z.url().safeParse(coordinator).success;
   const isFingerprint = fingerprint === NONE || (/^[\da-f]{64}$/.test(fingerprint) && coordinator.startsWith("https:"));
-  if (!isAddress || !isFingerprint || !isName(dataservice) || !isName(host) || !/^[\w.-]+$/.test(token)) {
+  if (!isAddress || !isFingerprint || !isValidName(dataservice) || !isValidName(host) || !/^[\w.-]+$/.test(token)) {
     return { refusal: "the join line was not made by `rex`: `rex token create agent --host HOST --join` prints one" };
   }
   return { coordinator, fingerprint: fingerprint === NONE ? null : fingerprint, dataservice, host, token };
 }
 
-function decoded(text: string): string {
+function decodeBase64url(text: string): string {
   try {
     return Array.from(z.util.base64urlToUint8Array(text), (byte) => String.fromCharCode(byte)).join("");
   } catch {

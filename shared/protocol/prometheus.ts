@@ -5,7 +5,7 @@
 
 export const PROMETHEUS_TYPE = "text/plain; version=0.0.4; charset=utf-8";
 
-export interface Sample {
+export interface MetricSample {
   labels?: Readonly<Record<string, string>>;
   /** Null if the value is unknown. The sample is then omitted. */
   value: number | null;
@@ -18,37 +18,37 @@ export interface Metric<T> {
   name: string;
   type: "gauge" | "counter" | "summary";
   help: string;
-  samplesOf: (view: T) => readonly Sample[];
+  readSamples: (view: T) => readonly MetricSample[];
 }
 
 /** Renders each metric once, with the samples of all views. */
 export function renderMetrics<T>(metrics: readonly Metric<T>[], views: readonly T[]): string {
   return metrics
-    .map(({ name, type, help, samplesOf }) => {
-      const samples = views.flatMap((view) => samplesOf(view)).filter(({ value }) => value !== null);
+    .map(({ name, type, help, readSamples }) => {
+      const samples = views.flatMap((view) => readSamples(view)).filter(({ value }) => value !== null);
       if (samples.length === 0) return "";
-      const lines = samples.map((sample) => lineOf(name, sample));
+      const lines = samples.map((sample) => formatSample(name, sample));
       return [`# HELP ${name} ${escapeHelp(help)}`, `# TYPE ${name} ${type}`, ...lines, ""].join("\n");
     })
     .join("");
 }
 
 /** One sample for each of the values that a label can have: 1 for the present one, and 0 for the others. */
-export function oneOf(
+export function buildEnumSamples(
   label: string,
   values: readonly string[],
-  present: string,
+  current: string,
   labels: Readonly<Record<string, string>>,
-): Sample[] {
-  return values.map((value) => ({ labels: { ...labels, [label]: value }, value: value === present ? 1 : 0 }));
+): MetricSample[] {
+  return values.map((value) => ({ labels: { ...labels, [label]: value }, value: value === current ? 1 : 0 }));
 }
 
-function lineOf(name: string, { labels = {}, value, suffix }: Sample): string {
+function formatSample(name: string, { labels = {}, value, suffix }: MetricSample): string {
   const pairs = Object.entries(labels).map(([label, text]) => `${label}="${escapeLabel(text)}"`);
-  return `${name}${suffix ?? ""}${pairs.length > 0 ? `{${pairs.join(",")}}` : ""} ${numberText(value ?? Number.NaN)}`;
+  return `${name}${suffix ?? ""}${pairs.length > 0 ? `{${pairs.join(",")}}` : ""} ${formatNumber(value ?? Number.NaN)}`;
 }
 
-function numberText(value: number): string {
+function formatNumber(value: number): string {
   if (Number.isFinite(value)) return String(value);
   return Number.isNaN(value) ? "NaN" : value > 0 ? "+Inf" : "-Inf";
 }

@@ -2,15 +2,21 @@
  * Compatibility with agents of protocol version 3, which report check results by name only. This file maps those names
  * to codes, so that nothing else depends on them.
  */
-import { AGENT_DOWN, type CheckResult, NO_DATA, OTHER_DOWN, UNANSWERED } from "../domain/host-check.ts";
+import {
+  AGENT_DOWN_CODES,
+  type CheckResult,
+  NO_DATA_CODES,
+  OTHER_MEMBER_DOWN_CODES,
+  NO_RESPONSE_CODES,
+} from "../domain/host-check.ts";
 
 /**
  * The checks that can duplicate a known problem. Each row has the pattern of the name (which captures the member
  * concerned), the code, `sameAs`, and what is added to `sameAs` for a warning.
  */
-const LINES: [RegExp, string, string[]?, string[]?][] = [
-  [/^server(?: answers)?$/, "server-answers", UNANSWERED],
-  [/^data directory$/, "data-directory", NO_DATA],
+const CHECK_NAMES: [RegExp, string, string[]?, string[]?][] = [
+  [/^server(?: answers)?$/, "server-answers", NO_RESPONSE_CODES],
+  [/^data directory$/, "data-directory", NO_DATA_CODES],
   [/^superuser$/, "superuser", ["question-refused"]],
   [/^fsync$/, "fsync-off"],
   [/^recovery target$/, "recovery-target-set"],
@@ -23,9 +29,9 @@ const LINES: [RegExp, string, string[]?, string[]?][] = [
   [/^configuration of the server$/, "server-configuration", [], ["restart-pending"]],
   [/^archiving$/, "archiving", [], ["archive-failing"]],
   [/^clock against (?:the coordinator|(.+))$/, "clock-differs"],
-  [/^agent of (.+)$/, "agent-answers", [], AGENT_DOWN],
-  [/^streaming from (.+)$/, "streaming-from", [], OTHER_DOWN],
-  [/^rewinding from (.+)$/, "rewinding-from", [], OTHER_DOWN],
+  [/^agent of (.+)$/, "agent-answers", [], AGENT_DOWN_CODES],
+  [/^streaming from (.+)$/, "streaming-from", [], OTHER_MEMBER_DOWN_CODES],
+  [/^rewinding from (.+)$/, "rewinding-from", [], OTHER_MEMBER_DOWN_CODES],
   [/^(.+) may stream from here$/, "streaming-to", ["streaming-from"]],
 ];
 
@@ -34,12 +40,12 @@ type Coded = Pick<CheckResult, "code"> & { subject?: string; sameAs: string[] };
 /** Adds the code to a check result. A name that is not in the table gets a code derived from it. */
 export function withCode<Line extends { name: string; level?: string }>(line: Line): Line & Coded {
   const { name, level } = line;
-  const [pattern, code, always = [], ofWarning = []] = LINES.find(([each]) => each.test(name)) ?? [];
+  const [pattern, code, always = [], ifWarning = []] = CHECK_NAMES.find(([each]) => each.test(name)) ?? [];
   const subject = pattern?.exec(name)?.[1];
   return {
     ...line,
     code: code ?? name.toLowerCase().replaceAll(/[^a-z\d]+/g, "-"),
     ...(subject !== undefined && { subject }),
-    sameAs: level === "warning" ? [...always, ...ofWarning] : always,
+    sameAs: level === "warning" ? [...always, ...ifWarning] : always,
   };
 }

@@ -10,7 +10,7 @@ export function withJobs(poll: Poll): Poll {
   return run && poll.protocol < KNOWS_JOBS ? { ...poll, jobs: { backup: run } } : poll;
 }
 
-export function inItsProtocol(reply: Reply): Reply {
+export function toAgentProtocol(reply: Reply): Reply {
   if (!reply.jobs || reply.protocol >= KNOWS_JOBS) return reply;
   const { jobs, ...rest } = reply;
   return { ...rest, ...(jobs.check && { check: jobs.check }), ...(jobs.backup && { backup: jobs.backup }) };

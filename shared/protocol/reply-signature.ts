@@ -10,7 +10,7 @@
 export const REPLY_SIGNATURE_HEADER = "interrex-reply";
 
 /** The text that is signed: both bodies exactly as they were sent. Spec: NET-1 */
-export function signedPartOf(poll: string, reply: string): string {
+export function buildSignedReplyText(poll: string, reply: string): string {
   return JSON.stringify(["interrex-reply-1", poll, reply]);
 }
 
@@ -18,6 +18,6 @@ export function signedPartOf(poll: string, reply: string): string {
  * The text that is signed for the `fenceOrder` of an error response. Its prefix keeps the signature of a reply from
  * passing for it. Spec: ID-3
  */
-export function signedFenceOrder(poll: string): string {
+export function buildSignedFenceOrderText(poll: string): string {
   return JSON.stringify(["interrex-fence-1", poll]);
 }

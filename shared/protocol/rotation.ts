@@ -11,9 +11,9 @@ const zRevision = z.string().max(64);
  * Only hexadecimal digits are allowed, because passwords and keys are written into files and SQL statements without
  * escaping.
  */
-const zDigits = z.string().regex(/^[\da-f]{16,64}$/);
+const zHex = z.string().regex(/^[\da-f]{16,64}$/);
 
-export const zTrust = z.strictObject({ ca: zPem, replaces: z.array(zDigits).max(MAX_REPLACED_CAS) });
+export const zTrust = z.strictObject({ ca: zPem, replaces: z.array(zHex).max(MAX_REPLACED_CAS) });
 
 export const zSecretsOrder = z.strictObject({
   revision: zRevision,
@@ -21,17 +21,17 @@ export const zSecretsOrder = z.strictObject({
     .string()
     .regex(/^[\w.-]{1,255}$/)
     .optional(),
-  peerKeys: z.array(zDigits).max(2),
+  peerKeys: z.array(zHex).max(2),
   trust: zTrust.optional(),
   password: z
     .strictObject({
-      wanted: zDigits,
-      former: zDigits.optional(),
+      wanted: zHex,
+      former: zHex.optional(),
       endsSessions: z.literal(true).optional(),
       primary: z.strictObject({ host: z.string().max(255), port: z.int() }).optional(),
     })
     .optional(),
-  connectorCa: zDigits.optional(),
+  connectorCa: zHex.optional(),
 });
 
 export const zSecretsReport = z.strictObject({

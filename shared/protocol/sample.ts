@@ -2,16 +2,16 @@
  * Builds one measurement for the charts of the status page. The coordinator takes samples regularly, and an open page
  * takes additional ones.
  */
-import { lsnBytes } from "../domain/position.ts";
+import { parseLsn } from "../domain/position.ts";
 import type { Sample, Status } from "./api.ts";
 
-export function sampleOf({ wallMs = 0, primary, datasources }: Status): Sample {
+export function buildSample({ wallMs = 0, primary, datasources }: Status): Sample {
   const position = datasources.find(({ member }) => member === primary)?.position;
   const replicas = datasources.filter(({ role }) => role === "replica");
   return {
     wallMs,
     primary,
-    logBytes: position ? Number(lsnBytes(position.lsn)) : null,
+    logBytes: position ? Number(parseLsn(position.lsn)) : null,
     latencyMs: Object.fromEntries(replicas.map(({ member, latencyMs }) => [member, latencyMs])),
   };
 }

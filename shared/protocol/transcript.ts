@@ -2,19 +2,24 @@
  * Renders the transcript of an operation, in the wording that operators know from Tungsten's console. It is built from
  * typed events on request, and no decision depends on its text.
  */
-import { type CutCount, cutText, remedyFor } from "../domain/kept-sessions.ts";
+import { type CutCount, formatCutCount, findCutRemedy } from "../domain/kept-sessions.ts";
 import type { Durability, Role, State } from "../domain/datasource.ts";
 import type { LogPoint } from "../domain/messages.ts";
 import type { HostName, MemberName } from "../domain/names.ts";
-import { type LogAmount, lsnBytes, type Lsn } from "../domain/position.ts";
-import { sessionLines, type TransactionFate, transactionLines, type Transactions } from "../domain/transactions.ts";
-import { warningLines } from "../domain/warnings.ts";
+import { type LogAmount, parseLsn, type Lsn } from "../domain/position.ts";
+import {
+  formatSessionLines,
+  type TransactionFate,
+  formatTransactionLines,
+  type Transactions,
+} from "../domain/transactions.ts";
+import { splitWarningLines } from "../domain/warnings.ts";
 import type { ConfigEvent } from "../domain/config-change.ts";
 import { CONFIG_LINES } from "./config.ts";
-import { type Difference, differenceText, type TargetDiffers } from "../domain/differences.ts";
+import { type Difference, formatDifference, type TargetDiffers } from "../domain/differences.ts";
 import { NOT_LOWER_ON_STANDBYS } from "../domain/engines.ts";
 import type { AdoptionEvent } from "../domain/watch.ts";
-import { counted } from "../domain/plural.ts";
+import { pluralize } from "../domain/plural.ts";
 
 /** The events that a transcript shows. An operation's other events appear only in the event log. */
 export type TranscriptEvent =
@@ -112,7 +117,7 @@ export interface TranscriptContext {
 }
 
 /** What the earlier events of the transcript imply for the wording of the next one. */
-interface Telling extends TranscriptContext {
+interface RenderState extends TranscriptContext {
   /**
    * Whether this is an operator's operation that has locked the policy. Lines that would only repeat the command are
    * then omitted.
@@ -128,7 +133,7 @@ interface Telling extends TranscriptContext {
 /** The events of kind `K`. `Extract` would not do, because some kinds share one member of the union. */
 type EventOf<K, R = TranscriptEvent> = R extends { kind: infer Kinds } ? (K extends Kinds ? R : never) : never;
 
-type Renderers = { [K in TranscriptEvent["kind"]]: (reason: EventOf<K>, telling: Telling) => string[] };
+type Renderers = { [K in TranscriptEvent["kind"]]: (event: EventOf<K>, renderState: RenderState) => string[] };
 
 const LINES: Renderers = {
   ...CONFIG_LINES,
@@ -150,16 +155,16 @@ const LINES: Renderers = {
   founded: ({ primary, how }, { dataservice: s }) => [
     how === "adopt" ? `ADOPT THE SERVING MASTER '${primary}@${s}'` : `PROMOTE THE FIRST MASTER '${primary}@${s}'`,
   ],
-  "datasource-set": ({ member, to }, telling) => [datasourceSet(member, to, telling)],
+  "datasource-set": ({ member, to }, renderState) => [formatDatasourceSet(member, to, renderState)],
   "replicator-set": ({ member, to }) => [`REPLICATOR '${member}' IS TOLD TO GO ${to.toUpperCase()}`],
   "operation-locked": ({ policy }) => [`SET POLICY: ${policy.toUpperCase()} => MAINTENANCE`],
   "operation-unlocked": ({ policy }) => [`REVERT POLICY: MAINTENANCE => ${policy.toUpperCase()}`],
   "savepoint-created": ({ op, operation, wallMs }, { dataservice: s, coordinator }) => [
-    `Savepoint ${operation}_${op}(cluster=${s}, source=${coordinator}, created=${savepointTime(wallMs)}) created`,
+    `Savepoint ${operation}_${op}(cluster=${s}, source=${coordinator}, created=${formatSavepointTime(wallMs)}) created`,
   ],
-  "failover-started": (reason, telling) => failoverStarted(reason, telling),
+  "failover-started": (event, renderState) => formatFailoverStarted(event, renderState),
   "site-failover": ({ site, deposed, proof, mayLose, lacksReplicas }, { dataservice: s }) => [
-    `FAILOVER TO SITE '${site}'. '${deposed}@${s}' CAN NO LONGER COMMIT: ${PROOFS[proof] ?? spelled(proof)}`,
+    `FAILOVER TO SITE '${site}'. '${deposed}@${s}' CAN NO LONGER COMMIT: ${PROOFS[proof] ?? formatCode(proof)}`,
     mayLose
       ? "THE OPERATOR ACCEPTS THAT ACKNOWLEDGED WRITES MAY BE LOST, INCLUDING WRITES THAT WERE NEVER REPORTED"
       : "ONLY A MEMBER THAT HAS EVERY ACKNOWLEDGED WRITE WILL BE PROMOTED",
@@ -169,27 +174,27 @@ const LINES: Renderers = {
   ],
   // If an operator ordered the fence, the transcript shows that already.
   "primary-fencing": ({ member, cause }, { dataservice: s }) =>
-    cause.startsWith("operator-") ? [] : [`FENCING '${member}@${s}': ${spelled(cause)}`],
+    cause.startsWith("operator-") ? [] : [`FENCING '${member}@${s}': ${formatCode(cause)}`],
   "upstream-asked": ({ member, answer }, { dataservice: s }) => [
     answer === "writable"
       ? `'${member}@${s}' FINDS A PREVIOUS MASTER THAT STILL ACCEPTS WRITES`
-      : `'${member}@${s}' FINDS NO PREVIOUS MASTER THAT ACCEPTS WRITES: ${spelled(answer)}`,
+      : `'${member}@${s}' FINDS NO PREVIOUS MASTER THAT ACCEPTS WRITES: ${formatCode(answer)}`,
   ],
   "candidate-position": ({ member, lsn, applied, latencyMs }) => {
     const latency = latencyMs === null ? "-1.000" : (latencyMs / 1_000).toFixed(3);
-    const progress = `stored=${lsnBytes(lsn)}, applied=${applied ?? -1}, latency=${latency}`;
+    const progress = `stored=${parseLsn(lsn)}, applied=${applied ?? -1}, latency=${latency}`;
     return [`EVALUATING SLAVE: ${member}(${progress}, datasource-group-id=0)`];
   },
   "candidate-passed-over": ({ member, why }, { isLocked, deposed, cause }) => {
     // Nothing needs explaining in a switch, whose target is fixed, or for the failed primary in an operator's failover.
     const isKnown = cause === "switch" || (isLocked && member === deposed);
-    return isKnown ? [] : [`PASSED OVER: ${member}(${spelled(why)})`];
+    return isKnown ? [] : [`PASSED OVER: ${member}(${formatCode(why)})`];
   },
   "candidate-chosen": ({ member }, { dataservice: s }) => [`SELECTED SLAVE: ${member}@${s}`],
   "replicator-frozen": ({ member }) => [`Replicator '${member}' is now OFFLINE`],
   "most-advanced": () => ["THIS IS THE MOST UPTODATE SLAVE. NO ACTION IS NEEDED."],
   "possible-loss": ({ member, ...amount }, { dataservice: s }) => [
-    `'${member}@${s}' LACKS ${amountText(amount)} OF THE PREVIOUS MASTER'S LOG`,
+    `'${member}@${s}' LACKS ${formatAmount(amount)} OF THE PREVIOUS MASTER'S LOG`,
   ],
   "commits-unprotected": ({ member, deposed }, { dataservice: s }) => [
     `'${deposed}@${s}' HAS ACKNOWLEDGED WRITES WITHOUT WAITING FOR A REPLICA. '${member}@${s}' MAY LACK THEM`,
@@ -218,9 +223,9 @@ const LINES: Renderers = {
       : `'${s}' IS ASYNCHRONOUS: NO COMMIT WAITS FOR A SLAVE`,
     ...(mayDegrade ? ["UNLESS TOO FEW SLAVES ARE LEFT: THEN COMMITS WAIT FOR FEWER, OR FOR NONE (DEGRADE)"] : []),
   ],
-  "durability-unchanged": ({ code }, { dataservice: s }) => [`'${s}' IS STILL ASYNCHRONOUS: ${spelled(code)}`],
+  "durability-unchanged": ({ code }, { dataservice: s }) => [`'${s}' IS STILL ASYNCHRONOUS: ${formatCode(code)}`],
   "durability-awaited": ({ to, code }, { dataservice: s }) => [
-    `'${s}' IS ${to === "sync" ? "SYNCHRONOUS" : "ASYNCHRONOUS"}; SOME SERVERS DO NOT USE THIS SETTING YET, BUT WILL APPLY IT AUTOMATICALLY: ${spelled(code)}`,
+    `'${s}' IS ${to === "sync" ? "SYNCHRONOUS" : "ASYNCHRONOUS"}; SOME SERVERS DO NOT USE THIS SETTING YET, BUT WILL APPLY IT AUTOMATICALLY: ${formatCode(code)}`,
   ],
   "sync-set-told": ({ member, k, members }, { dataservice: s }) => [
     k === 0
@@ -229,20 +234,23 @@ const LINES: Renderers = {
   ],
   "sync-set-taken": ({ member }, { dataservice: s }) => [`'${member}@${s}' NOW USES THIS SETTING IN ALL ITS PROCESSES`],
   "tail-fetching": ({ member, ...amount }, { dataservice: s }) => [
-    `'${member}@${s}' FETCHES ${amountText(amount)} OF LOG FROM THE DISK OF THE PREVIOUS MASTER`,
+    `'${member}@${s}' FETCHES ${formatAmount(amount)} OF LOG FROM THE DISK OF THE PREVIOUS MASTER`,
   ],
   "tail-salvaged": ({ member, ...amount }, { dataservice: s }) => [
-    `'${member}@${s}' HAS ${amountText(amount)} OF LOG FROM THE DISK OF THE PREVIOUS MASTER`,
+    `'${member}@${s}' HAS ${formatAmount(amount)} OF LOG FROM THE DISK OF THE PREVIOUS MASTER`,
   ],
   "tail-lost": ({ member, ...amount }, { dataservice: s }) => [
-    `'${member}@${s}' CONTINUES WITHOUT ${amountText(amount)} OF LOG THAT ARE ON THE DISK OF THE PREVIOUS MASTER`,
+    `'${member}@${s}' CONTINUES WITHOUT ${formatAmount(amount)} OF LOG THAT ARE ON THE DISK OF THE PREVIOUS MASTER`,
   ],
   "catching-up": ({ member, upstream }, { dataservice: s }) => [
     `'${member}@${s}' FIRST CATCHES UP FROM '${upstream}@${s}', WHICH IS MORE ADVANCED`,
   ],
   "open-transactions": (event, { dataservice: s }) => [
-    transactionsHead(event, `${event.count} OPEN TRANSACTION${event.count === 1 ? "" : "S"} ON '${event.member}@${s}'`),
-    ...transactionLines(event).map((line) => `  ${line}`),
+    formatTransactionsHeading(
+      event,
+      `${event.count} OPEN TRANSACTION${event.count === 1 ? "" : "S"} ON '${event.member}@${s}'`,
+    ),
+    ...formatTransactionLines(event).map((line) => `  ${line}`),
     ...("rollbackMs" in event ? [`WAITING UP TO ${event.rollbackMs / 1_000} S FOR THE ROLLBACK`] : []),
   ],
   "target-differs": ({ member, primary, differences, count, isUnsure }, { dataservice: s }) => [
@@ -250,7 +258,7 @@ const LINES: Renderers = {
       ? [`WARNING: THE PRESENT CONFIGURATION OF '${member}@${s}' COULD NOT BE COMPARED WITH THE MASTER'S`]
       : []),
     ...(count > 0 ? [`WARNING: '${member}@${s}' IS NOT CONFIGURED LIKE '${primary}@${s}'`] : []),
-    ...differences.map((each) => `  ${differenceText(each, { primary, member })}${consequenceOf(each)}`),
+    ...differences.map((each) => `  ${formatDifference(each, { primary, member })}${describeConsequence(each)}`),
     ...(count > differences.length ? [`  AND ${count - differences.length} MORE: config diff LISTS ALL`] : []),
   ],
   "target-has-defects": ({ member, defects }, { dataservice: s }) => [
@@ -265,17 +273,17 @@ const LINES: Renderers = {
     `PURGED A TOTAL OF ${count} ACTIVE SESSIONS ON MASTER '${member}@${s}'`,
   ],
   "readers-cut": ({ member, count }, { dataservice: s }) => [
-    `CONNECTORS WILL CUT ${counted(count, "SESSION", "SESSIONS")} OF READERS ON '${member}@${s}'`,
+    `CONNECTORS WILL CUT ${pluralize(count, "SESSION", "SESSIONS")} OF READERS ON '${member}@${s}'`,
   ],
   "readers-terminated": (event, { dataservice: s }) => [
-    `TERMINATED ${counted(event.count, "SESSION", "SESSIONS")} OF READERS ON '${event.member}@${s}'`,
-    ...sessionLines(event).map((line) => `  ${line}`),
+    `TERMINATED ${pluralize(event.count, "SESSION", "SESSIONS")} OF READERS ON '${event.member}@${s}'`,
+    ...formatSessionLines(event).map((line) => `  ${line}`),
   ],
   "sessions-moved": ({ moved, parked, cut }) => [
     `CONNECTORS MOVED ${moved} SESSIONS${parked > 0 ? `, ${parked} MORE STILL WAIT` : ""}`,
     ...cut.flatMap((each) => {
-      const remedy = remedyFor(each.reason);
-      return [`SESSIONS CUT: ${cutText(each)}`, ...(remedy === "" ? [] : [`  ${remedy}`])];
+      const remedy = findCutRemedy(each.reason);
+      return [`SESSIONS CUT: ${formatCutCount(each)}`, ...(remedy === "" ? [] : [`  ${remedy}`])];
     }),
   ],
   "transactions-flushing": ({ member }, { dataservice: s }) => [
@@ -292,7 +300,7 @@ const LINES: Renderers = {
     `FAILOVER TO '${member}' WAS COMPLETED`,
   ],
   "failover-aborted": ({ deposed, code, members }, { dataservice: s }) => [
-    `FAILOVER OF '${deposed}@${s}' WAS ABORTED: ${[spelled(code), ...members].join(", ")}`,
+    `FAILOVER OF '${deposed}@${s}' WAS ABORTED: ${[formatCode(code), ...members].join(", ")}`,
   ],
   "prior-primary-returning": ({ member, stoppedFor }, { dataservice: s }) => [
     ...(stoppedFor ? [`THE DATA SERVER OF '${member}@${s}' IS RESTARTED: ${stoppedFor}`] : []),
@@ -315,7 +323,7 @@ const LINES: Renderers = {
   "hosts-unconfirmed": ({ hosts, awaited }) => [
     `WARNING: NOT CONFIRMED BY ${hosts.join(", ")}. ${UNCONFIRMED[awaited] ?? "IT TAKES EFFECT THERE WHEN THE AGENT REPORTS AGAIN"}`,
   ],
-  "switch-rolled-back": (reason, telling) => [rolledBack(reason, telling)],
+  "switch-rolled-back": (event, renderState) => [formatRollback(event, renderState)],
   "switch-undone": ({ member, serving }, { dataservice: s }) => {
     if (serving === null) return [`NO MASTER OF '${s}' WAS SEEN TO SERVE SINCE THE SWITCH FAILED: ls SHOWS WHY`];
     return [`THE MASTER '${serving}@${s}' SERVES ${serving === member ? "AS BEFORE" : `INSTEAD OF '${member}@${s}'`}`];
@@ -334,11 +342,11 @@ const LINES: Renderers = {
     `DATA SERVER '${member}' IS NOW AVAILABLE FOR CONNECTIONS`,
   ],
   "recovery-rebuilding": ({ member, fork, end, ...amount }, { dataservice: s }) => [
-    leftTheLog(member, { fork, end, ...amount }, s),
+    formatDivergence(member, { fork, end, ...amount }, s),
     `REBUILDING '${member}@${s}'. TRANSACTIONS THAT THE MASTER LACKS ARE SAVED FIRST`,
   ],
   "recovery-rebuilt": ({ member, how }, { dataservice: s }) =>
-    warningLines(`REBUILT '${member}@${s}'${how === "" ? "" : `: ${how}`}`),
+    splitWarningLines(`REBUILT '${member}@${s}'${how === "" ? "" : `: ${how}`}`),
   "recovery-using": ({ member, primary }, { dataservice: s }) => [
     `RECOVERING '${member}@${s}' TO A SLAVE USING '${primary}@${s}' AS THE MASTER`,
   ],
@@ -346,7 +354,7 @@ const LINES: Renderers = {
     `SETTING THE ROLE OF DATASOURCE '${member}@${s}' FROM '${ROLES[from]}' TO '${ROLES[to]}'`,
   ],
   "provision-started": ({ member, source, own, fromBackup }, { dataservice: s }) => [
-    ...(own === null ? [] : [`${leftTheLog(member, own, s)}. ITS OLD DATA DIRECTORY KEEPS THEM`]),
+    ...(own === null ? [] : [`${formatDivergence(member, own, s)}. ITS OLD DATA DIRECTORY KEEPS THEM`]),
     fromBackup
       ? `RESTORING '${member}@${s}' FROM THE NEWEST BACKUP`
       : `PROVISIONING '${member}@${s}' FROM '${source}@${s}'`,
@@ -363,36 +371,36 @@ const LINES: Renderers = {
   "system-accepted": ({ member, systemId }, { dataservice: s }) => [
     `'${s}' CONTINUES WITH THE UPGRADED CLUSTER OF '${member}@${s}', ${systemId}. THE OTHERS ARE PROVISIONED NEXT`,
   ],
-  "recovery-completed": ({ member }, telling) => [
-    `${deedOf(telling)} OF '${member}@${telling.dataservice}' WAS SUCCESSFUL`,
+  "recovery-completed": ({ member }, renderState) => [
+    `${getActionName(renderState)} OF '${member}@${renderState.dataservice}' WAS SUCCESSFUL`,
   ],
-  "recovery-failed": ({ member, code, detail }, telling) => [
-    ...warningLines(
-      `${deedOf(telling)} OF '${member}@${telling.dataservice}' FAILED: ${spelled(code)}${detail === "" ? "" : `, ${detail}`}`,
+  "recovery-failed": ({ member, code, detail }, renderState) => [
+    ...splitWarningLines(
+      `${getActionName(renderState)} OF '${member}@${renderState.dataservice}' FAILED: ${formatCode(code)}${detail === "" ? "" : `, ${detail}`}`,
     ),
     ...(Object.hasOwn(RECOVERY_REMEDIES, code) ? [`  ${RECOVERY_REMEDIES[code]}`] : []),
   ],
   "command-result": ({ member, id, outcome, code, detail }, { dataservice: s }) => [
-    `COMMAND ${id} ON '${member}@${s}': ${[spelled(outcome), code, detail].filter((word) => word !== "").join(", ")}`,
+    `COMMAND ${id} ON '${member}@${s}': ${[formatCode(outcome), code, detail].filter((word) => word !== "").join(", ")}`,
   ],
 };
 
-function transactionsHead(event: TransactionFate, which: string): string {
+function formatTransactionsHeading(event: TransactionFate, subject: string): string {
   if (event.fate === "awaited")
-    return `WAITING UP TO ${event.forMs / 1_000} S FOR ${which}. CLIENTS CONTINUE MEANWHILE`;
-  return event.fate === "terminated" ? `TERMINATED ${which}` : `${which} DID NOT END, AND MUST NOT BE TERMINATED`;
+    return `WAITING UP TO ${event.forMs / 1_000} S FOR ${subject}. CLIENTS CONTINUE MEANWHILE`;
+  return event.fate === "terminated" ? `TERMINATED ${subject}` : `${subject} DID NOT END, AND MUST NOT BE TERMINATED`;
 }
 
-function leftTheLog(
+function formatDivergence(
   member: MemberName,
   { fork, end, ...amount }: { fork: LogPoint; end: Lsn } & LogAmount,
   dataservice: string,
 ): string {
-  return `'${member}@${dataservice}' DIVERGED FROM THE MASTER'S LOG AT ${fork.lsn} OF TIMELINE ${fork.timeline}: ${amountText(amount)} UP TO ${end} ARE NOT ON THE MASTER`;
+  return `'${member}@${dataservice}' DIVERGED FROM THE MASTER'S LOG AT ${fork.lsn} OF TIMELINE ${fork.timeline}: ${formatAmount(amount)} UP TO ${end} ARE NOT ON THE MASTER`;
 }
 
 /** The name of the action that the operation performs on each of its members. */
-function deedOf({ operation }: TranscriptContext): string {
+function getActionName({ operation }: TranscriptContext): string {
   if (operation === "datasource-provision") return "PROVISION";
   if (operation === "datasource-restore") return "RESTORE";
   return operation === "restart" || operation === "datasource-restart" ? "RESTART" : "RECOVERY";
@@ -433,18 +441,18 @@ const ROLES: Record<Role, string> = { primary: "master", replica: "slave" };
  * Renders the events of one operation, in order. Lines are only ever appended, so that clients can follow a running
  * operation.
  */
-export function transcriptOf(reasons: readonly { kind: string }[], context: TranscriptContext): string[] {
-  const all = reasons.filter(isTold);
-  const isPrimaryInDoubt = all.some((reason) => reason.kind === "switch-undone" && reason.serving === null);
+export function renderTranscript(events: readonly { kind: string }[], context: TranscriptContext): string[] {
+  const all = events.filter(isTranscriptEvent);
+  const isPrimaryInDoubt = all.some((event) => event.kind === "switch-undone" && event.serving === null);
   // While the operation runs, the lines from the rollback on are held back. They say whether the primary still serves,
   // which is known only once the switch has been undone. Spec: SWITCH-9
-  const undoing = all.findIndex((reason) => reason.kind === "switch-rolled-back" && reason.step !== "stopping");
-  let telling: Telling = { ...context, isLocked: false, deposed: null, cause: null, isPrimaryInDoubt };
-  return (context.isRunning && undoing >= 0 ? all.slice(0, undoing) : all).flatMap((reason, index, told) => {
+  const undoing = all.findIndex((event) => event.kind === "switch-rolled-back" && event.step !== "stopping");
+  let state: RenderState = { ...context, isLocked: false, deposed: null, cause: null, isPrimaryInDoubt };
+  return (context.isRunning && undoing >= 0 ? all.slice(0, undoing) : all).flatMap((event, index, shown) => {
     // `failover-completed` prints the opening itself, after the shunning, because operators' scripts expect that order.
-    const isTwice = reason.kind === "primary-opened" && told[index + 1]?.kind === "failover-completed";
-    const lines = isTwice ? [] : linesOf(reason, telling);
-    telling = tellingAfter(telling, reason);
+    const isDuplicate = event.kind === "primary-opened" && shown[index + 1]?.kind === "failover-completed";
+    const lines = isDuplicate ? [] : renderEvent(event, state);
+    state = advanceState(state, event);
     return lines;
   });
 }
@@ -452,34 +460,34 @@ export function transcriptOf(reasons: readonly { kind: string }[], context: Tran
 /**
  * The cast is safe, because each function in `LINES` takes the events of its own key. The compiler cannot infer that.
  */
-function linesOf(reason: TranscriptEvent, telling: Telling): string[] {
-  return (LINES[reason.kind] as (reason: TranscriptEvent, telling: Telling) => string[])(reason, telling);
+function renderEvent(event: TranscriptEvent, state: RenderState): string[] {
+  return (LINES[event.kind] as (event: TranscriptEvent, state: RenderState) => string[])(event, state);
 }
 
-function tellingAfter(telling: Telling, reason: TranscriptEvent): Telling {
-  if (reason.kind === "operation-locked") return { ...telling, isLocked: true };
-  if (reason.kind !== "failover-started") return telling;
-  return { ...telling, deposed: reason.deposed, cause: reason.cause };
+function advanceState(state: RenderState, event: TranscriptEvent): RenderState {
+  if (event.kind === "operation-locked") return { ...state, isLocked: true };
+  if (event.kind !== "failover-started") return state;
+  return { ...state, deposed: event.deposed, cause: event.cause };
 }
 
-function isTold(reason: { kind: string }): reason is TranscriptEvent {
-  return Object.hasOwn(LINES, reason.kind);
+function isTranscriptEvent(event: { kind: string }): event is TranscriptEvent {
+  return Object.hasOwn(LINES, event.kind);
 }
 
 /**
  * Scripts wait for these exact texts. A failed member is shown with the dataservice's name, and a shunned or recovered
  * one without it.
  */
-function datasourceSet(member: MemberName, to: State, { dataservice, operation }: Telling): string {
+function formatDatasourceSet(member: MemberName, to: State, { dataservice, operation }: RenderState): string {
   const isRecovery = operation === "recover" || operation === "datasource-recover";
   const name = to === "shunned" || isRecovery ? member : `${member}@${dataservice}`;
   const isMarked = to === "failed" || to === "shunned";
   return `DataSource '${name}' ${isMarked ? "set to" : "is now"} ${to.toUpperCase()}`;
 }
 
-function failoverStarted(
+function formatFailoverStarted(
   { deposed, cause }: Extract<TranscriptEvent, { kind: "failover-started" }>,
-  { dataservice: s, isLocked }: Telling,
+  { dataservice: s, isLocked }: RenderState,
 ): string[] {
   switch (cause) {
     case "switch":
@@ -490,39 +498,39 @@ function failoverStarted(
     case "operator-restart":
       return [`REOPENING MASTER '${deposed}@${s}'`];
     default:
-      return isLocked ? [] : [`FAILOVER OF MASTER '${deposed}@${s}': ${spelled(cause)}`];
+      return isLocked ? [] : [`FAILOVER OF MASTER '${deposed}@${s}': ${formatCode(cause)}`];
   }
 }
 
 /** At which step the switch was undone, why, and which member is the master. */
-function rolledBack(
+function formatRollback(
   { member, step, code }: Extract<TranscriptEvent, { kind: "switch-rolled-back" }>,
-  { dataservice: s, isPrimaryInDoubt }: Telling,
+  { dataservice: s, isPrimaryInDoubt }: RenderState,
 ): string {
-  const why = `THE SWITCH WAS ROLLED BACK WHILE ${step.toUpperCase()}: ${spelled(code)}`;
+  const why = `THE SWITCH WAS ROLLED BACK WHILE ${step.toUpperCase()}: ${formatCode(code)}`;
   if (code === "primary-lost") return `${why}. THE MASTER '${member}@${s}' HAS FAILED MEANWHILE`;
   if (step === "stopping") return `${why}. '${member}@${s}' IS TO BE MADE THE MASTER AGAIN`;
   return isPrimaryInDoubt ? why : `${why}. '${member}@${s}' IS STILL THE MASTER`;
 }
 
 /** `96 BYTES` */
-function amountText({ bytes, unit }: LogAmount): string {
+function formatAmount({ bytes, unit }: LogAmount): string {
   return `${bytes} ${(unit ?? "bytes").toUpperCase()}`;
 }
 
-function consequenceOf({ name, effect, onPrimary, onMember }: Difference): string {
+function describeConsequence({ name, effect, onPrimary, onMember }: Difference): string {
   if (effect === "logins") return " (TURNS AWAY LOGINS)";
   const isHigher = NOT_LOWER_ON_STANDBYS.includes(name) && Number(onMember) > Number(onPrimary);
   return isHigher ? " (ON POSTGRESQL, REPLICAS WITH LESS ARE RESTARTED)" : "";
 }
 
 /** `2025/01/27 13:54:48 UTC` */
-function savepointTime(wallMs: number): string {
+function formatSavepointTime(wallMs: number): string {
   const [date = "", time = ""] = new Date(wallMs).toISOString().split("T");
   return `${date.replaceAll("-", "/")} ${time.slice(0, 8)} UTC`;
 }
 
 /** A stable code as a transcript spells it: `agent-silent` becomes AGENT SILENT. */
-function spelled(word: string): string {
-  return word.replaceAll("-", " ").toUpperCase();
+function formatCode(code: string): string {
+  return code.replaceAll("-", " ").toUpperCase();
 }

@@ -1,17 +1,17 @@
 /** The notice that `ls` and the status page show for a watched dataservice. */
-import { listed } from "../domain/problems/declare.ts";
+import { joinWithAnd } from "../domain/problems/declare.ts";
 import type { Status } from "./api.ts";
 
 /** Returns an empty string unless the dataservice is watched. */
-export function watchText({ dataservice, watch }: Status): string {
+export function formatWatchNotice({ dataservice, watch }: Status): string {
   if (!watch) return "";
   const { managers, losses, lacks } = watch;
   const others = managers.flatMap(({ name, state }) =>
     state === "acting" || state === "paused" ? [`${name || "another manager"} (${state})`] : [],
   );
-  const beside = others.length === 0 ? "" : `, beside ${listed([...new Set(others)])}`;
+  const otherManagers = others.length === 0 ? "" : `, beside ${joinWithAnd([...new Set(others)])}`;
   return [
-    `Interrex only watches ${dataservice}${beside}: nothing fails over, and connectors are shut.`,
+    `Interrex only watches ${dataservice}${otherManagers}: nothing fails over, and connectors are shut.`,
     ...(losses === 0
       ? []
       : [`The primary was lost or moved ${losses === 1 ? "once" : `${losses} times`}: \`events --kind watch\`.`]),

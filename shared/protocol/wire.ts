@@ -7,19 +7,19 @@
 import * as z from "zod";
 import { MAX_AGENT_KEYS, STREAM_TAG } from "../domain/successor.ts";
 import { MAX_ARCHIVE_REPORT } from "../domain/archive.ts";
-import { MAX_REPORTED } from "../domain/auto-rebuild.ts";
-import { MAX_FORECAST } from "../domain/cut-forecast.ts";
+import { MAX_REBUILD_REPORT } from "../domain/auto-rebuild.ts";
+import { MAX_FORECAST_ENTRIES } from "../domain/cut-forecast.ts";
 import { MAX_ERRANT } from "../domain/errant.ts";
 import {
   GUARANTEES,
-  MAX_TOLD,
-  MAX_TROUBLES,
-  NOTHING_SAID,
+  MAX_RESULT_TEXT,
+  MAX_HEALTH_REPORT,
+  UNKNOWN_HEALTH,
   type Command,
   MAX_LOCAL_REIGNS,
   type Poll,
   type PromiseRequest,
-  type ReaderQuestion,
+  type ReaderRequest,
   type Reply,
 } from "../domain/messages.ts";
 import { MAX_TRANSACTIONS } from "../domain/transactions.ts";
@@ -33,7 +33,7 @@ import { zConfigOrder, zConfigReport } from "./config.ts";
 import { zProfileOrder, zProfileReport } from "./server-profile.ts";
 import { zSecretsOrder, zSecretsReport } from "./rotation.ts";
 import { MANAGER_STATES, MAX_WATCH } from "../domain/watch.ts";
-import { PROCESS_NAMES, PROCESS_TROUBLES } from "../domain/processes.ts";
+import { PROCESS_NAMES, PROCESS_PROBLEMS } from "../domain/processes.ts";
 import { EXIT_SIGNS } from "../domain/server-exit.ts";
 
 export const zName = z.string().regex(NAME_PATTERN, { error: `must be ${NAME_RULE}` });
@@ -129,9 +129,9 @@ export const zCommandResult = z.strictObject({
   /** A stable code for a failure or refusal; empty otherwise. */
   code: z.string().max(64),
   /** What the task has found or counted; empty otherwise. */
-  value: z.string().max(MAX_TOLD.value),
+  value: z.string().max(MAX_RESULT_TEXT.value),
   /** For people; no decision depends on it. */
-  detail: z.string().max(MAX_TOLD.detail),
+  detail: z.string().max(MAX_RESULT_TEXT.detail),
   transactions: z.strictObject({ count: zCount, oldest: z.array(zTransaction).max(MAX_TRANSACTIONS.named) }).optional(),
 });
 
@@ -162,12 +162,12 @@ export const zConnectorReport = z.strictObject({
   forecast: z
     .strictObject({
       keepsSessions: z.boolean(),
-      wouldCut: z.array(zCutCount.extend({ target: zName.optional() })).max(MAX_FORECAST),
+      wouldCut: z.array(zCutCount.extend({ target: zName.optional() })).max(MAX_FORECAST_ENTRIES),
     })
     .optional(),
 });
 
-const zFinding = { code: z.string().max(64), detail: z.string().max(MAX_TROUBLES.detail) };
+const zFinding = { code: z.string().max(64), detail: z.string().max(MAX_HEALTH_REPORT.detail) };
 const zGuarantees = z.array(z.enum(GUARANTEES)).max(GUARANTEES.length);
 
 /** What an agent knows about its server besides state and position; protocol version 2. */
@@ -176,12 +176,12 @@ export const zHealth = z.strictObject({
     .array(
       z.strictObject({
         ...zFinding,
-        names: z.array(z.string().max(MAX_TROUBLES.name)).max(MAX_TROUBLES.names).optional(),
-        remedy: z.string().max(MAX_TROUBLES.detail).optional(),
+        names: z.array(z.string().max(MAX_HEALTH_REPORT.name)).max(MAX_HEALTH_REPORT.names).optional(),
+        remedy: z.string().max(MAX_HEALTH_REPORT.detail).optional(),
         breaks: zGuarantees.optional(),
       }),
     )
-    .max(MAX_TROUBLES.count),
+    .max(MAX_HEALTH_REPORT.count),
   commitWaitMs: z.number().min(0).nullable(),
   acceptWaitMs: zCount.optional(),
   upstreamWaitMs: zCount.optional(),
@@ -196,12 +196,12 @@ export const zHealth = z.strictObject({
   unlogged: zCount.optional(),
   archivedTimeline: zCount.optional(),
   streamOffset: zCount.optional(),
-  logicalSlots: z.array(z.string().max(MAX_TROUBLES.name)).max(MAX_TROUBLES.names).optional(),
+  logicalSlots: z.array(z.string().max(MAX_HEALTH_REPORT.name)).max(MAX_HEALTH_REPORT.names).optional(),
   delay: z.enum(["set", "awaited"]).optional(),
   start: z.strictObject({ forMs: zCount, bytes: zCount }).optional(),
   repairs: z
     .array(z.strictObject({ seq: zCount, ...zFinding, breaks: zGuarantees, gapMs: zCount }))
-    .max(MAX_TROUBLES.repairs)
+    .max(MAX_HEALTH_REPORT.repairs)
     .optional(),
   errant: z
     .strictObject({
@@ -241,14 +241,14 @@ export const zCoordinators = z.strictObject({ id: zCount, addresses: z.array(zAd
 
 const zSavedLoss = z.strictObject({
   incarnation: z.string().max(64),
-  wallMs: zCount.max(MAX_REPORTED.wallMs),
-  paths: z.array(z.string().max(MAX_REPORTED.pathChars)).max(MAX_REPORTED.paths),
+  wallMs: zCount.max(MAX_REBUILD_REPORT.wallMs),
+  paths: z.array(z.string().max(MAX_REBUILD_REPORT.pathChars)).max(MAX_REBUILD_REPORT.paths),
 });
 
 const zRebuildReport = z.strictObject({
   method: z.enum(["refuse", "rewind", "clone"]),
   hasData: z.boolean(),
-  losses: z.array(zSavedLoss).max(MAX_REPORTED.losses).optional(),
+  losses: z.array(zSavedLoss).max(MAX_REBUILD_REPORT.losses).optional(),
 });
 
 const zArchiveDetail = z.string().max(MAX_ARCHIVE_REPORT.detail);
@@ -411,7 +411,7 @@ export const zPoll = z.strictObject({
       sync: zSyncSet.nullable(),
       /** This field and the next are missing from agents of protocol version 1. */
       wroteOutsideReign: z.boolean().default(false),
-      health: zHealth.default(NOTHING_SAID),
+      health: zHealth.default(UNKNOWN_HEALTH),
     })
     .nullable(),
   connector: zConnectorReport.nullable(),
@@ -439,7 +439,7 @@ export const zPoll = z.strictObject({
   /** What the host's service manager is doing with the server; protocol version 3. */
   hostOrder: z.enum(["stop", "start"]).optional(),
   /** The host's processes that have a problem; protocol version 5. */
-  processes: z.partialRecord(z.enum(PROCESS_NAMES), z.enum(PROCESS_TROUBLES)).optional(),
+  processes: z.partialRecord(z.enum(PROCESS_NAMES), z.enum(PROCESS_PROBLEMS)).optional(),
   /** How the server of `epoch` exited; protocol version 5. */
   serverExit: z
     .strictObject({
@@ -681,7 +681,7 @@ export const zPromiseRequest = z.strictObject({
 });
 
 /** The response body for a refusal or a long promise. An ordinary promise needs none. */
-export const zPromiseAnswer = z.object({ refusal: zMark.optional(), extraMs: zCount.max(MAX_PROMISE_MS).optional() });
+export const zPromiseResponse = z.object({ refusal: zMark.optional(), extraMs: zCount.max(MAX_PROMISE_MS).optional() });
 
 /** A connector's request to a replica's agent, over the peer channel: may this replica serve readers? */
 export const zReaderQuestion = z.strictObject({ primary: zName, epoch: z.int().min(1), maxLatencyMs: zCount });
@@ -693,6 +693,6 @@ const sameShapes: [
   Same<z.infer<typeof zReply>, Reply>,
   Same<z.infer<typeof zCommand>, Command>,
   Same<z.infer<typeof zPromiseRequest>, PromiseRequest>,
-  Same<z.infer<typeof zReaderQuestion>, ReaderQuestion>,
+  Same<z.infer<typeof zReaderQuestion>, ReaderRequest>,
 ] = [true, true, true, true, true];
 void sameShapes;

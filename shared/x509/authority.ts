@@ -1,5 +1,5 @@
 /** Creates the CA of a self-hosted coordinator. */
-import { issueAuthority, issuerOf, newKey, pemOf } from "./issue.ts";
+import { issueAuthority, createIssuer, newKey, exportPrivateKeyPem } from "./issue.ts";
 
 export const AUTHORITY_TITLE = "Interrex CA";
 const DAY_MS = 86_400_000;
@@ -11,5 +11,5 @@ const BACKDATED_MS = 30 * DAY_MS;
 export function newAuthority(nowMs: number): string {
   const key = newKey();
   const validity = { fromMs: nowMs - BACKDATED_MS, untilMs: nowMs + AUTHORITY_MS };
-  return pemOf(key) + issueAuthority(issuerOf(key, AUTHORITY_TITLE), validity);
+  return exportPrivateKeyPem(key) + issueAuthority(createIssuer(key, AUTHORITY_TITLE), validity);
 }

@@ -62,25 +62,25 @@ export function newKey(): KeyObject {
   return generateKeyPairSync("ec", { namedCurve: "P-256" }).privateKey;
 }
 
-export function pemOf(key: KeyObject): string {
+export function exportPrivateKeyPem(key: KeyObject): string {
   return key.export({ type: "pkcs8", format: "pem" }).toString();
 }
 
-export function publicPartOf(key: KeyObject): Buffer {
+export function exportPublicKeyDer(key: KeyObject): Buffer {
   return createPublicKey(key).export({ type: "spki", format: "der" });
 }
 
 /** The issuer's name ends in a hash of its key. Two CAs therefore have different names, and one file can hold both. */
-export function issuerOf(key: KeyObject, title: string): Issuer {
-  const publicKey = publicPartOf(key);
-  const name = `${title} ${identifierOf(publicKey).toString("hex", 0, 4)}`;
+export function createIssuer(key: KeyObject, title: string): Issuer {
+  const publicKey = exportPublicKeyDer(key);
+  const name = `${title} ${computeKeyIdentifier(publicKey).toString("hex", 0, 4)}`;
   return { name, publicKey, sign: (signed) => sign("sha256", signed, key) };
 }
 
 /** Issues a self-signed CA certificate, as PEM. The CA may sign only server certificates, and no intermediate CA. */
 export function issueAuthority(authority: Issuer, validity: Validity): string {
   return issue(authority, authority, {
-    serial: identifierOf(authority.publicKey).subarray(0, SERIAL_BYTES),
+    serial: computeKeyIdentifier(authority.publicKey).subarray(0, SERIAL_BYTES),
     validity,
     extensions: [
       extension("basicConstraints", sequence(TRUE, integer(Buffer.of(0))), true),
@@ -116,17 +116,17 @@ export function encodeSignature(...numbers: [r: bigint, s: bigint]): Buffer {
   return sequence(...encoded);
 }
 
-interface Terms {
+interface CertificateFields {
   serial: Uint8Array;
   validity: Validity;
   extensions: Buffer[];
 }
 
-function issue(issuer: Issuer, subject: Subject, { serial, validity, extensions }: Terms): string {
+function issue(issuer: Issuer, subject: Subject, { serial, validity, extensions }: CertificateFields): string {
   const algorithm = sequence(oid("ecdsaWithSha256"));
   const identifiers = [
-    extension("subjectKeyIdentifier", octets(identifierOf(subject.publicKey))),
-    extension("authorityKeyIdentifier", sequence(der(0x80, identifierOf(issuer.publicKey)))),
+    extension("subjectKeyIdentifier", octets(computeKeyIdentifier(subject.publicKey))),
+    extension("authorityKeyIdentifier", sequence(der(0x80, computeKeyIdentifier(issuer.publicKey)))),
   ];
   const signed = sequence(
     // Version 3, and a positive serial number.
@@ -143,7 +143,7 @@ function issue(issuer: Issuer, subject: Subject, { serial, validity, extensions 
   return `-----BEGIN CERTIFICATE-----\n${text.replaceAll(/.{1,64}/g, "$&\n")}-----END CERTIFICATE-----\n`;
 }
 
-function identifierOf(publicKey: Uint8Array): Buffer {
+function computeKeyIdentifier(publicKey: Uint8Array): Buffer {
   return createHash("sha256").update(publicKey).digest().subarray(0, 20);
 }
 
@@ -161,8 +161,8 @@ function alternativeName(name: string): Buffer {
   if (isIP(name) === 0) return der(0x82, Buffer.from(name));
   if (isIP(name) === 4) return der(0x87, Buffer.from(name.split(".").map(Number)));
   // The URL parser normalizes an IPv6 address to hexadecimal groups only, without a dotted IPv4 part.
-  const spelled = new URL(`http://[${name.replace(/%.*/, "")}]`).hostname.slice(1, -1);
-  const [head = "", tail = ""] = spelled
+  const normalized = new URL(`http://[${name.replace(/%.*/, "")}]`).hostname.slice(1, -1);
+  const [head = "", tail = ""] = normalized
     .split("::")
     .map((part) => part.replaceAll(/([^:]+):?/g, (_, group: string) => group.padStart(4, "0")));
   return der(0x87, Buffer.from(head + tail.padStart(32 - head.length, "0"), "hex"));

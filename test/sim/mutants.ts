@@ -217,7 +217,7 @@ export const MUTANTS: Record<string, Machines> = {
     const { leaseFirewall } = result.state.live;
     const live = {
       ...result.state.live,
-      leaseFirewall: { ...leaseFirewall, stands: leaseFirewall.asked, isPresumed: false },
+      leaseFirewall: { ...leaseFirewall, installed: leaseFirewall.requested, isPresumed: false },
     };
     const effects = result.effects.filter(({ kind }) => kind !== "firewall");
     return { ...result, effects, state: { ...result.state, live } };

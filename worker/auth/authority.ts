@@ -3,11 +3,11 @@ import { createHash, createPublicKey } from "node:crypto";
 import type { AuthorityCertificate, CertificateRequest } from "#shared/protocol/certificates.ts";
 import { derivedCertificate, derivedIssuer } from "#shared/x509/derived.ts";
 import { issueServer } from "#shared/x509/issue.ts";
-import { refuse, type Answer } from "../answer.ts";
+import { refuse, type RpcResult } from "../answer.ts";
 import type { Macs } from "./mac.ts";
-import { type Keyring, seedOf } from "./keyring.ts";
+import { type Keyring, getActiveSeed } from "./keyring.ts";
 
-const TITLE = "Interrex dataservice CA";
+const CA_TITLE = "Interrex dataservice CA";
 const DAY_MS = 86_400_000;
 /**
  * This is a trade-off: a stolen host's certificate stays valid for this long, and connectors survive a coordinator
@@ -28,7 +28,7 @@ export function authorityCertificate(macs: Macs, dataservice: string, keyring: K
     keyring.seeds["connector-ca"],
     ...(keyring.announcedSeed === null ? [] : [keyring.announcedSeed]),
   ]);
-  const all = [...seeds].map((seed) => derivedCertificate(macs.authoritySeed(dataservice, seed), TITLE));
+  const all = [...seeds].map((seed) => derivedCertificate(macs.authoritySeed(dataservice, seed), CA_TITLE));
   const [certificate = ""] = all;
   const encoded = Buffer.from(certificate.replaceAll(/-----[A-Z ]+-----|\n/g, ""), "base64");
   return { certificate: all.join(""), fingerprint: createHash("sha256").update(encoded).digest("hex") };
@@ -39,7 +39,7 @@ export function connectorCertificate(
   macs: Macs,
   { dataservice, host, wallMs, keyring }: { dataservice: string; host: string; wallMs: number; keyring: Keyring },
   request: CertificateRequest,
-): Answer<string> {
+): RpcResult<string> {
   const publicKey = Buffer.from(request.publicKey, "base64");
   if (!isP256Key(publicKey)) {
     return refuse(
@@ -47,7 +47,7 @@ export function connectorCertificate(
       "publicKey: this is no P-256 key: send its SubjectPublicKeyInfo as DER, in base64",
     );
   }
-  const issuer = derivedIssuer(macs.authoritySeed(dataservice, seedOf(keyring, "connector-ca")), TITLE);
+  const issuer = derivedIssuer(macs.authoritySeed(dataservice, getActiveSeed(keyring, "connector-ca")), CA_TITLE);
   // The space keeps the common name from matching any host name, in case a client compares the two.
   const connector = { name: `connector ${host}`, publicKey };
   const validity = { fromMs: wallMs - BACKDATED_MS, untilMs: wallMs + VALID_MS };

@@ -3,7 +3,7 @@
  * both its seed and the Worker's secret, so neither a stolen secret nor a copy of the storage reveals it alone.
  */
 import { randomBytes } from "node:crypto";
-import type { DataserviceSecret, RotationStage, Trust } from "#shared/domain/secrets.ts";
+import type { DataserviceSecret, RotationStage, TrustedCas } from "#shared/domain/secrets.ts";
 
 export interface Keyring {
   /**
@@ -17,7 +17,7 @@ export interface Keyring {
   seeds: Partial<Record<DataserviceSecret, string>>;
   /** The seed of the connectors' next CA. Clients can be given that CA's certificate before the rotation. */
   announcedSeed: string | null;
-  trust: Trust | null;
+  trust: TrustedCas | null;
   rotation: {
     stage: RotationStage;
     secrets: DataserviceSecret[];
@@ -33,7 +33,7 @@ export interface Keyring {
   next: { secrets: DataserviceSecret[]; by: string } | null;
 }
 
-const FIRST: Keyring = {
+const INITIAL_KEYRING: Keyring = {
   revision: "",
   event: 0,
   seeds: {},
@@ -52,7 +52,7 @@ export class KeyringTable {
 
   read(): Keyring {
     const [row] = this.#sql.exec<{ body: string }>("SELECT body FROM keyring");
-    return row ? (JSON.parse(row.body) as Keyring) : FIRST;
+    return row ? (JSON.parse(row.body) as Keyring) : INITIAL_KEYRING;
   }
 
   write(keyring: Keyring): void {
@@ -65,7 +65,7 @@ export function newSeed(): string {
 }
 
 /** Returns the seed that is in use for `secret`. During a rotation that is the new seed from the stage `used` on. */
-export function seedOf({ seeds, rotation }: Keyring, secret: DataserviceSecret): string | undefined {
+export function getActiveSeed({ seeds, rotation }: Keyring, secret: DataserviceSecret): string | undefined {
   const isUsed = rotation?.stage === "used" || rotation?.stage === "retired";
   return (isUsed ? rotation.seeds[secret] : undefined) ?? seeds[secret];
 }
@@ -76,15 +76,16 @@ export function seedOf({ seeds, rotation }: Keyring, secret: DataserviceSecret):
  */
 export function withRotation(
   keyring: Keyring,
-  asked: { secrets: readonly DataserviceSecret[]; by: string },
+  request: { secrets: readonly DataserviceSecret[]; by: string },
   tokens: string[],
 ): Keyring {
   const { rotation, next, announcedSeed } = keyring;
-  const joined = (others: readonly DataserviceSecret[] = []) => [...new Set([...others, ...asked.secrets])];
-  if (rotation && rotation.stage !== "begun") return { ...keyring, next: { ...asked, secrets: joined(next?.secrets) } };
-  const secrets = joined(rotation?.secrets);
+  const mergeSecrets = (others: readonly DataserviceSecret[] = []) => [...new Set([...others, ...request.secrets])];
+  if (rotation && rotation.stage !== "begun")
+    return { ...keyring, next: { ...request, secrets: mergeSecrets(next?.secrets) } };
+  const secrets = mergeSecrets(rotation?.secrets);
   const seedFor = (secret: DataserviceSecret) =>
     secret === "connector-ca" ? (announcedSeed ?? keyring.seeds[secret] ?? newSeed()) : newSeed();
   const seeds = Object.fromEntries(secrets.map((secret) => [secret, seedFor(secret)]));
-  return { ...keyring, revision: newSeed(), rotation: { stage: "begun", secrets, seeds, tokens, by: asked.by } };
+  return { ...keyring, revision: newSeed(), rotation: { stage: "begun", secrets, seeds, tokens, by: request.by } };
 }

@@ -3,7 +3,7 @@
  * object. So a copy of its storage is not enough to sign in the coordinator's name.
  */
 import { createHmac, hkdfSync, timingSafeEqual, createCipheriv, createDecipheriv, randomBytes } from "node:crypto";
-import { voucherOfText, voucherText, type Voucher } from "#shared/domain/voucher.ts";
+import { parseVoucher, serializeVoucher, type Voucher } from "#shared/domain/voucher.ts";
 
 /** The length of an untruncated MAC, in hexadecimal digits. */
 const MAC_DIGITS = 64;
@@ -32,7 +32,7 @@ export interface Macs {
   /** A signed summary of the dataservice's state. Members keep it and send it back with their polls. */
   voucher(dataservice: string, voucher: Voucher): string;
   /** Verifies and parses a voucher that a member sent back. Returns null if it was not signed with this secret. */
-  vouched(dataservice: string, text: string): Voucher | null;
+  verifyVoucher(dataservice: string, text: string): Voucher | null;
   /** Proves to an agent that the lease of this epoch has ended. */
   leaseEnded(dataservice: string, epoch: number): string;
   /** Proves to every copy of this coordinator that one of them has claimed this installation number. */
@@ -49,17 +49,17 @@ export interface Macs {
   label(seed: string): string;
 }
 
-export function macsOf(secret: string): Macs {
+export function createMacs(secret: string): Macs {
   const keys: Record<Purpose, Buffer> = {
-    token: keyOf(secret, "token"),
-    version: keyOf(secret, "version"),
-    "lease-ended": keyOf(secret, "lease-ended"),
-    "peer-channel": keyOf(secret, "peer-channel"),
-    installation: keyOf(secret, "installation"),
-    copy: keyOf(secret, "copy"),
-    replication: keyOf(secret, "replication"),
-    "connector-ca": keyOf(secret, "connector-ca"),
-    label: keyOf(secret, "label"),
+    token: deriveKey(secret, "token"),
+    version: deriveKey(secret, "version"),
+    "lease-ended": deriveKey(secret, "lease-ended"),
+    "peer-channel": deriveKey(secret, "peer-channel"),
+    installation: deriveKey(secret, "installation"),
+    copy: deriveKey(secret, "copy"),
+    replication: deriveKey(secret, "replication"),
+    "connector-ca": deriveKey(secret, "connector-ca"),
+    label: deriveKey(secret, "label"),
   };
   const mac = (purpose: Purpose, parts: (string | number)[]): string =>
     createHmac("sha256", keys[purpose]).update(parts.join("\n")).digest("hex");
@@ -70,13 +70,13 @@ export function macsOf(secret: string): Macs {
     token: (publicPart) => mac("token", [publicPart]).slice(0, 24),
     monitor: (adminToken) => mac("token", ["monitor", adminToken]),
     voucher: (dataservice, voucher) => {
-      const text = voucherText(voucher);
+      const text = serializeVoucher(voucher);
       return mac("version", [dataservice, text]) + text;
     },
-    vouched: (dataservice, signed) => {
+    verifyVoucher: (dataservice, signed) => {
       const text = signed.slice(MAC_DIGITS);
       const isOurs = equalInConstantTime(signed.slice(0, MAC_DIGITS), mac("version", [dataservice, text]));
-      return isOurs ? voucherOfText(text) : null;
+      return isOurs ? parseVoucher(text) : null;
     },
     // MySQL limits a replica's password to 32 characters.
     replicationPassword: (dataservice, seed) => seeded("replication", dataservice, seed).slice(0, 32),
@@ -95,7 +95,7 @@ export function equalInConstantTime(a: string, b: string): boolean {
   return left.length === right.length && timingSafeEqual(left, right);
 }
 
-function keyOf(secret: string, purpose: Purpose): Buffer {
+function deriveKey(secret: string, purpose: Purpose): Buffer {
   return Buffer.from(hkdfSync("sha256", secret, "interrex", purpose, 32));
 }
 
@@ -104,22 +104,22 @@ const NONCE_BYTES = 12;
 const TAG_BYTES = 16;
 
 export interface Seal {
-  close: (text: string) => string;
+  encrypt: (text: string) => string;
   /** Throws if the text was encrypted with another secret, or was modified. */
-  open: (sealed: string) => string;
+  decrypt: (sealed: string) => string;
 }
 
 /** Returns an AES-GCM cipher whose key is derived from the Worker's secret. No Durable Object stores that secret. */
-export function sealOf(secret: string): Seal {
+export function createSeal(secret: string): Seal {
   const key = Buffer.from(hkdfSync("sha256", secret, "interrex", "seal", 32));
   return {
-    close: (text) => {
+    encrypt: (text) => {
       const nonce = randomBytes(NONCE_BYTES);
       const cipher = createCipheriv(CIPHER, key, nonce);
       const body = Buffer.concat([cipher.update(text, "utf8"), cipher.final()]);
       return Buffer.concat([nonce, cipher.getAuthTag(), body]).toString("base64");
     },
-    open: (sealed) => {
+    decrypt: (sealed) => {
       const bytes = Buffer.from(sealed, "base64");
       const decipher = createDecipheriv(CIPHER, key, bytes.subarray(0, NONCE_BYTES));
       decipher.setAuthTag(bytes.subarray(NONCE_BYTES, NONCE_BYTES + TAG_BYTES));

@@ -1,20 +1,20 @@
 /** Creates and revokes tokens, and limits how many can be valid at once. */
 import type { TokenCreated, TokenLine, TokenSpec } from "#shared/protocol/api.ts";
-import { refuse, type Answer, type Refused, type Change } from "../answer.ts";
+import { refuse, type RpcResult, type Refused, type ChangeContext } from "../answer.ts";
 import { type TokenEvent, newToken } from "./token.ts";
 import type { Macs } from "./mac.ts";
 import type { StoredToken, TokenTable } from "./token-table.ts";
 import { type KeyringTable, withRotation } from "./keyring.ts";
 
 /** A host may have two tokens: the one in use, and its replacement. */
-const MAX_OF_A_HOST = 2;
+const MAX_TOKENS_PER_HOST = 2;
 /** The limit for operators' and viewers' tokens together. */
-const MAX_OF_PEOPLE = 100;
+const MAX_USER_TOKENS = 100;
 
 /** How long a join line stays valid after its host last reported that it is cloning. */
-const JOINING_MS = 1_800_000;
+const JOIN_EXTENSION_MS = 1_800_000;
 
-type TokenChange = Change<{
+type TokenChange = ChangeContext<{
   tokens: TokenTable;
   keyring: KeyringTable;
   appendEvent: (event: TokenEvent, wallMs: number) => void;
@@ -28,7 +28,7 @@ export function createToken(
   { store, dataservice, by, wallMs }: TokenChange,
   spec: TokenSpec,
   { macs, hosts }: { macs: Macs; hosts: readonly string[] },
-): Answer<TokenCreated> {
+): RpcResult<TokenCreated> {
   const isExpired = ({ host, expiresWallMs = Infinity }: StoredToken): boolean =>
     spec.kind === "agent" && host === spec.host && expiresWallMs <= wallMs;
   const all = store.tokens.list();
@@ -50,39 +50,43 @@ export function createToken(
  * Turns an agent token into the token of a join line: it expires after `inMs`, unless an agent has polled with it by
  * then. Spec: TOKEN-8
  */
-export function expireToken({ store, dataservice, wallMs }: TokenChange, id: string, inMs: number): Answer<TokenLine> {
+export function setTokenExpiry(
+  { store, dataservice, wallMs }: TokenChange,
+  id: string,
+  inMs: number,
+): RpcResult<TokenLine> {
   const token = store.tokens.find(id);
   if (token?.kind !== "agent")
     return refuse("unknown-token", `token: '${id}' is not a live token of an agent of '${dataservice}'`);
   const expiresWallMs = Math.floor(wallMs) + inMs;
   store.tokens.setExpiry(id, expiresWallMs);
-  return { ok: true, value: tokenLine({ ...token, expiresWallMs }) };
+  return { ok: true, value: toTokenLine({ ...token, expiresWallMs }) };
 }
 
 /** Keeps a valid join line from expiring while its host is cloning. Spec: TOKEN-8 */
 export function extendJoin(tokens: TokenTable, id: string, wallMs: number): void {
-  const endWallMs = Math.floor(wallMs) + JOINING_MS;
+  const endWallMs = Math.floor(wallMs) + JOIN_EXTENSION_MS;
   if ((tokens.find(id)?.expiresWallMs ?? Infinity) < endWallMs) tokens.setExpiry(id, endWallMs);
 }
 
 /**
  * Revokes a token. Whoever held an agent token also knows the peer key, so revoking one rotates that key. Spec: TOKEN-7
  */
-export function revokeToken({ store, dataservice, by, wallMs }: TokenChange, id: string): Answer<TokenLine> {
+export function revokeToken({ store, dataservice, by, wallMs }: TokenChange, id: string): RpcResult<TokenLine> {
   const token = store.tokens.find(id);
   if (!token) return refuse("unknown-token", `token: '${id}' is not a live token of '${dataservice}': list the tokens`);
   const { kind: tokenKind, host, label } = token;
   store.tokens.remove(id);
   if (tokenKind === "agent") {
     const keyring = store.keyring.read();
-    store.keyring.write(withRotation(keyring, { secrets: ["peer-key"], by }, store.tokens.idsOfAgents()));
+    store.keyring.write(withRotation(keyring, { secrets: ["peer-key"], by }, store.tokens.listAgentTokenIds()));
   }
   store.appendEvent({ kind: "token-revoked", token: id, tokenKind, host, label, by }, wallMs);
-  return { ok: true, value: tokenLine(token) };
+  return { ok: true, value: toTokenLine(token) };
 }
 
 /** Returns the fields of a token that the API may show. */
-export function tokenLine({ id, kind, host, label, createdWallMs, expiresWallMs }: StoredToken): TokenLine {
+export function toTokenLine({ id, kind, host, label, createdWallMs, expiresWallMs }: StoredToken): TokenLine {
   return { id, kind, host, label, createdWallMs, ...(expiresWallMs !== undefined && { expiresWallMs }) };
 }
 
@@ -92,8 +96,8 @@ function refuseToken(
   { dataservice, hosts }: { dataservice: string; hosts: readonly string[] },
 ): Refused | null {
   if (spec.kind !== "agent") {
-    if (valid.filter(({ kind }) => kind !== "agent").length < MAX_OF_PEOPLE) return null;
-    return refuse("too-many-tokens", `${MAX_OF_PEOPLE} tokens of people are live: revoke one that nobody uses`);
+    if (valid.filter(({ kind }) => kind !== "agent").length < MAX_USER_TOKENS) return null;
+    return refuse("too-many-tokens", `${MAX_USER_TOKENS} tokens of people are live: revoke one that nobody uses`);
   }
   const { host } = spec;
   if (!hosts.includes(host)) {
@@ -102,7 +106,10 @@ function refuseToken(
       `host: '${host}' is not a host of '${dataservice}': its hosts are ${hosts.join(", ")}`,
     );
   }
-  const own = valid.filter((token) => token.host === host).map(({ id }) => id);
-  if (own.length < MAX_OF_A_HOST) return null;
-  return refuse("too-many-tokens", `host: '${host}' has the live tokens ${own.join(", ")}: revoke one of them first`);
+  const hostTokenIds = valid.filter((token) => token.host === host).map(({ id }) => id);
+  if (hostTokenIds.length < MAX_TOKENS_PER_HOST) return null;
+  return refuse(
+    "too-many-tokens",
+    `host: '${host}' has the live tokens ${hostTokenIds.join(", ")}: revoke one of them first`,
+  );
 }

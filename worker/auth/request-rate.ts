@@ -21,7 +21,7 @@ interface Bucket {
 }
 
 /** A token-bucket rate limiter, with one bucket for each API token. */
-export class RequestRate {
+export class RateLimiter {
   readonly #buckets = new Map<string, Bucket>();
 
   /**
@@ -32,10 +32,10 @@ export class RequestRate {
     if (caller.kind === "admin" || (caller.kind === "token" && caller.token.kind === "agent")) return null;
     const id = caller.kind === "token" ? caller.token.id : caller.kind;
     const { left, atMs } = this.#buckets.get(id) ?? { left: BURST, atMs: nowMs };
-    const filled = Math.min(BURST, left + (Math.max(0, nowMs - atMs) / 1_000) * PER_SECOND);
-    const isFree = filled >= 1;
-    this.#buckets.set(id, { left: isFree ? filled - 1 : filled, atMs: nowMs });
-    if (isFree) return null;
+    const available = Math.min(BURST, left + (Math.max(0, nowMs - atMs) / 1_000) * PER_SECOND);
+    const isAllowed = available >= 1;
+    this.#buckets.set(id, { left: isAllowed ? available - 1 : available, atMs: nowMs });
+    if (isAllowed) return null;
     return refuse("too-many-requests", `token ${id} sends more than ${PER_SECOND} requests a second: send fewer`);
   }
 }

@@ -16,10 +16,10 @@ const RIGHTS: Record<TokenKind, readonly Right[]> = {
   agent: ["poll"],
 };
 
-export const ONLY_READS = "the monitor's token can only read dataservices and metrics";
+export const MONITOR_READ_ONLY_MESSAGE = "the monitor's token can only read dataservices and metrics";
 
 /** The event log records at most one refusal for each token in this interval, because refused clients keep retrying. */
-const FORBIDDEN_EVERY_MS = 60_000;
+const FORBIDDEN_EVENT_INTERVAL_MS = 60_000;
 
 export interface RightsOptions {
   tokens: TokenTable;
@@ -43,13 +43,13 @@ export class Rights {
    */
   refuse(caller: Caller, right: Right): Refused | null {
     if (caller.kind === "admin") return null;
-    if (caller.kind === "monitor") return right === "read" ? null : refuse("forbidden", ONLY_READS);
+    if (caller.kind === "monitor") return right === "read" ? null : refuse("forbidden", MONITOR_READ_ONLY_MESSAGE);
     const stored = this.#options.tokens.find(caller.token.id);
     if (!stored || stored.kind !== caller.token.kind || !isSameToken(stored.sha256, caller.token)) {
-      const more = caller.token.kind === "agent" ? ", or comes from a join line that was already used" : "";
+      const hint = caller.token.kind === "agent" ? ", or comes from a join line that was already used" : "";
       return refuse(
         "unauthorized",
-        `token ${caller.token.id} is not valid here: it was revoked, or belongs to another dataservice of the same name${more}`,
+        `token ${caller.token.id} is not valid here: it was revoked, or belongs to another dataservice of the same name${hint}`,
       );
     }
     if (stored.expiresWallMs !== undefined && stored.expiresWallMs <= this.#options.wallMs()) {
@@ -64,19 +64,19 @@ export class Rights {
   /** An agent may act only for its own host. Spec: ID-1, TOKEN-3 */
   refuseHost(caller: Caller, host: string): Refused | null {
     if (caller.kind === "admin") return null;
-    if (caller.kind === "monitor") return refuse("forbidden", ONLY_READS);
+    if (caller.kind === "monitor") return refuse("forbidden", MONITOR_READ_ONLY_MESSAGE);
     const stored = this.#options.tokens.find(caller.token.id);
-    const own = stored?.host ?? null;
-    if (own === host) return null;
+    const tokenHost = stored?.host ?? null;
+    if (tokenHost === host) return null;
     if (stored) this.#record(stored, "poll");
     return refuse(
       "forbidden",
-      `host: '${host}' is not the host of token ${caller.token.id}: the token belongs to '${own}'`,
+      `host: '${host}' is not the host of token ${caller.token.id}: the token belongs to '${tokenHost}'`,
     );
   }
 
   /** Returns the caller's name for the event log. The caller's token must be valid. Spec: TOKEN-2 */
-  nameOf(caller: Caller): string {
+  describeCaller(caller: Caller): string {
     if (caller.kind !== "token") return caller.kind;
     const { kind, id } = caller.token;
     const label = this.#options.tokens.find(id)?.label ?? null;
@@ -88,7 +88,7 @@ export class Rights {
     const wallMs = this.#options.wallMs();
     const recordedMs = this.#recordedMs.get(id);
     // The difference is negative after the clock was set back.
-    if (recordedMs !== undefined && Math.abs(wallMs - recordedMs) < FORBIDDEN_EVERY_MS) return;
+    if (recordedMs !== undefined && Math.abs(wallMs - recordedMs) < FORBIDDEN_EVENT_INTERVAL_MS) return;
     this.#recordedMs.set(id, wallMs);
     this.#options.record({ kind: "forbidden", token: id, tokenKind: kind, host, right }, wallMs);
   }

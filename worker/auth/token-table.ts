@@ -68,11 +68,11 @@ export class TokenTable {
 
   successorOf(id: string): StoredToken | null {
     const [row] = this.#sql.exec<TokenRow>("SELECT * FROM tokens WHERE replaces = ?", id);
-    return row ? tokenOf(row) : null;
+    return row ? rowToToken(row) : null;
   }
 
   /** Includes successors. */
-  idsOfAgents(): string[] {
+  listAgentTokenIds(): string[] {
     return this.#sql
       .exec<TokenRow>("SELECT id FROM tokens WHERE kind = 'agent'")
       .toArray()
@@ -81,7 +81,7 @@ export class TokenTable {
 
   find(id: string): StoredToken | null {
     const [row] = this.#sql.exec<TokenRow>("SELECT * FROM tokens WHERE id = ?", id);
-    return row ? tokenOf(row) : null;
+    return row ? rowToToken(row) : null;
   }
 
   /** Lists the tokens, oldest first. Successors are left out, because each counts as the token that it replaces. */
@@ -89,11 +89,11 @@ export class TokenTable {
     return this.#sql
       .exec<TokenRow>("SELECT * FROM tokens WHERE replaces IS NULL ORDER BY created_wall_ms, id")
       .toArray()
-      .map(tokenOf);
+      .map(rowToToken);
   }
 }
 
-function tokenOf(row: TokenRow): StoredToken {
+function rowToToken(row: TokenRow): StoredToken {
   const { id, kind, host, label, sha256, created_wall_ms, expires_wall_ms, replaces, seed } = row;
   return {
     id,

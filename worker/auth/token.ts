@@ -6,7 +6,7 @@
  * the token's SHA-256 hash. It never stores the token's text.
  */
 import { createHash, randomBytes } from "node:crypto";
-import { isName } from "#shared/domain/names.ts";
+import { isValidName } from "#shared/domain/names.ts";
 import { equalInConstantTime, type Macs } from "./mac.ts";
 import type { Right } from "./rights.ts";
 
@@ -58,13 +58,13 @@ export function monitorToken(macs: Macs, adminToken: string): string {
 }
 
 /** Returns the unverified bearer token of an `Authorization` header, or null if there is none. */
-export function bearerOf(header: string | undefined): string | null {
+export function parseBearerToken(header: string | undefined): string | null {
   return /^Bearer +(\S+) *$/i.exec(header ?? "")?.[1] ?? null;
 }
 
 /** The caller that an `Authorization` header identifies; null if it holds no token of this Worker. Spec: ID-1 */
-export function callerOf(header: string | undefined, adminTokens: readonly string[], macs: Macs): Caller | null {
-  const text = bearerOf(header);
+export function identifyCaller(header: string | undefined, adminTokens: readonly string[], macs: Macs): Caller | null {
+  const text = parseBearerToken(header);
   if (text === null) return null;
   // Both sides are hashed first, so that the time taken does not even show the length of the administrator's token.
   if (adminTokens.some((each) => equalInConstantTime(sha256(text), sha256(each)))) return { kind: "admin" };
@@ -73,7 +73,7 @@ export function callerOf(header: string | undefined, adminTokens: readonly strin
     adminTokens.some((each) => equalInConstantTime(text, monitorToken(macs, each)))
   )
     return { kind: "monitor" };
-  const token = presentedToken(text, macs);
+  const token = verifyToken(text, macs);
   return token && { kind: "token", token };
 }
 
@@ -83,12 +83,12 @@ export function isSameToken(storedSha256: string, presented: PresentedToken): bo
 }
 
 /** Spec: ID-1 */
-function presentedToken(text: string, macs: Macs): PresentedToken | null {
+function verifyToken(text: string, macs: Macs): PresentedToken | null {
   const parts = /^(rex_([a-z]+)_([a-z0-9.-]+)_([0-9a-f]{12})_[0-9a-f]{40})([0-9a-f]{24})$/.exec(text);
   if (!parts) return null;
-  const [, publicPart = "", kind = "", dataservice = "", id = "", check = ""] = parts;
-  if (!equalInConstantTime(check, macs.token(publicPart))) return null;
-  if (!isTokenKind(kind) || !isName(dataservice)) return null;
+  const [, publicPart = "", kind = "", dataservice = "", id = "", mac = ""] = parts;
+  if (!equalInConstantTime(mac, macs.token(publicPart))) return null;
+  if (!isTokenKind(kind) || !isValidName(dataservice)) return null;
   return { kind, dataservice, id, sha256: sha256(text) };
 }
 
@@ -100,7 +100,7 @@ function sha256(text: string): string {
   return createHash("sha256").update(text).digest("hex");
 }
 
-interface AboutToken {
+interface TokenEventFields {
   /** The token's id. */
   token: string;
   tokenKind: TokenKind;
@@ -108,12 +108,12 @@ interface AboutToken {
 }
 
 /** A valid token was refused because it lacks this right. */
-export interface ForbiddenEvent extends AboutToken {
+export interface ForbiddenEvent extends TokenEventFields {
   kind: "forbidden";
   right: Right;
 }
 
-interface TokenChanged extends AboutToken {
+interface TokenChanged extends TokenEventFields {
   kind: "token-created" | "token-revoked";
   label: string | null;
   by: string;

@@ -4,20 +4,20 @@
  */
 import type { Context, MiddlewareHandler } from "hono";
 import { DECIDING_HEADER } from "#shared/protocol/copies.ts";
-import { macsOf, type Macs } from "../auth/mac.ts";
-import { ONLY_READS } from "../auth/rights.ts";
-import { callerOf, type Caller } from "../auth/token.ts";
-import { missingSecret, type App } from "./env.ts";
+import { createMacs, type Macs } from "../auth/mac.ts";
+import { MONITOR_READ_ONLY_MESSAGE } from "../auth/rights.ts";
+import { identifyCaller, type Caller } from "../auth/token.ts";
+import { findSecretProblem, type App } from "./env.ts";
 import { HttpProblem } from "./problems.ts";
-import { adminTokensOf } from "./own-secrets.ts";
+import { getAdminTokens } from "./own-secrets.ts";
 
 /** Accepts any valid token. The route must check the token's scope itself. */
-export const identified: MiddlewareHandler<App> = async (c, next) => {
+export const authenticateAnyScope: MiddlewareHandler<App> = async (c, next) => {
   c.set("caller", identify(c));
   return next();
 };
 
-export const authenticated: MiddlewareHandler<App> = async (c, next) => {
+export const authenticate: MiddlewareHandler<App> = async (c, next) => {
   const caller = identify(c);
   const refused = refuseScope(caller, c.req);
   if (refused !== null) throw new HttpProblem("forbidden", refused);
@@ -26,9 +26,9 @@ export const authenticated: MiddlewareHandler<App> = async (c, next) => {
 };
 
 function identify(c: Context<App>): Caller {
-  const missing = missingSecret(c.env);
+  const missing = findSecretProblem(c.env);
   if (missing !== null) throw new HttpProblem("coordinator-unavailable", missing);
-  const caller = callerOf(c.req.header("Authorization"), adminTokensOf(c.env), macsFor(c.env.SECRET));
+  const caller = identifyCaller(c.req.header("Authorization"), getAdminTokens(c.env), getCachedMacs(c.env.SECRET));
   if (!caller) {
     throw new HttpProblem(
       "unauthorized",
@@ -39,22 +39,22 @@ function identify(c: Context<App>): Caller {
 }
 
 /** Cached between requests, because deriving the keys takes time. */
-let derived: { secret: string; macs: Macs } | null = null;
+let cachedMacs: { secret: string; macs: Macs } | null = null;
 
-export function macsFor(secret: string): Macs {
-  if (derived?.secret !== secret) derived = { secret, macs: macsOf(secret) };
-  return derived.macs;
+export function getCachedMacs(secret: string): Macs {
+  if (cachedMacs?.secret !== secret) cachedMacs = { secret, macs: createMacs(secret) };
+  return cachedMacs.macs;
 }
 
 /** A token is valid only for its own dataservice. Spec: TOKEN-1 */
 function refuseScope(caller: Caller, { method, path }: { method: string; path: string }): string | null {
   if (caller.kind === "admin") return null;
-  const asked = /^\/v1\/dataservices\/([^/]+)/.exec(path)?.[1] ?? null;
+  const requested = /^\/v1\/dataservices\/([^/]+)/.exec(path)?.[1] ?? null;
   if (caller.kind === "monitor")
-    return asked !== null || (method === "GET" && path === "/v1/dataservices") ? null : ONLY_READS;
+    return requested !== null || (method === "GET" && path === "/v1/dataservices") ? null : MONITOR_READ_ONLY_MESSAGE;
   const { id, dataservice } = caller.token;
-  if (asked === dataservice) return null;
-  return asked === null
+  if (requested === dataservice) return null;
+  return requested === null
     ? `token ${id} belongs to dataservice '${dataservice}': what concerns all dataservices needs the administrator's token`
-    : `token ${id} belongs to dataservice '${dataservice}', not to '${asked}'`;
+    : `token ${id} belongs to dataservice '${dataservice}', not to '${requested}'`;
 }

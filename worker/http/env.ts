@@ -36,7 +36,7 @@ const SECRET_MIN_LENGTH = 16;
  * Returns why this Worker cannot authenticate anybody, or null if it can. The message names the secret, and never shows
  * its value.
  */
-export function missingSecret(env: Env): string | null {
+export function findSecretProblem(env: Env): string | null {
   for (const name of ["ADMIN_TOKEN", "SECRET"] as const) {
     if ((env[name]?.length ?? 0) < SECRET_MIN_LENGTH) {
       return `the Worker secret ${name} is not set or shorter than ${SECRET_MIN_LENGTH} characters: set it with 'wrangler secret put ${name}', and for 'wrangler dev' in the file .dev.vars`;

@@ -1,11 +1,11 @@
 /** Builds the error response for a request whose parameters or body do not match the schema of its route. */
 import type { Context } from "hono";
 import type { z } from "zod";
-import { withoutSecrets } from "#shared/domain/secret-text.ts";
+import { redactSecrets } from "#shared/domain/secret-text.ts";
 import { HttpProblem } from "./problems.ts";
 
 /** Names and values in error messages are truncated to this length. */
-const SHOWN_LENGTH = 80;
+const MAX_QUOTED_LENGTH = 80;
 
 type Validation = { target: string } & ({ success: true } | { success: false; error: z.ZodError });
 
@@ -25,13 +25,13 @@ async function refuse(
   { issues }: z.ZodError,
   { c, explain }: { c: Context; explain: (body: unknown) => HttpProblem | null },
 ): Promise<never> {
-  const input = await inputOf(target, c);
+  const input = await readInput(target, c);
   const [issue] = issues;
-  const detail = issue ? issueDetail(issue, input) : "the request is not of the documented shape";
+  const detail = issue ? describeIssue(issue, input) : "the request is not of the documented shape";
   throw (target === "json" ? explain(input) : null) ?? new HttpProblem("invalid-request", detail);
 }
 
-async function inputOf(target: string, c: Context): Promise<unknown> {
+async function readInput(target: string, c: Context): Promise<unknown> {
   switch (target) {
     case "json":
       return c.req.json();
@@ -45,16 +45,16 @@ async function inputOf(target: string, c: Context): Promise<unknown> {
 }
 
 /** Describes a schema violation: the field's path, its value, and what is allowed. */
-function issueDetail(issue: z.core.$ZodIssue, input: unknown): string {
+function describeIssue(issue: z.core.$ZodIssue, input: unknown): string {
   const path = issue.code === "unrecognized_keys" ? [...issue.path, issue.keys[0] ?? ""] : issue.path;
-  const field = path.length === 0 ? "the whole body" : path.map((key) => shortened(String(key))).join(".");
-  const value = isSecret(path.at(-1)) ? "what was given" : shown(valueAt(input, path));
-  return `${field}: ${value} is not accepted: ${allowed(issue)}`;
+  const field = path.length === 0 ? "the whole body" : path.map((key) => redactAndTruncate(String(key))).join(".");
+  const value = isSecret(path.at(-1)) ? "what was given" : formatValue(valueAt(input, path));
+  return `${field}: ${value} is not accepted: ${describeAllowed(issue)}`;
 }
 
-function allowed(issue: z.core.$ZodIssue): string {
+function describeAllowed(issue: z.core.$ZodIssue): string {
   if (issue.code === "unrecognized_keys") return "there is no such field: leave it out";
-  if (issue.code === "invalid_value") return `use one of ${issue.values.map(shown).join(", ")}`;
+  if (issue.code === "invalid_value") return `use one of ${issue.values.map(formatValue).join(", ")}`;
   return issue.message;
 }
 
@@ -65,16 +65,16 @@ function valueAt(input: unknown, path: readonly PropertyKey[]): unknown {
   }, input);
 }
 
-function shown(value: unknown): string {
+function formatValue(value: unknown): string {
   // JSON cannot express a missing field, nor a bigint among the values that a schema allows.
   const text = typeof value === "bigint" ? `${value}` : (JSON.stringify(value, hideSecrets) ?? "nothing");
-  return shortened(text);
+  return redactAndTruncate(text);
 }
 
 /** Removes secrets from a caller's input and truncates it, so that a response can quote it. */
-export function shortened(text: string): string {
-  const safe = withoutSecrets(text);
-  return safe.length > SHOWN_LENGTH ? `${safe.slice(0, SHOWN_LENGTH)}...` : safe;
+export function redactAndTruncate(text: string): string {
+  const safe = redactSecrets(text);
+  return safe.length > MAX_QUOTED_LENGTH ? `${safe.slice(0, MAX_QUOTED_LENGTH)}...` : safe;
 }
 
 function hideSecrets(key: string, value: unknown): unknown {

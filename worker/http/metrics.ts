@@ -1,10 +1,10 @@
 /** The coordinator's metrics: each with its name, its help, and where its samples come from. docs/reference/metrics.md lists them. */
 import type { Measures } from "#shared/core/cluster/measures.ts";
 import { FAILOVER_STEPS } from "#shared/domain/failover-times.ts";
-import { forecastSamples } from "#shared/domain/cut-forecast.ts";
-import { LOG_UNITS, positionNumber, unitOf } from "#shared/domain/position.ts";
+import { buildForecastSamples } from "#shared/domain/cut-forecast.ts";
+import { LOG_UNITS, positionNumber, getLogUnit } from "#shared/domain/position.ts";
 import type { DatasourceStatus, Status } from "#shared/protocol/api.ts";
-import { type Metric, oneOf, type Sample } from "#shared/protocol/prometheus.ts";
+import { type Metric, buildEnumSamples, type MetricSample } from "#shared/protocol/prometheus.ts";
 import { agentVersions } from "#shared/protocol/versions.ts";
 import type { Tolerance } from "#shared/domain/tolerance.ts";
 import type { Backlog } from "../webhooks/outbox.ts";
@@ -21,40 +21,40 @@ export interface MeasuredDataservice {
 type Measured = NonNullable<MeasuredDataservice["measured"]>;
 type Labels = Record<string, string>;
 /** Computes a metric's samples, without the `dataservice` label. */
-type Read = (measured: Measured) => readonly Sample[];
+type ReadSamples = (measured: Measured) => readonly MetricSample[];
 
 const UP: Metric<MeasuredDataservice> = {
   name: "interrex_dataservice_up",
   type: "gauge",
   help: "Whether the coordinator of the dataservice answered. Without it all other metrics are missing.",
-  samplesOf: ({ dataservice, measured }) => [{ labels: { dataservice }, value: measured ? 1 : 0 }],
+  readSamples: ({ dataservice, measured }) => [{ labels: { dataservice }, value: measured ? 1 : 0 }],
 };
 
 export const METRICS: readonly Metric<MeasuredDataservice>[] = [
   UP,
   gauge("founded", "Whether the dataservice is bootstrapped: until then nothing fails over.", ({ status }) =>
-    one(status.founded),
+    singleSample(status.founded),
   ),
   gauge(
     "watched",
     "Whether Interrex only watches: `primary` and the members' states are then what is observed.",
-    ({ status }) => one(status.watch !== undefined),
+    ({ status }) => singleSample(status.watch !== undefined),
   ),
   gauge(
     "watched_writable_members",
     "While watched: how many servers are seen to accept writes.",
-    ({ status: { watch } }) => (watch ? one(watch.writable.length) : []),
+    ({ status: { watch } }) => (watch ? singleSample(watch.writable.length) : []),
   ),
   counter(
     "watched_losses_total",
     "While watched: how often the primary was lost or moved, and is back.",
-    ({ status: { watch } }) => (watch ? one(watch.losses) : []),
+    ({ status: { watch } }) => (watch ? singleSample(watch.losses) : []),
   ),
   gauge("policy", "The policy in force.", ({ status }) =>
-    oneOf("policy", ["automatic", "manual", "maintenance"], status.policy, {}),
+    buildEnumSamples("policy", ["automatic", "manual", "maintenance"], status.policy, {}),
   ),
   gauge("coordinator_state", "Whether the coordinator is active, or was restored and waits.", ({ status }) =>
-    oneOf("state", ["online", "restoring", "restored"], status.coordinator.state, {}),
+    buildEnumSamples("state", ["online", "restoring", "restored"], status.coordinator.state, {}),
   ),
   gauge(
     "standby_up",
@@ -67,60 +67,67 @@ export const METRICS: readonly Metric<MeasuredDataservice>[] = [
       standby ? [{ labels: { standby: new URL(standby.url).host }, value: Number(standby.state === "online") }] : [],
   ),
   counter("coordinator_starts_total", "How often the dataservice's coordinator has started.", ({ status }) =>
-    one(status.coordinator.generation),
+    singleSample(status.coordinator.generation),
   ),
-  gauge("epoch", "The newest epoch. Each term as primary has a new one.", ({ status }) => one(status.epoch)),
+  gauge("epoch", "The newest epoch. Each term as primary has a new one.", ({ status }) => singleSample(status.epoch)),
   gauge("primary", "1 for the primary. 0 for all: nobody can write, or the primary's agent is silent.", ({ status }) =>
-    ofMembers(status, (datasource) => datasource.member === status.primary && mayServeWrites(datasource)),
+    samplePerMember(status, (datasource) => datasource.member === status.primary && mayServeWrites(datasource)),
   ),
   gauge("lease_remaining_seconds", "What is left of the primary's right to write; +Inf in MAINTENANCE.", (view) =>
-    one(view.measures.leaseLeftMs / 1_000),
+    singleSample(view.measures.leaseLeftMs / 1_000),
   ),
   gauge("operation_running", "Whether a failover, switch, recovery or change is under way.", ({ status }) =>
-    one(status.operation !== null),
+    singleSample(status.operation !== null),
   ),
   gauge(
     "problem",
     "1 for every problem that `ls` lists, by its code. docs/reference/problems.md explains each.",
-    ({ status }) => problemsOf(status, () => ({})),
+    ({ status }) => buildProblemSamples(status, () => ({})),
   ),
   gauge("problem_info", "The same, with the severity of each problem.", ({ status }) =>
-    problemsOf(status, ({ severity = "warning" }) => ({ severity })),
+    buildProblemSamples(status, ({ severity = "warning" }) => ({ severity })),
   ),
   gauge("sync_replicas", "How many replicas acknowledge each commit; 0 is asynchronous.", ({ status }) =>
-    one(status.durability.mode === "sync" && status.durability.doubt?.kind !== "broken" ? status.durability.k : 0),
+    singleSample(
+      status.durability.mode === "sync" && status.durability.doubt?.kind !== "broken" ? status.durability.k : 0,
+    ),
   ),
   gauge("sync_observed", "Whether commits are observed to wait for replicas, as promised.", ({ status }) =>
-    one(status.durability.k > 0 && status.durability.doubt === undefined),
+    singleSample(status.durability.k > 0 && status.durability.doubt === undefined),
   ),
   gauge("member_state", "The state of each member.", ({ status }) =>
     status.datasources.flatMap(({ member, state }) =>
-      oneOf("state", ["online", "offline", "failed", "shunned"], state, { member }),
+      buildEnumSamples("state", ["online", "offline", "failed", "shunned"], state, { member }),
     ),
   ),
   gauge("member_role", "What each member is, or was last.", ({ status }) =>
-    status.datasources.flatMap(({ member, role }) => oneOf("role", ["primary", "replica"], role, { member })),
+    status.datasources.flatMap(({ member, role }) =>
+      buildEnumSamples("role", ["primary", "replica"], role, { member }),
+    ),
   ),
   gauge("member_never_primary", "Whether the member is set never to be the primary.", ({ measures }) =>
     Object.entries(measures.neverPrimary).map(([member, isSet]) => ({ labels: { member }, value: Number(isSet) })),
   ),
   gauge("member_agent_up", "Whether the member's agent is reporting.", ({ status }) =>
-    ofMembers(status, ({ manager }) => manager.state === "online"),
+    samplePerMember(status, ({ manager }) => manager.state === "online"),
   ),
   gauge("member_server_up", "Whether the member's database server answers its agent.", ({ status }) =>
-    ofMembers(status, ({ dataserver }) => dataserver.state === "online"),
+    samplePerMember(status, ({ dataserver }) => dataserver.state === "online"),
   ),
   gauge("member_replicating", "Whether the replica receives from the primary; the primary counts as 1.", ({ status }) =>
-    ofMembers(status, ({ replicator }) => replicator.state === "online"),
+    samplePerMember(status, ({ replicator }) => replicator.state === "online"),
   ),
   gauge("member_sync", "Whether the replica is in the set that can acknowledge commits.", ({ status }) =>
-    ofMembers(status, ({ member }) => status.durability.mode === "sync" && status.durability.members.includes(member)),
+    samplePerMember(
+      status,
+      ({ member }) => status.durability.mode === "sync" && status.durability.members.includes(member),
+    ),
   ),
   // Engines measure their log in different units, and each unit has its own metric names.
   ...LOG_UNITS.flatMap((unit) => [
     gauge(`member_log_position_${unit}`, "The member's position in its WAL or binary log, as a number.", ({ status }) =>
-      ofMembers(status, ({ position }) =>
-        position && unitOf(position.engine) === unit ? positionNumber(position) : null,
+      samplePerMember(status, ({ position }) =>
+        position && getLogUnit(position.engine) === unit ? positionNumber(position) : null,
       ),
     ),
     gauge(
@@ -128,19 +135,19 @@ export const METRICS: readonly Metric<MeasuredDataservice>[] = [
       "How much of the primary's WAL or binary log the replica has not applied.",
       ({ measures }) =>
         Object.entries(measures.lags).map(([member, lag]) => {
-          const isAsked = lag !== null && (lag.unit ?? "bytes") === unit;
-          return { labels: { member }, value: isAsked ? lag.bytes : null };
+          const hasThisUnit = lag !== null && (lag.unit ?? "bytes") === unit;
+          return { labels: { member }, value: hasThisUnit ? lag.bytes : null };
         }),
     ),
   ]),
   gauge("member_lag_seconds", "How old the replica's data is.", ({ status }) =>
-    ofMembers(status, ({ member, latencyMs }) => (member === status.primary ? null : inSeconds(latencyMs))),
+    samplePerMember(status, ({ member, latencyMs }) => (member === status.primary ? null : toSeconds(latencyMs))),
   ),
   gauge("member_sessions", "Sessions that connectors have open to the member.", ({ status }) =>
-    ofMembers(status, ({ connections }) => connections.active),
+    samplePerMember(status, ({ connections }) => connections.active),
   ),
   gauge("tolerance_seconds", "The longest disturbance that the timing tolerates.", ({ tolerance }) =>
-    one(tolerance.toleranceMs / 1_000),
+    singleSample(tolerance.toleranceMs / 1_000),
   ),
   gauge(
     "agent_longest_silence_seconds",
@@ -158,7 +165,9 @@ export const METRICS: readonly Metric<MeasuredDataservice>[] = [
     "connector_state",
     "Whether the host's connector serves, lets new connections wait, or is silent.",
     ({ status }) =>
-      status.routers.flatMap(({ host, state }) => oneOf("state", ["online", "on-hold", "offline"], state, { host })),
+      status.routers.flatMap(({ host, state }) =>
+        buildEnumSamples("state", ["online", "on-hold", "offline"], state, { host }),
+      ),
   ),
   gauge("connector_sessions", "Sessions that are open through the host's connector.", ({ status }) =>
     status.routers.map(({ host, active }) => ({ labels: { host }, value: active })),
@@ -168,7 +177,7 @@ export const METRICS: readonly Metric<MeasuredDataservice>[] = [
     "Open sessions that a switch is known to cut; with `target`, only a switch to that member.",
     ({ status }) =>
       status.routers.flatMap(({ host, keepsSessions = false, wouldCut }) =>
-        (wouldCut ? forecastSamples({ keepsSessions, wouldCut }) : []).map(({ labels, value }) => ({
+        (wouldCut ? buildForecastSamples({ keepsSessions, wouldCut }) : []).map(({ labels, value }) => ({
           labels: { host, ...labels },
           value,
         })),
@@ -186,7 +195,7 @@ export const METRICS: readonly Metric<MeasuredDataservice>[] = [
   }),
   metric("summary", "failover_duration_seconds", "How long the steps of completed failovers took.", ({ measures }) => {
     const { completed, totalMs } = measures.failoverTimes;
-    return FAILOVER_STEPS.flatMap((step): Sample[] => [
+    return FAILOVER_STEPS.flatMap((step): MetricSample[] => [
       { suffix: "_sum", labels: { step }, value: totalMs[step] / 1_000 },
       { suffix: "_count", labels: { step }, value: completed },
     ]);
@@ -196,7 +205,7 @@ export const METRICS: readonly Metric<MeasuredDataservice>[] = [
     return last ? FAILOVER_STEPS.map((step) => ({ labels: { step }, value: last.stepMs[step] / 1_000 })) : [];
   }),
   gauge("last_failover_timestamp_seconds", "When the last failover was completed.", ({ measures }) =>
-    one(inSeconds(measures.failoverTimes.last?.wallMs ?? null)),
+    singleSample(toSeconds(measures.failoverTimes.last?.wallMs ?? null)),
   ),
   gauge("site_active", "1 for the site of the present or last primary.", ({ status: { sites = [] } }) =>
     sites.map(({ name, isActive }) => ({ labels: { site: name }, value: Number(isActive) })),
@@ -217,7 +226,7 @@ export const METRICS: readonly Metric<MeasuredDataservice>[] = [
       members.concat(routers).map((host) => ({ labels: { host, site: name }, value: 1 })),
     ),
   ),
-  ...ofBackups([
+  ...backupGauges([
     ["age_seconds", "Since the last good backup began; +Inf without one.", ({ ageMs }) => (ageMs ?? Infinity) / 1_000],
     [
       "max_age_seconds",
@@ -239,12 +248,12 @@ export const METRICS: readonly Metric<MeasuredDataservice>[] = [
     [
       "recoverable_from_timestamp_seconds",
       "The beginning of the newest window in which every moment can be recovered.",
-      ({ archive }) => inSeconds(archive?.windows.at(-1)?.fromWallMs ?? null),
+      ({ archive }) => toSeconds(archive?.windows.at(-1)?.fromWallMs ?? null),
     ],
     [
       "recoverable_to_timestamp_seconds",
       "The end of that window.",
-      ({ archive }) => inSeconds(archive?.windows.at(-1)?.toWallMs ?? null),
+      ({ archive }) => toSeconds(archive?.windows.at(-1)?.toWallMs ?? null),
     ],
     ["recovery_windows", "How many such windows are known.", ({ archive }) => archive?.windows.length ?? null],
     ["archive_current", "Whether the primary has lately read them.", ({ archive }) => archive?.isCurrent ?? null],
@@ -262,24 +271,24 @@ export const METRICS: readonly Metric<MeasuredDataservice>[] = [
     { labels: { state: "dead" }, value: webhooks.dead },
   ]),
   gauge("webhook_oldest_pending_timestamp_seconds", "The time of the oldest pending event.", ({ webhooks }) =>
-    one(inSeconds(webhooks.oldestPendingWallMs)),
+    singleSample(toSeconds(webhooks.oldestPendingWallMs)),
   ),
 ];
 
-function gauge(name: string, help: string, read: Read): Metric<MeasuredDataservice> {
+function gauge(name: string, help: string, read: ReadSamples): Metric<MeasuredDataservice> {
   return metric("gauge", name, help, read);
 }
 
 /** The backup gauges have no samples until a host has a backup tool configured. */
-function ofBackups(
+function backupGauges(
   rows: [name: string, help: string, read: (backups: BackupSummary) => number | boolean | null][],
 ): Metric<MeasuredDataservice>[] {
   return rows.map(([name, help, read]) =>
-    gauge(`backup_${name}`, help, ({ status }) => (status.backups ? one(read(status.backups)) : [])),
+    gauge(`backup_${name}`, help, ({ status }) => (status.backups ? singleSample(read(status.backups)) : [])),
   );
 }
 
-function counter(name: string, help: string, read: Read): Metric<MeasuredDataservice> {
+function counter(name: string, help: string, read: ReadSamples): Metric<MeasuredDataservice> {
   return metric("counter", name, help, read);
 }
 
@@ -287,26 +296,29 @@ function metric(
   type: Metric<MeasuredDataservice>["type"],
   name: string,
   help: string,
-  read: Read,
+  read: ReadSamples,
 ): Metric<MeasuredDataservice> {
   return {
     name: `interrex_${name}`,
     type,
     help,
-    samplesOf: ({ dataservice, measured }) =>
+    readSamples: ({ dataservice, measured }) =>
       (measured ? read(measured) : []).map(({ suffix, labels, value }) => {
         return { suffix, labels: { dataservice, ...labels }, value };
       }),
   };
 }
 
-function one(value: number | boolean | null): Sample[] {
+function singleSample(value: number | boolean | null): MetricSample[] {
   return [{ value: value === null ? null : Number(value) }];
 }
 
-function ofMembers(status: Status, valueOf: (member: DatasourceStatus) => number | boolean | null): Sample[] {
+function samplePerMember(
+  status: Status,
+  getValue: (member: DatasourceStatus) => number | boolean | null,
+): MetricSample[] {
   return status.datasources.map((datasource) => {
-    const value = valueOf(datasource);
+    const value = getValue(datasource);
     return { labels: { member: datasource.member }, value: value === null ? null : Number(value) };
   });
 }
@@ -323,15 +335,18 @@ function isSeenOnline({ state, manager }: DatasourceStatus): boolean {
 /**
  * Returns one sample for each pair of code and member, because a member can have several problems with the same code.
  */
-function problemsOf({ problems = [] }: Status, more: (problem: (typeof problems)[number]) => Labels): Sample[] {
+function buildProblemSamples(
+  { problems = [] }: Status,
+  extraLabels: (problem: (typeof problems)[number]) => Labels,
+): MetricSample[] {
   const labels = new Map<string, Labels>();
   for (const problem of problems.toReversed()) {
     const { code, member } = problem;
-    labels.set(`${code} ${member}`, { code, member: member ?? "", ...more(problem) });
+    labels.set(`${code} ${member}`, { code, member: member ?? "", ...extraLabels(problem) });
   }
   return [...labels.values()].map((each) => ({ labels: each, value: 1 }));
 }
 
-function inSeconds(ms: number | null): number | null {
+function toSeconds(ms: number | null): number | null {
   return ms === null ? null : ms / 1_000;
 }

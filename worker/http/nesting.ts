@@ -8,7 +8,7 @@ import { HttpProblem } from "./problems.ts";
 const MAX_DEPTH = 32;
 
 /** This reads the whole body, so it must run after the size limit. */
-export const shallowBody: MiddlewareHandler = async (c, next) => {
+export const limitBodyDepth: MiddlewareHandler = async (c, next) => {
   if (c.req.raw.body !== null && isTooDeep(await c.req.text())) {
     const detail = `the whole body: it is nested more than ${MAX_DEPTH} deep: send what /docs describes`;
     throw new HttpProblem("invalid-request", detail);
@@ -18,12 +18,12 @@ export const shallowBody: MiddlewareHandler = async (c, next) => {
 
 function isTooDeep(json: string): boolean {
   let [depth, isInString] = [0, false];
-  for (let at = 0; at < json.length && depth <= MAX_DEPTH; at += 1) {
-    const sign = json[at];
-    if (sign === '"') isInString = !isInString;
-    else if (isInString) at += Number(sign === "\\");
-    else if (sign === "[" || sign === "{") depth += 1;
-    else if (sign === "]" || sign === "}") depth -= 1;
+  for (let index = 0; index < json.length && depth <= MAX_DEPTH; index += 1) {
+    const char = json[index];
+    if (char === '"') isInString = !isInString;
+    else if (isInString) index += Number(char === "\\");
+    else if (char === "[" || char === "{") depth += 1;
+    else if (char === "]" || char === "}") depth -= 1;
   }
   return depth > MAX_DEPTH;
 }

@@ -23,8 +23,8 @@ export function coordinator(
   /** The region in which the platform creates the object. An object never moves afterwards. */
   location?: Create["location"],
 ): DurableObjectStub<Coordinator> {
-  const placed = location === undefined ? {} : { locationHint: location };
-  return c.env.COORDINATOR.getByName(dataservice, { ...placed, retry: { maxRetries: 0 } });
+  const placement = location === undefined ? {} : { locationHint: location };
+  return c.env.COORDINATOR.getByName(dataservice, { ...placement, retry: { maxRetries: 0 } });
 }
 
 /**
@@ -37,15 +37,15 @@ export async function makeChange<K extends ChangeName>(
   name: K,
   ...args: Parameters<Coordinator[K]>
 ): Promise<ReturnType<Coordinator[K]>> {
-  const asked = { name, args, keyed: await keyedOf(c), waitMs: CONFIRMATION_WAIT_MS };
+  const request = { name, args, keyed: await readIdempotencyKey(c), waitMs: CONFIRMATION_WAIT_MS };
   // The RPC types of a stub cannot express `unknown`.
   const object = stub as unknown as Pick<Coordinator, "change">;
-  const { answer, unconfirmed } = await object.change(c.var.caller, asked);
+  const { answer, unconfirmed } = await object.change(c.var.caller, request);
   if (unconfirmed.length > 0) c.header(UNCONFIRMED_HEADER, unconfirmed.join(", "));
   return answer as ReturnType<Coordinator[K]>;
 }
 
-async function keyedOf({ req }: Context<App>): Promise<KeyedRequest | null> {
+async function readIdempotencyKey({ req }: Context<App>): Promise<KeyedRequest | null> {
   const key = req.header("Idempotency-Key");
   if (key === undefined) return null;
   const request = [req.method, req.path, await req.text()].join("\n");

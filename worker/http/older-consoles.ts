@@ -13,12 +13,12 @@ function isConsoleBefore(c: Context, minor: number): boolean {
   return found !== undefined && Number(found) < minor;
 }
 
-export function webhookFor<Webhook extends WebhookLine>(c: Context, webhook: Webhook): Webhook {
+export function adaptWebhookToConsole<Webhook extends WebhookLine>(c: Context, webhook: Webhook): Webhook {
   const isUnknown = (webhook.template === "teams" || webhook.template === "heartbeat") && isConsoleBefore(c, 5);
   return isUnknown ? { ...webhook, template: undefined } : webhook;
 }
 
-export function statusFor(c: Context, status: Status): Status {
+export function adaptStatusToConsole(c: Context, status: Status): Status {
   const { founding } = status;
   // These consoles print only the explanatory sentence, so they lose nothing without the code.
   const isUnknown = founding?.obstacle === "host-only-watches" && isConsoleBefore(c, 4);

@@ -6,14 +6,14 @@ import type { OwnSecrets, OwnSecretsChange } from "#shared/protocol/rotation.ts"
 import type { Env } from "./env.ts";
 import { HttpProblem } from "./problems.ts";
 
-const changed: Pick<OwnSecretsChange, "adminTokens" | "authority"> = {};
+const overrides: Pick<OwnSecretsChange, "adminTokens" | "authority"> = {};
 
-export function adminTokensOf(env: Env): string[] {
-  return changed.adminTokens ?? [env.ADMIN_TOKEN, ...(env.OTHER_ADMIN_TOKEN ? [env.OTHER_ADMIN_TOKEN] : [])];
+export function getAdminTokens(env: Env): string[] {
+  return overrides.adminTokens ?? [env.ADMIN_TOKEN, ...(env.OTHER_ADMIN_TOKEN ? [env.OTHER_ADMIN_TOKEN] : [])];
 }
 
-export function authorityOf(env: Env): string | null {
-  return changed.authority ?? (env.AUTHORITY || null);
+export function getOwnAuthority(env: Env): string | null {
+  return overrides.authority ?? (env.AUTHORITY || null);
 }
 
 /** Throws an `HttpProblem` if the change is not possible. Spec: TOKEN-9 */
@@ -23,12 +23,12 @@ export async function changeOwnSecrets({ KEEPER, KEEPER_KEY }: Env, change: OwnS
       "not-supported",
       "the platform keeps this coordinator's secrets: `wrangler secret put ADMIN_TOKEN`",
     );
-  const asked = { method: "PATCH", headers: { authorization: KEEPER_KEY ?? "" }, body: JSON.stringify(change) };
-  const answer = await KEEPER.fetch("http://keeper/", asked).catch(() => null);
-  if (!answer)
+  const request = { method: "PATCH", headers: { authorization: KEEPER_KEY ?? "" }, body: JSON.stringify(change) };
+  const response = await KEEPER.fetch("http://keeper/", request).catch(() => null);
+  if (!response)
     throw new HttpProblem("coordinator-unavailable", "`rex coordinator` has ended without its workerd: restart both");
-  if (!answer.ok) throw new HttpProblem("wrong-state", await answer.text());
-  if (change.adminTokens) changed.adminTokens = change.adminTokens;
-  if (change.authority) changed.authority = change.authority;
-  return answer.json();
+  if (!response.ok) throw new HttpProblem("wrong-state", await response.text());
+  if (change.adminTokens) overrides.adminTokens = change.adminTokens;
+  if (change.authority) overrides.authority = change.authority;
+  return response.json();
 }

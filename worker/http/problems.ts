@@ -5,20 +5,20 @@
 import type { Context } from "hono";
 import { HTTPException } from "hono/http-exception";
 import type { ContentfulStatusCode } from "hono/utils/http-status";
-import { ACCOUNT_LIMIT_REMEDY, accountLimitIn } from "#shared/domain/account-limit.ts";
+import { ACCOUNT_LIMIT_REMEDY, detectAccountLimit } from "#shared/domain/account-limit.ts";
 import { problem, type ErrorCode, type Problem } from "#shared/protocol/errors.ts";
-import type { Answer } from "../answer.ts";
+import type { RpcResult } from "../answer.ts";
 import { RETRY_AFTER_S } from "../auth/request-rate.ts";
 
 /** The fields that some refusals have besides their code and detail. */
-type Extras = Pick<Problem, "coordinator" | "loss" | "fenceOrder">;
+type ProblemExtras = Pick<Problem, "coordinator" | "loss" | "fenceOrder">;
 
 /** Thrown to end a request with the problem that has this code. */
 export class HttpProblem extends Error {
   readonly code: ErrorCode;
-  readonly extras: Extras;
+  readonly extras: ProblemExtras;
 
-  constructor(code: ErrorCode, detail: string, extras: Extras = {}) {
+  constructor(code: ErrorCode, detail: string, extras: ProblemExtras = {}) {
     super(detail);
     this.name = "HttpProblem";
     this.code = code;
@@ -27,13 +27,13 @@ export class HttpProblem extends Error {
 }
 
 /** Returns the value of a Durable Object's result, or throws its refusal as an `HttpProblem`. */
-export function valueOf<T>(answer: Answer<T>): T {
-  if (answer.ok) return answer.value;
-  const { ok: _, code, detail, ...extras } = answer;
+export function unwrap<T>(result: RpcResult<T>): T {
+  if (result.ok) return result.value;
+  const { ok: _, code, detail, ...extras } = result;
   throw new HttpProblem(code, detail, extras);
 }
 
-export function problemOf(error: Error, c: Context): Response {
+export function errorToResponse(error: Error, c: Context): Response {
   if (error instanceof HttpProblem) return problemResponse(c, error.code, error.message, error.extras);
   if (error instanceof SyntaxError || (error instanceof HTTPException && error.status < 500)) {
     return problemResponse(
@@ -45,12 +45,12 @@ export function problemOf(error: Error, c: Context): Response {
   // Any other error comes from the Durable Object or the connection to it, so it is unknown whether the request took
   // effect.
   console.error(JSON.stringify({ message: "request failed", path: c.req.path, error: String(error) }));
-  const limit = accountLimitIn(error.message);
+  const limit = detectAccountLimit(error.message);
   if (limit !== null) return problemResponse(c, "coordinator-unavailable", `${limit}: ${ACCOUNT_LIMIT_REMEDY}`);
   return problemResponse(c, "coordinator-unavailable", "the dataservice's object did not answer: try again");
 }
 
-export function problemResponse(c: Context, code: ErrorCode, detail: string, extras: Extras = {}): Response {
+export function problemResponse(c: Context, code: ErrorCode, detail: string, extras: ProblemExtras = {}): Response {
   const body = { ...problem(code, detail), ...extras };
   if (code === "unauthorized") c.header("WWW-Authenticate", "Bearer");
   if (code === "too-many-requests") c.header("Retry-After", String(RETRY_AFTER_S));

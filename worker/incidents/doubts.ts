@@ -14,18 +14,18 @@ import type { Doubt, IncidentRecord } from "./record.ts";
 const LATE_WRITES_MS = 60_000;
 
 /** Records how sure it is that the new primary has all writes. Only an election or a switch gives any assurance. */
-export function noteSuccessor(
+export function recordSuccessor(
   record: IncidentRecord,
   { epoch, member }: { epoch: number; member: string },
   { state, events }: Pick<ClusterStep, "state" | "events">,
 ): void {
-  const has = (kind: string): boolean => events.some((event) => event.kind === kind);
+  const hasEvent = (kind: string): boolean => events.some((event) => event.kind === kind);
   const { isLossless, proof } = state.durable.reigns.find((reign) => reign.epoch === epoch) ?? {};
   const reason = record.cause === "switch" ? "switch" : "synchronous";
-  record.assurance = isLossless ? reason : has("candidate-chosen") ? "whole-log" : null;
-  if (proof === "asserted" || has("read-quorum-overridden")) record.risk = "forced";
+  record.assurance = isLossless ? reason : hasEvent("candidate-chosen") ? "whole-log" : null;
+  if (proof === "asserted" || hasEvent("read-quorum-overridden")) record.risk = "forced";
   else if (state.durable.durability !== "sync") record.risk = "asynchronous";
-  else record.risk = has("durability-unobserved") ? "unobserved" : "unprotected";
+  else record.risk = hasEvent("durability-unobserved") ? "unobserved" : "unprotected";
   if (hasFilters(state, member)) record.filteredOn = member;
   if (state.live.hosts[member]?.poll.server?.position?.own !== undefined) record.hadOwnWrite = true;
 }
@@ -36,13 +36,13 @@ export function hasFilters({ live }: ClusterState, member: string): boolean {
 }
 
 /** Adds a doubt for a loss that the state machine has stored in this step. */
-export function noteNewLoss(record: IncidentRecord, member: string, before: ClusterState, state: ClusterState): void {
-  const was = before.durable.members[member];
+export function recordNewLoss(record: IncidentRecord, member: string, before: ClusterState, state: ClusterState): void {
+  const memberBefore = before.durable.members[member];
   const loss = findLoss(record, { member }, state);
-  if (!loss || was?.lostWrites?.includes(loss)) return;
+  if (!loss || memberBefore?.lostWrites?.includes(loss)) return;
   if (record.doubts.some((doubt) => doubt.member === member && doubt.end === undefined)) return;
   // Writes that were made directly on a replica are not attributed to an incident that has ended.
-  if (was?.role === "primary" || record.toWallMs === null)
+  if (memberBefore?.role === "primary" || record.toWallMs === null)
     record.doubts.push({ member, amount: loss.amount, foundWallMs: loss.wallMs });
 }
 
@@ -50,13 +50,13 @@ export function noteNewLoss(record: IncidentRecord, member: string, before: Clus
  * Updates each open doubt from the loss that it refers to. A member can have other losses, from earlier and later
  * incidents.
  */
-export function followDoubts(record: IncidentRecord, before: ClusterState, { state, events }: ClusterStep): void {
+export function updateDoubts(record: IncidentRecord, before: ClusterState, { state, events }: ClusterStep): void {
   for (const doubt of record.doubts.filter(({ end }) => end === undefined)) {
-    const [was, is] = [before.durable.members[doubt.member], state.durable.members[doubt.member]];
+    const [memberBefore, memberNow] = [before.durable.members[doubt.member], state.durable.members[doubt.member]];
     const loss = findLoss(record, doubt, state);
     if (loss) {
       doubt.foundWallMs = loss.wallMs;
-      if (was?.role === "primary") doubt.amount = loss.amount ?? doubt.amount;
+      if (memberBefore?.role === "primary") doubt.amount = loss.amount ?? doubt.amount;
       if (loss.cause !== undefined) doubt.cause = loss.cause;
       const incarnation = state.durable.identities[doubt.member]?.incarnation;
       if (loss.foundBy !== "failover" || loss.incarnation !== incarnation) doubt.isDataGone = true;
@@ -66,7 +66,7 @@ export function followDoubts(record: IncidentRecord, before: ClusterState, { sta
         ["loss-acknowledged", "member-removed", "host-replaced", "coordinator-restated"].includes(kind),
       );
       // A member's list of losses has a maximum length, so a newer loss can push this one out without disproving it.
-      const isDisplaced = is?.lostWrites?.length === was?.lostWrites?.length;
+      const isDisplaced = memberNow?.lostWrites?.length === memberBefore?.lostWrites?.length;
       doubt.end = isByOperator || isDisplaced ? "closed" : "disproved";
       doubt.endedWallMs = state.live.wallMs;
       if (events.some(({ kind }) => kind === "loss-acknowledged"))
@@ -79,7 +79,7 @@ export function followDoubts(record: IncidentRecord, before: ClusterState, { sta
  * Records writes on the old primary after the failover. A privileged MariaDB client can keep writing there, although
  * the server is read-only.
  */
-export function noteLateWrites(record: IncidentRecord, member: string, { durable, live }: ClusterState): void {
+export function recordLateWrites(record: IncidentRecord, member: string, { durable, live }: ClusterState): void {
   const { server, incarnation = "" } = live.hosts[member]?.poll ?? {};
   const errant = server?.health.errant;
   if (member !== record.member || server?.position?.own === undefined || !errant || errant.isHarmless) return;

@@ -2,21 +2,21 @@
  * Adds the facts from each step of the state machine to an incident's record, even long after the incident has ended.
  * These functions mutate the record.
  */
-import { engineOf } from "#shared/core/cluster/engines.ts";
+import { getMemberEngine } from "#shared/core/cluster/engines.ts";
 import type { LogEvent } from "#shared/core/cluster/events.ts";
 import { isLogReset } from "#shared/core/cluster/identity/lost-log.ts";
 import { writeRefusal } from "#shared/core/cluster/refused-writes.ts";
 import type { ClusterState, ClusterStep } from "#shared/core/cluster/state.ts";
 import { eventText } from "../object/events.ts";
-import { hasFilters, noteSuccessor } from "./doubts.ts";
+import { hasFilters, recordSuccessor } from "./doubts.ts";
 import type { IncidentRecord, Span } from "./record.ts";
-import type { Obstacle } from "./writability.ts";
+import type { WriteBlocker } from "./writability.ts";
 
-const MAX_STEPS = 40;
+const MAX_TIMELINE_STEPS = 40;
 /** Polls reveal when a log grew only to within this margin. */
-const UNCERTAIN_MS = 1_200;
+const TIMING_MARGIN_MS = 1_200;
 /** The events that appear in the timeline. Their texts contain nothing that a client has sent. */
-const IN_TIMELINE: ReadonlySet<LogEvent["kind"]> = new Set([
+const TIMELINE_EVENT_KINDS: ReadonlySet<LogEvent["kind"]> = new Set([
   "operator-command",
   "sessions-purged",
   "primary-suspected",
@@ -37,7 +37,7 @@ const IN_TIMELINE: ReadonlySet<LogEvent["kind"]> = new Set([
   "coordinator-took-over",
   "primary-opened",
 ]);
-const PROOFS: Record<string, string> = {
+const PROOF_TEXTS: Record<string, string> = {
   released: "its agent confirms that",
   expired: "its lease has expired",
   revoked: "too few replicas acknowledge its commits",
@@ -50,11 +50,11 @@ const PROOFS: Record<string, string> = {
  */
 export function beginRecord(
   id: number,
-  { cause, sinceAt, isAtMost }: Obstacle,
+  { cause, sinceAt, isAtMost }: WriteBlocker,
   last: ClusterState,
   now: ClusterState,
 ): IncidentRecord {
-  const wallOf = (at: number, { live } = now): number => Math.round(live.wallMs - (live.at - at));
+  const toWallTime = (at: number, { live } = now): number => Math.round(live.wallMs - (live.at - at));
   const { reigns, settings } = last.durable;
   const { member = "", epoch = 0, mintedWallMs = 0 } = reigns.findLast(({ opened }) => opened) ?? {};
   const hosts = Object.values(last.live.hosts);
@@ -62,44 +62,44 @@ export function beginRecord(
   const marginMs = settings.pollMs + settings.pollTimeoutMs;
   const fresh = hosts.flatMap(({ poll, replay }) =>
     replay?.epoch === epoch && replay.freshAt !== null
-      ? [[poll.host, wallOf(replay.freshAt, last) - marginMs] as const]
+      ? [[poll.host, toWallTime(replay.freshAt, last) - marginMs] as const]
       : [],
   );
-  const served = hosts.flatMap(({ poll }) => poll.connector?.targets ?? []).filter((each) => each.member === member);
+  const targets = hosts.flatMap(({ poll }) => poll.connector?.targets ?? []).filter((each) => each.member === member);
   return {
     id,
-    fromWallMs: wallOf(sinceAt),
+    fromWallMs: toWallTime(sinceAt),
     toWallMs: null,
     isAtMost,
     cause,
     member,
     epoch,
-    engine: engineOf(last, member),
+    engine: getMemberEngine(last, member),
     successor: null,
     fencedWallMs: null,
     freshWallMs: Object.fromEntries(fresh),
     safeWallMs: mintedWallMs,
     assurance: null,
     doubts: [],
-    bootId: bootOf(last.durable.identities[member]?.place),
+    bootId: parseBootId(last.durable.identities[member]?.place),
     ...(hasFilters(last, member) && { filteredOn: member }),
-    sessions: { open: served.reduce((sum, { active }) => sum + active, 0) },
+    sessions: { open: targets.reduce((sum, { active }) => sum + active, 0) },
     timeline: [],
   };
 }
 
 /** Adds the events of this step to the incident that is in progress. */
-export function noteEvents(record: IncidentRecord, { state, events }: ClusterStep): void {
+export function recordEvents(record: IncidentRecord, { state, events }: ClusterStep): void {
   const { wallMs } = state.live;
   const add = (text: string): void => addStep(record, wallMs, text);
   for (const event of events) {
-    if (IN_TIMELINE.has(event.kind)) add(eventText(event));
+    if (TIMELINE_EVENT_KINDS.has(event.kind)) add(eventText(event));
     if (event.kind === "primary-opened") record.successor = event.member;
     if (event.kind === "sessions-purged") record.sessions.terminated = event.count;
     if (event.kind === "reign-ended") {
       [record.fencedWallMs, record.successor] = [wallMs, null];
       if (event.epoch === record.epoch && event.cause === "found-in-recovery") record.found = "read-only";
-      add(`${event.member} can no longer write: ${PROOFS[event.proof] ?? event.proof}.`);
+      add(`${event.member} can no longer write: ${PROOF_TEXTS[event.proof] ?? event.proof}.`);
     }
     // The state machine's cause is more accurate than the one that was derived from the first symptom.
     const isCause = event.kind === "failover-started" || event.kind === "primary-fencing";
@@ -110,7 +110,7 @@ export function noteEvents(record: IncidentRecord, { state, events }: ClusterSte
     )
       record.cause = event.cause;
     if (event.kind === "primary-fencing" && event.epoch === record.epoch) record.isFencedByOrder = true;
-    if (event.kind === "epoch-minted") noteSuccessor(record, event, { state, events });
+    if (event.kind === "epoch-minted") recordSuccessor(record, event, { state, events });
     if (event.kind === "promise-missing" && event.epoch === record.epoch) record.missingPromise = event.detail;
   }
   if (state.live.hosts[record.member]?.poll.server?.health.noSpaceMs) record.wasDiskFull = true;
@@ -122,7 +122,7 @@ export function noteEvents(record: IncidentRecord, { state, events }: ClusterSte
  * After a coordinator outage the start of an incident is only an estimate. This moves it to the last write that a
  * member reports.
  */
-export function noteLastWrite(record: IncidentRecord, { durable, live }: ClusterState): void {
+export function recordLastWrite(record: IncidentRecord, { durable, live }: ClusterState): void {
   const { poll, sentAt = 0 } = Object.values(live.hosts).find(({ handledAt }) => handledAt === live.at) ?? {};
   if (poll?.logGrewMsAgo === undefined || !record.isAtMost || poll.epochSeen > record.epoch) return;
   // A synchronous primary's log also grows from commits that still wait for acknowledgement, so its growth does not
@@ -138,12 +138,12 @@ export function noteLastWrite(record: IncidentRecord, { durable, live }: Cluster
  */
 export function widenRecord(record: IncidentRecord, { fromWallMs, toWallMs }: Span): void {
   const endWallMs = record.toWallMs ?? toWallMs;
-  const isOrdered = /^(?:switch|operator)/.test(record.cause);
-  if (!isOrdered && record.fromWallMs - fromWallMs > UNCERTAIN_MS) {
+  const isPlanned = /^(?:switch|operator)/.test(record.cause);
+  if (!isPlanned && record.fromWallMs - fromWallMs > TIMING_MARGIN_MS) {
     moveStart(record, fromWallMs);
     record.isAtMost = true;
   }
-  if (toWallMs - endWallMs <= UNCERTAIN_MS) return;
+  if (toWallMs - endWallMs <= TIMING_MARGIN_MS) return;
   addStep(record, endWallMs, "The primary is ready, but its log does not grow yet.");
   [record.toWallMs, record.isAtMost] = [toWallMs, true];
 }
@@ -156,8 +156,11 @@ function moveStart(record: IncidentRecord, wallMs: number): void {
 function addStep({ timeline, fromWallMs }: IncidentRecord, wallMs: number, text: string): void {
   if (timeline.at(-1)?.text === text) return;
   timeline.push({ atMs: Math.max(timeline.at(-1)?.atMs ?? 0, wallMs - fromWallMs), text });
-  if (timeline.length > MAX_STEPS)
-    timeline.splice(MAX_STEPS / 2, 2, { atMs: timeline[MAX_STEPS / 2]?.atMs ?? 0, text: "(More is in the events.)" });
+  if (timeline.length > MAX_TIMELINE_STEPS)
+    timeline.splice(MAX_TIMELINE_STEPS / 2, 2, {
+      atMs: timeline[MAX_TIMELINE_STEPS / 2]?.atMs ?? 0,
+      text: "(More is in the events.)",
+    });
 }
 
 export function endRecord(record: IncidentRecord, { durable: { reigns }, live: { wallMs } }: ClusterState): void {
@@ -170,7 +173,7 @@ export function endRecord(record: IncidentRecord, { durable: { reigns }, live: {
 /**
  * Records what the old primary's agent reports about the cause. That report may arrive hours later. Spec: INCIDENT-3
  */
-export function noteEvidence(record: IncidentRecord, { state: { live }, events }: ClusterStep): void {
+export function recordEvidence(record: IncidentRecord, { state: { live }, events }: ClusterStep): void {
   if (events.some((event) => event.kind === "host-replaced" && event.host === record.member)) record.wasReplaced = true;
   const host = live.hosts[record.member];
   if (record.wasReplaced || host?.handledAt !== live.at) return;
@@ -180,12 +183,12 @@ export function noteEvidence(record: IncidentRecord, { state: { live }, events }
   if (record.cause === "release-unexplained" && released === record.epoch && isExplained) record.cause = releaseCause;
   if (serverExit?.epoch === record.epoch && record.fencedWallMs !== null) record.exit = serverExit;
   if (record.cause === "log-lost" && isLogReset({ live }, record.member)) record.found = "log-reset";
-  if (record.bootId !== null && (bootOf(place) ?? record.bootId) !== record.bootId) record.hasRebooted = true;
+  if (record.bootId !== null && (parseBootId(place) ?? record.bootId) !== record.bootId) record.hasRebooted = true;
   const isNewAgent = events.some((event) => event.kind === "agent-started" && event.host === record.member);
   if (record.bootId !== null && isNewAgent) record.hasAgentRestarted = true;
   if (record.toWallMs !== null) record.bootId = null;
 }
 
-function bootOf(place: string | null | undefined): string | null {
+function parseBootId(place: string | null | undefined): string | null {
   return place?.split("/")[0] ?? null;
 }

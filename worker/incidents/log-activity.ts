@@ -5,26 +5,26 @@
  */
 import type { ClusterState, LiveHost } from "#shared/core/cluster/state.ts";
 import { positionNumber } from "#shared/domain/position.ts";
-import type { Cause } from "./record.ts";
+import type { IncidentCause } from "./record.ts";
 
 /** A poll counts as late when it is overdue by this much. */
-export const LATE_MS = 1_000;
+export const LATE_POLL_MS = 1_000;
 /** An agent notices a hanging commit within this time. */
-export const NOTICE_MS = 4_000;
+export const HANG_DETECTION_MS = 4_000;
 /** A log that has grown continuously for this long belongs to a busy server. */
 const STEADY_MS = 2_500;
 /** A log that is seen not to grow for this long counts as idle. */
-const STILL_MS = 800;
+const IDLE_MS = 800;
 /**
  * Blocked clients resume writing within this time of the last sign of a disturbance. A longer pause means that they
  * have nothing to write.
  */
-const RETURN_MS = 20_000;
+const CLIENT_RETURN_MS = 20_000;
 /**
  * A pause without a disturbance is remembered for this long, as a measure of how long the applications pause by
  * themselves.
  */
-const USUAL_PAUSE_MS = 60_000;
+const USUAL_PAUSE_MEMORY_MS = 60_000;
 
 /**
  * A period in which a busy server's log did not grow during a disturbance. The times are on the state machine's clock,
@@ -33,7 +33,7 @@ const USUAL_PAUSE_MS = 60_000;
 export interface Stall {
   fromAt: number;
   toAt: number;
-  cause: Cause;
+  cause: IncidentCause;
 }
 
 export class LogActivity {
@@ -41,7 +41,7 @@ export class LogActivity {
   readonly growth = { fromAt: -Infinity, toAt: -Infinity, seenAt: -Infinity, isExact: true };
   /** The end of the log, and when a member last confirmed that it ends there. */
   #end = { epoch: 0, position: 0, checkedAt: -Infinity };
-  #isStill = true;
+  #isIdle = true;
   /** The current pause. It lasts from the end of steady growth until growth is steady again. */
   #pause: { fromAt: number; disturbance: Disturbance | null } | null = null;
   #disturbance: Disturbance | null = null;
@@ -62,58 +62,58 @@ export class LogActivity {
     return stall;
   }
 
-  noteDisturbance(at: number, cause: Cause): void {
+  recordDisturbance(at: number, cause: IncidentCause): void {
     this.#disturbance = { at, cause };
     const pause = this.#pause;
     if (!pause) return;
     if (pause.disturbance) pause.disturbance = { at, cause: moreSpecific(pause.disturbance.cause, cause) };
-    else if (at - pause.fromAt <= NOTICE_MS) pause.disturbance = { at, cause };
+    else if (at - pause.fromAt <= HANG_DETECTION_MS) pause.disturbance = { at, cause };
   }
 
   /** Processes a poll from the primary, or from a replica that follows the primary's log. */
-  notePoll({ durable, live: { at } }: ClusterState, { poll, sentAt }: LiveHost): void {
+  recordPoll({ durable, live: { at } }: ClusterState, { poll, sentAt }: LiveHost): void {
     if (!poll.server?.position || poll.server.report.state !== "running") return;
     const [position, { epoch, settings }] = [positionNumber(poll.server.position), durable];
     const pause = this.#pause;
-    if (pause && at - (pause.disturbance?.at ?? pause.fromAt) > RETURN_MS) this.#pause = null;
+    if (pause && at - (pause.disturbance?.at ?? pause.fromAt) > CLIENT_RETURN_MS) this.#pause = null;
     // On a busy host a poll can repeat an earlier observation, which does not show that the log has stopped.
     const isRepeated = position === this.#end.position && poll.server.lookedAfter !== poll.nonce;
-    if (epoch !== this.#end.epoch) this.#noteStill();
+    if (epoch !== this.#end.epoch) this.#recordIdle();
     else if (position < this.#end.position || isRepeated) return;
-    else if (position === this.#end.position && sentAt - this.growth.seenAt >= STILL_MS) this.#noteStill();
+    else if (position === this.#end.position && sentAt - this.growth.seenAt >= IDLE_MS) this.#recordIdle();
     else if (position > this.#end.position) {
       const { checkedAt } = this.#end;
-      const isPrompt = at - checkedAt <= settings.pollMs + LATE_MS;
+      const isPrompt = at - checkedAt <= settings.pollMs + LATE_POLL_MS;
       const reportedAt = poll.logGrewMsAgo === undefined ? null : Math.max(checkedAt, sentAt - poll.logGrewMsAgo);
       const grewAt = isPrompt ? (checkedAt + at) / 2 : reportedAt;
-      this.#noteGrowth(grewAt ?? checkedAt, at, grewAt !== null);
+      this.#recordGrowth(grewAt ?? checkedAt, at, grewAt !== null);
     }
     this.#end = { epoch, position, checkedAt: at };
   }
 
-  #noteStill(): void {
-    if (this.#isStill) return;
-    this.#isStill = true;
+  #recordIdle(): void {
+    if (this.#isIdle) return;
+    this.#isIdle = true;
     if (!this.wasSteady) return;
     const fromAt = this.growth.toAt;
-    const isDisturbed = this.#disturbance !== null && this.#disturbance.at >= fromAt - 2 * LATE_MS;
+    const isDisturbed = this.#disturbance !== null && this.#disturbance.at >= fromAt - 2 * LATE_POLL_MS;
     this.#pause = { fromAt, disturbance: isDisturbed ? this.#disturbance : null };
   }
 
-  #noteGrowth(grewAt: number, seenAt: number, isExact: boolean): void {
-    const fromAt = this.#isStill ? grewAt : this.growth.fromAt;
+  #recordGrowth(grewAt: number, seenAt: number, isExact: boolean): void {
+    const fromAt = this.#isIdle ? grewAt : this.growth.fromAt;
     Object.assign(this.growth, { fromAt, toAt: grewAt, seenAt, isExact });
-    this.#isStill = false;
+    this.#isIdle = false;
     // A single log record may come from the server itself, so it does not end the pause.
-    if (!this.#pause || grewAt - fromAt < STILL_MS / 2) return;
+    if (!this.#pause || grewAt - fromAt < IDLE_MS / 2) return;
     const { fromAt: pausedAt, disturbance } = this.#pause;
     if (this.wasSteady) this.#pause = null;
     const ms = fromAt - pausedAt;
-    const usualMs = seenAt - this.#usualPause.at <= USUAL_PAUSE_MS ? this.#usualPause.ms : 0;
+    const usualMs = seenAt - this.#usualPause.at <= USUAL_PAUSE_MEMORY_MS ? this.#usualPause.ms : 0;
     if (ms <= usualMs) return;
     // TCP doubles its retransmission timeout after each lost packet, so after a disturbance clients can stay blocked
     // for as long as it lasted.
-    const isExplained = disturbance && fromAt - disturbance.at <= disturbance.at - pausedAt + NOTICE_MS;
+    const isExplained = disturbance && fromAt - disturbance.at <= disturbance.at - pausedAt + HANG_DETECTION_MS;
     if (isExplained) this.#stall = { fromAt: pausedAt, toAt: fromAt, cause: disturbance.cause };
     else if (this.wasSteady) this.#usualPause = { ms, at: seenAt };
   }
@@ -121,9 +121,9 @@ export class LogActivity {
 
 interface Disturbance {
   at: number;
-  cause: Cause;
+  cause: IncidentCause;
 }
 
-function moreSpecific(first: Cause, later: Cause): Cause {
+function moreSpecific(first: IncidentCause, later: IncidentCause): IncidentCause {
   return first === "disturbed" ? later : first;
 }

@@ -1,7 +1,7 @@
 /** Describes, for people, which writes an incident has lost or may have lost. Spec: INCIDENT-2 */
-import { sentence } from "#shared/domain/problems/declare.ts";
-import { utcDateAndTime } from "#shared/domain/utc.ts";
-import { personOf } from "#shared/protocol/event-filter.ts";
+import { withFullStop } from "#shared/domain/problems/declare.ts";
+import { formatUtcDateTime } from "#shared/domain/utc.ts";
+import { formatRequester } from "#shared/protocol/event-filter.ts";
 import type { IncidentLine } from "#shared/protocol/incidents.ts";
 import type { Doubt, IncidentRecord, Span } from "./record.ts";
 
@@ -40,12 +40,12 @@ export function describeLoss(record: IncidentRecord): LossReport {
     hadOwnWrite && `${successor} had a write of its own, for which it may have skipped a transaction of ${member}.`,
   ];
   for (const text of differences.filter((each) => typeof each === "string"))
-    report = extend(report, { verdict: report.verdict === "certain" ? "certain" : "possible", window: null, text });
+    report = appendLoss(report, { verdict: report.verdict === "certain" ? "certain" : "possible", window: null, text });
   if (lateWrites) {
-    const window = inWholeSeconds(report.window?.fromWallMs ?? record.fromWallMs, lateWrites.toWallMs);
+    const window = roundToSeconds(report.window?.fromWallMs ?? record.fromWallMs, lateWrites.toWallMs);
     const count = `${lateWrites.count} transaction${lateWrites.count === 1 ? "" : "s"}`;
     const text = `${member} has at least ${count} that ${successor} lacks: a privileged client wrote there after it had stopped being the primary, ${formatSpan(window)}.`;
-    report = extend(report, { verdict: "certain", window, text });
+    report = appendLoss(report, { verdict: "certain", window, text });
   }
   return report;
 }
@@ -61,19 +61,19 @@ function describeLostLog(record: IncidentRecord, successor: string, fencedWallMs
   const cause = open.find((doubt) => doubt.cause !== undefined)?.cause;
   const freshMs = freshWallMs[successor] ?? safeWallMs;
   const fromWallMs = cause === undefined ? freshMs : Math.max(safeWallMs, freshMs - MAX_UNFLUSHED_MS);
-  const window = inWholeSeconds(fromWallMs, fencedWallMs);
+  const window = roundToSeconds(fromWallMs, fencedWallMs);
   const lost = open.find(({ amount }) => amount !== null);
-  const sequel = open.map(describeSequel).join("");
+  const followUp = open.map(describeFollowUp).join("");
   const incomplete = cause && `the log of ${member} may lack some, because ${cause}`;
   if (lost?.amount) {
     const amount = `${lost.amount.bytes} ${lost.amount.unit ?? "bytes of WAL"}`;
-    const text = `${lost.member} had at least ${amount} that ${successor} lacks. Any write that was acknowledged ${formatSpan(window)} may be lost${incomplete ? `: ${incomplete}` : ""}.${sequel}`;
+    const text = `${lost.member} had at least ${amount} that ${successor} lacks. Any write that was acknowledged ${formatSpan(window)} may be lost${incomplete ? `: ${incomplete}` : ""}.${followUp}`;
     return { verdict: "certain", window, text };
   }
   const why = incomplete ?? (risk && RISKS[risk].replace("%", member));
   const isAwaited = cause === undefined && open.some(({ end, rebuild, isDataGone }) => !end && !rebuild && !isDataGone);
   const outlook = isAwaited ? ` This report is corrected when ${member} returns.` : "";
-  const text = `Writes that were acknowledged ${formatSpan(window)} are in doubt${why ? `: ${why}` : ""}.${outlook}${sequel}`;
+  const text = `Writes that were acknowledged ${formatSpan(window)} are in doubt${why ? `: ${why}` : ""}.${outlook}${followUp}`;
   return { verdict: "possible", window, text };
 }
 
@@ -82,21 +82,21 @@ function nothingLost(why: string, exception = ""): LossReport {
 }
 
 /** Adds a further loss to a report. Its text replaces "nothing was lost", and is appended to any other text. */
-function extend(report: LossReport, more: LossReport): LossReport {
-  if (report.verdict === "none") return more;
-  return { verdict: more.verdict, window: more.window ?? report.window, text: `${report.text} ${more.text}` };
+function appendLoss(report: LossReport, further: LossReport): LossReport {
+  if (report.verdict === "none") return further;
+  return { verdict: further.verdict, window: further.window ?? report.window, text: `${report.text} ${further.text}` };
 }
 
-function describeSequel({ member, rebuild, acknowledgedBy }: Doubt): string {
-  const rebuilt = rebuild ? ` ${sentence(`${member} was rebuilt by ${rebuild}`)}` : "";
-  return acknowledgedBy ? `${rebuilt} The loss was acknowledged by ${personOf(acknowledgedBy)}.` : rebuilt;
+function describeFollowUp({ member, rebuild, acknowledgedBy }: Doubt): string {
+  const rebuilt = rebuild ? ` ${withFullStop(`${member} was rebuilt by ${rebuild}`)}` : "";
+  return acknowledgedBy ? `${rebuilt} The loss was acknowledged by ${formatRequester(acknowledgedBy)}.` : rebuilt;
 }
 
 /** Rounds the span outwards to whole seconds, because the text shows no fractions. */
-function inWholeSeconds(fromWallMs: number, toWallMs: number): Span {
+function roundToSeconds(fromWallMs: number, toWallMs: number): Span {
   return { fromWallMs: Math.floor(fromWallMs / 1_000) * 1_000, toWallMs: Math.ceil(toWallMs / 1_000) * 1_000 };
 }
 
 function formatSpan({ fromWallMs, toWallMs }: Span): string {
-  return `from ${utcDateAndTime(fromWallMs)} to ${utcDateAndTime(toWallMs)} UTC`;
+  return `from ${formatUtcDateTime(fromWallMs)} to ${formatUtcDateTime(toWallMs)} UTC`;
 }

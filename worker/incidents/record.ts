@@ -3,7 +3,13 @@ import type { FailoverCause } from "#shared/core/cluster/events.ts";
 import type { EngineName, LogAmount } from "#shared/domain/position.ts";
 import type { ServerExit } from "#shared/domain/server-exit.ts";
 
-export type Cause = FailoverCause | "commits-wait" | "unresponsive" | "no-primary" | "writes-refused" | "disturbed";
+export type IncidentCause =
+  | FailoverCause
+  | "commits-wait"
+  | "unresponsive"
+  | "no-primary"
+  | "writes-refused"
+  | "disturbed";
 
 export interface Span {
   fromWallMs: number;
@@ -37,7 +43,7 @@ export interface IncidentRecord {
   toWallMs: number | null;
   /** The duration is only an upper bound: clients may have been able to write during part of it. */
   isAtMost: boolean;
-  cause: Cause;
+  cause: IncidentCause;
   /** Who gave the command that started the incident. */
   by?: string | undefined;
   /** The primary before the incident. `epoch` is its epoch. */

@@ -1,19 +1,19 @@
 /** Turns the stored incidents into reports, for the API and for webhooks. */
 import { formatDurationInTwoUnits } from "#shared/domain/durations.ts";
-import { sentence } from "#shared/domain/problems/declare.ts";
+import { withFullStop } from "#shared/domain/problems/declare.ts";
 import { DAY_MS } from "#shared/domain/tolerance.ts";
 import type { ExitSign } from "#shared/domain/server-exit.ts";
 import type { Status } from "#shared/protocol/api.ts";
-import { personOf } from "#shared/protocol/event-filter.ts";
+import { formatRequester } from "#shared/protocol/event-filter.ts";
 import type { Incident, IncidentLine, Incidents } from "#shared/protocol/incidents.ts";
 import { describeLoss } from "./loss-text.ts";
-import type { Cause, IncidentRecord, Span } from "./record.ts";
-import { FOLLOWED, INCIDENTS_KEPT, type IncidentTable } from "./table.ts";
+import type { IncidentCause, IncidentRecord, Span } from "./record.ts";
+import { INCIDENTS_TRACKED, INCIDENTS_KEPT, type IncidentTable } from "./table.ts";
 
-const AVAILABILITY_MS = 30 * DAY_MS;
+const AVAILABILITY_WINDOW_MS = 30 * DAY_MS;
 
 /** `%` is replaced by the primary's name. */
-const CAUSES: Record<Cause, string> = {
+const CAUSES: Record<IncidentCause, string> = {
   "server-died": "The server of % stopped",
   "stopped-by-host": "The host of % stopped its server",
   "lease-lost": "The lease of % expired, so its agent stopped the server",
@@ -41,7 +41,7 @@ const CAUSES: Record<Cause, string> = {
   "no-primary": "% stopped being the primary",
   retry: "% stopped being the primary",
 };
-const PLANNED: ReadonlySet<Cause> = new Set([
+const PLANNED: ReadonlySet<IncidentCause> = new Set([
   "switch",
   "switch-undone",
   "operator-restart",
@@ -69,13 +69,13 @@ const SIGNS: Record<ExitSign, [brief: string, evidence: string]> = {
 };
 
 export function listIncidents(table: IncidentTable, wallMs: number): Incidents {
-  const incidents = table.list().map((record) => lineOf(record, wallMs));
+  const incidents = table.list().map((record) => toIncidentLine(record, wallMs));
   const [start, ...gaps] = table.gaps();
   if (!start) return { availability: null, unobserved: [], incidents };
   const oldestMs = incidents[INCIDENTS_KEPT - 1]?.fromWallMs ?? 0;
-  const period = { fromWallMs: Math.max(start.toWallMs, wallMs - AVAILABILITY_MS, oldestMs), toWallMs: wallMs };
+  const period = { fromWallMs: Math.max(start.toWallMs, wallMs - AVAILABILITY_WINDOW_MS, oldestMs), toWallMs: wallMs };
   const downMs = (isPlanned: boolean): number =>
-    overlapMs(incidents.filter((each) => each.isPlanned === isPlanned).map(spanOf), period);
+    overlapMs(incidents.filter((each) => each.isPlanned === isPlanned).map(toSpan), period);
   const [plannedMs, unplannedMs] = [downMs(true), downMs(false)];
   const share = 1 - (plannedMs + unplannedMs) / Math.max(1, wallMs - period.fromWallMs);
   // Rounded down, so that any outage shows.
@@ -97,10 +97,10 @@ export function reportIncident(
 ): Incident | null {
   const [record] = table.list(1, id);
   if (!record || (id !== undefined && record.id !== id)) return null;
-  const line = lineOf(record, wallMs);
-  const isNewest = table.list(FOLLOWED).find(({ member }) => member === record.member)?.id === record.id;
+  const line = toIncidentLine(record, wallMs);
+  const isNewest = table.list(INCIDENTS_TRACKED).find(({ member }) => member === record.member)?.id === record.id;
   const isInDoubt = (member: string | null) => record.doubts.some((doubt) => doubt.member === member && !doubt.end);
-  const left = problems.filter(({ code, member }) =>
+  const remaining = problems.filter(({ code, member }) =>
     code === "writes-lost" ? isInDoubt(member) : isNewest && (member === record.member || record.toWallMs === null),
   );
   const first =
@@ -112,23 +112,24 @@ export function reportIncident(
   const last = record.toWallMs === null ? [] : [{ atMs: line.durationMs, text: "Clients can write again." }];
   return {
     ...line,
-    evidence: evidenceOf(record),
-    sessions: sessionsOf(record),
+    evidence: listEvidence(record),
+    sessions: describeSessions(record),
     timeline: [{ atMs: 0, text: first }, ...record.timeline, ...last],
-    unknowns: unknownsOf(record, overlapMs(table.gaps().slice(1), spanOf(line))),
-    todo: left.map(({ code, detail, remedy }) =>
+    unknowns: listUnknowns(record, overlapMs(table.gaps().slice(1), toSpan(line))),
+    todo: remaining.map(({ code, detail, remedy }) =>
       code === "writes-lost" ? `Check the writes in doubt. ${remedy}` : `${detail} ${remedy}`.trim(),
     ),
   };
 }
 
-function lineOf(record: IncidentRecord, wallMs: number): IncidentLine {
+function toIncidentLine(record: IncidentRecord, wallMs: number): IncidentLine {
   const { id, cause, member, fromWallMs, toWallMs, by, exit, found } = record;
-  const what = found && (cause === "server-died" || cause === "log-lost") ? FINDINGS[found][0] : CAUSES[cause];
+  const template = found && (cause === "server-died" || cause === "log-lost") ? FINDINGS[found][0] : CAUSES[cause];
   const sign = exit?.signs[0] ? SIGNS[exit.signs[0]][0] : exit?.signal;
   const isStopped = record.isFencedByOrder === true && !found && !/^(?:switch|operator)/.test(cause);
   const stop = isStopped ? ", so Interrex ordered its server to stop" : "";
-  const asker = by !== undefined && /^(?:switch|operator)/.test(cause) ? `, asked for by ${personOf(by)}` : "";
+  const requester =
+    by !== undefined && /^(?:switch|operator)/.test(cause) ? `, asked for by ${formatRequester(by)}` : "";
   return {
     id,
     kind: cause.startsWith("switch") ? "switch" : record.fencedWallMs === null ? "interruption" : "failover",
@@ -139,16 +140,16 @@ function lineOf(record: IncidentRecord, wallMs: number): IncidentLine {
     isAtMost: record.isAtMost,
     oldPrimary: member,
     newPrimary: record.successor,
-    cause: { code: cause, text: what.replace("%", member) + stop + (sign ? ` (${sign})` : "") + asker },
+    cause: { code: cause, text: template.replace("%", member) + stop + (sign ? ` (${sign})` : "") + requester },
     loss: describeLoss(record),
   };
 }
 
-function evidenceOf(record: IncidentRecord): string[] {
+function listEvidence(record: IncidentRecord): string[] {
   const { exit, hasRebooted, wasDiskFull, cause, found: finding, missingPromise } = record;
   const found = [
     record.refusal,
-    missingPromise !== undefined && sentence(`On ${record.member}, ${missingPromise}`),
+    missingPromise !== undefined && withFullStop(`On ${record.member}, ${missingPromise}`),
     finding && FINDINGS[finding][1],
     exit?.signal && `It was ended by ${exit.signal}.`,
     ...(exit?.signs.map((sign) => SIGNS[sign][1]) ?? []),
@@ -158,16 +159,16 @@ function evidenceOf(record: IncidentRecord): string[] {
   return found.filter((text) => typeof text === "string");
 }
 
-function sessionsOf({ member, fencedWallMs, sessions: { open, terminated, moved } }: IncidentRecord): string {
+function describeSessions({ member, fencedWallMs, sessions: { open, terminated, moved } }: IncidentRecord): string {
   if (terminated !== undefined)
     return `Terminated on ${member}: ${terminated}.${moved === undefined ? "" : ` Moved by connectors: ${moved}.`}`;
   if (fencedWallMs === null) return "Interrex has terminated none on the server.";
   return `All on ${member} were cut: ${open} through connectors at their last report, and any direct ones.`;
 }
 
-function unknownsOf(record: IncidentRecord, unobservedMs: number): string[] {
+function listUnknowns(record: IncidentRecord, unobservedMs: number): string[] {
   const { member, cause, isAtMost, bootId, fencedWallMs, hasAgentRestarted } = record;
-  const isUnexplained = evidenceOf(record).length === 0;
+  const isUnexplained = listEvidence(record).length === 0;
   const suspects =
     bootId === null && fencedWallMs !== null
       ? `${hasAgentRestarted ? "its agent was started again, and its log may say why" : "a pause, its network or its agent"}; its host was not rebooted`
@@ -184,7 +185,7 @@ function unknownsOf(record: IncidentRecord, unobservedMs: number): string[] {
   return found.filter((text) => typeof text === "string");
 }
 
-function spanOf({ fromWallMs, durationMs }: IncidentLine): Span {
+function toSpan({ fromWallMs, durationMs }: IncidentLine): Span {
   return { fromWallMs, toWallMs: fromWallMs + durationMs };
 }
 

@@ -3,7 +3,7 @@ import type { IncidentRecord, Span } from "./record.ts";
 
 export const INCIDENTS_KEPT = 1_000;
 /** This many of the newest incidents are still updated when new facts arrive. */
-export const FOLLOWED = 50;
+export const INCIDENTS_TRACKED = 50;
 const GAPS_KEPT = 200;
 
 export class IncidentTable {

@@ -6,20 +6,20 @@
 import { isHolding } from "#shared/core/cluster/operations/switchover.ts";
 import { writeRefusal } from "#shared/core/cluster/refused-writes.ts";
 import type { ClusterState, LiveHost } from "#shared/core/cluster/state.ts";
-import { LATE_MS, LogActivity, NOTICE_MS } from "./log-activity.ts";
-import type { Cause } from "./record.ts";
+import { LATE_POLL_MS, LogActivity, HANG_DETECTION_MS } from "./log-activity.ts";
+import type { IncidentCause } from "./record.ts";
 
-const HANGING_MS = 2_000;
+const COMMIT_HANG_MS = 2_000;
 
 /** Why clients cannot write, and since when. The time is on the state machine's clock, `at`. */
-export interface Obstacle {
-  cause: Cause;
+export interface WriteBlocker {
+  cause: IncidentCause;
   sinceAt: number;
   isAtMost: boolean;
 }
 
 interface Symptom {
-  cause: Cause;
+  cause: IncidentCause;
   sinceAt: number;
   /** Whether this symptom alone proves that nobody can write. */
   isProof: boolean;
@@ -30,53 +30,55 @@ interface Symptom {
 export class Writability {
   readonly log = new LogActivity();
   /** What may have blocked writes since they were last seen to be possible. */
-  #suspected: Obstacle | null = null;
+  #suspected: WriteBlocker | null = null;
 
   /** Records that no member has reported to the coordinator since `fromAt`. */
-  noteGap(fromAt: number): void {
+  recordGap(fromAt: number): void {
     this.#suspected ??= { cause: "no-primary", sinceAt: fromAt, isAtMost: true };
   }
 
-  judge(before: ClusterState, state: ClusterState): Obstacle | "writable" | "unknown" {
+  evaluate(before: ClusterState, state: ClusterState): WriteBlocker | "writable" | "unknown" {
     const { phase, durability } = state.durable;
     const { at } = state.live;
     const since = { sinceAt: at, isAtMost: false, ...this.#suspected };
-    const closed = whyClosed(state);
-    const isHeard = members(state).some((host) => isOnTime(state, host));
+    const closed = findClosedCause(state);
+    const isAnyReporting = listMemberHosts(state).some((host) => isOnTime(state, host));
     const primary = "primary" in phase ? phase.primary : null;
     const symptom =
-      primary === null || !isHeard ? null : (primarySymptom(state, primary) ?? replicasSymptom(state, primary));
-    const polled = members(state).find(({ poll }) => poll !== before.live.hosts[poll.host]?.poll);
+      primary === null || !isAnyReporting
+        ? null
+        : (findPrimarySymptom(state, primary) ?? findReplicaSymptom(state, primary));
+    const polled = listMemberHosts(state).find(({ poll }) => poll !== before.live.hosts[poll.host]?.poll);
     // A synchronous primary's log also grows from commits that still wait for acknowledgement. Only its replicas' logs
     // show what was acknowledged.
     const trustsPrimary = durability !== "sync" || symptom?.cause === "commits-wait";
     if (polled && (polled.poll.host === primary ? trustsPrimary : isFollowing(polled, primary)))
-      this.log.notePoll(state, polled);
+      this.log.recordPoll(state, polled);
     const disturbance = closed ?? symptom?.cause ?? (polled && isDisturbed(before, state, polled) ? "disturbed" : null);
-    if (disturbance !== null) this.log.noteDisturbance(at, disturbance);
+    if (disturbance !== null) this.log.recordDisturbance(at, disturbance);
 
     if (closed !== null) return { ...since, cause: closed };
-    if (!isHeard) return "unknown";
-    if (symptom) return this.#judgeSymptom(state, symptom, since);
+    if (!isAnyReporting) return "unknown";
+    if (symptom) return this.#evaluateSymptom(state, symptom, since);
     this.#suspected = null;
     return "writable";
   }
 
-  #judgeSymptom(
+  #evaluateSymptom(
     state: ClusterState,
-    { cause, sinceAt, isProof, isAtMost: isBound = false }: Symptom,
-    since: Omit<Obstacle, "cause">,
-  ): Obstacle | "writable" | "unknown" {
+    { cause, sinceAt, isProof, isAtMost: isUpperBound = false }: Symptom,
+    since: Omit<WriteBlocker, "cause">,
+  ): WriteBlocker | "writable" | "unknown" {
     const { growth, wasSteady } = this.log;
-    const isGrowing = state.live.at - growth.seenAt <= pauseMs(state);
-    const isDated = wasSteady && growth.isExact && growth.toAt >= sinceAt - NOTICE_MS;
+    const isGrowing = state.live.at - growth.seenAt <= maxPollGapMs(state);
+    const isDated = wasSteady && growth.isExact && growth.toAt >= sinceAt - HANG_DETECTION_MS;
     const earliestAt = Math.max(growth.toAt, Math.min(sinceAt, since.sinceAt));
     // A primary that does not report may still serve its clients, unless its commits wait for replicas.
-    const isUnheard = cause === "agent-silent" || cause === "unresponsive";
-    const isAtMost = isUnheard ? !isDated || state.durable.durability !== "sync" : !isDated && since.isAtMost;
+    const isSilent = cause === "agent-silent" || cause === "unresponsive";
+    const isAtMost = isSilent ? !isDated || state.durable.durability !== "sync" : !isDated && since.isAtMost;
     const isEnded = isProof && (cause === "server-died" || cause === "commits-wait" || cause === "writes-refused");
     const datedAt = isDated && !(isEnded && isGrowing) ? growth.toAt : earliestAt;
-    this.#suspected = { cause, sinceAt: datedAt, isAtMost: isAtMost || isBound };
+    this.#suspected = { cause, sinceAt: datedAt, isAtMost: isAtMost || isUpperBound };
     if (isGrowing && !isEnded) return wasSteady && growth.fromAt >= sinceAt ? "writable" : "unknown";
     return isProof || isDated ? this.#suspected : "unknown";
   }
@@ -85,7 +87,7 @@ export class Writability {
 /**
  * Returns why there is no open primary, or "switch" while a switch holds the clients. Returns null if neither applies.
  */
-function whyClosed(state: ClusterState): Cause | null {
+function findClosedCause(state: ClusterState): IncidentCause | null {
   const { phase, plan } = state.durable;
   if (plan?.kind === "switch" && isHolding(plan.step) && !isOpenOn(state, plan.target)) return "switch";
   if (phase.kind === "reigning" && phase.opened) return null;
@@ -101,11 +103,11 @@ function isFollowing({ poll }: LiveHost, primary: string | null): boolean {
 function isDisturbed(before: ClusterState, state: ClusterState, { poll, handledAt }: LiveHost): boolean {
   const previous = before.live.hosts[poll.host];
   const dueMs = Math.max(state.durable.settings.pollMs, previous?.reply?.nextPollMs ?? 0);
-  const isLate = previous !== undefined && handledAt - previous.handledAt > dueMs + LATE_MS / 2;
+  const isLate = previous !== undefined && handledAt - previous.handledAt > dueMs + LATE_POLL_MS / 2;
   return isLate || poll.unansweredMs !== undefined || poll.server?.health.upstreamWaitMs !== undefined;
 }
 
-function primarySymptom(state: ClusterState, primary: string): Symptom | null {
+function findPrimarySymptom(state: ClusterState, primary: string): Symptom | null {
   const { at, hosts } = state.live;
   const host = hosts[primary];
   const server = host?.poll.server;
@@ -122,14 +124,14 @@ function primarySymptom(state: ClusterState, primary: string): Symptom | null {
     ["not-accepting", acceptWaitMs],
   ] as const;
   const [cause, ms] = waits.find(([, each]) => each) ?? [];
-  if (cause && ms) return { cause, sinceAt: host.handledAt - ms, isProof: (commitWaitMs ?? 0) >= HANGING_MS };
+  if (cause && ms) return { cause, sinceAt: host.handledAt - ms, isProof: (commitWaitMs ?? 0) >= COMMIT_HANG_MS };
   return server.report.state === "running"
     ? null
     : { cause: "unresponsive", sinceAt: host.unanswered?.from ?? at, isProof: false };
 }
 
 /** A replica whose agent is silent may still acknowledge commits. */
-function replicasSymptom(state: ClusterState, primary: string): Symptom | null {
+function findReplicaSymptom(state: ClusterState, primary: string): Symptom | null {
   const { at, hosts } = state.live;
   const { k = 0, members: names = [] } = hosts[primary]?.poll.server?.sync ?? {};
   const possible = names
@@ -156,14 +158,14 @@ function isOpenOn({ durable: { phase } }: ClusterState, member: string): boolean
   return phase.kind === "reigning" && phase.opened && phase.primary === member;
 }
 
-function members({ live }: ClusterState): LiveHost[] {
+function listMemberHosts({ live }: ClusterState): LiveHost[] {
   return Object.values(live.hosts).filter(({ poll }) => poll.server);
 }
 
 function isOnTime(state: ClusterState, { handledAt, reply }: LiveHost): boolean {
-  return state.live.at - handledAt <= Math.max(pauseMs(state), (reply?.nextPollMs ?? 0) + LATE_MS);
+  return state.live.at - handledAt <= Math.max(maxPollGapMs(state), (reply?.nextPollMs ?? 0) + LATE_POLL_MS);
 }
 
-export function pauseMs({ durable }: ClusterState): number {
-  return durable.settings.pollMs + LATE_MS;
+export function maxPollGapMs({ durable }: ClusterState): number {
+  return durable.settings.pollMs + LATE_POLL_MS;
 }

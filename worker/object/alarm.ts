@@ -71,7 +71,7 @@ export class Alarm {
  * Returns the wall time by which the object must wake, for the state machine or for one of `othersMs`. Returns null if
  * it has nothing to do before the next request. Spec: POLL-7
  */
-export function dueAt(state: ClusterState, othersMs: readonly (number | null)[]): number | null {
+export function computeWakeTime(state: ClusterState, othersMs: readonly (number | null)[]): number | null {
   const deadline = isAtRest(state) ? null : nextDeadline(state);
   const deadlineMs = deadline === null ? null : Math.ceil(state.live.wallMs + deadline - state.live.at);
   const due = [deadlineMs, ...othersMs].filter((ms) => ms !== null);

@@ -6,12 +6,12 @@
  * encrypted, because it can contain a new token. A second line of JSON says what the hosts must confirm. Rows from
  * earlier versions do not have that line.
  */
-import type { Wait } from "#shared/core/cluster/confirmations.ts";
-import { refuse, type Answer, type Refused } from "../answer.ts";
+import type { ConfirmationWait } from "#shared/core/cluster/confirmations.ts";
+import { refuse, type RpcResult, type Refused } from "../answer.ts";
 import type { Seal } from "../auth/mac.ts";
-import type { Made } from "./dataservice.ts";
+import type { AppliedChange } from "./dataservice.ts";
 
-const KEPT_MS = 86_400_000;
+const RETENTION_MS = 86_400_000;
 const MAX_KEPT = 1_000;
 
 /** A request with an `Idempotency-Key`, which must take effect only once. */
@@ -21,9 +21,9 @@ export interface KeyedRequest {
   fingerprint: string;
 }
 
-interface Kept {
+interface StoredResponse {
   value: unknown;
-  wait: Wait | null;
+  wait: ConfirmationWait | null;
   wallMs: number;
 }
 
@@ -37,37 +37,40 @@ export class AnsweredRequests {
   }
 
   /** Returns the stored result of this caller's earlier request with the same key, or null if the request is new. */
-  find(caller: string, { key, fingerprint }: KeyedRequest, wallMs: number): Made<Answer<unknown>> | null {
+  find(caller: string, { key, fingerprint }: KeyedRequest, wallMs: number): AppliedChange<RpcResult<unknown>> | null {
     const [row] = this.#sql
       .exec<{ fingerprint: string; answer: string }>(
         "SELECT fingerprint, answer FROM answered_requests WHERE caller = ? AND key = ? AND wall_ms > ?",
         caller,
         key,
-        wallMs - KEPT_MS,
+        wallMs - RETENTION_MS,
       )
       .toArray();
     if (!row) return null;
-    if (row.fingerprint !== fingerprint) return { answer: otherRequest(key), wait: null };
-    const [value = "", wait = "null"] = this.#seal.open(row.answer).split("\n");
-    return { answer: { ok: true, value: JSON.parse(value) as unknown }, wait: JSON.parse(wait) as Wait | null };
+    if (row.fingerprint !== fingerprint) return { answer: refuseReusedKey(key), wait: null };
+    const [value = "", wait = "null"] = this.#seal.decrypt(row.answer).split("\n");
+    return {
+      answer: { ok: true, value: JSON.parse(value) as unknown },
+      wait: JSON.parse(wait) as ConfirmationWait | null,
+    };
   }
 
-  add(caller: string, { key, fingerprint }: KeyedRequest, { value, wait, wallMs }: Kept): void {
+  add(caller: string, { key, fingerprint }: KeyedRequest, { value, wait, wallMs }: StoredResponse): void {
     const { n } = this.#sql
       .exec<{ n: number }>(
         "INSERT OR REPLACE INTO answered_requests (caller, key, fingerprint, answer, wall_ms) VALUES (?, ?, ?, ?, ?) RETURNING n",
         caller,
         key,
         fingerprint,
-        this.#seal.close(`${JSON.stringify(value)}\n${JSON.stringify(wait)}`),
+        this.#seal.encrypt(`${JSON.stringify(value)}\n${JSON.stringify(wait)}`),
         wallMs,
       )
       .one();
-    this.#sql.exec("DELETE FROM answered_requests WHERE n <= ? OR wall_ms <= ?", n - MAX_KEPT, wallMs - KEPT_MS);
+    this.#sql.exec("DELETE FROM answered_requests WHERE n <= ? OR wall_ms <= ?", n - MAX_KEPT, wallMs - RETENTION_MS);
   }
 }
 
-function otherRequest(key: string): Refused {
+function refuseReusedKey(key: string): Refused {
   return refuse(
     "idempotency-key-reused",
     `Idempotency-Key: '${key}' was sent with another request: use a new key for each request`,

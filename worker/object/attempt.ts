@@ -1,11 +1,11 @@
-import { type Answer, refuse } from "../answer.ts";
+import { type RpcResult, refuse } from "../answer.ts";
 import { StaleInstance } from "./store.ts";
 
 /**
  * Runs `change`, and turns an exception into a refusal. After a failure nothing has changed: the last stored state
  * stays in force. Spec: ID-11
  */
-export function attempt<T>(event: string, change: () => T): Answer<T> {
+export function attempt<T>(event: string, change: () => T): RpcResult<T> {
   try {
     return { ok: true, value: change() };
   } catch (error) {

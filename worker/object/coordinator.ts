@@ -10,13 +10,13 @@
 import { DurableObject } from "cloudflare:workers";
 import type { HostChange } from "#shared/domain/host-change.ts";
 import { isStandby } from "#shared/core/cluster/identity/installation.ts";
-import { type Measures, measuresOf } from "#shared/core/cluster/measures.ts";
-import { readinessOf } from "#shared/core/cluster/readiness.ts";
+import { type Measures, computeMeasures } from "#shared/core/cluster/measures.ts";
+import { evaluateReadiness } from "#shared/core/cluster/readiness.ts";
 import type { ClusterState } from "#shared/core/cluster/state.ts";
 import { acceptedCommands } from "#shared/core/cluster/accepted-commands.ts";
-import { statusOf } from "#shared/core/cluster/status.ts";
+import { buildStatus } from "#shared/core/cluster/status.ts";
 import type { LogFormat } from "#shared/domain/coordinator-log.ts";
-import type { JobRun, ListedKind, ListedRequest } from "#shared/domain/jobs.ts";
+import type { JobRun, ListedJobKind, ListedJobRequest } from "#shared/domain/jobs.ts";
 import type { Poll, Reply } from "#shared/domain/messages.ts";
 import type {
   Create,
@@ -44,30 +44,30 @@ import type { HostView, Hosts } from "#shared/protocol/hosts.ts";
 import type { Readiness } from "#shared/protocol/readiness.ts";
 import type { Tolerance } from "#shared/domain/tolerance.ts";
 import { Clock } from "#shared/core/cluster/shell.ts";
-import { pageOf, refuse, type Answer, type PageRequest, type Change } from "../answer.ts";
+import { buildPage, refuse, type RpcResult, type PageRequest, type ChangeContext } from "../answer.ts";
 import { authorityCertificate, connectorCertificate } from "../auth/authority.ts";
-import { macsOf, type Macs, sealOf } from "../auth/mac.ts";
-import { createToken, expireToken, extendJoin, revokeToken, tokenLine } from "../auth/manage-tokens.ts";
+import { createMacs, type Macs, createSeal } from "../auth/mac.ts";
+import { createToken, setTokenExpiry, extendJoin, revokeToken, toTokenLine } from "../auth/manage-tokens.ts";
 import { mayManage, Rights, type Right } from "../auth/rights.ts";
-import { RequestRate } from "../auth/request-rate.ts";
+import { RateLimiter } from "../auth/request-rate.ts";
 import { newToken, type Caller } from "../auth/token.ts";
 import {
   createWebhook,
   deleteWebhook,
-  deliveriesOf,
+  listDeliveries,
   enableWebhook,
   retryDeliveries,
   retryDelivery,
-  webhookLine,
-  webhookOutline,
+  toWebhookLine,
+  toRedactedWebhookLine,
 } from "../webhooks/manage-webhooks.ts";
 import type { Backlog, DeliveriesPage } from "../webhooks/outbox.ts";
 import { allowsInsecureWebhooks } from "../webhooks/url.ts";
 import { AnsweredRequests, type KeyedRequest } from "./answered-requests.ts";
 import { Copies, type CopyPurpose } from "./copies.ts";
-import { copyIn, streamOf } from "./copy-text.ts";
-import { firstState, warningsOf, refuseSettingsChange, withRoomForMargin } from "./creation.ts";
-import { type Confirmed, Dataservice, type Made } from "./dataservice.ts";
+import { parseCopy, streamCopy } from "./copy-text.ts";
+import { buildInitialState, listCreationWarnings, refuseSettingsChange, withRoomForMargin } from "./creation.ts";
+import { type ConfirmedChange, Dataservice, type AppliedChange } from "./dataservice.ts";
 import { EventPrinter } from "./event-printer.ts";
 import { EventStreams } from "./event-stream.ts";
 import {
@@ -75,41 +75,41 @@ import {
   operationStatus,
   isForced,
   refuseCommand,
-  requestOf,
+  toOperatorRequest,
   withTransactions,
 } from "./operations.ts";
 import {
   changeHosts,
   explainRefusal,
-  hostsOf,
-  hostViewOf,
+  listHosts,
+  buildHostView,
   revokeLastToken,
-  signedNumber,
-  signedReply,
+  verifyInstallationNumber,
+  signReply,
 } from "./hosts.ts";
 import { isSetUp, migrate, MIGRATIONS } from "./migrations.ts";
-import { standbyOf } from "#shared/core/cluster/identity/standby.ts";
-import { productionOf } from "#shared/core/cluster/production.ts";
+import { describeStandby } from "#shared/core/cluster/identity/standby.ts";
+import { evaluateProduction } from "#shared/core/cluster/production.ts";
 import type { ProductionItem } from "#shared/domain/production.ts";
-import { coordinatorBackupWarnings, surroundingsOf } from "./production.ts";
+import { coordinatorBackupWarnings, readSurroundings } from "./production.ts";
 import type { Deletion } from "./registry.ts";
-import { Samples, samplesOfWeek } from "./samples.ts";
+import { Samples, readWeekSamples } from "./samples.ts";
 import { attempt } from "./attempt.ts";
 import { Store } from "./store.ts";
 import { type StoredEvent, withoutOrigin } from "./events.ts";
 import { AgentVersions } from "./versions.ts";
 import { archiveSummary } from "#shared/core/cluster/archive.ts";
-import { listOf } from "#shared/core/cluster/jobs/records.ts";
-import { inItsProtocol, withJobs } from "#shared/protocol/released-jobs.ts";
+import { listJobs } from "#shared/core/cluster/jobs/records.ts";
+import { toAgentProtocol, withJobs } from "#shared/protocol/released-jobs.ts";
 import type { Backup, BackupList } from "#shared/protocol/backups.ts";
 import { configView } from "#shared/core/cluster/config/view.ts";
 import type { Config } from "#shared/protocol/config.ts";
-import { isRunning } from "#shared/core/cluster/confirmations.ts";
+import { isOperationRunning } from "#shared/core/cluster/confirmations.ts";
 import { differencesView } from "#shared/core/cluster/problems/differences.ts";
 import type { Differences } from "#shared/protocol/differences.ts";
 import type { Rotation, RotationRequest } from "#shared/protocol/rotation.ts";
 import { Rotations } from "./rotation.ts";
-import { onlyWatched } from "#shared/core/cluster/watch/gate.ts";
+import { onlyWatchedRefusal } from "#shared/core/cluster/watch/gate.ts";
 import { isWatched } from "#shared/core/cluster/watch/observed.ts";
 import { listIncidents, reportIncident } from "../incidents/report.ts";
 import type { Incident, Incidents } from "#shared/protocol/incidents.ts";
@@ -147,7 +147,7 @@ export type ChangeName =
   | "retryDelivery"
   | "retryDeliveries";
 
-export interface AskedChange {
+export interface ChangeRequest {
   name: ChangeName;
   args: unknown[];
   keyed: KeyedRequest | null;
@@ -163,7 +163,7 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
   readonly #versions = new AgentVersions();
   readonly #macs: Macs;
   readonly #rights: Rights;
-  readonly #rate = new RequestRate();
+  readonly #rate = new RateLimiter();
   readonly #answered: AnsweredRequests;
   readonly #copies: Copies;
   readonly #rotations: Rotations;
@@ -179,8 +179,8 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
     const log = { store: this.#store, persisted: () => ctx.storage.sync() };
     this.#streams = new EventStreams(log);
     this.#printer = new EventPrinter({ ...log, format: env.LOG_FORMAT ?? "off", name: () => this.#dataservice?.name });
-    this.#macs = macsOf(env.SECRET);
-    this.#answered = new AnsweredRequests(ctx.storage.sql, sealOf(env.SECRET));
+    this.#macs = createMacs(env.SECRET);
+    this.#answered = new AnsweredRequests(ctx.storage.sql, createSeal(env.SECRET));
     this.#rights = new Rights({
       tokens: this.#store.tokens,
       wallMs: () => this.#clock.read().wallMs,
@@ -205,7 +205,7 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
   }
 
   /** Creates the dataservice. The agents' tokens appear only in the result, and are never stored. */
-  create(create: Create): Answer<Created> {
+  create(create: Create): RpcResult<Created> {
     if (this.#dataservice) {
       return refuse("dataservice-exists", `dataservice '${create.name}' exists: choose another name`);
     }
@@ -213,20 +213,24 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
     const agents = hosts.map((host) => ({ host, created: newToken(this.#macs, "agent", create.name) }));
     const { wallMs } = this.#clock.read();
     const dataservice = this.#load(() => {
-      this.#store.create(firstState(create, wallMs));
+      this.#store.create(buildInitialState(create, wallMs));
       this.#store.appendEvent({ kind: "dataservice-created", by: "admin" }, wallMs);
       for (const { host, created } of agents) this.#store.tokens.add(created.token, { host, label: null }, wallMs);
     });
     dataservice.logStart();
     const tokens = agents.map(({ host, created }) => ({ host, token: created.text }));
-    return { ok: true, value: { name: create.name, tokens, ...warningsOf(create) } };
+    return { ok: true, value: { name: create.name, tokens, ...listCreationWarnings(create) } };
   }
 
   /** Calls the method `name` with `args`, and waits at most `waitMs` for the hosts to confirm the change. */
-  async change(caller: Caller, { name, args, keyed, waitMs }: AskedChange): Promise<Confirmed<Answer<unknown>>> {
-    const change = (): Answer<unknown> => (this[name] as (...given: unknown[]) => Answer<unknown>).apply(this, args);
-    const make = () => this.#dataservice?.make(change) ?? { answer: change(), wait: null };
-    const made = keyed ? this.#once(caller, keyed, make) : make();
+  async change(
+    caller: Caller,
+    { name, args, keyed, waitMs }: ChangeRequest,
+  ): Promise<ConfirmedChange<RpcResult<unknown>>> {
+    const change = (): RpcResult<unknown> =>
+      (this[name] as (...given: unknown[]) => RpcResult<unknown>).apply(this, args);
+    const make = () => this.#dataservice?.applyChange(change) ?? { answer: change(), wait: null };
+    const made = keyed ? this.#applyOnce(caller, keyed, make) : make();
     return this.#dataservice?.confirm(made, waitMs) ?? { answer: made.answer, unconfirmed: [] };
   }
 
@@ -234,49 +238,53 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
    * Applies a change at most once. A repeated request gets the stored result, waits for the same confirmation, and
    * changes nothing.
    */
-  #once(caller: Caller, request: KeyedRequest, make: () => Made<Answer<unknown>>): Made<Answer<unknown>> {
+  #applyOnce(
+    caller: Caller,
+    request: KeyedRequest,
+    make: () => AppliedChange<RpcResult<unknown>>,
+  ): AppliedChange<RpcResult<unknown>> {
     const by = caller.kind === "token" ? caller.token.id : caller.kind;
     const earlier = this.#dataservice && this.#answered.find(by, request, this.#clock.read().wallMs);
     if (earlier) {
       // The token may have been revoked since.
-      const found = this.#find(caller, "read");
+      const found = this.#authorize(caller, "read");
       return found.ok ? earlier : { answer: found, wait: null };
     }
     const made = make();
     if (!made.answer.ok) return made;
-    const kept = { value: made.answer.value, wait: made.wait, wallMs: this.#clock.last.wallMs };
+    const stored = { value: made.answer.value, wait: made.wait, wallMs: this.#clock.last.wallMs };
     // The change stands even if its result cannot be stored. The failure is then logged.
-    this.#dataservice?.write(() => this.#answered.add(by, request, kept));
+    this.#dataservice?.write(() => this.#answered.add(by, request, stored));
     return made;
   }
 
   /** Handles an agent's poll. */
-  poll(caller: Caller, poll: Poll, userAgent = ""): Answer<Reply> {
-    const found = this.#find(caller, "poll");
+  poll(caller: Caller, poll: Poll, userAgent = ""): RpcResult<Reply> {
+    const found = this.#authorize(caller, "poll");
     if (!found.ok) return explainRefusal(found, this.#dataservice?.state, poll);
     const refused = this.#rights.refuseHost(caller, poll.host);
     if (refused) return refused;
     // What a member remembers of the cluster's state counts only if this coordinator has signed it.
-    const voucher = this.#macs.vouched(poll.dataservice, poll.mac);
-    const installation = signedNumber(this.#macs, poll);
+    const voucher = this.#macs.verifyVoucher(poll.dataservice, poll.mac);
+    const installation = verifyInstallationNumber(this.#macs, poll);
     const done = found.value.step({ kind: "poll", poll: withJobs(poll), voucher, installation });
     if (!done.ok) return done;
     const { answer } = done.value;
     if (answer.kind !== "reply") return refuse("internal", `a poll was answered with '${answer.kind}'`);
     const { state } = done.value;
     this.#observe(state);
-    this.#versions.note(poll, userAgent);
-    const secrets = this.#rotations.hear(found.value, caller, poll);
+    this.#versions.record(poll, userAgent);
+    const secrets = this.#rotations.handlePoll(found.value, caller, poll);
     return {
       ok: true,
-      value: inItsProtocol({ ...signedReply(this.#macs, poll.dataservice, answer.reply), ...secrets }),
+      value: toAgentProtocol({ ...signReply(this.#macs, poll.dataservice, answer.reply), ...secrets }),
     };
   }
 
   /** Takes samples for the charts, and sends heartbeats. A failure in either must not fail the poll. */
   #observe(state: ClusterState): void {
     try {
-      this.#samples.observe(state.live.wallMs, () => statusOf(state, this.env.COORDINATOR_NAME));
+      this.#samples.observe(state.live.wallMs, () => buildStatus(state, this.env.COORDINATOR_NAME));
       this.#dataservice?.sendHeartbeats();
     } catch (error) {
       console.error(JSON.stringify({ message: "no sample or no heartbeat", error: String(error) }));
@@ -284,14 +292,14 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
   }
 
   /** Tells an agent that its token is valid for `host`, and which members there are. */
-  host(caller: Caller, host: string): Answer<HostView> {
-    const found = this.#find(caller, "poll");
+  host(caller: Caller, host: string): RpcResult<HostView> {
+    const found = this.#authorize(caller, "poll");
     if (!found.ok) return found;
     const refused = this.#rights.refuseHost(caller, host);
     return (
       refused ??
       found.value.referral ??
-      hostViewOf(found.value.state, host, this.#clock.read().wallMs, {
+      buildHostView(found.value.state, host, this.#clock.read().wallMs, {
         macs: this.#macs,
         keyring: this.#store.keyring.read(),
       })
@@ -299,20 +307,20 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
   }
 
   /** The certificate of the CA that signs the connectors' certificates. */
-  authority(caller: Caller): Answer<AuthorityCertificate> {
-    const found = this.#find(caller, "read");
+  authority(caller: Caller): RpcResult<AuthorityCertificate> {
+    const found = this.#authorize(caller, "read");
     return found.ok
       ? { ok: true, value: authorityCertificate(this.#macs, found.value.name, this.#store.keyring.read()) }
       : found;
   }
 
   /** Issues a certificate for a host's connector. The caller must be allowed to act for that host. Spec: TOKEN-6 */
-  certify(caller: Caller, host: string, request: CertificateRequest): Answer<string> {
+  certify(caller: Caller, host: string, request: CertificateRequest): RpcResult<string> {
     const known = this.host(caller, host);
     if (!known.ok) return known;
-    const found = this.#find(caller, "poll");
+    const found = this.#authorize(caller, "poll");
     if (!found.ok) return found;
-    const about = {
+    const subject = {
       dataservice: found.value.name,
       host,
       wallMs: known.value.wallMs,
@@ -320,20 +328,20 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
     };
     // This runs as a write, which fails on a replaced instance. Such an instance may not know that the token was
     // revoked.
-    const done = found.value.write(() => connectorCertificate(this.#macs, about, request));
+    const done = found.value.write(() => connectorCertificate(this.#macs, subject, request));
     return done.ok ? done.value : done;
   }
 
   /** Records that a host is about to restart its agent. */
-  announceRestart(caller: Caller, host: string): Answer<null> {
-    const found = this.#find(caller, "poll");
+  announceRestart(caller: Caller, host: string): RpcResult<null> {
+    const found = this.#authorize(caller, "poll");
     if (!found.ok) return found;
     const done = this.#rights.refuseHost(caller, host) ?? found.value.step({ kind: "agent-restart", host });
     return done.ok ? { ok: true, value: null } : done;
   }
 
-  announceJoining(caller: Caller, host: string): Answer<void> {
-    const found = this.#find(caller, "poll");
+  announceJoining(caller: Caller, host: string): RpcResult<void> {
+    const found = this.#authorize(caller, "poll");
     if (!found.ok) return found;
     const extend = (): void => {
       if (caller.kind === "token") extendJoin(this.#store.tokens, caller.token.id, this.#clock.read().wallMs);
@@ -342,28 +350,32 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
   }
 
   /** Starts the operation that an operator asks for, and returns its status. The operation continues by itself. */
-  command(caller: Caller, command: OperatorCommand): Answer<OperationStatus> {
-    const found = this.#find(caller, "command");
+  command(caller: Caller, command: OperatorCommand): RpcResult<OperationStatus> {
+    const found = this.#authorize(caller, "command");
     if (!found.ok) return found;
     const refused = refuseCommand(command);
     if (refused) return refused;
-    const asked = { command: requestOf(command), by: this.#rights.nameOf(caller), force: isForced(command) };
-    const done = found.value.step({ kind: "command", ...asked });
+    const requested = {
+      command: toOperatorRequest(command),
+      by: this.#rights.describeCaller(caller),
+      force: isForced(command),
+    };
+    const done = found.value.step({ kind: "command", ...requested });
     if (!done.ok) return done;
     const { answer } = done.value;
     if (answer.kind !== "accepted") return refuse("internal", `a command was answered with '${answer.kind}'`);
-    return this.#operation(found.value, answer.op);
+    return this.#getOperationStatus(found.value, answer.op);
   }
 
-  status(caller: Caller, { withAccepts = false } = {}): Answer<Status> {
-    const found = this.#find(caller, "read");
+  status(caller: Caller, { withAccepts = false } = {}): RpcResult<Status> {
+    const found = this.#authorize(caller, "read");
     if (!found.ok) return found;
     // The clock is advanced first. An idle dataservice has no alarm, so nothing else would notice that all members are
     // silent.
     const done = found.value.step({ kind: "tick" });
     if (!done.ok) return done;
     const { state } = done.value;
-    const status = statusOf(
+    const status = buildStatus(
       state,
       this.env.COORDINATOR_NAME,
       failedRecoveries(this.#store, state),
@@ -376,50 +388,50 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
   }
 
   /** Returns the data for the Prometheus metrics. */
-  measure(caller: Caller): Answer<{ status: Status; measures: Measures; tolerance: Tolerance; webhooks: Backlog }> {
-    const found = this.#find(caller, "read");
+  measure(caller: Caller): RpcResult<{ status: Status; measures: Measures; tolerance: Tolerance; webhooks: Backlog }> {
+    const found = this.#authorize(caller, "read");
     if (!found.ok) return found;
     const status = found.value.referral ?? this.status(caller);
     if (!status.ok) return status;
-    const measures = measuresOf(found.value.state);
+    const measures = computeMeasures(found.value.state);
     const { tolerance } = found.value;
     return { ok: true, value: { status: status.value, measures, tolerance, webhooks: this.#store.outbox.backlog() } };
   }
 
   /** Whether a failover would succeed now. */
-  readiness(caller: Caller): Answer<Readiness> {
-    const found = this.#find(caller, "read");
+  readiness(caller: Caller): RpcResult<Readiness> {
+    const found = this.#authorize(caller, "read");
     if (!found.ok) return found;
     const done = found.value.step({ kind: "tick" });
     if (!done.ok) return done;
     const { state } = done.value;
     const { coordinatorSite } = found.value.problems;
-    const readiness = readinessOf(state, failedRecoveries(this.#store, state), coordinatorSite);
+    const readiness = evaluateReadiness(state, failedRecoveries(this.#store, state), coordinatorSite);
     const warnings = [...readiness.warnings, ...coordinatorBackupWarnings(this.#store)];
     return { ok: true, value: { ...readiness, warnings, tolerance: found.value.tolerance } };
   }
 
-  production(caller: Caller): Answer<ProductionItem[]> {
-    const found = this.#find(caller, "read");
+  production(caller: Caller): RpcResult<ProductionItem[]> {
+    const found = this.#authorize(caller, "read");
     if (!found.ok) return found;
     const done = found.value.step({ kind: "tick" });
     if (!done.ok) return done;
-    return { ok: true, value: productionOf(done.value.state, surroundingsOf(this.#store, !!this.env.PLACE)) };
+    return { ok: true, value: evaluateProduction(done.value.state, readSurroundings(this.#store, !!this.env.PLACE)) };
   }
 
   /** Returns how each member's configuration differs from the primary's. */
-  differences(caller: Caller): Answer<Differences> {
-    const found = this.#find(caller, "read");
+  differences(caller: Caller): RpcResult<Differences> {
+    const found = this.#authorize(caller, "read");
     const done = found.ok ? found.value.step({ kind: "tick" }) : found;
     return done.ok ? { ok: true, value: differencesView(done.value.state) } : done;
   }
 
   /** Asks every host to run its checks again. `readiness` shows when they have reported. */
-  requestChecks(caller: Caller): Answer<null> {
-    const found = this.#find(caller, "read");
+  requestChecks(caller: Caller): RpcResult<null> {
+    const found = this.#authorize(caller, "read");
     const request = { kind: "check", gapMs: mayManage(caller) ? 0 : VIEWER_CHECK_GAP_MS } as const;
     if (!found.ok) return found;
-    const done = found.value.step({ kind: "job", request, by: this.#rights.nameOf(caller) });
+    const done = found.value.step({ kind: "job", request, by: this.#rights.describeCaller(caller) });
     return done.ok ? { ok: true, value: null } : done;
   }
 
@@ -427,8 +439,8 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
    * Accepts the check results of an agent that speaks protocol version 3. Returns false if that check is no longer
    * awaited.
    */
-  reportCheck(caller: Caller, host: string, run: JobRun): Answer<boolean> {
-    const found = this.#find(caller, "poll");
+  reportCheck(caller: Caller, host: string, run: JobRun): RpcResult<boolean> {
+    const found = this.#authorize(caller, "poll");
     if (!found.ok) return found;
     const isAwaited = found.value.state.live.checks[host]?.running?.id === run.id;
     const request = { kind: "checked", host, run } as const;
@@ -436,107 +448,107 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
     return done.ok ? { ok: true, value: isAwaited } : done;
   }
 
-  settings(caller: Caller): Answer<SettingsInForce> {
-    const found = this.#find(caller, "read");
+  settings(caller: Caller): RpcResult<SettingsInForce> {
+    const found = this.#authorize(caller, "read");
     return found.ok ? { ok: true, value: found.value.state.durable.settings } : found;
   }
 
-  tolerance(caller: Caller): Answer<Tolerance> {
-    const found = this.#find(caller, "read");
+  tolerance(caller: Caller): RpcResult<Tolerance> {
+    const found = this.#authorize(caller, "read");
     return found.ok ? { ok: true, value: found.value.tolerance } : found;
   }
 
   /** Changes some settings, and returns all of them. */
-  changeSettings(caller: Caller, asked: SettingsChange): Answer<SettingsInForce> {
-    const found = this.#find(caller, "command");
+  changeSettings(caller: Caller, requested: SettingsChange): RpcResult<SettingsInForce> {
+    const found = this.#authorize(caller, "command");
     if (!found.ok) return found;
-    const change = withRoomForMargin(found.value.state.durable.settings, asked);
+    const change = withRoomForMargin(found.value.state.durable.settings, requested);
     const refused = refuseSettingsChange(found.value.state.durable, change);
     if (refused) return refused;
-    const by = this.#rights.nameOf(caller);
+    const by = this.#rights.describeCaller(caller);
     const done = found.value.step({ kind: "settings", change, by });
     return done.ok ? { ok: true, value: done.value.state.durable.settings } : done;
   }
 
-  config(caller: Caller): Answer<Config> {
-    const found = this.#find(caller, "read");
+  config(caller: Caller): RpcResult<Config> {
+    const found = this.#authorize(caller, "read");
     const done = found.ok ? (found.value.referral ?? found.value.step({ kind: "tick" })) : found;
     return done.ok ? { ok: true, value: configView(done.value.state) } : done;
   }
 
-  hosts(caller: Caller): Answer<Hosts> {
-    const found = this.#find(caller, "read");
-    return found.ok ? { ok: true, value: hostsOf(found.value.state.durable) } : found;
+  hosts(caller: Caller): RpcResult<Hosts> {
+    const found = this.#authorize(caller, "read");
+    return found.ok ? { ok: true, value: listHosts(found.value.state.durable) } : found;
   }
 
   /** Adds, changes or removes a host. The token of a new host appears only in the result. */
-  changeHosts(caller: Caller, change: HostChange): Answer<string | null> {
-    const found = this.#find(caller, "manage");
+  changeHosts(caller: Caller, change: HostChange): RpcResult<string | null> {
+    const found = this.#authorize(caller, "manage");
     if (!found.ok) return found;
-    const by = this.#rights.nameOf(caller);
+    const by = this.#rights.describeCaller(caller);
     const options = { dataservice: found.value, store: this.#store, macs: this.#macs, clock: this.#clock, by };
     return changeHosts(options, change);
   }
 
   /** Lists the jobs of one kind. For backups, the result also says what can be recovered from the archive. */
-  jobs(caller: Caller, kind: ListedKind): Answer<{ jobs: Backup[] } & Pick<BackupList, "archive">> {
-    const found = this.#find(caller, "read");
+  jobs(caller: Caller, kind: ListedJobKind): RpcResult<{ jobs: Backup[] } & Pick<BackupList, "archive">> {
+    const found = this.#authorize(caller, "read");
     const done = found.ok ? found.value.step({ kind: "tick" }) : found;
     if (!done.ok) return done;
     const { state } = done.value;
-    return { ok: true, value: { jobs: listOf(state, kind), ...(kind === "backup" && archiveSummary(state)) } };
+    return { ok: true, value: { jobs: listJobs(state, kind), ...(kind === "backup" && archiveSummary(state)) } };
   }
 
   /** Starts a job, or cancels the running job of that kind, and returns the job. */
-  requestJob(caller: Caller, request: ListedRequest): Answer<Backup> {
-    const found = this.#find(caller, "command");
-    const done = found.ok ? found.value.step({ kind: "job", request, by: this.#rights.nameOf(caller) }) : found;
+  requestJob(caller: Caller, request: ListedJobRequest): RpcResult<Backup> {
+    const found = this.#authorize(caller, "command");
+    const done = found.ok ? found.value.step({ kind: "job", request, by: this.#rights.describeCaller(caller) }) : found;
     if (!done.ok) return done;
-    const [value] = listOf(done.value.state, request.job);
+    const [value] = listJobs(done.value.state, request.job);
     return value ? { ok: true, value } : refuse("internal", "a job was accepted, and is not listed");
   }
 
   /** A page of the operations, newest first. */
-  operations(caller: Caller, { cursor, limit }: PageRequest): Answer<Operations> {
-    const found = this.#find(caller, "read");
+  operations(caller: Caller, { cursor, limit }: PageRequest): RpcResult<Operations> {
+    const found = this.#authorize(caller, "read");
     if (!found.ok) return found;
-    const names = this.#namesOf(found.value);
-    const { page, next } = pageOf(this.#store.operations(limit + 1, cursor), limit, ({ op }) => op);
+    const names = this.#getOperationContext(found.value);
+    const { page, next } = buildPage(this.#store.operations(limit + 1, cursor), limit, ({ op }) => op);
     return { ok: true, value: { operations: page.map((record) => operationStatus(this.#store, record, names)), next } };
   }
 
-  operation(caller: Caller, op: number): Answer<OperationStatus> {
-    const found = this.#find(caller, "read");
-    return found.ok ? this.#operation(found.value, op) : found;
+  operation(caller: Caller, op: number): RpcResult<OperationStatus> {
+    const found = this.#authorize(caller, "read");
+    return found.ok ? this.#getOperationStatus(found.value, op) : found;
   }
 
   /** Returns the operation once it has ended, or in its current state after `waitMs`. */
-  async awaitOperation(caller: Caller, op: number, waitMs: number): Promise<Answer<OperationStatus>> {
-    const found = this.#find(caller, "read");
+  async awaitOperation(caller: Caller, op: number, waitMs: number): Promise<RpcResult<OperationStatus>> {
+    const found = this.#authorize(caller, "read");
     if (!found.ok) return found;
-    await found.value.until(() => !isRunning(found.value.state, op), waitMs);
+    await found.value.until(() => !isOperationRunning(found.value.state, op), waitMs);
     // The token may have been revoked meanwhile, or the dataservice deleted.
     if (this.#dataservice !== found.value) return this.operation(caller, op);
-    return this.#rights.refuse(caller, "read") ?? this.#operation(found.value, op);
+    return this.#rights.refuse(caller, "read") ?? this.#getOperationStatus(found.value, op);
   }
 
   /** Events after `after`, oldest first. */
-  events(caller: Caller, after: number, limit: number): Answer<{ events: StoredEvent[]; last: number }> {
-    const found = this.#find(caller, "read");
+  events(caller: Caller, after: number, limit: number): RpcResult<{ events: StoredEvent[]; last: number }> {
+    const found = this.#authorize(caller, "read");
     if (!found.ok) return found;
     const { events, last } = this.#store.events(after, limit);
-    return { ok: true, value: { events: events.map(shownTo(caller)), last } };
+    return { ok: true, value: { events: events.map(redactEventsFor(caller)), last } };
   }
 
   /** Streams the events after `after`, and then each new event as it happens. */
-  eventStream(caller: Caller, after: number): Answer<ReadableStream<Uint8Array>> {
-    const found = this.#find(caller, "read");
+  eventStream(caller: Caller, after: number): RpcResult<ReadableStream<Uint8Array>> {
+    const found = this.#authorize(caller, "read");
     if (!found.ok) return found;
     const isAllowed = () => this.#rights.refuse(caller, "read") === null;
-    return { ok: true, value: this.#streams.open(after, { isAllowed, shown: shownTo(caller) }) };
+    return { ok: true, value: this.#streams.open(after, { isAllowed, redact: redactEventsFor(caller) }) };
   }
 
-  incidents(caller: Caller): Answer<Incidents> {
+  incidents(caller: Caller): RpcResult<Incidents> {
     const status = this.status(caller);
     return status.ok
       ? { ok: true, value: listIncidents(this.#store.incidents, status.value.wallMs ?? Date.now()) }
@@ -544,94 +556,97 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
   }
 
   /** Returns the report of incident `id`, or of the newest incident without `id`. */
-  incident(caller: Caller, id?: number): Answer<Incident | null> {
+  incident(caller: Caller, id?: number): RpcResult<Incident | null> {
     const status = this.status(caller);
     if (!status.ok) return status;
     const { wallMs = Date.now(), problems } = status.value;
     return { ok: true, value: reportIncident(this.#store.incidents, { id, wallMs, problems }) };
   }
 
-  samples(caller: Caller, range: "hour" | "week"): Answer<Sample[]> {
-    const found = this.#find(caller, "read");
+  samples(caller: Caller, range: "hour" | "week"): RpcResult<Sample[]> {
+    const found = this.#authorize(caller, "read");
     if (!found.ok) return found;
     const { wallMs } = this.#clock.read();
-    const value = range === "hour" ? this.#samples.list(wallMs) : samplesOfWeek(this.ctx.storage.sql, wallMs);
+    const value = range === "hour" ? this.#samples.list(wallMs) : readWeekSamples(this.ctx.storage.sql, wallMs);
     return { ok: true, value };
   }
 
-  tokens(caller: Caller): Answer<TokenLine[]> {
-    const found = this.#find(caller, "read");
-    return found.ok ? { ok: true, value: this.#store.tokens.list().map(tokenLine) } : found;
+  tokens(caller: Caller): RpcResult<TokenLine[]> {
+    const found = this.#authorize(caller, "read");
+    return found.ok ? { ok: true, value: this.#store.tokens.list().map(toTokenLine) } : found;
   }
 
-  createToken(caller: Caller, spec: TokenSpec): Answer<TokenCreated> {
+  createToken(caller: Caller, spec: TokenSpec): RpcResult<TokenCreated> {
     return this.#manage(caller, (change, { state }) => {
       const hosts = Object.keys(state.durable.identities);
       return createToken(change, spec, { macs: this.#macs, hosts });
     });
   }
 
-  revokeToken(caller: Caller, id: string): Answer<TokenLine> {
-    const found = this.#find(caller, "manage");
+  revokeToken(caller: Caller, id: string): RpcResult<TokenLine> {
+    const found = this.#authorize(caller, "manage");
     if (!found.ok) return found;
-    const by = this.#rights.nameOf(caller);
+    const by = this.#rights.describeCaller(caller);
     const options = { dataservice: found.value, store: this.#store, macs: this.#macs, clock: this.#clock, by };
     return revokeLastToken(options, id) ?? this.#manage(caller, (change) => revokeToken(change, id));
   }
 
-  expireToken(caller: Caller, id: string, inMs: number): Answer<TokenLine> {
-    return this.#manage(caller, (change) => expireToken(change, id, inMs));
+  expireToken(caller: Caller, id: string, inMs: number): RpcResult<TokenLine> {
+    return this.#manage(caller, (change) => setTokenExpiry(change, id, inMs));
   }
 
   /**
    * Returns the progress of the secret rotation, after starting one if `request` is given. Only the administrator may
    * change whom the agents trust.
    */
-  rotation(caller: Caller, request: RotationRequest | null): Answer<Rotation> {
-    const found = this.#find(caller, request?.trust ? "administer" : "read");
+  rotation(caller: Caller, request: RotationRequest | null): RpcResult<Rotation> {
+    const found = this.#authorize(caller, request?.trust ? "administer" : "read");
     if (!found.ok) return found;
     // The replication password is stored in the database servers, which must not be changed while they are only
     // watched. Spec: TRIAL-1
     if (request?.secrets.includes("replication") && isWatched(found.value.state)) {
-      const { code, detail } = onlyWatched(found.value.state);
+      const { code, detail } = onlyWatchedRefusal(found.value.state);
       return refuse(code, `replication: ${detail}. The other secrets can be named and replaced`);
     }
-    const asked = request && this.#manage(caller, ({ by }) => this.#rotations.request(request, by));
-    if (asked?.ok === false) return asked;
+    const requested = request && this.#manage(caller, ({ by }) => this.#rotations.request(request, by));
+    if (requested?.ok === false) return requested;
     const done = found.value.referral ?? found.value.step({ kind: "tick" });
     return done.ok ? { ok: true, value: this.#rotations.view(found.value) } : done;
   }
 
-  webhooks(caller: Caller): Answer<WebhookLine[]> {
-    const found = this.#find(caller, "read");
+  webhooks(caller: Caller): RpcResult<WebhookLine[]> {
+    const found = this.#authorize(caller, "read");
     if (!found.ok) return found;
-    return { ok: true, value: this.#store.webhooks.list().map(mayManage(caller) ? webhookLine : webhookOutline) };
+    return {
+      ok: true,
+      value: this.#store.webhooks.list().map(mayManage(caller) ? toWebhookLine : toRedactedWebhookLine),
+    };
   }
 
-  createWebhook(caller: Caller, spec: WebhookSpec): Answer<WebhookCreated> {
+  createWebhook(caller: Caller, spec: WebhookSpec): RpcResult<WebhookCreated> {
     return this.#manage(caller, (change) => createWebhook(change, spec));
   }
 
-  deleteWebhook(caller: Caller, id: string): Answer<WebhookLine> {
+  deleteWebhook(caller: Caller, id: string): RpcResult<WebhookLine> {
     const done = this.#manage(caller, (change) => deleteWebhook(change, id));
     if (done.ok) this.#dataservice?.abortDelivery(id);
     return done;
   }
 
-  enableWebhook(caller: Caller, id: string): Answer<WebhookLine> {
+  enableWebhook(caller: Caller, id: string): RpcResult<WebhookLine> {
     return this.#manage(caller, (change) => enableWebhook(change, id));
   }
 
-  deliveries(caller: Caller, webhook: string, page: DeliveriesPage): Answer<Deliveries> {
-    const found = this.#find(caller, "read");
-    return found.ok ? deliveriesOf(this.#store, webhook, page, mayManage(caller)) : found;
+  deliveries(caller: Caller, webhook: string, page: DeliveriesPage): RpcResult<Deliveries> {
+    const found = this.#authorize(caller, "read");
+    return found.ok ? listDeliveries(this.#store, webhook, page, mayManage(caller)) : found;
   }
 
-  retryDelivery(caller: Caller, webhook: string, n: number): Answer<Delivery> {
+  retryDelivery(caller: Caller, webhook: string, n: number): RpcResult<Delivery> {
     return this.#manage(caller, (change) => retryDelivery(change, webhook, n));
   }
 
-  retryDeliveries(caller: Caller, webhook: string): Answer<Retried> {
+  retryDeliveries(caller: Caller, webhook: string): RpcResult<Retried> {
     return this.#manage(caller, (change) => retryDeliveries(change, webhook));
   }
 
@@ -639,46 +654,52 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
    * Returns what the other coordinator of a pair needs to know about this one. If `pairing` is given, the other's state
    * is processed first.
    */
-  side(caller: Caller, pairing: Pairing | null): Answer<Side> {
-    const found = this.#find(caller, "administer");
+  side(caller: Caller, pairing: Pairing | null): RpcResult<Side> {
+    const found = this.#authorize(caller, "administer");
     if (!found.ok) return found;
-    return pairing ? this.#copies.pair(found.value, pairing) : { ok: true, value: this.#copies.sideOf(found.value) };
+    return pairing
+      ? this.#copies.pair(found.value, pairing)
+      : { ok: true, value: this.#copies.describeSide(found.value) };
   }
 
   /** Returns the changes since an earlier copy. It waits for a change for at most `waitMs`. */
-  async giveCopy(caller: Caller, since: string, waitMs: number): Promise<Answer<ReadableStream<Uint8Array>>> {
-    const before = this.#find(caller, "administer");
+  async giveCopy(caller: Caller, since: string, waitMs: number): Promise<RpcResult<ReadableStream<Uint8Array>>> {
+    const before = this.#authorize(caller, "administer");
     if (!before.ok) return before;
     await this.#copies.untilChanged(before.value, since, waitMs);
-    const found = this.#find(caller, "administer");
-    return found.ok ? streamOf(this.#copies.give(found.value, since)) : found;
+    const found = this.#authorize(caller, "administer");
+    return found.ok ? streamCopy(this.#copies.exportCopy(found.value, since)) : found;
   }
 
   /**
    * Records that the coordinator was backed up. A standby records nothing, because its event log is a copy of the other
    * coordinator's.
    */
-  noteBackup(caller: Caller): Answer<void> {
-    const found = this.#find(caller, "administer");
+  noteBackup(caller: Caller): RpcResult<void> {
+    const found = this.#authorize(caller, "administer");
     if (!found.ok) return found;
     const { referral, state } = found.value;
-    const standby = standbyOf(state)?.url ?? null;
-    const event = { kind: "coordinator-backed-up", by: this.#rights.nameOf(caller), standby } as const;
+    const standby = describeStandby(state)?.url ?? null;
+    const event = { kind: "coordinator-backed-up", by: this.#rights.describeCaller(caller), standby } as const;
     return referral ?? found.value.write(() => this.#store.appendEvent(event, this.#clock.read().wallMs));
   }
 
   /** Stores a copy. There is no check of rights here, because the Worker lets only the administrator call this. */
-  async takeCopy(name: string, text: ReadableStream<Uint8Array> | null, purpose: CopyPurpose): Promise<Answer<Side>> {
-    const copy = await copyIn(text, name);
+  async takeCopy(
+    name: string,
+    text: ReadableStream<Uint8Array> | null,
+    purpose: CopyPurpose,
+  ): Promise<RpcResult<Side>> {
+    const copy = await parseCopy(text, name);
     if (!copy.ok) return copy;
-    const taken = this.#copies.take(this.#dataservice, copy.value, purpose);
+    const taken = this.#copies.importCopy(this.#dataservice, copy.value, purpose);
     if (taken.ok) this.#streams.end();
     return taken;
   }
 
   /** Deletes the dataservice and everything that is stored for it. While it has a primary, this needs `force`. */
-  async remove(caller: Caller, force: boolean): Promise<Answer<Deletion>> {
-    const found = this.#find(caller, "administer");
+  async remove(caller: Caller, force: boolean): Promise<RpcResult<Deletion>> {
+    const found = this.#authorize(caller, "administer");
     if (!found.ok) return found;
     const { phase } = found.value.state.durable;
     const { name } = found.value;
@@ -687,7 +708,12 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
       const detail = `'${hadPrimary}' is the primary of '${name}', and its agent would fence it when its lease ends: stop the agents first, or give force=true`;
       return refuse("primary-is-live", detail);
     }
-    const deletion = { name, deletedWallMs: this.#clock.read().wallMs, by: this.#rights.nameOf(caller), hadPrimary };
+    const deletion = {
+      name,
+      deletedWallMs: this.#clock.read().wallMs,
+      by: this.#rights.describeCaller(caller),
+      hadPrimary,
+    };
     const closed = found.value.close();
     if (!closed.ok) return closed;
     this.#dataservice = null;
@@ -729,7 +755,7 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
   }
 
   /** Returns the dataservice if the caller has this right, and a refusal otherwise. */
-  #find(caller: Caller, right: Right): Answer<Dataservice> {
+  #authorize(caller: Caller, right: Right): RpcResult<Dataservice> {
     if (!this.#dataservice) {
       return refuse(
         "unknown-dataservice",
@@ -739,16 +765,19 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
     this.#dataservice.logStart();
     const refused = this.#rights.refuse(caller, right) ?? this.#rate.refuse(caller, this.#clock.read().wallMs);
     // A standby refers these requests to the other coordinator, because a change to its copy would be overwritten.
-    const isForOther = isStandby(this.#dataservice.state) && (caller.wantsDeciding === true || right === "manage");
-    return refused ?? (isForOther ? this.#dataservice.referral : null) ?? { ok: true, value: this.#dataservice };
+    const mustRefer = isStandby(this.#dataservice.state) && (caller.wantsDeciding === true || right === "manage");
+    return refused ?? (mustRefer ? this.#dataservice.referral : null) ?? { ok: true, value: this.#dataservice };
   }
 
   /** Changes tokens or webhooks, in one transaction. */
-  #manage<T>(caller: Caller, work: (change: Change<Store>, dataservice: Dataservice) => Answer<T>): Answer<T> {
-    const found = this.#find(caller, "manage");
+  #manage<T>(
+    caller: Caller,
+    work: (change: ChangeContext<Store>, dataservice: Dataservice) => RpcResult<T>,
+  ): RpcResult<T> {
+    const found = this.#authorize(caller, "manage");
     if (!found.ok) return found;
     const dataservice = found.value;
-    const by = this.#rights.nameOf(caller);
+    const by = this.#rights.describeCaller(caller);
     const { wallMs } = this.#clock.read();
     const done = dataservice.write(() =>
       work({ store: this.#store, dataservice: dataservice.name, by, wallMs }, dataservice),
@@ -756,20 +785,21 @@ export class Coordinator extends DurableObject<CoordinatorEnv> {
     return done.ok ? done.value : done;
   }
 
-  #operation(dataservice: Dataservice, op: number): Answer<OperationStatus> {
+  #getOperationStatus(dataservice: Dataservice, op: number): RpcResult<OperationStatus> {
     const record = this.#store.operation(op);
-    if (record) return { ok: true, value: operationStatus(this.#store, record, this.#namesOf(dataservice)) };
+    if (record)
+      return { ok: true, value: operationStatus(this.#store, record, this.#getOperationContext(dataservice)) };
     return refuse(
       "unknown-operation",
       `op: ${op} is not an operation of '${dataservice.name}', or is too old to be kept`,
     );
   }
 
-  #namesOf({ name, state }: Dataservice): Parameters<typeof operationStatus>[2] {
+  #getOperationContext({ name, state }: Dataservice): Parameters<typeof operationStatus>[2] {
     return { dataservice: name, coordinator: this.env.COORDINATOR_NAME, state };
   }
 }
 
-function shownTo(caller: Caller): (event: StoredEvent) => StoredEvent {
+function redactEventsFor(caller: Caller): (event: StoredEvent) => StoredEvent {
   return mayManage(caller) ? (event) => event : withoutOrigin;
 }

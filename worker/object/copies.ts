@@ -1,11 +1,11 @@
 /** Exports and imports copies of a dataservice's storage, for a standby coordinator, a move or a backup. */
 import { isStandby } from "#shared/core/cluster/identity/installation.ts";
-import { copyOf, mayCopy, operated, standingOf } from "#shared/core/cluster/identity/standby.ts";
+import { toStandbyCopy, mayCopy, markOperatorChange, describeStanding } from "#shared/core/cluster/identity/standby.ts";
 import type { DurableState } from "#shared/core/cluster/state.ts";
 import type { Copy, Pairing, Side } from "#shared/protocol/copies.ts";
-import { type Answer, refuse, type Refused } from "../answer.ts";
+import { type RpcResult, refuse, type Refused } from "../answer.ts";
 import type { Macs } from "../auth/mac.ts";
-import { cursorOf, eventIn, NEWEST_MIGRATION, readTables, writeTables } from "./copy-tables.ts";
+import { computeCursor, parseCursorEvent, NEWEST_MIGRATION, readTables, writeTables } from "./copy-tables.ts";
 import type { Dataservice } from "./dataservice.ts";
 import type { Store } from "./store.ts";
 
@@ -28,7 +28,7 @@ interface CopiesOptions {
 export class Copies {
   readonly #options: CopiesOptions;
   /** The cursor of the last imported copy, and the number of the installation that it came from. */
-  #held = { cursor: "", number: 0 };
+  #lastImported = { cursor: "", number: 0 };
   /** The id of the last event in the copy that the standby has confirmed. */
   copiedEvent = 0;
 
@@ -36,23 +36,23 @@ export class Copies {
     this.#options = options;
   }
 
-  sideOf({ state, creation }: Dataservice): Side {
-    const standing = standingOf(state);
-    const isHeld = standing.role === "superseded" && standing.number === this.#held.number;
-    return { ...standing, creation, pair: state.durable.pair ?? null, cursor: isHeld ? this.#held.cursor : "" };
+  describeSide({ state, creation }: Dataservice): Side {
+    const standing = describeStanding(state);
+    const isHeld = standing.role === "superseded" && standing.number === this.#lastImported.number;
+    return { ...standing, creation, pair: state.durable.pair ?? null, cursor: isHeld ? this.#lastImported.cursor : "" };
   }
 
   /**
    * The other coordinator's state is ignored if it has a different dataservice of the same name, because its
    * installation numbers mean nothing here.
    */
-  pair(dataservice: Dataservice, { pair, other }: Pairing): Answer<Side> {
+  pair(dataservice: Dataservice, { pair, other }: Pairing): RpcResult<Side> {
     const done = dataservice.step({
       kind: "paired",
       pair,
       other: other?.creation === dataservice.creation ? other : null,
     });
-    return done.ok ? { ok: true, value: this.sideOf(dataservice) } : done;
+    return done.ok ? { ok: true, value: this.describeSide(dataservice) } : done;
   }
 
   /**
@@ -61,30 +61,31 @@ export class Copies {
    */
   async untilChanged(dataservice: Dataservice, since: string, ms: number): Promise<void> {
     const { storage, store } = this.#options;
-    const cursor = cursorOf(storage.sql, dataservice.state);
-    this.copiedEvent = eventIn(since, cursor) ?? this.copiedEvent;
+    const cursor = computeCursor(storage.sql, dataservice.state);
+    this.copiedEvent = parseCursorEvent(since, cursor) ?? this.copiedEvent;
     if (cursor !== since) return;
     const [{ durable }, event] = [dataservice.state, store.lastEvent()];
     await dataservice.until(() => dataservice.state.durable !== durable || store.lastEvent() !== event, ms);
   }
 
-  give({ name, state, creation }: Dataservice, since: string): Copy {
+  exportCopy({ name, state, creation }: Dataservice, since: string): Copy {
     const { storage, macs } = this.#options;
     const head = { dataservice: name, creation, mac: macs.copy(name), migration: NEWEST_MIGRATION };
     return { ...head, ...readTables(storage.sql, state, since) };
   }
 
   /** Stores a copy atomically. Spec: STANDBY-1, STORAGE-1 */
-  take(present: Dataservice | null, copy: Copy, purpose: CopyPurpose): Answer<Side> {
-    const refused = this.#refuse(present, copy, purpose);
+  importCopy(existing: Dataservice | null, copy: Copy, purpose: CopyPurpose): RpcResult<Side> {
+    const refused = this.#refuse(existing, copy, purpose);
     if (refused) return refused;
-    const write = (): void => this.#write(present, copy, purpose);
-    let taken: Dataservice;
+    const write = (): void => this.#write(existing, copy, purpose);
+    let imported: Dataservice;
     try {
-      if (present?.creation === copy.creation) (taken = present).replace(write);
-      else taken = this.#options.load(write);
+      if (existing?.creation === copy.creation) (imported = existing).replace(write);
+      else imported = this.#options.load(write);
     } catch (error) {
-      if (error instanceof Outdated) return refuse("wrong-state", "the copy does not come from the active coordinator");
+      if (error instanceof OutdatedCopy)
+        return refuse("wrong-state", "the copy does not come from the active coordinator");
       // The JSON parser's message may quote a secret.
       const why = error instanceof SyntaxError ? "a row is not JSON" : String(error);
       return refuse(
@@ -94,16 +95,16 @@ export class Copies {
     }
     this.copiedEvent = 0;
     const cursor = copy.migration === NEWEST_MIGRATION ? copy.cursor : "";
-    this.#held = { cursor, number: taken.state.durable.installation.number };
+    this.#lastImported = { cursor, number: imported.state.durable.installation.number };
     if (purpose !== "follow") {
       const command = { kind: "coordinator-takeover", random: Math.random() } as const;
-      const done = taken.step({ kind: "command", command, by: "admin", force: false });
+      const done = imported.step({ kind: "command", command, by: "admin", force: false });
       if (!done.ok) return done;
     }
-    return { ok: true, value: this.sideOf(taken) };
+    return { ok: true, value: this.describeSide(imported) };
   }
 
-  #refuse(present: Dataservice | null, copy: Copy, purpose: CopyPurpose): Refused | null {
+  #refuse(existing: Dataservice | null, copy: Copy, purpose: CopyPurpose): Refused | null {
     const { dataservice: name, mac, migration, since } = copy;
     if (mac !== this.#options.macs.copy(name))
       return refuse(
@@ -115,35 +116,38 @@ export class Copies {
         "not-supported",
         `migration: ${migration} is of a later version: upgrade the coordinator that takes the copy`,
       );
-    const side = present && this.sideOf(present);
+    const side = existing && this.describeSide(existing);
     if (since !== "" && (since !== side?.cursor || purpose !== "follow"))
       return refuse("wrong-state", `since: '${since}' is not the copy that is stored here: send a whole one`);
-    if (!present || purpose === "replace") return null;
-    const isInUse = side?.role !== "superseded" || (purpose === "restore" && isStandby(present.state));
+    if (!existing || purpose === "replace") return null;
+    const isInUse = side?.role !== "superseded" || (purpose === "restore" && isStandby(existing.state));
     if (!isInUse) return null;
     const remedy = purpose === "restore" ? ": to replace it by the backup, add `--force`" : "";
     return refuse("dataservice-exists", `dataservice '${name}' is in use at this coordinator${remedy}`);
   }
 
-  #write(present: Dataservice | null, copy: Copy, purpose: CopyPurpose): void {
+  #write(existing: Dataservice | null, copy: Copy, purpose: CopyPurpose): void {
     const { storage, store, place, wallMs } = this.#options;
-    const own = present?.creation === copy.creation ? present.state.durable : null;
-    writeTables(storage.sql, copy, { generation: present?.state.live.generation ?? 0, wallMs: wallMs() });
+    const own = existing?.creation === copy.creation ? existing.state.durable : null;
+    writeTables(storage.sql, copy, { generation: existing?.state.live.generation ?? 0, wallMs: wallMs() });
     const { durable: source } = store.load();
     if (source.dataservice !== copy.dataservice) throw new Error("its state is of another dataservice");
-    if (purpose === "follow" && own && !mayCopy(own, source)) throw new Outdated();
-    const copied = copyOf(source, place);
-    store.saveDurable(source, purpose === "follow" ? copied : operated(restored(copied, own), wallMs()));
+    if (purpose === "follow" && own && !mayCopy(own, source)) throw new OutdatedCopy();
+    const copied = toStandbyCopy(source, place);
+    store.saveDurable(
+      source,
+      purpose === "follow" ? copied : markOperatorChange(prepareRestoredState(copied, own), wallMs()),
+    );
   }
 }
 
-class Outdated extends Error {}
+class OutdatedCopy extends Error {}
 
 /**
  * Prepares a backup's state for use here. Its pair addresses are dropped, because a backup may be restored anywhere.
  * The takeover must choose an installation number above the one that was in use here.
  */
-function restored(backup: DurableState, own: DurableState | null): DurableState {
+function prepareRestoredState(backup: DurableState, own: DurableState | null): DurableState {
   const { pair: _, ...copied } = backup;
   if (!own) return copied;
   const numbers = [copied, own].map(({ installation }) => installation.supersededBy ?? installation.number);

@@ -6,17 +6,27 @@ import { migrate, MIGRATIONS } from "./migrations.ts";
 export const NEWEST_MIGRATION = MIGRATIONS.at(-1)?.id ?? 0;
 
 /** While the cluster is idle only the lease changes. It is copied once in this many extensions. */
-const LEASES_A_COPY = 32;
+const LEASE_EXTENSIONS_PER_COPY = 32;
 
 /** The fields of a cursor. The first three identify the history that it belongs to. */
-const MARKS = ["creation", "generation", "installation", "version", "lease", "event", "op", "answer", "ended"] as const;
-type Marks = Record<(typeof MARKS)[number], number | string>;
+const CURSOR_FIELDS = [
+  "creation",
+  "generation",
+  "installation",
+  "version",
+  "lease",
+  "event",
+  "op",
+  "answer",
+  "ended",
+] as const;
+type CursorFields = Record<(typeof CURSOR_FIELDS)[number], number | string>;
 
 /**
  * The tables to copy. A growing table has a key, and a condition that selects the rows that may have changed. A table
  * with null is always copied in full.
  */
-const TABLES: Record<string, { key: string; changed: string; by: (keyof Marks)[] } | null> = {
+const TABLES: Record<string, { key: string; changed: string; by: (keyof CursorFields)[] } | null> = {
   state: null,
   lease: null,
   reigns: null,
@@ -35,35 +45,35 @@ const TABLES: Record<string, { key: string; changed: string; by: (keyof Marks)[]
 };
 
 /** Returns a cursor that identifies what is stored now. */
-export function cursorOf(sql: SqlStorage, { durable, lease }: ClusterState): string {
+export function computeCursor(sql: SqlStorage, { durable, lease }: ClusterState): string {
   const stored = sql
-    .exec<Pick<Marks, "creation" | "generation" | "event" | "answer" | "ended">>(
+    .exec<Pick<CursorFields, "creation" | "generation" | "event" | "answer" | "ended">>(
       `SELECT creation, generation, (SELECT coalesce(max(id), 0) FROM events) AS event,
         (SELECT coalesce(max(wall_ms), 0) FROM answered_requests) AS answer,
         (SELECT coalesce(max(ended_wall_ms), 0) FROM deliveries) AS ended FROM meta`,
     )
     .one();
-  const marks: Marks = {
+  const fields: CursorFields = {
     ...stored,
     installation: durable.installation.number,
     version: durable.version,
-    lease: Math.floor((lease?.serial ?? 0) / LEASES_A_COPY),
+    lease: Math.floor((lease?.serial ?? 0) / LEASE_EXTENSIONS_PER_COPY),
     // A configuration change can still be running after later operations have begun.
     op: Math.min(durable.operation?.op ?? durable.op, durable.config?.change?.op ?? Infinity),
   };
-  return MARKS.map((name) => marks[name]).join("_");
+  return CURSOR_FIELDS.map((name) => fields[name]).join("_");
 }
 
-function isSameHistory(asked: string, cursor: string): boolean {
-  return asked.startsWith(`${cursor.split("_", 3).join("_")}_`);
+function isSameHistory(requested: string, cursor: string): boolean {
+  return requested.startsWith(`${cursor.split("_", 3).join("_")}_`);
 }
 
 /**
  * Returns the id of the last event in the copy with the cursor `requested`, or null if that belongs to another history
  * than `cursor`.
  */
-export function eventIn(asked: string, cursor: string): number | null {
-  return isSameHistory(asked, cursor) ? Number(asked.split("_")[MARKS.indexOf("event")]) : null;
+export function parseCursorEvent(requested: string, cursor: string): number | null {
+  return isSameHistory(requested, cursor) ? Number(requested.split("_")[CURSOR_FIELDS.indexOf("event")]) : null;
 }
 
 /**
@@ -73,22 +83,22 @@ export function eventIn(asked: string, cursor: string): number | null {
 export function readTables(
   sql: SqlStorage,
   state: ClusterState,
-  asked: string,
+  requested: string,
 ): Pick<Copy, "since" | "cursor" | "tables"> {
-  const cursor = cursorOf(sql, state);
-  const since = isSameHistory(asked, cursor) ? asked : "";
-  const mark = (name: keyof Marks): number => Number(since.split("_")[MARKS.indexOf(name)]);
+  const cursor = computeCursor(sql, state);
+  const since = isSameHistory(requested, cursor) ? requested : "";
+  const getField = (name: keyof CursorFields): number => Number(since.split("_")[CURSOR_FIELDS.indexOf(name)]);
   const tables: Copy["tables"] = {};
   for (const [name, growing] of since === cursor ? [] : Object.entries(TABLES)) {
     const part = since === "" ? null : growing;
-    const found = sql.exec(`SELECT * FROM ${name} WHERE ${part?.changed ?? "true"}`, ...(part?.by.map(mark) ?? []));
+    const found = sql.exec(`SELECT * FROM ${name} WHERE ${part?.changed ?? "true"}`, ...(part?.by.map(getField) ?? []));
     const rows = [...found.raw<(string | number | null)[]>()];
-    tables[name] = { columns: found.columnNames, rows, kept: part ? rangesOf(sql, name, part.key) : [] };
+    tables[name] = { columns: found.columnNames, rows, kept: part ? listKeyRanges(sql, name, part.key) : [] };
   }
   return { since, cursor, tables };
 }
 
-function rangesOf(sql: SqlStorage, table: string, key: string): [number, number][] {
+function listKeyRanges(sql: SqlStorage, table: string, key: string): [number, number][] {
   const ranges: [number, number][] = [];
   for (const [value] of sql.exec(`SELECT DISTINCT ${key} FROM ${table} ORDER BY 1`).raw<[number]>()) {
     const last = ranges.at(-1);
@@ -113,14 +123,14 @@ export function writeTables(sql: SqlStorage, copy: Copy, now: { generation: numb
     if (!Object.hasOwn(TABLES, name)) throw new Error("it has an unknown table");
     const key = TABLES[name]?.key;
     if (key === undefined) sql.exec(`DELETE FROM ${name}`);
-    else deleteBetween(sql, name, key, kept);
+    else deleteOutsideRanges(sql, name, key, kept);
     const insert = `INSERT OR REPLACE INTO ${name} (${columns.join()}) VALUES (${columns.map(() => "?").join()})`;
     for (const row of rows) sql.exec(insert, ...row);
   }
   migrate(sql, MIGRATIONS, now.wallMs);
 }
 
-function deleteBetween(sql: SqlStorage, table: string, key: string, kept: [number, number][]): void {
+function deleteOutsideRanges(sql: SqlStorage, table: string, key: string, kept: [number, number][]): void {
   let after = -1;
   for (const [first, last] of kept) {
     sql.exec(`DELETE FROM ${table} WHERE ${key} > ? AND ${key} < ?`, after, first);

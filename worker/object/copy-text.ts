@@ -3,25 +3,25 @@
  * so a copy is held in memory only once, as rows, and never as one string.
  */
 import { type Copy, MAX_COPY_BYTES, zCopy } from "#shared/protocol/copies.ts";
-import { withoutSecrets } from "#shared/domain/secret-text.ts";
-import { type Answer, refuse } from "../answer.ts";
+import { redactSecrets } from "#shared/domain/secret-text.ts";
+import { type RpcResult, refuse } from "../answer.ts";
 
-const PIECE_CHARS = 65_536;
+const CHUNK_CHARS = 65_536;
 /** The nesting depth of a value in a row, which is the deepest part of a copy. */
 const MAX_DEPTH = 5;
 
 /** Returns the copy as a stream, or a refusal if it is larger than any coordinator would accept. */
-export function streamOf(copy: Copy): Answer<ReadableStream<Uint8Array>> {
+export function streamCopy(copy: Copy): RpcResult<ReadableStream<Uint8Array>> {
   let bytes = 0;
-  for (const piece of piecesOf(copy)) bytes += piece.length;
+  for (const chunk of serializeCopy(copy)) bytes += chunk.length;
   if (bytes > MAX_COPY_BYTES) {
     const detail = `a copy of '${copy.dataservice}' would have ${bytes} bytes, and may have ${MAX_COPY_BYTES}: \`webhook ls\` shows whose deliveries have piled up; delete that webhook`;
     return refuse("payload-too-large", detail);
   }
-  const pieces = piecesOf(copy);
+  const chunks = serializeCopy(copy);
   const value = new ReadableStream<Uint8Array>({
     pull(stream) {
-      const next = pieces.next();
+      const next = chunks.next();
       if (next.done) stream.close();
       else stream.enqueue(next.value);
     },
@@ -29,7 +29,7 @@ export function streamOf(copy: Copy): Answer<ReadableStream<Uint8Array>> {
   return { ok: true, value };
 }
 
-function* piecesOf({ tables, ...head }: Copy): Generator<Uint8Array, void> {
+function* serializeCopy({ tables, ...head }: Copy): Generator<Uint8Array, void> {
   const encoder = new TextEncoder();
   const unclosed = (fields: object): string => JSON.stringify(fields).slice(0, -1);
   let text = `${unclosed(head)},"tables":{`;
@@ -37,7 +37,7 @@ function* piecesOf({ tables, ...head }: Copy): Generator<Uint8Array, void> {
     text += `${index === 0 ? "" : ","}"${name}":${unclosed(table)},"rows":[`;
     for (const [number, row] of rows.entries()) {
       text += `${number === 0 ? "" : ","}${JSON.stringify(row)}`;
-      if (text.length < PIECE_CHARS) continue;
+      if (text.length < CHUNK_CHARS) continue;
       yield encoder.encode(text);
       text = "";
     }
@@ -47,8 +47,8 @@ function* piecesOf({ tables, ...head }: Copy): Generator<Uint8Array, void> {
 }
 
 /** Reads the copy of the dataservice `name`. The caller must already have limited the size of the body. */
-export async function copyIn(body: ReadableStream<Uint8Array> | null, name: string): Promise<Answer<Copy>> {
-  const parser = new PiecewiseParser();
+export async function parseCopy(body: ReadableStream<Uint8Array> | null, name: string): Promise<RpcResult<Copy>> {
+  const parser = new StreamingJsonParser();
   let parsed: unknown;
   try {
     const decoder = new TextDecoder();
@@ -64,7 +64,7 @@ export async function copyIn(body: ReadableStream<Uint8Array> | null, name: stri
   const copy = parsed as Copy;
   if (issue) {
     const detail = `${issue.path.join(".") || "the whole body"}: it is not accepted: ${issue.message}`;
-    return refuse("invalid-request", withoutSecrets(detail).slice(0, 300));
+    return refuse("invalid-request", redactSecrets(detail).slice(0, 300));
   }
   if (copy.dataservice === name) return { ok: true, value: copy };
   return refuse("invalid-request", `dataservice: '${copy.dataservice}' is not '${name}': a copy keeps its name`);
@@ -74,7 +74,7 @@ export async function copyIn(body: ReadableStream<Uint8Array> | null, name: stri
  * A streaming parser for JSON whose bulk is in arrays. It parses array elements as they arrive, and the rest at the
  * end. It throws a `SyntaxError` for invalid input.
  */
-class PiecewiseParser {
+class StreamingJsonParser {
   /** The text outside of arrays. Each array is replaced by `[i]`, where `i` is its index in `#lists`. */
   #frame = "";
   readonly #lists: unknown[][] = [];
@@ -93,18 +93,18 @@ class PiecewiseParser {
       return taken;
     };
     for (let at = 0; at < text.length; at += 1) {
-      const sign = text.charAt(at);
-      if (this.#isOfString(sign)) continue;
-      if ((sign === "[" || sign === "{") && (this.#depth += 1) > MAX_DEPTH) throw new SyntaxError("too deep");
+      const char = text.charAt(at);
+      if (this.#consumeStringChar(char)) continue;
+      if ((char === "[" || char === "{") && (this.#depth += 1) > MAX_DEPTH) throw new SyntaxError("too deep");
       const open = this.#open;
-      if (open === null && sign === "[") {
+      if (open === null && char === "[") {
         this.#open = { list: [], depth: this.#depth };
         this.#frame += `${takeUpTo(at)}[${this.#lists.push(this.#open.list) - 1}]`;
-      } else if (open?.depth === this.#depth && (sign === "]" || (sign === "," && this.#pending !== ""))) {
+      } else if (open?.depth === this.#depth && (char === "]" || (char === "," && this.#pending !== ""))) {
         for (const element of JSON.parse(`[${takeUpTo(at)}]`) as unknown[]) open.list.push(element);
-        if (sign === "]") this.#open = null;
+        if (char === "]") this.#open = null;
       }
-      if (sign === "]" || sign === "}") this.#depth -= 1;
+      if (char === "]" || char === "}") this.#depth -= 1;
     }
     this.#pending += text.slice(from);
   }
@@ -116,11 +116,11 @@ class PiecewiseParser {
     );
   }
 
-  #isOfString(sign: string): boolean {
+  #consumeStringChar(char: string): boolean {
     const before = this.#string;
     if (before === "escaped") this.#string = "inside";
-    else if (sign === '"') this.#string = before === "inside" ? "outside" : "inside";
-    else if (before === "inside" && sign === "\\") this.#string = "escaped";
+    else if (char === '"') this.#string = before === "inside" ? "outside" : "inside";
+    else if (before === "inside" && char === "\\") this.#string = "escaped";
     return before !== "outside";
   }
 }

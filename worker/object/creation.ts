@@ -19,9 +19,12 @@ import { refuse, type Refused } from "../answer.ts";
 export function refuseCreation(create: Create): Refused | null {
   const members = create.members.map((member) => member.name);
   const hosts = [...members, ...create.routers];
-  const twice = hosts.find((host, index) => hosts.indexOf(host) !== index);
-  if (twice !== undefined) {
-    return refuse("invalid-request", `members, routers: '${twice}' is named twice: give every host a name of its own`);
+  const duplicate = hosts.find((host, index) => hosts.indexOf(host) !== index);
+  if (duplicate !== undefined) {
+    return refuse(
+      "invalid-request",
+      `members, routers: '${duplicate}' is named twice: give every host a name of its own`,
+    );
   }
   if (create.primary === undefined && !create.watch) {
     return refuse("invalid-request", `primary: it is missing: name one of ${members.join(", ")}, or give watch`);
@@ -35,14 +38,14 @@ export function refuseCreation(create: Create): Refused | null {
       `sync: it means nothing with durability '${create.durability}': leave it out, or use durability 'sync'`,
     );
   }
-  const { k } = syncOf(create);
+  const { k } = getSyncPolicy(create);
   if (create.durability === "sync" && k > members.length - 1) {
     return refuse(
       "invalid-request",
       `sync.k: ${k} of ${members.length - 1} replicas cannot acknowledge: use a smaller number, or name more members`,
     );
   }
-  const [problem] = checkSettings(settingsOf(create));
+  const [problem] = checkSettings(buildInitialSettings(create));
   return problem
     ? refuse("invalid-settings", `settings.${problem.key}: ${problem.value} is invalid: ${problem.remedy}`)
     : null;
@@ -52,8 +55,8 @@ export function refuseCreation(create: Create): Refused | null {
  * Returns warnings for settings that contradict each other. Such settings are still accepted, because the first release
  * accepts them. Spec: SETTING-1
  */
-export function warningsOf(create: Create): Pick<Created, "warnings"> {
-  const warnings = findConflicts(settingsOf(create)).map(({ key, value, remedy }) => ({
+export function listCreationWarnings(create: Create): Pick<Created, "warnings"> {
+  const warnings = findConflicts(buildInitialSettings(create)).map(({ key, value, remedy }) => ({
     code: "settings-conflict",
     detail: `settings.${key}: ${value} contradicts other settings`,
     remedy,
@@ -61,11 +64,11 @@ export function warningsOf(create: Create): Pick<Created, "warnings"> {
   return warnings.length === 0 ? {} : { warnings };
 }
 
-function syncOf({ sync }: Create): typeof DEFAULT_SYNC_POLICY {
+function getSyncPolicy({ sync }: Create): typeof DEFAULT_SYNC_POLICY {
   return sync ?? DEFAULT_SYNC_POLICY;
 }
 
-export function settingsOf(create: Create): Settings {
+export function buildInitialSettings(create: Create): Settings {
   const defaults = { ...DEFAULT_SETTINGS, autoRejoin: create.autoRejoin };
   return settingsAfter(defaults, withRoomForMargin(defaults, create.settings));
 }
@@ -98,15 +101,15 @@ function earlierConflicts(settings: Settings): SettingProblem[] {
 }
 
 /** Spec: ID-12 */
-export function firstState(create: Create, wallMs: number): DurableState {
+export function buildInitialState(create: Create, wallMs: number): DurableState {
   return bootstrapState({
     dataservice: create.name,
     members: create.members,
     primary: create.primary ?? create.members[0]?.name ?? "",
     routers: create.routers,
-    settings: settingsOf(create),
+    settings: buildInitialSettings(create),
     durability: create.durability,
-    syncPolicy: syncOf(create),
+    syncPolicy: getSyncPolicy(create),
     wallMs,
     isRestored: create.restored,
     isWatched: create.watch,
@@ -119,10 +122,10 @@ export function firstState(create: Create, wallMs: number): DurableState {
  */
 export function refuseSettingsChange(durable: Pick<DurableState, "settings">, change: SettingsChange): Refused | null {
   const before = new Set(
-    [...problemsOf(durable.settings), ...earlierConflicts(durable.settings)].map(({ key }) => key),
+    [...findSettingProblems(durable.settings), ...earlierConflicts(durable.settings)].map(({ key }) => key),
   );
   const isNew = ({ key }: SettingProblem): boolean => Object.hasOwn(change, key) || !before.has(key);
-  const problem = problemsOf(settingsAfter(durable.settings, change)).find(isNew);
+  const problem = findSettingProblems(settingsAfter(durable.settings, change)).find(isNew);
   if (!problem) return null;
   const { key, value, remedy } = problem;
   if (Object.hasOwn(change, key)) return refuse("invalid-settings", `${key}: ${value} is invalid: ${remedy}`);
@@ -130,6 +133,6 @@ export function refuseSettingsChange(durable: Pick<DurableState, "settings">, ch
   return refuse("invalid-settings", `${changed}: this conflicts with ${key}, which is ${value}. For ${key} ${remedy}`);
 }
 
-function problemsOf(settings: Settings): SettingProblem[] {
+function findSettingProblems(settings: Settings): SettingProblem[] {
   return [...checkSettings(settings), ...findConflicts(settings)];
 }

@@ -6,29 +6,29 @@
  * due later.
  */
 import {
-  awaitedBy,
-  isAnswered,
-  longestWaitMs,
+  requiredConfirmation,
+  isConfirmedOrSilent,
+  confirmationTimeoutMs,
   unconfirmedHosts,
-  type Wait,
+  type ConfirmationWait,
 } from "#shared/core/cluster/confirmations.ts";
-import { superseded } from "#shared/core/cluster/identity/installation.ts";
+import { refuseSuperseded } from "#shared/core/cluster/identity/installation.ts";
 import type { CoordinatorSite } from "#shared/core/cluster/problems/sites.ts";
 import { step } from "#shared/core/cluster/step.ts";
 import type { ClusterState, ClusterStep } from "#shared/core/cluster/state.ts";
 import { type Clock, type ClusterRequest, CoordinatorShell } from "#shared/core/cluster/shell.ts";
 import type { Tolerance } from "#shared/domain/tolerance.ts";
-import type { Answer, Refused } from "../answer.ts";
+import type { RpcResult, Refused } from "../answer.ts";
 import { Deliverer } from "../webhooks/deliverer.ts";
 import { disableWebhook } from "../webhooks/manage-webhooks.ts";
-import { Alarm, dueAt, isAtRest } from "./alarm.ts";
+import { Alarm, computeWakeTime, isAtRest } from "./alarm.ts";
 import { refusedEvent } from "./events.ts";
 import { ProblemWatch } from "./problem-watch.ts";
 import { Silences } from "./silences.ts";
 import { StandbyAlerts } from "./standby-alerts.ts";
 import type { Instance, Store } from "./store.ts";
 import { IncidentRecorder } from "../incidents/recorder.ts";
-import { attachedIncident } from "../incidents/attached.ts";
+import { findAttachedIncident } from "../incidents/attached.ts";
 import { attempt } from "./attempt.ts";
 
 const HEARTBEAT_EVERY_MS = 60_000;
@@ -42,13 +42,13 @@ export interface DataserviceOptions {
   allowInsecureWebhooks: boolean;
 }
 
-export interface Made<T> {
+export interface AppliedChange<T> {
   answer: T;
   /** What the hosts must confirm, or null if the change does not involve them. */
-  wait: Wait | null;
+  wait: ConfirmationWait | null;
 }
 
-export interface Confirmed<T> {
+export interface ConfirmedChange<T> {
   answer: T;
   unconfirmed: string[];
 }
@@ -65,11 +65,11 @@ export class Dataservice {
   readonly #deliverer: Deliverer;
   #heartbeatMs = 0;
   readonly #instance: Instance;
-  readonly #waits = new Waits();
+  readonly #waiters = new ConditionWaiters();
   readonly #shell: CoordinatorShell;
   #isStartLogged = false;
   /** What the hosts must confirm of the last request that involved them and was not an operation. */
-  #wait: Wait | null = null;
+  #wait: ConfirmationWait | null = null;
 
   /**
    * Loads the stored state, and makes this instance the only one that may write. Call it in a transaction, and call
@@ -102,7 +102,7 @@ export class Dataservice {
           return next;
         },
         store: (before, next, { wallMs }) =>
-          store.save(before, next, wallMs, (event) => attachedIncident(store.incidents, event, next.state)),
+          store.save(before, next, wallMs, (event) => findAttachedIncident(store.incidents, event, next.state)),
       },
       { ...store.load(), generation: this.#instance.generation, place, random: Math.random() },
     );
@@ -135,7 +135,7 @@ export class Dataservice {
   /** A refusal that refers the caller to the other coordinator of the pair, if that one decides. Otherwise null. */
   get referral(): Refused | null {
     const { pair, installation } = this.state.durable;
-    const answer = pair && installation.supersededBy !== null && superseded(this.state);
+    const answer = pair && installation.supersededBy !== null && refuseSuperseded(this.state);
     return answer && answer.kind === "refused" ? { ok: false, ...answer.refusal, coordinator: pair.other } : null;
   }
 
@@ -171,7 +171,7 @@ export class Dataservice {
    * Passes one event to the state machine, and stores the changes. If the machine refuses the event, this returns a
    * refusal. Otherwise `also` runs in the same transaction, to write whatever else belongs to the change.
    */
-  step(request: ClusterRequest, also?: () => void): Answer<ClusterStep> {
+  step(request: ClusterRequest, also?: () => void): RpcResult<ClusterStep> {
     const before = this.state;
     const done = attempt(request.kind, () =>
       this.#shell.handle(request, (work) =>
@@ -189,40 +189,40 @@ export class Dataservice {
       return done;
     }
     const { answer, hasAdvanced, state } = done.value;
-    const awaited = answer.kind === "none" && awaitedBy(state, request);
+    const awaited = answer.kind === "none" && requiredConfirmation(state, request);
     if (awaited) this.#wait = { awaited, version: state.durable.version };
     this.#review(() => this.#silences.afterStep(before, request, done.value));
     this.#review(() => this.problems.afterStep(done.value, this.#clock.last));
     attempt("alert", () => this.#standbyAlerts.afterStep(request, state));
-    this.#waits.check();
+    this.#waiters.check();
     if (hasAdvanced) this.startDue();
     return answer.kind === "refused" ? (this.referral ?? { ok: false, ...answer.refusal }) : done;
   }
 
   /** Runs `change`, and returns its result together with what the hosts must confirm. */
-  make<T>(change: () => T): Made<T> {
+  applyChange<T>(change: () => T): AppliedChange<T> {
     const before = this.#wait;
     const answer = change();
     return { answer, wait: this.#wait === before ? null : this.#wait };
   }
 
   /** Waits at most `ms` for the hosts that are involved in a change to confirm it. Spec: COMMAND-2 */
-  async confirm<T>({ answer, wait }: Made<T>, ms: number): Promise<Confirmed<T>> {
+  async confirm<T>({ answer, wait }: AppliedChange<T>, ms: number): Promise<ConfirmedChange<T>> {
     if (wait === null) return { answer, unconfirmed: [] };
-    await this.until(() => isAnswered(this.state, wait), Math.min(ms, longestWaitMs(this.state)));
+    await this.until(() => isConfirmedOrSilent(this.state, wait), Math.min(ms, confirmationTimeoutMs(this.state)));
     return { answer, unconfirmed: unconfirmedHosts(this.state, wait) };
   }
 
   /** Resolves when `hasHappened` returns true, or after `ms`. It is checked after each change. */
   until(hasHappened: () => boolean, ms: number): Promise<void> {
-    return this.#waits.until(hasHappened, ms);
+    return this.#waiters.until(hasHappened, ms);
   }
 
   /** Runs a transaction that does not involve the state machine. */
-  write<T>(change: () => T): Answer<T> {
+  write<T>(change: () => T): RpcResult<T> {
     const done = attempt("change", () => this.#transaction(change));
     if (!done.ok) return done;
-    this.#waits.check();
+    this.#waiters.check();
     this.startDue();
     return done;
   }
@@ -235,7 +235,7 @@ export class Dataservice {
     this.#alarm.setBackstop(this.#clock.read().wallMs);
     const isStepped = isAtRest(this.state) || this.step({ kind: "tick" }).ok;
     this.#review(() => this.problems.atAlarm(this.state, this.#clock.last));
-    this.#waits.check();
+    this.#waiters.check();
     this.startDue();
     if (isStepped) this.#alarm.postpone(this.#dueMs());
   }
@@ -276,7 +276,7 @@ export class Dataservice {
    * Call this before the dataservice is deleted. It aborts all deliveries, or refuses if this instance may no longer
    * write.
    */
-  close(): Answer<void> {
+  close(): RpcResult<void> {
     const done = attempt("change", () => this.#transaction(() => {}));
     if (done.ok) this.#deliverer.abort();
     return done;
@@ -284,7 +284,7 @@ export class Dataservice {
 
   #dueMs(): number | null {
     if (this.referral) return null;
-    return dueAt(this.state, [this.#deliverer.dueMs(), this.problems.dueMs(this.state, this.#clock.last)]);
+    return computeWakeTime(this.state, [this.#deliverer.dueMs(), this.problems.dueMs(this.state, this.#clock.last)]);
   }
 
   /**
@@ -304,7 +304,7 @@ export class Dataservice {
   }
 }
 
-export class Waits {
+export class ConditionWaiters {
   readonly #checks = new Set<() => void>();
 
   /** Resolves when `hasHappened` returns true, or after `ms`. It is checked at once, and at each call of `check`. */

@@ -1,11 +1,11 @@
 /** Prints the events that matter to operators to the log of a self-hosted coordinator, once they are on disk. */
-import { isOfCheck } from "#shared/domain/coordinator-check.ts";
-import { logLine, type LogFormat, type LogLevel } from "#shared/domain/coordinator-log.ts";
-import { eventLine, type LoggedEvent, type StoredEvent } from "./events.ts";
+import { isCheckDataservice } from "#shared/domain/coordinator-check.ts";
+import { formatCoordinatorLogLine, type LogFormat, type LogLevel } from "#shared/domain/coordinator-log.ts";
+import { toEventLine, type LoggedEvent, type StoredEvent } from "./events.ts";
 import type { Store } from "./store.ts";
 
 /** These events mean that clients cannot write, or that commits may be lost. */
-const ERRORS: ReadonlySet<LoggedEvent["kind"]> = new Set([
+const ERROR_KINDS: ReadonlySet<LoggedEvent["kind"]> = new Set([
   "failover-aborted",
   "possible-loss",
   "writes-lost",
@@ -17,7 +17,7 @@ const ERRORS: ReadonlySet<LoggedEvent["kind"]> = new Set([
   "recovery-failed",
 ] as const);
 
-const WARNINGS: ReadonlySet<LoggedEvent["kind"]> = new Set([
+const WARNING_KINDS: ReadonlySet<LoggedEvent["kind"]> = new Set([
   "failover-started",
   "failover-completed",
   "failover-held-back",
@@ -45,7 +45,7 @@ const WARNINGS: ReadonlySet<LoggedEvent["kind"]> = new Set([
 ] as const);
 
 /** This is far more than one request or alarm produces. */
-const MAX_AT_ONCE = 1_000;
+const MAX_BATCH = 1_000;
 
 interface PrinterOptions {
   format: LogFormat;
@@ -75,29 +75,31 @@ export class EventPrinter {
 
   async #print(firstId: number): Promise<void> {
     this.#firstId = null;
-    const { events } = this.#options.store.events(firstId - 1, MAX_AT_ONCE);
+    const { events } = this.#options.store.events(firstId - 1, MAX_BATCH);
     await this.#options.persisted();
-    const lines = events.flatMap((event) => this.#linesOf(event));
+    const lines = events.flatMap((event) => this.#formatLines(event));
     if (lines.length > 0) console.error(lines.join("\n"));
   }
 
-  #linesOf(stored: StoredEvent): string[] {
+  #formatLines(stored: StoredEvent): string[] {
     const { format, name } = this.#options;
-    const { id, wallMs, kind, data, text, topic, isInternal } = eventLine(stored);
+    const { id, wallMs, kind, data, text, topic, isInternal } = toEventLine(stored);
     if (text === undefined || isInternal === true) return [];
     const dataservice = name() ?? "deleted";
     // The failovers that `rex coordinator check` causes must not alarm anybody.
-    const level = isOfCheck(dataservice)
+    const level = isCheckDataservice(dataservice)
       ? "info"
-      : (levelOf(stored.event) ?? (topic === "members" ? "info" : "notice"));
-    return [logLine(format, { level, wallMs, text, event: { dataservice, id, kind, data } })];
+      : (getLogLevel(stored.event) ?? (topic === "members" ? "info" : "notice"));
+    return [formatCoordinatorLogLine(format, { level, wallMs, text, event: { dataservice, id, kind, data } })];
   }
 }
 
-function levelOf(event: LoggedEvent): LogLevel | null {
+function getLogLevel(event: LoggedEvent): LogLevel | null {
   if (event.kind === "possible-loss" && event.isUnacknowledged) return null;
-  if (ERRORS.has(event.kind)) return "error";
+  if (ERROR_KINDS.has(event.kind)) return "error";
   if (event.kind === "standby-changed" && event.to === "missing") return "warn";
   if (event.kind === "failover-started" && event.cause === "switch") return null;
-  return WARNINGS.has(event.kind) || (event.kind === "datasource-changed" && event.to === "failed") ? "warn" : null;
+  return WARNING_KINDS.has(event.kind) || (event.kind === "datasource-changed" && event.to === "failed")
+    ? "warn"
+    : null;
 }

@@ -1,7 +1,7 @@
 /** Streams the event log to clients as server-sent events. */
 import type { EventLine } from "#shared/protocol/api.ts";
 import type { Store } from "./store.ts";
-import { eventLine, type StoredEvent } from "./events.ts";
+import { toEventLine, type StoredEvent } from "./events.ts";
 
 /** Something is sent at least this often, so that both sides notice a broken connection. */
 const HEARTBEAT_MS = 15_000;
@@ -12,7 +12,7 @@ const MAX_HEARTBEATS = 4;
 /** A client that reads nothing for this long is considered gone. */
 const STALLED_MS = 30_000;
 /** How many events are read from storage at a time. */
-const PAGE = 100;
+const PAGE_SIZE = 100;
 /** How soon a browser reconnects by itself. */
 const RETRY_MS = 1_000;
 
@@ -23,7 +23,7 @@ export interface EventStreamOptions {
   /** Whether the client still has the right to read. */
   isAllowed: () => boolean;
   /** Removes from an event what this client may not see. */
-  shown: (event: StoredEvent) => StoredEvent;
+  redact: (event: StoredEvent) => StoredEvent;
   /** Resolves when everything that was written so far is on disk. */
   persisted: () => Promise<void>;
 }
@@ -35,8 +35,8 @@ export class EventStream {
   readonly #encoder = new TextEncoder();
   #sentId: number;
   /** Whether the log may hold more than was sent. */
-  #hasNews = true;
-  #isOver = false;
+  #hasUnsent = true;
+  #isEnded = false;
   /** Ends the wait for the next event. */
   #wake: () => void = () => {};
 
@@ -50,12 +50,12 @@ export class EventStream {
 
   /** Call this when an event was appended. It is safe to call inside the event's transaction. */
   announce(): void {
-    this.#hasNews = true;
+    this.#hasUnsent = true;
     this.#wake();
   }
 
   end(): void {
-    this.#isOver = true;
+    this.#isEnded = true;
     this.#wake();
   }
 
@@ -65,9 +65,9 @@ export class EventStream {
     this.#writer.closed.catch(() => this.end());
     try {
       await this.#write(`retry: ${RETRY_MS}\n\n`);
-      for (let heartbeats = 0; heartbeats < MAX_HEARTBEATS && this.#mayGoOn();) {
-        if (await this.#sendNews()) heartbeats = 0;
-        else if (!(await this.#untilNews())) {
+      for (let heartbeats = 0; heartbeats < MAX_HEARTBEATS && this.#mayContinue();) {
+        if (await this.#sendEvents()) heartbeats = 0;
+        else if (!(await this.#waitForEvent())) {
           heartbeats += 1;
           await this.#write(":\n\n");
         }
@@ -82,27 +82,27 @@ export class EventStream {
    * Sends the next events, and returns whether there were any. It waits until they are on disk, because no client may
    * see an event that a crash could still undo.
    */
-  async #sendNews(): Promise<boolean> {
-    this.#hasNews = false;
-    const { events } = this.#options.store.events(this.#sentId, PAGE);
+  async #sendEvents(): Promise<boolean> {
+    this.#hasUnsent = false;
+    const { events } = this.#options.store.events(this.#sentId, PAGE_SIZE);
     const last = events.at(-1);
     if (!last) return false;
     await this.#options.persisted();
-    if (this.#mayGoOn())
-      await this.#write(events.map((event) => messageOf(eventLine(this.#options.shown(event)))).join(""));
+    if (this.#mayContinue())
+      await this.#write(events.map((event) => formatSseMessage(toEventLine(this.#options.redact(event)))).join(""));
     this.#sentId = last.id;
     return true;
   }
 
   /** Waits for the next event. Returns false if a heartbeat is due first. */
-  #untilNews(): Promise<boolean> {
+  #waitForEvent(): Promise<boolean> {
     return new Promise((resolve) => {
       const timer = setTimeout(() => resolve(false), HEARTBEAT_MS);
       this.#wake = () => {
         clearTimeout(timer);
         resolve(true);
       };
-      if (this.#hasNews || this.#isOver) this.#wake();
+      if (this.#hasUnsent || this.#isEnded) this.#wake();
     });
   }
 
@@ -115,12 +115,12 @@ export class EventStream {
     }
   }
 
-  #mayGoOn(): boolean {
-    return !this.#isOver && this.#options.isAllowed();
+  #mayContinue(): boolean {
+    return !this.#isEnded && this.#options.isAllowed();
   }
 }
 
-function messageOf(event: EventLine): string {
+function formatSseMessage(event: EventLine): string {
   return `id: ${event.id}\ndata: ${JSON.stringify(event)}\n\n`;
 }
 
@@ -142,7 +142,7 @@ export class EventStreams {
   }
 
   /** Opens a stream of the events after `after`. It ends when the client loses the right to read. Spec: TOKEN-1 */
-  open(after: number, client: Pick<EventStreamOptions, "isAllowed" | "shown">): ReadableStream<Uint8Array> {
+  open(after: number, client: Pick<EventStreamOptions, "isAllowed" | "redact">): ReadableStream<Uint8Array> {
     const [oldest] = this.#open;
     if (oldest && this.#open.size >= MAX_STREAMS) {
       oldest.end();

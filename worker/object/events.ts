@@ -1,28 +1,28 @@
 /** Every kind of event in the event log, with its topic, its text, and whether only developers need it. */
 import { formatSecondsToTenths } from "#shared/domain/durations.ts";
-import { cutText } from "#shared/domain/kept-sessions.ts";
-import { sessionLines, transactionLines } from "#shared/domain/transactions.ts";
+import { formatCutCount } from "#shared/domain/kept-sessions.ts";
+import { formatSessionLines, formatTransactionLines } from "#shared/domain/transactions.ts";
 import type { LogEvent } from "#shared/core/cluster/events.ts";
-import { ineligibleText } from "#shared/core/cluster/failover/candidates.ts";
+import { describeIneligible } from "#shared/core/cluster/failover/candidates.ts";
 import type { ProblemEvent } from "#shared/core/cluster/problems/raised.ts";
 import type { OperatorRequest } from "#shared/core/cluster/state.ts";
 import type { LogAmount } from "#shared/domain/position.ts";
-import { listed, sentence } from "#shared/domain/problems/declare.ts";
-import { recoveryCause } from "#shared/domain/problems/members.ts";
-import { fallOf } from "#shared/domain/problems/primary.ts";
-import { typedName } from "#shared/domain/settings.ts";
+import { joinWithAnd, withFullStop } from "#shared/domain/problems/declare.ts";
+import { describeRecoveryFailure } from "#shared/domain/problems/members.ts";
+import { describePrimaryLoss } from "#shared/domain/problems/primary.ts";
+import { toSettingName } from "#shared/domain/settings.ts";
 import type { EventLine } from "#shared/protocol/api.ts";
-import { personOf, type Topic } from "#shared/protocol/event-filter.ts";
+import { formatRequester, type Topic } from "#shared/protocol/event-filter.ts";
 import type { TokenEvent } from "../auth/token.ts";
 import { HIDDEN } from "../webhooks/url.ts";
-import { SEVERITY_WORDS, type WebhookEvent, whyChanged } from "../webhooks/news.ts";
-import { siteFieldsOf } from "#shared/core/cluster/requests/site-failover.ts";
-import { differenceText } from "#shared/domain/differences.ts";
-import { lossText } from "#shared/domain/watch.ts";
-import { counted } from "#shared/domain/plural.ts";
+import { SEVERITY_LABELS, type WebhookEvent, describeStateChange } from "../webhooks/news.ts";
+import { pickSiteFields } from "#shared/core/cluster/requests/site-failover.ts";
+import { formatDifference } from "#shared/domain/differences.ts";
+import { describeWatchedLoss } from "#shared/domain/watch.ts";
+import { pluralize } from "#shared/domain/plural.ts";
 
-type Commanded = Omit<Extract<LogEvent, { kind: "operator-command" }>, "kind">;
-type RefusedEvent = Commanded & { kind: "operator-refused"; code: string };
+type CommandFields = Omit<Extract<LogEvent, { kind: "operator-command" }>, "kind">;
+type RefusedEvent = CommandFields & { kind: "operator-refused"; code: string };
 
 export type LoggedEvent =
   | LogEvent
@@ -39,30 +39,30 @@ export interface StoredEvent {
   event: LoggedEvent;
 }
 
-type Kind = LoggedEvent["kind"];
-type Row<E> = [topic: Topic, sentence: (event: E) => string, internal?: typeof INTERNAL];
+type EventKind = LoggedEvent["kind"];
+type EventDefinition<E> = [topic: Topic, sentence: (event: E) => string, internal?: typeof INTERNAL];
 
 /** Marks a step of the protocol, which the console and the status page show only on request. */
 const INTERNAL = "internal";
 
-const STANDBY_NEWS = { current: "has a current copy", missing: "has no current copy", removed: "was removed" };
+const STANDBY_TEXTS = { current: "has a current copy", missing: "has no current copy", removed: "was removed" };
 
 const amount = ({ bytes, unit }: LogAmount): string => `${bytes} ${unit ?? "bytes"}`;
-const words = (code: string): string => code.replaceAll("-", " ");
-const who = ({ by }: { by: string }): string => personOf(by);
+const humanize = (code: string): string => code.replaceAll("-", " ");
+const who = ({ by }: { by: string }): string => formatRequester(by);
 
 /** Formats the command as it is typed in the console, without its values. */
-function typed({ command, member, force, site, acceptLoss }: Commanded): string {
+function formatCommand({ command, member, force, site, acceptLoss }: CommandFields): string {
   const [first, second] = command.split("-");
   const target = site === undefined ? (member === null ? "" : ` to ${member}`) : ` to site ${site}`;
   const line =
     first === "datasource"
       ? `datasource ${member} ${second}`
-      : `${words(command).replace("coordinator ", "")}${target}`;
+      : `${humanize(command).replace("coordinator ", "")}${target}`;
   return `\`${line}${force ? " --force" : ""}${acceptLoss ? " --accept-loss" : ""}\``;
 }
 
-export const EVENTS: { [K in Kind]: Row<LoggedEvent & { kind: K }> } = {
+export const EVENTS: { [K in EventKind]: EventDefinition<LoggedEvent & { kind: K }> } = {
   "coordinator-started": ["coordinator", () => "The coordinator started.", INTERNAL],
   "coordinator-taking-over": [
     "coordinator",
@@ -77,17 +77,20 @@ export const EVENTS: { [K in Kind]: Row<LoggedEvent & { kind: K }> } = {
     (e) =>
       `${e.host === null ? "The other coordinator takes over" : `${e.host} obeys a newer coordinator`}. This coordinator is no longer active.`,
   ],
-  "standby-changed": ["coordinator", (e) => `The standby coordinator at ${e.url} ${STANDBY_NEWS[e.to]}.`],
+  "standby-changed": ["coordinator", (e) => `The standby coordinator at ${e.url} ${STANDBY_TEXTS[e.to]}.`],
   "coordinator-backed-up": ["coordinator", (e) => `${who(e)} took a coordinator backup.`],
   "coordinator-behind-members": ["coordinator", (e) => `The coordinator's storage is older than what ${e.host} knows.`],
   "coordinator-restated": [
     "coordinator",
     (e) => `The coordinator rebuilt its state from the members. The primary is ${e.primary ?? "unknown"}.`,
   ],
-  "founding-blocked": ["coordinator", (e) => `The bootstrap is blocked: ${words(e.why)} (${listed(e.members)}).`],
+  "founding-blocked": [
+    "coordinator",
+    (e) => `The bootstrap is blocked: ${humanize(e.why)} (${joinWithAnd(e.members)}).`,
+  ],
   founded: ["coordinator", (e) => `The dataservice was bootstrapped with ${e.primary} as the primary.`],
-  "watched-loss": ["watch", lossText],
-  "watched-loss-over": ["watch", lossText],
+  "watched-loss": ["watch", describeWatchedLoss],
+  "watched-loss-over": ["watch", describeWatchedLoss],
   "durability-planned": [
     "durability",
     (e) => `After the adoption or bootstrap the durability is ${e.k === 0 ? "async" : `sync ${e.k}`}.`,
@@ -102,7 +105,7 @@ export const EVENTS: { [K in Kind]: Row<LoggedEvent & { kind: K }> } = {
     (e) =>
       e.lacking.length === 0
         ? `Interrex manages the dataservice: ${e.member} holds its lease, and every replica follows it.`
-        : `Interrex manages the dataservice, but the adoption of ${listed(e.lacking)} was not completed in time.`,
+        : `Interrex manages the dataservice, but the adoption of ${joinWithAnd(e.lacking)} was not completed in time.`,
   ],
   "operation-locked": ["coordinator", (e) => `Operation ${e.op} locked the dataservice.`, INTERNAL],
   "operation-unlocked": ["coordinator", (e) => `Operation ${e.op} unlocked the dataservice.`, INTERNAL],
@@ -122,15 +125,15 @@ export const EVENTS: { [K in Kind]: Row<LoggedEvent & { kind: K }> } = {
     INTERNAL,
   ],
   "promise-missing": ["primary", (e) => `${e.member} had to stop writing: ${e.detail}.`],
-  "failover-started": ["primary", (e) => `${fallOf(e)}. A successor is being chosen.`],
+  "failover-started": ["primary", (e) => `${describePrimaryLoss(e)}. A successor is being chosen.`],
   "site-failover": [
     "primary",
     (e) => `An operator fails over to site ${e.site}${e.mayLose ? ", and accepts that writes may be lost" : ""}.`,
   ],
-  "primary-fencing": ["primary", (e) => `${e.member} is being fenced (${words(e.cause)}).`],
-  "positions-collecting": ["primary", (e) => `The candidates are ${listed(e.candidates)}.`, INTERNAL],
+  "primary-fencing": ["primary", (e) => `${e.member} is being fenced (${humanize(e.cause)}).`],
+  "positions-collecting": ["primary", (e) => `The candidates are ${joinWithAnd(e.candidates)}.`, INTERNAL],
   "candidate-position": ["primary", (e) => `${e.member} is at ${e.lsn} on timeline ${e.timeline}.`, INTERNAL],
-  "candidate-passed-over": ["primary", (e) => `${e.member} cannot take over: ${ineligibleText(e.why)}.`],
+  "candidate-passed-over": ["primary", (e) => `${e.member} cannot take over: ${describeIneligible(e.why)}.`],
   "candidate-chosen": ["primary", (e) => `${e.member} was chosen as the next primary.`],
   "most-advanced": ["primary", (e) => `${e.member} is the most advanced replica.`, INTERNAL],
   "possible-loss": [
@@ -142,17 +145,17 @@ export const EVENTS: { [K in Kind]: Row<LoggedEvent & { kind: K }> } = {
   "suspicion-over": ["primary", (e) => `${e.member} reports again, and stays the primary.`],
   "read-quorum-awaited": [
     "primary",
-    (e) => `The failover waits for ${listed(e.missing)}, which may have acknowledged commits.`,
+    (e) => `The failover waits for ${joinWithAnd(e.missing)}, which may have acknowledged commits.`,
   ],
   "read-quorum-overridden": [
     "primary",
-    (e) => `${e.member} is promoted by force, without asking ${listed(e.missing)}.`,
+    (e) => `${e.member} is promoted by force, without asking ${joinWithAnd(e.missing)}.`,
   ],
   "tail-fetching": ["primary", (e) => `${e.member} fetches the last ${amount(e)} from ${e.from}.`, INTERNAL],
   "tail-salvaged": ["primary", (e) => `${e.member} fetched the last ${amount(e)} from ${e.from}.`],
   "tail-lost": [
     "primary",
-    (e) => `${e.member} could not fetch the last ${amount(e)} from ${e.from} (${words(e.code)}).`,
+    (e) => `${e.member} could not fetch the last ${amount(e)} from ${e.from} (${humanize(e.code)}).`,
   ],
   "failover-held-back": [
     "primary",
@@ -161,7 +164,7 @@ export const EVENTS: { [K in Kind]: Row<LoggedEvent & { kind: K }> } = {
   "members-awaited": [
     "primary",
     (e) =>
-      `All members were down. The failover waits up to ${formatSecondsToTenths(e.forMs)} for ${listed(e.members)}.`,
+      `All members were down. The failover waits up to ${formatSecondsToTenths(e.forMs)} for ${joinWithAnd(e.members)}.`,
   ],
   "failover-completed": [
     "primary",
@@ -175,14 +178,14 @@ export const EVENTS: { [K in Kind]: Row<LoggedEvent & { kind: K }> } = {
   "lease-without-end": ["primary", (e) => `${e.member} is silent, and its lease does not expire.`],
   "promises-outstanding": [
     "primary",
-    (e) => `The failover waits until the promises of ${listed(e.members)} have expired.`,
+    (e) => `The failover waits until the promises of ${joinWithAnd(e.members)} have expired.`,
   ],
   "electorate-empty": ["primary", (e) => `No other member can replace ${e.member}.`],
-  "upstream-asked": ["primary", (e) => `${e.member} checked the old primary: ${words(e.answer)}.`, INTERNAL],
+  "upstream-asked": ["primary", (e) => `${e.member} checked the old primary: ${humanize(e.answer)}.`, INTERNAL],
   "open-transactions": [
     "primary",
     (e) =>
-      `The switch ${e.fate === "awaited" ? "waits for" : `has ${e.fate}`} open transactions on ${e.member}: ${transactionLines(e).join("; ")}.`,
+      `The switch ${e.fate === "awaited" ? "waits for" : `has ${e.fate}`} open transactions on ${e.member}: ${formatTransactionLines(e).join("; ")}.`,
   ],
   "connectors-holding": ["primary", () => "Connectors hold new clients.", INTERNAL],
   "sessions-purging": ["primary", (e) => `The sessions on ${e.member} are being terminated.`, INTERNAL],
@@ -194,14 +197,15 @@ export const EVENTS: { [K in Kind]: Row<LoggedEvent & { kind: K }> } = {
         : `${e.count} sessions on ${e.member} were terminated.`,
     INTERNAL,
   ],
-  "readers-cut": ["primary", (e) => `Connectors will cut ${counted(e.count, "session")} of readers on ${e.member}.`],
+  "readers-cut": ["primary", (e) => `Connectors will cut ${pluralize(e.count, "session")} of readers on ${e.member}.`],
   "readers-terminated": [
     "primary",
-    (e) => `The promotion has terminated readers on ${e.member}: ${sessionLines(e).join("; ")}.`,
+    (e) => `The promotion has terminated readers on ${e.member}: ${formatSessionLines(e).join("; ")}.`,
   ],
   "sessions-moved": [
     "primary",
-    (e) => `Connectors moved ${counted(e.moved, "session")}${e.cut.map((each) => `; cut ${cutText(each)}`).join("")}.`,
+    (e) =>
+      `Connectors moved ${pluralize(e.moved, "session")}${e.cut.map((each) => `; cut ${formatCutCount(each)}`).join("")}.`,
   ],
   "transactions-flushing": ["primary", (e) => `The last transactions are being flushed (${e.member}).`, INTERNAL],
   "prior-primary-returning": [
@@ -215,7 +219,7 @@ export const EVENTS: { [K in Kind]: Row<LoggedEvent & { kind: K }> } = {
     (e) =>
       e.count === 0
         ? `The target ${e.member} could not be compared with the primary.`
-        : `The target ${e.member} is not configured like the primary: ${e.differences.map((each) => differenceText(each, e)).join("; ")}.`,
+        : `The target ${e.member} is not configured like the primary: ${e.differences.map((each) => formatDifference(each, e)).join("; ")}.`,
   ],
   "target-has-defects": [
     "primary",
@@ -228,7 +232,7 @@ export const EVENTS: { [K in Kind]: Row<LoggedEvent & { kind: K }> } = {
   ],
   "switch-completed": ["primary", (e) => `The switch to ${e.member} is complete.`],
   "switch-target-failed": ["primary", (e) => `${e.member} has failed before the switch to it was complete.`],
-  "switch-rolled-back": ["primary", (e) => `The switch failed (${words(e.code)}), and is being rolled back.`],
+  "switch-rolled-back": ["primary", (e) => `The switch failed (${humanize(e.code)}), and is being rolled back.`],
   "switch-undone": [
     "primary",
     (e) => `The switch was rolled back. ${e.serving ?? "No member"} was seen to serve clients.`,
@@ -236,7 +240,7 @@ export const EVENTS: { [K in Kind]: Row<LoggedEvent & { kind: K }> } = {
 
   "datasource-changed": [
     "members",
-    (e) => `${e.member} is ${e.to.toUpperCase()}${e.reason.kind === "none" ? "" : `: ${whyChanged(e)}`}.`,
+    (e) => `${e.member} is ${e.to.toUpperCase()}${e.reason.kind === "none" ? "" : `: ${describeStateChange(e)}`}.`,
   ],
   "datasource-set": ["members", (e) => `${e.member} was set ${e.to.toUpperCase()}.`, INTERNAL],
   "member-strayed": ["members", (e) => `${e.member} has data of an epoch that the restored coordinator does not know.`],
@@ -257,7 +261,7 @@ export const EVENTS: { [K in Kind]: Row<LoggedEvent & { kind: K }> } = {
   "replicator-awaited": ["members", (e) => `Waiting for the replication of ${e.member}.`, INTERNAL],
   "replicator-degraded": ["members", (e) => `The replication of ${e.member} is degraded.`, INTERNAL],
   "service-recovering": ["members", () => "All failed members are being recovered.", INTERNAL],
-  "service-recovered": ["members", (e) => `${counted(e.count, "member was", "members were")} recovered.`, INTERNAL],
+  "service-recovered": ["members", (e) => `${pluralize(e.count, "member was", "members were")} recovered.`, INTERNAL],
   "no-active-primary": ["members", () => "There is no primary to recover members from."],
   "recovery-found": ["members", (e) => `${e.member} needs a recovery.`, INTERNAL],
   "recovery-started": ["members", (e) => `${e.member} is being recovered.`],
@@ -280,7 +284,7 @@ export const EVENTS: { [K in Kind]: Row<LoggedEvent & { kind: K }> } = {
   "recovery-completed": ["members", (e) => `${e.member} was recovered.`],
   "recovery-failed": [
     "members",
-    (e) => `The recovery of ${e.member} failed: ${recoveryCause(e.code)}${e.detail ? ` (${e.detail})` : ""}.`,
+    (e) => `The recovery of ${e.member} failed: ${describeRecoveryFailure(e.code)}${e.detail ? ` (${e.detail})` : ""}.`,
   ],
   "provision-started": [
     "members",
@@ -288,7 +292,7 @@ export const EVENTS: { [K in Kind]: Row<LoggedEvent & { kind: K }> } = {
   ],
   "backup-started": ["members", (e) => `${e.member} began backup ${e.backup}, asked for by ${who(e)}.`],
   "backup-completed": ["members", (e) => `${e.member} completed backup ${e.backup}${e.label && `: ${e.label}`}.`],
-  "backup-failed": ["members", (e) => `Backup ${e.backup} of ${e.member} failed (${words(e.code)}): ${e.detail}.`],
+  "backup-failed": ["members", (e) => `Backup ${e.backup} of ${e.member} failed (${humanize(e.code)}): ${e.detail}.`],
   "verify-started": ["members", (e) => `${e.member} began verification ${e.verify}, asked for by ${who(e)}.`],
   "verify-completed": [
     "members",
@@ -296,7 +300,7 @@ export const EVENTS: { [K in Kind]: Row<LoggedEvent & { kind: K }> } = {
   ],
   "verify-failed": [
     "members",
-    (e) => `Verification ${e.verify} on ${e.member} failed (${words(e.code)}): ${e.detail}.`,
+    (e) => `Verification ${e.verify} on ${e.member} failed (${humanize(e.code)}): ${e.detail}.`,
   ],
   "server-restarting": ["members", (e) => `The server of ${e.member} is being restarted.`],
   "delay-awaited": [
@@ -306,7 +310,11 @@ export const EVENTS: { [K in Kind]: Row<LoggedEvent & { kind: K }> } = {
   "restart-left-out": ["members", (e) => `${e.member} is not restarted, because it is ${e.state.toUpperCase()}.`],
   "system-accepted": ["members", (e) => `The upgraded cluster of ${e.member} was accepted.`],
 
-  "sync-set-told": ["durability", (e) => `${e.member} was told to wait for ${e.k} of ${listed(e.members)}.`, INTERNAL],
+  "sync-set-told": [
+    "durability",
+    (e) => `${e.member} was told to wait for ${e.k} of ${joinWithAnd(e.members)}.`,
+    INTERNAL,
+  ],
   "sync-set-taken": ["durability", (e) => `${e.member} uses sync set ${e.version}.`, INTERNAL],
   "sync-sets-covered": ["durability", (e) => `Sync set ${e.version} replaced the earlier ones.`, INTERNAL],
   "sync-degraded": [
@@ -335,17 +343,20 @@ export const EVENTS: { [K in Kind]: Row<LoggedEvent & { kind: K }> } = {
     (e) => `Durability is being changed from ${e.from} to ${e.to}${e.dropsDegrade ? ", and degrade is dropped" : ""}.`,
   ],
   "durability-changed": ["durability", (e) => `Durability is now ${e.to}.`],
-  "durability-unchanged": ["durability", (e) => `Durability was not changed: ${words(e.code)}.`],
+  "durability-unchanged": ["durability", (e) => `Durability was not changed: ${humanize(e.code)}.`],
   "durability-awaited": [
     "durability",
-    (e) => `Durability is ${e.to}, but not yet in effect everywhere: ${words(e.code)}.`,
+    (e) => `Durability is ${e.to}, but not yet in effect everywhere: ${humanize(e.code)}.`,
   ],
 
-  "problem-raised": ["problems", (e) => `${SEVERITY_WORDS[e.severity]}: ${sentence(e.detail)}`],
-  "problem-resolved": ["problems", (e) => `${e.replacedBy ? "Replaced" : "Resolved"}: ${sentence(e.detail)}`],
+  "problem-raised": ["problems", (e) => `${SEVERITY_LABELS[e.severity]}: ${withFullStop(e.detail)}`],
+  "problem-resolved": ["problems", (e) => `${e.replacedBy ? "Replaced" : "Resolved"}: ${withFullStop(e.detail)}`],
 
-  "operator-command": ["operators", (e) => `${who(e)} gave the command ${typed(e)}.`],
-  "operator-refused": ["operators", (e) => `${who(e)} was refused the command ${typed(e)}: ${words(e.code)}.`],
+  "operator-command": ["operators", (e) => `${who(e)} gave the command ${formatCommand(e)}.`],
+  "operator-refused": [
+    "operators",
+    (e) => `${who(e)} was refused the command ${formatCommand(e)}: ${humanize(e.code)}.`,
+  ],
   "operation-cancelled": ["operators", (e) => `${who(e)} cancelled operation ${e.op}.`],
   "hosts-unconfirmed": [
     "operators",
@@ -354,14 +365,18 @@ export const EVENTS: { [K in Kind]: Row<LoggedEvent & { kind: K }> } = {
   "policy-changed": ["operators", (e) => `The policy changed from ${e.from.toUpperCase()} to ${e.to.toUpperCase()}.`],
   "setting-changed": [
     "operators",
-    (e) => `${who(e)} changed ${typedName(e.setting)} from ${String(e.from)} to ${String(e.to)}.`,
+    (e) => `${who(e)} changed ${toSettingName(e.setting)} from ${String(e.from)} to ${String(e.to)}.`,
   ],
   "config-started": [
     "operators",
     (e) =>
       `${who(e)} asked for version ${e.number} of the configuration: ${[...e.names, ...(e.hasRules ? ["pg_hba.conf"] : [])].join(", ") || "nothing differs"}.`,
   ],
-  "config-tried": ["members", (e) => `Version ${e.number} has passed its trial on ${listed(e.members)}.`, INTERNAL],
+  "config-tried": [
+    "members",
+    (e) => `Version ${e.number} has passed its trial on ${joinWithAnd(e.members)}.`,
+    INTERNAL,
+  ],
   "config-restarting": [
     "members",
     (e) =>
@@ -370,12 +385,13 @@ export const EVENTS: { [K in Kind]: Row<LoggedEvent & { kind: K }> } = {
   "config-applied": ["members", (e) => `${e.member} has version ${e.number} of the configuration.`],
   "config-failed": [
     "members",
-    (e) => sentence(`Version ${e.number} of the configuration failed${e.member ? ` on ${e.member}` : ""}: ${e.detail}`),
+    (e) =>
+      withFullStop(`Version ${e.number} of the configuration failed${e.member ? ` on ${e.member}` : ""}: ${e.detail}`),
   ],
   "config-ended": [
     "operators",
     (e) =>
-      `The change of the configuration ${e.outcome === "completed" ? "is complete" : "was given up"}: version ${e.number} is in force${e.unconfirmed.length > 0 ? `, but not confirmed by ${listed(e.unconfirmed)}` : ""}.`,
+      `The change of the configuration ${e.outcome === "completed" ? "is complete" : "was given up"}: version ${e.number} is in force${e.unconfirmed.length > 0 ? `, but not confirmed by ${joinWithAnd(e.unconfirmed)}` : ""}.`,
   ],
   "config-adopted": [
     "coordinator",
@@ -390,7 +406,7 @@ export const EVENTS: { [K in Kind]: Row<LoggedEvent & { kind: K }> } = {
   "member-removed": ["operators", (e) => `${who(e)} removed the member ${e.member}.`],
   "site-changed": [
     "operators",
-    (e) => `${who(e)} put ${listed(e.hosts)} into ${e.site === null ? "no site" : `site ${e.site}`}.`,
+    (e) => `${who(e)} put ${joinWithAnd(e.hosts)} into ${e.site === null ? "no site" : `site ${e.site}`}.`,
   ],
   "router-added": ["operators", (e) => `${who(e)} added the router ${e.host}.`],
   "router-removed": ["operators", (e) => `${who(e)} removed the router ${e.host}.`],
@@ -408,8 +424,8 @@ export const EVENTS: { [K in Kind]: Row<LoggedEvent & { kind: K }> } = {
     "operators",
     (e) =>
       e.stage === "asked"
-        ? `${who(e)} asked for new secrets: ${listed(e.secrets)}.`
-        : `The rotation of ${listed(e.secrets)} has ${e.stage === "ended" ? "ended" : `reached the stage '${e.stage}'`}.`,
+        ? `${who(e)} asked for new secrets: ${joinWithAnd(e.secrets)}.`
+        : `The rotation of ${joinWithAnd(e.secrets)} has ${e.stage === "ended" ? "ended" : `reached the stage '${e.stage}'`}.`,
   ],
   forbidden: ["operators", (e) => `The ${e.tokenKind} token ${e.token} was refused: it lacks the right '${e.right}'.`],
   "webhook-created": ["operators", (e) => `${who(e)} created a webhook to ${e.origin}.`],
@@ -423,12 +439,12 @@ export const EVENT_KINDS: readonly string[] = Object.keys(EVENTS);
 
 /** Spec: TOKEN-2 */
 export function refusedEvent(
-  asked: { command: OperatorRequest; by: string; force: boolean },
+  request: { command: OperatorRequest; by: string; force: boolean },
   code: string,
 ): RefusedEvent {
-  const { command, by, force } = asked;
+  const { command, by, force } = request;
   const member = "member" in command ? command.member : "to" in command ? command.to : null;
-  return { kind: "operator-refused", command: command.kind, member, by, force, code, ...siteFieldsOf(command) };
+  return { kind: "operator-refused", command: command.kind, member, by, force, code, ...pickSiteFields(command) };
 }
 
 /** Hides a webhook's origin in an event, for a caller who may not manage webhooks. */
@@ -437,13 +453,13 @@ export function withoutOrigin(stored: StoredEvent): StoredEvent {
 }
 
 /** Converts an event to its API form. An event whose kind only an earlier version knew has no text. */
-export function eventLine({ id, wallMs, event }: StoredEvent): EventLine {
+export function toEventLine({ id, wallMs, event }: StoredEvent): EventLine {
   const { kind, ...data } = event;
   if (!Object.hasOwn(EVENTS, kind)) return { id, wallMs, kind, data };
-  const [topic, textOf, internal] = EVENTS[kind] as Row<LoggedEvent>;
-  return { id, wallMs, kind, data, text: textOf(event), topic, isInternal: internal !== undefined };
+  const [topic, describe, internal] = EVENTS[kind] as EventDefinition<LoggedEvent>;
+  return { id, wallMs, kind, data, text: describe(event), topic, isInternal: internal !== undefined };
 }
 
 export function eventText(event: LoggedEvent): string {
-  return (EVENTS[event.kind] as Row<LoggedEvent>)[1](event);
+  return (EVENTS[event.kind] as EventDefinition<LoggedEvent>)[1](event);
 }

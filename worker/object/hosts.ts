@@ -6,22 +6,22 @@ import { randomBytes } from "node:crypto";
 import type { HostChange } from "#shared/domain/host-change.ts";
 import type { DurableState, ClusterState, ReplyBody } from "#shared/core/cluster/state.ts";
 import { isBarred } from "#shared/core/cluster/identity/barred-hosts.ts";
-import { isOfReplacedHost } from "#shared/core/cluster/identity/replaced-hosts.ts";
+import { isFromReplacedHost } from "#shared/core/cluster/identity/replaced-hosts.ts";
 import type { TokenLine } from "#shared/protocol/api.ts";
 import type { Hosts, HostView } from "#shared/protocol/hosts.ts";
 import type { Clock } from "#shared/core/cluster/shell.ts";
 import type { Poll, Reply } from "#shared/domain/messages.ts";
 import { KNOWS_OWN_BAR } from "#shared/domain/protocol-history.ts";
-import { type Answer, type Change, refuse, type Refused } from "../answer.ts";
+import { type RpcResult, type ChangeContext, refuse, type Refused } from "../answer.ts";
 import { type Macs, equalInConstantTime } from "../auth/mac.ts";
-import { revokeToken, tokenLine } from "../auth/manage-tokens.ts";
+import { revokeToken, toTokenLine } from "../auth/manage-tokens.ts";
 import { newToken } from "../auth/token.ts";
 import type { Dataservice } from "./dataservice.ts";
 import type { Store } from "./store.ts";
-import { type Keyring, seedOf } from "../auth/keyring.ts";
+import { type Keyring, getActiveSeed } from "../auth/keyring.ts";
 import { asIfManaged, isWatched, observedPrimary } from "#shared/core/cluster/watch/observed.ts";
 
-export function hostsOf({ identities, members }: DurableState): Hosts {
+export function listHosts({ identities, members }: DurableState): Hosts {
   return {
     members: Object.values(members).map(({ name, priority, neverPrimary }) => ({ name, priority, neverPrimary })),
     routers: Object.keys(identities).filter((name) => !Object.hasOwn(members, name)),
@@ -42,15 +42,15 @@ export interface HostChangeOptions {
 export function changeHosts(
   { dataservice, store, macs, clock, by }: HostChangeOptions,
   change: HostChange,
-): Answer<string | null> {
+): RpcResult<string | null> {
   const time = clock.read();
   let token: string | null = null;
   const done = dataservice.step({ kind: "hosts", change, by }, () => {
-    const about = { store, dataservice: dataservice.name, by, wallMs: time.wallMs };
-    if (change.kind === "replace-member") revokeTokensOf(about, change.name);
+    const context = { store, dataservice: dataservice.name, by, wallMs: time.wallMs };
+    if (change.kind === "replace-member") revokeHostTokens(context, change.name);
     if (change.kind === "add-member" || change.kind === "replace-member" || change.kind === "add-router")
-      token = tokenFor(about, change.name, macs);
-    if (change.kind === "remove-member" || change.kind === "remove-router") revokeTokensOf(about, change.name);
+      token = createAgentToken(context, change.name, macs);
+    if (change.kind === "remove-member" || change.kind === "remove-router") revokeHostTokens(context, change.name);
   });
   return done.ok ? { ok: true, value: token } : done;
 }
@@ -61,7 +61,7 @@ export function changeHosts(
  */
 export function explainRefusal(refused: Refused, state: ClusterState | undefined, poll: Poll): Refused {
   if (refused.code !== "unauthorized" || !state) return refused;
-  if (isOfReplacedHost(state, poll))
+  if (isFromReplacedHost(state, poll))
     return refuse("host-replaced", `another host is '${poll.host}' now: run \`rex agent remove --apply\` on this one`);
   if (poll.protocol < KNOWS_OWN_BAR || !isBarred(state, poll.host)) return refused;
   return refuse(
@@ -79,34 +79,34 @@ export function explainRefusal(refused: Refused, state: ClusterState | undefined
 export function revokeLastToken(
   { dataservice, store, clock, by }: HostChangeOptions,
   id: string,
-): Answer<TokenLine> | null {
+): RpcResult<TokenLine> | null {
   const token = store.tokens.find(id);
   const { wallMs } = clock.read();
   const valid = store.tokens.list().filter(({ expiresWallMs = Infinity }) => expiresWallMs > wallMs);
   if (!token?.host || valid.some((other) => other.host === token.host && other.id !== id)) return null;
-  const about = { store, dataservice: dataservice.name, by, wallMs };
+  const context = { store, dataservice: dataservice.name, by, wallMs };
   const change = { kind: "bar-host", name: token.host } as const;
-  const done = dataservice.step({ kind: "hosts", change, by }, () => revokeToken(about, id));
-  return done.ok ? { ok: true, value: tokenLine(token) } : done;
+  const done = dataservice.step({ kind: "hosts", change, by }, () => revokeToken(context, id));
+  return done.ok ? { ok: true, value: toTokenLine(token) } : done;
 }
 
-function tokenFor({ store, dataservice, by, wallMs }: Change<Store>, host: string, macs: Macs): string {
+function createAgentToken({ store, dataservice, by, wallMs }: ChangeContext<Store>, host: string, macs: Macs): string {
   const { text, token } = newToken(macs, "agent", dataservice);
   store.tokens.add(token, { host, label: null }, wallMs);
   store.appendEvent({ kind: "token-created", token: token.id, tokenKind: "agent", host, label: null, by }, wallMs);
   return text;
 }
 
-function revokeTokensOf(change: Change<Store>, host: string): void {
+function revokeHostTokens(change: ChangeContext<Store>, host: string): void {
   for (const token of change.store.tokens.list()) if (token.host === host) revokeToken(change, token.id);
 }
 
-export function hostViewOf(
+export function buildHostView(
   state: ClusterState,
   host: string,
   wallMs: number,
   { macs, keyring }: { macs: Macs; keyring: Keyring },
-): Answer<HostView> {
+): RpcResult<HostView> {
   const { durable, live } = state;
   if (!Object.hasOwn(durable.identities, host)) {
     return refuse("unknown-member", `host: '${host}' is not a host of '${durable.dataservice}'`);
@@ -118,14 +118,14 @@ export function hostViewOf(
     agent: live.hosts[name]?.poll.peer ?? null,
   }));
   const isMember = Object.hasOwn(durable.members, host);
-  const peerKey = macs.peerKey(durable.dataservice, seedOf(keyring, "peer-key"));
+  const peerKey = macs.peerKey(durable.dataservice, getActiveSeed(keyring, "peer-key"));
   const engine = Object.values(live.hosts).find(({ poll }) => poll.server)?.poll.server?.engine;
   const { legacy, startCount, streamTag: reported } = durable.identities[host] ?? {};
   // The name belonged to another host that was replaced or removed, so the new host gets a stream tag of its own.
   // Spec: HOSTS-3
   const streamTag = startCount === 0 && isBarred({ durable }, host) ? randomBytes(3).toString("hex") : reported;
   const primary = isWatched(state) ? observedPrimary(state) : "primary" in durable.phase ? durable.phase.primary : null;
-  const more = {
+  const optionalFields = {
     ...(isWatched(state) && { watched: true as const }),
     ...(primary !== null && { primary }),
     ...(engine && { engine }),
@@ -133,13 +133,16 @@ export function hostViewOf(
     ...(isMember && {
       isNeverPrimary: durable.members[host]?.neverPrimary,
       streamTag,
-      replicationPassword: macs.replicationPassword(durable.dataservice, seedOf(keyring, "replication")),
+      replicationPassword: macs.replicationPassword(durable.dataservice, getActiveSeed(keyring, "replication")),
     }),
   };
-  return { ok: true, value: { host, isMember, wallMs, durability: durable.durability, peerKey, members, ...more } };
+  return {
+    ok: true,
+    value: { host, isMember, wallMs, durability: durable.durability, peerKey, members, ...optionalFields },
+  };
 }
 
-export function signedReply(macs: Macs, dataservice: string, body: ReplyBody): Omit<Reply, "peerKey"> {
+export function signReply(macs: Macs, dataservice: string, body: ReplyBody): Omit<Reply, "peerKey"> {
   const { leaseEndedEpoch: epoch, voucher, installation, ...reply } = body;
   const mac = macs.voucher(dataservice, voucher);
   const leaseEnded = epoch === null ? null : { epoch, mac: macs.leaseEnded(dataservice, epoch) };
@@ -148,7 +151,7 @@ export function signedReply(macs: Macs, dataservice: string, body: ReplyBody): O
 }
 
 /** Returns the installation number in a poll, or 0 if it was not signed with this secret. Spec: ONE-2 */
-export function signedNumber(macs: Macs, { dataservice, installation }: Poll): number {
+export function verifyInstallationNumber(macs: Macs, { dataservice, installation }: Poll): number {
   if (!installation) return 0;
   const { number, mac } = installation;
   return equalInConstantTime(mac, macs.installation(dataservice, number)) ? number : 0;

@@ -7,21 +7,21 @@ import {
   type OperationRecord,
 } from "#shared/core/cluster/state.ts";
 import type { DurabilityChange, OperatorCommand, OperationStatus, Status } from "#shared/protocol/api.ts";
-import { copyOf } from "#shared/core/cluster/operation-view.ts";
-import { stageOf } from "#shared/core/cluster/operations/long-transactions.ts";
-import { transcriptOf } from "#shared/protocol/transcript.ts";
+import { copyView } from "#shared/core/cluster/operation-view.ts";
+import { getPreparingStage } from "#shared/core/cluster/operations/long-transactions.ts";
+import { renderTranscript } from "#shared/protocol/transcript.ts";
 import type { FailedRecovery } from "#shared/core/cluster/problems/member.ts";
 import { refuse, type Refused } from "../answer.ts";
 import type { Store } from "./store.ts";
-import { commandRow } from "#shared/domain/commands.ts";
+import { findCommandRow } from "#shared/domain/commands.ts";
 import { unconfirmedHosts } from "#shared/core/cluster/confirmations.ts";
 
-export function requestOf(command: OperatorCommand): OperatorRequest {
+export function toOperatorRequest(command: OperatorCommand): OperatorRequest {
   const { command: kind, force: _, ...fields } = { force: false, ...command };
-  if (command.command === "set-durability") return { kind: command.command, sync: syncOf(command) };
+  if (command.command === "set-durability") return { kind: command.command, sync: toSyncPolicy(command) };
   if (kind === "coordinator-takeover") return { kind, random: Math.random() };
   // The state machine expects null for a member that the coordinator should choose.
-  const takes = commandRow(kind)?.takes ?? [];
+  const takes = findCommandRow(kind)?.takes ?? [];
   return {
     kind,
     ...(takes.includes("to") && { to: null }),
@@ -31,7 +31,7 @@ export function requestOf(command: OperatorCommand): OperatorRequest {
 }
 
 /** Returns how many replicas must acknowledge a commit, or null for asynchronous durability. */
-function syncOf({ durability, sync }: DurabilityChange): SyncPolicy | null {
+function toSyncPolicy({ durability, sync }: DurabilityChange): SyncPolicy | null {
   return durability === "async" ? null : (sync ?? DEFAULT_SYNC_POLICY);
 }
 
@@ -57,11 +57,11 @@ export function operationStatus(
   const confirmation = state.durable.confirmations?.find(({ operation }) => operation?.op === record.op);
   return {
     ...record,
-    kind: (commandRow(command)?.listedAs ?? command) as OperationStatus["kind"],
+    kind: (findCommandRow(command)?.listedAs ?? command) as OperationStatus["kind"],
     command,
-    ...(state.durable.operation?.op === record.op && copyOf(state)),
+    ...(state.durable.operation?.op === record.op && copyView(state)),
     ...(confirmation && { unconfirmed: unconfirmedHosts(state, confirmation) }),
-    transcript: transcriptOf(store.transcript(record.op), {
+    transcript: renderTranscript(store.transcript(record.op), {
       ...names,
       operation: command,
       isRunning: record.state === "running",
@@ -72,11 +72,14 @@ export function operationStatus(
 /** Adds to the status the open transactions that a switch is waiting for. They are stored only in its transcript. */
 export function withTransactions(status: Status, store: Pick<Store, "transcript">, { durable }: ClusterState): Status {
   const { plan } = durable;
-  const stage = plan?.kind === "switch" ? stageOf(plan.step)?.kind : undefined;
+  const stage = plan?.kind === "switch" ? getPreparingStage(plan.step)?.kind : undefined;
   if (!status.operation || (stage !== "waiting" && stage !== "rolling-back")) return status;
-  const named = store.transcript(status.operation.op).findLast((entry) => entry.kind === "open-transactions");
-  if (!named) return status;
-  return { ...status, operation: { ...status.operation, transactions: { count: named.count, oldest: named.oldest } } };
+  const lastReport = store.transcript(status.operation.op).findLast((entry) => entry.kind === "open-transactions");
+  if (!lastReport) return status;
+  return {
+    ...status,
+    operation: { ...status.operation, transactions: { count: lastReport.count, oldest: lastReport.oldest } },
+  };
 }
 
 /** Only this many of the newest operations are searched, because older failures no longer matter. */

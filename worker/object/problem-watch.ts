@@ -1,21 +1,26 @@
 /** Reviews the problems of a dataservice, stores which are raised, and writes their events. */
-import { type Beside, problemListOf } from "#shared/core/cluster/problem-list.ts";
-import { isSilenceRaised, type Raised, REVIEW_EVERY_MS, reviewProblems } from "#shared/core/cluster/problems/raised.ts";
+import { type ProblemContext, buildProblemList } from "#shared/core/cluster/problem-list.ts";
+import {
+  isSilenceRaised,
+  type RaisedProblems,
+  REVIEW_EVERY_MS,
+  reviewProblems,
+} from "#shared/core/cluster/problems/raised.ts";
 import type { CoordinatorSite } from "#shared/core/cluster/problems/sites.ts";
-import type { Time } from "#shared/core/cluster/shell.ts";
+import type { ClockReading } from "#shared/core/cluster/shell.ts";
 import type { ClusterState, ClusterStep } from "#shared/core/cluster/state.ts";
-import { attachedIncident } from "../incidents/attached.ts";
+import { findAttachedIncident } from "../incidents/attached.ts";
 import { failedRecoveries } from "./operations.ts";
 import type { Store } from "./store.ts";
 
 /** Reviews are throttled, because agents poll 50 times a second during an operation. */
 const MIN_REVIEW_GAP_MS = 1_000;
 
-export class ProblemWatch implements Beside {
+export class ProblemWatch implements ProblemContext {
   readonly coordinatorSite: CoordinatorSite;
   readonly #store: Store;
   readonly #transaction: (change: () => void) => void;
-  #raised: Raised;
+  #raised: RaisedProblems;
 
   constructor(store: Store, transaction: (change: () => void) => void, coordinatorSite: CoordinatorSite) {
     this.coordinatorSite = coordinatorSite;
@@ -24,7 +29,7 @@ export class ProblemWatch implements Beside {
     this.#raised = store.raised();
   }
 
-  get raised(): Raised {
+  get raised(): RaisedProblems {
     return this.#raised;
   }
 
@@ -34,7 +39,7 @@ export class ProblemWatch implements Beside {
   }
 
   /** Reviews the problems if that is due. It writes only if the review produces an event. */
-  afterStep({ state, events }: ClusterStep, now: Time): void {
+  afterStep({ state, events }: ClusterStep, now: ClockReading): void {
     const isDue = Math.abs(now.wallMs - this.#raised.reviewedWallMs) >= MIN_REVIEW_GAP_MS;
     if (isDue || events.some(({ kind }) => kind === "primary-opened")) this.#review(state, now, false);
   }
@@ -43,7 +48,7 @@ export class ProblemWatch implements Beside {
    * Reviews the problems, and also stores those that are not raised yet. While no request arrives, each alarm may start
    * a new instance, which would otherwise forget them.
    */
-  atAlarm(state: ClusterState, now: Time): void {
+  atAlarm(state: ClusterState, now: ClockReading): void {
     this.#review(state, now, true);
   }
 
@@ -51,22 +56,23 @@ export class ProblemWatch implements Beside {
    * Returns when the alarm must fire for the next review, or null if only a request can change anything.
    * Spec: PROBLEM-3
    */
-  dueMs(state: ClusterState, now: Time): number | null {
+  dueMs(state: ClusterState, now: ClockReading): number | null {
     const { phase, watch } = state.durable;
-    const isIdle = (phase.kind === "founding" && !watch?.primary) || isSilenceRaised(this.#raised, seenAt(state, now));
+    const isIdle =
+      (phase.kind === "founding" && !watch?.primary) || isSilenceRaised(this.#raised, withCurrentTime(state, now));
     return isIdle ? null : now.wallMs + REVIEW_EVERY_MS;
   }
 
-  #review(last: ClusterState, now: Time, storesWaits: boolean): void {
-    const state = seenAt(last, now);
-    const { found, unlisted } = problemListOf(state, failedRecoveries(this.#store, state), this);
+  #review(last: ClusterState, now: ClockReading, storesPending: boolean): void {
+    const state = withCurrentTime(last, now);
+    const { found, unlisted } = buildProblemList(state, failedRecoveries(this.#store, state), this);
     const { raised, events } = reviewProblems(this.#raised, state, found, unlisted);
-    const hasChanged = storesWaits && JSON.stringify(raised.entries) !== JSON.stringify(this.#store.raised().entries);
+    const hasChanged = storesPending && JSON.stringify(raised.entries) !== JSON.stringify(this.#store.raised().entries);
     if (events.length > 0 || hasChanged)
       this.#transaction(() => {
         this.#store.saveRaised(raised);
         for (const event of events)
-          this.#store.appendEvent(event, now.wallMs, () => attachedIncident(this.#store.incidents, event, state));
+          this.#store.appendEvent(event, now.wallMs, () => findAttachedIncident(this.#store.incidents, event, state));
       });
     this.#raised = raised;
   }
@@ -77,7 +83,7 @@ export class ProblemWatch implements Beside {
  * here (Spec: STATE-8). The clock is at least one poll interval, or else each instance that the alarm starts would
  * excuse a silent primary for that long again.
  */
-function seenAt(state: ClusterState, { at, wallMs }: Time): ClusterState {
+function withCurrentTime(state: ClusterState, { at, wallMs }: ClockReading): ClusterState {
   const { live, durable } = state;
   return { ...state, live: { ...live, at: Math.max(live.at, at - live.originAt, durable.settings.pollMs), wallMs } };
 }

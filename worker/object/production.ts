@@ -1,6 +1,6 @@
 /** Collects what `validate` needs from the tables that are outside of the state machine. */
-import type { Surroundings } from "#shared/core/cluster/production.ts";
-import { type Problem, problemOf } from "#shared/domain/problems/declare.ts";
+import type { ProductionContext } from "#shared/core/cluster/production.ts";
+import { type Problem, buildProblem } from "#shared/domain/problems/declare.ts";
 import { BACKUP_WARNINGS } from "#shared/domain/problems/disasters.ts";
 import { mayBeTeams } from "#shared/domain/teams.ts";
 import type { LoggedEvent } from "./events.ts";
@@ -13,7 +13,7 @@ const MISSED_HEARTBEAT_MS = 90_000;
  * After these events, agents hold tokens that an earlier backup does not have, so restoring it would lock them out.
  * That includes a joining agent, which exchanges the token of its join line.
  */
-const LOCKING_OUT: LoggedEvent["kind"][] = [
+const LOCKOUT_EVENTS: LoggedEvent["kind"][] = [
   "host-replaced",
   "member-added",
   "rotation",
@@ -22,8 +22,8 @@ const LOCKING_OUT: LoggedEvent["kind"][] = [
 ];
 
 /** These events make a backup outdated, because a restored coordinator does not learn of them from the members. */
-const OUTDATING: LoggedEvent["kind"][] = [
-  ...LOCKING_OUT,
+const BACKUP_OUTDATING_EVENTS: LoggedEvent["kind"][] = [
+  ...LOCKOUT_EVENTS,
   "config-ended",
   "durability-changed",
   "member-changed",
@@ -39,11 +39,11 @@ const OUTDATING: LoggedEvent["kind"][] = [
 /** Returns the warning about an outdated coordinator backup that `validate` shows even without `--production`. */
 export function coordinatorBackupWarnings(store: Store): Problem[] {
   const last = store.newestEvent(["coordinator-backed-up"]);
-  if (!last || (store.newestEvent(LOCKING_OUT)?.id ?? 0) <= last.id) return [];
-  return [problemOf(BACKUP_WARNINGS, "coordinator-backup-outdated", {})];
+  if (!last || (store.newestEvent(LOCKOUT_EVENTS)?.id ?? 0) <= last.id) return [];
+  return [buildProblem(BACKUP_WARNINGS, "coordinator-backup-outdated", {})];
 }
 
-export function surroundingsOf(store: Store, isSelfHosted: boolean): Surroundings {
+export function readSurroundings(store: Store, isSelfHosted: boolean): ProductionContext {
   const webhooks = store.webhooks
     .list()
     .filter(({ events, disabledWallMs }) => disabledWallMs === null && events?.includes("problem-raised") !== false)
@@ -64,6 +64,6 @@ export function surroundingsOf(store: Store, isSelfHosted: boolean): Surrounding
     });
   const last = store.newestEvent(["coordinator-backed-up"]);
   if (last?.event.kind !== "coordinator-backed-up") return { isSelfHosted, webhooks, backup: null };
-  const isOutdated = (store.newestEvent(OUTDATING)?.id ?? 0) > last.id;
+  const isOutdated = (store.newestEvent(BACKUP_OUTDATING_EVENTS)?.id ?? 0) > last.id;
   return { isSelfHosted, webhooks, backup: { wallMs: last.wallMs, standby: last.event.standby, isOutdated } };
 }

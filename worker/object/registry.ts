@@ -7,7 +7,7 @@
  * deletion can overlap, so both add the name once more afterwards if the dataservice exists.
  */
 import { DurableObject } from "cloudflare:workers";
-import { isOfCheck } from "#shared/domain/coordinator-check.ts";
+import { isCheckDataservice } from "#shared/domain/coordinator-check.ts";
 import type { Dataservices } from "#shared/protocol/api.ts";
 import { migrate, type Migration } from "./migrations.ts";
 
@@ -52,7 +52,7 @@ export class Registry extends DurableObject<unknown> {
       this.#sql.exec("DELETE FROM dataservices WHERE name = ?", name);
       // The temporary dataservices of `rex coordinator check` are not recorded, because they would push out the real
       // deletions that a standby relies on.
-      if (!deletion || isOfCheck(name)) return;
+      if (!deletion || isCheckDataservice(name)) return;
       const { deletedWallMs, by, hadPrimary } = deletion;
       const { id } = this.#sql
         .exec<{ id: number }>(
@@ -71,13 +71,13 @@ export class Registry extends DurableObject<unknown> {
    * The temporary dataservices of `rex coordinator check` are listed separately, so that metrics, backups, standbys and
    * consoles skip them.
    */
-  list(ofChecks = false): Dataservices {
+  list(onlyChecks = false): Dataservices {
     const dataservices = this.#sql
       .exec<{ name: string; createdWallMs: number }>(
         "SELECT name, created_wall_ms AS createdWallMs FROM dataservices ORDER BY name",
       )
       .toArray()
-      .filter(({ name }) => isOfCheck(name) === ofChecks);
+      .filter(({ name }) => isCheckDataservice(name) === onlyChecks);
     const deleted = this.#sql
       .exec<{ name: string; deletedWallMs: number; by: string; hadPrimary: string | null }>(
         "SELECT name, wall_ms AS deletedWallMs, by, had_primary AS hadPrimary FROM deletions ORDER BY id DESC",

@@ -11,10 +11,10 @@ import type { ClusterState } from "#shared/core/cluster/state.ts";
 import type { Poll } from "#shared/domain/messages.ts";
 import { KNOWS_SECRETS } from "#shared/domain/protocol-history.ts";
 import { type PasswordOrder, ROTATION_STAGES, type SecretsOrder } from "#shared/domain/secrets.ts";
-import { isInForce } from "#shared/domain/standby.ts";
+import { isPairActive } from "#shared/domain/standby.ts";
 import { MAX_REPLACED_CAS, type Rotation, type RotationRequest } from "#shared/protocol/rotation.ts";
-import { type Answer, refuse } from "../answer.ts";
-import { type Keyring, newSeed, seedOf, withRotation } from "../auth/keyring.ts";
+import { type RpcResult, refuse } from "../answer.ts";
+import { type Keyring, newSeed, getActiveSeed, withRotation } from "../auth/keyring.ts";
 import type { Macs } from "../auth/mac.ts";
 import type { StoredToken } from "../auth/token-table.ts";
 import { type Caller, newToken, type RotationEvent } from "../auth/token.ts";
@@ -28,7 +28,7 @@ const MIN_AWAY_MS = 10_000;
  * agent replaced it.
  */
 const TOKEN_GRACE_MS = 5_000;
-const BY = "rotation";
+const ROTATION_ACTOR = "rotation";
 
 interface RotationsOptions {
   store: Store;
@@ -48,7 +48,7 @@ export class Rotations {
   }
 
   /** Call this in a transaction. */
-  request({ secrets, trust, announceConnectorCa }: RotationRequest, by: string): Answer<null> {
+  request({ secrets, trust, announceConnectorCa }: RotationRequest, by: string): RpcResult<null> {
     const { store } = this.#options;
     let keyring = store.keyring.read();
     if (secrets.includes("connector-ca") && keyring.announcedSeed === null) {
@@ -60,7 +60,7 @@ export class Rotations {
       const replaces = [...new Set([...(keyring.trust?.replaces ?? []), ...trust.replaces])].slice(-MAX_REPLACED_CAS);
       keyring = { ...keyring, revision: newSeed(), trust: { ca: trust.ca, replaces } };
     }
-    if (secrets.length > 0) keyring = withRotation(keyring, { secrets, by }, store.tokens.idsOfAgents());
+    if (secrets.length > 0) keyring = withRotation(keyring, { secrets, by }, store.tokens.listAgentTokenIds());
     const named = [...secrets, ...(trust ? ["ca"] : []), ...(announceConnectorCa ? ["connector-ca"] : [])];
     if (named.length > 0) this.#save(keyring, { stage: "asked", secrets: named, by });
     return { ok: true, value: null };
@@ -76,7 +76,7 @@ export class Rotations {
     return {
       stage: rotation?.stage ?? null,
       secrets: [...new Set([...(rotation?.secrets ?? []), ...(next?.secrets ?? [])])],
-      waitsFor: this.#waits(state, keyring),
+      waitsFor: this.#listAwaitedHosts(state, keyring),
       waitsForStandby: pair && !this.#isCopied(state, keyring) ? pair.other.url : null,
       ownLogins: Object.keys(members).filter((name) => state.live.hosts[name]?.poll.secrets?.hasOwnLogin === true),
       isConnectorCaAnnounced: keyring.announcedSeed !== null,
@@ -86,7 +86,7 @@ export class Rotations {
   /**
    * Processes an accepted poll, and returns the secrets for its reply. A write that fails is retried at the next poll.
    */
-  hear(dataservice: Dataservice, caller: Caller, poll: Poll): { peerKey: string; secrets?: SecretsOrder } {
+  handlePoll(dataservice: Dataservice, caller: Caller, poll: Poll): { peerKey: string; secrets?: SecretsOrder } {
     const { store, macs } = this.#options;
     const { state, name } = dataservice;
     if (isDeciding(state)) {
@@ -95,12 +95,12 @@ export class Rotations {
       this.#advance(dataservice);
     }
     const keyring = store.keyring.read();
-    const peerKey = macs.peerKey(name, seedOf(keyring, "peer-key"));
+    const peerKey = macs.peerKey(name, getActiveSeed(keyring, "peer-key"));
     if (poll.protocol < KNOWS_SECRETS) return { peerKey };
-    const token = caller.kind === "token" ? this.#offerFor(state, keyring, caller.token.id) : undefined;
+    const token = caller.kind === "token" ? this.#findTokenToOffer(state, keyring, caller.token.id) : undefined;
     const isKnown = keyring.rotation === null && (poll.secrets?.revision ?? "") === keyring.revision;
     if (token === undefined && isKnown) return { peerKey };
-    const order = orderOf(keyring, macs, state.durable, poll.host);
+    const order = buildSecretsOrder(keyring, macs, state.durable, poll.host);
     return { peerKey, secrets: { ...order, ...(token !== undefined && { token }) } };
   }
 
@@ -122,24 +122,24 @@ export class Rotations {
       for (const id of unused) this.#revoke(id);
       if (!isDue) return;
       const [seed, wallMs] = [newSeed(), this.#options.wallMs()];
-      const made = newToken(macs, "agent", dataservice.name, seed).token;
-      store.tokens.add(made, { host, label: null, successorOf: { id: token.id, seed } }, wallMs);
+      const successor = newToken(macs, "agent", dataservice.name, seed).token;
+      store.tokens.add(successor, { host, label: null, successorOf: { id: token.id, seed } }, wallMs);
       store.appendEvent(
-        { kind: "token-created", token: made.id, tokenKind: "agent", host, label: null, by: BY },
+        { kind: "token-created", token: successor.id, tokenKind: "agent", host, label: null, by: ROTATION_ACTOR },
         wallMs,
       );
       store.keyring.write({ ...keyring, event: store.lastEvent() });
     });
   }
 
-  #finishExchange(dataservice: Dataservice, id: string, former: string): void {
+  #finishExchange(dataservice: Dataservice, id: string, oldId: string): void {
     const wallMs = this.#options.wallMs();
     if (!this.#usedMs.has(id)) this.#usedMs.set(id, wallMs);
     // The difference is negative after the clock was set back.
     if (Math.abs(wallMs - (this.#usedMs.get(id) ?? 0)) < TOKEN_GRACE_MS) return;
     const done = dataservice.write(() => {
       this.#options.store.tokens.confirm(id);
-      this.#revoke(former);
+      this.#revoke(oldId);
     });
     if (done.ok) this.#usedMs.delete(id);
   }
@@ -149,14 +149,17 @@ export class Rotations {
     const host = store.tokens.find(id)?.host;
     if (host === undefined) return;
     store.tokens.remove(id);
-    store.appendEvent({ kind: "token-revoked", token: id, tokenKind: "agent", host, label: null, by: BY }, wallMs());
+    store.appendEvent(
+      { kind: "token-revoked", token: id, tokenKind: "agent", host, label: null, by: ROTATION_ACTOR },
+      wallMs(),
+    );
   }
 
   /**
    * Returns the successor token to offer to an agent, if any. An agent keeps only its newest token, so a standby that
    * may take over must know that token first.
    */
-  #offerFor(state: ClusterState, keyring: Keyring, id: string): string | undefined {
+  #findTokenToOffer(state: ClusterState, keyring: Keyring, id: string): string | undefined {
     const { store, macs } = this.#options;
     const seed = store.tokens.successorOf(id)?.successorOf?.seed;
     const { rotation } = keyring;
@@ -174,20 +177,25 @@ export class Rotations {
     const { secrets, by } = rotation;
     // A rotation of the peer key alone does not wait for absent hosts: that key comes with every reply, so a host that
     // misses the change is not locked out.
-    const isPatient = secrets.some((secret) => secret !== "peer-key");
+    const waitsForAll = secrets.some((secret) => secret !== "peer-key");
     // The exception is a primary that gets no replies. It accepts writes only while its peers accept its key.
     const { phase } = state.durable;
-    const alone = "primary" in phase && promisedUntil(state) !== null ? phase.primary : null;
-    const waits = this.#waits(state, keyring);
-    if (waits.some(({ host, why }) => isPatient || why === "working" || (why === "away" && host === alone))) return;
-    if (isPatient && !this.#isCopied(state, keyring)) return;
+    const primaryOnPromises = "primary" in phase && promisedUntil(state) !== null ? phase.primary : null;
+    const awaited = this.#listAwaitedHosts(state, keyring);
+    if (
+      awaited.some(
+        ({ host, why }) => waitsForAll || why === "working" || (why === "away" && host === primaryOnPromises),
+      )
+    )
+      return;
+    if (waitsForAll && !this.#isCopied(state, keyring)) return;
     const stage = ROTATION_STAGES[ROTATION_STAGES.indexOf(rotation.stage) + 1];
     const seeds = { ...keyring.seeds, ...rotation.seeds };
     const announcedSeed = keyring.announcedSeed === seeds["connector-ca"] ? null : keyring.announcedSeed;
     const ended = { ...keyring, seeds, announcedSeed, rotation: null, next: null };
     dataservice.write(() => {
       const after = stage ? { ...keyring, rotation: { ...rotation, stage } } : ended;
-      const following = !stage && next ? withRotation(after, next, store.tokens.idsOfAgents()) : after;
+      const following = !stage && next ? withRotation(after, next, store.tokens.listAgentTokenIds()) : after;
       this.#save({ ...following, revision: newSeed() }, { stage: stage ?? "ended", secrets, by });
     });
   }
@@ -199,19 +207,19 @@ export class Rotations {
   }
 
   #isCopied({ durable }: ClusterState, { event }: Keyring): boolean {
-    return !isInForce(durable.pair) || this.#options.copiedEvent() >= event;
+    return !isPairActive(durable.pair) || this.#options.copiedEvent() >= event;
   }
 
   /** Lists the hosts that the rotation waits for. A host without a token gets no secrets, so it is not waited for. */
-  #waits(state: ClusterState, { revision, rotation }: Keyring): Rotation["waitsFor"] {
+  #listAwaitedHosts(state: ClusterState, { revision, rotation }: Keyring): Rotation["waitsFor"] {
     const { store } = this.#options;
     const tokens = store.tokens.list();
     const old = rotation?.secrets.includes("tokens") ? rotation.tokens : [];
     const awayMs = Math.max(MIN_AWAY_MS, state.durable.settings.silentMs);
     return Object.keys(state.durable.identities).flatMap((host): Rotation["waitsFor"] => {
-      const own = tokens.filter((token) => token.host === host);
+      const hostTokens = tokens.filter((token) => token.host === host);
       const poll = state.live.hosts[host]?.poll;
-      if (own.length === 0) return [];
+      if (hostTokens.length === 0) return [];
       if (state.live.at - silentSince(state, host) > awayMs) return [{ host, why: "away" }];
       if (poll && poll.protocol < KNOWS_SECRETS) return [{ host, why: "old-agent" }];
       const detail = poll?.secrets?.waits;
@@ -222,14 +230,14 @@ export class Rotations {
   }
 }
 
-function orderOf(keyring: Keyring, macs: Macs, durable: ClusterState["durable"], host: string): SecretsOrder {
+function buildSecretsOrder(keyring: Keyring, macs: Macs, durable: ClusterState["durable"], host: string): SecretsOrder {
   const { dataservice: name, members, phase } = durable;
   const primary = "primary" in phase ? members[phase.primary]?.endpoint : null;
   const { revision, rotation, seeds, trust } = keyring;
-  const isBetween = rotation?.secrets.includes("peer-key") && ["offered", "used"].includes(rotation.stage);
-  const peerSeeds = isBetween ? [seeds["peer-key"], rotation?.seeds["peer-key"]] : [];
-  const password = Object.hasOwn(members, host) && !durable.watch ? passwordOrderOf(keyring, macs, name) : null;
-  const connectorSeed = seedOf(keyring, "connector-ca");
+  const hasTwoPeerKeys = rotation?.secrets.includes("peer-key") && ["offered", "used"].includes(rotation.stage);
+  const peerSeeds = hasTwoPeerKeys ? [seeds["peer-key"], rotation?.seeds["peer-key"]] : [];
+  const password = Object.hasOwn(members, host) && !durable.watch ? buildPasswordOrder(keyring, macs, name) : null;
+  const connectorSeed = getActiveSeed(keyring, "connector-ca");
   return {
     revision,
     peerKeys: peerSeeds.map((seed) => macs.peerKey(name, seed)),
@@ -240,11 +248,11 @@ function orderOf(keyring: Keyring, macs: Macs, durable: ClusterState["durable"],
 }
 
 /** The password is also sent after a rotation has ended, for a member that has missed it. */
-function passwordOrderOf(keyring: Keyring, macs: Macs, name: string): PasswordOrder | null {
-  const [seed, former] = [seedOf(keyring, "replication"), keyring.seeds.replication];
+function buildPasswordOrder(keyring: Keyring, macs: Macs, name: string): PasswordOrder | null {
+  const [seed, oldSeed] = [getActiveSeed(keyring, "replication"), keyring.seeds.replication];
   if (seed === undefined) return null;
   const wanted = macs.replicationPassword(name, seed);
-  if (seed === former) return { wanted };
+  if (seed === oldSeed) return { wanted };
   const isLast = keyring.rotation?.stage === "retired";
-  return { wanted, former: macs.replicationPassword(name, former), ...(isLast && { endsSessions: true }) };
+  return { wanted, former: macs.replicationPassword(name, oldSeed), ...(isLast && { endsSessions: true }) };
 }

@@ -16,7 +16,7 @@ import {
   type Silence,
   SILENCES_KEPT_MS,
   type Tolerance,
-  toleranceOf,
+  evaluateTolerance,
 } from "#shared/domain/tolerance.ts";
 import type { Store, StoredSilences } from "./store.ts";
 
@@ -53,7 +53,7 @@ export class Silences {
     }
     if (request.kind !== "poll") return;
     // A duplicate poll leaves the state unchanged, and is ignored.
-    if (answer.kind === "reply" && state !== before) this.#hear(before, request.poll, state);
+    if (answer.kind === "reply" && state !== before) this.#recordPoll(before, request.poll, state);
     if (answer.kind === "refused" && answer.refusal.code !== "stale-poll") this.#onTimeSince.delete(request.poll.host);
   }
 
@@ -64,27 +64,27 @@ export class Silences {
         host,
         isMember: Object.hasOwn(durable.members, host),
         observedMs: Math.min(Math.max(0, wallMs - sinceWallMs), SILENCES_KEPT_MS),
-        silences: recent(silences, wallMs).toSorted((a, b) => b.ms - a.ms),
+        silences: filterRecent(silences, wallMs).toSorted((a, b) => b.ms - a.ms),
       };
     });
-    return toleranceOf(durable.settings, durable.durability, hosts);
+    return evaluateTolerance(durable.settings, durable.durability, hosts);
   }
 
-  #hear(before: ClusterState, poll: Poll, { durable: { settings }, live: { at, wallMs } }: ClusterState): void {
+  #recordPoll(before: ClusterState, poll: Poll, { durable: { settings }, live: { at, wallMs } }: ClusterState): void {
     const { host } = poll;
     const known = before.live.hosts[host];
     const last = known && this.#onTimeSince.has(host) && isSameStart(known.poll, poll) ? known : undefined;
-    const lateMs = last ? at - dueAt(last) : 0;
+    const lateMs = last ? at - nextPollDueAt(last) : 0;
     const isLate = lateMs > settings.pollTimeoutMs;
-    const hasLostPoll = !last || poll.seq > last.poll.seq + 1 || replyMs(last, poll) > settings.pollTimeoutMs;
+    const hasLostPoll = !last || poll.seq > last.poll.seq + 1 || replyWaitMs(last, poll) > settings.pollTimeoutMs;
     if (isLate || hasLostPoll) this.#onTimeSince.set(host, at);
     const ms = Math.max(
-      stoodStillMs(before, poll, last),
-      last && isLate ? this.#witnessedMs(before, dueAt(last), at) : 0,
+      agentPauseMs(before, poll, last),
+      last && isLate ? this.#witnessedMs(before, nextPollDueAt(last), at) : 0,
     );
     const isOutage = Math.max(ms, lateMs) > Math.max(MAX_SILENCE_MS, toleranceMs(settings, "async"));
-    const leastMs = Math.max(settings.pollTimeoutMs, hasLostPoll ? LOST_POLL_MS : 0);
-    this.#record(host, ms > leastMs && !isOutage ? Math.round(ms / 100) * 100 : 0, wallMs);
+    const minMs = Math.max(settings.pollTimeoutMs, hasLostPoll ? LOST_POLL_MS : 0);
+    this.#record(host, ms > minMs && !isOutage ? Math.round(ms / 100) * 100 : 0, wallMs);
   }
 
   /** Returns for how long after `fromAt` some host kept polling on time without a break. */
@@ -94,7 +94,7 @@ export class Silences {
       if (sinceAt > fromAt || other.handledAt <= fromAt + settings.pollTimeoutMs) return fromAt;
       // Polls that the coordinator itself has delayed arrive together, so the last moments alone prove nothing.
       if (at - fromAt < LOST_POLL_MS && at - other.handledAt < settings.pollTimeoutMs) return fromAt;
-      return at <= dueAt(other) + settings.pollTimeoutMs ? at : other.handledAt;
+      return at <= nextPollDueAt(other) + settings.pollTimeoutMs ? at : other.handledAt;
     });
     return Math.max(fromAt, ...ends) - fromAt;
   }
@@ -104,7 +104,7 @@ export class Silences {
     const { sinceWallMs = wallMs, silences = [] } = this.#stored.get(host) ?? {};
     const today = silences.find(({ endedWallMs }) => Math.floor(endedWallMs / DAY_MS) === Math.floor(wallMs / DAY_MS));
     if (today && today.ms >= ms) return;
-    const others = recent(silences, wallMs).filter((silence) => silence !== today);
+    const others = filterRecent(silences, wallMs).filter((silence) => silence !== today);
     const next = { sinceWallMs, silences: ms > 0 ? [...others, { ms, endedWallMs: wallMs }] : others };
     this.#transaction(() => this.#store.saveSilences(host, next));
     this.#stored.set(host, next);
@@ -117,7 +117,7 @@ export class Silences {
   }
 }
 
-function dueAt({ handledAt, reply }: LiveHost): number {
+function nextPollDueAt({ handledAt, reply }: LiveHost): number {
   return handledAt + (reply?.nextPollMs ?? 0);
 }
 
@@ -125,7 +125,7 @@ function dueAt({ handledAt, reply }: LiveHost): number {
  * Returns how long the host waited for the last reply, or Infinity if it gave up. A host that gave up polls on its own
  * schedule, and not as it was told.
  */
-function replyMs(last: LiveHost, { nonce, nonceClocks }: Poll): number {
+function replyWaitMs(last: LiveHost, { nonce, nonceClocks }: Poll): number {
   return nonceClocks && nonce === last.reply?.nonce ? nonceClocks.monoMs - last.poll.clocks.monoMs : Infinity;
 }
 
@@ -133,17 +133,17 @@ function replyMs(last: LiveHost, { nonce, nonceClocks }: Poll): number {
  * Returns by how much the agent exceeded its assigned interval between a reply and its next poll, measured by clocks
  * that nobody can set.
  */
-function stoodStillMs({ durable }: ClusterState, poll: Poll, last: LiveHost | undefined): number {
+function agentPauseMs({ durable }: ClusterState, poll: Poll, last: LiveHost | undefined): number {
   const { clocks, nonceClocks, unansweredMs = 0 } = poll;
   if (!nonceClocks || (poll.protocol < KNOWS_UNANSWERED && last?.poll.seq !== poll.seq - 1)) return 0;
   // The agent did not accept the last reply, so its clock readings belong to an earlier one.
   if (last && last.reply?.nonce !== poll.nonce) return 0;
-  const toldMs =
+  const assignedMs =
     last?.reply?.nextPollMs ?? Math.max(durable.settings.pollMs, durable.identities[poll.host]?.slowPollMs ?? 0);
-  return Math.max(clocks.monoMs - nonceClocks.monoMs, clocks.bootMs - nonceClocks.bootMs) - unansweredMs - toldMs;
+  return Math.max(clocks.monoMs - nonceClocks.monoMs, clocks.bootMs - nonceClocks.bootMs) - unansweredMs - assignedMs;
 }
 
 /** This also drops silences that are dated in the future, by a clock that was far ahead. */
-function recent(silences: readonly Silence[], wallMs: number): Silence[] {
+function filterRecent(silences: readonly Silence[], wallMs: number): Silence[] {
   return silences.filter(({ endedWallMs }) => endedWallMs > wallMs - SILENCES_KEPT_MS && endedWallMs < wallMs + DAY_MS);
 }

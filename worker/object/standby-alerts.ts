@@ -9,8 +9,8 @@ import { installationProblem } from "#shared/core/cluster/problems/dataservice.t
 import type { ProblemEvent } from "#shared/core/cluster/problems/raised.ts";
 import type { ClusterRequest } from "#shared/core/cluster/shell.ts";
 import type { ClusterState } from "#shared/core/cluster/state.ts";
-import { type Message, retryDelayMs, send } from "../webhooks/delivery.ts";
-import { compose } from "../webhooks/templates.ts";
+import { type WebhookMessage, retryDelayMs, sendWebhook } from "../webhooks/delivery.ts";
+import { composeDelivery } from "../webhooks/templates.ts";
 import type { StoredWebhook } from "../webhooks/webhook-table.ts";
 import type { Store } from "./store.ts";
 
@@ -18,17 +18,17 @@ const KEY = "standby-alerts";
 /** The same delay as for any critical problem. Members turn to the standby a few seconds apart. */
 const RAISE_AFTER_MS = 15_000;
 
-interface Pending extends Pick<Message, "id" | "body"> {
+interface PendingAlert extends Pick<WebhookMessage, "id" | "body"> {
   webhook: string;
   tries: number;
   nextTryWallMs: number;
 }
 
-interface Stored {
+interface StoredAlerts {
   /** The problem `standby-waits`, from when it is raised until it is resolved. */
   raised: ProblemEvent | null;
   /** Oldest first. */
-  pending: Pending[];
+  pending: PendingAlert[];
 }
 
 interface StandbyAlertsOptions {
@@ -45,13 +45,13 @@ export class StandbyAlerts {
   readonly #options: StandbyAlertsOptions;
   /** The webhooks to which a message is being sent. */
   readonly #sending = new Set<string>();
-  #stored: Stored;
+  #stored: StoredAlerts;
   /** Since when the standby has been waiting without news from the other coordinator, on the state machine's clock. */
   #waitingSince: number | null = null;
 
   constructor(options: StandbyAlertsOptions) {
     this.#options = options;
-    this.#stored = options.kv.get<Stored>(KEY) ?? { raised: null, pending: [] };
+    this.#stored = options.kv.get<StoredAlerts>(KEY) ?? { raised: null, pending: [] };
   }
 
   afterStep(request: ClusterRequest, state: ClusterState): void {
@@ -59,7 +59,7 @@ export class StandbyAlerts {
     const isAnyActive = isDeciding(state) || (request.kind === "paired" && request.other?.role === "deciding");
     const problem = isAnyActive ? null : installationProblem(state);
     const { raised } = this.#stored;
-    if (raised && isAnyActive) this.#enqueue(resolutionOf(raised), this.#enabledWebhooks(), null);
+    if (raised && isAnyActive) this.#enqueue(toResolvedEvent(raised), this.#enabledWebhooks(), null);
     if (raised || problem?.code !== "standby-waits") this.#waitingSince = null;
     else if (state.live.at - (this.#waitingSince ??= state.live.at) >= RAISE_AFTER_MS) {
       const { code, member, severity, detail, remedy } = problem;
@@ -73,7 +73,7 @@ export class StandbyAlerts {
   resolveErased(replace: () => void): void {
     const { store } = this.#options;
     const open = Object.values(store.raised().entries).flatMap(({ raised }) => {
-      const last = raised && store.lastRaising(raised.cause);
+      const last = raised && store.findLastRaised(raised.cause);
       if (!last) return [];
       return {
         last,
@@ -85,7 +85,7 @@ export class StandbyAlerts {
     for (const { last, raised, webhooks } of open) {
       const isCopied = store.events(last.id - 1, 1).events[0]?.wallMs === last.wallMs;
       const isRaisedAgain = store.raised().entries[raised.cause]?.raised?.code === raised.code;
-      if (!isCopied && !isRaisedAgain) this.#enqueue(resolutionOf(raised), webhooks, this.#stored.raised);
+      if (!isCopied && !isRaisedAgain) this.#enqueue(toResolvedEvent(raised), webhooks, this.#stored.raised);
     }
     this.#sendDue();
   }
@@ -94,10 +94,10 @@ export class StandbyAlerts {
     return this.#options.store.webhooks.list().filter(({ disabledWallMs }) => disabledWallMs === null);
   }
 
-  #enqueue(event: ProblemEvent, webhooks: StoredWebhook[], raised: Stored["raised"]): void {
+  #enqueue(event: ProblemEvent, webhooks: StoredWebhook[], raised: StoredAlerts["raised"]): void {
     const { store, dataservice, wallMs } = this.#options;
     const added = webhooks.flatMap((webhook) => {
-      const { body } = compose(webhook, { id: store.lastEvent(), event, dataservice, wallMs: wallMs() });
+      const { body } = composeDelivery(webhook, { id: store.lastEvent(), event, dataservice, wallMs: wallMs() });
       return body === null
         ? []
         : { id: `msg_${crypto.randomUUID()}`, webhook: webhook.id, body, tries: 0, nextTryWallMs: 0 };
@@ -111,7 +111,7 @@ export class StandbyAlerts {
       const isNext =
         pending.find(({ webhook }) => webhook === message.webhook) === message && !this.#sending.has(message.webhook);
       if (isNext && message.nextTryWallMs <= this.#options.wallMs())
-        void this.#try(
+        void this.#deliver(
           message,
           this.#enabledWebhooks().find(({ id }) => id === message.webhook),
         );
@@ -119,21 +119,21 @@ export class StandbyAlerts {
   }
 
   /** Drops the message if its webhook was deleted or disabled meanwhile. */
-  async #try(message: Pending, webhook: StoredWebhook | undefined): Promise<void> {
+  async #deliver(message: PendingAlert, webhook: StoredWebhook | undefined): Promise<void> {
     const { allowInsecure, wallMs } = this.#options;
     this.#sending.add(message.webhook);
     const options = { wallMs: wallMs(), allowInsecure, signal: new AbortController().signal };
-    const failed = webhook && (await send({ ...message, url: webhook.url, secret: webhook.secret }, options));
+    const failure = webhook && (await sendWebhook({ ...message, url: webhook.url, secret: webhook.secret }, options));
     this.#sending.delete(message.webhook);
-    if (failed)
-      console.error(JSON.stringify({ message: "alert not delivered", webhook: message.webhook, error: failed.error }));
+    if (failure)
+      console.error(JSON.stringify({ message: "alert not delivered", webhook: message.webhook, error: failure.error }));
     const tries = message.tries + 1;
-    const waitMs = webhook && failed ? retryDelayMs(failed, webhook.template, tries) : null;
+    const waitMs = webhook && failure ? retryDelayMs(failure, webhook.template, tries) : null;
     const next = waitMs === null ? [] : [{ ...message, tries, nextTryWallMs: wallMs() + waitMs }];
     this.#save({ ...this.#stored, pending: this.#stored.pending.flatMap((each) => (each === message ? next : each)) });
   }
 
-  #save(stored: Stored): void {
+  #save(stored: StoredAlerts): void {
     this.#options.write(() => {
       this.#options.kv.put(KEY, stored);
       this.#stored = stored;
@@ -141,6 +141,6 @@ export class StandbyAlerts {
   }
 }
 
-function resolutionOf({ code, member, severity, detail, cause }: Omit<ProblemEvent, "kind">): ProblemEvent {
+function toResolvedEvent({ code, member, severity, detail, cause }: Omit<ProblemEvent, "kind">): ProblemEvent {
   return { kind: "problem-resolved", code, member, severity, detail, cause };
 }

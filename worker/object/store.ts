@@ -3,7 +3,7 @@
  * write must be called inside the transaction of their event.
  */
 import type { LogEvent } from "#shared/core/cluster/events.ts";
-import { NONE_RAISED, type Raised } from "#shared/core/cluster/problems/raised.ts";
+import { NONE_RAISED, type RaisedProblems } from "#shared/core/cluster/problems/raised.ts";
 import type { ClusterStep, DurableState, LeaseRecord, OperationRecord } from "#shared/core/cluster/state.ts";
 import type { Reign } from "#shared/domain/reign.ts";
 import type { Silence } from "#shared/domain/tolerance.ts";
@@ -11,7 +11,7 @@ import { TokenTable } from "../auth/token-table.ts";
 import { Outbox } from "../webhooks/outbox.ts";
 import { WebhookTable } from "../webhooks/webhook-table.ts";
 import type { LoggedEvent, StoredEvent } from "./events.ts";
-import { upgraded, upgradedLease, type StoredState } from "./upgrade.ts";
+import { upgradeState, upgradeLease, type StoredState } from "./upgrade.ts";
 import { KeyringTable } from "../auth/keyring.ts";
 import { IncidentTable } from "../incidents/table.ts";
 import type { Incident } from "#shared/protocol/incidents.ts";
@@ -79,7 +79,7 @@ export class Store {
   create(durable: DurableState): void {
     this.#write("INSERT INTO meta (id, generation, creation) VALUES (1, 0, hex(randomblob(16)))");
     this.#write("INSERT INTO lease (id, body, confirmations) VALUES (1, NULL, 0)");
-    this.#write("INSERT INTO state (id, body) VALUES (1, ?)", stateBody(durable));
+    this.#write("INSERT INTO state (id, body) VALUES (1, ?)", serializeState(durable));
   }
 
   /** Starts the next generation. From then on only its instance may write. */
@@ -105,8 +105,8 @@ export class Store {
     const stored = JSON.parse(this.#sql.exec<{ body: string }>("SELECT body FROM state").one().body) as StoredState;
     const { body } = this.#sql.exec<{ body: string | null }>("SELECT body FROM lease").one();
     return {
-      durable: { ...upgraded(stored), reigns },
-      lease: body === null ? null : upgradedLease(JSON.parse(body) as LeaseRecord),
+      durable: { ...upgradeState(stored), reigns },
+      lease: body === null ? null : upgradeLease(JSON.parse(body) as LeaseRecord),
     };
   }
 
@@ -115,7 +115,7 @@ export class Store {
     before: { durable: DurableState; lease: LeaseRecord | null },
     step: ClusterStep,
     wallMs: number,
-    incidentOf?: (event: LogEvent) => Incident | undefined,
+    findIncident?: (event: LogEvent) => Incident | undefined,
   ): void {
     const { durable, lease } = step.state;
     if (durable !== before.durable) this.saveDurable(before.durable, durable);
@@ -124,19 +124,19 @@ export class Store {
     } else if (step.confirm) {
       this.#write("UPDATE lease SET confirmations = confirmations + 1");
     }
-    const asker = step.events.find((event) => event.kind === "operator-command")?.by;
+    const requester = step.events.find((event) => event.kind === "operator-command")?.by;
     for (const effect of step.effects) {
-      if (effect.kind === "operation") this.#saveOperation(effect.record, asker);
+      if (effect.kind === "operation") this.#saveOperation(effect.record, requester);
       else this.#appendTranscript(effect.op, effect.entry);
     }
-    for (const event of step.events) this.appendEvent(event, wallMs, () => incidentOf?.(event));
+    for (const event of step.events) this.appendEvent(event, wallMs, () => findIncident?.(event));
   }
 
   /** Spec: HOOK-1 */
-  appendEvent(event: LoggedEvent, wallMs: number, incidentOf?: () => Incident | undefined): void {
+  appendEvent(event: LoggedEvent, wallMs: number, findIncident?: () => Incident | undefined): void {
     const insert = "INSERT INTO events (wall_ms, body) VALUES (?, ?) RETURNING id";
     const { id } = this.#sql.exec<{ id: number }>(insert, wallMs, JSON.stringify(event)).one();
-    this.outbox.enqueue({ id, event, wallMs }, incidentOf);
+    this.outbox.enqueue({ id, event, wallMs }, findIncident);
     if (id % EVENTS_BATCH === 0) this.#write("DELETE FROM events WHERE id <= ?", id - EVENTS_KEPT);
     this.#onEvent();
   }
@@ -164,7 +164,7 @@ export class Store {
   }
 
   /** Returns the newest `problem-raised` event with this cause. */
-  lastRaising(cause: string): Omit<StoredEvent, "event"> | null {
+  findLastRaised(cause: string): Omit<StoredEvent, "event"> | null {
     const [row] = this.#sql.exec<{ id: number; wallMs: number }>(
       `SELECT id, wall_ms AS wallMs FROM events
         WHERE json_extract(body, '$.kind') = 'problem-raised' AND json_extract(body, '$.cause') = ? ORDER BY id DESC LIMIT 1`,
@@ -197,12 +197,12 @@ export class Store {
       .map(({ body }) => JSON.parse(body) as LogEvent);
   }
 
-  raised(): Raised {
+  raised(): RaisedProblems {
     const [row] = this.#sql.exec<{ body: string }>("SELECT body FROM problems").toArray();
-    return row ? (JSON.parse(row.body) as Raised) : NONE_RAISED;
+    return row ? (JSON.parse(row.body) as RaisedProblems) : NONE_RAISED;
   }
 
-  saveRaised(raised: Raised): void {
+  saveRaised(raised: RaisedProblems): void {
     this.#write("INSERT OR REPLACE INTO problems (id, body) VALUES (1, ?)", JSON.stringify(raised));
   }
 
@@ -238,7 +238,7 @@ export class Store {
   }
 
   saveDurable(before: DurableState, after: DurableState): void {
-    this.#write("UPDATE state SET body = ?", stateBody(after));
+    this.#write("UPDATE state SET body = ?", serializeState(after));
     for (const [index, reign] of after.reigns.entries()) {
       if (reign === before.reigns[index]) continue;
       this.#write(
@@ -250,8 +250,8 @@ export class Store {
   }
 
   /** `requester` gave the command of this step. An operation that the command merely ends keeps its own requester. */
-  #saveOperation(record: OperationRecord, asker: string | undefined): void {
-    const { by } = this.operation(record.op) ?? { by: record.requestedBy === "operator" ? asker : undefined };
+  #saveOperation(record: OperationRecord, requester: string | undefined): void {
+    const { by } = this.operation(record.op) ?? { by: record.requestedBy === "operator" ? requester : undefined };
     this.#write(
       "INSERT INTO operations (op, body) VALUES (?, ?) ON CONFLICT (op) DO UPDATE SET body = excluded.body",
       record.op,
@@ -279,7 +279,7 @@ export class Store {
 }
 
 /** Reigns have rows of their own, because most changes do not concern them. */
-function stateBody(durable: DurableState): string {
+function serializeState(durable: DurableState): string {
   const { reigns: _, ...rest } = durable;
   return JSON.stringify(rest);
 }

@@ -22,15 +22,15 @@ import { settingsAfter } from "#shared/core/cluster/settings.ts";
 export type StoredState = Omit<DurableState, "reigns">;
 
 /** Formats 1 and 2 stored `autoRejoin` outside of the settings. */
-export function upgraded({ autoRejoin = false, ...stored }: StoredState & { autoRejoin?: boolean }): StoredState {
+export function upgradeState({ autoRejoin = false, ...stored }: StoredState & { autoRejoin?: boolean }): StoredState {
   return {
     ...stored,
     settings: settingsAfter({ ...MEDIUM_SETTINGS, autoRejoin }, stored.settings),
-    members: mapped(stored.members, (member) => ({ ...NEW_IN_MEMBER, ...member })),
-    identities: mapped(stored.identities, (identity): Identity => ({ ...NEW_IDENTITY, ...identity })),
-    phase: upgradedPhase(stored.phase),
-    commands: upgradedCommands(stored),
-    plan: upgradedPlan(stored.plan ?? null),
+    members: mapValues(stored.members, (member) => ({ ...NEW_IN_MEMBER, ...member })),
+    identities: mapValues(stored.identities, (identity): Identity => ({ ...NEW_IDENTITY, ...identity })),
+    phase: upgradePhase(stored.phase),
+    commands: upgradeCommands(stored),
+    plan: upgradePlan(stored.plan ?? null),
     durabilityChange: stored.durabilityChange ?? null,
     electorate: { ...NEW_IN_ELECTORATE, ...stored.electorate },
     endlessBelow: stored.endlessBelow ?? 0,
@@ -39,16 +39,16 @@ export function upgraded({ autoRejoin = false, ...stored }: StoredState & { auto
     syncVersion: stored.syncVersion ?? 0,
     syncTold: stored.syncTold ?? {},
     syncSets: stored.syncSets ?? [],
-    restoration: upgradedRestoration(stored.restoration ?? null),
+    restoration: upgradeRestoration(stored.restoration ?? null),
     installation: stored.installation ?? FIRST_INSTALLATION,
   };
 }
 
-export function upgradedLease(stored: LeaseRecord): LeaseRecord {
+export function upgradeLease(stored: LeaseRecord): LeaseRecord {
   return { ...NEW_IN_LEASE, ...stored };
 }
 
-function upgradedRestoration(stored: Restoration | null): Restoration | null {
+function upgradeRestoration(stored: Restoration | null): Restoration | null {
   return stored?.kind === "reporting" ? { ...stored, known: { ...NEW_IN_VOUCHER, ...stored.known } } : stored;
 }
 
@@ -76,7 +76,7 @@ const NEW_IN_PHASE = {
 
 const NEW_IN_FENCE = { patienceMs: 0 };
 
-function upgradedPhase(phase: Phase): Phase {
+function upgradePhase(phase: Phase): Phase {
   switch (phase.kind) {
     case "collecting":
       return { ...NEW_IN_PHASE.collecting, ...phase };
@@ -92,7 +92,7 @@ function upgradedPhase(phase: Phase): Phase {
 }
 
 /** Earlier versions end a recovery as soon as the member streams, regardless of how much it has replayed. */
-function upgradedPlan(plan: Plan | null): Plan | null {
+function upgradePlan(plan: Plan | null): Plan | null {
   if (plan?.kind !== "recover" || plan.step.kind !== "following" || "until" in plan.step) return plan;
   return { ...plan, step: { kind: "following", until: null, isRebuilt: false } };
 }
@@ -101,16 +101,16 @@ function upgradedPlan(plan: Plan | null): Plan | null {
  * Drops a command that cannot be upgraded, because an agent that cannot parse one command rejects the whole reply,
  * including its lease.
  */
-function upgradedCommands({ commands, plan }: StoredState): Record<string, Command> {
+function upgradeCommands({ commands, plan }: StoredState): Record<string, Command> {
   return Object.fromEntries(
     Object.entries(commands).flatMap(([member, command]) => {
-      const complete = upgradedCommand(command, plan ?? null);
+      const complete = upgradeCommand(command, plan ?? null);
       return complete === null ? [] : [[member, complete]];
     }),
   );
 }
 
-function upgradedCommand(command: Command, plan: Plan | null): Command | null {
+function upgradeCommand(command: Command, plan: Plan | null): Command | null {
   if (command.kind === "fence") return { ...NEW_IN_FENCE, ...command };
   return command.kind === "shut" && !("heir" in command) ? withSuccessor(command, plan) : command;
 }
@@ -125,6 +125,6 @@ function withSuccessor(command: Omit<ShutCommand, "heir">, plan: Plan | null): S
   return plan?.kind === "switch" && plan.op === command.op ? { ...command, heir: plan.target } : null;
 }
 
-function mapped<T>(record: Record<string, T>, upgrade: (value: T) => T): Record<string, T> {
+function mapValues<T>(record: Record<string, T>, upgrade: (value: T) => T): Record<string, T> {
   return Object.fromEntries(Object.entries(record).map(([name, value]) => [name, upgrade(value)]));
 }

@@ -5,29 +5,32 @@
 import { RELEASE } from "#shared/domain/version.ts";
 import type { Status } from "#shared/protocol/api.ts";
 
-const NAMED = /^interrex-agent\/(\d[\w.+-]{0,31})(?: |$)/;
+const USER_AGENT_PATTERN = /^interrex-agent\/(\d[\w.+-]{0,31})(?: |$)/;
 /** The release for each protocol version that only one release speaks. The first release does not identify itself. */
-const ONLY_RELEASE: Record<number, string> = { 1: "0.1.0", 2: "0.2.0" };
+const RELEASE_BY_PROTOCOL: Record<number, string> = { 1: "0.1.0", 2: "0.2.0" };
 
 export class AgentVersions {
   readonly #versions = new Map<string, string | undefined>();
 
   /** Call this for each accepted poll. */
-  note({ host, protocol }: { host: string; protocol: number }, userAgent: string): void {
-    this.#versions.set(host, NAMED.exec(userAgent)?.[1] ?? ONLY_RELEASE[protocol]);
+  record({ host, protocol }: { host: string; protocol: number }, userAgent: string): void {
+    this.#versions.set(host, USER_AGENT_PATTERN.exec(userAgent)?.[1] ?? RELEASE_BY_PROTOCOL[protocol]);
   }
 
   /** Returns the status with the coordinator's version, and the version that each agent last reported. */
   addTo(status: Status): Status {
-    const of = (host: string) => {
+    const versionField = (host: string) => {
       const version = this.#versions.get(host);
       return version === undefined ? {} : { version };
     };
     return {
       ...status,
       coordinator: { ...status.coordinator, version: RELEASE },
-      datasources: status.datasources.map((each) => ({ ...each, manager: { ...each.manager, ...of(each.member) } })),
-      routers: status.routers.map((each) => ({ ...each, ...of(each.host) })),
+      datasources: status.datasources.map((each) => ({
+        ...each,
+        manager: { ...each.manager, ...versionField(each.member) },
+      })),
+      routers: status.routers.map((each) => ({ ...each, ...versionField(each.host) })),
     };
   }
 

@@ -12,7 +12,7 @@ export interface Access {
 }
 
 /** Reads the kind and the dataservice from a token's text. Only the coordinator can tell whether the token is valid. */
-export function accessOf(token: string): Access {
+export function parseAccess(token: string): Access {
   if (token.startsWith("rex_monitor_")) return { token, kind: "monitor", dataservice: null };
   const [, kind, dataservice] = /^rex_(operator|viewer|agent)_([a-z0-9.-]+)_/.exec(token) ?? [];
   if (kind === undefined || dataservice === undefined) return { token, kind: "administrator", dataservice: null };
@@ -23,12 +23,12 @@ export function mayCommand({ kind }: Access): boolean {
   return kind === "operator" || kind === "administrator";
 }
 
-export function keptAccess(): Access | null {
+export function loadAccess(): Access | null {
   const token = sessionStorage.getItem(KEY);
-  return token === null ? null : accessOf(token);
+  return token === null ? null : parseAccess(token);
 }
 
-export function keepAccess(access: Access): void {
+export function saveAccess(access: Access): void {
   sessionStorage.setItem(KEY, access.token);
 }
 

@@ -8,21 +8,21 @@ import type { EventLog } from "#shared/protocol/follow-events.ts";
 import type { CommandRequest } from "../../cli/client.ts";
 import { streamText } from "../../cli/stream-text.ts";
 
-const ANSWER_MS = 8_000;
+const RESPONSE_TIMEOUT_MS = 8_000;
 /** The event stream counts as broken after this silence. The coordinator sends a heartbeat every 15 s. */
-const SILENT_MS = 45_000;
-const ASK_EVERY_MS = 1_000;
+const STREAM_IDLE_TIMEOUT_MS = 45_000;
+const POLL_INTERVAL_MS = 1_000;
 
 /** The coordinator's refusal of a request. */
 export class Refused extends Error {
   readonly code: string;
-  readonly isPassing: boolean;
+  readonly isRetryable: boolean;
 
   constructor({ code, detail, retryable }: Pick<Problem, "detail" | "retryable"> & { code: string }) {
     super(detail);
     this.name = "Refused";
     this.code = code;
-    this.isPassing = retryable;
+    this.isRetryable = retryable;
   }
 }
 
@@ -53,48 +53,49 @@ export function createApi(token: string): Api {
       cache: "no-store",
       redirect: "error",
     });
-    if (!response.ok) throw await refusalOf(response);
+    if (!response.ok) throw await parseRefusal(response);
     return response;
   };
-  const ask = async <T>(path: string, init: RequestInit = {}): Promise<T> => {
-    const response = await fetchFrom(path, { ...init, signal: AbortSignal.timeout(ANSWER_MS) });
+  const request = async <T>(path: string, init: RequestInit = {}): Promise<T> => {
+    const response = await fetchFrom(path, { ...init, signal: AbortSignal.timeout(RESPONSE_TIMEOUT_MS) });
     return (await response.json()) as T;
   };
   const events = (service: string, after: number, limit: number) =>
-    ask<Events>(`/${service}/events?after=${after}&limit=${limit}`);
+    request<Events>(`/${service}/events?after=${after}&limit=${limit}`);
   return {
-    dataservices: () => ask(""),
-    status: (service, withAccepts = false) => ask(`/${service}${withAccepts ? "?accepts=true" : ""}`),
+    dataservices: () => request(""),
+    status: (service, withAccepts = false) => request(`/${service}${withAccepts ? "?accepts=true" : ""}`),
     events,
-    samples: (service) => ask(`/${service}/samples`),
-    read: (service, path) => ask(`/${service}/${path}`),
+    samples: (service) => request(`/${service}/samples`),
+    read: (service, path) => request(`/${service}/${path}`),
     command: async (service, command) => {
       const body = JSON.stringify(command);
-      return (await ask<{ operation: OperationStatus }>(`/${service}/commands`, { method: "POST", body })).operation;
+      return (await request<{ operation: OperationStatus }>(`/${service}/commands`, { method: "POST", body }))
+        .operation;
     },
-    operation: (service, op) => ask(`/${service}/operations/${op}`),
+    operation: (service, op) => request(`/${service}/operations/${op}`),
     eventLog: (service, signal) => ({
       page: async (after) => {
         signal.throwIfAborted();
         return events(service, after, 1_000);
       },
       stream: (after) => {
-        const open = (late: AbortSignal) =>
-          fetchFrom(`/${service}/events/stream?after=${after}`, { signal: AbortSignal.any([signal, late]) });
-        return streamText(open, { answerMs: ANSWER_MS, silentMs: SILENT_MS });
+        const open = (timeout: AbortSignal) =>
+          fetchFrom(`/${service}/events/stream?after=${after}`, { signal: AbortSignal.any([signal, timeout]) });
+        return streamText(open, { responseTimeoutMs: RESPONSE_TIMEOUT_MS, silentMs: STREAM_IDLE_TIMEOUT_MS });
       },
-      pause: () => new Promise((resolve) => setTimeout(resolve, ASK_EVERY_MS)),
-      isPassing: (error) => !signal.aborted && (!(error instanceof Refused) || error.isPassing),
+      pause: () => new Promise((resolve) => setTimeout(resolve, POLL_INTERVAL_MS)),
+      isTransient: (error) => !signal.aborted && (!(error instanceof Refused) || error.isRetryable),
     }),
   };
 }
 
 /** Returns a message for people: the coordinator's refusal, or that it does not respond. */
-export function messageOf(error: unknown): string {
+export function describeApiError(error: unknown): string {
   return error instanceof Refused ? error.message : "The coordinator does not answer.";
 }
 
-async function refusalOf(response: Response): Promise<Refused> {
+async function parseRefusal(response: Response): Promise<Refused> {
   try {
     const { code, detail, retryable } = (await response.json()) as Problem;
     return new Refused({ code, detail, retryable });

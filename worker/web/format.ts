@@ -1,13 +1,13 @@
 /** Formats numbers, times and member states for the status page. */
 import { formatDurationInAnyUnit } from "#shared/domain/durations.ts";
-import { positionNumber, unitOf, type EngineName, type Position } from "#shared/domain/position.ts";
+import { positionNumber, getLogUnit, type EngineName, type Position } from "#shared/domain/position.ts";
 import type { DatasourceStatus, Status } from "#shared/protocol/api.ts";
 import { ENGINES } from "#shared/domain/engines.ts";
 import { hostAndPort } from "#shared/domain/names.ts";
-import { utcDateAndTime } from "#shared/domain/utc.ts";
+import { formatUtcDateTime } from "#shared/domain/utc.ts";
 
 /** `512 B`, `1.2 kB`, `16 MB`. */
-export function bytes(count: number): string {
+export function formatBytes(count: number): string {
   const units = ["B", "kB", "MB", "GB"];
   let [value, unit] = [count, 0];
   while (value >= 1_000 && unit < units.length - 1) [value, unit] = [value / 1_000, unit + 1];
@@ -16,28 +16,31 @@ export function bytes(count: number): string {
 
 /** `06:08:47`. All times are in UTC, like those in the coordinator's messages. */
 export function timeOfDay(wallMs: number): string {
-  return utcDateAndTime(wallMs).slice(11);
+  return formatUtcDateTime(wallMs).slice(11);
 }
 
 /**
  * `06:08:47 UTC`, with the date if it is not today. The format ignores the locale, so that `events --since` can parse
  * it.
  */
-export function clock(wallMs: number, fraction = ""): string {
-  const isToday = utcDateAndTime(wallMs).startsWith(utcDateAndTime(Date.now()).slice(0, 10));
-  return `${isToday ? timeOfDay(wallMs) : utcDateAndTime(wallMs)}${fraction} UTC`;
+export function formatClock(wallMs: number, fraction = ""): string {
+  const isToday = formatUtcDateTime(wallMs).startsWith(formatUtcDateTime(Date.now()).slice(0, 10));
+  return `${isToday ? timeOfDay(wallMs) : formatUtcDateTime(wallMs)}${fraction} UTC`;
 }
 
 /** Like `formatClock`, with milliseconds. */
-export function exactClock(wallMs: number): string {
-  return clock(wallMs, `.${String(Math.trunc(wallMs % 1_000)).padStart(3, "0")}`);
+export function formatExactClock(wallMs: number): string {
+  return formatClock(wallMs, `.${String(Math.trunc(wallMs % 1_000)).padStart(3, "0")}`);
 }
 
 /**
  * Returns the state label on a member's card, and its colour. The stored state is not enough, because a dead member
  * stays ONLINE in MAINTENANCE, or until its lease ends.
  */
-export function stateOf(datasource: DatasourceStatus, { problems = [] }: Status): { word: string; tone: string } {
+export function describeMemberState(
+  datasource: DatasourceStatus,
+  { problems = [] }: Status,
+): { word: string; tone: string } {
   const { member, state, status, isUnknown, manager, dataserver } = datasource;
   if (isUnknown) return { word: "UNKNOWN", tone: "warn" };
   if (state !== "online") return { word: state.toUpperCase(), tone: status };
@@ -47,7 +50,7 @@ export function stateOf(datasource: DatasourceStatus, { problems = [] }: Status)
   return dataserver.state === "unknown" ? { word: "NO ANSWER", tone: "warn" } : { word: "ONLINE", tone: status };
 }
 
-export function figuresOf(datasource: DatasourceStatus, status: Status): [string, string][] {
+export function listMemberFigures(datasource: DatasourceStatus, status: Status): [string, string][] {
   const { member, role, latencyMs, position, connections, dataserver, manager, sinceWallMs, endpoint } = datasource;
   const { lease, wallMs = Date.now() } = status;
   const figures: [string, string][] = [
@@ -55,9 +58,9 @@ export function figuresOf(datasource: DatasourceStatus, status: Status): [string
     ["In this state for", formatDurationInAnyUnit(Math.max(0, wallMs - sinceWallMs))],
     [
       ENGINES[dataserver.engine as EngineName]?.title,
-      dataserver.state === "online" ? dataserver.version : SERVER_WORDS[dataserver.state],
+      dataserver.state === "online" ? dataserver.version : SERVER_STATE_TEXTS[dataserver.state],
     ],
-    ["Position", position ? placeOf(position) : "unknown"],
+    ["Position", position ? formatPosition(position) : "unknown"],
   ];
   if (endpoint) figures.push(["Address", hostAndPort(endpoint.host, endpoint.port)]);
   if (manager.state === "stopped") figures.unshift(["Agent", "not reporting"]);
@@ -65,15 +68,15 @@ export function figuresOf(datasource: DatasourceStatus, status: Status): [string
   if (role === "replica") figures.unshift(["Lag", latencyMs === null ? "unknown" : formatDurationInAnyUnit(latencyMs)]);
   if (lease?.member === member) figures.unshift(["Lease", leaseText(lease)]);
   // The time belongs to the stored state, so it is hidden when the card shows another state, such as STOPPED or SILENT.
-  const isAsStored = stateOf(datasource, status).word === datasource.state.toUpperCase();
+  const isAsStored = describeMemberState(datasource, status).word === datasource.state.toUpperCase();
   return figures.filter(([name]) => isAsStored || name !== "In this state for");
 }
 
-const SERVER_WORDS = { stopped: "stopped", unknown: "does not answer" };
+const SERVER_STATE_TEXTS = { stopped: "stopped", unknown: "does not answer" };
 
 /** Formats a position as the engine's administrators write it. Only PostgreSQL has LSNs. */
-function placeOf(position: Position): string {
-  return unitOf(position.engine) === "bytes" ? position.lsn : `transaction ${positionNumber(position)}`;
+function formatPosition(position: Position): string {
+  return getLogUnit(position.engine) === "bytes" ? position.lsn : `transaction ${positionNumber(position)}`;
 }
 
 function leaseText({ leftMs }: NonNullable<Status["lease"]>): string {
@@ -82,14 +85,14 @@ function leaseText({ leftMs }: NonNullable<Status["lease"]>): string {
 }
 
 /** Texts for newer causes, for which the field `reason` only has an older, less exact kind. */
-const NEWER: Record<string, string> = {
+const NEWER_CAUSE_TEXTS: Record<string, string> = {
   "not-replicating": "gets nothing from the primary",
   "log-removed": "the primary has deleted the changes that it needs",
 };
 
 /** Describes why a member is in its state, or returns null if there is no reason. */
-export function reasonOf({ reason, cause = "" }: DatasourceStatus): string | null {
-  if (Object.hasOwn(NEWER, cause)) return NEWER[cause] ?? null;
+export function describeReason({ reason, cause = "" }: DatasourceStatus): string | null {
+  if (Object.hasOwn(NEWER_CAUSE_TEXTS, cause)) return NEWER_CAUSE_TEXTS[cause] ?? null;
   switch (reason.kind) {
     case "none":
       return null;

@@ -1,13 +1,13 @@
 /** Keeps the status page's data for one dataservice up to date while the page is visible. */
 import type { EventLine, Sample, Status } from "#shared/protocol/api.ts";
 import { followEvents } from "#shared/protocol/follow-events.ts";
-import { sampleOf } from "#shared/protocol/sample.ts";
-import { messageOf, Refused, type Api } from "./api.ts";
-import { isMoving } from "./orders.ts";
+import { buildSample } from "#shared/protocol/sample.ts";
+import { describeApiError, Refused, type Api } from "./api.ts";
+import { isPrimaryChanging } from "./orders.ts";
 
 /** How often the status is polled: normally, and while clients may be waiting. Each event triggers a request too. */
-const CALM_MS = 2_000;
-const BUSY_MS = 400;
+const IDLE_POLL_MS = 2_000;
+const BUSY_POLL_MS = 400;
 /** This many events are fetched at first, and with each request for older ones. */
 const EVENTS_PAGE = 1_000;
 /** The time range of the charts. */
@@ -18,9 +18,9 @@ const SAMPLE_EVERY_MS = 5_000;
 export interface Snapshot {
   status: Status | null;
   /** When the status was received; null before the first one. */
-  heardWallMs: number | null;
+  receivedWallMs: number | null;
   /** Why the last request failed, or null if it succeeded. */
-  trouble: string | null;
+  errorText: string | null;
   /** Oldest first. */
   events: EventLine[];
   /** Whether the coordinator may have events from before these. */
@@ -29,27 +29,27 @@ export interface Snapshot {
   samples: Sample[];
 }
 
-export const EMPTY: Snapshot = {
+export const EMPTY_SNAPSHOT: Snapshot = {
   status: null,
-  heardWallMs: null,
-  trouble: null,
+  receivedWallMs: null,
+  errorText: null,
   events: [],
   hasOlder: false,
   samples: [],
 };
 
-export class Live {
+export class LiveDataservice {
   readonly #api: Api;
   readonly #service: string;
-  readonly #changed: (snapshot: Snapshot) => void;
+  readonly #onChanged: (snapshot: Snapshot) => void;
   /** Called when the token is no longer valid. */
-  readonly #refused: (reason: string) => void;
-  #snapshot: Snapshot = EMPTY;
+  readonly #onRefused: (reason: string) => void;
+  #snapshot: Snapshot = EMPTY_SNAPSHOT;
   /** Aborts all running requests. It is null while the page is hidden. */
   #session: AbortController | null = null;
   #timer: ReturnType<typeof setTimeout> | undefined;
-  #isAsking = false;
-  #mustAskAgain = false;
+  #isFetching = false;
+  #mustRefetch = false;
 
   constructor(
     { api, service }: { api: Api; service: string },
@@ -57,15 +57,15 @@ export class Live {
   ) {
     this.#api = api;
     this.#service = service;
-    this.#changed = on.changed;
-    this.#refused = on.refused;
+    this.#onChanged = on.changed;
+    this.#onRefused = on.refused;
   }
 
   start(): void {
     if (this.#session) return;
     this.#session = new AbortController();
-    void this.#askStatus();
-    void this.#askSamples();
+    void this.#fetchStatus();
+    void this.#fetchSamples();
     void this.#follow(this.#session.signal);
   }
 
@@ -83,7 +83,7 @@ export class Live {
     try {
       const page = await this.#api.events(this.#service, after, EVENTS_PAGE);
       const older = page.events.filter(({ id }) => id < oldest);
-      this.#show({ events: [...older, ...this.#snapshot.events], hasOlder: older.length > 0 && after > 0 });
+      this.#update({ events: [...older, ...this.#snapshot.events], hasOlder: older.length > 0 && after > 0 });
     } catch (error) {
       this.#fail(error);
     }
@@ -92,27 +92,35 @@ export class Live {
   /**
    * Fetches the status. At most one request runs at a time, and a call during a request causes another one after it.
    */
-  async #askStatus(): Promise<void> {
+  async #fetchStatus(): Promise<void> {
     if (!this.#session) return;
-    if (this.#isAsking) {
-      this.#mustAskAgain = true;
+    if (this.#isFetching) {
+      this.#mustRefetch = true;
       return;
     }
     clearTimeout(this.#timer);
-    this.#isAsking = true;
-    this.#mustAskAgain = false;
+    this.#isFetching = true;
+    this.#mustRefetch = false;
     try {
       const status = await this.#api.status(this.#service, true);
-      this.#show({ status, heardWallMs: Date.now(), trouble: null, samples: this.#samplesWith(sampleOf(status)) });
+      this.#update({
+        status,
+        receivedWallMs: Date.now(),
+        errorText: null,
+        samples: this.#samplesWith(buildSample(status)),
+      });
     } catch (error) {
       this.#fail(error);
     } finally {
-      this.#isAsking = false;
+      this.#isFetching = false;
     }
     if (!this.#session) return;
-    const { status, trouble } = this.#snapshot;
-    const isBusy = trouble !== null || status === null || status.primary === null || isMoving(status);
-    this.#timer = setTimeout(() => void this.#askStatus(), this.#mustAskAgain ? 0 : isBusy ? BUSY_MS : CALM_MS);
+    const { status, errorText } = this.#snapshot;
+    const isBusy = errorText !== null || status === null || status.primary === null || isPrimaryChanging(status);
+    this.#timer = setTimeout(
+      () => void this.#fetchStatus(),
+      this.#mustRefetch ? 0 : isBusy ? BUSY_POLL_MS : IDLE_POLL_MS,
+    );
   }
 
   #samplesWith(sample: Sample): Sample[] {
@@ -121,17 +129,19 @@ export class Live {
     if (Math.abs(sinceMs) < SAMPLE_EVERY_MS) return samples;
     // A negative difference means that the coordinator's clock was set back, so the earlier samples have later times
     // and are dropped.
-    return sinceMs < 0 ? [sample] : lately([...samples, sample]);
+    return sinceMs < 0 ? [sample] : keepRecent([...samples, sample]);
   }
 
   /** Fetches the samples from before the page was opened, or from while it was hidden. */
-  async #askSamples(): Promise<void> {
+  async #fetchSamples(): Promise<void> {
     try {
       const { samples } = await this.#api.samples(this.#service);
       // Local samples that are too close to the fetched ones are dropped, because two samples of the same poll would
       // show no writes.
       const next = (samples.at(-1)?.wallMs ?? 0) + SAMPLE_EVERY_MS;
-      this.#show({ samples: lately([...samples, ...this.#snapshot.samples.filter(({ wallMs }) => wallMs >= next)]) });
+      this.#update({
+        samples: keepRecent([...samples, ...this.#snapshot.samples.filter(({ wallMs }) => wallMs >= next)]),
+      });
     } catch {
       // The charts then start now. The status request reports the error if it fails too.
     }
@@ -144,14 +154,14 @@ export class Live {
         const known = this.#snapshot.events;
         // Ids that are smaller than before belong to a new event log.
         const isNewLog = (events[0]?.id ?? Infinity) <= (known.at(-1)?.id ?? 0);
-        this.#show({ events: isNewLog ? events : [...known, ...events] });
-        void this.#askStatus();
+        this.#update({ events: isNewLog ? events : [...known, ...events] });
+        void this.#fetchStatus();
       }
     } catch (error) {
       if (signal.aborted) return;
       this.#fail(error);
       // `followEvents` reconnects by itself, so what failed was the request for the starting point.
-      setTimeout(() => void (signal.aborted || this.#follow(signal)), CALM_MS);
+      setTimeout(() => void (signal.aborted || this.#follow(signal)), IDLE_POLL_MS);
     }
   }
 
@@ -161,25 +171,25 @@ export class Live {
     if (seen !== undefined) return seen;
     const { last } = await this.#api.events(this.#service, Number.MAX_SAFE_INTEGER, 1);
     const first = Math.max(0, last - EVENTS_PAGE);
-    this.#show({ hasOlder: first > 0 });
+    this.#update({ hasOlder: first > 0 });
     return first;
   }
 
   #fail(error: unknown): void {
     if (error instanceof Refused && ["unauthorized", "forbidden"].includes(error.code)) {
       this.stop();
-      this.#refused(error.message);
-    } else this.#show({ trouble: messageOf(error) });
+      this.#onRefused(error.message);
+    } else this.#update({ errorText: describeApiError(error) });
   }
 
-  #show(change: Partial<Snapshot>): void {
+  #update(change: Partial<Snapshot>): void {
     this.#snapshot = { ...this.#snapshot, ...change };
     // A late response would make Hono render a view again that the visitor has left.
-    if (this.#session) this.#changed(this.#snapshot);
+    if (this.#session) this.#onChanged(this.#snapshot);
   }
 }
 
-function lately(samples: Sample[]): Sample[] {
+function keepRecent(samples: Sample[]): Sample[] {
   const since = (samples.at(-1)?.wallMs ?? 0) - SAMPLES_KEPT_MS;
   return samples.filter(({ wallMs }) => wallMs > since);
 }

@@ -14,7 +14,7 @@ interface LossLine {
  * Agents of all versions report the number of lost commits only in the text of their report. If this pattern does not
  * match, the number is left out.
  */
-const COUNT = /(?:at least )?\d+ (?:commit|errant transaction)s?\b/;
+const COUNT_PATTERN = /(?:at least )?\d+ (?:commit|errant transaction)s?\b/;
 /** Older incidents are not shown. */
 const RECENT_MS = 86_400_000;
 
@@ -26,16 +26,16 @@ const VERDICTS: Record<IncidentLine["loss"]["verdict"], LossLine> = {
 };
 
 /** Summarizes the problem `writes-lost`. */
-export function describeLoss({ severity, facts = {} }: ProblemLine): LossLine {
+export function summarizeLossProblem({ severity, facts = {} }: ProblemLine): LossLine {
   const list = (name: string): string[] => [facts[name] ?? []].flat().map(String);
   const { tone, text } = VERDICTS[severity === "critical" ? "certain" : "possible"];
-  const counts = list("reports").flatMap((report) => COUNT.exec(report)?.[0] ?? []);
+  const counts = list("reports").flatMap((report) => COUNT_PATTERN.exec(report)?.[0] ?? []);
   const losses = list("losses");
   // Commit counts are more useful than bytes of log, but are used only if every loss has one, so that no loss is
   // hidden.
   const amounts = counts.length > 0 && counts.length === losses.length ? counts : losses;
-  const more = list("causes").length > 0 ? ". Its log may not hold them all" : "";
-  return { tone, text: `${text} on ${list("writers").join(", ")}: ${amounts.join(", and ")}${more}` };
+  const caveat = list("causes").length > 0 ? ". Its log may not hold them all" : "";
+  return { tone, text: `${text} on ${list("writers").join(", ")}: ${amounts.join(", and ")}${caveat}` };
 }
 
 /**
@@ -44,7 +44,7 @@ export function describeLoss({ severity, facts = {} }: ProblemLine): LossLine {
  */
 export function lossLines({ problems = [], wallMs = Date.now() }: Status, last: IncidentLine | null): LossLine[] {
   const losses = problems.filter(({ code }) => code === "writes-lost");
-  const open = losses.map(describeLoss);
+  const open = losses.map(summarizeLossProblem);
   if (!last || wallMs - (last.toWallMs ?? wallMs) > RECENT_MS) return open;
   const { tone, text } = VERDICTS[last.loss.verdict];
   const ongoing = { tone, text: `${text} in this incident` };

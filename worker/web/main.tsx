@@ -1,18 +1,18 @@
 /** The status page: signs the visitor in, and shows the dataservice of the token, or the one that is chosen. */
 import { render, useEffect, useMemo, useState } from "hono/jsx/dom";
-import { forgetAccess, keepAccess, keptAccess, mayCommand, type Access } from "./access.ts";
-import { createApi, messageOf, Refused, type Api } from "./api.ts";
+import { forgetAccess, saveAccess, loadAccess, mayCommand, type Access } from "./access.ts";
+import { createApi, describeApiError, Refused, type Api } from "./api.ts";
 import { Dataservice } from "./views/dataservice.tsx";
 import { SignIn } from "./views/sign-in.tsx";
 import { Overview } from "./views/overview.tsx";
 
 function Page() {
-  const [access, setAccess] = useState<Access | null>(keptAccess());
+  const [access, setAccess] = useState<Access | null>(loadAccess());
   const [reason, setReason] = useState<string | null>(null);
-  const signIn = (given: Access): void => {
-    keepAccess(given);
+  const signIn = (newAccess: Access): void => {
+    saveAccess(newAccess);
     setReason(null);
-    setAccess(given);
+    setAccess(newAccess);
   };
   const signOut = (why: string | null): void => {
     forgetAccess();
@@ -20,19 +20,19 @@ function Page() {
     setReason(why);
     setAccess(null);
   };
-  return access ? <Signed access={access} signOut={signOut} /> : <SignIn reason={reason} signIn={signIn} />;
+  return access ? <SignedIn access={access} signOut={signOut} /> : <SignIn reason={reason} signIn={signIn} />;
 }
 
-function Signed({ access, signOut }: { access: Access; signOut: (reason: string | null) => void }) {
+function SignedIn({ access, signOut }: { access: Access; signOut: (reason: string | null) => void }) {
   const api = useMemo(() => createApi(access.token), [access.token]);
-  const { names, trouble } = useDataservices(access.dataservice === null ? api : null, signOut);
+  const { names, errorText } = useDataservices(access.dataservice === null ? api : null, signOut);
   const [hash, setHash] = useState(location.hash.slice(1));
   useEffect(() => {
     const follow = (): void => setHash(location.hash.slice(1));
     addEventListener("hashchange", follow);
     return () => removeEventListener("hashchange", follow);
   }, []);
-  const [chosen, ...place] = hash.split("/");
+  const [chosen, ...route] = hash.split("/");
   const service = access.dataservice ?? names?.find((name) => name === chosen) ?? null;
   return (
     <>
@@ -48,7 +48,7 @@ function Signed({ access, signOut }: { access: Access; signOut: (reason: string 
         </div>
       </header>
       <main>
-        {trouble === null ? null : <p role="status">{trouble}</p>}
+        {errorText === null ? null : <p role="status">{errorText}</p>}
         {names?.length === 0 ? (
           <p>
             There is no dataservice yet: <code>rex create</code> makes one.
@@ -60,7 +60,7 @@ function Signed({ access, signOut }: { access: Access; signOut: (reason: string 
             key={service}
             api={api}
             service={service}
-            place={place}
+            route={route}
             mayCommand={mayCommand(access)}
             signOut={signOut}
           />
@@ -70,33 +70,33 @@ function Signed({ access, signOut }: { access: Access; signOut: (reason: string 
   );
 }
 
-const ASK_AGAIN_MS = 2_000;
+const RETRY_MS = 2_000;
 
 /** Loads the names of all dataservices. `api` is null if the visitor's token covers only one. */
 function useDataservices(
   api: Api | null,
   signOut: (reason: string) => void,
-): { names: string[] | null; trouble: string | null } {
+): { names: string[] | null; errorText: string | null } {
   const [names, setNames] = useState<string[] | null>(null);
-  const [trouble, setTrouble] = useState<string | null>(null);
+  const [errorText, setErrorText] = useState<string | null>(null);
   useEffect(() => {
     if (api === null) return undefined;
     let timer: ReturnType<typeof setTimeout> | undefined;
     const load = async (): Promise<void> => {
       try {
         const found = (await api.dataservices()).dataservices.map(({ name }) => name);
-        setTrouble(null);
+        setErrorText(null);
         setNames(found);
       } catch (error) {
-        if (error instanceof Refused && !error.isPassing) return signOut(error.message);
-        setTrouble(messageOf(error));
-        timer = setTimeout(() => void load(), ASK_AGAIN_MS);
+        if (error instanceof Refused && !error.isRetryable) return signOut(error.message);
+        setErrorText(describeApiError(error));
+        timer = setTimeout(() => void load(), RETRY_MS);
       }
     };
     void load();
     return () => clearTimeout(timer);
   }, [api]);
-  return { names, trouble };
+  return { names, errorText };
 }
 
 const root = document.getElementById("page");

@@ -1,11 +1,11 @@
 /** The commands that the status page offers as buttons, with their console form and a description of their effects. */
-import { forecastSentences } from "#shared/domain/cut-forecast.ts";
+import { describeCutForecast } from "#shared/domain/cut-forecast.ts";
 import type { Status } from "#shared/protocol/api.ts";
 import type { CommandRequest } from "../../cli/client.ts";
 
-export interface Order {
+export interface PageAction {
   /** The command as it is typed in the console. */
-  words: string;
+  commandLine: string;
   command: CommandRequest;
   /** The button's label. */
   label: string;
@@ -18,39 +18,39 @@ export interface Order {
 type Policy = Status["policy"];
 
 /** Returns the action for a console command, or null if the page has no button for it, or if it would not work now. */
-export function orderOf(words: string, status: Status): Order | null {
-  if (!isAccepted(words, status)) return null;
-  const ofMembers = status.datasources.flatMap(({ member }) => [
+export function findAction(commandLine: string, status: Status): PageAction | null {
+  if (!isAccepted(commandLine, status)) return null;
+  const memberActions = status.datasources.flatMap(({ member }) => [
     switchTo(status, member),
     failoverTo(status, member),
-    ...VERBS.map((verb) => datasourceOrder(member, verb, status)),
+    ...VERBS.map((verb) => buildDatasourceAction(member, verb, status)),
   ]);
-  const ofSites = (status.sites ?? []).flatMap(({ name }) => [switchToSite(status, name), failoverToSite(name)]);
+  const siteActions = (status.sites ?? []).flatMap(({ name }) => [switchToSite(status, name), failoverToSite(name)]);
   const all = [
-    ...ofSites,
+    ...siteActions,
     switchTo(status),
     failoverTo(status),
     recoverAll(status),
     ...POLICIES.map(setPolicy),
-    ...ofMembers,
+    ...memberActions,
   ];
-  return all.find((order) => order.words === words) ?? null;
+  return all.find((action) => action.commandLine === commandLine) ?? null;
 }
 
 /**
  * If the coordinator was downgraded while the page was open, it does not list the commands that it accepts. It still
  * refuses invalid ones.
  */
-function isAccepted(words: string, { accepts }: Status): boolean {
-  return accepts?.includes(words) ?? true;
+function isAccepted(commandLine: string, { accepts }: Status): boolean {
+  return accepts?.includes(commandLine) ?? true;
 }
 
-export function isStillOffered({ words, op }: Order, status: Status): boolean {
-  return isAccepted(words, status) && (op === undefined || op === status.operation?.op);
+export function isStillOffered({ commandLine, op }: PageAction, status: Status): boolean {
+  return isAccepted(commandLine, status) && (op === undefined || op === status.operation?.op);
 }
 
 /** Returns null if no running operation can be cancelled. */
-export function cancelOrder(status: Status): Order | null {
+export function buildCancelAction(status: Status): PageAction | null {
   const { operation } = status;
   if (!operation?.canCancel || !isAccepted("cancel", status)) return null;
   const effect =
@@ -59,7 +59,7 @@ export function cancelOrder(status: Status): Order | null {
       : "The operation ends. A member that it has not brought back stays out until it is recovered or provisioned.";
   const { op } = operation;
   return {
-    words: "cancel",
+    commandLine: "cancel",
     command: { command: "cancel", op },
     label: `Cancel operation ${op}`,
     effects: [effect],
@@ -70,10 +70,10 @@ export function cancelOrder(status: Status): Order | null {
 const VERBS = ["recover", "online", "shun", "welcome", "acknowledge", "fail"] as const;
 
 /** Lists the actions that are possible for one member now. */
-export function memberOrders(member: string, status: Status): Order[] {
+export function listMemberActions(member: string, status: Status): PageAction[] {
   const datasource = status.datasources.find((each) => each.member === member);
-  if (!datasource || !status.founded || member === status.primary || isMoving(status)) return [];
-  const words = (): string[] => {
+  if (!datasource || !status.founded || member === status.primary || isPrimaryChanging(status)) return [];
+  const listCommandLines = (): string[] => {
     switch (datasource.state) {
       case "online":
         // In MAINTENANCE a member whose server is stopped stays ONLINE.
@@ -89,37 +89,41 @@ export function memberOrders(member: string, status: Status): Order[] {
       }
     }
   };
-  return words().flatMap((each) => orderOf(each, status) ?? []);
+  return listCommandLines().flatMap((each) => findAction(each, status) ?? []);
 }
 
 /**
  * Whether the primary is changing. The possible actions then change from moment to moment, so none are offered: nobody
  * should press a button that has just appeared.
  */
-export function isMoving({ operation }: Status): boolean {
+export function isPrimaryChanging({ operation }: Status): boolean {
   return operation?.kind === "switch" || operation?.kind === "failover";
 }
 
 /** Lists the actions that are possible for the whole dataservice now. */
-export function serviceOrders(status: Status): Order[] {
-  if (!status.founded || isMoving(status)) return [];
+export function listServiceActions(status: Status): PageAction[] {
+  if (!status.founded || isPrimaryChanging(status)) return [];
   const isAnyOut = status.datasources.some(({ state }) => state === "failed" || state === "shunned");
   const passive = (status.sites ?? []).filter(({ isActive, members }) => !isActive && members.length > 0);
   const move = status.primary === null ? "failover" : "switch";
-  const words = [move, ...passive.map(({ name }) => `${move} to site ${name}`), ...(isAnyOut ? ["recover"] : [])];
-  return words.flatMap((each) => orderOf(each, status) ?? []);
+  const commandLines = [
+    move,
+    ...passive.map(({ name }) => `${move} to site ${name}`),
+    ...(isAnyOut ? ["recover"] : []),
+  ];
+  return commandLines.flatMap((each) => findAction(each, status) ?? []);
 }
 
 export const POLICIES = ["automatic", "manual", "maintenance"] as const satisfies Policy[];
 
 /** `targets` lists the members that may become the primary. It defaults to `to`, or to null, which means any member. */
-function switchTo({ primary, routers }: Status, to?: string, targets = to === undefined ? null : [to]): Order {
-  const cut = forecastSentences(routers, (member) => targets?.includes(member) ?? true);
+function switchTo({ primary, routers }: Status, to?: string, targets = to === undefined ? null : [to]): PageAction {
+  const cut = describeCutForecast(routers, (member) => targets?.includes(member) ?? true);
   const sessions = routers.some(({ keepsSessions }) => keepsSessions)
     ? "Connectors with keep_sessions move the sessions that can move. Others are ended once, and must connect again."
     : "Open sessions are ended once, so applications must connect again.";
   return {
-    words: to === undefined ? "switch" : `switch to ${to}`,
+    commandLine: to === undefined ? "switch" : `switch to ${to}`,
     command: { command: "switch", ...(to === undefined ? {} : { to }) },
     label: to === undefined ? "Move the primary" : `Make ${to} the primary`,
     effects: [
@@ -131,20 +135,20 @@ function switchTo({ primary, routers }: Status, to?: string, targets = to === un
   };
 }
 
-function switchToSite(status: Status, site: string): Order {
+function switchToSite(status: Status, site: string): PageAction {
   const members = status.sites?.find(({ name }) => name === site)?.members ?? [];
   const { effects } = switchTo(status, `A replica in ${site}`, members);
   return {
-    words: `switch to site ${site}`,
+    commandLine: `switch to site ${site}`,
     command: { command: "switch", site },
     label: `Move to site ${site}`,
     effects,
   };
 }
 
-function failoverToSite(site: string): Order {
+function failoverToSite(site: string): PageAction {
   return {
-    words: `failover to site ${site}`,
+    commandLine: `failover to site ${site}`,
     command: { command: "failover", site },
     label: `Fail over to site ${site}`,
     effects: [
@@ -154,10 +158,10 @@ function failoverToSite(site: string): Order {
   };
 }
 
-function failoverTo(status: Status, to?: string): Order {
+function failoverTo(status: Status, to?: string): PageAction {
   const old = status.datasources.find(({ role }) => role === "primary")?.member ?? "the last primary";
   return {
-    words: to === undefined ? "failover" : `failover to ${to}`,
+    commandLine: to === undefined ? "failover" : `failover to ${to}`,
     command: { command: "failover", ...(to === undefined ? {} : { to }) },
     label: to === undefined ? "Fail over" : `Make ${to} the primary`,
     effects: [
@@ -169,17 +173,17 @@ function failoverTo(status: Status, to?: string): Order {
   };
 }
 
-function recoverAll({ datasources, primary }: Status): Order {
+function recoverAll({ datasources, primary }: Status): PageAction {
   const out = datasources.filter(({ state }) => state === "failed" || state === "shunned").map(({ member }) => member);
   return {
-    words: "recover",
+    commandLine: "recover",
     command: { command: "recover" },
     label: "Recover all",
-    effects: [`These come back, one after the other: ${out.join(", ")}.`, ...recovering(primary)],
+    effects: [`These come back, one after the other: ${out.join(", ")}.`, ...describeRecovery(primary)],
   };
 }
 
-function recovering(primary: string | null): string[] {
+function describeRecovery(primary: string | null): string[] {
   return [
     primary === null
       ? "The last primary is opened again."
@@ -188,24 +192,24 @@ function recovering(primary: string | null): string[] {
   ];
 }
 
-function datasourceOrder(member: string, verb: (typeof VERBS)[number], { primary, policy }: Status): Order {
-  const words = `datasource ${member} ${verb}`;
+function buildDatasourceAction(member: string, verb: (typeof VERBS)[number], { primary, policy }: Status): PageAction {
+  const commandLine = `datasource ${member} ${verb}`;
   switch (verb) {
     case "recover": {
-      const [how = "", rebuilt = ""] = recovering(primary);
+      const [how = "", rebuilt = ""] = describeRecovery(primary);
       const effects = [`${member} comes back. ${how.replace("They replicate", "It replicates")}`, rebuilt];
-      return { words, command: { command: "datasource-recover", member }, label: `Recover ${member}`, effects };
+      return { commandLine, command: { command: "datasource-recover", member }, label: `Recover ${member}`, effects };
     }
     case "online":
       return {
-        words,
+        commandLine,
         command: { command: "datasource-online", member },
         label: `Take ${member} in`,
         effects: [`${member} serves clients again, and can become the primary.`],
       };
     case "shun":
       return {
-        words,
+        commandLine,
         command: { command: "datasource-shun", member },
         label: `Shun ${member}`,
         effects: [
@@ -215,7 +219,7 @@ function datasourceOrder(member: string, verb: (typeof VERBS)[number], { primary
       };
     case "fail":
       return {
-        words,
+        commandLine,
         command: { command: "datasource-fail", member },
         label: `Mark ${member} as failed`,
         effects: [
@@ -227,14 +231,14 @@ function datasourceOrder(member: string, verb: (typeof VERBS)[number], { primary
       };
     case "acknowledge":
       return {
-        words,
+        commandLine,
         command: { command: "datasource-acknowledge", member },
         label: "Acknowledge the loss",
         effects: [`The problem ends. Later automatic rebuilds of ${member} may delete the saved writes.`],
       };
     case "welcome":
       return {
-        words,
+        commandLine,
         command: { command: "datasource-welcome", member },
         label: `Welcome ${member}`,
         effects: [
@@ -246,7 +250,7 @@ function datasourceOrder(member: string, verb: (typeof VERBS)[number], { primary
   }
 }
 
-function setPolicy(policy: Policy): Order {
+function setPolicy(policy: Policy): PageAction {
   const effects: Record<Policy, string[]> = {
     automatic: ["When the primary fails, another member takes over automatically."],
     manual: ["When the primary fails, no member takes over until an operator starts a failover: clients wait."],
@@ -256,7 +260,7 @@ function setPolicy(policy: Policy): Order {
     ],
   };
   return {
-    words: `set policy ${policy}`,
+    commandLine: `set policy ${policy}`,
     command: { command: "set-policy", policy },
     label: `Set the policy to ${policy}`,
     effects: effects[policy],

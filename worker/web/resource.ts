@@ -1,8 +1,8 @@
 /** A hook that reads an API resource for a view, and refreshes it while the page is visible. */
 import { useLayoutEffect, useState } from "hono/jsx/dom";
-import { type Api, messageOf } from "./api.ts";
+import { type Api, describeApiError } from "./api.ts";
 
-export interface Source {
+export interface ResourceSource {
   api: Api;
   service: string;
   /** The id of the newest event. A new event triggers a refresh, because it may have changed any resource. */
@@ -12,17 +12,21 @@ export interface Source {
 interface Resource<T> {
   path?: string;
   value?: T;
-  trouble?: string;
+  errorText?: string;
 }
 
 /** A refresh is delayed by this much, because events come in bursts. */
-const SETTLE_MS = 100;
+const DEBOUNCE_MS = 100;
 
 /**
  * In the result, `value` is the last response for this path, and `errorText` says why there is no newer one. Nothing is
  * read if `path` is null.
  */
-export function useResource<T>({ api, service, eventId }: Source, path: string | null, everyMs = 10_000): Resource<T> {
+export function useResource<T>(
+  { api, service, eventId }: ResourceSource,
+  path: string | null,
+  everyMs = 10_000,
+): Resource<T> {
   const [known, setKnown] = useState<Resource<T>>({});
   // `useEffect` would run a frame later, even if the view has gone or changed by then, and nothing would stop its
   // requests.
@@ -30,13 +34,15 @@ export function useResource<T>({ api, service, eventId }: Source, path: string |
     if (path === null) return undefined;
     let isWanted = true;
     const read = async (): Promise<void> => {
-      const news = document.hidden ? null : await api.read<T>(service, path).then((value) => ({ value }), messageOf);
+      const result = document.hidden
+        ? null
+        : await api.read<T>(service, path).then((value) => ({ value }), describeApiError);
       if (!isWanted) return;
-      if (typeof news === "string") setKnown((old) => ({ ...(old.path === path && old), path, trouble: news }));
-      else if (news) setKnown({ path, ...news });
-      timer = setTimeout(() => void read(), news ? everyMs : 1_000);
+      if (typeof result === "string") setKnown((old) => ({ ...(old.path === path && old), path, errorText: result }));
+      else if (result) setKnown({ path, ...result });
+      timer = setTimeout(() => void read(), result ? everyMs : 1_000);
     };
-    let timer = setTimeout(() => void read(), known.path === path ? SETTLE_MS : 0);
+    let timer = setTimeout(() => void read(), known.path === path ? DEBOUNCE_MS : 0);
     return () => {
       isWanted = false;
       clearTimeout(timer);

@@ -24,7 +24,7 @@ export function withGaps(samples: readonly Sample[], gapMs = GAP_MS): Sample[] {
 }
 
 /** Returns the times at which a different member was first seen as the primary. */
-export function successionTimes(samples: readonly Sample[]): number[] {
+export function findPrimaryChanges(samples: readonly Sample[]): number[] {
   const times: number[] = [];
   let last: string | null = null;
   for (const { primary, wallMs } of samples) {

@@ -1,38 +1,38 @@
 /** Computes the page's headline, which answers an operator's first question: can clients write? */
 import { isOutage } from "#shared/domain/problems/declare.ts";
 import type { Status } from "#shared/protocol/api.ts";
-import { describeLoss } from "./losses.ts";
+import { summarizeLossProblem } from "./losses.ts";
 
-export interface Verdict {
+export interface WriteVerdict {
   /** `good`: clients can write. `busy`: they wait, and that ends by itself. `bad`: somebody must act. */
   tone: "good" | "busy" | "bad";
   headline: string;
 }
 
 /** With these problems clients can reach a primary, but their commits hang. */
-const HANGING = new Set(["commits-wait", "commit-stalled", "own-standby-names", "disk-full"]);
+const HANGING_PROBLEMS = new Set(["commits-wait", "commit-stalled", "own-standby-names", "disk-full"]);
 /** These problems mean that the primary is gone or going, and a failover resolves them by itself. */
-const PASSING = new Set(["failover-under-way", "primary-opening", "primary-ending"]);
+const TRANSIENT_PROBLEMS = new Set(["failover-under-way", "primary-opening", "primary-ending"]);
 
 /** A coordinator that is not active does not know whether clients can write. */
-const UNDECIDED: Record<NonNullable<Status["coordinator"]["standing"]>, Verdict> = {
+const INACTIVE_VERDICTS: Record<NonNullable<Status["coordinator"]["standing"]>, WriteVerdict> = {
   "taking-over": { tone: "busy", headline: "This coordinator is taking over" },
   standby: { tone: "busy", headline: "This is the standby coordinator" },
   superseded: { tone: "bad", headline: "Another coordinator decides" },
 };
 
-export function verdictOf(status: Status): Verdict {
+export function computeWriteVerdict(status: Status): WriteVerdict {
   const { primary, dataservice, operation, problems = [] } = status;
   if (problems.some(({ code }) => code === "standby-waits"))
     return { tone: "bad", headline: "The standby cannot take over: writes may have stopped" };
-  if (status.coordinator.standing) return UNDECIDED[status.coordinator.standing];
+  if (status.coordinator.standing) return INACTIVE_VERDICTS[status.coordinator.standing];
   if (status.watch) return watchedVerdict(status, status.watch.writable);
   if (!status.founded) return { tone: "busy", headline: `${dataservice} has not started yet` };
   if (problems.some(({ code }) => code === "no-member-heard"))
     return { tone: "bad", headline: "No member is reporting to the coordinator" };
   if (operation?.kind === "switch") return { tone: "busy", headline: "The primary is being moved" };
   if (primary === null) {
-    if (operation !== null || problems.some(({ code }) => PASSING.has(code)))
+    if (operation !== null || problems.some(({ code }) => TRANSIENT_PROBLEMS.has(code)))
       return { tone: "busy", headline: "Clients wait for a new primary" };
     return { tone: "bad", headline: "Nobody can write" };
   }
@@ -45,7 +45,7 @@ export function verdictOf(status: Status): Verdict {
   if (problems.some(({ code }) => code === "not-accepting")) {
     return { tone: "bad", headline: `New connections to ${primary} hang` };
   }
-  if (problems.some(({ code, member }) => HANGING.has(code) && (member === null || member === primary))) {
+  if (problems.some(({ code, member }) => HANGING_PROBLEMS.has(code) && (member === null || member === primary))) {
     return { tone: "bad", headline: `Writes to ${primary} may hang` };
   }
   if (problems.some(isOutage)) return { tone: "bad", headline: `Clients may be unable to write to ${primary}` };
@@ -55,7 +55,7 @@ export function verdictOf(status: Status): Verdict {
 const URGENCY = { bad: 0, critical: 1, busy: 2, warning: 3, info: 4, good: 5 };
 
 interface Summary {
-  tone: Verdict["tone"] | "warn";
+  tone: WriteVerdict["tone"] | "warn";
   headline: string;
   /** Rows with a lower value are listed first. */
   urgency: number;
@@ -65,12 +65,12 @@ interface Summary {
  * Summarizes a dataservice for its row in the overview. It is not green while it has problems, even if clients can
  * write.
  */
-export function summarize(status: Status | undefined, trouble?: string): Summary {
-  if (trouble) return { tone: "warn", headline: trouble, urgency: URGENCY.bad };
+export function summarize(status: Status | undefined, errorText?: string): Summary {
+  if (errorText) return { tone: "warn", headline: errorText, urgency: URGENCY.bad };
   if (!status) return { tone: "busy", headline: "Loading…", urgency: URGENCY.good };
-  const { tone, headline } = verdictOf(status);
+  const { tone, headline } = computeWriteVerdict(status);
   const problems = (status.problems ?? []).map((problem) => ({
-    detail: problem.code === "writes-lost" ? describeLoss(problem).text : problem.detail,
+    detail: problem.code === "writes-lost" ? summarizeLossProblem(problem).text : problem.detail,
     urgency: URGENCY[problem.severity ?? "warning"],
   }));
   const [worst] = problems.toSorted((a, b) => a.urgency - b.urgency);
@@ -84,7 +84,7 @@ export function summarize(status: Status | undefined, trouble?: string): Summary
 }
 
 /** The tone is never `good`, because no failover protects the writes of a dataservice that is only watched. */
-function watchedVerdict({ primary, problems = [] }: Status, writable: readonly string[]): Verdict {
+function watchedVerdict({ primary, problems = [] }: Status, writable: readonly string[]): WriteVerdict {
   const tone = problems.some(isOutage) ? "bad" : "busy";
   if (writable.length > 1) return { tone, headline: `Only watching: ${writable.join(" and ")} accept writes` };
   return { tone, headline: `Only watching: ${primary === null ? "no primary is seen" : `${primary} is the primary`}` };
@@ -94,7 +94,7 @@ function watchedVerdict({ primary, problems = [] }: Status, writable: readonly s
  * Returns a link to the other coordinator of the pair, if this one is unreachable or not active. Otherwise, or without
  * a pair, returns null. The page cannot query the other coordinator, so it does not claim that a takeover has happened.
  */
-export function otherCoordinatorOf({ coordinator }: Status, isLost: boolean): { why: string; url: string } | null {
+export function findOtherCoordinator({ coordinator }: Status, isLost: boolean): { why: string; url: string } | null {
   const { standby, standing, otherUrl } = coordinator;
   const url = otherUrl ?? (isLost ? standby?.url : undefined);
   if (url === undefined || !/^https?:\/\//.test(url) || (standing === "taking-over" && !isLost)) return null;

@@ -5,12 +5,18 @@
  * does not delay other webhooks. Only this instance of the object knows what is in flight. The next instance finds that
  * delivery still pending, and sends it again.
  */
-import { type Failed, LONGEST_ASKED_MS, retryDelayMs, send, TRY_MS } from "./delivery.ts";
+import {
+  type DeliveryFailure,
+  MAX_RETRY_AFTER_MS,
+  retryDelayMs,
+  sendWebhook,
+  DELIVERY_TIMEOUT_MS,
+} from "./delivery.ts";
 import type { NextDelivery, Outbox } from "./outbox.ts";
 
-const MAX_AT_ONCE = 4;
+const MAX_CONCURRENT = 4;
 /** After this time an attempt has ended, or the instance that made it has. */
-const BACKSTOP_MS = TRY_MS + 5_000;
+const BACKSTOP_MS = DELIVERY_TIMEOUT_MS + 5_000;
 const CLOCK_STEP_MS = 1_000;
 
 export interface DelivererOptions {
@@ -28,7 +34,7 @@ export class Deliverer {
   /** The attempts that are in flight, by webhook. */
   readonly #running = new Map<string, AbortController>();
   /** The wall time at which to check the outbox again, or null while nothing is pending. */
-  #lookAtMs: number | null = null;
+  #nextCheckMs: number | null = null;
   /** The newest wall time that was seen. */
   #latestMs = 0;
 
@@ -40,23 +46,24 @@ export class Deliverer {
   deliverDue(): void {
     const { outbox } = this.#options;
     const nowMs = this.#options.wallMs();
-    this.#followClock(nowMs);
-    const isTime = this.#lookAtMs !== null && nowMs >= this.#lookAtMs;
+    this.#handleClockStep(nowMs);
+    const isTime = this.#nextCheckMs !== null && nowMs >= this.#nextCheckMs;
     if (!outbox.takeChange() && !isTime) return;
     const deliveries = outbox.nextDeliveries(nowMs);
     for (const delivery of deliveries) {
-      const mayStart = !this.#running.has(delivery.webhook) && this.#running.size < MAX_AT_ONCE;
-      if (mayStart && delivery.nextTryWallMs <= nowMs) void this.#try(delivery);
+      const mayStart = !this.#running.has(delivery.webhook) && this.#running.size < MAX_CONCURRENT;
+      if (mayStart && delivery.nextTryWallMs <= nowMs) void this.#deliver(delivery);
     }
-    this.#lookAtMs = deliveries.length === 0 ? null : Math.min(...deliveries.map((next) => lookAtMs(next, nowMs)));
+    this.#nextCheckMs =
+      deliveries.length === 0 ? null : Math.min(...deliveries.map((next) => computeNextCheckMs(next, nowMs)));
   }
 
   /** Makes pending deliveries due if the clock was set back, because they would otherwise wait that much longer. */
-  #followClock(nowMs: number): void {
+  #handleClockStep(nowMs: number): void {
     const isFirst = this.#latestMs === 0;
     if (isFirst || nowMs < this.#latestMs - CLOCK_STEP_MS) {
-      this.#options.outbox.bringForward(isFirst ? nowMs + LONGEST_ASKED_MS : nowMs, nowMs);
-      this.#lookAtMs = nowMs;
+      this.#options.outbox.bringForward(isFirst ? nowMs + MAX_RETRY_AFTER_MS : nowMs, nowMs);
+      this.#nextCheckMs = nowMs;
       this.#latestMs = nowMs;
     }
     this.#latestMs = Math.max(this.#latestMs, nowMs);
@@ -64,7 +71,7 @@ export class Deliverer {
 
   /** The wall time by which the object must wake for a delivery, or null while nothing is pending. */
   dueMs(): number | null {
-    return this.#lookAtMs;
+    return this.#nextCheckMs;
   }
 
   /** Aborts the running attempt of one webhook, or of all. */
@@ -80,27 +87,27 @@ export class Deliverer {
   }
 
   /** Spec: HOOK-1 */
-  async #try(delivery: NextDelivery): Promise<void> {
+  async #deliver(delivery: NextDelivery): Promise<void> {
     const { allowInsecure, wallMs, record } = this.#options;
     const controller = new AbortController();
     this.#running.set(delivery.webhook, controller);
-    const failed = await send(delivery, { wallMs: wallMs(), allowInsecure, signal: controller.signal });
+    const failure = await sendWebhook(delivery, { wallMs: wallMs(), allowInsecure, signal: controller.signal });
     this.#running.delete(delivery.webhook);
     if (controller.signal.aborted) {
       // A delivery to another webhook may have been waiting for a free slot.
-      this.#lookAtMs = wallMs();
+      this.#nextCheckMs = wallMs();
       return;
     }
-    record(() => this.#recordEnd(delivery, failed));
+    record(() => this.#recordEnd(delivery, failure));
   }
 
   /** Spec: HOOK-4 */
-  #recordEnd(delivery: NextDelivery, failed: Failed | null): void {
+  #recordEnd(delivery: NextDelivery, failure: DeliveryFailure | null): void {
     const { outbox, disable } = this.#options;
     const wallMs = this.#options.wallMs();
-    if (failed === null) return outbox.markDelivered(delivery, wallMs);
-    const { error, isGone } = failed;
-    const delayMs = retryDelayMs(failed, delivery.template, delivery.tries + 1);
+    if (failure === null) return outbox.markDelivered(delivery, wallMs);
+    const { error, isGone } = failure;
+    const delayMs = retryDelayMs(failure, delivery.template, delivery.tries + 1);
     const nextTryWallMs = delayMs === null ? null : wallMs + delayMs;
     outbox.markFailed(delivery, { error, wallMs, nextTryWallMs });
     if (isGone) disable(delivery.webhook, error);
@@ -111,6 +118,6 @@ export class Deliverer {
  * Returns when to check the outbox again for this delivery. A delivery that is due is in flight, or waits for another
  * to end. The end of each attempt triggers a check, and the backstop covers the case that it does not.
  */
-function lookAtMs({ nextTryWallMs }: NextDelivery, nowMs: number): number {
+function computeNextCheckMs({ nextTryWallMs }: NextDelivery, nowMs: number): number {
   return nextTryWallMs <= nowMs ? nowMs + BACKSTOP_MS : nextTryWallMs;
 }

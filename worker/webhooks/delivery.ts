@@ -9,18 +9,18 @@ import type { WebhookTemplate } from "#shared/protocol/api.ts";
 import { refuseUrl } from "./url.ts";
 
 /** How long a receiver may take to answer. */
-export const TRY_MS = 15_000;
+export const DELIVERY_TIMEOUT_MS = 15_000;
 /** After this many failures, which take about three days, a delivery is given up and becomes `dead`. */
 export const MAX_TRIES = 83;
 /** The longest wait that a receiver can request with `Retry-After`. */
-export const LONGEST_ASKED_MS = 86_400_000;
+export const MAX_RETRY_AFTER_MS = 86_400_000;
 const FIRST_BACKOFF_MS = 2_000;
-const LONGEST_BACKOFF_MS = 3_600_000;
+const MAX_BACKOFF_MS = 3_600_000;
 /** Waits are up to this fraction shorter or longer, so that deliveries that fail together do not retry together. */
 const JITTER = 0.2;
-const ERROR_LENGTH = 200;
+const MAX_ERROR_LENGTH = 200;
 
-export interface Message {
+export interface WebhookMessage {
   /** The same for every attempt, so that a receiver can recognise duplicates. */
   id: string;
   url: string;
@@ -29,7 +29,7 @@ export interface Message {
 }
 
 /** Why a receiver did not accept a message. */
-export interface Failed {
+export interface DeliveryFailure {
   error: string;
   /** Whether the receiver responded with 410, which means that it wants no more messages. */
   isGone: boolean;
@@ -40,15 +40,15 @@ export interface Failed {
 }
 
 /** Sends one message. Returns null if the receiver accepted it. Never throws. Spec: HOOK-3 */
-export async function send(
-  { id, url, secret, body }: Message,
+export async function sendWebhook(
+  { id, url, secret, body }: WebhookMessage,
   options: { wallMs: number; allowInsecure: boolean; signal: AbortSignal },
-): Promise<Failed | null> {
+): Promise<DeliveryFailure | null> {
   const refused = refuseUrl(url, options.allowInsecure);
-  if (refused !== null) return failed(refused);
+  if (refused !== null) return plainFailure(refused);
   // A timer that is left running would keep the object in memory, which Cloudflare charges for.
   const deadline = new AbortController();
-  const timer = setTimeout(() => deadline.abort(), TRY_MS);
+  const timer = setTimeout(() => deadline.abort(), DELIVERY_TIMEOUT_MS);
   const signal = AbortSignal.any([options.signal, deadline.signal]);
   try {
     const sentAt = new Date(options.wallMs);
@@ -67,11 +67,11 @@ export async function send(
       signal,
     });
     await response.body?.cancel();
-    return response.ok ? null : failureOf(response, options.wallMs);
+    return response.ok ? null : responseToFailure(response, options.wallMs);
   } catch (error) {
-    if (deadline.signal.aborted) return failed(`no answer within ${TRY_MS} ms`);
-    const cause = await causeOf(error, new URL(url), { allowInsecure: options.allowInsecure, signal });
-    return failed(`not delivered: ${cause}`.slice(0, ERROR_LENGTH));
+    if (deadline.signal.aborted) return plainFailure(`no answer within ${DELIVERY_TIMEOUT_MS} ms`);
+    const cause = await explainFetchError(error, new URL(url), { allowInsecure: options.allowInsecure, signal });
+    return plainFailure(`not delivered: ${cause}`.slice(0, MAX_ERROR_LENGTH));
   } finally {
     clearTimeout(timer);
   }
@@ -82,21 +82,21 @@ export async function send(
  * message is given up. Spec: HOOK-4
  */
 export function retryDelayMs(
-  { isGone, isRefused, retryAfterMs: askedMs }: Failed,
+  { isGone, isRefused, retryAfterMs: requestedMs }: DeliveryFailure,
   template: WebhookTemplate,
   tries: number,
 ): number | null {
   const isFinal = isGone || (isRefused && template !== "standard");
   const backoff = isFinal ? null : backoffMs(tries, Math.random());
-  return backoff === null ? null : Math.max(backoff, askedMs);
+  return backoff === null ? null : Math.max(backoff, requestedMs);
 }
 
-function failed(error: string): Failed {
+function plainFailure(error: string): DeliveryFailure {
   return { error, isGone: false, isRefused: false, retryAfterMs: 0 };
 }
 
 /** Spec: HOOK-4 */
-function failureOf({ status, headers }: Response, wallMs: number): Failed {
+function responseToFailure({ status, headers }: Response, wallMs: number): DeliveryFailure {
   const isRedirect = status >= 300 && status < 400;
   return {
     error: `answered ${status}${isRedirect ? ": redirects are not followed" : ""}`,
@@ -110,8 +110,8 @@ function failureOf({ status, headers }: Response, wallMs: number): Failed {
 /** Parses `Retry-After`, which is a number of seconds or a date. Returns 0 if the header is missing or invalid. */
 export function retryAfterMs(header: string | null, wallMs: number): number {
   if (header === null) return 0;
-  const askedMs = /^\d+$/.test(header) ? Number(header) * 1_000 : Date.parse(header) - wallMs;
-  return Number.isNaN(askedMs) ? 0 : Math.min(Math.max(askedMs, 0), LONGEST_ASKED_MS);
+  const requestedMs = /^\d+$/.test(header) ? Number(header) * 1_000 : Date.parse(header) - wallMs;
+  return Number.isNaN(requestedMs) ? 0 : Math.min(Math.max(requestedMs, 0), MAX_RETRY_AFTER_MS);
 }
 
 /**
@@ -120,28 +120,28 @@ export function retryAfterMs(header: string | null, wallMs: number): number {
  */
 export function backoffMs(failures: number, random: number): number | null {
   if (failures >= MAX_TRIES) return null;
-  const plain = Math.min(FIRST_BACKOFF_MS * 2 ** (failures - 1), LONGEST_BACKOFF_MS);
-  return Math.round(plain * (1 - JITTER + 2 * JITTER * random));
+  const baseMs = Math.min(FIRST_BACKOFF_MS * 2 ** (failures - 1), MAX_BACKOFF_MS);
+  return Math.round(baseMs * (1 - JITTER + 2 * JITTER * random));
 }
 
 /** workerd's error when the name does not resolve, the address is not allowed, or TLS fails. */
-const INTERNAL = /^internal error\b/;
+const INTERNAL_ERROR = /^internal error\b/;
 /** workerd's error when nothing listens on the port, or the connection was closed. */
-const LOST = /^Network connection lost\b/;
+const CONNECTION_LOST = /^Network connection lost\b/;
 const PORTS: Record<string, number> = { "http:": 80, "https:": 443 };
 
 /** Explains to people why `fetch` failed. To find out, it opens one more TCP connection, on which it sends nothing. */
-export async function causeOf(
+export async function explainFetchError(
   error: unknown,
   url: URL,
   { allowInsecure, signal }: { allowInsecure: boolean; signal: AbortSignal },
 ): Promise<string> {
   const message = error instanceof Error ? error.message : String(error);
-  if (!INTERNAL.test(message) && !LOST.test(message)) return message;
+  if (!INTERNAL_ERROR.test(message) && !CONNECTION_LOST.test(message)) return message;
   const { hostname } = url;
   const port = Number(url.port) || PORTS[url.protocol] || 0;
-  const isOpen = await opens({ hostname, port }, signal);
-  if (LOST.test(message)) {
+  const isOpen = await canConnect({ hostname, port }, signal);
+  if (CONNECTION_LOST.test(message)) {
     return isOpen ? `${hostname}:${port} hung up without an answer` : `${hostname}:${port} cannot be reached`;
   }
   if (isOpen) {
@@ -150,7 +150,7 @@ export async function causeOf(
   return `the name ${hostname} does not resolve${allowInsecure ? "" : ", or leads to no public address"}`;
 }
 
-async function opens(address: { hostname: string; port: number }, signal: AbortSignal): Promise<boolean> {
+async function canConnect(address: { hostname: string; port: number }, signal: AbortSignal): Promise<boolean> {
   const { promise: aborted, resolve: giveUp } = Promise.withResolvers<false>();
   signal.addEventListener("abort", () => giveUp(false));
   if (signal.aborted) return false;

@@ -1,10 +1,10 @@
 /** Creating, disabling, enabling and deleting webhooks, listing their deliveries, and retrying dead ones. */
 import { randomBytes } from "node:crypto";
 import type { Deliveries, Delivery, Retried, WebhookCreated, WebhookLine, WebhookSpec } from "#shared/protocol/api.ts";
-import { refuse, type Answer, type Refused, type Change } from "../answer.ts";
+import { refuse, type RpcResult, type Refused, type ChangeContext } from "../answer.ts";
 import type { WebhookEvent } from "./news.ts";
 import type { DeliveriesPage, Outbox } from "./outbox.ts";
-import { refuseTemplate, templateOf } from "./templates.ts";
+import { refuseTemplate, inferTemplate } from "./templates.ts";
 import { HIDDEN, refuseUrl } from "./url.ts";
 import type { StoredWebhook, WebhookTable } from "./webhook-table.ts";
 
@@ -31,14 +31,17 @@ export function refuseWebhook(
 }
 
 /** Creates a webhook. Its first event is its own creation, if it receives events of that kind. */
-export function createWebhook({ store, by, wallMs }: Change<WebhookStore>, spec: WebhookSpec): Answer<WebhookCreated> {
+export function createWebhook(
+  { store, by, wallMs }: ChangeContext<WebhookStore>,
+  spec: WebhookSpec,
+): RpcResult<WebhookCreated> {
   if (store.webhooks.list().length >= MAX_WEBHOOKS) {
     return refuse("too-many-webhooks", `there are ${MAX_WEBHOOKS} webhooks already: delete one first`);
   }
   const webhook: StoredWebhook = {
     id: randomBytes(6).toString("hex"),
     url: spec.url,
-    template: templateOf(spec),
+    template: inferTemplate(spec),
     events: spec.events ?? null,
     secret: spec.secret ?? `whsec_${randomBytes(32).toString("base64")}`,
     routingKey: spec.routingKey ?? null,
@@ -47,17 +50,17 @@ export function createWebhook({ store, by, wallMs }: Change<WebhookStore>, spec:
     disabledWallMs: null,
   };
   store.webhooks.add(webhook);
-  store.appendEvent({ kind: "webhook-created", webhook: webhook.id, origin: originOf(webhook), by }, wallMs);
-  return { ok: true, value: { ...webhookLine(webhook), secret: webhook.secret } };
+  store.appendEvent({ kind: "webhook-created", webhook: webhook.id, origin: getOrigin(webhook), by }, wallMs);
+  return { ok: true, value: { ...toWebhookLine(webhook), secret: webhook.secret } };
 }
 
 /** Deletes a webhook and its pending deliveries. */
-export function deleteWebhook({ store, by, wallMs }: Change<WebhookStore>, id: string): Answer<WebhookLine> {
+export function deleteWebhook({ store, by, wallMs }: ChangeContext<WebhookStore>, id: string): RpcResult<WebhookLine> {
   const webhook = find(store, id);
   if (!webhook) return unknownWebhook(id);
   store.webhooks.remove(id);
-  store.appendEvent({ kind: "webhook-deleted", webhook: id, origin: originOf(webhook), by }, wallMs);
-  return { ok: true, value: webhookLine(webhook) };
+  store.appendEvent({ kind: "webhook-deleted", webhook: id, origin: getOrigin(webhook), by }, wallMs);
+  return { ok: true, value: toWebhookLine(webhook) };
 }
 
 /**
@@ -73,28 +76,28 @@ export function disableWebhook(
   if (!webhook) return;
   store.webhooks.setDisabled(id, wallMs);
   store.outbox.giveUp(id, `the webhook was disabled: its receiver ${why}`, wallMs);
-  store.appendEvent({ kind: "webhook-disabled", webhook: id, origin: originOf(webhook), why }, wallMs);
+  store.appendEvent({ kind: "webhook-disabled", webhook: id, origin: getOrigin(webhook), why }, wallMs);
 }
 
 /** Resumes the deliveries of a disabled webhook. The first event is `webhook-enabled`. */
-export function enableWebhook({ store, by, wallMs }: Change<WebhookStore>, id: string): Answer<WebhookLine> {
+export function enableWebhook({ store, by, wallMs }: ChangeContext<WebhookStore>, id: string): RpcResult<WebhookLine> {
   const webhook = find(store, id);
   if (!webhook) return unknownWebhook(id);
   if (webhook.disabledWallMs === null) return refuse("wrong-state", `webhook: '${id}' is not disabled`);
   store.webhooks.setDisabled(id, null);
-  store.appendEvent({ kind: "webhook-enabled", webhook: id, origin: originOf(webhook), by }, wallMs);
-  return { ok: true, value: webhookLine({ ...webhook, disabledWallMs: null }) };
+  store.appendEvent({ kind: "webhook-enabled", webhook: id, origin: getOrigin(webhook), by }, wallMs);
+  return { ok: true, value: toWebhookLine({ ...webhook, disabledWallMs: null }) };
 }
 
 /**
  * Lists a webhook's deliveries. Their errors can name the webhook's host, which is hidden unless `maySeeHost` is set.
  */
-export function deliveriesOf(
+export function listDeliveries(
   store: WebhookStore,
   id: string,
   page: DeliveriesPage,
   maySeeHost: boolean,
-): Answer<Deliveries> {
+): RpcResult<Deliveries> {
   const webhook = find(store, id);
   if (!webhook) return unknownWebhook(id);
   const all = store.outbox.deliveries(id, page);
@@ -109,7 +112,11 @@ export function deliveriesOf(
 }
 
 /** Makes a dead delivery pending again. */
-export function retryDelivery({ store, wallMs }: Change<WebhookStore>, id: string, n: number): Answer<Delivery> {
+export function retryDelivery(
+  { store, wallMs }: ChangeContext<WebhookStore>,
+  id: string,
+  n: number,
+): RpcResult<Delivery> {
   const refused = refuseRetry(store, id);
   if (refused) return refused;
   const { outbox } = store;
@@ -125,7 +132,7 @@ export function retryDelivery({ store, wallMs }: Change<WebhookStore>, id: strin
 }
 
 /** Makes all dead deliveries of a webhook pending again. */
-export function retryDeliveries({ store, wallMs }: Change<WebhookStore>, id: string): Answer<Retried> {
+export function retryDeliveries({ store, wallMs }: ChangeContext<WebhookStore>, id: string): RpcResult<Retried> {
   return refuseRetry(store, id) ?? { ok: true, value: { retried: store.outbox.retryAll(id, wallMs) } };
 }
 
@@ -137,7 +144,14 @@ function refuseRetry(store: WebhookStore, id: string): Refused | null {
 }
 
 /** The view of a webhook for callers that may manage webhooks. */
-export function webhookLine({ id, url, events, createdWallMs, template, disabledWallMs }: StoredWebhook): WebhookLine {
+export function toWebhookLine({
+  id,
+  url,
+  events,
+  createdWallMs,
+  template,
+  disabledWallMs,
+}: StoredWebhook): WebhookLine {
   return { id, url, events, createdWallMs, template, disabledWallMs };
 }
 
@@ -145,8 +159,8 @@ export function webhookLine({ id, url, events, createdWallMs, template, disabled
  * The view of a webhook for all other callers. The URL is hidden, because for many receivers its path is a secret, and
  * for some its host too.
  */
-export function webhookOutline(webhook: StoredWebhook): WebhookLine {
-  return { ...webhookLine(webhook), url: HIDDEN };
+export function toRedactedWebhookLine(webhook: StoredWebhook): WebhookLine {
+  return { ...toWebhookLine(webhook), url: HIDDEN };
 }
 
 function find(store: WebhookStore, id: string): StoredWebhook | null {
@@ -157,6 +171,6 @@ function unknownWebhook(id: string): Refused {
   return refuse("unknown-webhook", `webhook: '${id}' does not exist: list the webhooks`);
 }
 
-function originOf({ url }: StoredWebhook): string {
+function getOrigin({ url }: StoredWebhook): string {
   return new URL(url).origin;
 }

@@ -11,10 +11,10 @@
 import type { LogEvent } from "#shared/core/cluster/events.ts";
 import { OUTAGE, type ProblemEvent } from "#shared/core/cluster/problems/raised.ts";
 import { isSetByOperator, type StateReason } from "#shared/domain/datasource.ts";
-import { sentence, type Severity } from "#shared/domain/problems/declare.ts";
-import { lossText } from "#shared/domain/watch.ts";
+import { withFullStop, type Severity } from "#shared/domain/problems/declare.ts";
+import { describeWatchedLoss } from "#shared/domain/watch.ts";
 import type { Incident } from "#shared/protocol/incidents.ts";
-import { outageText } from "#shared/protocol/incident-text.ts";
+import { formatOutage } from "#shared/protocol/incident-text.ts";
 
 /** An outage that was reported to a webhook, and is not over. */
 export interface Outage {
@@ -26,13 +26,13 @@ export interface Outage {
   covers?: string[];
 }
 
-export interface News {
+export interface WebhookNotification {
   text: string;
   /** The pager incident that the message belongs to, or null if nobody should be paged. */
   incident: { key: string; isOver: boolean } | null;
 }
 
-export interface Happening {
+export interface WebhookInput {
   /** The event's id. */
   id: number;
   event: { kind: string };
@@ -41,82 +41,86 @@ export interface Happening {
   incident?: Incident | undefined;
 }
 
-export const SEVERITY_WORDS: Record<Severity, string> = { critical: "Critical", warning: "Warning", info: "Notice" };
+export const SEVERITY_LABELS: Record<Severity, string> = { critical: "Critical", warning: "Warning", info: "Notice" };
 
 /**
  * Returns the notification for an event, and the outage that is open after the event. `outage` is the one that was open
  * before it.
  */
-export function newsOf(
-  { id, event, dataservice, incident }: Happening,
+export function buildNotification(
+  { id, event, dataservice, incident }: WebhookInput,
   outage: Outage | null,
-): [News | null, Outage | null] {
+): [WebhookNotification | null, Outage | null] {
   // The cast is safe, because events of other kinds match no case below.
-  const happened = event as KnownEvent;
-  const end = outageEnd(happened, dataservice);
+  const known = event as KnownEvent;
+  const end = describeOutageEnd(known, dataservice);
   if (end !== null)
     return [
-      outage && { text: end + summaryOf(incident), incident: { key: `outage/${outage.since}`, isOver: true } },
+      outage && { text: end + summarizeIncident(incident), incident: { key: `outage/${outage.since}`, isOver: true } },
       null,
     ];
-  const harm = outageHarm(happened, dataservice);
-  if (harm === null) return [otherNews(happened, dataservice, incident), outage];
-  const isCovered = happened.kind === "problem-raised" && outage?.covers?.includes(happened.code) === true;
-  if (isCovered || outage?.lastText === harm.lastText) return [null, outage];
+  const update = describeOutageEvent(known, dataservice);
+  if (update === null) return [buildOtherNotification(known, dataservice, incident), outage];
+  const isCovered = known.kind === "problem-raised" && outage?.covers?.includes(known.code) === true;
+  if (isCovered || outage?.lastText === update.lastText) return [null, outage];
   const since = outage?.since ?? id;
   return [
-    { text: harm.lastText, incident: { key: `outage/${since}`, isOver: false } },
-    { since, ...harm },
+    { text: update.lastText, incident: { key: `outage/${since}`, isOver: false } },
+    { since, ...update },
   ];
 }
 
-function summaryOf(incident: Incident | undefined): string {
+function summarizeIncident(incident: Incident | undefined): string {
   return incident
-    ? ` No writes for ${outageText(incident)}. ${incident.loss.text} See \`incidents ${incident.id}\`.`
+    ? ` No writes for ${formatOutage(incident)}. ${incident.loss.text} See \`incidents ${incident.id}\`.`
     : "";
 }
 
-function outageEnd(event: KnownEvent, dataservice: string): string | null {
+function describeOutageEnd(event: KnownEvent, dataservice: string): string | null {
   if (event.kind === "primary-opened") return `${dataservice} accepts writes again: ${event.member} is the primary.`;
   const isOver = event.kind === "problem-resolved" && event.cause === OUTAGE && event.replacedBy === undefined;
   return isOver ? problemText(event, dataservice) : null;
 }
 
-const OF_FAILOVER = ["primary-silent", "primary-ending", "failover-under-way", "primary-opening"];
+const FAILOVER_PROBLEMS = ["primary-silent", "primary-ending", "failover-under-way", "primary-opening"];
 
 /** Returns the message if the event starts or continues an outage, and null otherwise. */
-function outageHarm(event: KnownEvent, dataservice: string): Omit<Outage, "since"> | null {
+function describeOutageEvent(event: KnownEvent, dataservice: string): Omit<Outage, "since"> | null {
   if (event.kind === "problem-raised")
     return event.cause === OUTAGE ? { lastText: problemText(event, dataservice) } : null;
   if (event.kind === "failover-aborted") {
     const lastText = `${dataservice} accepts no writes: no member could take over from ${event.deposed} (${event.code}).`;
-    return { lastText, covers: [...OF_FAILOVER, event.code] };
+    return { lastText, covers: [...FAILOVER_PROBLEMS, event.code] };
   }
   if (event.kind !== "datasource-changed" || event.role !== "primary" || event.from !== "online") return null;
   const hasFailed = event.to === "failed" || event.to === "shunned";
   // It is no outage if an operator excluded the primary, or if another one has replaced it already.
   if (!hasFailed || isSetByOperator(event.reason) || event.reason.kind === "failed-over-to") return null;
-  const lastText = `${event.member}, the primary of ${dataservice}, has failed: ${whyChanged(event)}.`;
-  return { lastText, covers: OF_FAILOVER };
+  const lastText = `${event.member}, the primary of ${dataservice}, has failed: ${describeStateChange(event)}.`;
+  return { lastText, covers: FAILOVER_PROBLEMS };
 }
 
-function otherNews(event: KnownEvent, dataservice: string, corrected: Incident | undefined): News | null {
+function buildOtherNotification(
+  event: KnownEvent,
+  dataservice: string,
+  corrected: Incident | undefined,
+): WebhookNotification | null {
   if (event.kind !== "problem-raised" && event.kind !== "problem-resolved") {
     const text = noteText(event, dataservice);
     return text === null ? null : { text, incident: null };
   }
   const isOver = event.kind === "problem-resolved";
   // No message is needed here, because the next problem, or `recovery-completed`, has one.
-  const isSaid = isOver && (event.replacedBy !== undefined || event.isRecovered === true);
-  if (event.severity === "info" || isSaid) return null;
+  const isReportedElsewhere = isOver && (event.replacedBy !== undefined || event.isRecovered === true);
+  if (event.severity === "info" || isReportedElsewhere) return null;
   const incident = event.severity === "critical" ? { key: event.cause, isOver } : null;
   const outcome = corrected && `Resolved in ${dataservice}, incident ${corrected.id}: ${corrected.loss.text}`;
   return { text: outcome ?? problemText(event, dataservice), incident };
 }
 
 function problemText(event: ProblemEvent, dataservice: string): string {
-  if (event.kind === "problem-resolved") return `Resolved in ${dataservice}: ${sentence(event.detail)}`;
-  return `${SEVERITY_WORDS[event.severity]} in ${dataservice}: ${sentence(event.detail)} ${event.remedy}`.trim();
+  if (event.kind === "problem-resolved") return `Resolved in ${dataservice}: ${withFullStop(event.detail)}`;
+  return `${SEVERITY_LABELS[event.severity]} in ${dataservice}: ${withFullStop(event.detail)} ${event.remedy}`.trim();
 }
 
 type KnownEvent = LogEvent | ProblemEvent | WebhookEvent;
@@ -126,8 +130,8 @@ type Notes = {
 
 /** The messages about everything else that needs attention. */
 const NOTES: Notes = {
-  "watched-loss": (event, s) => `${s} is watched. ${lossText(event)}`,
-  "watched-loss-over": (event, s) => `${s} is watched. ${lossText(event)}`,
+  "watched-loss": (event, s) => `${s} is watched. ${describeWatchedLoss(event)}`,
+  "watched-loss-over": (event, s) => `${s} is watched. ${describeWatchedLoss(event)}`,
   "adoption-ended": ({ member, lacking }, s) =>
     `Interrex manages ${s} now${lacking.length === 0 ? `: ${member} is the primary` : `, but the adoption of ${lacking.join(", ")} was not completed`}.`,
   "recovery-rebuilding": ({ member }, s) =>
@@ -153,11 +157,14 @@ function noteText(event: KnownEvent, dataservice: string): string | null {
   return note?.(event, dataservice) ?? null;
 }
 
-export function whyChanged({ reason, isLeaseLost }: Extract<KnownEvent, { kind: "datasource-changed" }>): string {
-  return isLeaseLost ? "its lease ran out, so its agent fenced the server" : WHY[reason.kind];
+export function describeStateChange({
+  reason,
+  isLeaseLost,
+}: Extract<KnownEvent, { kind: "datasource-changed" }>): string {
+  return isLeaseLost ? "its lease ran out, so its agent fenced the server" : REASON_TEXTS[reason.kind];
 }
 
-const WHY: Record<StateReason["kind"], string> = {
+const REASON_TEXTS: Record<StateReason["kind"], string> = {
   none: "no reason is known",
   "dataserver-stopped": "its server has stopped",
   "manager-stopped": "its agent is silent",
@@ -175,20 +182,20 @@ const WHY: Record<StateReason["kind"], string> = {
 };
 
 /** The fields that all events about a webhook have. */
-interface AboutWebhook {
+interface WebhookEventFields {
   /** The webhook's id. */
   webhook: string;
   /** The URL without its path, which may be a secret of the receiver. */
   origin: string;
 }
 
-interface WebhookChanged extends AboutWebhook {
+interface WebhookChanged extends WebhookEventFields {
   kind: "webhook-created" | "webhook-deleted" | "webhook-enabled";
   by: string;
 }
 
 /** The receiver answered that it wants no more messages. */
-interface WebhookDisabled extends AboutWebhook {
+interface WebhookDisabled extends WebhookEventFields {
   kind: "webhook-disabled";
   why: string;
 }

@@ -4,8 +4,8 @@
  * between.
  */
 import type { Deliveries, Delivery, WebhookTemplate } from "#shared/protocol/api.ts";
-import { pageOf, type PageRequest } from "../answer.ts";
-import { compose, heartbeatBody, type TimedHappening } from "./templates.ts";
+import { buildPage, type PageRequest } from "../answer.ts";
+import { composeDelivery, heartbeatBody, type TimedWebhookInput } from "./templates.ts";
 import type { WebhookTable } from "./webhook-table.ts";
 
 /**
@@ -90,17 +90,17 @@ export class Outbox {
 
   /** Adds a delivery for each webhook that receives this event. `findIncident` is called only if there is a webhook. */
   enqueue(
-    { id, event, wallMs }: Pick<TimedHappening, "id" | "event" | "wallMs">,
-    incidentOf?: () => TimedHappening["incident"],
+    { id, event, wallMs }: Pick<TimedWebhookInput, "id" | "event" | "wallMs">,
+    findIncident?: () => TimedWebhookInput["incident"],
   ): void {
     const webhooks = this.#webhooks.list().filter(({ disabledWallMs }) => disabledWallMs === null);
     if (webhooks.length === 0) return;
     const { dataservice } = this.#sql
       .exec<{ dataservice: string }>("SELECT json_extract(body, '$.dataservice') AS dataservice FROM state")
       .one();
-    const incident = incidentOf?.();
+    const incident = findIncident?.();
     for (const webhook of webhooks) {
-      const { body, outage } = compose(webhook, { id, event, dataservice, wallMs, incident });
+      const { body, outage } = composeDelivery(webhook, { id, event, dataservice, wallMs, incident });
       if (outage !== webhook.outage) this.#webhooks.setOutage(webhook.id, outage);
       if (body !== null) this.#add(webhook.id, { id, kind: event.kind, body, wallMs });
     }
@@ -218,21 +218,21 @@ export class Outbox {
     const [row] = this.#sql
       .exec<DeliveryRow>("SELECT * FROM deliveries WHERE n = ? AND webhook = ?", n, webhook)
       .toArray();
-    return row ? deliveryOf(row) : null;
+    return row ? rowToDelivery(row) : null;
   }
 
   /** Returns a page of the deliveries in one state, or the first page of each state. */
   deliveries(webhook: string, { state: wanted, cursor, limit }: DeliveriesPage): Deliveries {
     const pages = STATES.filter((state) => wanted === undefined || state === wanted).map((state) => {
-      const rows = this.#listed(webhook, state, { cursor: wanted && cursor, limit: limit + 1 });
-      return [state, pageOf(rows, limit, ({ n }) => n)] as const;
+      const rows = this.#listPage(webhook, state, { cursor: wanted && cursor, limit: limit + 1 });
+      return [state, buildPage(rows, limit, ({ n }) => n)] as const;
     });
     const lists = Object.fromEntries(pages.map(([state, { page }]) => [state, page]));
     const next = wanted === undefined ? null : (pages[0]?.[1].next ?? null);
     return { pending: [], delivered: [], dead: [], ...lists, next };
   }
 
-  #listed(webhook: string, state: Delivery["state"], { cursor, limit }: PageRequest): Delivery[] {
+  #listPage(webhook: string, state: Delivery["state"], { cursor, limit }: PageRequest): Delivery[] {
     const isOldestFirst = state === "pending";
     return this.#sql
       .exec<DeliveryRow>(
@@ -244,7 +244,7 @@ export class Outbox {
         limit,
       )
       .toArray()
-      .map(deliveryOf);
+      .map(rowToDelivery);
   }
 
   backlog(): Backlog {
@@ -304,7 +304,7 @@ export class Outbox {
 const BEYOND_THE_NEWEST = `webhook = ?1 AND state = ?2 AND n <=
   (SELECT n FROM deliveries WHERE webhook = ?1 AND state = ?2 ORDER BY n DESC LIMIT 1 OFFSET ?3)`;
 
-function deliveryOf(row: DeliveryRow): Delivery {
+function rowToDelivery(row: DeliveryRow): Delivery {
   return {
     n: row.n,
     eventId: row.event_id,

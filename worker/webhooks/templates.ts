@@ -1,10 +1,10 @@
 /** Composes the body of a delivery in the format of its receiver. */
 import type { WebhookSpec, WebhookTemplate } from "#shared/protocol/api.ts";
 import { refuse, type Refused } from "../answer.ts";
-import { newsOf, type Happening, type News, type Outage } from "./news.ts";
+import { buildNotification, type WebhookInput, type WebhookNotification, type Outage } from "./news.ts";
 import type { StoredWebhook } from "./webhook-table.ts";
 
-export interface TimedHappening extends Happening {
+export interface TimedWebhookInput extends WebhookInput {
   wallMs: number;
 }
 
@@ -12,7 +12,7 @@ export interface TimedHappening extends Happening {
  * The body of a delivery, or null if this receiver does not get the event, and the outage that is open for this webhook
  * after the event.
  */
-export interface Composed {
+export interface ComposedDelivery {
   body: string | null;
   outage: Outage | null;
 }
@@ -28,7 +28,7 @@ const SUMMARY_LENGTH = 1_024;
 
 /** Refuses a new webhook whose fields do not fit its template. Returns null if they do. */
 export function refuseTemplate(spec: WebhookSpec): Refused | null {
-  const template = templateOf(spec);
+  const template = inferTemplate(spec);
   if (template === "pagerduty" && spec.routingKey === undefined) {
     return refuse("invalid-request", "routingKey: it is missing: give the integration key of a PagerDuty service");
   }
@@ -42,28 +42,30 @@ export function refuseTemplate(spec: WebhookSpec): Refused | null {
 }
 
 /** Returns the template of a new webhook, which is inferred from its URL or routing key if none is given. */
-export function templateOf({ url, template, routingKey }: WebhookSpec): WebhookTemplate {
+export function inferTemplate({ url, template, routingKey }: WebhookSpec): WebhookTemplate {
   if (template !== undefined) return template;
   const address = URL.parse(url)?.href ?? "";
   if (routingKey !== undefined || PAGERDUTY_ADDRESS.test(address)) return "pagerduty";
   return SLACK_ADDRESS.test(address) ? "slack" : "standard";
 }
 
-export function compose(webhook: StoredWebhook, happening: TimedHappening): Composed {
+export function composeDelivery(webhook: StoredWebhook, input: TimedWebhookInput): ComposedDelivery {
   const { events, template, outage } = webhook;
   if (template === "standard") {
-    const isWanted = events === null || events.includes(happening.event.kind);
-    return { body: isWanted ? standardBody(happening) : null, outage };
+    const isWanted = events === null || events.includes(input.event.kind);
+    return { body: isWanted ? standardBody(input) : null, outage };
   }
-  if (isOwnCreation(webhook, happening)) return { body: firstBody(webhook, happening), outage };
+  if (isOwnCreation(webhook, input)) return { body: firstBody(webhook, input), outage };
   if (template === "heartbeat") return { body: null, outage };
-  const [news, ongoing] = newsOf(happening, outage);
+  const [notification, ongoing] = buildNotification(input, outage);
   const body =
-    template === "pagerduty" ? pagerDutyBody(webhook, happening, news) : news && chatBody(template, news.text);
+    template === "pagerduty"
+      ? pagerDutyBody(webhook, input, notification)
+      : notification && chatBody(template, notification.text);
   return { body, outage: ongoing };
 }
 
-function isOwnCreation({ id }: StoredWebhook, { event }: TimedHappening): boolean {
+function isOwnCreation({ id }: StoredWebhook, { event }: TimedWebhookInput): boolean {
   return event.kind === "webhook-created" && "webhook" in event && event.webhook === id;
 }
 
@@ -71,14 +73,14 @@ function isOwnCreation({ id }: StoredWebhook, { event }: TimedHappening): boolea
  * The first message shows at once whether the receiver accepts messages. For PagerDuty it is a `resolve`, which alerts
  * nobody.
  */
-function firstBody({ template, routingKey }: StoredWebhook, { id, dataservice }: TimedHappening): string {
+function firstBody({ template, routingKey }: StoredWebhook, { id, dataservice }: TimedWebhookInput): string {
   if (template === "heartbeat") return heartbeatBody(dataservice);
   if (template !== "pagerduty")
     return chatBody(template, `Interrex reports failures and switches of ${dataservice} here.`);
-  return JSON.stringify({ ...incidentOf(routingKey, dataservice, `outage/${id}`), event_action: "resolve" });
+  return JSON.stringify({ ...buildPagerDutyKeys(routingKey, dataservice, `outage/${id}`), event_action: "resolve" });
 }
 
-function standardBody({ event, wallMs, dataservice, incident }: TimedHappening): string {
+function standardBody({ event, wallMs, dataservice, incident }: TimedWebhookInput): string {
   const { kind, ...data } = event;
   return JSON.stringify({ type: kind, timestamp: new Date(wallMs).toISOString(), dataservice, data, incident });
 }
@@ -94,7 +96,7 @@ function printable(text: string): string {
 
 function chatBody(template: WebhookTemplate, message: string): string {
   const text = printable(message);
-  if (template === "slack") return JSON.stringify({ text: escaped(text) });
+  if (template === "slack") return JSON.stringify({ text: escapeForSlack(text) });
   // Unlike a TextBlock, a TextRun is not read as Markdown.
   const body = [{ type: "RichTextBlock", inlines: [{ type: "TextRun", text }] }];
   const content = { type: "AdaptiveCard", version: "1.2", body };
@@ -105,7 +107,7 @@ function chatBody(template: WebhookTemplate, message: string): string {
 }
 
 /** Slack interprets text between angle brackets as links and mentions. */
-function escaped(text: string): string {
+function escapeForSlack(text: string): string {
   return text.replaceAll("&", "&amp;").replaceAll("<", "&lt;").replaceAll(">", "&gt;");
 }
 
@@ -115,19 +117,19 @@ function escaped(text: string): string {
  */
 function pagerDutyBody(
   { routingKey }: StoredWebhook,
-  { event, wallMs, dataservice }: TimedHappening,
-  news: News | null,
+  { event, wallMs, dataservice }: TimedWebhookInput,
+  notification: WebhookNotification | null,
 ): string | null {
-  if (!news?.incident) return null;
-  const { key, isOver } = news.incident;
-  const incident = incidentOf(routingKey, dataservice, key);
+  if (!notification?.incident) return null;
+  const { key, isOver } = notification.incident;
+  const incident = buildPagerDutyKeys(routingKey, dataservice, key);
   if (isOver) return JSON.stringify({ ...incident, event_action: "resolve" });
   return JSON.stringify({
     ...incident,
     event_action: "trigger",
     client: "Interrex",
     payload: {
-      summary: printable(news.text).slice(0, SUMMARY_LENGTH),
+      summary: printable(notification.text).slice(0, SUMMARY_LENGTH),
       source: dataservice,
       severity: "critical",
       timestamp: new Date(wallMs).toISOString(),
@@ -137,6 +139,10 @@ function pagerDutyBody(
 }
 
 /** PagerDuty treats messages with the same `dedup_key` as one incident. */
-function incidentOf(routingKey: string | null, dataservice: string, key: string): Record<string, string | null> {
+function buildPagerDutyKeys(
+  routingKey: string | null,
+  dataservice: string,
+  key: string,
+): Record<string, string | null> {
   return { routing_key: routingKey, dedup_key: `interrex/${dataservice}/${key}` };
 }

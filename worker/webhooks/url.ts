@@ -21,13 +21,14 @@ export function refuseUrl(text: string, allowInsecure: boolean): string | null {
   if (url === null) return "it is not a URL: give one like https://example.com/interrex";
   if (url.username !== "" || url.password !== "") return "it carries a user or password: deliveries are signed instead";
   if (url.protocol !== "https:" && !(allowInsecure && url.protocol === "http:")) {
-    return `it is '${url.protocol}' and only https: is delivered to${ALLOW}`;
+    return `it is '${url.protocol}' and only https: is delivered to${ALLOW_HINT}`;
   }
   if (allowInsecure || !isPrivate(url.hostname)) return null;
-  return `'${url.hostname}' is not a public address${ALLOW}`;
+  return `'${url.hostname}' is not a public address${ALLOW_HINT}`;
 }
 
-const ALLOW = ". To allow it, set REX_ALLOW_INSECURE_WEBHOOKS for the coordinator, as docs/operate/webhooks.md shows";
+const ALLOW_HINT =
+  ". To allow it, set REX_ALLOW_INSECURE_WEBHOOKS for the coordinator, as docs/operate/webhooks.md shows";
 
 /** Whether a host, as the URL parser normalised it, is this machine or a private address. */
 function isPrivate(hostname: string): boolean {

@@ -1,14 +1,14 @@
 /** Collects the facts about a server that a recovery of its backup on another host needs. */
 import { basename } from "node:path";
 import type { ServerFacts } from "../driver.ts";
-import { textOf, type Ask } from "../../engine/binlog/connection/connection.ts";
+import { columnText, type QueryFn } from "../../engine/binlog/connection/connection.ts";
 import type { Dialect } from "../../engine/binlog/dialect.ts";
 
-const ALWAYS = /^(?:innodb_page_size|innodb_data_file_path|lower_case_table_names|aria_block_size)$/;
+const LAYOUT_VARIABLES = /^(?:innodb_page_size|innodb_data_file_path|lower_case_table_names|aria_block_size)$/;
 /**
  * The encryption settings are listed one by one, because other variables of these plugins hold passwords and tokens.
  */
-const OF_KEYS =
+const ENCRYPTION_VARIABLES =
   /^(?:file_key_management_(?:filename|encryption_algorithm|digest|use_pbkdf2)|innodb_encrypt_(?:log|tables)|keyring_(?:encrypted_)?file_data)$/;
 
 /** Lists the plugins without which some table might be unreadable. */
@@ -22,39 +22,44 @@ const COMPONENT_SQL =
  * Runs before the backup begins, so on MySQL the backup contains all of `gtids`. On MariaDB the backup tool records the
  * position instead.
  */
-export async function describeServer(ask: Ask, engine: Dialect["engine"]): Promise<ServerFacts> {
+export async function describeServer(query: QueryFn, engine: Dialect["engine"]): Promise<ServerFacts> {
   const isMysql = engine === "mysql";
-  const [own = {}] = await ask(
+  const [service = {}] = await query(
     `SELECT CAST(id AS CHAR) AS id, @@version AS version${isMysql ? ", @@global.gtid_executed AS gtids" : ""} FROM interrex.service`,
   );
-  const plugins = await ask(PLUGINS_SQL);
-  const components = isMysql ? await ask(COMPONENT_SQL).catch(() => []) : [];
-  const loads = plugins.map(
-    ({ type, library }) => `--${type === "KEYRING" ? "early-plugin-load" : "plugin-load-add"}=${textOf(library)}`,
+  const plugins = await query(PLUGINS_SQL);
+  const components = isMysql ? await query(COMPONENT_SQL).catch(() => []) : [];
+  const loadOptions = plugins.map(
+    ({ type, library }) => `--${type === "KEYRING" ? "early-plugin-load" : "plugin-load-add"}=${columnText(library)}`,
   );
-  const settings = (await ask("SHOW GLOBAL VARIABLES")).flatMap((row) =>
-    optionOf(textOf(row["Variable_name"]), textOf(row["Value"])),
+  const settings = (await query("SHOW GLOBAL VARIABLES")).flatMap((row) =>
+    toServerOption(columnText(row["Variable_name"]), columnText(row["Value"])),
   );
-  const holders = plugins.filter(({ type }) => type === "KEYRING" || type === "ENCRYPTION");
+  const keyPlugins = plugins.filter(({ type }) => type === "KEYRING" || type === "ENCRYPTION");
   return {
-    version: textOf(own["version"]) || null,
-    systemId: textOf(own["id"]) || null,
-    gtids: isMysql && "gtids" in own ? textOf(own["gtids"]).replaceAll(/\s/g, "") : null,
-    serverOptions: [...new Set(loads), ...settings],
-    keyPlugins: [...holders, ...components].map(({ name }) => textOf(name)),
+    version: columnText(service["version"]) || null,
+    systemId: columnText(service["id"]) || null,
+    gtids: isMysql && "gtids" in service ? columnText(service["gtids"]).replaceAll(/\s/g, "") : null,
+    serverOptions: [...new Set(loadOptions), ...settings],
+    keyPlugins: [...keyPlugins, ...components].map(({ name }) => columnText(name)),
   };
 }
 
-function optionOf(name: string, value: string): string[] {
+function toServerOption(name: string, value: string): string[] {
   const isKeysFile = name === "file_key_management_filekey" && value.startsWith("FILE:");
-  if (!ALWAYS.test(name) && !isKeysFile && !(OF_KEYS.test(name) && value !== "" && value !== "OFF")) return [];
+  if (
+    !LAYOUT_VARIABLES.test(name) &&
+    !isKeysFile &&
+    !(ENCRYPTION_VARIABLES.test(name) && value !== "" && value !== "OFF")
+  )
+    return [];
   // A backup has these files in its own directory. Their full paths would point to the files of the running server.
-  const own =
+  const portableValue =
     name === "innodb_data_file_path"
       ? value
           .split(";")
           .map((file) => basename(file))
           .join(";")
       : value;
-  return [`--${name.replaceAll("_", "-")}=${own}`];
+  return [`--${name.replaceAll("_", "-")}=${portableValue}`];
 }

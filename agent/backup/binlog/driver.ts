@@ -3,11 +3,16 @@ import { Deadline } from "../../os/deadline.ts";
 import type { BackupDriver } from "../driver.ts";
 import { Refusal } from "../../engine/refusal.ts";
 import { Archive } from "./archive/read.ts";
-import type { Row, ServerConnection, Ask } from "../../engine/binlog/connection/connection.ts";
+import type { Row, ServerConnection, QueryFn } from "../../engine/binlog/connection/connection.ts";
 import { describeServer } from "./describe.ts";
 import type { Dialect } from "../../engine/binlog/dialect.ts";
-import { type BinlogOptions, socketPathOf } from "../../engine/binlog/options.ts";
-import { emptiedTables, TABLES_TIMEOUT_MS, volatileText, whyNotWhole } from "../../engine/binlog/rebuild/tables.ts";
+import { type BinlogOptions, getSocketPath } from "../../engine/binlog/options.ts";
+import {
+  findEmptiedTables,
+  TABLES_TIMEOUT_MS,
+  formatVolatileWarning,
+  whyCopyIncomplete,
+} from "../../engine/binlog/rebuild/tables.ts";
 import { until } from "../../os/wait.ts";
 import type { Job } from "../../os/job.ts";
 import { withSession } from "../../engine/binlog/local-session.ts";
@@ -16,15 +21,15 @@ const KILL_TIMEOUT_MS = 10_000;
 const POLL_EVERY_MS = 20;
 
 /** Calls `use` with a query function. Its session is closed when `signal` is aborted. */
-function asking<T>(options: BinlogOptions, signal: AbortSignal, use: (ask: Ask) => Promise<T>): Promise<T> {
+function withQuery<T>(options: BinlogOptions, signal: AbortSignal, use: (query: QueryFn) => Promise<T>): Promise<T> {
   return withSession(options, (connection) => {
     const end = () => connection.discard();
     signal.addEventListener("abort", end);
-    const ask: Ask = async (sql) => {
+    const query: QueryFn = async (sql) => {
       signal.throwIfAborted();
-      return connection.ask(sql, TABLES_TIMEOUT_MS);
+      return connection.query(sql, TABLES_TIMEOUT_MS);
     };
-    return use(ask).finally(() => signal.removeEventListener("abort", end));
+    return use(query).finally(() => signal.removeEventListener("abort", end));
   });
 }
 
@@ -37,39 +42,40 @@ export async function assertCopiesAll(
   options: BinlogOptions,
   engine: Dialect["engine"],
 ): Promise<string | null> {
-  const tables = await asking(options, job.signal, (ask) => emptiedTables(ask, engine, true));
-  const why = whyNotWhole(tables);
-  if (why !== null) throw new Refusal("not-whole", why);
-  return volatileText(tables);
+  const tables = await withQuery(options, job.signal, (query) => findEmptiedTables(query, engine, true));
+  const reason = whyCopyIncomplete(tables);
+  if (reason !== null) throw new Refusal("not-whole", reason);
+  return formatVolatileWarning(tables);
 }
 
 /** `toolCondition` is the SQL condition that finds the backup tool's sessions in the process list. */
 export function binlogBackups(
   options: BinlogOptions,
   engine: Dialect["engine"],
-  isTools: string,
+  toolCondition: string,
 ): Omit<BackupDriver, "tool"> {
   const endSessions = async (connection: ServerConnection): Promise<void> => {
     const deadline = new Deadline(KILL_TIMEOUT_MS);
-    const ids = (await sessions(connection, isTools)).map(({ id }) => Number(id));
+    const ids = (await listSessions(connection, toolCondition)).map(({ id }) => Number(id));
     // The session may have ended already.
-    for (const id of ids) await connection.ask(`KILL CONNECTION ${id}`).catch(() => {});
+    for (const id of ids) await connection.query(`KILL CONNECTION ${id}`).catch(() => {});
     // Until its session has ended, a clone keeps writing into the directory that is deleted next.
-    const haveEnded = async () => (await sessions(connection, `id IN (${ids.join()})`)).length === 0;
+    const haveEnded = async () => (await listSessions(connection, `id IN (${ids.join()})`)).length === 0;
     if (ids.length > 0) await until({ everyMs: POLL_EVERY_MS, deadline }, haveEnded);
   };
-  const isBlocked = `state = 'Waiting for backup lock' AND NOT COALESCE(${isTools}, 0)`;
+  const blockedCondition = `state = 'Waiting for backup lock' AND NOT COALESCE(${toolCondition}, 0)`;
   return {
     runAs: options.runAs,
-    variables: { MYSQL_UNIX_PORT: socketPathOf(options) },
-    describe: ({ signal }) => asking(options, signal, (ask) => describeServer(ask, engine)),
+    variables: { MYSQL_UNIX_PORT: getSocketPath(options) },
+    describe: ({ signal }) => withQuery(options, signal, (query) => describeServer(query, engine)),
     pruneArchive: ({ signal }, backupDirectory, kept) =>
       new Archive({ engine, backupDirectory, runAs: options.runAs }, signal).prune(kept),
     endSessions: () => withSession(options, endSessions),
-    isBlocking: () => withSession(options, async (connection) => (await sessions(connection, isBlocked)).length > 0),
+    isBlocking: () =>
+      withSession(options, async (connection) => (await listSessions(connection, blockedCondition)).length > 0),
   };
 }
 
-function sessions(connection: ServerConnection, condition: string): Promise<Row[]> {
-  return connection.ask(`SELECT id AS id FROM information_schema.processlist WHERE ${condition}`);
+function listSessions(connection: ServerConnection, condition: string): Promise<Row[]> {
+  return connection.query(`SELECT id AS id FROM information_schema.processlist WHERE ${condition}`);
 }

@@ -2,21 +2,27 @@
 import type { BackupDriver } from "../driver.ts";
 import { assertCopiesAll, binlogBackups } from "../binlog/driver.ts";
 import type { BinlogOptions } from "../../engine/binlog/options.ts";
-import { judge, messageOf, type Requirement, warning, well } from "../../engine/requirements.ts";
+import {
+  evaluateRequirements,
+  getErrorMessage,
+  type Requirement,
+  warning,
+  passing,
+} from "../../engine/requirements.ts";
 import { Refusal } from "../../engine/refusal.ts";
-import { assertComplete, forgetSecrets, prepareCall } from "../../engine/mariadb/copy-files.ts";
-import { runTool } from "../../engine/mariadb/copy-output.ts";
-import { backupCall, backupProgram, loginsOf } from "../../engine/mariadb/copy-source.ts";
+import { assertComplete, removeSecrets, buildPrepareCommand } from "../../engine/mariadb/copy-files.ts";
+import { runMariadbBackup } from "../../engine/mariadb/copy-output.ts";
+import { buildBackupCommand, findBackupProgram, listBackupLogins } from "../../engine/mariadb/copy-source.ts";
 import type { Job } from "../../os/job.ts";
 
 export const BACKUP_PROGRAM: Requirement<BinlogOptions> = {
   code: "mariadb-backup",
   must: "`mariadb-backup` is installed.",
-  judge: (options) => {
+  evaluate: (options) => {
     try {
-      return well(backupProgram(options, "mariadb-backup"));
+      return passing(findBackupProgram(options, "mariadb-backup"));
     } catch (error) {
-      return warning(messageOf(error));
+      return warning(getErrorMessage(error));
     }
   },
 };
@@ -33,21 +39,21 @@ export function mariadbBackups(options: BinlogOptions): BackupDriver {
         if (volatile !== null) job.warn(volatile);
         // The backup is prepared now, because preparing needs this version of the program, and proves that the copy can
         // be recovered.
-        await runTool(job, prepareCall(options, directory));
-        await forgetSecrets(job, directory);
+        await runMariadbBackup(job, buildPrepareCommand(options, directory));
+        await removeSecrets(job, directory);
         await assertComplete(job, directory, options.dataDirectory);
       },
-      check: () => judge([BACKUP_PROGRAM], options),
+      check: () => evaluateRequirements([BACKUP_PROGRAM], options),
     },
   };
 }
 
 async function copy(job: Job, options: BinlogOptions, directory: string): Promise<void> {
   const failures: string[] = [];
-  for (const login of await loginsOf(options)) {
-    const { path, args, own } = backupCall(options, login, `--target-dir=${directory}`);
+  for (const login of await listBackupLogins(options)) {
+    const { path, args, forcedEnv } = buildBackupCommand(options, login, `--target-dir=${directory}`);
     try {
-      return await runTool(job, [path, ...args], own);
+      return await runMariadbBackup(job, [path, ...args], forcedEnv);
     } catch (error) {
       if (error instanceof Refusal) throw error;
       failures.push(`as ${login.user}: ${(error as Error).message}`);

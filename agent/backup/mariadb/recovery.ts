@@ -1,17 +1,17 @@
 /** The MariaDB side of a point-in-time recovery, from a backup made by `mariadb-backup`. */
 import { join } from "node:path";
 import { runScript } from "../../os/job.ts";
-import { quoted } from "../../engine/binlog/connection/connection.ts";
+import { quoteString } from "../../engine/binlog/connection/connection.ts";
 import { relinkTables } from "../../engine/binlog/rebuild/linked-tables.ts";
 import type { RecoveryDialect } from "../binlog/recovery/dialect.ts";
 import { binlogRecovery } from "../binlog/recovery/driver.ts";
 import { loose } from "../binlog/recovery/options.ts";
-import { optionsIn } from "../../engine/binlog/server/defaults.ts";
+import { parsePrintedOptions } from "../../engine/binlog/server/defaults.ts";
 import { RecoveryFailure } from "../recovery/driver.ts";
-import { forgetSecrets, useOwnKeys } from "../../engine/mariadb/copy-files.ts";
-import { runTool } from "../../engine/mariadb/copy-output.ts";
-import { gtidText, parseGtids } from "../../engine/mariadb/gtid.ts";
-import { neededOf, type Option } from "../../engine/binlog/server/needed-options.ts";
+import { removeSecrets, useLocalKeys } from "../../engine/mariadb/copy-files.ts";
+import { runMariadbBackup } from "../../engine/mariadb/copy-output.ts";
+import { formatGtid, parseGtids } from "../../engine/mariadb/gtid.ts";
+import { selectNeededOptions, type Option } from "../../engine/binlog/server/needed-options.ts";
 
 /**
  * Installed plugins load automatically. These are turned off, because they would change tables on other hosts, or
@@ -29,24 +29,26 @@ const PLUGINS_OFF = [
 ];
 
 /** The names of the tool's files begin with `xtrabackup_`, and from MariaDB 11.1 on with `mariadb_backup_`. */
-const prepare: RecoveryDialect["prepare"] = async ({ job, place }, software) => {
-  const inData = (script: string) => runScript(job, `cd "$1" && { ${script}; }`, [place.dataDirectory]);
-  const made = await inData(String.raw`sed -n 's/^\(innodb_[a-z_]*=.*\)/--\1/p' backup-my.cnf || true`);
-  const options = neededOf(optionsIn(made), software.needed, software.homeDirectory);
+const prepare: RecoveryDialect["prepare"] = async ({ job, paths }, software) => {
+  const runInDataDirectory = (script: string) => runScript(job, `cd "$1" && { ${script}; }`, [paths.dataDirectory]);
+  const backupOptions = await runInDataDirectory(
+    String.raw`sed -n 's/^\(innodb_[a-z_]*=.*\)/--\1/p' backup-my.cnf || true`,
+  );
+  const options = selectNeededOptions(parsePrintedOptions(backupOptions), software.needed, software.homeDirectory);
   // An operator's command may not have prepared the backup.
-  if ((await inData("grep -hs 'backup_type *= *full-backuped' ./*_checkpoints || true")) !== "") {
-    await useOwnKeys(job, place.dataDirectory, new Map(options));
-    const words = [
-      `--defaults-file=${place.dataDirectory}/backup-my.cnf`,
+  if ((await runInDataDirectory("grep -hs 'backup_type *= *full-backuped' ./*_checkpoints || true")) !== "") {
+    await useLocalKeys(job, paths.dataDirectory, new Map(options));
+    const args = [
+      `--defaults-file=${paths.dataDirectory}/backup-my.cnf`,
       "--prepare",
-      `--target-dir=${place.dataDirectory}`,
+      `--target-dir=${paths.dataDirectory}`,
     ];
     const PATH = `${software.binDirectory}:${software.binDirectory}/../bin:${process.env["PATH"]}`;
-    await runTool(job, ["mariadb-backup", ...words], { PATH });
-    await forgetSecrets(job, place.dataDirectory);
+    await runMariadbBackup(job, ["mariadb-backup", ...args], { PATH });
+    await removeSecrets(job, paths.dataDirectory);
   }
-  await relinkTables(job, place.dataDirectory, join(place.directory, "tables"));
-  const position = await inData("cat ./*_binlog_info 2>/dev/null || true");
+  await relinkTables(job, paths.dataDirectory, join(paths.directory, "tables"));
+  const position = await runInDataDirectory("cat ./*_binlog_info 2>/dev/null || true");
   if (position === "")
     throw new RecoveryFailure(
       "no-backup",
@@ -56,8 +58,8 @@ const prepare: RecoveryDialect["prepare"] = async ({ job, place }, software) => 
   return { options, gtids: position.trim().split(/\s+/)[2] ?? "" };
 };
 
-function sorted(gtids: string): string {
-  return parseGtids(gtids).map(gtidText).toSorted().join();
+function normalizeGtids(gtids: string): string {
+  return parseGtids(gtids).map(formatGtid).toSorted().join();
 }
 
 export const mariadbRecovery = binlogRecovery({
@@ -80,13 +82,13 @@ export const mariadbRecovery = binlogRecovery({
   clientOptions: [["ssl", "0"]],
   prepare,
   position: "gtid_slave_pos",
-  isSame: (gtids, others) => sorted(gtids) === sorted(others),
+  isSame: (gtids, others) => normalizeGtids(gtids) === normalizeGtids(others),
   becomeReplica: (gtids) => [
-    `SET GLOBAL gtid_slave_pos = ${quoted(gtids ?? "")}`,
+    `SET GLOBAL gtid_slave_pos = ${quoteString(gtids ?? "")}`,
     "CHANGE MASTER TO master_host = 'archive.invalid', master_use_gtid = no",
   ],
   applyFrom: (file) => `CHANGE MASTER TO master_use_gtid = no, relay_log_file = ${file}, relay_log_pos = 4`,
-  ignore: (tables) => `SET GLOBAL replicate_ignore_table = ${quoted(tables.join())}`,
+  ignore: (tables) => `SET GLOBAL replicate_ignore_table = ${quoteString(tables.join())}`,
   // Without `--dump-history`, a system-versioned table would lose its history.
   dumpOptions: "--dump-history --single-transaction --hex-blob --max-allowed-packet=1G",
   newIdentity: "SET GLOBAL gtid_slave_pos = ''; UPDATE interrex.service SET id = UUID_SHORT(), timeline = 1",

@@ -1,17 +1,22 @@
 /** MySQL's binary log format, for the archive. A position is a count of GTIDs. */
-import { lsnBytes } from "#shared/domain/position.ts";
-import { digestOf, type Gtid, type GtidState, type LogFormat, type Point } from "../binlog/archive/format.ts";
-import { beginOf, PREVIOUS_GTIDS, previousGtids, previousGtidsBody } from "../../engine/mysql/binlog.ts";
+import { parseLsn } from "#shared/domain/position.ts";
+import { shortDigest, type Gtid, type GtidState, type LogFormat, type HistoryPoint } from "../binlog/archive/format.ts";
 import {
-  countOf,
+  parseBeginEvent,
+  PREVIOUS_GTIDS,
+  parsePreviousGtids,
+  buildPreviousGtidsBody,
+} from "../../engine/mysql/binlog.ts";
+import {
+  countGtids,
   type GtidSet,
   type Interval,
   parseGtidSet,
-  positionOf,
-  textOfSet,
-  timelineOf,
+  computeMysqlPosition,
+  formatGtidSet,
+  parseMarkerTimeline,
   union,
-  without,
+  difference,
 } from "../../engine/mysql/gtid.ts";
 
 /** LOG_EVENT_IGNORABLE_F marks an event that a reader may skip. */
@@ -19,18 +24,19 @@ const IGNORABLE = 0x80;
 
 export const MYSQL_LOG: LogFormat = {
   stateEvent: { type: PREVIOUS_GTIDS, flags: IGNORABLE },
-  decode: (event, systemId, unlogged) => new State(union(previousGtids(event), parseGtidSet(unlogged)), systemId),
-  parse: (text, systemId) => new State(parseGtidSet(text), systemId),
-  beginOf: (event) => {
-    const begin = beginOf(event);
+  decode: (event, systemId, unlogged) =>
+    new MysqlGtidState(union(parsePreviousGtids(event), parseGtidSet(unlogged)), systemId),
+  parse: (text, systemId) => new MysqlGtidState(parseGtidSet(text), systemId),
+  parseTransactionStart: (event) => {
+    const begin = parseBeginEvent(event);
     if (begin === null) return null;
     const { uuid: source, number, wallMs, length } = begin;
     return { gtid: { source, number }, wallMs, endsWith: (_, bytes) => bytes >= length };
   },
-  textOf: ({ source, number }) => `${source}:${number}`,
+  formatGtid: ({ source, number }) => `${source}:${number}`,
 };
 
-class State implements GtidState {
+class MysqlGtidState implements GtidState {
   readonly isTimelineKnown = true;
   timeline: number;
   position: number;
@@ -40,26 +46,26 @@ class State implements GtidState {
   constructor(set: GtidSet, systemId: string) {
     this.#set = new Map([...union(new Map(), set)].map(([source, each]) => [source, [...each]]));
     this.#systemId = systemId;
-    this.position = countOf(set);
-    this.timeline = positionOf({ systemId, held: set }).timeline;
+    this.position = countGtids(set);
+    this.timeline = computeMysqlPosition({ systemId, held: set }).timeline;
   }
 
-  history(): Point[] {
-    const { history } = positionOf({ systemId: this.#systemId, held: this.#set });
-    return history.map(({ timeline, endLsn }) => ({ timeline, position: Number(lsnBytes(endLsn)) }));
+  history(): HistoryPoint[] {
+    const { history } = computeMysqlPosition({ systemId: this.#systemId, held: this.#set });
+    return history.map(({ timeline, endLsn }) => ({ timeline, position: Number(parseLsn(endLsn)) }));
   }
 
   digest(): string {
-    return digestOf(this.text());
+    return shortDigest(this.text());
   }
 
   text(): string {
-    return textOfSet(this.#sorted());
+    return formatGtidSet(this.#sorted());
   }
 
-  after({ source }: Gtid): Point {
-    const begun = this.#set.has(source) ? null : timelineOf(this.#systemId, source);
-    return { timeline: begun ?? this.timeline, position: this.position + 1 };
+  after({ source }: Gtid): HistoryPoint {
+    const newTimeline = this.#set.has(source) ? null : parseMarkerTimeline(this.#systemId, source);
+    return { timeline: newTimeline ?? this.timeline, position: this.position + 1 };
   }
 
   add(gtid: Gtid): void {
@@ -72,7 +78,7 @@ class State implements GtidState {
   }
 
   covers(other: GtidState): boolean {
-    return without((other as State).#set, this.#set).size === 0;
+    return difference((other as MysqlGtidState).#set, this.#set).size === 0;
   }
 
   has({ source, number }: Gtid): boolean {
@@ -80,7 +86,7 @@ class State implements GtidState {
   }
 
   encode(): Buffer {
-    return previousGtidsBody(this.#sorted());
+    return buildPreviousGtidsBody(this.#sorted());
   }
 
   #sorted(): GtidSet {

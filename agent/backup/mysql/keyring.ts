@@ -6,13 +6,13 @@ import { join, resolve } from "node:path";
 import { runScript, writePrivately } from "../../os/job.ts";
 import { RecoveryFailure, type RecoveryWork } from "../recovery/driver.ts";
 import type { Option } from "../../engine/binlog/server/needed-options.ts";
-import type { Software } from "../binlog/recovery/dialect.ts";
+import type { ServerInstallation } from "../binlog/recovery/dialect.ts";
 
 const KEYRING_FILE = /^keyring-(?:encrypted-)?file-data$/;
 const MANIFEST = "mysqld.my";
 
 /** Returns all options needed to read the data, with the keyring paths pointing to the copy. */
-export async function withOwnKeyring(work: RecoveryWork, software: Software): Promise<Option[]> {
+export async function withOwnKeyring(work: RecoveryWork, software: ServerInstallation): Promise<Option[]> {
   const options: Option[] = [];
   for (const [name, value] of software.needed)
     options.push([name, KEYRING_FILE.test(name) ? await copyKeyring(work, value) : value]);
@@ -24,8 +24,8 @@ export async function withOwnKeyring(work: RecoveryWork, software: Software): Pr
  * component, and its settings file is next to its library. Either file may defer to one of the same name in the data
  * directory.
  */
-async function componentOptions(work: RecoveryWork, software: Software): Promise<Option[]> {
-  const { job, place } = work;
+async function componentOptions(work: RecoveryWork, software: ServerInstallation): Promise<Option[]> {
+  const { job, paths: place } = work;
   const { binDirectory, homeDirectory, needed } = software;
   const read = async (directory: string, name: string): Promise<Record<string, unknown>> => {
     const text = await runScript(job, 'test ! -e "$1" || cat "$1"', [join(directory, name)]);
@@ -45,27 +45,27 @@ async function componentOptions(work: RecoveryWork, software: Software): Promise
   const component = /component_keyring_\w+/.exec(String(manifest["components"]))?.[0];
   if (component === undefined) return [];
   const paths = needed.filter(([name]) => name === "basedir" || name === "plugin-dir");
-  const words = [
-    "--no-defaults",
-    ...paths.map(([name, value]) => `--${name}=${value}`),
-    `--datadir=${place.directory}`,
-  ];
-  const help = await job.run([join(binDirectory, "mysqld"), ...words, "--verbose", "--help"]);
-  const plugins = /^plugin-dir +(.+)$/m.exec(help)?.[1] ?? "";
+  const args = ["--no-defaults", ...paths.map(([name, value]) => `--${name}=${value}`), `--datadir=${place.directory}`];
+  const help = await job.run([join(binDirectory, "mysqld"), ...args, "--verbose", "--help"]);
+  const pluginDirectory = /^plugin-dir +(.+)$/m.exec(help)?.[1] ?? "";
   const name = `${component}.cnf`;
-  let settings = await read(plugins, name);
+  let settings = await read(pluginDirectory, name);
   if (settings["read_local_config"] === true) settings = await read(homeDirectory, name);
   if (typeof settings["path"] === "string")
     settings["path"] = await copyKeyring(work, resolve(homeDirectory, settings["path"]));
-  const own = join(place.directory, "plugins");
-  await runScript(job, 'mkdir "$2" && ln -s "$1"/* "$2" && rm -f "$2/$3"', [plugins, own, name]);
-  await writePrivately(job, join(own, name), JSON.stringify(settings));
-  return [["plugin-dir", own]];
+  const privatePluginDirectory = join(place.directory, "plugins");
+  await runScript(job, 'mkdir "$2" && ln -s "$1"/* "$2" && rm -f "$2/$3"', [
+    pluginDirectory,
+    privatePluginDirectory,
+    name,
+  ]);
+  await writePrivately(job, join(privatePluginDirectory, name), JSON.stringify(settings));
+  return [["plugin-dir", privatePluginDirectory]];
 }
 
 /** Copies the keyring file. The copy is empty if the file does not exist yet, as on a host without encrypted tables. */
-async function copyKeyring({ job, place }: RecoveryWork, path: string): Promise<string> {
-  const copy = join(place.directory, "keyring");
+async function copyKeyring({ job, paths }: RecoveryWork, path: string): Promise<string> {
+  const copy = join(paths.directory, "keyring");
   await runScript(job, 'umask 077; if test -e "$1"; then cat "$1"; fi >"$2"', [path, copy]);
   return copy;
 }

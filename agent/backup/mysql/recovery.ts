@@ -1,15 +1,15 @@
 /** The MySQL side of a point-in-time recovery, from a backup made by the clone plugin. */
-import { identifier } from "../../engine/binlog/connection/connection.ts";
+import { quoteIdentifier } from "../../engine/binlog/connection/connection.ts";
 import type { RecoveryDialect } from "../binlog/recovery/dialect.ts";
 import { binlogRecovery } from "../binlog/recovery/driver.ts";
 import { loose } from "../binlog/recovery/options.ts";
-import { parseGtidSet, without } from "../../engine/mysql/gtid.ts";
+import { parseGtidSet, difference } from "../../engine/mysql/gtid.ts";
 import { withOwnKeyring } from "./keyring.ts";
-import { persistedIn } from "../../engine/mysql/start.ts";
+import { readPersisted } from "../../engine/mysql/start.ts";
 
 const isSame: RecoveryDialect["isSame"] = (gtids, others) => {
   const [a, b] = [parseGtidSet(gtids), parseGtidSet(others)];
-  return without(a, b).size === 0 && without(b, a).size === 0;
+  return difference(a, b).size === 0 && difference(b, a).size === 0;
 };
 
 export const mysqlRecovery = binlogRecovery({
@@ -41,7 +41,7 @@ export const mysqlRecovery = binlogRecovery({
     ),
   ],
   clientOptions: [],
-  persisted: persistedIn,
+  persisted: readPersisted,
   prepare: async (work, software) => ({ options: await withOwnKeyring(work, software), gtids: null }),
   position: "gtid_executed",
   isSame,
@@ -51,7 +51,7 @@ export const mysqlRecovery = binlogRecovery({
     const names = tables.map((table) =>
       table
         .split(/\.(.*)/s, 2)
-        .map(identifier)
+        .map(quoteIdentifier)
         .join("."),
     );
     return `CHANGE REPLICATION FILTER REPLICATE_IGNORE_TABLE = (${names.join()})`;

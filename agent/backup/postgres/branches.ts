@@ -3,8 +3,8 @@
  * timeline may still receive archived WAL. The difference is that an old primary only archives what it already had,
  * while a live dataservice keeps committing.
  */
-import { utcSecond } from "#shared/domain/utc.ts";
-import { isOn, type Line, numberOf } from "../../engine/postgres/archive/line.ts";
+import { formatUtcIso } from "#shared/domain/utc.ts";
+import { isOnLineage, type Lineage, parseSegmentNumber } from "../../engine/postgres/archive/line.ts";
 
 /**
  * For this long after a failover, an old primary that clients no longer reach may still commit something, such as an
@@ -14,7 +14,7 @@ const FENCING_MS = 60_000;
 /** How many segments before a timeline's end are searched for a commit. */
 const MAX_SEARCHED = 16;
 
-export interface Branch extends Line {
+export interface TimelineBranch extends Lineage {
   /** When the timeline's history file was archived, in whole seconds. */
   beganWallMs: number;
   /**
@@ -24,36 +24,38 @@ export interface Branch extends Line {
   tip: { file: string; archivedWallMs: number; committedWallMs?: number } | undefined;
 }
 
-const writtenWallMs = ({ tip, beganWallMs }: Branch): number =>
+const lastWriteWallMs = ({ tip, beganWallMs }: TimelineBranch): number =>
   tip ? Math.min(tip.archivedWallMs, tip.committedWallMs ?? Infinity) : beganWallMs;
 
-const childrenOf = ({ timeline }: Branch, branches: readonly Branch[]): Branch[] =>
+const listChildren = ({ timeline }: TimelineBranch, branches: readonly TimelineBranch[]): TimelineBranch[] =>
   branches.filter(({ history }) => history.at(-1)?.timeline === timeline);
 
 /** Whether `parent` was written to beyond the fork after `child` had branched off. */
-function outlives(parent: Branch, child: Branch): boolean {
-  return parent.tip !== undefined && !isOn(child, parent.tip.file) && writtenWallMs(parent) > child.beganWallMs;
+function outlives(parent: TimelineBranch, child: TimelineBranch): boolean {
+  return (
+    parent.tip !== undefined && !isOnLineage(child, parent.tip.file) && lastWriteWallMs(parent) > child.beganWallMs
+  );
 }
 
 /**
  * Sets `committedWallMs`. `known` lists the timelines that a member or a backup is on, which were therefore reached by
  * failovers. `readLastCommit` returns the time of a segment's last commit.
  */
-export async function noteLastCommits(
-  branches: readonly Branch[],
+export async function recordLastCommits(
+  branches: readonly TimelineBranch[],
   known: readonly number[],
-  commitIn: (line: Line, number: number) => Promise<number | null | undefined>,
+  readLastCommit: (line: Lineage, number: number) => Promise<number | null | undefined>,
 ): Promise<void> {
   const lines = branches.filter(({ timeline }) => known.includes(timeline));
   const failedOver = new Set(lines.flatMap(({ history }) => history.map(({ timeline }) => timeline)));
   for (const parent of branches) {
     const { tip } = parent;
-    const child = childrenOf(parent, branches).find((each) => outlives(parent, each));
+    const child = listChildren(parent, branches).find((each) => outlives(parent, each));
     if (!tip || !child) continue;
-    const last = numberOf(tip.file, parent);
+    const last = parseSegmentNumber(tip.file, parent);
     let wallMs = failedOver.has(parent.timeline) ? 0 : null;
     for (let number = last; wallMs === null && number > Math.max(0, last - MAX_SEARCHED); number -= 1)
-      wallMs = (await commitIn(parent, number)) ?? null;
+      wallMs = (await readLastCommit(parent, number)) ?? null;
     if (wallMs !== null) tip.committedWallMs = wallMs - (wallMs % 1_000);
   }
 }
@@ -62,29 +64,31 @@ export async function noteLastCommits(
  * Finds the timeline that was written to last. WAL that a later timeline also replays does not count, because an old
  * primary may have archived it long afterwards.
  */
-export function lastWrittenTo(branches: readonly Branch[]): Branch | undefined {
-  const isContinued = ({ timeline, tip }: Branch) =>
+export function findLastWrittenBranch(branches: readonly TimelineBranch[]): TimelineBranch | undefined {
+  const isContinued = ({ timeline, tip }: TimelineBranch) =>
     branches.some(
-      (other) => other.history.some((entry) => entry.timeline === timeline) && (!tip || isOn(other, tip.file)),
+      (other) => other.history.some((entry) => entry.timeline === timeline) && (!tip || isOnLineage(other, tip.file)),
     );
   return branches
     .filter((branch) => !isContinued(branch))
-    .toSorted((a, b) => writtenWallMs(a) - writtenWallMs(b) || a.timeline - b.timeline)
+    .toSorted((a, b) => lastWriteWallMs(a) - lastWriteWallMs(b) || a.timeline - b.timeline)
     .at(-1);
 }
 
 /** Explains to the operator why `line` may not be the dataservice's timeline. Returns null if there is no doubt. */
-export function doubtAbout(line: Branch, branches: readonly Branch[]): string | null {
-  const fork = (parent: Branch, child: Branch) =>
-    `timeline ${child.timeline} left timeline ${parent.timeline} at ${utcSecond(child.beganWallMs)}, and timeline ${parent.timeline} was still written to at ${utcSecond(writtenWallMs(parent))}`;
+export function describeTimelineDoubt(line: TimelineBranch, branches: readonly TimelineBranch[]): string | null {
+  const describeFork = (parent: TimelineBranch, child: TimelineBranch) =>
+    `timeline ${child.timeline} left timeline ${parent.timeline} at ${formatUtcIso(child.beganWallMs)}, and timeline ${parent.timeline} was still written to at ${formatUtcIso(lastWriteWallMs(parent))}`;
   const path = [...line.history, line].map(({ timeline }) => branches.find((branch) => branch.timeline === timeline));
   for (const [index, parent] of path.entries()) {
     const child = path[index + 1];
     if (parent && child && outlives(parent, child))
-      return `${fork(parent, child)}: timeline ${child.timeline} may be that of a test restore`;
+      return `${describeFork(parent, child)}: timeline ${child.timeline} may be that of a test restore`;
   }
-  const successor = childrenOf(line, branches).find(
-    (child) => outlives(line, child) && writtenWallMs(line) < child.beganWallMs + FENCING_MS,
+  const successor = listChildren(line, branches).find(
+    (child) => outlives(line, child) && lastWriteWallMs(line) < child.beganWallMs + FENCING_MS,
   );
-  return successor ? `${fork(line, successor)}: timeline ${line.timeline} may be that of a former primary` : null;
+  return successor
+    ? `${describeFork(line, successor)}: timeline ${line.timeline} may be that of a former primary`
+    : null;
 }

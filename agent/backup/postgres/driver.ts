@@ -2,19 +2,19 @@
 import type { BackupDriver } from "../driver.ts";
 import { RepositoryWatch } from "./watch.ts";
 import { ServerConnection } from "../../engine/postgres/connection/connection.ts";
-import { useControldataOf } from "../../engine/postgres/files/controldata.ts";
-import { damagedFilesIn, tablesOfFiles, unloggedWarning } from "../../engine/postgres/probe/tables.ts";
-import { nameFor, type PostgresOptions } from "../../engine/postgres/options.ts";
+import { configureControldata } from "../../engine/postgres/files/controldata.ts";
+import { parseDamagedFiles, describeRelationFiles, unloggedWarning } from "../../engine/postgres/probe/tables.ts";
+import { buildApplicationName, type PostgresOptions } from "../../engine/postgres/options.ts";
 import { damagedPages, passwordVariables, pgbackrest } from "./pgbackrest.ts";
-import type { Repository } from "./repository.ts";
+import type { PgbackrestStanza } from "./repository.ts";
 import { localTarget } from "../../engine/postgres/server/targets.ts";
 
 const TERMINATE_TIMEOUT_MS = 5_000;
 
-export function postgresBackups(options: PostgresOptions, repository: Repository): BackupDriver {
+export function postgresBackups(options: PostgresOptions, repository: PgbackrestStanza): BackupDriver {
   const { dataDirectory, socketDirectory: host, port, user, database, runAs } = options;
-  useControldataOf(options);
-  const name = nameFor(options.applicationName, "backup");
+  configureControldata(options);
+  const name = buildApplicationName(options.applicationName, "backup");
   const server = new ServerConnection(localTarget(options, "interrex-control"));
   return {
     runAs,
@@ -31,9 +31,10 @@ export function postgresBackups(options: PostgresOptions, repository: Repository
     ...(options.isArchiveListed === true && {
       watchArchive: (agent) => new RepositoryWatch(agent, options, repository),
     }),
-    examine: async (job, said) => {
-      const files = damagedFilesIn(said);
-      if (files.length > 0) throw damagedPages(await tablesOfFiles(files, [server]), "The backup does not count");
+    examine: async (job, output) => {
+      const files = parseDamagedFiles(output);
+      if (files.length > 0)
+        throw damagedPages(await describeRelationFiles(files, [server]), "The backup does not count");
       const unlogged = await unloggedWarning(dataDirectory, server);
       if (unlogged !== null) job.warn(unlogged);
     },
@@ -41,8 +42,8 @@ export function postgresBackups(options: PostgresOptions, repository: Repository
       // pgBackRest sets its own `application_name`.
       const ours = `application_name IN ('${name}', 'pgBackRest [backup]')`;
       await server
-        .another()
-        .askOnce(`SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE ${ours}`, TERMINATE_TIMEOUT_MS);
+        .clone()
+        .queryOnce(`SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE ${ours}`, TERMINATE_TIMEOUT_MS);
     },
   };
 }

@@ -6,31 +6,31 @@ import { existsSync } from "node:fs";
 import { readdir } from "node:fs/promises";
 import type { PostgresOptions } from "../../engine/postgres/options.ts";
 import { historyFile } from "../../engine/postgres/wal/history.ts";
-import { archiveOf } from "../../engine/postgres/archive/command.ts";
+import { getArchive } from "../../engine/postgres/archive/command.ts";
 import {
-  clipped,
-  fileOn,
-  holesIn,
-  isOn,
-  joined,
-  type Line,
-  numberOf,
-  type Run,
+  clipRanges,
+  segmentFileOnLineage,
+  findGaps,
+  isOnLineage,
+  mergeRanges,
+  type Lineage,
+  parseSegmentNumber,
+  type SegmentRange,
 } from "../../engine/postgres/archive/line.ts";
-import type { Listing } from "./listing.ts";
-import { inLog, isReady } from "../../engine/postgres/archive/status.ts";
+import type { WalListing } from "./listing.ts";
+import { walPath, isReady } from "../../engine/postgres/archive/status.ts";
 
 /** One pass archives at most this many segments, so that the report stays fresh. */
 const MAX_STORED = 32;
 
-export interface Closing {
+export interface CloseGapsOptions {
   options: PostgresOptions;
   signal: AbortSignal;
-  line: Line;
+  line: Lineage;
   /** The number of the last complete segment on this server's disk. */
-  lastWhole: number;
+  lastComplete: number;
   /** The segments that any repository has. */
-  anywhere: readonly Run[];
+  inAnyRepo: readonly SegmentRange[];
   /** Fetches a segment from a repository, and calls `use` with the path of the copy. */
   withFetched: <T>(file: string, use: (path: string) => Promise<T>) => Promise<T>;
   /** Removes an empty file that has the segment's name in the repository. */
@@ -45,14 +45,18 @@ export interface Closing {
  * Archives missing segments in `range`. Returns the holes that will remain, because this host has no copy or
  * `archive_command` did not fill them. Holes that a later pass can fill are not returned.
  */
-export async function closeGaps(listing: Listing, range: Run, closing: Closing): Promise<Run[]> {
-  const { options, line, lastWhole, anywhere, withFetched, removeEmpty, refresh } = closing;
+export async function closeGaps(
+  listing: WalListing,
+  range: SegmentRange,
+  context: CloseGapsOptions,
+): Promise<SegmentRange[]> {
+  const { options, line, lastComplete, inAnyRepo, withFetched, removeEmpty, refresh } = context;
   const { dataDirectory, log } = options;
-  const holes = () => holesIn(listing.held(line), range);
-  const found = holes();
-  const archive = found.length === 0 ? null : archiveOf(options, closing.signal);
-  if (!archive) return found;
-  const history = inLog(dataDirectory, historyFile(line.timeline));
+  const holes = () => findGaps(listing.segmentsOn(line), range);
+  const initialHoles = holes();
+  const archive = initialHoles.length === 0 ? null : getArchive(options, context.signal);
+  if (!archive) return initialHoles;
+  const history = walPath(dataDirectory, historyFile(line.timeline));
   if (
     !listing.histories.has(line.timeline) &&
     existsSync(history) &&
@@ -61,37 +65,42 @@ export async function closeGaps(listing: Listing, range: Run, closing: Closing):
     await archive.store(history);
     await refresh();
   }
-  const here = clipped(await runsInLog(dataDirectory, line), { first: 0, last: lastWhole });
-  const available = joined([...here, ...anywhere]);
-  const wanted = holes().flatMap((hole) => clipped(available, hole));
-  const tried = firstOf(wanted, closing.maxStored ?? MAX_STORED);
+  const local = clipRanges(await listLocalRuns(dataDirectory, line), { first: 0, last: lastComplete });
+  const available = mergeRanges([...local, ...inAnyRepo]);
+  const wanted = holes().flatMap((hole) => clipRanges(available, hole));
+  const tried = takeFirstSegments(wanted, context.maxStored ?? MAX_STORED);
   for (const number of tried) {
-    const file = fileOn(line, number);
-    const path = inLog(dataDirectory, file);
-    const isHere = number <= lastWhole && existsSync(path);
-    const store = () => (isHere ? archive.store(path) : withFetched(file, archive.store));
+    const file = segmentFileOnLineage(line, number);
+    const path = walPath(dataDirectory, file);
+    const isLocal = number <= lastComplete && existsSync(path);
+    const store = () => (isLocal ? archive.store(path) : withFetched(file, archive.store));
     const fault = await removeEmpty(file).then(store).catch(String);
     if (fault !== null) {
       log.warn({ file, repo: listing.repo, said: fault }, "a gap in the archive was not closed");
       break;
     }
-    closing.onStored?.();
+    context.onStored?.();
   }
   if (tried.length > 0) await refresh();
-  const left = holes();
-  const stored = tried.filter((number) => clipped(left, { first: number, last: number }).length === 0);
+  const remaining = holes();
+  const stored = tried.filter((number) => clipRanges(remaining, { first: number, last: number }).length === 0);
   if (stored.length > 0)
-    log.info({ repo: listing.repo, files: stored.map((number) => fileOn(line, number)) }, "missing WAL was archived");
-  return stored.length < tried.length ? left : left.flatMap((hole) => holesIn(available, hole));
+    log.info(
+      { repo: listing.repo, files: stored.map((number) => segmentFileOnLineage(line, number)) },
+      "missing WAL was archived",
+    );
+  return stored.length < tried.length ? remaining : remaining.flatMap((hole) => findGaps(available, hole));
 }
 
-async function runsInLog(dataDirectory: string, line: Line): Promise<Run[]> {
-  const files = (await readdir(inLog(dataDirectory, ""))).filter((file) => isOn(line, file));
-  return joined(files.map((file) => ({ first: numberOf(file, line), last: numberOf(file, line) })));
+async function listLocalRuns(dataDirectory: string, line: Lineage): Promise<SegmentRange[]> {
+  const files = (await readdir(walPath(dataDirectory, ""))).filter((file) => isOnLineage(line, file));
+  return mergeRanges(
+    files.map((file) => ({ first: parseSegmentNumber(file, line), last: parseSegmentNumber(file, line) })),
+  );
 }
 
-function firstOf(runs: readonly Run[], count: number): number[] {
-  const numbersOf = ({ first, last }: Run) =>
+function takeFirstSegments(runs: readonly SegmentRange[], count: number): number[] {
+  const listNumbers = ({ first, last }: SegmentRange) =>
     Array.from({ length: Math.min(count, last - first + 1) }, (_, at) => first + at);
-  return runs.slice(0, count).flatMap(numbersOf).slice(0, count);
+  return runs.slice(0, count).flatMap(listNumbers).slice(0, count);
 }

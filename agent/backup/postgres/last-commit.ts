@@ -4,7 +4,7 @@
  * later.
  */
 import { open } from "node:fs/promises";
-import { HEAD_BYTES, parseHead } from "../../engine/postgres/wal/segments.ts";
+import { SEGMENT_HEADER_BYTES, parseSegmentHeader } from "../../engine/postgres/wal/segments.ts";
 
 const READ_BYTES = 1_024 * 1_024;
 const PAGE_SIZE_AT = 36;
@@ -37,18 +37,22 @@ const EPOCH_WALL_MS = Date.UTC(2000, 0, 1);
  * Which records count. `ends` means commits and aborts. `any` adds checkpoints and restore points: no recovery stops at
  * those, but they show that no earlier commit is still to come.
  */
-export type Counted = "commits" | "ends" | "any";
+export type CountedRecords = "commits" | "ends" | "any";
 
 /**
  * Returns the time of the segment's last counted record, or null if it has none. It reads backwards from the end, and
  * as little as possible. Throws if the file is not the segment with this number, for example because the server has
  * recycled it.
  */
-export async function lastCommitIn(path: string, number: number, counted: Counted = "ends"): Promise<number | null> {
+export async function readLastCommitTime(
+  path: string,
+  number: number,
+  counted: CountedRecords = "ends",
+): Promise<number | null> {
   const file = await open(path, "r");
   try {
-    const { buffer: first } = await file.read(Buffer.alloc(HEAD_BYTES), 0, HEAD_BYTES, 0);
-    const head = parseHead(first);
+    const { buffer: first } = await file.read(Buffer.alloc(SEGMENT_HEADER_BYTES), 0, SEGMENT_HEADER_BYTES, 0);
+    const head = parseSegmentHeader(first);
     const pageBytes = first.readUInt32LE(PAGE_SIZE_AT);
     if (!head || Number(head.address) !== number * head.segmentBytes || pageBytes === 0 || READ_BYTES % pageBytes !== 0)
       throw new Error(`${path} is not the WAL segment that its name says`);
@@ -59,8 +63,11 @@ export async function lastCommitIn(path: string, number: number, counted: Counte
       for (let at = READ_BYTES - pageBytes; at >= 0; at -= pageBytes) {
         // The pages after a WAL switch are not written, so they do not have the expected address.
         if (buffer.readBigUInt64LE(at + 8) !== head.address + BigInt(offset + at)) continue;
-        const bytes = buffer.subarray(at + (offset + at === 0 ? HEAD_BYTES : SHORT_HEADER_BYTES), at + pageBytes);
-        const wallMs = lastOnPage(bytes, buffer.readUInt32LE(at + 16), after, counted);
+        const bytes = buffer.subarray(
+          at + (offset + at === 0 ? SEGMENT_HEADER_BYTES : SHORT_HEADER_BYTES),
+          at + pageBytes,
+        );
+        const wallMs = findLastTimeOnPage(bytes, buffer.readUInt32LE(at + 16), after, counted);
         if (wallMs !== null) return wallMs;
         after = { bytes, length: after.length + bytes.length };
       }
@@ -75,11 +82,11 @@ export async function lastCommitIn(path: string, number: number, counted: Counte
  * Returns the time of the last counted record that begins on the page. A record that ends in the next segment is
  * incomplete here, and does not count.
  */
-function lastOnPage(
+function findLastTimeOnPage(
   page: Buffer,
   continuedBytes: number,
   after: { bytes: Buffer; length: number },
-  counted: Counted,
+  counted: CountedRecords,
 ): number | null {
   const bytes = Buffer.concat([page, after.bytes]);
   const aligned = (length: number) => Math.ceil(length / 8) * 8;
@@ -87,19 +94,19 @@ function lastOnPage(
   for (let at = aligned(continuedBytes); at < page.length;) {
     const length = bytes.readUInt32LE(at);
     if (length < RECORD_HEADER_BYTES || at + length > page.length + after.length) break;
-    wallMs = timeOf(bytes.subarray(at, at + length), counted) ?? wallMs;
+    wallMs = parseRecordTime(bytes.subarray(at, at + length), counted) ?? wallMs;
     at += aligned(length);
   }
   return wallMs;
 }
 
-function timeOf(record: Buffer, counted: Counted): number | null {
+function parseRecordTime(record: Buffer, counted: CountedRecords): number | null {
   const [info = 0, manager] = record.subarray(16, 18);
-  const isOwn = counted === "any" && manager === WAL_MANAGER;
-  const isCheckpoint = isOwn && CHECKPOINTS.has(info & 0xf0);
+  const isXlogRecord = counted === "any" && manager === WAL_MANAGER;
+  const isCheckpoint = isXlogRecord && CHECKPOINTS.has(info & 0xf0);
   const isEnd =
     manager === TRANSACTION_MANAGER && (COMMITS.has(info & 0x70) || (counted !== "commits" && ABORTS.has(info & 0x70)));
-  if (!isEnd && !isCheckpoint && !(isOwn && (info & 0xf0) === RESTORE_POINT)) return null;
+  if (!isEnd && !isCheckpoint && !(isXlogRecord && (info & 0xf0) === RESTORE_POINT)) return null;
   const timeAt = isCheckpoint ? CHECKPOINT_TIME_AT : 0;
   for (let at = RECORD_HEADER_BYTES; ;) {
     const kind = record[at] ?? 0;

@@ -4,8 +4,15 @@
  * and cached as runs of segment numbers.
  */
 import * as z from "zod";
-import { type Repository, runPgbackrest } from "./repository.ts";
-import { clipped, holesIn, joined, type Line, type Run, stretchesOf } from "../../engine/postgres/archive/line.ts";
+import { type PgbackrestStanza, runPgbackrest } from "./repository.ts";
+import {
+  clipRanges,
+  findGaps,
+  mergeRanges,
+  type Lineage,
+  type SegmentRange,
+  listTimelineRanges,
+} from "../../engine/postgres/archive/line.ts";
 import type { Job } from "../../os/job.ts";
 
 const DIRECTORY = /^[0-9A-F]{16}$/;
@@ -18,28 +25,28 @@ const zEntries = z.record(
   z.object({ type: z.string().default("file"), size: z.number().default(0), time: z.number().default(0) }),
 );
 
-export interface Listed {
+export interface RepositoryFile {
   /** Relative to the repository's root. */
   path: string;
   archivedWallMs: number;
 }
 
-interface Directory {
+interface WalDirectory {
   /** The segments are numbered by the last eight hex digits of their names. */
-  runs: Run[];
-  last: (Listed & { file: string }) | null;
+  runs: SegmentRange[];
+  last: (RepositoryFile & { file: string }) | null;
 }
 
-export class Listing {
+export class WalListing {
   readonly repo: number;
   readonly archiveId: string;
-  readonly #repository: Repository;
+  readonly #repository: PgbackrestStanza;
   /** The cached directories, with the least recently listed one first. */
-  readonly #directories = new Map<string, Directory>();
+  readonly #directories = new Map<string, WalDirectory>();
   /** The history files by timeline, without the empty files that only reserve a timeline number. */
-  histories = new Map<number, Listed>();
+  histories = new Map<number, RepositoryFile>();
 
-  constructor(repository: Repository, { repo, archiveId }: { repo: number; archiveId: string }) {
+  constructor(repository: PgbackrestStanza, { repo, archiveId }: { repo: number; archiveId: string }) {
     this.#repository = repository;
     this.repo = repo;
     this.archiveId = archiveId;
@@ -58,9 +65,9 @@ export class Listing {
     const chosen = new Set([...again, [...this.#directories.keys()].find((name) => !again.includes(name))]);
     for (const name of names) {
       if (this.#directories.has(name) && !chosen.has(name)) continue;
-      const segments = await this.#segmentsIn(job, name);
+      const segments = await this.#listSegments(job, name);
       const parts = segments.map(({ file }) => Number.parseInt(file.slice(16), 16));
-      const runs = joined(parts.map((part) => ({ first: part, last: part })));
+      const runs = mergeRanges(parts.map((part) => ({ first: part, last: part })));
       this.#directories.delete(name);
       this.#directories.set(name, { runs, last: segments.at(-1) ?? null });
     }
@@ -70,12 +77,12 @@ export class Listing {
    * Returns the segments of `line` that this repository has. Those of its newest timeline count only if the history
    * file is there too, because no recovery would find them without it.
    */
-  held(line: Line): Run[] {
+  segmentsOn(line: Lineage): SegmentRange[] {
     const isFound = (timeline: number) => timeline !== line.timeline || timeline === 1 || this.histories.has(timeline);
-    return joined(
-      this.#on(line).flatMap(({ timeline, base, range, runs }) => {
+    return mergeRanges(
+      this.#directoriesOn(line).flatMap(({ timeline, base, range, runs }) => {
         const numbers = runs.map(({ first, last }) => ({ first: base + first, last: base + last }));
-        return isFound(timeline) ? clipped(numbers, range) : [];
+        return isFound(timeline) ? clipRanges(numbers, range) : [];
       }),
     );
   }
@@ -84,30 +91,32 @@ export class Listing {
    * Lists the known directories that are missing a segment of `line` from `first` on. This includes the directory that
    * is currently being filled.
    */
-  withHoles(line: Line, first: number): string[] {
-    const holes = holesIn(this.held(line), { first, last: Infinity });
-    return this.#on(line).flatMap(({ name, range }) => (clipped(holes, range).length > 0 ? name : []));
+  directoriesWithHoles(line: Lineage, first: number): string[] {
+    const holes = findGaps(this.segmentsOn(line), { first, last: Infinity });
+    return this.#directoriesOn(line).flatMap(({ name, range }) => (clipRanges(holes, range).length > 0 ? name : []));
   }
 
   /** Lists the directories that belong to `line`. `range` is the part of `line` that belongs in each. */
-  #on(line: Line): { name: string; timeline: number; base: number; range: Run; runs: Run[] }[] {
-    const stretches = new Map(stretchesOf(line).map((stretch) => [stretch.timeline, stretch]));
+  #directoriesOn(
+    line: Lineage,
+  ): { name: string; timeline: number; base: number; range: SegmentRange; runs: SegmentRange[] }[] {
+    const stretches = new Map(listTimelineRanges(line).map((stretch) => [stretch.timeline, stretch]));
     const count = 2 ** 32 / line.segmentBytes;
     return [...this.#directories].flatMap(([name, { runs }]) => {
       const [timeline, base] = [Number.parseInt(name.slice(0, 8), 16), Number.parseInt(name.slice(8), 16) * count];
       const stretch = stretches.get(timeline);
-      const [range] = stretch ? clipped([stretch], { first: base, last: base + count - 1 }) : [];
+      const [range] = stretch ? clipRanges([stretch], { first: base, last: base + count - 1 }) : [];
       return range ? { name, timeline, base, range, runs } : [];
     });
   }
 
   /** The last segment of each directory. */
-  get lasts(): (Listed & { file: string })[] {
+  get lastSegments(): (RepositoryFile & { file: string })[] {
     return [...this.#directories.values()].flatMap(({ last }) => last ?? []);
   }
 
-  async find(job: Job, file: string): Promise<Listed | undefined> {
-    return (await this.#segmentsIn(job, file.slice(0, 16))).find((segment) => segment.file === file);
+  async find(job: Job, file: string): Promise<RepositoryFile | undefined> {
+    return (await this.#listSegments(job, file.slice(0, 16))).find((segment) => segment.file === file);
   }
 
   /**
@@ -127,15 +136,16 @@ export class Listing {
    * Lists a directory's segments in order. A segment that has two files is left out, because pgBackRest delivers
    * neither.
    */
-  async #segmentsIn(job: Job, directory: string): Promise<(Listed & { file: string })[]> {
+  async #listSegments(job: Job, directory: string): Promise<(RepositoryFile & { file: string })[]> {
     const entries = (await this.#list(job, `/${directory}`)).filter(({ name }) => SEGMENT.test(name));
     const files = entries.map((entry) => Object.assign(entry, { file: entry.name.slice(0, 24) }));
-    const isTwin = (index: number, file: string) => files[index - 1]?.file === file || files[index + 1]?.file === file;
-    return files.filter(({ file, size }, index) => size > 0 && !isTwin(index, file));
+    const isDuplicate = (index: number, file: string) =>
+      files[index - 1]?.file === file || files[index + 1]?.file === file;
+    return files.filter(({ file, size }, index) => size > 0 && !isDuplicate(index, file));
   }
 
-  async #list(job: Job, below: string): Promise<(Listed & { name: string; type: string; size: number })[]> {
-    const path = `archive/${this.#repository.stanza}/${this.archiveId}${below}`;
+  async #list(job: Job, subpath: string): Promise<(RepositoryFile & { name: string; type: string; size: number })[]> {
+    const path = `archive/${this.#repository.stanza}/${this.archiveId}${subpath}`;
     const output = await runPgbackrest(job, this.#repository, [
       `--repo=${this.repo}`,
       "--output=json",

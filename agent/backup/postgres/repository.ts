@@ -1,20 +1,20 @@
 /** Runs pgBackRest, and parses what its `info` command reports about the repositories of a stanza. */
 import * as z from "zod";
-import { withoutPasswords } from "#shared/domain/secret-text.ts";
-import type { ProgramEnd } from "../../os/programs.ts";
+import { redactPasswords } from "#shared/domain/secret-text.ts";
+import type { ProgramResult } from "../../os/programs.ts";
 import { readControlFile } from "../../engine/postgres/files/control-file.ts";
-import { majorOfCluster } from "../../engine/postgres/server/version.ts";
+import { readMajorVersion } from "../../engine/postgres/server/version.ts";
 import type { Job } from "../../os/job.ts";
 
 /** A stanza, in all the repositories that pgBackRest's own configuration names. */
-export interface Repository {
+export interface PgbackrestStanza {
   stanza: string;
   configFile: string | undefined;
   fullEveryMs?: number | undefined;
 }
 
 /** The identity of a cluster, as created by `initdb` or `pg_upgrade`. `version` is the content of `PG_VERSION`. */
-export interface Cluster {
+export interface ClusterIdentity {
   systemId: string;
   version: string;
 }
@@ -25,17 +25,17 @@ export interface RepoState {
   /** pgBackRest's message on why the repository cannot be used. Null if it is usable, with or without backups. */
   fault: string | null;
   /** Whether `stanza-create` has yet to be run. */
-  lacksStanza: boolean;
+  isStanzaMissing: boolean;
   /** The cluster whose backups and WAL the repository accepts. */
-  cluster: Cluster | null;
+  cluster: ClusterIdentity | null;
 }
 
-export interface StoredBackup {
+export interface PgbackrestBackup {
   repo: number;
   /** Unique only within its repository. */
   label: string;
   type: string;
-  cluster: Cluster;
+  cluster: ClusterIdentity;
   /** The directory of its WAL below `archive/STANZA`, such as `17-1`. */
   archiveId: string;
   /** In whole seconds, rounded down. */
@@ -55,16 +55,16 @@ export interface StoredBackup {
 export interface ArchiveRange {
   repo: number;
   archiveId: string;
-  cluster: Cluster;
+  cluster: ClusterIdentity;
   /** The lowest and the highest segment, or null if there is none. Segments between them may be missing. */
   min: string | null;
   max: string | null;
 }
 
-export interface Info {
+export interface PgbackrestInfo {
   repos: RepoState[];
   /** The backups of all readable repositories, oldest first. */
-  backups: StoredBackup[];
+  backups: PgbackrestBackup[];
   archives: ArchiveRange[];
 }
 
@@ -75,20 +75,20 @@ export interface BackupContents {
 }
 
 /** The status codes of `info` for a stanza that is fine, or merely has no backup yet. */
-const SOUND = new Set([0, 2]);
+const OK_CODES = new Set([0, 2]);
 /** The status codes for a missing stanza directory, and for missing files in it. */
-const NO_STANZA = new Set([1, 3]);
+const NO_STANZA_CODES = new Set([1, 3]);
 const LOGGING = ["--log-level-console=off", "--log-level-stderr=warn", "--no-log-timestamp"];
 /** Newer versions print configuration warnings to stdout, regardless of `LOGGING`. */
 const EARLY_MESSAGES = /^(?:P\d+ +(?:WARN|ERROR): .*\n(?: .*\n)*)+/;
 /** This warning is expected, because `restoreStored` asks for links to be restored as plain directories and files. */
-const EXPECTED = /link '.*' will be restored (?:in a directory|as a file) at (?:the )?same location/;
+const EXPECTED_WARNING = /link '.*' will be restored (?:in a directory|as a file) at (?:the )?same location/;
 
 /**
  * Returns the pgBackRest command with the options that select the stanza. It is also used in `archive_command` and in
  * advice.
  */
-export function programOf({ stanza, configFile }: Repository): [string, ...string[]] {
+export function pgbackrestCommand({ stanza, configFile }: PgbackrestStanza): [string, ...string[]] {
   return ["pgbackrest", ...(configFile === undefined ? [] : [`--config=${configFile}`]), `--stanza=${stanza}`];
 }
 
@@ -98,21 +98,21 @@ export function programOf({ stanza, configFile }: Repository): [string, ...strin
  */
 export async function runPgbackrest(
   job: Job,
-  repository: Repository,
-  words: readonly string[],
+  repository: PgbackrestStanza,
+  args: readonly string[],
   variables?: Record<string, string>,
 ): Promise<string> {
   const errors: string[] = [];
-  const read = ({ stdout, stderr }: ProgramEnd) => {
+  const read = ({ stdout, stderr }: ProgramResult) => {
     // The continuation lines of a message are indented. Newer versions prefix each message with a process number.
     for (const message of `${EARLY_MESSAGES.exec(stdout)?.[0] ?? ""}${stderr}`.split(/\n(?=\S)/)) {
-      const text = withoutPasswords(message.replaceAll(/\s+/g, " ").trim()).replace(/^P\d+ /, "");
+      const text = redactPasswords(message.replaceAll(/\s+/g, " ").trim()).replace(/^P\d+ /, "");
       if (text.startsWith("ERROR: ")) errors.push(text);
-      else if (text !== "" && !EXPECTED.test(text)) job.warn(`pgBackRest: ${text.replace(/^WARN: /, "")}`);
+      else if (text !== "" && !EXPECTED_WARNING.test(text)) job.warn(`pgBackRest: ${text.replace(/^WARN: /, "")}`);
     }
   };
   try {
-    const stdout = await job.run([...programOf(repository), ...LOGGING, ...words], variables, read);
+    const stdout = await job.run([...pgbackrestCommand(repository), ...LOGGING, ...args], variables, read);
     return stdout.replace(EARLY_MESSAGES, "");
   } catch (error) {
     throw errors.length === 0 ? error : new Error(`pgbackrest: ${errors.join(" | ")}`);
@@ -120,25 +120,25 @@ export async function runPgbackrest(
 }
 
 /** Reads the value that the operator has configured for an option of a command. Returns null if it has its default. */
-export async function optionOf(
+export async function readPgbackrestOption(
   job: Job,
-  repository: Repository,
+  repository: PgbackrestStanza,
   command: string,
   name: string,
 ): Promise<string | null> {
-  return /^current: (.+)$/m.exec(await job.run([...programOf(repository), "help", command, name]))?.[1] ?? null;
+  return /^current: (.+)$/m.exec(await job.run([...pgbackrestCommand(repository), "help", command, name]))?.[1] ?? null;
 }
 
 /** Returns null if the directory has no cluster, or its control file is damaged. */
-export function clusterIn(dataDirectory: string): Cluster | null {
-  const [systemId, major] = [readControlFile(dataDirectory)?.systemId, majorOfCluster(dataDirectory)];
+export function readClusterIdentity(dataDirectory: string): ClusterIdentity | null {
+  const [systemId, major] = [readControlFile(dataDirectory)?.systemId, readMajorVersion(dataDirectory)];
   return systemId === undefined || major === null ? null : { systemId, version: String(major) };
 }
 
 /** An unreadable repository does not make this reject. It is returned with a `fault`. */
-export async function readInfo(job: Job, repository: Repository): Promise<Info> {
-  const { repo: repos, status, db, backup, archive } = await askInfo(job, repository, []);
-  const clusterOf = ({ id, "repo-key": repo }: z.infer<typeof zDatabase>): Cluster => {
+export async function readInfo(job: Job, repository: PgbackrestStanza): Promise<PgbackrestInfo> {
+  const { repo: repos, status, db, backup, archive } = await runInfo(job, repository, []);
+  const findCluster = ({ id, "repo-key": repo }: z.infer<typeof zDatabase>): ClusterIdentity => {
     const found = db.find((each) => each.id === id && each["repo-key"] === repo);
     return { systemId: found?.["system-id"] ?? "", version: found?.version ?? "" };
   };
@@ -147,9 +147,9 @@ export async function readInfo(job: Job, repository: Repository): Promise<Info> 
       const ids = db.filter((each) => each["repo-key"] === repo).map(({ id }) => id);
       return {
         repo,
-        fault: SOUND.has(code) ? null : message.replaceAll(/\s+/g, " "),
-        lacksStanza: NO_STANZA.has(code),
-        cluster: ids.length === 0 ? null : clusterOf({ id: Math.max(...ids), "repo-key": repo }),
+        fault: OK_CODES.has(code) ? null : message.replaceAll(/\s+/g, " "),
+        isStanzaMissing: NO_STANZA_CODES.has(code),
+        cluster: ids.length === 0 ? null : findCluster({ id: Math.max(...ids), "repo-key": repo }),
       };
     }),
     backups: backup
@@ -157,12 +157,12 @@ export async function readInfo(job: Job, repository: Repository): Promise<Info> 
         repo: database["repo-key"],
         label,
         type,
-        cluster: clusterOf(database),
-        archiveId: `${clusterOf(database).version}-${database.id}`,
+        cluster: findCluster(database),
+        archiveId: `${findCluster(database).version}-${database.id}`,
         startWallMs: timestamp.start * 1_000,
         stopWallMs: timestamp.stop * 1_000,
-        wal: rangeOf(wal),
-        lsn: rangeOf(lsn),
+        wal: parseRange(wal),
+        lsn: parseRange(lsn),
         isDamaged: error === true,
         sizeBytes: info.size,
         copiedBytes: info.delta,
@@ -171,15 +171,19 @@ export async function readInfo(job: Job, repository: Repository): Promise<Info> 
     archives: archive.map(({ database, id, min, max }) => ({
       repo: database["repo-key"],
       archiveId: id,
-      cluster: clusterOf(database),
+      cluster: findCluster(database),
       min,
       max,
     })),
   };
 }
 
-export async function contentsOf(job: Job, repository: Repository, backup: StoredBackup): Promise<BackupContents> {
-  const [found] = (await askInfo(job, repository, [`--repo=${backup.repo}`, `--set=${backup.label}`])).backup;
+export async function readBackupContents(
+  job: Job,
+  repository: PgbackrestStanza,
+  backup: PgbackrestBackup,
+): Promise<BackupContents> {
+  const [found] = (await runInfo(job, repository, [`--repo=${backup.repo}`, `--set=${backup.label}`])).backup;
   if (!found) throw new Error(`pgBackRest cannot read ${backup.label} in repo${backup.repo}: check that repository`);
   return {
     tablespaces: (found.tablespace ?? []).map(({ oid, name, destination }) => ({
@@ -191,7 +195,7 @@ export async function contentsOf(job: Job, repository: Repository, backup: Store
   };
 }
 
-export function isSameCluster(one: Cluster | null, other: Cluster | null): boolean {
+export function isSameCluster(one: ClusterIdentity | null, other: ClusterIdentity | null): boolean {
   return one !== null && one.systemId === other?.systemId && one.version === other.version;
 }
 
@@ -199,7 +203,7 @@ export function isSameCluster(one: Cluster | null, other: Cluster | null): boole
  * Lists the backups that may be restored, oldest first: those without damaged pages, and not from before a major
  * upgrade. If `cluster` is null, each repository's current cluster is used.
  */
-export function usableBackups({ repos, backups }: Info, cluster: Cluster | null): StoredBackup[] {
+export function usableBackups({ repos, backups }: PgbackrestInfo, cluster: ClusterIdentity | null): PgbackrestBackup[] {
   const wanted = (repo: number) => cluster ?? repos.find((each) => each.repo === repo)?.cluster ?? null;
   return backups.filter((backup) => !backup.isDamaged && isSameCluster(backup.cluster, wanted(backup.repo)));
 }
@@ -228,10 +232,10 @@ const IN_PLACE_OPTIONS = [
  */
 export async function restoreStored(
   job: Job,
-  repository: Repository,
-  { backup, directory, words }: { backup: StoredBackup; directory: string; words: readonly string[] },
+  repository: PgbackrestStanza,
+  { backup, directory, words }: { backup: PgbackrestBackup; directory: string; words: readonly string[] },
 ): Promise<void> {
-  const unset = IN_PLACE_OPTIONS.filter((name) => !words.some((word) => word.split("=")[0] === `--${name}`));
+  const unset = IN_PLACE_OPTIONS.filter((name) => !words.some((arg) => arg.split("=")[0] === `--${name}`));
   const from = [`--repo=${backup.repo}`, `--set=${backup.label}`, `--pg1-path=${directory}`];
   await runPgbackrest(job, repository, [...from, ...unset.map((name) => `--reset-${name}`), ...words, "restore"]);
 }
@@ -263,13 +267,13 @@ const zStanza = z.object({
   ),
 });
 
-async function askInfo(job: Job, repository: Repository, words: string[]): Promise<z.infer<typeof zStanza>> {
-  const output = await runPgbackrest(job, repository, [...words, "--output=json", "info"]);
+async function runInfo(job: Job, repository: PgbackrestStanza, args: string[]): Promise<z.infer<typeof zStanza>> {
+  const output = await runPgbackrest(job, repository, [...args, "--output=json", "info"]);
   // A system identifier has more digits than a JavaScript number can hold, so it is quoted before parsing.
   const exact = output.replaceAll(/("system-id":)(\d+)/g, '$1"$2"');
   return z.tuple([zStanza]).parse(JSON.parse(exact))[0];
 }
 
-function rangeOf(range: z.infer<typeof zRange>): { start: string; stop: string } | null {
+function parseRange(range: z.infer<typeof zRange>): { start: string; stop: string } | null {
   return range?.start && range.stop ? { start: range.start, stop: range.stop } : null;
 }

@@ -8,56 +8,56 @@ import type { Lsn, Position } from "#shared/domain/position.ts";
 import { Deadline } from "../../os/deadline.ts";
 import { repeat } from "../../os/wait.ts";
 import type { ArchiveHost, ArchiveWatcher } from "../driver.ts";
-import { faultOf } from "./check.ts";
+import { findRepoFault } from "./check.ts";
 import {
-  clusterIn,
-  type Info,
+  readClusterIdentity,
+  type PgbackrestInfo,
   isSameCluster,
   readInfo,
-  type Repository,
+  type PgbackrestStanza,
   runPgbackrest,
-  type StoredBackup,
+  type PgbackrestBackup,
   usableBackups,
 } from "./repository.ts";
 import type { PostgresOptions } from "../../engine/postgres/options.ts";
-import { segmentBytesOf } from "../../engine/postgres/wal/extent.ts";
+import { readSegmentBytes } from "../../engine/postgres/wal/extent.ts";
 import { historyFile, TimelineHistories } from "../../engine/postgres/wal/history.ts";
 import { closeGaps } from "./gaps.ts";
-import { lastCommitIn } from "./last-commit.ts";
+import { readLastCommitTime } from "./last-commit.ts";
 import {
-  clipped,
-  fileOn,
-  joined,
-  type Line,
-  neededBy,
-  numberAt,
-  type Run,
+  clipRanges,
+  segmentFileOnLineage,
+  mergeRanges,
+  type Lineage,
+  getBackupSegmentRange,
+  segmentNumberAt,
+  type SegmentRange,
 } from "../../engine/postgres/archive/line.ts";
 import type { GapCloser } from "../../engine/postgres/archive/old-log.ts";
-import { Listing } from "./listing.ts";
-import { MAX_SEARCHED, reachesOn, windowsOf } from "./reach.ts";
+import { WalListing } from "./listing.ts";
+import { MAX_SEARCHED, computeBackupReaches, mergeWindows } from "./reach.ts";
 import { inTemporaryDirectory } from "./temporary.ts";
-import { inLog, lastDue } from "../../engine/postgres/archive/status.ts";
+import { walPath, findLastArchivedSegment } from "../../engine/postgres/archive/status.ts";
 import type { Job } from "../../os/job.ts";
-import { withoutCommands } from "../../engine/postgres/archive/command.ts";
+import { withoutArchiveCommands } from "../../engine/postgres/archive/command.ts";
 
 const TICK_MS = 1_000;
-const LOOK_EVERY_MS = { primary: 15_000, replica: 30_000 };
+const CHECK_EVERY_MS = { primary: 15_000, replica: 30_000 };
 /** A pgBackRest call is reported as hanging after SLOW_MS, and killed after CALL_TIMEOUT_MS. */
 const SLOW_MS = 15_000;
 const CALL_TIMEOUT_MS = 120_000;
 
-type Observed = Pick<ArchiveReport, "windows" | "gap">;
+type ArchiveObservation = Pick<ArchiveReport, "windows" | "gap">;
 
 /** The state of a server whose WAL belongs to the surviving history. */
-interface Standing {
+interface WatchedServer {
   position: Position;
   isPrimary: boolean;
 }
 
 /** The part of this server's WAL that has survived, and how far into it gaps are to be closed. */
-interface Source {
-  line: Line;
+interface LocalWal {
+  line: Lineage;
   lsn: Lsn;
   /**
    * The last segment to check. The default is each repository's last one, because the primary has yet to archive what
@@ -68,32 +68,32 @@ interface Source {
   onStored?: () => void;
 }
 
-interface Closed {
-  info: Info;
-  usable: StoredBackup[];
+interface CloseGapsResult {
+  info: PgbackrestInfo;
+  usable: PgbackrestBackup[];
   /** The usable backups from which `line` continues. */
-  backups: StoredBackup[];
+  backups: PgbackrestBackup[];
   gaps: string[];
-  held: Run[];
+  held: SegmentRange[];
 }
 
 export class RepositoryWatch implements ArchiveWatcher {
   readonly #host: ArchiveHost;
   readonly #options: PostgresOptions;
-  readonly #repository: Repository;
+  readonly #repository: PgbackrestStanza;
   /** Aborts the check that is in progress. */
-  #looking = new AbortController();
-  #listings = new Map<string, Listing>();
+  #checkAbort = new AbortController();
+  #listings = new Map<string, WalListing>();
   /** Caches the time of the last commit in each segment that the previous check needed. */
   #commits = new Map<string, number | null>();
-  #nextLook = new Deadline(0);
-  #occasion = "";
+  #nextCheck = new Deadline(0);
+  #roleAndTimeline = "";
   #labels = "";
-  #observed: (Observed & { atMs: number }) | null = null;
+  #observed: (ArchiveObservation & { atMs: number }) | null = null;
   #failing: { sinceMs: number; detail: string } | null = null;
   #callSinceMs: number | null = null;
 
-  constructor(host: ArchiveHost, options: PostgresOptions, repository: Repository) {
+  constructor(host: ArchiveHost, options: PostgresOptions, repository: PgbackrestStanza) {
     this.#host = host;
     this.#options = options;
     this.#repository = repository;
@@ -123,13 +123,16 @@ export class RepositoryWatch implements ArchiveWatcher {
     if (view?.report.state !== "running" || !view.position) return void (this.#failing = null);
     const isPrimary = member?.phase.kind === "open" && !view.report.inRecovery;
     if (!isPrimary && !view.receiver.streaming) return void (this.#failing = null);
-    const occasion = `${isPrimary} ${view.position.timeline}`;
-    if (occasion === this.#occasion && !this.#nextLook.isOver) return;
-    [this.#occasion, this.#nextLook] = [occasion, new Deadline(LOOK_EVERY_MS[isPrimary ? "primary" : "replica"])];
+    const roleAndTimeline = `${isPrimary} ${view.position.timeline}`;
+    if (roleAndTimeline === this.#roleAndTimeline && !this.#nextCheck.isExpired) return;
+    [this.#roleAndTimeline, this.#nextCheck] = [
+      roleAndTimeline,
+      new Deadline(CHECK_EVERY_MS[isPrimary ? "primary" : "replica"]),
+    ];
     const atMs = performance.now();
     const faults: string[] = [];
     try {
-      const observed = await this.#look({ position: view.position, isPrimary }, faults);
+      const observed = await this.#check({ position: view.position, isPrimary }, faults);
       if (observed) this.#observed = { ...observed, atMs };
     } catch (error) {
       faults.push((error as Error).message);
@@ -138,21 +141,21 @@ export class RepositoryWatch implements ArchiveWatcher {
   }
 
   /** Checks the repositories once. Returns null if none can be read, because then nothing is known. */
-  async #look({ position, isPrimary }: Standing, faults: string[]): Promise<Observed | null> {
+  async #check({ position, isPrimary }: WatchedServer, faults: string[]): Promise<ArchiveObservation | null> {
     const { dataDirectory } = this.#options;
-    const segmentBytes = segmentBytesOf(dataDirectory, position.timeline);
+    const segmentBytes = readSegmentBytes(dataDirectory, position.timeline);
     if (segmentBytes === null) return null;
     const line = { ...position, segmentBytes };
     // This is read before the listing, so that the listing must contain every segment up to `due`.
-    const due = lastDue(dataDirectory, line);
-    this.#looking = new AbortController();
-    const job = this.#job(this.#looking.signal);
+    const due = findLastArchivedSegment(dataDirectory, line);
+    this.#checkAbort = new AbortController();
+    const job = this.#job(this.#checkAbort.signal);
     const found = await this.#closeGaps(job, { line, lsn: position.lsn, ...(isPrimary && { last: due }) }, faults);
     if (!found) return null;
     if (!isPrimary) return { windows: [], gap: null };
     const { info, usable, backups, gaps, held } = found;
-    if (backups.length === 0 && info.backups.length > 0) gaps.push(unfitText(info, usable));
-    const windows = await this.#windows(job, line, backups, clipped(held, { first: 0, last: due }));
+    if (backups.length === 0 && info.backups.length > 0) gaps.push(explainUnusableBackups(info, usable));
+    const windows = await this.#computeWindows(job, line, backups, clipRanges(held, { first: 0, last: due }));
     return { windows, gap: gaps.length === 0 ? null : { detail: gaps.join("; ") } };
   }
 
@@ -162,96 +165,114 @@ export class RepositoryWatch implements ArchiveWatcher {
    */
   readonly closeGaps: GapCloser = async ({ timeline, lsn }, { signal, onStored }) => {
     const { dataDirectory } = this.#options;
-    this.#looking.abort();
-    await withoutCommands(dataDirectory, async () => {});
-    const segmentBytes = segmentBytesOf(dataDirectory, timeline);
+    this.#checkAbort.abort();
+    await withoutArchiveCommands(dataDirectory, async () => {});
+    const segmentBytes = readSegmentBytes(dataDirectory, timeline);
     if (segmentBytes === null) return;
-    const line = { timeline, history: new TimelineHistories(dataDirectory).before(timeline), segmentBytes };
+    const line = { timeline, history: new TimelineHistories(dataDirectory).ancestors(timeline), segmentBytes };
     const job = this.#job(signal);
     // The cached listings are dropped, because they do not show what has been deleted since.
     this.#listings = new Map();
-    await this.#closeGaps(job, { line, lsn, last: numberAt(lsn, line) - 1, onStored }, []);
+    await this.#closeGaps(job, { line, lsn, last: segmentNumberAt(lsn, line) - 1, onStored }, []);
   };
 
-  async #closeGaps(job: Job, { line, lsn, last, onStored }: Source, faults: string[]): Promise<Closed | null> {
-    const cluster = clusterIn(this.#options.dataDirectory);
+  async #closeGaps(
+    job: Job,
+    { line, lsn, last, onStored }: LocalWal,
+    faults: string[],
+  ): Promise<CloseGapsResult | null> {
+    const cluster = readClusterIdentity(this.#options.dataDirectory);
     if (!cluster) return null;
     const info = await readInfo(job, this.#repository);
     for (const state of info.repos) {
-      const fault = faultOf(state, this.#repository, cluster);
+      const fault = findRepoFault(state, this.#repository, cluster);
       if (fault) faults.push(`repo${state.repo}: ${fault.found}: ${fault.remedy}`);
     }
     if (info.repos.every(({ fault }) => fault !== null)) return null;
     const usable = usableBackups(info, cluster);
-    const backups = usable.filter((backup) => neededBy(backup, line) !== null);
-    const firstNeededIn = ({ repo }: Listing) => {
+    const backups = usable.filter((backup) => getBackupSegmentRange(backup, line) !== null);
+    const findFirstNeeded = ({ repo }: WalListing) => {
       const newest = backups.findLast((backup) => backup.repo === repo);
-      return (newest && neededBy(newest, line)?.first) ?? Infinity;
+      return (newest && getBackupSegmentRange(newest, line)?.first) ?? Infinity;
     };
-    const listings = this.#listingsOf(info, (range) => isSameCluster(range.cluster, cluster));
-    const refresh = (listing: Listing) => listing.refresh(job, listing.withHoles(line, firstNeededIn(listing)));
+    const listings = this.#updateListings(info, (range) => isSameCluster(range.cluster, cluster));
+    const refresh = (listing: WalListing) =>
+      listing.refresh(job, listing.directoriesWithHoles(line, findFirstNeeded(listing)));
     for (const listing of listings) await refresh(listing);
-    const held = () => joined(listings.flatMap((listing) => listing.held(line)));
+    const archived = () => mergeRanges(listings.flatMap((listing) => listing.segmentsOn(line)));
     const gaps: string[] = [];
     for (const listing of listings) {
       const [hole, ...more] = await closeGaps(
         listing,
-        { first: firstNeededIn(listing), last: last ?? listing.held(line).at(-1)?.last ?? -1 },
+        { first: findFirstNeeded(listing), last: last ?? listing.segmentsOn(line).at(-1)?.last ?? -1 },
         {
           options: this.#options,
           signal: job.signal,
           line,
-          lastWhole: numberAt(lsn, line) - 1,
-          anywhere: held(),
+          lastComplete: segmentNumberAt(lsn, line) - 1,
+          inAnyRepo: archived(),
           withFetched: (file, use) => this.#withFetched(job, file, use),
           removeEmpty: (file) => listing.removeEmpty(job, file),
           refresh: () => refresh(listing),
           ...(onStored && { maxStored: Infinity, onStored }),
         },
       );
-      if (hole) gaps.push(gapText(listing, line, hole, more.length));
+      if (hole) gaps.push(describeGap(listing, line, hole, more.length));
     }
-    return { info, usable, backups, gaps, held: held() };
+    return { info, usable, backups, gaps, held: archived() };
   }
 
   /**
    * Returns a listing for each repository. They start afresh whenever the backups have changed, because a new backup
    * may have expired older ones and their WAL.
    */
-  #listingsOf({ archives, backups }: Info, isOurs: (range: Info["archives"][number]) => boolean): Listing[] {
+  #updateListings(
+    { archives, backups }: PgbackrestInfo,
+    isOurs: (range: PgbackrestInfo["archives"][number]) => boolean,
+  ): WalListing[] {
     const labels = backups.map(({ label }) => label).join();
-    const known = labels === this.#labels ? this.#listings : new Map<string, Listing>();
+    const known = labels === this.#labels ? this.#listings : new Map<string, WalListing>();
     this.#labels = labels;
     this.#listings = new Map(
       archives.filter(isOurs).map((range) => {
         const key = `${range.repo} ${range.archiveId}`;
-        return [key, known.get(key) ?? new Listing(this.#repository, range)];
+        return [key, known.get(key) ?? new WalListing(this.#repository, range)];
       }),
     );
     return [...this.#listings.values()];
   }
 
-  async #windows(job: Job, line: Line, backups: StoredBackup[], runs: Run[]): Promise<Observed["windows"]> {
+  async #computeWindows(
+    job: Job,
+    line: Lineage,
+    backups: PgbackrestBackup[],
+    runs: SegmentRange[],
+  ): Promise<ArchiveObservation["windows"]> {
     const commits = new Map<string, number | null>();
-    const commitIn = async (number: number): Promise<number | null> => {
-      const file = fileOn(line, number);
-      const read = (path: string) => lastCommitIn(path, number);
-      const here = () => read(inLog(this.#options.dataDirectory, file));
+    const readLastCommit = async (number: number): Promise<number | null> => {
+      const file = segmentFileOnLineage(line, number);
+      const read = (path: string) => readLastCommitTime(path, number);
+      const readLocal = () => read(walPath(this.#options.dataDirectory, file));
       const known = this.#commits.get(file);
-      const wallMs = known !== undefined ? known : await here().catch(() => this.#withFetched(job, file, read));
+      const wallMs = known !== undefined ? known : await readLocal().catch(() => this.#withFetched(job, file, read));
       commits.set(file, wallMs);
       return wallMs;
     };
-    const reaches = await reachesOn(line, { runs, backups, commitIn, maxSearched: MAX_SEARCHED + this.#commits.size });
+    const reaches = await computeBackupReaches(line, {
+      runs,
+      backups,
+      readLastCommit,
+      maxSearched: MAX_SEARCHED + this.#commits.size,
+    });
     this.#commits = commits;
-    return windowsOf(reaches);
+    return mergeWindows(reaches);
   }
 
   #withFetched<T>(job: Job, file: string, use: (path: string) => Promise<T>): Promise<T> {
     return inTemporaryDirectory(job, async (directory) => {
       const path = join(directory, file);
-      const words = [`--pg1-path=${this.#options.dataDirectory}`, "--no-archive-async", "archive-get", file, path];
-      await runPgbackrest(job, this.#repository, words);
+      const args = [`--pg1-path=${this.#options.dataDirectory}`, "--no-archive-async", "archive-get", file, path];
+      await runPgbackrest(job, this.#repository, args);
       return use(path);
     });
   }
@@ -270,13 +291,21 @@ export class RepositoryWatch implements ArchiveWatcher {
   }
 }
 
-function gapText({ repo, histories }: Listing, line: Line, { first, last }: Run, more: number): string {
-  const range = first === last ? fileOn(line, first) : `${fileOn(line, first)} to ${fileOn(line, last)}`;
+function describeGap(
+  { repo, histories }: WalListing,
+  line: Lineage,
+  { first, last }: SegmentRange,
+  more: number,
+): string {
+  const range =
+    first === last
+      ? segmentFileOnLineage(line, first)
+      : `${segmentFileOnLineage(line, first)} to ${segmentFileOnLineage(line, last)}`;
   const history = line.timeline === 1 || histories.has(line.timeline) ? "" : `${historyFile(line.timeline)}, or `;
   return `repo${repo} lacks ${history}${range}${more === 0 ? "" : " and later segments"}`;
 }
 
-function unfitText({ backups }: Info, usable: StoredBackup[]): string {
+function explainUnusableBackups({ backups }: PgbackrestInfo, usable: PgbackrestBackup[]): string {
   if (usable.length > 0) return "all backups hold WAL that a failover has given up";
   return backups.at(-1)?.isDamaged
     ? "no backup is without damaged pages"

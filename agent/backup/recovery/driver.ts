@@ -4,7 +4,7 @@
  */
 import type { EngineName } from "#shared/domain/position.ts";
 import type {
-  Advice,
+  RestoreAdvice,
   ChosenBackup,
   LastTransaction,
   RecoveryCode,
@@ -54,7 +54,7 @@ export interface RecoverySource {
  * The paths of a recovery. Only the server's account can access the directories. Any other files that a driver creates
  * go into `directory`.
  */
-export interface RecoveryPlace {
+export interface RecoveryPaths {
   directory: string;
   /**
    * It exists and is empty. It must be the server's working directory, because that is how its processes are found and
@@ -70,7 +70,7 @@ export interface RecoveryPlace {
 export interface RecoveryWork {
   /** On a member's host, the job's programs have a low priority, and the OOM killer ends them first. */
   job: Job;
-  place: RecoveryPlace;
+  paths: RecoveryPaths;
   /** The directory will be removed afterwards, so nothing needs to be durable, and buffers must be small. */
   isScratch: boolean;
   /** During the step `copying`, the directory's size is reported automatically. */
@@ -79,15 +79,15 @@ export interface RecoveryWork {
    * Runs a server that dies with this process. Resolves to the last lines of its log when it has exited, and never
    * rejects.
    */
-  runServer: (words: readonly [string, ...string[]]) => Promise<string>;
+  runServer: (args: readonly [string, ...string[]]) => Promise<string>;
   /**
    * Starts a server that outlives this process, unless the recovery fails later. Does not wait until it accepts
    * connections.
    */
-  leaveServer: (words: readonly [string, ...string[]]) => Promise<void>;
+  startDetachedServer: (args: readonly [string, ...string[]]) => Promise<void>;
 }
 
-export interface Checked {
+export interface TableCheckResult {
   databases: number;
   tables: number;
   /** `name` is the table with its database, as people write it. `detail` is the server's message. */
@@ -95,12 +95,12 @@ export interface Checked {
 }
 
 /** A server that has reached the target, and was started by `runServer`. Either `check` or `keep` is called next. */
-export interface Recovered {
+export interface RecoveredServer {
   lastTransaction: LastTransaction | null;
   /** Reads every table and index with the server's own checks. The server is killed afterwards. */
-  check: () => Promise<Checked>;
+  check: () => Promise<TableCheckResult>;
   /** Makes the data durable, and leaves a server that accepts clients and outlives this process. */
-  keep: () => Promise<{ socket: string; advice: Advice }>;
+  keep: () => Promise<{ socket: string; advice: RestoreAdvice }>;
 }
 
 export interface RecoveryPlan {
@@ -110,9 +110,9 @@ export interface RecoveryPlan {
   /** The memory that the server will need. */
   memoryBytes: number;
   /** Rejects with `ended-early` unless the server was seen to reach the target. */
-  recover: (work: RecoveryWork) => Promise<Recovered>;
+  recover: (work: RecoveryWork) => Promise<RecoveredServer>;
   /** Called after a check has found no damage. */
-  markProved?: (job: Job) => Promise<void>;
+  markVerified?: (job: Job) => Promise<void>;
 }
 
 export interface RecoveryRequest {

@@ -1,7 +1,7 @@
 /** Implements `rex backup restore` and `rex backup verify --here`. The console prints what they report. */
 import type { LocalRestore, LocalVerify } from "#shared/domain/recovery.ts";
-import { scratchOf } from "../verify.ts";
-import { restoreTo, verifyIn } from "./recover.ts";
+import { scratchDirectory } from "../verify.ts";
+import { restoreTo, recoverAndVerify } from "./recover.ts";
 import { findSource } from "./source.ts";
 
 export const restoreMain: LocalRestore<AbortSignal> = async (flags, task) => {
@@ -12,6 +12,6 @@ export const restoreMain: LocalRestore<AbortSignal> = async (flags, task) => {
 export const verifyMain: LocalVerify<AbortSignal> = async (flags, task) => {
   const { to: target = "latest", into, backup, timeline } = flags;
   const found = await findSource(flags, task.signal);
-  const directory = scratchOf(found.neighbour, into);
-  return verifyIn({ ...found, ...task, target, directory, backup, timeline });
+  const directory = scratchDirectory(found.neighbour, into);
+  return recoverAndVerify({ ...found, ...task, target, directory, backup, timeline });
 };

@@ -5,12 +5,12 @@
 import { realpathSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { readIfReadable } from "#shared/io/read-file.ts";
-import { RecoveryFailure, type RecoveryPlace } from "./driver.ts";
+import { RecoveryFailure, type RecoveryPaths } from "./driver.ts";
 import { killAll } from "../../guardian/kill.ts";
 import type { RunAs } from "../../os/account.ts";
 import { Deadline } from "../../os/deadline.ts";
 import { serverProcesses, signal as sendSignal } from "../../os/processes.ts";
-import { jobOf, runScript, type Job } from "../../os/job.ts";
+import { makeJob, runScript, type Job } from "../../os/job.ts";
 
 const MARKER = "UNFINISHED";
 const MARKER_TEXT = "This recovery has not finished. The next one into this directory deletes everything in it.";
@@ -23,7 +23,7 @@ const REMOVE_TIMEOUT_MS = 3_600_000;
  * Empties the directory. It also removes the shared memory segment that a killed PostgreSQL leaves behind, which
  * `postmaster.pid` names.
  */
-const EMPTY = String.raw`cd "$1" || exit
+const EMPTY_SCRIPT = String.raw`cd "$1" || exit
   sed -n 7p data/postmaster.pid 2>/dev/null | while read -r key id; do
     grep -qE "^ *$key +$id " /proc/sysvipc/shm && ipcrm -m "$id"
   done
@@ -34,12 +34,12 @@ const EMPTY = String.raw`cd "$1" || exit
 /** The directories in which this process works. */
 const inUse = new Set<string>();
 
-export class Place {
+export class RecoveryDirectory {
   readonly directory: string;
   readonly #runAs: RunAs | null;
   /** Whether the directory itself is removed, not only its content. */
   #isOurs: boolean;
-  #isTaken = false;
+  #isClaimed = false;
 
   /** If `isOurs` is true, the directory has no other use, so it is removed even if it existed before. */
   constructor(directory: string, runAs: RunAs | null, isOurs: boolean) {
@@ -53,26 +53,30 @@ export class Place {
   }
 
   /** Creates the directory, or claims one that is empty or holds only the remains of a killed recovery. */
-  async take(signal: AbortSignal): Promise<RecoveryPlace> {
+  async claim(signal: AbortSignal): Promise<RecoveryPaths> {
     const { directory } = this;
-    const job = jobOf(this.#runAs, signal);
+    const job = makeJob(this.#runAs, signal);
     await this.#create(signal);
-    const owner = await this.#owner(job);
-    if (owner !== null && this.#isAtWork(owner))
-      throw this.#wrong(`is in use by process ${Number.parseInt(owner, 10)}`, "wait for its end, or name another");
+    const owner = await this.#readOwner(job);
+    if (owner !== null && this.#isOwnerActive(owner))
+      throw this.#wrongDirectory(
+        `is in use by process ${Number.parseInt(owner, 10)}`,
+        "wait for its end, or name another",
+      );
     if (owner !== null) await this.#empty(job);
     const mark = `set -eC; cd "$1"; chmod 700 .; printf '%s\\n' "$2" "$3" >${MARKER}; mkdir -m 700 data`;
     if (owner !== null) await job.run(["rm", join(directory, MARKER)]);
     else if ((await this.#entries(job)) !== "")
-      throw this.#wrong("is not empty", "name a directory that is empty, or does not exist");
+      throw this.#wrongDirectory("is not empty", "name a directory that is empty, or does not exist");
     // This step ignores cancellation, so that a marker is never written without this process knowing that it owns it.
-    const brief = jobOf(this.#runAs, AbortSignal.timeout(KILL_TIMEOUT_MS));
-    await runScript(brief, mark, [directory, identityOf(process.pid) ?? "", MARKER_TEXT]);
-    this.#isTaken = true;
+    const uncancellableJob = makeJob(this.#runAs, AbortSignal.timeout(KILL_TIMEOUT_MS));
+    await runScript(uncancellableJob, mark, [directory, readProcessIdentity(process.pid) ?? "", MARKER_TEXT]);
+    this.#isClaimed = true;
     inUse.add(directory);
     const isShort = Buffer.byteLength(directory) <= MAX_SOCKET_DIRECTORY_BYTES && /^[\w/.+:@-]+$/.test(directory);
-    const apart = 'set -e; made=$(mktemp -d /tmp/interrex-socket.XXXXXX); ln -s "$made" "$1/socket"; printf %s "$made"';
-    const socketDirectory = isShort ? directory : await runScript(brief, apart, [directory]);
+    const linkSocketDirectory =
+      'set -e; made=$(mktemp -d /tmp/interrex-socket.XXXXXX); ln -s "$made" "$1/socket"; printf %s "$made"';
+    const socketDirectory = isShort ? directory : await runScript(uncancellableJob, linkSocketDirectory, [directory]);
     return { directory, dataDirectory: this.#data, socketDirectory, logFile: join(directory, "server.log") };
   }
 
@@ -84,28 +88,28 @@ export class Place {
   /** Kills the server, and removes everything that `claim` and the recovery have created. */
   async remove(): Promise<void> {
     const signal = AbortSignal.timeout(REMOVE_TIMEOUT_MS);
-    const job = jobOf(this.#runAs, signal);
-    if (this.#isTaken) {
+    const job = makeJob(this.#runAs, signal);
+    if (this.#isClaimed) {
       await this.#empty(job).finally(() => inUse.delete(this.directory));
       await job.run(["rm", "-f", join(this.directory, MARKER)]);
     }
     // Errors are ignored: `rmdir` fails for a mount point, and for a directory that another recovery is using.
-    if (this.#isOurs) await jobOf(null, signal).run(["rmdir", this.directory]).catch(String);
+    if (this.#isOurs) await makeJob(null, signal).run(["rmdir", this.directory]).catch(String);
   }
 
   /** Like `remove`, but for the remains of a killed process. */
   async removeAbandoned(): Promise<void> {
-    const owner = await this.#owner(jobOf(this.#runAs, AbortSignal.timeout(KILL_TIMEOUT_MS)));
-    if (owner === null || this.#isAtWork(owner)) return;
-    this.#isTaken = true;
+    const owner = await this.#readOwner(makeJob(this.#runAs, AbortSignal.timeout(KILL_TIMEOUT_MS)));
+    if (owner === null || this.#isOwnerActive(owner)) return;
+    this.#isClaimed = true;
     await this.remove();
   }
 
   async #create(signal: AbortSignal): Promise<void> {
     const { directory } = this;
-    const [job, ownJob] = [jobOf(this.#runAs, signal), jobOf(null, signal)];
-    const succeeds = (by: Job, script: string, ...args: string[]) =>
-      runScript(by, script, [directory, ...args]).then(
+    const [job, ownJob] = [makeJob(this.#runAs, signal), makeJob(null, signal)];
+    const succeeds = (asJob: Job, script: string, ...args: string[]) =>
+      runScript(asJob, script, [directory, ...args]).then(
         () => true,
         () => (signal.throwIfAborted(), false),
       );
@@ -113,11 +117,11 @@ export class Place {
     if ((await succeeds(job, make, dirname(directory))) || (await succeeds(ownJob, make, dirname(directory))))
       this.#isOurs = true;
     // For safety, root changes the owner only of an empty directory, and follows no symbolic link.
-    const handOver = `test ! -L "$1" && test -d "$1" && test -z "$(ls -A "$1" | grep -vx lost+found)" && chown -h "$2" "$1"`;
-    if (this.#runAs) await succeeds(ownJob, handOver, `${this.#runAs.uid}:${this.#runAs.gid}`);
+    const chownScript = `test ! -L "$1" && test -d "$1" && test -z "$(ls -A "$1" | grep -vx lost+found)" && chown -h "$2" "$1"`;
+    if (this.#runAs) await succeeds(ownJob, chownScript, `${this.#runAs.uid}:${this.#runAs.gid}`);
     if (await succeeds(job, 'test -d "$1" && test -O "$1"')) return;
     const account = this.#runAs?.name ?? "this account";
-    throw this.#wrong(
+    throw this.#wrongDirectory(
       `is no empty directory that ${account} can reach and own`,
       "name another, such as /var/tmp/recovered",
     );
@@ -128,15 +132,15 @@ export class Place {
   }
 
   /** Returns the process that the marker names, or null if there is no marker. */
-  async #owner(job: Job): Promise<string | null> {
+  async #readOwner(job: Job): Promise<string | null> {
     const text = await runScript(job, 'test ! -f "$1" || cat "$1"', [join(this.directory, MARKER)]);
     const [owner = "", rest] = text.split("\n");
     return rest === MARKER_TEXT ? owner : null;
   }
 
-  #isAtWork(owner: string): boolean {
+  #isOwnerActive(owner: string): boolean {
     const pid = Number.parseInt(owner, 10);
-    return pid === process.pid ? inUse.has(this.directory) : identityOf(pid) === owner;
+    return pid === process.pid ? inUse.has(this.directory) : readProcessIdentity(pid) === owner;
   }
 
   async #empty(job: Job): Promise<void> {
@@ -145,14 +149,14 @@ export class Place {
     if (isPlainDirectory(this.#data)) {
       // Each child of a postmaster leads a process group, in which it runs programs such as the restore command.
       for (const pid of serverProcesses(this.#data)) sendSignal(-pid, "SIGKILL");
-      if ((await killAll(this.#data, () => !deadline.isOver)) === null)
+      if ((await killAll(this.#data, () => !deadline.isExpired)) === null)
         throw new Error(`the server in ${this.#data} does not end`);
     }
-    await runScript(job, EMPTY, [this.directory]);
+    await runScript(job, EMPTY_SCRIPT, [this.directory]);
   }
 
-  #wrong(found: string, remedy: string): RecoveryFailure {
-    return new RecoveryFailure("wrong-directory", `${this.directory} ${found}`, remedy);
+  #wrongDirectory(problem: string, remedy: string): RecoveryFailure {
+    return new RecoveryFailure("wrong-directory", `${this.directory} ${problem}`, remedy);
   }
 }
 
@@ -167,7 +171,7 @@ function isPlainDirectory(path: string): boolean {
 /**
  * Returns the pid with its start time, which no later process can share. Returns null if the process is not running.
  */
-function identityOf(pid: number): string | null {
+function readProcessIdentity(pid: number): string | null {
   const stat = readIfReadable(`/proc/${pid}/stat`, "latin1");
   if (stat === null) return null;
   const fields = stat.slice(stat.lastIndexOf(")") + 2).split(" ");

@@ -5,20 +5,20 @@
 import { existsSync, realpathSync } from "node:fs";
 import { freemem } from "node:os";
 import { basename, dirname, join } from "node:path";
-import { copyText } from "#shared/domain/copy-progress.ts";
+import { formatCopyProgress } from "#shared/domain/copy-progress.ts";
 import type { EngineName } from "#shared/domain/position.ts";
 import {
   RECOVERY_CODES,
   type RecoveryResult,
   type RecoveryTask,
-  type Restored,
-  type Verified,
+  type RestoreOutcome,
+  type VerifyOutcome,
 } from "#shared/domain/recovery.ts";
 import type { ServerConfig } from "../../config/config.ts";
 import {
-  type Recovered,
+  type RecoveredServer,
   RecoveryFailure,
-  type RecoveryPlace,
+  type RecoveryPaths,
   type RecoveryPlan,
   type RecoveryRequest,
   type RecoverySource,
@@ -26,22 +26,22 @@ import {
   type RecoveryDriver,
 } from "./driver.ts";
 import { postgresRecovery } from "../postgres/recovery/driver.ts";
-import { lastOutput } from "../../os/programs.ts";
-import { bytesIn } from "../directory.ts";
-import { type Guard, guarded } from "../guards.ts";
-import { jobOf, runScript, type Job } from "../../os/job.ts";
-import { lackOfRoom, spaceAt } from "../space.ts";
-import { Place } from "./place.ts";
+import { formatLastOutput } from "../../os/programs.ts";
+import { measureBytes } from "../directory.ts";
+import { type BackupGuard, runGuarded } from "../guards.ts";
+import { makeJob, runScript, type Job } from "../../os/job.ts";
+import { describeSpaceShortage, readDiskSpace } from "../space.ts";
+import { RecoveryDirectory } from "./place.ts";
 
-export interface Recovery extends Omit<RecoveryRequest, "isScratch" | "onBackup">, RecoveryTask<AbortSignal> {
+export interface RecoveryOptions extends Omit<RecoveryRequest, "isScratch" | "onBackup">, RecoveryTask<AbortSignal> {
   source: RecoverySource;
   /** The server of this host's agent, even if it belongs to another dataservice. */
   neighbour: ServerConfig | null;
   directory: string;
-  guards?: Guard[];
+  guards?: BackupGuard[];
 }
 
-type Ending<T> = (recovered: Recovered, work: RecoveryWork, plan: RecoveryPlan) => Promise<T>;
+type FinishRecovery<T> = (recovered: RecoveredServer, work: RecoveryWork, plan: RecoveryPlan) => Promise<T>;
 
 const MIB = 1_024 * 1_024;
 /** The memory that must remain available for everything else on the host. */
@@ -53,16 +53,16 @@ const MAX_WARNINGS = 20;
  * Recovers a backup, and leaves its server running. On failure it removes everything, and rejects with a
  * RecoveryFailure or the signal's reason.
  */
-export function restoreTo(recovery: Recovery): Promise<Restored> {
-  return recover(recovery, false, async (recovered, { place: { dataDirectory, logFile }, onProgress }) => {
+export function restoreTo(recovery: RecoveryOptions): Promise<RestoreOutcome> {
+  return recover(recovery, false, async (recovered, { paths: { dataDirectory, logFile }, onProgress }) => {
     onProgress({ step: "finishing", detail: "" });
     return { ...(await recovered.keep()), dataDirectory, logFile };
   });
 }
 
 /** Recovers a backup, checks every table, and then removes the server and its files. */
-export function verifyIn(recovery: Recovery): Promise<Verified> {
-  return recover(recovery, true, async (recovered, { job, onProgress }, { backup, markProved }) => {
+export function recoverAndVerify(recovery: RecoveryOptions): Promise<VerifyOutcome> {
+  return recover(recovery, true, async (recovered, { job, onProgress }, { backup, markVerified }) => {
     onProgress({ step: "checking", detail: "" });
     const { databases, tables, damaged } = await recovered.check();
     const [first] = damaged;
@@ -75,17 +75,23 @@ export function verifyIn(recovery: Recovery): Promise<Verified> {
         "check these on every member, keep the older backups, and make a new one from a sound server",
       );
     }
-    await markProved?.(job).catch((error: Error) => job.warn(`the backup was not marked as proved: ${error.message}`));
+    await markVerified?.(job).catch((error: Error) =>
+      job.warn(`the backup was not marked as proved: ${error.message}`),
+    );
     onProgress({ step: "finishing", detail: "" });
     return { databases, tables };
   });
 }
 
-async function recover<T>(recovery: Recovery, isScratch: boolean, end: Ending<T>): Promise<RecoveryResult & T> {
+async function recover<T>(
+  recovery: RecoveryOptions,
+  isScratch: boolean,
+  finish: FinishRecovery<T>,
+): Promise<RecoveryResult & T> {
   const { source, neighbour, target, backup, timeline } = recovery;
   const beganMs = performance.now();
   const warnings = new Set<string>();
-  const place = new Place(apartFromData(recovery), source.runAs, isScratch);
+  const recoveryDirectory = new RecoveryDirectory(resolveRecoveryDirectory(recovery), source.runAs, isScratch);
   let plan: RecoveryPlan | undefined;
   let step = "";
   let label: string | undefined;
@@ -97,49 +103,49 @@ async function recover<T>(recovery: Recovery, isScratch: boolean, end: Ending<T>
     label = chosen;
     onProgress({ step: "planning", detail: "" });
   };
-  const watchDisk: Guard = async (signal) => {
-    if (plan) await assertRoom(place, jobOf(source.runAs, signal), 0);
+  const watchDisk: BackupGuard = async (signal) => {
+    if (plan) await assertDiskSpace(recoveryDirectory, makeJob(source.runAs, signal), 0);
   };
-  const watchCopy: Guard = async (signal) => {
+  const watchCopy: BackupGuard = async (signal) => {
     if (step !== "copying") return;
-    const bytes = await bytesIn(jobOf(source.runAs, signal), [place.directory]);
+    const bytes = await measureBytes(makeJob(source.runAs, signal), [recoveryDirectory.directory]);
     const totalBytes = plan?.backup.bytes ? Math.max(plan.backup.bytes, bytes) : null;
-    const detail = copyText({ copiedBytes: bytes, totalBytes, leftMs: null });
+    const detail = formatCopyProgress({ copiedBytes: bytes, totalBytes, leftMs: null });
     if (step === "copying" && !signal.aborted)
       onProgress({ step: "copying", detail, bytes, ...(totalBytes !== null && { totalBytes }) });
   };
   const work = async (signal: AbortSignal): Promise<RecoveryResult & T> => {
     const warn = (text: string) => void (warnings.size < MAX_WARNINGS && warnings.add(text));
     const job = neighbour
-      ? expendable(jobOf(source.runAs, signal, { isBackground: true, warn }))
-      : jobOf(source.runAs, signal, { warn });
+      ? withHighOomScore(makeJob(source.runAs, signal, { isBackground: true, warn }))
+      : makeJob(source.runAs, signal, { warn });
     onProgress({ step: "planning", detail: "" });
-    const paths = await place.take(signal);
-    const driver = await recoveryDriverOf(source.engine);
+    const paths = await recoveryDirectory.claim(signal);
+    const driver = await loadRecoveryDriver(source.engine);
     plan = await driver(source, job, { target, backup, timeline, isScratch, onBackup });
     onBackup(plan.backup.label);
-    await assertRoom(place, job, plan.diskBytes);
+    await assertDiskSpace(recoveryDirectory, job, plan.diskBytes);
     assertMemory(plan.memoryBytes);
     recovery.onChosen?.(plan.backup);
     onProgress({ step: "copying", detail: "" });
-    const means: RecoveryWork = { job, place: paths, isScratch, onProgress, ...serversIn(paths, job) };
-    const recovered = await plan.recover(means);
-    const result = await end(recovered, means, plan);
-    if (!isScratch) await place.finish(job);
+    const recoveryWork: RecoveryWork = { job, paths, isScratch, onProgress, ...createServerRunners(paths, job) };
+    const recovered = await plan.recover(recoveryWork);
+    const result = await finish(recovered, recoveryWork, plan);
+    if (!isScratch) await recoveryDirectory.finish(job);
     const { lastTransaction } = recovered;
     const tookMs = Math.round(performance.now() - beganMs);
     return { engine: source.engine, backup: plan.backup, lastTransaction, tookMs, warnings: [...warnings], ...result };
   };
-  const notRemoved = (error: Error) => `${place.directory} was not removed (${error.message})`;
+  const notRemoved = (error: Error) => `${recoveryDirectory.directory} was not removed (${error.message})`;
   try {
-    const result = await guarded(recovery.signal, [watchDisk, watchCopy, ...(recovery.guards ?? [])], work);
-    if (isScratch) await place.remove().catch((error: Error) => result.warnings.push(notRemoved(error)));
+    const result = await runGuarded(recovery.signal, [watchDisk, watchCopy, ...(recovery.guards ?? [])], work);
+    if (isScratch) await recoveryDirectory.remove().catch((error: Error) => result.warnings.push(notRemoved(error)));
     return result;
   } catch (error) {
-    const left = await place.remove().then(() => "", notRemoved);
-    if (recovery.signal.aborted && left === "") throw recovery.signal.reason;
-    const { code, found, remedy } = failureOf(error as Error);
-    throw new RecoveryFailure(code, [found, left].filter(Boolean).join("; "), remedy);
+    const cleanupProblem = await recoveryDirectory.remove().then(() => "", notRemoved);
+    if (recovery.signal.aborted && cleanupProblem === "") throw recovery.signal.reason;
+    const { code, found, remedy } = classifyFailure(error as Error);
+    throw new RecoveryFailure(code, [found, cleanupProblem].filter(Boolean).join("; "), remedy);
   }
 }
 
@@ -147,7 +153,7 @@ async function recover<T>(recovery: Recovery, isScratch: boolean, end: Ending<T>
  * Classifies the error by its `code`. `instanceof` would not work, because the MariaDB and MySQL drivers are in a
  * bundle with its own copies of the classes.
  */
-function failureOf(error: Error & Partial<RecoveryFailure>) {
+function classifyFailure(error: Error & Partial<RecoveryFailure>) {
   const otherwise = /No space left on device|Disk quota exceeded/.test(error.message) ? "no-space" : "tool-failed";
   const code = RECOVERY_CODES.find((each) => each === error.code) ?? otherwise;
   return { code, found: error.found ?? error.message, remedy: error.remedy ?? "" };
@@ -157,14 +163,14 @@ function failureOf(error: Error & Partial<RecoveryFailure>) {
  * Resolves the directory's symbolic links, and rejects it if it overlaps the member's data or the backups. The agent
  * would adopt a server in its data directory, and a rebuild would delete it.
  */
-function apartFromData({ directory, neighbour, source }: Recovery): string {
-  const real = withoutLinks(directory);
-  const isIn = (inner: string, outer: string) => join(inner, "/").startsWith(join(outer, "/"));
+function resolveRecoveryDirectory({ directory, neighbour, source }: RecoveryOptions): string {
+  const real = resolveLinks(directory);
+  const isInside = (inner: string, outer: string) => join(inner, "/").startsWith(join(outer, "/"));
   for (const used of [neighbour?.data_directory, source.backupDirectory]) {
     if (used === undefined) continue;
     // Hung storage must not stall the agent, so the links in `backup_directory` are not resolved.
-    const other = used === source.backupDirectory ? used : withoutLinks(used);
-    if (isIn(real, other) || isIn(other, real))
+    const other = used === source.backupDirectory ? used : resolveLinks(used);
+    if (isInside(real, other) || isInside(other, real))
       throw new RecoveryFailure("wrong-directory", `${directory} overlaps ${used}`, "name a directory apart from it");
   }
   if (/\p{Cc}/u.test(real))
@@ -172,12 +178,12 @@ function apartFromData({ directory, neighbour, source }: Recovery): string {
   return real;
 }
 
-function withoutLinks(path: string): string {
-  return existsSync(path) ? realpathSync(path) : join(withoutLinks(dirname(path)), basename(path));
+function resolveLinks(path: string): string {
+  return existsSync(path) ? realpathSync(path) : join(resolveLinks(dirname(path)), basename(path));
 }
 
-async function assertRoom({ directory }: Place, job: Job, bytes: number): Promise<void> {
-  const found = lackOfRoom(directory, await spaceAt(job, directory), bytes);
+async function assertDiskSpace({ directory }: RecoveryDirectory, job: Job, bytes: number): Promise<void> {
+  const found = describeSpaceShortage(directory, await readDiskSpace(job, directory), bytes);
   if (found === null) return;
   throw new RecoveryFailure("no-space", found, "choose a larger disk by --into, or by server.backup_verify_directory");
 }
@@ -192,36 +198,39 @@ function assertMemory(bytes: number): void {
 }
 
 /** Wraps a job so that the OOM killer ends its programs first. */
-function expendable(job: Job): Job {
+function withHighOomScore(job: Job): Job {
   const first = 'echo 1000 >/proc/self/oom_score_adj; exec "$@"';
   return {
     ...job,
-    run: (words, ...rest) =>
-      job.run(["sh", "-c", first, "sh", ...words], ...rest).catch((error: Error) => {
-        throw job.signal.aborted ? error : new Error(error.message.replace(/^sh/, () => basename(words[0])));
+    run: (args, ...rest) =>
+      job.run(["sh", "-c", first, "sh", ...args], ...rest).catch((error: Error) => {
+        throw job.signal.aborted ? error : new Error(error.message.replace(/^sh/, () => basename(args[0])));
       }),
   };
 }
 
-function serversIn({ logFile }: RecoveryPlace, job: Job): Pick<RecoveryWork, "runServer" | "leaveServer"> {
+function createServerRunners(
+  { logFile }: RecoveryPaths,
+  job: Job,
+): Pick<RecoveryWork, "runServer" | "startDetachedServer"> {
   const logged = 'exec "$@" </dev/null >>"$0" 2>&1';
   return {
-    runServer: async (words) => {
-      const how = await job.run(["sh", "-c", logged, logFile, ...words]).then(
+    runServer: async (args) => {
+      const how = await job.run(["sh", "-c", logged, logFile, ...args]).then(
         () => "exit status 0",
         (error: Error) => error.message.replace(/^sh: /, ""),
       );
-      return lastOutput({ how, output: await job.run(["tail", "-n", "20", logFile]).catch(() => "") });
+      return formatLastOutput({ how, output: await job.run(["tail", "-n", "20", logFile]).catch(() => "") });
     },
-    leaveServer: async (words) => {
+    startDetachedServer: async (args) => {
       // The script waits for the echoed line, which shows that the server has left the process group. That group is
       // killed when the script ends.
-      await runScript(job, `{ setsid sh -c 'echo; ${logged}' "$@" & } 2>/dev/null | read -r _`, [logFile, ...words]);
+      await runScript(job, `{ setsid sh -c 'echo; ${logged}' "$@" & } 2>/dev/null | read -r _`, [logFile, ...args]);
     },
   };
 }
 
-async function recoveryDriverOf(engine: EngineName): Promise<RecoveryDriver> {
+async function loadRecoveryDriver(engine: EngineName): Promise<RecoveryDriver> {
   if (engine === "postgres") return postgresRecovery;
   const { mariadbRecovery, mysqlRecovery } = await import("../binlog-drivers.ts");
   return engine === "mariadb" ? mariadbRecovery : mysqlRecovery;

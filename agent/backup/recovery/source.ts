@@ -5,18 +5,18 @@ import type { EngineName } from "#shared/domain/position.ts";
 import type { RecoveryFlags } from "#shared/domain/recovery.ts";
 import { ConfigError, readServerConfig, type ServerConfig } from "../../config/config.ts";
 import { RecoveryFailure, type RecoverySource } from "./driver.ts";
-import { accountNamed, type RunAs } from "../../os/account.ts";
+import { lookUpAccount, type RunAs } from "../../os/account.ts";
 import { BackupDirectory } from "../directory.ts";
-import { jobOf, runScript } from "../../os/job.ts";
+import { makeJob, runScript } from "../../os/job.ts";
 
-const USUAL_CONFIG = "/etc/interrex/agent.toml";
-const NAME_THEM = "give --stanza for pgBackRest, or --from with the directory of the backups";
+const DEFAULT_CONFIG = "/etc/interrex/agent.toml";
+const NAME_BACKUPS_HINT = "give --stanza for pgBackRest, or --from with the directory of the backups";
 
-export function sourceOfMember(member: ServerConfig, runAs = member.run_as): RecoverySource {
+export function buildMemberSource(member: ServerConfig, runAs = member.run_as): RecoverySource {
   return {
     engine: member.engine,
     member,
-    runAs: accountOf(runAs ?? usualAccount(member.engine)),
+    runAs: resolveAccount(runAs ?? defaultAccount(member.engine)),
     binDirectory: member.bin_directory,
     user: member.user,
     backupDirectory: member.backup_directory,
@@ -36,14 +36,17 @@ export async function findSource(
     neighbour?.backup_tool !== undefined &&
     (stanza ?? neighbour.backup_stanza) === neighbour.backup_stanza &&
     (from ?? neighbour.backup_directory) === neighbour.backup_directory;
-  const base = isOwn ? sourceOfMember(neighbour, flags.runAs) : await sourceOfStranger(flags, neighbour, signal);
+  const base = isOwn ? buildMemberSource(neighbour, flags.runAs) : await buildSourceFromFlags(flags, neighbour, signal);
   const { engine = base.engine, restoreCommand, serverConfig } = flags;
   if (engine !== base.engine)
-    throw invalid(`--engine is ${engine}, and the backups are of ${base.engine}`, "leave it out");
+    throw invalidConfiguration(`--engine is ${engine}, and the backups are of ${base.engine}`, "leave it out");
   if (engine !== "postgres" && (restoreCommand ?? flags.timeline) !== undefined)
-    throw invalid("--restore-command and --timeline are for PostgreSQL", "leave them out");
+    throw invalidConfiguration("--restore-command and --timeline are for PostgreSQL", "leave them out");
   if (serverConfig !== undefined && !existsSync(serverConfig))
-    throw invalid(`--server-config ${serverConfig} does not exist`, "name the server's configuration file");
+    throw invalidConfiguration(
+      `--server-config ${serverConfig} does not exist`,
+      "name the server's configuration file",
+    );
   const source = {
     ...base,
     binDirectory: flags.binDirectory ?? base.binDirectory,
@@ -56,30 +59,33 @@ export async function findSource(
   return { source, neighbour };
 }
 
-async function sourceOfStranger(
-  { stanza, from, unpackCommand, runAs: named, engine: given, agentConfig = USUAL_CONFIG }: RecoveryFlags,
+async function buildSourceFromFlags(
+  { stanza, from, unpackCommand, runAs: named, engine: given, agentConfig = DEFAULT_CONFIG }: RecoveryFlags,
   neighbour: ServerConfig | null,
   signal: AbortSignal,
 ): Promise<RecoverySource> {
   if (from === undefined) {
     if ((stanza ?? unpackCommand) !== undefined)
-      return { engine: "postgres", member: null, runAs: accountOf(named ?? "postgres"), stanza };
-    if (neighbour) throw invalid(`${agentConfig} names no backup_tool`, NAME_THEM);
+      return { engine: "postgres", member: null, runAs: resolveAccount(named ?? "postgres"), stanza };
+    if (neighbour) throw invalidConfiguration(`${agentConfig} names no backup_tool`, NAME_BACKUPS_HINT);
     if (existsSync(agentConfig))
-      throw invalid(`${agentConfig} names no server, or cannot be read`, `run it as root, or ${NAME_THEM}`);
-    throw invalid(`there is no ${agentConfig} that says where the backups are`, NAME_THEM);
+      throw invalidConfiguration(
+        `${agentConfig} names no server, or cannot be read`,
+        `run it as root, or ${NAME_BACKUPS_HINT}`,
+      );
+    throw invalidConfiguration(`there is no ${agentConfig} that says where the backups are`, NAME_BACKUPS_HINT);
   }
   if (!existsSync(from))
     throw new RecoveryFailure("no-backup", `${from} does not exist`, "mount it, or correct --from");
   // Only their owner can read the backups, so the directory's owner is the default account.
   const { uid } = statSync(from);
   const owner = named ?? (uid === 0 ? undefined : String(uid));
-  const engine = given ?? (await engineIn(from, owner === undefined ? null : accountOf(owner), signal));
-  return { engine, member: null, runAs: accountOf(owner ?? usualAccount(engine)), backupDirectory: from };
+  const engine = given ?? (await detectEngine(from, owner === undefined ? null : resolveAccount(owner), signal));
+  return { engine, member: null, runAs: resolveAccount(owner ?? defaultAccount(engine)), backupDirectory: from };
 }
 
-async function engineIn(directory: string, runAs: RunAs | null, signal: AbortSignal): Promise<EngineName> {
-  const job = jobOf(runAs, signal);
+async function detectEngine(directory: string, runAs: RunAs | null, signal: AbortSignal): Promise<EngineName> {
+  const job = makeJob(runAs, signal);
   const newest = (await new BackupDirectory(directory, "").list(job)).at(-1);
   if (!newest)
     throw new RecoveryFailure("no-backup", `${directory} holds no backup`, "give --from the members' backup_directory");
@@ -89,7 +95,7 @@ async function engineIn(directory: string, runAs: RunAs | null, signal: AbortSig
   if (/^PG_VERSION$|^base\.tar/m.test(names)) return "postgres";
   if (/^(?:xtrabackup|mariadb_backup)_info$/m.test(names)) return "mariadb";
   if (/^mysql\.ibd$/m.test(names)) return "mysql";
-  throw invalid(`${newest.path} does not show its engine`, "give --engine");
+  throw invalidConfiguration(`${newest.path} does not show its engine`, "give --engine");
 }
 
 /**
@@ -98,19 +104,19 @@ async function engineIn(directory: string, runAs: RunAs | null, signal: AbortSig
  */
 function readNeighbour(named: string | undefined): ServerConfig | null {
   try {
-    if (named === undefined) accessSync(USUAL_CONFIG, constants.R_OK);
+    if (named === undefined) accessSync(DEFAULT_CONFIG, constants.R_OK);
   } catch {
     return null;
   }
   try {
-    return readServerConfig(named ?? USUAL_CONFIG);
+    return readServerConfig(named ?? DEFAULT_CONFIG);
   } catch (error) {
     if (!(error instanceof ConfigError)) throw error;
-    throw invalid(error.lines.join("; "), "correct it, or do without it by --agent-config /dev/null");
+    throw invalidConfiguration(error.lines.join("; "), "correct it, or do without it by --agent-config /dev/null");
   }
 }
 
-function usualAccount(engine: EngineName): string {
+function defaultAccount(engine: EngineName): string {
   return engine === "postgres" ? "postgres" : "mysql";
 }
 
@@ -118,17 +124,17 @@ function usualAccount(engine: EngineName): string {
  * Looks up the account to run as. Returns null unless this process is root, because only root can switch accounts. It
  * refuses root itself, because no server runs as root.
  */
-function accountOf(name: string): RunAs | null {
+function resolveAccount(name: string): RunAs | null {
   if (process.getuid?.() !== 0) return null;
   try {
-    const account = accountNamed(name);
+    const account = lookUpAccount(name);
     if (account.uid !== 0) return account;
   } catch {
-    throw invalid(`this host has no account ${name}`, "install the server, or give --run-as");
+    throw invalidConfiguration(`this host has no account ${name}`, "install the server, or give --run-as");
   }
-  throw invalid("a database server does not run as root", "give --run-as its own account");
+  throw invalidConfiguration("a database server does not run as root", "give --run-as its own account");
 }
 
-function invalid(found: string, remedy: string): RecoveryFailure {
+function invalidConfiguration(found: string, remedy: string): RecoveryFailure {
   return new RecoveryFailure("invalid-configuration", found, remedy);
 }

@@ -10,36 +10,36 @@ import { closeSync } from "node:fs";
 import { constants } from "node:os";
 import { getSystemErrorName } from "node:util";
 import { Worker } from "node:worker_threads";
-import { descriptorOf, type KeptBufferSocket } from "../socket-io.ts";
+import { getDescriptor, type KeptBufferSocket } from "../socket-io.ts";
 import type { ConnectorLog } from "../protocol/wire-protocol.ts";
-import { LAYOUT, SLOT_COUNT, Slots } from "./slots.ts";
+import { LAYOUT_VERSION, SLOT_COUNT, Slots } from "./slots.ts";
 import { loadSystemCalls, type SystemCalls } from "./system-calls.ts";
 import type { Leftover, ThreadData, ThreadMessage } from "./thread.ts";
 
-const PROGRAM = new URL(import.meta.url.endsWith(".ts") ? "thread.ts" : "carrier.cjs", import.meta.url);
+const THREAD_PROGRAM = new URL(import.meta.url.endsWith(".ts") ? "thread.ts" : "carrier.cjs", import.meta.url);
 
 /**
  * The thread starts when `chunks` chunks arrive within `busyMs`. It exits when it has been idle for a total of
  * `quietMs` before that many more arrive.
  */
-export interface Thresholds {
+export interface CarrierThresholds {
   chunks: number;
   busyMs: number;
   quietMs: number;
 }
 
-const THRESHOLDS: Thresholds = { chunks: 1_000, busyMs: 1_000, quietMs: 60_000 };
+const THRESHOLDS: CarrierThresholds = { chunks: 1_000, busyMs: 1_000, quietMs: 60_000 };
 
 /**
  * A flow with no bytes in flight, offered to the carrier. The caller must pause the source as soon as the flow is lent.
  */
-export interface Offer {
+export interface FlowOffer {
   source: KeptBufferSocket;
   destination: KeptBufferSocket;
   /** Returns for how many more milliseconds bytes may be forwarded. */
   provedForMs: () => number;
   /** Called when the flow returns to the connector. `bytes` were read but not yet written. */
-  onBack: (bytes: Buffer | null) => void;
+  onReturned: (bytes: Buffer | null) => void;
 }
 
 export interface Loan {
@@ -47,7 +47,7 @@ export interface Loan {
   renew: () => void;
 }
 
-interface Thread {
+interface CarrierThread {
   worker: Worker;
   system: SystemCalls;
   epoll: number;
@@ -57,13 +57,13 @@ interface Thread {
 
 export class Carrier {
   readonly #log: ConnectorLog;
-  readonly #thresholds: Thresholds;
+  readonly #thresholds: CarrierThresholds;
   /** For each slot in use, the callback that returns its flow to the connector. */
   readonly #loans = new Map<number, (left: Leftover) => void>();
   /** Freed slots, ready for reuse. Slots from `#loans.size + #spareSlots.length` upward have never been used. */
   readonly #spareSlots: number[] = [];
-  #thread: Thread | null = null;
-  #isOver = false;
+  #thread: CarrierThread | null = null;
+  #isDisabled = false;
   #counted = { chunks: 0, sinceMs: performance.now() };
 
   constructor(log: ConnectorLog, thresholds = THRESHOLDS) {
@@ -77,8 +77,8 @@ export class Carrier {
   }
 
   /** Counts a chunk that the connector forwarded itself, and starts the thread once the rate is high enough. */
-  noteChunk(): void {
-    if (this.#thread || this.#isOver) return;
+  countChunk(): void {
+    if (this.#thread || this.#isDisabled) return;
     const { chunks, busyMs } = this.#thresholds;
     this.#counted.chunks += 1;
     if (this.#counted.chunks < chunks) return;
@@ -87,10 +87,10 @@ export class Carrier {
   }
 
   /** Lends a flow to the thread. Returns null if the thread cannot take it. */
-  take({ source, destination, provedForMs, onBack }: Offer): Loan | null {
+  take({ source, destination, provedForMs, onReturned }: FlowOffer): Loan | null {
     const thread = this.#thread;
     if (!thread?.isReady) return null;
-    const [from, to] = [descriptorOf(source), descriptorOf(destination)];
+    const [from, to] = [getDescriptor(source), getDescriptor(destination)];
     const slot = this.#spareSlots.at(-1) ?? this.#loans.size;
     if (from < 0 || to < 0 || slot >= SLOT_COUNT) return null;
     const { system, epoll, slots } = thread;
@@ -109,7 +109,7 @@ export class Carrier {
     this.#loans.set(slot, ({ bytes, errno }) => {
       for (const socket of [source, destination]) socket.off("closing", recall);
       if (errno !== undefined) source.destroy(new Error(`read ${getSystemErrorName(errno)}`));
-      onBack(bytes ? Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length) : null);
+      onReturned(bytes ? Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length) : null);
     });
     for (const socket of [source, destination]) socket.on("closing", recall);
     renew();
@@ -119,7 +119,7 @@ export class Carrier {
 
   /** Stops the thread permanently. Sessions that are still lent to it are cut. */
   async close(): Promise<void> {
-    this.#isOver = true;
+    this.#isDisabled = true;
     await this.#thread?.worker.terminate();
   }
 
@@ -131,12 +131,17 @@ export class Carrier {
       if (epoll < 0) throw new Error(`epoll_create1: ${getSystemErrorName(epoll)}`);
       const slots = new Slots();
       const { chunks, quietMs } = this.#thresholds;
-      const workerData: ThreadData = { layout: LAYOUT, epoll, memory: slots.memory, quiet: { chunks, forMs: quietMs } };
-      const worker = new Worker(PROGRAM, { workerData, resourceLimits: { maxYoungGenerationSizeMb: 2 } });
+      const workerData: ThreadData = {
+        layout: LAYOUT_VERSION,
+        epoll,
+        memory: slots.memory,
+        quiet: { chunks, forMs: quietMs },
+      };
+      const worker = new Worker(THREAD_PROGRAM, { workerData, resourceLimits: { maxYoungGenerationSizeMb: 2 } });
       const thread = { worker, system, epoll, slots, isReady: false };
-      worker.on("message", (message: ThreadMessage) => this.#hear(thread, message));
+      worker.on("message", (message: ThreadMessage) => this.#onMessage(thread, message));
       worker.on("error", (error) => this.#fail(error));
-      worker.once("exit", (status) => this.#ended(thread, status));
+      worker.once("exit", (status) => this.#onExit(thread, status));
       worker.unref();
       this.#thread = thread;
     } catch (error) {
@@ -145,14 +150,14 @@ export class Carrier {
     }
   }
 
-  #hear(thread: Thread, message: ThreadMessage): void {
+  #onMessage(thread: CarrierThread, message: ThreadMessage): void {
     if (message.kind === "given-back") return this.#endLoan(message.slot, message.left);
     thread.isReady = true;
     this.#log.info({}, "a carrier thread takes busy sessions of the connector");
   }
 
   /** If this throws, the closing socket never releases its descriptor. That is safe whatever the thread does later. */
-  #withdraw({ slots, worker }: Thread, slot: number): boolean {
+  #withdraw({ slots, worker }: CarrierThread, slot: number): boolean {
     try {
       return slots.withdraw(slot);
     } catch (error) {
@@ -175,16 +180,16 @@ export class Carrier {
    * Node delivers all of the thread's messages before its exit event. A thread that did not exit normally may have
    * dropped a chunk, so its sessions are aborted.
    */
-  #ended({ epoll }: Thread, status: number): void {
+  #onExit({ epoll }: CarrierThread, status: number): void {
     this.#thread = null;
     closeSync(epoll);
     const left = status === 0 ? {} : { errno: -constants.errno.ECONNABORTED };
     for (const slot of this.#loans.keys()) this.#endLoan(slot, left);
-    if (!this.#isOver) this.#log.info({}, "a carrier thread has ended: there is little traffic");
+    if (!this.#isDisabled) this.#log.info({}, "a carrier thread has ended: there is little traffic");
   }
 
   #fail(error: unknown): void {
-    this.#isOver = true;
+    this.#isDisabled = true;
     const why = error instanceof Error ? error.message : String(error);
     this.#log.warn({ why }, "a carrier thread cannot run: the connector continues without it, a little more slowly");
   }

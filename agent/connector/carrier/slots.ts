@@ -11,7 +11,7 @@
  * Increment this whenever the slots, or the thread's data or messages, change. After an upgrade, the thread's file on
  * disk can be newer than the running process.
  */
-export const LAYOUT = 1;
+export const LAYOUT_VERSION = 1;
 
 /** Flows beyond this number stay with the connector. */
 export const SLOT_COUNT = 32_768;
@@ -21,7 +21,7 @@ const LENT = 1;
 const IN_USE = 2;
 
 /** The thread holds a slot only for two non-blocking system calls, so reaching this timeout means that it hangs. */
-const LONGEST_USE_MS = 10_000;
+const WITHDRAW_TIMEOUT_MS = 10_000;
 const POLL_EVERY_MS = 0.05;
 
 export class Slots {
@@ -42,11 +42,11 @@ export class Slots {
     this.#destinations = new Int32Array(memory, 16 * SLOT_COUNT, SLOT_COUNT);
   }
 
-  sourceOf(slot: number): number {
+  getSource(slot: number): number {
     return this.#sources[slot] ?? -1;
   }
 
-  destinationOf(slot: number): number {
+  getDestination(slot: number): number {
     return this.#destinations[slot] ?? -1;
   }
 
@@ -72,7 +72,7 @@ export class Slots {
    * already given the flow back.
    */
   withdraw(slot: number): boolean {
-    for (let waitedMs = 0; waitedMs < LONGEST_USE_MS; waitedMs += POLL_EVERY_MS) {
+    for (let waitedMs = 0; waitedMs < WITHDRAW_TIMEOUT_MS; waitedMs += POLL_EVERY_MS) {
       const found = Atomics.compareExchange(this.#states, slot, LENT, EMPTY);
       if (found !== IN_USE) return found === LENT;
       Atomics.wait(this.#states, slot, IN_USE, POLL_EVERY_MS);

@@ -12,7 +12,7 @@ const EPOLLIN = 1;
 const MSG_DONTWAIT = 0x40;
 const MSG_NOSIGNAL = 0x4000;
 const { EINTR } = constants.errno;
-const EVENTS_AT_ONCE = 256;
+const MAX_EVENTS = 256;
 const CHUNK_BYTES = 65_536;
 
 /**
@@ -60,11 +60,13 @@ export function loadSystemCalls(): SystemCalls {
   const clockGetTime = declare("int clock_gettime(int clock, uintptr_t time)");
   // Passing an address is faster than passing an array. It is safe because an ArrayBuffer's memory does not move, and
   // the closures below keep it alive.
-  const events = new Int32Array(new ArrayBuffer(4 * words * EVENTS_AT_ONCE));
+  const events = new Int32Array(new ArrayBuffer(4 * words * MAX_EVENTS));
   const chunk = new Uint8Array(new ArrayBuffer(CHUNK_BYTES));
   /** A `struct timespec`: 64-bit seconds and nanoseconds, of which the low 32 bits are enough. */
   const time = new Uint32Array(new ArrayBuffer(16));
-  const [eventsAt, chunkAt, timeAt] = [events, chunk, time].map((memory) => Number(koffi.address(memory)));
+  const [eventsAddress, chunkAddress, timeAddress] = [events, chunk, time].map((memory) =>
+    Number(koffi.address(memory)),
+  );
 
   return {
     createEpoll: () => orError(epollCreate(EPOLL_CLOEXEC)),
@@ -76,17 +78,17 @@ export function loadSystemCalls(): SystemCalls {
     },
     unwatch: (epoll, socket) => void epollControl(epoll, EPOLL_CTL_DEL, socket, null),
     waitForReadable: (epoll, timeoutMs, onReadable) => {
-      const count = orError(epollWait(epoll, eventsAt, EVENTS_AT_ONCE, timeoutMs));
+      const count = orError(epollWait(epoll, eventsAddress, MAX_EVENTS, timeoutMs));
       if (count < 0 && count !== -EINTR) throw new Error(`epoll_wait: ${getSystemErrorName(count)}`);
-      for (let each = 0; each < count; each += 1) onReadable(events[each * words + dataAt] ?? 0);
+      for (let index = 0; index < count; index += 1) onReadable(events[index * words + dataAt] ?? 0);
       return count !== 0;
     },
     chunk,
-    receive: (socket) => orError(recv(socket, chunkAt, chunk.length, MSG_DONTWAIT)),
+    receive: (socket) => orError(recv(socket, chunkAddress, chunk.length, MSG_DONTWAIT)),
     send: (socket, length) =>
-      orError(send(socket, chunkAt, Math.min(length, chunk.length), MSG_DONTWAIT | MSG_NOSIGNAL)),
+      orError(send(socket, chunkAddress, Math.min(length, chunk.length), MSG_DONTWAIT | MSG_NOSIGNAL)),
     bootNowMs: () => {
-      if (clockGetTime(CLOCK_BOOTTIME, timeAt) < 0) throw new Error("the boot clock cannot be read");
+      if (clockGetTime(CLOCK_BOOTTIME, timeAddress) < 0) throw new Error("the boot clock cannot be read");
       return (time[0] ?? 0) * 1_000 + (time[2] ?? 0) / 1e6;
     },
   };

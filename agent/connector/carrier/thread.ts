@@ -4,7 +4,7 @@
  */
 import { constants } from "node:os";
 import { parentPort, workerData } from "node:worker_threads";
-import { LAYOUT, Slots } from "./slots.ts";
+import { LAYOUT_VERSION, Slots } from "./slots.ts";
 import { loadSystemCalls } from "./system-calls.ts";
 
 export interface ThreadData {
@@ -30,41 +30,41 @@ export type ThreadMessage = { kind: "ready" } | { kind: "given-back"; slot: numb
  * Process exit waits for this thread, which cannot be interrupted inside a system call, so it must wake up regularly.
  */
 const WAKE_EVERY_MS = 100;
-const NOTHING: Leftover = {};
+const NO_LEFTOVER: Leftover = {};
 const { EAGAIN } = constants.errno;
 
 const { layout, epoll, memory, quiet } = workerData as ThreadData;
-if (layout !== LAYOUT) throw new Error("another version of Interrex has been installed: restart the agent");
+if (layout !== LAYOUT_VERSION) throw new Error("another version of Interrex has been installed: restart the agent");
 const system = loadSystemCalls();
 const slots = new Slots(memory);
 let chunks = 0;
 
 /** Forwards one chunk. Returns null if the thread keeps the flow. Spec: DOOR-2 */
 function carry(slot: number): Leftover | null {
-  const length = system.receive(slots.sourceOf(slot));
+  const length = system.receive(slots.getSource(slot));
   if (length === -EAGAIN) return null;
   // EOF need not be passed on, because the connector's next read sees it again.
-  if (length <= 0) return length === 0 ? NOTHING : { errno: length };
+  if (length <= 0) return length === 0 ? NO_LEFTOVER : { errno: length };
   const isProved = slots.isProved(slot, system.bootNowMs());
-  const taken = isProved ? Math.max(0, system.send(slots.destinationOf(slot), length)) : 0;
-  return taken === length ? null : { bytes: system.chunk.slice(taken, length) };
+  const written = isProved ? Math.max(0, system.send(slots.getDestination(slot), length)) : 0;
+  return written === length ? null : { bytes: system.chunk.slice(written, length) };
 }
 
 function onReadable(slot: number): void {
   if (!slots.acquire(slot)) return;
   chunks += 1;
-  let left: Leftover | null = NOTHING;
+  let left: Leftover | null = NO_LEFTOVER;
   try {
     left = carry(slot);
-    if (left) system.unwatch(epoll, slots.sourceOf(slot));
+    if (left) system.unwatch(epoll, slots.getSource(slot));
   } finally {
     if (left) slots.giveBack(slot);
     else slots.release(slot);
   }
-  if (left) tell({ kind: "given-back", slot, left });
+  if (left) notifyConnector({ kind: "given-back", slot, left });
 }
 
-function tell(message: ThreadMessage): void {
+function notifyConnector(message: ThreadMessage): void {
   parentPort?.postMessage(message, []);
 }
 
@@ -75,5 +75,5 @@ function carryUntilQuiet(): void {
   }
 }
 
-tell({ kind: "ready" });
+notifyConnector({ kind: "ready" });
 carryUntilQuiet();

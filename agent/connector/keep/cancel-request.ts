@@ -22,11 +22,11 @@ interface CancelOptions {
  * request.
  */
 export function sendCancel(attempt: Attempt, { request, target, moves, mayPass, onEnd }: CancelOptions): () => void {
-  const { server: socket, answer } = attempt.handOver();
+  const { server: socket, response } = attempt.handOver();
   socket.on("error", () => {});
   const server = new Channel({
     link: { raw: socket, stream: socket },
-    first: answer,
+    first: response,
     target,
     tls: moves.tls,
     maxBytes: 1_024,
@@ -43,7 +43,7 @@ export function sendCancel(attempt: Attempt, { request, target, moves, mayPass, 
       await server.peek(1);
     } catch (error) {
       if (!(error instanceof ChannelClosed))
-        moves.failed({ step: "cancel", member: target.member, why: (error as Error).message });
+        moves.logFailure({ step: "cancel", member: target.member, why: (error as Error).message });
     }
     server.link.stream.destroy();
     onEnd();

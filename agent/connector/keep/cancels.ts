@@ -4,71 +4,71 @@
  */
 
 /** Reports that the server has processed a cancel. `hasFailed` is true if the server refused it. */
-export type Landing = (hasFailed?: boolean) => void;
+export type CancelDone = (hasFailed?: boolean) => void;
 
 /** How long a cancel counts as in flight when the connector does not wait for the server's response to it. */
-const UNANSWERED_MS = 5_000;
+const ASSUME_DONE_AFTER_MS = 5_000;
 
 interface Cancel {
   /** False if the cancel selects its sessions by an expression, so that it may hit any session. */
-  isAimed: boolean;
-  hasLanded: boolean;
+  isTargeted: boolean;
+  isDone: boolean;
 }
 
 export class Cancels {
   #all: Cancel[] = [];
   /** Called when the server has processed a cancel. */
-  onLanded: () => void = () => {};
+  onDone: () => void = () => {};
 
   get isEmpty(): boolean {
     return this.#all.length === 0;
   }
 
-  get isAimed(): boolean {
-    return this.#all.some(({ isAimed }) => isAimed);
+  get isTargeted(): boolean {
+    return this.#all.some(({ isTargeted }) => isTargeted);
   }
 
-  get isUnderWay(): boolean {
-    return this.#all.some(({ hasLanded }) => !hasLanded);
+  get isInFlight(): boolean {
+    return this.#all.some(({ isDone }) => !isDone);
   }
 
   /** Records a cancel that is about to be sent. Returns the function to call when the server has processed it. */
-  add(isAimed = true): Landing {
-    const cancel = { isAimed, hasLanded: false };
+  add(isTargeted = true): CancelDone {
+    const cancel = { isTargeted, isDone: false };
     this.#all.push(cancel);
     return (hasFailed = false) => {
-      if (cancel.hasLanded) return;
-      cancel.hasLanded = true;
+      if (cancel.isDone) return;
+      cancel.isDone = true;
       // A third completed cancel of the same kind adds no information. Dropping it keeps the list of an idle session
       // from growing.
-      const alike = this.#all.filter((each) => each.hasLanded && each.isAimed === isAimed);
-      if (hasFailed || alike.length > 2) this.#all = this.#all.filter((each) => each !== cancel);
-      this.onLanded();
+      const sameKind = this.#all.filter((each) => each.isDone && each.isTargeted === isTargeted);
+      if (hasFailed || sameKind.length > 2) this.#all = this.#all.filter((each) => each !== cancel);
+      this.onDone();
     };
   }
 
   /** Removes one cancel, preferably an untargeted one, because a request has failed as cancelled. */
-  explain(): void {
-    const stray = this.#all.findIndex(({ isAimed }) => !isAimed);
-    this.#all.splice(Math.max(stray, 0), 1);
+  consumeOne(): void {
+    const untargeted = this.#all.findIndex(({ isTargeted }) => !isTargeted);
+    this.#all.splice(Math.max(untargeted, 0), 1);
   }
 
   /**
    * Forgets the completed cancels. Call it when no request is open: the server discards a cancel that finds the session
    * idle.
    */
-  settle(): void {
-    if (!this.isEmpty) this.#all = this.#all.filter(({ hasLanded }) => !hasLanded);
+  forgetCompleted(): void {
+    if (!this.isEmpty) this.#all = this.#all.filter(({ isDone }) => !isDone);
   }
 
-  forgetUnaimed(): void {
-    this.#all = this.#all.filter(({ isAimed }) => isAimed);
+  forgetUntargeted(): void {
+    this.#all = this.#all.filter(({ isTargeted }) => isTargeted);
   }
 }
 
 /** Completes a cancel after a fixed delay, for callers that will not see the server's response. */
-export function landLater(landing: Landing): void {
-  setTimeout(() => landing(), UNANSWERED_MS).unref();
+export function completeCancelLater(done: CancelDone): void {
+  setTimeout(() => done(), ASSUME_DONE_AFTER_MS).unref();
 }
 
 /** The error text that a client gets instead of a success when its commit may not have reached any replica. */

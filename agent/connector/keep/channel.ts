@@ -7,7 +7,7 @@ import { isIP, type Socket } from "node:net";
 import { connect, type SecureContext } from "node:tls";
 import type { Upstream } from "#shared/domain/messages.ts";
 import { ByteQueue } from "../bytes.ts";
-import { answerHandshake, type ClientTls } from "./client-tls.ts";
+import { startServerTls, type ClientTls } from "./client-tls.ts";
 import { queueHandshake } from "./strangers.ts";
 import { CannotMove } from "./errors.ts";
 
@@ -74,7 +74,7 @@ export class Channel {
   #readBytes = 0;
   readonly #unread = new ByteQueue();
   /** Why the channel no longer waits for anything, or null while it is in use. */
-  #ended: string | null = null;
+  #endReason: string | null = null;
   #wake: (() => void) | null = null;
 
   /** Takes over reading from a paused socket. The caller must have added an `error` listener. */
@@ -82,7 +82,7 @@ export class Channel {
     this.#options = options;
     this.#link = options.link;
     this.#unread.push(options.first);
-    if (options.link.stream.readableEnded || options.link.stream.destroyed) this.#ended = "closed";
+    if (options.link.stream.readableEnded || options.link.stream.destroyed) this.#endReason = "closed";
     this.#listen();
   }
 
@@ -151,8 +151,8 @@ export class Channel {
    */
   async peek(bytes: number): Promise<Buffer> {
     while (this.#unread.length < bytes) {
-      if (this.#ended === null) this.#link.stream.resume();
-      await this.#news();
+      if (this.#endReason === null) this.#link.stream.resume();
+      await this.#waitForEvent();
     }
     return this.#unread.bytes.subarray(0, bytes);
   }
@@ -178,8 +178,8 @@ export class Channel {
    * `ChannelClosed`. Spec: DOOR-2
    */
   async write(bytes: Buffer): Promise<void> {
-    while (!this.#options.mayPass()) await this.#news();
-    if (!this.#link.stream.writable) throw new ChannelClosed(this.#ended ?? "closed");
+    while (!this.#options.mayPass()) await this.#waitForEvent();
+    if (!this.#link.stream.writable) throw new ChannelClosed(this.#endReason ?? "closed");
     this.#link.stream.write(bytes);
   }
 
@@ -187,7 +187,7 @@ export class Channel {
   async startTls(): Promise<void> {
     // Buffered plaintext would later be mistaken for bytes that arrived over TLS.
     if (this.#unread.length > 0) throw new Error("the server sent unencrypted bytes after it had agreed to TLS");
-    if (this.#ended !== null) throw new ChannelClosed(this.#ended);
+    if (this.#endReason !== null) throw new ChannelClosed(this.#endReason);
     const { tls, target } = this.#options;
     const { raw } = this.#link;
     this.#stopListening();
@@ -212,7 +212,7 @@ export class Channel {
     this.#link = { raw, stream };
     this.#listen();
     try {
-      while (!handshake.isDone) await this.#news();
+      while (!handshake.isDone) await this.#waitForEvent();
     } catch (closed) {
       const { error } = handshake;
       const isLost = error === null || error.code === "ECONNRESET" || error.code === "EPIPE";
@@ -230,26 +230,26 @@ export class Channel {
     if (!clientTls || this.isEncrypted) throw new Error("TLS cannot begin here");
     // Wait for the first byte, so that a silent client does not occupy a handshake slot.
     await this.peek(1);
-    const turn = { hasCome: false };
+    const slot = { isGranted: false };
     const begin = (): void => {
-      turn.hasCome = true;
+      slot.isGranted = true;
       this.wake();
     };
-    const endTurn = queueHandshake({ begin, close: () => this.#link.stream.destroy() });
+    const releaseSlot = queueHandshake({ begin, close: () => this.#link.stream.destroy() });
     try {
-      while (!turn.hasCome) await this.#news();
-      await this.#shakeHands(clientTls, alpn);
+      while (!slot.isGranted) await this.#waitForEvent();
+      await this.#runServerHandshake(clientTls, alpn);
     } finally {
-      endTurn();
+      releaseSlot();
     }
   }
 
-  async #shakeHands(clientTls: ClientTls, alpn: string | undefined): Promise<void> {
+  async #runServerHandshake(clientTls: ClientTls, alpn: string | undefined): Promise<void> {
     const { raw } = this.#link;
-    if (this.#ended !== null || raw.destroyed) throw new ChannelClosed(this.#ended ?? "closed");
+    if (this.#endReason !== null || raw.destroyed) throw new ChannelClosed(this.#endReason ?? "closed");
     this.#stopListening();
     const { context, certificate } = clientTls.identity();
-    const stream = answerHandshake(raw.pause(), { early: this.#unread.take(), context, alpn });
+    const stream = startServerTls(raw.pause(), { early: this.#unread.take(), context, alpn });
     const handshake = { isDone: false };
     stream.once("secure", () => {
       handshake.isDone = true;
@@ -258,7 +258,7 @@ export class Channel {
     this.#link = { raw, stream, certificate };
     this.#options.onLink?.(this.#link);
     this.#listen();
-    while (!handshake.isDone) await this.#news();
+    while (!handshake.isDone) await this.#waitForEvent();
   }
 
   /**
@@ -271,8 +271,8 @@ export class Channel {
   }
 
   /** Makes all current and future waits throw `ChannelClosed`. Bytes that have already arrived can still be read. */
-  interrupt(why: string): void {
-    this.#ended ??= why;
+  interrupt(reason: string): void {
+    this.#endReason ??= reason;
     this.wake();
   }
 
@@ -284,8 +284,8 @@ export class Channel {
     return this.#unread.take();
   }
 
-  #news(): Promise<void> {
-    if (this.#ended !== null) return Promise.reject(new ChannelClosed(this.#ended));
+  #waitForEvent(): Promise<void> {
+    if (this.#endReason !== null) return Promise.reject(new ChannelClosed(this.#endReason));
     return new Promise((resolve) => {
       this.#wake = resolve;
     });

@@ -15,7 +15,7 @@ export interface ClientTls {
  * They are fed into the handshake, so plaintext can never be mistaken for encrypted data. Any TLS error closes the
  * socket.
  */
-export function answerHandshake(
+export function startServerTls(
   raw: Socket,
   { early, context, alpn }: { early: Buffer; context: SecureContext; alpn: string | undefined },
 ): TLSSocket {

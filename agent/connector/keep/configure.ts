@@ -1,7 +1,7 @@
 /** Builds the settings for `keep_sessions` from the connector's section of `agent.toml`. */
 import { X509Certificate } from "node:crypto";
 import { createSecureContext } from "node:tls";
-import { passwordIn } from "../../engine/postgres/files/password-file.ts";
+import { findPasswordInText } from "../../engine/postgres/files/password-file.ts";
 import type { ConnectorLog } from "../protocol/wire-protocol.ts";
 import type { TlsMode } from "./channel.ts";
 import type { ClientTls } from "./client-tls.ts";
@@ -11,9 +11,9 @@ import { mysqlKeeping } from "./mysql/keeper.ts";
 import { postgresKeeping } from "./postgres/keeper.ts";
 import type { ConnectorFiles } from "../process/messages.ts";
 
-const OUTDATED_SPACING_MS = 1_000;
+const OUTDATED_LOG_INTERVAL_MS = 1_000;
 
-export interface KeepingKeys {
+export interface KeepingConfig {
   port: number;
   protocol?: "postgres" | "mysql" | undefined;
   keep_sessions: boolean;
@@ -24,37 +24,41 @@ export interface KeepingKeys {
 }
 
 /** Returns undefined if neither `keep_sessions` nor `server_tls` requires the connector to take part in logins. */
-export function keepingOf(keys: KeepingKeys, log: ConnectorLog, files: () => ConnectorFiles): Keeping | undefined {
-  const { server_ca_file: caFile, client_tls: clientMode = "passthrough" } = keys;
-  const demandsTls = keys.server_tls !== "disable" && keys.server_tls !== "prefer";
-  if (!keys.keep_sessions && !demandsTls) return undefined;
+export function configureKeeping(
+  config: KeepingConfig,
+  log: ConnectorLog,
+  files: () => ConnectorFiles,
+): Keeping | undefined {
+  const { server_ca_file: caFile, client_tls: clientMode = "passthrough" } = config;
+  const demandsTls = config.server_tls !== "disable" && config.server_tls !== "prefer";
+  if (!config.keep_sessions && !demandsTls) return undefined;
   const options = {
-    passwordFor: passwordsIn(files, keys.port),
-    onOutdated: outdatedLines(log),
-    settings: keys.keep_settings?.match(/[^\s,]+/g) ?? [],
+    passwordFor: createPasswordLookup(files, config.port),
+    onOutdated: createOutdatedPasswordLogger(log),
+    settings: config.keep_settings?.match(/[^\s,]+/g) ?? [],
   };
-  const context = derived(files, ({ serverCa: ca }) => {
+  const context = cacheUntilFilesChange(files, ({ serverCa: ca }) => {
     if (caFile !== undefined && !ca) throw new Error(`${caFile} is empty, or cannot be read`);
     return createSecureContext(caFile === undefined ? {} : { ca });
   });
   return {
-    protocol: keys.protocol === "mysql" ? mysqlKeeping(options) : postgresKeeping(options),
-    keepsSessions: keys.keep_sessions,
+    protocol: config.protocol === "mysql" ? mysqlKeeping(options) : postgresKeeping(options),
+    keepsSessions: config.keep_sessions,
     passwordFor: options.passwordFor,
-    tls: { mode: keys.server_tls, context },
+    tls: { mode: config.server_tls, context },
     ...(clientMode !== "passthrough" && {
-      clientTls: { isRequired: clientMode === "require", identity: derived(files, identityIn) },
+      clientTls: { isRequired: clientMode === "require", identity: cacheUntilFilesChange(files, loadTlsIdentity) },
     }),
   };
 }
 
-function identityIn({ identity }: ConnectorFiles): ReturnType<ClientTls["identity"]> {
+function loadTlsIdentity({ identity }: ConnectorFiles): ReturnType<ClientTls["identity"]> {
   if (!identity) throw new Error("client_tls needs a certificate");
   return { context: createSecureContext(identity), certificate: new X509Certificate(identity.cert) };
 }
 
 /** Returns a getter that caches the result of `make` until the files change. */
-function derived<T>(files: () => ConnectorFiles, make: (files: ConnectorFiles) => T): () => T {
+function cacheUntilFilesChange<T>(files: () => ConnectorFiles, make: (files: ConnectorFiles) => T): () => T {
   let last: { from: ConnectorFiles; value: T } | undefined;
   return () => {
     const from = files();
@@ -64,10 +68,10 @@ function derived<T>(files: () => ConnectorFiles, make: (files: ConnectorFiles) =
 }
 
 /** Unauthenticated clients can trigger this warning, so it is rate-limited. Spec: LOG-1 */
-function outdatedLines(log: ConnectorLog): NonNullable<KeepingOptions["onOutdated"]> {
+function createOutdatedPasswordLogger(log: ConnectorLog): NonNullable<KeepingOptions["onOutdated"]> {
   let loggedMs = Number.NEGATIVE_INFINITY;
   return ({ user }) => {
-    if (performance.now() - loggedMs < OUTDATED_SPACING_MS) return;
+    if (performance.now() - loggedMs < OUTDATED_LOG_INTERVAL_MS) return;
     loggedMs = performance.now();
     log.warn({ user: user.slice(0, 63) }, "the server refuses a password of password_file: correct or remove its line");
   };
@@ -76,10 +80,10 @@ function outdatedLines(log: ConnectorLog): NonNullable<KeepingOptions["onOutdate
 /**
  * A line of `password_file` matches if it names the server, or the connector's local address as applications use it.
  */
-function passwordsIn(files: () => ConnectorFiles, port: number): KeepingOptions["passwordFor"] {
+function createPasswordLookup(files: () => ConnectorFiles, port: number): KeepingOptions["passwordFor"] {
   return (account, { target }) => {
     const { passwords = "" } = files();
-    const find = (at: { host: string; port: number }) => passwordIn(passwords, { ...at, ...account });
+    const find = (address: { host: string; port: number }) => findPasswordInText(passwords, { ...address, ...account });
     return find(target) ?? find({ host: "localhost", port }) ?? find({ host: "127.0.0.1", port });
   };
 }

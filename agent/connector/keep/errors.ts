@@ -16,15 +16,15 @@ export class ServerUnavailable extends Error {
 }
 
 /** The login must start again on a new server connection. The client's channel has been left ready for that. */
-export class BeginAgain extends Error {}
+export class RestartLogin extends Error {}
 
 /** The connector itself refuses a login. The message is logged, and `errorPacket` is sent to the client. */
 export class LoginRefused extends Error {
-  readonly last: Buffer;
+  readonly errorPacket: Buffer;
 
-  constructor(why: string, last: Buffer) {
+  constructor(why: string, errorPacket: Buffer) {
     super(why);
-    this.last = last;
+    this.errorPacket = errorPacket;
   }
 }
 

@@ -4,21 +4,21 @@
 import type { Upstream } from "#shared/domain/messages.ts";
 import type { Account, KeepingOptions } from "./keeper.ts";
 
-export type LacksPassword = (account: Account, target: Upstream) => boolean;
+export type IsPasswordMissing = (account: Account, target: Upstream) => boolean;
 
 /**
  * Caches the result for each account, because every lookup searches the file. Accounts beyond `maxAccounts` are assumed
  * to have a password.
  */
-export function lacksPasswordIn(
+export function createMissingPasswordCheck(
   passwordFor: KeepingOptions["passwordFor"] | undefined,
   maxAccounts = Infinity,
-): LacksPassword {
-  const lacks = new Map<string, boolean>();
+): IsPasswordMissing {
+  const isMissing = new Map<string, boolean>();
   return ({ user, database }, target) => {
     const key = `${target.member}\0${user}\0${database}`;
-    if (passwordFor && !lacks.has(key) && lacks.size < maxAccounts)
-      lacks.set(key, passwordFor({ user, database }, { target }) === undefined);
-    return lacks.get(key) ?? false;
+    if (passwordFor && !isMissing.has(key) && isMissing.size < maxAccounts)
+      isMissing.set(key, passwordFor({ user, database }, { target }) === undefined);
+    return isMissing.get(key) ?? false;
   };
 }

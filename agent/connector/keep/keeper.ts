@@ -1,7 +1,7 @@
 /** The interface that each database protocol implements so that sessions can move to another server. Spec: KEEP-1 */
 import type { CutReason } from "#shared/domain/kept-sessions.ts";
-import type { Edit, ReadOnlyFilter, SessionEnds } from "../protocol/wire-protocol.ts";
-import type { Landing } from "./cancels.ts";
+import type { ChunkTransform, ReadOnlyFilter, SessionEnds } from "../protocol/wire-protocol.ts";
+import type { CancelDone } from "./cancels.ts";
 import type { Channel } from "./channel.ts";
 import type { SessionIds } from "./session-ids.ts";
 
@@ -12,7 +12,7 @@ export interface KeepingProtocol {
    * Whether a keeper handles the login of a client whose first bytes are `early`. Returns null if more bytes are needed
    * to decide.
    */
-  takes: (early: Buffer) => boolean | null;
+  handlesLogin: (early: Buffer) => boolean | null;
   /**
    * Negotiates TLS with the client before any server is dialled. It is used if the connector terminates TLS and the
    * client speaks first, as in PostgreSQL. Bytes left unread count as the client's first bytes. May throw
@@ -29,12 +29,12 @@ export interface KeepingProtocol {
   /** Creates the keeper for one client. */
   keeper: (ends: KeptEnds) => Keeper;
   /** Rewrites a client's CancelRequest with the key that its session has on the current server. */
-  cancelFor: (request: Buffer) => Buffer;
+  translateCancel: (request: Buffer) => Buffer;
   /**
    * Records a CancelRequest that is about to be sent. Call the result when the servers have processed it.
    * Spec: COMMIT-1
    */
-  noteCancel?: (request: Buffer) => Landing | undefined;
+  recordCancel?: (request: Buffer) => CancelDone | undefined;
 }
 
 export interface KeptEnds extends SessionEnds {
@@ -79,8 +79,8 @@ export interface Keeper {
    * `toServer` and `toClient` see every chunk after the login, in order. A chunk's buffer is reused after the call.
    * They never throw.
    */
-  toServer: Edit;
-  toClient: Edit;
+  toServer: ChunkTransform;
+  toClient: ChunkTransform;
   /**
    * Whether `toServer` is holding bytes back until the server responds. The client's socket is then not read until the
    * keeper calls `wakeClient`.
@@ -92,9 +92,9 @@ export interface Keeper {
    * Why the session cannot move, as far as is known without querying it. It is read often, so it must be cheap. `save`
    * reports the same reason.
    */
-  readonly obstacle: CutReason | null;
+  readonly blocker: CutReason | null;
   /** The account whose line in `password_file` is needed to log in at the next server, or null if none is needed. */
-  readonly filedAccount?: Account | null;
+  readonly passwordFileAccount?: Account | null;
   /** Sessions with the same key need the same catalog for `save`. It is null before the login. */
   readonly catalogKey: string | null;
   /**
@@ -103,32 +103,32 @@ export interface Keeper {
    */
   readCatalog: (server: Channel) => Promise<void>;
   /** Queries the idle session for its state. If the session can move, this also logs out of the server. */
-  save: (server: Channel) => Promise<Saved>;
+  save: (server: Channel) => Promise<SaveResult>;
   /**
    * Logs in at another server and restores the saved state. It may be retried. Resolves with the bytes that must be
    * sent to the client.
    */
   restore: (server: Channel) => Promise<Buffer>;
   /** Builds the last bytes for a client that is cut: the error that a server sends when it terminates a session. */
-  farewell: (text: string) => Buffer;
+  buildCutError: (text: string) => Buffer;
   /**
    * Like `buildCutError`, for a session whose traffic is being relayed. Returns null if an error cannot follow the
    * bytes that the client has received, or if it would mislead the client. Spec: DOOR-8
    */
-  parting: (text: string) => Buffer | null;
+  buildMidstreamError: (text: string) => Buffer | null;
   /** Called when the client has disconnected. */
   close: () => void;
 }
 
-export interface Saved {
+export interface SaveResult {
   /**
    * Why the session cannot move, in which case it continues unchanged on its server. It is null if the session was
    * saved.
    */
-  staysFor: CutReason | null;
+  stayReason: CutReason | null;
   /** Messages for the client that the server sent during the save. */
   toClient: Buffer;
 }
 
 /** The hint in the error for a client whose session is cut. */
-export const FAREWELL_HINT = "Nothing that got no answer was executed: connecting again is safe.";
+export const RECONNECT_HINT = "Nothing that got no answer was executed: connecting again is safe.";

@@ -6,19 +6,19 @@ import { Channel, type Link } from "./channel.ts";
 import type { Keeper } from "./keeper.ts";
 import type { Moves } from "./moves.ts";
 import { beginLogin } from "./strangers.ts";
-import { afterAwake } from "../../os/standstill.ts";
+import { setAwakeTimeout } from "../../os/standstill.ts";
 
 /**
  * The timeout for the connector's own exchanges with a server. A client's login is limited by the server's timeout
  * instead.
  */
-const TALK_TIMEOUT_MS = 10_000;
+const EXCHANGE_TIMEOUT_MS = 10_000;
 /** Reading a catalog may take longer, because no client waits for it. */
 const CATALOG_TIMEOUT_MS = 120_000;
 
-export type Purpose = "login" | "save" | "restore" | "catalog";
+export type ExchangePurpose = "login" | "save" | "restore" | "catalog";
 
-const MAX_BYTES: Record<Purpose, number> = {
+const MAX_BYTES: Record<ExchangePurpose, number> = {
   login: 262_144,
   save: 67_108_864,
   restore: 67_108_864,
@@ -32,9 +32,9 @@ export class KeptSession {
    * Why the session can never move, so that its traffic only passes through. It is null after a login that the
    * connector can repeat.
    */
-  passesFor: CutReason | null = "not-supported";
+  passthroughReason: CutReason | null = "not-supported";
   /** Why the session did not move in the current switch. */
-  staysFor: CutReason | null = null;
+  stayReason: CutReason | null = null;
   /**
    * Set between the save and the restore: the server that the session left, or a successor that has all commits of that
    * server.
@@ -43,9 +43,9 @@ export class KeptSession {
   /** Whether the connection to any of the session's servers was encrypted. */
   wasEncrypted = false;
   /** When the session last had traffic. */
-  lastPassMs = 0;
+  lastTrafficMs = 0;
   /** Bytes to send to the client when relaying resumes. */
-  #owed: Buffer[] = [];
+  #pendingForClient: Buffer[] = [];
   #isCut = false;
 
   constructor(moves: Moves, ends: SessionEnds) {
@@ -55,26 +55,26 @@ export class KeptSession {
 
   /** Whether the connector should still try to save this session. */
   get mayLeave(): boolean {
-    return this.passesFor === null && this.staysFor === null;
+    return this.passthroughReason === null && this.stayReason === null;
   }
 
   /** Why the session cannot move, as far as its login and its traffic have shown. */
-  get obstacle(): CutReason | null {
-    return this.passesFor ?? this.keeper.obstacle;
+  get blocker(): CutReason | null {
+    return this.passthroughReason ?? this.keeper.blocker;
   }
 
   /**
    * Runs the keeper's login, save or restore. For a save, the caller must hold a slot of `moves.saves`, which is
    * released here. Rejects if the keeper does.
    */
-  async run({ purpose, client, server }: Talk): Promise<"saved" | "continues"> {
-    if (client) this.passesFor = await this.keeper.login(client, server);
-    else if (purpose === "restore") this.#owed.push(await this.keeper.restore(server));
+  async run({ purpose, client, server }: KeeperExchange): Promise<"saved" | "continues"> {
+    if (client) this.passthroughReason = await this.keeper.login(client, server);
+    else if (purpose === "restore") this.#pendingForClient.push(await this.keeper.restore(server));
     else {
-      const { staysFor, toClient } = await this.keeper.save(server).finally(() => this.moves.saves.release());
-      this.#owed.push(toClient);
-      this.staysFor = staysFor;
-      if (staysFor === null) return "saved";
+      const { stayReason, toClient } = await this.keeper.save(server).finally(() => this.moves.saves.release());
+      this.#pendingForClient.push(toClient);
+      this.stayReason = stayReason;
+      if (stayReason === null) return "saved";
     }
     this.wasEncrypted ||= server.isEncrypted;
     return "continues";
@@ -83,32 +83,42 @@ export class KeptSession {
   /**
    * Reads the catalog over a new connection to the session's server, and then closes that connection. Never rejects.
    */
-  async readCatalog(on: Pick<TalkOptions, "destination" | "server" | "mayPass">, signal: AbortSignal): Promise<void> {
+  async readCatalog(
+    connection: Pick<KeeperExchangeOptions, "destination" | "server" | "mayPass">,
+    signal: AbortSignal,
+  ): Promise<void> {
     const { moves, wasEncrypted } = this;
-    const talk = new Talk({ ...on, purpose: "catalog", client: null, moves, wasEncrypted, onAnswer: () => {} });
-    const interrupt = (): void => talk.interrupt("the preparation is over");
+    const exchange = new KeeperExchange({
+      ...connection,
+      purpose: "catalog",
+      client: null,
+      moves,
+      wasEncrypted,
+      onServerData: () => {},
+    });
+    const interrupt = (): void => exchange.interrupt("the preparation is over");
     signal.addEventListener("abort", interrupt);
-    if (!signal.aborted) await this.keeper.readCatalog(talk.server).catch(() => {});
+    if (!signal.aborted) await this.keeper.readCatalog(exchange.server).catch(() => {});
     signal.removeEventListener("abort", interrupt);
-    talk.end();
-    talk.server.link.stream.destroySoon();
+    exchange.end();
+    exchange.server.link.stream.destroySoon();
   }
 
   /**
    * Called when relaying resumes. Returns the bytes to send to the client first. A session that returns to its server
    * before connections are held is not counted as moved.
    */
-  arrive(isCounted: boolean): Buffer {
+  resume(isCounted: boolean): Buffer {
     if (this.from !== null && isCounted) this.moves.count("moved");
     this.from = null;
-    return Buffer.concat(this.#owed.splice(0));
+    return Buffer.concat(this.#pendingForClient.splice(0));
   }
 
-  countCut(reason: CutReason = this.staysFor ?? this.obstacle ?? "busy"): void {
+  countCut(reason: CutReason = this.stayReason ?? this.blocker ?? "busy"): void {
     if (!this.#isCut) this.moves.count(reason);
     this.#isCut = true;
     this.from = null;
-    this.staysFor = reason;
+    this.stayReason = reason;
   }
 
   close(): void {
@@ -117,8 +127,8 @@ export class KeptSession {
   }
 }
 
-export interface TalkOptions {
-  purpose: Purpose;
+export interface KeeperExchangeOptions {
+  purpose: ExchangePurpose;
   destination: Destination;
   server: { link: Link; first: Buffer };
   /** Set for a login only. */
@@ -127,18 +137,27 @@ export interface TalkOptions {
   moves: Moves;
   mayPass: () => boolean;
   /** Called whenever the server sends data. */
-  onAnswer: () => void;
+  onServerData: () => void;
 }
 
 /** The channels that a keeper uses for one login, save, restore or catalog read. */
-export class Talk {
-  readonly purpose: Purpose;
+export class KeeperExchange {
+  readonly purpose: ExchangePurpose;
   readonly server: Channel;
   readonly client: Channel | null;
   readonly #cancelTimeout: (() => void) | undefined;
   readonly #endLogin: (() => void) | undefined;
 
-  constructor({ purpose, destination, server, client, wasEncrypted, moves, mayPass, onAnswer }: TalkOptions) {
+  constructor({
+    purpose,
+    destination,
+    server,
+    client,
+    wasEncrypted,
+    moves,
+    mayPass,
+    onServerData,
+  }: KeeperExchangeOptions) {
     const common = { target: destination.target, tls: moves.tls, mayPass, maxBytes: MAX_BYTES[purpose] };
     this.purpose = purpose;
     this.server = new Channel({
@@ -146,7 +165,7 @@ export class Talk {
       ...server,
       isFallback: destination.isFallback === true,
       wasEncrypted: () => wasEncrypted || this.client?.isEncrypted === true,
-      onData: onAnswer,
+      onData: onServerData,
       onEnd: () => this.interrupt("closed"),
     });
     this.client =
@@ -159,8 +178,8 @@ export class Talk {
         onEnd: () => this.client?.link.stream.destroy(),
       });
     if (this.client?.endsTls) this.#endLogin = beginLogin(() => this.client?.link.stream.destroy());
-    const timeoutMs = purpose === "catalog" ? CATALOG_TIMEOUT_MS : TALK_TIMEOUT_MS;
-    if (!client) this.#cancelTimeout = afterAwake(timeoutMs, () => this.interrupt(`no answer in ${timeoutMs} ms`));
+    const timeoutMs = purpose === "catalog" ? CATALOG_TIMEOUT_MS : EXCHANGE_TIMEOUT_MS;
+    if (!client) this.#cancelTimeout = setAwakeTimeout(timeoutMs, () => this.interrupt(`no answer in ${timeoutMs} ms`));
   }
 
   wake(): void {

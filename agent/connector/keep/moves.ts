@@ -1,15 +1,15 @@
 /** The state that all kept sessions of one connector share, and the counts of moved and cut sessions. */
 import type { CutCount, CutReason } from "#shared/domain/kept-sessions.ts";
 import type { ConnectorLog } from "../protocol/wire-protocol.ts";
-import { SpacedSignal } from "../../os/spaced-signal.ts";
+import { ThrottledSignal } from "../../os/spaced-signal.ts";
 import type { ServerTls } from "./channel.ts";
 import type { ClientTls } from "./client-tls.ts";
 import type { KeepingOptions, KeepingProtocol } from "./keeper.ts";
 
 /** Failures are logged at most this often, because all sessions of a pool fail at once for the same reason. */
-const FAILURES_SPACING_MS = 1_000;
-const CHANGES_SPACING_MS = 5;
-const SAVES_AT_A_TIME = 32;
+const FAILURE_LOG_INTERVAL_MS = 1_000;
+const CHANGE_SIGNAL_INTERVAL_MS = 5;
+const MAX_CONCURRENT_SAVES = 32;
 
 export interface Keeping {
   protocol: KeepingProtocol;
@@ -26,12 +26,12 @@ export interface Keeping {
  * A semaphore that limits how many sessions are saved at a time. A thousand concurrent saves would all finish late, and
  * would delay the agent's polls until it counts as silent.
  */
-export class Turns {
+export class SaveSlots {
   #free: number;
   readonly #waiting = new Set<() => void>();
 
-  constructor(atATime: number) {
-    this.#free = atATime;
+  constructor(slots: number) {
+    this.#free = slots;
   }
 
   /**
@@ -78,15 +78,15 @@ export class Moves {
   readonly clientTls: ClientTls | undefined;
   readonly keepsSessions: boolean;
   readonly passwordFor: Keeping["passwordFor"];
-  readonly saves = new Turns(SAVES_AT_A_TIME);
+  readonly saves = new SaveSlots(MAX_CONCURRENT_SAVES);
   /** The counts since the connector started. */
   readonly totals = new MoveCounts();
   /** The counts since the latest switch began. */
   latest = new MoveCounts();
   /** When a session last left its server. */
   latestSaveMs = -Infinity;
-  readonly #changes: SpacedSignal;
-  readonly #failures: SpacedSignal;
+  readonly #changes: ThrottledSignal;
+  readonly #failures: ThrottledSignal;
   #failure = {};
 
   /** `onChange` is called after sessions have left their server, arrived at another, or been cut. */
@@ -97,8 +97,10 @@ export class Moves {
     this.clientTls = clientTls;
     this.passwordFor = passwordFor;
     this.keepsSessions = keepsSessions;
-    this.#changes = new SpacedSignal(CHANGES_SPACING_MS, onChange);
-    this.#failures = new SpacedSignal(FAILURES_SPACING_MS, () => log.warn(this.#failure, "a session was not kept"));
+    this.#changes = new ThrottledSignal(CHANGE_SIGNAL_INTERVAL_MS, onChange);
+    this.#failures = new ThrottledSignal(FAILURE_LOG_INTERVAL_MS, () =>
+      log.warn(this.#failure, "a session was not kept"),
+    );
   }
 
   beginSwitch(): void {
@@ -115,7 +117,7 @@ export class Moves {
   /** Counts a session that is cut after its move. The switch is over by then, so only the totals include it. */
   cutLater(reason: CutReason, why: string): void {
     this.totals.add(reason);
-    this.failed({ step: "after the move", member: "", why });
+    this.logFailure({ step: "after the move", member: "", why });
   }
 
   /** The notification is deferred, because the caller may still be changing the session's phase. */
@@ -124,7 +126,7 @@ export class Moves {
   }
 
   /** Logs why a session was not kept, with a rate limit. Spec: LOG-1 */
-  failed(fields: { step: string; member: string; why: string }): void {
+  logFailure(fields: { step: string; member: string; why: string }): void {
     this.#failure = fields;
     this.#failures.raise();
   }

@@ -4,53 +4,53 @@
  */
 import { Deadline } from "../../os/deadline.ts";
 import { until } from "../../os/wait.ts";
-import type { LacksPassword } from "./filed-passwords.ts";
+import type { IsPasswordMissing } from "./filed-passwords.ts";
 
 /** A session that was used more recently would probably have to be restored again before the switch. */
 const IDLE_MS = 1_000;
 /** More concurrency would slow down the clients that are still working. */
-const AT_A_TIME = 6;
+const CONCURRENCY = 6;
 const POLL_EVERY_MS = 20;
 
 /** A client's connection. Its methods never reject, and do nothing once it has no session that can move. */
-export interface Movable {
+export interface MovableSession {
   /** Sessions with the same key need the same catalog. */
   readonly catalogKey: string | null;
   readonly idleMs: number;
   readCatalog: (signal: AbortSignal) => Promise<void>;
-  saveIfIdle: (lacksPassword: LacksPassword) => Promise<void>;
+  saveIfIdle: (lacksPassword: IsPasswordMissing) => Promise<void>;
   /**
    * Whether a reader's current transaction has already been given its time to finish, so that the hold does not wait
    * for it again.
    */
   readonly isOverdue: boolean;
-  setOverdue: (isSo: boolean) => void;
+  setOverdue: (isOverdue: boolean) => void;
 }
 
 export async function prepareSessions(
-  sessions: readonly Movable[],
-  { readersMs, lacksPassword }: { readersMs: number | undefined; lacksPassword: LacksPassword },
+  sessions: readonly MovableSession[],
+  { readersMs, isPasswordMissing }: { readersMs: number | undefined; isPasswordMissing: IsPasswordMissing },
   signal: AbortSignal,
 ): Promise<void> {
   const byCatalog = new Map(sessions.map((session) => [session.catalogKey, session]));
-  await inTurns([...byCatalog.values()], signal, (session) => session.readCatalog(signal));
-  await inTurns(sessions, signal, async (session) => {
-    if (session.idleMs >= IDLE_MS) await session.saveIfIdle(lacksPassword);
+  await forEachConcurrently([...byCatalog.values()], signal, (session) => session.readCatalog(signal));
+  await forEachConcurrently(sessions, signal, async (session) => {
+    if (session.idleMs >= IDLE_MS) await session.saveIfIdle(isPasswordMissing);
   });
   if (signal.aborted) return;
   for (const session of sessions) session.setOverdue(readersMs !== undefined);
-  const patience = { everyMs: POLL_EVERY_MS, deadline: new Deadline(readersMs ?? 0), signal };
-  await until(patience, () => !sessions.some(({ isOverdue }) => isOverdue));
+  const pollOptions = { everyMs: POLL_EVERY_MS, deadline: new Deadline(readersMs ?? 0), signal };
+  await until(pollOptions, () => !sessions.some(({ isOverdue }) => isOverdue));
 }
 
-async function inTurns(
-  sessions: readonly Movable[],
+async function forEachConcurrently(
+  sessions: readonly MovableSession[],
   signal: AbortSignal,
-  work: (session: Movable) => Promise<void>,
+  work: (session: MovableSession) => Promise<void>,
 ): Promise<void> {
   const queue = sessions.values();
   const worker = async (): Promise<void> => {
     for (const session of queue) if (!signal.aborted) await work(session);
   };
-  await Promise.all(Array.from({ length: AT_A_TIME }, worker));
+  await Promise.all(Array.from({ length: CONCURRENCY }, worker));
 }

@@ -14,8 +14,8 @@ export class Reception {
 
   constructor(link: Link, { tls, clientTls }: Moves, onLink: (link: Link) => void) {
     // No server data is relayed here, so the route's proof is not needed.
-    const rules = { target: NO_SERVER, tls, clientTls, mayPass: () => true, maxBytes: MAX_BYTES };
-    this.client = new Channel({ link, first: NOTHING, onLink, ...rules });
+    const options = { target: NO_SERVER, tls, clientTls, mayPass: () => true, maxBytes: MAX_BYTES };
+    this.client = new Channel({ link, first: NOTHING, onLink, ...options });
     this.#endLogin = beginLogin(() => this.client.link.stream.destroy());
   }
 

@@ -3,7 +3,7 @@
  * at the login, but after a move the server knows it by another. Spec: SIGNAL-1
  */
 import { randomInt } from "node:crypto";
-import { Cancels, type Landing } from "./cancels.ts";
+import { Cancels, type CancelDone } from "./cancels.ts";
 
 /** No server's ids reach this range. Aliases are random, so that two connectors do not hand out the same one. */
 const ALIASES = { min: 0x70_00_00_00, max: 0x7f_ff_ff_ff };
@@ -13,7 +13,7 @@ const MAX_FORMER_IDS = 16;
 const LINGER_MS = 60_000;
 
 /** One session's ids. Only `SessionIds` may change `at`. */
-export interface Seat {
+export interface SessionIdEntry {
   /** The id that the client got at the login. */
   readonly shownId: number;
   /** Whether the client connected through the readers' port. */
@@ -26,21 +26,21 @@ export interface Seat {
    */
   hasReadId: boolean;
   /** The session's current server and its id there. It is null between the save and the restore. */
-  at: Place | null;
+  at: SessionLocation | null;
   formerIds: number[];
   /** PostgreSQL's BackendKeyData in hex: the one that the client has, and the one of the current server. */
   cancelKeys?: { shown: string; current: string } | undefined;
 }
 
 /** What the other connector processes of this host know about a session. */
-export type SharedSeat = Omit<Seat, "cancels">;
+export type SharedSessionIdEntry = Omit<SessionIdEntry, "cancels">;
 
-export interface Place {
+export interface SessionLocation {
   member: string;
   id: number;
 }
 
-export type Meaning =
+export type IdResolution =
   /**
    * If `id` differs from the id that was named, the result is valid only if the server has no other session with the
    * named id.
@@ -49,7 +49,7 @@ export type Meaning =
   /** The text has at most 128 characters and no quotes, because it is embedded in SQL. */
   | { kind: "refused"; text: string };
 
-export function ambiguous(named: number): string {
+export function formatAmbiguousIdError(named: number): string {
   return `the connector refuses id ${named}: it may mean two sessions. For the one that has it on this server, write ${named} + 0`;
 }
 
@@ -61,18 +61,18 @@ export class SessionIds {
    * Records cancels in the other connector processes. Returns null if there are no others, and rejects if one does not
    * respond.
    */
-  announceCancel: (places: Place[]) => Promise<Landing> | null = () => null;
-  #foreign: Seat[] = [];
-  readonly #seats = new Set<Seat>();
+  announceCancel: (locations: SessionLocation[]) => Promise<CancelDone> | null = () => null;
+  #foreign: SessionIdEntry[] = [];
+  readonly #entries = new Set<SessionIdEntry>();
   /** The sessions by every id that they have had. */
-  readonly #byId = new Map<number, Set<Seat>>();
+  readonly #byId = new Map<number, Set<SessionIdEntry>>();
 
   /**
    * Returns the id for a new client's greeting: the server's id, or an alias if the client of a moved session already
    * has that id.
    */
-  toShow(id: number): number {
-    const isTaken = this.#with(id).some((seat) => seat.shownId === id && seat.at?.id !== id);
+  chooseShownId(id: number): number {
+    const isTaken = this.#lookUp(id).some((entry) => entry.shownId === id && entry.at?.id !== id);
     if (!isTaken) return id;
     for (;;) {
       const alias = randomInt(ALIASES.min, ALIASES.max);
@@ -80,67 +80,69 @@ export class SessionIds {
     }
   }
 
-  add(about: Pick<Seat, "shownId" | "isReader" | "user" | "cancelKeys"> & { at: Place }): Seat {
-    const seat = { ...about, cancels: new Cancels(), hasReadId: false, formerIds: [] };
-    this.#seats.add(seat);
+  add(
+    fields: Pick<SessionIdEntry, "shownId" | "isReader" | "user" | "cancelKeys"> & { at: SessionLocation },
+  ): SessionIdEntry {
+    const entry = { ...fields, cancels: new Cancels(), hasReadId: false, formerIds: [] };
+    this.#entries.add(entry);
     this.version += 1;
-    this.#index(seat);
-    return seat;
+    this.#index(entry);
+    return entry;
   }
 
   /** `to` is null when the session has left its server. */
-  move(seat: Seat, to: Place | null): void {
-    if (!this.#seats.has(seat)) return;
-    this.#unindex(seat);
-    if (seat.at) seat.formerIds = [seat.at.id, ...seat.formerIds].slice(0, MAX_FORMER_IDS);
-    seat.at = to;
+  move(entry: SessionIdEntry, to: SessionLocation | null): void {
+    if (!this.#entries.has(entry)) return;
+    this.#unindex(entry);
+    if (entry.at) entry.formerIds = [entry.at.id, ...entry.formerIds].slice(0, MAX_FORMER_IDS);
+    entry.at = to;
     this.version += 1;
-    this.#index(seat);
+    this.#index(entry);
   }
 
   /** `isRunning` means that the server may still be working on a request, so the ids stay known for a while. */
-  remove(seat: Seat, isRunning: boolean): void {
-    this.#seats.delete(seat);
+  remove(entry: SessionIdEntry, isRunning: boolean): void {
+    this.#entries.delete(entry);
     this.version += 1;
-    seat.cancels.onLanded = () => {};
-    if (isRunning) setTimeout(() => this.#unindex(seat), LINGER_MS).unref();
-    else this.#unindex(seat);
+    entry.cancels.onDone = () => {};
+    if (isRunning) setTimeout(() => this.#unindex(entry), LINGER_MS).unref();
+    else this.#unindex(entry);
   }
 
-  shared(): SharedSeat[] {
-    return Array.from(this.#seats, ({ cancels: _cancels, ...seat }) => seat);
+  shared(): SharedSessionIdEntry[] {
+    return Array.from(this.#entries, ({ cancels: _cancels, ...entry }) => entry);
   }
 
   /**
    * Replaces the list of the other processes' sessions. Their ids are translated like those of this process.
    * Spec: PROC-4
    */
-  setForeign(seats: SharedSeat[]): void {
-    for (const seat of this.#foreign) this.#unindex(seat);
-    this.#foreign = seats.map((seat) => ({ ...seat, cancels: new Cancels() }));
-    for (const seat of this.#foreign) this.#index(seat);
+  setForeign(entries: SharedSessionIdEntry[]): void {
+    for (const entry of this.#foreign) this.#unindex(entry);
+    this.#foreign = entries.map((entry) => ({ ...entry, cancels: new Cancels() }));
+    for (const entry of this.#foreign) this.#index(entry);
   }
 
   /** Records the cancels that another process is about to send. */
-  cancelAt(places: Place[]): Landing {
-    return landingOfAll(places.map((at) => this.#holder(at.id, { at })?.cancels.add()));
+  cancelAt(locations: SessionLocation[]): CancelDone {
+    return combineCancels(locations.map((at) => this.#findOwner(at.id, { at })?.cancels.add()));
   }
 
   /** Finds the session for the key of a CancelRequest, which begins with the process id. */
-  withCancelKey(key: Buffer): Seat | undefined {
+  findByCancelKey(key: Buffer): SessionIdEntry | undefined {
     const shown = key.toString("hex");
     return key.length < 4
       ? undefined
-      : this.#with(key.readInt32BE(0)).find(({ cancelKeys }) => cancelKeys?.shown === shown);
+      : this.#lookUp(key.readInt32BE(0)).find(({ cancelKeys }) => cancelKeys?.shown === shown);
   }
 
-  resolve(named: number, asker: Seat): Meaning {
-    const holder = this.#holder(named, asker);
-    const [meant, rival] = this.#othersKnownAs(named, asker, holder);
+  resolve(named: number, sender: SessionIdEntry): IdResolution {
+    const owner = this.#findOwner(named, sender);
+    const [meant, secondMatch] = this.#othersKnownAs(named, sender, owner);
     if (!meant) return { kind: "session", id: named };
-    const isHeld = holder !== undefined && (holder !== asker || isKnownAs(asker, named));
-    if (rival || isHeld) return { kind: "refused", text: ambiguous(named) };
-    if (meant.at && meant.at.member === asker.at?.member) return { kind: "session", id: meant.at.id };
+    const isOwned = owner !== undefined && (owner !== sender || isKnownAs(sender, named));
+    if (secondMatch || isOwned) return { kind: "refused", text: formatAmbiguousIdError(named) };
+    if (meant.at && meant.at.member === sender.at?.member) return { kind: "session", id: meant.at.id };
     return {
       kind: "refused",
       text: `the connector cannot reach the session with id ${named}: it is not on this server`,
@@ -151,58 +153,59 @@ export class SessionIds {
    * Records a cancel for the session that now has this id on the sender's server. With null, it records one for every
    * other session there.
    */
-  cancel(id: number | null, asker: Seat): Landing {
-    const isBeside = (seat: Seat): boolean => seat !== asker && seat.at?.member === asker.at?.member;
-    const seats = id === null ? [...this.#seats].filter(isBeside) : [this.#holder(id, asker)];
-    return landingOfAll(seats.map((seat) => seat?.cancels.add(id !== null)));
+  cancel(id: number | null, sender: SessionIdEntry): CancelDone {
+    const isOnSameServer = (entry: SessionIdEntry): boolean =>
+      entry !== sender && entry.at?.member === sender.at?.member;
+    const entries = id === null ? [...this.#entries].filter(isOnSameServer) : [this.#findOwner(id, sender)];
+    return combineCancels(entries.map((entry) => entry?.cancels.add(id !== null)));
   }
 
-  #holder(id: number, asker: Pick<Seat, "at">): Seat | undefined {
-    const holders = this.#with(id).filter(({ at }) => at?.id === id && at.member === asker.at?.member);
-    return holders.find((seat) => this.#seats.has(seat)) ?? holders[0];
+  #findOwner(id: number, sender: Pick<SessionIdEntry, "at">): SessionIdEntry | undefined {
+    const owners = this.#lookUp(id).filter(({ at }) => at?.id === id && at.member === sender.at?.member);
+    return owners.find((entry) => this.#entries.has(entry)) ?? owners[0];
   }
 
-  #othersKnownAs(named: number, asker: Seat, holder: Seat | undefined): Seat[] {
-    const others = this.#with(named).filter((seat) => {
-      if (seat.at?.id !== named) return true;
+  #othersKnownAs(named: number, sender: SessionIdEntry, owner: SessionIdEntry | undefined): SessionIdEntry[] {
+    const others = this.#lookUp(named).filter((entry) => {
+      if (entry.at?.id !== named) return true;
       // Each server assigns its own ids, so a session on another server may have this id too. A driver cancels with the
       // same account and port as the session, so only such a session can be meant.
-      const isOfDriver = seat.user === asker.user && (seat.isReader === asker.isReader || !holder);
-      return isOfDriver && seat.at.member !== asker.at?.member;
+      const couldBeSameDriver = entry.user === sender.user && (entry.isReader === sender.isReader || !owner);
+      return couldBeSameDriver && entry.at.member !== sender.at?.member;
     });
-    const known = others.filter((seat) => isKnownAs(seat, named));
+    const known = others.filter((entry) => isKnownAs(entry, named));
     // A client that never asked for its id may still have read it, through a function or from the server's process
     // list.
-    return known.length > 0 || (holder && isKnownAs(holder, named)) ? known : others;
+    return known.length > 0 || (owner && isKnownAs(owner, named)) ? known : others;
   }
 
-  #with(id: number): Seat[] {
+  #lookUp(id: number): SessionIdEntry[] {
     return [...(this.#byId.get(id) ?? [])];
   }
 
-  #index(seat: Seat): void {
-    for (const id of idsOf(seat)) this.#byId.set(id, (this.#byId.get(id) ?? new Set()).add(seat));
+  #index(entry: SessionIdEntry): void {
+    for (const id of listIds(entry)) this.#byId.set(id, (this.#byId.get(id) ?? new Set()).add(entry));
   }
 
-  #unindex(seat: Seat): void {
-    for (const id of idsOf(seat)) {
-      const seats = this.#byId.get(id);
-      seats?.delete(seat);
-      if (seats?.size === 0) this.#byId.delete(id);
+  #unindex(entry: SessionIdEntry): void {
+    for (const id of listIds(entry)) {
+      const entries = this.#byId.get(id);
+      entries?.delete(entry);
+      if (entries?.size === 0) this.#byId.delete(id);
     }
   }
 }
 
-function landingOfAll(landings: (Landing | undefined)[]): Landing {
+function combineCancels(callbacks: (CancelDone | undefined)[]): CancelDone {
   return (hasFailed) => {
-    for (const landing of landings) landing?.(hasFailed);
+    for (const done of callbacks) done?.(hasFailed);
   };
 }
 
-function idsOf({ shownId, formerIds, at }: Seat): number[] {
+function listIds({ shownId, formerIds, at }: SessionIdEntry): number[] {
   return [shownId, ...formerIds, ...(at ? [at.id] : [])];
 }
 
-function isKnownAs(seat: Seat, id: number): boolean {
-  return seat.shownId === id || seat.hasReadId;
+function isKnownAs(entry: SessionIdEntry, id: number): boolean {
+  return entry.shownId === id || entry.hasReadId;
 }

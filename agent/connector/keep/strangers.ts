@@ -4,15 +4,15 @@
  */
 
 /** The same as the default of PostgreSQL's `authentication_timeout`. */
-const LOGIN_MS = 60_000;
+const LOGIN_TIMEOUT_MS = 60_000;
 const MAX_LOGINS = 2_000;
 /**
  * The signature of a TLS handshake blocks the event loop for some milliseconds, and all that are due run in the same
  * iteration.
  */
-const HANDSHAKES_AT_A_TIME = 32;
+const MAX_CONCURRENT_HANDSHAKES = 32;
 /** A handshake that takes longer than this is closed if others are waiting. */
-const HANDSHAKE_MS = 3_000;
+const HANDSHAKE_TIMEOUT_MS = 3_000;
 
 /** The functions that evict the pending logins, oldest first. */
 const logins = new Set<() => void>();
@@ -30,7 +30,7 @@ export function beginLogin(close: () => void): () => void {
     end();
     close();
   };
-  const timer = setTimeout(evict, LOGIN_MS);
+  const timer = setTimeout(evict, LOGIN_TIMEOUT_MS);
   const [oldest] = logins;
   if (logins.size >= MAX_LOGINS) oldest?.();
   logins.add(evict);
@@ -62,9 +62,9 @@ export function queueHandshake(handshake: Handshake): () => void {
 
 function beginHandshakes(): void {
   for (const handshake of waiting) {
-    if (running.size >= HANDSHAKES_AT_A_TIME) return;
+    if (running.size >= MAX_CONCURRENT_HANDSHAKES) return;
     waiting.delete(handshake);
-    const timer = setTimeout(() => (waiting.size > 0 ? handshake.close() : timer.refresh()), HANDSHAKE_MS);
+    const timer = setTimeout(() => (waiting.size > 0 ? handshake.close() : timer.refresh()), HANDSHAKE_TIMEOUT_MS);
     running.set(handshake, timer);
     handshake.begin();
   }

@@ -6,19 +6,19 @@ import type { ChildMessage } from "../../process/child-side.ts";
 import type { MessageSocket } from "../../process/message-socket.ts";
 import type { FromConnector, ToConnector } from "./messages.ts";
 
-const MAX_WAITING_LINES = 200;
+const MAX_BUFFERED_LINES = 200;
 
 export type AgentSocket = MessageSocket<ToConnector, FromConnector | ChildMessage>;
 
 export class AgentLink {
   onMessage: (message: ToConnector) => void = () => {};
   #agent: AgentSocket | null = null;
-  #leftMs = 0;
-  readonly #waiting: ChildMessage[] = [];
+  #disconnectedMs = 0;
+  readonly #bufferedLines: ChildMessage[] = [];
 
   /** How long no agent has been connected, or null if one is connected. */
   get absentMs(): number | null {
-    return this.#agent ? null : awakeMs() - this.#leftMs;
+    return this.#agent ? null : awakeMs() - this.#disconnectedMs;
   }
 
   /** Replaces the current agent. Unread messages from the previous agent are discarded. */
@@ -27,14 +27,15 @@ export class AgentLink {
     this.#agent = agent;
     agent.onMessage = (message) => this.onMessage(message);
     agent.socket.once("close", () => {
-      if (this.#agent === agent) [this.#agent, this.#leftMs] = [null, awakeMs()];
+      if (this.#agent === agent) [this.#agent, this.#disconnectedMs] = [null, awakeMs()];
     });
-    for (const line of this.#waiting.splice(0)) agent.send(line);
+    for (const line of this.#bufferedLines.splice(0)) agent.send(line);
   }
 
   readonly send = (message: FromConnector | ChildMessage): void => {
     if (this.#agent) this.#agent.send(message);
-    else if (message.kind === "log" && this.#waiting.length < MAX_WAITING_LINES) this.#waiting.push(message);
+    else if (message.kind === "log" && this.#bufferedLines.length < MAX_BUFFERED_LINES)
+      this.#bufferedLines.push(message);
   };
 
   /** Probes with a write, because the kernel knows that the agent has exited before this process reads the EOF. */

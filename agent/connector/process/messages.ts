@@ -4,7 +4,7 @@ import type { SessionMoves } from "#shared/domain/kept-sessions.ts";
 import type { ConnectorOrders, ConnectorReport, Route } from "#shared/domain/messages.ts";
 import type { zConnector } from "../../config/keys.ts";
 
-export interface Start {
+export interface ConnectorStart {
   kind: "start";
   /** Identifies the program and its configuration. */
   build: string;
@@ -29,11 +29,11 @@ export interface ConnectorFiles {
 }
 
 /** The first message on a connection to a connector's socket says what that connection is for. */
-export type Greeting = { kind: "agent" } | { kind: "sibling" } | { kind: "pass-ports"; host: string };
+export type ConnectorGreeting = { kind: "agent" } | { kind: "sibling" } | { kind: "pass-ports"; host: string };
 
 export type ToConnector =
-  | Start
-  | Greeting
+  | ConnectorStart
+  | ConnectorGreeting
   | { kind: "files"; build: string; files: ConnectorFiles }
   | { kind: "orders"; orders: ConnectorOrders; isWatched: boolean }
   /** The routes' validity counts from `sentBootMs`, however late this message is read. */

@@ -14,7 +14,7 @@ const HANDOVER_TIMEOUT_MS = 10_000;
  * Node passes descriptors only over an IPC channel that a process has had since its start, so a short-lived helper
  * process sends them. It sends bare handles, because a `net.Server` would accept clients.
  */
-const SENDER = `let left = process.argv.length - 1;
+const SENDER_SCRIPT = `let left = process.argv.length - 1;
 for (const fd of process.argv.slice(1).map(Number))
   process.send(fd, new net.Socket({ fd, readable: false })._handle, () => --left || process.disconnect());`;
 
@@ -22,7 +22,7 @@ for (const fd of process.argv.slice(1).map(Number))
 export function sendPorts(channel: Socket, descriptors: number[], log: ConnectorLog): void {
   // The connector's account may have no access to `process.execPath`.
   const file = existsSync(process.execPath) ? process.execPath : "/proc/self/exe";
-  const args = ["-e", SENDER, ...descriptors.map((_, index) => String(4 + index))];
+  const args = ["-e", SENDER_SCRIPT, ...descriptors.map((_, index) => String(4 + index))];
   startProcess(
     { file, args, env: { ...process.env, NODE_CHANNEL_FD: "3" } },
     { cwd: "/", stdio: ["ignore", "ignore", "ignore", channel, ...descriptors], timeout: HANDOVER_TIMEOUT_MS },

@@ -6,38 +6,38 @@ import { createServer, type Socket } from "node:net";
 import { dropRoot } from "../../os/account.ts";
 import { bootNowMs } from "../../os/clocks.ts";
 import { Deadline } from "../../os/deadline.ts";
-import { systemNames } from "../../os/name-service.ts";
-import { listenIn } from "../../os/private-socket.ts";
+import { makeSystemNameService } from "../../os/name-service.ts";
+import { listenOnPrivateSocket } from "../../os/private-socket.ts";
 import { pause, until } from "../../os/wait.ts";
 import type { ChildLog } from "../../process/child-side.ts";
-import { keepCompiled } from "../../process/compile-cache.ts";
+import { saveCompileCache } from "../../process/compile-cache.ts";
 import { connectorSocketName, dialConnector } from "../../process/connector-sockets.ts";
 import { crash } from "../../process/faults.ts";
-import { staySmall } from "../../process/memory.ts";
+import { limitMemoryUse } from "../../process/memory.ts";
 import { MessageSocket } from "../../process/message-socket.ts";
 import { Carrier } from "../carrier/carrier.ts";
 import { chunkClock } from "../chunk-clock.ts";
 import { Connector } from "../connector.ts";
-import { keepingOf } from "../keep/configure.ts";
+import { configureKeeping } from "../keep/configure.ts";
 import { MYSQL_PROTOCOL } from "../protocol/mysql.ts";
 import { POSTGRES_PROTOCOL } from "../protocol/postgres.ts";
 import type { AgentLink, AgentSocket } from "./agent-link.ts";
-import type { ConnectorFiles, ConnectorStatus, Start, ToConnector } from "./messages.ts";
+import type { ConnectorFiles, ConnectorStatus, ConnectorStart, ToConnector } from "./messages.ts";
 import { choosePorts, sendPorts } from "./ports.ts";
 import { Siblings, type SiblingSocket } from "./siblings.ts";
 
 const DIAL_TIMEOUT_MS = 1_000;
 const TICK_MS = 250;
-const LISTEN_AGAIN_MS = 1_000;
+const LISTEN_RETRY_MS = 1_000;
 const CLOSE_TIMEOUT_MS = 500;
 /**
  * Matches how long setup waits for an agent that it restarts. After that the connector exits, so that clients try
  * another host.
  */
-const WITHOUT_AGENT_MS = 30_000;
+const AGENT_ABSENCE_TIMEOUT_MS = 30_000;
 
 export class ConnectorService {
-  readonly #start: Start;
+  readonly #start: ConnectorStart;
   readonly #agent: AgentLink;
   readonly #log: ChildLog;
   readonly #connector: Connector;
@@ -50,10 +50,10 @@ export class ConnectorService {
   #lastStatus = "";
   #isExiting = false;
 
-  constructor(start: Start, agent: AgentLink, log: ChildLog) {
+  constructor(start: ConnectorStart, agent: AgentLink, log: ChildLog) {
     const { keys, dataservice } = start;
     [this.#start, this.#agent, this.#log, this.#files] = [start, agent, log, start.files];
-    const keeping = keepingOf(keys, log, () => this.#files);
+    const keeping = configureKeeping(keys, log, () => this.#files);
     this.#siblings = new Siblings(keeping?.protocol.ids, (timeoutMs) => this.#drain(timeoutMs));
     this.#connector = new Connector({
       dataservice,
@@ -69,23 +69,23 @@ export class ConnectorService {
       keeping,
       dialTimeoutMs: DIAL_TIMEOUT_MS,
       protocol: keys.protocol === "mysql" ? MYSQL_PROTOCOL : POSTGRES_PROTOCOL,
-      lookup: systemNames(log).lookup,
+      lookup: makeSystemNameService(log).lookup,
       now: chunkClock(bootNowMs),
       onTrouble: () => agent.send({ kind: "trouble" }),
       // Deferred until all routes of the reply have taken effect.
       onHeld: () => queueMicrotask(() => this.#sendStatus(true)),
       log,
     });
-    agent.onMessage = (message) => this.#obey(message);
+    agent.onMessage = (message) => this.#handleMessage(message);
   }
 
   /** Clients that connect during the handover wait in the backlog of the sockets that both processes share. */
   async open(receiving: Promise<Socket[]>): Promise<void> {
     const { keys, stateDirectory, siblings, systemdSockets: fromSystemd } = this.#start;
-    const server = createServer((socket) => this.#greet(socket)).on("error", ({ message }) =>
+    const server = createServer((socket) => this.#acceptControlConnection(socket)).on("error", ({ message }) =>
       this.#log.error({ error: message }, "the next agent may not find this connector"),
     );
-    listenIn(server, stateDirectory, connectorSocketName(process.pid));
+    listenOnPrivateSocket(server, stateDirectory, connectorSocketName(process.pid));
     // If this agent has exited, the next one may have missed the socket that was just created, and would start a second
     // connector.
     if (!(await this.#agent.isAlive())) process.exit(0);
@@ -97,17 +97,17 @@ export class ConnectorService {
       sibling?.send({ kind: "sibling" });
       if (sibling) this.#siblings.add(sibling);
     }
-    keepCompiled();
+    saveCompileCache();
     await this.#siblings.drain(keys.drain_timeout_ms);
     const listen = () => this.#drainTimeout !== null || this.#listen(passed);
     const isListening = await listen();
     const obstacle = dropRoot();
     if (obstacle !== null) this.#log.warn({ obstacle }, "the connector runs as root");
     this.#sendStatus();
-    staySmall("connector");
+    limitMemoryUse("connector");
     setInterval(() => this.#tick(), TICK_MS);
     for (const name of ["SIGTERM", "SIGINT"]) process.on(name, () => void this.#exit(`it got ${name}`));
-    if (!isListening) await until({ everyMs: LISTEN_AGAIN_MS }, listen);
+    if (!isListening) await until({ everyMs: LISTEN_RETRY_MS }, listen);
   }
 
   async #listen(passed: Map<number, Socket>): Promise<boolean> {
@@ -128,7 +128,7 @@ export class ConnectorService {
     }
   }
 
-  #greet(socket: Socket): void {
+  #acceptControlConnection(socket: Socket): void {
     const messages: AgentSocket = new MessageSocket(socket);
     messages.onMessage = (greeting) => {
       if (greeting.kind === "agent") {
@@ -142,7 +142,7 @@ export class ConnectorService {
     };
   }
 
-  #obey(message: ToConnector): void {
+  #handleMessage(message: ToConnector): void {
     try {
       // After a configuration change, an old process keeps using files that the new configuration no longer names.
       if (message.kind === "files")
@@ -150,7 +150,7 @@ export class ConnectorService {
       if (message.kind === "stop") void this.#exit("its agent was stopped");
       if (message.kind === "orders") {
         this.#connector.isWatched = message.isWatched;
-        this.#connector.obey(message.orders);
+        this.#connector.applyOrders(message.orders);
       }
       if (message.kind === "routes") {
         this.#connector.setRoutes(message.routes, message.sentBootMs);
@@ -177,10 +177,10 @@ export class ConnectorService {
   }
 
   #tick(): void {
-    const timeoutMs = Math.max(WITHOUT_AGENT_MS, this.#start.keys.hold_timeout_ms);
+    const timeoutMs = Math.max(AGENT_ABSENCE_TIMEOUT_MS, this.#start.keys.hold_timeout_ms);
     if ((this.#agent.absentMs ?? 0) > timeoutMs) void this.#exit("no agent runs");
     if (this.#drainTimeout && !this.#connector.hasClients) void this.#exit("its last session has ended");
-    if (this.#drainTimeout?.isOver) void this.#exit("drain_timeout_ms is over");
+    if (this.#drainTimeout?.isExpired) void this.#exit("drain_timeout_ms is over");
     this.#siblings.shareSessions();
     this.#sendStatus();
   }

@@ -2,18 +2,18 @@
  * Links the connector processes of this host while an old one drains. A driver cancels a statement over a new
  * connection, which reaches the newest process, so each process must know the others' sessions. Spec: PROC-4
  */
-import { within } from "../../os/deadline.ts";
+import { withTimeout } from "../../os/deadline.ts";
 import type { MessageSocket } from "../../process/message-socket.ts";
-import { type Landing, landLater } from "../keep/cancels.ts";
-import type { Place, SessionIds, SharedSeat } from "../keep/session-ids.ts";
+import { type CancelDone, completeCancelLater } from "../keep/cancels.ts";
+import type { SessionLocation, SessionIds, SharedSessionIdEntry } from "../keep/session-ids.ts";
 
-const ANSWER_TIMEOUT_MS = 2_000;
+const RESPONSE_TIMEOUT_MS = 2_000;
 
-type Request = { kind: "drain"; timeoutMs: number } | { kind: "cancel"; places: Place[] };
+type SiblingRequest = { kind: "drain"; timeoutMs: number } | { kind: "cancel"; places: SessionLocation[] };
 type SiblingMessage =
   | { kind: "sibling" }
-  | { kind: "sessions"; seats: SharedSeat[] }
-  | (Request & { id: number })
+  | { kind: "sessions"; seats: SharedSessionIdEntry[] }
+  | (SiblingRequest & { id: number })
   | { kind: "done"; id: number }
   | { kind: "landed"; id: number; hasFailed: boolean | undefined };
 
@@ -21,13 +21,13 @@ export type SiblingSocket = MessageSocket<SiblingMessage, SiblingMessage>;
 
 interface Sibling {
   messages: SiblingSocket;
-  seats: SharedSeat[];
+  seats: SharedSessionIdEntry[];
   /**
    * Keyed by request id: `pending` holds this process's requests, and `cancels` holds the sibling's unfinished cancel
    * requests.
    */
-  awaited: Map<number, () => void>;
-  landings: Map<number, Landing>;
+  pending: Map<number, () => void>;
+  cancels: Map<number, CancelDone>;
 }
 
 export class Siblings {
@@ -45,14 +45,14 @@ export class Siblings {
   }
 
   add(messages: SiblingSocket): void {
-    const sibling: Sibling = { messages, seats: [], awaited: new Map(), landings: new Map() };
+    const sibling: Sibling = { messages, seats: [], pending: new Map(), cancels: new Map() };
     this.#all.add(sibling);
     messages.onMessage = (message) => this.#receive(sibling, message);
     messages.socket.once("close", () => {
       this.#all.delete(sibling);
-      for (const done of sibling.awaited.values()) done();
-      for (const land of sibling.landings.values()) landLater(land);
-      this.#index();
+      for (const done of sibling.pending.values()) done();
+      for (const markDone of sibling.cancels.values()) completeCancelLater(markDone);
+      this.#updateForeignSessions();
     });
     this.#sharedVersion = -1;
     this.shareSessions();
@@ -62,7 +62,7 @@ export class Siblings {
    * Resolves when all siblings have stopped listening, or on timeout. A hung sibling stops listening once it resumes.
    */
   async drain(timeoutMs: number): Promise<void> {
-    await this.#askAll({ kind: "drain", timeoutMs }, ++this.#lastId).catch(() => {});
+    await this.#requestAll({ kind: "drain", timeoutMs }, ++this.#lastId).catch(() => {});
   }
 
   /** Sends this process's sessions, if they have changed. */
@@ -72,20 +72,20 @@ export class Siblings {
     this.#sendAll({ kind: "sessions", seats: this.#ids.shared() });
   }
 
-  async #announce(places: Place[]): Promise<Landing> {
+  async #announce(places: SessionLocation[]): Promise<CancelDone> {
     const id = ++this.#lastId;
-    const land: Landing = (hasFailed) => this.#sendAll({ kind: "landed", id, hasFailed });
-    await this.#askAll({ kind: "cancel", places }, id).catch((error: unknown) => {
-      land(true);
+    const markDone: CancelDone = (hasFailed) => this.#sendAll({ kind: "landed", id, hasFailed });
+    await this.#requestAll({ kind: "cancel", places }, id).catch((error: unknown) => {
+      markDone(true);
       throw error;
     });
-    return land;
+    return markDone;
   }
 
-  async #askAll(request: Request, id: number): Promise<void> {
-    const answers = [...this.#all].map(({ awaited }) => new Promise<void>((resolve) => awaited.set(id, resolve)));
+  async #requestAll(request: SiblingRequest, id: number): Promise<void> {
+    const responses = [...this.#all].map(({ pending }) => new Promise<void>((resolve) => pending.set(id, resolve)));
     this.#sendAll({ ...request, id });
-    await within(Promise.all(answers), ANSWER_TIMEOUT_MS, "the other connectors");
+    await withTimeout(Promise.all(responses), RESPONSE_TIMEOUT_MS, "the other connectors");
   }
 
   #sendAll(message: SiblingMessage): void {
@@ -93,29 +93,29 @@ export class Siblings {
   }
 
   #receive(sibling: Sibling, message: SiblingMessage): void {
-    const { messages, awaited, landings } = sibling;
+    const { messages, pending, cancels } = sibling;
     switch (message.kind) {
       case "sessions":
         sibling.seats = message.seats;
-        return this.#index();
+        return this.#updateForeignSessions();
       case "drain":
         this.#onDrain(message.timeoutMs);
         this.shareSessions();
         return messages.send({ kind: "done", id: message.id });
       case "cancel":
-        if (this.#ids) landings.set(message.id, this.#ids.cancelAt(message.places));
+        if (this.#ids) cancels.set(message.id, this.#ids.cancelAt(message.places));
         return messages.send({ kind: "done", id: message.id });
       case "landed":
-        landings.get(message.id)?.(message.hasFailed);
-        return void landings.delete(message.id);
+        cancels.get(message.id)?.(message.hasFailed);
+        return void cancels.delete(message.id);
       case "done":
-        awaited.get(message.id)?.();
-        return void awaited.delete(message.id);
+        pending.get(message.id)?.();
+        return void pending.delete(message.id);
       case "sibling":
     }
   }
 
-  #index(): void {
+  #updateForeignSessions(): void {
     this.#ids?.setForeign([...this.#all].flatMap(({ seats }) => seats));
   }
 }

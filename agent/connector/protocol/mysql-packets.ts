@@ -6,7 +6,7 @@ export const ERROR_PACKET = 0xff;
 /** A payload of this length is continued by the next packet. */
 export const FULL_PAYLOAD = 0xff_ff_ff;
 
-export function packetOf(sequence: number, payload: Buffer): Buffer {
+export function buildPacket(sequence: number, payload: Buffer): Buffer {
   const header = Buffer.from([0, 0, 0, sequence % 256]);
   header.writeUIntLE(payload.length, 0, 3);
   return Buffer.concat([header, payload]);
@@ -15,10 +15,10 @@ export function packetOf(sequence: number, payload: Buffer): Buffer {
 export function errorPacket(sequence: number, error: { code: number; sqlState: string; text: string }): Buffer {
   const head = Buffer.from([ERROR_PACKET, 0, 0]);
   head.writeUInt16LE(error.code, 1);
-  return packetOf(sequence, Buffer.concat([head, Buffer.from(`#${error.sqlState}${error.text}`, "utf8")]));
+  return buildPacket(sequence, Buffer.concat([head, Buffer.from(`#${error.sqlState}${error.text}`, "utf8")]));
 }
 
-export interface Head {
+export interface PacketHead {
   sequence: number;
   /**
    * Whether the previous packet had sequence number 255 and was not the empty packet that ends a file. If so, sequence
@@ -35,7 +35,7 @@ export interface Head {
  * What to do with a packet. A buffer replaces `payload`. `hold` buffers this packet and all later ones, and the handler
  * sees it again on the next call.
  */
-export type Verdict = Buffer | "pass" | "drop" | "hold";
+export type PacketAction = Buffer | "pass" | "drop" | "hold";
 
 /**
  * Splits one direction of a connection into packets. Continuation packets are forwarded or dropped together with the
@@ -43,32 +43,32 @@ export type Verdict = Buffer | "pass" | "drop" | "hold";
  */
 export class PacketRelay {
   readonly #headBytes: number;
-  readonly #judge: (head: Head) => Verdict;
-  readonly #kept = new ByteQueue();
+  readonly #handler: (head: PacketHead) => PacketAction;
+  readonly #queue = new ByteQueue();
   /** The bytes still to come of a packet that has already been handled. */
-  #left = 0;
+  #remainingBytes = 0;
   #isDropping = false;
   #isContinued = false;
   #isWrapped = false;
   #isHolding = false;
 
   /** `headBytes` is how much of a payload is buffered before the handler is called. The rest is streamed. */
-  constructor(headBytes: number, judge: (head: Head) => Verdict) {
+  constructor(headBytes: number, handler: (head: PacketHead) => PacketAction) {
     this.#headBytes = headBytes;
-    this.#judge = judge;
+    this.#handler = handler;
   }
 
   get isHolding(): boolean {
     return this.#isHolding;
   }
 
-  get isAtBorder(): boolean {
-    return this.#kept.length === 0 && this.#left === 0 && !this.#isContinued;
+  get isAtPacketBoundary(): boolean {
+    return this.#queue.length === 0 && this.#remainingBytes === 0 && !this.#isContinued;
   }
 
   /** Processes the next bytes, and returns those to forward now. The result may share memory with `chunk`. */
   pass(chunk: Buffer): Buffer {
-    return this.#kept.feed(chunk, (bytes, passed) => this.#scan(bytes, passed));
+    return this.#queue.feed(chunk, (bytes, passed) => this.#scan(bytes, passed));
   }
 
   /** Appends the bytes to forward to `passed`, and returns the number of bytes consumed. */
@@ -76,22 +76,22 @@ export class PacketRelay {
     let from = 0;
     let at = 0;
     for (;;) {
-      const skipped = Math.min(this.#left, bytes.length - at);
-      this.#left -= skipped;
+      const skipped = Math.min(this.#remainingBytes, bytes.length - at);
+      this.#remainingBytes -= skipped;
       at += skipped;
       if (this.#isDropping) from = at;
-      const head = this.#headAt(bytes, at);
+      const head = this.#readHead(bytes, at);
       if (!head) break;
-      const verdict = this.#decide(head);
-      if (verdict === "hold") break;
+      const action = this.#decide(head);
+      if (action === "hold") break;
       const end = at + HEADER_BYTES + head.payload.length;
-      if (verdict !== "pass") {
+      if (action !== "pass") {
         passed.push(bytes.subarray(from, at));
         from = end;
       }
-      if (typeof verdict !== "string") {
-        const packet = packetOf(head.sequence, verdict);
-        packet.writeUIntLE(verdict.length + this.#left, 0, 3);
+      if (typeof action !== "string") {
+        const packet = buildPacket(head.sequence, action);
+        packet.writeUIntLE(action.length + this.#remainingBytes, 0, 3);
         passed.push(packet);
       }
       at = end;
@@ -101,7 +101,7 @@ export class PacketRelay {
   }
 
   /** Returns null until enough of the packet has arrived. */
-  #headAt(bytes: Buffer, at: number): Head | null {
+  #readHead(bytes: Buffer, at: number): PacketHead | null {
     const start = at + HEADER_BYTES;
     if (start > bytes.length) return null;
     const length = bytes.readUIntLE(at, 3);
@@ -115,15 +115,15 @@ export class PacketRelay {
     };
   }
 
-  #decide(head: Head): Verdict {
+  #decide(head: PacketHead): PacketAction {
     const asBefore = this.#isDropping ? "drop" : "pass";
-    const verdict = this.#isContinued ? asBefore : this.#judge(head);
-    this.#isHolding = verdict === "hold";
-    if (this.#isHolding) return verdict;
-    this.#left = head.length - head.payload.length;
-    this.#isDropping = verdict === "drop";
+    const action = this.#isContinued ? asBefore : this.#handler(head);
+    this.#isHolding = action === "hold";
+    if (this.#isHolding) return action;
+    this.#remainingBytes = head.length - head.payload.length;
+    this.#isDropping = action === "drop";
     this.#isWrapped = head.sequence === 255 && (head.length > 0 || this.#isContinued);
     this.#isContinued = head.length === FULL_PAYLOAD;
-    return verdict;
+    return action;
   }
 }

@@ -8,15 +8,22 @@
  */
 import { randomBytes } from "node:crypto";
 import { NOTHING } from "../bytes.ts";
-import { ERROR_PACKET, errorPacket, type Head, packetOf, PacketRelay, type Verdict } from "./mysql-packets.ts";
+import {
+  ERROR_PACKET,
+  errorPacket,
+  type PacketHead,
+  buildPacket,
+  PacketRelay,
+  type PacketAction,
+} from "./mysql-packets.ts";
 import type { ReadOnlyFilter, SessionEnds } from "./wire-protocol.ts";
 
 const CLIENT_COMPRESS = 1 << 5;
 const CLIENT_SSL = 1 << 11;
 const CLIENT_ZSTD = 1 << 26;
 const CLIENT_QUERY_ATTRIBUTES = 1 << 27;
-export const HIDE_PACKETS = CLIENT_COMPRESS | CLIENT_SSL | CLIENT_ZSTD;
-export const ASKS_TO_HIDE = "the client asks for TLS or compression";
+export const OPAQUE_CAPABILITIES = CLIENT_COMPRESS | CLIENT_SSL | CLIENT_ZSTD;
+export const WANTS_TLS_OR_COMPRESSION = "the client asks for TLS or compression";
 
 /** How much of each payload is inspected. */
 const HEAD_BYTES = 1_024;
@@ -34,7 +41,7 @@ const ERROR_HEAD_BYTES = 9;
 /** ER_NOT_SUPPORTED_YET */
 const NOT_SUPPORTED = { code: 1_235, sqlState: "42000" };
 
-type Phase =
+type ReadOnlyPhase =
   | "greeting"
   /** A login or a reset is under way, and ends with OK or an error. Even one that fails may have reset the session. */
   | "resetting"
@@ -49,19 +56,19 @@ type Phase =
 /** Spec: READ-3 */
 export class MysqlReadOnly implements ReadOnlyFilter {
   readonly #ends: SessionEnds;
-  readonly #fromClient = new PacketRelay(HEAD_BYTES, (head) => this.#judgeClient(head));
-  readonly #fromServer = new PacketRelay(HEAD_BYTES, (head) => this.#judgeServer(head));
+  readonly #fromClient = new PacketRelay(HEAD_BYTES, (head) => this.#handleClientPacket(head));
+  readonly #fromServer = new PacketRelay(HEAD_BYTES, (head) => this.#handleServerPacket(head));
   /**
    * A deliberately invalid statement. The syntax error that quotes it marks the end of the earlier responses, so they
    * need not be parsed.
    */
   readonly #marker = `interrex_read_only_fallback_${randomBytes(8).toString("hex")}`;
-  #phase: Phase = "greeting";
+  #phase: ReadOnlyPhase = "greeting";
   #offered = 0;
   /** The capabilities that both sides have; null until the client has answered the greeting. */
   #agreed: number | null = null;
   /** The connector's own statement, to be sent after the client packets that are being forwarded. */
-  #own: Buffer = NOTHING;
+  #injected: Buffer = NOTHING;
 
   /** Pass `agreed`, the negotiated capabilities, for a session that has already logged in. */
   constructor(ends: SessionEnds, agreed: number | null = null) {
@@ -74,9 +81,9 @@ export class MysqlReadOnly implements ReadOnlyFilter {
 
   readonly toServer = (bytes: Buffer): Buffer => {
     const passed = this.#fromClient.pass(bytes);
-    const own = this.#own;
-    this.#own = NOTHING;
-    return Buffer.concat([passed, own]);
+    const injected = this.#injected;
+    this.#injected = NOTHING;
+    return Buffer.concat([passed, injected]);
   };
 
   readonly toClient = (bytes: Buffer): Buffer => {
@@ -85,38 +92,38 @@ export class MysqlReadOnly implements ReadOnlyFilter {
     return passed;
   };
 
-  #judgeClient(packet: Head): Verdict {
+  #handleClientPacket(packet: PacketHead): PacketAction {
     const phase = this.#phase;
     if (phase === "refused") return "drop";
     if (phase === "greeting") return "hold";
-    if (this.#agreed === null) return this.#judgeLogin(packet);
+    if (this.#agreed === null) return this.#handleLogin(packet);
     if (packet.sequence !== 0 || packet.isWrapped) return "pass";
     if (phase !== "writable" && phase !== "read-only") return "hold";
     const [command] = packet.payload;
     if (command === COM_QUIT) return "pass";
     if (command === COM_RESET_CONNECTION || command === COM_CHANGE_USER) {
-      if (phase === "read-only") return this.#ask(this.#marker, "draining");
+      if (phase === "read-only") return this.#injectQuery(this.#marker, "draining");
       this.#phase = "resetting";
       return "pass";
     }
-    if (phase === "writable") return this.#ask("SET SESSION TRANSACTION READ ONLY", "setting");
+    if (phase === "writable") return this.#injectQuery("SET SESSION TRANSACTION READ ONLY", "setting");
     if (packet.length <= HEAD_BYTES && (command === COM_QUERY || command === COM_STMT_PREPARE))
       keepReadOnly(packet.payload);
     return "pass";
   }
 
-  #judgeLogin({ sequence, payload }: Head): Verdict {
+  #handleLogin({ sequence, payload }: PacketHead): PacketAction {
     const wanted = payload.length < 4 ? 0 : payload.readUInt32LE(0);
-    if ((wanted & HIDE_PACKETS) !== 0) return this.#refuse(sequence + 1, ASKS_TO_HIDE);
+    if ((wanted & OPAQUE_CAPABILITIES) !== 0) return this.#refuse(sequence + 1, WANTS_TLS_OR_COMPRESSION);
     this.#agreed = wanted & this.#offered;
     return "pass";
   }
 
-  #judgeServer({ sequence, payload }: Head): Verdict {
+  #handleServerPacket({ sequence, payload }: PacketHead): PacketAction {
     const [kind] = payload;
     switch (this.#phase) {
       case "greeting":
-        if (kind === GREETING) this.#offered = withdrawOffers(payload);
+        if (kind === GREETING) this.#offered = stripCapabilities(payload);
         this.#phase = "resetting";
         return "pass";
       case "resetting":
@@ -139,14 +146,17 @@ export class MysqlReadOnly implements ReadOnlyFilter {
   }
 
   /** Sends a statement of the connector's own, and holds the client's packet until the server responds. */
-  #ask(statement: string, phase: Phase): Verdict {
+  #injectQuery(statement: string, phase: ReadOnlyPhase): PacketAction {
     const attributes = ((this.#agreed ?? 0) & CLIENT_QUERY_ATTRIBUTES) === 0 ? "" : NO_ATTRIBUTES;
-    this.#own = packetOf(0, Buffer.concat([Buffer.of(COM_QUERY), Buffer.from(attributes + statement, "latin1")]));
+    this.#injected = buildPacket(
+      0,
+      Buffer.concat([Buffer.of(COM_QUERY), Buffer.from(attributes + statement, "latin1")]),
+    );
     this.#phase = phase;
     return "hold";
   }
 
-  #refuse(sequence: number, why: string): Verdict {
+  #refuse(sequence: number, why: string): PacketAction {
     this.#phase = "refused";
     this.#ends.refuse(fallbackRefusal(sequence, why));
     return "drop";
@@ -159,19 +169,19 @@ export function fallbackRefusal(sequence: number, why: string): Buffer {
 }
 
 /** Removes TLS and compression from the server's greeting in place, and returns the remaining capabilities. */
-function withdrawOffers(greeting: Buffer): number {
+function stripCapabilities(greeting: Buffer): number {
   // The server version is NUL-terminated. The connection id, 8 bytes of the challenge and a filler follow it.
   const low = greeting.indexOf(0, 1) + 14;
   const high = low + 5;
   if (greeting.length < high + 2) return 0;
-  const offered = (greeting.readUInt16LE(low) | (greeting.readUInt16LE(high) << 16)) & ~HIDE_PACKETS;
+  const offered = (greeting.readUInt16LE(low) | (greeting.readUInt16LE(high) << 16)) & ~OPAQUE_CAPABILITIES;
   greeting.writeUInt16LE(offered & 0xffff, low);
   greeting.writeUInt16LE(offered >>> 16, high);
   return offered;
 }
 
 /** Matches only statements without quotes, so that no string value is ever changed. */
-const ABOUT_TRANSACTIONS = /^\s*(?:\/\*[^*]*\*\/\s*)?(?:set|start)\s[^'"`]*$/i;
+const SET_OR_START = /^\s*(?:\/\*[^*]*\*\/\s*)?(?:set|start)\s[^'"`]*$/i;
 const READ_WRITE = /(\btransaction\s[\w\s,]*\bread\s+)write\b/gi;
 
 /**
@@ -181,5 +191,5 @@ const READ_WRITE = /(\btransaction\s[\w\s,]*\bread\s+)write\b/gi;
 function keepReadOnly(payload: Buffer): void {
   const start = payload.toString("latin1", 1, 3) === NO_ATTRIBUTES ? 3 : 1;
   const statement = payload.toString("latin1", start);
-  if (ABOUT_TRANSACTIONS.test(statement)) payload.write(statement.replaceAll(READ_WRITE, "$1ONLY "), start, "latin1");
+  if (SET_OR_START.test(statement)) payload.write(statement.replaceAll(READ_WRITE, "$1ONLY "), start, "latin1");
 }

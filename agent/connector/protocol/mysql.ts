@@ -4,7 +4,7 @@
  */
 import { ERROR_PACKET, errorPacket, HEADER_BYTES } from "./mysql-packets.ts";
 import { MysqlReadOnly } from "./mysql-read-only.ts";
-import type { FirstAnswer, WireProtocol } from "./wire-protocol.ts";
+import type { FirstResponse, WireProtocol } from "./wire-protocol.ts";
 import { closeWith, type ClientError } from "../refusal.ts";
 
 /** ER_SERVER_SHUTDOWN: tells drivers that trying again can help. */
@@ -16,13 +16,13 @@ export const MYSQL_PROTOCOL: WireProtocol = {
   resendable: () => 0,
   // There is no separate cancel request: `KILL QUERY` is an ordinary statement.
   isCancel: () => false,
-  readFirstAnswer,
+  readFirstResponse,
   refuse: (client, _early, refusal) => closeWith(client, encodeRefusal(refusal)),
   readOnly: (ends) => new MysqlReadOnly(ends),
 };
 
 /** "Too many connections" (error 1040) counts as a response, because the client must see it. */
-function readFirstAnswer(bytes: Buffer): FirstAnswer {
+function readFirstResponse(bytes: Buffer): FirstResponse {
   if (bytes.length <= HEADER_BYTES) return { kind: "incomplete" };
   if (bytes[HEADER_BYTES] !== ERROR_PACKET) return { kind: "answer" };
   if (bytes.length < HEADER_BYTES + 3) return { kind: "incomplete" };

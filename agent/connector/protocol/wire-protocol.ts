@@ -11,7 +11,7 @@ export interface WireProtocol {
   /** Whether a client's first bytes are a complete request to cancel another connection's statement. */
   isCancel: (early: Buffer) => boolean;
   /** Classifies a server's first bytes as a real response, or as an error that means "not ready yet". */
-  readFirstAnswer: (bytes: Buffer) => FirstAnswer;
+  readFirstResponse: (bytes: Buffer) => FirstResponse;
   /** Refuses `client`, which has sent `early` so far, and closes it. Owns the socket from now on. */
   refuse: (client: Socket, early: Buffer, refusal: ClientError) => void;
   /** Creates the filter for one reader's session on the primary. */
@@ -19,12 +19,12 @@ export interface WireProtocol {
 }
 
 /** Transforms the bytes of one direction. It is called with the chunks in order. */
-export type Edit = (bytes: Buffer) => Buffer;
+export type ChunkTransform = (bytes: Buffer) => Buffer;
 
 /** Makes a session read-only. Spec: READ-3 */
 export interface ReadOnlyFilter {
-  toServer: Edit;
-  toClient?: Edit;
+  toServer: ChunkTransform;
+  toClient?: ChunkTransform;
   /** Whether client bytes are held back until the server responds. Reading from the client pauses meanwhile. */
   isHolding?: () => boolean;
 }
@@ -41,7 +41,7 @@ export interface SessionEnds {
 // The classification of a server's first message. An error that only means "not ready yet" does not count as a
 // response: the client has received nothing, so it can wait for a server that is ready.
 
-export type FirstAnswer =
+export type FirstResponse =
   /** More bytes are needed to rule out `not-now`. */
   | { kind: "incomplete" }
   /** Anything else: it must reach the client. */
@@ -50,25 +50,25 @@ export type FirstAnswer =
   | { kind: "not-now"; sqlState: string };
 
 /** admin_shutdown, crash_shutdown, cannot_connect_now */
-const NOT_NOW = new Set(["57P01", "57P02", "57P03"]);
+const NOT_READY_SQLSTATES = new Set(["57P01", "57P02", "57P03"]);
 const ERROR_RESPONSE = 0x45;
 const SQLSTATE_FIELD = 0x43;
 const HEADER_BYTES = 5;
 /** Longer than any of these errors. A larger length field means that the peer speaks another protocol. */
-const LONGEST_ERROR_BYTES = 8_192;
+const MAX_ERROR_BYTES = 8_192;
 
 /**
  * Classifies a PostgreSQL server's first bytes as a real response, or as an ErrorResponse that means "not ready yet".
  */
-export function readFirstAnswer(bytes: Buffer): FirstAnswer {
+export function readFirstResponse(bytes: Buffer): FirstResponse {
   if (bytes.length === 0) return { kind: "incomplete" };
   if (bytes[0] !== ERROR_RESPONSE) return { kind: "answer" };
   if (bytes.length < HEADER_BYTES) return { kind: "incomplete" };
   const end = 1 + bytes.readUInt32BE(1);
-  if (end < HEADER_BYTES || end > LONGEST_ERROR_BYTES) return { kind: "answer" };
+  if (end < HEADER_BYTES || end > MAX_ERROR_BYTES) return { kind: "answer" };
   if (bytes.length < end) return { kind: "incomplete" };
   const sqlState = readSqlState(bytes.subarray(HEADER_BYTES, end));
-  return sqlState !== null && NOT_NOW.has(sqlState) ? { kind: "not-now", sqlState } : { kind: "answer" };
+  return sqlState !== null && NOT_READY_SQLSTATES.has(sqlState) ? { kind: "not-now", sqlState } : { kind: "answer" };
 }
 
 /** An ErrorResponse is a list of fields, each a type byte and a text ended by a zero byte; a zero byte ends the list. */

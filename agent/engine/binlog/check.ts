@@ -1,51 +1,51 @@
 /** The server checks of `rex agent --check` that MariaDB and MySQL share. They change nothing on the server. */
 import { join } from "node:path";
-import { NO_DATA, UNANSWERED } from "#shared/domain/host-check.ts";
-import { Deadline, isTimeout, within } from "../../os/deadline.ts";
-import { outputOf } from "../../os/programs.ts";
+import { NO_DATA_CODES, NO_RESPONSE_CODES } from "#shared/domain/host-check.ts";
+import { Deadline, isTimeout, withTimeout } from "../../os/deadline.ts";
+import { runForOutput } from "../../os/programs.ts";
 import {
   causedBy,
   failing,
-  judge,
-  lineOf,
-  messageOf,
+  evaluateRequirements,
+  toEngineCheck,
+  getErrorMessage,
   type Requirement,
-  type Verdict,
+  type CheckFinding,
   warning,
-  well,
+  passing,
   SERVER_TIMED_OUT,
   type EngineCheck,
 } from "../requirements.ts";
-import { ownSemiSyncTrouble } from "./conditions/semi-sync.ts";
+import { findUnmanagedSemiSync } from "./conditions/semi-sync.ts";
 import { checkConditions } from "./conditions/watch.ts";
 import {
-  codeOf,
+  getErrorCode,
   type ConnectionTarget,
-  isServerRefusal,
+  isServerError,
   type Row,
   ServerConnection,
-  textOf,
-  type Ask,
+  columnText,
+  type QueryFn,
 } from "./connection/connection.ts";
-import { optionsOf } from "./connection/option-file.ts";
-import { tlsIn } from "./connection/tls.ts";
+import { readAccountOptions } from "./connection/option-file.ts";
+import { selectTlsOptions } from "./connection/tls.ts";
 import type { CheckTargets, Dialect } from "./dialect.ts";
-import { ANSWER_MS, askLimits } from "./limits.ts";
+import { CHECK_QUERY_TIMEOUT_MS, queryLimitChecks } from "./limits.ts";
 import type { BinlogOptions } from "./options.ts";
 import { DATA_FILES } from "./rebuild/outside.ts";
-import { emptiedTables, MAY_BE_EMPTY, named, tablesWith } from "./rebuild/tables.ts";
+import { findEmptiedTables, MAY_BE_EMPTY, formatNameList, formatTablesWith } from "./rebuild/tables.ts";
 import { checkConnections } from "./replication/named-connections.ts";
 import { replicaStatus } from "./replication/status.ts";
-import { linesOfReplica } from "./replication/tls-clause.ts";
+import { formatReplicaTlsLines } from "./replication/tls-clause.ts";
 import { readDefaults } from "./server/defaults.ts";
 import { isWithoutTables, readMetadata } from "./server/metadata.ts";
-import { judgeServer, judgeVersion, type Needs, type Variables } from "./support.ts";
+import { evaluateServer, evaluateVersion, type EngineRequirements, type GlobalVariables } from "./support.ts";
 
 /**
  * Timeout for queries that list tables. With many tables `information_schema` is slow, and that must not time out the
  * whole check.
  */
-const TABLES_MS = 4_000;
+const TABLE_QUERY_TIMEOUT_MS = 4_000;
 const NO_SUCH_TABLE = 1_146;
 const NO_SUCH_DATABASE = 1_049;
 /**
@@ -56,8 +56,8 @@ const REFUSED_BY_SETTING = new Set<unknown>([3_032, 3_159]);
 const MAX_NAMED = 5;
 
 /** The requirements that differ between MariaDB and MySQL. */
-export interface OwnChecks {
-  needs: Needs;
+export interface EngineChecks {
+  needs: EngineRequirements;
   /** The privileges that the agent's account needs. */
   rights: readonly string[];
   /** The privileges that the replication account needs to copy a server, in addition to `REPLICATION SLAVE`. */
@@ -65,61 +65,62 @@ export interface OwnChecks {
   /** The statements that create `interrex.service`. */
   serviceTable: readonly string[];
   /** The requirements for a host whose data directory is empty. */
-  empty: readonly Requirement<Files>[];
-  running: readonly Requirement<Checked>[];
+  empty: readonly Requirement<FileCheckContext>[];
+  running: readonly Requirement<ServerCheckContext>[];
 }
 
-export interface Files {
+export interface FileCheckContext {
   options: BinlogOptions;
   /** The options in the server's option files. */
   defaults: ReadonlyMap<string, string>;
 }
 
-export interface Checked extends Files {
-  ask: (sql: string, ms?: number) => Promise<Row[]>;
+export interface ServerCheckContext extends FileCheckContext {
+  query: (sql: string, ms?: number) => Promise<Row[]>;
   engine: Dialect["engine"];
-  own: OwnChecks;
+  own: EngineChecks;
   targets: CheckTargets;
   version: string;
   /** The row of `SHOW REPLICA STATUS`; undefined if the server has no upstream. */
   replica: Row | undefined;
 }
 
-export const ANSWERS = {
+export const SERVER_RESPONDS = {
   code: "server-answers",
   line: "server",
   must: "The server answers the agent.",
   setup: "stops",
-  sameAs: UNANSWERED,
+  sameAs: NO_RESPONSE_CODES,
 } as const;
 
 /** These are checked first, because the queries of all other checks depend on the version and the privileges. */
-export const FIRST: readonly Requirement<Pick<Checked, "ask" | "own" | "version"> & { variables: Variables | null }>[] =
-  [
-    {
-      code: "version",
-      must: "The server has the variables and statements that the agent uses, and belongs to no other kind of cluster. An untried version warns.",
-      judge: (server) => judgeServer(server.own.needs, server),
+export const PREREQUISITES: readonly Requirement<
+  Pick<ServerCheckContext, "query" | "own" | "version"> & { variables: GlobalVariables | null }
+>[] = [
+  {
+    code: "version",
+    must: "The server has the variables and statements that the agent uses, and belongs to no other kind of cluster. An untried version warns.",
+    evaluate: (server) => evaluateServer(server.own.needs, server),
+  },
+  {
+    code: "rights-of-the-agent",
+    line: "rights of the agent",
+    must: "`server.user` has the privileges that the agent uses.",
+    setup: "stops",
+    evaluate: async ({ query, own }) => {
+      const missing = await findMissingPrivileges(query, own.rights);
+      if (missing.length === 0) return passing("all that it needs");
+      return failing(`it lacks ${missing.join(", ")}`, await buildGrantRemedy(query, missing));
     },
-    {
-      code: "rights-of-the-agent",
-      line: "rights of the agent",
-      must: "`server.user` has the privileges that the agent uses.",
-      setup: "stops",
-      judge: async ({ ask, own }) => {
-        const missing = await lacking(ask, own.rights);
-        if (missing.length === 0) return well("all that it needs");
-        return failing(`it lacks ${missing.join(", ")}`, await grant(ask, missing));
-      },
-    },
-  ];
+  },
+];
 
-export const EMPTY: Requirement<Files> = {
+export const EMPTY_DATA_DIRECTORY: Requirement<FileCheckContext> = {
   code: "data-directory",
   line: "data directory",
   must: "The data directory is not empty.",
-  sameAs: NO_DATA,
-  judge: ({ options: { applicationName, dataDirectory } }) =>
+  sameAs: NO_DATA_CODES,
+  evaluate: ({ options: { applicationName, dataDirectory } }) =>
     failing(
       `${dataDirectory} is empty, and is filled by a copy of another member`,
       `when the agent runs: rex datasource ${applicationName} provision`,
@@ -127,62 +128,62 @@ export const EMPTY: Requirement<Files> = {
 };
 
 /** A host without data has no running server, so the version is read from the server's executable. */
-export const PROGRAM: Requirement<{ options: BinlogOptions; own: OwnChecks; program: string }> = {
+export const PROGRAM_VERSION: Requirement<{ options: BinlogOptions; own: EngineChecks; program: string }> = {
   code: "version",
   must: "The server's program is not too old. An untried version warns.",
-  async judge({ options, own, program }) {
+  async evaluate({ options, own, program }) {
     const command = { file: join(options.binDirectory, program), args: ["--no-defaults", "--version"] };
-    const said = await outputOf(command, { timeoutMs: ANSWER_MS, cwd: "/" });
-    const verdict = judgeVersion(own.needs, /Ver (\S+)/.exec(said)?.[1] ?? said.trim(), said);
+    const output = await runForOutput(command, { timeoutMs: CHECK_QUERY_TIMEOUT_MS, cwd: "/" });
+    const verdict = evaluateVersion(own.needs, /Ver (\S+)/.exec(output)?.[1] ?? output.trim(), output);
     return verdict.level === "ok" ? [] : verdict;
   },
 };
 
-export const WILL_LOG = {
+export const LOG_BIN_CONFIGURED = {
   code: "log-bin",
   line: "log_bin",
   must: "The option files have the server log what it replicates.",
   sameAs: ["log-incomplete"],
 };
 
-export const RUNNING: readonly Requirement<Checked>[] = [
+export const RUNNING_SERVER_REQUIREMENTS: readonly Requirement<ServerCheckContext>[] = [
   DATA_FILES,
   {
     code: "interrex-service",
     line: "interrex.service",
     must: "The table `interrex.service` names the dataservice.",
     setup: "meets",
-    judge: checkServiceTable,
+    evaluate: checkServiceTable,
   },
   {
     code: "upstreams",
     must: "The server has one replication connection at most, and that has no name.",
     setup: "stops",
-    judge: ({ ask, engine }) => checkConnections(ask, engine),
+    evaluate: ({ query, engine }) => checkConnections(query, engine),
   },
   {
     code: "own-semi-sync",
     line: "semi-synchronous replication",
     must: "Commits do not wait for replicas in an asynchronous dataservice.",
-    judge: checkSemiSync,
+    evaluate: checkSemiSync,
   },
   {
     code: "tls-between-the-servers",
     line: "TLS between the servers",
     must: "If the server replicates with TLS, `server.password_file` says so.",
-    judge: checkTls,
+    evaluate: checkTls,
   },
   {
     code: "replication-account",
     line: "replication account",
     must: "`server.replication_user` can log in at the server's port, replicate and copy.",
-    judge: checkReplicator,
+    evaluate: checkReplicationAccount,
   },
   {
     code: "tables-without-keys",
     line: "tables without a key",
     must: "Each table has a primary key, or a unique key without NULLs.",
-    judge: (server) => checkKeys(server).catch((error: unknown) => warning(`not known: ${messageOf(error)}`)),
+    evaluate: (server) => checkKeys(server).catch((error: unknown) => warning(`not known: ${getErrorMessage(error)}`)),
   },
   {
     code: "tables-without-transactions",
@@ -191,7 +192,8 @@ export const RUNNING: readonly Requirement<Checked>[] = [
     // a new one with them.
     must: "All tables use InnoDB.",
     setup: "stops",
-    judge: (server) => checkTables(server).catch((error: unknown) => warning(`not known: ${messageOf(error)}`)),
+    evaluate: (server) =>
+      checkStorageEngines(server).catch((error: unknown) => warning(`not known: ${getErrorMessage(error)}`)),
   },
 ];
 
@@ -199,47 +201,60 @@ export const RUNNING: readonly Requirement<Checked>[] = [
 export async function checkServer(
   options: BinlogOptions,
   targets: CheckTargets,
-  { dialect, own }: { dialect: Dialect; own: OwnChecks },
+  { dialect, own }: { dialect: Dialect; own: EngineChecks },
 ): Promise<EngineCheck[]> {
   const read = () =>
-    within(readDefaults(options, new Deadline(2 * ANSWER_MS), dialect.program.name), ANSWER_MS, "its option files");
+    withTimeout(
+      readDefaults(options, new Deadline(2 * CHECK_QUERY_TIMEOUT_MS), dialect.program.name),
+      CHECK_QUERY_TIMEOUT_MS,
+      "its option files",
+    );
   if (isWithoutTables(options.dataDirectory)) {
     const files = { options, own, program: dialect.program.name, defaults: await read() };
-    return judge<typeof files>([EMPTY, PROGRAM, ...own.empty, DATA_FILES], files, failing);
+    return evaluateRequirements<typeof files>(
+      [EMPTY_DATA_DIRECTORY, PROGRAM_VERSION, ...own.empty, DATA_FILES],
+      files,
+      failing,
+    );
   }
-  const { limits, variables } = await askLimits(targets);
+  const { limits, variables } = await queryLimitChecks(targets);
   const connection = new ServerConnection(targets.own);
-  const ask = (sql: string, ms = ANSWER_MS) => connection.ask(sql, ms);
+  const query = (sql: string, ms = CHECK_QUERY_TIMEOUT_MS) => connection.query(sql, ms);
   let first: EngineCheck[] = [];
   try {
-    const version = textOf((await connection.askOne("SELECT @@version AS value", ANSWER_MS))["value"]);
-    first = await judge(FIRST, { ask, own, version, variables }, failing);
-    const [defaults, replica] = [await read(), await replicaStatus(ask)];
-    const server = { ask, engine: dialect.engine, own, options, targets, version, defaults, replica };
+    const version = columnText(
+      (await connection.queryOne("SELECT @@version AS value", CHECK_QUERY_TIMEOUT_MS))["value"],
+    );
+    first = await evaluateRequirements(PREREQUISITES, { query, own, version, variables }, failing);
+    const [defaults, replica] = [await read(), await replicaStatus(query)];
+    const server = { query, engine: dialect.engine, own, options, targets, version, defaults, replica };
     const lines = [...first, ...limits];
     // The checks run one at a time, because they share the connection and each query has its own timeout.
-    for (const row of own.running) lines.push(...(await judge([row], server, failing)));
-    lines.push(...(await checkConditions(ask, dialect, options)));
-    for (const row of RUNNING) lines.push(...(await judge([row], server, failing)));
+    for (const row of own.running) lines.push(...(await evaluateRequirements([row], server, failing)));
+    lines.push(...(await checkConditions(query, dialect, options)));
+    for (const row of RUNNING_SERVER_REQUIREMENTS) lines.push(...(await evaluateRequirements([row], server, failing)));
     return lines;
   } catch (error) {
-    const found = `${options.user} cannot ask the server: ${messageOf(error)}`;
+    const found = `${options.user} cannot ask the server: ${getErrorMessage(error)}`;
     const remedy = isTimeout(error)
       ? SERVER_TIMED_OUT.remedy
       : "start the server, or correct server.user and server.password_file";
-    return [...limits, first.find(({ ok }) => !ok) ?? lineOf(ANSWERS, causedBy(error, failing(found, remedy)))];
+    return [
+      ...limits,
+      first.find(({ ok }) => !ok) ?? toEngineCheck(SERVER_RESPONDS, causedBy(error, failing(found, remedy))),
+    ];
   } finally {
     connection.discard();
   }
 }
 
-async function checkServiceTable({ ask, own }: Checked): Promise<Verdict> {
+async function checkServiceTable({ query, own }: ServerCheckContext): Promise<CheckFinding> {
   const remedy = `run this on the primary: ${own.serviceTable.join("; ")}`;
   try {
-    const rows = await ask("SELECT id FROM interrex.service");
-    return rows.length === 1 ? well(`dataservice ${String(rows[0]?.["id"])}`) : failing("it has no row", remedy);
+    const rows = await query("SELECT id FROM interrex.service");
+    return rows.length === 1 ? passing(`dataservice ${String(rows[0]?.["id"])}`) : failing("it has no row", remedy);
   } catch (error) {
-    if (codeOf(error) !== NO_SUCH_TABLE && codeOf(error) !== NO_SUCH_DATABASE) throw error;
+    if (getErrorCode(error) !== NO_SUCH_TABLE && getErrorCode(error) !== NO_SUCH_DATABASE) throw error;
     return failing("the table is missing: it identifies the dataservice", remedy);
   }
 }
@@ -247,20 +262,20 @@ async function checkServiceTable({ ask, own }: Checked): Promise<Verdict> {
 /**
  * Returns those of `rights` that the current account does not have on `*.*`, either directly or through an active role.
  */
-async function lacking(ask: Ask, rights: readonly string[]): Promise<string[]> {
-  const own = await ask(
+async function findMissingPrivileges(query: QueryFn, rights: readonly string[]): Promise<string[]> {
+  const own = await query(
     "SELECT privilege_type AS name FROM information_schema.user_privileges WHERE grantee = CONCAT('''', REPLACE(CURRENT_USER(), '@', '''@'''), '''')",
   );
-  const shown = (await ask("SHOW GRANTS")).flatMap(
-    (row) => /^GRANT (.+?) ON \*\.\* TO /.exec(textOf(Object.values(row)[0]))?.[1]?.split(/, ?/) ?? [],
+  const shown = (await query("SHOW GRANTS")).flatMap(
+    (row) => /^GRANT (.+?) ON \*\.\* TO /.exec(columnText(Object.values(row)[0]))?.[1]?.split(/, ?/) ?? [],
   );
-  const had = new Set([...own.map((row) => textOf(row["name"])), ...shown]);
-  return had.has("ALL PRIVILEGES") ? [] : rights.filter((right) => !had.has(right));
+  const granted = new Set([...own.map((row) => columnText(row["name"])), ...shown]);
+  return granted.has("ALL PRIVILEGES") ? [] : rights.filter((right) => !granted.has(right));
 }
 
 /** Returns a remedy with the GRANT statement for the current account, including the host part that matched at login. */
-export async function grant(ask: Ask, rights: readonly string[], on = "*.*"): Promise<string> {
-  const [row = {}] = await ask(
+export async function buildGrantRemedy(query: QueryFn, rights: readonly string[], on = "*.*"): Promise<string> {
+  const [row = {}] = await query(
     `SELECT CONCAT(QUOTE(REGEXP_REPLACE(CURRENT_USER(), '@[^@]*$', '')), '@', QUOTE(SUBSTRING_INDEX(CURRENT_USER(), '@', -1))) AS account`,
   );
   return `on the primary: GRANT ${rights.join(", ")} ON ${on} TO ${String(row["account"])}`;
@@ -271,18 +286,18 @@ export async function grant(ask: Ask, rights: readonly string[], on = "*.*"): Pr
  * that under a GTID of its own when the table is first read. It would not help if the agent opened them first with
  * logging off: the next DELETE of a lost row would still stop replication.
  */
-async function checkTables({ ask: askWithin, engine }: Checked): Promise<Verdict> {
-  const ask = (sql: string) => askWithin(sql, TABLES_MS);
-  const rows = await ask(
+async function checkStorageEngines({ query: queryWithin, engine }: ServerCheckContext): Promise<CheckFinding> {
+  const query = (sql: string) => queryWithin(sql, TABLE_QUERY_TIMEOUT_MS);
+  const rows = await query(
     `SELECT CONCAT(table_schema, '.', table_name) AS name FROM information_schema.tables
      WHERE table_type IN ('BASE TABLE', 'SYSTEM VERSIONED') AND engine <> 'InnoDB'
        AND table_schema NOT IN ('mysql', 'sys', 'performance_schema', 'information_schema') LIMIT ${MAX_NAMED}`,
   );
-  if (rows.length === 0) return well("none");
+  if (rows.length === 0) return passing("none");
   const names = rows.map((row) => String(row["name"]));
   const found = `after a crash, and MEMORY tables after each restart, they can differ on each member: ${names.join(", ")}`;
-  const emptied = tablesWith("lost", await emptiedTables(ask, engine, true));
-  const refused = `. Backups and copies are refused, as they would lack the rows of ${named(emptied)}, unless a table's comment says '${MAY_BE_EMPTY}'`;
+  const emptied = formatTablesWith("lost", await findEmptiedTables(query, engine, true));
+  const refused = `. Backups and copies are refused, as they would lack the rows of ${formatNameList(emptied)}, unless a table's comment says '${MAY_BE_EMPTY}'`;
   return warning(emptied.length === 0 ? found : found + refused, "ALTER TABLE ... ENGINE=InnoDB");
 }
 
@@ -290,24 +305,24 @@ async function checkTables({ ask: askWithin, engine }: Checked): Promise<Verdict
  * Without a key, a replica scans the table for each changed row. That delays a failover, because the successor must
  * apply everything before it accepts writes.
  */
-async function checkKeys({ ask }: Checked): Promise<Verdict> {
-  const ofUsers = "table_schema NOT IN ('mysql', 'sys', 'performance_schema', 'information_schema', 'interrex')";
+async function checkKeys({ query }: ServerCheckContext): Promise<CheckFinding> {
+  const userSchemas = "table_schema NOT IN ('mysql', 'sys', 'performance_schema', 'information_schema', 'interrex')";
   const name = "CONCAT(table_schema, '.', table_name) AS name";
   // MariaDB would join these two views in quadratic time, so they are queried separately. Tables of other storage
   // engines have their own check.
-  const keyed = await ask(
-    `SELECT ${name} FROM information_schema.statistics WHERE ${ofUsers} AND non_unique = 0
+  const keyed = await query(
+    `SELECT ${name} FROM information_schema.statistics WHERE ${userSchemas} AND non_unique = 0
      GROUP BY table_schema, table_name, index_name HAVING MAX(nullable) = ''`,
-    TABLES_MS,
+    TABLE_QUERY_TIMEOUT_MS,
   );
-  const tables = await ask(
-    `SELECT ${name} FROM information_schema.tables WHERE ${ofUsers} AND engine = 'InnoDB' AND table_type <> 'SEQUENCE'
+  const tables = await query(
+    `SELECT ${name} FROM information_schema.tables WHERE ${userSchemas} AND engine = 'InnoDB' AND table_type <> 'SEQUENCE'
      ORDER BY data_length DESC, name`,
-    TABLES_MS,
+    TABLE_QUERY_TIMEOUT_MS,
   );
-  const withKey = new Set(keyed.map((row) => textOf(row["name"])));
-  const names = tables.map((row) => textOf(row["name"])).filter((table) => !withKey.has(table));
-  if (names.length === 0) return well("none");
+  const withKey = new Set(keyed.map((row) => columnText(row["name"])));
+  const names = tables.map((row) => columnText(row["name"])).filter((table) => !withKey.has(table));
+  if (names.length === 0) return passing("none");
   const more = names.length > MAX_NAMED ? ` and ${names.length - MAX_NAMED} more` : "";
   return warning(
     `a large UPDATE or DELETE there can delay replicas and a failover by minutes: ${names.slice(0, MAX_NAMED).join(", ")}${more}`,
@@ -319,43 +334,47 @@ async function checkKeys({ ask }: Checked): Promise<Verdict> {
  * Members acknowledge commits only in a synchronous dataservice, so an operator's own semi-synchronous replication
  * cannot work in an asynchronous one.
  */
-async function checkSemiSync({ ask, options, targets }: Checked): Promise<Verdict> {
-  const trouble = readMetadata(options.dataDirectory).awaited > 0 ? null : await ownSemiSyncTrouble(ask);
-  if (trouble === null || (await targets.among)?.durability !== "async") return well("as the dataservice says");
-  const [variable, k] = trouble.names ?? [];
+async function checkSemiSync({ query, options, targets }: ServerCheckContext): Promise<CheckFinding> {
+  const problem = readMetadata(options.dataDirectory).awaited > 0 ? null : await findUnmanagedSemiSync(query);
+  if (problem === null || (await targets.among)?.durability !== "async") return passing("as the dataservice says");
+  const [variable, k] = problem.names ?? [];
   return failing(
-    `${trouble.detail}, but the dataservice is asynchronous: replicas that Interrex manages do not acknowledge commits`,
+    `${problem.detail}, but the dataservice is asynchronous: replicas that Interrex manages do not acknowledge commits`,
     `to keep commits synchronous: rex set durability sync ${k}. Otherwise: SET GLOBAL ${variable} = 0`,
   );
 }
 
 /** A promotion discards the TLS options that the server used as a replica, so the password file must contain them. */
-function checkTls({ replica, version, options: { passwordFile, replicationUser } }: Checked): Verdict {
-  const lines = linesOfReplica(replica, version);
-  const isWritten = tlsIn(optionsOf(passwordFile, replicationUser)) !== null;
-  if (isWritten || lines.length === 0) return well(isWritten ? "as server.password_file says" : "none");
+function checkTls({ replica, version, options: { passwordFile, replicationUser } }: ServerCheckContext): CheckFinding {
+  const lines = formatReplicaTlsLines(replica, version);
+  const isWritten = selectTlsOptions(readAccountOptions(passwordFile, replicationUser)) !== null;
+  if (isWritten || lines.length === 0) return passing(isWritten ? "as server.password_file says" : "none");
   const remedy = `write to the group [${replicationUser}] of server.password_file, a line each: ${lines.join(", ")}`;
   return failing("this replica uses it, and would not after a failover", remedy);
 }
 
-const REPLICATES = "REPLICATION SLAVE";
+const REPLICATION_PRIVILEGE = "REPLICATION SLAVE";
 
-async function checkReplicator({ targets: { replicator: target }, own, replica }: Checked): Promise<Verdict> {
+async function checkReplicationAccount({
+  targets: { replicator: target },
+  own,
+  replica,
+}: ServerCheckContext): Promise<CheckFinding> {
   const connection = new ServerConnection(target);
-  const ask = (sql: string) => connection.ask(sql, ANSWER_MS);
+  const query = (sql: string) => connection.query(sql, CHECK_QUERY_TIMEOUT_MS);
   try {
-    const missing = await lacking(ask, [REPLICATES, ...own.copyRights]);
-    if (missing.length === 0) return well(target.user);
-    const remedy = await grant(ask, missing);
-    return missing.includes(REPLICATES)
+    const missing = await findMissingPrivileges(query, [REPLICATION_PRIVILEGE, ...own.copyRights]);
+    if (missing.length === 0) return passing(target.user);
+    const remedy = await buildGrantRemedy(query, missing);
+    return missing.includes(REPLICATION_PRIVILEGE)
       ? failing(`${target.user} may not replicate`, remedy)
       : warning(`${target.user} may not copy this server, so no other member can be rebuilt from it`, remedy);
   } catch (error) {
-    const found = `${target.user} cannot log in at the server's port: ${messageOf(error)}`;
-    if (REFUSED_BY_SETTING.has(codeOf(error))) return failing(found);
+    const found = `${target.user} cannot log in at the server's port: ${getErrorMessage(error)}`;
+    if (REFUSED_BY_SETTING.has(getErrorCode(error))) return failing(found);
     if (isTimeout(error)) return causedBy(error, failing(found, SERVER_TIMED_OUT.remedy));
     const delayS = Number(replica?.["SQL_Delay"] ?? 0);
-    if (replica && delayS > 0 && isServerRefusal(error) && (await logsInUpstream(target, replica)))
+    if (replica && delayS > 0 && isServerError(error) && (await canLogInToUpstream(target, replica)))
       return warning(
         `${target.user} logs in on the primary, and not here yet: this replica applies changes with a delay of ${delayS} s`,
       );
@@ -368,11 +387,11 @@ async function checkReplicator({ targets: { replicator: target }, own, replica }
   }
 }
 
-function logsInUpstream(target: ConnectionTarget, replica: Row): Promise<boolean> {
-  const at = { host: textOf(replica["Master_Host"]), port: Number(replica["Master_Port"]) };
+function canLogInToUpstream(target: ConnectionTarget, replica: Row): Promise<boolean> {
+  const at = { host: columnText(replica["Master_Host"]), port: Number(replica["Master_Port"]) };
   const connection = new ServerConnection({ ...target, at });
   return connection
-    .ask("DO 1", ANSWER_MS)
+    .query("DO 1", CHECK_QUERY_TIMEOUT_MS)
     .then(
       () => true,
       () => false,

@@ -3,18 +3,18 @@
  * the probe and the rebuild in this folder serve both.
  */
 import type { Endpoint } from "#shared/domain/messages.ts";
-import type { MayOpen, Surroundings } from "../engine.ts";
-import type { Walk } from "./log/tail.ts";
-import type { Table } from "./conditions/table.ts";
-import type { ConnectionTarget, ServerConnection, Ask } from "./connection/connection.ts";
+import type { MayOpen, ClusterContext } from "../engine.ts";
+import type { LogWalker } from "./log/tail.ts";
+import type { ConditionSet } from "./conditions/table.ts";
+import type { ConnectionTarget, ServerConnection, QueryFn } from "./connection/connection.ts";
 import type { Control } from "./control.ts";
-import type { Gtids } from "./errant/find.ts";
+import type { GtidDialect } from "./errant/find.ts";
 import type { BinlogOptions } from "./options.ts";
-import type { LogReader, Remote } from "./probe/log-reader.ts";
-import type { Rebuilding } from "./rebuild/rebuild.ts";
+import type { LogReader, RemoteTargetFactory } from "./probe/log-reader.ts";
+import type { RebuildContext } from "./rebuild/rebuild.ts";
 import type { Login } from "./replication/login.ts";
-import type { SemiSync } from "./replication/semi-sync.ts";
-import type { Receiving } from "./replication/take-tail.ts";
+import type { SemiSyncDialect } from "./replication/semi-sync.ts";
+import type { RelayLogApplier } from "./replication/take-tail.ts";
 import type { Program } from "./server/start.ts";
 import type { EngineCheck } from "../requirements.ts";
 
@@ -28,24 +28,24 @@ export interface Dialect {
    * binary log records everything that the server writes and applies.
    */
   columns: string;
-  conditions: Table;
+  conditions: ConditionSet;
   /**
    * The statement that shows the status of the binary log. It returns no row if the server writes no binary log, and it
    * waits for a write to the log that is in progress.
    */
-  logStatus: (version: string) => string;
+  logStatusSql: (version: string) => string;
   /** A query for the `id` of each statement that is committing. */
-  committing: string;
-  logReader: (member: string, remote: Remote) => LogReader;
+  committingSql: string;
+  logReader: (member: string, remote: RemoteTargetFactory) => LogReader;
   /** Returns the function that scans a binary log file of the server with this data directory. */
-  walk: (dataDirectory: string) => Walk;
+  walk: (dataDirectory: string) => LogWalker;
   /** Reads from a binary log file the last sequence number that precedes it. */
   numberBefore: (file: string, dataDirectory: string) => Promise<number>;
-  receiving: Receiving;
-  gtids: Gtids;
+  receiving: RelayLogApplier;
+  gtids: GtidDialect;
   follow: (control: Control, upstream: Endpoint, login: Login) => Promise<void>;
   adopt: (control: Control) => Promise<void>;
-  promote: (control: Control, opening: Opening) => Promise<void>;
+  promote: (control: Control, promotion: PromotionContext) => Promise<void>;
   /** Clean-up that runs in the background after a promotion. */
   afterPromotion?: (options: BinlogOptions, connection: ServerConnection, ms: number) => Promise<void>;
   /** Prepares a running server so that it exits quickly on SIGTERM. Null if it does so anyway. */
@@ -65,10 +65,10 @@ export interface Dialect {
       ) => Promise<{ isDone: boolean }>)
     | null;
   demotion: DemotionDialect;
-  semiSync: SemiSync;
+  semiSync: SemiSyncDialect;
   /** Frees a primary's hung dump threads, which keep their replicas from reconnecting. Returns how many there were. */
   freeStreams?: (connection: ServerConnection, replica: ServerConnection) => Promise<number>;
-  rebuild: (control: Rebuilding) => Promise<string>;
+  rebuild: (control: RebuildContext) => Promise<string>;
   check: (options: BinlogOptions, targets: CheckTargets) => Promise<EngineCheck[]>;
 }
 
@@ -77,10 +77,10 @@ export interface CheckTargets {
   own: ConnectionTarget;
   replicator: ConnectionTarget;
   /** The other members; null if the coordinator does not report them. */
-  among: Promise<Surroundings | null> | undefined;
+  among: Promise<ClusterContext | null> | undefined;
 }
 
-export interface Opening {
+export interface PromotionContext {
   timeline: number;
   mayOpen: MayOpen;
   /** Called once commits are set to wait for `k` replicas, just before clients may write. */
@@ -95,5 +95,5 @@ export interface DemotionDialect {
   /** Whether some accounts are blocked only as long as the session that ran `barrier` stays open. */
   holdsLock: boolean;
   /** Lists the accounts of connected clients whose privileges let them write on a replica. */
-  privilegedClients?: (ask: Ask) => Promise<string[]>;
+  privilegedClients?: (query: QueryFn) => Promise<string[]>;
 }

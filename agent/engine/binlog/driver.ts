@@ -1,18 +1,24 @@
 /** The driver for one MariaDB or MySQL server. Everything that differs between the two is in its `Dialect`. */
-import { type Endpoint, type LogNeed, MAX_TROUBLES, type StopKind, type SyncSet } from "#shared/domain/messages.ts";
-import { lsnBytes } from "#shared/domain/position.ts";
-import { Deadline, within } from "../../os/deadline.ts";
+import {
+  type Endpoint,
+  type LogNeed,
+  MAX_HEALTH_REPORT,
+  type SwitchStopOptions,
+  type SyncSet,
+} from "#shared/domain/messages.ts";
+import { parseLsn } from "#shared/domain/position.ts";
+import { Deadline, withTimeout } from "../../os/deadline.ts";
 import { SpaceWatch } from "../space.ts";
-import type { Conditions } from "../conditions.ts";
+import type { ConditionMonitor } from "../conditions.ts";
 import type {
   BlockTask,
   Engine,
   EngineOutcome,
   MayOpen,
   Observation,
-  Rights,
+  ObserveOptions,
   TailRange,
-  Surroundings,
+  ClusterContext,
 } from "../engine.ts";
 import type {
   BackgroundWork,
@@ -21,43 +27,43 @@ import type {
   OpenTransactions,
   Supervision,
   SyncTask,
-  Tail,
-  Task,
+  TakeTailOptions,
+  TaskContext,
 } from "../driver.ts";
 import { Supervisor } from "../supervisor.ts";
-import { processSeen, serverProcesses } from "../../os/processes.ts";
+import { tryFindServerProcess, serverProcesses } from "../../os/processes.ts";
 import { assertOk, Refusal } from "../refusal.ts";
 import { awaitOldProcess, type FenceLimits } from "./server/stop.ts";
 import { UpstreamWatch } from "../watches.ts";
-import { logFiles } from "./log/files.ts";
+import { listLogFiles } from "./log/files.ts";
 import { LogTail } from "./log/tail.ts";
-import type { Look, Means, Survey } from "./conditions/table.ts";
+import type { ProbeSample, RestoreActions, PeriodicSample } from "./conditions/table.ts";
 import { watchConditions } from "./conditions/watch.ts";
-import { codeOf, isServerRefusal, ServerConnection, type ConnectionTarget } from "./connection/connection.ts";
-import { type Control, isReadOnly, mustBeReadOnly } from "./control.ts";
+import { getErrorCode, isServerError, ServerConnection, type ConnectionTarget } from "./connection/connection.ts";
+import { type Control, isReadOnly, assertReadOnly } from "./control.ts";
 import type { Dialect } from "./dialect.ts";
-import { type Comparing, findErrant, findOwnWrites } from "./errant/find.ts";
+import { type GtidComparison, findErrant, findOwnWrites } from "./errant/find.ts";
 import { repair } from "./errant/repair.ts";
 import { ErrantWatch } from "./errant/watch.ts";
 import { assertOptions, type BinlogOptions } from "./options.ts";
 import { BinlogConfigurer } from "./config/configurer.ts";
 import { PendingSettings } from "./probe/pending-settings.ts";
 import { Probe } from "./probe/probe.ts";
-import type { Rebuilding } from "./rebuild/rebuild.ts";
-import { admitAgain, admit, ownAcknowledger } from "./replication/acknowledgers.ts";
+import type { RebuildContext } from "./rebuild/rebuild.ts";
+import { refreshMemberAccounts, createMemberAccounts, ownAcknowledger } from "./replication/acknowledgers.ts";
 import { BlockedCopy } from "./replication/blocked-copy.ts";
 import { BlockedFollow } from "./replication/blocked-follow.ts";
 import { BlockedLogins } from "./replication/blocked-logins.ts";
 import { isRelayLogUnreadable, withUsableRelayLog } from "./replication/broken-relay-log.ts";
-import { delayOf } from "./replication/delay.ts";
+import { readReplicaDelay } from "./replication/delay.ts";
 import { CommitLock } from "./server/sessions.ts";
-import { type Login, tryLogins, askUpstream } from "./replication/login.ts";
+import { type Login, tryLogins, queryUpstreamStatus } from "./replication/login.ts";
 import { ManualChanges } from "./replication/manual-changes.ts";
-import { assertPromotable, assertSteerable, stopNamedReceivers } from "./replication/named-connections.ts";
+import { assertPromotable, assertCanRepoint, stopNamedReceivers } from "./replication/named-connections.ts";
 import { ALREADY_PRIMARY, freeze } from "./replication/receiver.ts";
 import { applySyncSet, wakeCommits } from "./replication/sync.ts";
 import { takeTail } from "./replication/take-tail.ts";
-import { ScheduledEvents, schedulerSetting, stopEvents } from "./server/events.ts";
+import { ScheduledEvents, schedulerSetting, stopEventScheduler } from "./server/events.ts";
 import { forgetFilters } from "./replication/filters.ts";
 import { updateMetadata, readMetadata, serverDirectories } from "./server/metadata.ts";
 import { Fence } from "./server/fence.ts";
@@ -66,16 +72,16 @@ import { withTransactions } from "./server/transactions.ts";
 import { startServer } from "./server/start.ts";
 import { pause, until } from "../../os/wait.ts";
 import { readProfile } from "./probe/profile.ts";
-import type { Reading } from "../reading.ts";
+import type { RawProfile } from "../reading.ts";
 import { localTarget, remoteTarget } from "./connection/targets.ts";
 import type { EngineCheck } from "../requirements.ts";
 
 /** The timeout of each clean-up step after a promotion. */
-const AFTERWARDS_MS = 10_000;
+const CLEAN_UP_TIMEOUT_MS = 10_000;
 const CLEAN_UP_AFTER_MS = 200;
 
 /** The share of a switch's preparation time that recording the scheduled events may take. */
-const FOR_EVENTS = 1 / 2;
+const EVENTS_TIME_SHARE = 1 / 2;
 
 /** How long the stop may go without progress. A busy replica can take long to flush its tables. */
 const STOP_FOR_RESTART = { fastMs: 50_000, killMs: 55_000, deadlineMs: 60_000 };
@@ -85,7 +91,7 @@ const STOP_FOR_RESTART = { fastMs: 50_000, killMs: 55_000, deadlineMs: 60_000 };
  * test login and of the account change. Commits may be waiting during the pauses. A login needs many round trips, on a
  * link that may be slow or lossy.
  */
-const REVIEW_MS = { firstPause: 500, longestPause: 8_000, login: 10_000, change: 10_000, look: 20 };
+const REVIEW_MS = { firstPause: 500, longestPause: 8_000, login: 10_000, change: 10_000, poll: 20 };
 
 /** A delayed replica can follow only after its delay has passed. Its start waits at most this long for that. */
 const DELAYED_FOLLOW_MS = 5_000;
@@ -119,27 +125,27 @@ export function binlogEngine(options: BinlogOptions, dialect: Dialect): Engine {
 class BinlogDriver implements Driver {
   readonly endpoint: Endpoint;
   readonly configurer: BinlogConfigurer;
-  readonly conditions: Conditions<Look, Survey, Means>;
+  readonly conditions: ConditionMonitor<ProbeSample, PeriodicSample, RestoreActions>;
   readonly #supervisor: Supervision;
   readonly #options: BinlogOptions;
   readonly #dialect: Dialect;
   readonly #probe: Probe;
-  readonly #control: ServerConnection;
-  readonly #block: ServerConnection;
+  readonly #controlConnection: ServerConnection;
+  readonly #blockConnection: ServerConnection;
   readonly #sessionBlock: SessionBlock;
   readonly #blockedCopy: BlockedCopy;
   readonly #blockedFollow: BlockedFollow;
-  readonly #logins: BlockedLogins;
+  readonly #blockedLogins: BlockedLogins;
   readonly #commitLock: CommitLock;
   readonly #fence: Fence;
   readonly #space: SpaceWatch;
-  readonly #watch: UpstreamWatch;
-  readonly #manual = new ManualChanges();
+  readonly #upstreamWatch: UpstreamWatch;
+  readonly #manualChanges = new ManualChanges();
   readonly #events = new ScheduledEvents(
-    (use) => this.#apart(use),
+    (use) => this.#withExtraConnection(use),
     (error) => this.#options.log.warn({ error: String(error) }, "scheduled events were not recorded or restored"),
   );
-  readonly #errant = new ErrantWatch((primary, isRunning) => findOwnWrites(this.#comparing(primary, isRunning)));
+  readonly #errant = new ErrantWatch((primary, isRunning) => findOwnWrites(this.#createComparison(primary, isRunning)));
   /** Connections that were opened for one task. */
   readonly #shortConnections = new Set<ServerConnection>();
   /** The tail of the dead server's binary log, which a successor is fetching. */
@@ -153,7 +159,7 @@ class BinlogDriver implements Driver {
   /** The members whose acknowledgements count. */
   #acknowledgers: readonly string[] = [];
   /** The dump threads that existed when `#helpWaitingCommits` last acted. */
-  #helped = "";
+  #helpedStreams = "";
   /** When to check next for hung dump threads; null while a check is running. */
   #nextStreamCheck: Deadline | null = new Deadline(0);
   #afterPromotion: Promise<unknown> = Promise.resolve();
@@ -164,34 +170,34 @@ class BinlogDriver implements Driver {
     this.#dialect = dialect;
     this.#space = new SpaceWatch(options.stateDirectory);
     this.#blockedCopy = new BlockedCopy(dialect.semiSync);
-    this.#logins = new BlockedLogins({
+    this.#blockedLogins = new BlockedLogins({
       semiSync: dialect.semiSync,
-      connection: () => new ServerConnection(this.#local()),
+      connection: () => new ServerConnection(this.#localTarget()),
       onUnacknowledged: () => this.#probe.unacknowledged.excuse(),
     });
     this.endpoint = { host: options.listenHost, port: options.port };
     const { dataDirectory, replicationUser } = options;
-    this.#control = new ServerConnection(this.#local());
-    this.#block = new ServerConnection(this.#local());
+    this.#controlConnection = new ServerConnection(this.#localTarget());
+    this.#blockConnection = new ServerConnection(this.#localTarget());
     this.#blockedFollow = new BlockedFollow({
       replicationUser,
-      own: () => this.#own(),
-      apart: (use) => this.#apart(use),
-      connectionTo: (upstream) => new ServerConnection(this.#remote(upstream)),
+      ownSessionIds: () => this.#ownSessionIds(),
+      withExtraConnection: (use) => this.#withExtraConnection(use),
+      connectionTo: (upstream) => new ServerConnection(this.#remoteTarget(upstream)),
     });
     const pending = new PendingSettings(options, dialect);
-    const logins = { own: this.#local(), replicator: this.#remote(this.endpoint) };
+    const logins = { own: this.#localTarget(), replicator: this.#remoteTarget(this.endpoint) };
     this.configurer = new BinlogConfigurer(
       { options, dialect },
-      { ...logins, pending, apart: (use) => this.#apart(use) },
+      { ...logins, pending, withExtraConnection: (use) => this.#withExtraConnection(use) },
     );
     this.#probe = new Probe({
       dialect,
       member: options.applicationName,
       dataDirectory,
       pending,
-      target: this.#local(),
-      remote: (server) => this.#remote(server),
+      target: this.#localTarget(),
+      remote: (server) => this.#remoteTarget(server),
       timeoutMs: options.probeTimeoutMs,
       onLost: () => supervisor.connectionLost(),
       tasks: supervisor,
@@ -200,73 +206,80 @@ class BinlogDriver implements Driver {
       dialect,
       options,
       probe: this.#probe,
-      isAtRest: () => supervisor.isAtRest,
-      apart: (use) => this.#apart((connection) => use((sql) => connection.ask(sql))),
+      isAtRest: () => supervisor.isIdle,
+      withExtraConnection: (use) => this.#withExtraConnection((connection) => use((sql) => connection.query(sql))),
       means: {
-        run: (work) => assertOk(this.#exclusively(RESTORE_MS, work)),
-        follow: async (control, upstream) => this.#follow(control, upstream, await this.#loginAt(upstream)),
-        wake: () => this.#apart((connection) => wakeCommits(connection, this.#dialect.semiSync)),
+        run: (work) => assertOk(this.#runExclusively(RESTORE_MS, work)),
+        follow: async (control, upstream) => this.#follow(control, upstream, await this.#chooseLogin(upstream)),
+        wake: () => this.#withExtraConnection((connection) => wakeCommits(connection, this.#dialect.semiSync)),
       },
     });
     this.#sessionBlock = new SessionBlock(
-      { connection: this.#block, replicationUser, own: () => this.#own() },
+      { connection: this.#blockConnection, replicationUser, ownSessionIds: () => this.#ownSessionIds() },
       () => serverProcesses(dataDirectory).length === 0,
     );
-    this.#commitLock = new CommitLock(new ServerConnection(this.#local()), {
-      connection: new ServerConnection(this.#local()),
+    this.#commitLock = new CommitLock(new ServerConnection(this.#localTarget()), {
+      connection: new ServerConnection(this.#localTarget()),
       replicationUser,
-      own: () => this.#own(),
+      ownSessionIds: () => this.#ownSessionIds(),
     });
     this.#fence = new Fence({
       dialect,
       options,
       probe: this.#probe,
-      holder: new ServerConnection(this.#local()),
-      apart: (use) => this.#apart(use),
-      exclusively: (ms, work) => this.#exclusively(ms, work),
+      holder: new ServerConnection(this.#localTarget()),
+      withExtraConnection: (use) => this.#withExtraConnection(use),
+      exclusively: (ms, work) => this.#runExclusively(ms, work),
     });
-    this.#watch = new UpstreamWatch({
-      connectionTo: (upstream, onEnd) => new ServerConnection(this.#remote(upstream), onEnd),
+    this.#upstreamWatch = new UpstreamWatch({
+      connectionTo: (upstream, onEnd) => new ServerConnection(this.#remoteTarget(upstream), onEnd),
       hasReceiverEnded: () => this.#probe.hasReceiverEnded(),
       onLost: () => this.#supervisor.hint("upstream-lost"),
     });
   }
 
-  async observe(rights?: Rights): Promise<Observation> {
+  async observe(rights?: ObserveOptions): Promise<Observation> {
     const probed = await this.#probeAfterNewLogin();
     const { report } = probed;
     if (report.state === "stopped") this.#blockedFollow.expect(null);
-    if (!this.#probe.acknowledgesAlone) this.#commitLock.release();
+    if (!this.#probe.commitsBypassReplicas) this.#commitLock.release();
     if (!this.#supervisor.isClosed && report.state !== "unresponsive")
-      this.#watch.watch(report.state === "running" && report.inRecovery ? probed.receiver.configured : null);
-    const observation = this.#space.after(this.#watch.after(probed), serverDirectories(this.#options.dataDirectory));
+      this.#upstreamWatch.watch(report.state === "running" && report.inRecovery ? probed.receiver.configured : null);
+    const observation = this.#space.annotate(
+      this.#upstreamWatch.annotate(probed),
+      serverDirectories(this.#options.dataDirectory),
+    );
     if (report.state !== "running" || !report.writable)
       return rights
-        ? this.#errant.after(this.#manual.after(observation), rights.divergedFrom, () => this.#probe.history.isUnbroken)
+        ? this.#errant.annotate(
+            this.#manualChanges.annotate(observation),
+            rights.divergedFrom,
+            () => this.#probe.history.isUnbroken,
+          )
         : observation;
-    const troubles = [...observation.health.troubles, ...this.#events.troubles].slice(0, MAX_TROUBLES.count);
+    const troubles = [...observation.health.troubles, ...this.#events.problems].slice(0, MAX_HEALTH_REPORT.count);
     return { ...observation, health: { ...observation.health, troubles } };
   }
 
-  *backgroundWork(observation: Observation, rights: Rights): Iterable<BackgroundWork> {
+  *backgroundWork(observation: Observation, rights: ObserveOptions): Iterable<BackgroundWork> {
     const { report } = observation;
     const upstream = observation.receiver.configured;
     const { awaited, dirtyLimits } = readMetadata(this.#options.dataDirectory);
     const isRunning = report.state === "running";
     const isWritable = isRunning && report.writable;
     if (!isRunning || !report.inRecovery)
-      yield { start: () => this.#helpWaiting(), risk: "commits may wait although a replica has them" };
+      yield { start: () => this.#helpWaitingCommits(), risk: "commits may wait although a replica has them" };
     else if (upstream)
       yield {
         start: () => this.#reviewAccount(upstream, observation, awaited),
         risk: "this replica may not acknowledge commits",
       };
-    if (isRunning && report.inRecovery && this.#supervisor.isAtRest)
+    if (isRunning && report.inRecovery && this.#supervisor.isIdle)
       yield {
-        start: () => this.#manual.note((sql) => this.#probe.ask(sql)),
+        start: () => this.#manualChanges.recordBaseline((sql) => this.#probe.query(sql)),
         risk: "the agent may interrupt an administrator",
       };
-    if (isRunning && this.#supervisor.isAtRest)
+    if (isRunning && this.#supervisor.isIdle)
       yield { start: () => this.#unblockCopy(), risk: "commits that wait for a replica may block a copy" };
     // This runs outside the task queue, because the tasks may be waiting for the same locks.
     yield {
@@ -276,23 +289,23 @@ class BinlogDriver implements Driver {
     if (isWritable)
       yield { start: () => this.#unblockStreams(), risk: "a dump thread that hangs may keep its replica out" };
     yield { start: () => this.#unblockFollow(awaited), risk: "a lock may keep this replica from its primary" };
-    if (isRunning && this.#probe.acknowledgesAlone)
+    if (isRunning && this.#probe.commitsBypassReplicas)
       yield {
         start: () => this.#commitLock.hold(),
         risk: "the binary log has stopped, and commits may not be held back",
       };
     if (isRunning && dirtyLimits)
       yield {
-        start: () => this.#fence.bufferPool.restoreLimits((sql) => this.#probe.ask(sql)),
+        start: () => this.#fence.bufferPool.restoreLimits((sql) => this.#probe.query(sql)),
         risk: "innodb_max_dirty_pages_pct may still be 0",
       };
-    const orders = rights.orders?.();
-    const followed = isRunning && orders?.isMaintenance === false ? orders.upstream : null;
-    if (followed && this.#supervisor.isAtRest && isRelayLogUnreadable(this.#probe.replica))
+    const desired = rights.getDesired?.();
+    const followed = isRunning && desired?.isMaintenance === false ? desired.upstream : null;
+    if (followed && this.#supervisor.isIdle && isRelayLogUnreadable(this.#probe.replica))
       yield { start: () => this.#refetchRelayLog(followed), risk: "this replica cannot read its relay log" };
-    if (isWritable && this.#supervisor.isAtRest && orders !== null)
+    if (isWritable && this.#supervisor.isIdle && desired !== null)
       yield {
-        start: () => this.#events.watch((sql) => this.#probe.ask(sql), orders?.role === "primary"),
+        start: () => this.#events.watch((sql) => this.#probe.query(sql), desired?.role === "primary"),
         risk: "scheduled events were not recorded",
       };
   }
@@ -302,12 +315,12 @@ class BinlogDriver implements Driver {
    * two streams for a lost replica, and roll back a switch to it.
    */
   #probeAfterNewLogin(): Promise<Observation> {
-    return until({ everyMs: REVIEW_MS.look }, async () => {
+    return until({ everyMs: REVIEW_MS.poll }, async () => {
       const wasStarted = this.#newStream?.isStarted === true;
       const observation = await this.#probe.observe();
       if (this.#newStream === null) return observation;
       const { report, receiver } = observation;
-      const isOver = this.#newStream.wait.isOver || this.#supervisor.isClosed || report.state !== "running";
+      const isOver = this.#newStream.wait.isExpired || this.#supervisor.isClosed || report.state !== "running";
       if (isOver || (wasStarted && receiver.streaming)) this.#newStream = null;
       return (isOver || receiver.streaming) && observation;
     });
@@ -318,47 +331,47 @@ class BinlogDriver implements Driver {
   }
 
   watchProcess(): () => boolean {
-    return () => processSeen(this.#options.dataDirectory) === null;
+    return () => tryFindServerProcess(this.#options.dataDirectory) === null;
   }
 
   classify(error: unknown): ReturnType<Driver["classify"]> {
-    return { code: codeOf(error), isFromServer: isServerRefusal(error) };
+    return { code: getErrorCode(error), isFromServer: isServerError(error) };
   }
 
-  async start(task: Task): Promise<void> {
-    const control = this.#controlOf(task);
+  async start(task: TaskContext): Promise<void> {
+    const control = this.#createControl(task);
     await this.#start(control);
     await this.#supervisor.observe();
   }
 
-  async adopt(task: Task): Promise<void> {
-    const control = this.#controlOf(task);
+  async adopt(task: TaskContext): Promise<void> {
+    const control = this.#createControl(task);
     // A server whose option files let it start writable is adopted anyway, because refusing it would end its sessions.
     // `rex agent --check` reports the option files, and the agent itself always starts the server read-only.
     await this.#dialect.adopt(control);
     this.#acceptLog();
   }
 
-  async promote(task: Task, timeline: number, mayOpen: MayOpen): Promise<void> {
-    const control = this.#controlOf(task);
-    const connect = () => new ServerConnection(this.#local());
+  async promote(task: TaskContext, timeline: number, mayOpen: MayOpen): Promise<void> {
+    const control = this.#createControl(task);
+    const connect = () => new ServerConnection(this.#localTarget());
     this.#blockedFollow.expect(null);
     await this.#fence.demotion.unlock();
-    void this.#warnOf("replicas may need longer to find their position", this.#rotateForReplicas());
+    void this.#warnOnFailure("replicas may need longer to find their position", this.#rotateForReplicas());
     await assertPromotable(control, this.#dialect.engine);
     // The promotion continues if this lock fails. Logins that get blocked are then freed by `#unblockLogins`.
     const holdAccounts = (k: number) =>
-      this.#warnOf(
+      this.#warnOnFailure(
         "accounts were not locked",
-        this.#logins.holdAccounts(k, Math.min(HOLD_ACCOUNTS_MS, control.deadline.remainingMs)),
+        this.#blockedLogins.holdAccounts(k, Math.min(HOLD_ACCOUNTS_MS, control.deadline.remainingMs)),
       );
     await this.#dialect.promote(control, { timeline, mayOpen, connect, holdAccounts }).catch((error: unknown) => {
-      this.#logins.close();
+      this.#blockedLogins.close();
       throw error;
     });
     this.#probe.expectPrimary();
     this.#acceptLog();
-    this.#watch.watch(null);
+    this.#upstreamWatch.watch(null);
     const resumed = this.#events.resume(() => schedulerSetting(this.#options, this.#dialect));
     this.#afterPromotion = Promise.all([this.#finishPromotion(task), resumed]);
   }
@@ -372,18 +385,21 @@ class BinlogDriver implements Driver {
     forgetFilters(this.#options.dataDirectory);
   }
 
-  async follow(task: Task, upstream: Endpoint): Promise<void> {
-    if (await this.#manual.awaitEnd(this.#controlOf(task), upstream, this.#remote(upstream))) return;
+  async follow(task: TaskContext, upstream: Endpoint): Promise<void> {
+    if (
+      await this.#manualChanges.waitForAdministrator(this.#createControl(task), upstream, this.#remoteTarget(upstream))
+    )
+      return;
     this.#reviewPauseMs = REVIEW_MS.firstPause;
     this.#blockedFollow.expect(upstream);
-    const [login] = await Promise.all([this.#loginAt(upstream), this.#fence.demotion.unlock()]);
-    await this.#follow(this.#controlOf(task), upstream, login);
+    const [login] = await Promise.all([this.#chooseLogin(upstream), this.#fence.demotion.unlock()]);
+    await this.#follow(this.#createControl(task), upstream, login);
     this.#blockedFollow.expect(null);
   }
 
-  async freeze(task: Task): Promise<void> {
-    const control = this.#controlOf(task);
-    this.#watch.watch(null);
+  async freeze(task: TaskContext): Promise<void> {
+    const control = this.#createControl(task);
+    this.#upstreamWatch.watch(null);
     this.#blockedFollow.expect(null);
     const isRunning = serverProcesses(this.#options.dataDirectory).length > 0;
     await freeze(control, isRunning);
@@ -393,7 +409,7 @@ class BinlogDriver implements Driver {
   fence(limits: FenceLimits, mayDemote = false): Promise<EngineOutcome> {
     const isBlocked = this.#sessionBlock.isInForce;
     this.#sessionBlock.abandon();
-    this.#logins.close();
+    this.#blockedLogins.close();
     // The agent's own sessions are privileged too, and could write in spite of `read_only`.
     if (mayDemote) for (const connection of this.#shortConnections) connection.discard();
     return this.#fence.run(limits, { isBlocked, mayDemote });
@@ -402,18 +418,18 @@ class BinlogDriver implements Driver {
   awaitOldProcesses(deadline: Deadline): Promise<EngineOutcome> {
     this.#sessionBlock.abandon();
     return awaitOldProcess(this.#options.dataDirectory, deadline, () =>
-      this.#apart((connection) => isReadOnly({ connection, deadline })),
+      this.#withExtraConnection((connection) => isReadOnly({ connection, deadline })),
     );
   }
 
-  async prepareStop(task: Task, stop: StopKind): Promise<void> {
-    const recorded = within(this.#events.record(), task.deadline.remainingMs * FOR_EVENTS, "the events");
+  async prepareStop(task: TaskContext, stop: SwitchStopOptions): Promise<void> {
+    const recorded = withTimeout(this.#events.record(), task.deadline.remainingMs * EVENTS_TIME_SHARE, "the events");
     await Promise.all([recorded.catch(() => {}), this.#fence.prepare(task, stop)]);
   }
 
   withTransactions<T>(deadline: Deadline, use: (open: OpenTransactions) => Promise<T>): Promise<T> {
-    const clients = { replicationUser: this.#options.replicationUser, own: () => this.#own() };
-    return this.#apart((connection) => withTransactions({ connection, ...clients }, deadline, use));
+    const clients = { replicationUser: this.#options.replicationUser, ownSessionIds: () => this.#ownSessionIds() };
+    return this.#withExtraConnection((connection) => withTransactions({ connection, ...clients }, deadline, use));
   }
 
   blockSessions(task: BlockTask): Promise<EngineOutcome> {
@@ -424,11 +440,11 @@ class BinlogDriver implements Driver {
     this.#fence.forgetSwitch();
     await this.#sessionBlock.end(deadlineMs);
     // The server also counts the commits of the sessions that the block has terminated as unacknowledged.
-    this.#probe.unacknowledged.forget();
+    this.#probe.unacknowledged.reset();
   }
 
-  async askUpstream(upstream: Endpoint, deadlineMs: number): Promise<EngineOutcome> {
-    return { ok: true, ...(await askUpstream(new ServerConnection(this.#remote(upstream)), deadlineMs)) };
+  async probeUpstream(upstream: Endpoint, deadlineMs: number): Promise<EngineOutcome> {
+    return { ok: true, ...(await queryUpstreamStatus(new ServerConnection(this.#remoteTarget(upstream)), deadlineMs)) };
   }
 
   rebuild(task: CopyTask): Promise<string> {
@@ -439,71 +455,74 @@ class BinlogDriver implements Driver {
     return this.#replaceData(task, "replaced");
   }
 
-  async #replaceData(task: CopyTask, oldAs: Rebuilding["oldAs"]): Promise<string> {
-    this.#watch.watch(null);
-    const comparing = this.#comparing(task.upstream, processSeen(this.#options.dataDirectory) !== null);
+  async #replaceData(task: CopyTask, oldAs: RebuildContext["oldAs"]): Promise<string> {
+    this.#upstreamWatch.watch(null);
+    const comparison = this.#createComparison(
+      task.upstream,
+      tryFindServerProcess(this.#options.dataDirectory) !== null,
+    );
     // A failed search does no harm, because a copy keeps the errant transactions in the old data directory anyway.
-    const found = await findErrant(comparing).catch(() => null);
-    const control: Rebuilding = {
+    const found = await findErrant(comparison).catch(() => null);
+    const control: RebuildContext = {
       found,
-      ...this.#controlOf(task),
+      ...this.#createControl(task),
       ...task,
       oldAs,
       allowed: this.#options.rebuild,
-      ownTarget: this.#local(),
-      upstreamTarget: this.#remote(task.upstream),
+      ownTarget: this.#localTarget(),
+      upstreamTarget: this.#remoteTarget(task.upstream),
       onExit: () => this.#supervisor.hint("server-lost"),
       stopServer: (limits) => this.#stop(limits),
     };
-    const repaired = found && task.mayRepair === true ? await repair(control, comparing, found) : null;
-    const how = repaired ?? (await this.#dialect.rebuild(control));
+    const repaired = found && task.mayRepair === true ? await repair(control, comparison, found) : null;
+    const summary = repaired ?? (await this.#dialect.rebuild(control));
     this.#probe.forget();
     // A repaired server is still running. This waits out a probe that began before the repair, so that its result is
     // not reported afterwards.
     if (repaired !== null) await this.#probe.observe();
-    return how;
+    return summary;
   }
 
-  #comparing(primary: Endpoint, isRunning: boolean): Comparing {
+  #createComparison(primary: Endpoint, isRunning: boolean): GtidComparison {
     return {
       gtids: this.#dialect.gtids,
       dataDirectory: this.#options.dataDirectory,
-      ask: isRunning ? (sql) => this.#probe.ask(sql) : null,
-      primary: this.#remote(primary),
+      query: isRunning ? (sql) => this.#probe.query(sql) : null,
+      primary: this.#remoteTarget(primary),
     };
   }
 
   /** Also starts a server that is down. Spec: RESTART-1 */
-  async restart(task: Task): Promise<void> {
-    const control = this.#controlOf(task);
+  async restart(task: TaskContext): Promise<void> {
+    const control = this.#createControl(task);
     const { dataDirectory } = this.#options;
     if (serverProcesses(dataDirectory).length > 0 && !(await isReadOnly(control)))
       throw new Refusal("writable", "the server accepts writes: it is not restarted in place");
-    await assertOk(this.#stop({ ...STOP_FOR_RESTART, onProgress: () => control.deadline.beginAgain() }));
+    await assertOk(this.#stop({ ...STOP_FOR_RESTART, onProgress: () => control.deadline.restart() }));
     await this.#start(control);
     await this.#supervisor.observe();
   }
 
   /** This is queued like other tasks, because a promotion in progress would miss the change. */
   copyAccounts(): Promise<EngineOutcome> {
-    const more = { semiSync: this.#dialect.semiSync, onChange: () => this.#logins.release() };
-    return this.#exclusively(RESTORE_MS, (control) => admitAgain({ ...control, ...more }));
+    const more = { semiSync: this.#dialect.semiSync, onChange: () => this.#blockedLogins.release() };
+    return this.#runExclusively(RESTORE_MS, (control) => refreshMemberAccounts({ ...control, ...more }));
   }
 
   async sync({ deadline, isSuperseded }: SyncTask, set: SyncSet): Promise<void> {
     this.#reviewPauseMs = REVIEW_MS.firstPause;
     const apply = async (control: Control) => {
       // A change of accounts would wait for the agent's own commit lock, and all other tasks would queue behind it.
-      if (set.k > 0 && this.#probe.acknowledgesAlone)
+      if (set.k > 0 && this.#probe.commitsBypassReplicas)
         throw new Refusal("log-stopped", "no replica can acknowledge what is not logged");
       this.#acknowledgers = [];
-      const onChange = () => this.#logins.release();
+      const onChange = () => this.#blockedLogins.release();
       if (set.k === 0) onChange();
       await applySyncSet({ ...control, semiSync: this.#dialect.semiSync, isSuperseded, onChange }, set);
       this.#acknowledgers = set.k === 0 ? [] : set.members;
     };
     await this.#fence.demotion.unlocked;
-    return assertOk(this.#exclusively(deadline.remainingMs, apply));
+    return assertOk(this.#runExclusively(deadline.remainingMs, apply));
   }
 
   /**
@@ -511,54 +530,54 @@ class BinlogDriver implements Driver {
    * while its acknowledgement was lost with its connection. Or its login is refused, because the replication password
    * was changed.
    */
-  async #helpWaiting(): Promise<void> {
+  async #helpWaitingCommits(): Promise<void> {
     const { waiting } = this.#probe;
-    if (waiting === null || this.#probe.acknowledgesAlone || waiting.streams === this.#helped) return;
-    this.#helped = waiting.streams;
+    if (waiting === null || this.#probe.commitsBypassReplicas || waiting.streams === this.#helpedStreams) return;
+    this.#helpedStreams = waiting.streams;
     const { semiSync } = this.#dialect;
-    const onChange = () => this.#logins.release();
-    await this.#exclusively(REVIEW_MS.change, (control) =>
-      admit({ ...control, semiSync, onChange }, this.#acknowledgers),
+    const onChange = () => this.#blockedLogins.release();
+    await this.#runExclusively(REVIEW_MS.change, (control) =>
+      createMemberAccounts({ ...control, semiSync, onChange }, this.#acknowledgers),
     );
-    await this.#apart((connection) => wakeCommits(connection, semiSync)).catch(() => {});
+    await this.#withExtraConnection((connection) => wakeCommits(connection, semiSync)).catch(() => {});
   }
 
   /** The agent does this by itself, because the coordinator sees a running stream and so sends no command. */
   async #refetchRelayLog(upstream: Endpoint): Promise<void> {
-    if (!this.#nextRefetch.isOver) return;
+    if (!this.#nextRefetch.isExpired) return;
     this.#nextRefetch = new Deadline(REFETCH_EVERY_MS);
-    const follow = async (control: Control) => this.#follow(control, upstream, await this.#loginAt(upstream));
-    await assertOk(this.#exclusively(RESTORE_MS, follow));
+    const follow = async (control: Control) => this.#follow(control, upstream, await this.#chooseLogin(upstream));
+    await assertOk(this.#runExclusively(RESTORE_MS, follow));
   }
 
   async #unblockCopy(): Promise<void> {
     if (!this.#blockedCopy.isCheckDue(this.#probe.waiting?.areTooFew === true)) return;
     const check = (control: Control) => this.#blockedCopy.check(control, () => this.#probe.unacknowledged.excuse());
-    await assertOk(this.#exclusively(REVIEW_MS.change, check));
+    await assertOk(this.#runExclusively(REVIEW_MS.change, check));
   }
 
   async #unblockLogins(report: Observation["report"], awaited: number): Promise<void> {
     // A new session would delay the stop.
     if (this.#probe.isStopping) return;
     // If a task ran during the probe, a server that was seen read-only may have been promoted since.
-    if (report.state === "running" && (report.writable || this.#probe.look !== null))
-      void this.#logins.keepReady(report.writable ? awaited : 0);
+    if (report.state === "running" && (report.writable || this.#probe.sample !== null))
+      void this.#blockedLogins.keepReady(report.writable ? awaited : 0);
     // An unresponsive server is checked too, because some of the probe's own statements wait for the lock on the
     // accounts.
     if (report.state !== "unresponsive" && this.#probe.waiting?.areTooFew !== true) return;
-    const sessions = await this.#logins.check();
+    const sessions = await this.#blockedLogins.check();
     if (sessions > 0)
       this.#options.log.warn({ sessions }, "terminated sessions whose commits blocked the logins of replicas");
   }
 
   async #unblockStreams(): Promise<void> {
     const { freeStreams } = this.#dialect;
-    const isStarved = (this.#probe.look?.tooFewMs ?? 0) > STUCK_STREAMS_MS;
-    if (!freeStreams || !isStarved || this.#probe.isStopping || this.#nextStreamCheck?.isOver !== true) return;
+    const isStarved = (this.#probe.sample?.tooFewMs ?? 0) > STUCK_STREAMS_MS;
+    if (!freeStreams || !isStarved || this.#probe.isStopping || this.#nextStreamCheck?.isExpired !== true) return;
     this.#nextStreamCheck = null;
-    const replica = new ServerConnection(this.#remote(this.endpoint));
+    const replica = new ServerConnection(this.#remoteTarget(this.endpoint));
     try {
-      const threads = await this.#apart((connection) => freeStreams(connection, replica));
+      const threads = await this.#withExtraConnection((connection) => freeStreams(connection, replica));
       if (threads > 0) this.#options.log.warn({ threads }, "freed dump threads that hung and kept their replicas out");
     } finally {
       replica.discard();
@@ -579,49 +598,54 @@ class BinlogDriver implements Driver {
     const { logIndex } = readMetadata(dataDirectory);
     if (logIndex === null) throw new Error("it is not known where the binary log of this server is");
     if (offset === 0) {
-      const after = Number(lsnBytes(from));
-      const files = await logFiles(logIndex, dataDirectory);
-      this.#tail = await LogTail.find(files, after, this.#dialect.walk(dataDirectory), this.#probe.placeBefore(after));
+      const after = Number(parseLsn(from));
+      const files = await listLogFiles(logIndex, dataDirectory);
+      this.#tail = await LogTail.find(
+        files,
+        after,
+        this.#dialect.walk(dataDirectory),
+        this.#probe.findBookmarkBefore(after),
+      );
     }
     return (await this.#tail?.read(offset, bytes)) ?? Buffer.alloc(0);
   }
 
-  takeTail(task: Task, tail: Tail): Promise<number> {
-    return takeTail(this.#controlOf(task), { ...tail, receiving: this.#dialect.receiving });
+  takeTail(task: TaskContext, tail: TakeTailOptions): Promise<number> {
+    return takeTail(this.#createControl(task), { ...tail, receiving: this.#dialect.receiving });
   }
 
   /**
    * Variables that the agent has lowered temporarily are reported with their original values, so that they do not
    * appear as a difference between members.
    */
-  async readProfile(ms: number): Promise<Reading> {
-    const lowered = () => Object.entries(readMetadata(this.#options.dataDirectory).dirtyLimits ?? {});
-    const before = lowered();
-    const reading = await this.#apart((connection) => readProfile(connection, this.#dialect.engine, ms));
-    const own = [...before, ...lowered()].filter(([name]) => reading.values.has(name));
+  async readProfile(ms: number): Promise<RawProfile> {
+    const originalLimits = () => Object.entries(readMetadata(this.#options.dataDirectory).dirtyLimits ?? {});
+    const before = originalLimits();
+    const reading = await this.#withExtraConnection((connection) => readProfile(connection, this.#dialect.engine, ms));
+    const own = [...before, ...originalLimits()].filter(([name]) => reading.values.has(name));
     return { ...reading, values: new Map([...reading.values, ...own]) };
   }
 
-  check(among?: Promise<Surroundings | null>): Promise<EngineCheck[]> {
-    const targets = { own: this.#local(), replicator: this.#remote(this.endpoint), among };
+  check(among?: Promise<ClusterContext | null>): Promise<EngineCheck[]> {
+    const targets = { own: this.#localTarget(), replicator: this.#remoteTarget(this.endpoint), among };
     return this.#dialect.check(this.#options, targets);
   }
 
   async close(): Promise<void> {
-    this.#watch.close();
+    this.#upstreamWatch.close();
     this.#sessionBlock.abandon();
     this.#commitLock.release();
     this.#fence.demotion.abandon();
-    this.#logins.close();
-    this.#control.discard();
+    this.#blockedLogins.close();
+    this.#controlConnection.discard();
     // The work after a promotion must finish, because no later agent would start the server's scheduled events.
-    await within(this.#afterPromotion, AFTERWARDS_MS, "the promotion").catch(() => {});
+    await withTimeout(this.#afterPromotion, CLEAN_UP_TIMEOUT_MS, "the promotion").catch(() => {});
     this.#probe.close();
     for (const connection of this.#shortConnections) connection.discard();
   }
 
   #stop(limits: FenceLimits): Promise<EngineOutcome> {
-    this.#logins.close();
+    this.#blockedLogins.close();
     this.#fence.forgetSwitch();
     return this.#fence.run(limits, { isBlocked: false, mayDemote: false });
   }
@@ -635,36 +659,39 @@ class BinlogDriver implements Driver {
     }
     if (!(await isReadOnly(control)))
       throw new Refusal("writable", "the server runs and accepts writes: fence it first");
-    await stopEvents(control);
+    await stopEventScheduler(control);
     const { upstream } = readMetadata(this.#options.dataDirectory);
     // The start has succeeded even if following fails below, because the coordinator repeats the command to follow.
     if (upstream === null) return;
-    const followed = this.#loginAt(upstream).then(async (login) => {
-      const isCutShort = control.deadline.remainingMs > DELAYED_FOLLOW_MS && (await delayOf(control)) > 0;
-      const deadline = isCutShort ? new Deadline(DELAYED_FOLLOW_MS) : control.deadline;
+    const followed = this.#chooseLogin(upstream).then(async (login) => {
+      const isDelayed = control.deadline.remainingMs > DELAYED_FOLLOW_MS && (await readReplicaDelay(control)) > 0;
+      const deadline = isDelayed ? new Deadline(DELAYED_FOLLOW_MS) : control.deadline;
       return this.#follow({ ...control, deadline }, upstream, login);
     });
-    await this.#warnOf("the server has started, and does not follow yet", followed);
+    await this.#warnOnFailure("the server has started, and does not follow yet", followed);
   }
 
   async #follow(control: Control, upstream: Endpoint, login: Login): Promise<void> {
-    await mustBeReadOnly(control, ALREADY_PRIMARY);
-    await assertSteerable(control, this.#dialect.engine, upstream);
+    await assertReadOnly(control, ALREADY_PRIMARY);
+    await assertCanRepoint(control, this.#dialect.engine, upstream);
     await this.#probe.history.assertNotReset(control, this.#probe.life);
-    await stopEvents(control);
+    await stopEventScheduler(control);
     const follow = () => this.#dialect.follow(control, upstream, login);
-    const replica = { ...this.#comparing(upstream, true), acknowledges: login.user !== this.#options.replicationUser };
-    await withUsableRelayLog(control, replica, follow).finally(() => this.#manual.forget());
+    const replica = {
+      ...this.#createComparison(upstream, true),
+      acknowledges: login.user !== this.#options.replicationUser,
+    };
+    await withUsableRelayLog(control, replica, follow).finally(() => this.#manualChanges.forget());
   }
 
   /**
    * Chooses the login for streaming from `upstream`. That is the member's own account if the dataservice is synchronous
    * and the upstream accepts it, and otherwise the common one.
    */
-  #loginAt(upstream: Endpoint, timeoutMs?: number): Promise<Login> {
+  #chooseLogin(upstream: Endpoint, timeoutMs?: number): Promise<Login> {
     const { dataDirectory } = this.#options;
-    const common = this.#remote(upstream);
-    const own = this.#remote(upstream, ownAcknowledger(this.#options, this.#dialect.semiSync.longestUser));
+    const common = this.#remoteTarget(upstream);
+    const own = this.#remoteTarget(upstream, ownAcknowledger(this.#options, this.#dialect.semiSync.maxUserLength));
     return tryLogins(readMetadata(dataDirectory).awaited === 0 ? [common] : [own, common], timeoutMs);
   }
 
@@ -679,16 +706,16 @@ class BinlogDriver implements Driver {
     const isRefused = login?.isRefused === true;
     const isDue = isRefused || (isCommon && awaited > 0);
     // The change waits until the whole relay log is applied, and a failover must not queue behind that wait.
-    const isAtRest = this.#supervisor.isAtRest && observation.latencyMs === 0;
-    if (!isDue || !isAtRest || !this.#nextReview.isOver || this.#isTryingLogin) return;
+    const isAtRest = this.#supervisor.isIdle && observation.latencyMs === 0;
+    if (!isDue || !isAtRest || !this.#nextReview.isExpired || this.#isTryingLogin) return;
     this.#reviewPauseMs = Math.min(2 * this.#reviewPauseMs, REVIEW_MS.longestPause);
     this.#nextReview = new Deadline(this.#reviewPauseMs);
     this.#isTryingLogin = true;
-    const next = await this.#loginAt(upstream, REVIEW_MS.login).catch(() => null);
+    const next = await this.#chooseLogin(upstream, REVIEW_MS.login).catch(() => null);
     this.#isTryingLogin = false;
     if (next === null || this.#supervisor.isClosed) return;
     if (next.user === login?.user && (!isRefused || next.trial === "refused")) return;
-    await this.#exclusively(REVIEW_MS.change, async (control) => {
+    await this.#runExclusively(REVIEW_MS.change, async (control) => {
       const { upstream: followed } = readMetadata(dataDirectory);
       if (followed?.host !== upstream.host || followed.port !== upstream.port) return;
       const newStream = { wait: new Deadline(2 * this.#options.probeTimeoutMs), isStarted: false };
@@ -701,22 +728,22 @@ class BinlogDriver implements Driver {
     await this.#probeAfterNewLogin();
   }
 
-  #exclusively(deadlineMs: number, work: (control: Control) => Promise<void>): Promise<EngineOutcome> {
-    return this.#supervisor.run(deadlineMs, (task) => work(this.#controlOf(task)));
+  #runExclusively(deadlineMs: number, work: (control: Control) => Promise<void>): Promise<EngineOutcome> {
+    return this.#supervisor.run(deadlineMs, (task) => work(this.#createControl(task)));
   }
 
-  #controlOf(task: Task): Control {
+  #createControl(task: TaskContext): Control {
     return {
       ...task,
       options: this.#options,
-      connection: this.#control,
-      own: () => this.#own(),
-      apart: (use) => this.#apart(use),
+      connection: this.#controlConnection,
+      ownSessionIds: () => this.#ownSessionIds(),
+      withExtraConnection: (use) => this.#withExtraConnection(use),
     };
   }
 
-  async #apart<T>(use: (connection: ServerConnection) => Promise<T>): Promise<T> {
-    const connection = new ServerConnection(this.#local());
+  async #withExtraConnection<T>(use: (connection: ServerConnection) => Promise<T>): Promise<T> {
+    const connection = new ServerConnection(this.#localTarget());
     this.#shortConnections.add(connection);
     try {
       return await use(connection);
@@ -727,14 +754,14 @@ class BinlogDriver implements Driver {
   }
 
   /** The ids of the agent's own sessions, which no operation terminates. */
-  #own(): number[] {
+  #ownSessionIds(): number[] {
     const ids = [
       this.#probe.session,
-      this.#control.id,
-      this.#block.id,
+      this.#controlConnection.id,
+      this.#blockConnection.id,
       this.#commitLock.session,
       this.#fence.demotion.session,
-      ...this.#logins.sessions,
+      ...this.#blockedLogins.sessions,
       ...[...this.#shortConnections].map(({ id }) => id),
     ];
     return ids.flatMap((id) => id ?? []);
@@ -746,25 +773,25 @@ class BinlogDriver implements Driver {
    */
   async #rotateForReplicas(): Promise<void> {
     if (await this.#probe.needsNewLogFile("dump-thread"))
-      await this.#apart((connection) => connection.ask("FLUSH LOCAL BINARY LOGS"));
+      await this.#withExtraConnection((connection) => connection.query("FLUSH LOCAL BINARY LOGS"));
   }
 
   /**
    * Cleans up in the background after a promotion. It stops once the server is fenced, so that it never touches the
    * restarted server.
    */
-  async #finishPromotion({ signal }: Task): Promise<void> {
+  async #finishPromotion({ signal }: TaskContext): Promise<void> {
     try {
       updateMetadata(this.#options.dataDirectory, { upstream: null });
       // RESET REPLICA waits for the disk several times, and would delay the first commits and the probe that reports
       // the promotion.
       await pause(CLEAN_UP_AFTER_MS);
-      await within(this.#probe.settled(), this.#options.probeTimeoutMs, "the probe").catch(() => {});
+      await withTimeout(this.#probe.settled(), this.#options.probeTimeoutMs, "the probe").catch(() => {});
       if (signal.aborted) return;
-      await this.#apart(async (connection) => {
-        if (await isReadOnly({ connection, deadline: new Deadline(AFTERWARDS_MS) })) return;
-        if (!signal.aborted && connection.isUp) await connection.ask("RESET REPLICA ALL", AFTERWARDS_MS);
-        if (!signal.aborted) await this.#dialect.afterPromotion?.(this.#options, connection, AFTERWARDS_MS);
+      await this.#withExtraConnection(async (connection) => {
+        if (await isReadOnly({ connection, deadline: new Deadline(CLEAN_UP_TIMEOUT_MS) })) return;
+        if (!signal.aborted && connection.isUp) await connection.query("RESET REPLICA ALL", CLEAN_UP_TIMEOUT_MS);
+        if (!signal.aborted) await this.#dialect.afterPromotion?.(this.#options, connection, CLEAN_UP_TIMEOUT_MS);
       });
     } catch (error) {
       this.#options.log.warn({ error: String(error) }, "the clean-up after the promotion was not finished");
@@ -772,15 +799,15 @@ class BinlogDriver implements Driver {
   }
 
   /** Awaits `work` and never rejects. On failure it logs `consequence` as a warning. */
-  async #warnOf(consequence: string, work: Promise<unknown>): Promise<void> {
+  async #warnOnFailure(consequence: string, work: Promise<unknown>): Promise<void> {
     await work.catch((error: unknown) => this.#options.log.warn({ error: String(error) }, consequence));
   }
 
-  #local(): ConnectionTarget {
+  #localTarget(): ConnectionTarget {
     return localTarget(this.#options, this.#dialect.engine === "mysql");
   }
 
-  #remote(server: Endpoint, user = this.#options.replicationUser): ConnectionTarget {
+  #remoteTarget(server: Endpoint, user = this.#options.replicationUser): ConnectionTarget {
     return remoteTarget(server, this.#options, { user, takesKey: this.#dialect.engine === "mysql" });
   }
 }

@@ -2,7 +2,7 @@
 import { type ServerConnection, withConnection } from "./connection/connection.ts";
 import type { Dialect } from "./dialect.ts";
 import type { BinlogOptions } from "./options.ts";
-import { emptiedTables, TABLES_TIMEOUT_MS, whyNotWhole } from "./rebuild/tables.ts";
+import { findEmptiedTables, TABLES_TIMEOUT_MS, whyCopyIncomplete } from "./rebuild/tables.ts";
 import { localTarget } from "./connection/targets.ts";
 
 /** Runs `use` in a new session of the agent's account. */
@@ -10,8 +10,8 @@ export function withSession<T>(options: BinlogOptions, use: (connection: ServerC
   return withConnection(localTarget(options, true), use);
 }
 
-export function copyObstacle(options: BinlogOptions, engine: Dialect["engine"]): Promise<string | null> {
+export function findCopyBlocker(options: BinlogOptions, engine: Dialect["engine"]): Promise<string | null> {
   return withSession(options, async (connection) =>
-    whyNotWhole(await emptiedTables((sql) => connection.ask(sql, TABLES_TIMEOUT_MS), engine, true)),
+    whyCopyIncomplete(await findEmptiedTables((sql) => connection.query(sql, TABLES_TIMEOUT_MS), engine, true)),
   );
 }

@@ -24,7 +24,7 @@ export interface BinlogOptions {
   passwordFile: string | null;
   /** The member's name. */
   applicationName: string;
-  /** Distinguishes this host's replication account from that of the host which it replaced. See `streamNameOf`. */
+  /** Distinguishes this host's replication account from that of the host which it replaced. See `buildStreamName`. */
   streamTag?: string | undefined;
   /** The account that the server runs as when the agent runs as root; null for the agent's own. */
   runAs: RunAs | null;
@@ -55,11 +55,11 @@ export interface RebuildOptions {
 }
 
 /** The name that Debian's and Ubuntu's packages use. */
-export const USUAL_SOCKET = "mysqld.sock";
+export const DEFAULT_SOCKET_NAME = "mysqld.sock";
 
 /** The agent both connects to this socket and passes it to the server at each start. */
-export function socketPathOf(place: Pick<BinlogOptions, "socketDirectory" | "socketName">): string {
-  return join(place.socketDirectory, place.socketName ?? USUAL_SOCKET);
+export function getSocketPath(location: Pick<BinlogOptions, "socketDirectory" | "socketName">): string {
+  return join(location.socketDirectory, location.socketName ?? DEFAULT_SOCKET_NAME);
 }
 
 /** The kernel's limit for the path of a Unix socket. */
@@ -67,7 +67,7 @@ const SOCKET_PATH_BYTES = 107;
 
 /** Throws a RangeError that names the field, its value and the remedy. */
 export function assertOptions(options: BinlogOptions): void {
-  const socket = socketPathOf(options);
+  const socket = getSocketPath(options);
   if (Buffer.byteLength(socket) <= SOCKET_PATH_BYTES) return;
   throw new RangeError(
     `socketDirectory = "${options.socketDirectory}": ${socket} is longer than ${SOCKET_PATH_BYTES} bytes: use a shorter path`,

@@ -4,12 +4,12 @@
  * `validate`.
  */
 import type { Guarantee } from "#shared/domain/messages.ts";
-import { isBelow, type Limit } from "../requirements.ts";
+import { isBelow, type SettingLimit } from "../requirements.ts";
 import { hasValue } from "./connection/connection.ts";
 
-export interface Setting extends Pick<Limit, "wanted" | "harm"> {
+export interface Setting extends Pick<SettingLimit, "wanted" | "harm"> {
   /** By default, every value except `wanted` is broken. */
-  isBroken?: Limit["isBroken"];
+  isBroken?: SettingLimit["isBroken"];
   /** Replaces the default remedy, where the usual way to change a variable does not work. */
   remedy?: string;
   /**
@@ -29,7 +29,7 @@ export interface Setting extends Pick<Limit, "wanted" | "harm"> {
 type Settings = Readonly<Record<string, Setting>>;
 
 /** The highest `max_connect_errors` that MariaDB accepts. */
-export const MANY_ERRORS = 4_294_967_295;
+export const MAX_CONNECT_ERRORS = 4_294_967_295;
 const MB = 1_048_576;
 const NO_SESSION = "agents and replicas do not all get a session";
 const NO_ROLE = "the server can neither replicate nor become the primary";
@@ -46,7 +46,7 @@ const LOGS_UPDATES: Setting = {
 };
 const EXEC_MODE: Setting = { wanted: "STRICT", harm: "a replica hides that its rows differ", guarantees: ["G5"] };
 
-function atRestart(name: string, wanted: string, harm: string, guarantees: Guarantee[]): Settings {
+function restartOnlySetting(name: string, wanted: string, harm: string, guarantees: Guarantee[]): Settings {
   const remedy = `Remove ${name} from the server's option files, and restart it.`;
   return { [name]: { wanted, harm, guarantees, remedy } };
 }
@@ -62,18 +62,18 @@ const PACKETS: Setting = {
 };
 
 /** `sql_select_limit` has its own remedy, because no option file can set it. */
-function selectLimit(least: number): Setting {
+function selectLimit(minimum: number): Setting {
   return {
     wanted: "DEFAULT",
-    isBroken: (value) => Number(value) < least,
+    isBroken: (value) => Number(value) < minimum,
     harm: "replicas or backups get no whole answer to their first queries",
     remedy: "SET GLOBAL sql_select_limit = DEFAULT; and remove it from init_file, or from what else sets it",
   };
 }
 
 /** A limit that must be at least `minimum`, unless it is 0, which disables it. */
-function atLeast(least: number, wanted: string, harm: string): Setting {
-  return { wanted, isBroken: isBelow(least), harm };
+function atLeast(minimum: number, wanted: string, harm: string): Setting {
+  return { wanted, isBroken: isBelow(minimum), harm };
 }
 
 const COMMON: Settings = {
@@ -116,7 +116,7 @@ const MARIADB: Settings = {
   log_slave_updates: LOGS_UPDATES,
   gtid_strict_mode: { wanted: "1", harm: "a replica applies transactions out of order", guarantees: ["G5"], ...LIVE },
   slave_exec_mode: EXEC_MODE,
-  ...atRestart("slave_skip_errors", "OFF", "a replica leaves transactions out", ["G5"]),
+  ...restartOnlySetting("slave_skip_errors", "OFF", "a replica leaves transactions out", ["G5"]),
   relay_log_recovery: {
     wanted: "0",
     harm: "a start discards what a replica has received and not applied",
@@ -139,7 +139,7 @@ const MARIADB: Settings = {
 const MYSQL: Settings = {
   ...COMMON,
   log_replica_updates: LOGS_UPDATES,
-  ...atRestart("persisted_globals_load", "1", "a start by hand is not read-only", ["G6"]),
+  ...restartOnlySetting("persisted_globals_load", "1", "a start by hand is not read-only", ["G6"]),
   binlog_error_action: { wanted: "ABORT_SERVER", harm: "it may serve without a log", guarantees: DURABLE, ...LIVE },
   gtid_mode: {
     wanted: "ON",
@@ -157,7 +157,7 @@ const MYSQL: Settings = {
     isGiven: true,
   },
   replica_exec_mode: EXEC_MODE,
-  ...atRestart("replica_skip_errors", "OFF", "a replica leaves transactions out", ["G5"]),
+  ...restartOnlySetting("replica_skip_errors", "OFF", "a replica leaves transactions out", ["G5"]),
   offline_mode: { wanted: "OFF", harm: "the server lets in neither clients nor replicas" },
   sql_select_limit: selectLimit(1),
   replica_max_allowed_packet: PACKETS,
@@ -184,30 +184,30 @@ const MYSQL: Settings = {
 
 /** Only setup requires this, and checks it last. */
 const CONNECT_ERRORS: Setting = {
-  wanted: String(MANY_ERRORS),
-  isBroken: (value, all) => all["skip_name_resolve"] !== "ON" && Number(value) < MANY_ERRORS,
+  wanted: String(MAX_CONNECT_ERRORS),
+  isBroken: (value, all) => all["skip_name_resolve"] !== "ON" && Number(value) < MAX_CONNECT_ERRORS,
   harm: "the server refuses a connector's whole host, whose abandoned attempts count as errors",
   setup: "live",
 };
 
 export type BinlogEngine = "mariadb" | "mysql";
-type Named = Required<Pick<Limit, "name" | "isBroken">> & Setting;
+type NamedSetting = Required<Pick<SettingLimit, "name" | "isBroken">> & Setting;
 
-export function settingsOf(engine: BinlogEngine): Named[] {
+export function listRequiredSettings(engine: BinlogEngine): NamedSetting[] {
   return Object.entries({ ...(engine === "mysql" ? MYSQL : MARIADB), max_connect_errors: CONNECT_ERRORS }).map(
     ([name, row]) => Object.assign({ name, isBroken: (value: string) => !hasValue(value, row.wanted) }, row),
   );
 }
 
 /** Returns the settings that the agent passes at each start, by option name. */
-export function givenAtStart(engine: BinlogEngine): Record<string, string> {
-  const given = settingsOf(engine).filter(({ isGiven }) => isGiven);
+export function startupOptions(engine: BinlogEngine): Record<string, string> {
+  const given = listRequiredSettings(engine).filter(({ isGiven }) => isGiven);
   return Object.fromEntries(given.map(({ name, wanted }) => [name.replaceAll("_", "-"), wanted]));
 }
 
 /** The variables that must be on for the binary log to have all that the server writes and applies. */
-export function loggingSettings(engine: BinlogEngine): Named[] {
-  return settingsOf(engine).filter(({ setup }) => setup === "restart");
+export function loggingSettings(engine: BinlogEngine): NamedSetting[] {
+  return listRequiredSettings(engine).filter(({ setup }) => setup === "restart");
 }
 
 /** Returns the column `logs_all`, which says whether all of `loggingSettings` are on. */

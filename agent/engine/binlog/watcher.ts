@@ -1,9 +1,9 @@
 /** Watches a MariaDB or MySQL server that somebody else manages. */
 import type { Endpoint } from "#shared/domain/messages.ts";
 import { SpaceWatch } from "../space.ts";
-import { UNFOUNDED } from "../conditions.ts";
+import { BEFORE_BOOTSTRAP } from "../conditions.ts";
 import type { Engine } from "../engine.ts";
-import { refuse, watcher } from "../watcher.ts";
+import { rejectAsWatchOnly, makeWatchOnlyEngine } from "../watcher.ts";
 import { watchConditions } from "./conditions/watch.ts";
 import { withConnection } from "./connection/connection.ts";
 import { localTarget, remoteTarget } from "./connection/targets.ts";
@@ -22,7 +22,7 @@ export function binlogWatcher(options: BinlogOptions, dialect: Dialect): Engine 
   const own = localTarget(options, takesKey);
   const remote = (server: Endpoint) => remoteTarget(server, options, { takesKey });
   const endpoint = { host: options.listenHost, port: options.port };
-  return watcher((onLost) => {
+  return makeWatchOnlyEngine((onLost) => {
     const probe = new Probe({
       dialect,
       member: options.applicationName,
@@ -32,7 +32,7 @@ export function binlogWatcher(options: BinlogOptions, dialect: Dialect): Engine 
       remote,
       timeoutMs: options.probeTimeoutMs,
       onLost,
-      tasks: { isAtRest: true, lastTaskEndMs: 0 },
+      tasks: { isIdle: true, lastTaskEndMs: 0 },
       isWatched: true,
     });
     const conditions = watchConditions({
@@ -40,14 +40,14 @@ export function binlogWatcher(options: BinlogOptions, dialect: Dialect): Engine 
       options,
       probe,
       isAtRest: () => true,
-      apart: (use) => withConnection(own, (connection) => use((sql) => connection.ask(sql))),
-      means: { run: refuse, follow: refuse, wake: refuse },
+      withExtraConnection: (use) => withConnection(own, (connection) => use((sql) => connection.query(sql))),
+      means: { run: rejectAsWatchOnly, follow: rejectAsWatchOnly, wake: rejectAsWatchOnly },
     });
     const space = new SpaceWatch(stateDirectory);
-    const observe = async () => space.after(await probe.observe(), serverDirectories(dataDirectory));
+    const observe = async () => space.annotate(await probe.observe(), serverDirectories(dataDirectory));
     return {
       endpoint,
-      observe: () => conditions.observe(observe, () => UNFOUNDED),
+      observe: () => conditions.observe(observe, () => BEFORE_BOOTSTRAP),
       forget: () => probe.forget(),
       check: (among) => dialect.check(options, { own, replicator: remote(endpoint), among }),
       readProfile: (ms) => withConnection(own, (connection) => readProfile(connection, dialect.engine, ms)),

@@ -16,19 +16,19 @@ import { Deadline } from "../../os/deadline.ts";
 import { writeDurably } from "../../os/files.ts";
 import { serverProcesses } from "../../os/processes.ts";
 import { until } from "../../os/wait.ts";
-import type { OrdersNow } from "../conditions.ts";
+import type { GetDesiredState } from "../conditions.ts";
 import type { ConfigDriver } from "../config-driver.ts";
 import type { Supervision } from "../driver.ts";
 import { assertNotCancelled, Refusal } from "../refusal.ts";
-import { changedNames, type ConfigTask, type Configurer, type Effect } from "./configurer.ts";
+import { changedNames, type ConfigTask, type Configurer, type ConfigEffect } from "./configurer.ts";
 import { assertAllowed } from "./refusals.ts";
 
 const FILE = "server-config.json";
 const WATCH_EVERY_MS = 10_000;
-const REST_TIMEOUT_MS = 30_000;
+const IDLE_TIMEOUT_MS = 30_000;
 const POLL_EVERY_MS = 50;
 
-interface Stored {
+interface StoredConfig {
   document: ConfigDocument;
   /** The newest earlier document that the server is known to run with. It is the fallback if a start fails. */
   former: ConfigDocument;
@@ -40,7 +40,7 @@ interface Stored {
   isUnfinished: boolean;
 }
 
-const NOTHING: Stored = {
+const EMPTY_STATE: StoredConfig = {
   document: NO_CONFIG,
   former: NO_CONFIG,
   hasStarted: true,
@@ -50,12 +50,12 @@ const NOTHING: Stored = {
 
 export class ConfigKeeper implements ConfigDriver {
   readonly #configurer: Configurer;
-  readonly #supervisor: Pick<Supervision, "isAtRest" | "nextFence">;
+  readonly #supervisor: Pick<Supervision, "isIdle" | "nextFence">;
   /**
    * This is the `EMPTY_STATE` object itself until a document is applied. Until then the files are left alone, because a
    * copy may have brought them.
    */
-  #stored: Stored;
+  #stored: StoredConfig;
   /** The document with which the server did not start. It is refused until it passes a trial. */
   #failed: { document: ConfigDocument; detail: string } | null = null;
   #cancel = new AbortController();
@@ -64,7 +64,7 @@ export class ConfigKeeper implements ConfigDriver {
   #overridden: string[] = [];
   #isMaintenance = false;
 
-  constructor(configurer: Configurer, supervisor: Pick<Supervision, "isAtRest" | "nextFence">) {
+  constructor(configurer: Configurer, supervisor: Pick<Supervision, "isIdle" | "nextFence">) {
     this.#configurer = configurer;
     this.#supervisor = supervisor;
     this.#stored = this.#load();
@@ -79,9 +79,9 @@ export class ConfigKeeper implements ConfigDriver {
     return this.#isMaintenance ? [] : this.#overridden.filter((name) => name in this.document.settings);
   }
 
-  try(document: ConfigDocument, ordered: AbortSignal): Promise<ConfigOutcome> {
-    return this.#inTurn(ordered, async (signal) => {
-      const task = await this.#judged(document, signal);
+  try(document: ConfigDocument, callerSignal: AbortSignal): Promise<ConfigOutcome> {
+    return this.#enqueue(callerSignal, async (signal) => {
+      const task = await this.#buildValidatedTask(document, signal);
       if (!this.#isRunning()) throw new Refusal("server-down", "its server is down, so nothing can be tried");
       const effect = await this.#configurer.try(task);
       this.#failed = null;
@@ -89,29 +89,29 @@ export class ConfigKeeper implements ConfigDriver {
     });
   }
 
-  apply(document: ConfigDocument, ordered: AbortSignal): Promise<ConfigOutcome> {
-    return this.#inTurn(ordered, async (signal) => {
+  apply(document: ConfigDocument, callerSignal: AbortSignal): Promise<ConfigOutcome> {
+    return this.#enqueue(callerSignal, async (signal) => {
       if (this.#failed && isSameVersion(this.#failed.document, document))
         throw new Refusal("did-not-start", this.#failed.detail);
-      await this.#untilAtRest(signal);
+      await this.#waitUntilIdle(signal);
       if (this.#stored.isUnfinished) await this.#restore(this.document);
-      const task = await this.#judged(document, signal);
+      const task = await this.#buildValidatedTask(document, signal);
       const before = this.#stored;
       this.#store({ ...before, unsettled: task.names, isUnfinished: true });
       try {
-        const effect = await this.#bring(task);
+        const effect = await this.#putInEffect(task);
         this.#store(withDocument(before, document, effect.awaitsRestart));
         return effect;
       } catch (error) {
-        const isWayBack = isSameVersion(document, before.former) && changedNames(task).length > 0;
-        if (isWayBack && !(error instanceof Refusal) && !signal.aborted) {
+        const isRollback = isSameVersion(document, before.former) && changedNames(task).length > 0;
+        if (isRollback && !(error instanceof Refusal) && !signal.aborted) {
           // The server accepts no logins, perhaps because of the very settings that are being rolled back. If a reload
           // does not help, a restart may.
           this.#store({ ...withDocument(before, document, task.names), isUnfinished: true });
           await this.#restore(document);
           return { awaitsRestart: this.#stored.unsettled, overridden: [] };
         }
-        await this.#restore(before === NOTHING ? task.held : before.document);
+        await this.#restore(before === EMPTY_STATE ? task.previous : before.document);
         throw error;
       }
     });
@@ -127,13 +127,13 @@ export class ConfigKeeper implements ConfigDriver {
    * Called for each observation of a running server, and restores files that were edited. In MAINTENANCE the operator
    * may edit them.
    */
-  watch(orders: OrdersNow | undefined): void {
-    if (this.#stored === NOTHING || this.#nextWatch?.isOver !== true || !this.#supervisor.isAtRest) return;
-    const isMaintenance = orders?.()?.isMaintenance;
+  watch(getDesired: GetDesiredState | undefined): void {
+    if (this.#stored === EMPTY_STATE || this.#nextWatch?.isExpired !== true || !this.#supervisor.isIdle) return;
+    const isMaintenance = getDesired?.()?.isMaintenance;
     this.#isMaintenance = isMaintenance ?? this.#isMaintenance;
     if (isMaintenance !== false) return;
     this.#nextWatch = null;
-    const check = async (): Promise<Effect> => {
+    const check = async (): Promise<ConfigEffect> => {
       const { isUnfinished, document } = this.#stored;
       const isEdited = this.#configurer.changes(document).length > 0;
       const overridden = isEdited ? this.overridden : this.#configurer.findOverridden(document);
@@ -145,65 +145,65 @@ export class ConfigKeeper implements ConfigDriver {
       this.#overridden = overridden;
       return { awaitsRestart: [], overridden: [] };
     };
-    void this.#inTurn(this.#cancel.signal, check).then(() => (this.#nextWatch = new Deadline(WATCH_EVERY_MS)));
+    void this.#enqueue(this.#cancel.signal, check).then(() => (this.#nextWatch = new Deadline(WATCH_EVERY_MS)));
   }
 
   /**
    * Wraps a start of the server. If the server exits during its first start with a new document, `retry` starts it with
    * the previous one.
    */
-  async during(kind: "start" | "restart", start: () => Promise<void>, again: () => Promise<void>): Promise<void> {
+  async wrapStart(kind: "start" | "restart", start: () => Promise<void>, retry: () => Promise<void>): Promise<void> {
     const stored = this.#stored;
-    if (stored === NOTHING) return start();
+    if (stored === EMPTY_STATE) return start();
     this.cancel();
     // A start also succeeds if the server is already running, and then it has not loaded the files.
-    const isNewLife = kind === "restart" || !this.#isRunning();
-    this.#quietly(() => this.#write(stored.document));
+    const isNewProcess = kind === "restart" || !this.#isRunning();
+    this.#tryWrite(() => this.#write(stored.document));
     try {
       await start();
     } catch (error) {
       if (stored.hasStarted || !(error instanceof Refusal && error.code === "exited")) throw error;
-      return this.#fallBack(stored, error, again);
+      return this.#fallBack(stored, error, retry);
     }
-    if (isNewLife && (!stored.hasStarted || stored.unsettled.length > 0))
-      this.#quietly(() => this.#store({ ...stored, hasStarted: true, unsettled: [], isUnfinished: false }));
+    if (isNewProcess && (!stored.hasStarted || stored.unsettled.length > 0))
+      this.#tryWrite(() => this.#store({ ...stored, hasStarted: true, unsettled: [], isUnfinished: false }));
   }
 
-  async #fallBack({ document, former }: Stored, cause: Refusal, again: () => Promise<void>): Promise<void> {
+  async #fallBack({ document, former }: StoredConfig, cause: Refusal, retry: () => Promise<void>): Promise<void> {
     try {
       this.#write(former);
-      await again();
+      await retry();
     } catch {
       // The server does not start with the previous document either, so the new one is not the cause.
-      this.#quietly(() => this.#write(document));
+      this.#tryWrite(() => this.#write(document));
       throw cause;
     }
     const detail = `the server does not start with version ${document.number}, and runs with version ${former.number} again: ${cause.message}`;
     this.#configurer.host.log.warn(detail);
     this.#failed = { document, detail };
-    this.#quietly(() => this.#store({ ...NOTHING, document: former, former }));
+    this.#tryWrite(() => this.#store({ ...EMPTY_STATE, document: former, former }));
   }
 
   /** Puts `content` back in effect. If this fails or the agent is busy, `watch` or the next start does it later. */
   async #restore(content: ConfigContent): Promise<void> {
-    if (!this.#supervisor.isAtRest) return;
+    if (!this.#supervisor.isIdle) return;
     try {
-      const task = this.#taskOf(content, AbortSignal.any([this.#supervisor.nextFence, this.#cancel.signal]));
+      const task = this.#buildTask(content, AbortSignal.any([this.#supervisor.nextFence, this.#cancel.signal]));
       this.#store({ ...this.#stored, unsettled: task.names, isUnfinished: true });
       this.#write(content);
-      const { awaitsRestart } = await this.#bring(task);
+      const { awaitsRestart } = await this.#putInEffect(task);
       if (content === this.#stored.document)
         this.#store({ ...this.#stored, unsettled: awaitsRestart, isUnfinished: false });
-      else this.#store(NOTHING);
+      else this.#store(EMPTY_STATE);
     } catch (error) {
       this.#configurer.host.log.warn({ why: (error as Error).message }, "the former configuration is not in force yet");
     }
   }
 
-  async #bring(task: ConfigTask): Promise<Effect> {
+  async #putInEffect(task: ConfigTask): Promise<ConfigEffect> {
     const write = (content = task.content): void => {
       assertNotCancelled(task);
-      if (!this.#supervisor.isAtRest) throw new Refusal("busy", BUSY);
+      if (!this.#supervisor.isIdle) throw new Refusal("busy", BUSY);
       this.#write(content);
     };
     if (this.#isRunning()) return this.#configurer.enforce(task, write);
@@ -211,18 +211,18 @@ export class ConfigKeeper implements ConfigDriver {
     return { awaitsRestart: [], overridden: [] };
   }
 
-  async #judged(document: ConfigDocument, signal: AbortSignal): Promise<ConfigTask> {
+  async #buildValidatedTask(document: ConfigDocument, signal: AbortSignal): Promise<ConfigTask> {
     const { engine, host } = this.#configurer;
-    const task = this.#taskOf(document, signal);
+    const task = this.#buildTask(document, signal);
     assertAllowed(engine, task, host.configAllow ?? []);
-    await this.#configurer.judge(task);
+    await this.#configurer.validate(task);
     return task;
   }
 
-  #taskOf(content: ConfigContent, signal: AbortSignal): ConfigTask {
-    const held = this.#configurer.read(Object.keys({ ...content.settings, ...this.document.settings }));
-    const names = new Set([...Object.keys({ ...content.settings, ...held.settings }), ...this.#stored.unsettled]);
-    return { content, held, names: [...names], signal };
+  #buildTask(content: ConfigContent, signal: AbortSignal): ConfigTask {
+    const previous = this.#configurer.read(Object.keys({ ...content.settings, ...this.document.settings }));
+    const names = new Set([...Object.keys({ ...content.settings, ...previous.settings }), ...this.#stored.unsettled]);
+    return { content, previous, names: [...names], signal };
   }
 
   #write(content: ConfigContent): void {
@@ -234,17 +234,17 @@ export class ConfigKeeper implements ConfigDriver {
   }
 
   /** Waits until no task is running, because a copy or a rewind may be changing the files. */
-  async #untilAtRest(signal: AbortSignal): Promise<void> {
-    const patience = { everyMs: POLL_EVERY_MS, deadline: new Deadline(REST_TIMEOUT_MS), signal };
-    if (!(await until(patience, () => this.#supervisor.isAtRest))) throw new Refusal("busy", BUSY);
+  async #waitUntilIdle(signal: AbortSignal): Promise<void> {
+    const pollOptions = { everyMs: POLL_EVERY_MS, deadline: new Deadline(IDLE_TIMEOUT_MS), signal };
+    if (!(await until(pollOptions, () => this.#supervisor.isIdle))) throw new Refusal("busy", BUSY);
   }
 
   #isRunning(): boolean {
     return serverProcesses(this.#configurer.host.dataDirectory).length > 0;
   }
 
-  #inTurn(ordered: AbortSignal, work: (signal: AbortSignal) => Promise<Effect>): Promise<ConfigOutcome> {
-    const signal = AbortSignal.any([ordered, this.#supervisor.nextFence, this.#cancel.signal]);
+  #enqueue(callerSignal: AbortSignal, work: (signal: AbortSignal) => Promise<ConfigEffect>): Promise<ConfigOutcome> {
+    const signal = AbortSignal.any([callerSignal, this.#supervisor.nextFence, this.#cancel.signal]);
     const outcome = this.#last.then(async (): Promise<ConfigOutcome> => {
       try {
         assertNotCancelled({ signal });
@@ -261,7 +261,7 @@ export class ConfigKeeper implements ConfigDriver {
   }
 
   /** Logs a failed write and continues, because these files must never make a start fail. */
-  #quietly(write: () => void): void {
+  #tryWrite(write: () => void): void {
     try {
       write();
     } catch (error) {
@@ -269,11 +269,11 @@ export class ConfigKeeper implements ConfigDriver {
     }
   }
 
-  #store(stored: Stored): void {
+  #store(stored: StoredConfig): void {
     const { stateDirectory } = this.#configurer.host;
     try {
       if (stateDirectory === undefined) throw new Error("the agent has no state directory");
-      writeDurably(join(stateDirectory, FILE), stored === NOTHING ? "null" : JSON.stringify(stored));
+      writeDurably(join(stateDirectory, FILE), stored === EMPTY_STATE ? "null" : JSON.stringify(stored));
     } catch (error) {
       throw new Refusal("not-written", (error as Error).message);
     }
@@ -281,23 +281,23 @@ export class ConfigKeeper implements ConfigDriver {
   }
 
   /** An unreadable file counts as empty: the coordinator resends a document that was lost. */
-  #load(): Stored {
+  #load(): StoredConfig {
     const { stateDirectory } = this.#configurer.host;
     try {
       const text = stateDirectory === undefined ? null : readIfExists(join(stateDirectory, FILE));
-      const stored = JSON.parse(text ?? "null") as Stored | null;
-      return stored?.document.settings && stored.former.settings ? stored : NOTHING;
+      const stored = JSON.parse(text ?? "null") as StoredConfig | null;
+      return stored?.document.settings && stored.former.settings ? stored : EMPTY_STATE;
     } catch {
-      return NOTHING;
+      return EMPTY_STATE;
     }
   }
 }
 
 const BUSY = "the agent is busy with its server: try again";
 
-function withDocument(before: Stored, document: ConfigDocument, unsettled: string[]): Stored {
+function withDocument(before: StoredConfig, document: ConfigDocument, unsettled: string[]): StoredConfig {
   if (isSameVersion(before.document, document)) return { ...before, unsettled, isUnfinished: false };
-  const isProved = before.hasStarted || before.unsettled.length === 0;
-  const former = isProved ? before.document : before.former;
+  const isKnownGood = before.hasStarted || before.unsettled.length === 0;
+  const former = isKnownGood ? before.document : before.former;
   return { document, former, hasStarted: false, unsettled, isUnfinished: false };
 }

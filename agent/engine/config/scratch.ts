@@ -10,20 +10,20 @@ import { dirname, join, resolve } from "node:path";
 import type { TaskCode } from "#shared/domain/task-codes.ts";
 import type { RunAs } from "../../os/account.ts";
 import { Deadline } from "../../os/deadline.ts";
-import { type Command, type ProgramEnd, run } from "../../os/programs.ts";
+import { type Command, type ProgramResult, run } from "../../os/programs.ts";
 import { tethered } from "../../os/tether.ts";
 import { until } from "../../os/wait.ts";
 import { assertNotCancelled, Refusal } from "../refusal.ts";
 
 const TRIAL_TIMEOUT_MS = 150_000;
 const POLL_EVERY_MS = 50;
-const TOLD_LINES = 3;
+const MAX_QUOTED_LINES = 3;
 
-export interface Place {
+export interface ScratchOptions {
   dataDirectory: string;
   runAs: RunAs | null;
   /** Builds the command that runs a program as the server's account. */
-  commandOf: (path: string, args: string[]) => Command;
+  buildCommand: (path: string, args: string[]) => Command;
 }
 
 export class Scratch {
@@ -32,7 +32,7 @@ export class Scratch {
   /** Owned by the server's account, and closed to everybody else. */
   readonly home: string;
   readonly deadline = new Deadline(TRIAL_TIMEOUT_MS);
-  readonly #place: Place;
+  readonly #options: ScratchOptions;
   readonly #signal: AbortSignal;
   readonly #end = new AbortController();
   readonly #programs: Promise<unknown>[] = [];
@@ -41,15 +41,19 @@ export class Scratch {
    * Runs `use` with a new directory, and removes it afterwards. Also removes the directories that killed agents left
    * behind.
    */
-  static async with<T>(place: Place, signal: AbortSignal, use: (scratch: Scratch) => Promise<T>): Promise<T> {
-    const parent = parentFor(place);
-    const prefix = `interrex-trial-${createHash("sha256").update(place.dataDirectory).digest("hex").slice(0, 8)}-`;
+  static async with<T>(
+    options: ScratchOptions,
+    signal: AbortSignal,
+    use: (scratch: Scratch) => Promise<T>,
+  ): Promise<T> {
+    const parent = chooseParentDirectory(options);
+    const prefix = `interrex-trial-${createHash("sha256").update(options.dataDirectory).digest("hex").slice(0, 8)}-`;
     const remove = (path: string) => rm(path, { recursive: true, force: true, maxRetries: 5 }).catch(() => {});
     // Anybody can create a directory with this prefix, and could swap part of it for a symlink while root removes it.
     const isOwn = (path: string) => lstatSync(path, { throwIfNoEntry: false })?.uid === process.geteuid?.();
     for (const name of readdirSync(parent))
       if (name.startsWith(prefix) && isOwn(join(parent, name))) await remove(join(parent, name));
-    const scratch = new Scratch(place, signal, mkdtempSync(join(parent, prefix)));
+    const scratch = new Scratch(options, signal, mkdtempSync(join(parent, prefix)));
     try {
       return await use(scratch);
     } finally {
@@ -59,21 +63,21 @@ export class Scratch {
     }
   }
 
-  private constructor(place: Place, signal: AbortSignal, directory: string) {
-    this.#place = place;
+  private constructor(options: ScratchOptions, signal: AbortSignal, directory: string) {
+    this.#options = options;
     this.#signal = signal;
     this.directory = directory;
     this.home = join(directory, "home");
     chmodSync(directory, 0o711);
     mkdirSync(this.home, { mode: 0o700 });
-    this.#handOver(this.home);
+    this.#chownToServer(this.home);
   }
 
   /** Returns the file's path. */
   write(name: string, text: string | Buffer): string {
     const path = join(this.directory, name);
     writeFileSync(path, text, { mode: 0o600 });
-    this.#handOver(path);
+    this.#chownToServer(path);
     return path;
   }
 
@@ -81,10 +85,10 @@ export class Scratch {
    * Never rejects. With `outlives`, the task's signal does not kill the program, because the caller stops it more
    * gracefully.
    */
-  run(words: readonly string[], how: { deathSignal?: "QUIT"; outlives?: boolean } = {}): Promise<ProgramEnd> {
-    const { path, args, stdin } = tethered(["nice", "-n", "10", ...words], how.deathSignal);
-    const signal = how.outlives === true ? this.#end.signal : AbortSignal.any([this.#signal, this.#end.signal]);
-    const command = () => this.#place.commandOf(path, args);
+  run(argv: readonly string[], runOptions: { deathSignal?: "QUIT"; outlives?: boolean } = {}): Promise<ProgramResult> {
+    const { path, args, stdin } = tethered(["nice", "-n", "10", ...argv], runOptions.deathSignal);
+    const signal = runOptions.outlives === true ? this.#end.signal : AbortSignal.any([this.#signal, this.#end.signal]);
+    const command = () => this.#options.buildCommand(path, args);
     const { home: workingDirectory, deadline } = this;
     const end = run({ command, workingDirectory, stdin, deadline, signal, keptChars: 1_000_000 });
     this.#programs.push(end);
@@ -92,34 +96,34 @@ export class Scratch {
   }
 
   /** Waits until the scratch server accepts a login. Throws the Refusal `does-not-start` if it exits first. */
-  async untilAnswering(life: Promise<ProgramEnd>, answers: () => Promise<boolean> | boolean): Promise<void> {
-    let ended: ProgramEnd | null = null;
-    void life.then((end) => (ended = end));
+  async waitUntilReady(exit: Promise<ProgramResult>, isReady: () => Promise<boolean> | boolean): Promise<void> {
+    let ended: ProgramResult | null = null;
+    void exit.then((end) => (ended = end));
     await until({ everyMs: POLL_EVERY_MS }, () => {
       assertNotCancelled({ signal: this.#signal });
       if (ended !== null) throw this.failure("does-not-start", "a server does not start with it", ended);
-      return answers();
+      return isReady();
     });
   }
 
   /** Builds a Refusal that quotes the errors in the program's output. */
-  failure(code: TaskCode, what: string, { how, stderr, output }: ProgramEnd): Refusal {
+  failure(code: TaskCode, what: string, { how, stderr, output }: ProgramResult): Refusal {
     const lines = (stderr || output).replaceAll(`${this.directory}/`, "").trim().split("\n");
-    const complaints = lines.flatMap((line) => {
-      const [, said] =
+    const errors = lines.flatMap((line) => {
+      const [, message] =
         /(?:\b(?:FATAL|PANIC|DETAIL|HINT):|\[ERROR](?: \[[^\]]*])*|\bLOG:(?=.*(?:invalid|unrecognized|range|requires)))\s+(.*)/.exec(
           line,
         ) ?? [];
-      return said === undefined || /^Aborting|contains errors$/.test(said)
+      return message === undefined || /^Aborting|contains errors$/.test(message)
         ? []
-        : [said.replace(/ in file "postgresql\.conf" line \d+$/, "")];
+        : [message.replace(/ in file "postgresql\.conf" line \d+$/, "")];
     });
-    const told = complaints.length > 0 ? [...new Set(complaints)].slice(0, TOLD_LINES) : [how, ...lines.slice(-2)];
-    return new Refusal(code, `${what}: ${told.join(" | ")}`);
+    const quotedLines = errors.length > 0 ? [...new Set(errors)].slice(0, MAX_QUOTED_LINES) : [how, ...lines.slice(-2)];
+    return new Refusal(code, `${what}: ${quotedLines.join(" | ")}`);
   }
 
-  #handOver(path: string): void {
-    const { runAs } = this.#place;
+  #chownToServer(path: string): void {
+    const { runAs } = this.#options;
     if (runAs !== null) chownSync(path, runAs.uid, runAs.gid);
   }
 }
@@ -127,7 +131,7 @@ export class Scratch {
 /**
  * The default is /var/tmp, because /tmp is often in memory. TMPDIR is only used if the server's account can enter it.
  */
-function parentFor({ runAs }: Place): string {
+function chooseParentDirectory({ runAs }: ScratchOptions): string {
   const wanted = process.env["TMPDIR"];
   return wanted && (runAs === null || isOpenToAll(resolve(wanted))) ? wanted : "/var/tmp";
 }

@@ -1,9 +1,9 @@
 /**
  * Finds the accounts that can write on a read-only MariaDB server. Such a write on a replica breaks its replication.
  */
-import { type Verdict, warning, well } from "../requirements.ts";
-import { grant } from "../binlog/check.ts";
-import { isServerRefusal, quoted, type Row, textOf, type Ask } from "../binlog/connection/connection.ts";
+import { type CheckFinding, warning, passing } from "../requirements.ts";
+import { buildGrantRemedy } from "../binlog/check.ts";
+import { isServerError, quoteString, type Row, columnText, type QueryFn } from "../binlog/connection/connection.ts";
 import { until } from "../../os/wait.ts";
 
 const MAX_NAMED = 5;
@@ -34,15 +34,15 @@ interface Grantee {
 }
 
 /** Returns each account or role that was granted the privilege, with the accounts that have it through that grant. */
-async function readHolders(ask: Ask): Promise<{ holder: Grantee; accounts: Grantee[] }[]> {
+async function readHolders(query: QueryFn): Promise<{ holder: Grantee; accounts: Grantee[] }[]> {
   const read = async (sql: string) =>
-    (await ask(sql)).map((row) => ({
-      user: textOf(row["user"]),
-      host: textOf(row["host"]),
-      role: textOf(row["role"]),
+    (await query(sql)).map((row) => ({
+      user: columnText(row["user"]),
+      host: columnText(row["host"]),
+      role: columnText(row["role"]),
     }));
   const [holders, grants] = [await read(HOLDERS_SQL), await read(GRANTS_SQL)];
-  return holders.map((holder) => ({ holder, accounts: accountsWith(holder, grants) }));
+  return holders.map((holder) => ({ holder, accounts: listAccountsWith(holder, grants) }));
 }
 
 /**
@@ -52,48 +52,50 @@ async function readHolders(ask: Ask): Promise<{ holder: Grantee; accounts: Grant
  * under exactly a privileged account's name is sampled until it is idle or shows another name. If it does neither, it
  * counts as privileged unless that account has defined a routine. Spec: PROOF-8
  */
-export async function privilegedClients(ask: Ask): Promise<string[]> {
-  const holders = (await readHolders(ask)).flatMap(({ accounts }) => accounts);
+export async function findPrivilegedClients(query: QueryFn): Promise<string[]> {
+  const holders = (await readHolders(query)).flatMap(({ accounts }) => accounts);
   const names = new Set(holders.map(({ user }) => user));
   const accounts = new Set(holders.map(({ user, host }) => `${user}@${host}`));
   const list = async () =>
-    (await ask(CLIENTS_SQL)).map(clientOf).filter(({ user }) => names.has(user) || names.has("PUBLIC"));
+    (await query(CLIENTS_SQL)).map(parseClient).filter(({ user }) => names.has(user) || names.has("PUBLIC"));
   let unclear = await list();
-  const certain = await until({ everyMs: SAMPLES.everyMs }, async (before) => {
+  const certain = await until({ everyMs: SAMPLES.everyMs }, async (attemptIndex) => {
     const ids = new Set(unclear.map(({ id }) => id));
-    if (before > 0) unclear = (await list()).filter(({ id }) => ids.has(id));
+    if (attemptIndex > 0) unclear = (await list()).filter(({ id }) => ids.has(id));
     const found = unclear.filter(({ isIdle, account }) => isIdle || !accounts.has(account));
-    return (found.length > 0 || unclear.length === 0 || before === SAMPLES.times) && found;
+    return (found.length > 0 || unclear.length === 0 || attemptIndex === SAMPLES.times) && found;
   });
   if (certain.length > 0 || unclear.length === 0) return certain.map(({ user }) => user);
-  const definers = new Set((await ask(DEFINERS_SQL)).map(({ definer }) => textOf(definer)));
+  const definers = new Set((await query(DEFINERS_SQL)).map(({ definer }) => columnText(definer)));
   return unclear.filter(({ account }) => !definers.has(account)).map(({ user }) => user);
 }
 
-function clientOf(row: Row): { id: number; user: string; account: string; isIdle: boolean } {
-  const [user, host] = [textOf(row["user"]), textOf(row["host"]).replace(/:\d+$/, "")];
+function parseClient(row: Row): { id: number; user: string; account: string; isIdle: boolean } {
+  const [user, host] = [columnText(row["user"]), columnText(row["host"]).replace(/:\d+$/, "")];
   return { id: Number(row["id"]), user, account: `${user}@${host}`, isIdle: Number(row["idle"]) === 1 };
 }
 
-export async function checkWriters(ask: Ask, agent: string): Promise<Verdict> {
+export async function checkWriters(query: QueryFn, agent: string): Promise<CheckFinding> {
   try {
-    const isForeign = ({ user }: Grantee) => user !== agent && !ADMINISTRATORS.has(user);
-    const found = (await readHolders(ask))
-      .map(({ holder, accounts }) => ({ holder, accounts: accounts.filter(isForeign) }))
+    const isApplicationAccount = ({ user }: Grantee) => user !== agent && !ADMINISTRATORS.has(user);
+    const found = (await readHolders(query))
+      .map(({ holder, accounts }) => ({ holder, accounts: accounts.filter(isApplicationAccount) }))
       .filter(({ accounts }) => accounts.length > 0);
-    if (found.length === 0) return well("none but administrators");
+    if (found.length === 0) return passing("none but administrators");
     const named = found.flatMap(({ holder, accounts }) =>
-      accounts.map((each) => (each === holder ? nameOf(each) : `${nameOf(each)} through the role ${nameOf(holder)}`)),
+      accounts.map((each) =>
+        each === holder ? formatGrantee(each) : `${formatGrantee(each)} through the role ${formatGrantee(holder)}`,
+      ),
     );
-    const revoke = `REVOKE READ_ONLY ADMIN ON *.* FROM ${found.map(({ holder }) => nameOf(holder)).join(", ")}`;
+    const revoke = `REVOKE READ_ONLY ADMIN ON *.* FROM ${found.map(({ holder }) => formatGrantee(holder)).join(", ")}`;
     const more = named.length > MAX_NAMED ? ` and ${named.length - MAX_NAMED} more` : "";
     return warning(
       named.slice(0, MAX_NAMED).join(", ") + more,
       `if applications use them, run \`${revoke}\` on the primary`,
     );
   } catch (error) {
-    if (!isServerRefusal(error)) throw error;
-    return warning("the agent may not read who has which rights", await grant(ask, ["SELECT"], "mysql.*"));
+    if (!isServerError(error)) throw error;
+    return warning("the agent may not read who has which rights", await buildGrantRemedy(query, ["SELECT"], "mysql.*"));
   }
 }
 
@@ -101,14 +103,14 @@ export async function checkWriters(ask: Ask, agent: string): Promise<Verdict> {
  * Returns the accounts that have the privileges of `holder`, including through nested roles. PUBLIC stands for all
  * accounts.
  */
-function accountsWith(holder: Grantee, grants: readonly (Grantee & { role: string })[]): Grantee[] {
-  const reached = new Map([[nameOf(holder), holder]]);
+function listAccountsWith(holder: Grantee, grants: readonly (Grantee & { role: string })[]): Grantee[] {
+  const reached = new Map([[formatGrantee(holder), holder]]);
   for (const { user, host } of reached.values())
-    for (const each of grants) if (host === "" && each.role === user) reached.set(nameOf(each), each);
+    for (const each of grants) if (host === "" && each.role === user) reached.set(formatGrantee(each), each);
   return [...reached.values()].filter(({ user, host }) => host !== "" || user === "PUBLIC");
 }
 
-function nameOf({ user, host }: Grantee): string {
-  if (host !== "") return `${quoted(user)}@${quoted(host)}`;
-  return user === "PUBLIC" ? user : quoted(user);
+function formatGrantee({ user, host }: Grantee): string {
+  if (host !== "") return `${quoteString(user)}@${quoteString(host)}`;
+  return user === "PUBLIC" ? user : quoteString(user);
 }

@@ -1,19 +1,19 @@
 /** The MariaDB-specific checks of `rex agent --check`. */
-import { failing, type Verdict, warning, well } from "../requirements.ts";
+import { failing, type CheckFinding, warning, passing } from "../requirements.ts";
 import { parseGtids } from "./gtid.ts";
-import { type Checked, type OwnChecks, WILL_LOG } from "../binlog/check.ts";
-import { reignOf } from "../binlog/replication/server-id.ts";
+import { type ServerCheckContext, type EngineChecks, LOG_BIN_CONFIGURED } from "../binlog/check.ts";
+import { decodePrimaryTimeline } from "../binlog/replication/server-id.ts";
 import { isEnabled } from "../binlog/connection/connection.ts";
-import { relayLogOf } from "../binlog/replication/status.ts";
-import { logsNothing, startsReadOnly } from "../binlog/server/defaults.ts";
+import { getRelayLogBasename } from "../binlog/replication/status.ts";
+import { findLoggingProblem, startsReadOnly } from "../binlog/server/defaults.ts";
 import { checkWriters } from "./accounts.ts";
-import { wrongDomain } from "./conditions.ts";
-import { COPIES } from "./copy-source.ts";
+import { findWrongDomain } from "./conditions.ts";
+import { COPY_REQUIREMENT } from "./copy-source.ts";
 import { MARIADB_NEEDS } from "./needs.ts";
 import { namesRelayLog } from "./start.ts";
 
 /** The privileges that the agent needs. */
-const RIGHTS = [
+const PRIVILEGES = [
   "PROCESS",
   "RELOAD",
   "BINLOG MONITOR",
@@ -39,18 +39,19 @@ export const SERVICE_TABLE_SQL: readonly string[] = [
   "INSERT INTO interrex.service SELECT UUID_SHORT(), 1 FROM DUAL WHERE NOT EXISTS (SELECT * FROM interrex.service)",
 ];
 
-export const MARIADB_CHECKS: OwnChecks = {
+export const MARIADB_CHECKS: EngineChecks = {
   needs: MARIADB_NEEDS,
-  rights: RIGHTS,
+  rights: PRIVILEGES,
   // A copy needs no privileges, because the source's own agent makes it.
   copyRights: [],
   serviceTable: SERVICE_TABLE_SQL,
   empty: [
     {
-      ...WILL_LOG,
-      judge: ({ defaults }, logs = logsNothing(defaults)) => (logs ? failing(logs.found, logs.remedy) : well("on")),
+      ...LOG_BIN_CONFIGURED,
+      evaluate: ({ defaults }, logs = findLoggingProblem(defaults)) =>
+        logs ? failing(logs.found, logs.remedy) : passing("on"),
     },
-    COPIES,
+    COPY_REQUIREMENT,
   ],
   running: [
     {
@@ -58,44 +59,50 @@ export const MARIADB_CHECKS: OwnChecks = {
       line: "start by hand",
       must: "The option files have the server start read-only, and without replicating.",
       setup: "meets",
-      judge: checkStart,
+      evaluate: checkStart,
     },
     {
       code: "relay-log",
       line: "relay_log",
       must: "A start finds the relay log.",
       setup: "stops",
-      judge: checkRelayLog,
+      evaluate: checkRelayLog,
     },
-    COPIES,
+    COPY_REQUIREMENT,
     {
       code: "gtid-domains",
       line: "GTID domains",
       must: "There is one domain.",
       setup: "stops",
       sameAs: ["several-domains", "gtid-domain-id"],
-      judge: checkDomains,
+      evaluate: checkDomains,
     },
-    { code: "server-id", line: "server_id", must: "A replica has no primary's id.", setup: "stops", judge: checkId },
+    {
+      code: "server-id",
+      line: "server_id",
+      must: "A replica has no primary's id.",
+      setup: "stops",
+      evaluate: checkServerId,
+    },
     {
       code: "accounts-that-write-on-replicas",
       line: "accounts that write on replicas",
       must: "Only administrators have `READ_ONLY ADMIN`.",
-      judge: ({ ask, options }) => checkWriters(ask, options.user),
+      evaluate: ({ query, options }) => checkWriters(query, options.user),
     },
-    { code: "xa-transactions", line: "XA transactions", must: "No client uses `XA PREPARE`.", judge: checkXa },
+    { code: "xa-transactions", line: "XA transactions", must: "No client uses `XA PREPARE`.", evaluate: checkXa },
     {
       code: "accounts-for-synchronous-commits",
       line: "accounts for synchronous commits",
       must: "No password validation refuses the accounts that the agent creates.",
-      judge: checkPasswords,
+      evaluate: checkPasswords,
     },
   ],
 };
 
 /** Spec: OPEN-4 */
-function checkStart({ defaults }: Checked): Verdict {
-  if (startsReadOnly(defaults)) return well("the server starts read-only");
+function checkStart({ defaults }: ServerCheckContext): CheckFinding {
+  if (startsReadOnly(defaults)) return passing("the server starts read-only");
   const remedy = "write read_only = 1 and skip_slave_start = 1 to an option file that is read after all others";
   return failing("the server would accept writes, or replicate, when something else than the agent starts it", remedy);
 }
@@ -104,9 +111,9 @@ function checkStart({ defaults }: Checked): Verdict {
  * After a restart the server must find the relay log that it has received. `relay-log-index` alone does not determine
  * the names of the log files.
  */
-export function checkRelayLog({ defaults, replica }: Pick<Checked, "defaults" | "replica">): Verdict {
-  const used = relayLogOf(replica) || "relay";
-  if (namesRelayLog(defaults) || !defaults.has("relay-log-index")) return well(used);
+export function checkRelayLog({ defaults, replica }: Pick<ServerCheckContext, "defaults" | "replica">): CheckFinding {
+  const used = getRelayLogBasename(replica) || "relay";
+  if (namesRelayLog(defaults) || !defaults.has("relay-log-index")) return passing(used);
   const found = "after a restart by the agent this server would not find what it has received";
   return failing(found, `write relay_log = ${used} to the server's option file`);
 }
@@ -114,25 +121,25 @@ export function checkRelayLog({ defaults, replica }: Pick<Checked, "defaults" | 
 const ONE_DOMAIN =
   "let all sessions write under one gtid_domain_id, purge the binary logs with the others, and run FLUSH BINARY LOGS DELETE_DOMAIN_ID=(N) on every member";
 
-async function checkDomains({ ask }: Checked): Promise<Verdict> {
-  const [row = {}] = await ask("SELECT @@gtid_domain_id AS domain, @@gtid_binlog_pos AS position");
+async function checkDomains({ query }: ServerCheckContext): Promise<CheckFinding> {
+  const [row = {}] = await query("SELECT @@gtid_domain_id AS domain, @@gtid_binlog_pos AS position");
   const domains = parseGtids(String(row["position"])).map(({ domain }) => domain);
   if (domains.length > 1) return failing(`there are ${domains.length}: ${domains.join(", ")}`, ONE_DOMAIN);
-  const wrong = wrongDomain(Number(row["domain"]), String(row["position"]));
-  return wrong ? failing(wrong.found, wrong.remedy) : well("one");
+  const wrong = findWrongDomain(Number(row["domain"]), String(row["position"]));
+  return wrong ? failing(wrong.found, wrong.remedy) : passing("one");
 }
 
-async function checkId({ ask }: Checked): Promise<Verdict> {
-  const [{ id, ro } = {}] = await ask("SELECT @@server_id AS id, @@read_only AS ro");
-  if (!isEnabled(ro) || reignOf(Number(id)) === null) return well(String(id));
+async function checkServerId({ query }: ServerCheckContext): Promise<CheckFinding> {
+  const [{ id, ro } = {}] = await query("SELECT @@server_id AS id, @@read_only AS ro");
+  if (!isEnabled(ro) || decodePrimaryTimeline(Number(id)) === null) return passing(String(id));
   return failing(`${String(id)} is reserved for primaries`, "choose a smaller one, different on each member");
 }
 
 /** The server acknowledges `XA PREPARE` without waiting for a replica. */
-async function checkXa({ ask }: Checked): Promise<Verdict> {
-  const [row] = await ask("SHOW GLOBAL STATUS LIKE 'Com_xa_prepare'");
+async function checkXa({ query }: ServerCheckContext): Promise<CheckFinding> {
+  const [row] = await query("SHOW GLOBAL STATUS LIKE 'Com_xa_prepare'");
   const count = Number(row?.["Value"] ?? 0);
-  if (count === 0) return well("none since the server's start");
+  if (count === 0) return passing("none since the server's start");
   const found = `${count} prepared since the server's start, and a failover can lose one that is prepared and not committed, also with synchronous durability`;
   return warning(found, "after a failover, compare XA RECOVER with the transaction manager's log");
 }
@@ -141,12 +148,12 @@ async function checkXa({ ask }: Checked): Promise<Verdict> {
  * Members that acknowledge commits get their own accounts. These are created from the password hash of the shared
  * replication account, which strict password validation rejects.
  */
-async function checkPasswords({ ask }: Checked): Promise<Verdict> {
-  const rows = await ask(
+async function checkPasswords({ query }: ServerCheckContext): Promise<CheckFinding> {
+  const rows = await query(
     `SELECT plugin_name AS name FROM information_schema.plugins
      WHERE plugin_type = 'PASSWORD VALIDATION' AND plugin_status = 'ACTIVE' AND @@strict_password_validation = 1`,
   );
-  if (rows.length === 0) return well("can be made");
+  if (rows.length === 0) return passing("can be made");
   const found = `${rows.map((row) => String(row["name"])).join(", ")} refuses them, and \`set durability sync\` waits for ever`;
   return warning(
     found,

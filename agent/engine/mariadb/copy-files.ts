@@ -2,30 +2,30 @@
 import { join } from "node:path";
 import { runScript, type Job } from "../../os/job.ts";
 import type { BinlogOptions } from "../binlog/options.ts";
-import { named, tableOfFile } from "../binlog/rebuild/tables.ts";
+import { formatNameList, decodeTableName } from "../binlog/rebuild/tables.ts";
 import { Refusal } from "../refusal.ts";
-import { REPAIR } from "./copy-output.ts";
-import { backupProgram } from "./copy-source.ts";
+import { DAMAGE_REMEDY } from "./copy-output.ts";
+import { findBackupProgram } from "./copy-source.ts";
 
 /** The tool writes the source's page size and encryption plugin to this file, with all of the plugin's variables. */
-const OPTIONS = "backup-my.cnf";
+const BACKUP_OPTION_FILE = "backup-my.cnf";
 
 /**
  * Builds the command that applies the redo log. It reads none of the host's option files, which might point at the
  * running server's files.
  */
-export function prepareCall(options: BinlogOptions, directory: string): [string, ...string[]] {
-  const program = backupProgram(options, "mariadb-backup");
-  return [program, `--defaults-file=${join(directory, OPTIONS)}`, "--prepare", `--target-dir=${directory}`];
+export function buildPrepareCommand(options: BinlogOptions, directory: string): [string, ...string[]] {
+  const program = findBackupProgram(options, "mariadb-backup");
+  return [program, `--defaults-file=${join(directory, BACKUP_OPTION_FILE)}`, "--prepare", `--target-dir=${directory}`];
 }
 
 /** Makes `--prepare` look for plugins and keys where this host has them. `defaults` are the local server's options. */
-export async function useOwnKeys(job: Job, directory: string, defaults: ReadonlyMap<string, string>): Promise<void> {
+export async function useLocalKeys(job: Job, directory: string, defaults: ReadonlyMap<string, string>): Promise<void> {
   const lines = [...defaults]
     .filter(([name]) => name === "plugin-dir" || name.startsWith("file-key-management-"))
     .map(([name, value]) => `loose-${name}="${value.replaceAll(/[\\"]/g, String.raw`\$&`)}"`);
   if (lines.length === 0) return;
-  await runScript(job, String.raw`printf '\n%s\n' "$OWN" >>"$1"`, [join(directory, OPTIONS)], {
+  await runScript(job, String.raw`printf '\n%s\n' "$OWN" >>"$1"`, [join(directory, BACKUP_OPTION_FILE)], {
     OWN: lines.join("\n"),
   });
 }
@@ -34,9 +34,9 @@ export async function useOwnKeys(job: Job, directory: string, defaults: Readonly
  * Removes secrets from the backup's option file: the password of the keys must not be stored next to the data that they
  * encrypt.
  */
-export async function forgetSecrets(job: Job, directory: string): Promise<void> {
+export async function removeSecrets(job: Job, directory: string): Promise<void> {
   const script = `test ! -e "$1" || sed -i -E '/^[^=]*(filekey|token|secret|password)[^=]*=/{/="?FILE:/!d}' "$1"`;
-  await runScript(job, script, [join(directory, OPTIONS)]);
+  await runScript(job, script, [join(directory, BACKUP_OPTION_FILE)]);
 }
 
 /**
@@ -44,13 +44,16 @@ export async function forgetSecrets(job: Job, directory: string): Promise<void> 
  * continue after a damaged page, and still exit successfully. `reference` is a data directory whose tables the copy
  * must have. Spec: PROVISION-3
  */
-export async function assertComplete(job: Job, directory: string, model: string): Promise<void> {
+export async function assertComplete(job: Job, directory: string, reference: string): Promise<void> {
   const lines = async (script: string) =>
-    (await runScript(job, script, [directory, model])).split("\n").filter(Boolean);
+    (await runScript(job, script, [directory, reference])).split("\n").filter(Boolean);
   const damaged = await lines('grep -s / "$1/innodb_corrupted_pages"; true');
   if (damaged.length > 0) {
-    const tables = damaged.map((line) => tableOfFile(`${line.replace(/ \d+$/, "")}.ibd`));
-    throw new Refusal("damaged-pages", `the server that is copied has damaged pages in ${named(tables)}: ${REPAIR}`);
+    const tables = damaged.map((line) => decodeTableName(`${line.replace(/ \d+$/, "")}.ibd`));
+    throw new Refusal(
+      "damaged-pages",
+      `the server that is copied has damaged pages in ${formatNameList(tables)}: ${DAMAGE_REMEDY}`,
+    );
   }
   if ((await lines(`grep -hs '^partial = Y' "$1/xtrabackup_info" "$1/mariadb_backup_info"; true`)).length === 0) return;
   const missing = await lines(
@@ -59,5 +62,8 @@ export async function assertComplete(job: Job, directory: string, model: string)
   const remedy = "remove the options tables, databases and their like from the group [mariadb-backup] or the command";
   // This is only a warning, because many installations use these options to skip lost+found.
   if (missing.length === 0) return job.warn("mariadb-backup has options that leave tables out, though none is missing");
-  throw new Refusal("not-whole", `mariadb-backup was told to leave out ${named(missing.map(tableOfFile))}: ${remedy}`);
+  throw new Refusal(
+    "not-whole",
+    `mariadb-backup was told to leave out ${formatNameList(missing.map(decodeTableName))}: ${remedy}`,
+  );
 }

@@ -6,19 +6,19 @@ import { PassThrough, type Writable } from "node:stream";
 import { finished } from "node:stream/promises";
 import { type AccountCommand, commandAs } from "../../os/account.ts";
 import { Deadline } from "../../os/deadline.ts";
-import { run, type ProgramEnd } from "../../os/programs.ts";
+import { run, type ProgramResult } from "../../os/programs.ts";
 import { type ConnectionTarget, withConnection } from "../binlog/connection/connection.ts";
-import { literalPasswordOf, optionsOf, passwordOf } from "../binlog/connection/option-file.ts";
-import { tlsIn } from "../binlog/connection/tls.ts";
-import { type BinlogOptions, socketPathOf } from "../binlog/options.ts";
-import { sizeOf } from "../../os/files.ts";
-import { FAILED } from "../binlog/rebuild/rebuild.ts";
-import { type Requirement, warning, well } from "../requirements.ts";
+import { readLiteralPassword, readAccountOptions, readPassword } from "../binlog/connection/option-file.ts";
+import { selectTlsOptions } from "../binlog/connection/tls.ts";
+import { type BinlogOptions, getSocketPath } from "../binlog/options.ts";
+import { measureDirectory } from "../../os/files.ts";
+import { CLONE_FAILED } from "../binlog/rebuild/rebuild.ts";
+import { type Requirement, warning, passing } from "../requirements.ts";
 import type { CopySource } from "../engine.ts";
 import { Refusal } from "../refusal.ts";
-import { damageIn, failureOf, warningsOf } from "./copy-output.ts";
+import { describeDamage, describeBackupFailure, listBackupWarnings } from "./copy-output.ts";
 import { NOT_COPIED } from "../restore.ts";
-import { copyObstacle } from "../binlog/local-session.ts";
+import { findCopyBlocker } from "../binlog/local-session.ts";
 
 const PROGRAMS = ["mariadb-backup", "mbstream"] as const;
 const INSTALL = "install the package mariadb-backup (on Red Hat: MariaDB-backup)";
@@ -28,9 +28,9 @@ export const NO_PASSWORD = {
 };
 const LOGIN_TIMEOUT_MS = 3_000;
 
-type Place = Pick<BinlogOptions, "binDirectory" | "applicationName">;
+type ProgramLocation = Pick<BinlogOptions, "binDirectory" | "applicationName">;
 
-function find({ binDirectory }: Place, name: string): string | undefined {
+function find({ binDirectory }: ProgramLocation, name: string): string | undefined {
   const directories = [binDirectory, ...(process.env["PATH"] ?? "/usr/bin").split(delimiter)];
   return directories.map((directory) => join(directory, name)).find(isProgram);
 }
@@ -45,20 +45,21 @@ function isProgram(path: string): boolean {
 }
 
 /** Returns the path of a program, from the server's bin directory or from PATH. Throws a Refusal if it is missing. */
-export function backupProgram(place: Place, name: (typeof PROGRAMS)[number]): string {
-  const path = find(place, name);
-  if (path === undefined) throw new Refusal(FAILED, `${name} is missing on '${place.applicationName}': ${INSTALL}`);
+export function findBackupProgram(location: ProgramLocation, name: (typeof PROGRAMS)[number]): string {
+  const path = find(location, name);
+  if (path === undefined)
+    throw new Refusal(CLONE_FAILED, `${name} is missing on '${location.applicationName}': ${INSTALL}`);
   return path;
 }
 
-export const COPIES: Requirement<{ options: BinlogOptions }> = {
+export const COPY_REQUIREMENT: Requirement<{ options: BinlogOptions }> = {
   code: "copies",
   must: "Without a `clone_command`, the host has `mariadb-backup` and the password of the replication account.",
-  judge: ({ options, options: { provision, passwordFile, replicationUser } }) => {
+  evaluate: ({ options, options: { provision, passwordFile, replicationUser } }) => {
     if (provision?.command !== "") return [];
     const missing = PROGRAMS.find((program) => find(options, program) === undefined);
     if (missing) return warning(`${missing} is missing, so this host can neither give nor take a copy`, INSTALL);
-    if (passwordOf(passwordFile, replicationUser) !== "") return well("by mariadb-backup, over the peer channel");
+    if (readPassword(passwordFile, replicationUser) !== "") return passing("by mariadb-backup, over the peer channel");
     return warning(`${replicationUser} ${NO_PASSWORD.found}`, NO_PASSWORD.remedy);
   },
 };
@@ -66,25 +67,25 @@ export const COPIES: Requirement<{ options: BinlogOptions }> = {
 /** Spec: PEER-5 */
 export function mariadbCopySource(options: BinlogOptions): CopySource {
   const { passwordFile, replicationUser, listenHost: host, port, dataDirectory, log } = options;
-  const tls = () => tlsIn(optionsOf(passwordFile, replicationUser));
+  const tls = () => selectTlsOptions(readAccountOptions(passwordFile, replicationUser));
   return {
-    obstacle: () => copyObstacle(options, "mariadb"),
-    password: () => acceptedPassword(passwordFile, { at: { host, port }, user: replicationUser, tls }),
+    findBlocker: () => findCopyBlocker(options, "mariadb"),
+    password: () => findAcceptedPassword(passwordFile, { at: { host, port }, user: replicationUser, tls }),
     prepare: async () => {
-      backupProgram(options, "mariadb-backup");
-      return sizeOf(dataDirectory, NOT_COPIED);
+      findBackupProgram(options, "mariadb-backup");
+      return measureDirectory(dataDirectory, NOT_COPIED);
     },
-    write: async (asker, into, signal) => {
-      log.info({ asker }, "sending a copy of the server");
+    write: async (requester, into, signal) => {
+      log.info({ asker: requester }, "sending a copy of the server");
       try {
         const warnings = await backUp(options, into, signal);
-        log.info({ asker, warnings }, "the copy was sent");
+        log.info({ asker: requester, warnings }, "the copy was sent");
         return warnings;
       } catch (error) {
         const why = signal.aborted
           ? "the requesting agent has disconnected, or has stopped reading"
           : (error as Error).message;
-        log.warn({ asker, why }, "the copy was not sent whole");
+        log.warn({ asker: requester, why }, "the copy was not sent whole");
         throw error;
       }
     },
@@ -92,16 +93,16 @@ export function mariadbCopySource(options: BinlogOptions): CopySource {
 }
 
 /** If the password file can be parsed in two ways, a login to the server decides which password is meant. */
-async function acceptedPassword(file: string | null, target: Omit<ConnectionTarget, "password">): Promise<string> {
-  const [usual, literal] = [passwordOf(file, target.user), literalPasswordOf(file, target.user)];
+async function findAcceptedPassword(file: string | null, target: Omit<ConnectionTarget, "password">): Promise<string> {
+  const [usual, literal] = [readPassword(file, target.user), readLiteralPassword(file, target.user)];
   if (literal === usual || literal === "") return usual;
   return withConnection({ ...target, password: () => usual, otherPassword: () => literal }, async (connection) => {
-    await connection.ask("DO 0", LOGIN_TIMEOUT_MS);
+    await connection.query("DO 0", LOGIN_TIMEOUT_MS);
     return connection.password;
   });
 }
 
-interface Login {
+interface BackupLogin {
   user: string;
   password: string;
 }
@@ -111,13 +112,13 @@ interface Login {
  * account, because it loads code that the server's files name. So it cannot log in as the agent if that account is
  * authenticated by `unix_socket`. For that case MariaDB has an account with the name of the server's OS account.
  */
-export async function loginsOf(options: BinlogOptions): Promise<Login[]> {
+export async function listBackupLogins(options: BinlogOptions): Promise<BackupLogin[]> {
   const { user, passwordFile, runAs } = options;
-  const password = await acceptedPassword(passwordFile, { at: { socketPath: socketPathOf(options) }, user });
-  const agents = { user, password };
-  if (runAs?.name === undefined || user !== userInfo().username) return [agents];
-  const servers = { user: runAs.name, password: passwordOf(passwordFile, runAs.name) };
-  return password === "" ? [servers, agents] : [agents, servers];
+  const password = await findAcceptedPassword(passwordFile, { at: { socketPath: getSocketPath(options) }, user });
+  const agentLogin = { user, password };
+  if (runAs?.name === undefined || user !== userInfo().username) return [agentLogin];
+  const serverLogin = { user: runAs.name, password: readPassword(passwordFile, runAs.name) };
+  return password === "" ? [serverLogin, agentLogin] : [agentLogin, serverLogin];
 }
 
 /** Returns the tool's warnings. */
@@ -126,11 +127,12 @@ async function backUp(options: BinlogOptions, into: Writable, signal: AbortSigna
   let hasBegun = false;
   const stdout = new PassThrough().once("data", () => (hasBegun = true));
   stdout.pipe(into, { end: false });
-  for (const login of await loginsOf(options)) {
+  for (const login of await listBackupLogins(options)) {
     signal.throwIfAborted();
     const end = await runBackup(options, login, { stdout, signal });
-    if (end.ok && damageIn(end) === null) return finished(stdout.end(), { signal }).then(() => warningsOf(end));
-    failures.push(`mariadb-backup as ${login.user}: ${failureOf(end)}`);
+    if (end.ok && describeDamage(end) === null)
+      return finished(stdout.end(), { signal }).then(() => listBackupWarnings(end));
+    failures.push(`mariadb-backup as ${login.user}: ${describeBackupFailure(end)}`);
     if (hasBegun) break;
   }
   stdout.unpipe(into);
@@ -140,29 +142,33 @@ async function backUp(options: BinlogOptions, into: Writable, signal: AbortSigna
 /**
  * Builds the `mariadb-backup` command that copies this host's server. `output` is the option that sets the destination.
  */
-export function backupCall(options: BinlogOptions, { user, password }: Login, output: string): AccountCommand {
+export function buildBackupCommand(
+  options: BinlogOptions,
+  { user, password }: BackupLogin,
+  output: string,
+): AccountCommand {
   const { configFile, dataDirectory } = options;
-  const path = backupProgram(options, "mariadb-backup");
+  const path = findBackupProgram(options, "mariadb-backup");
   const args = [
     ...(configFile === null ? [] : [`--defaults-file=${configFile}`]),
     "--backup",
     output,
     `--datadir=${dataDirectory}`,
     "--host=localhost",
-    `--socket=${socketPathOf(options)}`,
+    `--socket=${getSocketPath(options)}`,
     `--user=${user}`,
   ];
   // The password goes in the environment, because every account on the host can read a process's arguments.
-  const own = { LC_ALL: "C", ...(password !== "" && { MYSQL_PWD: password }) };
-  return { path, args, usual: {}, given: {}, own };
+  const forcedEnv = { LC_ALL: "C", ...(password !== "" && { MYSQL_PWD: password }) };
+  return { path, args, defaultEnv: {}, fileEnv: {}, forcedEnv };
 }
 
 function runBackup(
   options: BinlogOptions,
-  login: Login,
+  login: BackupLogin,
   { stdout, signal }: { stdout: Writable; signal: AbortSignal },
-): Promise<ProgramEnd> {
-  const call = backupCall(options, login, "--stream=mbstream");
+): Promise<ProgramResult> {
+  const call = buildBackupCommand(options, login, "--stream=mbstream");
   const command = () => commandAs(options.runAs, call);
   // The requesting agent enforces the timeout, and closes the connection when it expires.
   return run({ command, workingDirectory: "/", stdout, signal, deadline: new Deadline(Number.POSITIVE_INFINITY) });

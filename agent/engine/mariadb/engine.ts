@@ -1,6 +1,6 @@
-import { privilegedClients } from "./accounts.ts";
-import { readBefore, walkLog } from "./binlog.ts";
-import { lastOf } from "./gtid.ts";
+import { findPrivilegedClients } from "./accounts.ts";
+import { readGtidsBefore, walkLog } from "./binlog.ts";
+import { findLastGtid } from "./gtid.ts";
 import { checkServer } from "../binlog/check.ts";
 import { logsAllSql } from "../binlog/settings.ts";
 import { MARIADB_CHECKS } from "./check.ts";
@@ -36,17 +36,17 @@ export const MARIADB: Dialect = {
   program: MARIADBD,
   columns: `${logsAllSql("mariadb")}, @@global.tx_read_only AS tx_read_only`,
   conditions: MARIADB_CONDITIONS,
-  logStatus: () => "SHOW MASTER STATUS",
-  committing:
+  logStatusSql: () => "SHOW MASTER STATUS",
+  committingSql:
     "SELECT query_id AS id FROM information_schema.processlist WHERE state = 'Commit' AND command IN ('Query', 'Execute')",
   logReader: (member) => new MariadbLogReader(member),
   walk: () => async (file, onTransaction, start) => {
     const each = ({ gtid, from, to }: { gtid: { sequence: number }; from: number; to: number }) =>
       onTransaction({ sequence: gtid.sequence, from, to });
     const { before, beginsAt } = await walkLog(file, each, { from: start?.at });
-    return { before: lastOf(before)?.sequence ?? 0, beginsAt };
+    return { before: findLastGtid(before)?.sequence ?? 0, beginsAt };
   },
-  numberBefore: async (file) => lastOf(await readBefore(file))?.sequence ?? 0,
+  numberBefore: async (file) => findLastGtid(await readGtidsBefore(file))?.sequence ?? 0,
   receiving: RECEIVING,
   gtids: MARIADB_GTIDS,
   follow,
@@ -59,7 +59,7 @@ export const MARIADB: Dialect = {
   demotion: {
     barrier: ["FLUSH TABLES WITH READ LOCK", "SET GLOBAL read_only = 1"],
     holdsLock: true,
-    privilegedClients,
+    privilegedClients: findPrivilegedClients,
   },
   semiSync: MARIADB_SEMI_SYNC,
   freeStreams,

@@ -3,31 +3,31 @@
  * state.
  */
 import { hasReached } from "#shared/domain/position.ts";
-import { type Ask, quoted, textOf } from "../binlog/connection/connection.ts";
-import { ask, type Control } from "../binlog/control.ts";
-import type { Gtids } from "../binlog/errant/find.ts";
+import { type QueryFn, quoteString, columnText } from "../binlog/connection/connection.ts";
+import { runQuery, type Control } from "../binlog/control.ts";
+import type { GtidDialect } from "../binlog/errant/find.ts";
 import { findRelayIndex, replicaStatus } from "../binlog/replication/status.ts";
 import { readMetadata } from "../binlog/server/metadata.ts";
-import { readBefore, receivedAfter, walkLog } from "./binlog.ts";
+import { readGtidsBefore, readReceivedAfter, walkLog } from "./binlog.ts";
 import {
-  type Applied,
+  type AppliedGtids,
   type Gtid,
-  gtidText,
-  lastCurrentOf,
-  lastOf,
+  formatGtid,
+  findLastCurrentGtid,
+  findLastGtid,
   parseGtids,
-  positionOf,
-  timelineOf,
+  computeMariadbPosition,
+  getGtidTimeline,
 } from "./gtid.ts";
 import { GTID_COLUMNS } from "./own-write.ts";
 
-export const MARIADB_GTIDS: Gtids = {
+export const MARIADB_GTIDS: GtidDialect = {
   variable: "gtid_binlog_state",
-  ofPrimary: { columns: "@@global.gtid_binlog_state AS gtids", read: (row) => textOf(row["gtids"]) },
-  ofFile: async (file) => {
+  ofPrimary: { columns: "@@global.gtid_binlog_state AS gtids", read: (row) => columnText(row["gtids"]) },
+  readFromFile: async (file) => {
     const last = new Map<number, Gtid>();
     const { before } = await walkLog(file, ({ gtid }) => last.set(gtid.server, gtid));
-    return [...before.filter(({ server }) => !last.has(server)), ...last.values()].map(gtidText).join();
+    return [...before.filter(({ server }) => !last.has(server)), ...last.values()].map(formatGtid).join();
   },
   hasKept,
   mayHideWrite,
@@ -36,38 +36,39 @@ export const MARIADB_GTIDS: Gtids = {
     if (new Set([...own, ...primary].map(({ domain }) => domain)).size > 1) return null;
     const reached = ({ server }: Gtid) => primary.find((other) => other.server === server)?.sequence ?? 0;
     const shared = (gtid: Gtid): Gtid => ({ ...gtid, sequence: Math.min(gtid.sequence, reached(gtid)) });
-    const fork = lastOf(own.map(shared))?.sequence ?? 0;
+    const fork = findLastGtid(own.map(shared))?.sequence ?? 0;
     // The primary's state may no longer list every server id that wrote before the fork.
     const ends = own.filter(({ sequence }) => sequence > fork);
-    const last = lastOf(ends);
+    const last = findLastGtid(ends);
     if (last === null) return null;
     const isErrant = (gtid: Gtid) => ends.some(({ server }) => server === gtid.server) && gtid.sequence > reached(gtid);
-    const line = own.map((gtid) => (isErrant(gtid) ? shared(gtid) : gtid)).filter(({ sequence }) => sequence > 0);
-    const forkText = gtidText(lastOf(line) ?? { ...last, sequence: 0 });
+    const history = own.map((gtid) => (isErrant(gtid) ? shared(gtid) : gtid)).filter(({ sequence }) => sequence > 0);
+    const forkText = formatGtid(findLastGtid(history) ?? { ...last, sequence: 0 });
     return {
-      gtids: `after ${forkText} up to ${gtidText(last)}`,
+      gtids: `after ${forkText} up to ${formatGtid(last)}`,
       count: last.sequence - fork,
-      before: async (file) => lastOf((await readBefore(file)).filter(isErrant))?.sequence ?? 0,
+      before: async (file) => findLastGtid((await readGtidsBefore(file)).filter(isErrant))?.sequence ?? 0,
       walk: (file, onErrant) =>
         walkLog(file, ({ gtid, from, to }) => {
-          if (isErrant(gtid)) onErrant({ gtid: gtidText(gtid), from, to, mayOpenReign: timelineOf(gtid) !== null });
+          if (isErrant(gtid))
+            onErrant({ gtid: formatGtid(gtid), from, to, mayOpenReign: getGtidTimeline(gtid) !== null });
         }),
       reader: `mariadb-binlog -v --start-position=${forkText}`,
-      obstacle: async (control) => {
+      findBlocker: async (control) => {
         if (fork === 0) return "it has no transaction in common with the primary";
         if (readMetadata(dataDirectory).hasLogGap) return "it has applied transactions that it has not logged";
-        const lacked = (await received(control, fork)).find((gtid) => gtid.sequence > reached(gtid));
-        return lacked ? `its relay log has ${gtidText(lacked)}, which the primary lacks` : null;
+        const missing = (await readReceivedGtids(control, fork)).find((gtid) => gtid.sequence > reached(gtid));
+        return missing ? `its relay log has ${formatGtid(missing)}, which the primary lacks` : null;
       },
-      reset: (control) => ask(control, "RESET MASTER"),
+      reset: (control) => runQuery(control, "RESET MASTER"),
       restore: async (control) => {
-        const state = line.toSorted((a, b) => a.sequence - b.sequence).map(gtidText);
-        await ask(control, `SET GLOBAL gtid_binlog_state = ${quoted(state.join())}`);
-        await ask(control, "UNLOCK TABLES");
-        await ask(control, `SET GLOBAL gtid_slave_pos = ${quoted(forkText)}`);
+        const state = history.toSorted((a, b) => a.sequence - b.sequence).map(formatGtid);
+        await runQuery(control, `SET GLOBAL gtid_binlog_state = ${quoteString(state.join())}`);
+        await runQuery(control, "UNLOCK TABLES");
+        await runQuery(control, `SET GLOBAL gtid_slave_pos = ${quoteString(forkText)}`);
         // This discards the relay log, and clears the error at which replication stopped.
-        if (await replicaStatus((sql) => ask(control, sql)))
-          await ask(control, "CHANGE MASTER TO master_use_gtid = slave_pos");
+        if (await replicaStatus((sql) => runQuery(control, sql)))
+          await runQuery(control, "CHANGE MASTER TO master_use_gtid = slave_pos");
       },
     };
   },
@@ -82,13 +83,19 @@ function hasKept(nowText: string, earlierText: string): boolean {
   const now = all.filter(({ domain }) => domain === earlier[0]?.domain);
   // The domain may have been deleted on purpose: DELETE_DOMAIN_ID is the remedy for having several domains.
   if (now.length === 0) return all.length > 0;
-  return hasReached(positionOf({ systemId: "", written: now }), positionOf({ systemId: "", written: earlier }));
+  return hasReached(
+    computeMariadbPosition({ systemId: "", written: now }),
+    computeMariadbPosition({ systemId: "", written: earlier }),
+  );
 }
 
-async function mayHideWrite(askOwn: Ask, primary: string): Promise<boolean> {
-  const [row] = await askOwn(`SELECT ${GTID_COLUMNS}`);
-  const own = { written: parseGtids(textOf(row?.["written"])), replicated: parseGtids(textOf(row?.["replicated"])) };
-  return !isAllOfPrimary(own, parseGtids(primary));
+async function mayHideWrite(queryLocal: QueryFn, primary: string): Promise<boolean> {
+  const [row] = await queryLocal(`SELECT ${GTID_COLUMNS}`);
+  const own = {
+    written: parseGtids(columnText(row?.["written"])),
+    replicated: parseGtids(columnText(row?.["replicated"])),
+  };
+  return !isAllFromPrimary(own, parseGtids(primary));
 }
 
 /**
@@ -96,18 +103,18 @@ async function mayHideWrite(askOwn: Ask, primary: string): Promise<boolean> {
  * writer. Packages give all servers the same id, so a transaction under any other id must also have arrived by
  * replication. Spec: FENCE-7
  */
-export function isAllOfPrimary(own: Applied, primary: readonly Gtid[]): boolean {
+export function isAllFromPrimary(own: AppliedGtids, primary: readonly Gtid[]): boolean {
   // A server that has never replicated is the first primary.
-  const lastReplicated = lastCurrentOf(own.replicated, own)?.sequence ?? Infinity;
+  const lastReplicated = findLastCurrentGtid(own.replicated, own)?.sequence ?? Infinity;
   return own.written.every((gtid) => {
     const reached = primary.find(({ server }) => server === gtid.server)?.sequence ?? 0;
-    return gtid.sequence <= reached && (timelineOf(gtid) !== null || gtid.sequence <= lastReplicated);
+    return gtid.sequence <= reached && (getGtidTimeline(gtid) !== null || gtid.sequence <= lastReplicated);
   });
 }
 
 /** Returns the last GTID of each server id in the relay log. */
-async function received(control: Control, after: number): Promise<Gtid[]> {
-  const status = await replicaStatus((sql) => ask(control, sql));
+async function readReceivedGtids(control: Control, after: number): Promise<Gtid[]> {
+  const status = await replicaStatus((sql) => runQuery(control, sql));
   const index = status ? await findRelayIndex(control, status) : null;
-  return index === null ? [] : (await receivedAfter(index, after, control.options.dataDirectory)).last;
+  return index === null ? [] : (await readReceivedAfter(index, after, control.options.dataDirectory)).last;
 }

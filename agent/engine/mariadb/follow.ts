@@ -1,16 +1,16 @@
 /** Points a replica at its upstream. */
 import type { Endpoint } from "#shared/domain/messages.ts";
-import { setFollowerId } from "../binlog/replication/server-id.ts";
-import { optionsOf } from "../binlog/connection/option-file.ts";
-import { codeOf, quoted, type Row, UPSTREAM_UNREADABLE } from "../binlog/connection/connection.ts";
-import { tlsIn } from "../binlog/connection/tls.ts";
+import { setReplicaServerId } from "../binlog/replication/server-id.ts";
+import { readAccountOptions } from "../binlog/connection/option-file.ts";
+import { getErrorCode, quoteString, type Row, UPSTREAM_UNREADABLE } from "../binlog/connection/connection.ts";
+import { selectTlsOptions } from "../binlog/connection/tls.ts";
 import { tlsClause } from "../binlog/replication/tls-clause.ts";
-import { ask, type Control } from "../binlog/control.ts";
+import { runQuery, type Control } from "../binlog/control.ts";
 import { Refusal } from "../refusal.ts";
 import { readMetadata, updateMetadata } from "../binlog/server/metadata.ts";
 import { restoreDelay } from "../binlog/replication/delay.ts";
-import { credentialsFor, type Login } from "../binlog/replication/login.ts";
-import { gtidText } from "./gtid.ts";
+import { chooseCredentials, type Login } from "../binlog/replication/login.ts";
+import { formatGtid } from "./gtid.ts";
 import { findOwnWrite } from "./own-write.ts";
 import { applyReceived, retryApplier, startApplying } from "./relay-log.ts";
 import { replicaStatus } from "../binlog/replication/status.ts";
@@ -20,7 +20,7 @@ import { stopReceiving } from "../binlog/replication/receiver.ts";
 const RETRY_S = 1;
 const HEARTBEAT_S = 1;
 /** The server's default for `sync_relay_log`: the number of events between syncs. */
-const USUAL_SYNC = 10_000;
+const DEFAULT_SYNC_RELAY_LOG = 10_000;
 /**
  * When a replica stops receiving, it spends up to this long trying to notify its upstream. A failover has to wait for
  * that.
@@ -30,7 +30,7 @@ const KILL_TIMEOUT_S = 1;
  * From 11.4 on, a server purges no binary log until a replica has read it, and a replica has no replicas of its own.
  * Older versions skip this versioned comment.
  */
-const PURGES_ALONE = "/*M!110400 , GLOBAL slave_connections_needed_for_purge = 0 */";
+const PURGE_WITHOUT_REPLICAS = "/*M!110400 , GLOBAL slave_connections_needed_for_purge = 0 */";
 
 /**
  * Makes a read-only server stream from `upstream` with `login`, including after its agent restarts it. Fails with
@@ -39,8 +39,8 @@ const PURGES_ALONE = "/*M!110400 , GLOBAL slave_connections_needed_for_purge = 0
 export async function follow(control: Control, upstream: Endpoint, login: Login): Promise<void> {
   const { replicationUser, passwordFile, dataDirectory, applicationName } = control.options;
   const acknowledges = login.user !== replicationUser;
-  const status = await replicaStatus((sql) => ask(control, sql));
-  const { user, password } = credentialsFor(login, status);
+  const status = await replicaStatus((sql) => runQuery(control, sql));
+  const { user, password } = chooseCredentials(login, status);
   if (status && receivesWithFailedApplier(status, upstream)) {
     await assertNoOwnWrite(control);
     await retryApplier(control, status);
@@ -48,26 +48,29 @@ export async function follow(control: Control, upstream: Endpoint, login: Login)
   await stopReceiving(control);
   await applyReceived(control, { beforeResuming: () => assertNoOwnWrite(control) });
   updateMetadata(dataDirectory, { upstream });
-  await ask(control, "STOP SLAVE");
+  await runQuery(control, "STOP SLAVE");
   const own = await findOwnWrite(control);
   // Record a local write now, because from here on the server counts it as replicated.
-  updateMetadata(dataDirectory, { ownWrite: own ? gtidText(own) : "" });
-  await setFollowerId((sql) => ask(control, sql), applicationName);
+  updateMetadata(dataDirectory, { ownWrite: own ? formatGtid(own) : "" });
+  await setReplicaServerId((sql) => runQuery(control, sql), applicationName);
   // An old primary wrote its transactions itself, so they are not in `gtid_slave_pos` yet.
-  await ask(control, "SET GLOBAL gtid_slave_pos = @@global.gtid_binlog_pos");
+  await runQuery(control, "SET GLOBAL gtid_slave_pos = @@global.gtid_binlog_pos");
   updateMetadata(dataDirectory, { hasLogGap: false });
-  const options = optionsOf(passwordFile, replicationUser);
+  const options = readAccountOptions(passwordFile, replicationUser);
   await changeMaster(
     control,
-    `CHANGE MASTER TO master_host=${quoted(upstream.host)}, master_port=${upstream.port},
-       master_user=${quoted(user)}, ${password === null ? "" : `master_password=${quoted(password)},`}
-       master_use_gtid=slave_pos, master_connect_retry=${RETRY_S}, master_heartbeat_period=${HEARTBEAT_S}${tlsClause(tlsIn(options))}`,
+    `CHANGE MASTER TO master_host=${quoteString(upstream.host)}, master_port=${upstream.port},
+       master_user=${quoteString(user)}, ${password === null ? "" : `master_password=${quoteString(password)},`}
+       master_use_gtid=slave_pos, master_connect_retry=${RETRY_S}, master_heartbeat_period=${HEARTBEAT_S}${tlsClause(selectTlsOptions(options))}`,
   );
   await restoreDelay(control, "CHANGE MASTER TO master_delay =");
-  await ask(control, `SET GLOBAL rpl_semi_sync_slave_enabled = ${acknowledges ? 1 : 0}`);
+  await runQuery(control, `SET GLOBAL rpl_semi_sync_slave_enabled = ${acknowledges ? 1 : 0}`);
   // A transaction that the replica acknowledges must survive a crash of its host.
-  await ask(control, `SET GLOBAL sync_relay_log = ${acknowledges ? 1 : USUAL_SYNC}`);
-  await ask(control, `SET GLOBAL rpl_semi_sync_slave_kill_conn_timeout = ${KILL_TIMEOUT_S} ${PURGES_ALONE}`);
+  await runQuery(control, `SET GLOBAL sync_relay_log = ${acknowledges ? 1 : DEFAULT_SYNC_RELAY_LOG}`);
+  await runQuery(
+    control,
+    `SET GLOBAL rpl_semi_sync_slave_kill_conn_timeout = ${KILL_TIMEOUT_S} ${PURGE_WITHOUT_REPLICAS}`,
+  );
   await startApplying(control, "START SLAVE");
 }
 
@@ -84,10 +87,10 @@ function receivesWithFailedApplier(status: Row, { host, port }: Endpoint): boole
  */
 async function assertNoOwnWrite(control: Control): Promise<void> {
   const own = await findOwnWrite(control);
-  if (own !== null && gtidText(own) !== readMetadata(control.options.dataDirectory).ownWrite)
+  if (own !== null && formatGtid(own) !== readMetadata(control.options.dataDirectory).ownWrite)
     throw new Refusal(
       "not-applied",
-      `${gtidText(own)} was written on this replica, so its relay log does not continue its data`,
+      `${formatGtid(own)} was written on this replica, so its relay log does not continue its data`,
     );
 }
 
@@ -97,10 +100,10 @@ async function assertNoOwnWrite(control: Control): Promise<void> {
  */
 async function changeMaster(control: Control, sql: string): Promise<void> {
   try {
-    await ask(control, sql);
+    await runQuery(control, sql);
   } catch (error) {
-    if (codeOf(error) !== UPSTREAM_UNREADABLE) throw error;
-    await ask(control, "RESET REPLICA ALL");
-    await ask(control, sql);
+    if (getErrorCode(error) !== UPSTREAM_UNREADABLE) throw error;
+    await runQuery(control, "RESET REPLICA ALL");
+    await runQuery(control, sql);
   }
 }

@@ -9,8 +9,8 @@
  * reign's last write, the next reign begins with a marker transaction, whose server id is never used again. Without the
  * marker, the state would not show where one reign ends and the next begins.
  */
-import { lsnOf, type Position } from "#shared/domain/position.ts";
-import { markedBy, reignOf } from "../binlog/replication/server-id.ts";
+import { formatLsn, type Position } from "#shared/domain/position.ts";
+import { decodeMarkerTimeline, decodePrimaryTimeline } from "../binlog/replication/server-id.ts";
 
 /** `domain-server-sequence`, as MariaDB prints it. */
 export interface Gtid {
@@ -29,17 +29,17 @@ export function parseGtids(text: string): Gtid[] {
   });
 }
 
-export function gtidText({ domain, server, sequence }: Gtid): string {
+export function formatGtid({ domain, server, sequence }: Gtid): string {
   return `${domain}-${server}-${sequence}`;
 }
 
 /** Returns the GTID with the highest sequence number, or null for an empty log. */
-export function lastOf(gtids: readonly Gtid[]): Gtid | null {
+export function findLastGtid(gtids: readonly Gtid[]): Gtid | null {
   return gtids.reduce<Gtid | null>((last, gtid) => (last && last.sequence >= gtid.sequence ? last : gtid), null);
 }
 
 /** The GTIDs in a server's binary log (`written`), and those in `gtid_slave_pos` (`replicated`). */
-export interface Applied {
+export interface AppliedGtids {
   written: readonly Gtid[];
   replicated: readonly Gtid[];
 }
@@ -48,22 +48,22 @@ export interface Applied {
  * Whether a GTID is left over from a domain that was deleted from the binary log. A replica keeps such GTIDs in
  * `gtid_slave_pos`, in `Gtid_IO_Pos` and in its relay log, and their sequence numbers may be the highest.
  */
-export function isLeftOver({ domain, sequence }: Gtid, { written, replicated }: Applied): boolean {
+export function isLeftOver({ domain, sequence }: Gtid, { written, replicated }: AppliedGtids): boolean {
   const isDeleted = written.length > 0 && written.every((gtid) => gtid.domain !== domain);
   return isDeleted && replicated.some((gtid) => gtid.domain === domain && gtid.sequence >= sequence);
 }
 
 /** Like `findLastGtid`, but ignores GTIDs that are left over from a deleted domain. */
-export function lastCurrentOf(gtids: readonly Gtid[], applied: Applied): Gtid | null {
-  return lastOf(gtids.filter((gtid) => !isLeftOver(gtid, applied)));
+export function findLastCurrentGtid(gtids: readonly Gtid[], applied: AppliedGtids): Gtid | null {
+  return findLastGtid(gtids.filter((gtid) => !isLeftOver(gtid, applied)));
 }
 
 /** Returns the timeline that a GTID's server id encodes, or null if Interrex did not assign that id. */
-export function timelineOf({ server }: Gtid): number | null {
-  return reignOf(server) ?? markedBy(server);
+export function getGtidTimeline({ server }: Gtid): number | null {
+  return decodePrimaryTimeline(server) ?? decodeMarkerTimeline(server);
 }
 
-export interface LogState {
+export interface MariadbLogState {
   systemId: string;
   /** The last GTID of each server id in the binary log. */
   written: readonly Gtid[];
@@ -74,25 +74,27 @@ export interface LogState {
 }
 
 /** Spec: CHOOSE-4 */
-export function positionOf({ systemId, written, received = [], own = null }: LogState): Position {
-  const line = [...written.filter(({ sequence }) => sequence !== own?.sequence), ...received];
-  const firstReign = Math.min(...line.filter((gtid) => timelineOf(gtid) !== null).map(({ sequence }) => sequence));
+export function computeMariadbPosition({ systemId, written, received = [], own = null }: MariadbLogState): Position {
+  const gtids = [...written.filter(({ sequence }) => sequence !== own?.sequence), ...received];
+  const firstReign = Math.min(
+    ...gtids.filter((gtid) => getGtidTimeline(gtid) !== null).map(({ sequence }) => sequence),
+  );
   // A server without any GTID is at the beginning of timeline 1.
   const ends = new Map([[1, 0]]);
   let timeline = 1;
-  for (const gtid of line.toSorted((a, b) => a.sequence - b.sequence)) {
-    if (markedBy(gtid.server) !== null) ends.set(timeline, gtid.sequence - 1);
-    timeline = timelineOf(gtid) ?? timeline;
+  for (const gtid of gtids.toSorted((a, b) => a.sequence - b.sequence)) {
+    if (decodeMarkerTimeline(gtid.server) !== null) ends.set(timeline, gtid.sequence - 1);
+    timeline = getGtidTimeline(gtid) ?? timeline;
     // Without a marker, transactions between two reigns belong to the later one.
-    if (timelineOf(gtid) !== null || gtid.sequence < firstReign) ends.set(timeline, gtid.sequence);
+    if (getGtidTimeline(gtid) !== null || gtid.sequence < firstReign) ends.set(timeline, gtid.sequence);
   }
   ends.delete(timeline);
   return {
     engine: "mariadb",
     systemId,
     timeline,
-    lsn: lsnOf(BigInt(lastOf(line)?.sequence ?? 0)),
-    history: [...ends].map(([past, last]) => ({ timeline: past, endLsn: lsnOf(BigInt(last)) })),
-    ...(own && { own: gtidText(own) }),
+    lsn: formatLsn(BigInt(findLastGtid(gtids)?.sequence ?? 0)),
+    history: [...ends].map(([past, last]) => ({ timeline: past, endLsn: formatLsn(BigInt(last)) })),
+    ...(own && { own: formatGtid(own) }),
   };
 }

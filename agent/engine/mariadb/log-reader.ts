@@ -2,16 +2,24 @@
 import type { ProblemReport } from "#shared/domain/messages.ts";
 import { positionNumber } from "#shared/domain/position.ts";
 import { problemReport } from "../engine.ts";
-import { receivedAfter, walkLog } from "./binlog.ts";
-import { stateOfLog } from "../binlog/log/files.ts";
-import { type Applied, type Gtid, gtidText, lastOf, parseGtids, positionOf, timelineOf } from "./gtid.ts";
-import { reignOf } from "../binlog/replication/server-id.ts";
-import { GTID_COLUMNS, ownWriteOf } from "./own-write.ts";
-import { lastReceived, unloggedIn } from "./relay-log.ts";
+import { readReceivedAfter, walkLog } from "./binlog.ts";
+import { readLogFingerprint } from "../binlog/log/files.ts";
+import {
+  type AppliedGtids,
+  type Gtid,
+  formatGtid,
+  findLastGtid,
+  parseGtids,
+  computeMariadbPosition,
+  getGtidTimeline,
+} from "./gtid.ts";
+import { decodePrimaryTimeline } from "../binlog/replication/server-id.ts";
+import { GTID_COLUMNS, detectOwnWrite } from "./own-write.ts";
+import { lastReceived, findUnlogged } from "./relay-log.ts";
 import { readMetadata } from "../binlog/server/metadata.ts";
 import { NewestFile } from "../binlog/log/newest-file.ts";
-import { type Row, textOf } from "../binlog/connection/connection.ts";
-import type { LogView, Answers, LogReader, DeadServer } from "../binlog/probe/log-reader.ts";
+import { type Row, columnText } from "../binlog/connection/connection.ts";
+import type { LogView, ProbeFacts, LogReader, DeadServer } from "../binlog/probe/log-reader.ts";
 
 const NO_LOG = { held: [], isClosed: false };
 
@@ -25,7 +33,7 @@ export class MariadbLogReader implements LogReader {
         last.set(gtid.server, gtid);
         onTransaction({ sequence: gtid.sequence, from, to });
       },
-      { from: since?.wholeTo },
+      { from: since?.completeTo },
     );
     const before = (since?.held ?? end.before).filter(({ server }) => !last.has(server));
     return { ...end, held: [...before, ...last.values()] };
@@ -36,32 +44,32 @@ export class MariadbLogReader implements LogReader {
   /** The local write that the last probe found on this replica. */
   #own: Gtid | null = null;
   /** The server's `life` (one run of its process) in which it was last seen receiving. */
-  #receivedIn: number | null = null;
+  #lastReceivingLife: number | null = null;
 
   constructor(member: string) {
     this.#member = member;
   }
 
-  async look(answers: Answers): Promise<LogView> {
-    const { facts, isReadOnly, replica, systemId, dataDirectory, relayIndex, life } = answers;
-    const written = parseGtids(textOf(facts["written"]));
-    const applied = { written, replicated: parseGtids(textOf(facts["replicated"])) };
+  async readRunning(results: ProbeFacts): Promise<LogView> {
+    const { facts, isReadOnly, replica, systemId, dataDirectory, relayIndex, life } = results;
+    const written = parseGtids(columnText(facts["written"]));
+    const applied = { written, replicated: parseGtids(columnText(facts["replicated"])) };
     const received =
-      isReadOnly && replica ? await this.#received(replica, { ...applied, dataDirectory, relayIndex, life }) : [];
-    const unlogged = isReadOnly ? unloggedIn(dataDirectory, applied) : null;
+      isReadOnly && replica ? await this.#readReceived(replica, { ...applied, dataDirectory, relayIndex, life }) : [];
+    const unlogged = isReadOnly ? findUnlogged(dataDirectory, applied) : null;
     const beyond = unlogged === null ? received : [unlogged, ...received];
-    const isReigning = !isReadOnly && reignOf(Number(facts["server_id"])) !== null;
-    const own = isReigning ? null : await this.#ownWrite(answers);
+    const isReigning = !isReadOnly && decodePrimaryTimeline(Number(facts["server_id"])) !== null;
+    const own = isReigning ? null : await this.#findOwnWrite(results);
     this.#own = own;
     // Sequence numbers of different domains cannot be compared. Such a server gets no position, so it is neither
     // bootstrapped nor elected.
     const domains = [...new Set(written.map(({ domain }) => domain))];
     const troubles =
       domains.length > 1 ? [problemReport("several-domains", `it has GTID domains ${domains.join(" and ")}`)] : [];
-    if (!isReadOnly) troubles.push(...serverIdTroubles(Number(facts["server_id"]), written));
+    if (!isReadOnly) troubles.push(...findServerIdProblems(Number(facts["server_id"]), written));
     return {
-      position: domains.length <= 1 ? positionOf({ systemId, written, received: beyond, own }) : null,
-      applied: positionNumber(positionOf({ systemId, written, own })),
+      position: domains.length <= 1 ? computeMariadbPosition({ systemId, written, received: beyond, own }) : null,
+      applied: positionNumber(computeMariadbPosition({ systemId, written, own })),
       ...(unlogged && { passed: unlogged.sequence }),
       troubles,
     };
@@ -71,18 +79,30 @@ export class MariadbLogReader implements LogReader {
    * The probe's queries may straddle a `follow`, and an old primary would then look like a replica that wrote
    * everything locally. So a suspected local write is confirmed with fresh values.
    */
-  async #ownWrite({ facts, isReadOnly, replica, kept, ask, dataDirectory }: Answers): Promise<Gtid | null> {
-    const server = { member: this.#member, facts, replica: isReadOnly ? replica : undefined, noted: kept.ownWrite };
-    if (ownWriteOf(server) === null) return null;
-    const [newer] = await ask("SELECT @@global.gtid_slave_pos AS replicated");
-    return ownWriteOf({ ...server, facts: { ...facts, ...newer }, noted: readMetadata(dataDirectory).ownWrite });
+  async #findOwnWrite({
+    facts,
+    isReadOnly,
+    replica,
+    metadata,
+    query,
+    dataDirectory,
+  }: ProbeFacts): Promise<Gtid | null> {
+    const server = {
+      member: this.#member,
+      facts,
+      replica: isReadOnly ? replica : undefined,
+      recorded: metadata.ownWrite,
+    };
+    if (detectOwnWrite(server) === null) return null;
+    const [newer] = await query("SELECT @@global.gtid_slave_pos AS replicated");
+    return detectOwnWrite({ ...server, facts: { ...facts, ...newer }, recorded: readMetadata(dataDirectory).ownWrite });
   }
 
   async readDead({ logIndex, dataDirectory, systemId, ownWrite }: DeadServer) {
     const { held: written, isClosed } = (await this.newest.read(logIndex, dataDirectory)) ?? NO_LOG;
-    const last = lastOf(written);
-    const isOwn = last !== null && (last.server === this.#own?.server || gtidText(last) === ownWrite);
-    return { position: positionOf({ systemId, written, own: isOwn ? last : null }), isClosed };
+    const last = findLastGtid(written);
+    const isOwn = last !== null && (last.server === this.#own?.server || formatGtid(last) === ownWrite);
+    return { position: computeMariadbPosition({ systemId, written, own: isOwn ? last : null }), isClosed };
   }
 
   forget(): void {
@@ -95,25 +115,28 @@ export class MariadbLogReader implements LogReader {
    * Returns the GTIDs that are received but not yet applied. The server only reports the last one, and after a restart
    * not even that. If another reign began in between, the relay log shows where.
    */
-  async #received(replica: Row, at: Applied & Pick<Answers, "dataDirectory" | "relayIndex" | "life">): Promise<Gtid[]> {
+  async #readReceived(
+    replica: Row,
+    at: AppliedGtids & Pick<ProbeFacts, "dataDirectory" | "relayIndex" | "life">,
+  ): Promise<Gtid[]> {
     const reached = lastReceived(replica, at);
-    const after = lastOf(at.written)?.sequence ?? 0;
-    if (replica["Slave_IO_Running"] === "Yes") this.#receivedIn = at.life;
+    const after = findLastGtid(at.written)?.sequence ?? 0;
+    if (replica["Slave_IO_Running"] === "Yes") this.#lastReceivingLife = at.life;
     // Avoid reading the relay log if it is known to be applied. A promotion and a `follow` stop both threads, and
     // reading 1 GB takes seconds.
-    const hasAppliedAll = this.#receivedIn === at.life && reached !== null && reached.sequence <= after;
-    const isKnown = replica["Using_Gtid"] !== "No" && (hasAppliedAll || !isAtRest(replica));
-    const isOfKnownReign =
+    const hasAppliedAll = this.#lastReceivingLife === at.life && reached !== null && reached.sequence <= after;
+    const isKnown = replica["Using_Gtid"] !== "No" && (hasAppliedAll || !areThreadsStopped(replica));
+    const isInKnownReign =
       reached === null ||
-      (timelineOf(reached) === null
-        ? reached.sequence <= after || at.written.every((gtid) => timelineOf(gtid) === null)
-        : reignOf(reached.server) !== null && at.written.some(({ server }) => server === reached.server));
-    if (isKnown && isOfKnownReign) return reached !== null && reached.sequence > after ? [reached] : [];
+      (getGtidTimeline(reached) === null
+        ? reached.sequence <= after || at.written.every((gtid) => getGtidTimeline(gtid) === null)
+        : decodePrimaryTimeline(reached.server) !== null && at.written.some(({ server }) => server === reached.server));
+    if (isKnown && isInKnownReign) return reached !== null && reached.sequence > after ? [reached] : [];
     if (at.relayIndex === null) return [];
-    const state = await stateOfLog(at.relayIndex, at.dataDirectory).catch(() => "");
+    const state = await readLogFingerprint(at.relayIndex, at.dataDirectory).catch(() => "");
     if (state === "") return [];
     if (this.#relay?.state !== state || this.#relay.after > after) {
-      const { last } = await receivedAfter(at.relayIndex, after, at.dataDirectory, at);
+      const { last } = await readReceivedAfter(at.relayIndex, after, at.dataDirectory, at);
       this.#relay = { state, after, received: last };
     }
     return this.#relay.received.filter(({ sequence }) => sequence > after);
@@ -124,12 +147,13 @@ export class MariadbLogReader implements LogReader {
  * Reports a primary that Interrex promoted, and that somebody else then restarted and opened. Its writes belong to no
  * reign.
  */
-function serverIdTroubles(server: number, written: readonly Gtid[]): ProblemReport[] {
-  const isReset = reignOf(server) === null && written.some((gtid) => reignOf(gtid.server) !== null);
+function findServerIdProblems(server: number, written: readonly Gtid[]): ProblemReport[] {
+  const isReset =
+    decodePrimaryTimeline(server) === null && written.some((gtid) => decodePrimaryTimeline(gtid.server) !== null);
   const detail = `it writes under server_id ${server}, and was promoted under another before`;
   return isReset ? [problemReport("server-id-reset", detail)] : [];
 }
 
-function isAtRest(replica: Row): boolean {
+function areThreadsStopped(replica: Row): boolean {
   return replica["Slave_IO_Running"] === "No" && replica["Slave_SQL_Running"] === "No";
 }

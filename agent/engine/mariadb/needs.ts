@@ -1,16 +1,19 @@
 /** The version, variables and statements that the agent requires of MariaDB. */
 import { isEnabled } from "../binlog/connection/connection.ts";
-import type { Needs } from "../binlog/support.ts";
-import { unusable } from "../versions.ts";
+import type { EngineRequirements } from "../binlog/support.ts";
+import { unusableVersion } from "../versions.ts";
 
-const OLDEST = "10.11";
+const OLDEST_VERSION = "10.11";
 
-export const MARIADB_NEEDS: Needs = {
+export const MARIADB_NEEDS: EngineRequirements = {
   engine: "mariadb",
   refusal(version) {
-    if (!version.includes("MariaDB")) return unusable("mariadb", `${version} is not MariaDB`);
-    if (version.localeCompare(OLDEST, "en", { numeric: true }) >= 0) return null;
-    return unusable("mariadb", `${version} is too old: before ${OLDEST} every account with SUPER writes on a replica`);
+    if (!version.includes("MariaDB")) return unusableVersion("mariadb", `${version} is not MariaDB`);
+    if (version.localeCompare(OLDEST_VERSION, "en", { numeric: true }) >= 0) return null;
+    return unusableVersion(
+      "mariadb",
+      `${version} is too old: before ${OLDEST_VERSION} every account with SUPER writes on a replica`,
+    );
   },
   otherReplication(variables) {
     if (isEnabled(variables["wsrep_on"]))

@@ -7,14 +7,20 @@
 import { existsSync } from "node:fs";
 import { basename } from "node:path";
 import { Refusal } from "../refusal.ts";
-import { type Applied, type Gtid, lastCurrentOf, lastOf, parseGtids } from "./gtid.ts";
-import { receivedAfter } from "./binlog.ts";
-import { codeOf, quoted, type Row, textOf, UPSTREAM_UNREADABLE } from "../binlog/connection/connection.ts";
-import { ask, type Control } from "../binlog/control.ts";
+import { type AppliedGtids, type Gtid, findLastCurrentGtid, findLastGtid, parseGtids } from "./gtid.ts";
+import { readReceivedAfter } from "./binlog.ts";
+import {
+  getErrorCode,
+  quoteString,
+  type Row,
+  columnText,
+  UPSTREAM_UNREADABLE,
+} from "../binlog/connection/connection.ts";
+import { runQuery, type Control } from "../binlog/control.ts";
 import { awaitApplier } from "../binlog/replication/applied.ts";
 import { stopIfDelayed } from "../binlog/replication/delay.ts";
-import { findRelayIndex, relayLogOf, replicaStatus } from "../binlog/replication/status.ts";
-import type { Receiving, RelayPlace } from "../binlog/replication/take-tail.ts";
+import { findRelayIndex, getRelayLogBasename, replicaStatus } from "../binlog/replication/status.ts";
+import type { RelayLogApplier, RelayLogPosition } from "../binlog/replication/take-tail.ts";
 import { readMetadata } from "../binlog/server/metadata.ts";
 
 /** Like `applyReceived`, but ignores the replica's delay. */
@@ -23,7 +29,7 @@ export async function applyAtOnce(control: Control, onProgress: () => Promise<vo
   await applyReceived(control, { onProgress, keepsDelay: false });
 }
 
-interface Applying {
+interface ApplyOptions {
   /** Called repeatedly while the server is applying. */
   onProgress?: () => Promise<void>;
   keepsDelay?: boolean;
@@ -36,30 +42,30 @@ interface Applying {
 /** Resolves when everything received is applied. Fails with `not-applied`, `not-in-time` or `relay-log-not-found`. */
 export async function applyReceived(
   control: Control,
-  { onProgress = async () => {}, keepsDelay = true, beforeResuming = async () => {} }: Applying,
+  { onProgress = async () => {}, keepsDelay = true, beforeResuming = async () => {} }: ApplyOptions,
 ): Promise<void> {
-  const status = await replicaStatus((sql) => ask(control, sql));
+  const status = await replicaStatus((sql) => runQuery(control, sql));
   if (status === undefined) return;
-  const applied = await appliedOf(control);
+  const applied = await readAppliedSequence(control);
   const gtids = await readApplied(control);
   if (status["Slave_SQL_Running"] === "Yes" && status["Using_Gtid"] !== "No")
-    return untilApplied(control, lastReceived(status, gtids)?.sequence ?? 0, onProgress);
+    return waitUntilApplied(control, lastReceived(status, gtids)?.sequence ?? 0, onProgress);
   const index = await findRelayIndex(control, status);
-  if (index !== null && !existsSync(index)) throw notFound(status);
+  if (index !== null && !existsSync(index)) throw relayLogNotFound(status);
   const { dataDirectory } = control.options;
   const { last, first } =
-    index === null ? { last: [], first: null } : await receivedAfter(index, applied, dataDirectory, gtids);
-  const end = lastOf(last)?.sequence ?? 0;
+    index === null ? { last: [], first: null } : await readReceivedAfter(index, applied, dataDirectory, gtids);
+  const end = findLastGtid(last)?.sequence ?? 0;
   if (first === null) return;
   if (status["Slave_SQL_Running"] !== "Yes") {
     await beforeResuming();
-    await ask(control, "STOP SLAVE");
+    await runQuery(control, "STOP SLAVE");
     await applyFrom(control, { file: first.file, position: first.from }, { keepsDelay }).catch((error: unknown) => {
-      throw codeOf(error) === UPSTREAM_UNREADABLE ? notFound(status) : error;
+      throw getErrorCode(error) === UPSTREAM_UNREADABLE ? relayLogNotFound(status) : error;
     });
   }
-  await untilApplied(control, end, onProgress);
-  await ask(control, "STOP SLAVE SQL_THREAD");
+  await waitUntilApplied(control, end, onProgress);
+  await runQuery(control, "STOP SLAVE SQL_THREAD");
 }
 
 /**
@@ -70,12 +76,12 @@ export async function applyReceived(
 export async function retryApplier(control: Control, status: Row): Promise<void> {
   const received = lastReceived(status, await readApplied(control))?.sequence ?? 0;
   await startApplying(control, "START SLAVE SQL_THREAD");
-  await untilApplied(control, received, async () => {});
+  await waitUntilApplied(control, received, async () => {});
 }
 
 /** No option names the relay log, and the server has used a different name for it since its last start. */
-function notFound(status: Row): Refusal {
-  const name = relayLogOf(status);
+function relayLogNotFound(status: Row): Refusal {
+  const name = getRelayLogBasename(status);
   const remedy = `write relay_log = ${name} to the server's option file, and restart it`;
   return new Refusal("relay-log-not-found", `the server does not find what it has received, in ${name}.*: ${remedy}`);
 }
@@ -85,16 +91,16 @@ function notFound(status: Row): Refusal {
  * threads then crash the server at their first commit. This placeholder is only compared and displayed, until the
  * replica follows again.
  */
-const SOME_SOURCE_FILE = "master_log_file='unknown.000001'";
+const PLACEHOLDER_SOURCE_FILE = "master_log_file='unknown.000001'";
 
 /** Applies a relay log from the event that begins at `position`. */
 async function applyFrom(
   control: Control,
-  { file, position }: RelayPlace,
+  { file, position }: RelayLogPosition,
   { keepsDelay }: { keepsDelay: boolean },
 ): Promise<void> {
-  const place = `relay_log_file=${quoted(basename(file))}, relay_log_pos=${position}, ${SOME_SOURCE_FILE}`;
-  await ask(control, `CHANGE MASTER TO master_use_gtid=no, ${place}${keepsDelay ? "" : ", master_delay=0"}`);
+  const location = `relay_log_file=${quoteString(basename(file))}, relay_log_pos=${position}, ${PLACEHOLDER_SOURCE_FILE}`;
+  await runQuery(control, `CHANGE MASTER TO master_use_gtid=no, ${location}${keepsDelay ? "" : ", master_delay=0"}`);
   await startApplying(control, "START SLAVE SQL_THREAD");
 }
 
@@ -107,46 +113,49 @@ export async function startApplying(control: Control, start: string): Promise<vo
   const asRows = "SET GLOBAL binlog_format = ROW";
   // This is a single statement, so that the server restores the format even if the agent dies.
   const onError = `DECLARE EXIT HANDLER FOR SQLEXCEPTION BEGIN ${asRows}; RESIGNAL; END`;
-  await ask(control, `BEGIN NOT ATOMIC ${onError}; SET GLOBAL binlog_format = MIXED; ${start}; ${asRows}; END`);
+  await runQuery(control, `BEGIN NOT ATOMIC ${onError}; SET GLOBAL binlog_format = MIXED; ${start}; ${asRows}; END`);
 }
 
 /** Returns the last applied transaction and whether it is in the binary log, or null if there is none. */
-export async function lastApplied(control: Control): Promise<(Gtid & { isLogged: boolean }) | null> {
+export async function readLastApplied(control: Control): Promise<(Gtid & { isLogged: boolean }) | null> {
   const applied = await readApplied(control);
-  const unlogged = unloggedIn(control.options.dataDirectory, applied);
-  const last = unlogged ?? lastOf(applied.written);
+  const unlogged = findUnlogged(control.options.dataDirectory, applied);
+  const last = unlogged ?? findLastGtid(applied.written);
   return last && { ...last, isLogged: unlogged === null };
 }
 
 /** Whether a replica has applied all that its `status` shows as received. */
 export async function hasApplied(control: Control, status: Row): Promise<boolean> {
   const received = lastReceived(status, await readApplied(control))?.sequence ?? 0;
-  return (await appliedOf(control)) >= received;
+  return (await readAppliedSequence(control)) >= received;
 }
 
-export function lastReceived(status: Row, applied: Applied): Gtid | null {
-  return lastCurrentOf(parseGtids(textOf(status["Gtid_IO_Pos"])), applied);
+export function lastReceived(status: Row, applied: AppliedGtids): Gtid | null {
+  return findLastCurrentGtid(parseGtids(columnText(status["Gtid_IO_Pos"])), applied);
 }
 
-async function readApplied(control: Control): Promise<Applied> {
-  const [row] = await ask(control, "SELECT @@global.gtid_binlog_pos AS written, @@global.gtid_slave_pos AS replicated");
-  return { written: parseGtids(textOf(row?.["written"])), replicated: parseGtids(textOf(row?.["replicated"])) };
+async function readApplied(control: Control): Promise<AppliedGtids> {
+  const [row] = await runQuery(
+    control,
+    "SELECT @@global.gtid_binlog_pos AS written, @@global.gtid_slave_pos AS replicated",
+  );
+  return { written: parseGtids(columnText(row?.["written"])), replicated: parseGtids(columnText(row?.["replicated"])) };
 }
 
-async function appliedOf(control: Control): Promise<number> {
-  return (await lastApplied(control))?.sequence ?? 0;
+async function readAppliedSequence(control: Control): Promise<number> {
+  return (await readLastApplied(control))?.sequence ?? 0;
 }
 
 /** Waits until everything up to `end` is applied. Fails with `not-applied` if replication stops at an error. */
-function untilApplied(control: Control, end: number, onProgress: () => Promise<void>): Promise<void> {
-  return awaitApplier(control, async () => (await appliedOf(control)) >= end, onProgress);
+function waitUntilApplied(control: Control, end: number, onProgress: () => Promise<void>): Promise<void> {
+  return awaitApplier(control, async () => (await readAppliedSequence(control)) >= end, onProgress);
 }
 
-export const RECEIVING: Receiving = {
+export const RECEIVING: RelayLogApplier = {
   applyAtOnce,
-  stop: async (control) => void (await ask(control, "STOP REPLICA")),
-  applyFrom: (control, place) => applyFrom(control, place, { keepsDelay: false }),
-  untilApplied,
+  stop: async (control) => void (await runQuery(control, "STOP REPLICA")),
+  applyFrom: (control, location) => applyFrom(control, location, { keepsDelay: false }),
+  untilApplied: waitUntilApplied,
   rotate: "FLUSH RELAY LOGS",
 };
 
@@ -154,8 +163,8 @@ export const RECEIVING: Receiving = {
 // changes no row, but the replica logs rows, and so has nothing to log for it.
 
 /** Returns the last replicated transaction if there was nothing to log for it, and null otherwise. */
-export function unloggedIn(dataDirectory: string, gtids: Applied): Gtid | null {
-  const [logged, applied] = [lastOf(gtids.written), lastCurrentOf(gtids.replicated, gtids)];
+export function findUnlogged(dataDirectory: string, gtids: AppliedGtids): Gtid | null {
+  const [logged, applied] = [findLastGtid(gtids.written), findLastCurrentGtid(gtids.replicated, gtids)];
   if (logged === null || applied === null) return null;
   // Every reign begins with a row change. So a log without the applied GTID's server id has lost transactions, and so
   // has a log that had stopped.

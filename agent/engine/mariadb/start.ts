@@ -4,8 +4,8 @@ import type { Deadline } from "../../os/deadline.ts";
 import type { BinlogOptions } from "../binlog/options.ts";
 import { readDefaults } from "../binlog/server/defaults.ts";
 import { readMetadata } from "../binlog/server/metadata.ts";
-import { argumentsOf, type Program } from "../binlog/server/start.ts";
-import { givenAtStart } from "../binlog/settings.ts";
+import { formatArguments, type Program } from "../binlog/server/start.ts";
+import { startupOptions } from "../binlog/settings.ts";
 
 /**
  * The settings that every start needs, whether by the agent or by hand. The last value of an option wins, so an option
@@ -14,7 +14,7 @@ import { givenAtStart } from "../binlog/settings.ts";
 export const REQUIRED_SETTINGS: Readonly<Record<string, string>> = {
   "read-only": "1",
   "skip-slave-start": "1",
-  ...givenAtStart("mariadb"),
+  ...startupOptions("mariadb"),
   // A promotion starts the scheduler again: see `events.ts`.
   "event-scheduler": "OFF",
   // In the replica role, crash recovery would truncate transactions at the end of the binary log that the storage
@@ -27,11 +27,11 @@ export const REQUIRED_SETTINGS: Readonly<Record<string, string>> = {
  * With this on, a replica's applier would wait for acknowledgements from replicas of its own. A promotion turns it on:
  * see `sync.ts`.
  */
-const WAIT_FOR_NOBODY = "--loose-rpl-semi-sync-master-enabled=0";
+const DISABLE_SEMI_SYNC_MASTER = "--loose-rpl-semi-sync-master-enabled=0";
 
 export const MARIADBD: Program = {
   name: "mariadbd",
-  args: [...argumentsOf(REQUIRED_SETTINGS), WAIT_FOR_NOBODY],
+  args: [...formatArguments(REQUIRED_SETTINGS), DISABLE_SEMI_SYNC_MASTER],
   moreArgs: relayLogArguments,
 };
 
@@ -39,7 +39,7 @@ export const MARIADBD: Program = {
 // packages do, so the server would not find the relay log that it has received.
 
 /** The name of the relay log on a server that the agent started. */
-const USUAL = "mysqld-relay-bin";
+const DEFAULT_RELAY_LOG = "mysqld-relay-bin";
 
 /** Whether the option files name the relay log. */
 export function namesRelayLog(defaults: ReadonlyMap<string, string>): boolean {
@@ -48,8 +48,8 @@ export function namesRelayLog(defaults: ReadonlyMap<string, string>): boolean {
 
 /** Returns the argument that makes the next start keep the current relay log, or nothing if it has the default name. */
 export async function relayLogArguments(options: BinlogOptions, deadline: Deadline): Promise<string[]> {
-  const { name } = parse(readMetadata(options.dataDirectory).relayIndex ?? USUAL);
-  if (name === USUAL) return [];
+  const { name } = parse(readMetadata(options.dataDirectory).relayIndex ?? DEFAULT_RELAY_LOG);
+  if (name === DEFAULT_RELAY_LOG) return [];
   const defaults = await readDefaults(options, deadline);
   return namesRelayLog(defaults) || defaults.has("relay-log-index") ? [] : [`--relay-log=${name}`];
 }

@@ -6,24 +6,25 @@
  */
 import { Deadline } from "../../os/deadline.ts";
 import type { ServerConnection } from "../binlog/connection/connection.ts";
-import { endSession } from "../binlog/server/sessions.ts";
+import { killSession } from "../binlog/server/sessions.ts";
 import { pause, until } from "../../os/wait.ts";
 
-const STEP_MS = 5_000;
+const STEP_TIMEOUT_MS = 5_000;
 const POLL_MS = 20;
 /** Every dump thread passes through this state when it ends. */
-const ENDING = "SELECT id FROM information_schema.processlist WHERE state = 'Waiting to finalize termination'";
+const ENDING_THREADS_SQL =
+  "SELECT id FROM information_schema.processlist WHERE state = 'Waiting to finalize termination'";
 const CONFIRM_MS = 200;
 
 /** With heartbeats, the server ends the stream even if the agent dies first. */
-const AS_REPLICA = `SET @rpl_semi_sync_slave = 1, @mariadb_slave_capability = 4,
+const ACT_AS_REPLICA_SQL = `SET @rpl_semi_sync_slave = 1, @mariadb_slave_capability = 4,
   @master_binlog_checksum = @@global.binlog_checksum, @master_heartbeat_period = 500000000`;
 
 /**
  * The position that a stream requests counts as acknowledged. This is the start of the oldest file, and a hanging
  * thread keeps its own file from being purged, so this position acknowledges no commit.
  */
-const OLDEST = { file: "", position: 4 };
+const OLDEST_POSITION = { file: "", position: 4 };
 
 /**
  * Each attempt uses a new server id, in case its thread hangs too. Read as IPv4 addresses, these ids are in a reserved
@@ -33,24 +34,27 @@ const SERVER_IDS = { first: 0xf000_0000, count: 0x100_0000 };
 
 /** Returns how many threads were freed. Both connections go to the primary; `replica` uses the replication account. */
 export async function freeStreams(connection: ServerConnection, replica: ServerConnection): Promise<number> {
-  const ending = async () => (await connection.ask(ENDING, STEP_MS)).map(({ id }) => String(id));
-  const stuck = await ending();
-  const remain = async () => (await ending()).some((id) => stuck.includes(id));
+  const listEnding = async () =>
+    (await connection.query(ENDING_THREADS_SQL, STEP_TIMEOUT_MS)).map(({ id }) => String(id));
+  const stuck = await listEnding();
+  const isStillStuck = async () => (await listEnding()).some((id) => stuck.includes(id));
   if (stuck.length === 0) return 0;
   await pause(CONFIRM_MS);
-  if (!(await remain())) return 0;
-  await replica.ask(AS_REPLICA, STEP_MS);
+  if (!(await isStillStuck())) return 0;
+  await replica.query(ACT_AS_REPLICA_SQL, STEP_TIMEOUT_MS);
   const session = replica.id;
   if (session === null) throw new Error("the connection was lost");
   try {
     const serverId = SERVER_IDS.first + (session % SERVER_IDS.count);
-    await replica.requestLog({ ...OLDEST, serverId, staysOpen: true }, STEP_MS);
+    await replica.requestBinlog({ ...OLDEST_POSITION, serverId, staysOpen: true }, STEP_TIMEOUT_MS);
     // A stream that ends before the ACK receiver has seen it would hang like the others.
-    if (!(await until({ everyMs: POLL_MS, deadline: new Deadline(STEP_MS) }, async () => !(await remain()))))
+    if (
+      !(await until({ everyMs: POLL_MS, deadline: new Deadline(STEP_TIMEOUT_MS) }, async () => !(await isStillStuck())))
+    )
       throw new Error(`the dump threads ${stuck.join(", ")} do not end`);
     return stuck.length;
   } finally {
     // If the connection is gone, the server may have restarted, and the session id may now belong to a client.
-    if (replica.isUp) await endSession({ connection }, session, STEP_MS);
+    if (replica.isUp) await killSession({ connection }, session, STEP_TIMEOUT_MS);
   }
 }

@@ -7,13 +7,13 @@ import { open } from "node:fs/promises";
 import { basename } from "node:path";
 import { Deadline } from "../../os/deadline.ts";
 import { until } from "../../os/wait.ts";
-import type { Ask, Row } from "../binlog/connection/connection.ts";
-import { ask, type Control } from "../binlog/control.ts";
+import type { QueryFn, Row } from "../binlog/connection/connection.ts";
+import { runQuery, type Control } from "../binlog/control.ts";
 import { CHECKSUM_BYTES, HEADER_BYTES, XID } from "../binlog/log/events.ts";
-import { logFiles } from "../binlog/log/files.ts";
-import { relayIndexOf, replicaStatus } from "../binlog/replication/status.ts";
+import { listLogFiles } from "../binlog/log/files.ts";
+import { resolveRelayIndex, replicaStatus } from "../binlog/replication/status.ts";
 import { readMetadata } from "../binlog/server/metadata.ts";
-import { endSession } from "../binlog/server/sessions.ts";
+import { killSession } from "../binlog/server/sessions.ts";
 import { waitFor } from "../refusal.ts";
 
 /** The size of an XID event, without and with a checksum. */
@@ -31,40 +31,40 @@ const BACKLOG_MS = 3_000;
 
 /** The replica must have stopped receiving, and must have applied every complete transaction. Spec: CHOOSE-8 */
 export async function stopApplier(control: Control): Promise<void> {
-  const query: Ask = (sql) => ask(control, sql);
-  if (await mayAwaitRest(query, control.options.dataDirectory)) await killApplier(control, control.signal);
+  const query: QueryFn = (sql) => runQuery(control, sql);
+  if (await mayWaitForRest(query, control.options.dataDirectory)) await killApplier(control, control.signal);
   await query("STOP REPLICA");
 }
 
 /** A shutdown ends the stream before the applier, and would then wait just like `STOP REPLICA`. */
-export async function prepareShutdown(session: Session, dataDirectory: string): Promise<void> {
+export async function prepareShutdown(session: ApplierSession, dataDirectory: string): Promise<void> {
   const { connection, deadline } = session;
-  const query: Ask = (sql) => connection.ask(sql, deadline.remainingMs);
+  const query: QueryFn = (sql) => connection.query(sql, deadline.remainingMs);
   if ((await replicaStatus(query)) === undefined) return;
   await query("STOP REPLICA IO_THREAD");
-  if (!(await mayAwaitRest(query, dataDirectory))) return;
+  if (!(await mayWaitForRest(query, dataDirectory))) return;
   // The kill should only interrupt the partial transaction, because non-InnoDB tables are not rolled back.
   const backlog = new Deadline(Math.min(BACKLOG_MS, deadline.remainingMs / 2));
   await until({ everyMs: 20, deadline: backlog }, async () => Number((await query(HAS_APPLIED_SQL))[0]?.["value"]));
   await killApplier(session);
 }
 
-type Session = Pick<Control, "connection" | "deadline">;
+type ApplierSession = Pick<Control, "connection" | "deadline">;
 
 /** Whether the applier is running and might end up waiting for the rest of a transaction. */
-async function mayAwaitRest(query: Ask, dataDirectory: string): Promise<boolean> {
+async function mayWaitForRest(query: QueryFn, dataDirectory: string): Promise<boolean> {
   const status = await replicaStatus(query);
-  return status?.["Slave_SQL_Running"] === "Yes" && !(await endsWhole(query, dataDirectory, status));
+  return status?.["Slave_SQL_Running"] === "Yes" && !(await isRelayLogComplete(query, dataDirectory, status));
 }
 
 /** Waits until the thread has exited, because an earlier stop would still run into the 60 s wait. */
-async function killApplier(session: Session, signal?: AbortSignal): Promise<void> {
+async function killApplier(session: ApplierSession, signal?: AbortSignal): Promise<void> {
   const { connection, deadline } = session;
-  const query: Ask = (sql) => connection.ask(sql, deadline.remainingMs);
-  await waitFor("the end of the SQL thread", { everyMs: POLL_EVERY_MS, deadline, signal }, async (before) => {
-    if (before > 0 && (await replicaStatus(query))?.["Slave_SQL_Running"] !== "Yes") return true;
+  const query: QueryFn = (sql) => connection.query(sql, deadline.remainingMs);
+  await waitFor("the end of the SQL thread", { everyMs: POLL_EVERY_MS, deadline, signal }, async (attemptIndex) => {
+    if (attemptIndex > 0 && (await replicaStatus(query))?.["Slave_SQL_Running"] !== "Yes") return true;
     const [row] = await query(COORDINATOR_SQL);
-    if (row?.["id"]) await endSession(session, Number(row["id"]), deadline.remainingMs);
+    if (row?.["id"]) await killSession(session, Number(row["id"]), deadline.remainingMs);
     return false;
   });
 }
@@ -74,20 +74,23 @@ async function killApplier(session: Session, signal?: AbortSignal): Promise<void
  * `stopApplier`.
  */
 export async function mayKeepApplier(control: Control): Promise<boolean> {
-  const status = await replicaStatus((sql) => ask(control, sql));
+  const status = await replicaStatus((sql) => runQuery(control, sql));
   if (status?.["Slave_SQL_Running"] !== "Yes" || Number(status["Auto_Position"]) !== 1) return false;
   const { dataDirectory } = control.options;
-  return readMetadata(dataDirectory).endedDelayS === 0 && endsWhole((sql) => ask(control, sql), dataDirectory, status);
+  return (
+    readMetadata(dataDirectory).endedDelayS === 0 &&
+    isRelayLogComplete((sql) => runQuery(control, sql), dataDirectory, status)
+  );
 }
 
 /**
  * Whether the relay log ends with a complete transaction. Returns false if that is unknown: a needless kill is
  * harmless, but leaves an error in the server's log.
  */
-async function endsWhole(query: Ask, dataDirectory: string, status: Row): Promise<boolean> {
+async function isRelayLogComplete(query: QueryFn, dataDirectory: string, status: Row): Promise<boolean> {
   const [row] = await query("SELECT @@global.relay_log_index AS named");
-  const index = relayIndexOf(row?.["named"], status, dataDirectory);
-  const path = index === null ? undefined : (await logFiles(index, dataDirectory)).at(-1);
+  const index = resolveRelayIndex(row?.["named"], status, dataDirectory);
+  const path = index === null ? undefined : (await listLogFiles(index, dataDirectory)).at(-1);
   if (path === undefined) return false;
   // The file name is compared too. After a restart the positions can miss a GTID event at the end of the previous file,
   // on which the applier hangs forever.

@@ -1,95 +1,95 @@
 /** Reads a MySQL binary log file, and finds its complete transactions and their offsets. */
 import { open } from "node:fs/promises";
-import { type Event, Events, HEADER_BYTES, IN_USE, MAGIC_BYTES, STOP } from "../binlog/log/events.ts";
-import type { Place, Reading, Numbered } from "../binlog/log/newest-file.ts";
-import { countOf, type GtidSet, type Interval, NONE, union } from "./gtid.ts";
+import { type BinlogEvent, BinlogEventReader, HEADER_BYTES, IN_USE, MAGIC_BYTES, STOP } from "../binlog/log/events.ts";
+import type { LogBookmark, LogScan, NumberedTransaction } from "../binlog/log/newest-file.ts";
+import { countGtids, type GtidSet, type Interval, NO_GTIDS, union } from "./gtid.ts";
 
 /** Event types, as MySQL's documentation of its binary log numbers them. */
 const GTID = 33;
 export const PREVIOUS_GTIDS = 35;
 const TAGGED_GTID = 42;
 
-export interface BinlogFile extends Reading<GtidSet> {
+export interface BinlogFile extends LogScan<GtidSet> {
   /** The GTIDs in the earlier files. */
   before: GtidSet;
   /** The offset at which the format description event ends. */
   beginsAt: number;
 }
 
-interface Walking {
+interface WalkBinlogOptions {
   /**
    * The GTIDs that the server has, but that are in no log file. After a clone these are the copied transactions, which
    * the files never mention.
    */
   purged?: GtidSet;
-  onTransaction?: (one: Numbered, gtid: { uuid: string; number: number }) => void;
+  onTransaction?: (transaction: NumberedTransaction, gtid: { uuid: string; number: number }) => void;
   /** Where to begin. The default is the start of the file. */
-  from?: Pick<Place, "at" | "after"> | null;
+  from?: Pick<LogBookmark, "at" | "after"> | null;
 }
 
 /**
  * Reads up to the first incomplete event. The result omits everything before `from`. Throws the system's error, or an
  * Error if the file cannot be parsed.
  */
-export async function walkBinlog(path: string, walking: Walking = {}): Promise<BinlogFile> {
+export async function walkBinlog(path: string, options: WalkBinlogOptions = {}): Promise<BinlogFile> {
   const file = await open(path, "r");
   try {
-    return await walk(new Events(file), walking);
+    return await walk(new BinlogEventReader(file), options);
   } finally {
     await file.close();
   }
 }
 
 /** Returns the GTIDs in the files before this one, from its Previous_gtids event. */
-export async function heldBefore(path: string): Promise<GtidSet> {
+export async function readPreviousGtids(path: string): Promise<GtidSet> {
   const file = await open(path, "r");
   try {
-    const events = new Events(file);
-    const first = await events.description();
-    const second = await events.at(MAGIC_BYTES + first.bytes.length);
+    const events = new BinlogEventReader(file);
+    const first = await events.readFormatDescription();
+    const second = await events.readAt(MAGIC_BYTES + first.bytes.length);
     if (second?.type !== PREVIOUS_GTIDS) throw new Error(`${path} does not say what was written before it`);
-    return previousGtids(second.bytes);
+    return parsePreviousGtids(second.bytes);
   } finally {
     await file.close();
   }
 }
 
 async function walk(
-  events: Events,
-  { purged = NONE, onTransaction = () => {}, from = null }: Walking,
+  events: BinlogEventReader,
+  { purged = NO_GTIDS, onTransaction = () => {}, from = null }: WalkBinlogOptions,
 ): Promise<BinlogFile> {
-  const first = await events.description();
+  const first = await events.readFormatDescription();
   const beginsAt = MAGIC_BYTES + first.bytes.length;
   let before: GtidSet = purged;
   let [sequence, isClosed] = [from?.after ?? 0, false];
-  let wholeTo = from?.at ?? beginsAt;
-  let transaction: (Begin & { from: number; to: number }) | null = null;
+  let completeTo = from?.at ?? beginsAt;
+  let transaction: (TransactionBegin & { from: number; to: number }) | null = null;
   const written = new Map<string, Interval[]>();
-  for (let place = wholeTo; ;) {
-    const event = events.loaded(place) ?? (await events.at(place));
+  for (let offset = completeTo; ;) {
+    const event = events.readBuffered(offset) ?? (await events.readAt(offset));
     if (event === null) break;
-    const next = place + event.bytes.length;
-    const begin = beginOf(event);
+    const next = offset + event.bytes.length;
+    const begin = parseBeginEvent(event);
     if (event.type === PREVIOUS_GTIDS) {
-      before = union(previousGtids(event.bytes), purged);
-      sequence = countOf(before);
-    } else if (begin !== null) transaction = { ...begin, from: place, to: place + begin.length };
+      before = union(parsePreviousGtids(event.bytes), purged);
+      sequence = countGtids(before);
+    } else if (begin !== null) transaction = { ...begin, from: offset, to: offset + begin.length };
     else if (event.type === STOP) isClosed = true;
     if (transaction !== null && next >= transaction.to) {
       sequence += 1;
       onTransaction({ sequence, from: transaction.from, to: next }, transaction);
       add(written, transaction);
       transaction = null;
-      wholeTo = next;
+      completeTo = next;
     }
-    place = next;
+    offset = next;
   }
   const held = union(before, written);
-  return { before, held, beginsAt, wholeTo, isClosed: isClosed && (first.flags & IN_USE) === 0 };
+  return { before, held, beginsAt, completeTo, isClosed: isClosed && (first.flags & IN_USE) === 0 };
 }
 
 /** Extends the last interval if it can, because most transactions directly follow the previous one. */
-function add(set: Map<string, Interval[]>, { uuid, number }: Begin): void {
+function add(set: Map<string, Interval[]>, { uuid, number }: TransactionBegin): void {
   const intervals = set.get(uuid) ?? [];
   const last = intervals.at(-1);
   if (last?.last === number - 1) last.last = number;
@@ -97,7 +97,7 @@ function add(set: Map<string, Interval[]>, { uuid, number }: Begin): void {
   set.set(uuid, intervals);
 }
 
-interface Begin {
+interface TransactionBegin {
   /** Includes the tag, if there is one. */
   uuid: string;
   number: number;
@@ -118,16 +118,16 @@ const TIME_BYTES = 7;
 const HAS_ORIGINAL_TIME = 0x80;
 
 /** Returns null unless the event begins a transaction. */
-export function beginOf({ type, bytes }: Event): Begin | null {
-  if (type !== GTID) return type === TAGGED_GTID ? taggedBeginOf(bytes) : null;
+export function parseBeginEvent({ type, bytes }: BinlogEvent): TransactionBegin | null {
+  if (type !== GTID) return type === TAGGED_GTID ? parseTaggedBegin(bytes) : null;
   const at = HEADER_BYTES + 1;
   const hasOriginal = (bytes.readUInt8(COMMIT_TIME + TIME_BYTES - 1) & HAS_ORIGINAL_TIME) !== 0;
   const time = COMMIT_TIME + (hasOriginal ? TIME_BYTES : 0);
   return {
-    uuid: uuidAt(bytes, at),
+    uuid: readUuid(bytes, at),
     wallMs: (bytes.readUIntLE(time, 6) + bytes.readUInt8(time + 6) * 2 ** 48) / 1_000,
     number: Number(bytes.readBigUInt64LE(at + UUID_BYTES)),
-    length: lengthAt(bytes, COMMIT_TIME + TIME_BYTES * (hasOriginal ? 2 : 1)),
+    length: readLengthEncoded(bytes, COMMIT_TIME + TIME_BYTES * (hasOriginal ? 2 : 1)),
   };
 }
 
@@ -138,21 +138,21 @@ const FIELDS = { uuid: 1, number: 2, tag: 3, commitTime: 6, originalTime: 7, len
  * The body starts with a version, a size, and the number of the last field that readers must know. Then each field
  * follows, preceded by its number.
  */
-function taggedBeginOf(bytes: Buffer): Begin {
+function parseTaggedBegin(bytes: Buffer): TransactionBegin {
   let at = HEADER_BYTES;
   // Reads a variable-length integer. The count of trailing one bits in the first byte is the count of further bytes.
   const next = (): bigint => {
     let size = 1;
     for (let first = bytes.readUInt8(at); first & 1; first >>= 1) size += 1;
-    const whole = BigInt(`0x${Buffer.from(bytes.subarray(at, (at += size)).toReversed()).toString("hex")}`);
-    return whole >> BigInt(Math.min(size, 8));
+    const raw = BigInt(`0x${Buffer.from(bytes.subarray(at, (at += size)).toReversed()).toString("hex")}`);
+    return raw >> BigInt(Math.min(size, 8));
   };
   const begin = { uuid: "", number: 0, wallMs: 0, length: 0 };
   for (let skipped = 0; skipped < 3; skipped += 1) next();
   while (begin.length === 0) {
     const field = Number(next());
     if (field === FIELDS.uuid) {
-      begin.uuid = uuidAt(Buffer.from(Array.from({ length: UUID_BYTES }, () => Number(next()))), 0);
+      begin.uuid = readUuid(Buffer.from(Array.from({ length: UUID_BYTES }, () => Number(next()))), 0);
       continue;
     }
     const value = next();
@@ -169,14 +169,14 @@ function taggedBeginOf(bytes: Buffer): Begin {
  * Reads a length-encoded integer of MySQL's protocol. A small value is one byte; otherwise the first byte gives the
  * size.
  */
-function lengthAt(bytes: Buffer, at: number): number {
+function readLengthEncoded(bytes: Buffer, at: number): number {
   const first = bytes.readUInt8(at);
   if (first < 251) return first;
   if (first === 252) return bytes.readUInt16LE(at + 1);
   return first === 253 ? bytes.readUIntLE(at + 1, 3) : Number(bytes.readBigUInt64LE(at + 1));
 }
 
-function uuidAt(bytes: Buffer, at: number): string {
+function readUuid(bytes: Buffer, at: number): string {
   const hex = bytes.toString("hex", at, at + UUID_BYTES);
   return hex.replace(/^(.{8})(.{4})(.{4})(.{4})(.{12})$/, "$1-$2-$3-$4-$5");
 }
@@ -185,7 +185,7 @@ function uuidAt(bytes: Buffer, at: number): string {
 const WITH_TAGS = 1;
 
 /** Parses a Previous_gtids event. Each server has a UUID and a list of intervals, whose ends are exclusive. */
-export function previousGtids(bytes: Buffer): GtidSet {
+export function parsePreviousGtids(bytes: Buffer): GtidSet {
   let at = HEADER_BYTES;
   const count = () => {
     at += 8;
@@ -196,7 +196,7 @@ export function previousGtids(bytes: Buffer): GtidSet {
   const servers = bytes.readUIntLE(at + Number(hasTags), 6);
   at += 8;
   for (let server = 0; server < servers; server += 1) {
-    const uuid = uuidAt(bytes, at);
+    const uuid = readUuid(bytes, at);
     at += UUID_BYTES;
     const tagBytes = hasTags ? bytes.readUInt8(at++) >> 1 : 0;
     set.set(
@@ -208,7 +208,7 @@ export function previousGtids(bytes: Buffer): GtidSet {
 }
 
 /** Builds the body of a Previous_gtids event, without the header. It is the inverse of `parsePreviousGtids`. */
-export function previousGtidsBody(set: GtidSet): Buffer {
+export function buildPreviousGtidsBody(set: GtidSet): Buffer {
   const count = (value: number): Buffer => {
     const bytes = Buffer.alloc(8);
     bytes.writeBigUInt64LE(BigInt(value));

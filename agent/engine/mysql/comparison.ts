@@ -6,17 +6,26 @@
  * The findings are stored with the data, because they matter most when the primary is dead.
  */
 import { Deadline } from "../../os/deadline.ts";
-import { isEnabled, type Row, ServerConnection, textOf } from "../binlog/connection/connection.ts";
-import type { Remote } from "../binlog/probe/log-reader.ts";
+import { isEnabled, type Row, ServerConnection, columnText } from "../binlog/connection/connection.ts";
+import type { RemoteTargetFactory } from "../binlog/probe/log-reader.ts";
 import { readMetadata, updateMetadata } from "../binlog/server/metadata.ts";
-import { common, type GtidSet, NONE, parseGtidSet, partOf, textOfSet, union, without } from "./gtid.ts";
+import {
+  intersection,
+  type GtidSet,
+  NO_GTIDS,
+  parseGtidSet,
+  filterByUuid,
+  formatGtidSet,
+  union,
+  difference,
+} from "./gtid.ts";
 
-const ASK_EVERY_MS = 1_000;
-const ANSWER_MS = 5_000;
+const QUERY_EVERY_MS = 1_000;
+const QUERY_TIMEOUT_MS = 5_000;
 const SQL = `SELECT @@global.read_only AS read_only, @@global.server_uuid AS uuid, @@global.gtid_purged AS purged,
   @@global.gtid_executed AS executed`;
 
-export interface Findings {
+export interface GtidFindings {
   /** The replica's GTIDs under other UUIDs than its own that the primary was seen not to have. */
   lacked: GtidSet;
   /** The GTIDs under the replica's own UUID that the primary has too. */
@@ -25,7 +34,7 @@ export interface Findings {
   unlogged: GtidSet;
 }
 
-export interface Replica {
+export interface ReplicaGtids {
   dataDirectory: string;
   uuid: string;
   /** The replication status, or undefined if the replica has no upstream. */
@@ -34,23 +43,23 @@ export interface Replica {
   executed: GtidSet;
   received: GtidSet;
   /** Returns the part of a set that the current reign does not account for. */
-  foreignIn: (set: GtidSet) => GtidSet;
+  findForeign: (set: GtidSet) => GtidSet;
 }
 
 /** The result of a query to the primary. `doubtful` was read on the replica before that query. */
-interface Answer {
+interface PrimaryGtids {
   doubtful: GtidSet;
   executed: GtidSet;
   purged: GtidSet;
 }
 
-export function findingsOf(dataDirectory: string): Findings {
+export function readFindings(dataDirectory: string): GtidFindings {
   const { lacked, shared, unlogged } = readMetadata(dataDirectory).compared;
   return { lacked: parseGtidSet(lacked), shared: parseGtidSet(shared), unlogged: parseGtidSet(unlogged) };
 }
 
-function keep(dataDirectory: string, { lacked, shared, unlogged }: Findings): Findings {
-  const compared = { lacked: textOfSet(lacked), shared: textOfSet(shared), unlogged: textOfSet(unlogged) };
+function storeFindings(dataDirectory: string, { lacked, shared, unlogged }: GtidFindings): GtidFindings {
+  const compared = { lacked: formatGtidSet(lacked), shared: formatGtidSet(shared), unlogged: formatGtidSet(unlogged) };
   updateMetadata(dataDirectory, { compared });
   return { lacked, shared, unlogged };
 }
@@ -59,76 +68,80 @@ function keep(dataDirectory: string, { lacked, shared, unlogged }: Findings): Fi
  * Returns the errant GTIDs in `foreign`. Those that the server wrote itself are errant at once, and the others once the
  * primary is seen not to have them.
  */
-export function errantAmong(foreign: GtidSet, uuid: string, { lacked, shared }: Findings): GtidSet {
-  return without(union(partOf(foreign, uuid), common(foreign, lacked)), shared);
+export function findErrantAmong(foreign: GtidSet, uuid: string, { lacked, shared }: GtidFindings): GtidSet {
+  return difference(union(filterByUuid(foreign, uuid), intersection(foreign, lacked)), shared);
 }
 
 function isStreaming(status: Row | undefined): boolean {
   return status?.["Slave_IO_Running"] === "Yes";
 }
 
-export class Comparison {
-  readonly #remote: Remote;
+export class GtidComparison {
+  readonly #remote: RemoteTargetFactory;
   #upstream: { name: string; connection: ServerConnection } | null = null;
-  #pause = new Deadline(0);
-  #answer: Answer | null = null;
+  #nextQuery = new Deadline(0);
+  #primary: PrimaryGtids | null = null;
   /** The primary's `gtid_executed` at the time when it was first seen to have one of the errant transactions. */
   #awaited: GtidSet | null = null;
 
-  constructor(remote: Remote) {
+  constructor(remote: RemoteTargetFactory) {
     this.#remote = remote;
   }
 
   /** Call this at each probe of a replica. It does not wait for the primary's response. Spec: CHOOSE-4 */
-  ofReplica(replica: Replica): Findings {
-    const { dataDirectory, uuid, executed, received, foreignIn } = replica;
-    const [foreign, held] = [foreignIn(executed), union(executed, received)];
-    const before = findingsOf(dataDirectory);
-    const answer = this.#answer;
-    this.#answer = null;
-    if (answer && common(errantAmong(foreign, uuid, before), answer.executed).size > 0)
-      this.#awaited ??= answer.executed;
+  updateForReplica(replica: ReplicaGtids): GtidFindings {
+    const { dataDirectory, uuid, executed, received, findForeign } = replica;
+    const [foreign, held] = [findForeign(executed), union(executed, received)];
+    const before = readFindings(dataDirectory);
+    const primary = this.#primary;
+    this.#primary = null;
+    if (primary && intersection(findErrantAmong(foreign, uuid, before), primary.executed).size > 0)
+      this.#awaited ??= primary.executed;
     // A position is a count of transactions. So a transaction only counts once the replica has all that precede it on
     // the primary.
-    const reached = this.#awaited && without(this.#awaited, held).size === 0 ? this.#awaited : null;
+    const reached = this.#awaited && difference(this.#awaited, held).size === 0 ? this.#awaited : null;
     if (reached) this.#awaited = null;
-    const inLine = union(received, reached ?? NONE);
-    const lacked = union(before.lacked, answer ? without(answer.doubtful, answer.executed) : NONE);
-    const findings = keep(dataDirectory, {
-      lacked: without(common(foreign, lacked), inLine),
-      shared: common(partOf(foreign, uuid), union(before.shared, inLine)),
+    const confirmed = union(received, reached ?? NO_GTIDS);
+    const lacked = union(before.lacked, primary ? difference(primary.doubtful, primary.executed) : NO_GTIDS);
+    const findings = storeFindings(dataDirectory, {
+      lacked: difference(intersection(foreign, lacked), confirmed),
+      shared: intersection(filterByUuid(foreign, uuid), union(before.shared, confirmed)),
       // A primary purges nothing that a stream still has to send, and refuses a stream that needs purged transactions.
-      unlogged: without(answer && isStreaming(replica.status) ? foreignIn(answer.purged) : before.unlogged, held),
+      unlogged: difference(
+        primary && isStreaming(replica.status) ? findForeign(primary.purged) : before.unlogged,
+        held,
+      ),
     });
-    if (this.#pause.isOver) void this.#ask(replica.status, without(foreign, union(received, findings.shared)));
+    if (this.#nextQuery.isExpired)
+      void this.#queryPrimary(replica.status, difference(foreign, union(received, findings.shared)));
     return findings;
   }
 
   /** Clears the findings, because a primary's GTIDs are the reference. */
-  ofPrimary(dataDirectory: string): Findings {
+  resetForPrimary(dataDirectory: string): GtidFindings {
     this.close();
-    return keep(dataDirectory, { lacked: NONE, shared: NONE, unlogged: NONE });
+    return storeFindings(dataDirectory, { lacked: NO_GTIDS, shared: NO_GTIDS, unlogged: NO_GTIDS });
   }
 
   /** Closes the connection. The next probe of a replica starts afresh. */
   close(): void {
     this.#upstream?.connection.discard();
-    [this.#upstream, this.#answer, this.#awaited] = [null, null, null];
+    [this.#upstream, this.#primary, this.#awaited] = [null, null, null];
   }
 
-  async #ask(status: Row | undefined, doubtful: GtidSet): Promise<void> {
+  async #queryPrimary(status: Row | undefined, doubtful: GtidSet): Promise<void> {
     if (status === undefined || (!isStreaming(status) && doubtful.size === 0)) return this.close();
-    const connection = this.#connectionTo(textOf(status["Master_Host"]), Number(status["Master_Port"]));
-    this.#pause = new Deadline(Infinity);
+    const connection = this.#connectionTo(columnText(status["Master_Host"]), Number(status["Master_Port"]));
+    this.#nextQuery = new Deadline(Infinity);
     try {
-      const row = await connection.askOne(SQL, ANSWER_MS);
+      const row = await connection.queryOne(SQL, QUERY_TIMEOUT_MS);
       if (isEnabled(row["read_only"]) || this.#upstream?.connection !== connection) return;
-      const [executed, purged] = [parseGtidSet(textOf(row["executed"])), parseGtidSet(textOf(row["purged"]))];
-      this.#answer = { doubtful, executed, purged: without(purged, partOf(purged, textOf(row["uuid"]))) };
+      const [executed, purged] = [parseGtidSet(columnText(row["executed"])), parseGtidSet(columnText(row["purged"]))];
+      this.#primary = { doubtful, executed, purged: difference(purged, filterByUuid(purged, columnText(row["uuid"]))) };
     } catch {
       // The previous findings remain. The replica's receiver already reports an unreachable primary.
     } finally {
-      this.#pause = new Deadline(ASK_EVERY_MS);
+      this.#nextQuery = new Deadline(QUERY_EVERY_MS);
     }
   }
 

@@ -3,25 +3,25 @@
  * replication threads themselves, so those are not here. Spec: WATCH-1
  */
 import {
-  type Often,
-  type Seldom,
-  type Table,
+  type ProbeCondition,
+  type PeriodicCondition,
+  type ConditionSet,
   LOG_ON_DISK,
   NO_FILTERS,
   watchedSettings,
 } from "../binlog/conditions/table.ts";
-import { ask, mustBeReadOnly } from "../binlog/control.ts";
+import { runQuery, assertReadOnly } from "../binlog/control.ts";
 import { ALREADY_PRIMARY } from "../binlog/replication/receiver.ts";
 import { syncConditions } from "../binlog/conditions/sync.ts";
 import { hasApplied } from "./relay-log.ts";
-import { MYSQL_SEMI_SYNC, refuseAdministrators } from "./semi-sync.ts";
-import { AT_EACH_START, comparePersisted } from "./start.ts";
+import { MYSQL_SEMI_SYNC, enableSuperReadOnly } from "./semi-sync.ts";
+import { PERSISTED_AS_ON, comparePersisted } from "./start.ts";
 
-const REFUSES_ADMINISTRATORS: Often = {
+const SUPER_READ_ONLY: ProbeCondition = {
   code: "super-read-only",
   guarantees: ["G1", "G6"],
   must: "On a replica `super_read_only` is 1.",
-  judge: ({ settings }, { role }) =>
+  evaluate: ({ settings }, { role }) =>
     role === "replica" && Number(settings["read_only"]) === 1 && Number(settings["super_read_only"]) === 0
       ? {
           found: "super_read_only is 0, so administrators can write on this replica",
@@ -31,31 +31,31 @@ const REFUSES_ADMINISTRATORS: Often = {
   restore: ({ run }) =>
     run(async (control) => {
       // Do not hide that somebody has opened the server by hand: the agent must notice that.
-      await mustBeReadOnly(control, ALREADY_PRIMARY);
-      await refuseAdministrators(control);
+      await assertReadOnly(control, ALREADY_PRIMARY);
+      await enableSuperReadOnly(control);
     }),
 };
 
 /** Returns the persisted variables that are wrong for the next start, and the statements that correct them. */
-function nextStart(dataDirectory: string): { found: string[]; statements: string[] } {
+function checkNextStart(dataDirectory: string): { found: string[]; statements: string[] } {
   const { contrary, missing } = comparePersisted(dataDirectory);
   const names = [...Object.keys(contrary), ...missing];
   return {
     found: names.map((name) => (name in contrary ? `${name} = ${contrary[name]}` : `no ${name}`)),
     statements: [
-      ...names.filter((name) => !AT_EACH_START.includes(name)).map((name) => `RESET PERSIST IF EXISTS ${name}`),
-      ...names.filter((name) => AT_EACH_START.includes(name)).map((name) => `SET PERSIST_ONLY ${name} = ON`),
+      ...names.filter((name) => !PERSISTED_AS_ON.includes(name)).map((name) => `RESET PERSIST IF EXISTS ${name}`),
+      ...names.filter((name) => PERSISTED_AS_ON.includes(name)).map((name) => `SET PERSIST_ONLY ${name} = ON`),
     ],
   };
 }
 
-const NEXT_START: Seldom = {
+const NEXT_START: PeriodicCondition = {
   code: "persisted-variables",
   guarantees: ["G6"],
   must: "`read_only`, `super_read_only` and `skip_replica_start` are persisted as `ON`, and no persisted variable contradicts the options with which the agent starts the server.",
-  judge: ({ options }) => {
+  evaluate: ({ options }) => {
     try {
-      const { found, statements } = nextStart(options.dataDirectory);
+      const { found, statements } = checkNextStart(options.dataDirectory);
       if (found.length === 0) return null;
       return {
         found: `its next start would read ${found.join(", ")} in mysqld-auto.cnf`,
@@ -70,15 +70,15 @@ const NEXT_START: Seldom = {
   },
   restore: ({ run }) =>
     run(async (control) => {
-      for (const sql of nextStart(control.options.dataDirectory).statements) await ask(control, sql);
+      for (const sql of checkNextStart(control.options.dataDirectory).statements) await runQuery(control, sql);
     }),
 };
 
 const SYNC = syncConditions(MYSQL_SEMI_SYNC, hasApplied);
 const SETTINGS = watchedSettings("mysql");
 
-export const MYSQL_CONDITIONS: Table = {
-  everyProbe: [REFUSES_ADMINISTRATORS, ...SYNC.everyProbe],
+export const MYSQL_CONDITIONS: ConditionSet = {
+  everyProbe: [SUPER_READ_ONLY, ...SYNC.everyProbe],
   periodic: [...SYNC.periodic, NEXT_START, ...SETTINGS.rows, NO_FILTERS, LOG_ON_DISK],
   variables: SETTINGS.variables,
 };

@@ -10,14 +10,14 @@ import { CLONE_PLUGIN } from "./clone.ts";
 import { MYSQL_CONDITIONS } from "./conditions.ts";
 import { logStatusSql } from "./log-end.ts";
 import { MYSQL_GTIDS } from "./errant.ts";
-import { countOf, type GtidSet, parseGtidSet, union } from "./gtid.ts";
-import { heldBefore, walkBinlog } from "./binlog.ts";
+import { countGtids, type GtidSet, parseGtidSet, union } from "./gtid.ts";
+import { readPreviousGtids, walkBinlog } from "./binlog.ts";
 import { MysqlLogReader } from "./log-reader.ts";
-import { MYSQLD, persistedIn } from "./start.ts";
+import { MYSQLD, readPersisted } from "./start.ts";
 import { MYSQL_SEMI_SYNC } from "./semi-sync.ts";
 import { RECEIVING } from "./relay-log.ts";
 import { endAllSessions, endCommits } from "./stop.ts";
-import { adopt, follow, promote, equipPrimary } from "./replication.ts";
+import { adopt, follow, promote, preparePrimary } from "./replication.ts";
 import type { BinlogOptions } from "../binlog/options.ts";
 import { binlogEngine } from "../binlog/driver.ts";
 import { binlogWatcher } from "../binlog/watcher.ts";
@@ -33,27 +33,28 @@ export function mysqlWatcher(options: BinlogOptions): Engine {
 export const MYSQL: Dialect = {
   engine: "mysql",
   program: MYSQLD,
-  persisted: persistedIn,
+  persisted: readPersisted,
   columns: `${logsAllSql("mysql")}, @@global.super_read_only AS super_read_only,
     @@global.transaction_read_only AS transaction_read_only`,
   conditions: MYSQL_CONDITIONS,
-  logStatus: logStatusSql,
+  logStatusSql,
   // Commits that are queued behind one that waits for a replica are in this state too, so the query excludes that case.
-  committing: `SELECT id AS id FROM information_schema.processlist
+  committingSql: `SELECT id AS id FROM information_schema.processlist
     WHERE state = 'waiting for handler commit' AND command IN ('Query', 'Execute')
       AND NOT EXISTS (SELECT * FROM information_schema.processlist WHERE state LIKE 'Waiting for semi-sync ACK%')`,
   logReader: (_, remote) => new MysqlLogReader(remote),
   walk: (dataDirectory) => async (file, onTransaction, from) => {
-    const { before, beginsAt } = await walkBinlog(file, { purged: purgedOf(dataDirectory), onTransaction, from });
-    return { before: countOf(before), beginsAt };
+    const { before, beginsAt } = await walkBinlog(file, { purged: readPurged(dataDirectory), onTransaction, from });
+    return { before: countGtids(before), beginsAt };
   },
-  numberBefore: async (file, dataDirectory) => countOf(union(await heldBefore(file), purgedOf(dataDirectory))),
+  numberBefore: async (file, dataDirectory) =>
+    countGtids(union(await readPreviousGtids(file), readPurged(dataDirectory))),
   receiving: RECEIVING,
   gtids: MYSQL_GTIDS,
   follow,
   adopt,
   promote,
-  afterPromotion: (_, connection, ms) => equipPrimary((sql) => connection.ask(sql, ms)),
+  afterPromotion: (_, connection, timeoutMs) => preparePrimary((sql) => connection.query(sql, timeoutMs)),
   beforeStop: endAllSessions,
   endCommits,
   demotion: { barrier: ["SET GLOBAL super_read_only = 1"], holdsLock: false },
@@ -63,6 +64,6 @@ export const MYSQL: Dialect = {
 };
 
 /** Returns the GTIDs that the server has executed, but that are not in its log. */
-function purgedOf(dataDirectory: string): GtidSet {
+function readPurged(dataDirectory: string): GtidSet {
   return parseGtidSet(readMetadata(dataDirectory).purged);
 }

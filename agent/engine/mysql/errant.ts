@@ -1,36 +1,36 @@
 /**
  * Finds a MySQL server's errant GTIDs, which its primary does not have, and removes them from the server's GTID state.
  */
-import { quoted, textOf } from "../binlog/connection/connection.ts";
+import { quoteString, columnText } from "../binlog/connection/connection.ts";
 import { resetLogSql } from "./log-end.ts";
-import { ask } from "../binlog/control.ts";
-import type { Gtids } from "../binlog/errant/find.ts";
+import { runQuery } from "../binlog/control.ts";
+import type { GtidDialect } from "../binlog/errant/find.ts";
 import { readMetadata } from "../binlog/server/metadata.ts";
-import { heldBefore, walkBinlog } from "./binlog.ts";
-import { countOf, type GtidSet, isMarker, parseGtidSet, textOfSet, union, without } from "./gtid.ts";
-import { COMMITTING_COLUMNS, committingIn } from "./semi-sync.ts";
+import { readPreviousGtids, walkBinlog } from "./binlog.ts";
+import { countGtids, type GtidSet, isMarker, parseGtidSet, formatGtidSet, union, difference } from "./gtid.ts";
+import { COMMITTING_COLUMNS, parseCommitting } from "./semi-sync.ts";
 
-export const MYSQL_GTIDS: Gtids = {
+export const MYSQL_GTIDS: GtidDialect = {
   variable: "gtid_executed",
   ofPrimary: {
     columns: `${COMMITTING_COLUMNS}, @@global.gtid_executed AS gtids`,
-    read: (row) => textOfSet(union(parseGtidSet(textOf(row["gtids"])), committingIn(row))),
+    read: (row) => formatGtidSet(union(parseGtidSet(columnText(row["gtids"])), parseCommitting(row))),
   },
-  ofFile: async (file, dataDirectory) => {
+  readFromFile: async (file, dataDirectory) => {
     const { held } = await walkBinlog(file, { purged: parseGtidSet(readMetadata(dataDirectory).purged) });
-    return textOfSet(held);
+    return formatGtidSet(held);
   },
   compare: (ownText, primaryText) => {
     const own = parseGtidSet(ownText);
-    const errant = without(own, parseGtidSet(primaryText));
-    const count = countOf(errant);
+    const errant = difference(own, parseGtidSet(primaryText));
+    const count = countGtids(errant);
     if (count === 0) return null;
-    const countIn = (set: GtidSet) => count - countOf(without(errant, set));
-    const gtids = textOfSet(errant);
+    const countErrant = (set: GtidSet) => count - countGtids(difference(errant, set));
+    const gtids = formatGtidSet(errant);
     return {
       gtids,
       count,
-      before: async (file) => countIn(await heldBefore(file)),
+      before: async (file) => countErrant(await readPreviousGtids(file)),
       walk: (file, onErrant) =>
         walkBinlog(file, {
           onTransaction: ({ from, to }, { uuid, number }) => {
@@ -40,14 +40,14 @@ export const MYSQL_GTIDS: Gtids = {
         }),
       reader: `mysqlbinlog -v --include-gtids=${gtids}`,
       // Nothing prevents a repair on MySQL, because the relay log is left as it is.
-      obstacle: async () => null,
+      findBlocker: async () => null,
       reset: async (control) => {
-        const [row] = await ask(control, "SELECT @@version AS version");
-        await ask(control, resetLogSql(textOf(row?.["version"])));
+        const [row] = await runQuery(control, "SELECT @@version AS version");
+        await runQuery(control, resetLogSql(columnText(row?.["version"])));
       },
       restore: async (control) => {
-        await ask(control, "UNLOCK TABLES");
-        await ask(control, `SET GLOBAL gtid_purged = ${quoted(textOfSet(without(own, errant)))}`);
+        await runQuery(control, "UNLOCK TABLES");
+        await runQuery(control, `SET GLOBAL gtid_purged = ${quoteString(formatGtidSet(difference(own, errant)))}`);
       },
     };
   },

@@ -6,7 +6,7 @@
  * its UUID encodes the dataservice and the timeline, and its number is the position at which the reign begins. A
  * server's GTID set therefore contains its timeline history.
  */
-import { lsnOf, type Position } from "#shared/domain/position.ts";
+import { formatLsn, type Position } from "#shared/domain/position.ts";
 
 /** Numbers from `first` to `last`, both included. */
 export interface Interval {
@@ -17,18 +17,18 @@ export interface Interval {
 /** The intervals for each server UUID, sorted and disjoint. A tag counts as part of the UUID. */
 export type GtidSet = ReadonlyMap<string, readonly Interval[]>;
 
-export const NONE: GtidSet = new Map();
+export const NO_GTIDS: GtidSet = new Map();
 
 /** Parses a set as in `gtid_executed`. Throws on any other text. */
 export function parseGtidSet(text: string): GtidSet {
   const set = new Map<string, Interval[]>();
   for (const part of text.split(",").flatMap((each) => each.trim() || [])) {
-    const [uuid = "", ...words] = part.toLowerCase().split(":");
+    const [uuid = "", ...fields] = part.toLowerCase().split(":");
     if (!/^[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}$/.test(uuid)) throw new Error(`not a set of GTIDs: ${part}`);
     let source = uuid;
-    for (const word of words) {
-      const [, first, last = first] = /^(\d+)(?:-(\d+))?$/.exec(word) ?? [];
-      if (first === undefined) source = `${uuid}:${word}`;
+    for (const field of fields) {
+      const [, first, last = first] = /^(\d+)(?:-(\d+))?$/.exec(field) ?? [];
+      if (first === undefined) source = `${uuid}:${field}`;
       else {
         if (!set.has(source)) set.set(source, []);
         set.get(source)?.push({ first: Number(first), last: Number(last) });
@@ -39,23 +39,23 @@ export function parseGtidSet(text: string): GtidSet {
 }
 
 /** Formats a set as the server prints it. */
-export function textOfSet(set: GtidSet): string {
+export function formatGtidSet(set: GtidSet): string {
   const range = ({ first, last }: Interval) => (first === last ? first : `${first}-${last}`);
   return [...set].map(([source, intervals]) => [source, ...intervals.map(range)].join(":")).join();
 }
 
-export function countOf(set: GtidSet): number {
+export function countGtids(set: GtidSet): number {
   return [...set.values()].flat().reduce((count, { first, last }) => count + last - first + 1, 0);
 }
 
 export function union(a: GtidSet, b: GtidSet): GtidSet {
   const both = new Map(a);
-  for (const [source, intervals] of b) both.set(source, merged([...(a.get(source) ?? []), ...intervals]));
+  for (const [source, intervals] of b) both.set(source, mergeIntervals([...(a.get(source) ?? []), ...intervals]));
   return both;
 }
 
 /** Returns the GTIDs that are in `a` but not in `b`. */
-export function without(a: GtidSet, b: GtidSet): GtidSet {
+export function difference(a: GtidSet, b: GtidSet): GtidSet {
   const left = new Map<string, Interval[]>();
   for (const [source, intervals] of a) {
     const rest = (b.get(source) ?? []).reduce<Interval[]>(cutOut, [...intervals]);
@@ -64,16 +64,16 @@ export function without(a: GtidSet, b: GtidSet): GtidSet {
   return left;
 }
 
-export function common(a: GtidSet, b: GtidSet): GtidSet {
-  return without(a, without(a, b));
+export function intersection(a: GtidSet, b: GtidSet): GtidSet {
+  return difference(a, difference(a, b));
 }
 
 /** Returns the GTIDs under one UUID, with any tag. */
-export function partOf(set: GtidSet, uuid: string): GtidSet {
+export function filterByUuid(set: GtidSet, uuid: string): GtidSet {
   return new Map([...set].filter(([source]) => source.split(":")[0] === uuid.toLowerCase()));
 }
 
-function merged(intervals: readonly Interval[]): Interval[] {
+function mergeIntervals(intervals: readonly Interval[]): Interval[] {
   const result: Interval[] = [];
   for (const { first, last } of intervals.toSorted((a, b) => a.first - b.first)) {
     const before = result.at(-1);
@@ -96,7 +96,7 @@ function cutOut(intervals: readonly Interval[], hole: Interval): Interval[] {
 const PREFIX = "696e7478";
 
 /** Builds the UUID of the marker that begins a timeline, from the prefix, the system identifier and the timeline. */
-export function markerOf(systemId: string, timeline: number): string {
+export function buildMarkerUuid(systemId: string, timeline: number): string {
   const digits = PREFIX + BigInt(systemId).toString(16).padStart(16, "0") + timeline.toString(16).padStart(8, "0");
   return digits.replace(/^(.{8})(.{4})(.{4})(.{4})(.{12})$/, "$1-$2-$3-$4-$5");
 }
@@ -106,13 +106,13 @@ export function isMarker(uuid: string): boolean {
 }
 
 /** Returns the timeline that a marker begins, or null for any other UUID. */
-export function timelineOf(systemId: string, uuid: string): number | null {
+export function parseMarkerTimeline(systemId: string, uuid: string): number | null {
   const timeline = Number.parseInt(uuid.slice(-8), 16);
-  return uuid === markerOf(systemId, timeline) ? timeline : null;
+  return uuid === buildMarkerUuid(systemId, timeline) ? timeline : null;
 }
 
 /** The current reign, as the row in `interrex.service` describes it. */
-export interface Reign {
+export interface MysqlReign {
   systemId: string;
   timeline: number;
   /** The UUID of its primary. */
@@ -125,14 +125,14 @@ export interface Reign {
  * Returns the GTIDs that were added after the reign began, under a UUID other than its primary's. They are errant if
  * the primary does not have them.
  */
-export function foreignOf(executed: GtidSet, { systemId, timeline, server, written }: Reign): GtidSet {
-  const foreign = [...without(executed, written)].filter(
-    ([source]) => source !== markerOf(systemId, timeline) && source.split(":")[0] !== server,
+export function findForeignGtids(executed: GtidSet, { systemId, timeline, server, written }: MysqlReign): GtidSet {
+  const foreign = [...difference(executed, written)].filter(
+    ([source]) => source !== buildMarkerUuid(systemId, timeline) && source.split(":")[0] !== server,
   );
   return new Map(foreign);
 }
 
-export interface LogState {
+export interface MysqlLogState {
   systemId: string;
   /** All GTIDs in the log, including received transactions. */
   held: GtidSet;
@@ -141,10 +141,10 @@ export interface LogState {
 }
 
 /** Spec: CHOOSE-4 */
-export function positionOf({ systemId, held, errant = NONE }: LogState): Position {
-  const line = without(held, errant);
-  const begins = [...line]
-    .flatMap(([uuid, [at]]) => ({ timeline: timelineOf(systemId, uuid), at: at?.first ?? 0 }))
+export function computeMysqlPosition({ systemId, held, errant = NO_GTIDS }: MysqlLogState): Position {
+  const valid = difference(held, errant);
+  const begins = [...valid]
+    .flatMap(([uuid, [at]]) => ({ timeline: parseMarkerTimeline(systemId, uuid), at: at?.first ?? 0 }))
     .flatMap(({ timeline, at }) => (timeline === null ? [] : [{ timeline, at }]))
     .toSorted((a, b) => a.at - b.at);
   // Everything written before the first marker is timeline 1.
@@ -153,16 +153,16 @@ export function positionOf({ systemId, held, errant = NONE }: LogState): Positio
     engine: "mysql",
     systemId,
     timeline: timelines.at(-1) ?? 1,
-    lsn: lsnOf(BigInt(countOf(line))),
-    history: begins.map(({ at }, index) => ({ timeline: timelines[index] ?? 1, endLsn: lsnOf(BigInt(at - 1)) })),
-    ...(errant.size > 0 && { own: lastOf(errant) }),
+    lsn: formatLsn(BigInt(countGtids(valid))),
+    history: begins.map(({ at }, index) => ({ timeline: timelines[index] ?? 1, endLsn: formatLsn(BigInt(at - 1)) })),
+    ...(errant.size > 0 && { own: formatLastErrant(errant) }),
   };
 }
 
 /** Returns a short identifier for a replica's local writes, which changes with each further write. */
-function lastOf(errant: GtidSet): string {
+function formatLastErrant(errant: GtidSet): string {
   const [source = "", intervals = []] = [...errant].at(-1) ?? [];
-  return `${source.slice(0, LONGEST_NAME)}:${intervals.at(-1)?.last ?? 0}`;
+  return `${source.slice(0, MAX_SOURCE_LENGTH)}:${intervals.at(-1)?.last ?? 0}`;
 }
 
-const LONGEST_NAME = 40;
+const MAX_SOURCE_LENGTH = 40;

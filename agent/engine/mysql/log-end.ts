@@ -5,9 +5,9 @@
  */
 import { stat } from "node:fs/promises";
 import { basename } from "node:path";
-import { textOf, type Ask } from "../binlog/connection/connection.ts";
+import { columnText, type QueryFn } from "../binlog/connection/connection.ts";
 import { CHECKSUM_BYTES, HEADER_BYTES } from "../binlog/log/events.ts";
-import { identityOf, logFiles } from "../binlog/log/files.ts";
+import { readFileIdentity, listLogFiles } from "../binlog/log/files.ts";
 import { readMetadata, updateMetadata } from "../binlog/server/metadata.ts";
 import { type GtidSet, parseGtidSet } from "./gtid.ts";
 
@@ -15,29 +15,29 @@ import { type GtidSet, parseGtidSet } from "./gtid.ts";
 const FILE_HEADER_BYTES = 512;
 
 /** These versions only have the old MASTER statements, which later versions replace. */
-const SPEAKS_OF_MASTERS = /^8\.[01]\./;
+const USES_MASTER_SYNTAX = /^8\.[01]\./;
 
 export function resetLogSql(version: string): string {
-  return SPEAKS_OF_MASTERS.test(version) ? "RESET MASTER" : "RESET BINARY LOGS AND GTIDS";
+  return USES_MASTER_SYNTAX.test(version) ? "RESET MASTER" : "RESET BINARY LOGS AND GTIDS";
 }
 
 export function logStatusSql(version: string): string {
-  return SPEAKS_OF_MASTERS.test(version) ? "SHOW MASTER STATUS" : "SHOW BINARY LOG STATUS";
+  return USES_MASTER_SYNTAX.test(version) ? "SHOW MASTER STATUS" : "SHOW BINARY LOG STATUS";
 }
 
 /** No commit may be running or able to start. Returns false if the log file is unknown. */
-export async function noteEnd(
-  say: Ask,
+export async function recordLogEnd(
+  query: QueryFn,
   { dataDirectory, version, isEncrypted }: { dataDirectory: string; version: string; isEncrypted: boolean },
 ): Promise<boolean> {
   const { logIndex } = readMetadata(dataDirectory);
   if (logIndex === null) return false;
-  const [status = {}] = await say(logStatusSql(version));
-  const file = (await logFiles(logIndex, dataDirectory)).find((path) => basename(path) === status["File"]);
+  const [status = {}] = await query(logStatusSql(version));
+  const file = (await listLogFiles(logIndex, dataDirectory)).find((path) => basename(path) === status["File"]);
   if (file === undefined) return false;
   const bytes = (isEncrypted ? FILE_HEADER_BYTES : 0) + Number(status["Position"]);
-  const gtids = textOf(status["Executed_Gtid_Set"]);
-  updateMetadata(dataDirectory, { logEnd: { file: await identityOf(file), bytes, gtids } });
+  const gtids = columnText(status["Executed_Gtid_Set"]);
+  updateMetadata(dataDirectory, { logEnd: { file: await readFileIdentity(file), bytes, gtids } });
   return true;
 }
 
@@ -45,10 +45,10 @@ export async function noteEnd(
  * Returns a stopped server's GTIDs if nothing, or only a stop event, was logged since `recordLogEnd`. Otherwise returns
  * null.
  */
-export async function notedEnd(logIndex: string, dataDirectory: string): Promise<GtidSet | null> {
+export async function readRecordedLogEnd(logIndex: string, dataDirectory: string): Promise<GtidSet | null> {
   const { logEnd } = readMetadata(dataDirectory);
-  const file = logEnd && (await logFiles(logIndex, dataDirectory)).at(-1);
-  if (!file || (await identityOf(file)) !== logEnd.file) return null;
+  const file = logEnd && (await listLogFiles(logIndex, dataDirectory)).at(-1);
+  if (!file || (await readFileIdentity(file)) !== logEnd.file) return null;
   const added = (await stat(file)).size - logEnd.bytes;
   return [0, HEADER_BYTES, HEADER_BYTES + CHECKSUM_BYTES].includes(added) ? parseGtidSet(logEnd.gtids) : null;
 }

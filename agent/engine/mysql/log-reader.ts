@@ -1,82 +1,82 @@
 /** Determines a MySQL server's position from its GTID sets, or from its binary log if it is down. */
-import type { Answers, DeadServer, LogReader, LogView, Remote } from "../binlog/probe/log-reader.ts";
+import type { ProbeFacts, DeadServer, LogReader, LogView, RemoteTargetFactory } from "../binlog/probe/log-reader.ts";
 import { NewestFile } from "../binlog/log/newest-file.ts";
-import { isEnabled, textOf } from "../binlog/connection/connection.ts";
+import { isEnabled, columnText } from "../binlog/connection/connection.ts";
 import { problemReport } from "../engine.ts";
 import {
-  countOf,
-  foreignOf,
+  countGtids,
+  findForeignGtids,
   type GtidSet,
-  NONE,
+  NO_GTIDS,
   parseGtidSet,
-  positionOf,
-  type Reign,
+  computeMysqlPosition,
+  type MysqlReign,
   union,
-  without,
+  difference,
 } from "./gtid.ts";
-import { COMMITTING_COLUMNS, committingIn } from "./semi-sync.ts";
+import { COMMITTING_COLUMNS, parseCommitting } from "./semi-sync.ts";
 import { walkBinlog } from "./binlog.ts";
-import { Comparison, errantAmong, findingsOf } from "./comparison.ts";
-import { notedEnd } from "./log-end.ts";
+import { GtidComparison, findErrantAmong, readFindings } from "./comparison.ts";
+import { readRecordedLogEnd } from "./log-end.ts";
 
 export class MysqlLogReader implements LogReader {
   readonly columns = `${COMMITTING_COLUMNS}, @@global.gtid_executed AS executed, @@global.gtid_purged AS purged,
     @@global.offline_mode AS offline_mode`;
   readonly newest = new NewestFile<GtidSet>(async (file, since, onTransaction) => {
-    const from = since && { at: since.wholeTo, after: countOf(since.held) };
+    const from = since && { at: since.completeTo, after: countGtids(since.held) };
     const end = await walkBinlog(file, { purged: this.#purged, from, onTransaction });
-    return { ...end, held: union(since?.held ?? NONE, end.held) };
+    return { ...end, held: union(since?.held ?? NO_GTIDS, end.held) };
   });
-  #reign: Reign | null = null;
-  #purged = NONE;
+  #reign: MysqlReign | null = null;
+  #purged = NO_GTIDS;
   #uuid = "";
-  readonly #comparison: Comparison;
+  readonly #comparison: GtidComparison;
 
-  constructor(remote: Remote) {
-    this.#comparison = new Comparison(remote);
+  constructor(remote: RemoteTargetFactory) {
+    this.#comparison = new GtidComparison(remote);
   }
 
-  async look({ facts, isReadOnly, replica, systemId, dataDirectory, ask }: Answers): Promise<LogView> {
-    this.#purged = parseGtidSet(textOf(facts["purged"]));
-    this.#uuid = textOf(facts["uuid"]).toLowerCase();
-    const executed = parseGtidSet(textOf(facts["executed"]));
-    const logged = isReadOnly ? executed : union(executed, committingIn(facts));
-    await this.#readReign(logged, { systemId, ask });
-    const received = isReadOnly && replica ? parseGtidSet(textOf(replica["Retrieved_Gtid_Set"])) : NONE;
-    const foreignIn = (set: GtidSet) => this.#foreignIn(set);
+  async readRunning({ facts, isReadOnly, replica, systemId, dataDirectory, query }: ProbeFacts): Promise<LogView> {
+    this.#purged = parseGtidSet(columnText(facts["purged"]));
+    this.#uuid = columnText(facts["uuid"]).toLowerCase();
+    const executed = parseGtidSet(columnText(facts["executed"]));
+    const logged = isReadOnly ? executed : union(executed, parseCommitting(facts));
+    await this.#readReign(logged, { systemId, query });
+    const received = isReadOnly && replica ? parseGtidSet(columnText(replica["Retrieved_Gtid_Set"])) : NO_GTIDS;
+    const findForeign = (set: GtidSet) => this.#findForeign(set);
     const findings =
       // Without a reign no GTID is foreign, so the primary is not queried.
       this.#reign !== null && (isReadOnly || this.#reign.server !== this.#uuid)
-        ? this.#comparison.ofReplica({
+        ? this.#comparison.updateForReplica({
             dataDirectory,
             uuid: this.#uuid,
             status: replica,
             executed,
             received,
-            foreignIn,
+            findForeign,
           })
-        : this.#comparison.ofPrimary(dataDirectory);
-    const errant = errantAmong(foreignIn(logged), this.#uuid, findings);
+        : this.#comparison.resetForPrimary(dataDirectory);
+    const errant = findErrantAmong(findForeign(logged), this.#uuid, findings);
     return {
-      position: positionOf({ systemId, held: union(logged, received), errant }),
-      applied: countOf(without(executed, errant)),
-      start: countOf(this.#purged),
-      unlogged: countOf(findings.unlogged),
+      position: computeMysqlPosition({ systemId, held: union(logged, received), errant }),
+      applied: countGtids(difference(executed, errant)),
+      start: countGtids(this.#purged),
+      unlogged: countGtids(findings.unlogged),
       troubles: isEnabled(facts["offline_mode"]) ? [problemReport("offline-mode", "offline_mode is ON")] : [],
     };
   }
 
   async readDead({ logIndex, dataDirectory, systemId, purged }: DeadServer) {
     this.#purged = parseGtidSet(purged);
-    const noted = await notedEnd(logIndex, dataDirectory);
-    const log = noted ? { held: noted, isClosed: true } : await this.newest.read(logIndex, dataDirectory);
+    const recorded = await readRecordedLogEnd(logIndex, dataDirectory);
+    const log = recorded ? { held: recorded, isClosed: true } : await this.newest.read(logIndex, dataDirectory);
     const { held, isClosed } = log ?? { held: this.#purged, isClosed: false };
-    const position = positionOf({ systemId, held });
+    const position = computeMysqlPosition({ systemId, held });
     // If the timelines differ, the log has the row of a later reign that was never read, so foreign GTIDs cannot be
     // identified.
-    const foreign = this.#reign?.timeline === position.timeline ? this.#foreignIn(held) : NONE;
-    const errant = errantAmong(foreign, this.#uuid, findingsOf(dataDirectory));
-    return { position: positionOf({ systemId, held, errant }), isClosed };
+    const foreign = this.#reign?.timeline === position.timeline ? this.#findForeign(held) : NO_GTIDS;
+    const errant = findErrantAmong(foreign, this.#uuid, readFindings(dataDirectory));
+    return { position: computeMysqlPosition({ systemId, held, errant }), isClosed };
   }
 
   forget(): void {
@@ -89,22 +89,22 @@ export class MysqlLogReader implements LogReader {
     this.#comparison.close();
   }
 
-  #foreignIn(set: GtidSet): GtidSet {
-    return this.#reign === null ? NONE : foreignOf(set, this.#reign);
+  #findForeign(set: GtidSet): GtidSet {
+    return this.#reign === null ? NO_GTIDS : findForeignGtids(set, this.#reign);
   }
 
   /**
    * Rereads the reign's row whenever the cached one does not account for some GTID, because another reign may have
    * begun.
    */
-  async #readReign(executed: GtidSet, { systemId, ask }: Pick<Answers, "systemId" | "ask">): Promise<void> {
-    if (systemId === "0" || (this.#reign?.systemId === systemId && this.#foreignIn(executed).size === 0)) return;
-    const [row] = await ask("SELECT timeline, server, written FROM interrex.service");
+  async #readReign(executed: GtidSet, { systemId, query }: Pick<ProbeFacts, "systemId" | "query">): Promise<void> {
+    if (systemId === "0" || (this.#reign?.systemId === systemId && this.#findForeign(executed).size === 0)) return;
+    const [row] = await query("SELECT timeline, server, written FROM interrex.service");
     this.#reign = {
       systemId,
       timeline: Number(row?.["timeline"]),
-      server: textOf(row?.["server"]).toLowerCase(),
-      written: parseGtidSet(textOf(row?.["written"])),
+      server: columnText(row?.["server"]).toLowerCase(),
+      written: parseGtidSet(columnText(row?.["written"])),
     };
   }
 }

@@ -1,24 +1,24 @@
 /** The version, variables, statements and plugins that the agent requires of MySQL. */
 import { existsSync } from "node:fs";
 import { join } from "node:path";
-import type { Checked } from "../binlog/check.ts";
-import { textOf } from "../binlog/connection/connection.ts";
-import type { Needs } from "../binlog/support.ts";
-import { about, type Requirement, warning } from "../requirements.ts";
-import { unusable } from "../versions.ts";
+import type { ServerCheckContext } from "../binlog/check.ts";
+import { columnText } from "../binlog/connection/connection.ts";
+import type { EngineRequirements } from "../binlog/support.ts";
+import { withSubject, type Requirement, warning } from "../requirements.ts";
+import { unusableVersion } from "../versions.ts";
 import { logStatusSql, resetLogSql } from "./log-end.ts";
 
-const OLDEST = "8.0.26";
+const OLDEST_VERSION = "8.0.26";
 
-export const MYSQL_NEEDS: Needs = {
+export const MYSQL_NEEDS: EngineRequirements = {
   engine: "mysql",
   refusal(version) {
     if (!/^\d+\.\d+\.\d+/.test(version) || version.includes("MariaDB"))
-      return unusable("mysql", `${version} is not MySQL`);
-    if (version.localeCompare(OLDEST, "en", { numeric: true }) >= 0) return null;
-    return unusable(
+      return unusableVersion("mysql", `${version} is not MySQL`);
+    if (version.localeCompare(OLDEST_VERSION, "en", { numeric: true }) >= 0) return null;
+    return unusableVersion(
       "mysql",
-      `${version} is older than ${OLDEST}, and lacks log_replica_updates and skip_replica_start`,
+      `${version} is older than ${OLDEST_VERSION}, and lacks log_replica_updates and skip_replica_start`,
     );
   },
   otherReplication: (variables) =>
@@ -42,17 +42,17 @@ const NEEDED_FOR = {
   "semisync_replica.so": "it cannot acknowledge synchronous commits",
 };
 
-export const PLUGINS: Requirement<Pick<Checked, "ask">> = {
+export const PLUGIN_REQUIREMENT: Requirement<Pick<ServerCheckContext, "query">> = {
   code: "plugins",
   line: "plugin *",
   must: "`plugin_dir` has the plugins for copies and for synchronous commits.",
-  async judge({ ask }) {
-    const [row] = await ask("SELECT @@global.plugin_dir AS directory");
-    const directory = textOf(row?.["directory"]);
+  async evaluate({ query }) {
+    const [row] = await query("SELECT @@global.plugin_dir AS directory");
+    const directory = columnText(row?.["directory"]);
     return Object.entries(NEEDED_FOR)
       .filter(([file]) => !existsSync(join(directory, file)))
-      .map(([file, harm]) =>
-        about(file, warning(`it is not in ${directory}, so ${harm}`, "install the server's plugins")),
+      .map(([file, consequence]) =>
+        withSubject(file, warning(`it is not in ${directory}, so ${consequence}`, "install the server's plugins")),
       );
   },
 };

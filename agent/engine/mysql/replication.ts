@@ -1,25 +1,25 @@
 /** Promotes a MySQL server, points it at an upstream, or adopts it as the primary. */
 import type { Endpoint } from "#shared/domain/messages.ts";
 import { assertNotCancelled, assertOk, Refusal } from "../refusal.ts";
-import { optionsOf } from "../binlog/connection/option-file.ts";
-import { quoted, type ServerConnection, textOf } from "../binlog/connection/connection.ts";
-import { tlsIn } from "../binlog/connection/tls.ts";
+import { readAccountOptions } from "../binlog/connection/option-file.ts";
+import { quoteString, type ServerConnection, columnText } from "../binlog/connection/connection.ts";
+import { selectTlsOptions } from "../binlog/connection/tls.ts";
 import { tlsClause } from "../binlog/replication/tls-clause.ts";
-import { ask, type Control, mustBeReadOnly } from "../binlog/control.ts";
-import type { Opening } from "../binlog/dialect.ts";
+import { runQuery, type Control, assertReadOnly } from "../binlog/control.ts";
+import type { PromotionContext } from "../binlog/dialect.ts";
 import { ALREADY_PRIMARY, stopReceiving, adopt as adoptPrimary } from "../binlog/replication/receiver.ts";
 import { restoreDelay } from "../binlog/replication/delay.ts";
-import { credentialsFor, type Login } from "../binlog/replication/login.ts";
-import { endOlderSessions, whileApplying } from "../binlog/server/sessions.ts";
+import { chooseCredentials, type Login } from "../binlog/replication/login.ts";
+import { killOlderSessions, createApplyProgressCallback } from "../binlog/server/sessions.ts";
 import { forChannel, replicaStatus } from "../binlog/replication/status.ts";
-import { setVariables } from "../binlog/replication/semi-sync.ts";
-import { setFollowerId } from "../binlog/replication/server-id.ts";
-import { waitForReplicas } from "../binlog/replication/sync.ts";
+import { setSemiSyncVariables } from "../binlog/replication/semi-sync.ts";
+import { setReplicaServerId } from "../binlog/replication/server-id.ts";
+import { enableSemiSync } from "../binlog/replication/sync.ts";
 import { MYSQL_SEMI_SYNC } from "./semi-sync.ts";
 import { readMetadata, updateMetadata } from "../binlog/server/metadata.ts";
 import { mayKeepApplier, stopApplier } from "./applier.ts";
-import { countOf, markerOf, parseGtidSet } from "./gtid.ts";
-import { AT_EACH_START } from "./start.ts";
+import { countGtids, buildMarkerUuid, parseGtidSet } from "./gtid.ts";
+import { PERSISTED_AS_ON } from "./start.ts";
 import { applyAtOnce, applyReceived } from "./relay-log.ts";
 
 /** How soon a replica reconnects to its upstream, and the interval of heartbeats on an idle connection. */
@@ -29,38 +29,38 @@ const HEARTBEAT_S = 1;
 /** Makes a read-only server stream from `upstream`, including after its agent restarts it. Fails with `not-applied`. */
 export async function follow(control: Control, upstream: Endpoint, login: Login): Promise<void> {
   const { passwordFile, dataDirectory, replicationUser } = control.options;
-  const status = await replicaStatus((sql) => ask(control, sql));
-  const { user, password } = credentialsFor(login, status);
+  const status = await replicaStatus((sql) => runQuery(control, sql));
+  const { user, password } = chooseCredentials(login, status);
   await stopReceiving(control);
   // Changing the upstream discards the relay log, so it must be applied first.
   await applyReceived(control).catch(async (error: unknown) => {
     // A replica whose applier has failed can still acknowledge the commits of its current primary.
     const isSame = status?.["Master_Host"] === upstream.host && Number(status["Master_Port"]) === upstream.port;
     const hasFailed = error instanceof Refusal && error.code === "not-applied";
-    if (hasFailed && isSame && status["Slave_IO_Running"] === "Yes") await ask(control, "START REPLICA IO_THREAD");
+    if (hasFailed && isSame && status["Slave_IO_Running"] === "Yes") await runQuery(control, "START REPLICA IO_THREAD");
     throw error;
   });
   updateMetadata(dataDirectory, { upstream });
-  const options = optionsOf(passwordFile, replicationUser);
+  const options = readAccountOptions(passwordFile, replicationUser);
   // MySQL's TLS options are MariaDB's with a different prefix.
-  const tls = tlsClause(tlsIn(options)).replaceAll("master_ssl", "SOURCE_SSL");
+  const tls = tlsClause(selectTlsOptions(options)).replaceAll("master_ssl", "SOURCE_SSL");
   // Commits may be waiting for this replica, and restarting its applier takes longer than all the other steps.
   const keepsApplier = await mayKeepApplier(control);
   if (!keepsApplier) await stopApplier(control);
   await setAcknowledging(control, login.user !== replicationUser);
-  await ask(
+  await runQuery(
     control,
-    `CHANGE REPLICATION SOURCE TO SOURCE_HOST = ${quoted(upstream.host)}, SOURCE_PORT = ${upstream.port},
-       SOURCE_USER = ${quoted(user)}, ${password === null ? "" : `SOURCE_PASSWORD = ${quoted(password)},`}
+    `CHANGE REPLICATION SOURCE TO SOURCE_HOST = ${quoteString(upstream.host)}, SOURCE_PORT = ${upstream.port},
+       SOURCE_USER = ${quoteString(user)}, ${password === null ? "" : `SOURCE_PASSWORD = ${quoteString(password)},`}
        ${keepsApplier ? "" : "SOURCE_AUTO_POSITION = 1,"} SOURCE_CONNECT_RETRY = ${RETRY_S}, SOURCE_RETRY_COUNT = 0,
        SOURCE_HEARTBEAT_PERIOD = ${HEARTBEAT_S}, GET_SOURCE_PUBLIC_KEY = 1${tls} ${forChannel(status)}`,
   );
   await restoreDelay(control, "CHANGE REPLICATION SOURCE TO SOURCE_DELAY =", forChannel(status));
-  await ask(control, "START REPLICA IO_THREAD");
-  await ask(control, "START REPLICA SQL_THREAD");
+  await runQuery(control, "START REPLICA IO_THREAD");
+  await runQuery(control, "START REPLICA SQL_THREAD");
   // A replica that the operator started may not have this set.
-  await ask(control, "SET GLOBAL super_read_only = 1");
-  await startReadOnly((sql) => ask(control, sql));
+  await runQuery(control, "SET GLOBAL super_read_only = 1");
+  await persistReadOnlyStart((sql) => runQuery(control, sql));
 }
 
 /**
@@ -68,11 +68,11 @@ export async function follow(control: Control, upstream: Endpoint, login: Login)
  * same one.
  */
 async function setAcknowledging(control: Control, acknowledges: boolean): Promise<void> {
-  await setFollowerId((sql) => ask(control, sql), control.options.applicationName);
+  await setReplicaServerId((sql) => runQuery(control, sql), control.options.applicationName);
   if (acknowledges) await MYSQL_SEMI_SYNC.install(control);
   // A transaction that the replica acknowledges must survive a crash of its host.
-  await ask(control, `SET GLOBAL sync_relay_log = ${acknowledges ? 1 : "DEFAULT"}`);
-  await setVariables((sql) => ask(control, sql), { slave_enabled: acknowledges ? "1" : "0" });
+  await runQuery(control, `SET GLOBAL sync_relay_log = ${acknowledges ? 1 : "DEFAULT"}`);
+  await setSemiSyncVariables((sql) => runQuery(control, sql), { slave_enabled: acknowledges ? "1" : "0" });
 }
 
 /**
@@ -80,29 +80,32 @@ async function setAcknowledging(control: Control, acknowledges: boolean): Promis
  * and the new primary's UUID, so that every server can recognize writes that were made elsewhere. Fails with the same
  * codes as MariaDB's promotion. Spec: OPEN-4, OPEN-9
  */
-export async function promote(control: Control, { timeline, mayOpen, connect, holdAccounts }: Opening): Promise<void> {
-  await mustBeReadOnly(control, ALREADY_PRIMARY);
+export async function promote(
+  control: Control,
+  { timeline, mayOpen, connect, holdAccounts }: PromotionContext,
+): Promise<void> {
+  await assertReadOnly(control, ALREADY_PRIMARY);
   await stopReceiving(control);
   const { awaited } = readMetadata(control.options.dataDirectory);
   const opener = connect();
   try {
     // A reader's lock can block the transactions that are still to be applied.
-    await endOlderSessions(control, opener);
-    await applyAtOnce(control, whileApplying(control, opener));
+    await killOlderSessions(control, opener);
+    await applyAtOnce(control, createApplyProgressCallback(control, opener));
     await assertOk(mayOpen());
     assertNotCancelled(control);
     await stopApplier(control);
     await beginReign(control, opener, timeline);
     if (awaited > 0) {
-      await waitForReplicas((sql) => opener.ask(sql, control.deadline.remainingMs), MYSQL_SEMI_SYNC, awaited);
+      await enableSemiSync((sql) => opener.query(sql, control.deadline.remainingMs), MYSQL_SEMI_SYNC, awaited);
       await holdAccounts(awaited);
     }
     assertNotCancelled(control);
-    await opener.ask("SET GLOBAL read_only = 0", control.deadline.remainingMs);
+    await opener.query("SET GLOBAL read_only = 0", control.deadline.remainingMs);
   } catch (error) {
-    await ask(control, "SET GLOBAL super_read_only = 1").catch(() => {});
+    await runQuery(control, "SET GLOBAL super_read_only = 1").catch(() => {});
     // Turn semi-sync off, or the replica's applier would wait for acknowledgements.
-    if (awaited > 0) await setVariables((sql) => ask(control, sql), { enabled: "0" }).catch(() => {});
+    if (awaited > 0) await setSemiSyncVariables((sql) => runQuery(control, sql), { enabled: "0" }).catch(() => {});
     throw error;
   } finally {
     opener.discard();
@@ -110,42 +113,42 @@ export async function promote(control: Control, { timeline, mayOpen, connect, ho
 }
 
 async function beginReign({ deadline }: Control, opener: ServerConnection, timeline: number): Promise<void> {
-  const say = (sql: string) => opener.ask(sql, deadline.remainingMs);
+  const query = (sql: string) => opener.query(sql, deadline.remainingMs);
   // `read_only` stays on, so only administrators can write.
-  await say("SET GLOBAL super_read_only = 0");
-  await say("SET SESSION autocommit = 1, sql_log_bin = 1, transaction_read_only = 0");
-  const row = await opener.askOne(
+  await query("SET GLOBAL super_read_only = 0");
+  await query("SET SESSION autocommit = 1, sql_log_bin = 1, transaction_read_only = 0");
+  const row = await opener.queryOne(
     "SELECT id, @@global.gtid_executed AS executed FROM interrex.service",
     deadline.remainingMs,
   );
-  const executed = textOf(row["executed"]);
-  const marker = `${markerOf(String(row["id"]), timeline)}:${countOf(parseGtidSet(executed)) + 1}`;
-  await say(`SET SESSION gtid_next = ${quoted(marker)}`);
+  const executed = columnText(row["executed"]);
+  const marker = `${buildMarkerUuid(String(row["id"]), timeline)}:${countGtids(parseGtidSet(executed)) + 1}`;
+  await query(`SET SESSION gtid_next = ${quoteString(marker)}`);
   // If the session was lost, its replacement has no marker in `gtid_next`, and must write nothing.
-  await say(
-    `UPDATE interrex.service SET timeline = ${timeline}, server = @@server_uuid, written = ${quoted(executed)}
-       WHERE @@session.gtid_next = ${quoted(marker)}`,
+  await query(
+    `UPDATE interrex.service SET timeline = ${timeline}, server = @@server_uuid, written = ${quoteString(executed)}
+       WHERE @@session.gtid_next = ${quoteString(marker)}`,
   );
-  await say("SET SESSION gtid_next = 'AUTOMATIC'");
-  const [done] = await say(`SELECT GTID_SUBSET(${quoted(marker)}, @@global.gtid_executed) AS value`);
+  await query("SET SESSION gtid_next = 'AUTOMATIC'");
+  const [done] = await query(`SELECT GTID_SUBSET(${quoteString(marker)}, @@global.gtid_executed) AS value`);
   if (Number(done?.["value"]) !== 1) throw new Refusal("not-opened", "the session that opened the server was ended");
 }
 
 /** Takes over a running primary without affecting its sessions. Fails with `in-recovery`. Spec: OPEN-4, OPEN-6 */
 export async function adopt(control: Control): Promise<void> {
   await adoptPrimary(control);
-  await equipPrimary((sql) => ask(control, sql));
+  await preparePrimary((sql) => runQuery(control, sql));
 }
 
 /**
  * Persists the read-only start and installs the clone plugin. A server that its agent did not start may have neither.
  */
-export async function equipPrimary(say: (sql: string) => Promise<unknown>): Promise<void> {
-  await startReadOnly(say);
+export async function preparePrimary(query: (sql: string) => Promise<unknown>): Promise<void> {
+  await persistReadOnlyStart(query);
   // The plugin is already installed, or the server was built without it. In the second case a copy reports the error.
-  await say("INSTALL PLUGIN clone SONAME 'mysql_clone.so'").catch(() => {});
+  await query("INSTALL PLUGIN clone SONAME 'mysql_clone.so'").catch(() => {});
 }
 
-async function startReadOnly(say: (sql: string) => Promise<unknown>): Promise<void> {
-  for (const name of AT_EACH_START) await say(`SET PERSIST_ONLY ${name} = ON`);
+async function persistReadOnlyStart(query: (sql: string) => Promise<unknown>): Promise<void> {
+  for (const name of PERSISTED_AS_ON) await query(`SET PERSIST_ONLY ${name} = ON`);
 }

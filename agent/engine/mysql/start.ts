@@ -3,8 +3,8 @@ import { join } from "node:path";
 import { readIfExists } from "#shared/io/read-file.ts";
 import { writeDurably } from "../../os/files.ts";
 import { Refusal } from "../refusal.ts";
-import { argumentsOf, type Program } from "../binlog/server/start.ts";
-import { givenAtStart } from "../binlog/settings.ts";
+import { formatArguments, type Program } from "../binlog/server/start.ts";
+import { startupOptions } from "../binlog/settings.ts";
 
 /**
  * The settings that every start needs. The command line overrides option files, but not persisted variables.
@@ -14,7 +14,7 @@ export const START_SETTINGS: Readonly<Record<string, string>> = {
   "read-only": "1",
   "super-read-only": "1",
   "skip-replica-start": "1",
-  ...givenAtStart("mysql"),
+  ...startupOptions("mysql"),
   "enforce-gtid-consistency": "ON",
   // Relay log recovery would discard what a replica has received but not yet applied.
   "relay-log-recovery": "0",
@@ -30,7 +30,7 @@ export const START_SETTINGS: Readonly<Record<string, string>> = {
  * These are turned off at every start, under both the old and the new plugin names. Otherwise a replica's applier would
  * wait for replicas of its own, and a replica must only acknowledge commits when it is told to.
  */
-const SEMI_SYNC = ["source", "replica", "master", "slave"].map((side) => `rpl_semi_sync_${side}_enabled`);
+const SEMI_SYNC_SWITCHES = ["source", "replica", "master", "slave"].map((side) => `rpl_semi_sync_${side}_enabled`);
 
 // The variables that `SET PERSIST` has written to the data directory. They override option files and the command line,
 // so one of them could make a server start writable.
@@ -38,26 +38,26 @@ const SEMI_SYNC = ["source", "replica", "master", "slave"].map((side) => `rpl_se
 const FILE = "mysqld-auto.cnf";
 
 /** The variables that every start needs, even one by hand. The agent persists them as ON. */
-export const AT_EACH_START = ["read_only", "super_read_only", "skip_replica_start"];
+export const PERSISTED_AS_ON = ["read_only", "super_read_only", "skip_replica_start"];
 
 /** The file has groups of variables, whose names and nesting depend on the server's version. */
-interface Group {
-  [name: string]: Group | string | number;
+interface PersistedGroup {
+  [name: string]: PersistedGroup | string | number;
 }
 
-function* variablesIn(group: Group): Generator<{ group: Group; name: string; value: string }> {
+function* listVariables(group: PersistedGroup): Generator<{ group: PersistedGroup; name: string; value: string }> {
   for (const [name, entry] of Object.entries(group)) {
     if (typeof entry !== "object") continue;
     if (typeof entry["Value"] === "string") yield { group, name, value: entry["Value"] };
-    else yield* variablesIn(entry);
+    else yield* listVariables(entry);
   }
 }
 
 /** Fails with `persisted-unreadable`. */
-function read(dataDirectory: string): Group {
+function read(dataDirectory: string): PersistedGroup {
   const path = join(dataDirectory, FILE);
   try {
-    return JSON.parse(readIfExists(path) || "{}") as Group;
+    return JSON.parse(readIfExists(path) || "{}") as PersistedGroup;
   } catch (error) {
     // The parser's message is left out, because it may quote a value.
     const why = error instanceof SyntaxError ? "it is not JSON" : String(error);
@@ -65,7 +65,7 @@ function read(dataDirectory: string): Group {
   }
 }
 
-function plain(value: string): string {
+function normalize(value: string): string {
   return value
     .toUpperCase()
     .replace(/^(?:ON|TRUE)$/, "1")
@@ -74,8 +74,10 @@ function plain(value: string): string {
 
 /** The server also persists a variable under its old name, so `slave` is treated as `replica`. */
 function contradicts({ name, value }: { name: string; value: string }): boolean {
-  const wanted = SEMI_SYNC.includes(name) ? "0" : START_SETTINGS[name.replace("slave", "replica").replaceAll("_", "-")];
-  return wanted !== undefined && plain(wanted) !== plain(value);
+  const wanted = SEMI_SYNC_SWITCHES.includes(name)
+    ? "0"
+    : START_SETTINGS[name.replace("slave", "replica").replaceAll("_", "-")];
+  return wanted !== undefined && normalize(wanted) !== normalize(value);
 }
 
 /**
@@ -83,10 +85,10 @@ function contradicts({ name, value }: { name: string; value: string }): boolean 
  * not persisted.
  */
 export function comparePersisted(dataDirectory: string): { contrary: Record<string, string>; missing: string[] } {
-  const all = [...variablesIn(read(dataDirectory))];
+  const all = [...listVariables(read(dataDirectory))];
   return {
     contrary: Object.fromEntries(all.filter(contradicts).map(({ name, value }) => [name, value])),
-    missing: AT_EACH_START.filter((own) => !all.some(({ name }) => name === own)),
+    missing: PERSISTED_AS_ON.filter((own) => !all.some(({ name }) => name === own)),
   };
 }
 
@@ -96,20 +98,23 @@ export function comparePersisted(dataDirectory: string): { contrary: Record<stri
  */
 export function correctPersisted(dataDirectory: string): void {
   const file = read(dataDirectory);
-  const contrary = [...variablesIn(file)].filter(contradicts);
+  const contrary = [...listVariables(file)].filter(contradicts);
   for (const { group, name } of contrary) {
-    if (AT_EACH_START.includes(name)) (group[name] as Group)["Value"] = "ON";
+    if (PERSISTED_AS_ON.includes(name)) (group[name] as PersistedGroup)["Value"] = "ON";
     else delete group[name];
   }
   if (contrary.length > 0) writeDurably(join(dataDirectory, FILE), JSON.stringify(file));
 }
 
-export function persistedIn(dataDirectory: string): Record<string, string> {
-  return Object.fromEntries([...variablesIn(read(dataDirectory))].map(({ name, value }) => [name, value]));
+export function readPersisted(dataDirectory: string): Record<string, string> {
+  return Object.fromEntries([...listVariables(read(dataDirectory))].map(({ name, value }) => [name, value]));
 }
 
 export const MYSQLD: Program = {
   name: "mysqld",
-  args: [...argumentsOf(START_SETTINGS), ...SEMI_SYNC.map((name) => `--loose-${name.replaceAll("_", "-")}=0`)],
+  args: [
+    ...formatArguments(START_SETTINGS),
+    ...SEMI_SYNC_SWITCHES.map((name) => `--loose-${name.replaceAll("_", "-")}=0`),
+  ],
   beforeStart: correctPersisted,
 };

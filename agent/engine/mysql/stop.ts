@@ -1,10 +1,10 @@
 /** The steps that prepare a MySQL server for a stop, before it is sent a signal. */
 import { Deadline } from "../../os/deadline.ts";
-import { isEnabled, type ServerConnection, textOf, type Ask } from "../binlog/connection/connection.ts";
+import { isEnabled, type ServerConnection, columnText, type QueryFn } from "../binlog/connection/connection.ts";
 import { untilAllIsSent } from "../binlog/replication/sending.ts";
-import { endSession } from "../binlog/server/sessions.ts";
+import { killSession } from "../binlog/server/sessions.ts";
 import { prepareShutdown } from "./applier.ts";
-import { noteEnd } from "./log-end.ts";
+import { recordLogEnd } from "./log-end.ts";
 import { pause, until } from "../../os/wait.ts";
 
 const POLL_EVERY_MS = 5;
@@ -12,7 +12,7 @@ const POLL_EVERY_MS = 5;
 const LAST_SESSION_MS = 20;
 
 /** How long replicas get to receive the rest of the log, if it could also be fetched afterwards. */
-const SENDING_MS = 100;
+const SEND_WAIT_MS = 100;
 
 const SETTINGS_SQL = `SELECT @@global.read_only AS read_only, @@version AS version,
   @@global.binlog_encryption AS is_encrypted`;
@@ -29,28 +29,28 @@ const RUNNING_SQL = `SELECT id AS id FROM information_schema.processlist
  */
 export async function endCommits(
   connection: ServerConnection,
-  ms: number,
+  timeoutMs: number,
   { dataDirectory, isForSwitch }: { dataDirectory: string; isForSwitch: boolean },
 ): Promise<{ isDone: boolean }> {
-  const deadline = new Deadline(ms);
-  const say: Ask = (sql) => connection.ask(sql, deadline.remainingMs);
-  const [settings = {}] = await say(SETTINGS_SQL);
-  for (const { id } of await say(RUNNING_SQL)) await endSession({ connection }, Number(id), deadline.remainingMs);
+  const deadline = new Deadline(timeoutMs);
+  const query: QueryFn = (sql) => connection.query(sql, deadline.remainingMs);
+  const [settings = {}] = await query(SETTINGS_SQL);
+  for (const { id } of await query(RUNNING_SQL)) await killSession({ connection }, Number(id), deadline.remainingMs);
   // This statement waits for the commits that are in progress.
-  await say("SET GLOBAL super_read_only = 1");
+  await query("SET GLOBAL super_read_only = 1");
   // In a switch, `read_only` does not prove that this is a replica: an abandoned demotion may have set it.
   if (isEnabled(settings["read_only"]) && !isForSwitch) {
     // If this fails, the shutdown only takes longer.
     await prepareShutdown({ connection, deadline }, dataDirectory).catch(() => {});
     return { isDone: false };
   }
-  const [version, isEncrypted] = [textOf(settings["version"]), isEnabled(settings["is_encrypted"])];
-  const isNoted = await noteEnd(say, { dataDirectory, version, isEncrypted });
+  const [version, isEncrypted] = [columnText(settings["version"]), isEnabled(settings["is_encrypted"])];
+  const isRecorded = await recordLogEnd(query, { dataDirectory, version, isEncrypted });
   // An encrypted log cannot be fetched afterwards, so replicas get more time to receive it.
-  await untilAllIsSent(say, new Deadline(isEncrypted ? deadline.remainingMs / 2 : SENDING_MS));
-  if (!isNoted || !isForSwitch) return { isDone: false };
+  await untilAllIsSent(query, new Deadline(isEncrypted ? deadline.remainingMs / 2 : SEND_WAIT_MS));
+  if (!isRecorded || !isForSwitch) return { isDone: false };
   // Without this flush, non-InnoDB tables would be marked as crashed.
-  await say("FLUSH LOCAL TABLES");
+  await query("FLUSH LOCAL TABLES");
   return { isDone: true };
 }
 
@@ -58,20 +58,20 @@ export async function endCommits(
  * Ends all sessions, including those of replicas and the event scheduler, and admits no new ones. A server that is
  * stopped while it has a session waits two seconds for it, and up to ten for a replica.
  */
-export async function endAllSessions(connection: ServerConnection, ms: number): Promise<void> {
-  const deadline = new Deadline(ms);
-  const say = (sql: string) => connection.ask(sql, deadline.remainingMs);
-  await say("SET GLOBAL offline_mode = ON");
+export async function endAllSessions(connection: ServerConnection, timeoutMs: number): Promise<void> {
+  const deadline = new Deadline(timeoutMs);
+  const query = (sql: string) => connection.query(sql, deadline.remainingMs);
+  await query("SET GLOBAL offline_mode = ON");
   // This fails if the scheduler is disabled.
-  await say("SET GLOBAL event_scheduler = OFF").catch(() => {});
+  await query("SET GLOBAL event_scheduler = OFF").catch(() => {});
   // `offline_mode` spares the sessions of administrators, including the agent's own.
-  const others =
+  const othersSql =
     "SELECT id AS id FROM information_schema.processlist WHERE user <> 'system user' AND id <> CONNECTION_ID()";
-  const look = async () => (await say(others)).map(({ id }) => String(id));
-  const first = new Set(await look());
-  await until({ everyMs: POLL_EVERY_MS }, async (before) => {
-    const left = before === 0 ? [...first] : await look();
-    for (const id of left) await say(`KILL CONNECTION ${id}`).catch(() => {});
+  const listSessions = async () => (await query(othersSql)).map(({ id }) => String(id));
+  const first = new Set(await listSessions());
+  await until({ everyMs: POLL_EVERY_MS }, async (attemptIndex) => {
+    const left = attemptIndex === 0 ? [...first] : await listSessions();
+    for (const id of left) await query(`KILL CONNECTION ${id}`).catch(() => {});
     // Only wait for the original sessions, because some clients keep reconnecting at once.
     return !left.some((id) => first.has(id));
   });

@@ -4,20 +4,26 @@ import { join } from "node:path";
 import { buffer } from "node:stream/consumers";
 import { PassThrough } from "node:stream";
 import { Deadline } from "../../os/deadline.ts";
-import { lastOutput } from "../../os/programs.ts";
-import { hostFacts, LOGIN, withPackages, type Configuration, type ConfigurationSource } from "../configuration.ts";
+import { formatLastOutput } from "../../os/programs.ts";
+import {
+  readHostFacts,
+  DEFAULT_REPLICATION_USER,
+  findLibraryPackages,
+  type Configuration,
+  type ConfigurationSource,
+} from "../configuration.ts";
 import { ServerConnection, type Row } from "./connection/connection.ts";
 import { readSettings } from "./files/configuration.ts";
-import { libraryFile } from "./files/libraries.ts";
+import { findLibraryFile } from "./files/libraries.ts";
 import { operatorArguments } from "./files/operator-arguments.ts";
 import { findPassword } from "./files/password-file.ts";
-import { isIncluded, quoted, withReferences, type Reference } from "./files/references.ts";
+import { isIncluded, quoteSettingValue, mapFileReferences, type FileReference } from "./files/references.ts";
 import { runProgram } from "./host/programs.ts";
 import type { PostgresOptions } from "./options.ts";
-import { majorOfCluster } from "./server/version.ts";
+import { readMajorVersion } from "./server/version.ts";
 import { localTarget } from "./server/targets.ts";
 
-const QUESTION_MS = 10_000;
+const QUERY_TIMEOUT_MS = 10_000;
 
 const SERVER_SQL = `
   SELECT (SELECT json_object_agg(name, setting) FROM pg_settings) AS running,
@@ -33,58 +39,61 @@ const DATABASE_SQL = `
     ARRAY(SELECT unnest(ARRAY[collcollate::text, collctype::text]) FROM pg_collation WHERE collprovider = 'c'
       AND oid IN (SELECT refobjid FROM pg_depend WHERE refclassid = 'pg_collation'::regclass AND deptype = 'n')) AS locales`;
 
-export function postgresConfiguration(options: PostgresOptions): ConfigurationSource {
+export function createPostgresConfigurationSource(options: PostgresOptions): ConfigurationSource {
   const { passwordFile, listenHost: host, port, replicationUser } = options;
   return {
     password: (user) =>
       (passwordFile !== null &&
-        [LOGIN, replicationUser].includes(user) &&
+        [DEFAULT_REPLICATION_USER, replicationUser].includes(user) &&
         findPassword(passwordFile, { host, port, database: "replication", user })) ||
       "",
-    read: () => read(options),
+    read: () => readConfiguration(options),
   };
 }
 
-async function read(options: PostgresOptions): Promise<Configuration> {
-  const server = await ask(options, options.database, SERVER_SQL);
+async function readConfiguration(options: PostgresOptions): Promise<Configuration> {
+  const server = await queryDatabase(options, options.database, SERVER_SQL);
   const running = server["running"] as Record<string, string>;
   const databases: Row[] = [];
   // `pg_hba.conf` may keep the agent out of a database, which is then skipped.
   for (const name of server["databases"] as string[])
-    databases.push(await ask(options, name, DATABASE_SQL).catch(() => ({})));
+    databases.push(await queryDatabase(options, name, DATABASE_SQL).catch(() => ({})));
   const listed = (column: string) => [server, ...databases].flatMap((row) => (row[column] ?? []) as string[]);
   const defaults = listed("defaults").map((line) => line.split(/=(.*)/s));
-  const valuesOf = (names: RegExp) =>
+  const findValues = (names: RegExp) =>
     [...Object.entries(running), ...defaults].flatMap(([name = "", value = ""]) => (names.test(name) ? [value] : []));
-  const loaded = valuesOf(/_preload_libraries$|^archive_library$/).flatMap((list) => list.match(/[^\s,"]+/g) ?? []);
+  const loaded = findValues(/_preload_libraries$|^archive_library$/).flatMap((list) => list.match(/[^\s,"]+/g) ?? []);
   const libraries = [...loaded, ...listed("libraries"), ...listed("plugins")].flatMap((written) => {
     const name = written.replace(/^\$libdir\//, "").replace(/\.so$/, "");
-    const file = libraryFile(name, options.binDirectory, running["dynamic_library_path"]);
+    const file = findLibraryFile(name, options.binDirectory, running["dynamic_library_path"]);
     return file === undefined ? [] : [[name, file] as const];
   });
   return {
-    ...hostFacts(),
-    series: String(majorOfCluster(options.dataDirectory)),
+    ...readHostFacts(),
+    series: String(readMajorVersion(options.dataDirectory)),
     bufferBytes: Number(server["buffers"]),
-    libraries: await withPackages(new Map(libraries)),
-    locales: [...new Set([...listed("locales"), ...valuesOf(/^lc_/)])].filter(Boolean),
+    libraries: await findLibraryPackages(new Map(libraries)),
+    locales: [...new Set([...listed("locales"), ...findValues(/^lc_/)])].filter(Boolean),
     running,
     options: readSettings(options.dataDirectory).map(({ name, value }) => [name, value]),
     managed: [],
-    files: await filesOf(options, running),
+    files: await readConfigurationFiles(options, running),
   };
 }
 
-async function ask(options: PostgresOptions, database: string, sql: string): Promise<Row> {
+async function queryDatabase(options: PostgresOptions, database: string, sql: string): Promise<Row> {
   const connection = new ServerConnection({ ...localTarget(options, "interrex-control"), database });
-  const [row = {}] = await connection.askOnce(sql, QUESTION_MS);
+  const [row = {}] = await connection.queryOnce(sql, QUERY_TIMEOUT_MS);
   return row;
 }
 
 /** Reads `postgresql.conf`, `pg_hba.conf` and `pg_ident.conf`, and every file that they refer to. */
-async function filesOf(options: PostgresOptions, running: Record<string, string>): Promise<Configuration["files"]> {
+async function readConfigurationFiles(
+  options: PostgresOptions,
+  running: Record<string, string>,
+): Promise<Configuration["files"]> {
   const { config_file: settings = "", hba_file: rules = "", ident_file: maps = "" } = running;
-  const wanted: Reference[] = [
+  const wanted: FileReference[] = [
     { path: settings, kind: "settings", isDirectory: false },
     ...[rules, maps].map((path) => ({ path, kind: "rules" as const, isDirectory: false })),
   ];
@@ -97,9 +106,13 @@ async function filesOf(options: PostgresOptions, running: Record<string, string>
     }
     const found = files.has(path) ? null : await stat(path).catch(() => null);
     if (!found?.isFile()) continue;
-    const text = await textOf(options, path);
-    files.set(path, { path, mode: found.mode, text: path === settings ? text + argumentLines(options) : text });
-    withReferences({ path, kind }, text, (reference, written) => (wanted.push(reference), written));
+    const text = await readAsServerAccount(options, path);
+    files.set(path, {
+      path,
+      mode: found.mode,
+      text: path === settings ? text + formatArgumentsAsSettings(options) : text,
+    });
+    mapFileReferences({ path, kind }, text, (reference, written) => (wanted.push(reference), written));
   }
   return [...files.values()];
 }
@@ -108,21 +121,21 @@ async function filesOf(options: PostgresOptions, running: Record<string, string>
  * Reads the file as the server's account. That account can edit the include directives, and must not be able to use
  * them to obtain a file that only root may read.
  */
-async function textOf(owner: PostgresOptions, path: string): Promise<string> {
+async function readAsServerAccount(owner: PostgresOptions, path: string): Promise<string> {
   const stdout = new PassThrough();
   const bytes = buffer(stdout);
-  const how = { owner, stdout, workingDirectory: "/", deadline: new Deadline(QUESTION_MS) };
-  const end = await runProgram({ path: "/bin/cat", args: [path], ...how });
+  const runOptions = { owner, stdout, workingDirectory: "/", deadline: new Deadline(QUERY_TIMEOUT_MS) };
+  const end = await runProgram({ path: "/bin/cat", args: [path], ...runOptions });
   stdout.end();
-  if (!end.ok) throw new Error(`the server's account cannot read ${path}: ${lastOutput(end)}`);
+  if (!end.ok) throw new Error(`the server's account cannot read ${path}: ${formatLastOutput(end)}`);
   return (await bytes).toString("latin1");
 }
 
 /** Formats the settings on the server's command line as lines of a configuration file. */
-function argumentLines(options: PostgresOptions): string {
-  const settings = operatorArguments(options).flatMap((word, at, all) => {
-    const [name = "", value = ""] = word.split(/=(.*)/s);
-    return all[at - 1] === "-c" && !name.endsWith("_file") ? [`\n${name} = ${quoted(value)}\n`] : [];
+function formatArgumentsAsSettings(options: PostgresOptions): string {
+  const settings = operatorArguments(options).flatMap((arg, at, all) => {
+    const [name = "", value = ""] = arg.split(/=(.*)/s);
+    return all[at - 1] === "-c" && !name.endsWith("_file") ? [`\n${name} = ${quoteSettingValue(value)}\n`] : [];
   });
   return Buffer.from(settings.join("")).toString("latin1");
 }

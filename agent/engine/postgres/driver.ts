@@ -2,17 +2,23 @@
  * The driver for one PostgreSQL server. It carries out the supervisor's tasks, and owns the connections, the probe and
  * the background watchers.
  */
-import { MAX_TROUBLES, type Endpoint, type LogNeed, type LogPoint, type SyncSet } from "#shared/domain/messages.ts";
-import { commonPoint, lsnBytes } from "#shared/domain/position.ts";
+import {
+  MAX_HEALTH_REPORT,
+  type Endpoint,
+  type LogNeed,
+  type LogPoint,
+  type SyncSet,
+} from "#shared/domain/messages.ts";
+import { commonPoint, parseLsn } from "#shared/domain/position.ts";
 import type {
   Engine,
   EngineOutcome,
   MayOpen,
   Observation,
-  Rights,
+  ObserveOptions,
   BlockTask,
   TailRange,
-  Surroundings,
+  ClusterContext,
 } from "../engine.ts";
 import type {
   BackgroundWork,
@@ -21,24 +27,24 @@ import type {
   OpenTransactions,
   Supervision,
   SyncTask,
-  Tail,
-  Task,
+  TakeTailOptions,
+  TaskContext,
 } from "../driver.ts";
 import { StartProgress } from "../start-progress.ts";
 import { recoveryBytes } from "./host/recovery-progress.ts";
 import { Supervisor } from "../supervisor.ts";
-import { Conditions } from "../conditions.ts";
-import { type Means, POSTGRES_CONDITIONS } from "./conditions.ts";
-import type { Facts } from "./probe/facts.ts";
-import { neededOf } from "./probe/foreign-standbys.ts";
-import { despiteCleanup } from "./server/cleanup-command.ts";
-import { withoutCommands } from "./archive/command.ts";
+import { ConditionMonitor } from "../conditions.ts";
+import { type PostgresRestoreActions, POSTGRES_CONDITIONS } from "./conditions.ts";
+import type { ProbeFacts } from "./probe/facts.ts";
+import { countRequiredAcks } from "./probe/foreign-standbys.ts";
+import { withCleanupWatchdog } from "./server/cleanup-command.ts";
+import { withoutArchiveCommands } from "./archive/command.ts";
 import { readSourcePosition } from "./rebuild/source.ts";
 import { closeGapsBefore } from "./archive/old-log.ts";
 import { ArchiveGate } from "./replication/archive-gate.ts";
 import { ArchiveKeeper } from "./archive/keeper.ts";
-import { saveWhatIsLeft } from "./archive/ready.ts";
-import { holdLog, archiveReceived } from "./archive/received.ts";
+import { saveLeftoverWal } from "./archive/ready.ts";
+import { retainWal, archiveReceived } from "./archive/received.ts";
 import { PostgresConfigurer } from "./config/configurer.ts";
 import { checkServer } from "./check/check.ts";
 import {
@@ -47,37 +53,48 @@ import {
   writeConfiguration,
   ensureStandbySignal,
 } from "./files/configuration.ts";
-import { endpointOfConninfo, keepConninfo, operatorsOptions, sourceLogin } from "./connection/conninfo.ts";
+import {
+  parseConninfoEndpoint,
+  saveOperatorConninfo,
+  getOperatorConninfoParams,
+  sourceLogin,
+} from "./connection/conninfo.ts";
 import { UpstreamWatch } from "../watches.ts";
-import { codeOf, isServerRefusal, ServerConnection, type ConnectionTarget, type Row } from "./connection/connection.ts";
+import {
+  getErrorCode,
+  isServerError,
+  ServerConnection,
+  type ConnectionTarget,
+  type Row,
+} from "./connection/connection.ts";
 import { Deadline } from "../../os/deadline.ts";
 import { SpaceWatch } from "../space.ts";
 import { fenceServer, type FenceLimits } from "./server/fence.ts";
 import { isListening } from "../../os/sockets.ts";
 import { withPages } from "./wal/pages.ts";
-import { assertOptions, serverDirectories, socketPathOf, type PostgresOptions } from "./options.ts";
+import { assertOptions, serverDirectories, getSocketPath, type PostgresOptions } from "./options.ts";
 import { TornRecordDetector } from "./wal/torn-record.ts";
 import { raiseStandbyLimits, restartStandby } from "./replication/standby-limits.ts";
 import { Probe } from "./probe/probe.ts";
-import { isServerOf } from "../../os/processes.ts";
-import { isReceiver, livingPostmaster } from "./host/postmaster.ts";
+import { isServerPid } from "../../os/processes.ts";
+import { isReceiver, findRunningPostmaster } from "./host/postmaster.ts";
 import { restoreAfterRewind, unfinishedRewind } from "./rebuild/damage.ts";
 import { provision, type Provisioning } from "./rebuild/provision.ts";
 import { rebuild } from "./rebuild/rebuild.ts";
 import { awaitOldProcesses } from "./server/old-processes.ts";
-import { SlotKeeper, slotOf, type SlotServer } from "./replication/slots.ts";
-import { awaitsSnapshot } from "./server/awaits-snapshot.ts";
+import { SlotKeeper, memberSlotName, type SlotServer } from "./replication/slots.ts";
+import { isWaitingForSnapshot } from "./server/awaits-snapshot.ts";
 import { restart } from "./server/restart.ts";
-import { endRestore } from "./server/recovery-target.ts";
+import { removeRecoverySignal } from "./server/recovery-target.ts";
 import { startServer } from "./server/start.ts";
 import { assertStartable, StartWatch } from "./server/start-refusal.ts";
-import { writeAhead } from "./server/stop.ts";
+import { checkpointUntilShort } from "./server/stop.ts";
 import { assertOk, Refusal } from "../refusal.ts";
-import { untilAnswering, type Control } from "./connection/control.ts";
-import { adopt, follow, freeze, leaveSlot, settleAgain, useSlot } from "./replication/follow.ts";
+import { waitUntilResponding, type Control } from "./connection/control.ts";
+import { adopt, follow, freeze, streamWithoutSlot, restoreFixedSettings, useSlot } from "./replication/follow.ts";
 import { findBlockingReaders, mayWaitForReader, terminateReaders } from "./replication/blocking-readers.ts";
 import { promote } from "./replication/promote.ts";
-import { possibleWriters } from "./server/stopping.ts";
+import { listPossibleWriters } from "./server/stopping.ts";
 import { SlotTrial, StreamCheck } from "./replication/stream-check.ts";
 import { ShutdownCheckpoint } from "./server/shutdown-checkpoint.ts";
 import { SessionBlock } from "./server/session-block.ts";
@@ -85,15 +102,15 @@ import { openTransactions } from "./server/transactions.ts";
 import { applySyncSet } from "./replication/sync.ts";
 import { followWithoutSql, freezeWithoutSql, syncWithoutSql } from "./replication/without-sql.ts";
 import { takeTail } from "./replication/take-tail.ts";
-import { FormerSlots, makeSlot } from "./replication/upstream-slot.ts";
-import { askUpstream } from "./replication/upstream-question.ts";
+import { FormerSlots, createUpstreamSlot } from "./replication/upstream-slot.ts";
+import { queryUpstreamWritability } from "./replication/upstream-question.ts";
 import { tryPassword } from "./connection/upstream-login.ts";
-import { useControldataOf } from "./files/controldata.ts";
-import { majorOfCluster, mustBeSupported } from "./server/version.ts";
+import { configureControldata } from "./files/controldata.ts";
+import { readMajorVersion, assertSupportedVersion } from "./server/version.ts";
 import type { ServerAccount } from "./connection/authentication.ts";
 import { until } from "../../os/wait.ts";
 import { readProfile } from "./probe/profile.ts";
-import type { Reading } from "../reading.ts";
+import type { RawProfile } from "../reading.ts";
 import { localTarget, remoteTarget } from "./server/targets.ts";
 import type { EngineCheck } from "../requirements.ts";
 
@@ -106,37 +123,37 @@ const POSITION_TIMEOUT_MS = 1_000;
 const CHECKPOINT_AFTER_MS = 1_000;
 const CHECKPOINT_DEADLINE_MS = 600_000;
 /** A standby whose settings are too low is restarted at most this often. */
-const ROOM_EVERY_MS = 60_000;
-const ROOM_DEADLINE_MS = 60_000;
-const PASSWORD_TRIAL_MS = 2_000;
-const SLOTS_MS = 5_000;
+const RAISE_LIMITS_EVERY_MS = 60_000;
+const RESTART_DEADLINE_MS = 60_000;
+const PASSWORD_TEST_TIMEOUT_MS = 2_000;
+const SLOTS_TIMEOUT_MS = 5_000;
 /**
  * Slot maintenance pauses this long when the primary is lost. Most failovers finish within that time, and each check of
  * the slots costs the server a new process.
  */
 const SLOTS_PAUSE_MS = 600;
 const SEPARATE_AFTER_MS = 5_000;
-const RELOAD_MS = 5_000;
+const RELOAD_TIMEOUT_MS = 5_000;
 /**
  * Timeouts for restoring a condition. Applying a sync set needs a checkpoint. The other repairs block the next task, so
  * they must be short.
  */
-const RESTORE_MS = { sync: 120_000, other: 2_000 };
+const RESTORE_TIMEOUT_MS = { sync: 120_000, other: 2_000 };
 
 /** Creates the engine without touching the server or its files. Throws a RangeError if the options are invalid. */
 export function postgresEngine(options: PostgresOptions): Engine {
   assertOptions(options);
-  useControldataOf(options);
+  configureControldata(options);
   return new Supervisor(options.log, (supervisor) => new PostgresDriver(options, supervisor));
 }
 
-function isMember(orders: Rights["orders"]): boolean {
-  return (orders?.()?.role ?? "unfounded") !== "unfounded";
+function isMember(getDesired: ObserveOptions["getDesired"]): boolean {
+  return (getDesired?.()?.role ?? "unfounded") !== "unfounded";
 }
 
 /** Whether the server is ordered to follow an upstream. In MAINTENANCE a replica is left to its operator. */
-function followsByOrder(orders: Rights["orders"]): boolean {
-  const { upstream = null, isMaintenance = false } = orders?.() ?? {};
+function isOrderedToFollow(getDesired: ObserveOptions["getDesired"]): boolean {
+  const { upstream = null, isMaintenance = false } = getDesired?.() ?? {};
   return upstream !== null && !isMaintenance;
 }
 
@@ -149,13 +166,13 @@ class PostgresDriver implements Driver {
   readonly #probe: Probe;
   readonly #control: ServerConnection;
   readonly #checkpoint: ServerConnection;
-  readonly #space: SpaceWatch;
+  readonly #spaceWatch: SpaceWatch;
   readonly #startProgress = new StartProgress(({ report }) =>
     report.state === "starting" ? recoveryBytes(this.#options.dataDirectory) : null,
   );
-  readonly #watch: UpstreamWatch;
+  readonly #upstreamWatch: UpstreamWatch;
   readonly #streamCheck: StreamCheck;
-  readonly #slotTrial = new SlotTrial((upstream) => this.#remote(upstream, "check"));
+  readonly #slotTrial = new SlotTrial((upstream) => this.#remoteTarget(upstream, "check"));
   readonly #startWatch: StartWatch;
   readonly #slots: SlotKeeper;
   readonly #archive: ArchiveKeeper;
@@ -167,10 +184,10 @@ class PostgresDriver implements Driver {
   /** Connections to this server that were opened for one task. */
   readonly #shortConnections = new Set<ServerConnection>();
   /** No standby is restarted to raise its settings until this has expired. */
-  #roomPause = new Deadline(0);
+  #raiseLimitsCooldown = new Deadline(0);
   readonly #tornRecords = new TornRecordDetector();
   /** Whether the last reply named a position from which another member continues to replicate. */
-  #wentOn = false;
+  #hadContinuingMember = false;
   #slotsPause = new Deadline(0);
   #syncing: Promise<unknown> = Promise.resolve();
   /** The WAL receiver last seen after the upstream closed the watch connection. */
@@ -181,53 +198,53 @@ class PostgresDriver implements Driver {
   constructor(options: PostgresOptions, supervisor: Supervision) {
     this.#supervisor = supervisor;
     this.#options = options;
-    this.#space = new SpaceWatch(options.stateDirectory);
+    this.#spaceWatch = new SpaceWatch(options.stateDirectory);
     this.endpoint = { host: options.listenHost, port: options.port };
     const { dataDirectory, runAs } = options;
-    this.#account = runAs && { uid: runAs.uid, isWanted: false };
-    this.configurer = new PostgresConfigurer(options, this.#local("interrex-config"));
-    this.#control = new ServerConnection(this.#local("interrex-control"));
-    this.#checkpoint = new ServerConnection(this.#local("interrex-checkpoint"));
+    this.#account = runAs && { uid: runAs.uid, isRequired: false };
+    this.configurer = new PostgresConfigurer(options, this.#localTarget("interrex-config"));
+    this.#control = new ServerConnection(this.#localTarget("interrex-control"));
+    this.#checkpoint = new ServerConnection(this.#localTarget("interrex-checkpoint"));
     this.#probe = new Probe({
       dataDirectory,
-      target: this.#local("interrex-probe"),
+      target: this.#localTarget("interrex-probe"),
       timeoutMs: options.probeTimeoutMs,
       onLost: () => supervisor.connectionLost(),
     });
     this.#sessionBlock = new SessionBlock({
-      connection: new ServerConnection(this.#target("interrex-block")),
-      own: () => this.#own(),
-      postmaster: () => livingPostmaster(dataDirectory)?.pid ?? null,
+      connection: new ServerConnection(this.#baseTarget("interrex-block")),
+      own: () => this.#ownConnections(),
+      postmaster: () => findRunningPostmaster(dataDirectory)?.pid ?? null,
     });
     this.#streamCheck = new StreamCheck({
-      targetOf: (upstream) => this.#remote(upstream, "check"),
+      getTarget: (upstream) => this.#remoteTarget(upstream, "check"),
       logFile: options.logFile,
       isReplayDelayed: () => this.#probe.isReplayDelayed,
-      onSlotLacking: () => void this.#exclusively(SLOTS_MS, leaveSlot),
+      onSlotUnavailable: () => void this.#runExclusively(SLOTS_TIMEOUT_MS, streamWithoutSlot),
     });
     this.#archive = new ArchiveKeeper(options, () => this.#isHalfRewound);
     this.#archiveGate = new ArchiveGate({
       dataDirectory,
       observe: async () => {
-        const seen = await this.#probe.observe();
+        const observation = await this.#probe.observe();
         return {
-          ...seen,
-          receiver: { ...seen.receiver, streaming: seen.receiver.streaming && this.#probe.isStreaming },
+          ...observation,
+          receiver: { ...observation.receiver, streaming: observation.receiver.streaming && this.#probe.isStreaming },
         };
       },
-      connect: (upstream) => new ServerConnection(this.#remote(upstream, "check")),
-      exclusively: async (work) => supervisor.isAtRest && this.#exclusively(RESTORE_MS.other, work),
+      connect: (upstream) => new ServerConnection(this.#remoteTarget(upstream, "check")),
+      exclusively: async (work) => supervisor.isIdle && this.#runExclusively(RESTORE_TIMEOUT_MS.other, work),
     });
     this.#startWatch = new StartWatch(options);
     this.#slots = new SlotKeeper({ options, withServer: (work) => this.#withSlots(work) });
     this.#formerSlots = new FormerSlots({
-      connectTo: (upstream) => new ServerConnection(this.#remote(upstream, "slot")),
+      connectTo: (upstream) => new ServerConnection(this.#remoteTarget(upstream, "slot")),
       isInUse: (slot) => this.#probe.slot === slot,
     });
-    this.#watch = new UpstreamWatch({
+    this.#upstreamWatch = new UpstreamWatch({
       // The watch uses an idle replication connection. It needs no privilege beyond those of the stream, it is not a
       // client backend that a session block would wait for or terminate, and it does not count toward a sync set.
-      connectionTo: (upstream, onEnd) => new ServerConnection(this.#remote(upstream, "watch"), onEnd),
+      connectionTo: (upstream, onEnd) => new ServerConnection(this.#remoteTarget(upstream, "watch"), onEnd),
       hasReceiverEnded: () => this.#hasReceiverEnded(),
       onLost: () => {
         this.#slotsPause = new Deadline(SLOTS_PAUSE_MS);
@@ -236,31 +253,34 @@ class PostgresDriver implements Driver {
     });
   }
 
-  *backgroundWork(observation: Observation, { mayRestart, orders }: Rights): Iterable<BackgroundWork> {
+  *backgroundWork(observation: Observation, { mayRestart, getDesired }: ObserveOptions): Iterable<BackgroundWork> {
     const { health } = observation;
-    if (this.#supervisor.isAtRest && health.troubles.some(({ code }) => code === "server-stopping"))
+    if (this.#supervisor.isIdle && health.troubles.some(({ code }) => code === "server-stopping"))
       yield { start: () => this.#closeIdleSessions(), risk: "the server's shutdown waits for its agent" };
-    if (this.#isAtRest && isMember(orders))
+    if (this.#isAtRest && isMember(getDesired))
       yield { start: () => this.#separateSettings(), risk: "base backups still hold the member's settings" };
     if (mayRestart && health.troubles.some(({ code }) => code === "replay-paused"))
       yield { start: () => this.#raiseLimitsOnce(), risk: "the standby with too low settings was not restarted" };
     if (mayRestart && this.#isAtRest && observation.receiver.configured)
       yield {
-        start: () => this.#leaveTornRecord(observation),
+        start: () => this.#restartIfRecordIsTorn(observation),
         risk: "the standby may wait for the rest of a torn record",
       };
     if (this.#isAtRest && this.#options.memberSlots === true)
       yield { start: () => this.#slots.watch(), risk: "replication slots may fill the disk" };
-    if (this.#isAtRest && this.#options.memberSlots === true && followsByOrder(orders))
-      yield { start: () => this.#returnToSlot(observation, orders), risk: "this replica may stream without its slot" };
+    if (this.#isAtRest && this.#options.memberSlots === true && isOrderedToFollow(getDesired))
+      yield {
+        start: () => this.#returnToSlot(observation, getDesired),
+        risk: "this replica may stream without its slot",
+      };
   }
 
-  async #returnToSlot(observation: Observation, orders: Rights["orders"]): Promise<void> {
-    const own = slotOf(this.#options.applicationName);
+  async #returnToSlot(observation: Observation, getDesired: ObserveOptions["getDesired"]): Promise<void> {
+    const own = memberSlotName(this.#options.applicationName);
     const isFree = await this.#slotTrial.isFree(observation, { used: this.#probe.slot, own });
     // A failover may have begun while the slot was being tested.
-    if (!isFree || !this.#isAtRest || !followsByOrder(orders)) return;
-    await assertOk(this.#exclusively(RESTORE_MS.other, (control) => useSlot(control, own)));
+    if (!isFree || !this.#isAtRest || !isOrderedToFollow(getDesired)) return;
+    await assertOk(this.#runExclusively(RESTORE_TIMEOUT_MS.other, (control) => useSlot(control, own)));
     this.#options.log.info({ slot: own }, "this replica streams by its slot again");
   }
 
@@ -277,69 +297,82 @@ class PostgresDriver implements Driver {
     this.#settingsStamp = separateSettings(this.#options.dataDirectory, SEPARATE_AFTER_MS, this.#settingsStamp);
   }
 
-  #watchConditions(): Conditions<Facts, Facts, Means> {
-    const look = () => {
+  #watchConditions(): ConditionMonitor<ProbeFacts, ProbeFacts, PostgresRestoreActions> {
+    const getFacts = () => {
       const { applicationName: member, streamTag } = this.#options;
       return this.#probe.facts && { ...this.#probe.facts, member, streamTag };
     };
-    const means: Means = {
-      sync: (set) => assertOk(this.#supervisor.sync(set, RESTORE_MS.sync)),
-      follow: (upstream) => assertOk(this.#supervisor.follow(upstream, RESTORE_MS.other)),
-      freeze: () => assertOk(this.#supervisor.freeze(RESTORE_MS.other)),
-      settle: () => assertOk(this.#exclusively(RESTORE_MS.other, settleAgain)),
-      reload: async () => void (await this.#askApart("interrex-restore", "SELECT pg_reload_conf()", RESTORE_MS.other)),
-      terminateReaders: () => assertOk(this.#exclusively(RESTORE_MS.other, terminateReaders)),
+    const actions: PostgresRestoreActions = {
+      sync: (set) => assertOk(this.#supervisor.sync(set, RESTORE_TIMEOUT_MS.sync)),
+      follow: (upstream) => assertOk(this.#supervisor.follow(upstream, RESTORE_TIMEOUT_MS.other)),
+      freeze: () => assertOk(this.#supervisor.freeze(RESTORE_TIMEOUT_MS.other)),
+      settle: () => assertOk(this.#runExclusively(RESTORE_TIMEOUT_MS.other, restoreFixedSettings)),
+      reload: async () =>
+        void (await this.#queryOnNewConnection(
+          "interrex-restore",
+          "SELECT pg_reload_conf()",
+          RESTORE_TIMEOUT_MS.other,
+        )),
+      terminateReaders: () => assertOk(this.#runExclusively(RESTORE_TIMEOUT_MS.other, terminateReaders)),
     };
     const survey = async () => {
-      const facts = look();
+      const facts = getFacts();
       if (!facts) throw new Error("the server has not answered");
       const blockingReaders = await findBlockingReaders(facts, {
-        here: (sql) => this.#askApart("interrex-restore", sql, RESTORE_MS.other),
-        upstream: (at, sql) => new ServerConnection(this.#remote(at, "ask")).askOnce(sql, RESTORE_MS.other),
+        here: (sql) => this.#queryOnNewConnection("interrex-restore", sql, RESTORE_TIMEOUT_MS.other),
+        upstream: (at, sql) =>
+          new ServerConnection(this.#remoteTarget(at, "ask")).queryOnce(sql, RESTORE_TIMEOUT_MS.other),
       });
       return { ...facts, blockingReaders };
     };
-    const stampOf = (facts: Facts) => (mayWaitForReader(facts) ? facts.conninfo : "");
-    const isAtRest = () => this.#supervisor.isAtRest;
-    return new Conditions({ table: POSTGRES_CONDITIONS, means, look, survey, stampOf, isAtRest });
+    const getStamp = (facts: ProbeFacts) => (mayWaitForReader(facts) ? facts.conninfo : "");
+    const isIdle = () => this.#supervisor.isIdle;
+    return new ConditionMonitor({
+      table: POSTGRES_CONDITIONS,
+      actions,
+      probeFacts: getFacts,
+      survey,
+      getStamp,
+      isIdle,
+    });
   }
 
-  async observe(rights?: Rights): Promise<Observation> {
-    this.#probe.strangers.know(rights?.orders?.()?.sync?.members ?? []);
-    const probed = this.#supervisor.isFencing ? this.#probe.glance() : await this.#probe.observe();
-    const observation = this.#space.after(
-      this.#watch.after(this.#startProgress.after(probed)),
+  async observe(rights?: ObserveOptions): Promise<Observation> {
+    this.#probe.foreignStandbys.addMembers(rights?.getDesired?.()?.sync?.members ?? []);
+    const probed = this.#supervisor.isFencing ? this.#probe.observeWithoutQuery() : await this.#probe.observe();
+    const observation = this.#spaceWatch.annotate(
+      this.#upstreamWatch.annotate(this.#startProgress.annotate(probed)),
       serverDirectories(this.#options.dataDirectory),
     );
     const { report, receiver, health } = observation;
     if (report.state === "running") this.#watchUpstream(report.inRecovery ? receiver.configured : null);
     else if (report.state === "stopped") this.#watchUpstream(null);
     if (report.state === "running" && receiver.configured) this.#archiveGate.watch();
-    const trouble = this.#streamCheck.after(observation, this.#probe.slot) ?? this.#startWatch.after(report);
-    const archive = this.#archive.after(observation, isMember(rights?.orders) && this.#supervisor.isAtRest);
-    const troubles = [...health.troubles, ...(trouble ? [trouble] : []), ...this.#slots.troubles, ...archive.troubles];
+    const problem = this.#streamCheck.update(observation, this.#probe.slot) ?? this.#startWatch.update(report);
+    const archive = this.#archive.update(observation, isMember(rights?.getDesired) && this.#supervisor.isIdle);
+    const troubles = [...health.troubles, ...(problem ? [problem] : []), ...this.#slots.troubles, ...archive.troubles];
     const archived = archive.archivedTimeline > 0 && { archivedTimeline: archive.archivedTimeline };
-    return { ...observation, health: { ...health, ...archived, troubles: troubles.slice(0, MAX_TROUBLES.count) } };
+    return { ...observation, health: { ...health, ...archived, troubles: troubles.slice(0, MAX_HEALTH_REPORT.count) } };
   }
 
   keepLog(needs: readonly LogNeed[]): void {
-    this.#probe.strangers.hear(needs);
+    this.#probe.foreignStandbys.applyReports(needs);
     // If no member is known to continue replicating, the primary is being replaced. Clients are waiting for that, so
     // slot maintenance pauses.
-    const goesOn = needs.some(({ from }) => from !== null);
-    if (this.#wentOn && !goesOn) this.#slotsPause = new Deadline(SLOTS_PAUSE_MS);
-    this.#wentOn = goesOn;
-    if (this.#isAtRest && this.#slotsPause.isOver) this.#slots.keep(needs);
+    const hasContinuingMember = needs.some(({ from }) => from !== null);
+    if (this.#hadContinuingMember && !hasContinuingMember) this.#slotsPause = new Deadline(SLOTS_PAUSE_MS);
+    this.#hadContinuingMember = hasContinuingMember;
+    if (this.#isAtRest && this.#slotsPause.isExpired) this.#slots.keep(needs);
   }
 
   /** Whether the server is running and no task is in progress. */
   get #isAtRest(): boolean {
-    return this.#supervisor.isAtRest && this.isConnected;
+    return this.#supervisor.isIdle && this.isConnected;
   }
 
   /** Whether the server is a standby that cannot answer queries, and must be controlled through files and signals. */
   get #isWithoutSql(): boolean {
-    return this.#probe.isBehindLock || awaitsSnapshot(this.#options.dataDirectory);
+    return this.#probe.isBehindLock || isWaitingForSnapshot(this.#options.dataDirectory);
   }
 
   get #isHalfRewound(): boolean {
@@ -352,37 +385,37 @@ class PostgresDriver implements Driver {
 
   watchProcess(): (() => boolean) | null {
     const { dataDirectory } = this.#options;
-    const postmaster = livingPostmaster(dataDirectory);
-    return postmaster && (() => !isServerOf(postmaster.pid, dataDirectory));
+    const postmaster = findRunningPostmaster(dataDirectory);
+    return postmaster && (() => !isServerPid(postmaster.pid, dataDirectory));
   }
 
   classify(error: unknown): ReturnType<Driver["classify"]> {
-    return { code: codeOf(error), isFromServer: isServerRefusal(error) };
+    return { code: getErrorCode(error), isFromServer: isServerError(error) };
   }
 
-  async start(task: Task): Promise<void> {
-    const control = this.#controlOf(task);
-    mustBeSupported(control.options.dataDirectory);
+  async start(task: TaskContext): Promise<void> {
+    const control = this.#createControl(task);
+    assertSupportedVersion(control.options.dataDirectory);
     await assertOk(startServer({ ...control, onExit: this.#onExit }));
     if (!(await this.#isInRecovery(control)))
       throw new Refusal("writable", "the server runs and accepts writes: fence it first");
-    await this.#untilPositioned();
+    await this.#waitForPosition();
   }
 
-  async adopt(task: Task): Promise<void> {
-    const control = this.#controlOf(task);
-    mustBeSupported(control.options.dataDirectory);
+  async adopt(task: TaskContext): Promise<void> {
+    const control = this.#createControl(task);
+    assertSupportedVersion(control.options.dataDirectory);
     await adopt(control);
-    endRestore(control.options.dataDirectory);
+    removeRecoverySignal(control.options.dataDirectory);
   }
 
-  async promote(task: Task, timeline: number, mayOpen: MayOpen): Promise<void> {
-    const control = this.#controlOf(task);
+  async promote(task: TaskContext, timeline: number, mayOpen: MayOpen): Promise<void> {
+    const control = this.#createControl(task);
     // Use the position from the last probe if there is one, because clients are waiting and every query takes time.
     const known = this.#probe.reached ?? (await this.observe()).position;
     const isPaused = this.#probe.isReplayPaused;
-    this.#keepConninfo();
-    const hold = () => holdLog(this.#checkpoint);
+    this.#saveConninfo();
+    const hold = () => retainWal(this.#checkpoint);
     let mayArchive: boolean;
     try {
       mayArchive = await promote(control, {
@@ -397,63 +430,65 @@ class PostgresDriver implements Driver {
       this.#checkpoint.discard();
       throw error;
     }
-    endRestore(control.options.dataDirectory);
+    removeRecoverySignal(control.options.dataDirectory);
     this.#watchUpstream(null);
-    if (mayArchive) void this.#archive.promoted(task.signal);
-    this.#checkpointSoon(task, mayArchive ? archiveReceived(control) : Promise.resolve());
+    if (mayArchive) void this.#archive.afterPromotion(task.signal);
+    this.#scheduleCheckpoint(task, mayArchive ? archiveReceived(control) : Promise.resolve());
   }
 
-  async follow(task: Task, upstream: Endpoint): Promise<void> {
-    const control = this.#controlOf(task);
+  async follow(task: TaskContext, upstream: Endpoint): Promise<void> {
+    const control = this.#createControl(task);
     const isWithoutSql = this.#isWithoutSql;
-    if (!isWithoutSql) await untilAnswering(control);
+    if (!isWithoutSql) await waitUntilResponding(control);
     await this.#prepareLogin(upstream);
     const { memberSlots, applicationName } = this.#options;
     // The slot usually exists already, so streaming starts without waiting for its creation.
     const slot =
-      memberSlots === true ? makeSlot(new ServerConnection(this.#remote(upstream, "slot")), applicationName) : null;
-    const own = slot === null ? null : slotOf(applicationName);
+      memberSlots === true
+        ? createUpstreamSlot(new ServerConnection(this.#remoteTarget(upstream, "slot")), applicationName)
+        : null;
+    const own = slot === null ? null : memberSlotName(applicationName);
     if (isWithoutSql) await followWithoutSql(control, upstream, (await slot) === false ? undefined : own);
     else await follow(control, upstream, own);
-    if (!isWithoutSql && (await slot) === false) await leaveSlot(control);
+    if (!isWithoutSql && (await slot) === false) await streamWithoutSlot(control);
     this.#watchUpstream(upstream);
     this.#archiveGate.watch();
   }
 
-  async freeze(task: Task): Promise<void> {
-    const control = this.#controlOf(task);
+  async freeze(task: TaskContext): Promise<void> {
+    const control = this.#createControl(task);
     this.#watchUpstream(null);
     const { dataDirectory } = this.#options;
-    this.#keepConninfo();
+    this.#saveConninfo();
     if (this.#isWithoutSql) return freezeWithoutSql({ ...control, onExit: this.#onExit });
     // A stopped server receives no WAL. It only has to be kept from streaming when it starts.
-    if (possibleWriters(dataDirectory).length === 0) {
+    if (listPossibleWriters(dataDirectory).length === 0) {
       // A server that is being restored needs its `restore_command`, which freezing would hide.
       assertStartable(control.options);
       writeConfiguration(dataDirectory, { kind: "frozen" });
     } else {
-      await untilAnswering(control);
+      await waitUntilResponding(control);
       await freeze(control);
     }
   }
 
   async fence(limits: FenceLimits): Promise<EngineOutcome> {
     const { successorPid } = this.#sessionBlock;
-    this.#abandon();
+    this.#cancelBackgroundWork();
     const checkpoint = successorPid === null ? null : new ShutdownCheckpoint(this.#options.dataDirectory);
     if (checkpoint) this.#probe.shutdownCheckpoint = checkpoint;
     const outcome = await fenceServer(this.#options.dataDirectory, limits, successorPid, checkpoint);
     if (!outcome.ok) return outcome;
     // If no process was found but the socket still accepts connections, the server runs in a namespace that the agent
     // cannot see.
-    const socket = socketPathOf(this.#options);
+    const socket = getSocketPath(this.#options);
     if (await isListening(socket))
       throw new Refusal("server-still-answers", `${socket} answers, but no process was seen`);
-    return { ...outcome, ...this.#keptReadOnly() };
+    return { ...outcome, ...this.#ensureReadOnlyStart() };
   }
 
   /** Makes every later start read-only, including a manual one. The server counts as fenced even if this fails. */
-  #keptReadOnly(): { detail?: string } {
+  #ensureReadOnlyStart(): { detail?: string } {
     try {
       ensureStandbySignal(this.#options.dataDirectory);
       return {};
@@ -463,9 +498,9 @@ class PostgresDriver implements Driver {
   }
 
   awaitOldProcesses(deadline: Deadline): Promise<EngineOutcome> {
-    this.#abandon();
+    this.#cancelBackgroundWork();
     const isInRecovery = async () => {
-      const [row] = await this.#askApart(
+      const [row] = await this.#queryOnNewConnection(
         "interrex-settle",
         "SELECT pg_is_in_recovery() AS value",
         deadline.remainingMs,
@@ -475,17 +510,17 @@ class PostgresDriver implements Driver {
     return awaitOldProcesses({ dataDirectory: this.#options.dataDirectory, deadline, isInRecovery });
   }
 
-  async prepareStop({ deadline }: Task): Promise<void> {
-    const checkpoint = (ms: number) => this.#askApart("interrex-prepare", "CHECKPOINT", ms);
-    await despiteCleanup(this.#options, writeAhead(checkpoint, deadline));
+  async prepareStop({ deadline }: TaskContext): Promise<void> {
+    const checkpoint = (ms: number) => this.#queryOnNewConnection("interrex-prepare", "CHECKPOINT", ms);
+    await withCleanupWatchdog(this.#options, checkpointUntilShort(checkpoint, deadline));
     await this.#sessionBlock.prepare(deadline.remainingMs);
   }
 
   async withTransactions<T>(deadline: Deadline, use: (open: OpenTransactions) => Promise<T>): Promise<T> {
-    const connection = new ServerConnection(this.#local("interrex-prepare"));
+    const connection = new ServerConnection(this.#localTarget("interrex-prepare"));
     this.#shortConnections.add(connection);
     try {
-      return await use(openTransactions({ connection, own: () => this.#own() }, deadline));
+      return await use(openTransactions({ connection, own: () => this.#ownConnections() }, deadline));
     } finally {
       connection.discard();
       this.#shortConnections.delete(connection);
@@ -500,8 +535,11 @@ class PostgresDriver implements Driver {
     return this.#sessionBlock.end(deadlineMs);
   }
 
-  async askUpstream(upstream: Endpoint, deadlineMs: number): Promise<EngineOutcome> {
-    return { ok: true, ...(await askUpstream(new ServerConnection(this.#remote(upstream, "ask")), deadlineMs)) };
+  async probeUpstream(upstream: Endpoint, deadlineMs: number): Promise<EngineOutcome> {
+    return {
+      ok: true,
+      ...(await queryUpstreamWritability(new ServerConnection(this.#remoteTarget(upstream, "ask")), deadlineMs)),
+    };
   }
 
   rebuild(task: CopyTask, log: Parameters<Driver["rebuild"]>[1]): Promise<string> {
@@ -523,7 +561,7 @@ class PostgresDriver implements Driver {
     const options = { ...this.#options, ...sourceLogin(task.upstream, this.#options) };
     // After an unfinished rewind, the WAL was already saved, and `pg_wal` may now hold a partial segment from the
     // source.
-    const saved = this.#isHalfRewound ? Promise.resolve() : saveWhatIsLeft({ ...task, options }, fork);
+    const saved = this.#isHalfRewound ? Promise.resolve() : saveLeftoverWal({ ...task, options }, fork);
     await saved.catch(({ message }: Error) => {
       const found = `WAL that the archive lacks cannot be kept (${message})`;
       // A clone keeps the old data directory, so the WAL is not lost.
@@ -533,44 +571,47 @@ class PostgresDriver implements Driver {
     const findFork = async () => fork ?? this.#findFork(task.upstream, options);
     if (!this.#isHalfRewound) await closeGapsBefore({ ...task, options }, findFork);
     const control = { ...task, options, connection: this.#control, onExit: this.#onExit };
-    const how = await withoutCommands(options.dataDirectory, () => work(control));
+    const method = await withoutArchiveCommands(options.dataDirectory, () => work(control));
     this.#probe.forget();
-    return how;
+    return method;
   }
 
   /** Returns the point up to which this server's WAL is known to match the source's, or null if unknown. */
   async #findFork(source: Endpoint, options: PostgresOptions): Promise<LogPoint | null> {
     const { position, receiver } = await this.observe();
-    const theirs = position && (await readSourcePosition(source, options));
-    const common = theirs && commonPoint(position, theirs);
+    const sourcePosition = position && (await readSourcePosition(source, options));
+    const common = sourcePosition && commonPoint(position, sourcePosition);
     // A shared timeline proves nothing unless the server is streaming: a server that was started writable by hand has
     // its own WAL on the source's timeline.
-    return common && (receiver.streaming || common.timeline < theirs.timeline) ? common : null;
+    return common && (receiver.streaming || common.timeline < sourcePosition.timeline) ? common : null;
   }
 
-  async restart(task: Task): Promise<void> {
-    const control = this.#controlOf(task);
-    mustBeSupported(control.options.dataDirectory);
+  async restart(task: TaskContext): Promise<void> {
+    const control = this.#createControl(task);
+    assertSupportedVersion(control.options.dataDirectory);
     await restart({ ...control, onExit: this.#onExit });
-    await this.#untilPositioned();
+    await this.#waitForPosition();
   }
 
   async sync({ deadline, isSuperseded }: SyncTask, set: SyncSet): Promise<void> {
-    this.#probe.strangers.know(set.members);
-    const before = this.#syncing;
-    const connection = new ServerConnection(this.#local("interrex-sync"));
-    const mine = (async () => {
-      await before;
+    this.#probe.foreignStandbys.addMembers(set.members);
+    const previousSync = this.#syncing;
+    const connection = new ServerConnection(this.#localTarget("interrex-sync"));
+    const thisSync = (async () => {
+      await previousSync;
       this.#shortConnections.add(connection);
       const { dataDirectory } = this.#options;
       if (this.#isWithoutSql) return this.#syncWithoutSql(set, deadline);
-      const ask = (sql: string) => connection.askWithin(sql, deadline.remainingMs);
-      const k = neededOf(set, this.#probe.strangers.contested);
-      await despiteCleanup(this.#options, applySyncSet({ dataDirectory, deadline, ask, isSuperseded }, { ...set, k }));
+      const query = (sql: string) => connection.queryWithin(sql, deadline.remainingMs);
+      const k = countRequiredAcks(set, this.#probe.foreignStandbys.contested);
+      await withCleanupWatchdog(
+        this.#options,
+        applySyncSet({ dataDirectory, deadline, query, isSuperseded }, { ...set, k }),
+      );
     })();
-    this.#syncing = mine.catch(() => {});
+    this.#syncing = thisSync.catch(() => {});
     try {
-      await mine;
+      await thisSync;
     } finally {
       connection.discard();
       this.#shortConnections.delete(connection);
@@ -578,27 +619,27 @@ class PostgresDriver implements Driver {
   }
 
   async readTail({ timeline, from, bytes }: Omit<TailRange, "withinMs">): Promise<Buffer> {
-    const start = Number(lsnBytes(from));
+    const start = Number(parseLsn(from));
     const tail = withPages(this.#options.dataDirectory, timeline, (pages) => pages.raw(start, start + bytes));
     return tail ?? Buffer.alloc(0);
   }
 
-  takeTail(task: Task, tail: Tail): Promise<number> {
-    return takeTail(this.#controlOf(task), tail);
+  takeTail(task: TaskContext, tail: TakeTailOptions): Promise<number> {
+    return takeTail(this.#createControl(task), tail);
   }
 
-  readProfile(ms: number): Promise<Reading> {
-    const major = majorOfCluster(this.#options.dataDirectory);
-    return readProfile(this.#local("interrex-check"), { options: this.#options, major, ms });
+  readProfile(ms: number): Promise<RawProfile> {
+    const major = readMajorVersion(this.#options.dataDirectory);
+    return readProfile(this.#localTarget("interrex-check"), { options: this.#options, major, ms });
   }
 
-  check(among?: Promise<Surroundings | null>): Promise<EngineCheck[]> {
-    return checkServer(this.#options, this.#local("interrex-check"), among);
+  check(among?: Promise<ClusterContext | null>): Promise<EngineCheck[]> {
+    return checkServer(this.#options, this.#localTarget("interrex-check"), among);
   }
 
   async close(): Promise<void> {
-    this.#abandon();
-    this.#watch.close();
+    this.#cancelBackgroundWork();
+    this.#upstreamWatch.close();
     this.#streamCheck.close();
     this.#archive.close();
     this.#archiveGate.close();
@@ -612,12 +653,12 @@ class PostgresDriver implements Driver {
   /** This runs exclusively, because it may restart the server. */
   async #syncWithoutSql(set: SyncSet, { remainingMs }: Deadline): Promise<void> {
     const work = (control: Control) => syncWithoutSql({ ...control, onExit: this.#onExit }, set);
-    await assertOk(this.#exclusively(remainingMs, work));
+    await assertOk(this.#runExclusively(remainingMs, work));
   }
 
   async #isInRecovery({ deadline }: Control): Promise<boolean> {
     if (this.#isWithoutSql) return true;
-    const [row] = await this.#control.askWithin("SELECT pg_is_in_recovery() AS in_recovery", deadline.remainingMs);
+    const [row] = await this.#control.queryWithin("SELECT pg_is_in_recovery() AS in_recovery", deadline.remainingMs);
     return row?.["in_recovery"] === true;
   }
 
@@ -625,7 +666,7 @@ class PostgresDriver implements Driver {
    * Waits briefly for the server to replay its WAL and report a position, so that the first report after the start is
    * complete. This also connects the probe.
    */
-  async #untilPositioned(): Promise<void> {
+  async #waitForPosition(): Promise<void> {
     const deadline = new Deadline(POSITION_TIMEOUT_MS);
     await until({ everyMs: POSITION_POLL_MS, deadline }, async () => (await this.observe()).position);
   }
@@ -635,48 +676,48 @@ class PostgresDriver implements Driver {
    * because after that task a restart may no longer be allowed.
    */
   async #raiseLimitsOnce(): Promise<void> {
-    if (!this.#supervisor.isAtRest || !this.#roomPause.isOver) return;
-    this.#roomPause = new Deadline(ROOM_EVERY_MS);
+    if (!this.#supervisor.isIdle || !this.#raiseLimitsCooldown.isExpired) return;
+    this.#raiseLimitsCooldown = new Deadline(RAISE_LIMITS_EVERY_MS);
     const work = (control: Control) => raiseStandbyLimits({ ...control, onExit: this.#onExit });
-    await assertOk(this.#exclusively(ROOM_DEADLINE_MS, work));
+    await assertOk(this.#runExclusively(RESTART_DEADLINE_MS, work));
   }
 
   /**
    * Restarts a standby that is waiting for the rest of a WAL record that its upstream has discarded. The start
    * procedure removes the cause.
    */
-  async #leaveTornRecord({ applied }: Observation): Promise<void> {
+  async #restartIfRecordIsTorn({ applied }: Observation): Promise<void> {
     if (!this.#tornRecords.isRestartDue(this.#options.dataDirectory, applied)) return;
     this.#options.log.warn(
       {},
       "the server is restarted: it waits for the rest of a record that its primary has discarded",
     );
     const work = (control: Control) => restartStandby({ ...control, onExit: this.#onExit });
-    await assertOk(this.#exclusively(ROOM_DEADLINE_MS, work));
+    await assertOk(this.#runExclusively(RESTART_DEADLINE_MS, work));
   }
 
   /**
    * Saves the parameters of `primary_conninfo`. They are needed again later, and every task overwrites or clears the
    * setting.
    */
-  #keepConninfo(): void {
+  #saveConninfo(): void {
     const { dataDirectory, memberSlots } = this.#options;
     const conninfo = this.#probe.conninfo || (configuredConninfo(dataDirectory) ?? "");
-    keepConninfo(dataDirectory, conninfo);
-    const upstream = endpointOfConninfo(conninfo);
-    if (memberSlots === true && upstream) this.#formerSlots.leave(this.#probe.slot, upstream);
+    saveOperatorConninfo(dataDirectory, conninfo);
+    const upstream = parseConninfoEndpoint(conninfo);
+    if (memberSlots === true && upstream) this.#formerSlots.scheduleDrop(this.#probe.slot, upstream);
   }
 
   /** Runs `work` with dedicated connections for its slot queries. */
   async #withSlots(work: (server: SlotServer) => Promise<void>): Promise<void> {
-    const target = this.#local("interrex-slots");
+    const target = this.#localTarget("interrex-slots");
     const connection = new ServerConnection(target);
     // This connection is opened only if it is used.
     const replication = new ServerConnection({ ...target, replication: "database" });
     const both = [connection, replication];
     for (const each of both) this.#shortConnections.add(each);
     try {
-      await work({ ask: (sql) => connection.askWithin(sql, SLOTS_MS), replication });
+      await work({ query: (sql) => connection.queryWithin(sql, SLOTS_TIMEOUT_MS), replication });
     } finally {
       for (const each of both) {
         each.discard();
@@ -686,7 +727,7 @@ class PostgresDriver implements Driver {
   }
 
   /** Cancels the pending checkpoint and the session block, which would otherwise continue in the background. */
-  #abandon(): void {
+  #cancelBackgroundWork(): void {
     clearTimeout(this.#checkpointTimer);
     this.#sessionBlock.abandon();
   }
@@ -695,23 +736,23 @@ class PostgresDriver implements Driver {
    * Runs a query on a new connection. An existing one may be busy, or lead to a leftover backend of a server that has
    * exited.
    */
-  async #askApart(applicationName: string, sql: string, ms: number): Promise<Row[]> {
-    const connection = new ServerConnection(this.#local(applicationName));
+  async #queryOnNewConnection(applicationName: string, sql: string, ms: number): Promise<Row[]> {
+    const connection = new ServerConnection(this.#localTarget(applicationName));
     this.#shortConnections.add(connection);
     try {
-      return await connection.askOnce(sql, ms);
+      return await connection.queryOnce(sql, ms);
     } finally {
       this.#shortConnections.delete(connection);
     }
   }
 
   /** The agent's own sessions, which a switch never terminates. */
-  #own(): ServerConnection[] {
+  #ownConnections(): ServerConnection[] {
     return [...this.#probe.connections, this.#control, this.#checkpoint, ...this.#shortConnections];
   }
 
   #watchUpstream(upstream: Endpoint | null): void {
-    if (!this.#supervisor.isClosed) this.#watch.watch(upstream);
+    if (!this.#supervisor.isClosed) this.#upstreamWatch.watch(upstream);
   }
 
   /**
@@ -720,7 +761,7 @@ class PostgresDriver implements Driver {
    */
   async #hasReceiverEnded(): Promise<boolean> {
     if (this.#receiverPid !== null && isReceiver(this.#receiverPid)) return false;
-    const [row] = await this.#control.ask("SELECT pid FROM pg_stat_activity WHERE backend_type = 'walreceiver'");
+    const [row] = await this.#control.query("SELECT pid FROM pg_stat_activity WHERE backend_type = 'walreceiver'");
     this.#receiverPid = row ? Number(row["pid"]) : null;
     return this.#receiverPid === null;
   }
@@ -730,35 +771,40 @@ class PostgresDriver implements Driver {
    * it. It also waits for `walSecured`, because until then its connection must retain the WAL (see
    * `archive/received.ts`).
    */
-  #checkpointSoon({ signal }: Task, isKept: Promise<void>): void {
+  #scheduleCheckpoint({ signal }: TaskContext, walSecured: Promise<void>): void {
     const checkpoint = async () => {
       // The promotion changed a setting that a primary does not use. The reload was put off, because it makes every
       // server process reread all settings.
-      await this.#control.askWithin("SELECT pg_reload_conf()", RELOAD_MS).catch(() => {});
-      await isKept;
+      await this.#control.queryWithin("SELECT pg_reload_conf()", RELOAD_TIMEOUT_MS).catch(() => {});
+      await walSecured;
       if (!signal.aborted && !this.#supervisor.isClosed) this.#checkpointNow();
     };
     this.#checkpointTimer = setTimeout(() => void checkpoint(), CHECKPOINT_AFTER_MS);
   }
 
   #checkpointNow(): void {
-    despiteCleanup(this.#options, this.#checkpoint.askWithin("CHECKPOINT", CHECKPOINT_DEADLINE_MS))
-      .catch((error: unknown) => this.#options.log.warn({ code: codeOf(error) }, "no checkpoint after the promotion"))
+    withCleanupWatchdog(this.#options, this.#checkpoint.queryWithin("CHECKPOINT", CHECKPOINT_DEADLINE_MS))
+      .catch((error: unknown) =>
+        this.#options.log.warn({ code: getErrorCode(error) }, "no checkpoint after the promotion"),
+      )
       .finally(() => this.#checkpoint.discard());
   }
 
   #prepareLogin(upstream: Endpoint): Promise<void> {
-    this.#keepConninfo();
+    this.#saveConninfo();
     return tryPassword(upstream, this.#options, () =>
-      new ServerConnection(this.#remote(upstream, "check")).askOnce("IDENTIFY_SYSTEM", PASSWORD_TRIAL_MS),
+      new ServerConnection(this.#remoteTarget(upstream, "check")).queryOnce(
+        "IDENTIFY_SYSTEM",
+        PASSWORD_TEST_TIMEOUT_MS,
+      ),
     );
   }
 
-  #exclusively(deadlineMs: number, work: (control: Control) => Promise<void>): Promise<EngineOutcome> {
-    return this.#supervisor.run(deadlineMs, (task) => work(this.#controlOf(task)));
+  #runExclusively(deadlineMs: number, work: (control: Control) => Promise<void>): Promise<EngineOutcome> {
+    return this.#supervisor.run(deadlineMs, (task) => work(this.#createControl(task)));
   }
 
-  #controlOf(task: Task): Control {
+  #createControl(task: TaskContext): Control {
     return { ...task, options: this.#options, connection: this.#control };
   }
 
@@ -766,18 +812,18 @@ class PostgresDriver implements Driver {
    * The target for every local connection except the session block's own. The connection is opened between two scans of
    * the block, so that the block does not terminate it.
    */
-  #local(applicationName: string): ConnectionTarget {
-    return { ...this.#target(applicationName), entry: () => this.#sessionBlock.betweenLooks() };
+  #localTarget(applicationName: string): ConnectionTarget {
+    return { ...this.#baseTarget(applicationName), beforeConnect: () => this.#sessionBlock.waitBetweenScans() };
   }
 
-  #target(applicationName: string): ConnectionTarget {
+  #baseTarget(applicationName: string): ConnectionTarget {
     return { ...localTarget(this.#options, applicationName), account: this.#account };
   }
 
-  #remote(upstream: Endpoint, purpose: "watch" | "ask" | "check" | "slot"): ConnectionTarget {
-    const words = operatorsOptions(this.#options.dataDirectory, this.#probe.conninfo);
+  #remoteTarget(upstream: Endpoint, purpose: "watch" | "ask" | "check" | "slot"): ConnectionTarget {
+    const params = getOperatorConninfoParams(this.#options.dataDirectory, this.#probe.conninfo);
     return {
-      ...remoteTarget(upstream, this.#options, { words, purpose }),
+      ...remoteTarget(upstream, this.#options, { words: params, purpose }),
       // The password file and `pg_hba.conf` have entries for the `replication` pseudo-database, and those also admit
       // this connection.
       database: "replication",

@@ -11,15 +11,15 @@ export type RebuildOptions = { keepDirectory: string } & (
   | { kind: "clone"; command: string }
 );
 
-const MAX_LETTERS = 63;
+const MAX_NAME_LENGTH = 63;
 
 /**
  * Returns the `application_name` for a session that is not the member's replication stream. The server truncates long
  * names, so the member's name is shortened instead of the suffix. Without the suffix the session would count as the
  * member's stream, and synchronous commits would wait for a base backup.
  */
-export function nameFor(applicationName: string, purpose: string): string {
-  return `${applicationName.slice(0, MAX_LETTERS - purpose.length - 1)}-${purpose}`;
+export function buildApplicationName(applicationName: string, purpose: string): string {
+  return `${applicationName.slice(0, MAX_NAME_LENGTH - purpose.length - 1)}-${purpose}`;
 }
 
 export interface PostgresOptions {
@@ -84,13 +84,13 @@ export interface PostgresOptions {
 const SOCKET_PATH_BYTES = 107;
 
 /** The path of the Unix socket over which the agent connects to the server. */
-export function socketPathOf({ socketDirectory, port }: Pick<PostgresOptions, "socketDirectory" | "port">): string {
+export function getSocketPath({ socketDirectory, port }: Pick<PostgresOptions, "socketDirectory" | "port">): string {
   return `${socketDirectory}/.s.PGSQL.${port}`;
 }
 
 /** Throws a RangeError that names the field, its value and the remedy. */
 export function assertOptions(options: PostgresOptions): void {
-  const socket = socketPathOf(options);
+  const socket = getSocketPath(options);
   if (Buffer.byteLength(socket) > SOCKET_PATH_BYTES) {
     throw new RangeError(
       `socketDirectory = "${options.socketDirectory}": ${socket} is longer than ${SOCKET_PATH_BYTES} bytes: use a shorter path`,

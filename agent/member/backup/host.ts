@@ -2,17 +2,17 @@
 import { statSync } from "node:fs";
 import { join } from "node:path";
 import type { Logger } from "pino";
-import { boundedReport } from "#shared/domain/archive.ts";
+import { clampArchiveReport } from "#shared/domain/archive.ts";
 import type { BackupReport } from "#shared/domain/backup.ts";
-import type { ListedKind } from "#shared/domain/jobs.ts";
-import { type Abilities, abilitiesOf, DUE_FILE } from "../../config/backup-keys.ts";
+import type { ListedJobKind } from "#shared/domain/jobs.ts";
+import { type BackupCapabilities, getBackupCapabilities, DUE_FILE } from "../../config/backup-keys.ts";
 import type { AgentConfig, ServerConfig } from "../../config/config.ts";
-import { closeGapsBy } from "../../engine/postgres/archive/old-log.ts";
+import { registerGapCloser } from "../../engine/postgres/archive/old-log.ts";
 import { separateSettings } from "../../engine/postgres/files/configuration.ts";
 import type { Restore } from "../../engine/restore.ts";
 import { bootNowMs } from "../../os/clocks.ts";
-import { meanwhile } from "../../os/wait.ts";
-import type { Rival, Work } from "../jobs/runner.ts";
+import { pollWhilePending } from "../../os/wait.ts";
+import type { ConflictingTask, JobDefinition } from "../jobs/runner.ts";
 import { BackupLink } from "./link.ts";
 
 /**
@@ -22,56 +22,56 @@ import { BackupLink } from "./link.ts";
 const DUE_FOR_MS = 6 * 3_600_000;
 const CHECK_DEADLINE_EVERY_MS = 1_000;
 /** The tasks that may run alongside a backup or a verification. Any other task cancels them. */
-const HARMLESS: ReadonlySet<Rival> = new Set(["adopt", "ask-upstream", "sync", "reopen", "start"]);
+const COMPATIBLE_TASKS: ReadonlySet<ConflictingTask> = new Set(["adopt", "ask-upstream", "sync", "reopen", "start"]);
 
-interface Parts {
+interface BackupHostDeps {
   server: ServerConfig;
-  abilities: Abilities;
+  abilities: BackupCapabilities;
   stateDirectory: string;
   log: Logger;
 }
 
 export class BackupHost {
   readonly link: BackupLink;
-  readonly #parts: Parts;
+  readonly #deps: BackupHostDeps;
 
-  private constructor(parts: Parts, link: BackupLink) {
-    this.#parts = parts;
+  private constructor(deps: BackupHostDeps, link: BackupLink) {
+    this.#deps = deps;
     this.link = link;
-    if (parts.abilities.tool !== "pgbackrest") return;
-    closeGapsBy(parts.server.data_directory, async (fork, { signal, onStored }) => {
+    if (deps.abilities.tool !== "pgbackrest") return;
+    registerGapCloser(deps.server.data_directory, async (fork, { signal, onStored }) => {
       await link.call({ name: "close-gaps", fork }, { signal, onProgress: onStored });
     });
   }
 
   /** Returns null on a host that makes no backups. */
   static open({ server, host, state_directory: stateDirectory }: AgentConfig, log: Logger): BackupHost | null {
-    const abilities = server && abilitiesOf(server);
+    const abilities = server && getBackupCapabilities(server);
     if (!abilities) return null;
     return new BackupHost({ server, abilities, stateDirectory, log }, new BackupLink({ server, host }, log));
   }
 
   /** Spec: BACKUP-1, BACKUP-2 */
-  get works(): Record<ListedKind, Work> {
+  get works(): Record<ListedJobKind, JobDefinition> {
     return {
       backup: {
         ...this.#work("backup"),
-        yieldsTo: (rival) => !HARMLESS.has(rival),
+        yieldsTo: (rival) => !COMPATIBLE_TASKS.has(rival),
         endSessions: async () => void (await this.link.call({ name: "end-sessions" })),
       },
       // A verification does not touch the member's server, and only competes with it for the host's resources.
-      verify: { ...this.#work("verify"), yieldsTo: (rival) => rival !== "copy" && !HARMLESS.has(rival) },
+      verify: { ...this.#work("verify"), yieldsTo: (rival) => rival !== "copy" && !COMPATIBLE_TASKS.has(rival) },
     };
   }
 
   get report(): BackupReport {
-    const { abilities, stateDirectory } = this.#parts;
+    const { abilities, stateDirectory } = this.#deps;
     const { archive, hasTimer, atBootMs = 0 } = this.link.status ?? {};
     const aged = archive && {
       ...archive,
-      ...boundedReport({ ...archive, ageMs: archive.ageMs + bootNowMs() - atBootMs }),
+      ...clampArchiveReport({ ...archive, ageMs: archive.ageMs + bootNowMs() - atBootMs }),
     };
-    return { ...abilities, due: dueIn(stateDirectory), archive: aged, hasTimer };
+    return { ...abilities, due: readDueRequest(stateDirectory), archive: aged, hasTimer };
   }
 
   /** Spec: BACKUP-3 */
@@ -82,14 +82,14 @@ export class BackupHost {
       {
         signal: AbortSignal.any([task.signal, timeout.signal]),
         onProgress: ({ copy, warning }) => {
-          if (warning === undefined) task.deadline.beginAgain();
+          if (warning === undefined) task.deadline.restart();
           else task.warn?.(warning);
           if (copy) task.onProgress(copy);
         },
       },
     );
-    const { label = "" } = await meanwhile(restoring, CHECK_DEADLINE_EVERY_MS, () => {
-      if (task.deadline.isOver) timeout.abort(new Error("the restore has stopped: check the backups' storage"));
+    const { label = "" } = await pollWhilePending(restoring, CHECK_DEADLINE_EVERY_MS, () => {
+      if (task.deadline.isExpired) timeout.abort(new Error("the restore has stopped: check the backups' storage"));
     }).catch((error: Error) => {
       // The error's code is dropped, so that the engine assigns the code that means that the data directory is
       // unchanged.
@@ -103,14 +103,14 @@ export class BackupHost {
    * only logged.
    */
   async handOverLog(): Promise<void> {
-    if (this.#parts.server.engine === "postgres") return;
+    if (this.#deps.server.engine === "postgres") return;
     await this.link
       .call({ name: "hand-over" })
-      .catch(({ message }: Error) => this.#parts.log.warn(`the end of the binary log may not be archived: ${message}`));
+      .catch(({ message }: Error) => this.#deps.log.warn(`the end of the binary log may not be archived: ${message}`));
   }
 
-  #work(job: ListedKind): Pick<Work, "run" | "discard"> {
-    const { engine, data_directory: dataDirectory } = this.#parts.server;
+  #work(job: ListedJobKind): Pick<JobDefinition, "run" | "discard"> {
+    const { engine, data_directory: dataDirectory } = this.#deps.server;
     return {
       run: async ({ signal, onProgress, warn }) => {
         // Only the agent writes the server's settings.
@@ -128,10 +128,10 @@ export class BackupHost {
   }
 }
 
-function dueIn(stateDirectory: string): string | undefined {
+function readDueRequest(stateDirectory: string): string | undefined {
   try {
-    const askedMs = statSync(join(stateDirectory, DUE_FILE), { throwIfNoEntry: false })?.mtimeMs ?? 0;
-    return Math.abs(Date.now() - askedMs) < DUE_FOR_MS ? String(Math.floor(askedMs)) : undefined;
+    const requestedMs = statSync(join(stateDirectory, DUE_FILE), { throwIfNoEntry: false })?.mtimeMs ?? 0;
+    return Math.abs(Date.now() - requestedMs) < DUE_FOR_MS ? String(Math.floor(requestedMs)) : undefined;
   } catch {
     return undefined;
   }

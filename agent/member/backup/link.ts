@@ -2,12 +2,19 @@
 import { fileURLToPath } from "node:url";
 import type { Logger } from "pino";
 import type { MemberState } from "#shared/core/member/state.ts";
-import type { ArchivingMember, Findings, FromBackup, Progress, Request, ToBackup } from "../../backup/messages.ts";
+import type {
+  ArchivingMember,
+  JobFindings,
+  FromBackup,
+  BackupProgress,
+  BackupProcessRequest,
+  ToBackup,
+} from "../../backup/messages.ts";
 import type { ServerConfig } from "../../config/config.ts";
 import { Refusal } from "../../engine/refusal.ts";
 import { bootNowMs } from "../../os/clocks.ts";
 import { Deadline } from "../../os/deadline.ts";
-import { afterAwake } from "../../os/standstill.ts";
+import { setAwakeTimeout } from "../../os/standstill.ts";
 import { Child, HUNG_MS, ProcessHealth, spawnChild } from "../child.ts";
 
 const IS_SOURCE = import.meta.url.endsWith(".ts");
@@ -18,10 +25,10 @@ const CANCEL_TIMEOUT_MS = 2_000;
 
 export interface CallOptions {
   signal?: AbortSignal;
-  onProgress?: (progress: Progress) => void;
+  onProgress?: (progress: BackupProgress) => void;
 }
 
-type Reply = Exclude<FromBackup, { kind: "status" }>;
+type BackupReply = Exclude<FromBackup, { kind: "status" }>;
 
 export class BackupLink {
   readonly health = new ProcessHealth("backup");
@@ -30,7 +37,7 @@ export class BackupLink {
   readonly #start: { server: ServerConfig; host: string };
   readonly #log: Logger;
   readonly #timer: NodeJS.Timeout;
-  readonly #calls = new Map<number, (reply: Reply) => void>();
+  readonly #calls = new Map<number, (reply: BackupReply) => void>();
   #child: Child<FromBackup, ToBackup> | null = null;
   #state: MemberState | null = null;
   #restartDelay = new Deadline(0);
@@ -46,31 +53,31 @@ export class BackupLink {
 
   /** Sends a change of the member's role or data at once. A new position waits for the next tick. */
   observe(state: MemberState): void {
-    const isNews = this.#state === null || roleOf(state) !== roleOf(this.#state);
+    const hasChanged = this.#state === null || computeRoleKey(state) !== computeRoleKey(this.#state);
     this.#state = state;
-    if (isNews) this.#sendMember();
+    if (hasChanged) this.#sendMember();
   }
 
   /** Settles only when the call's programs have ended. After an abort it rejects with the signal's reason. */
-  async call(request: Request, { signal, onProgress }: CallOptions = {}): Promise<Findings> {
+  async call(request: BackupProcessRequest, { signal, onProgress }: CallOptions = {}): Promise<JobFindings> {
     signal?.throwIfAborted();
-    const [child, id] = [this.#running(), ++this.#lastId];
-    let spare = (): void => {};
+    const [child, id] = [this.#ensureChild(), ++this.#lastId];
+    let cancelKill = (): void => {};
     const cancel = (): void => {
       child.send({ kind: "cancel", id });
-      spare = afterAwake(CANCEL_TIMEOUT_MS, () => child.kill("does not cancel its work"));
+      cancelKill = setAwakeTimeout(CANCEL_TIMEOUT_MS, () => child.kill("does not cancel its work"));
     };
     signal?.addEventListener("abort", cancel);
     this.#sendMember();
     child.send({ kind: "call", id, request });
-    const end = await new Promise<Extract<Reply, { kind: "done" | "failed" }>>((resolve) =>
+    const end = await new Promise<Extract<BackupReply, { kind: "done" | "failed" }>>((resolve) =>
       this.#calls.set(id, (reply) => {
-        if (reply.kind === "cancelling") spare();
+        if (reply.kind === "cancelling") cancelKill();
         else if (reply.kind !== "progress") resolve(reply);
         else if (!signal?.aborted) onProgress?.(reply.progress);
       }),
     );
-    spare();
+    cancelKill();
     this.#calls.delete(id);
     signal?.removeEventListener("abort", cancel);
     if (end.kind === "done") return end.findings;
@@ -85,15 +92,15 @@ export class BackupLink {
   }
 
   #tick(): void {
-    if (!this.#child && !this.#restartDelay.isOver) return;
-    const child = this.#running();
+    if (!this.#child && !this.#restartDelay.isExpired) return;
+    const child = this.#ensureChild();
     // A backup tool may hold a lock on the server, and a hung process no longer enforces the lock timeout.
     const lockMs = this.#calls.size > 0 ? this.#start.server.backup_lock_timeout_ms : Infinity;
     if (child.isSilent && child.silentMs >= Math.min(HUNG_MS, lockMs)) child.kill("does not answer");
     this.#sendMember();
   }
 
-  #running(): Child<FromBackup, ToBackup> {
+  #ensureChild(): Child<FromBackup, ToBackup> {
     if (this.#isClosed) throw new Refusal("interrupted", "the agent is stopping");
     if (this.#child) return this.#child;
     const cwd = this.#start.server.state_directory ?? "/";
@@ -104,15 +111,15 @@ export class BackupLink {
         if (message.kind === "status") this.status = message;
         else this.#calls.get(message.id)?.(message);
       },
-      onClose: () => this.#exited(),
+      onClose: () => this.#onExit(),
     });
     this.#child.send({ kind: "start", ...this.#start });
     return this.#child;
   }
 
-  #exited(): void {
+  #onExit(): void {
     this.#child = null;
-    this.#restartDelay = new Deadline(this.health.noteExit());
+    this.#restartDelay = new Deadline(this.health.recordExit());
     const detail = "the backup process has exited: see the agent's log, and try again";
     for (const [id, receive] of this.#calls) receive({ kind: "failed", id, code: "interrupted", detail });
   }
@@ -132,7 +139,7 @@ function archivingPart({ phase, durable, live }: MemberState): ArchivingMember {
   };
 }
 
-function roleOf({ phase, durable, live: { view } }: MemberState): string {
+function computeRoleKey({ phase, durable, live: { view } }: MemberState): string {
   const { report, receiver, position } = view;
   const data = [
     durable.isDamaged,

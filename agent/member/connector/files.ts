@@ -1,7 +1,7 @@
 /** Reads the files named in `[connector]` on the connector's behalf, because its own account may not have access. */
 import { readFileSync } from "node:fs";
 import type { ConnectorFiles } from "../../connector/process/messages.ts";
-import { stampOf } from "../../os/files.ts";
+import { readFileStamp } from "../../os/files.ts";
 import { passwordFileFault } from "./password-file.ts";
 
 interface FileKeys {
@@ -29,11 +29,11 @@ export function connectorFiles(
     return undefined;
   };
   let files: ConnectorFiles = {};
-  let known = "";
+  let lastStamp = "";
   return () => {
-    const stamp = [keys.password_file, keys.server_ca_file].map((path) => path && stampOf(path)).join();
-    if (stamp === known && identity() === files.identity) return files;
-    known = stamp;
+    const stamp = [keys.password_file, keys.server_ca_file].map((path) => path && readFileStamp(path)).join();
+    if (stamp === lastStamp && identity() === files.identity) return files;
+    lastStamp = stamp;
     files = {
       passwords: keys.keep_sessions
         ? read("password_file", "is ignored: sessions that need it are not kept")

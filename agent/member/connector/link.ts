@@ -8,22 +8,25 @@ import type {
   ConnectorFiles,
   ConnectorStatus,
   FromConnector,
-  Start,
+  ConnectorStart,
   ToConnector,
 } from "../../connector/process/messages.ts";
 import { bootNowMs } from "../../os/clocks.ts";
 import { Deadline } from "../../os/deadline.ts";
 import { runsReplacedCode } from "../../os/replaced-code.ts";
 import { until } from "../../os/wait.ts";
-import { connectorPids, dialConnector } from "../../process/connector-sockets.ts";
-import { Child, type Connected, HUNG_MS, ProcessHealth } from "../child.ts";
-import { hostReport, NO_TOTALS, sumTotals, countersOf, zConnectorStatus } from "./report.ts";
+import { listConnectorPids, dialConnector } from "../../process/connector-sockets.ts";
+import { Child, type ChildHandle, HUNG_MS, ProcessHealth } from "../child.ts";
+import { hostReport, NO_TOTALS, sumTotals, computeCorrection, zConnectorStatus } from "./report.ts";
 import { spawnConnector } from "./spawn.ts";
 
 const TICK_MS = 1_000;
 const POLL_EVERY_MS = 5;
 
-export interface ConnectorLinkOptions extends Pick<Start, "build" | "dataservice" | "keys" | "stateDirectory"> {
+export interface ConnectorLinkOptions extends Pick<
+  ConnectorStart,
+  "build" | "dataservice" | "keys" | "stateDirectory"
+> {
   files: () => ConnectorFiles;
   /** Called when the connector needs routes, or has something to report. */
   pollSoon: () => void;
@@ -68,7 +71,7 @@ export class ConnectorLink {
 
   /** The status of the process with this agent's build. Null until it has tried to listen. */
   get status(): ConnectorStatus | null {
-    return this.#processes.find((each) => this.#isCurrent(each))?.status ?? null;
+    return this.#processes.find((connector) => this.#isCurrent(connector))?.status ?? null;
   }
 
   get moveTotals(): ConnectorStatus["moveTotals"] {
@@ -88,7 +91,7 @@ export class ConnectorLink {
     return until({ everyMs: POLL_EVERY_MS, deadline: new Deadline(timeoutMs) }, () => this.status);
   }
 
-  obey(orders: ConnectorOrders, isWatched: boolean): void {
+  applyOrders(orders: ConnectorOrders, isWatched: boolean): void {
     this.#orders = { kind: "orders", orders, isWatched };
     for (const { child } of this.#processes) child.send(this.#orders);
   }
@@ -97,20 +100,20 @@ export class ConnectorLink {
     this.sendFiles();
     const seq = ++this.#seq;
     const opens = routes.some((route) => route.service === "read-write" && route.target !== null && !route.hold);
-    for (const each of this.#processes) {
+    for (const connector of this.#processes) {
       // Replies to polls from before the spawn are skipped, because a new process cannot tell that they were
       // superseded.
-      if (sentBootMs < (each.spawnedBootMs ?? 0)) continue;
-      if (opens) each.openedSeq = seq;
-      each.child.send({ kind: "routes", seq, routes, sentBootMs });
+      if (sentBootMs < (connector.spawnedBootMs ?? 0)) continue;
+      if (opens) connector.openedSeq = seq;
+      connector.child.send({ kind: "routes", seq, routes, sentBootMs });
     }
   }
 
   sendFiles(): void {
     const files = this.#options.files();
-    for (const each of this.#processes) {
-      if (each.files !== files) each.child.send({ kind: "files", build: this.#options.build, files });
-      each.files = files;
+    for (const connector of this.#processes) {
+      if (connector.files !== files) connector.child.send({ kind: "files", build: this.#options.build, files });
+      connector.files = files;
     }
   }
 
@@ -146,18 +149,20 @@ export class ConnectorLink {
   }
 
   #needsProcess(): boolean {
-    return !this.#isClosed && this.#processes.every((each) => each.status !== null && !this.#isCurrent(each));
+    return (
+      !this.#isClosed && this.#processes.every((connector) => connector.status !== null && !this.#isCurrent(connector))
+    );
   }
 
   async #ensureRunning(): Promise<void> {
-    if (this.#isStarting || !this.#needsProcess() || !this.#restartDelay.isOver) return;
+    if (this.#isStarting || !this.#needsProcess() || !this.#restartDelay.isExpired) return;
     this.#isStarting = true;
     try {
       await this.#adoptRunning();
       if (this.#needsProcess()) await this.#spawn();
     } catch (error) {
       this.#options.log.error({ error: String(error) }, "the connector could not be started");
-      this.#restartDelay = new Deadline(this.health.noteExit());
+      this.#restartDelay = new Deadline(this.health.recordExit());
     } finally {
       this.#isStarting = false;
     }
@@ -165,7 +170,7 @@ export class ConnectorLink {
 
   async #adoptRunning(): Promise<void> {
     const { stateDirectory } = this.#options;
-    for (const pid of connectorPids(stateDirectory)) {
+    for (const pid of listConnectorPids(stateDirectory)) {
       if (this.#processes.some(({ child }) => child.pid === pid)) continue;
       const socket = await dialConnector(stateDirectory, pid);
       if (socket) this.#add({ pid, socket }, { kind: "agent" });
@@ -194,7 +199,7 @@ export class ConnectorLink {
     onSpawn(connected.pid);
   }
 
-  #add(connected: Connected, first: ToConnector): void {
+  #add(connected: ChildHandle, first: ToConnector): void {
     const { log, pollSoon } = this.#options;
     const child = new Child<FromConnector, ToConnector>(connected, {
       health: this.health,
@@ -226,9 +231,9 @@ export class ConnectorLink {
     const [before, status] = [from.status, zConnectorStatus.parse(message.status)];
     const { ports, listenError: complaint } = (from.status = status);
     // Counters restart at 0 with each agent, because it cannot know those of processes that exited before it started.
-    if (!before && from.spawnedBootMs === null) this.#exited = sumTotals([this.#exited, countersOf(status, -1)]);
+    if (!before && from.spawnedBootMs === null) this.#exited = sumTotals([this.#exited, computeCorrection(status, -1)]);
     if (complaint !== before?.listenError && this.#isCurrent(from)) {
-      this.health.lacksPort = complaint !== null;
+      this.health.isMissingPort = complaint !== null;
       if (complaint === null) log.info({ pid: from.child.pid, ...ports }, "the connector listens");
       else log.error({ complaint }, "the connector tries again to listen");
     }
@@ -238,15 +243,15 @@ export class ConnectorLink {
   }
 
   #remove(gone: ConnectorProcess): void {
-    this.#processes = this.#processes.filter((each) => each !== gone);
-    if (gone.status) this.#exited = sumTotals([this.#exited, countersOf(gone.status, 1)]);
+    this.#processes = this.#processes.filter((connector) => connector !== gone);
+    if (gone.status) this.#exited = sumTotals([this.#exited, computeCorrection(gone.status, 1)]);
     if (this.#isClosed || gone.isDrained) return;
     // An adopted process that never sent a status was already exiting. Its exit has been counted, or it happened
     // because there was no agent.
     if (gone.status || gone.spawnedBootMs !== null) {
       const lost = { pid: gone.child.pid, sessionsCut: gone.status?.report.active ?? 0 };
       this.#options.log.error(lost, "a connector has exited unexpectedly");
-      this.#restartDelay = new Deadline(this.health.noteExit());
+      this.#restartDelay = new Deadline(this.health.recordExit());
     }
     setTimeout(() => void this.#ensureRunning(), this.#restartDelay.remainingMs + POLL_EVERY_MS);
   }

@@ -4,17 +4,17 @@
 import { type AgentConfig, ConfigError } from "../../config/config.ts";
 import { moveToScope } from "../service/control-groups.ts";
 import type { LookupFunction } from "node:net";
-import { endsTls } from "./certificate/identity.ts";
+import { terminatesTls } from "./certificate/identity.ts";
 import { type CertificateOptions, ConnectorCertificate } from "./certificate/renewal.ts";
 import { requestCertificate, type Requester } from "./certificate/request.ts";
 import { connectorFiles } from "./files.ts";
 import { ConnectorLink, type ConnectorLinkOptions } from "./link.ts";
-import { buildOf } from "./spawn.ts";
+import { computeBuildId } from "./spawn.ts";
 
 /** Well below the lifetime of the proof under which an older connector keeps serving meanwhile. */
 const START_TIMEOUT_MS = 3_000;
 
-interface Options
+interface OpenConnectorOptions
   extends
     Pick<CertificateOptions, "mayWait" | "ending">,
     Pick<ConnectorLinkOptions, "keys" | "pollSoon" | "pollWithNews" | "log"> {
@@ -25,19 +25,19 @@ interface Options
 /** Unless `mayWait` is set, this waits until the connector listens, and throws a ConfigError if a port is taken. */
 export async function openConnector(
   config: AgentConfig,
-  { requester, lookup, ...options }: Options,
+  { requester, lookup, ...options }: OpenConnectorOptions,
 ): Promise<{ connector: ConnectorLink; certificate: ConnectorCertificate | undefined }> {
   const { dataservice, state_directory: stateDirectory, configured } = config;
   const { keys, log, mayWait } = options;
   const certify = (names: string[]) => requestCertificate(requester(), names, lookup);
-  const certificate = endsTls(config) ? new ConnectorCertificate({ ...options, config, certify }) : undefined;
+  const certificate = terminatesTls(config) ? new ConnectorCertificate({ ...options, config, certify }) : undefined;
   const connector = new ConnectorLink({
     ...options,
     dataservice,
     stateDirectory,
     // The token is part of the build because a connector remembers the highest epoch. A recreated dataservice has new
     // tokens, and its epochs restart at 1.
-    build: buildOf({ dataservice, keys, token: configured.token, uid: process.getuid?.() }),
+    build: computeBuildId({ dataservice, keys, token: configured.token, uid: process.getuid?.() }),
     files: connectorFiles(keys, log, () => certificate?.identity.pem),
     onSpawn: (pid) => moveToScope(pid, "connector", log),
   });

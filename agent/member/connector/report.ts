@@ -3,7 +3,7 @@
  * host. Spec: PROC-3
  */
 import * as z from "zod";
-import { MAX_FORECAST } from "#shared/domain/cut-forecast.ts";
+import { MAX_FORECAST_ENTRIES } from "#shared/domain/cut-forecast.ts";
 import type { SessionMoves } from "#shared/domain/kept-sessions.ts";
 import type { ConnectorReport } from "#shared/domain/messages.ts";
 import { zConnectorReport } from "#shared/protocol/wire.ts";
@@ -28,17 +28,17 @@ export interface ProcessView {
 }
 
 /** Counters that must not decrease when a process exits. */
-export interface Totals {
+export interface ConnectorTotals {
   report: Pick<ConnectorReport, "created" | "active" | "targets">;
   moveTotals: ConnectorStatus["moveTotals"];
 }
 
-export const NO_TOTALS: Totals = { report: { created: 0, active: 0, targets: [] }, moveTotals: null };
+export const NO_TOTALS: ConnectorTotals = { report: { created: 0, active: 0, targets: [] }, moveTotals: null };
 
-export function sumTotals(all: readonly Totals[]): Totals {
+export function sumTotals(all: readonly ConnectorTotals[]): ConnectorTotals {
   const reports = all.map(({ report }) => report);
   const moves = all.flatMap(({ moveTotals }) => moveTotals ?? []);
-  const targets = sumAlike(
+  const targets = sumGrouped(
     reports.flatMap((each) => each.targets),
     ["created", "active"],
   );
@@ -52,7 +52,7 @@ export function sumTotals(all: readonly Totals[]): Totals {
  * Returns a correction to the totals: `sign` 1 adds an exited process's counters, and -1 subtracts an adopted one's. An
  * adopted process's open sessions still count as created.
  */
-export function countersOf({ report, moveTotals: moves }: Totals, sign: 1 | -1): Totals {
+export function computeCorrection({ report, moveTotals: moves }: ConnectorTotals, sign: 1 | -1): ConnectorTotals {
   const change = ({ created, active }: { created: number; active: number }): number =>
     sign === 1 ? created : active - created;
   return {
@@ -69,7 +69,7 @@ export function countersOf({ report, moveTotals: moves }: Totals, sign: 1 | -1):
 }
 
 /** `processes` are ordered oldest first. `exited` has the totals of the processes that are gone. */
-export function hostReport(processes: readonly ProcessView[], exited: Totals): ConnectorReport {
+export function hostReport(processes: readonly ProcessView[], exited: ConnectorTotals): ConnectorReport {
   const statuses = processes.flatMap(({ status }) => status ?? []);
   // While the ports are being handed over, the old process reports for the new one.
   const isHandingOver = processes.some(({ status, isSilent }) => status === null && !isSilent);
@@ -91,20 +91,20 @@ function servingPart(
   processes: readonly ProcessView[],
   reports: ConnectorReport[],
 ): Pick<ConnectorReport, "state" | "sessions" | "forecast"> {
-  const mayLetIn = ({ status, isSilent, openedSeq }: ProcessView): boolean =>
+  const mayAdmitWriters = ({ status, isSilent, openedSeq }: ProcessView): boolean =>
     status === null ||
     isSilent ||
     status.report.state === "online" ||
     (status.report.state === "on-hold" && status.seq < openedSeq);
   const sessions = sumSessions(reports);
-  const wouldCut = sumAlike(
+  const wouldCut = sumGrouped(
     reports.flatMap(({ forecast }) => forecast?.wouldCut ?? []),
     ["count"],
   );
   return {
-    state: own.state !== "online" && processes.some(mayLetIn) ? "online" : own.state,
+    state: own.state !== "online" && processes.some(mayAdmitWriters) ? "online" : own.state,
     ...(sessions && { sessions }),
-    ...(own.forecast && { forecast: { ...own.forecast, wouldCut: wouldCut.slice(0, MAX_FORECAST) } }),
+    ...(own.forecast && { forecast: { ...own.forecast, wouldCut: wouldCut.slice(0, MAX_FORECAST_ENTRIES) } }),
   };
 }
 
@@ -126,7 +126,7 @@ function sumSessions(reports: ConnectorReport[]): SessionMoves | null {
 
 function sumMoves(all: Pick<SessionMoves, "moved" | "cut">[]): Pick<SessionMoves, "moved" | "cut"> {
   const cuts = all.flatMap(({ cut }) => cut);
-  return { moved: sum(all, "moved"), cut: sumAlike(cuts, ["count"]) };
+  return { moved: sum(all, "moved"), cut: sumGrouped(cuts, ["count"]) };
 }
 
 function sum<K extends string>(rows: Record<K, number>[], key: K): number {
@@ -134,7 +134,7 @@ function sum<K extends string>(rows: Record<K, number>[], key: K): number {
 }
 
 /** Groups the rows by their string fields, and sums `keys` within each group. */
-function sumAlike<K extends string, Row extends Record<K, number>>(rows: Row[], keys: K[]): Row[] {
+function sumGrouped<K extends string, Row extends Record<K, number>>(rows: Row[], keys: K[]): Row[] {
   const joined = new Map<string, Row>();
   for (const row of rows) {
     const name = Object.values(row)

@@ -3,10 +3,10 @@ import { createHash } from "node:crypto";
 import { readFileSync } from "node:fs";
 import { fileURLToPath } from "node:url";
 import type { Logger } from "pino";
-import type { Greeting } from "../../connector/process/messages.ts";
+import type { ConnectorGreeting } from "../../connector/process/messages.ts";
 import { withOomScore } from "../../os/priority.ts";
 import { dialConnector } from "../../process/connector-sockets.ts";
-import { type Connected, spawnChild } from "../child.ts";
+import { type ChildHandle, spawnChild } from "../child.ts";
 
 const IS_SOURCE = import.meta.url.endsWith(".ts");
 const PROGRAM = fileURLToPath(new URL(IS_SOURCE ? "../../connector/main.ts" : "connector.cjs", import.meta.url));
@@ -16,7 +16,7 @@ const PREDECESSOR_DESCRIPTOR = 4;
 const FIRST_SYSTEMD_DESCRIPTOR = 3;
 
 /** Returns a hash that changes with the program, the Node version and `configuration`. */
-export function buildOf(configuration: object): string {
+export function computeBuildId(configuration: object): string {
   const hash = createHash("sha256").update(readFileSync(PROGRAM));
   return hash.update(JSON.stringify([PROGRAM, process.version, configuration])).digest("hex");
 }
@@ -28,14 +28,14 @@ export function buildOf(configuration: object): string {
 export async function spawnConnector(
   { stateDirectory, host, predecessor }: { stateDirectory: string; host: string; predecessor: number | undefined },
   log: Logger,
-): Promise<Connected & { systemdSockets: number[] }> {
+): Promise<ChildHandle & { systemdSockets: number[] }> {
   const env = Object.fromEntries(Object.entries(process.env).filter(([name]) => INHERITED_VARIABLES.test(name)));
   const count = process.env["LISTEN_PID"] === String(process.pid) ? Number(process.env["LISTEN_FDS"]) : 0;
   const descriptorsFrom = (first: number) => Array.from({ length: count }, (_, index) => first + index);
   const channel = predecessor === undefined ? null : await dialConnector(stateDirectory, predecessor);
   // Nothing is awaited from here on, so this process never reads the response, which is meant for the new connector.
   try {
-    channel?.write(`${JSON.stringify({ kind: "pass-ports", host } satisfies Greeting)}\n`);
+    channel?.write(`${JSON.stringify({ kind: "pass-ports", host } satisfies ConnectorGreeting)}\n`);
     if (channel) env["NODE_CHANNEL_FD"] = String(PREDECESSOR_DESCRIPTOR);
     const inherited = [channel ?? ("ignore" as const), ...descriptorsFrom(FIRST_SYSTEMD_DESCRIPTOR)];
     // The connector's memory grows with its clients. If it inherited the agent's OOM score, the kernel would kill a

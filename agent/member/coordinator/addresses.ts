@@ -5,13 +5,13 @@
  */
 import { join } from "node:path";
 import * as z from "zod";
-import type { Address, Coordinators } from "#shared/domain/standby.ts";
+import type { CoordinatorAddress, Coordinators } from "#shared/domain/standby.ts";
 import { readIfExists } from "#shared/io/read-file.ts";
-import { addressOf, mayFollow } from "#shared/net/way.ts";
+import { formatBaseUrl, isSafeReferral } from "#shared/net/way.ts";
 import { zAddress, zCoordinators } from "#shared/protocol/wire.ts";
 import type { AgentConfig } from "../../config/config.ts";
 import { writeDurably } from "../../os/files.ts";
-import { renewedCa } from "#shared/net/certificates.ts";
+import { applyCaRotation } from "#shared/net/certificates.ts";
 
 const zKnown = z.strictObject({
   format: z.literal(1),
@@ -21,7 +21,7 @@ const zKnown = z.strictObject({
   current: zAddress,
   named: zCoordinators.nullable(),
 });
-type Known = z.infer<typeof zKnown>;
+type KnownCoordinators = z.infer<typeof zKnown>;
 
 export type AddressesConfig = Pick<AgentConfig, "coordinator" | "ca" | "state_directory"> &
   Partial<Pick<AgentConfig, "rotated">>;
@@ -30,24 +30,24 @@ export class Addresses {
   readonly #path: string;
   readonly #config: AddressesConfig;
   readonly #configuredUrl: string;
-  readonly #onTrouble: (complaint: string) => void;
-  #known: Known;
-  #stored: Known;
+  readonly #onProblem: (message: string) => void;
+  #known: KnownCoordinators;
+  #stored: KnownCoordinators;
   /** An address named in a refusal. Refusals are unsigned, so it is stored only after it has replied. */
-  #referred: Address | null = null;
-  #all: readonly Address[] | null = null;
+  #referred: CoordinatorAddress | null = null;
+  #all: readonly CoordinatorAddress[] | null = null;
 
-  constructor(config: AddressesConfig, onTrouble: (complaint: string) => void = () => {}) {
+  constructor(config: AddressesConfig, onProblem: (message: string) => void = () => {}) {
     this.#path = join(config.state_directory, "coordinators.json");
     this.#config = config;
-    this.#configuredUrl = addressOf(new URL(config.coordinator));
-    this.#onTrouble = onTrouble;
+    this.#configuredUrl = formatBaseUrl(new URL(config.coordinator));
+    this.#onProblem = onProblem;
     const [stored, configured] = [this.#read(), this.#configured.url];
     const first = { format: 1, configured, current: this.#configured, named: null } as const;
     this.#known = this.#stored = stored?.configured === configured ? stored : first;
   }
 
-  get #configured(): Address {
+  get #configured(): CoordinatorAddress {
     return { url: this.#configuredUrl, ca: this.#config.ca ?? null };
   }
 
@@ -56,18 +56,18 @@ export class Addresses {
     this.#all = null;
   }
 
-  get current(): Address {
+  get current(): CoordinatorAddress {
     return this.#trusted(this.#known.current);
   }
 
   /** The coordinator and its standby, or an empty list if there is no standby. */
-  get pair(): Address[] {
+  get pair(): CoordinatorAddress[] {
     const addresses = this.#known.named?.addresses ?? [];
     return addresses.length > 1 ? addresses.map((address) => this.#trusted(address)) : [];
   }
 
   /** All known addresses, the current one first. Returns the same array until an address changes. */
-  get all(): readonly Address[] {
+  get all(): readonly CoordinatorAddress[] {
     return (this.#all ??= this.#list());
   }
 
@@ -76,7 +76,7 @@ export class Addresses {
     return this.#stored.named?.id;
   }
 
-  refer(address: Address): void {
+  refer(address: CoordinatorAddress): void {
     if (this.all.some(({ url }) => url === address.url) || !this.#isAllowed(address)) return;
     this.#referred = address;
     this.#all = null;
@@ -86,24 +86,24 @@ export class Addresses {
    * Records that `current` has replied, along with the coordinators that its reply named, if any. Never throws.
    * Spec: STANDBY-4
    */
-  learn(current: Address, named: Coordinators | undefined): void {
-    const isNews = named?.addresses.every((address) => this.#isAllowed(address)) === true;
-    const isSame = !isNews && current.url === this.#known.current.url;
+  learn(current: CoordinatorAddress, named: Coordinators | undefined): void {
+    const hasNewList = named?.addresses.every((address) => this.#isAllowed(address)) === true;
+    const isSame = !hasNewList && current.url === this.#known.current.url;
     if (!isSame || this.#referred) this.#all = null;
     this.#referred = null;
     if (isSame) return;
-    this.#known = { ...this.#known, current, ...(isNews && { named }) };
+    this.#known = { ...this.#known, current, ...(hasNewList && { named }) };
     try {
       writeDurably(this.#path, `${JSON.stringify(this.#known)}\n`);
       this.#stored = this.#known;
     } catch (error) {
-      this.#onTrouble(
+      this.#onProblem(
         `${this.#path} cannot be written (${(error as NodeJS.ErrnoException).code}): make its directory writable`,
       );
     }
   }
 
-  #list(): Address[] {
+  #list(): CoordinatorAddress[] {
     const all = [
       this.current,
       ...this.pair,
@@ -114,31 +114,33 @@ export class Addresses {
   }
 
   /** Returns the address with the CA to trust for it. The configured address always uses `ca_file`. */
-  #trusted(address: Address): Address {
+  #trusted(address: CoordinatorAddress): CoordinatorAddress {
     if (address.url === this.#configuredUrl) return this.#configured;
     const trust = this.#config.rotated?.trust;
-    return trust && address.ca !== null ? { ...address, ca: renewedCa(address.ca, trust) } : address;
+    return trust && address.ca !== null ? { ...address, ca: applyCaRotation(address.ca, trust) } : address;
   }
 
-  #isAllowed({ url }: Address): boolean {
-    if (mayFollow(this.#configured.url, url)) return true;
-    this.#onTrouble(`the coordinator at ${url} is not polled, because it has no TLS: set it up with --tls`);
+  #isAllowed({ url }: CoordinatorAddress): boolean {
+    if (isSafeReferral(this.#configured.url, url)) return true;
+    this.#onProblem(`the coordinator at ${url} is not polled, because it has no TLS: set it up with --tls`);
     return false;
   }
 
-  #read(): Known | null {
+  #read(): KnownCoordinators | null {
     try {
       const text = readIfExists(this.#path);
       return text === null ? null : zKnown.parse(JSON.parse(text));
     } catch (error) {
       const why = (error as NodeJS.ErrnoException).code ?? "damaged or of another format";
-      this.#onTrouble(`${this.#path} cannot be read (${why}): continuing with the configured coordinator`);
+      this.#onProblem(`${this.#path} cannot be read (${why}): continuing with the configured coordinator`);
       return null;
     }
   }
 }
 
 /** Returns the configuration as if it named the coordinator at this address. */
-export function configuredFor<Config extends AddressesConfig>(config: Config, { url, ca }: Address): Config {
-  return url === addressOf(new URL(config.coordinator)) ? config : { ...config, coordinator: url, ca: ca ?? undefined };
+export function configuredFor<Config extends AddressesConfig>(config: Config, { url, ca }: CoordinatorAddress): Config {
+  return url === formatBaseUrl(new URL(config.coordinator))
+    ? config
+    : { ...config, coordinator: url, ca: ca ?? undefined };
 }

@@ -1,9 +1,9 @@
 /** Tells the coordinator what this host is doing, outside its polls. */
 import { USER_AGENT } from "#shared/domain/version.ts";
-import { fetchBy, wayTo } from "#shared/net/way.ts";
+import { fetchFrom, createHttpTarget } from "#shared/net/way.ts";
 import type { AgentConfig } from "../../config/config.ts";
 import { Addresses, configuredFor } from "./addresses.ts";
-import { detailOf } from "./failures.ts";
+import { describeFailure } from "./failures.ts";
 
 /** Returns null on success, or the reason why the coordinator did not record the announcement. */
 export async function announce(
@@ -11,9 +11,9 @@ export async function announce(
   what: "restart" | "joining",
   timeoutMs: number,
 ): Promise<string | null> {
-  const asked = configuredFor(config, new Addresses(config).current);
-  const why = await fetchBy(
-    wayTo(asked.coordinator, asked),
+  const target = configuredFor(config, new Addresses(config).current);
+  const why = await fetchFrom(
+    createHttpTarget(target.coordinator, target),
     `v1/dataservices/${config.dataservice}/hosts/${config.host}/${what}`,
     {
       method: "POST",
@@ -21,11 +21,14 @@ export async function announce(
       redirect: "manual",
       signal: AbortSignal.timeout(timeoutMs),
     },
-  ).then(refusalIn, (error: unknown) => `does not answer (${detailOf((error as Error | null)?.cause ?? error)})`);
-  return why === null ? null : `${asked.coordinator} ${why}`;
+  ).then(
+    readRefusal,
+    (error: unknown) => `does not answer (${describeFailure((error as Error | null)?.cause ?? error)})`,
+  );
+  return why === null ? null : `${target.coordinator} ${why}`;
 }
 
-async function refusalIn(response: Response): Promise<string | null> {
+async function readRefusal(response: Response): Promise<string | null> {
   const { code, detail = "" } = (await response.json().catch(() => ({}))) as { code?: string; detail?: string };
   if (response.ok) return null;
   return code === "not-found"

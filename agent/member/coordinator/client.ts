@@ -9,23 +9,34 @@ import { request as httpsRequest } from "node:https";
 import type { LookupFunction } from "node:net";
 import { urlToHttpOptions } from "node:url";
 import { LATE_REPLY_TIMEOUT_MS } from "#shared/core/shell/ports.ts";
-import { accountLimitIn } from "#shared/domain/account-limit.ts";
+import { detectAccountLimit } from "#shared/domain/account-limit.ts";
 import type { Poll, Reply } from "#shared/domain/messages.ts";
 import { OLDEST_PROTOCOL_VERSION, PROTOCOL_VERSION, USER_AGENT } from "#shared/domain/version.ts";
-import { agentFor, secure, urlOf, wayTo, type Way, type WayOptions } from "#shared/net/way.ts";
-import { REPLY_SIGNATURE_HEADER, signedFenceOrder, signedPartOf } from "#shared/protocol/reply-signature.ts";
+import {
+  createHttpAgent,
+  startTlsClient,
+  resolveApiUrl,
+  createHttpTarget,
+  type HttpTarget,
+  type HttpTargetOptions,
+} from "#shared/net/way.ts";
+import {
+  REPLY_SIGNATURE_HEADER,
+  buildSignedFenceOrderText,
+  buildSignedReplyText,
+} from "#shared/protocol/reply-signature.ts";
 import { zAddress, zReply } from "#shared/protocol/wire.ts";
 import { Deadline } from "../../os/deadline.ts";
-import { giveUpAfter, settleAtTheEnd } from "../peer/asking.ts";
+import { giveUpAfter, rejectOnClose } from "../peer/asking.ts";
 import type { Detour } from "../peer/channel.ts";
-import { BadAnswer, causeOf, detailOf, type PollOutcome } from "./failures.ts";
+import { BadAnswer, classifyFailure, describeFailure, type PollOutcome } from "./failures.ts";
 import { readBody } from "../read-body.ts";
 
 /** Receives a reply that arrived after its poll's timeout. */
 export type OnLate = (outcome: Extract<PollOutcome, { kind: "reply" }>) => void;
 
 /** A raw HTTP response, not yet validated. */
-interface Answer {
+interface RawPollResponse {
   status: number;
   body: string;
   /** The reply signature header, if present. */
@@ -34,26 +45,26 @@ interface Answer {
   location: string | undefined;
 }
 
-interface Asked {
+interface PollRequest {
   poll: Poll;
   text: string;
 }
 
 const MAX_REPLY_BYTES = 1_048_576;
 /** The timeout is multiplied by this on a new connection, because TCP and TLS add two round trips. */
-const NEW_CONNECTION_TIMES = 2;
+const NEW_CONNECTION_FACTOR = 2;
 
 export class CoordinatorClient {
-  readonly #way: Way;
+  readonly #route: HttpTarget;
   readonly #address: RequestOptions;
   readonly #token: string;
   readonly #timeoutMs: number;
   readonly #agent: Agent;
-  readonly #ways = new Ways();
+  readonly #chooser = new ReplyChooser();
   #isDetoured = false;
 
   constructor(
-    options: WayOptions & {
+    options: HttpTargetOptions & {
       coordinator: string;
       dataservice: string;
       token: string;
@@ -62,14 +73,14 @@ export class CoordinatorClient {
       lookup?: LookupFunction;
     },
   ) {
-    this.#way = wayTo(options.coordinator, options);
-    this.#address = urlToHttpOptions(urlOf(this.#way, `v1/dataservices/${options.dataservice}/poll`));
+    this.#route = createHttpTarget(options.coordinator, options);
+    this.#address = urlToHttpOptions(resolveApiUrl(this.#route, `v1/dataservices/${options.dataservice}/poll`));
     this.#token = options.token;
     this.#timeoutMs = options.timeoutMs;
-    const keep = { keepAlive: true, maxFreeSockets: 2, noDelay: true, lookup: options.lookup };
+    const agentOptions = { keepAlive: true, maxFreeSockets: 2, noDelay: true, lookup: options.lookup };
     // Slightly shorter than the poll's timeout, so that the error can name an unresponsive proxy.
-    const connectMs = Math.floor(options.timeoutMs * NEW_CONNECTION_TIMES * 0.9);
-    this.#agent = agentFor(this.#way, { ...keep, connectMs });
+    const connectMs = Math.floor(options.timeoutMs * NEW_CONNECTION_FACTOR * 0.9);
+    this.#agent = createHttpAgent(this.#route, { ...agentOptions, connectMs });
   }
 
   /**
@@ -78,13 +89,13 @@ export class CoordinatorClient {
    * stays open after that. Spec: POLL-3, ALONE-5
    */
   async poll(poll: Poll, detours: readonly Detour[] = [], onLate?: OnLate): Promise<PollOutcome> {
-    const asked = { poll, text: JSON.stringify(poll) };
-    const direct = onLate ? this.#pollPatiently(asked, onLate) : this.#pollOn(asked, null);
-    const chosen = await this.#ways.choose([direct, ...detours.map((way) => this.#pollOn(asked, way))]);
+    const pollRequest = { poll, text: JSON.stringify(poll) };
+    const direct = onLate ? this.#pollAllowingLate(pollRequest, onLate) : this.#pollOn(pollRequest, null);
+    const chosen = await this.#chooser.choose([direct, ...detours.map((path) => this.#pollOn(pollRequest, path))]);
     if (chosen.outcome.kind !== "reply") return chosen.outcome;
     this.#isDetoured = chosen.index > 0;
     // If the direct request gets an equally good reply, the detour was merely faster and is not needed.
-    void direct.then((outcome) => (this.#isDetoured &&= rankOf({ outcome, index: 0 }) < rankOf(chosen)));
+    void direct.then((outcome) => (this.#isDetoured &&= getRank({ outcome, index: 0 }) < getRank(chosen)));
     return chosen.outcome;
   }
 
@@ -97,7 +108,7 @@ export class CoordinatorClient {
    * Resolves at the timeout but keeps the request open. The next poll must not wait for a connection that may be dead,
    * and a slow coordinator's reply must not be lost.
    */
-  #pollPatiently(asked: Asked, onLate: OnLate): Promise<PollOutcome> {
+  #pollAllowingLate(pollRequest: PollRequest, onLate: OnLate): Promise<PollOutcome> {
     const timeoutMs = this.#timeoutOn(null);
     return new Promise((resolve) => {
       let isLate = false;
@@ -105,7 +116,7 @@ export class CoordinatorClient {
         isLate = true;
         resolve({ kind: "unreachable", cause: "timeout", detail: "no whole answer in time" });
       }, timeoutMs);
-      void this.#pollOn(asked, null, Math.max(timeoutMs, LATE_REPLY_TIMEOUT_MS)).then((outcome) => {
+      void this.#pollOn(pollRequest, null, Math.max(timeoutMs, LATE_REPLY_TIMEOUT_MS)).then((outcome) => {
         clearTimeout(timer);
         return isLate && outcome.kind === "reply" ? onLate({ ...outcome, isLate: true }) : resolve(outcome);
       });
@@ -114,16 +125,20 @@ export class CoordinatorClient {
 
   #timeoutOn(detour: Detour | null): number {
     const isConnected = detour === null && Object.keys(this.#agent.freeSockets).length > 0;
-    return this.#timeoutMs * (isConnected ? 1 : NEW_CONNECTION_TIMES);
+    return this.#timeoutMs * (isConnected ? 1 : NEW_CONNECTION_FACTOR);
   }
 
-  async #pollOn(asked: Asked, detour: Detour | null, timeoutMs = this.#timeoutOn(detour)): Promise<PollOutcome> {
+  async #pollOn(
+    pollRequest: PollRequest,
+    detour: Detour | null,
+    timeoutMs = this.#timeoutOn(detour),
+  ): Promise<PollOutcome> {
     try {
-      const answer = await this.#post(asked.text, detour, timeoutMs);
-      if (answer.status !== 200) return refusalOf(answer, { ...asked, token: this.#token });
-      return { kind: "reply", reply: replyOf(answer, { ...asked, token: this.#token }) };
+      const response = await this.#post(pollRequest.text, detour, timeoutMs);
+      if (response.status !== 200) return parseRefusal(response, { ...pollRequest, token: this.#token });
+      return { kind: "reply", reply: parseReply(response, { ...pollRequest, token: this.#token }) };
     } catch (error) {
-      return { kind: "unreachable", cause: causeOf(error), detail: detailOf(error) };
+      return { kind: "unreachable", cause: classifyFailure(error), detail: describeFailure(error) };
     }
   }
 
@@ -131,8 +146,8 @@ export class CoordinatorClient {
     this.#agent.destroy();
   }
 
-  async #post(text: string, detour: Detour | null, timeoutMs: number): Promise<Answer> {
-    const isSecure = this.#way.url.protocol === "https:";
+  async #post(text: string, detour: Detour | null, timeoutMs: number): Promise<RawPollResponse> {
+    const isSecure = this.#route.url.protocol === "https:";
     const send = isSecure ? httpsRequest : httpRequest;
     const headers = {
       authorization: `Bearer ${this.#token}`,
@@ -143,29 +158,29 @@ export class CoordinatorClient {
     const deadline = new Deadline(timeoutMs);
     // The peer only relays bytes. TLS runs end to end to the coordinator, so the peer cannot read them.
     const socket = detour ? await detour(AbortSignal.timeout(timeoutMs)) : null;
-    const way =
+    const transport =
       socket === null
         ? { agent: this.#agent }
-        : { createConnection: () => (isSecure ? secure(socket, this.#way) : socket) };
+        : { createConnection: () => (isSecure ? startTlsClient(socket, this.#route) : socket) };
     return new Promise((resolve, reject) => {
-      const request = send({ ...this.#address, method: "POST", ...way, headers }, (response) => {
+      const request = send({ ...this.#address, method: "POST", ...transport, headers }, (response) => {
         readBody(response, MAX_REPLY_BYTES)
           .then((body) => {
             if (body === null) throw new BadAnswer("too-large", `more than ${MAX_REPLY_BYTES} bytes`);
             socket?.destroy();
-            return resolve(answerOf(response, body));
+            return resolve(toRawResponse(response, body));
           })
           .catch(reject);
       });
       // No upgrade was requested, so the upgraded connection is closed without reading from it.
       request.on("upgrade", (response, upgraded) => {
         upgraded.destroy();
-        resolve(answerOf(response, ""));
+        resolve(toRawResponse(response, ""));
       });
       request.on("error", reject);
       giveUpAfter(request, deadline.remainingMs, reject);
       // A connection can end without an error event, and the agent sends no other poll until this one settles.
-      settleAtTheEnd(request, (error) => {
+      rejectOnClose(request, (error) => {
         socket?.destroy();
         reject(new BadAnswer("hung-up", error.message));
       });
@@ -175,7 +190,7 @@ export class CoordinatorClient {
 }
 
 /** The outcome of a poll on one path, and the index of that path. */
-interface Arrival {
+interface PathOutcome {
   outcome: PollOutcome;
   index: number;
 }
@@ -185,37 +200,37 @@ interface Arrival {
  * and a nearby one must not hide one with a higher installation number. So even a reply that lost the race raises the
  * number that the next poll waits for. Spec: ALONE-5, ONE-2
  */
-export class Ways {
+export class ReplyChooser {
   #highest = 0;
 
   /**
    * Returns the first reply from the highest installation that still replies. If none replies, returns the first path's
    * outcome.
    */
-  async choose(ways: readonly Promise<PollOutcome>[]): Promise<Arrival> {
-    const arrivals = ways.map(async (way, index) => ({ outcome: await way, index }));
+  async choose(paths: readonly Promise<PollOutcome>[]): Promise<PathOutcome> {
+    const arrivals = paths.map(async (path, index) => ({ outcome: await path, index }));
     try {
       return await Promise.any(arrivals.map(async (arrival) => this.#unlessOutranked(await arrival)));
     } catch {
-      const best = (await Promise.all(arrivals)).reduce((a, b) => (rankOf(b) > rankOf(a) ? b : a));
-      this.#highest = Math.max(0, rankOf(best));
+      const best = (await Promise.all(arrivals)).reduce((a, b) => (getRank(b) > getRank(a) ? b : a));
+      this.#highest = Math.max(0, getRank(best));
       return best;
     }
   }
 
-  #unlessOutranked(arrival: Arrival): Arrival {
-    if (rankOf(arrival) < this.#highest) throw new Error("outranked");
-    this.#highest = rankOf(arrival);
+  #unlessOutranked(arrival: PathOutcome): PathOutcome {
+    if (getRank(arrival) < this.#highest) throw new Error("outranked");
+    this.#highest = getRank(arrival);
     return arrival;
   }
 }
 
 /** Returns the number of the installation that replied, or -1 if there was no reply. */
-function rankOf({ outcome }: Arrival): number {
+function getRank({ outcome }: PathOutcome): number {
   return outcome.kind === "reply" ? (outcome.reply.installation?.number ?? 0) : -1;
 }
 
-function answerOf({ statusCode = 0, headers }: IncomingMessage, body: string): Answer {
+function toRawResponse({ statusCode = 0, headers }: IncomingMessage, body: string): RawPollResponse {
   const signature = headers[REPLY_SIGNATURE_HEADER];
   return {
     status: statusCode,
@@ -229,8 +244,8 @@ function answerOf({ statusCode = 0, headers }: IncomingMessage, body: string): A
  * Parses and verifies the reply. Throws a BadAnswer if the response is not a valid reply to this poll.
  * Spec: POLL-3, POLL-5
  */
-function replyOf(
-  { body, signature }: Answer,
+function parseReply(
+  { body, signature }: RawPollResponse,
   { poll, text, token }: { poll: Poll; text: string; token: string },
 ): Reply {
   const { success, data: reply } = zReply.safeParse(parseJson(body));
@@ -241,7 +256,7 @@ function replyOf(
   if (reply.answersSeq !== poll.seq) {
     throw new BadAnswer("other-poll", `it answers poll ${reply.answersSeq}, and this was ${poll.seq}`);
   }
-  if (!isSignedWith(token, signedPartOf(text, body), signature)) {
+  if (!isSignedWith(token, buildSignedReplyText(text, body), signature)) {
     throw new BadAnswer("unsigned", signature === undefined ? "no signature" : "the signature is not of this answer");
   }
   return reply;
@@ -249,20 +264,24 @@ function replyOf(
 
 /** Spec: NET-1 */
 function isSignedWith(token: string, signed: string, signature: string | undefined): boolean {
-  const due = createHmac("sha256", token).update(signed).digest();
+  const expected = createHmac("sha256", token).update(signed).digest();
   const given = Buffer.from(signature ?? "", "base64url");
-  return given.length === due.length && timingSafeEqual(given, due);
+  return given.length === expected.length && timingSafeEqual(given, expected);
 }
 
 /**
  * Classifies a response other than 200. The coordinator's own refusals carry a `code`, while other responses have only
  * a status. Spec: POLL-5
  */
-function refusalOf({ status, body, location }: Answer, { text, token }: { text: string; token: string }): PollOutcome {
+function parseRefusal(
+  { status, body, location }: RawPollResponse,
+  { text, token }: { text: string; token: string },
+): PollOutcome {
   const { code, detail, coordinator: named, fenceOrder } = (parseJson(body) ?? {}) as Record<string, unknown>;
   if (typeof code === "string") {
     const coordinator = named === undefined ? undefined : zAddress.safeParse(named).data;
-    const mustFence = typeof fenceOrder === "string" && isSignedWith(token, signedFenceOrder(text), fenceOrder);
+    const mustFence =
+      typeof fenceOrder === "string" && isSignedWith(token, buildSignedFenceOrderText(text), fenceOrder);
     return {
       kind: "problem",
       status,
@@ -275,7 +294,7 @@ function refusalOf({ status, body, location }: Answer, { text, token }: { text: 
   if (location !== undefined) {
     return { kind: "unreachable", cause: "redirected", detail: `HTTP ${status} to ${location}` };
   }
-  const limit = accountLimitIn(body);
+  const limit = detectAccountLimit(body);
   if (limit !== null) return { kind: "unreachable", cause: "account-limit", detail: limit };
   return { kind: "unreachable", cause: "status", detail: `HTTP ${status}` };
 }

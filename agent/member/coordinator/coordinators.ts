@@ -2,16 +2,16 @@
 import type { LookupFunction } from "node:net";
 import type { Logger } from "pino";
 import type { Poll } from "#shared/domain/messages.ts";
-import type { Address } from "#shared/domain/standby.ts";
+import type { CoordinatorAddress } from "#shared/domain/standby.ts";
 import type { AgentConfig } from "../../config/config.ts";
 import type { Detour } from "../peer/channel.ts";
-import { tellOfChange } from "../../process/log.ts";
+import { skipRepeats } from "../../process/log.ts";
 import { Addresses, configuredFor } from "./addresses.ts";
-import { CoordinatorClient, type OnLate, Ways } from "./client.ts";
+import { CoordinatorClient, type OnLate, ReplyChooser } from "./client.ts";
 import type { PollOutcome } from "./failures.ts";
 
-interface Reached {
-  address: Address;
+interface AddressedClient {
+  address: CoordinatorAddress;
   token: string;
   client: CoordinatorClient;
 }
@@ -21,13 +21,13 @@ export class CoordinatorClients {
   readonly #config: AgentConfig;
   readonly #lookup: LookupFunction;
   readonly #log: Logger;
-  readonly #ways = new Ways();
-  #open: readonly Reached[] = [];
+  readonly #chooser = new ReplyChooser();
+  #open: readonly AddressedClient[] = [];
   /** The address list from which `#open` was built. */
-  #listed: readonly Address[] = [];
+  #listed: readonly CoordinatorAddress[] = [];
 
   constructor(config: AgentConfig, lookup: LookupFunction, log: Logger) {
-    const warn = tellOfChange((complaint) => log.warn(complaint));
+    const warn = skipRepeats((message) => log.warn(message));
     this.addresses = new Addresses(config, warn);
     this.#config = config;
     this.#lookup = lookup;
@@ -41,11 +41,11 @@ export class CoordinatorClients {
 
   /** Returns one reply. If none arrives, returns the outcome of the poll at the current coordinator. Spec: STANDBY-4 */
   async poll(poll: Poll, detours: readonly Detour[] = [], onLate?: OnLate): Promise<PollOutcome> {
-    const asked = this.#clients().slice(0, poll.unansweredMs === undefined ? 1 : undefined);
-    const { outcome, index } = await this.#ways.choose(
-      asked.map(({ client }, place) => this.#pollAt(client, poll, place === 0 ? detours : [], onLate)),
+    const targets = this.#clients().slice(0, poll.unansweredMs === undefined ? 1 : undefined);
+    const { outcome, index } = await this.#chooser.choose(
+      targets.map(({ client }, position) => this.#pollAt(client, poll, position === 0 ? detours : [], onLate)),
     );
-    const replied = asked[index]?.address;
+    const replied = targets[index]?.address;
     if (outcome.kind !== "reply" || !replied) return outcome;
     if (index > 0) this.#log.info(`polling the coordinator at ${replied.url} from now on`);
     this.addresses.learn(replied, outcome.reply.coordinators);
@@ -68,7 +68,7 @@ export class CoordinatorClients {
   }
 
   /** Returns one client for each known address, in order. An address that is still known keeps its connection. */
-  #clients(): readonly Reached[] {
+  #clients(): readonly AddressedClient[] {
     const { all } = this.addresses;
     if (all === this.#listed) return this.#open;
     const before = this.#open;
@@ -78,13 +78,13 @@ export class CoordinatorClients {
         before.find(
           (each) =>
             each.address.url === address.url && each.address.ca === address.ca && each.token === this.#config.token,
-        ) ?? this.#reach(address),
+        ) ?? this.#createClient(address),
     );
     for (const each of before) if (!this.#open.includes(each)) each.client.close();
     return this.#open;
   }
 
-  #reach(address: Address): Reached {
+  #createClient(address: CoordinatorAddress): AddressedClient {
     const options = { ...configuredFor(this.#config, address), timeoutMs: this.#config.poll_timeout_ms };
     return { address, token: options.token, client: new CoordinatorClient({ ...options, lookup: this.#lookup }) };
   }

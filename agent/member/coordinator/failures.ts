@@ -8,7 +8,7 @@ import type { Logger } from "pino";
 import { ACCOUNT_LIMIT_REMEDY } from "#shared/domain/account-limit.ts";
 import { isUnknownIssuer } from "#shared/net/certificates.ts";
 import type { Reply } from "#shared/domain/messages.ts";
-import type { Address } from "#shared/domain/standby.ts";
+import type { CoordinatorAddress } from "#shared/domain/standby.ts";
 
 /** `means` completes the sentence "the coordinator is unreachable: ...". `remedy` is what to check first. */
 export interface Explanation {
@@ -133,7 +133,7 @@ const CAUSES: Record<string, UnreachableCause> = {
   ENOBUFS: "out-of-resources",
   ENOMEM: "out-of-resources",
 };
-const BEGINNINGS: readonly [string, UnreachableCause][] = [
+const CAUSES_BY_PREFIX: readonly [string, UnreachableCause][] = [
   ["CERT_", "certificate"],
   ["ERR_TLS_", "tls"],
   ["ERR_SSL_", "tls"],
@@ -150,23 +150,23 @@ export class BadAnswer extends Error {
 }
 
 /** Classifies an error. Never throws, whatever value was thrown. Spec: NET-1 */
-export function causeOf(error: unknown): UnreachableCause {
+export function classifyFailure(error: unknown): UnreachableCause {
   if (error instanceof BadAnswer) return error.why;
   if ((error as Error | null)?.name === "TimeoutError") return "timeout";
-  const code = codeOf(error);
+  const code = getErrorCode(error);
   if (isUnknownIssuer(code)) return "unknown-ca";
-  return CAUSES[code] ?? BEGINNINGS.find(([beginning]) => code.startsWith(beginning))?.[1] ?? "other";
+  return CAUSES[code] ?? CAUSES_BY_PREFIX.find(([prefix]) => code.startsWith(prefix))?.[1] ?? "other";
 }
 
 /** Describes an error, even one without a message. */
-export function detailOf(error: unknown): string {
+export function describeFailure(error: unknown): string {
   const { message = "" } = (error ?? {}) as { message?: string };
   // If a name has several addresses, Node throws an AggregateError with no message of its own.
-  const parts = error instanceof AggregateError ? error.errors.map((part) => detailOf(part)) : [];
-  return [message, parts.join("; "), codeOf(error)].find((text) => text !== "") ?? String(error);
+  const parts = error instanceof AggregateError ? error.errors.map((part) => describeFailure(part)) : [];
+  return [message, parts.join("; "), getErrorCode(error)].find((text) => text !== "") ?? String(error);
 }
 
-function codeOf(error: unknown): string {
+function getErrorCode(error: unknown): string {
   const { code } = (error ?? {}) as { code?: unknown };
   return typeof code === "string" ? code : "";
 }
@@ -175,20 +175,20 @@ function codeOf(error: unknown): string {
  * Returns a function that logs each kind of failure once per outage. An outage ends with the first timely reply.
  * Spec: NET-1
  */
-export function tellOutcomes(log: Pick<Logger, "info" | "warn" | "error">): (outcome: PollOutcome) => void {
+export function createOutcomeLogger(log: Pick<Logger, "info" | "warn" | "error">): (outcome: PollOutcome) => void {
   const logged = new Set<string>();
-  let isAnswered = false;
+  let isReachable = false;
   return (outcome) => {
     if (outcome.kind === "reply" && outcome.isLate) {
       if (!logged.has("late")) log.warn("coordinator answers late: its replies still count, and failovers take longer");
       return void logged.add("late");
     }
     if (outcome.kind === "reply") {
-      if (!isAnswered) log.info("coordinator answers");
-      isAnswered = true;
+      if (!isReachable) log.info("coordinator answers");
+      isReachable = true;
       return logged.clear();
     }
-    isAnswered = false;
+    isReachable = false;
     const what = outcome.kind === "problem" ? `problem ${outcome.code}` : outcome.cause;
     if (logged.has(what)) return;
     logged.add(what);
@@ -205,5 +205,12 @@ export function tellOutcomes(log: Pick<Logger, "info" | "warn" | "error">): (out
 export type PollOutcome =
   | { kind: "reply"; reply: Reply; isLate?: true }
   /** The coordinator answered with a problem. It is logged, and does not affect the lease. */
-  | { kind: "problem"; status: number; code: string; detail: string; coordinator?: Address; mustFence?: true }
+  | {
+      kind: "problem";
+      status: number;
+      code: string;
+      detail: string;
+      coordinator?: CoordinatorAddress;
+      mustFence?: true;
+    }
   | { kind: "unreachable"; cause: UnreachableCause; detail: string };

@@ -5,15 +5,22 @@ import type { Logger } from "pino";
 import { NO_LEASE_FIREWALL, type FirewallState, type HeldLease } from "#shared/core/member/state.ts";
 import { readBootId, readClocks } from "../../os/clocks.ts";
 import { ConfigError, type AgentConfig, type ServerConfig } from "../../config/config.ts";
-import { admitsOnly } from "../../engine/postgres/files/socket-rules.ts";
-import { processSeen, serverProcesses } from "../../os/processes.ts";
+import { socketAdmitsOnly } from "../../engine/postgres/files/socket-rules.ts";
+import { tryFindServerProcess, serverProcesses } from "../../os/processes.ts";
 import { LeaseFirewall, type FirewallPort } from "./lease-firewall.ts";
 import { OtherPorts, unixListeners, tcpListeners } from "./listeners.ts";
 import { FirewallRecord } from "./record.ts";
 import { firewallTable } from "./ruleset.ts";
-import { socketsOf } from "../../os/sockets.ts";
-import { failing, type Requirement, type Verdict, warning, well, type Fault } from "../../engine/requirements.ts";
-import { placeOf, socketDirectoriesOf } from "../../engine/options.ts";
+import { readSocketInodes } from "../../os/sockets.ts";
+import {
+  failing,
+  type Requirement,
+  type CheckFinding,
+  warning,
+  passing,
+  type ProblemWithRemedy,
+} from "../../engine/requirements.ts";
+import { getServerPaths, listSocketDirectories } from "../../engine/options.ts";
 
 interface FoundFirewall {
   port: FirewallPort;
@@ -30,23 +37,26 @@ export async function findFirewall(
   server: ServerConfig,
   { lease, log }: { lease: HeldLease | null; log: Logger },
 ): Promise<FoundFirewall> {
-  const { firewall, why, canWork } = await judge(config, server);
+  const { firewall, why, canWork } = await inspectFirewall(config, server);
   const isRequired = server.kernel_door === "require";
   if (why !== null && isRequired)
     throw new ConfigError([`server.kernel_door = "require": ${why.found}: ${why.remedy}`]);
   if (why !== null && server.kernel_door === "auto")
     log.warn({ why: `${why.found}: ${why.remedy}` }, "no lease firewall: continuing without");
-  const isAble = why === null && server.kernel_door !== "off";
-  if (isAble) firewall.keepReady();
+  const isEnabled = why === null && server.kernel_door !== "off";
+  if (isEnabled) firewall.keepReady();
   // Agents of the first release wrote no record, so their stored lease is the only sign of installed rules.
-  const isOfLease = lease !== null && lease.hasLeaseDoor && lease.bootId === readBootId();
-  if (recordOf(config, server).mayStand ?? isOfLease) {
-    if (!canWork) log.error({ table: tableOf(config, server) }, LEFT_BEHIND);
-    return { port: firewall, asFound: { ...NO_LEASE_FIREWALL, isAble, isRequired, asked: null, stands: null } };
+  const hadFirewall = lease !== null && lease.hasLeaseDoor && lease.bootId === readBootId();
+  if (openRecord(config, server).mayBeInstalled ?? hadFirewall) {
+    if (!canWork) log.error({ table: getTableName(config, server) }, LEFT_BEHIND);
+    return {
+      port: firewall,
+      asFound: { ...NO_LEASE_FIREWALL, isEnabled, isRequired, requested: null, installed: null },
+    };
   }
   // If nft works, the agent tells the kernel to remove any rules, even though no record mentions them.
-  const asked = canWork ? null : NO_LEASE_FIREWALL.asked;
-  return { port: firewall, asFound: { ...NO_LEASE_FIREWALL, isAble, isRequired, asked } };
+  const requested = canWork ? null : NO_LEASE_FIREWALL.requested;
+  return { port: firewall, asFound: { ...NO_LEASE_FIREWALL, isEnabled, isRequired, requested } };
 }
 
 const LEFT_BEHIND =
@@ -56,24 +66,24 @@ export const FIREWALL: Requirement<AgentConfig> = {
   code: "lease-firewall",
   line: "lease firewall",
   must: "`nft` can close every way to the server when its lease ends, unless `kernel_door` is `off`",
-  judge: (config) => (config.server ? judgeFirewall(config, config.server) : []),
+  evaluate: (config) => (config.server ? checkFirewall(config, config.server) : []),
 };
 
-export async function judgeFirewall(config: AgentConfig, server: ServerConfig): Promise<Verdict> {
-  const table = `table inet ${tableOf(config, server)}`;
-  if (server.kernel_door === "off") return well("switched off by server.kernel_door");
-  const { why, ports } = await judge(config, server);
+export async function checkFirewall(config: AgentConfig, server: ServerConfig): Promise<CheckFinding> {
+  const table = `table inet ${getTableName(config, server)}`;
+  if (server.kernel_door === "off") return passing("switched off by server.kernel_door");
+  const { why, ports } = await inspectFirewall(config, server);
   const closed = ports.length === 1 ? "port" : `ports ${ports.join(", ")}`;
-  if (why === null) return well(`${table} closes the server's ${closed} when the lease ends`);
+  if (why === null) return passing(`${table} closes the server's ${closed} when the lease ends`);
   const without = "so a failover from a silent host waits for the fence (fence_ms)";
   return (server.kernel_door === "auto" ? warning : failing)(`none, ${without}: ${why.found}`, why.remedy);
 }
 
-function recordOf(config: AgentConfig, server: ServerConfig): FirewallRecord {
-  return new FirewallRecord(config.state_directory, tableOf(config, server));
+function openRecord(config: AgentConfig, server: ServerConfig): FirewallRecord {
+  return new FirewallRecord(config.state_directory, getTableName(config, server));
 }
 
-function tableOf(config: AgentConfig, { port }: ServerConfig): string {
+function getTableName(config: AgentConfig, { port }: ServerConfig): string {
   return firewallTable({ ...config, port });
 }
 
@@ -81,17 +91,17 @@ function tableOf(config: AgentConfig, { port }: ServerConfig): string {
  * `why` is the reason not to rely on a firewall, or null. `canWork` is whether rules can be installed at all.
  * Spec: KERNEL-5
  */
-async function judge(
+async function inspectFirewall(
   config: AgentConfig,
   server: ServerConfig,
-): Promise<{ firewall: LeaseFirewall; ports: number[]; why: Fault | null; canWork: boolean }> {
-  const target = { table: tableOf(config, server), port: server.port };
+): Promise<{ firewall: LeaseFirewall; ports: number[]; why: ProblemWithRemedy | null; canWork: boolean }> {
+  const target = { table: getTableName(config, server), port: server.port };
   const otherPorts = new OtherPorts(server.port, server.data_directory);
-  const firewall = new LeaseFirewall(target, readClocks, recordOf(config, server), otherPorts);
+  const firewall = new LeaseFirewall(target, readClocks, openRecord(config, server), otherPorts);
   const ports = [server.port];
   const outcome = await firewall.probe();
   if (!outcome.ok) return { firewall, ports, why: whyRefused(outcome), canWork: false };
-  let why = whySocketOpen(server) ?? whyElsewhere(server);
+  let why = whySocketOpen(server) ?? whyOtherNamespace(server);
   try {
     ports.push(...otherPorts.current());
     why ??= whyOtherSocket(server);
@@ -102,7 +112,7 @@ async function judge(
   return { firewall, ports, why, canWork: true };
 }
 
-function whyRefused({ code, detail }: { code: string; detail: string }): Fault {
+function whyRefused({ code, detail }: { code: string; detail: string }): ProblemWithRemedy {
   switch (code) {
     case "nft-missing":
       return { found: `the program nft is not there (${detail})`, remedy: "install nftables" };
@@ -120,12 +130,18 @@ function whyRefused({ code, detail }: { code: string; detail: string }): Fault {
 }
 
 /** The firewall does not filter Unix sockets. */
-function whySocketOpen(server: ServerConfig): Fault | null {
-  if (server.engine === "postgres" && admitsOnly(placeOf(server), server.user)) return null;
-  return socketDirectoriesOf(server).reduce<Fault | null>((why, each) => why ?? whyOpen(each, server), null);
+function whySocketOpen(server: ServerConfig): ProblemWithRemedy | null {
+  if (server.engine === "postgres" && socketAdmitsOnly(getServerPaths(server), server.user)) return null;
+  return listSocketDirectories(server).reduce<ProblemWithRemedy | null>(
+    (why, each) => why ?? whyOpen(each, server),
+    null,
+  );
 }
 
-function whyOpen(directory: string, { data_directory, socket_directory, watch_only }: ServerConfig): Fault | null {
+function whyOpen(
+  directory: string,
+  { data_directory, socket_directory, watch_only }: ServerConfig,
+): ProblemWithRemedy | null {
   const remedy =
     resolve(directory) === resolve(socket_directory)
       ? `\`rex agent setup ${watch_only ? "--take-over " : ""}--firewall --apply\` leaves the socket to administrators; or give the server's account a directory of mode 700`
@@ -147,7 +163,7 @@ function whyOpen(directory: string, { data_directory, socket_directory, watch_on
  * Checks the server's other Unix sockets, such as that of MySQL's X protocol. PostgreSQL has none outside its socket
  * directories.
  */
-function whyOtherSocket(server: ServerConfig): Fault | null {
+function whyOtherSocket(server: ServerConfig): ProblemWithRemedy | null {
   if (server.engine === "postgres") return null;
   const open = unixListeners(server.data_directory).find(
     (path) => whyOpen(path.startsWith("@") ? path : dirname(resolve(server.data_directory, path)), server) !== null,
@@ -169,10 +185,10 @@ function whyShared(
   { connector }: AgentConfig,
   { data_directory, kernel_door }: ServerConfig,
   port: number,
-): Fault | null {
+): ProblemWithRemedy | null {
   if (kernel_door === "require") return null;
   const isConnectors = connector?.port === port || connector?.read_only_port === port;
-  if (!isConnectors && !hasNeighbour(port, data_directory)) return null;
+  if (!isConnectors && !isPortShared(port, data_directory)) return null;
   const who = isConnectors ? "the connector of this host listens" : "another program listens";
   return {
     found: `${who} on port ${port} at another address, and would lose its clients too`,
@@ -181,8 +197,8 @@ function whyShared(
 }
 
 /** Rules have no effect on a server in another network namespace. */
-function whyElsewhere({ data_directory: directory }: ServerConfig): Fault | null {
-  const pid = processSeen(directory);
+function whyOtherNamespace({ data_directory: directory }: ServerConfig): ProblemWithRemedy | null {
+  const pid = tryFindServerProcess(directory);
   if (pid === null) return null;
   try {
     const [own, its] = ["self", pid].map((which) => readlinkSync(`/proc/${which}/ns/net`));
@@ -198,12 +214,12 @@ function whyElsewhere({ data_directory: directory }: ServerConfig): Fault | null
 }
 
 /** Whether another program listens on the same port. Returns false if that cannot be determined. */
-export function hasNeighbour(port: number, dataDirectory: string): boolean {
+export function isPortShared(port: number, dataDirectory: string): boolean {
   try {
     const listeners = tcpListeners().filter((listener) => listener.port === port);
     if (listeners.length === 0) return false;
     const pids = serverProcesses(dataDirectory);
-    return listeners.some(({ inode }) => !pids.some((pid) => socketsOf(pid).has(inode)));
+    return listeners.some(({ inode }) => !pids.some((pid) => readSocketInodes(pid).has(inode)));
   } catch {
     return false;
   }

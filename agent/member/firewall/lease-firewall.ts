@@ -4,11 +4,11 @@
  */
 import { randomBytes } from "node:crypto";
 import { performance } from "node:perf_hooks";
-import { remainingMs } from "#shared/core/member/lease.ts";
+import { leaseRemainingMs } from "#shared/core/member/lease.ts";
 import type { FirewallRule } from "#shared/core/member/state.ts";
 import type { Clocks } from "#shared/domain/clocks.ts";
 import type { EngineOutcome } from "../../engine/engine.ts";
-import { type OtherPorts, orphansOf } from "./listeners.ts";
+import { type OtherPorts, countOrphans } from "./listeners.ts";
 import { nft, SpareNft } from "./nft.ts";
 import { NftSession } from "./nft-session.ts";
 import type { FirewallRecord } from "./record.ts";
@@ -16,11 +16,11 @@ import {
   claimScript,
   TABLE_PREFIX,
   eraseScript,
-  makeScript,
+  installScript,
   refreshScript,
   removeScript,
   type FirewallTarget,
-  type Passage,
+  type OpenWindow,
 } from "./ruleset.ts";
 import { Deadline } from "../../os/deadline.ts";
 import { pause, until } from "../../os/wait.ts";
@@ -57,7 +57,7 @@ export class LeaseFirewall implements FirewallPort {
   #hasClaimed = false;
   #spare: SpareNft | null = null;
   /** The rule that the kernel enforces, as far as this process knows. */
-  #stands: FirewallRule | null = null;
+  #installed: FirewallRule | null = null;
   #requests = 0;
   #tail: Promise<unknown> = Promise.resolve();
 
@@ -87,8 +87,8 @@ export class LeaseFirewall implements FirewallPort {
    * rewrite packets, those are left out from now on.
    */
   async probe(): Promise<EngineOutcome> {
-    const whole = await this.#trial(this.#target);
-    if (whole.ok || whole.code !== "nft-refused") return whole;
+    const full = await this.#trial(this.#target);
+    if (full.ok || full.code !== "nft-refused") return full;
     const target = { ...this.#target, canRewrite: false };
     const plain = await this.#trial(target);
     if (plain.ok) this.#target = target;
@@ -96,44 +96,44 @@ export class LeaseFirewall implements FirewallPort {
   }
 
   #trial(target: FirewallTarget): Promise<EngineOutcome> {
-    const passage = { kind: "timed", forMs: 1_000, untilWallMs: this.#now().wallMs } as const;
-    const script = claimScript(target, this.#agent) + makeScript(target, this.#agent, passage);
+    const openWindow = { kind: "timed", forMs: 1_000, untilWallMs: this.#now().wallMs } as const;
+    const script = claimScript(target, this.#agent) + installScript(target, this.#agent, openWindow);
     return nft(script, { deadlineMs: 2 * DEADLINE_MS, isTrial: true });
   }
 
   set(rule: FirewallRule): Promise<EngineOutcome> {
     this.#requests += 1;
     const serial = this.#requests;
-    const isOvertaken = () => this.#requests !== serial;
-    const done = this.#tail.then(() => (isOvertaken() ? OVERTAKEN : this.#carryOut(rule, isOvertaken)));
+    const isSuperseded = () => this.#requests !== serial;
+    const done = this.#tail.then(() => (isSuperseded() ? OVERTAKEN : this.#apply(rule, isSuperseded)));
     this.#tail = done;
     return done;
   }
 
-  async #carryOut(rule: FirewallRule, isOvertaken: () => boolean): Promise<EngineOutcome> {
-    const outcome = await this.#attempt(rule, isOvertaken);
-    if (outcome.ok) this.#stands = rule;
+  async #apply(rule: FirewallRule, isSuperseded: () => boolean): Promise<EngineOutcome> {
+    const outcome = await this.#attempt(rule, isSuperseded);
+    if (outcome.ok) this.#installed = rule;
     else if (outcome !== OVERTAKEN) {
       // A failed transaction may still have been applied, so the installed rule is now unknown.
-      this.#stands = null;
+      this.#installed = null;
       await pause(RETRY_MS);
     }
     return outcome;
   }
 
   /** Never throws, because the requests queued behind this one must still run. */
-  async #attempt(rule: FirewallRule, isOvertaken: () => boolean): Promise<EngineOutcome> {
+  async #attempt(rule: FirewallRule, isSuperseded: () => boolean): Promise<EngineOutcome> {
     try {
-      return await (this.#hasClaimed ? this.#work(rule, isOvertaken) : this.#claimAndWork(rule, isOvertaken));
+      return await (this.#hasClaimed ? this.#enforce(rule, isSuperseded) : this.#claimAndEnforce(rule, isSuperseded));
     } catch (error) {
       return { ok: false, code: "door-failed", detail: String(error) };
     }
   }
 
   /** Claims the table first: from then on the kernel refuses late transactions of a dead agent. */
-  async #claimAndWork(rule: FirewallRule, isOvertaken: () => boolean): Promise<EngineOutcome> {
+  async #claimAndEnforce(rule: FirewallRule, isSuperseded: () => boolean): Promise<EngineOutcome> {
     const claimed = await this.#claim();
-    return claimed.ok ? this.#work(rule, isOvertaken) : claimed;
+    return claimed.ok ? this.#enforce(rule, isSuperseded) : claimed;
   }
 
   async #claim(): Promise<EngineOutcome> {
@@ -142,14 +142,14 @@ export class LeaseFirewall implements FirewallPort {
     return outcome;
   }
 
-  async #work(rule: FirewallRule, isOvertaken: () => boolean): Promise<EngineOutcome> {
+  async #enforce(rule: FirewallRule, isSuperseded: () => boolean): Promise<EngineOutcome> {
     if (this.#reopens(rule))
       await until({ everyMs: ORPHANS_POLL_MS, deadline: new Deadline(RETRANSMISSION_MS) }, () => !this.#hasOrphans());
     switch (rule.kind) {
       case "none":
-        return this.#remove(isOvertaken);
+        return this.#remove(isSuperseded);
       case "endless":
-        return this.#make(() => ({ kind: "endless" }));
+        return this.#install(() => ({ kind: "endless" }));
       case "lease":
         return this.#openFor(rule);
     }
@@ -160,23 +160,23 @@ export class LeaseFirewall implements FirewallPort {
    * leave. Spec: KERNEL-2
    */
   #reopens(rule: FirewallRule): boolean {
-    const stands = this.#stands;
-    if (stands?.kind !== "lease" || this.#passageOf(stands) !== null) return false;
-    return rule.kind === "endless" || (rule.kind === "lease" && rule.lease.epoch !== stands.lease.epoch);
+    const installed = this.#installed;
+    if (installed?.kind !== "lease" || this.#computeWindow(installed) !== null) return false;
+    return rule.kind === "endless" || (rule.kind === "lease" && rule.lease.epoch !== installed.lease.epoch);
   }
 
   #hasOrphans(): boolean {
-    return [this.#target.port, ...(this.#target.otherPorts ?? [])].some((port) => orphansOf(port) > 0);
+    return [this.#target.port, ...(this.#target.otherPorts ?? [])].some((port) => countOrphans(port) > 0);
   }
 
   /** Extends the firewall's lease, or reinstalls the rules if they have expired, were removed, or miss a port. */
   async #openFor(rule: Extract<FirewallRule, { kind: "lease" }>): Promise<EngineOutcome> {
-    if (this.#stands?.kind === "lease" && this.#coversAllPorts()) {
-      const passage = this.#passageOf(rule);
-      if (passage === null) return LEASE_OVER;
-      if ((await this.#extensions.carryOut(refreshScript(this.#target, passage), DEADLINE_MS)).ok) return { ok: true };
+    if (this.#installed?.kind === "lease" && this.#coversAllPorts()) {
+      const openWindow = this.#computeWindow(rule);
+      if (openWindow === null) return LEASE_OVER;
+      if ((await this.#extensions.run(refreshScript(this.#target, openWindow), DEADLINE_MS)).ok) return { ok: true };
     }
-    return this.#make(() => this.#passageOf(rule));
+    return this.#install(() => this.#computeWindow(rule));
   }
 
   #coversAllPorts(): boolean {
@@ -184,8 +184,8 @@ export class LeaseFirewall implements FirewallPort {
   }
 
   /** Returns the remaining lease time, or null if the lease has expired. Spec: KERNEL-1 */
-  #passageOf({ lease }: Extract<FirewallRule, { kind: "lease" }>): Extract<Passage, { kind: "timed" }> | null {
-    const forMs = remainingMs(lease, lease.bootId, this.#now());
+  #computeWindow({ lease }: Extract<FirewallRule, { kind: "lease" }>): Extract<OpenWindow, { kind: "timed" }> | null {
+    const forMs = leaseRemainingMs(lease, lease.bootId, this.#now());
     return forMs <= 0 ? null : { kind: "timed", forMs, untilWallMs: lease.base.wallMs + lease.ttlMs };
   }
 
@@ -193,42 +193,42 @@ export class LeaseFirewall implements FirewallPort {
    * Installs the rules. `nft flush ruleset` also removes the claim, and restoring a saved ruleset brings an old table
    * back. So after a refusal this claims again, and replaces whatever is there.
    */
-  async #make(passageNow: () => Passage | null): Promise<EngineOutcome> {
+  async #install(currentWindow: () => OpenWindow | null): Promise<EngineOutcome> {
     const otherPorts = this.#otherPorts?.current() ?? [];
-    const made = await this.#tryMake(passageNow(), { otherPorts, isNew: this.#stands?.kind === "none" });
-    if (made.ok || made.code !== "nft-refused") return made;
+    const outcome = await this.#tryInstall(currentWindow(), { otherPorts, isNew: this.#installed?.kind === "none" });
+    if (outcome.ok || outcome.code !== "nft-refused") return outcome;
     const claimed = await this.#claim();
-    return claimed.ok ? this.#tryMake(passageNow(), { otherPorts, isNew: false }) : claimed;
+    return claimed.ok ? this.#tryInstall(currentWindow(), { otherPorts, isNew: false }) : claimed;
   }
 
-  async #tryMake(
-    passage: Passage | null,
-    how: { otherPorts: readonly number[]; isNew: boolean },
+  async #tryInstall(
+    openWindow: OpenWindow | null,
+    options: { otherPorts: readonly number[]; isNew: boolean },
   ): Promise<EngineOutcome> {
-    if (passage === null) return LEASE_OVER;
-    const isRecorded = this.#record === null || this.#record.mayStand === true;
-    if (!isRecorded) this.#record?.keep();
-    const target = { ...this.#target, otherPorts: how.otherPorts };
-    const made = await nft(makeScript(target, this.#agent, passage, how), {
+    if (openWindow === null) return LEASE_OVER;
+    const isRecorded = this.#record === null || this.#record.mayBeInstalled === true;
+    if (!isRecorded) this.#record?.write();
+    const target = { ...this.#target, otherPorts: options.otherPorts };
+    const outcome = await nft(installScript(target, this.#agent, openWindow, options), {
       deadlineMs: DEADLINE_MS,
       spare: this.#spare,
     });
     // Among the failures, only a timed-out transaction may still have been applied.
-    if (made.ok || made.code === "nft-late") this.#target = target;
-    if (!isRecorded && !made.ok && made.code !== "nft-late") this.#record?.clear();
-    return made;
+    if (outcome.ok || outcome.code === "nft-late") this.#target = target;
+    if (!isRecorded && !outcome.ok && outcome.code !== "nft-late") this.#record?.clear();
+    return outcome;
   }
 
   /**
    * Removes the firewall of a dead or read-only server, once the kernel holds none of that server's unsent bytes. Those
    * bytes may acknowledge a write that ran while the port was closed, so they must not leave. Spec: KERNEL-2
    */
-  async #remove(isOvertaken: () => boolean): Promise<EngineOutcome> {
+  async #remove(isSuperseded: () => boolean): Promise<EngineOutcome> {
     const endMs = performance.now() + ORPHANS_MS;
     await pause(REMOVE_AFTER_MS);
     const areOrphansLeft = () => !this.#isOpen() && this.#hasOrphans() && performance.now() < endMs;
-    await until({ everyMs: ORPHANS_POLL_MS }, () => isOvertaken() || !areOrphansLeft());
-    if (isOvertaken()) return OVERTAKEN;
+    await until({ everyMs: ORPHANS_POLL_MS }, () => isSuperseded() || !areOrphansLeft());
+    if (isSuperseded()) return OVERTAKEN;
     this.#extensions.end();
     const removed = await nft(removeScript(this.#target), { deadlineMs: DEADLINE_MS });
     if (removed.ok) {
@@ -240,9 +240,9 @@ export class LeaseFirewall implements FirewallPort {
 
   /** Whether traffic certainly passes now. If so, the firewall holds nothing back that its removal could release. */
   #isOpen(): boolean {
-    const stands = this.#stands;
-    if (stands?.kind !== "lease") return stands !== null;
-    return remainingMs(stands.lease, stands.lease.bootId, this.#now()) > 1_000;
+    const installed = this.#installed;
+    if (installed?.kind !== "lease") return installed !== null;
+    return leaseRemainingMs(installed.lease, installed.lease.bootId, this.#now()) > 1_000;
   }
 }
 

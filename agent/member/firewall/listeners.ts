@@ -1,8 +1,8 @@
 /** Finds the sockets that a server listens on by reading /proc, so that no engine's settings need to be known. */
 import { readFileSync } from "node:fs";
 import { readIfExists } from "#shared/io/read-file.ts";
-import { isServerOf, parentOf, serverProcesses } from "../../os/processes.ts";
-import { socketsOf } from "../../os/sockets.ts";
+import { isServerPid, readParentPid, serverProcesses } from "../../os/processes.ts";
+import { readSocketInodes } from "../../os/sockets.ts";
 
 const LISTENING = "0A";
 /** The flag of a Unix socket that accepts connections. */
@@ -28,12 +28,12 @@ export function tcpListeners(): { port: number; inode: string }[] {
 /** Only the main processes listen. Reading the descriptors of a thousand backends would block the agent for seconds. */
 function mainProcesses(dataDirectory: string): number[] {
   const pids = new Set(serverProcesses(dataDirectory));
-  return [...pids].filter((pid) => !pids.has(parentOf(pid) ?? 0));
+  return [...pids].filter((pid) => !pids.has(readParentPid(pid) ?? 0));
 }
 
 /** The Unix sockets on which a server listens. Abstract ones begin with `@`. Throws if they cannot be read. */
 export function unixListeners(dataDirectory: string): string[] {
-  const own = mainProcesses(dataDirectory).map(socketsOf);
+  const own = mainProcesses(dataDirectory).map(readSocketInodes);
   return readFileSync("/proc/self/net/unix", "utf8")
     .split("\n")
     .flatMap((line) => {
@@ -48,7 +48,7 @@ export class OtherPorts {
   readonly #dataDirectory: string;
   #ports: readonly number[] = [];
   /** The process that listened on the configured port, and until when `#ports` is cached for it. */
-  #read: { pid: number; untilMs: number; isSettled: boolean } | null = null;
+  #cache: { pid: number; untilMs: number; isSettled: boolean } | null = null;
 
   constructor(port: number, dataDirectory: string) {
     this.#port = port;
@@ -57,7 +57,7 @@ export class OtherPorts {
 
   /** The ports of the running server, or of the last one that ran. Throws if those of a new server cannot be read. */
   current(): readonly number[] {
-    const known = this.#read !== null && isServerOf(this.#read.pid, this.#dataDirectory) ? this.#read : null;
+    const known = this.#cache !== null && isServerPid(this.#cache.pid, this.#dataDirectory) ? this.#cache : null;
     if (known !== null && performance.now() < known.untilMs) return this.#ports;
     try {
       this.#readPorts(known !== null);
@@ -74,19 +74,19 @@ export class OtherPorts {
     } catch {
       // The error is reported when the server is opened and the ports are needed.
     }
-    setTimeout(() => this.watch(), this.#read?.isSettled ? WATCH_MS : SETTLE_MS).unref();
+    setTimeout(() => this.watch(), this.#cache?.isSettled ? WATCH_MS : SETTLE_MS).unref();
   }
 
   #readPorts(isSettled: boolean): void {
     const pids = mainProcesses(this.#dataDirectory);
     const listeners = pids.length === 0 ? [] : tcpListeners();
     const held = pids.flatMap((pid) => {
-      const sockets = socketsOf(pid);
+      const sockets = readSocketInodes(pid);
       return listeners.filter(({ inode }) => sockets.has(inode)).map(({ port }) => ({ pid, port }));
     });
     const pid = held.find(({ port }) => port === this.#port)?.pid;
     const untilMs = performance.now() + (isSettled ? REREAD_MS : SETTLE_MS);
-    this.#read = pid === undefined ? null : { pid, untilMs, isSettled };
+    this.#cache = pid === undefined ? null : { pid, untilMs, isSettled };
     if (held.length === 0) return;
     const ports = new Set(held.map(({ port }) => port).filter((port) => port !== this.#port));
     this.#ports = [...ports].toSorted((a, b) => a - b);
@@ -99,8 +99,8 @@ const TIME_WAIT = "06";
  * Counts the port's orphaned sockets: those that belong to no process and still have unsent bytes. Throws if that
  * cannot be determined. Spec: KERNEL-2
  */
-export function orphansOf(port: number): number {
-  return readTcpTables().reduce((sum, text) => sum + countIn(text, port), 0);
+export function countOrphans(port: number): number {
+  return readTcpTables().reduce((sum, text) => sum + countOrphansInTable(text, port), 0);
 }
 
 /** The kernel's tables of all TCP sockets in this network namespace. */
@@ -109,7 +109,7 @@ export function readTcpTables(): string[] {
 }
 
 /** Counts the port's orphaned sockets in the text of one TCP table. */
-export function countIn(text: string, port: number): number {
+export function countOrphansInTable(text: string, port: number): number {
   const suffix = `:${port.toString(16).toUpperCase().padStart(4, "0")}`;
   return text.split("\n").filter((line) => {
     const [, local = "", , state, queues = "", , , , , inode] = line.trim().split(/\s+/);

@@ -4,9 +4,9 @@
  * prints nothing on success.
  */
 import type { EngineOutcome } from "../../engine/engine.ts";
-import { complaintOf, ENVIRONMENT, late, nft, unref } from "./nft.ts";
+import { refusedOutcome, ENVIRONMENT, timeoutOutcome, nft, unref } from "./nft.ts";
 import { startProcess, type ChildProcess } from "../../os/programs.ts";
-import { afterAwake } from "../../os/standstill.ts";
+import { setAwakeTimeout } from "../../os/standstill.ts";
 
 /**
  * `nft` keeps every line in its history, so the process is replaced after this many scripts. A failed process is not
@@ -14,8 +14,8 @@ import { afterAwake } from "../../os/standstill.ts";
  */
 const MAX_SCRIPTS = 150;
 /** Sent after each script. It changes nothing, and its one line of output shows that the script is done. */
-const MARK = "describe meta length\n";
-const MARKED = /^meta expression.*\n/m;
+const MARKER_COMMAND = "describe meta length\n";
+const MARKER_OUTPUT = /^meta expression.*\n/m;
 
 export class NftSession {
   #child: ChildProcess | null = null;
@@ -30,10 +30,10 @@ export class NftSession {
    * Like `nft`, for scripts that have one command per line and no output. Calls must not overlap. While no process is
    * ready, each script gets a process of its own.
    */
-  async carryOut(script: string, deadlineMs: number): Promise<EngineOutcome> {
+  async run(script: string, deadlineMs: number): Promise<EngineOutcome> {
     const child = this.#isReady ? this.#child : null;
     const line = `${script.trim().replaceAll("\n", "; ")}\n`;
-    const outcome = await (child ? this.#ask(child, line, deadlineMs) : nft(script, { deadlineMs }));
+    const outcome = await (child ? this.#send(child, line, deadlineMs) : nft(script, { deadlineMs }));
     if (this.#scripts % MAX_SCRIPTS === 0) this.#start(deadlineMs);
     this.#scripts += 1;
     return outcome;
@@ -61,15 +61,15 @@ export class NftSession {
       child.stdout?.setEncoding("utf8");
       unref(child);
       this.#child = child;
-      void this.#ask(child, "", deadlineMs);
+      void this.#send(child, "", deadlineMs);
     } catch {
       // The next script reports why no process can be started.
     }
   }
 
-  async #ask(child: ChildProcess, line: string, deadlineMs: number): Promise<EngineOutcome> {
+  async #send(child: ChildProcess, line: string, deadlineMs: number): Promise<EngineOutcome> {
     this.#isReady = false;
-    const outcome = await answerOf(child, line, deadlineMs);
+    const outcome = await sendAndWait(child, line, deadlineMs);
     if (this.#child !== child) return outcome;
     if (outcome.ok) this.#isReady = true;
     else this.#kill();
@@ -83,27 +83,27 @@ export class NftSession {
   }
 }
 
-function answerOf(child: ChildProcess, line: string, deadlineMs: number): Promise<EngineOutcome> {
+function sendAndWait(child: ChildProcess, line: string, deadlineMs: number): Promise<EngineOutcome> {
   return new Promise((resolve) => {
-    let said = "";
+    let output = "";
     const settle = (outcome: EngineOutcome): void => {
       cancel();
-      child.stdout?.off("data", hear);
-      child.off("exit", ended);
+      child.stdout?.off("data", onData);
+      child.off("exit", onExit);
       resolve(outcome);
     };
-    const hear = (text: string): void => {
-      said += text;
-      const mark = MARKED.exec(said);
+    const onData = (text: string): void => {
+      output += text;
+      const mark = MARKER_OUTPUT.exec(output);
       if (!mark) return;
-      settle(mark[0] === said ? { ok: true } : complaintOf(said.slice(0, mark.index)));
+      settle(mark[0] === output ? { ok: true } : refusedOutcome(output.slice(0, mark.index)));
     };
     // The process may have applied the line before it exited.
-    const ended = (): void => settle({ ok: false, code: "nft-late", detail: "nft has ended without an answer" });
-    const cancel = afterAwake(deadlineMs, () => settle(late(deadlineMs)));
-    child.stdout?.on("data", hear);
-    child.once("exit", ended);
+    const onExit = (): void => settle({ ok: false, code: "nft-late", detail: "nft has ended without an answer" });
+    const cancel = setAwakeTimeout(deadlineMs, () => settle(timeoutOutcome(deadlineMs)));
+    child.stdout?.on("data", onData);
+    child.once("exit", onExit);
     // A single write, so that a killed agent cannot leave a partial line.
-    child.stdin?.write(line + MARK);
+    child.stdin?.write(line + MARKER_COMMAND);
   });
 }

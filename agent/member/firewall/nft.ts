@@ -2,12 +2,12 @@
 import type { Socket } from "node:net";
 import type { EngineOutcome } from "../../engine/engine.ts";
 import { startProcess, type ChildProcess } from "../../os/programs.ts";
-import { afterAwake } from "../../os/standstill.ts";
+import { setAwakeTimeout } from "../../os/standstill.ts";
 
 /** `nft` is in a directory that an unprivileged account's path usually lacks. */
 export const ENVIRONMENT = { PATH: `${process.env["PATH"] ?? ""}:/usr/sbin:/sbin`, LC_ALL: "C" };
 /** Only the start of the error output is kept, because the first lines say enough. */
-const COMPLAINT_CHARACTERS = 400;
+const MAX_ERROR_CHARS = 400;
 
 /**
  * Runs `script`, and returns its output as the value. With `isTrial`, the kernel only checks the script. Never rejects.
@@ -16,19 +16,19 @@ const COMPLAINT_CHARACTERS = 400;
  */
 export function nft(
   script: string,
-  how: { deadlineMs: number; isTrial?: boolean; spare?: SpareNft | null },
+  options: { deadlineMs: number; isTrial?: boolean; spare?: SpareNft | null },
 ): Promise<EngineOutcome> {
   return new Promise((resolve) => {
     let child: ChildProcess;
     try {
-      child = how.spare?.take() ?? start(how.isTrial === true ? ["-c", "-f", "-"] : ["-f", "-"]);
+      child = options.spare?.take() ?? start(options.isTrial === true ? ["-c", "-f", "-"] : ["-f", "-"]);
     } catch (error) {
       return resolve(notStarted(error));
     }
-    let [answer, complaint] = ["", ""];
-    const cancel = afterAwake(how.deadlineMs, () => {
+    let [output, errorOutput] = ["", ""];
+    const cancel = setAwakeTimeout(options.deadlineMs, () => {
       child.kill("SIGKILL");
-      resolve(late(how.deadlineMs));
+      resolve(timeoutOutcome(options.deadlineMs));
     });
     child.once("error", (error) => {
       cancel();
@@ -36,14 +36,14 @@ export function nft(
     });
     child.once("close", (status) => {
       cancel();
-      resolve(status === 0 ? { ok: true, value: answer } : complaintOf(complaint));
+      resolve(status === 0 ? { ok: true, value: output } : refusedOutcome(errorOutput));
     });
     // If the process could not start for lack of file descriptors, it has no streams, and its `error` event follows.
     child.stderr?.setEncoding("utf8").on("data", (text: string) => {
-      complaint = `${complaint}${text}`.slice(0, COMPLAINT_CHARACTERS);
+      errorOutput = `${errorOutput}${text}`.slice(0, MAX_ERROR_CHARS);
     });
     child.stdout?.setEncoding("utf8").on("data", (text: string) => {
-      answer += text;
+      output += text;
     });
     child.stdin?.on("error", () => {});
     child.stdin?.end(script);
@@ -87,12 +87,12 @@ export function unref(child: ChildProcess): void {
   for (const stream of child.stdio) (stream as Socket | null)?.unref();
 }
 
-export function late(deadlineMs: number): EngineOutcome {
+export function timeoutOutcome(deadlineMs: number): EngineOutcome {
   return { ok: false, code: "nft-late", detail: `nft did not end within ${deadlineMs} ms` };
 }
 
-export function complaintOf(text: string): EngineOutcome {
-  return { ok: false, code: "nft-refused", detail: text.slice(0, COMPLAINT_CHARACTERS).trim().replaceAll(/\s+/g, " ") };
+export function refusedOutcome(text: string): EngineOutcome {
+  return { ok: false, code: "nft-refused", detail: text.slice(0, MAX_ERROR_CHARS).trim().replaceAll(/\s+/g, " ") };
 }
 
 function start(args: string[]): ChildProcess {

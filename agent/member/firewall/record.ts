@@ -21,13 +21,13 @@ export class FirewallRecord {
   }
 
   /** Whether these rules were sent to the kernel, and their removal was never confirmed. Null if there is no record. */
-  get mayStand(): boolean | null {
+  get mayBeInstalled(): boolean | null {
     const recorded = readIfExists(this.#path);
     return recorded === null ? null : recorded === this.#content();
   }
 
   /** Called before the kernel is given the rules. */
-  keep(): void {
+  write(): void {
     try {
       writeAtomically(this.#path, { temporary: `${this.#path}.new`, content: this.#content() });
     } catch {

@@ -31,7 +31,7 @@ export interface FirewallTarget {
 }
 
 /** How long the firewall lets traffic pass. */
-export type Passage =
+export type OpenWindow =
   /** Open for `forMs` from the transaction, but never after `untilWallMs`. */
   { kind: "timed"; forMs: number; untilWallMs: number } | { kind: "endless" };
 
@@ -66,14 +66,14 @@ export function claimScript({ table }: FirewallTarget, agent: string): string {
  * because after a deletion `nft` waits 20 ms for the kernel even if there was nothing to delete.
  * Spec: KERNEL-1, KERNEL-2
  */
-export function makeScript(
+export function installScript(
   { table, port, otherPorts = [], canRewrite = true }: FirewallTarget,
   agent: string,
-  passage: Passage,
+  openWindow: OpenWindow,
   { isNew } = { isNew: false },
 ): string {
   const ports = [port, ...otherPorts];
-  const element = passage.kind === "timed" ? `elements = { ${elementsOf(ports, passage.forMs)} };` : "";
+  const element = openWindow.kind === "timed" ? `elements = { ${formatElements(ports, openWindow.forMs)} };` : "";
   const inward = ports.map((each) => `tcp dport ${each} tcp flags & rst != rst jump lease_in;`).join(" ");
   const outward = ports.map((each) => `tcp sport ${each} tcp flags & rst != rst jump lease_out;`).join(" ");
   return [
@@ -87,7 +87,7 @@ export function makeScript(
     `  chain input { type filter hook input priority raw; policy accept; ${inward} }`,
     `  chain output { type filter hook output priority raw; policy accept; ${outward} }`,
     `}`,
-    ...rules(table, passage),
+    ...rules(table, openWindow),
     "",
   ].join("\n");
 }
@@ -98,15 +98,15 @@ export function makeScript(
  */
 export function refreshScript(
   { table, port, otherPorts = [] }: FirewallTarget,
-  passage: Extract<Passage, { kind: "timed" }>,
+  openWindow: Extract<OpenWindow, { kind: "timed" }>,
 ): string {
   const ports = [port, ...otherPorts];
   return [
     `delete element inet ${table} lease { ${ports.join()} }`,
-    `add element inet ${table} lease { ${elementsOf(ports, passage.forMs)} }`,
+    `add element inet ${table} lease { ${formatElements(ports, openWindow.forMs)} }`,
     `flush chain inet ${table} lease_in`,
     `flush chain inet ${table} lease_out`,
-    ...rules(table, passage),
+    ...rules(table, openWindow),
     "",
   ].join("\n");
 }
@@ -121,18 +121,18 @@ export function eraseScript({ table, port }: FirewallTarget): string {
   return removeScript({ table, port }) + removeScript({ table: claimTable(table), port });
 }
 
-function elementsOf(ports: readonly number[], forMs: number): string {
+function formatElements(ports: readonly number[], forMs: number): string {
   const ms = Math.max(1, Math.floor(forMs));
   return ports.map((port) => `${port} timeout ${Math.floor(ms / 1_000)}s${ms % 1_000}ms`).join();
 }
 
-function rules(table: string, passage: Passage): string[] {
-  if (passage.kind === "endless") return [];
-  const until = Math.floor(passage.untilWallMs / 1_000);
-  const chain = (way: string, port: string) => [
-    `add rule inet ${table} lease_${way} tcp ${port} @lease meta time < ${until} return`,
-    `add rule inet ${table} lease_${way} tcp ${port} @lease meta time < ${until + 1} drop`,
-    `add rule inet ${table} lease_${way} goto closed_${way}`,
+function rules(table: string, openWindow: OpenWindow): string[] {
+  if (openWindow.kind === "endless") return [];
+  const until = Math.floor(openWindow.untilWallMs / 1_000);
+  const chain = (direction: string, port: string) => [
+    `add rule inet ${table} lease_${direction} tcp ${port} @lease meta time < ${until} return`,
+    `add rule inet ${table} lease_${direction} tcp ${port} @lease meta time < ${until + 1} drop`,
+    `add rule inet ${table} lease_${direction} goto closed_${direction}`,
   ];
   return [...chain("in", "dport"), ...chain("out", "sport")];
 }

@@ -7,18 +7,18 @@ import { fileURLToPath } from "node:url";
 import { CHECK_TIMEOUT_MS } from "#shared/domain/host-check.ts";
 import { zCheckResults } from "#shared/protocol/wire.ts";
 import type { AgentConfig } from "../../config/config.ts";
-import type { Work } from "./runner.ts";
+import type { JobDefinition } from "./runner.ts";
 import { Deadline } from "../../os/deadline.ts";
-import { lastOutput, run } from "../../os/programs.ts";
+import { formatLastOutput, run } from "../../os/programs.ts";
 import { pause } from "../../os/wait.ts";
-import { compileCache } from "../../process/compile-cache.ts";
+import { getCompileCacheDirectory } from "../../process/compile-cache.ts";
 
 const PROGRAM = fileURLToPath(
   new URL(import.meta.url.endsWith(".ts") ? "../../tools/check/job-main.ts" : "check.cjs", import.meta.url),
 );
 
 /** What the process reads from its standard input, as one line of JSON. It exits when that input closes. */
-export interface CheckOrder {
+export interface CheckJobInput {
   /** The agent's running configuration, and the file that it was read from. */
   config: AgentConfig;
   configPath: string;
@@ -30,7 +30,7 @@ export interface CheckOrder {
  * The check holds no lock and yields to no task, because it may be needed to explain why a task is stuck.
  * Spec: VALIDATE-1
  */
-export function checkWork(order: CheckOrder): Work {
+export function checkWork(input: CheckJobInput): JobDefinition {
   return {
     isRepeatable: true,
     yieldsTo: () => false,
@@ -38,10 +38,10 @@ export function checkWork(order: CheckOrder): Work {
       // Yields first, so that the rest of the coordinator's reply is handled before the process starts.
       await pause(0);
       signal.throwIfAborted();
-      const cache = compileCache();
+      const cache = getCompileCacheDirectory();
       const env = { ...process.env, ...(cache !== undefined && { NODE_COMPILE_CACHE: cache }) };
       const stdin = new PassThrough();
-      stdin.write(`${JSON.stringify(order)}\n`);
+      stdin.write(`${JSON.stringify(input)}\n`);
       const command = () => ({ file: process.execPath, args: [PROGRAM], env });
       const end = await run({
         command,
@@ -51,7 +51,7 @@ export function checkWork(order: CheckOrder): Work {
         deadline: new Deadline(CHECK_TIMEOUT_MS),
       });
       signal.throwIfAborted();
-      if (!end.ok) throw new Error(`${lastOutput(end)}: \`rex agent --check\` runs it by hand`);
+      if (!end.ok) throw new Error(`${formatLastOutput(end)}: \`rex agent --check\` runs it by hand`);
       return { results: zCheckResults.parse(JSON.parse(end.stdout)) };
     },
   };

@@ -11,9 +11,9 @@ import {
   type JobRun,
   type JobRuns,
   MAX_JOB_TEXT,
-  newRun,
+  newJobRun,
 } from "#shared/domain/jobs.ts";
-import { withoutPasswords } from "#shared/domain/secret-text.ts";
+import { redactPasswords } from "#shared/domain/secret-text.ts";
 import { withWarning } from "#shared/domain/warnings.ts";
 import { readJsonIfReadable } from "#shared/io/read-file.ts";
 import { zJobRun } from "#shared/protocol/wire.ts";
@@ -25,22 +25,22 @@ import { writeDurably } from "../../os/files.ts";
 const RELEASE_TIMEOUT_MS = 1_000;
 
 /** Work that may conflict with a job: an engine task, or `copy`, which sends a copy of this server to another host. */
-export type Rival = Task["kind"] | "copy";
+export type ConflictingTask = Task["kind"] | "copy";
 
-type Findings = Partial<Omit<JobRun, "id" | "state" | "code" | "warnings">>;
+type JobFindings = Partial<Omit<JobRun, "id" | "state" | "code" | "warnings">>;
 
 export interface JobTask {
   signal: AbortSignal;
-  onProgress: (progress: Findings) => void;
+  onProgress: (progress: JobFindings) => void;
   warn: (text: string) => void;
 }
 
 /** How this host runs one kind of job. */
-export interface Work {
+export interface JobDefinition {
   /** Must end promptly when the signal is aborted. The code of a thrown Refusal becomes the run's code. */
-  run: (task: JobTask) => Promise<Findings>;
+  run: (task: JobTask) => Promise<JobFindings>;
   /** Whether this task cancels a running job, and prevents a new one from starting. */
-  yieldsTo: (rival: Rival) => boolean;
+  yieldsTo: (task: ConflictingTask) => boolean;
   /** Terminates the job's sessions on the server. Called after a Refusal. */
   endSessions?: () => Promise<void>;
   /** Deletes whatever a failed job left behind, including a job that died with its agent. */
@@ -49,7 +49,7 @@ export interface Work {
   isRepeatable?: true;
 }
 
-interface Surroundings {
+interface JobRunnerDeps {
   stateDirectory: string;
   log: Logger;
   /** Called when a job has ended. */
@@ -57,10 +57,10 @@ interface Surroundings {
 }
 
 export class JobRunner {
-  readonly #slots: Slot[];
+  readonly #slots: JobSlot[];
 
-  constructor(works: Partial<Record<JobKind, Work>>, surroundings: Surroundings) {
-    this.#slots = JOB_KINDS.flatMap((kind) => (works[kind] ? new Slot(kind, works[kind], surroundings) : []));
+  constructor(works: Partial<Record<JobKind, JobDefinition>>, deps: JobRunnerDeps) {
+    this.#slots = JOB_KINDS.flatMap((kind) => (works[kind] ? new JobSlot(kind, works[kind], deps) : []));
   }
 
   get report(): JobRuns | undefined {
@@ -69,8 +69,8 @@ export class JobRunner {
   }
 
   /** Applies the orders of the newest reply. Each job runs once, and only while it is ordered. */
-  obey(orders: JobOrders = {}): void {
-    for (const slot of this.#slots) slot.obey(orders[slot.kind]);
+  applyOrders(orders: JobOrders = {}): void {
+    for (const slot of this.#slots) slot.applyOrder(orders[slot.kind]);
   }
 
   /**
@@ -78,18 +78,18 @@ export class JobRunner {
    * `prepare` waits for the sessions. Any other task must reach the engine at once, or a later fence could overtake it.
    * Spec: BACKUP-2
    */
-  async giveWayTo<T>(rival: Rival, work: () => Promise<T>): Promise<T> {
-    const slots = this.#slots.filter((slot) => slot.work.yieldsTo(rival));
+  async giveWayTo<T>(task: ConflictingTask, work: () => Promise<T>): Promise<T> {
+    const slots = this.#slots.filter((slot) => slot.work.yieldsTo(task));
     for (const slot of slots) {
-      slot.end("gave-way", `the server was needed for '${rival}': begin another ${slot.noun}`);
-      slot.rivals += 1;
+      slot.end("gave-way", `the server was needed for '${task}': begin another ${slot.noun}`);
+      slot.conflicts += 1;
     }
     try {
-      const sessions = rival === "prepare" ? slots.flatMap(({ released }) => released ?? []) : [];
+      const sessions = task === "prepare" ? slots.flatMap(({ released }) => released ?? []) : [];
       if (sessions.length > 0) await Promise.race([Promise.all(sessions), pause(RELEASE_TIMEOUT_MS)]);
       return await work();
     } finally {
-      for (const slot of slots) slot.rivals -= 1;
+      for (const slot of slots) slot.conflicts -= 1;
     }
   }
 
@@ -101,62 +101,62 @@ export class JobRunner {
 }
 
 /** Runs the jobs of one kind, one at a time. */
-class Slot {
+class JobSlot {
   readonly kind: JobKind;
   readonly noun: string;
-  readonly work: Work;
-  readonly #surroundings: Surroundings;
+  readonly work: JobDefinition;
+  readonly #deps: JobRunnerDeps;
   run: JobRun | undefined;
   /** The number of conflicting tasks in progress. No job starts while there is one. */
-  rivals = 0;
+  conflicts = 0;
   /** Set while the job may have sessions on the server. */
   released: Promise<unknown> | null = null;
   /** Set until the job has ended and is cleaned up. */
   #ending: AbortController | null = null;
 
-  constructor(kind: JobKind, work: Work, surroundings: Surroundings) {
+  constructor(kind: JobKind, work: JobDefinition, deps: JobRunnerDeps) {
     this.kind = kind;
     this.noun = JOB_NOUNS[kind];
     this.work = work;
-    this.#surroundings = surroundings;
-    this.run = work.isRepeatable ? undefined : readRun(surroundings.stateDirectory, kind);
+    this.#deps = deps;
+    this.run = work.isRepeatable ? undefined : readRun(deps.stateDirectory, kind);
     if (this.run?.state !== "running") return;
     // The job's programs died with the previous agent, but its sessions and files may remain, so it is cleaned up as a
     // failure.
     const interrupted = new Refusal("interrupted", `the agent ended during the ${this.noun}: begin another`);
-    void this.#carryOut(this.run, () => Promise.reject(interrupted));
+    void this.#execute(this.run, () => Promise.reject(interrupted));
   }
 
-  obey(id: string | undefined): void {
+  applyOrder(id: string | undefined): void {
     if (id === this.run?.id) return;
     this.end("cancelled", "the coordinator has withdrawn the order");
     // Skipping the order is safe, because a later reply repeats it.
-    if (this.#ending !== null || this.rivals > 0) return;
+    if (this.#ending !== null || this.conflicts > 0) return;
     if (this.work.isRepeatable) this.run = undefined;
     if (id === undefined) return;
-    const run = newRun(id);
+    const run = newJobRun(id);
     this.#record(run);
-    void this.#carryOut(run, this.work.run);
+    void this.#execute(run, this.work.run);
   }
 
   end(code: TaskCode, detail: string): void {
     this.#ending?.abort(new Refusal(code, detail));
   }
 
-  async #carryOut(begun: JobRun, work: Work["run"]): Promise<void> {
-    const { log, onEnd } = this.#surroundings;
+  async #execute(initial: JobRun, work: JobDefinition["run"]): Promise<void> {
+    const { log, onEnd } = this.#deps;
     const { endSessions, discard } = this.work;
     const ending = new AbortController();
     this.#ending = ending;
-    let run = begun;
-    const note = (change: Partial<JobRun>): void => {
+    let run = initial;
+    const update = (change: Partial<JobRun>): void => {
       if (this.#ending === ending) this.run = run = bounded({ ...run, ...change });
     };
     const warn = (text: string): void => {
-      log.warn(withoutPasswords(text));
-      note({ warnings: withWarning(run.warnings ?? [], text) });
+      log.warn(redactPasswords(text));
+      update({ warnings: withWarning(run.warnings ?? [], text) });
     };
-    const ended = work({ signal: ending.signal, onProgress: note, warn }).then(
+    const ended = work({ signal: ending.signal, onProgress: update, warn }).then(
       (findings): Partial<JobRun> => ({ detail: "", ...findings, state: "done" }),
       async (error: Error): Promise<Partial<JobRun>> => {
         const wasKilled = error instanceof Refusal;
@@ -178,7 +178,7 @@ class Slot {
   }
 
   #record(run: JobRun): void {
-    const { stateDirectory, log } = this.#surroundings;
+    const { stateDirectory, log } = this.#deps;
     const { isRepeatable } = this.work;
     this.run = run;
     const hasFailed = run.state === "failed" && !(isRepeatable && run.code !== "tool-failed");

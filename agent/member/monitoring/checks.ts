@@ -6,7 +6,7 @@ import {
   checkReplicating,
   checkServer,
   type CoordinatorView,
-  type Verdict,
+  type HealthCheckResult,
 } from "#shared/core/member/health-checks.ts";
 import type { MemberState } from "#shared/core/member/state.ts";
 import type { Clocks } from "#shared/domain/clocks.ts";
@@ -28,32 +28,32 @@ export interface HostView {
 }
 
 /** The conditions that a request sets for a replica. They do not apply to the primary. */
-export interface Demands {
+export interface ReplicaConditions {
   /** The maximum replication lag, in the engine's unit. Null means no limit. */
-  mostLag: number | null;
+  maxLag: number | null;
   /** The required replication state, or null for any. Only `streaming` can ever match. */
   replicationState: string | null;
   /** The requested tags that this host does not have, as `NAME=VALUE`. */
   missingTags: string[];
 }
 
-type Check = (view: HostView, demands: Demands) => Verdict;
+type HealthCheck = (view: HostView, conditions: ReplicaConditions) => HealthCheckResult;
 
 /** A healthy agent polls more often than this, even while the coordinator is unreachable. */
 const STUCK_MS = 10_000;
 
-const primary: Check = ({ state, clocks }) => checkPrimary(state, clocks);
-const replica: Check = (view, demands) =>
+const primary: HealthCheck = ({ state, clocks }) => checkPrimary(state, clocks);
+const replica: HealthCheck = (view, conditions) =>
   view.isBarred
     ? BARRED
-    : both(checkReplica(view.state, view.coordinator, demands.mostLag), checkDemands(view, demands));
-const synchronous: Check = (view, demands) =>
-  both(replica(view, demands), checkAcknowledging(view.state, view.coordinator, true));
-const asynchronous: Check = (view, demands) =>
-  both(replica(view, demands), checkAcknowledging(view.state, view.coordinator, false));
-const replicating: Check = ({ state, coordinator }, { mostLag }) => checkReplicating(state, coordinator, mostLag);
+    : both(checkReplica(view.state, view.coordinator, conditions.maxLag), checkConditions(view, conditions));
+const synchronous: HealthCheck = (view, conditions) =>
+  both(replica(view, conditions), checkAcknowledging(view.state, view.coordinator, true));
+const asynchronous: HealthCheck = (view, conditions) =>
+  both(replica(view, conditions), checkAcknowledging(view.state, view.coordinator, false));
+const replicating: HealthCheck = ({ state, coordinator }, { maxLag }) => checkReplicating(state, coordinator, maxLag);
 
-const OF_SERVERS: Record<string, Check> = {
+const SERVER_CHECKS: Record<string, HealthCheck> = {
   // A load balancer with no configured path requests this one.
   "/": primary,
   "/primary": primary,
@@ -76,31 +76,34 @@ const OF_SERVERS: Record<string, Check> = {
   "/health": ({ state }) => checkServer(state),
 };
 
-export const CHECKS = [...Object.keys(OF_SERVERS), "/connector", "/liveness"];
+export const CHECKS = [...Object.keys(SERVER_CHECKS), "/connector", "/liveness"];
 
 /** Evaluates the check at `path`. Returns null if there is no such check. Spec: CHECK-1, CHECK-2 */
-export function answerCheck(path: string, view: HostView, demands: Demands): Verdict | null {
+export function evaluateCheck(path: string, view: HostView, conditions: ReplicaConditions): HealthCheckResult | null {
   if (path === "/liveness") return checkAgent(view);
   if (path === "/connector") return checkConnector(view, ["online", "on-hold"]);
-  const check = OF_SERVERS[path];
+  const check = SERVER_CHECKS[path];
   if (!check) return null;
-  if (view.hasServer) return check(view, demands);
+  if (view.hasServer) return check(view, conditions);
   return path === "/health" || path === "/readiness" ? checkConnector(view, ["online"]) : NO_SERVER;
 }
 
-function eitherOf(first: Check, second: Check): Check {
-  return (view, demands) => {
-    const verdict = first(view, demands);
-    return verdict.isOk ? verdict : second(view, demands);
+function eitherOf(first: HealthCheck, second: HealthCheck): HealthCheck {
+  return (view, conditions) => {
+    const verdict = first(view, conditions);
+    return verdict.isOk ? verdict : second(view, conditions);
   };
 }
 
-function both(first: Verdict, second: Verdict | null): Verdict {
+function both(first: HealthCheckResult, second: HealthCheckResult | null): HealthCheckResult {
   return first.isOk ? (second ?? first) : first;
 }
 
 /** Returns null if the tags match and no replication state is required. */
-function checkDemands({ state, coordinator }: HostView, { missingTags, replicationState }: Demands): Verdict | null {
+function checkConditions(
+  { state, coordinator }: HostView,
+  { missingTags, replicationState }: ReplicaConditions,
+): HealthCheckResult | null {
   if (missingTags.length > 0)
     return { isOk: false, code: "tag-missing", detail: `monitoring.tags of this host lacks ${missingTags.join(",")}` };
   if (replicationState === null) return null;
@@ -108,25 +111,29 @@ function checkDemands({ state, coordinator }: HostView, { missingTags, replicati
   return { isOk: false, code: "other-state", detail: "of the replication states only 'streaming' is reported" };
 }
 
-function checkAgent({ polledMsAgo, state }: HostView): Verdict {
+function checkAgent({ polledMsAgo, state }: HostView): HealthCheckResult {
   const isOk = polledMsAgo < STUCK_MS + state.live.nextPollMs;
   if (isOk) return { isOk, code: "ok", detail: "the agent works" };
   return { isOk, code: "stuck", detail: `no poll has ended for ${Math.round(polledMsAgo / 1_000)} s` };
 }
 
-const BARRED: Verdict = {
+const BARRED: HealthCheckResult = {
   isOk: false,
   code: "shunned",
   detail: "this host was removed or replaced, or its last token was revoked",
 };
-const NO_STANDBY_LEADER: Verdict = {
+const NO_STANDBY_LEADER: HealthCheckResult = {
   isOk: false,
   code: "no-standby-cluster",
   detail: "a dataservice is never a standby cluster",
 };
-const NO_SERVER: Verdict = { isOk: false, code: "no-server", detail: "this host carries no server, only a connector" };
+const NO_SERVER: HealthCheckResult = {
+  isOk: false,
+  code: "no-server",
+  detail: "this host carries no server, only a connector",
+};
 
-function checkConnector({ connector }: HostView, wanted: ConnectorReport["state"][]): Verdict {
+function checkConnector({ connector }: HostView, wanted: ConnectorReport["state"][]): HealthCheckResult {
   const state = connector?.state ?? "offline";
   const isOk = wanted.includes(state);
   return { isOk, code: isOk ? "ok" : `connector-${state}`, detail: `the connector of this host is ${state}` };

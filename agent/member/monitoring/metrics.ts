@@ -2,12 +2,12 @@
  * The agent's own metrics, which stay available while the coordinator is unreachable. docs/operate/monitoring.md lists
  * them.
  */
-import { logLag, writingLeftMs } from "#shared/core/member/health-checks.ts";
-import { forecastSamples } from "#shared/domain/cut-forecast.ts";
+import { computeLogLag, writingLeftMs } from "#shared/core/member/health-checks.ts";
+import { buildForecastSamples } from "#shared/domain/cut-forecast.ts";
 import { CUT_REASONS, type SessionMoves } from "#shared/domain/kept-sessions.ts";
 import { isInRecovery } from "#shared/domain/messages.ts";
-import { LOG_UNITS, positionNumber, unitOf } from "#shared/domain/position.ts";
-import { type Metric, oneOf, type Sample } from "#shared/protocol/prometheus.ts";
+import { LOG_UNITS, positionNumber, getLogUnit } from "#shared/domain/position.ts";
+import { type Metric, buildEnumSamples, type MetricSample } from "#shared/protocol/prometheus.ts";
 import type { ConnectorIdentity } from "../connector/certificate/identity.ts";
 import { liveHeapBytes } from "../../process/memory.ts";
 import type { HostView } from "./checks.ts";
@@ -25,68 +25,84 @@ export interface MeasuredHost extends HostView {
 }
 
 export const METRICS: readonly Metric<MeasuredHost>[] = [
-  own("gauge", "phase", "The phase of the member: only `open` may write.", ({ state }) =>
-    oneOf("phase", ["observing", "closed", "opening", "open", "fencing"], state.phase.kind, {}),
+  agentMetric("gauge", "phase", "The phase of the member: only `open` may write.", ({ state }) =>
+    buildEnumSamples("phase", ["observing", "closed", "opening", "open", "fencing"], state.phase.kind, {}),
   ),
-  own("gauge", "lease_remaining_seconds", "How long this server may still write; +Inf in MAINTENANCE.", (view) => [
-    { value: writingLeftMs(view.state, view.clocks) / 1_000 },
-  ]),
-  own("gauge", "server_up", "Whether the server answers its agent.", ({ state, hasServer }) =>
+  agentMetric(
+    "gauge",
+    "lease_remaining_seconds",
+    "How long this server may still write; +Inf in MAINTENANCE.",
+    (view) => [{ value: writingLeftMs(view.state, view.clocks) / 1_000 }],
+  ),
+  agentMetric("gauge", "server_up", "Whether the server answers its agent.", ({ state, hasServer }) =>
     hasServer ? [{ value: Number(state.live.view.report.state === "running") }] : [],
   ),
   // Engines measure their logs in different units, and the unit is part of the metric's name.
   ...LOG_UNITS.flatMap((unit) => [
-    own(
+    agentMetric(
       "gauge",
       `log_position_${unit}`,
       "The server's position in its WAL or binary log, as a number.",
       ({ state }) => {
         const { engine, position } = state.live.view;
-        return unitOf(engine) === unit ? [{ value: position && positionNumber(position) }] : [];
+        return getLogUnit(engine) === unit ? [{ value: position && positionNumber(position) }] : [];
       },
     ),
-    own("gauge", `lag_${unit}`, "How much of the primary's WAL or binary log this replica has not applied.", (view) => {
-      const { engine, report } = view.state.live.view;
-      const isAsked = unitOf(engine) === unit && isInRecovery(report);
-      return isAsked ? [{ value: logLag(view.state, view.coordinator.datasource) }] : [];
-    }),
+    agentMetric(
+      "gauge",
+      `lag_${unit}`,
+      "How much of the primary's WAL or binary log this replica has not applied.",
+      (view) => {
+        const { engine, report } = view.state.live.view;
+        const isApplicable = getLogUnit(engine) === unit && isInRecovery(report);
+        return isApplicable ? [{ value: computeLogLag(view.state, view.coordinator.datasource) }] : [];
+      },
+    ),
   ]),
-  own("gauge", "lag_seconds", "How old this replica's data is, as its server reports it.", ({ state }) => {
+  agentMetric("gauge", "lag_seconds", "How old this replica's data is, as its server reports it.", ({ state }) => {
     const { report, latencyMs } = state.live.view;
     return isInRecovery(report) && latencyMs !== null ? [{ value: latencyMs / 1_000 }] : [];
   }),
-  own("gauge", "last_answer_timestamp_seconds", "When the coordinator answered last.", ({ coordinator, clocks }) => {
-    const { answeredMsAgo } = coordinator;
-    return [{ value: answeredMsAgo === null ? null : (clocks.wallMs - answeredMsAgo) / 1_000 }];
-  }),
-  own("counter", "polls_total", "Polls: answered, refused with a problem, or without any answer.", ({ polls }) =>
-    Object.entries(polls).map(([outcome, value]) => ({ labels: { outcome }, value })),
+  agentMetric(
+    "gauge",
+    "last_answer_timestamp_seconds",
+    "When the coordinator answered last.",
+    ({ coordinator, clocks }) => {
+      const { answeredMsAgo } = coordinator;
+      return [{ value: answeredMsAgo === null ? null : (clocks.wallMs - answeredMsAgo) / 1_000 }];
+    },
   ),
-  own("gauge", "connector_sessions", "Sessions that are open through this host's connector.", ({ connector }) =>
+  agentMetric(
+    "counter",
+    "polls_total",
+    "Polls: answered, refused with a problem, or without any answer.",
+    ({ polls }) => Object.entries(polls).map(([outcome, value]) => ({ labels: { outcome }, value })),
+  ),
+  agentMetric("gauge", "connector_sessions", "Sessions that are open through this host's connector.", ({ connector }) =>
     connector ? [{ value: connector.active }] : [],
   ),
-  own(
+  agentMetric(
     "gauge",
     "connector_sessions_would_cut",
     "Open sessions that a switch is known to cut; with `target`, only a switch to that member.",
-    ({ connector }) => (connector?.forecast ? forecastSamples(connector.forecast) : []),
+    ({ connector }) => (connector?.forecast ? buildForecastSamples(connector.forecast) : []),
   ),
-  own("counter", "connector_accepted_total", "Connections that the connector has accepted.", ({ connector }) =>
+  agentMetric("counter", "connector_accepted_total", "Connections that the connector has accepted.", ({ connector }) =>
     connector ? [{ value: connector.created }] : [],
   ),
-  own(
+  agentMetric(
     "counter",
     "connector_sessions_moved_total",
     "Sessions that `keep_sessions` has moved in a switch.",
     ({ moves }) => (moves ? [{ value: moves.moved }] : []),
   ),
-  own("counter", "connector_sessions_cut_total", "Sessions that `keep_sessions` could not move.", ({ moves }) =>
+  agentMetric("counter", "connector_sessions_cut_total", "Sessions that `keep_sessions` could not move.", ({ moves }) =>
     Object.keys(moves ? CUT_REASONS : {}).map((reason) => ({
       labels: { reason },
       value: moves?.cut.find((each) => each.reason === reason)?.count ?? 0,
     })),
   ),
-  own(
+  agentMetric(
     "gauge",
     "connector_certificate_end_timestamp_seconds",
     "When the certificate ends that the connector shows to clients.",
@@ -95,45 +111,50 @@ export const METRICS: readonly Metric<MeasuredHost>[] = [
         ? [{ labels: { source: identity.source }, value: Date.parse(identity.certificate.validTo) / 1_000 }]
         : [],
   ),
-  own(
+  agentMetric(
     "gauge",
     "event_loop_delay_seconds",
     "The longest delay of each `process` in the last minute, sampled four times a second.",
     byProcess(({ loopDelayMs }) => loopDelayMs / 1_000),
   ),
-  own(
+  agentMetric(
     "counter",
     "faults_total",
     "Internal errors that have ended a session or a background task.",
     byProcess(({ faults }) => faults),
   ),
-  own(
+  agentMetric(
     "counter",
     "restarts_total",
     "Unexpected exits of the connector and the backup process.",
     byProcess(({ name, restarts }) => (name === "agent" ? null : restarts)),
   ),
-  own(
+  agentMetric(
     "gauge",
     "resident_memory_bytes",
     "Memory that each `process` uses, with the pages of Node that all share.",
     byProcess(({ residentBytes }) => residentBytes),
   ),
-  own("gauge", "live_heap_bytes", "What the agent's objects took after the last collection of all garbage.", () => {
-    const value = liveHeapBytes();
-    return value === null ? [] : [{ value }];
-  }),
+  agentMetric(
+    "gauge",
+    "live_heap_bytes",
+    "What the agent's objects took after the last collection of all garbage.",
+    () => {
+      const value = liveHeapBytes();
+      return value === null ? [] : [{ value }];
+    },
+  ),
   {
     name: "process_start_time_seconds",
     type: "gauge",
     help: "When the agent's process began.",
-    samplesOf: ({ clocks }) => [{ value: clocks.wallMs / 1_000 - process.uptime() }],
+    readSamples: ({ clocks }) => [{ value: clocks.wallMs / 1_000 - process.uptime() }],
   },
   {
     name: "process_cpu_seconds_total",
     type: "counter",
     help: "Processor time that the agent has used.",
-    samplesOf: () => {
+    readSamples: () => {
       const { user, system } = process.cpuUsage();
       return [{ value: (user + system) / 1_000_000 }];
     },
@@ -142,26 +163,26 @@ export const METRICS: readonly Metric<MeasuredHost>[] = [
     name: "process_resident_memory_bytes",
     type: "gauge",
     help: "Memory that the agent uses.",
-    samplesOf: () => [{ value: process.memoryUsage.rss() }],
+    readSamples: () => [{ value: process.memoryUsage.rss() }],
   },
 ];
 
-function byProcess(read: (figures: ProcessFigures) => number | null): (view: MeasuredHost) => Sample[] {
+function byProcess(read: (figures: ProcessFigures) => number | null): (view: MeasuredHost) => MetricSample[] {
   return ({ processes = [] }) => processes.map((each) => ({ labels: { process: each.name }, value: read(each) }));
 }
 
 /** Defines an `interrex_agent_` metric with the `dataservice` and `host` labels. */
-function own(
+function agentMetric(
   type: Metric<MeasuredHost>["type"],
   name: string,
   help: string,
-  read: (view: MeasuredHost) => readonly Sample[],
+  read: (view: MeasuredHost) => readonly MetricSample[],
 ): Metric<MeasuredHost> {
   return {
     name: `interrex_agent_${name}`,
     type,
     help,
-    samplesOf: (view) => {
+    readSamples: (view) => {
       const { dataservice, host } = view.state.durable;
       return read(view).map(({ labels, value }) => ({ labels: { dataservice, host, ...labels }, value }));
     },

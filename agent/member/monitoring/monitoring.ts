@@ -2,12 +2,12 @@
 import type { Logger } from "pino";
 import type { AgentShell } from "#shared/core/shell/shell.ts";
 import type { ConnectorReport, OwnDatasource } from "#shared/domain/messages.ts";
-import { unitOf, type LogUnit } from "#shared/domain/position.ts";
+import { getLogUnit, type LogUnit } from "#shared/domain/position.ts";
 import { PROMETHEUS_TYPE, renderMetrics } from "#shared/protocol/prometheus.ts";
 import { bootNowMs, readClocks } from "../../os/clocks.ts";
-import { answerCheck, CHECKS } from "./checks.ts";
+import { evaluateCheck, CHECKS } from "./checks.ts";
 import { type MeasuredHost, METRICS } from "./metrics.ts";
-import { jsonResponse, listen, type MonitoringServer, refusal, type Response } from "./server.ts";
+import { jsonResponse, listen, type MonitoringServer, errorResponse, type MonitoringResponse } from "./server.ts";
 import { VALUE_TYPES } from "#shared/domain/values.ts";
 import type { PollOutcome } from "../coordinator/failures.ts";
 
@@ -27,7 +27,7 @@ export interface MonitoringOptions {
 /** What monitoring reads from the agent's shell. */
 export type ShellView = Pick<AgentShell, "state" | "isStopped">;
 
-const LISTEN_AGAIN_MS = 10_000;
+const LISTEN_RETRY_MS = 10_000;
 /**
  * Patroni's query parameters. Its `mode` chooses between received and applied lag. This always uses the applied lag,
  * which is never the smaller one.
@@ -69,14 +69,14 @@ export class Monitoring {
   async open(shell: ShellView): Promise<void> {
     const { host, port, log } = this.#options;
     try {
-      this.#server = await listen({ host, port }, (path, query) => this.#answer(shell, path, query));
+      this.#server = await listen({ host, port }, (path, query) => this.#handleRequest(shell, path, query));
       if (this.#isClosed) return this.close();
       log.info({ host, port: this.#server.port }, "answering load balancers and Prometheus");
     } catch (error) {
       const { code } = error as NodeJS.ErrnoException;
       const complaint = `monitoring.host = "${host}", monitoring.port = ${port}: cannot listen (${code}): choose a free port of this host`;
       if (this.#retry === null) log.error({ complaint }, "load balancers and Prometheus get no answer");
-      if (!this.#isClosed) this.#retry = setTimeout(() => void this.open(shell), LISTEN_AGAIN_MS);
+      if (!this.#isClosed) this.#retry = setTimeout(() => void this.open(shell), LISTEN_RETRY_MS);
     }
   }
 
@@ -86,35 +86,39 @@ export class Monitoring {
     this.#server?.close();
   }
 
-  #answer(shell: ShellView, path: string, query: URLSearchParams): Response {
-    if (shell.isStopped) return refusal(503, "ending", "this agent is ending");
-    const view = this.#look(shell);
+  #handleRequest(shell: ShellView, path: string, query: URLSearchParams): MonitoringResponse {
+    if (shell.isStopped) return errorResponse(503, "ending", "this agent is ending");
+    const view = this.#snapshot(shell);
     if (path === "/metrics") return { status: 200, type: PROMETHEUS_TYPE, body: renderMetrics(METRICS, [view]) };
     const unknown = [...query.keys()].find((key) => !PARAMETERS.includes(key) && !key.startsWith(TAG));
     if (unknown !== undefined) {
-      return refusal(
+      return errorResponse(
         400,
         "invalid-request",
         `${unknown}: there is no such parameter: leave it out, or use ${PARAMETERS.join(", ")} or ${TAG}NAME`,
       );
     }
-    const asked = query.get("lag");
-    const unit = unitOf(view.state.live.view.engine);
-    const mostLag = asked === null ? null : parseLag(asked, unit);
-    if (asked !== null && mostLag === null) {
-      return refusal(400, "invalid-request", `lag: "${asked}" is no ${LAG_FORMS[unit]}`);
+    const lagText = query.get("lag");
+    const unit = getLogUnit(view.state.live.view.engine);
+    const maxLag = lagText === null ? null : parseLag(lagText, unit);
+    if (lagText !== null && maxLag === null) {
+      return errorResponse(400, "invalid-request", `lag: "${lagText}" is no ${LAG_FORMS[unit]}`);
     }
-    const own = this.#options.tags?.split(",").map((tag) => tag.trim()) ?? [];
+    const ownTags = this.#options.tags?.split(",").map((tag) => tag.trim()) ?? [];
     const tags = [...query].flatMap(([key, value]) => (key.startsWith(TAG) ? `${key.slice(TAG.length)}=${value}` : []));
-    const missingTags = tags.filter((tag) => !own.includes(tag));
-    const verdict = answerCheck(path, view, { mostLag, missingTags, replicationState: query.get("replication_state") });
-    if (!verdict) return refusal(404, "not-found", `${path} is none of /metrics, ${CHECKS.join(", ")}`);
+    const missingTags = tags.filter((tag) => !ownTags.includes(tag));
+    const verdict = evaluateCheck(path, view, {
+      maxLag,
+      missingTags,
+      replicationState: query.get("replication_state"),
+    });
+    if (!verdict) return errorResponse(404, "not-found", `${path} is none of /metrics, ${CHECKS.join(", ")}`);
     const { dataservice, host } = view.state.durable;
     const { isOk, code, detail } = verdict;
     return jsonResponse(isOk ? 200 : 503, { dataservice, host, code, detail });
   }
 
-  #look({ state }: ShellView): MeasuredHost {
+  #snapshot({ state }: ShellView): MeasuredHost {
     const { hasServer, connectorReport } = this.#options;
     const clocks = readClocks();
     return {

@@ -2,14 +2,14 @@
 import { createServer, type IncomingMessage, type Server, type ServerResponse } from "node:http";
 import type { AddressInfo } from "node:net";
 
-export interface Response {
+export interface MonitoringResponse {
   status: number;
   type: string;
   body: string;
 }
 
 /** `path` is lower case and has no trailing slash. */
-export type Answer = (path: string, query: URLSearchParams) => Response;
+export type MonitoringHandler = (path: string, query: URLSearchParams) => MonitoringResponse;
 
 const MAX_CONNECTIONS = 128;
 const REQUEST_TIMEOUT_MS = 2_000;
@@ -18,7 +18,10 @@ const IDLE_TIMEOUT_MS = 75_000;
 const METHODS = ["GET", "HEAD", "OPTIONS"];
 
 /** Rejects with the system's error when it cannot listen. */
-export async function listen(address: { host: string; port: number }, answer: Answer): Promise<MonitoringServer> {
+export async function listen(
+  address: { host: string; port: number },
+  handler: MonitoringHandler,
+): Promise<MonitoringServer> {
   const server = createServer(
     {
       requestTimeout: REQUEST_TIMEOUT_MS,
@@ -27,7 +30,7 @@ export async function listen(address: { host: string; port: number }, answer: An
       // HAProxy's checks send no Host header.
       requireHostHeader: false,
     },
-    (request, response) => respond(request, response, answer),
+    (request, response) => respond(request, response, handler),
   );
   server.maxConnections = MAX_CONNECTIONS;
   await new Promise<void>((resolve, reject) => {
@@ -53,15 +56,15 @@ export class MonitoringServer {
   }
 }
 
-function respond(request: IncomingMessage, response: ServerResponse, answer: Answer): void {
+function respond(request: IncomingMessage, response: ServerResponse, handler: MonitoringHandler): void {
   const { method = "", url = "" } = request;
   // No endpoint takes a body. A body is never read, so its connection is not reused.
   const hasBody = request.headers["content-length"] !== undefined || request.headers["transfer-encoding"] !== undefined;
   const [target = "", query = ""] = url.split("?", 2);
   const path = target.toLowerCase().replace(/\/+$/, "") || "/";
   const { status, type, body } = METHODS.includes(method)
-    ? answer(path, new URLSearchParams(query))
-    : refusal(405, "method-not-allowed", `${method} is not answered here: use ${METHODS.join(", ")}`);
+    ? handler(path, new URLSearchParams(query))
+    : errorResponse(405, "method-not-allowed", `${method} is not answered here: use ${METHODS.join(", ")}`);
   response.writeHead(status, {
     "content-type": type,
     "content-length": Buffer.byteLength(body),
@@ -72,10 +75,10 @@ function respond(request: IncomingMessage, response: ServerResponse, answer: Ans
   response.end(body);
 }
 
-export function refusal(status: number, code: string, detail: string): Response {
+export function errorResponse(status: number, code: string, detail: string): MonitoringResponse {
   return jsonResponse(status, { code, detail });
 }
 
-export function jsonResponse(status: number, body: object): Response {
+export function jsonResponse(status: number, body: object): MonitoringResponse {
   return { status, type: "application/json", body: `${JSON.stringify(body)}\n` };
 }

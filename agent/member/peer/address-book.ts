@@ -29,37 +29,37 @@ const zBook = z.strictObject({
   writers: zName.nullable(),
 });
 
-export type Acquaintance = Omit<z.infer<typeof zBook>, "format">;
+export type AddressBookData = Omit<z.infer<typeof zBook>, "format">;
 
 /** Stores what the peer channel has learned. */
 export interface AddressBookPort {
-  read: () => Acquaintance | null;
-  keep: (known: Acquaintance) => void;
+  read: () => AddressBookData | null;
+  write: (known: AddressBookData) => void;
 }
 
 export class AddressBook implements AddressBookPort {
   readonly #path: string;
-  readonly #onTrouble: (complaint: string) => void;
-  #kept = "";
+  readonly #onProblem: (message: string) => void;
+  #lastText = "";
 
-  constructor(stateDirectory: string, onTrouble: (complaint: string) => void) {
+  constructor(stateDirectory: string, onProblem: (message: string) => void) {
     this.#path = join(stateDirectory, "peers.json");
-    this.#onTrouble = onTrouble;
+    this.#onProblem = onProblem;
   }
 
   /**
    * Returns the stored data, or null if there is none or it is unusable. An unusable file is reported. Never throws.
    */
-  read(): Acquaintance | null {
+  read(): AddressBookData | null {
     try {
       const text = readIfExists(this.#path);
       if (text === null) return null;
       const { format: _, ...known } = zBook.parse(JSON.parse(text));
-      this.#kept = textOf(known);
+      this.#lastText = serialize(known);
       return known;
     } catch (error) {
       const why = (error as NodeJS.ErrnoException).code ?? "damaged or of another format";
-      this.#onTrouble(`${this.#path} cannot be read (${why}): continuing without until the coordinator answers`);
+      this.#onProblem(`${this.#path} cannot be read (${why}): continuing without until the coordinator answers`);
       return null;
     }
   }
@@ -68,21 +68,21 @@ export class AddressBook implements AddressBookPort {
    * Writes the file atomically and durably if anything has changed. A failed write is reported, and the data still
    * applies in memory. Never throws. Spec: NET-3
    */
-  keep(known: Acquaintance): void {
-    const text = textOf(known);
-    if (text === this.#kept) return;
+  write(known: AddressBookData): void {
+    const text = serialize(known);
+    if (text === this.#lastText) return;
     // A failed write is not retried until something changes, because only a restart during an outage needs the file.
-    this.#kept = text;
+    this.#lastText = text;
     try {
       writeDurably(this.#path, text);
     } catch (error) {
       const { code } = error as NodeJS.ErrnoException;
-      this.#onTrouble(`${this.#path} cannot be written (${code ?? String(error)}): make its directory writable`);
+      this.#onProblem(`${this.#path} cannot be written (${code ?? String(error)}): make its directory writable`);
     }
   }
 }
 
-function textOf(known: Acquaintance): string {
+function serialize(known: AddressBookData): string {
   return `${JSON.stringify({ format: 1, ...known })}\n`;
 }
 

@@ -6,12 +6,12 @@ import { type Agent, type ClientRequest, request } from "node:http";
 import type { Endpoint } from "#shared/domain/messages.ts";
 import { USER_AGENT } from "#shared/domain/version.ts";
 import { readBody } from "../read-body.ts";
-import { ANSWER_HEADER, isAnswerSigned, readClaim, sign, SIGNATURE_HEADER } from "./signature.ts";
+import { RESPONSE_SIGNATURE_HEADER, isResponseSigned, readClaim, sign, SIGNATURE_HEADER } from "./signature.ts";
 
-const MAX_ANSWER_BYTES = 65_536;
+const MAX_RESPONSE_BYTES = 65_536;
 
 /** The sender and the receiver of a request, the receiver's endpoint, and their shared key. */
-export interface Addressed {
+export interface PeerTarget {
   from: string;
   to: string;
   endpoint: Endpoint;
@@ -21,7 +21,7 @@ export interface Addressed {
 /** The request for a tunnel. It names no real address, because the peer connects only to its own coordinator. */
 export const TUNNEL = { method: "CONNECT", path: "coordinator:0" } as const;
 
-export interface Asking {
+export interface PeerRequestOptions {
   agent: Agent;
   timeoutMs: number;
   signal?: AbortSignal | undefined;
@@ -29,7 +29,7 @@ export interface Asking {
   maxBytes?: number;
 }
 
-export interface Question {
+export interface OutgoingPeerRequest {
   method: string;
   path: string;
   body: string;
@@ -39,7 +39,7 @@ export interface Question {
 export class StaleConnection extends Error {}
 
 /** The headers of a signed request. */
-export function headersOf({ from, to, key }: Addressed, { method, path, body }: Question) {
+export function buildSignedHeaders({ from, to, key }: PeerTarget, { method, path, body }: OutgoingPeerRequest) {
   return {
     [SIGNATURE_HEADER]: sign(key, { method, path, body, from, to, atWallMs: Date.now() }),
     "user-agent": USER_AGENT.agent,
@@ -48,23 +48,24 @@ export function headersOf({ from, to, key }: Addressed, { method, path, body }: 
 }
 
 /** Rejects if the peer does not respond within `timeoutMs`, or its response is not authentic. Spec: NET-2 */
-export function askPeer(
-  peer: Addressed,
-  question: Question,
-  { agent, timeoutMs, signal, maxBytes = MAX_ANSWER_BYTES }: Asking,
+export function requestPeer(
+  peer: PeerTarget,
+  peerRequest: OutgoingPeerRequest,
+  { agent, timeoutMs, signal, maxBytes = MAX_RESPONSE_BYTES }: PeerRequestOptions,
 ): Promise<{ status: number; body: string }> {
   const { to, endpoint, key } = peer;
-  const { method, path, body } = question;
-  const headers = headersOf(peer, question);
+  const { method, path, body } = peerRequest;
+  const headers = buildSignedHeaders(peer, peerRequest);
   return new Promise((resolve, reject) => {
     const outgoing = request({ ...endpoint, method, path, agent, headers, signal }, (response) => {
       readBody(response, maxBytes)
         .then((text) => {
           if (text === null) throw new Error("the answer is too large");
-          const answer = { status: response.statusCode ?? 0, body: text };
-          const asked = readClaim(headers[SIGNATURE_HEADER]);
-          const isAuthentic = asked && isAnswerSigned(key, asked.mac, answer, response.headers[ANSWER_HEADER]);
-          return isAuthentic ? resolve(answer) : reject(new Error(`HTTP ${answer.status}, not signed by '${to}'`));
+          const result = { status: response.statusCode ?? 0, body: text };
+          const claim = readClaim(headers[SIGNATURE_HEADER]);
+          const isAuthentic =
+            claim && isResponseSigned(key, claim.mac, result, response.headers[RESPONSE_SIGNATURE_HEADER]);
+          return isAuthentic ? resolve(result) : reject(new Error(`HTTP ${result.status}, not signed by '${to}'`));
         })
         .catch(reject);
     });
@@ -73,7 +74,7 @@ export function askPeer(
       reject(isStale ? new StaleConnection(error.message) : error);
     });
     giveUpAfter(outgoing, timeoutMs, reject);
-    settleAtTheEnd(outgoing, reject);
+    rejectOnClose(outgoing, reject);
     outgoing.end(body);
   });
 }
@@ -94,7 +95,7 @@ export function giveUpAfter(outgoing: ClientRequest, ms: number, reject: (error:
  * Rejects when the connection closes. A connection can end without an error event, and a caller that waits for this
  * request sends no other.
  */
-export function settleAtTheEnd(outgoing: ClientRequest, reject: (error: Error) => void): void {
+export function rejectOnClose(outgoing: ClientRequest, reject: (error: Error) => void): void {
   // Deferred, so that a response that has just arrived completely resolves first.
   outgoing.once("close", () => setImmediate(() => reject(new Error("the connection was closed without an answer"))));
 }

@@ -3,41 +3,41 @@
  * that it sends them.
  */
 import type { LookupFunction, Socket } from "node:net";
-import type {
-  Endpoint,
-  Peer,
-  PromiseRequest,
-  ReaderQuestion,
-  Reply,
-  Route,
-  Upstream,
-} from "#shared/domain/messages.ts";
-import { BUSY_TIMES } from "#shared/domain/timing.ts";
-import { zPromiseAnswer } from "#shared/protocol/wire.ts";
+import type { Endpoint, Peer, PromiseRequest, ReaderRequest, Reply, Route, Upstream } from "#shared/domain/messages.ts";
+import { TAIL_TIMEOUT_FACTOR } from "#shared/domain/timing.ts";
+import { zPromiseResponse } from "#shared/protocol/wire.ts";
 import { readJson } from "../../os/json.ts";
 import { Deadline, OutOfTime } from "../../os/deadline.ts";
-import { SpacedSignal } from "../../os/spaced-signal.ts";
+import { ThrottledSignal } from "../../os/spaced-signal.ts";
 import type { ConfigurationSource } from "../../engine/configuration.ts";
 import type { CopyRequest, CopySource } from "../../engine/engine.ts";
 import { type AddressBookPort, withNewest } from "./address-book.ts";
-import type { Addressed, Question } from "./asking.ts";
+import type { PeerTarget, OutgoingPeerRequest } from "./asking.ts";
 import { tunnelThrough } from "./connect.ts";
-import { CopyGiver, fetchCopy } from "./copy.ts";
-import { Links } from "./links.ts";
-import { HELLO, PROMISE, type PeerHandlers, READER, readReader, readRoute, ROUTE } from "./requests.ts";
+import { CopyServer, fetchCopy } from "./copy.ts";
+import { PeerLinks } from "./links.ts";
+import {
+  HELLO,
+  PROMISE,
+  type PeerHandlers,
+  READER,
+  parseReaderResponse,
+  parseRouteResponse,
+  ROUTE,
+} from "./requests.ts";
 import { PeerSender } from "./sender.ts";
 import { listenToPeers } from "./server.ts";
-import { LONGEST_ANSWER_BYTES, TAIL, type TailRequest } from "./tail.ts";
-import { Carrier, type Destination } from "./tunnel.ts";
+import { MAX_TAIL_RESPONSE_BYTES, TAIL, type TailRequest } from "./tail.ts";
+import { PollRelay, type Destination } from "./tunnel.ts";
 import { pause, repeat } from "../../os/wait.ts";
 
 /** The minimum interval between polls that are triggered by nudges. */
-const NUDGE_SPACING_MS = 20;
+const NUDGE_INTERVAL_MS = 20;
 /**
  * A promise is requested again before this expires. A slow response is still valid, counted from when its own request
  * was sent.
  */
-const ASK_TIMEOUT_MS = 1_000;
+const PROMISE_TIMEOUT_MS = 1_000;
 const ROUTE_TIMEOUT_MS = 500;
 /** After this fraction of the timeout, a peer that has not sent the tail yet is checked for liveness. */
 const HELLO_SHARE = 0.1;
@@ -73,7 +73,7 @@ export interface PeerChannelOptions {
   lookup?: LookupFunction;
 }
 
-interface Learnt {
+interface PeerDirectory {
   /** The peers that the newest reply names. A coordinator that has just started knows only a few. */
   peers: readonly Peer[];
   /** The last known address of each peer, the newest first. */
@@ -97,22 +97,22 @@ const nowWallMs = (): number => Date.now();
 export class PeerChannel {
   readonly endpoint: Endpoint;
   readonly #sender: PeerSender;
-  readonly #nudged: SpacedSignal;
+  readonly #nudged: ThrottledSignal;
   readonly #stopListening: () => Promise<void>;
-  readonly #learnt: Learnt;
+  readonly #directory: PeerDirectory;
   readonly #book: AddressBookPort | undefined;
   readonly #self: string;
   readonly #onFailure: PeerChannelOptions["onFailure"];
   readonly #lookup: LookupFunction | undefined;
-  readonly #links: Links;
+  readonly #links: PeerLinks;
   readonly #staysConnectedTo: PeerChannelOptions["staysConnectedTo"];
 
   private constructor(
     options: PeerChannelOptions,
-    parts: { endpoint: Endpoint; nudged: SpacedSignal; close: () => Promise<void>; learnt: Learnt },
+    parts: { endpoint: Endpoint; nudged: ThrottledSignal; close: () => Promise<void>; directory: PeerDirectory },
   ) {
     this.#lookup = options.lookup;
-    this.#links = new Links(options.lookup);
+    this.#links = new PeerLinks(options.lookup);
     this.#staysConnectedTo = options.staysConnectedTo;
     this.#book = options.book;
     this.#self = options.self;
@@ -121,25 +121,25 @@ export class PeerChannel {
     this.endpoint = parts.endpoint;
     this.#nudged = parts.nudged;
     this.#stopListening = parts.close;
-    this.#learnt = parts.learnt;
+    this.#directory = parts.directory;
   }
 
   /** Rejects with the system's error when it cannot listen. */
   static async open(options: PeerChannelOptions): Promise<PeerChannel> {
     const { self, host, port, onNudge, coordinator, book, lookup } = options;
-    const kept = book?.read() ?? null;
-    const learnt: Learnt = {
+    const stored = book?.read() ?? null;
+    const directory: PeerDirectory = {
       peers: [],
-      known: kept?.peers ?? [],
-      key: kept?.key ?? null,
-      writers: kept?.writers ?? null,
+      known: stored?.peers ?? [],
+      key: stored?.key ?? null,
+      writers: stored?.writers ?? null,
     };
-    const nudged = new SpacedSignal(NUDGE_SPACING_MS, onNudge);
+    const nudged = new ThrottledSignal(NUDGE_INTERVAL_MS, onNudge);
     const handlers = { ...NO_HANDLERS, ...options.handlers, onNudge: () => nudged.raise() };
-    const carrier = coordinator ? new Carrier(coordinator, lookup) : null;
-    const carry = (asker: Socket, head: Buffer): void => (carrier ? carrier.carry(asker, head) : void asker.destroy());
-    const copies = new CopyGiver(options.copySource ?? null);
-    const keys = () => (learnt.key === null ? [] : [learnt.key, ...(options.otherKeys?.() ?? [])]);
+    const relay = coordinator ? new PollRelay(coordinator, lookup) : null;
+    const carry = (socket: Socket, head: Buffer): void => (relay ? relay.carry(socket, head) : void socket.destroy());
+    const copies = new CopyServer(options.copySource ?? null);
+    const keys = () => (directory.key === null ? [] : [directory.key, ...(options.otherKeys?.() ?? [])]);
     const listening = {
       self,
       keys,
@@ -150,48 +150,48 @@ export class PeerChannel {
       configuration: options.configuration,
     };
     // Tries the previous port first, because peers keep using it until a coordinator tells them another.
-    const before = port === 0 ? (kept?.port ?? null) : null;
+    const before = port === 0 ? (stored?.port ?? null) : null;
     const server = await (before === null
       ? listenToPeers({ host, port }, listening)
       : listenToPeers({ host, port: before }, listening).catch(() => listenToPeers({ host, port }, listening)));
     const close = async (): Promise<void> => {
-      carrier?.close();
+      relay?.close();
       await server.close();
     };
     const endpoint = { host: options.reachedAt ?? host, port: server.port };
-    return new PeerChannel(options, { endpoint, nudged, close, learnt });
+    return new PeerChannel(options, { endpoint, nudged, close, directory });
   }
 
   /** Takes the peers and the writers' route from a reply, and stores them for the next start. */
   learn({ peers, peerKey, routes = [] }: Pick<Reply, "peers" | "peerKey"> & Partial<Pick<Reply, "routes">>): void {
-    const learnt = this.#learnt;
-    learnt.peers = peers;
-    learnt.known = withNewest(peers, learnt.known);
-    learnt.key = peerKey === "" ? null : peerKey;
+    const directory = this.#directory;
+    directory.peers = peers;
+    directory.known = withNewest(peers, directory.known);
+    directory.key = peerKey === "" ? null : peerKey;
     for (const route of routes) {
-      if (route.service === "read-write" && route.target) learnt.writers = route.target.member;
+      if (route.service === "read-write" && route.target) directory.writers = route.target.member;
     }
-    const { known, key, writers } = learnt;
-    if (key !== null) this.#book?.keep({ key, port: this.endpoint.port, peers: [...known], writers });
+    const { known, key, writers } = directory;
+    if (key !== null) this.#book?.write({ key, port: this.endpoint.port, peers: [...known], writers });
     // Deferred, so that the reply's orders are handled first.
     if (this.#staysConnectedTo) setImmediate(() => this.#stayConnected());
   }
 
   #stayConnected(): void {
-    const { peers, writers } = this.#learnt;
+    const { peers, writers } = this.#directory;
     const wanted = peers.filter(({ host }) => this.#staysConnectedTo === "all" || host === writers);
-    for (const peer of wanted.flatMap(({ host }) => this.#addressOf(host) ?? [])) this.#links.keepOpen(peer);
+    for (const peer of wanted.flatMap(({ host }) => this.#findTarget(host) ?? [])) this.#links.keepOpen(peer);
   }
 
   /** The member that the newest route for writers named, in this process or an earlier one. */
   get writers(): string | null {
-    return this.#learnt.writers;
+    return this.#directory.writers;
   }
 
   /** Sends a nudge to each of these hosts that is known. Nothing waits for it. */
   nudge(hosts: readonly string[]): void {
-    const called = this.#learnt.peers.filter(({ host }) => hosts.includes(host));
-    this.#sender.nudge(called.flatMap(({ host }) => this.#addressOf(host) ?? []));
+    const targets = this.#directory.peers.filter(({ host }) => hosts.includes(host));
+    this.#sender.nudge(targets.flatMap(({ host }) => this.#findTarget(host) ?? []));
   }
 
   /** Asks each of these members for a promise. `onPromise` is called only for promises that are given. */
@@ -204,7 +204,7 @@ export class PeerChannel {
     for (const to of of) {
       this.#askPromise(to, request).then(
         ({ status, body }) => {
-          const { extraMs, refusal } = readJson(body, zPromiseAnswer) ?? {};
+          const { extraMs, refusal } = readJson(body, zPromiseResponse) ?? {};
           if (status === 200) return onPromise(to, extraMs);
           if (refusal !== undefined) onRefusal?.(to, refusal);
           return this.#onFailure(to, new Error(`no promise: ${body}`));
@@ -216,74 +216,82 @@ export class PeerChannel {
 
   /** An agent older than protocol version 5 rejects `asker`, so it is asked again for an ordinary promise. */
   async #askPromise(to: string, request: PromiseRequest): Promise<{ status: number; body: string }> {
-    const answer = await this.#ask(to, { ...PROMISE, body: JSON.stringify(request) }, ASK_TIMEOUT_MS);
+    const response = await this.#request(to, { ...PROMISE, body: JSON.stringify(request) }, PROMISE_TIMEOUT_MS);
     const { asker, ...ordinary } = request;
-    return answer.status === 400 && asker !== undefined ? this.#askPromise(to, ordinary) : answer;
+    return response.status === 400 && asker !== undefined ? this.#askPromise(to, ordinary) : response;
   }
 
   /** Asks the agent of `member` for the route to its own reign. Returns null if it proves none. */
   askRoute(member: string): Promise<Route | null> {
-    return this.#wordOf(member, { ...ROUTE, body: "" }, readRoute);
+    return this.#queryMember(member, { ...ROUTE, body: "" }, parseRouteResponse);
   }
 
   /** Asks the agent of `member` for the address at which its server may be read. Returns null if it may not be read. */
-  askReader(member: string, question: ReaderQuestion): Promise<Upstream | null> {
-    return this.#wordOf(member, { ...READER, body: JSON.stringify(question) }, readReader);
+  askReader(member: string, peerRequest: ReaderRequest): Promise<Upstream | null> {
+    return this.#queryMember(member, { ...READER, body: JSON.stringify(peerRequest) }, parseReaderResponse);
   }
 
   /**
    * Fetches a piece of the log of a peer's dead server. Rejects when the peer has been silent for `withinMs`. A peer
-   * that responds to other requests meanwhile is still reading, and gets `BUSY_TIMES` as long. Spec: PEER-2, CHOOSE-10
+   * that responds to other requests meanwhile is still reading, and gets `TAIL_TIMEOUT_FACTOR` as long. Spec: PEER-2, CHOOSE-10
    */
   async fetchTail({ host: to, endpoint }: Peer, wanted: TailRequest, withinMs: number): Promise<Buffer> {
-    const { key } = this.#learnt;
+    const { key } = this.#directory;
     if (key === null) throw new Error("no key for the peer channel yet");
-    const question = { ...TAIL, body: JSON.stringify(wanted) };
+    const peerRequest = { ...TAIL, body: JSON.stringify(wanted) };
     const peer = { from: this.#self, to, endpoint, key };
-    const limits = { timeoutMs: Math.ceil(BUSY_TIMES * withinMs), isStrict: true, maxBytes: LONGEST_ANSWER_BYTES };
-    const answered = new AbortController();
+    const limits = {
+      timeoutMs: Math.ceil(TAIL_TIMEOUT_FACTOR * withinMs),
+      isStrict: true,
+      maxBytes: MAX_TAIL_RESPONSE_BYTES,
+    };
+    const done = new AbortController();
     const { status, body } = await Promise.race([
-      this.#links.ask(peer, question, limits),
-      this.#untilSilent(peer, withinMs, answered.signal),
-    ]).finally(() => answered.abort());
+      this.#links.request(peer, peerRequest, limits),
+      this.#untilSilent(peer, withinMs, done.signal),
+    ]).finally(() => done.abort());
     if (status !== 200) throw new Error(`${to} answers HTTP ${status}`);
     return Buffer.from(body, "base64");
   }
 
   /** Rejects when the peer has not responded to any request for `ms`, or when the signal is aborted. */
-  async #untilSilent(peer: Addressed, ms: number, signal: AbortSignal): Promise<never> {
+  async #untilSilent(peer: PeerTarget, ms: number, signal: AbortSignal): Promise<never> {
     const deadline = new Deadline(ms);
     await pause(ms * HELLO_SHARE, { signal });
     await repeat({ everyMs: ms * HELLO_SHARE, signal }, async () => {
       const limits = { timeoutMs: deadline.remainingMs, isStrict: true };
-      const isAlive = await this.#links.ask(peer, { ...HELLO, body: "" }, limits).catch(() => null);
-      if (isAlive) deadline.beginAgain();
-      else if (deadline.isOver) throw new OutOfTime(`the agent of '${peer.to}'`);
+      const isAlive = await this.#links.request(peer, { ...HELLO, body: "" }, limits).catch(() => null);
+      if (isAlive) deadline.restart();
+      else if (deadline.isExpired) throw new OutOfTime(`the agent of '${peer.to}'`);
     });
     throw signal.reason;
   }
 
   /** Fetches a copy of the server of `member` from its agent. Spec: PEER-5 */
   async fetchCopy(member: string, request: CopyRequest): Promise<void> {
-    const addressed = this.#addressOf(member);
-    if (!addressed) throw new Error(`no address of the agent of '${member}' is known: check [peer] in its agent.toml`);
-    await fetchCopy(addressed, request, this.#lookup);
+    const target = this.#findTarget(member);
+    if (!target) throw new Error(`no address of the agent of '${member}' is known: check [peer] in its agent.toml`);
+    await fetchCopy(target, request, this.#lookup);
   }
 
   /** Returns tunnels to the coordinator through other agents. */
   detours(): Detour[] {
-    return this.#reachable(this.#learnt.known)
+    return this.#reachable(this.#directory.known)
       .slice(0, MAX_TUNNELS)
       .flatMap(({ host }) => {
-        const addressed = this.#addressOf(host);
-        return addressed ? [(signal: AbortSignal) => tunnelThrough(addressed, { signal, lookup: this.#lookup })] : [];
+        const target = this.#findTarget(host);
+        return target ? [(signal: AbortSignal) => tunnelThrough(target, { signal, lookup: this.#lookup })] : [];
       });
   }
 
   /** Queries a member's agent about its own server. Returns null on a refusal, an error or a timeout. */
-  async #wordOf<T>(member: string, question: Question, read: (body: string) => T | null): Promise<T | null> {
+  async #queryMember<T>(
+    member: string,
+    peerRequest: OutgoingPeerRequest,
+    read: (body: string) => T | null,
+  ): Promise<T | null> {
     try {
-      const { status, body } = await this.#ask(member, question, ROUTE_TIMEOUT_MS);
+      const { status, body } = await this.#request(member, peerRequest, ROUTE_TIMEOUT_MS);
       return status === 200 ? read(body) : null;
     } catch (error) {
       this.#onFailure(member, error as Error);
@@ -291,14 +299,14 @@ export class PeerChannel {
     }
   }
 
-  #ask(to: string, question: Question, timeoutMs: number) {
-    const addressed = this.#addressOf(to);
-    if (!addressed) return Promise.reject(new Error(`no address of '${to}' is known`));
-    return this.#links.ask(addressed, question, { timeoutMs });
+  #request(to: string, peerRequest: OutgoingPeerRequest, timeoutMs: number) {
+    const target = this.#findTarget(to);
+    if (!target) return Promise.reject(new Error(`no address of '${to}' is known`));
+    return this.#links.request(target, peerRequest, { timeoutMs });
   }
 
-  #addressOf(to: string): Addressed | null {
-    const { key, known } = this.#learnt;
+  #findTarget(to: string): PeerTarget | null {
+    const { key, known } = this.#directory;
     const [peer] = this.#reachable(known.filter(({ host }) => host === to));
     return peer && key !== null ? { from: this.#self, to, endpoint: peer.endpoint, key } : null;
   }

@@ -7,9 +7,9 @@ import { TLSSocket } from "node:tls";
 import * as z from "zod";
 import { zConfiguration, type Configuration, type ConfigurationSource } from "../../engine/configuration.ts";
 import { readJson } from "../../os/json.ts";
-import { type Addressed, headersOf } from "./asking.ts";
+import { type PeerTarget, buildSignedHeaders } from "./asking.ts";
 import { connectTo } from "./connect.ts";
-import { isSame, proofOf } from "./copy.ts";
+import { isSameProof, computePasswordProof } from "./copy.ts";
 import { readBody } from "../read-body.ts";
 
 export const CONFIGURATION = { method: "POST", path: "/configuration" } as const;
@@ -17,56 +17,57 @@ export const CONFIGURATION = { method: "POST", path: "/configuration" } as const
 const PROOF_HEADER = "interrex-proof";
 const CONNECT_TIMEOUT_MS = 10_000;
 /** This is long because the source inspects every database. */
-const ANSWER_TIMEOUT_MS = 120_000;
-const MAX_ANSWER_BYTES = 64 * 2 ** 20;
+const RESPONSE_TIMEOUT_MS = 120_000;
+const MAX_RESPONSE_BYTES = 64 * 2 ** 20;
 
-const zQuestion = z.object({ user: z.string(), proof: z.string() });
+const zConfigurationRequest = z.object({ user: z.string(), proof: z.string() });
 
 /** Handles an authenticated request. Never rejects. */
-export async function giveConfiguration(
+export async function serveConfiguration(
   source: ConfigurationSource | null | undefined,
   body: string,
   response: ServerResponse,
 ): Promise<void> {
   const { socket } = response;
-  const answer = (status: number, text: string, proof = "") =>
+  const respond = (status: number, text: string, proof = "") =>
     void response.writeHead(status, { [PROOF_HEADER]: proof, connection: "close" }).end(text);
-  const question = readJson(body, zQuestion);
-  if (!source || !question || !(socket instanceof TLSSocket)) return answer(404, "");
+  const parsed = readJson(body, zConfigurationRequest);
+  if (!source || !parsed || !(socket instanceof TLSSocket)) return respond(404, "");
   try {
-    const password = source.password(question.user);
-    if (password === "" || !isSame(question.proof, proofOf("asker", password, socket)))
-      return answer(403, `its password file has ${password === "" ? "no" : "another"} password for that account`);
-    const proof = proofOf("source", password, socket);
-    answer(200, JSON.stringify(await source.read()), proof);
+    const password = source.password(parsed.user);
+    if (password === "" || !isSameProof(parsed.proof, computePasswordProof("asker", password, socket)))
+      return respond(403, `its password file has ${password === "" ? "no" : "another"} password for that account`);
+    const proof = computePasswordProof("source", password, socket);
+    respond(200, JSON.stringify(await source.read()), proof);
   } catch (error) {
-    answer(503, error instanceof Error ? error.message : String(error));
+    respond(503, error instanceof Error ? error.message : String(error));
   }
 }
 
 /** Returns null if the peer's agent is too old to support this. Rejects with a message for the operator. */
 export async function fetchConfiguration(
-  peer: Addressed,
+  peer: PeerTarget,
   { user, password }: { user: string; password: string },
 ): Promise<Configuration | null> {
   const socket = await connectTo(peer, { signal: AbortSignal.timeout(CONNECT_TIMEOUT_MS) });
   try {
     if (!(socket instanceof TLSSocket)) return null;
-    const body = JSON.stringify({ user, proof: proofOf("asker", password, socket) });
-    const due = proofOf("source", password, socket);
-    const headers = headersOf(peer, { ...CONFIGURATION, body });
-    const how = { createConnection: () => socket, headers, signal: AbortSignal.timeout(ANSWER_TIMEOUT_MS) };
+    const body = JSON.stringify({ user, proof: computePasswordProof("asker", password, socket) });
+    const expected = computePasswordProof("source", password, socket);
+    const headers = buildSignedHeaders(peer, { ...CONFIGURATION, body });
+    const options = { createConnection: () => socket, headers, signal: AbortSignal.timeout(RESPONSE_TIMEOUT_MS) };
     const response = await new Promise<IncomingMessage>((resolve, reject) => {
-      request({ ...peer.endpoint, ...CONFIGURATION, ...how }, resolve)
+      request({ ...peer.endpoint, ...CONFIGURATION, ...options }, resolve)
         .on("error", reject)
         .end(body);
     });
-    const text = await readBody(response, MAX_ANSWER_BYTES);
+    const text = await readBody(response, MAX_RESPONSE_BYTES);
     if (text === null) throw new Error("its answer is too large");
     if (response.statusCode === 404) return null;
     if (response.statusCode !== 200)
       throw new Error(text || `HTTP ${response.statusCode}: compare the clocks of both hosts`);
-    if (!isSame(response.headers[PROOF_HEADER], due)) throw new Error(`it does not know the password of ${user}`);
+    if (!isSameProof(response.headers[PROOF_HEADER], expected))
+      throw new Error(`it does not know the password of ${user}`);
     const configuration = readJson(text, zConfiguration);
     if (configuration === null) throw new Error("its answer is not understood");
     return configuration;

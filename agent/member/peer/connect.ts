@@ -6,41 +6,40 @@ import { randomUUID } from "node:crypto";
 import { once } from "node:events";
 import { Agent, request } from "node:http";
 import { connect, type LookupFunction, type Socket } from "node:net";
-import { type Addressed, askPeer, headersOf, settleAtTheEnd, TUNNEL } from "./asking.ts";
+import { type PeerTarget, requestPeer, buildSignedHeaders, rejectOnClose, TUNNEL } from "./asking.ts";
 import { HELLO } from "./requests.ts";
 import { secure } from "./tls.ts";
 
 export const CONNECT_TIMEOUT_MS = 3_000;
 
-export interface Connecting {
+export interface PeerConnectOptions {
   /** Aborts the attempt. It has no effect once the connection has been returned. */
   signal: AbortSignal;
   lookup?: LookupFunction | undefined;
 }
 
 /** Returns a `TLSSocket`, or a plain socket for an agent of protocol version 1 or 2. */
-export async function connectTo(peer: Addressed, connecting: Connecting): Promise<Socket> {
-  const socket = await dial(peer, connecting);
+export async function connectTo(peer: PeerTarget, options: PeerConnectOptions): Promise<Socket> {
+  const socket = await dial(peer, options);
   try {
-    return await closedOnAbort(socket, connecting.signal, secure(socket, peer));
+    return await closedOnAbort(socket, options.signal, secure(socket, peer));
   } catch (error) {
     socket.destroy();
-    connecting.signal.throwIfAborted();
-    if (await isTooOld(peer, new Agent({ lookup: connecting.lookup }), connecting.signal))
-      return dial(peer, connecting);
+    options.signal.throwIfAborted();
+    if (await isTooOld(peer, new Agent({ lookup: options.lookup }), options.signal)) return dial(peer, options);
     const { code, message } = error as NodeJS.ErrnoException;
     throw new Error(`'${peer.to}' encrypts, but the TLS handshake failed (${code ?? message})`, { cause: error });
   }
 }
 
 /** Only an agent too old to know `HELLO` signs a 404 for it. The request contains nothing confidential. */
-export async function isTooOld(peer: Addressed, agent: Agent, signal?: AbortSignal): Promise<boolean> {
-  const asking = { agent, timeoutMs: CONNECT_TIMEOUT_MS, signal };
-  const { status } = await askPeer(peer, { ...HELLO, body: randomUUID() }, asking);
+export async function isTooOld(peer: PeerTarget, agent: Agent, signal?: AbortSignal): Promise<boolean> {
+  const requestOptions = { agent, timeoutMs: CONNECT_TIMEOUT_MS, signal };
+  const { status } = await requestPeer(peer, { ...HELLO, body: randomUUID() }, requestOptions);
   return status === 404;
 }
 
-async function dial({ endpoint }: Addressed, { signal, lookup }: Connecting): Promise<Socket> {
+async function dial({ endpoint }: PeerTarget, { signal, lookup }: PeerConnectOptions): Promise<Socket> {
   const socket = connect({ ...endpoint, lookup, noDelay: true });
   // The connection's user learns of a failure from the `close` event.
   socket.on("error", () => {});
@@ -60,10 +59,10 @@ async function closedOnAbort<T>(socket: Socket, signal: AbortSignal, work: Promi
 }
 
 /** Opens a connection to the coordinator through a peer, which relays the bytes without reading them. */
-export async function tunnelThrough(peer: Addressed, connecting: Connecting): Promise<Socket> {
-  const connection = await connectTo(peer, connecting);
-  const { signal } = connecting;
-  const headers = headersOf(peer, { ...TUNNEL, body: "" });
+export async function tunnelThrough(peer: PeerTarget, options: PeerConnectOptions): Promise<Socket> {
+  const connection = await connectTo(peer, options);
+  const { signal } = options;
+  const headers = buildSignedHeaders(peer, { ...TUNNEL, body: "" });
   return new Promise((resolve, reject) => {
     const outgoing = request({ ...peer.endpoint, ...TUNNEL, createConnection: () => connection, headers, signal });
     outgoing.once("connect", (response, socket) => {
@@ -76,7 +75,7 @@ export async function tunnelThrough(peer: Addressed, connecting: Connecting): Pr
       reject(new Error(`'${peer.to}' carries nothing: HTTP ${response.statusCode}`));
     });
     outgoing.on("error", reject);
-    settleAtTheEnd(outgoing, reject);
+    rejectOnClose(outgoing, reject);
     outgoing.end();
   });
 }

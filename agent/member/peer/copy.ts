@@ -10,24 +10,24 @@ import type { LookupFunction } from "node:net";
 import { finished } from "node:stream/promises";
 import { TLSSocket } from "node:tls";
 import { hostAndPort } from "#shared/domain/names.ts";
-import type { CopyQuestion, CopyRequest, CopySource } from "../../engine/engine.ts";
-import { type Addressed, headersOf } from "./asking.ts";
+import type { CopyCheckRequest, CopyRequest, CopySource } from "../../engine/engine.ts";
+import { type PeerTarget, buildSignedHeaders } from "./asking.ts";
 import { connectTo } from "./connect.ts";
 
 export const COPY = { method: "POST", path: "/copy" } as const;
 /** Asks whether a copy would be complete. Agents of version 0.3 do not support this request. */
-export const COPY_QUESTION = { method: "POST", path: "/copy-question" } as const;
+export const COPY_PRECHECK = { method: "POST", path: "/copy-question" } as const;
 
 const PROOF_HEADER = "interrex-copy-proof";
 const SIZE_HEADER = "interrex-copy-bytes";
 /** A header or trailer with the reason why there is no copy, or `COMPLETE`. */
 const OUTCOME = "interrex-copy-outcome";
 const WARNINGS = "interrex-copy-warnings";
-const WHOLE = "whole";
+const COMPLETE = "whole";
 const MAX_OUTCOME_BYTES = 2_000;
 
 const CONNECT_TIMEOUT_MS = 10_000;
-const QUESTION_TIMEOUT_MS = 30_000;
+const PRECHECK_TIMEOUT_MS = 30_000;
 const HEARTBEAT_MS = 2_000;
 const KEEPALIVE_MS = 10_000;
 /**
@@ -37,22 +37,22 @@ const KEEPALIVE_MS = 10_000;
 const STALL_TIMEOUT_MS = 20_000;
 
 /** The proof is bound to this TLS connection, so a man in the middle cannot replay it on another one. */
-export function proofOf(role: "asker" | "source", password: string, socket: TLSSocket): string {
+export function computePasswordProof(role: "asker" | "source", password: string, socket: TLSSocket): string {
   const binding = socket.exportKeyingMaterial(32, "EXPERIMENTAL interrex copy", Buffer.from(role));
   return createHmac("sha256", password).update(binding).digest("base64url");
 }
 
-export function isSame(given: unknown, due: string): boolean {
-  const [a, b] = [Buffer.from(String(given)), Buffer.from(due)];
+export function isSameProof(given: unknown, expected: string): boolean {
+  const [a, b] = [Buffer.from(String(given)), Buffer.from(expected)];
   return a.length === b.length && timingSafeEqual(a, b);
 }
 
-function messageOf(error: unknown): string {
+function errorMessage(error: unknown): string {
   return error instanceof Error ? error.message : String(error);
 }
 
 /** Serves copies one at a time, because a server cannot run two backups at once. */
-export class CopyGiver {
+export class CopyServer {
   readonly #source: CopySource | null;
   #last: Promise<unknown> = Promise.resolve();
 
@@ -61,10 +61,10 @@ export class CopyGiver {
   }
 
   /** Handles an authenticated request, whose body is the requester's password proof. Never rejects. */
-  async give({ from, body }: { from: string; body: string }, response: ServerResponse): Promise<void> {
+  async serveCopy({ from, body }: { from: string; body: string }, response: ServerResponse): Promise<void> {
     const gone = new AbortController();
     response.once("close", () => gone.abort());
-    let outcome = WHOLE;
+    let outcome = COMPLETE;
     let warnings: string[] = [];
     try {
       const { source, proof } = await this.#admit(body, response);
@@ -73,11 +73,11 @@ export class CopyGiver {
       this.#last = turn.catch(() => {});
       warnings = (await turn.finally(() => clearInterval(heartbeat))) ?? [];
     } catch (error) {
-      outcome = messageOf(error);
+      outcome = errorMessage(error);
     }
-    const said = { [OUTCOME]: encoded(outcome), [WARNINGS]: encoded(warnings.join("\n")) };
-    if (response.headersSent) response.addTrailers(said);
-    else response.writeHead(409, { ...said, connection: "close" });
+    const outcomeFields = { [OUTCOME]: encoded(outcome), [WARNINGS]: encoded(warnings.join("\n")) };
+    if (response.headersSent) response.addTrailers(outcomeFields);
+    else response.writeHead(409, { ...outcomeFields, connection: "close" });
     response.end();
   }
 
@@ -85,10 +85,10 @@ export class CopyGiver {
    * Handles an authenticated `COPY_PRECHECK`. Never rejects, because a failure to query the server is no reason to
    * refuse.
    */
-  async answer(response: ServerResponse): Promise<void> {
+  async servePrecheck(response: ServerResponse): Promise<void> {
     const isPrivate = response.socket instanceof TLSSocket;
-    const obstacle = isPrivate ? await this.#source?.obstacle().catch(() => null) : null;
-    response.writeHead(obstacle ? 409 : 204, { [OUTCOME]: encoded(obstacle ?? WHOLE), connection: "close" }).end();
+    const blocker = isPrivate ? await this.#source?.findBlocker().catch(() => null) : null;
+    response.writeHead(blocker ? 409 : 204, { [OUTCOME]: encoded(blocker ?? COMPLETE), connection: "close" }).end();
   }
 
   async #admit(given: string, { socket }: ServerResponse): Promise<{ source: CopySource; proof: string }> {
@@ -96,11 +96,11 @@ export class CopyGiver {
     const source = this.#source;
     if (!source) throw new Error("it has no MariaDB server");
     const password = await source.password();
-    if (password === "" || !isSame(given, proofOf("asker", password, socket)))
+    if (password === "" || !isSameProof(given, computePasswordProof("asker", password, socket)))
       throw new Error(
         "the replication account's password differs: write the same to server.password_file on both hosts",
       );
-    return { source, proof: proofOf("source", password, socket) };
+    return { source, proof: computePasswordProof("source", password, socket) };
   }
 }
 
@@ -128,70 +128,73 @@ async function send(
 }
 
 /** Rejects with a message for the operator unless the copy has arrived completely. */
-export async function fetchCopy(peer: Addressed, wanted: CopyRequest, lookup?: LookupFunction): Promise<void> {
-  if (wanted.into === null) return askAboutCopy(peer, wanted, lookup);
+export async function fetchCopy(peer: PeerTarget, wanted: CopyRequest, lookup?: LookupFunction): Promise<void> {
+  if (wanted.into === null) return precheckCopy(peer, wanted, lookup);
   const { password, into, signal, onWait, onBytes, onWarning } = wanted;
   const socket = await connectForCopy(peer, signal, lookup);
-  const whose = `the agent of '${peer.to}'`;
+  const agentName = `the agent of '${peer.to}'`;
   const lost = (error: unknown): never => {
-    throw new Error(`the connection to ${whose} was lost (${messageOf(error)}): its log may say why`);
+    throw new Error(`the connection to ${agentName} was lost (${errorMessage(error)}): its log may say why`);
   };
   try {
-    const [body, due] = [proofOf("asker", password, socket), proofOf("source", password, socket)];
-    const headers = headersOf(peer, { ...COPY, body });
+    const [body, expected] = [
+      computePasswordProof("asker", password, socket),
+      computePasswordProof("source", password, socket),
+    ];
+    const headers = buildSignedHeaders(peer, { ...COPY, body });
     const response = await new Promise<IncomingMessage>((resolve, reject) => {
       const outgoing = request({ ...peer.endpoint, ...COPY, createConnection: () => socket, headers, signal }, resolve);
       outgoing.on("information", onWait).on("error", reject).end(body);
     }).catch(lost);
     if (response.statusCode !== 200) {
-      const why = outcomeIn(response.headers) ?? `HTTP ${response.statusCode}: compare the clocks of both hosts`;
-      throw new Error(`${whose} gives no copy: ${why}`);
+      const why = readOutcome(response.headers) ?? `HTTP ${response.statusCode}: compare the clocks of both hosts`;
+      throw new Error(`${agentName} gives no copy: ${why}`);
     }
-    if (!isSame(response.headers[PROOF_HEADER], due))
-      throw new Error(`what answers as ${whose} does not know the replication account's password`);
+    if (!isSameProof(response.headers[PROOF_HEADER], expected))
+      throw new Error(`what answers as ${agentName} does not know the replication account's password`);
     const totalBytes = Number(response.headers[SIZE_HEADER]) || 0;
     let copiedBytes = 0;
     response.on("data", (chunk: Buffer) => onBytes((copiedBytes += chunk.length), totalBytes));
     response.pipe(into, { end: false });
     await finished(response, { signal }).catch(lost);
-    for (const line of outcomeIn(response.trailers, WARNINGS)?.split("\n") ?? []) if (line !== "") onWarning?.(line);
-    const outcome = outcomeIn(response.trailers);
-    if (outcome !== WHOLE) throw new Error(`the copy has failed on '${peer.to}': ${outcome ?? "it is not whole"}`);
+    for (const line of readOutcome(response.trailers, WARNINGS)?.split("\n") ?? []) if (line !== "") onWarning?.(line);
+    const outcome = readOutcome(response.trailers);
+    if (outcome !== COMPLETE) throw new Error(`the copy has failed on '${peer.to}': ${outcome ?? "it is not whole"}`);
     into.end();
   } finally {
     socket.destroy();
   }
 }
 
-async function askAboutCopy(peer: Addressed, question: CopyQuestion, lookup?: LookupFunction): Promise<void> {
-  const signal = AbortSignal.any([question.signal, AbortSignal.timeout(QUESTION_TIMEOUT_MS)]);
+async function precheckCopy(peer: PeerTarget, precheck: CopyCheckRequest, lookup?: LookupFunction): Promise<void> {
+  const signal = AbortSignal.any([precheck.signal, AbortSignal.timeout(PRECHECK_TIMEOUT_MS)]);
   const socket = await connectForCopy(peer, signal, lookup);
-  const headers = headersOf(peer, { ...COPY_QUESTION, body: "" });
+  const headers = buildSignedHeaders(peer, { ...COPY_PRECHECK, body: "" });
   const response = await new Promise<IncomingMessage>((resolve, reject) => {
-    request({ ...peer.endpoint, ...COPY_QUESTION, createConnection: () => socket, headers, signal }, resolve)
+    request({ ...peer.endpoint, ...COPY_PRECHECK, createConnection: () => socket, headers, signal }, resolve)
       .on("error", reject)
       .end();
   }).finally(() => socket.destroy());
   if (response.statusCode === 409)
-    question.onObstacle(`'${peer.to}' is not copied, because ${outcomeIn(response.headers)}`);
+    precheck.onBlocker(`'${peer.to}' is not copied, because ${readOutcome(response.headers)}`);
 }
 
 function encoded(text: string): string {
   return Buffer.from(text).subarray(0, MAX_OUTCOME_BYTES).toString("base64");
 }
 
-function outcomeIn(fields: NodeJS.Dict<string | string[]>, name = OUTCOME): string | null {
+function readOutcome(fields: NodeJS.Dict<string | string[]>, name = OUTCOME): string | null {
   const value = fields[name];
   return typeof value === "string" ? Buffer.from(value, "base64").toString() : null;
 }
 
-async function connectForCopy(peer: Addressed, cancel: AbortSignal, lookup?: LookupFunction): Promise<TLSSocket> {
+async function connectForCopy(peer: PeerTarget, cancel: AbortSignal, lookup?: LookupFunction): Promise<TLSSocket> {
   const { to, endpoint } = peer;
-  const late = new AbortController();
-  const timer = setTimeout(() => late.abort(), CONNECT_TIMEOUT_MS);
-  const socket = await connectTo(peer, { signal: AbortSignal.any([cancel, late.signal]), lookup })
+  const timeout = new AbortController();
+  const timer = setTimeout(() => timeout.abort(), CONNECT_TIMEOUT_MS);
+  const socket = await connectTo(peer, { signal: AbortSignal.any([cancel, timeout.signal]), lookup })
     .catch((error: unknown) => {
-      const why = late.signal.aborted ? `no answer within ${CONNECT_TIMEOUT_MS / 1_000} s` : messageOf(error);
+      const why = timeout.signal.aborted ? `no answer within ${CONNECT_TIMEOUT_MS / 1_000} s` : errorMessage(error);
       const where = hostAndPort(endpoint.host, endpoint.port);
       throw new Error(`the agent of '${to}' is not reached at ${where} (${why}): start it, or let this host through`);
     })

@@ -6,26 +6,26 @@ import type { LookupFunction, Socket } from "node:net";
 import { TLSSocket } from "node:tls";
 import { callbackify } from "node:util";
 import { Deadline } from "../../os/deadline.ts";
-import { type Addressed, askPeer, type Question, StaleConnection } from "./asking.ts";
+import { type PeerTarget, requestPeer, type OutgoingPeerRequest, StaleConnection } from "./asking.ts";
 import { CONNECT_TIMEOUT_MS, connectTo, isTooOld } from "./connect.ts";
 
 /** The timeout is multiplied by this on a new connection, because TCP and TLS add two round trips. */
-const NEW_CONNECTION_TIMES = 3;
+const NEW_CONNECTION_FACTOR = 3;
 /** An idle connection is used at least this often, because firewalls and the peer drop idle ones. */
 const REFRESH_MS = 30_000;
 /** The pause after a failed connection attempt. It doubles up to `REFRESH_MS`. */
 const FIRST_PAUSE_MS = 500;
 
-interface Limits {
+interface RequestLimits {
   timeoutMs: number;
   /** Whether the timeout applies unchanged even if the request needs a new connection. */
   isStrict?: boolean;
   maxBytes?: number;
 }
 
-export class Links {
+export class PeerLinks {
   readonly #lookup: LookupFunction | undefined;
-  readonly #links = new Map<string, Link>();
+  readonly #links = new Map<string, PeerLink>();
   #isClosed = false;
 
   constructor(lookup: LookupFunction | undefined) {
@@ -33,20 +33,28 @@ export class Links {
   }
 
   /** Like `requestPeer`, but retries on a stale connection. That is safe because every peer request may be repeated. */
-  async ask(peer: Addressed, question: Question, { timeoutMs, isStrict = false, ...limits }: Limits) {
+  async request(
+    peer: PeerTarget,
+    peerRequest: OutgoingPeerRequest,
+    { timeoutMs, isStrict = false, ...limits }: RequestLimits,
+  ) {
     const link = this.#linkTo(peer);
-    const deadline = new Deadline(timeoutMs * (isStrict || link.hasIdle ? 1 : NEW_CONNECTION_TIMES));
+    const deadline = new Deadline(timeoutMs * (isStrict || link.hasIdle ? 1 : NEW_CONNECTION_FACTOR));
     for (;;) {
       try {
-        return await askPeer(peer, question, { ...limits, agent: link, timeoutMs: Math.ceil(deadline.remainingMs) });
+        return await requestPeer(peer, peerRequest, {
+          ...limits,
+          agent: link,
+          timeoutMs: Math.ceil(deadline.remainingMs),
+        });
       } catch (error) {
-        if (!(error instanceof StaleConnection) || deadline.isOver) throw error;
+        if (!(error instanceof StaleConnection) || deadline.isExpired) throw error;
       }
     }
   }
 
   /** Opens or refreshes the connection to a peer in the background, if that is due. */
-  keepOpen(peer: Addressed): void {
+  keepOpen(peer: PeerTarget): void {
     if (!this.#isClosed) void this.#linkTo(peer).refresh();
   }
 
@@ -55,20 +63,20 @@ export class Links {
     for (const link of this.#links.values()) link.close();
   }
 
-  #linkTo(peer: Addressed): Link {
+  #linkTo(peer: PeerTarget): PeerLink {
     if (this.#isClosed) throw new Error("the peer channel is closed");
     const known = this.#links.get(peer.to);
     if (known?.leadsTo(peer)) return known;
     known?.close();
-    const link = new Link(peer, this.#lookup);
+    const link = new PeerLink(peer, this.#lookup);
     this.#links.set(peer.to, link);
     return link;
   }
 }
 
 /** The connections to one peer, at one address and under one key. */
-class Link extends Agent {
-  readonly #peer: Addressed;
+class PeerLink extends Agent {
+  readonly #peer: PeerTarget;
   readonly #lookup: LookupFunction | undefined;
   readonly #attempts = new Set<AbortController>();
   readonly #open = new Set<Socket>();
@@ -76,7 +84,7 @@ class Link extends Agent {
   #refreshedMs = Number.NEGATIVE_INFINITY;
   #pauseMs = FIRST_PAUSE_MS;
 
-  constructor(peer: Addressed, lookup: LookupFunction | undefined) {
+  constructor(peer: PeerTarget, lookup: LookupFunction | undefined) {
     super({ keepAlive: true, keepAliveMsecs: 2 * REFRESH_MS, maxFreeSockets: 2 });
     this.#peer = peer;
     this.#lookup = lookup;
@@ -86,7 +94,7 @@ class Link extends Agent {
     return Object.keys(this.freeSockets).length > 0;
   }
 
-  leadsTo({ endpoint, key }: Addressed): boolean {
+  leadsTo({ endpoint, key }: PeerTarget): boolean {
     const own = this.#peer;
     return own.key === key && own.endpoint.host === endpoint.host && own.endpoint.port === endpoint.port;
   }

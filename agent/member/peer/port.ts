@@ -1,5 +1,5 @@
 /** The requests that an agent can make of the agents on other hosts. */
-import type { Endpoint, Peer, ReaderQuestion, Reply, Route, Upstream } from "#shared/domain/messages.ts";
+import type { Endpoint, Peer, ReaderRequest, Reply, Route, Upstream } from "#shared/domain/messages.ts";
 import type { AskPromises } from "#shared/core/shell/ports.ts";
 import type { CopyRequest } from "../../engine/engine.ts";
 import type { TailRequest } from "./tail.ts";
@@ -16,7 +16,7 @@ export interface PeerPort {
   /** Asks another member's agent for the route to its own reign. */
   askRoute: (member: string) => Promise<Route | null>;
   /** Asks another member's agent for the address at which its server may be read. */
-  askReader: (member: string, question: ReaderQuestion) => Promise<Upstream | null>;
+  askReader: (member: string, question: ReaderRequest) => Promise<Upstream | null>;
   /** Fetches a piece of a dead server's log. Rejects if it is not available. */
   fetchTail: (peer: Peer, wanted: TailRequest, withinMs: number) => Promise<Buffer>;
   /** Fetches a copy of the server of `member` from its agent. Rejects unless the copy arrives completely. */

@@ -1,6 +1,6 @@
 /** The requests that agents may send each other. */
 import { setImmediate } from "node:timers/promises";
-import type { PromiseRequest, ReaderQuestion, Route, Upstream } from "#shared/domain/messages.ts";
+import type { PromiseRequest, ReaderRequest, Route, Upstream } from "#shared/domain/messages.ts";
 import { zPromiseRequest, zReaderQuestion, zUpstream, zRoute } from "#shared/protocol/wire.ts";
 import { TAIL, type TailRequest, zTailRequest } from "./tail.ts";
 import { readJson } from "../../os/json.ts";
@@ -14,7 +14,7 @@ export interface PeerRequest {
   body: string;
 }
 
-export interface PeerAnswer {
+export interface PeerResponse {
   status: number;
   body?: string;
 }
@@ -31,27 +31,27 @@ export interface PeerHandlers {
    */
   route: (asker: string) => Route | null;
   /** Returns the address for reading from this host's server, or null if it may not be read. */
-  readable: (question: ReaderQuestion) => Upstream | null;
+  readable: (question: ReaderRequest) => Upstream | null;
   /** Returns a piece of this host's log, or null if the log may not be handed out. */
   giveTail: (wanted: TailRequest) => Promise<Buffer | null>;
 }
 
 /** Dispatches a request, which must already be authenticated. */
-export async function answerPeer(request: PeerRequest, handlers: PeerHandlers): Promise<PeerAnswer> {
+export async function handlePeerRequest(request: PeerRequest, handlers: PeerHandlers): Promise<PeerResponse> {
   if (request.method !== "POST") return { status: 404 };
   switch (request.path) {
     case HELLO.path:
       return { status: 204 };
     case NUDGE.path:
-      return answerNudge(handlers);
+      return handleNudge(handlers);
     case PROMISE.path:
-      return answerPromise(request, handlers);
+      return handlePromise(request, handlers);
     case ROUTE.path:
-      return answerRoute(request, handlers);
+      return handleRoute(request, handlers);
     case READER.path:
-      return answerReader(request, handlers);
+      return handleReader(request, handlers);
     case TAIL.path:
-      return answerTail(request, handlers);
+      return handleTail(request, handlers);
     default:
       return { status: 404 };
   }
@@ -62,7 +62,7 @@ export const HELLO = { method: "POST", path: "/hello" } as const;
 
 export const NUDGE = { method: "POST", path: "/nudge", body: "" } as const;
 
-export async function answerNudge({ onNudge }: Pick<PeerHandlers, "onNudge">): Promise<PeerAnswer> {
+export async function handleNudge({ onNudge }: Pick<PeerHandlers, "onNudge">): Promise<PeerResponse> {
   onNudge();
   // Lets a pending poll go out first, because clients may be waiting for that poll and nobody waits for this response.
   await setImmediate();
@@ -71,22 +71,22 @@ export async function answerNudge({ onNudge }: Pick<PeerHandlers, "onNudge">): P
 
 export const PROMISE = { method: "POST", path: "/promise" } as const;
 
-export async function answerPromise({ from, body }: PeerRequest, { onPromise }: PeerHandlers): Promise<PeerAnswer> {
+export async function handlePromise({ from, body }: PeerRequest, { onPromise }: PeerHandlers): Promise<PeerResponse> {
   const request = readJson(body, zPromiseRequest);
   // A member may request a promise only for itself.
   if (!request || request.holder !== from) return { status: 400 };
-  const answer = await onPromise(request);
-  if (typeof answer === "string") return { status: 409, body: JSON.stringify({ refusal: answer }) };
-  return { status: 200, ...(answer && { body: JSON.stringify(answer) }) };
+  const result = await onPromise(request);
+  if (typeof result === "string") return { status: 409, body: JSON.stringify({ refusal: result }) };
+  return { status: 200, ...(result && { body: JSON.stringify(result) }) };
 }
 
 export const READER = { method: "POST", path: "/reader" } as const;
 
 /** Spec: READ-2 */
-export function answerReader(
+export function handleReader(
   { body }: Pick<PeerRequest, "body">,
   { readable }: Pick<PeerHandlers, "readable">,
-): PeerAnswer {
+): PeerResponse {
   const question = readJson(body, zReaderQuestion);
   if (!question) return { status: 400 };
   const target = readable(question);
@@ -94,28 +94,28 @@ export function answerReader(
 }
 
 /** Parses the server's address from a response. Returns null if the body is invalid. */
-export function readReader(body: string): Upstream | null {
+export function parseReaderResponse(body: string): Upstream | null {
   return readJson(body, zUpstream);
 }
 
 export const ROUTE = { method: "POST", path: "/route" } as const;
 
 /** Spec: DOOR-6 */
-export function answerRoute({ from }: Pick<PeerRequest, "from">, { route }: Pick<PeerHandlers, "route">): PeerAnswer {
+export function handleRoute({ from }: Pick<PeerRequest, "from">, { route }: Pick<PeerHandlers, "route">): PeerResponse {
   const known = route(from);
   return known ? { status: 200, body: JSON.stringify(known) } : { status: 404 };
 }
 
 /** Parses the route from a response. Returns null if the body is invalid. */
-export function readRoute(body: string): Route | null {
+export function parseRouteResponse(body: string): Route | null {
   return readJson(body, zRoute);
 }
 
 /** Spec: PEER-2 */
-export async function answerTail(
+export async function handleTail(
   { body }: Pick<PeerRequest, "body">,
   { giveTail }: Pick<PeerHandlers, "giveTail">,
-): Promise<PeerAnswer> {
+): Promise<PeerResponse> {
   const wanted = readJson(body, zTailRequest);
   if (!wanted) return { status: 400 };
   const piece = await giveTail(wanted);

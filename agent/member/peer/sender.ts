@@ -1,6 +1,6 @@
 /** Sends nudges. Nothing waits for them, and one that fails is not sent again. */
-import type { Addressed } from "./asking.ts";
-import type { Links } from "./links.ts";
+import type { PeerTarget } from "./asking.ts";
+import type { PeerLinks } from "./links.ts";
 import { NUDGE } from "./requests.ts";
 
 const TIMEOUT_MS = 300;
@@ -9,12 +9,12 @@ const TIMEOUT_MS = 300;
 type OnFailure = (peer: string, error: Error) => void;
 
 export class PeerSender {
-  readonly #links: Links;
+  readonly #links: PeerLinks;
   readonly #onFailure: OnFailure;
   /** The peers with a nudge in flight, each mapped to the follow-up nudge to send next, if any. */
-  readonly #underWay = new Map<string, Addressed | null>();
+  readonly #inFlight = new Map<string, PeerTarget | null>();
 
-  constructor(links: Links, onFailure: OnFailure) {
+  constructor(links: PeerLinks, onFailure: OnFailure) {
     this.#links = links;
     this.#onFailure = onFailure;
   }
@@ -22,34 +22,34 @@ export class PeerSender {
   /**
    * Sends a nudge to each peer. Nudges that are requested while one is in flight are merged into a single follow-up.
    */
-  nudge(peers: readonly Addressed[]): void {
-    for (const addressed of peers) {
-      const { to } = addressed;
-      if (this.#underWay.has(to)) this.#underWay.set(to, addressed);
-      else void this.#nudgeOne(addressed);
+  nudge(peers: readonly PeerTarget[]): void {
+    for (const target of peers) {
+      const { to } = target;
+      if (this.#inFlight.has(to)) this.#inFlight.set(to, target);
+      else void this.#nudgeOne(target);
     }
   }
 
   close(): void {
-    this.#underWay.clear();
+    this.#inFlight.clear();
   }
 
-  async #nudgeOne(first: Addressed): Promise<void> {
-    let next: Addressed | null = first;
+  async #nudgeOne(first: PeerTarget): Promise<void> {
+    let next: PeerTarget | null = first;
     while (next) {
-      this.#underWay.set(first.to, null);
+      this.#inFlight.set(first.to, null);
       try {
         await this.#send(next);
       } catch (error) {
         this.#onFailure(first.to, error as Error);
       }
-      next = this.#underWay.get(first.to) ?? null;
+      next = this.#inFlight.get(first.to) ?? null;
     }
-    this.#underWay.delete(first.to);
+    this.#inFlight.delete(first.to);
   }
 
-  async #send(peer: Addressed): Promise<void> {
-    const { status } = await this.#links.ask(peer, NUDGE, { timeoutMs: TIMEOUT_MS });
+  async #send(peer: PeerTarget): Promise<void> {
+    const { status } = await this.#links.request(peer, NUDGE, { timeoutMs: TIMEOUT_MS });
     if (status !== 204) throw new Error(`HTTP ${status}`);
   }
 }

@@ -4,11 +4,19 @@ import type { AddressInfo, Socket } from "node:net";
 import { TLSSocket } from "node:tls";
 import type { ConfigurationSource } from "../../engine/configuration.ts";
 import { TUNNEL } from "./asking.ts";
-import { CONFIGURATION, giveConfiguration } from "./configuration.ts";
-import { COPY, COPY_QUESTION, type CopyGiver } from "./copy.ts";
-import { answerPeer, type PeerHandlers } from "./requests.ts";
-import { ANSWER_HEADER, isSigned, isTimely, readClaim, signAnswer, SIGNATURE_HEADER, type Claim } from "./signature.ts";
-import { acceptBoth } from "./tls.ts";
+import { CONFIGURATION, serveConfiguration } from "./configuration.ts";
+import { COPY, COPY_PRECHECK, type CopyServer } from "./copy.ts";
+import { handlePeerRequest, type PeerHandlers } from "./requests.ts";
+import {
+  RESPONSE_SIGNATURE_HEADER,
+  isSigned,
+  isTimely,
+  readClaim,
+  signResponse,
+  SIGNATURE_HEADER,
+  type SignatureClaim,
+} from "./signature.ts";
+import { acceptTlsOrPlain } from "./tls.ts";
 import { refuseTunnel } from "./tunnel.ts";
 
 const MAX_BODY_BYTES = 65_536;
@@ -24,10 +32,10 @@ export interface PeerServerOptions {
   keys: () => readonly string[];
   nowWallMs: () => number;
   handlers: PeerHandlers;
-  copies: CopyGiver;
+  copies: CopyServer;
   configuration?: ConfigurationSource | null | undefined;
   /** Connects an authenticated peer to the coordinator. */
-  carry: (asker: Socket, head: Buffer) => void;
+  carry: (socket: Socket, head: Buffer) => void;
 }
 
 /** Listens; rejects with the system's error when it cannot. */
@@ -50,7 +58,7 @@ export async function listenToPeers(
   const [serveHttp] = server.listeners("connection") as [(socket: Socket) => void];
   const serve = (socket: Socket): void => serveHttp.call(server, socket);
   server.removeAllListeners("connection");
-  server.on("connection", acceptBoth({ ...options, timeoutMs: REQUEST_TIMEOUT_MS, serve }));
+  server.on("connection", acceptTlsOrPlain({ ...options, timeoutMs: REQUEST_TIMEOUT_MS, serve }));
   const sockets = new Set<Socket>();
   server.on("connection", (socket) => {
     sockets.add(socket);
@@ -77,7 +85,11 @@ function close(server: Server, sockets: ReadonlySet<Socket>): Promise<void> {
 }
 
 /** Inside TLS nobody without the key can replay a request, so there the hosts' clocks need not agree. Spec: PEER-1 */
-function isCurrent(claim: Claim, { socket }: IncomingMessage, { self, nowWallMs }: PeerServerOptions): boolean {
+function isCurrent(
+  claim: SignatureClaim,
+  { socket }: IncomingMessage,
+  { self, nowWallMs }: PeerServerOptions,
+): boolean {
   return socket instanceof TLSSocket ? claim.to === self : isTimely(claim, self, nowWallMs());
 }
 
@@ -95,7 +107,7 @@ function receive(request: IncomingMessage, response: ServerResponse, options: Pe
   });
   request.on("end", () => {
     if (response.headersSent) return;
-    void answer({ request, response, claim, body: Buffer.concat(chunks).toString() }, options);
+    void handleRequest({ request, response, claim, body: Buffer.concat(chunks).toString() }, options);
   });
 }
 
@@ -114,29 +126,31 @@ function tunnel(
   carry(socket, head);
 }
 
-async function answer(
+async function handleRequest(
   {
     request,
     response,
     claim,
     body,
-  }: { request: IncomingMessage; response: ServerResponse; claim: Claim; body: string },
+  }: { request: IncomingMessage; response: ServerResponse; claim: SignatureClaim; body: string },
   { keys, handlers, copies, configuration }: PeerServerOptions,
 ): Promise<void> {
   const { method = "", url: path = "" } = request;
-  const held = keys().find((key) => isSigned(key, claim, { method, path, body }));
-  if (held === undefined) return refuse(request, response, 401);
-  if (method === COPY.method && path === COPY.path) return copies.give({ from: claim.from, body }, response);
-  if (method === COPY_QUESTION.method && path === COPY_QUESTION.path) return copies.answer(response);
+  const matchingKey = keys().find((key) => isSigned(key, claim, { method, path, body }));
+  if (matchingKey === undefined) return refuse(request, response, 401);
+  if (method === COPY.method && path === COPY.path) return copies.serveCopy({ from: claim.from, body }, response);
+  if (method === COPY_PRECHECK.method && path === COPY_PRECHECK.path) return copies.servePrecheck(response);
   if (method === CONFIGURATION.method && path === CONFIGURATION.path)
-    return giveConfiguration(configuration, body, response);
-  const { status, body: text = "" } = await answerPeer({ method, path, from: claim.from, body }, handlers).catch(
+    return serveConfiguration(configuration, body, response);
+  const { status, body: text = "" } = await handlePeerRequest({ method, path, from: claim.from, body }, handlers).catch(
     () => ({
       status: 503,
       body: "",
     }),
   );
-  response.writeHead(status, { [ANSWER_HEADER]: signAnswer(held, claim.mac, { status, body: text }) }).end(text);
+  response
+    .writeHead(status, { [RESPONSE_SIGNATURE_HEADER]: signResponse(matchingKey, claim.mac, { status, body: text }) })
+    .end(text);
 }
 
 /** The rest of the request is not read. Spec: PEER-3 */

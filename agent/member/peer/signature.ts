@@ -7,12 +7,12 @@ import { createHmac, timingSafeEqual } from "node:crypto";
 
 export const SIGNATURE_HEADER = "interrex-peer";
 /** The response header with the responding agent's MAC. */
-export const ANSWER_HEADER = "interrex-peer-answer";
+export const RESPONSE_SIGNATURE_HEADER = "interrex-peer-answer";
 /** How far the clocks of two hosts may be apart on a connection without TLS. */
 export const TOLERANCE_MS = 60_000;
 
 /** What is signed. `atWallMs` is the sender's wall clock at that moment. */
-export interface Signed {
+export interface SignedFields {
   method: string;
   path: string;
   from: string;
@@ -22,15 +22,15 @@ export interface Signed {
 }
 
 /** Returns the value for `SIGNATURE_HEADER`. */
-export function sign(key: string, signed: Signed): string {
+export function sign(key: string, signed: SignedFields): string {
   const { from, to, atWallMs } = signed;
-  return `v1 ${from} ${to} ${atWallMs} ${macOf(key, signed).toString("base64url")}`;
+  return `v1 ${from} ${to} ${atWallMs} ${computeMac(key, signed).toString("base64url")}`;
 }
 
-export type Claim = Pick<Signed, "from" | "to" | "atWallMs"> & { mac: string };
+export type SignatureClaim = Pick<SignedFields, "from" | "to" | "atWallMs"> & { mac: string };
 
 /** Parses a signature header without verifying it. Returns null if it is malformed. */
-export function readClaim(header: string | string[] | undefined): Claim | null {
+export function readClaim(header: string | string[] | undefined): SignatureClaim | null {
   if (typeof header !== "string") return null;
   const match = /^v1 ([a-z0-9.-]{1,63}) ([a-z0-9.-]{1,63}) (\d{1,15}) ([A-Za-z0-9_-]{43})$/.exec(header);
   if (!match) return null;
@@ -39,35 +39,43 @@ export function readClaim(header: string | string[] | undefined): Claim | null {
 }
 
 /** Whether the claim is for this host and recent. This is cheap, and checked before the body is read. */
-export function isTimely({ to, atWallMs }: Claim, self: string, nowWallMs: number): boolean {
+export function isTimely({ to, atWallMs }: SignatureClaim, self: string, nowWallMs: number): boolean {
   return to === self && Math.abs(nowWallMs - atWallMs) <= TOLERANCE_MS;
 }
 
 /** Whether a holder of the key has signed exactly this request. The comparison takes constant time. Spec: PEER-1 */
-export function isSigned(key: string, claim: Claim, request: Pick<Signed, "method" | "path" | "body">): boolean {
+export function isSigned(
+  key: string,
+  claim: SignatureClaim,
+  request: Pick<SignedFields, "method" | "path" | "body">,
+): boolean {
   const { from, to, atWallMs } = claim;
-  return timingSafeEqual(macOf(key, { ...request, from, to, atWallMs }), Buffer.from(claim.mac, "base64url"));
+  return timingSafeEqual(computeMac(key, { ...request, from, to, atWallMs }), Buffer.from(claim.mac, "base64url"));
 }
 
 /** Returns the value for `RESPONSE_SIGNATURE_HEADER`. `requestMac` is the MAC of the request that it responds to. */
-export function signAnswer(key: string, askedMac: string, { status, body }: { status: number; body: string }): string {
-  const signed = JSON.stringify(["interrex-peer-answer-1", askedMac, status, body]);
+export function signResponse(
+  key: string,
+  requestMac: string,
+  { status, body }: { status: number; body: string },
+): string {
+  const signed = JSON.stringify(["interrex-peer-answer-1", requestMac, status, body]);
   return createHmac("sha256", key).update(signed).digest("base64url");
 }
 
 /** Whether a holder of the key sent exactly this response to exactly that request. Spec: NET-2 */
-export function isAnswerSigned(
+export function isResponseSigned(
   key: string,
-  askedMac: string,
-  answer: { status: number; body: string },
+  requestMac: string,
+  response: { status: number; body: string },
   header: string | string[] | undefined,
 ): boolean {
-  const due = Buffer.from(signAnswer(key, askedMac, answer));
+  const expected = Buffer.from(signResponse(key, requestMac, response));
   const given = Buffer.from(typeof header === "string" ? header : "");
-  return given.length === due.length && timingSafeEqual(given, due);
+  return given.length === expected.length && timingSafeEqual(given, expected);
 }
 
-function macOf(key: string, { method, path, from, to, atWallMs, body }: Signed): Buffer {
+function computeMac(key: string, { method, path, from, to, atWallMs, body }: SignedFields): Buffer {
   return createHmac("sha256", key)
     .update(JSON.stringify(["interrex-peer-1", method, path, from, to, atWallMs, body]))
     .digest();

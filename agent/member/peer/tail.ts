@@ -9,9 +9,9 @@ import type { Lsn } from "#shared/domain/position.ts";
 
 export const TAIL = { method: "POST", path: "/tail" } as const;
 
-const LONGEST_PIECE_BYTES = 4 * 1_024 * 1_024;
+const MAX_PIECE_BYTES = 4 * 1_024 * 1_024;
 /** A piece is sent as base64. */
-export const LONGEST_ANSWER_BYTES = Math.ceil(LONGEST_PIECE_BYTES / 3) * 4;
+export const MAX_TAIL_RESPONSE_BYTES = Math.ceil(MAX_PIECE_BYTES / 3) * 4;
 
 const zLsn = z.string().regex(/^[0-9A-Fa-f]{1,8}\/[0-9A-Fa-f]{1,8}$/);
 export const zTailRequest = z.strictObject({
@@ -19,7 +19,7 @@ export const zTailRequest = z.strictObject({
   /** The end point of the whole transfer. */
   until: z.strictObject({ timeline: z.int().min(1), lsn: zLsn }),
   from: zLsn,
-  bytes: z.int().min(1).max(LONGEST_PIECE_BYTES),
+  bytes: z.int().min(1).max(MAX_PIECE_BYTES),
   offset: z.int().min(0).optional(),
 });
 

@@ -26,7 +26,7 @@ function sharedKey(peerKey: string, listener: string): Buffer {
 /**
  * The PSK identity, which says which key a connection uses during a rotation. Older agents neither send nor read it.
  */
-function identityOf(peerKey: string): string {
+function computePskIdentity(peerKey: string): string {
   return `interrex ${createHmac("sha256", peerKey).update("interrex-peer-identity-1").digest("hex").slice(0, 16)}`;
 }
 
@@ -38,7 +38,7 @@ export function secure(socket: Socket, { to, key }: { to: string; key: string })
     socket,
     secureContext: clientContext,
     rejectUnauthorized: true,
-    pskCallback: () => ({ identity: identityOf(key), psk: sharedKey(key, to) }),
+    pskCallback: () => ({ identity: computePskIdentity(key), psk: sharedKey(key, to) }),
     checkServerIdentity: (_, { raw }) => (raw ? new Error("a certificate instead of the peer key") : undefined),
   });
   return new Promise((resolve, reject) => {
@@ -51,7 +51,7 @@ export function secure(socket: Socket, { to, key }: { to: string; key: string })
   });
 }
 
-export interface Accepting {
+export interface AcceptOptions {
   self: string;
   /** The key in use comes first. */
   keys: () => readonly string[];
@@ -62,20 +62,20 @@ export interface Accepting {
 }
 
 /** Returns the listener for new connections. It distinguishes TLS from older agents' plain HTTP by the first byte. */
-export function acceptBoth({ self, keys, timeoutMs, serve }: Accepting): (socket: Socket) => void {
+export function acceptTlsOrPlain({ self, keys, timeoutMs, serve }: AcceptOptions): (socket: Socket) => void {
   const pskCallback = (_: TLSSocket, identity: string): Buffer | null => {
-    const held = keys().find((key) => identityOf(key) === identity) ?? keys()[0];
-    return held === undefined ? null : sharedKey(held, self);
+    const peerKey = keys().find((key) => computePskIdentity(key) === identity) ?? keys()[0];
+    return peerKey === undefined ? null : sharedKey(peerKey, self);
   };
   const handshakes = createServer({ ...PROTOCOL, pskCallback }, (secured) => {
-    clearTimeout(timers.get(addressOf(secured)));
+    clearTimeout(timers.get(connectionKey(secured)));
     serve(secured);
   });
   handshakes.on("tlsClientError", (_, secured) => secured.destroy());
   const timers = new Map<string, NodeJS.Timeout>();
   return (socket) => {
     const drop = (): void => void socket.destroy();
-    const [address, timer] = [addressOf(socket), setTimeout(drop, timeoutMs)];
+    const [address, timer] = [connectionKey(socket), setTimeout(drop, timeoutMs)];
     timers.set(address, timer);
     socket.on("error", drop);
     socket.once("close", () => {
@@ -94,6 +94,6 @@ export function acceptBoth({ self, keys, timeoutMs, serve }: Accepting): (socket
 }
 
 /** Identifies a connection by its addresses, which are all that a raw socket and its TLS socket share. */
-function addressOf({ remoteAddress, remotePort, localAddress }: Socket): string {
+function connectionKey({ remoteAddress, remotePort, localAddress }: Socket): string {
   return `${remoteAddress} ${remotePort} ${localAddress}`;
 }

@@ -4,26 +4,26 @@
  */
 import type { LookupFunction, Socket } from "node:net";
 import { dial, type Destination } from "#shared/net/dial.ts";
-import { wayTo } from "#shared/net/way.ts";
+import { createHttpTarget } from "#shared/net/way.ts";
 
 export type { Destination };
 
 /** A poll and its reply are far smaller than this. */
 const MAX_BYTES = 4_194_304;
-const LIFE_MS = 5_000;
+const TUNNEL_LIFETIME_MS = 5_000;
 /** The limit on concurrent tunnels. */
-const MAX_CARRIED = 16;
+const MAX_TUNNELS = 16;
 
 /** `configured` is the value of `proxy` in agent.toml. */
-export function destinationOf(coordinator: string, configured?: string): Destination {
-  const { host, port, proxy } = wayTo(coordinator, { proxy: configured });
+export function resolveTunnelDestination(coordinator: string, configured?: string): Destination {
+  const { host, port, proxy } = createHttpTarget(coordinator, { proxy: configured });
   return { host, port, proxy };
 }
 
-export class Carrier {
+export class PollRelay {
   readonly #destination: () => Destination;
   readonly #lookup: LookupFunction | undefined;
-  readonly #carried = new Set<Socket>();
+  readonly #tunnels = new Set<Socket>();
 
   constructor(destination: () => Destination, lookup?: LookupFunction) {
     this.#destination = destination;
@@ -31,16 +31,16 @@ export class Carrier {
   }
 
   /** Connects the requesting peer to the coordinator. Spec: ALONE-5 */
-  carry(asker: Socket, head: Buffer): void {
-    if (this.#carried.size >= MAX_CARRIED) return refuseTunnel(asker, "503 busy");
-    this.#carried.add(asker);
+  carry(peer: Socket, head: Buffer): void {
+    if (this.#tunnels.size >= MAX_TUNNELS) return refuseTunnel(peer, "503 busy");
+    this.#tunnels.add(peer);
     const ended = new AbortController();
     let onward: Socket | undefined;
-    const timer = setTimeout(() => end(), LIFE_MS);
+    const timer = setTimeout(() => end(), TUNNEL_LIFETIME_MS);
     const end = (): void => {
       clearTimeout(timer);
-      this.#carried.delete(asker);
-      asker.destroy();
+      this.#tunnels.delete(peer);
+      peer.destroy();
       ended.abort();
       onward?.destroy();
     };
@@ -49,26 +49,26 @@ export class Carrier {
       size += chunk.length;
       if (size > MAX_BYTES) end();
     };
-    asker.setNoDelay(true).on("error", end).on("close", end);
+    peer.setNoDelay(true).on("error", end).on("close", end);
     const pass = (socket: Socket): void => {
       onward = socket.on("error", end).on("close", end);
       if (ended.signal.aborted) return end();
-      asker.write("HTTP/1.1 200 carried\r\n\r\n");
+      peer.write("HTTP/1.1 200 carried\r\n\r\n");
       socket.write(head);
-      asker.on("data", count);
+      peer.on("data", count);
       socket.on("data", count);
-      asker.pipe(socket).pipe(asker);
+      peer.pipe(socket).pipe(peer);
     };
     dial(this.#destination(), { signal: ended.signal, lookup: this.#lookup }).then(pass, end);
   }
 
   close(): void {
-    for (const socket of this.#carried) socket.destroy();
+    for (const socket of this.#tunnels) socket.destroy();
   }
 }
 
 /** Refuses a tunnel and closes the connection, whether the other end closes it or not. Spec: PEER-3 */
-export function refuseTunnel(asker: Socket, status: string): void {
-  asker.write(`HTTP/1.1 ${status}\r\n\r\n`);
-  asker.destroySoon();
+export function refuseTunnel(peer: Socket, status: string): void {
+  peer.write(`HTTP/1.1 ${status}\r\n\r\n`);
+  peer.destroySoon();
 }

@@ -10,18 +10,18 @@ import type { ReplicationLogin } from "../../engine/replication-login.ts";
 import { Deadline } from "../../os/deadline.ts";
 import { repeat, until } from "../../os/wait.ts";
 
-const LOOK_EVERY_MS = 500;
+const CHECK_INTERVAL_MS = 500;
 /**
  * The longest pause between checks after a rotation, for a server that is stopped or has not replayed the change yet.
  */
-const LONGEST_PAUSE_MS = 30_000;
+const MAX_PAUSE_MS = 30_000;
 /**
  * Replication streams are terminated one at a time, so that synchronous commits always have a replica. The waits are
  * limited because a non-member's stream will not reconnect.
  */
-const STREAM_MS = { each: 5_000, all: 20_000, look: 100 };
+const RECONNECT_WAIT_MS = { each: 5_000, all: 20_000, look: 100 };
 
-interface PasswordOptions {
+interface PasswordChangeOptions {
   login: ReplicationLogin;
   /** The primary's endpoint according to the last reply. */
   primary: () => Endpoint | null;
@@ -33,24 +33,24 @@ interface PasswordOptions {
 
 export class PasswordChange {
   readonly #order: PasswordOrder;
-  readonly #options: PasswordOptions;
+  readonly #options: PasswordChangeOptions;
   readonly #end = new AbortController();
   #waits: string | null = "it has not looked at its server yet";
   #isPassedOn = false;
   #areSessionsEnded = false;
   hasOwnLogin: boolean;
 
-  constructor(order: PasswordOrder, options: PasswordOptions) {
+  constructor(order: PasswordOrder, options: PasswordChangeOptions) {
     this.#order = order;
     this.#options = options;
     this.hasOwnLogin = options.hasOwnLogin;
     const everyMs = (before: number) =>
-      order.former === undefined ? Math.min(LONGEST_PAUSE_MS, LOOK_EVERY_MS * 2 ** before) : LOOK_EVERY_MS;
+      order.former === undefined ? Math.min(MAX_PAUSE_MS, CHECK_INTERVAL_MS * 2 ** before) : CHECK_INTERVAL_MS;
     void repeat({ everyMs, signal: this.#end.signal }, async () => {
       const waits = await this.#step().catch((error: Error) => `the password is not changed yet: ${error.message}`);
-      const isNews = waits !== this.#waits;
+      const hasChanged = waits !== this.#waits;
       this.#waits = waits;
-      if (isNews && !this.#end.signal.aborted) options.onNews();
+      if (hasChanged && !this.#end.signal.aborted) options.onNews();
     });
   }
 
@@ -70,18 +70,19 @@ export class PasswordChange {
     const { login, log } = this.#options;
     const { wanted, former, endsSessions } = this.#order;
     const isInUse = login.isFromSetup() || [wanted, former].some((each) => each !== undefined && login.isStored(each));
-    let server = await login.look(wanted);
+    let server = await login.inspect(wanted);
     this.hasOwnLogin = !isInUse || server?.hasPassword === null;
     if (server?.hasPassword === null) return this.#finish();
     // An operator's own account may have the same name.
-    const isOurs = isInUse || server?.hasPassword || (former !== undefined && (await login.look(former))?.hasPassword);
+    const isOurs =
+      isInUse || server?.hasPassword || (former !== undefined && (await login.inspect(former))?.hasPassword);
     if (!isOurs) return this.#finish();
     if (server?.isWritable && !server.hasPassword && former !== undefined && !this.#end.signal.aborted) {
       await login.change(wanted);
       log.info("the password of the replicas' login was changed");
-      server = await login.look(wanted);
+      server = await login.inspect(wanted);
     }
-    const accepted = await this.#accepted(server);
+    const accepted = await this.#findAcceptedPassword(server);
     if (isInUse && accepted !== null && !login.isStored(accepted) && !this.#end.signal.aborted)
       await login.store(accepted);
     if (accepted !== wanted) {
@@ -98,7 +99,7 @@ export class PasswordChange {
         return "its server has not replayed the new password yet. If it does not replicate, run `rex recover`";
       log.info("the password of the replicas' login was set again: the server had lost its change");
     }
-    if (!this.#isPassedOn) await login.passOn();
+    if (!this.#isPassedOn) await login.updateDerivedAccounts();
     this.#isPassedOn = true;
     if (endsSessions && !this.#areSessionsEnded) await this.#endSessions();
     return this.#finish();
@@ -111,7 +112,7 @@ export class PasswordChange {
   }
 
   /** Returns the password that the primary accepts, or null if it accepts neither or that is unknown. */
-  async #accepted(server: Awaited<ReturnType<ReplicationLogin["look"]>>): Promise<string | null> {
+  async #findAcceptedPassword(server: Awaited<ReturnType<ReplicationLogin["inspect"]>>): Promise<string | null> {
     const { login } = this.#options;
     const { wanted, former } = this.#order;
     const primary = server?.isWritable ? null : this.#options.primary();
@@ -131,18 +132,23 @@ export class PasswordChange {
     const { login } = this.#options;
     const { signal } = this.#end;
     const streams = async () => (await login.sessions()).filter(({ isStream }) => isStream);
-    const patience = new Deadline(STREAM_MS.all);
+    const totalDeadline = new Deadline(RECONNECT_WAIT_MS.all);
     const old = await login.sessions();
     for (const { id, isStream } of old) {
       if (signal.aborted) return;
       const before = isStream ? (await streams()).length : 0;
       await login.terminate(id);
-      const deadline = new Deadline(Math.min(STREAM_MS.each, patience.remainingMs));
+      const deadline = new Deadline(Math.min(RECONNECT_WAIT_MS.each, totalDeadline.remainingMs));
       const isBack = async () => (await streams()).filter((each) => each.id !== id).length >= before;
-      if (isStream) await until({ everyMs: STREAM_MS.look, deadline, signal }, isBack);
+      if (isStream) await until({ everyMs: RECONNECT_WAIT_MS.look, deadline, signal }, isBack);
     }
     const areGone = async () => !(await login.sessions()).some(({ id }) => old.some((each) => each.id === id));
-    if (!(await until({ everyMs: STREAM_MS.look, deadline: new Deadline(STREAM_MS.each), signal }, areGone)))
+    if (
+      !(await until(
+        { everyMs: RECONNECT_WAIT_MS.look, deadline: new Deadline(RECONNECT_WAIT_MS.each), signal },
+        areGone,
+      ))
+    )
       throw new Error("a session that logged in with the old password is still open");
     this.#areSessionsEnded = true;
   }

@@ -2,10 +2,10 @@
 import type { Logger } from "pino";
 import type { Endpoint, Poll, Reply } from "#shared/domain/messages.ts";
 import { MAX_SECRETS_WAIT_CHARS, type SecretsOrder, type SecretsReport } from "#shared/domain/secrets.ts";
-import { certificatesIn } from "#shared/net/certificates.ts";
+import { parseCertificates } from "#shared/net/certificates.ts";
 import type { AgentConfig } from "../../config/config.ts";
 import type { ReplicationLogin } from "../../engine/replication-login.ts";
-import { inForce, rotatedFile, withToken, writeBack, writeRotated } from "../../config/rotated-secrets.ts";
+import { effectiveSecrets, rotatedFile, withToken, writeBack, writeRotated } from "../../config/rotated-secrets.ts";
 import { PasswordChange } from "./password.ts";
 
 interface SecretsOptions {
@@ -27,7 +27,7 @@ export class Secrets {
   #revision: string | null = null;
   #primary: Endpoint | null = null;
   #password: PasswordChange | null = null;
-  #unstored: string | null = null;
+  #writeError: string | null = null;
   #connector: { ca: string | undefined; waits: string | null } = { ca: undefined, waits: null };
 
   constructor(options: SecretsOptions) {
@@ -36,12 +36,12 @@ export class Secrets {
   }
 
   /** Adds the rotation's status to a poll. Nothing is added until a reply has carried an order. */
-  reportIn(poll: Poll): Poll {
+  addReport(poll: Poll): Poll {
     if (this.#revision === null) return poll;
-    const waits = this.#unstored ?? this.#connector.waits ?? this.#password?.waits ?? null;
+    const waits = this.#writeError ?? this.#connector.waits ?? this.#password?.waits ?? null;
     const secrets: SecretsReport = {
       // The revision is not confirmed while the order is unfinished, so that the coordinator sends it again.
-      revision: this.#unstored === null && this.#connector.waits === null ? this.#revision : "unfinished",
+      revision: this.#writeError === null && this.#connector.waits === null ? this.#revision : "unfinished",
       ...(waits !== null && { waits: waits.slice(0, MAX_SECRETS_WAIT_CHARS) }),
       ...(this.#password?.hasOwnLogin && { hasOwnLogin: true }),
     };
@@ -49,7 +49,7 @@ export class Secrets {
   }
 
   /** Never throws. */
-  hear({ secrets: order }: Reply): void {
+  handleReply({ secrets: order }: Reply): void {
     if (!order) return;
     this.#primary = order.password?.primary ?? null;
     const { login, onNews, log } = this.#options;
@@ -74,23 +74,23 @@ export class Secrets {
     const rotated = {
       ...config.rotated,
       peerKeys,
-      ...(trust && certificatesIn(trust.ca).length > 0 && { trust }),
+      ...(trust && parseCertificates(trust.ca).length > 0 && { trust }),
       ...(token !== undefined && { token: withToken(config.rotated, token, config.token) }),
     };
     try {
       if (JSON.stringify(rotated) !== JSON.stringify(config.rotated)) writeRotated(config.state_directory, rotated);
-      this.#unstored = null;
+      this.#writeError = null;
     } catch (error) {
       const why = `${rotatedFile(config.state_directory)} cannot be written (${(error as NodeJS.ErrnoException).code})`;
-      if (this.#unstored !== why) log.error(`${why}: make its directory writable`);
-      this.#unstored = why;
+      if (this.#writeError !== why) log.error(`${why}: make its directory writable`);
+      this.#writeError = why;
       return;
     }
-    const next = inForce(rotated, config.configured);
-    const isNews = next.token !== config.token || rotated.trust?.ca !== config.rotated.trust?.ca;
+    const next = effectiveSecrets(rotated, config.configured);
+    const hasChanged = next.token !== config.token || rotated.trust?.ca !== config.rotated.trust?.ca;
     if (next.token !== config.token) log.info("the agent has a new token");
-    Object.assign(config, next, { rotated }, isNews && { configured: writeBack(config.configured, next) });
-    if (isNews) onCredentials();
+    Object.assign(config, next, { rotated }, hasChanged && { configured: writeBack(config.configured, next) });
+    if (hasChanged) onCredentials();
   }
 
   async #renewCertificate(ca: string | undefined): Promise<void> {

@@ -6,46 +6,46 @@ import { createServer, type Socket } from "node:net";
 import type { Logger } from "pino";
 import * as z from "zod";
 import type { AgentShell } from "#shared/core/shell/shell.ts";
-import type { ContinueAnswer } from "#shared/domain/continuing.ts";
+import type { ContinueResult } from "#shared/domain/continuing.ts";
 import { zName } from "#shared/protocol/wire.ts";
 import { readConfig } from "../../config/config.ts";
 import { readJson } from "../../os/json.ts";
-import { connectIn, listenIn } from "../../os/private-socket.ts";
+import { connectPrivateSocket, listenOnPrivateSocket } from "../../os/private-socket.ts";
 
 export const AGENT_SOCKET = "agent.sock";
 /** Long enough to query the members and complete a promotion. */
-const ANSWER_TIMEOUT_MS = 40_000;
+const RESPONSE_TIMEOUT_MS = 40_000;
 
 /** Listens until the process ends. */
 export function listenToOperator(stateDirectory: string, shell: AgentShell, log: Logger): void {
-  const answer = async (socket: Socket): Promise<void> => {
+  const handle = async (socket: Socket): Promise<void> => {
     const without = readJson(await readAll(socket), z.array(zName));
     if (without) shell.continueWithout(without, (result) => socket.end(JSON.stringify(result)));
     else socket.destroy();
   };
-  const server = createServer({ allowHalfOpen: true }, (socket) => void answer(socket).catch(() => socket.destroy()));
+  const server = createServer({ allowHalfOpen: true }, (socket) => void handle(socket).catch(() => socket.destroy()));
   const warn = (error: unknown): void =>
     log.warn({ error: String(error) }, "`rex agent continue` cannot reach this agent");
   try {
-    listenIn(server.on("error", warn).unref(), stateDirectory, AGENT_SOCKET);
+    listenOnPrivateSocket(server.on("error", warn).unref(), stateDirectory, AGENT_SOCKET);
   } catch (error) {
     warn(error);
   }
 }
 
 /** Rejects if the configuration cannot be read, or the agent does not respond. */
-export async function continueMain(configPath: string, without: string[]): Promise<ContinueAnswer> {
+export async function continueMain(configPath: string, without: string[]): Promise<ContinueResult> {
   const { server, state_directory: stateDirectory } = readConfig(configPath);
   if (!server || server.watch_only) return { ok: false, code: "not-the-primary", members: [] };
-  const answer = await readAll(connectIn(stateDirectory, AGENT_SOCKET).end(JSON.stringify(without)));
-  if (answer === "") throw new Error("it has closed the connection");
-  return JSON.parse(answer) as ContinueAnswer;
+  const response = await readAll(connectPrivateSocket(stateDirectory, AGENT_SOCKET).end(JSON.stringify(without)));
+  if (response === "") throw new Error("it has closed the connection");
+  return JSON.parse(response) as ContinueResult;
 }
 
 function readAll(socket: Socket): Promise<string> {
   return new Promise((resolve, reject) => {
     let text = "";
-    socket.setTimeout(ANSWER_TIMEOUT_MS, () => socket.destroy(new Error("no answer in time")));
+    socket.setTimeout(RESPONSE_TIMEOUT_MS, () => socket.destroy(new Error("no answer in time")));
     socket.setEncoding("utf8").on("data", (chunk: string) => (text += chunk));
     socket.on("error", reject).on("end", () => resolve(text));
   });

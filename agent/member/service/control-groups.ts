@@ -7,24 +7,24 @@ import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import type { Logger } from "pino";
 import type { ServerConfig } from "../../config/config.ts";
-import { serverProcesses, unitOf } from "../../os/processes.ts";
+import { serverProcesses, readSystemdUnit } from "../../os/processes.ts";
 import { OrderFiles } from "./order.ts";
-import { askProgram, outputOf } from "../../os/programs.ts";
+import { runQuick, runForOutput } from "../../os/programs.ts";
 
 export const AGENT_UNIT = "interrex-agent.service";
 /** Drop-ins are read in name order, and the last setting wins. */
 export const DROP_IN = "zz-interrex.conf";
 /** The move is delayed so that it does not compete with clients during a failover. */
 const DELAY_MS = 200;
-const CALL_MS = 5_000;
-const LIST_JOBS_MS = 2_000;
+const CALL_TIMEOUT_MS = 5_000;
+const LIST_JOBS_TIMEOUT_MS = 2_000;
 const MANAGER = ["org.freedesktop.systemd1", "/org/freedesktop/systemd1", "org.freedesktop.systemd1.Manager"];
 
 /**
  * Returns a callback to call with each state of the server. It does nothing unless the agent runs in its usual unit.
  */
 export function keepUnitTidy(server: ServerConfig, stateDirectory: string, log: Logger): (state: string) => void {
-  if (unitOf(process.pid) !== AGENT_UNIT) return () => {};
+  if (readSystemdUnit(process.pid) !== AGENT_UNIT) return () => {};
   const failed = (error: unknown) => log.debug({ error: String(error) }, "systemd was not told of the server");
   const tidy = async (state: string): Promise<void> => {
     const mayRevive = state === "running" && new OrderFiles(stateDirectory).order !== "stop";
@@ -56,25 +56,25 @@ export function moveToScope(pid: number, scope: string, log: Logger): void {
  * that is unknown.
  */
 export async function unitJob(): Promise<"stop" | "restart" | null> {
-  const unit = unitOf(process.pid);
+  const unit = readSystemdUnit(process.pid);
   if (unit === null) return null;
   const args = ["list-jobs", "--no-legend", "--full", "--", unit];
-  const { stdout } = await askProgram({ file: "systemctl", args }, { timeoutMs: LIST_JOBS_MS });
-  const words = stdout.split(/\s+/);
-  return (["stop", "restart"] as const).find((job) => words.includes(job)) ?? null;
+  const { stdout } = await runQuick({ file: "systemctl", args }, { timeoutMs: LIST_JOBS_TIMEOUT_MS });
+  const fields = stdout.split(/\s+/);
+  return (["stop", "restart"] as const).find((job) => fields.includes(job)) ?? null;
 }
 
 /** Starts a failed unit, which would otherwise neither reload nor stop the server that the agent has started since. */
 async function revive(unit: string): Promise<void> {
-  const systemctl = (...words: string[]) =>
-    outputOf({ file: "systemctl", args: [...words, unit] }, { timeoutMs: CALL_MS });
+  const systemctl = (...args: string[]) =>
+    runForOutput({ file: "systemctl", args: [...args, unit] }, { timeoutMs: CALL_TIMEOUT_MS });
   const stdout = await systemctl("show", "--property=ActiveState,DropInPaths");
   // Without the drop-in, the unit would start a second server.
   if (/^ActiveState=failed$/m.test(stdout) && stdout.includes(DROP_IN)) await systemctl("start");
 }
 
 async function move(all: number[], { unit, scope }: { unit: string | undefined; scope: string }): Promise<void> {
-  const pids = all.filter((pid) => unitOf(pid) === AGENT_UNIT).map(String);
+  const pids = all.filter((pid) => readSystemdUnit(pid) === AGENT_UNIT).map(String);
   if (pids.length === 0) return;
   const list = [String(pids.length), ...pids];
   const name = `interrex-${scope}-${Math.min(...all)}.scope`;
@@ -89,6 +89,6 @@ async function move(all: number[], { unit, scope }: { unit: string | undefined; 
 
 const NO_LIMIT = String(2n ** 64n - 1n);
 
-async function call(...words: string[]): Promise<void> {
-  await outputOf({ file: "busctl", args: ["call", ...MANAGER, ...words] }, { timeoutMs: CALL_MS });
+async function call(...args: string[]): Promise<void> {
+  await runForOutput({ file: "busctl", args: ["call", ...MANAGER, ...args] }, { timeoutMs: CALL_TIMEOUT_MS });
 }

@@ -9,7 +9,7 @@ import { OrderFiles } from "./order.ts";
 import type { PollOutcome } from "../coordinator/failures.ts";
 
 /** After this many consecutive polls without a reply, no switch can be expected, and the server may stop. */
-const UNANSWERED_POLLS = 3;
+const MAX_UNANSWERED_POLLS = 3;
 
 export class ServiceLink {
   readonly #files: OrderFiles;
@@ -40,11 +40,12 @@ export class ServiceLink {
   /**
    * `isStarting` means that a server start is in progress, whose process the unit might not find yet. Spec: SERVICE-1
    */
-  hear({ hostOrder: order, server }: Poll, outcome: PollOutcome, isStarting: boolean): void {
+  handlePollOutcome({ hostOrder: order, server }: Poll, outcome: PollOutcome, isStarting: boolean): void {
     this.#unanswered = order === undefined || outcome.kind === "reply" ? 0 : this.#unanswered + 1;
     if (order === undefined) return;
     const state = server?.report.state;
-    const mayStop = outcome.kind === "reply" ? outcome.reply.mayStop === true : this.#unanswered >= UNANSWERED_POLLS;
+    const mayStop =
+      outcome.kind === "reply" ? outcome.reply.mayStop === true : this.#unanswered >= MAX_UNANSWERED_POLLS;
     const isDone = order === "start" ? state === "running" : mayStop && !(isStarting && state === "stopped");
     try {
       if (isDone) this.#files.answer(order);

@@ -23,7 +23,7 @@ export class OrderFiles {
 
   get order(): HostOrder | undefined {
     const text = readOrEmpty(this.#order);
-    return (["stop", "start"] as const).find((order) => text === this.#textOf(order));
+    return (["stop", "start"] as const).find((order) => text === this.#format(order));
   }
 
   /** Whether the last order was `stop`, even if it was given in an earlier boot. */
@@ -32,7 +32,7 @@ export class OrderFiles {
   }
 
   isAnswered(order: HostOrder): boolean {
-    return readOrEmpty(this.#answer) === this.#textOf(order);
+    return readOrEmpty(this.#answer) === this.#format(order);
   }
 
   /** Throws the system error if a write fails, as `answer` does. */
@@ -40,18 +40,18 @@ export class OrderFiles {
     if (this.order === order) return;
     mkdirSync(this.directory, { recursive: true, mode: 0o700 });
     rmSync(this.#answer, { force: true });
-    writeFileSync(this.#order, this.#textOf(order));
+    writeFileSync(this.#order, this.#format(order));
   }
 
   answer(order: HostOrder): void {
-    if (!this.isAnswered(order)) writeFileSync(this.#answer, this.#textOf(order));
+    if (!this.isAnswered(order)) writeFileSync(this.#answer, this.#format(order));
   }
 
   withdraw(): void {
     for (const path of [this.#order, this.#answer]) rmSync(path, { force: true });
   }
 
-  #textOf(order: HostOrder): string {
+  #format(order: HostOrder): string {
     return `${order} ${this.#bootId}\n`;
   }
 }

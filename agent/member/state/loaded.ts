@@ -10,7 +10,7 @@ export const LOADED_FILE = "loaded.json";
 export const IN_EFFECT_TIMEOUT_MS = 10_000;
 
 /** The configuration file and the token are stored as digests. */
-interface Loaded {
+interface LoadedRecord {
   pid: number;
   file: string;
   token: string;
@@ -18,21 +18,21 @@ interface Loaded {
   isInEffect?: true;
 }
 
-export function noteLoaded(config: AgentConfig, text: string): void {
-  writeNote(config.state_directory, { pid: process.pid, file: digestOf(text), token: digestOf(config.token) });
+export function recordLoaded(config: AgentConfig, text: string): void {
+  writeRecord(config.state_directory, { pid: process.pid, file: sha256(text), token: sha256(config.token) });
 }
 
-export function noteInEffect(stateDirectory: string): void {
-  const loaded = readNote(stateDirectory);
-  if (loaded) writeNote(stateDirectory, { ...loaded, isInEffect: true });
+export function recordInEffect(stateDirectory: string): void {
+  const loaded = readRecord(stateDirectory);
+  if (loaded) writeRecord(stateDirectory, { ...loaded, isInEffect: true });
 }
 
 export function isInEffect(stateDirectory: string, pid: number | null): boolean {
-  const loaded = readNote(stateDirectory);
+  const loaded = readRecord(stateDirectory);
   return loaded?.pid === pid && loaded.isInEffect === true;
 }
 
-function writeNote(stateDirectory: string, loaded: Loaded): void {
+function writeRecord(stateDirectory: string, loaded: LoadedRecord): void {
   const path = join(stateDirectory, LOADED_FILE);
   try {
     rmSync(path, { force: true });
@@ -47,24 +47,24 @@ function writeNote(stateDirectory: string, loaded: Loaded): void {
  * no record, as those before 0.5.0 do not write one.
  */
 export function hasLoaded(stateDirectory: string, pid: number, file: string): boolean | null {
-  const loaded = readNote(stateDirectory);
+  const loaded = readRecord(stateDirectory);
   if (loaded?.pid !== pid) return null;
   try {
     const text = readText(file);
     const { token, rotated } = parseConfig(file, text);
     // An agent uses a rotated token without a restart.
-    const hasToken = digestOf(token) === loaded.token || token === rotated.token?.text;
-    return hasToken && digestOf(text) === loaded.file;
+    const hasToken = sha256(token) === loaded.token || token === rotated.token?.text;
+    return hasToken && sha256(text) === loaded.file;
   } catch (error) {
     if (error instanceof ConfigError) return false;
     throw error;
   }
 }
 
-function readNote(stateDirectory: string): Loaded | null {
-  return readJsonIfReadable(join(stateDirectory, LOADED_FILE)) as Loaded | null;
+function readRecord(stateDirectory: string): LoadedRecord | null {
+  return readJsonIfReadable(join(stateDirectory, LOADED_FILE)) as LoadedRecord | null;
 }
 
-function digestOf(text: string): string {
+function sha256(text: string): string {
   return createHash("sha256").update(text).digest("hex");
 }

@@ -2,15 +2,15 @@
 import { createHash } from "node:crypto";
 import { existsSync, realpathSync, statSync } from "node:fs";
 import { readOrEmpty } from "#shared/io/read-file.ts";
-import { hardwareAddresses } from "#shared/net/hardware.ts";
+import { readMacAddresses } from "#shared/net/hardware.ts";
 
 /** Returns a digest of this machine and the state directory, or undefined if a clone could have the same digest. */
 export function readMachine(stateDirectory: string): string | undefined {
-  const cards = hardwareAddresses().filter(isUnique);
+  const cards = readMacAddresses().filter(isUnique);
   // A system container has only virtual network cards. Docker's MAC addresses do not count, because it derives them
   // from the IP address in the same way on every machine.
   const isSystemContainer = cards.length === 0 && existsSync("/run/systemd/system");
-  const addresses = isSystemContainer ? hardwareAddresses({ withVirtual: true }).filter(isUnique) : cards;
+  const addresses = isSystemContainer ? readMacAddresses({ withVirtual: true }).filter(isUnique) : cards;
   if (addresses.length === 0) return undefined;
   const ids = ["/etc/machine-id", "/sys/class/dmi/id/product_uuid"].map((path) => readOrEmpty(path).trim());
   const directory = [realpathSync(stateDirectory), statSync(stateDirectory, { bigint: true }).ino];

@@ -8,7 +8,7 @@ import { constants, existsSync, fsyncSync, rmSync } from "node:fs";
 import { open } from "node:fs/promises";
 import { join } from "node:path";
 import * as z from "zod";
-import { isExtension } from "#shared/core/member/lease.ts";
+import { isLeaseExtension } from "#shared/core/member/lease.ts";
 import type { MemberDurable } from "#shared/core/member/state.ts";
 import { furtherPosition, type Position } from "#shared/domain/position.ts";
 import { readIfExists } from "#shared/io/read-file.ts";
@@ -143,16 +143,17 @@ export class StateFile {
     }
     const { format: _, ...durable } = state;
     // A missing or torn lease file only means that no lease is held: the agent then fences.
-    const kept = readJson(readStateText(this.#leaseJson) ?? "", zLease);
-    const newer = kept && kept.version > durable.version ? { version: kept.version, mac: kept.mac } : {};
+    const leaseFile = readJson(readStateText(this.#leaseJson) ?? "", zLease);
+    const newer =
+      leaseFile && leaseFile.version > durable.version ? { version: leaseFile.version, mac: leaseFile.mac } : {};
     const ownEpoch = durable.ownEpoch ?? durable.attempted;
     return {
       ...durable,
       ownEpoch,
       ...newer,
-      opened: Math.min(kept?.opened ?? 0, durable.attempted),
-      furthest: furtherOf(durable, kept),
-      lease: kept?.lease ?? null,
+      opened: Math.min(leaseFile?.opened ?? 0, durable.attempted),
+      furthest: pickFurthest(durable, leaseFile),
+      lease: leaseFile?.lease ?? null,
     };
   }
 
@@ -164,8 +165,8 @@ export class StateFile {
   write(durable: MemberDurable, fsync: boolean): void {
     const { lease, opened, wroteOutsideReign, installation, ...state } = durable;
     const { version, mac, incarnation, furthest: mark } = state;
-    const leaseText = textOf({ format: 1, version, mac, opened, lease, incarnation, furthest: mark });
-    if (!fsync && this.#newest !== null && isExtension(this.#newest, durable)) {
+    const leaseText = serialize({ format: 1, version, mac, opened, lease, incarnation, furthest: mark });
+    if (!fsync && this.#newest !== null && isLeaseExtension(this.#newest, durable)) {
       this.#extension = leaseText;
       this.#background ??= this.#extend();
     } else {
@@ -174,7 +175,7 @@ export class StateFile {
       const released = installation ? { format: 3, wroteOutsideReign, installation } : earlier;
       const format =
         state.promise?.long || state.waived || state.localReigns ? { ...released, format: FORMAT } : released;
-      if (fsync) this.#replace(this.#stateJson, textOf({ ...format, ...state }), true);
+      if (fsync) this.#replace(this.#stateJson, serialize({ ...format, ...state }), true);
       this.#replace(this.#leaseJson, leaseText, false);
       this.#extension = null;
       if (fsync) this.#keepReserves();
@@ -205,7 +206,7 @@ export class StateFile {
           await file.close();
         }
       } catch (error) {
-        this.#onLateFailure(failureOf(this.#leaseJson, error));
+        this.#onLateFailure(toWriteError(this.#leaseJson, error));
       }
       if (this.#extension === text) this.#extension = null;
     }
@@ -230,7 +231,7 @@ export class StateFile {
       replace();
       if (fsync) syncDirectory(this.#directory);
     } catch (error) {
-      throw failureOf(path, error);
+      throw toWriteError(path, error);
     }
   }
 
@@ -251,23 +252,23 @@ export class StateFile {
   }
 }
 
-function textOf(content: object): string {
+function serialize(content: object): string {
   return `${JSON.stringify(content)}\n`;
 }
 
-function failureOf(path: string, error: unknown): StateFileError {
+function toWriteError(path: string, error: unknown): StateFileError {
   const { code } = error as NodeJS.ErrnoException;
   const remedy = code === "ENOSPC" ? "free some space on its disk" : "make its directory writable for the agent";
   return new StateFileError(`state file ${path} cannot be written (${code ?? String(error)}): ${remedy}`);
 }
 
 /** The position stored without fsync is the newer one, unless it belongs to an earlier data directory. */
-function furtherOf(
+function pickFurthest(
   state: Pick<MemberDurable, "incarnation" | "furthest">,
-  kept: z.infer<typeof zLease> | null,
+  leaseFile: z.infer<typeof zLease> | null,
 ): Position | null {
-  if (!kept?.furthest || kept.incarnation !== state.incarnation) return state.furthest;
-  return furtherPosition(state.furthest, kept.furthest);
+  if (!leaseFile?.furthest || leaseFile.incarnation !== state.incarnation) return state.furthest;
+  return furtherPosition(state.furthest, leaseFile.furthest);
 }
 
 function readStateText(path: string): string | null {

@@ -2,44 +2,48 @@
 import { pino } from "pino";
 import type { HostView } from "#shared/protocol/hosts.ts";
 import { CONNECTOR_TLS } from "./connector-certificate.ts";
-import { askCoordinator, COORDINATOR, STANDBY } from "./coordinator.ts";
+import { checkCoordinatorAccess, COORDINATOR, STANDBY } from "./coordinator.ts";
 import { HOOK } from "./hooks.ts";
 import { CONFIGURATION, HOST } from "./host.ts";
 import { PASSWORD_FILES } from "./password-files.ts";
 import { checkPeers, PEERS } from "./peers.ts";
 import { Backups } from "../../backup/backups.ts";
-import { BACKUPS } from "../../backup/check.ts";
+import { BACKUP_REQUIREMENTS } from "../../backup/check.ts";
 import type { AgentConfig } from "../../config/config.ts";
 import { FIREWALL } from "../../member/firewall/find.ts";
-import type { Surroundings } from "../../engine/engine.ts";
+import type { ClusterContext } from "../../engine/engine.ts";
 import {
-  about,
+  withSubject,
   causedBy,
   type CheckJson,
   checkToJson,
-  type Declared,
+  type RequirementInfo,
   failing,
-  judge,
-  lineOf,
-  messageOf,
+  evaluateRequirements,
+  toEngineCheck,
+  getErrorMessage,
   type EngineCheck,
 } from "../../engine/requirements.ts";
 import { makeEngine } from "../../engine/registry.ts";
-import { within } from "../../os/deadline.ts";
+import { withTimeout } from "../../os/deadline.ts";
 
 /** The timeout of each part of the check. Every request within a part has a shorter timeout of its own. */
-const PART_MS = 14_000;
+const PART_TIMEOUT_MS = 14_000;
 const PROGRESS_EVERY_MS = 1_000;
 
-const OF_HOST = [CONFIGURATION, ...PASSWORD_FILES, ...HOST];
-const FINISHES: Declared = { code: "check-finishes", line: "*", must: "each part of the check ends within 14 s" };
+const LOCAL_REQUIREMENTS = [CONFIGURATION, ...PASSWORD_FILES, ...HOST];
+const FINISHES_IN_TIME: RequirementInfo = {
+  code: "check-finishes",
+  line: "*",
+  must: "each part of the check ends within 14 s",
+};
 
 /** What is required of every host, whatever its engine. */
-export const HOST_REQUIREMENTS: Record<string, Declared[]> = {
-  "The host": [...OF_HOST, FIREWALL, ...CONNECTOR_TLS, HOOK, FINISHES],
+export const HOST_REQUIREMENTS: Record<string, RequirementInfo[]> = {
+  "The host": [...LOCAL_REQUIREMENTS, FIREWALL, ...CONNECTOR_TLS, HOOK, FINISHES_IN_TIME],
   "The coordinator": [...COORDINATOR, STANDBY],
   "The other agents": PEERS,
-  "The backups": BACKUPS,
+  "The backups": BACKUP_REQUIREMENTS,
 };
 
 /** One part of the check: its name for progress messages, and the promise of its findings. */
@@ -47,13 +51,15 @@ type Part = [string, Promise<EngineCheck[]>];
 
 /** Prints the findings (or one JSON document). The exit status is 0 when nothing stops a failover. */
 export async function checkAgent(config: AgentConfig, { json }: { json: boolean }): Promise<number> {
-  const checks = await agentChecks(config, (awaited) => process.stderr.write(`waiting for ${awaited.join(" and ")}\n`));
+  const checks = await agentChecks(config, (pending) => process.stderr.write(`waiting for ${pending.join(" and ")}\n`));
   const ok = checks.every((check) => check.ok);
-  process.stdout.write(json ? `${JSON.stringify({ ok, checks: checks.flatMap(documented) })}\n` : showChecks(checks));
+  process.stdout.write(
+    json ? `${JSON.stringify({ ok, checks: checks.flatMap(toDocumentedJson) })}\n` : formatChecks(checks),
+  );
   return ok ? 0 : 1;
 }
 
-function documented(line: EngineCheck): CheckJson[] {
+function toDocumentedJson(line: EngineCheck): CheckJson[] {
   const { alias, setup: _setup, sameAs: _sameAs, hasTimedOut: _hasTimedOut, ...check } = checkToJson(line);
   return alias === undefined ? [check] : [check, { ...check, name: alias }];
 }
@@ -64,43 +70,43 @@ function documented(line: EngineCheck): CheckJson[] {
  */
 export async function agentChecks(
   config: AgentConfig,
-  onWait: (awaited: string[]) => void = () => {},
+  onWait: (pending: string[]) => void = () => {},
 ): Promise<EngineCheck[]> {
   const { server, host } = config;
   const log = pino({ level: "silent" });
   const engine = server && (await makeEngine(server, host, log));
-  const awaited = new Set<string>();
-  const timer = setInterval(() => onWait([...awaited]), PROGRESS_EVERY_MS);
+  const pending = new Set<string>();
+  const timer = setInterval(() => onWait([...pending]), PROGRESS_EVERY_MS);
   /** Turns a part that fails or hangs into one failed check, so that the other findings are still shown. */
-  const part = async ([name, checks]: Part): Promise<EngineCheck[]> => {
-    awaited.add(name);
+  const runPart = async ([name, checks]: Part): Promise<EngineCheck[]> => {
+    pending.add(name);
     try {
-      return await within(checks, PART_MS, name);
+      return await withTimeout(checks, PART_TIMEOUT_MS, name);
     } catch (error) {
-      return [lineOf(FINISHES, about(name, causedBy(error, failing(messageOf(error)))))];
+      return [toEngineCheck(FINISHES_IN_TIME, withSubject(name, causedBy(error, failing(getErrorMessage(error)))))];
     } finally {
-      awaited.delete(name);
+      pending.delete(name);
     }
   };
   try {
-    const asked = askCoordinator(config);
-    const among = asked.then(({ view }) => view && surroundingsOf(view));
+    const coordinator = checkCoordinatorAccess(config);
+    const surroundings = coordinator.then(({ view }) => view && buildSurroundings(view));
     const parts: Part[] = [
-      ["the coordinator", asked.then((answer) => answer.checks)],
-      ["the other agents", asked.then((answer) => checkPeers(answer.view))],
+      ["the coordinator", coordinator.then((result) => result.checks)],
+      ["the other agents", coordinator.then((result) => checkPeers(result.view))],
     ];
-    if (engine) parts.push(["the servers", engine.check(among)]);
-    if (server) parts.push(["the lease firewall", judge([FIREWALL], config, failing)]);
+    if (engine) parts.push(["the servers", engine.check(surroundings)]);
+    if (server) parts.push(["the lease firewall", evaluateRequirements([FIREWALL], config, failing)]);
     if (server?.backup_tool !== undefined) {
       const opened = Backups.open(server, host, log);
       parts.push(["the backups", opened.then((backups) => backups.check())]);
     }
     parts.push(
-      ["the connector's certificate", judge(CONNECTOR_TLS, config, failing)],
-      ["the hook", judge([HOOK], config)],
+      ["the connector's certificate", evaluateRequirements(CONNECTOR_TLS, config, failing)],
+      ["the hook", evaluateRequirements([HOOK], config)],
     );
-    const found = await Promise.all(parts.map((each) => part(each)));
-    return [...(await judge(OF_HOST, config, failing)), ...found.flat()];
+    const found = await Promise.all(parts.map((each) => runPart(each)));
+    return [...(await evaluateRequirements(LOCAL_REQUIREMENTS, config, failing)), ...found.flat()];
   } finally {
     clearInterval(timer);
     await engine?.close();
@@ -111,7 +117,7 @@ export async function agentChecks(
  * Lists the other members, which the engine's check needs because this server may become their primary or their
  * replica.
  */
-function surroundingsOf({ host, durability, members }: HostView): Surroundings {
+function buildSurroundings({ host, durability, members }: HostView): ClusterContext {
   const others = members.filter(({ member }) => member !== host);
   return { durability, others: others.map(({ member: name, role, server }) => ({ name, role, server })) };
 }
@@ -122,18 +128,18 @@ const LEVELS = [
   { level: "ok", label: "ok  ", count: "ok" },
 ] as const;
 
-export function showChecks(checks: readonly EngineCheck[]): string {
+export function formatChecks(checks: readonly EngineCheck[]): string {
   const lines: string[] = [];
   const counts: string[] = [];
   for (const { level, label, count } of LEVELS) {
-    const its = checks.filter((check) => check.level === level);
-    lines.push(...its.flatMap((check) => linesOf(label, check)));
-    if (its.length > 0) counts.push(`${its.length} ${count}`);
+    const atLevel = checks.filter((check) => check.level === level);
+    lines.push(...atLevel.flatMap((check) => formatCheck(label, check)));
+    if (atLevel.length > 0) counts.push(`${atLevel.length} ${count}`);
   }
   return `${[...lines, "", counts.join(", ")].join("\n")}\n`;
 }
 
 /** The remedy gets a line of its own, so that it can be copied. */
-function linesOf(label: string, { name, found, remedy }: EngineCheck): string[] {
+function formatCheck(label: string, { name, found, remedy }: EngineCheck): string[] {
   return [`${label}  ${name}: ${found}`, ...(remedy === undefined ? [] : [`      -> ${remedy}`])];
 }

@@ -2,7 +2,7 @@
  * Compares this host's clock with another's. No lease depends on it, but the measured age of a replica's data does, and
  * so do certificates and the comparison of logs after a failover.
  */
-import { type Verdict, warning, well } from "../../engine/requirements.ts";
+import { type CheckFinding, warning, passing } from "../../engine/requirements.ts";
 
 /** An HTTP `Date` header has a resolution of only one second. */
 const TOLERANCE_MS = 2_000;
@@ -17,11 +17,11 @@ export interface ClockReadings {
   receivedMs: number;
 }
 
-export function judgeClock({ sentMs, theirsMs, receivedMs }: ClockReadings): Verdict {
+export function checkClock({ sentMs, theirsMs, receivedMs }: ClockReadings): CheckFinding {
   const aheadMs = Math.max(sentMs - theirsMs, Math.min(0, receivedMs - theirsMs));
-  if (Number.isNaN(aheadMs)) return well("not known: the answer has no time");
+  if (Number.isNaN(aheadMs)) return passing("not known: the answer has no time");
   if (Math.abs(aheadMs) <= TOLERANCE_MS)
-    return well(`the same within ${Math.floor((TOLERANCE_MS + receivedMs - sentMs) / 1_000)} s`);
+    return passing(`the same within ${Math.floor((TOLERANCE_MS + receivedMs - sentMs) / 1_000)} s`);
   const seconds = Math.round(Math.abs(aheadMs) / 1_000);
   const found = `this host's is ${seconds} s ${aheadMs > 0 ? "ahead" : "behind"}: the age of replicas' data is measured wrongly`;
   return warning(found, "timedatectl set-ntp true, on the host that is wrong");

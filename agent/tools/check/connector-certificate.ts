@@ -4,49 +4,56 @@
  */
 import { existsSync, readFileSync, statSync } from "node:fs";
 import { readIfExists } from "#shared/io/read-file.ts";
-import { certificatesIn } from "#shared/net/certificates.ts";
+import { parseCertificates } from "#shared/net/certificates.ts";
 import type { CertificateFiles } from "#shared/net/served.ts";
 import type { AgentConfig } from "../../config/config.ts";
 import {
-  endsTls,
-  identityIn,
+  terminatesTls,
+  parseIdentity,
   operatorFiles,
   operatorIdentity,
   storedFile,
 } from "../../member/connector/certificate/identity.ts";
-import { namesOf, requestCertificate } from "../../member/connector/certificate/request.ts";
+import { listCertificateNames, requestCertificate } from "../../member/connector/certificate/request.ts";
 import { Addresses, configuredFor } from "../../member/coordinator/addresses.ts";
-import { failing, judgeExpiry, type Requirement, type Verdict, warning, well } from "../../engine/requirements.ts";
+import {
+  failing,
+  checkCertificateExpiry,
+  type Requirement,
+  type CheckFinding,
+  warning,
+  passing,
+} from "../../engine/requirements.ts";
 
-const HARM = "clients that verify it cannot connect after it expires";
-const SOON_DAYS = 14;
+const EXPIRY_EFFECT = "clients that verify it cannot connect after it expires";
+const EXPIRY_WARNING_DAYS = 14;
 
 export const CONNECTOR_TLS: Requirement<AgentConfig>[] = [
   {
     code: "connector-certificate",
     line: "connector's certificate",
-    must: `a connector that ends TLS has a certificate that is valid for ${SOON_DAYS} more days, or can get one`,
-    judge(config) {
-      if (!endsTls(config)) return [];
+    must: `a connector that ends TLS has a certificate that is valid for ${EXPIRY_WARNING_DAYS} more days, or can get one`,
+    evaluate(config) {
+      if (!terminatesTls(config)) return [];
       const files = operatorFiles(config);
-      return files ? judgeFiles(files) : judgeIssued(config);
+      return files ? checkOperatorCertificate(files) : checkIssuedCertificate(config);
     },
   },
   {
     code: "connector-key",
     line: "connector's key",
     must: "others cannot read the key of that certificate",
-    judge(config) {
-      const key = endsTls(config) && operatorFiles(config)?.key;
-      const isOpen = key && existsSync(key) && (statSync(key).mode & 0o007) !== 0;
-      return isOpen ? warning(`others can read or write ${key}`, `chmod 600 ${key}`) : [];
+    evaluate(config) {
+      const key = terminatesTls(config) && operatorFiles(config)?.key;
+      const isWorldAccessible = key && existsSync(key) && (statSync(key).mode & 0o007) !== 0;
+      return isWorldAccessible ? warning(`others can read or write ${key}`, `chmod 600 ${key}`) : [];
     },
   },
   {
     code: "servers-ca",
     line: "servers' CA",
     must: "the connector's `server_ca_file` holds a certificate, and is used",
-    judge({ connector }) {
+    evaluate({ connector }) {
       const path = connector?.server_ca_file;
       if (!connector || path === undefined) return [];
       if (!connector.server_tls.startsWith("verify-")) {
@@ -59,7 +66,7 @@ export const CONNECTOR_TLS: Requirement<AgentConfig>[] = [
           "put the certificate of the servers' CA there, as PEM",
         );
       try {
-        return certificatesIn(readFileSync(path, "utf8")).length > 0 ? [] : unusable("holds no certificate");
+        return parseCertificates(readFileSync(path, "utf8")).length > 0 ? [] : unusable("holds no certificate");
       } catch (error) {
         return unusable(`cannot be read (${(error as NodeJS.ErrnoException).code})`);
       }
@@ -67,12 +74,17 @@ export const CONNECTOR_TLS: Requirement<AgentConfig>[] = [
   },
 ];
 
-function judgeFiles(files: CertificateFiles): Verdict {
+function checkOperatorCertificate(files: CertificateFiles): CheckFinding {
   try {
     const { validFrom, validTo } = operatorIdentity(files).certificate;
     if (Date.parse(validFrom) > Date.now())
       return warning(`${files.cert} is valid only from ${validFrom}`, "set this host's clock, or get another");
-    return judgeExpiry(validTo, HARM, `renew ${files.cert}; the agent reads it automatically`, SOON_DAYS);
+    return checkCertificateExpiry(
+      validTo,
+      EXPIRY_EFFECT,
+      `renew ${files.cert}; the agent reads it automatically`,
+      EXPIRY_WARNING_DAYS,
+    );
   } catch (error) {
     const [found = "", remedy] = (error as Error).message.split(/: (?!.*: )/);
     return failing(found, remedy);
@@ -83,13 +95,16 @@ function judgeFiles(files: CertificateFiles): Verdict {
  * Tests renewal by requesting a certificate and discarding it. That is harmless, because the coordinator keeps no
  * record of the certificates that it issues.
  */
-async function judgeIssued(config: AgentConfig): Promise<Verdict> {
-  const asked = requestCertificate(configuredFor(config, new Addresses(config).current), namesOf(config));
-  const failure = await asked.then(
+async function checkIssuedCertificate(config: AgentConfig): Promise<CheckFinding> {
+  const request = requestCertificate(
+    configuredFor(config, new Addresses(config).current),
+    listCertificateNames(config),
+  );
+  const failure = await request.then(
     () => null,
     (error: unknown) => (error as Error).message,
   );
-  const validTo = storedEnd(config);
+  const validTo = readStoredExpiry(config);
   if (failure !== null) {
     const found =
       validTo === null
@@ -97,13 +112,18 @@ async function judgeIssued(config: AgentConfig): Promise<Verdict> {
         : `it ends ${validTo}, and is not renewed`;
     return warning(found, failure);
   }
-  if (validTo === null) return well("the agent gets one from the dataservice's CA");
-  return judgeExpiry(validTo, HARM, "start the agent; if it runs, its log says why renewal fails", SOON_DAYS);
+  if (validTo === null) return passing("the agent gets one from the dataservice's CA");
+  return checkCertificateExpiry(
+    validTo,
+    EXPIRY_EFFECT,
+    "start the agent; if it runs, its log says why renewal fails",
+    EXPIRY_WARNING_DAYS,
+  );
 }
 
-function storedEnd(config: AgentConfig): string | null {
+function readStoredExpiry(config: AgentConfig): string | null {
   try {
-    return identityIn(readIfExists(storedFile(config)) ?? "", "dataservice").certificate.validTo;
+    return parseIdentity(readIfExists(storedFile(config)) ?? "", "dataservice").certificate.validTo;
   } catch {
     return null;
   }

@@ -1,31 +1,31 @@
 /** Checks that this host reaches the coordinator and its standby, and that its token is accepted. */
-import { ACCOUNT_LIMIT_REMEDY, accountLimitIn } from "#shared/domain/account-limit.ts";
+import { ACCOUNT_LIMIT_REMEDY, detectAccountLimit } from "#shared/domain/account-limit.ts";
 import { USER_AGENT } from "#shared/domain/version.ts";
-import { handshake } from "#shared/net/certificates.ts";
+import { inspectCertificates } from "#shared/net/certificates.ts";
 import { isLoopback } from "#shared/net/proxy.ts";
-import { fetchBy, mayFollow, urlOf, wayTo, type Way } from "#shared/net/way.ts";
+import { fetchFrom, isSafeReferral, resolveApiUrl, createHttpTarget, type HttpTarget } from "#shared/net/way.ts";
 import { zHostView, type HostView } from "#shared/protocol/hosts.ts";
 import { STANDBY_CHECK } from "#shared/protocol/readiness.ts";
 import { zAddress } from "#shared/protocol/wire.ts";
 import {
   failing,
-  judge,
-  judgeExpiry,
+  evaluateRequirements,
+  checkCertificateExpiry,
   type Requirement,
-  type Verdict,
+  type CheckFinding,
   warning,
-  well,
+  passing,
   type EngineCheck,
 } from "../../engine/requirements.ts";
 import type { AgentConfig } from "../../config/config.ts";
 import { Addresses, configuredFor } from "../../member/coordinator/addresses.ts";
-import { causeOf, detailOf, UNREACHABLE } from "../../member/coordinator/failures.ts";
-import { type ClockReadings, judgeClock } from "./clock.ts";
+import { classifyFailure, describeFailure, UNREACHABLE } from "../../member/coordinator/failures.ts";
+import { type ClockReadings, checkClock } from "./clock.ts";
 
 const TLS_TIMEOUT_MS = 2_000;
 const TIMEOUT_MS = 3_000;
 
-export interface CoordinatorAnswer {
+export interface CoordinatorCheckResult {
   checks: EngineCheck[];
   /** Null if the coordinator is of an earlier version, refuses this agent or cannot be reached. */
   view: HostView | null;
@@ -33,7 +33,7 @@ export interface CoordinatorAnswer {
   isUnknownHost: boolean;
 }
 
-interface Answer {
+interface CoordinatorResponse {
   status: number;
   body: unknown;
   /** The Cloudflare account limit that blocks the coordinator, if the response names one. */
@@ -42,38 +42,38 @@ interface Answer {
 }
 
 /** The results of the requests to one coordinator. */
-interface Contact {
+interface CoordinatorProbe {
   config: AgentConfig;
-  way: Way;
-  health: PromiseSettledResult<Answer>;
+  way: HttpTarget;
+  health: PromiseSettledResult<CoordinatorResponse>;
   /** The result of a request that needs the token. Null unless the coordinator is healthy. */
-  host: PromiseSettledResult<Answer> | null;
+  host: PromiseSettledResult<CoordinatorResponse> | null;
   /** When the coordinator's certificate expires. Null without TLS. */
   validTo: string | null;
   view: HostView | null;
 }
 
-export const COORDINATOR: Requirement<Contact>[] = [
+export const COORDINATOR: Requirement<CoordinatorProbe>[] = [
   {
     code: "coordinator",
     must: "the coordinator answers",
-    judge({ way, health }) {
-      const { href } = urlOf(way, "healthz");
+    evaluate({ way, health }) {
+      const { href } = resolveApiUrl(way, "healthz");
       if (health.status === "rejected") {
-        const { found, remedy, hasTimedOut } = reasonOf(health.reason);
+        const { found, remedy, hasTimedOut } = explainError(health.reason);
         return { ...failing(`${href}: ${found}`, remedy), ...(hasTimedOut && { hasTimedOut }) };
       }
       const { status, body, limit } = health.value;
       const found = `${href} answers ${status}`;
       if (limit !== null) return failing(`${found}: ${limit}`, ACCOUNT_LIMIT_REMEDY);
-      return status === 200 ? well(found) : failing(found, problemOf(body)?.detail ?? UNREACHABLE.status.remedy);
+      return status === 200 ? passing(found) : failing(found, parseProblem(body)?.detail ?? UNREACHABLE.status.remedy);
     },
   },
   {
     code: "coordinator-encryption",
     line: "encryption",
     must: "a coordinator on another host is reached by https",
-    judge({ way: { url }, host }) {
+    evaluate({ way: { url }, host }) {
       if (host === null || url.protocol === "https:" || isLoopback(url)) return [];
       return warning(
         "the coordinator is reached by plain http, so tokens and the peer key cross the network in the clear",
@@ -85,22 +85,24 @@ export const COORDINATOR: Requirement<Contact>[] = [
     code: "coordinator-certificate",
     line: "coordinator's certificate",
     must: "the coordinator's certificate is valid for 30 more days",
-    judge: ({ validTo }) => (validTo ? judgeExpiry(validTo, "no agent can connect after that", "renew it") : []),
+    evaluate: ({ validTo }) =>
+      validTo ? checkCertificateExpiry(validTo, "no agent can connect after that", "renew it") : [],
   },
   {
     code: "token",
     must: "the coordinator accepts the token, which is this host's own",
-    judge({ config, host }) {
-      if (host?.status === "rejected") return warning(`not known whether it is good: ${reasonOf(host.reason).found}`);
-      return host ? judgeToken(config, host.value) : [];
+    evaluate({ config, host }) {
+      if (host?.status === "rejected")
+        return warning(`not known whether it is good: ${explainError(host.reason).found}`);
+      return host ? checkToken(config, host.value) : [];
     },
   },
   {
     code: "clock-differs",
     line: "clock against the coordinator",
     must: "this host's clock agrees with the coordinator's within 2 s",
-    judge: ({ host, view }) =>
-      host?.status === "fulfilled" ? judgeClock({ ...host.value.clocks, ...(view && { theirsMs: view.wallMs }) }) : [],
+    evaluate: ({ host, view }) =>
+      host?.status === "fulfilled" ? checkClock({ ...host.value.clocks, ...(view && { theirsMs: view.wallMs }) }) : [],
   },
 ];
 
@@ -108,58 +110,66 @@ export const STANDBY: Requirement<AgentConfig> = {
   code: STANDBY_CHECK,
   line: "standby coordinator",
   must: "this host reaches the standby coordinator, which otherwise never takes over",
-  async judge(config) {
+  async evaluate(config) {
     const [url, remedy] = [config.coordinator, "start it, and let this host reach its port"];
     try {
-      const { status } = await ask(wayTo(url, config), "healthz");
-      return status === 200 ? well(`${url} answers`) : warning(`${url} answers ${status}`, remedy);
+      const { status } = await request(createHttpTarget(url, config), "healthz");
+      return status === 200 ? passing(`${url} answers`) : warning(`${url} answers ${status}`, remedy);
     } catch (error) {
-      return warning(`${url}: ${reasonOf(error).found}`, remedy);
+      return warning(`${url}: ${explainError(error).found}`, remedy);
     }
   },
 };
 
 /** Checks the coordinator that the agent polls, and its standby. Never rejects. */
-export async function askCoordinator(config: AgentConfig): Promise<CoordinatorAnswer> {
+export async function checkCoordinatorAccess(config: AgentConfig): Promise<CoordinatorCheckResult> {
   const { current, pair } = new Addresses(config);
-  const [contact, ...standby] = await Promise.all([
-    contactAt(configuredFor(config, current), true),
-    ...pair.filter(({ url }) => url !== current.url).map((other) => judge([STANDBY], configuredFor(config, other))),
+  const [probe, ...standby] = await Promise.all([
+    probeCoordinator(configuredFor(config, current), true),
+    ...pair
+      .filter(({ url }) => url !== current.url)
+      .map((other) => evaluateRequirements([STANDBY], configuredFor(config, other))),
   ]);
-  const refusal = contact.host?.status === "fulfilled" ? problemOf(contact.host.value.body)?.code : undefined;
+  const refusal = probe.host?.status === "fulfilled" ? parseProblem(probe.host.value.body)?.code : undefined;
   return {
-    checks: [...(await judge(COORDINATOR, contact, failing)), ...standby.flat()],
-    view: contact.view,
+    checks: [...(await evaluateRequirements(COORDINATOR, probe, failing)), ...standby.flat()],
+    view: probe.view,
     isUnknownHost: refusal === "unauthorized" || refusal === "unknown-member" || refusal === "unknown-dataservice",
   };
 }
 
-async function contactAt(config: AgentConfig, mayBeReferred: boolean): Promise<Contact> {
-  const way = wayTo(config.coordinator, config);
+async function probeCoordinator(config: AgentConfig, mayFollowReferral: boolean): Promise<CoordinatorProbe> {
+  const way = createHttpTarget(config.coordinator, config);
   const hostPath = `v1/dataservices/${config.dataservice}/hosts/${config.host}`;
   const authorization = `Bearer ${config.token}`;
-  const validTo = expiryOf(way);
-  const [health, host] = await Promise.allSettled([ask(way, "healthz"), ask(way, hostPath, { authorization })]);
+  const validTo = fetchCertificateExpiry(way);
+  const [health, host] = await Promise.allSettled([request(way, "healthz"), request(way, hostPath, { authorization })]);
   if (health.status === "rejected" || health.value.status !== 200)
     return { config, way, health, host: null, validTo: null, view: null };
-  const answer = host.status === "fulfilled" ? host.value : null;
-  const other = zAddress.safeParse((answer?.body as { coordinator?: unknown } | undefined)?.coordinator).data;
-  if (other && mayBeReferred && mayFollow(config.coordinator, other.url))
-    return contactAt(configuredFor(config, other), false);
-  const view = answer?.status === 200 ? (zHostView.safeParse(answer.body).data ?? null) : null;
+  const response = host.status === "fulfilled" ? host.value : null;
+  const other = zAddress.safeParse((response?.body as { coordinator?: unknown } | undefined)?.coordinator).data;
+  if (other && mayFollowReferral && isSafeReferral(config.coordinator, other.url))
+    return probeCoordinator(configuredFor(config, other), false);
+  const view = response?.status === 200 ? (zHostView.safeParse(response.body).data ?? null) : null;
   return { config, way, health, host, validTo: await validTo, view };
 }
 
 /** Returns when the coordinator's certificate expires, or null if no TLS connection can be made. */
-export async function expiryOf(way: Way): Promise<string | null> {
+export async function fetchCertificateExpiry(way: HttpTarget): Promise<string | null> {
   if (way.url.protocol !== "https:") return null;
-  return (await handshake(way, AbortSignal.timeout(TLS_TIMEOUT_MS)).catch(() => null))?.chain[0]?.validTo ?? null;
+  return (
+    (await inspectCertificates(way, AbortSignal.timeout(TLS_TIMEOUT_MS)).catch(() => null))?.chain[0]?.validTo ?? null
+  );
 }
 
-async function ask(way: Way, path: string, headers: Record<string, string> = {}): Promise<Answer> {
+async function request(
+  way: HttpTarget,
+  path: string,
+  headers: Record<string, string> = {},
+): Promise<CoordinatorResponse> {
   const sentMs = Date.now();
   // Redirects are not followed, so that the token is sent only to the coordinator.
-  const response = await fetchBy(way, path, {
+  const response = await fetchFrom(way, path, {
     headers: { ...headers, "user-agent": USER_AGENT.agent },
     redirect: "manual",
     signal: AbortSignal.timeout(TIMEOUT_MS),
@@ -171,34 +181,34 @@ async function ask(way: Way, path: string, headers: Record<string, string> = {})
     : await response
         .clone()
         .text()
-        .then(accountLimitIn, () => null);
+        .then(detectAccountLimit, () => null);
   const body: unknown = await response.json().catch(() => null);
   return { status: response.status, body, limit, clocks: { sentMs, theirsMs, receivedMs } };
 }
 
-function reasonOf(error: unknown): { found: string; remedy: string; hasTimedOut: boolean } {
+function explainError(error: unknown): { found: string; remedy: string; hasTimedOut: boolean } {
   // The system error or the timeout is wrapped in another error, as its `cause`.
   const inner = (error as Error | null)?.cause ?? error;
-  const { means, remedy } = UNREACHABLE[causeOf(inner)];
-  const hasTimedOut = causeOf(inner) === "timeout";
-  const what = hasTimedOut ? `no whole answer came within ${TIMEOUT_MS / 1_000} s` : means;
-  return { found: `${what} (${detailOf(inner)})`, remedy, hasTimedOut };
+  const { means, remedy } = UNREACHABLE[classifyFailure(inner)];
+  const hasTimedOut = classifyFailure(inner) === "timeout";
+  const explanation = hasTimedOut ? `no whole answer came within ${TIMEOUT_MS / 1_000} s` : means;
+  return { found: `${explanation} (${describeFailure(inner)})`, remedy, hasTimedOut };
 }
 
-function judgeToken({ dataservice, host, token }: AgentConfig, { status, body }: Answer): Verdict {
-  const another = `rex token create agent --host ${host} --service ${dataservice}, then put what it prints into token_file`;
-  const problem = problemOf(body);
+function checkToken({ dataservice, host, token }: AgentConfig, { status, body }: CoordinatorResponse): CheckFinding {
+  const newTokenRemedy = `rex token create agent --host ${host} --service ${dataservice}, then put what it prints into token_file`;
+  const problem = parseProblem(body);
   if (status === 200) {
-    if (token.startsWith("rex_agent_")) return well(`good for ${host} in ${dataservice}`);
-    return warning("it is the administrator's, which opens everything", another);
+    if (token.startsWith("rex_agent_")) return passing(`good for ${host} in ${dataservice}`);
+    return warning("it is the administrator's, which opens everything", newTokenRemedy);
   }
   switch (problem?.code ?? "") {
     case "not-found":
-      return well("accepted; this coordinator is of a version that does not say for which host");
+      return passing("accepted; this coordinator is of a version that does not say for which host");
     case "unauthorized":
-      return failing("the coordinator does not know it, or it was revoked", another);
+      return failing("the coordinator does not know it, or it was revoked", newTokenRemedy);
     case "forbidden":
-      return failing(problem?.detail ?? "", another);
+      return failing(problem?.detail ?? "", newTokenRemedy);
     case "unknown-dataservice":
       return failing(problem?.detail ?? "", `rex create ${dataservice} --members ${host},... --primary ...`);
     default:
@@ -206,7 +216,7 @@ function judgeToken({ dataservice, host, token }: AgentConfig, { status, body }:
   }
 }
 
-function problemOf(body: unknown): { code: string; detail: string } | null {
+function parseProblem(body: unknown): { code: string; detail: string } | null {
   const { code, detail } = (body ?? {}) as { code?: unknown; detail?: unknown };
   return typeof code === "string" && typeof detail === "string" ? { code, detail } : null;
 }

@@ -1,6 +1,6 @@
 /** The process in which an agent checks its host (`on-request.ts`). It prints the results as JSON. */
 import { createInterface } from "node:readline";
-import type { CheckOrder } from "../../member/jobs/check.ts";
+import type { CheckJobInput } from "../../member/jobs/check.ts";
 import { checkResults } from "./results.ts";
 
 function print(results: unknown): void {
@@ -13,5 +13,5 @@ function fail(error: unknown): never {
 }
 
 createInterface({ input: process.stdin })
-  .once("line", (line) => void checkResults(JSON.parse(line) as CheckOrder).then(print, fail))
+  .once("line", (line) => void checkResults(JSON.parse(line) as CheckJobInput).then(print, fail))
   .once("close", () => process.exit(0));

@@ -2,58 +2,58 @@
  * Checks that this host reaches the other members' agents, and that their clocks agree with its own. An agent refuses
  * an unsigned request, but its response still has a `Date` header.
  */
-import { AGENT_DOWN } from "#shared/domain/host-check.ts";
+import { AGENT_DOWN_CODES } from "#shared/domain/host-check.ts";
 import type { Endpoint } from "#shared/domain/messages.ts";
 import { hostAndPort } from "#shared/domain/names.ts";
 import { USER_AGENT } from "#shared/domain/version.ts";
 import { getDirectly } from "#shared/net/way.ts";
 import type { HostView } from "#shared/protocol/hosts.ts";
-import { causeOf, detailOf, UNREACHABLE } from "../../member/coordinator/failures.ts";
+import { classifyFailure, describeFailure, UNREACHABLE } from "../../member/coordinator/failures.ts";
 import {
-  about,
-  judge,
+  withSubject,
+  evaluateRequirements,
   type Requirement,
-  type Verdict,
+  type CheckFinding,
   warning,
-  well,
+  passing,
   type EngineCheck,
 } from "../../engine/requirements.ts";
-import { type ClockReadings, judgeClock } from "./clock.ts";
-import { withNameService } from "../../engine/reach.ts";
+import { type ClockReadings, checkClock } from "./clock.ts";
+import { withDnsHint } from "../../engine/reach.ts";
 
 const TIMEOUT_MS = 2_000;
 
-interface Peer {
+interface PeerProbe {
   member: string;
-  answer: Verdict;
+  answer: CheckFinding;
   clocks?: ClockReadings;
 }
 
-export const PEERS: Requirement<Peer[]>[] = [
+export const PEERS: Requirement<PeerProbe[]>[] = [
   {
     code: "agent-answers",
     line: "agent of *",
     must: "this host reaches each other member's agent",
-    warningSameAs: AGENT_DOWN,
-    judge: (peers) => peers.map(({ member, answer }) => about(member, answer)),
+    warningSameAs: AGENT_DOWN_CODES,
+    evaluate: (peers) => peers.map(({ member, answer }) => withSubject(member, answer)),
   },
   {
     code: "clock-differs",
     line: "clock against *",
     must: "this host's clock agrees with each other member's within 2 s",
-    judge: (peers) => peers.flatMap(({ member, clocks }) => (clocks ? about(member, judgeClock(clocks)) : [])),
+    evaluate: (peers) => peers.flatMap(({ member, clocks }) => (clocks ? withSubject(member, checkClock(clocks)) : [])),
   },
 ];
 
 /** Never rejects. */
 export async function checkPeers(view: HostView | null): Promise<EngineCheck[]> {
-  const asked = view?.members.flatMap(({ member, agent }) =>
-    agent && member !== view.host ? [ask(member, agent)] : [],
+  const probes = view?.members.flatMap(({ member, agent }) =>
+    agent && member !== view.host ? [probePeer(member, agent)] : [],
   );
-  return judge(PEERS, await Promise.all(asked ?? []));
+  return evaluateRequirements(PEERS, await Promise.all(probes ?? []));
 }
 
-async function ask(member: string, { host, port }: Endpoint): Promise<Peer> {
+async function probePeer(member: string, { host, port }: Endpoint): Promise<PeerProbe> {
   const address = hostAndPort(host, port);
   const sentMs = Date.now();
   try {
@@ -62,13 +62,16 @@ async function ask(member: string, { host, port }: Endpoint): Promise<Peer> {
       signal: AbortSignal.timeout(TIMEOUT_MS),
     });
     const clocks = { theirsMs: Date.parse(response.headers.get("date") ?? ""), sentMs, receivedMs: Date.now() };
-    return { member, answer: well(`answers at ${address}`), clocks };
+    return { member, answer: passing(`answers at ${address}`), clocks };
   } catch (error) {
     const inner = (error as Error | null)?.cause ?? error;
-    const { means } = UNREACHABLE[causeOf(inner)];
-    const what = causeOf(inner) === "timeout" ? `no answer within ${TIMEOUT_MS / 1_000} s` : means;
-    const found = `${address}: ${what} (${detailOf(inner)}): while the coordinator is away, a primary needs the others' promises`;
+    const { means } = UNREACHABLE[classifyFailure(inner)];
+    const explanation = classifyFailure(inner) === "timeout" ? `no answer within ${TIMEOUT_MS / 1_000} s` : means;
+    const found = `${address}: ${explanation} (${describeFailure(inner)}): while the coordinator is away, a primary needs the others' promises`;
     const remedy = `if that agent runs, let this host through to port ${port} of ${member}; a fixed one is set by [peer] port`;
-    return { member, answer: warning(found, causeOf(inner) === "refused" ? remedy : withNameService(host, remedy)) };
+    return {
+      member,
+      answer: warning(found, classifyFailure(inner) === "refused" ? remedy : withDnsHint(host, remedy)),
+    };
   }
 }

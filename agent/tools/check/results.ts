@@ -3,16 +3,18 @@ import os from "node:os";
 import { MAX_CHECK, type CheckResult } from "#shared/domain/host-check.ts";
 import { agentChecks } from "./check.ts";
 import { ConfigError, readConfig, type AgentConfig } from "../../config/config.ts";
-import { failing, lineOf, warning, type EngineCheck } from "../../engine/requirements.ts";
+import { failing, toEngineCheck, warning, type EngineCheck } from "../../engine/requirements.ts";
 import { CONFIGURATION, PRIORITY } from "./host.ts";
-import type { CheckOrder } from "../../member/jobs/check.ts";
+import type { CheckJobInput } from "../../member/jobs/check.ts";
 
 const RESTART = "systemctl restart interrex-agent";
 
 /** Spec: VALIDATE-2 */
-export async function checkResults({ config, configPath, isAhead }: CheckOrder): Promise<CheckResult[]> {
-  const checks = await checksOfBoth(config, configPath);
-  const results = checks.filter(({ code }) => code !== PRIORITY.code || !isAhead).flatMap((check) => resultOf(check));
+export async function checkResults({ config, configPath, isAhead }: CheckJobInput): Promise<CheckResult[]> {
+  const checks = await checkRunningAndWritten(config, configPath);
+  const results = checks
+    .filter(({ code }) => code !== PRIORITY.code || !isAhead)
+    .flatMap((check) => toCheckResult(check));
   const reported = results.toSorted((a, b) => a.level.localeCompare(b.level)).slice(0, MAX_CHECK.results);
   while (JSON.stringify(reported).length > MAX_CHECK.json) reported.pop();
   return reported;
@@ -22,59 +24,59 @@ export async function checkResults({ config, configPath, isAhead }: CheckOrder):
  * Checks both the configuration file, which takes effect at the agent's next start, and the configuration that the
  * running agent read at its last start.
  */
-async function checksOfBoth(running: AgentConfig, path: string): Promise<EngineCheck[]> {
+async function checkRunningAndWritten(running: AgentConfig, path: string): Promise<EngineCheck[]> {
   let written: AgentConfig;
   try {
     written = readConfig(path);
   } catch (error) {
-    return [...refused(error), ...(await checksOf(running))];
+    return [...configErrorToChecks(error), ...(await runChecks(running))];
   }
-  if (textOf(written) === textOf(running)) return checksOf(written);
-  const [next, now] = await Promise.all([checksOf(written), checksOf(running)]);
+  if (serializeForComparison(written) === serializeForComparison(running)) return runChecks(written);
+  const [next, now] = await Promise.all([runChecks(written), runChecks(running)]);
   const fixed = now.filter(
     (old) => !old.ok && !next.some(({ code, subject, ok }) => !ok && code === old.code && subject === old.subject),
   );
   const found = `${path} or the token has changed since the agent started`;
-  if (fixed.length === 0) return [...next, lineOf(CONFIGURATION, warning(found, RESTART))];
+  if (fixed.length === 0) return [...next, toEngineCheck(CONFIGURATION, warning(found, RESTART))];
   const still = `${found}, and the configuration in use fails (${fixed.map(({ name }) => name).join(", ")})`;
-  return [...next, lineOf(CONFIGURATION, failing(still, RESTART))];
+  return [...next, toEngineCheck(CONFIGURATION, failing(still, RESTART))];
 }
 
 /**
  * Serializes a configuration for comparison, without the fields whose change needs no restart: the warnings about the
  * file, and what a rotation of the token or CA changes.
  */
-function textOf(config: AgentConfig): string {
+function serializeForComparison(config: AgentConfig): string {
   return JSON.stringify({ ...config, warnings: [], token: "", ca: "", rotated: null });
 }
 
-async function checksOf(config: AgentConfig): Promise<EngineCheck[]> {
-  const checks = await agentChecks(config).catch(refused);
+async function runChecks(config: AgentConfig): Promise<EngineCheck[]> {
+  const checks = await agentChecks(config).catch(configErrorToChecks);
   const [load = 0] = os.loadavg();
-  return load > os.availableParallelism() ? checks.map(excuseTimeout) : checks;
+  return load > os.availableParallelism() ? checks.map(downgradeTimeout) : checks;
 }
 
 /**
  * Downgrades a timeout to a warning, because on an overloaded host it says nothing about the requirement. The agent's
  * own probes and polls detect what really hangs.
  */
-function excuseTimeout(check: EngineCheck): EngineCheck {
+function downgradeTimeout(check: EngineCheck): EngineCheck {
   if (check.ok || !check.hasTimedOut) return check;
   const found = `could not be checked, because this host is overloaded: ${check.found}`;
   return { ...check, ok: true, level: "warning", found, remedy: undefined };
 }
 
-function refused(error: unknown): EngineCheck[] {
+function configErrorToChecks(error: unknown): EngineCheck[] {
   if (!(error instanceof ConfigError)) throw error;
-  return error.lines.map((line) => lineOf(CONFIGURATION, failing(`the agent would not start again: ${line}`)));
+  return error.lines.map((line) => toEngineCheck(CONFIGURATION, failing(`the agent would not start again: ${line}`)));
 }
 
-function resultOf(check: EngineCheck): CheckResult[] {
+function toCheckResult(check: EngineCheck): CheckResult[] {
   const { code, sameAs, level, remedy = "" } = check;
   if (level === "ok") return [];
   const [name, subject] = [check.name.slice(0, MAX_CHECK.name), check.subject?.slice(0, MAX_CHECK.name)];
   const found = check.found.slice(0, MAX_CHECK.text);
   // A truncated command would be dangerous to type, so a remedy that is too long is replaced, not cut.
-  const whole = remedy.length <= MAX_CHECK.text ? remedy : "rex agent --check";
-  return [{ code, name, subject, sameAs: sameAs && [...sameAs], level, found, remedy: whole }];
+  const safeRemedy = remedy.length <= MAX_CHECK.text ? remedy : "rex agent --check";
+  return [{ code, name, subject, sameAs: sameAs && [...sameAs], level, found, remedy: safeRemedy }];
 }

@@ -7,41 +7,41 @@ import { agentFile, type Host } from "../setup/host.ts";
 import { SetupError } from "../../os/file-changes.ts";
 
 /** The delay before a restart. It is much shorter than a lease, so that the new agent can still renew it. */
-const AGAIN_MS = 200;
+const RESTART_DELAY_MS = 200;
 /** An agent that exits sooner than this with `EXIT_CANNOT_START` counts as a failed start. */
-const STARTED_MS = 10_000;
+const STARTUP_MS = 10_000;
 const MAX_FAILED_STARTS = 5;
-const CANNOT_START = 1;
+const EXIT_CANNOT_START = 1;
 
-export class KeptAgent {
+export class SupervisedAgent {
   /**
    * Resolves after `stop()`. Rejects with a SetupError if the agent repeatedly fails to start, unless a database server
    * is running, which would die with the container.
    */
-  readonly kept: Promise<void>;
-  readonly #ending = new AbortController();
+  readonly done: Promise<void>;
+  readonly #stopping = new AbortController();
   #child: ChildProcess | null = null;
 
   constructor(host: Host, hasServer: () => boolean) {
     // The agent reads passwords from its own files, so it does not inherit those in the environment.
     const env = Object.fromEntries(Object.entries(process.env).filter(([name]) => !name.endsWith("_PASSWORD")));
     const command = { file: host.node, args: [host.rex, "agent", "--config", agentFile(host)], env };
-    let failed = 0;
-    this.kept = repeat({ everyMs: AGAIN_MS, signal: this.#ending.signal }, async () => {
-      const young = new Deadline(STARTED_MS);
+    let failedStarts = 0;
+    this.done = repeat({ everyMs: RESTART_DELAY_MS, signal: this.#stopping.signal }, async () => {
+      const startup = new Deadline(STARTUP_MS);
       this.#child = startProcess(command, { cwd: "/", stdio: ["ignore", "inherit", "inherit"] });
-      const [status, killer] = await once(this.#child, "exit").catch((error: unknown) => [null, String(error)]);
-      if (this.#ending.signal.aborted) return;
-      failed = status === CANNOT_START && !young.isOver ? failed + 1 : 0;
-      if (failed >= MAX_FAILED_STARTS && !hasServer())
+      const [status, exitSignal] = await once(this.#child, "exit").catch((error: unknown) => [null, String(error)]);
+      if (this.#stopping.signal.aborted) return;
+      failedStarts = status === EXIT_CANNOT_START && !startup.isExpired ? failedStarts + 1 : 0;
+      if (failedStarts >= MAX_FAILED_STARTS && !hasServer())
         throw new SetupError(["the agent does not start: its lines above say why"]);
-      host.complain(`the agent has ended (${killer ?? `exit status ${status}`}), and is started again\n`);
+      host.writeError(`the agent has ended (${exitSignal ?? `exit status ${status}`}), and is started again\n`);
     });
   }
 
-  async end(): Promise<void> {
-    this.#ending.abort();
+  async stop(): Promise<void> {
+    this.#stopping.abort();
     this.#child?.kill("SIGTERM");
-    await this.kept;
+    await this.done;
   }
 }

@@ -9,20 +9,20 @@ import { putFile } from "../../os/file-changes.ts";
 const DAY_MS = 86_400_000;
 /** 02:00 UTC. Every member asks at the same moment, so that the coordinator merges their requests into one backup. */
 const DUE_MS = 7_200_000;
-const LOOK_EVERY_MS = 1_000;
+const POLL_INTERVAL_MS = 1_000;
 
 /** Runs until `signal` aborts. Never rejects. */
-export function askForBackups(host: Host, signal: AbortSignal, wallMs = Date.now): Promise<void> {
+export function requestDailyBackups(host: Host, signal: AbortSignal, wallMs = Date.now): Promise<void> {
   const today = (): number => Math.floor((wallMs() - DUE_MS) / DAY_MS);
-  let asked = today();
-  return repeat({ everyMs: LOOK_EVERY_MS, signal }, () => {
-    if (today() <= asked) return;
-    asked = today();
+  let lastRequestDay = today();
+  return repeat({ everyMs: POLL_INTERVAL_MS, signal }, () => {
+    if (today() <= lastRequestDay) return;
+    lastRequestDay = today();
     try {
       if (readConfigured(host)?.tables["server"]?.["backup_tool"] === undefined) return;
       putFile({ path: join(host.state, DUE_FILE), content: "", mode: 0o644 });
     } catch (error) {
-      host.complain(`today's backup cannot be asked for: ${String(error)}\n`);
+      host.writeError(`today's backup cannot be asked for: ${String(error)}\n`);
     }
   });
 }

@@ -1,45 +1,51 @@
 /** Support for the container images `mariadb` and `mysql`. */
 import { rmSync } from "node:fs";
 import { basename, join } from "node:path";
-import { variableOf } from "#shared/domain/host-settings.ts";
-import { lineOf } from "../../engine/binlog/config/files.ts";
-import { USUAL_DATA_DIRECTORY } from "../../engine/binlog/server/defaults.ts";
-import { OwnOptions } from "../../engine/binlog/config/own-options.ts";
+import { toVariableName } from "#shared/domain/host-settings.ts";
+import { formatOptionLine } from "../../engine/binlog/config/files.ts";
+import { DEFAULT_DATA_DIRECTORY } from "../../engine/binlog/server/defaults.ts";
+import { ManagedOptionFile } from "../../engine/binlog/config/own-options.ts";
 import { withBlock } from "../../os/file-blocks.ts";
 import { passwordsFile, type Host } from "../setup/host.ts";
 import type { Image } from "./image.ts";
 import type { Volume } from "./volume.ts";
 import { putFile, SetupError, readIfExistsForSetup } from "../../os/file-changes.ts";
 
-const SOCKETS = "/run/mysqld";
+const SOCKET_DIRECTORY = "/run/mysqld";
 /**
  * The name sorts after the option files copied from the primary and before the agent's files. The server reads them in
  * that order.
  */
 const COMMAND_FILE = "yy-command.cnf";
 
-interface Place {
+interface ImageContext {
   host: Host;
   volume: Volume;
   command: string[];
 }
 
-export function binlogImage(engine: "mariadb" | "mysql", program: string, { host, volume, command }: Place): Image {
-  const options = optionsIn(command);
-  const pidFile = join(SOCKETS, "mysqld.pid");
+export function binlogImage(
+  engine: "mariadb" | "mysql",
+  program: string,
+  { host, volume, command }: ImageContext,
+): Image {
+  const options = parseCommandOptions(command);
+  const pidFile = join(SOCKET_DIRECTORY, "mysqld.pid");
   return {
     engine,
     program,
-    usualData: USUAL_DATA_DIRECTORY,
-    socketDirectory: SOCKETS,
+    defaultDataDirectory: DEFAULT_DATA_DIRECTORY,
+    socketDirectory: SOCKET_DIRECTORY,
     marks: { data: "ibdata1", running: "ibtmp1" },
     initialising: { args: [basename(program), `--datadir=${volume.data}`, "--skip-networking"], env: {} },
     // The agent uses the same pid file when it starts the server, and MariaDB derives the names of its logs from it.
     startArgs: () => [`--datadir=${volume.data}`, `--pid-file=${pidFile}`],
-    ownSettings: options.map(([name]) => variableOf(name)),
+    ownSettings: options.map(([name]) => toVariableName(name)),
     keys: {},
-    mustBeFit: () => {
-      if (new OwnOptions(host, null, { file: COMMAND_FILE, title: "" }).path === join(volume.options, COMMAND_FILE))
+    assertCompatible: () => {
+      if (
+        new ManagedOptionFile(host, null, { file: COMMAND_FILE, title: "" }).path === join(volume.options, COMMAND_FILE)
+      )
         return;
       throw new SetupError([
         `the server would not read ${volume.options}, because its my.cnf was replaced. Nothing was changed.`,
@@ -48,20 +54,20 @@ export function binlogImage(engine: "mariadb" | "mysql", program: string, { host
     },
     beforeStart: () => {
       for (const name of ["mysqld.pid", "mysqld.sock.lock", "mysqlx.sock.lock"])
-        rmSync(join(SOCKETS, name), { force: true });
+        rmSync(join(SOCKET_DIRECTORY, name), { force: true });
       const lines = [
         "# The container's command. This file is written again at each start.",
         "[mysqld]",
         // By default MySQL names the relay log after the host, and a new container may have another host name.
         ...(engine === "mysql" ? ["relay-log = mysqld-relay-bin"] : []),
-        ...options.map(([name, value]) => (value === null ? name : lineOf([name, value]))),
-        lineOf(["datadir", volume.data]),
+        ...options.map(([name, value]) => (value === null ? name : formatOptionLine([name, value]))),
+        formatOptionLine(["datadir", volume.data]),
       ];
       putFile({ path: join(volume.options, COMMAND_FILE), content: `${lines.join("\n")}\n`, mode: 0o600 });
     },
-    admitAgent: async () => {
+    allowAgentLogin: async () => {
       const path = passwordsFile(host);
-      const lines = ["[root]", lineOf(["password", rootPassword(engine, process.env)])];
+      const lines = ["[root]", formatOptionLine(["password", rootPassword(engine, process.env)])];
       const content = withBlock(readIfExistsForSetup(path) ?? "", { title: "the agent's login", lines, place: "last" });
       putFile({ path, content, mode: 0o600 });
     },
@@ -69,16 +75,16 @@ export function binlogImage(engine: "mariadb" | "mysql", program: string, { host
 }
 
 /** Parses server options of the forms `--name=value`, `--name value` and `--name`. */
-export function optionsIn(command: readonly string[]): [name: string, value: string | null][] {
+export function parseCommandOptions(command: readonly string[]): [name: string, value: string | null][] {
   const options: [string, string | null][] = [];
-  for (const word of command) {
-    const [, name, value = null] = /^--(?!(?:no-)?defaults)([\w.-]+)(?:=(.*))?$/s.exec(word) ?? [];
+  for (const arg of command) {
+    const [, name, value = null] = /^--(?!(?:no-)?defaults)([\w.-]+)(?:=(.*))?$/s.exec(arg) ?? [];
     const last = options.at(-1);
     if (name !== undefined) options.push([name, value]);
-    else if (last?.[1] === null && !word.startsWith("-")) last[1] = word;
+    else if (last?.[1] === null && !arg.startsWith("-")) last[1] = arg;
     else
       throw new SetupError([
-        `the container's command has ${word.split("=")[0]?.replace(/^(-\w).+/s, "$1")}, which no option file can hold`,
+        `the container's command has ${arg.split("=")[0]?.replace(/^(-\w).+/s, "$1")}, which no option file can hold`,
         "Write options as --name=value, and mount option files into /etc/mysql/conf.d.",
       ]);
   }

@@ -2,13 +2,13 @@
 import { existsSync, realpathSync } from "node:fs";
 import { delimiter, join } from "node:path";
 import type { EngineName } from "#shared/domain/position.ts";
-import type { Table } from "../setup/config-text.ts";
+import type { ConfigTable } from "../setup/config-text.ts";
 
 export interface Image {
   engine: EngineName;
   program: string;
   /** Where the base image keeps its data. */
-  usualData: string;
+  defaultDataDirectory: string;
   socketDirectory: string;
   /** File names: `data` exists in every data directory, and `running` is removed only by a clean shutdown. */
   marks: { data: string; running: string };
@@ -25,20 +25,20 @@ export interface Image {
    */
   ownSettings: string[];
   /** The keys of `[server]` whose values come from the container's command. */
-  keys: Table;
+  keys: ConfigTable;
   /** Throws a SetupError if the agent could not run a server of this image, or of this data directory. */
-  mustBeFit: (data: string | null) => void;
+  assertCompatible: (data: string | null) => void;
   /**
    * Removes the pid and lock files of an earlier container, and makes the next start use the container's command. The
    * server must be down.
    */
   beforeStart: () => void;
   /** Arranges that setup and the agent can log in. The server must be down. */
-  admitAgent: () => Promise<void>;
+  allowAgentLogin: () => Promise<void>;
 }
 
 /** Returns the real path of a program, or null if it is not on the PATH. */
-export function programNamed(name: string): string | null {
+export function findProgram(name: string): string | null {
   const found = (process.env["PATH"] ?? "").split(delimiter).find((directory) => existsSync(join(directory, name)));
   return found === undefined ? null : realpathSync(join(found, name));
 }

@@ -7,9 +7,9 @@ import { join } from "node:path";
 import type { HostView } from "#shared/protocol/hosts.ts";
 import { Deadline } from "../../os/deadline.ts";
 import { retry } from "../../os/wait.ts";
-import type { Table } from "../setup/config-text.ts";
+import type { ConfigTable } from "../setup/config-text.ts";
 import type { Host } from "../setup/host.ts";
-import { joiningBy } from "../setup/join.ts";
+import { createJoinContext } from "../setup/join.ts";
 import { setupMain } from "../setup/main.ts";
 import type { SetupOptions } from "../setup/server.ts";
 import type { Image } from "./image.ts";
@@ -17,12 +17,12 @@ import type { ContainerServer } from "./server.ts";
 import type { Volume } from "./volume.ts";
 import { SetupError, readIfExistsForSetup } from "../../os/file-changes.ts";
 
-const USUAL_JOIN_FILE = "/run/interrex-join/line";
-const PATIENCE_MS = 600_000;
-const ASK_EVERY_MS = 500;
-const COPY_AGAIN_MS = { first: 1_000, most: 60_000 };
+const DEFAULT_JOIN_FILE = "/run/interrex-join/line";
+const JOIN_TIMEOUT_MS = 600_000;
+const RETRY_INTERVAL_MS = 500;
+const COPY_BACKOFF_MS = { first: 1_000, most: 60_000 };
 const MONITORING_PORT = 8008;
-const ROUTERS_PORTS = { connectorPort: 6432, readOnlyPort: 6433 };
+const ROUTER_PORTS = { connectorPort: 6432, readOnlyPort: 6433 };
 
 export interface Container {
   host: Host;
@@ -39,16 +39,17 @@ export interface Container {
  * Returns the keys of `[server]` that are set again at each start, because a new container may have another address,
  * command and capabilities.
  */
-export function serverKeysOf({ address, hasFirewall }: Container, image: Image): Table {
+export function buildServerKeys({ address, hasFirewall }: Container, image: Image): ConfigTable {
   return { ...image.keys, host: address, kernel_door: hasFirewall ? "auto" : "off" };
 }
 
 /** Joins the dataservice as a member or router. Throws a SetupError if that fails. */
-export async function joinDataservice(container: Container, typed: SetupOptions): Promise<void> {
+export async function joinDataservice(container: Container, cliOptions: SetupOptions): Promise<void> {
   const { host, volume, server, address } = container;
-  const { line, view } = await awaitLine(host, typed);
-  const words = { monitoringPort: MONITORING_PORT, ...typed, join: line };
-  if (!view.isMember) return setUp(host, { ...(typed.connectorPort === undefined && ROUTERS_PORTS), ...words });
+  const { line, view } = await waitForJoinLine(host, cliOptions);
+  const options = { monitoringPort: MONITORING_PORT, ...cliOptions, join: line };
+  if (!view.isMember)
+    return runSetup(host, { ...(cliOptions.connectorPort === undefined && ROUTER_PORTS), ...options });
   if (server === null)
     throw new SetupError([`${view.host} is a member, and this image has no server: build member.Containerfile`]);
   if (view.watched)
@@ -57,20 +58,20 @@ export async function joinDataservice(container: Container, typed: SetupOptions)
       "Create one without --watch.",
     );
   const { image } = server;
-  const members: SetupOptions = {
+  const memberOptions: SetupOptions = {
     allow: ["all"],
-    ...words,
+    ...options,
     address,
     engine: image.engine,
     dataDirectory: volume.data,
-    ownSettings: [...image.ownSettings, ...(typed.ownSettings ?? [])],
-    serverKeys: serverKeysOf(container, image),
+    ownSettings: [...image.ownSettings, ...(cliOptions.ownSettings ?? [])],
+    serverKeys: buildServerKeys(container, image),
   };
-  const source = sourceOfData(volume, image, view);
-  if (source === "copy") return copy(host, volume, server, members);
+  const source = chooseDataSource(volume, image, view);
+  if (source === "copy") return copyFromPrimary(host, volume, server, memberOptions);
   if (source === "initialise") {
     // This fails without root's password, so it comes before anything is created.
-    if (image.engine !== "postgres") await image.admitAgent();
+    if (image.engine !== "postgres") await image.allowAgentLogin();
     host.write(`${view.host} is the first primary, and has no data: the base image makes a database\n`);
     volume.begin();
     await server.initialise();
@@ -80,54 +81,60 @@ export async function joinDataservice(container: Container, typed: SetupOptions)
     volume.takeOver(source.former);
   }
   image.beforeStart();
-  await image.admitAgent();
+  await image.allowAgentLogin();
   await server.start();
   const restartServer = () => server.stop().then(() => server.start());
-  await setUp({ ...host, container: { restartServer } }, members);
+  await runSetup({ ...host, container: { restartServer } }, memberOptions);
 }
 
 /** Setup has failed, and has already printed the reason. */
 class SetupFailed extends SetupError {}
 
-async function setUp(host: Host, words: SetupOptions): Promise<void> {
-  if ((await setupMain(words, { apply: true, json: false }, host)) !== 0)
+async function runSetup(host: Host, options: SetupOptions): Promise<void> {
+  if ((await setupMain(options, { apply: true, json: false }, host)) !== 0)
     throw new SetupFailed(["this container has not joined: its next start continues"]);
 }
 
 /**
  * Has setup copy the primary's data. It retries, because the primary may be down or busy with another member's copy.
  */
-async function copy(host: Host, volume: Volume, server: ContainerServer, words: SetupOptions): Promise<void> {
-  await server.image.admitAgent();
-  const everyMs = (before: number): number => Math.min(COPY_AGAIN_MS.first * 2 ** before, COPY_AGAIN_MS.most);
+async function copyFromPrimary(
+  host: Host,
+  volume: Volume,
+  server: ContainerServer,
+  options: SetupOptions,
+): Promise<void> {
+  await server.image.allowAgentLogin();
+  const everyMs = (retries: number): number => Math.min(COPY_BACKOFF_MS.first * 2 ** retries, COPY_BACKOFF_MS.most);
   const attempt = async (): Promise<void> => {
     await server.stop();
     volume.begin();
     server.image.beforeStart();
-    await setUp(host, words);
+    await runSetup(host, options);
   };
-  await retry({ everyMs, deadline: new Deadline(PATIENCE_MS) }, attempt, (error) => error instanceof SetupFailed);
+  await retry({ everyMs, deadline: new Deadline(JOIN_TIMEOUT_MS) }, attempt, (error) => error instanceof SetupFailed);
   // Setup started the copy without the container's command. Stop it, so that the next start uses the command.
   if (server.image.engine === "postgres") await server.stop();
 }
 
 /** Waits for the join line and for the coordinator. Both may become available only after this container has started. */
-function awaitLine(host: Host, typed: SetupOptions): Promise<{ line: string; view: HostView }> {
-  const file = typed.join || process.env["REX_JOIN_FILE"] || USUAL_JOIN_FILE;
+function waitForJoinLine(host: Host, cliOptions: SetupOptions): Promise<{ line: string; view: HostView }> {
+  const file = cliOptions.join || process.env["REX_JOIN_FILE"] || DEFAULT_JOIN_FILE;
   if (file.includes("rex_join_")) throw new SetupError(["REX_JOIN_FILE is to name a file, and holds the line itself"]);
   const attempt = async () => {
     const line = readIfExistsForSetup(file) ?? "";
     if (!line.includes("rex_join_"))
       throw new SetupError([`${file} has no join line: mount this host's line of \`rex create --join\` there`]);
-    const view = await (await joiningBy(host, typed, line)).look();
-    mustBeNew(view, file);
+    const view = await (await createJoinContext(host, cliOptions, line)).fetchView();
+    assertNewMember(view, file);
     return { line, view };
   };
-  let said = "";
-  return retry({ everyMs: ASK_EVERY_MS, deadline: new Deadline(PATIENCE_MS) }, attempt, (error) => {
+  let lastMessage = "";
+  return retry({ everyMs: RETRY_INTERVAL_MS, deadline: new Deadline(JOIN_TIMEOUT_MS) }, attempt, (error) => {
     if (!(error instanceof SetupError)) return false;
-    if (error.message !== said) host.complain(`waiting up to ${PATIENCE_MS / 60_000} min: ${error.message}\n`);
-    said = error.message;
+    if (error.message !== lastMessage)
+      host.writeError(`waiting up to ${JOIN_TIMEOUT_MS / 60_000} min: ${error.message}\n`);
+    lastMessage = error.message;
     return true;
   });
 }
@@ -136,7 +143,7 @@ function awaitLine(host: Host, typed: SetupOptions): Promise<{ line: string; vie
  * Throws if this member has reported before. The coordinator would refuse a new agent under a known name, and the old
  * volume may hold the only copy of a commit.
  */
-export function mustBeNew({ host: name, members, primary, isMember }: HostView, file: string): void {
+export function assertNewMember({ host: name, members, primary, isMember }: HostView, file: string): void {
   if (members.some(({ member, server }) => member === name && server !== null))
     throw new SetupError([
       `${name} has reported before, so this container has lost its volume, or has another's join line. Nothing was changed.`,
@@ -149,14 +156,17 @@ export function mustBeNew({ host: name, members, primary, isMember }: HostView, 
  * Decides where a member that has not joined yet gets its data. Changes nothing. Throws a SetupError rather than
  * discard data or create a second database.
  */
-export function sourceOfData(
+export function chooseDataSource(
   volume: Volume,
-  image: Pick<Image, "marks" | "usualData" | "mustBeFit">,
+  image: Pick<Image, "marks" | "defaultDataDirectory" | "assertCompatible">,
   { host: name, primary, members }: HostView,
 ): "own" | "copy" | "initialise" | { former: string } {
-  const { marks, usualData } = image;
-  if (existsSync(join(usualData, marks.data)) && !`${usualData}/`.startsWith(`${volume.path}/`))
-    refuse(`${usualData} holds a database`, `To have it taken over, mount its volume at ${volume.path} instead.`);
+  const { marks, defaultDataDirectory } = image;
+  if (existsSync(join(defaultDataDirectory, marks.data)) && !`${defaultDataDirectory}/`.startsWith(`${volume.path}/`))
+    refuse(
+      `${defaultDataDirectory} holds a database`,
+      `To have it taken over, mount its volume at ${volume.path} instead.`,
+    );
   const [former, ...more] = [...(volume.hasData ? [volume.data] : []), ...volume.formerData(marks.data)];
   if (more.length > 0)
     refuse(`${[former, ...more].join(" and ")} hold databases`, "Move all but one out of the volume.");
@@ -172,7 +182,7 @@ export function sourceOfData(
     if (other === undefined) return "initialise";
     refuse(`${other} has a database, and the volume of ${name} has none`, `Mount the volume of ${name}.`);
   }
-  image.mustBeFit(former);
+  image.assertCompatible(former);
   if (former === volume.data) return "own";
   if (existsSync(join(former, marks.running)))
     refuse(

@@ -4,32 +4,32 @@ import { hostname } from "node:os";
 import { parseDuration } from "#shared/domain/values.ts";
 import { Deadline } from "../../os/deadline.ts";
 import { until } from "../../os/wait.ts";
-import { staySmall } from "../../process/memory.ts";
+import { limitMemoryUse } from "../../process/memory.ts";
 import { OrderFiles } from "../../member/service/order.ts";
 import { readConfigured } from "../setup/config-files.ts";
-import { differences, renderConfig, type ConfigValues } from "../setup/config-text.ts";
+import { diffConfig, renderConfig, type ConfigValues } from "../setup/config-text.ts";
 import { readState } from "../setup/guards.ts";
 import { agentFile, type Host } from "../setup/host.ts";
 import { ownHost } from "../setup/carry-out.ts";
 import type { SetupOptions } from "../setup/server.ts";
-import { serve } from "../setup/service.ts";
+import { runServiceCommand } from "../setup/service.ts";
 import { findServer } from "../setup/setup.ts";
 import { LockError } from "../../os/lock.ts";
 import { StateFileError } from "../../member/state/state-file.ts";
-import { KeptAgent } from "./agent.ts";
-import { askForBackups } from "./backups.ts";
+import { SupervisedAgent } from "./agent.ts";
+import { requestDailyBackups } from "./backups.ts";
 import { binlogImage } from "./binlog.ts";
-import { programNamed, type Image } from "./image.ts";
-import { joinDataservice, serverKeysOf, type Container } from "./join.ts";
+import { findProgram, type Image } from "./image.ts";
+import { joinDataservice, buildServerKeys, type Container } from "./join.ts";
 import { postgresImage } from "./postgres.ts";
 import { ContainerServer } from "./server.ts";
 import { ownVolume, type Volume } from "./volume.ts";
 import { putFile, SetupError } from "../../os/file-changes.ts";
 
-const LOOK_EVERY_MS = 250;
-const START_MS = 900_000;
+const POLL_INTERVAL_MS = 250;
+const START_TIMEOUT_MS = 900_000;
 /** The default number of seconds after which Docker and podman kill a container that they are stopping. */
-const USUAL_STOP_TIMEOUT = "10";
+const DEFAULT_STOP_TIMEOUT = "10";
 /** The share of the stop timeout that a switch may take. The rest is left for the server's shutdown. */
 const SWITCH_SHARE = 0.6;
 const CAP_NET_ADMIN = 1n << 12n;
@@ -38,23 +38,23 @@ const CAP_NET_ADMIN = 1n << 12n;
  * `command` holds the server's arguments. The exit status is 0 after a stop by a signal, and 1 if something prevents
  * the start.
  */
-export async function containerMain(typed: SetupOptions, command: string[]): Promise<never> {
+export async function containerMain(cliOptions: SetupOptions, command: string[]): Promise<never> {
   const host = ownHost();
   const stopped = new Promise<void>((resolve) => {
     for (const name of ["SIGTERM", "SIGINT"]) process.on(name, () => resolve());
   });
-  process.on("SIGHUP", () => void serve(host, "reload").catch(() => {}));
+  process.on("SIGHUP", () => void runServiceCommand(host, "reload").catch(() => {}));
   // Exit explicitly, so that pending timers and requests do not keep the container alive.
-  process.exit(await runContainer(host, { typed, command, stopped }));
+  process.exit(await runContainer(host, { typed: cliOptions, command, stopped }));
 }
 
-interface Call {
+interface ContainerInvocation {
   typed: SetupOptions;
   command: string[];
   stopped: Promise<void>;
 }
 
-async function runContainer(host: Host, { typed, command, stopped }: Call): Promise<number> {
+async function runContainer(host: Host, { typed, command, stopped }: ContainerInvocation): Promise<number> {
   let server: ContainerServer | null = null;
   try {
     const volume = ownVolume();
@@ -62,17 +62,17 @@ async function runContainer(host: Host, { typed, command, stopped }: Call): Prom
       throw new SetupError(["this is the entry point of the images: on a host run `rex agent setup`"]);
     const switchMs = stopTimeoutMs() * SWITCH_SHARE;
     await volume.open();
-    const image = imageOf(host, volume, command);
+    const image = detectImage(host, volume, command);
     server = image && new ContainerServer(image, volume);
     const address = typed.address ?? (process.env["REX_ADDRESS"] || hostname());
-    const hasFirewall = mayChangeFirewall() && programNamed("nft") !== null;
+    const hasFirewall = mayChangeFirewall() && findProgram("nft") !== null;
     const container = { host, volume, server, address, hasFirewall };
     const configured = await Promise.race([prepare(container, typed), stopped]);
     if (configured) await supervise(container, configured, { stopped, switchMs });
     return 0;
   } catch (error) {
     if (![SetupError, StateFileError, LockError].some((kind) => error instanceof kind)) throw error;
-    host.complain(`${(error as Error).message}\n`);
+    host.writeError(`${(error as Error).message}\n`);
     return 1;
   } finally {
     await server?.stop();
@@ -80,28 +80,28 @@ async function runContainer(host: Host, { typed, command, stopped }: Call): Prom
 }
 
 function stopTimeoutMs(): number {
-  const text = process.env["REX_STOP_TIMEOUT"] || USUAL_STOP_TIMEOUT;
+  const text = process.env["REX_STOP_TIMEOUT"] || DEFAULT_STOP_TIMEOUT;
   const ms = parseDuration(text, 1_000);
   if (ms === null) throw new SetupError([`REX_STOP_TIMEOUT is '${text}': give seconds, or a time such as 2min`]);
   return ms;
 }
 
-function imageOf(host: Host, volume: Volume, command: string[]): Image | null {
-  const [postgres, mariadb, mysql] = ["postgres", "mariadbd", "mysqld"].map(programNamed);
+function detectImage(host: Host, volume: Volume, command: string[]): Image | null {
+  const [postgres, mariadb, mysql] = ["postgres", "mariadbd", "mysqld"].map(findProgram);
   if (postgres) return postgresImage(postgres, volume, command);
   if (mariadb) return binlogImage("mariadb", mariadb, { host, volume, command });
   return mysql ? binlogImage("mysql", mysql, { host, volume, command }) : null;
 }
 
 /** Does everything that precedes the agent's start, and returns the agent's configuration. */
-async function prepare(container: Container, typed: SetupOptions): Promise<ConfigValues> {
+async function prepare(container: Container, cliOptions: SetupOptions): Promise<ConfigValues> {
   const { host, volume, server } = container;
-  server?.image.mustBeFit(volume.hasData ? volume.data : null);
-  server?.showLog();
-  closeSocket(container);
-  if (readConfigured(host) === null) await joinDataservice(container, typed);
+  server?.image.assertCompatible(volume.hasData ? volume.data : null);
+  server?.forwardLog();
+  restrictSocketDirectory(container);
+  if (readConfigured(host) === null) await joinDataservice(container, cliOptions);
   // The base image's entry point may have reset the permissions of the socket directory.
-  closeSocket(container);
+  restrictSocketDirectory(container);
   volume.finish();
   const configured = readConfigured(host);
   if (configured === null) throw new SetupError([`setup has not written ${agentFile(host)}`]);
@@ -109,7 +109,7 @@ async function prepare(container: Container, typed: SetupOptions): Promise<Confi
   if (server === null) throw new SetupError(["this volume is a member's, and this image has no server"]);
   const values = updateConfiguration(container, server.image, configured);
   if (server.isRunning) return values;
-  if (isFounded(values)) server.image.beforeStart();
+  if (isBootstrapped(values)) server.image.beforeStart();
   else await server.start();
   return values;
 }
@@ -118,20 +118,20 @@ async function prepare(container: Container, typed: SetupOptions): Promise<Confi
  * Lets only the server's account use the socket directory, because the lease firewall cannot block a Unix socket.
  * Spec: KERNEL-5
  */
-function closeSocket({ server, hasFirewall }: Container): void {
+function restrictSocketDirectory({ server, hasFirewall }: Container): void {
   if (server && hasFirewall) chmodSync(server.image.socketDirectory, 0o700);
 }
 
-function isFounded(values: ConfigValues): boolean {
+function isBootstrapped(values: ConfigValues): boolean {
   return readState(values)?.founded === true;
 }
 
 function updateConfiguration(container: Container, image: Image, before: ConfigValues): ConfigValues {
   const table = before.tables["server"] ?? {};
   const isRequired = table["kernel_door"] === "require";
-  const server = { ...table, ...serverKeysOf(container, image), ...(isRequired && { kernel_door: "require" }) };
+  const server = { ...table, ...buildServerKeys(container, image), ...(isRequired && { kernel_door: "require" }) };
   const values = { ...before, tables: { ...before.tables, server } };
-  if (differences(before, values).length > 0)
+  if (diffConfig(before, values).length > 0)
     putFile({ path: agentFile(container.host), content: renderConfig(values), mode: 0o600 });
   return values;
 }
@@ -150,14 +150,14 @@ async function supervise(
   const server = values.tables["server"] === undefined ? null : installed;
   const stopping = new AbortController();
   if (server) void orderStart(new OrderFiles(volume.state), stopping.signal);
-  if (server) void askForBackups(host, stopping.signal);
-  const agent = new KeptAgent(host, () => server?.isRunning === true);
-  staySmall("agent");
-  const bootstrap = server ? awaitBootstrap(host, server, values, stopping.signal) : Promise.resolve();
-  await Promise.race([stopped, agent.kept, bootstrap.then(() => stopped)]);
+  if (server) void requestDailyBackups(host, stopping.signal);
+  const agent = new SupervisedAgent(host, () => server?.isRunning === true);
+  limitMemoryUse("agent");
+  const bootstrap = server ? waitForBootstrap(host, server, values, stopping.signal) : Promise.resolve();
+  await Promise.race([stopped, agent.done, bootstrap.then(() => stopped)]);
   stopping.abort();
-  if (server) await serve(host, "stop", switchMs);
-  await agent.end();
+  if (server) await runServiceCommand(host, "stop", switchMs);
+  await agent.stop();
 }
 
 /**
@@ -170,7 +170,9 @@ async function orderStart(files: OrderFiles, signal: AbortSignal): Promise<void>
   files.withdraw();
   if (!wasStopped) return;
   files.give("start");
-  await until({ everyMs: LOOK_EVERY_MS, deadline: new Deadline(START_MS), signal }, () => files.isAnswered("start"));
+  await until({ everyMs: POLL_INTERVAL_MS, deadline: new Deadline(START_TIMEOUT_MS), signal }, () =>
+    files.isAnswered("start"),
+  );
   if (!signal.aborted) files.withdraw();
 }
 
@@ -178,24 +180,24 @@ async function orderStart(files: OrderFiles, signal: AbortSignal): Promise<void>
  * Waits for the bootstrap. Until then no agent restarts the server, so the container exits if the server does.
  * Afterwards the server is configured always to start read-only. Spec: FOUND-9
  */
-async function awaitBootstrap(
+async function waitForBootstrap(
   host: Host,
   server: ContainerServer,
   values: ConfigValues,
   signal: AbortSignal,
 ): Promise<void> {
-  const isOver = await until({ everyMs: LOOK_EVERY_MS, signal }, () => {
+  const hasBootstrapped = await until({ everyMs: POLL_INTERVAL_MS, signal }, () => {
     const { isRunning } = server;
-    if (isFounded(values)) return true;
+    if (isBootstrapped(values)) return true;
     if (!isRunning) throw new SetupError([`${server.software.title} has ended before the bootstrap: its log says why`]);
     return false;
   });
-  if (!isOver) return;
+  if (!hasBootstrapped) return;
   try {
     const found = await findServer(host, {}, values);
     for (const change of found ? server.software.startReadOnly(host, found) : []) await change.apply();
   } catch (error) {
     // This is not fatal, because the agent always starts the server read-only anyway.
-    host.complain(`the server's option files cannot be made to say read-only: ${String(error)}\n`);
+    host.writeError(`the server's option files cannot be made to say read-only: ${String(error)}\n`);
   }
 }

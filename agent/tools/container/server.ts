@@ -3,24 +3,24 @@ import { once } from "node:events";
 import { closeSync, existsSync, openSync, statSync, truncateSync } from "node:fs";
 import { connect } from "node:net";
 import { join } from "node:path";
-import { livingPostmaster } from "../../engine/postgres/host/postmaster.ts";
+import { findRunningPostmaster } from "../../engine/postgres/host/postmaster.ts";
 import { commandAs } from "../../os/account.ts";
 import { Deadline } from "../../os/deadline.ts";
-import { isServerOf, serverProcesses, signal } from "../../os/processes.ts";
+import { isServerPid, serverProcesses, signal } from "../../os/processes.ts";
 import { startProcess, type ChildProcess } from "../../os/programs.ts";
-import { listeningSocketsOf } from "../../os/sockets.ts";
+import { listListeningSockets } from "../../os/sockets.ts";
 import { repeat, until } from "../../os/wait.ts";
 import type { Software } from "../setup/server.ts";
-import { softwareOf } from "../setup/software.ts";
+import { getSoftware } from "../setup/software.ts";
 import type { Image } from "./image.ts";
 import type { Volume } from "./volume.ts";
 import { SetupError } from "../../os/file-changes.ts";
 
 const BASE_ENTRY_POINT = "docker-entrypoint.sh";
-const LOOK_EVERY_MS = 50;
+const POLL_INTERVAL_MS = 50;
 /** The timeout is a day, because the image's init scripts may load a large dump. */
-const INITIALISE_MS = 86_400_000;
-const START_OR_STOP_MS = 3_600_000;
+const INITIALISE_TIMEOUT_MS = 86_400_000;
+const START_OR_STOP_TIMEOUT_MS = 3_600_000;
 const GREETING_TIMEOUT_MS = 5_000;
 const MAX_LOG_BYTES = 64 * 2 ** 20;
 const TRIM_EVERY_MS = 60_000;
@@ -33,7 +33,7 @@ export class ContainerServer {
 
   constructor(image: Image, { data, state }: Volume) {
     this.image = image;
-    this.software = softwareOf(image);
+    this.software = getSoftware(image);
     this.#data = data;
     this.#log = join(state, `${this.software.title.toLowerCase()}.log`);
   }
@@ -46,7 +46,7 @@ export class ContainerServer {
    * Copies the server's log file to the container's output. The output is kept, so the file is truncated when it grows
    * large.
    */
-  showLog(): void {
+  forwardLog(): void {
     closeSync(openSync(this.#log, "a", 0o600));
     const args = ["-c", `+${statSync(this.#log).size + 1}`, "-F", `--pid=${process.pid}`, this.#log];
     startProcess({ file: "tail", args }, { stdio: ["ignore", "inherit", "ignore"] }).on("error", () => {});
@@ -64,7 +64,7 @@ export class ContainerServer {
     this.image.beforeStart();
     const command = { file: BASE_ENTRY_POINT, args, env: { ...process.env, ...env } };
     const child = startProcess(command, { cwd: "/", stdio: ["ignore", "inherit", "inherit"] });
-    await this.#untilUp(child, BASE_ENTRY_POINT, INITIALISE_MS);
+    await this.#waitUntilUp(child, BASE_ENTRY_POINT, INITIALISE_TIMEOUT_MS);
     await this.stop();
   }
 
@@ -72,34 +72,43 @@ export class ContainerServer {
     const { program, startArgs, beforeStart } = this.image;
     beforeStart();
     const log = openSync(this.#log, "a", 0o600);
-    const command = commandAs(null, { path: program, args: startArgs(), usual: {}, given: {}, own: {} });
+    const command = commandAs(null, { path: program, args: startArgs(), defaultEnv: {}, fileEnv: {}, forcedEnv: {} });
     const child = startProcess(command, { cwd: this.#data, stdio: ["ignore", log, log], rank: "server" });
     closeSync(log);
-    await this.#untilUp(child, this.software.title, START_OR_STOP_MS);
+    await this.#waitUntilUp(child, this.software.title, START_OR_STOP_TIMEOUT_MS);
   }
 
   async stop(): Promise<void> {
     const main = this.software.mainProcess(this.#data);
     if (main !== null) signal(main, `SIG${this.software.stopSignal}`);
-    if (!(await until({ everyMs: LOOK_EVERY_MS, deadline: new Deadline(START_OR_STOP_MS) }, () => !this.isRunning)))
+    if (
+      !(await until(
+        { everyMs: POLL_INTERVAL_MS, deadline: new Deadline(START_OR_STOP_TIMEOUT_MS) },
+        () => !this.isRunning,
+      ))
+    )
       throw new SetupError([`${this.software.title} does not end: its log above may say why`]);
   }
 
-  async #untilUp(child: ChildProcess, name: string, withinMs: number): Promise<void> {
-    let end: string | null = null;
-    child.once("error", ({ message }) => (end = `cannot be run (${message})`));
-    child.once("exit", (status, killer) => (end = `has ended (${killer ?? `exit status ${status}`})`));
-    const patience = { everyMs: LOOK_EVERY_MS, deadline: new Deadline(withinMs), asLongAs: () => end === null };
-    if (await until(patience, () => child.pid !== undefined && this.#isUp(child.pid))) return;
-    throw new SetupError([`${name} ${end ?? "does not come up"}: its log above may say why`]);
+  async #waitUntilUp(child: ChildProcess, name: string, timeoutMs: number): Promise<void> {
+    let failure: string | null = null;
+    child.once("error", ({ message }) => (failure = `cannot be run (${message})`));
+    child.once("exit", (status, exitSignal) => (failure = `has ended (${exitSignal ?? `exit status ${status}`})`));
+    const pollOptions = {
+      everyMs: POLL_INTERVAL_MS,
+      deadline: new Deadline(timeoutMs),
+      asLongAs: () => failure === null,
+    };
+    if (await until(pollOptions, () => child.pid !== undefined && this.#isUp(child.pid))) return;
+    throw new SetupError([`${name} ${failure ?? "does not come up"}: its log above may say why`]);
   }
 
   async #isUp(pid: number): Promise<boolean> {
-    if (!isServerOf(pid, this.#data)) return false;
+    if (!isServerPid(pid, this.#data)) return false;
     if (this.image.engine === "postgres")
-      return ["ready", "standby"].includes(livingPostmaster(this.#data)?.status ?? "");
-    const path = listeningSocketsOf(pid).find((each) => !each.endsWith("mysqlx.sock"));
-    return path !== undefined && greets(path);
+      return ["ready", "standby"].includes(findRunningPostmaster(this.#data)?.status ?? "");
+    const path = listListeningSockets(pid).find((each) => !each.endsWith("mysqlx.sock"));
+    return path !== undefined && sendsGreeting(path);
   }
 }
 
@@ -107,7 +116,7 @@ export class ContainerServer {
  * Whether the server sends its handshake packet. MariaDB listens before its startup is complete, and hangs forever if
  * it gets SIGTERM in between.
  */
-async function greets(path: string): Promise<boolean> {
+async function sendsGreeting(path: string): Promise<boolean> {
   const socket = connect(path);
   try {
     await once(socket, "data", { signal: AbortSignal.timeout(GREETING_TIMEOUT_MS) });

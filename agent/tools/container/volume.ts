@@ -7,19 +7,19 @@ import { join } from "node:path";
 import { syncDirectory } from "#shared/io/write-file.ts";
 import { undoExchange } from "../../engine/exchange.ts";
 import { Deadline } from "../../os/deadline.ts";
-import { namesIn, writeDurably } from "../../os/files.ts";
+import { listIfExists, writeDurably } from "../../os/files.ts";
 import { until } from "../../os/wait.ts";
 import type { Host } from "../setup/host.ts";
 import { lockState } from "../../os/lock.ts";
 import { SetupError } from "../../os/file-changes.ts";
 
 /** How long to wait for the lock. A container that was just killed may not have exited yet. */
-const LOCK_MS = 3_000;
+const LOCK_TIMEOUT_MS = 3_000;
 /**
  * The names in the volume that are not the base image's data. MariaDB and MySQL never put a hyphen into the name of a
  * database's directory, so a database cannot match.
  */
-const OWN = /^(?:server-(?:data|options)\b|agent-(?:state|config)$|container\.lock$|lost\+found$)/;
+const RESERVED_NAMES = /^(?:server-(?:data|options)\b|agent-(?:state|config)$|container\.lock$|lost\+found$)/;
 
 /** Returns null outside a container. Only Interrex's images set REX_VOLUME. */
 export function ownVolume(): Volume | null {
@@ -65,7 +65,9 @@ export class Volume {
    * that none of them uses the volume.
    */
   async open(): Promise<void> {
-    if (!(await until({ everyMs: 250, deadline: new Deadline(LOCK_MS) }, () => lockState(this.path, "container"))))
+    if (
+      !(await until({ everyMs: 250, deadline: new Deadline(LOCK_TIMEOUT_MS) }, () => lockState(this.path, "container")))
+    )
       throw new SetupError([
         `the volume at ${this.path} is in use by another container. Nothing was changed.`,
         "Stop that container, or give this one a volume of its own.",
@@ -77,7 +79,7 @@ export class Volume {
 
   /** Throws if the data directory cannot be read. */
   get hasData(): boolean {
-    return !existsSync(this.#unfinished) && namesIn(this.data).length > 0;
+    return !existsSync(this.#unfinished) && listIfExists(this.data).length > 0;
   }
 
   /**
@@ -104,11 +106,11 @@ export class Volume {
    */
   formerData(mark: string): string[] {
     if (existsSync(this.#moving) || existsSync(join(this.path, mark))) return [this.path];
-    const children = this.#othersNames().map((name) => join(this.path, name));
+    const children = this.#listForeignNames().map((name) => join(this.path, name));
     // From version 18 on, PostgreSQL's image keeps its data in 18/docker. Many users also set PGDATA to a subdirectory
     // of the volume.
-    const places = children.flatMap((child) => [child, join(child, "docker")]);
-    return places.filter((place) => existsSync(join(place, mark)));
+    const candidates = children.flatMap((child) => [child, join(child, "docker")]);
+    return candidates.filter((directory) => existsSync(join(directory, mark)));
   }
 
   /**
@@ -121,14 +123,14 @@ export class Volume {
     if (former === this.path) {
       mkdirSync(this.#moving, { recursive: true, mode: 0o700 });
       syncDirectory(this.path);
-      for (const name of this.#othersNames()) renameSync(join(this.path, name), join(this.#moving, name));
+      for (const name of this.#listForeignNames()) renameSync(join(this.path, name), join(this.#moving, name));
       syncDirectory(this.#moving);
     }
     renameSync(former === this.path ? this.#moving : former, this.data);
     syncDirectory(this.path);
   }
 
-  #othersNames(): string[] {
-    return readdirSync(this.path).filter((name) => !OWN.test(name));
+  #listForeignNames(): string[] {
+    return readdirSync(this.path).filter((name) => !RESERVED_NAMES.test(name));
   }
 }

@@ -13,7 +13,7 @@ const TEXT_SLOT = "§";
 /** Matches one word: a run of characters other than whitespace and these separators. */
 export const WORD = /[^\s=,;()[\]{}<>"`|]+/g;
 
-export function plainWord(word: string): string {
+export function normalizeWord(word: string): string {
   return word.replaceAll(/^['.]+|['.:!?]+$/g, "").toLowerCase();
 }
 
@@ -30,7 +30,7 @@ export class Phrases {
 
   /** To save memory, only phrases whose words occur in `text` are stored. */
   constructor(text: string) {
-    const words = (text.replaceAll(/\\[nt"]/g, " ").match(WORD) ?? []).map(plainWord);
+    const words = (text.replaceAll(/\\[nt"]/g, " ").match(WORD) ?? []).map(normalizeWord);
     this.#wanted = new Set([SLOT, ...words, ...words.flatMap((word) => word.split(/[-_.:/]/))]);
   }
 
@@ -73,8 +73,8 @@ export class Phrases {
 
   learn(text: string): void {
     let [first, second] = ["", ""];
-    for (const [typed] of text.matchAll(WORD)) {
-      const third = this.#keyOf(plainWord(typed));
+    for (const [raw] of text.matchAll(WORD)) {
+      const third = this.#toKey(normalizeWord(raw));
       if (third !== "") this.#words.add(third);
       if (second !== "" && third !== "") {
         this.#pairs.add(`${second} ${third}`.replaceAll(TEXT_SLOT, SLOT));
@@ -87,7 +87,7 @@ export class Phrases {
   /**
    * Returns the key under which a word is stored, or an empty string if the word does not occur in the text to redact.
    */
-  #keyOf(word: string): string {
+  #toKey(word: string): string {
     if (word.includes(TEXT_SLOT)) return TEXT_SLOT;
     if (word.includes(SLOT)) return SLOT;
     return this.#wanted.has(word) ? word : "";

@@ -3,8 +3,8 @@
  * and tools quote statements, keys and values in more ways than a denylist could cover. So a word is kept only if a
  * program contains it in the same phrase, and a number only where that phrase has one.
  */
-import { withoutPasswords, withoutSecrets } from "#shared/domain/secret-text.ts";
-import { type Phrases, plainWord, SLOT, WORD } from "./phrases.ts";
+import { redactPasswords, redactSecrets } from "#shared/domain/secret-text.ts";
+import { type Phrases, normalizeWord, SLOT, WORD } from "./phrases.ts";
 
 export const WITHHELD = "?";
 const MAX_CHARS = 2_000;
@@ -26,7 +26,7 @@ const BEFORE_NAME = /\b(?:executing transaction|in log|relay log|db:|user:|host:
 const CLOSING_QUOTE = /['"](?![\p{L}\p{N}])/gu;
 const SECRET_KEY = /^(?:key|mac)$|(?:secret|password|token)$/i;
 
-export class Sieve {
+export class Redactor {
   readonly #phrases: Phrases;
   readonly #names: ReadonlySet<string>;
   readonly #directories: string[];
@@ -34,7 +34,7 @@ export class Sieve {
   /** `names` are the hosts, accounts and paths from the configuration, which are never withheld. */
   constructor(phrases: Phrases, names: Iterable<string>) {
     this.#phrases = phrases;
-    this.#names = new Set(Array.from(names, plainWord));
+    this.#names = new Set(Array.from(names, normalizeWord));
     this.#directories = [...this.#names].filter((name) => /^\/.+\/./.test(name));
   }
 
@@ -42,7 +42,7 @@ export class Sieve {
    * Redacts one of Interrex's JSON documents. Its keys and numbers are safe, but any of its strings may quote a server.
    */
   document(value: unknown): unknown {
-    if (typeof value === "string") return this.#isCode(plainWord(value)) ? value : this.text(value);
+    if (typeof value === "string") return this.#isCode(normalizeWord(value)) ? value : this.text(value);
     if (Array.isArray(value)) return value.map((each) => this.document(each));
     if (typeof value !== "object" || value === null) return value;
     return Object.fromEntries(
@@ -54,20 +54,20 @@ export class Sieve {
    * Redacts one message. Set `isAboutClient` if it concerns a client's statement, because any number in it may then be
    * user data.
    */
-  text(text: string, isOfClient = false): string {
-    const line = withoutPasswords(withoutSecrets(text.slice(0, MAX_CHARS).replaceAll(/\p{Cc}+/gu, " ")));
+  text(text: string, isAboutClient = false): string {
+    const line = redactPasswords(redactSecrets(text.slice(0, MAX_CHARS).replaceAll(/\p{Cc}+/gu, " ")));
     const data = BEFORE_DATA.exec(line);
     const kept = this.#withoutQuoted(data ? `${line.slice(0, data.index + data[0].length)} ${WITHHELD}` : line);
-    const words = (kept.match(WORD) ?? []).map(plainWord);
+    const words = (kept.match(WORD) ?? []).map(normalizeWord);
     const keys = words.map((word) => (word === "" || NUMBER.test(word) || this.#isName(word) ? SLOT : word));
     let at = -1;
-    const sieved = kept.replaceAll(WORD, (typed) => {
+    const redacted = kept.replaceAll(WORD, (raw) => {
       const word = words[(at += 1)] ?? "";
-      if (/^[-+*/:&>]*$/.test(word) || this.#isName(word)) return typed;
-      const isKnown = NUMBER.test(word) ? !isOfClient && this.#hasNumber(keys, at, word) : this.#hasWord(keys, at);
-      return isKnown ? typed : WITHHELD;
+      if (/^[-+*/:&>]*$/.test(word) || this.#isName(word)) return raw;
+      const isKnown = NUMBER.test(word) ? !isAboutClient && this.#hasNumber(keys, at, word) : this.#hasWord(keys, at);
+      return isKnown ? raw : WITHHELD;
     });
-    return sieved.replaceAll(/\?(?:[^\p{L}\p{N}()]*\?)+/gu, WITHHELD);
+    return redacted.replaceAll(/\?(?:[^\p{L}\p{N}()]*\?)+/gu, WITHHELD);
   }
 
   /** Whether one of the programs contains this word, for example as the name of a setting. */
@@ -103,7 +103,7 @@ export class Sieve {
     if (found === null) return line;
     const [whole, quote = "", inner = ""] = found;
     const before = line.slice(0, found.index);
-    const word = plainWord(inner);
+    const word = normalizeWord(inner);
     const isSetting = /\b(?:parameter|variable|option) $/i.test(before) && this.knows(word);
     const isPosition = before.endsWith("GTID position ") && NUMBER.test(word);
     if (inner === "" || isSetting || isPosition || this.#isName(word))
@@ -132,9 +132,9 @@ export class Sieve {
 const NAMING_KEY = /^(?:members?|hosts?|routers|dataservice|primary|holder)$/;
 
 /** Collects the host names, addresses and ports in one of Interrex's JSON documents. */
-export function namesIn(value: unknown, key = ""): string[] {
+export function collectHostNames(value: unknown, key = ""): string[] {
   if (typeof value === "number") return key === "port" ? [String(value)] : [];
   if (typeof value === "string") return NAMING_KEY.test(key) && /^[\w.:-]+$/.test(value) ? [value] : [];
-  if (Array.isArray(value)) return value.flatMap((each) => namesIn(each, key));
-  return Object.entries(value ?? {}).flatMap(([inner, each]) => namesIn(each, inner));
+  if (Array.isArray(value)) return value.flatMap((each) => collectHostNames(each, key));
+  return Object.entries(value ?? {}).flatMap(([inner, each]) => collectHostNames(each, inner));
 }

@@ -3,15 +3,17 @@
  */
 import { statSync } from "node:fs";
 import type { Host } from "./host.ts";
-import type { Account, ServerFacts, Stream } from "./server.ts";
-import { SetupError, on } from "../../os/file-changes.ts";
+import type { Account, ServerFacts, ReplicationStream } from "./server.ts";
+import { SetupError, hostPath } from "../../os/file-changes.ts";
 
 /** Returns the system account that owns a data directory. */
-export async function accountOf(host: Host, dataDirectory: string): Promise<Account> {
-  const stat = statSync(on(host, dataDirectory), { throwIfNoEntry: false });
+export async function findOwnerAccount(host: Host, dataDirectory: string): Promise<Account> {
+  const stat = statSync(hostPath(host, dataDirectory), { throwIfNoEntry: false });
   if (stat === undefined) {
-    const make = `install -d -m 700 -o ACCOUNT -g ACCOUNT ${dataDirectory}`;
-    throw new SetupError([`${dataDirectory} is missing: mount its disk, or make it for the server's account: ${make}`]);
+    const createCommand = `install -d -m 700 -o ACCOUNT -g ACCOUNT ${dataDirectory}`;
+    throw new SetupError([
+      `${dataDirectory} is missing: mount its disk, or make it for the server's account: ${createCommand}`,
+    ]);
   }
   const { uid, gid } = stat;
   const id = await host.run("id", ["--name", "--user", String(uid)]);
@@ -24,7 +26,7 @@ export async function accountOf(host: Host, dataDirectory: string): Promise<Acco
  * Infers the replication user. `own` is the user with which this server logs in to its primary, according to `setting`.
  * `roles` are the roles that may replicate and do nothing else.
  */
-export function accountOfReplicas({
+export function inferReplicationUser({
   own,
   setting,
   replicas: [stream],
@@ -32,7 +34,7 @@ export function accountOfReplicas({
 }: {
   own: string | undefined;
   setting: string;
-  replicas: Stream[];
+  replicas: ReplicationStream[];
   roles: string[];
 }): ServerFacts["replicationUser"] {
   if (own !== undefined) return { name: own, from: `its ${setting}` };

@@ -11,22 +11,22 @@ import { fetchConfiguration } from "../../member/peer/configuration.ts";
 import type { Adoption } from "./adoption.ts";
 import type { Host } from "./host.ts";
 import type { Arrangement, FoundServer, SetupOptions } from "./server.ts";
-import { softwareOf } from "./software.ts";
+import { getSoftware } from "./software.ts";
 import { SetupError } from "../../os/file-changes.ts";
-import { taskLines } from "./tasks.ts";
+import { formatTasks } from "./tasks.ts";
 
 /** How long to retry. An agent that has only just reported to the coordinator may not have the peer key yet. */
-const PATIENCE_MS = 5_000;
-const ASK_EVERY_MS = 500;
+const FETCH_TIMEOUT_MS = 5_000;
+const RETRY_INTERVAL_MS = 500;
 
-interface Joining {
+interface AdoptionRequest {
   found: FoundServer;
   view: HostView;
-  words: SetupOptions;
+  options: SetupOptions;
   login: Arrangement["login"];
 }
 
-export interface Adopted extends Omit<Adoption, "obstacles"> {
+export interface AdoptionPlan extends Omit<Adoption, "blockers"> {
   /** Whether the primary's login rules (`pg_hba.conf`) replace this host's. */
   hasRules: boolean;
 }
@@ -34,30 +34,30 @@ export interface Adopted extends Omit<Adoption, "obstacles"> {
 const NOTHING = { details: [], write: () => {}, hasRules: false };
 
 /** Changes nothing. Throws a SetupError that lists every requirement that this host does not meet. */
-export async function planAdoption(host: Host, joining: Joining): Promise<Adopted> {
-  const { found, view, words, login } = joining;
-  const own = new Set(words.ownSettings);
+export async function planAdoption(host: Host, request: AdoptionRequest): Promise<AdoptionPlan> {
+  const { found, view, options, login } = request;
+  const own = new Set(options.ownSettings);
   const keepsAll = own.has("all");
-  const primary = await configurationOf(joining, keepsAll);
+  const primary = await fetchPrimaryConfiguration(request, keepsAll);
   if (typeof primary === "string") {
     const why = `This host keeps its own configuration, unchecked, because ${primary}. Make it like the primary's: \`rex config diff\` compares them`;
     return { ...NOTHING, tasks: [{ why, lines: [], isAdvice: keepsAll }] };
   }
-  const software = softwareOf(found.server);
+  const software = getSoftware(found.server);
   const keeps = (name: string): boolean => keepsAll || own.has(name);
-  const { obstacles, ...adoption } = await software.adopt(host, found, { primary, keeps, keepsAll });
-  if (obstacles.length > 0)
+  const { blockers, ...adoption } = await software.adopt(host, found, { primary, keeps, keepsAll });
+  if (blockers.length > 0)
     throw new SetupError([
       `This host cannot run a clone of ${view.primary} yet. Nothing was copied.`,
-      ...taskLines(obstacles),
+      ...formatTasks(blockers),
     ]);
   if (keepsAll) return { ...NOTHING, tasks: adoption.tasks };
   const hasRules = primary.files.length > 0;
   const write = async (): Promise<void> => {
     await adoption.write();
     if (!hasRules) return;
-    const admitted = login === null ? [] : software.admit(host, found, words.allow);
-    const closed = words.hasFirewall === true ? await software.closeSocket(host, found, true) : [];
+    const admitted = login === null ? [] : software.admit(host, found, options.allow);
+    const closed = options.hasFirewall === true ? await software.restrictSocket(host, found, true) : [];
     for (const change of [...admitted, ...closed]) await change.apply();
   };
   const [first, ...rest] = adoption.details;
@@ -66,20 +66,20 @@ export async function planAdoption(host: Host, joining: Joining): Promise<Adopte
 }
 
 /** Returns the primary's configuration, or a string that says why this host must do without it. */
-async function configurationOf(
-  { found, view, words, login }: Joining,
+async function fetchPrimaryConfiguration(
+  { found, view, options, login }: AdoptionRequest,
   isOptional: boolean,
 ): Promise<Configuration | string> {
   const { member: to = "", agent: endpoint, server } = view.members.find(({ member }) => member === view.primary) ?? {};
   const { peerKey: key } = view;
   if (!endpoint || !server || key === undefined) return "the coordinator is of an earlier version";
-  const user = login?.name ?? words.replicationUser ?? "";
-  const password = softwareOf(found.server).passwordFor(found, { user, given: login?.password ?? null, server });
+  const user = login?.name ?? options.replicationUser ?? "";
+  const password = getSoftware(found.server).passwordFor(found, { user, given: login?.password ?? null, server });
   if (password === "") return `it has no password for ${user}, which is needed to read the primary's configuration`;
   try {
     const fetch = () => fetchConfiguration({ from: view.host, to, endpoint, key }, { user, password });
-    const patience = { everyMs: ASK_EVERY_MS, deadline: new Deadline(PATIENCE_MS) };
-    return (await retry(patience, fetch, () => true)) ?? `the agent of ${to} is of an earlier version`;
+    const pollOptions = { everyMs: RETRY_INTERVAL_MS, deadline: new Deadline(FETCH_TIMEOUT_MS) };
+    return (await retry(pollOptions, fetch, () => true)) ?? `the agent of ${to} is of an earlier version`;
   } catch (error) {
     const why = `the agent of ${to} at ${hostAndPort(endpoint.host, endpoint.port)} did not send its server's configuration (${(error as Error).message})`;
     if (isOptional) return why;

@@ -2,15 +2,15 @@
 import { existsSync } from "node:fs";
 import { canHoldSecret } from "#shared/domain/host-settings.ts";
 import type { EngineName } from "#shared/domain/position.ts";
-import { withoutPasswords } from "#shared/domain/secret-text.ts";
-import { hostFacts, type Configuration } from "../../engine/configuration.ts";
+import { redactPasswords } from "#shared/domain/secret-text.ts";
+import { readHostFacts, type Configuration } from "../../engine/configuration.ts";
 import type { Task } from "./tasks.ts";
 
 const MAX_SHOWN_CHARS = 100;
 /** The largest share of memory that the buffer pool may take. The rest is for sessions and the operating system. */
 const MAX_BUFFER_SHARE = 0.85;
 
-export interface Adopting {
+export interface AdoptionInput {
   primary: Configuration;
   /** Whether `--own-settings` tells this host to keep its own value of a setting. */
   keeps: (name: string) => boolean;
@@ -20,30 +20,30 @@ export interface Adopting {
 
 export interface Adoption {
   /** The requirements that this host does not meet: the copy would not start, or applications would fail on it. */
-  obstacles: Task[];
+  blockers: Task[];
   tasks: Task[];
   /** Describes what is adopted, for the printed plan. */
   details: string[];
   /** Writes this host's configuration files. Its server must be down. */
   write: () => Promise<void> | void;
   /** Changes the files that have come with the copy, before its first start. */
-  inCopy?: (directory: string) => void;
+  editCopy?: (directory: string) => void;
 }
 
 /** Formats a setting as a line of the printed plan, without secrets. */
-export function shown(engine: EngineName, name: string, value: string | null): string {
+export function formatSetting(engine: EngineName, name: string, value: string | null): string {
   if (value === null) return name;
-  const text = canHoldSecret(engine, name) ? "(not shown)" : withoutPasswords(value.replaceAll(/\p{Cc}/gu, " "));
+  const text = canHoldSecret(engine, name) ? "(not shown)" : redactPasswords(value.replaceAll(/\p{Cc}/gu, " "));
   return `${name} = ${text.length > MAX_SHOWN_CHARS ? `${text.slice(0, MAX_SHOWN_CHARS)}...` : text}`;
 }
 
-export function otherSeries({ primary }: Adopting, series: string | undefined): Task[] {
+export function checkVersionSeries({ primary }: AdoptionInput, series: string | undefined): Task[] {
   if (series === undefined || series === primary.series) return [];
   const why = `The primary runs version ${primary.series}, and this host has ${series}. Install ${primary.series} in its place`;
   return [{ why, lines: [] }];
 }
 
-export function missingLibraries({ primary }: Adopting, isInstalled: (name: string) => boolean): Task[] {
+export function checkLibraries({ primary }: AdoptionInput, isInstalled: (name: string) => boolean): Task[] {
   const missing = primary.libraries.filter(({ name }) => !isInstalled(name));
   if (missing.length === 0) return [];
   // The operator pastes this line into a root shell, so only well-formed package names are included.
@@ -53,8 +53,8 @@ export function missingLibraries({ primary }: Adopting, isInstalled: (name: stri
 }
 
 /** `name` is the setting that sizes the buffer pool. A host with as much memory as the primary is never refused. */
-export function tooLittleMemory({ primary, keeps }: Adopting, name: string): Task[] {
-  const { memoryBytes } = hostFacts();
+export function checkMemory({ primary, keeps }: AdoptionInput, name: string): Task[] {
+  const { memoryBytes } = readHostFacts();
   const isEnough = primary.bufferBytes <= memoryBytes * MAX_BUFFER_SHARE || memoryBytes >= primary.memoryBytes * 0.98;
   if (isEnough || keeps(name)) return [];
   const [buffers, memory] = [primary.bufferBytes, memoryBytes].map((bytes) => `${Math.round(bytes / 2 ** 20)} MiB`);
@@ -67,12 +67,12 @@ export function tooLittleMemory({ primary, keeps }: Adopting, name: string): Tas
  * primary's path if it has a file there, and otherwise its own. `named` holds the primary's paths by setting, and `own`
  * returns this host's path.
  */
-export function keyFiles(
-  { keeps }: Adopting,
+export function chooseKeyFiles(
+  { keeps }: AdoptionInput,
   named: readonly (readonly [string, string])[],
   own: (name: string) => string | undefined,
-): { taken: [string, string][]; tasks: Task[]; obstacles: Task[] } {
-  const found = { taken: [] as [string, string][], tasks: [] as Task[], obstacles: [] as Task[] };
+): { taken: [string, string][]; tasks: Task[]; blockers: Task[] } {
+  const found = { taken: [] as [string, string][], tasks: [] as Task[], blockers: [] as Task[] };
   for (const [name, path] of named) {
     if (keeps(name) || path === "") continue;
     const why = `The primary's ${name} is ${path}, which this host lacks`;
@@ -80,7 +80,7 @@ export function keyFiles(
     else if (existsSync(own(name) ?? ""))
       found.tasks.push({ why: `${why}. It keeps ${own(name)}: check that clients accept this`, lines: [] });
     else
-      found.obstacles.push({
+      found.blockers.push({
         why: `${why}. Put such a file there, or name another in this host's own file and add`,
         lines: [`--own-settings ${name}`],
       });

@@ -4,16 +4,16 @@
  */
 import { chownSync, existsSync, mkdirSync, statSync } from "node:fs";
 import { join } from "node:path";
-import { BACKUP_TIMER, DUE_FILE, OWN_TOOL } from "../../config/backup-keys.ts";
+import { BACKUP_TIMER, DUE_FILE, NATIVE_TOOL } from "../../config/backup-keys.ts";
 import { archiveRestart, arrangePgbackrest } from "./postgres/pgbackrest.ts";
-import { systemctl, unitIs, type Plan } from "./changes.ts";
+import { systemctl, queryUnitState, type Plan } from "./changes.ts";
 import { readConfigured } from "./config-files.ts";
-import type { Table } from "./config-text.ts";
+import type { ConfigTable } from "./config-text.ts";
 import { readState } from "./guards.ts";
 import { agentFile, type Host, runAs } from "./host.ts";
 import type { FoundServer, SetupOptions } from "./server.ts";
 import { findServer, planSetup } from "./setup.ts";
-import { type Change, putFile, SetupError, on } from "../../os/file-changes.ts";
+import { type Change, putFile, SetupError, hostPath } from "../../os/file-changes.ts";
 import type { Task } from "./tasks.ts";
 
 const RETENTION_DAYS = 14;
@@ -22,20 +22,20 @@ const RETENTION_DAYS = 14;
  * Plans three stages: first the storage and the backup tool, then the agent, whose checks need both, and last the
  * schedule. Changes nothing.
  */
-export async function planBackups(host: Host, words: SetupOptions, storage: string): Promise<Plan> {
+export async function planBackups(host: Host, options: SetupOptions, storage: string): Promise<Plan> {
   const configured = readConfigured(host);
-  const found = configured && (await findServer(host, words, configured));
+  const found = configured && (await findServer(host, options, configured));
   if (!configured || !found || readState(configured)?.founded !== true || found.facts.role === "down")
     throw new SetupError(["--backups is for a member that `rex ls` shows ONLINE: run it there, after `--join`"]);
   const [name, before] = [String(configured.top["dataservice"]), configured.tables["server"] ?? {}];
-  const tool = OWN_TOOL[found.server.engine];
+  const tool = NATIVE_TOOL[found.server.engine];
   if ((before["backup_tool"] ?? tool) !== tool)
     throw new SetupError([
       `${agentFile(host)} names a backup command of yours: remove its keys, or leave --backups out`,
     ]);
   const directory = join(storage, name);
   const isPostgres = found.server.engine === "postgres";
-  const keys: Table = isPostgres
+  const keys: ConfigTable = isPostgres
     ? { backup_stanza: name }
     : { backup_directory: directory, backup_retention_ms: before["backup_retention_ms"] ?? `${RETENTION_DAYS}d` };
   const changes = [
@@ -43,29 +43,29 @@ export async function planBackups(host: Host, words: SetupOptions, storage: stri
     ...(isPostgres ? await arrangePgbackrest(host, found, { stanza: name, directory, days: RETENTION_DAYS }) : []),
   ];
   const dueFile = join(String(configured.top["state_directory"] ?? host.state), DUE_FILE);
-  const schedule = async (tasks: Task[]): Promise<Plan> => {
+  const planSchedule = async (tasks: Task[]): Promise<Plan> => {
     const restart = isPostgres ? await archiveRestart(host, found) : { changes: [], tasks: [] };
     // The check warns that `archive_mode` needs a restart. That advice is dropped if this plan already covers the
     // restart.
     const isRestarted = restart.changes.length + restart.tasks.length > 0;
-    const left = tasks.filter(
+    const remaining = tasks.filter(
       ({ requirement, isAdvice }) => !(isRestarted && isAdvice && requirement === "server-configuration"),
     );
     const isFirst = found.facts.role === "primary" && restart.tasks.length === 0 && !existsSync(dueFile);
     return {
       found: [],
       changes: [...restart.changes, ...(isFirst ? [firstBackup(dueFile)] : [])],
-      tasks: [...restart.tasks, ...left, ...sameDisk(host, found, storage), ...withoutTimer(host, dueFile)],
+      tasks: [...restart.tasks, ...remaining, ...sameDiskTasks(host, found, storage), ...cronTasks(host, dueFile)],
     };
   };
-  const agent = async (): Promise<Plan> => {
-    const plan = await planSetup(host, { ...words, serverKeys: { backup_tool: tool, ...keys } });
-    const next = { what: "begin the backups", plan: () => schedule(plan.tasks) };
+  const planAgent = async (): Promise<Plan> => {
+    const plan = await planSetup(host, { ...options, serverKeys: { backup_tool: tool, ...keys } });
+    const next = { what: "begin the backups", plan: () => planSchedule(plan.tasks) };
     return { ...plan, found: [], changes: [...plan.changes, ...(await timerChanges(host))], next };
   };
   const what = `name the tool in agent.toml, restart the agent${isPostgres ? " and an idle server" : ""}, and enable ${BACKUP_TIMER}`;
   const intro = `Backups of ${name} and their archive go to ${directory}, by ${tool}.`;
-  return changes.length > 0 ? { found: [intro], changes, tasks: [], next: { what, plan: agent } } : agent();
+  return changes.length > 0 ? { found: [intro], changes, tasks: [], next: { what, plan: planAgent } } : planAgent();
 }
 
 /** Refuses a missing storage directory instead of creating it, because most likely its file system is not mounted. */
@@ -77,11 +77,11 @@ async function storageChanges(
   const refuse = (why: string): never => {
     throw new SetupError([`--backups ${storage}: ${why}. Nothing was changed.`]);
   };
-  if (statSync(on(host, storage), { throwIfNoEntry: false })?.isDirectory() !== true)
+  if (statSync(hostPath(host, storage), { throwIfNoEntry: false })?.isDirectory() !== true)
     refuse("there is no such directory: mount the storage that all members share");
   if (`${directory}/`.startsWith(join(server.dataDirectory, "/"))) refuse("that is in the data directory");
-  const path = on(host, directory);
-  const [test, tested] = existsSync(path) ? ["-w", path] : ["-x", on(host, storage)];
+  const path = hostPath(host, directory);
+  const [test, tested] = existsSync(path) ? ["-w", path] : ["-x", hostPath(host, storage)];
   if ((await runAs(host, account.name, ["test", test, tested])).status !== 0)
     refuse(`${account.name} may not use ${tested}. That account needs the same uid on all members`);
   if (existsSync(path)) return [];
@@ -97,7 +97,7 @@ async function storageChanges(
 }
 
 async function timerChanges(host: Host): Promise<Change[]> {
-  if (!host.hasSystemd || (await unitIs(host, "is-active", BACKUP_TIMER)) === "active") return [];
+  if (!host.hasSystemd || (await queryUnitState(host, "is-active", BACKUP_TIMER)) === "active") return [];
   const apply = async (): Promise<void> => void (await systemctl(host, "enable", "--now", BACKUP_TIMER));
   return [{ what: `enable ${BACKUP_TIMER}: a backup every day at 02:00 UTC`, details: [], apply }];
 }
@@ -107,14 +107,14 @@ function firstBackup(dueFile: string): Change {
   return { what: "ask for the first backup: `rex backups` on the coordinator's host shows it", details: [], apply };
 }
 
-function withoutTimer(host: Host, dueFile: string): Task[] {
+function cronTasks(host: Host, dueFile: string): Task[] {
   return host.hasSystemd || host.container
     ? []
     : [{ why: "No systemd runs here. Have cron run this daily", lines: [`touch ${dueFile}`] }];
 }
 
-function sameDisk(host: Host, { server }: FoundServer, storage: string): Task[] {
-  if (statSync(on(host, storage)).dev !== statSync(on(host, server.dataDirectory)).dev) return [];
+function sameDiskTasks(host: Host, { server }: FoundServer, storage: string): Task[] {
+  if (statSync(hostPath(host, storage)).dev !== statSync(hostPath(host, server.dataDirectory)).dev) return [];
   const why = `${storage} is on the disk of the data, and would be lost with it. Mount storage there that all members share`;
   return [{ why, lines: [] }];
 }

@@ -4,7 +4,7 @@ import * as z from "zod";
 import { readJsonIfReadable } from "#shared/io/read-file.ts";
 import type { Host } from "./host.ts";
 
-const zBefore = z.object({
+const zOriginalState = z.object({
   /** The server's own systemd unit, if it had one. */
   unit: z.string().nullable().default(null),
   /** Whether that unit started the server at boot. */
@@ -13,21 +13,21 @@ const zBefore = z.object({
   settings: z.array(z.object({ name: z.string(), value: z.string() })).default([]),
 });
 
-export type Before = z.infer<typeof zBefore>;
+export type OriginalState = z.infer<typeof zOriginalState>;
 
 export const beforeFile = (host: Host): string => join(host.configuration, "before.json");
 
 /** Null if nothing was stored, or it cannot be read. */
-export function readBefore(host: Host): Before | null {
-  return zBefore.safeParse(readJsonIfReadable(beforeFile(host))).data ?? null;
+export function readOriginalState(host: Host): OriginalState | null {
+  return zOriginalState.safeParse(readJsonIfReadable(beforeFile(host))).data ?? null;
 }
 
 /**
  * Returns what started the server before Interrex. A server that the agent has started runs in the agent's unit, so
  * only `before.json` still names its original unit.
  */
-export function ownStarter(host: Host, starter: Starter): Starter {
-  const unit = starter.kind === "nobody" ? (readBefore(host)?.unit ?? null) : null;
+export function originalStarter(host: Host, starter: Starter): Starter {
+  const unit = starter.kind === "nobody" ? (readOriginalState(host)?.unit ?? null) : null;
   return unit === null ? starter : { kind: "unit", unit };
 }
 

@@ -6,10 +6,10 @@ import { thisHost, type Host } from "./host.ts";
 import { lockHost } from "./host-lock.ts";
 import { confirm } from "./terminal.ts";
 import { SetupError, type Change } from "../../os/file-changes.ts";
-import { indented, taskLines, type Task } from "./tasks.ts";
+import { indented, formatTasks, type Task } from "./tasks.ts";
 import type { Plan } from "./changes.ts";
 
-export interface How {
+export interface RunPlanOptions {
   apply: boolean;
   json: boolean;
   /** Whether to ask the operator for confirmation when `apply` is false. */
@@ -24,38 +24,38 @@ export function ownHost(): Host {
   return inVolume(thisHost(realpathSync(process.argv[1] ?? "")));
 }
 
-export async function carryOut(host: Host, given: How, makePlan: () => Promise<Plan>): Promise<number> {
+export async function runPlan(host: Host, given: RunPlanOptions, makePlan: () => Promise<Plan>): Promise<number> {
   const done: string[] = [];
-  const how = { ...given };
+  const options = { ...given };
   let unlock: (() => void) | undefined;
   try {
     if (!host.isRoot)
       throw new SetupError(["this command reads processes and files that only root may see: run it as root"]);
-    if (how.apply || how.mayAsk === true) unlock = await lockHost(host);
+    if (options.apply || options.mayAsk === true) unlock = await lockHost(host);
     let plan = await makePlan();
-    if (!how.json) host.write(renderFound(plan));
-    if (how.mayAsk === true && plan.changes.length > 0) {
-      host.write(`${toBeDone(plan).join("\n")}\n`);
-      how.apply = await confirm();
-      if (!how.apply) host.write("Nothing was changed.\n");
-      if (!how.apply) return 0;
+    if (!options.json) host.write(renderFound(plan));
+    if (options.mayAsk === true && plan.changes.length > 0) {
+      host.write(`${renderPendingChanges(plan).join("\n")}\n`);
+      options.apply = await confirm();
+      if (!options.apply) host.write("Nothing was changed.\n");
+      if (!options.apply) return 0;
     }
-    while (how.apply) {
-      plan.mayBegin?.();
-      await apply(host, plan.changes, { done, json: how.json });
+    while (options.apply) {
+      plan.assertReady?.();
+      await apply(host, plan.changes, { done, json: options.json });
       await plan.finish?.();
       if (plan.next === undefined) break;
       plan = await plan.next.plan();
-      if (!how.json) host.write(`\n${renderFound(plan)}`);
+      if (!options.json) host.write(`\n${renderFound(plan)}`);
     }
-    host.write(how.json ? renderJson(plan, how.apply ? done : null) : renderRest(plan, how, done));
+    host.write(options.json ? renderJson(plan, options.apply ? done : null) : renderRest(plan, options, done));
     return 0;
   } catch (error) {
     if (!(error instanceof SetupError) && !(error instanceof StateFileError)) throw error;
     const lines = error instanceof SetupError ? error.lines : [error.message];
-    if (how.json) host.write(`${JSON.stringify({ ok: false, done, error: lines })}\n`);
+    if (options.json) host.write(`${JSON.stringify({ ok: false, done, error: lines })}\n`);
     else
-      host.complain(
+      host.writeError(
         `${lines.join("\n")}\n${done.length > 0 ? "Completed steps are kept; run the same command again to continue.\n" : ""}`,
       );
     return 1;
@@ -77,30 +77,30 @@ function renderFound({ found }: Plan): string {
   return found.map((line) => `${line}\n`).join("");
 }
 
-function toBeDone({ changes, next }: Plan): string[] {
+function renderPendingChanges({ changes, next }: Plan): string[] {
   const lines = changes.flatMap(({ what, details }) => [`  ${what}`, ...details.map(indented)]);
   return changes.length === 0 ? [] : ["", "To be done:", ...lines, ...(next ? [`  then ${next.what}`] : [])];
 }
 
-function renderRest(plan: Plan, { apply: isApplied }: How, done: string[]): string {
+function renderRest(plan: Plan, { apply: isApplied }: RunPlanOptions, done: string[]): string {
   const { tasks } = plan;
   const changes = isApplied ? done : plan.changes;
-  const lines = isApplied ? [] : toBeDone(plan);
+  const lines = isApplied ? [] : renderPendingChanges(plan);
   const needed = tasks.filter(({ isAdvice }) => isAdvice !== true);
   const advice = tasks.filter(({ isAdvice }) => isAdvice === true);
-  lines.push(...listed("Left to you:", needed), ...listed("Worth doing:", advice));
+  lines.push(...renderTaskList("Left to you:", needed), ...renderTaskList("Worth doing:", advice));
   if (changes.length + needed.length === 0) lines.push("", "Everything is as it should be: nothing was changed.");
   else if (changes.length === 0) lines.push("", "Nothing was changed: there is nothing else to do.");
   else if (!isApplied) lines.push("", `Nothing was changed. To do it, run the same command with --apply.`);
   return `${lines.join("\n")}\n`;
 }
 
-function listed(title: string, tasks: Task[]): string[] {
+function renderTaskList(title: string, tasks: Task[]): string[] {
   if (tasks.length === 0) return [];
-  return ["", title, ...taskLines(tasks)];
+  return ["", title, ...formatTasks(tasks)];
 }
 
 function renderJson({ found, changes, tasks }: Plan, done: string[] | null): string {
-  const open = done === null ? changes.map(({ what, details }) => ({ what, details })) : [];
-  return `${JSON.stringify({ ok: true, found, done: done ?? [], changes: open, tasks })}\n`;
+  const pending = done === null ? changes.map(({ what, details }) => ({ what, details })) : [];
+  return `${JSON.stringify({ ok: true, found, done: done ?? [], changes: pending, tasks })}\n`;
 }

@@ -11,14 +11,14 @@ export function timeoutError(server: string): SetupError {
 }
 
 /** Runs `systemctl`; throws a SetupError with its error message. */
-export async function systemctl(host: Host, ...words: string[]): Promise<string> {
-  const { status, stdout, stderr } = await host.run("systemctl", words);
-  if (status !== 0) throw new SetupError([`systemctl ${words.join(" ")}: ${stderr.trim() || `status ${status}`}`]);
+export async function systemctl(host: Host, ...args: string[]): Promise<string> {
+  const { status, stdout, stderr } = await host.run("systemctl", args);
+  if (status !== 0) throw new SetupError([`systemctl ${args.join(" ")}: ${stderr.trim() || `status ${status}`}`]);
   return stdout.trim();
 }
 
 /** Returns the unit with which systemd starts and stops the server, or null if there is none. */
-export function unitOf(host: Host, { starter }: LocalServer): string | null {
+export function getServerUnit(host: Host, { starter }: LocalServer): string | null {
   return host.hasSystemd && starter.kind !== "nobody" ? starter.unit : null;
 }
 
@@ -29,7 +29,7 @@ export function unitOf(host: Host, { starter }: LocalServer): string | null {
 export function restartOrAsk(host: Host, server: LocalServer, isIdle: boolean): { changes: Change[]; tasks: Task[] } {
   const restart = host.container?.restartServer;
   if (restart) return { changes: [{ what: "restart the server", details: [], apply: restart }], tasks: [] };
-  const unit = unitOf(host, server);
+  const unit = getServerUnit(host, server);
   if (isIdle && unit !== null) {
     const apply = async (): Promise<void> => void (await systemctl(host, "restart", unit));
     return { changes: [{ what: `restart ${unit}: no client is connected`, details: [], apply }], tasks: [] };
@@ -43,8 +43,8 @@ export function restartOrAsk(host: Host, server: LocalServer, isIdle: boolean): 
  * Returns the output of `systemctl is-enabled` or `is-active`. The exit status is ignored, because it is non-zero for
  * every answer but yes.
  */
-export async function unitIs(host: Host, question: "is-enabled" | "is-active", unit: string): Promise<string> {
-  return (await host.run("systemctl", [question, unit])).stdout.trim();
+export async function queryUnitState(host: Host, verb: "is-enabled" | "is-active", unit: string): Promise<string> {
+  return (await host.run("systemctl", [verb, unit])).stdout.trim();
 }
 
 export interface Plan {
@@ -55,7 +55,7 @@ export interface Plan {
   /** What the operator must do by hand. */
   tasks: Task[];
   /** Called before the changes. Throws a SetupError if they must not be made yet. */
-  mayBegin?: () => void;
+  assertReady?: () => void;
   /** Runs after the changes, even if there are none. */
   finish?: () => Promise<void>;
   /** The next stage, which can be planned only after these changes are made. */

@@ -4,18 +4,18 @@ import type * as z from "zod";
 import { resolve } from "node:path";
 import type { EngineName } from "#shared/domain/position.ts";
 import { TomlError } from "smol-toml";
-import { whyNotToml } from "#shared/domain/misprints.ts";
+import { explainTomlError } from "#shared/domain/misprints.ts";
 import { canBeToken, TOKEN_REMEDY } from "#shared/domain/secret-text.ts";
-import { proxyFor } from "#shared/net/proxy.ts";
+import { chooseProxy } from "#shared/net/proxy.ts";
 import { CONNECTOR_PATHS, SERVER_PATHS } from "../../config/config.ts";
 import { beforeFile } from "./before.ts";
-import { unitIs } from "./changes.ts";
-import { differences, renderConfig, valuesOf, type ConfigValues, type Table } from "./config-text.ts";
+import { queryUnitState } from "./changes.ts";
+import { diffConfig, renderConfig, toConfigValues, type ConfigValues, type ConfigTable } from "./config-text.ts";
 import { agentFile, proxyFile, tokenFile, type Host } from "./host.ts";
 import type { FoundServer, SetupOptions } from "./server.ts";
-import { softwareOf } from "./software.ts";
+import { getSoftware } from "./software.ts";
 import { parseToml, TABLES, zConfig } from "../../config/keys.ts";
-import { inForce, rotatedIn } from "../../config/rotated-secrets.ts";
+import { effectiveSecrets, readRotated } from "../../config/rotated-secrets.ts";
 import { SetupError, readIfExistsForSetup, writeFile, type Change } from "../../os/file-changes.ts";
 
 export function readConfigured(host: Host): ConfigValues | null {
@@ -23,18 +23,18 @@ export function readConfigured(host: Host): ConfigValues | null {
   const text = readIfExistsForSetup(path);
   if (text === null) return null;
   try {
-    const { top, tables } = valuesOf(normalized(parseToml(text), zConfig));
+    const { top, tables } = toConfigValues(normalized(parseToml(text), zConfig));
     const { server, connector } = tables;
     return {
-      top: { ...top, ...placed(host, top, ["state_directory"]) },
+      top: { ...top, ...resolvePaths(host, top, ["state_directory"]) },
       tables: {
         ...tables,
-        ...(server && { server: { ...server, ...placed(host, server, SERVER_PATHS) } }),
-        ...(connector && { connector: { ...connector, ...placed(host, connector, CONNECTOR_PATHS) } }),
+        ...(server && { server: { ...server, ...resolvePaths(host, server, SERVER_PATHS) } }),
+        ...(connector && { connector: { ...connector, ...resolvePaths(host, connector, CONNECTOR_PATHS) } }),
       },
     };
   } catch (error) {
-    const misprint = error instanceof TomlError ? whyNotToml(text, error.line) : undefined;
+    const misprint = error instanceof TomlError ? explainTomlError(text, error.line) : undefined;
     throw new SetupError([
       `${path} exists but cannot be parsed (${misprint ?? String(error).split("\n")[0]}): fix it, or move it away`,
     ]);
@@ -44,64 +44,65 @@ export function readConfigured(host: Host): ConfigValues | null {
 /** Rewrites valid values in the spelling that setup uses. Durations keep their units. */
 function normalized(table: Record<string, unknown>, schema: z.ZodObject): Record<string, unknown> {
   const entries = Object.entries(table).map(([key, value]) => {
-    if (typeof value === "object") return [key, TABLES[key] ? normalized(value as Table, TABLES[key]) : value];
+    if (typeof value === "object") return [key, TABLES[key] ? normalized(value as ConfigTable, TABLES[key]) : value];
     const read = key.endsWith("_ms") ? undefined : (schema.shape[key] as z.ZodType | undefined)?.safeParse(value).data;
     return [key, read ?? value];
   });
-  return Object.fromEntries(entries) as Table;
+  return Object.fromEntries(entries) as ConfigTable;
 }
 
 /**
  * Returns those of `keys` that are set, as absolute paths. The agent resolves paths relative to its configuration file,
  * and setup also writes that file to other directories.
  */
-function placed(host: Host, table: Table, keys: readonly string[]): Table {
+function resolvePaths(host: Host, table: ConfigTable, keys: readonly string[]): ConfigTable {
   const named = keys.filter((key) => typeof table[key] === "string");
   return Object.fromEntries(named.map((key) => [key, resolve(host.configuration, String(table[key]))]));
 }
 
 /** Returns the engine of the configured server, or undefined if there is no server. */
-export function engineIn(configured: ConfigValues | null): EngineName | undefined {
+export function getConfiguredEngine(configured: ConfigValues | null): EngineName | undefined {
   const server = configured?.tables["server"];
   return server && ((server["engine"] ?? "postgres") as EngineName);
 }
 
-export function readToken(host: Host, { tokenFile: typed }: SetupOptions): string {
-  const path = typed ?? tokenFile(host);
+export function readToken(host: Host, { tokenFile: givenPath }: SetupOptions): string {
+  const path = givenPath ?? tokenFile(host);
   const text = readIfExistsForSetup(path);
   if (text === null) {
-    const why = typed === undefined ? "--token-file is missing" : `--token-file ${typed}: there is no such file`;
+    const why =
+      givenPath === undefined ? "--token-file is missing" : `--token-file ${givenPath}: there is no such file`;
     throw new SetupError([
       `${why}: write this host's token into a file, as \`rex create\` or \`rex token create agent\` printed it`,
     ]);
   }
   // The file may hold the whole output of `rex create`, provided that it contains exactly one token.
-  const words = new Set(text.split(/\s+/).filter((word) => word.startsWith("rex_agent_")));
-  const [token = ""] = words.size === 1 ? words : [text.trim()];
+  const tokens = new Set(text.split(/\s+/).filter((word) => word.startsWith("rex_agent_")));
+  const [token = ""] = tokens.size === 1 ? tokens : [text.trim()];
   if (!canBeToken(token)) throw new SetupError([`${path} holds no token, or more than one: ${TOKEN_REMEDY}`]);
   return token;
 }
 
 export function writeToken(host: Host, token: string): Change[] {
   const path = tokenFile(host);
-  const [present, { rotated }] = [readIfExistsForSetup(path)?.trim(), rotatedIn(host.state)];
+  const [present, { rotated }] = [readIfExistsForSetup(path)?.trim(), readRotated(host.state)];
   // If the operator reuses a join line, its token is one that the agent has since exchanged. The newer token must not
   // be overwritten.
   const isExchanged =
     present !== undefined &&
     present !== token &&
-    inForce(rotated, { token }).token === inForce(rotated, { token: present }).token;
+    effectiveSecrets(rotated, { token }).token === effectiveSecrets(rotated, { token: present }).token;
   return isExchanged ? [] : writeFile({ path, content: `${token}\n`, mode: 0o600 }, `copy the token to ${path}`);
 }
 
 /** Records the server's original state, provided that Interrex has not changed its settings yet. */
-export async function keepBefore(host: Host, found: FoundServer | null): Promise<Change[]> {
+export async function recordOriginalState(host: Host, found: FoundServer | null): Promise<Change[]> {
   if (found === null || existsSync(beforeFile(host))) return [];
   const { dataDirectory, starter } = found.server;
-  const settings = softwareOf(found.server).settingsBefore(host, dataDirectory);
+  const settings = getSoftware(found.server).settingsBefore(host, dataDirectory);
   if (settings === null) return [];
-  const isAsked = starter.kind === "unit" && host.hasSystemd;
-  const wasEnabled = !isAsked || (await unitIs(host, "is-enabled", starter.unit)) === "enabled";
+  const canAskSystemd = starter.kind === "unit" && host.hasSystemd;
+  const wasEnabled = !canAskSystemd || (await queryUnitState(host, "is-enabled", starter.unit)) === "enabled";
   const unit = starter.kind === "unit" ? starter.unit : null;
   const content = `${JSON.stringify({ unit, wasEnabled, settings }, null, 2)}\n`;
   const what = `note in ${beforeFile(host)} what \`rex agent remove\` gives back`;
@@ -114,19 +115,19 @@ export function configFiles(
   { values, configured, token }: { values: ConfigValues; configured: ConfigValues | null; token: string },
 ): Change[] {
   const path = agentFile(host);
-  const differs = configured === null ? [] : differences(configured, values);
+  const differs = configured === null ? [] : diffConfig(configured, values);
   const isSame = configured !== null && differs.length === 0;
-  const beside = [...writeToken(host, token), ...keepProxy(host, values)];
-  if (isSame) return beside;
+  const otherChanges = [...writeToken(host, token), ...keepProxy(host, values)];
+  if (isSame) return otherChanges;
   const what = configured === null ? `write ${path}` : `change ${path}`;
-  return [...beside, ...writeFile({ path, content: renderConfig(values), mode: 0o600 }, what, differs)];
+  return [...otherChanges, ...writeFile({ path, content: renderConfig(values), mode: 0o600 }, what, differs)];
 }
 
 function keepProxy(host: Host, { top }: ConfigValues): Change[] {
   const coordinator = String(top["coordinator"]);
-  const isAsked =
+  const mayNeedProxy =
     host.hasSystemd && top["proxy"] === undefined && coordinator.startsWith("https:") && URL.canParse(coordinator);
-  const proxy = isAsked ? proxyFor(new URL(coordinator), undefined, process.env) : undefined;
+  const proxy = mayNeedProxy ? chooseProxy(new URL(coordinator), undefined, process.env) : undefined;
   if (proxy === undefined) return [];
   const path = proxyFile(host);
   return writeFile(

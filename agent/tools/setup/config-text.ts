@@ -1,12 +1,12 @@
 /** Writes the text of `agent.toml`: every key has a comment that explains it. */
 
-export type Value = string | number | boolean;
-export type Table = Record<string, Value>;
+export type ConfigValue = string | number | boolean;
+export type ConfigTable = Record<string, ConfigValue>;
 
 /** The content of the file: top-level keys, and tables with plain values. */
 export interface ConfigValues {
-  top: Table;
-  tables: Record<string, Table>;
+  top: ConfigTable;
+  tables: Record<string, ConfigTable>;
 }
 
 const COMMENTS: Record<string, string> = {
@@ -54,36 +54,36 @@ const COMMENTS: Record<string, string> = {
   "monitoring.port": "open this port (TCP) for them alone",
 };
 
-const HEAD = [
+const HEADER = [
   "# The agent of this host. `rex agent setup` wrote this file, and keeps what you change in it.",
   "# After a change: rex agent setup --apply. It restarts the agent, and the server continues meanwhile.",
 ];
 
 export function renderConfig({ top, tables }: ConfigValues): string {
-  const lines = [...HEAD, "", ...linesOf(top, "")];
+  const lines = [...HEADER, "", ...renderTable(top, "")];
   for (const [name, table] of Object.entries(tables)) {
     const comment = COMMENTS[name];
-    lines.push("", ...(comment === undefined ? [] : [`# ${comment}`]), `[${name}]`, ...linesOf(table, `${name}.`));
+    lines.push("", ...(comment === undefined ? [] : [`# ${comment}`]), `[${name}]`, ...renderTable(table, `${name}.`));
   }
   return `${lines.join("\n")}\n`;
 }
 
-function linesOf(table: Table, prefix: string): string[] {
+function renderTable(table: ConfigTable, prefix: string): string[] {
   return Object.entries(table).flatMap(([key, value]) => {
     const comment = COMMENTS[`${prefix}${key}`];
-    const line = `${key} = ${rendered(value)}`;
+    const line = `${key} = ${renderValue(value)}`;
     return comment === undefined ? [line] : [`# ${comment}`, line];
   });
 }
 
-function rendered(value: Value): string {
+function renderValue(value: ConfigValue): string {
   if (typeof value !== "string") return String(value);
   // Keeps a command that contains quotes readable.
   return value.includes('"') && !/['\p{Cc}]/u.test(value) ? `'${value}'` : JSON.stringify(value);
 }
 
 /** Converts a parsed file. Anything but tables and scalar values is left out. */
-export function valuesOf(parsed: Record<string, unknown>): ConfigValues {
+export function toConfigValues(parsed: Record<string, unknown>): ConfigValues {
   const values: ConfigValues = { top: {}, tables: {} };
   for (const [key, value] of Object.entries(parsed)) {
     if (isValue(value)) values.top[key] = value;
@@ -92,26 +92,26 @@ export function valuesOf(parsed: Record<string, unknown>): ConfigValues {
   return values;
 }
 
-function plainValues(table: object): Table {
-  return Object.fromEntries(Object.entries(table).filter((entry): entry is [string, Value] => isValue(entry[1])));
+function plainValues(table: object): ConfigTable {
+  return Object.fromEntries(Object.entries(table).filter((entry): entry is [string, ConfigValue] => isValue(entry[1])));
 }
 
-function isValue(value: unknown): value is Value {
+function isValue(value: unknown): value is ConfigValue {
   return ["string", "number", "boolean"].includes(typeof value);
 }
 
 /** The keys that differ, each with both values: `server.port: 5432 becomes 5433`. */
-export function differences(before: ConfigValues, after: ConfigValues): string[] {
-  const [old, now] = [flat(before), flat(after)];
+export function diffConfig(before: ConfigValues, after: ConfigValues): string[] {
+  const [old, now] = [flatten(before), flatten(after)];
   return [...new Set([...Object.keys(old), ...Object.keys(now)])].flatMap((key) => {
     if (old[key] === now[key]) return [];
-    const shown = (value: Value | undefined): string =>
-      value === undefined ? "(unset)" : rendered(value).replace(/\/\/[^/]*@/, "//***@");
-    return [`${key}: ${shown(old[key])} becomes ${shown(now[key])}`];
+    const formatValue = (value: ConfigValue | undefined): string =>
+      value === undefined ? "(unset)" : renderValue(value).replace(/\/\/[^/]*@/, "//***@");
+    return [`${key}: ${formatValue(old[key])} becomes ${formatValue(now[key])}`];
   });
 }
 
-function flat({ top, tables }: ConfigValues): Table {
+function flatten({ top, tables }: ConfigValues): ConfigTable {
   const inner = Object.entries(tables).flatMap(([name, table]) =>
     Object.entries(table).map(([key, value]) => [`${name}.${key}`, value] as const),
   );

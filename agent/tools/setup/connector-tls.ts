@@ -2,8 +2,8 @@
  * The keys of `[connector]` for keeping sessions and for terminating TLS in the connector, and setup's notes about
  * them.
  */
-import { readIdentity } from "#shared/net/served.ts";
-import type { ConfigValues, Table } from "./config-text.ts";
+import { readTlsIdentity } from "#shared/net/served.ts";
+import type { ConfigValues, ConfigTable } from "./config-text.ts";
 import type { SetupOptions } from "./server.ts";
 import { SetupError } from "../../os/file-changes.ts";
 import type { Task } from "./tasks.ts";
@@ -17,20 +17,20 @@ const FLAGS = {
 } as const;
 
 /** Returns the first of these flags that was given. */
-export function keepingFlagIn(words: SetupOptions): string | undefined {
-  return Object.entries(FLAGS).find(([name]) => words[name as keyof typeof FLAGS] !== undefined)?.[1];
+export function findSessionFlag(options: SetupOptions): string | undefined {
+  return Object.entries(FLAGS).find(([name]) => options[name as keyof typeof FLAGS] !== undefined)?.[1];
 }
 
 /**
  * Returns the `[connector]` table with these flags applied. Throws a SetupError if they conflict with the table or with
  * each other.
  */
-export function withKeeping(before: Table, words: SetupOptions): Table {
-  const { keepSessions, clientTls, tlsCert, tlsKey, tlsNames } = words;
+export function applySessionFlags(before: ConfigTable, options: SetupOptions): ConfigTable {
+  const { keepSessions, clientTls, tlsCert, tlsKey, tlsNames } = options;
   const table = { ...before };
   if (keepSessions !== undefined) table["keep_sessions"] = true;
   if (typeof keepSessions === "string") table["password_file"] = keepSessions;
-  if (keepSessions === true && !endsTlsIn(table)) table["client_tls"] = "terminate";
+  if (keepSessions === true && !terminatesTls(table)) table["client_tls"] = "terminate";
   if (clientTls !== undefined) table["client_tls"] = clientTls;
   if (clientTls === "passthrough" || tlsCert === "none") {
     delete table["tls_cert_file"];
@@ -40,21 +40,24 @@ export function withKeeping(before: Table, words: SetupOptions): Table {
   if (tlsCert !== undefined && tlsKey !== undefined)
     Object.assign(table, { tls_cert_file: tlsCert, tls_key_file: tlsKey });
   if (tlsNames !== undefined && tlsNames !== "none") table["tls_names"] = tlsNames;
-  const misfit = misfitOf(table, words) ?? faultOfFiles(words);
-  if (misfit !== null) throw new SetupError([misfit]);
+  const problem = findFlagConflict(table, options) ?? findCertificateProblem(options);
+  if (problem !== null) throw new SetupError([problem]);
   return table;
 }
 
-function misfitOf(table: Table, { keepSessions, clientTls, tlsKey, tlsNames }: SetupOptions): string | null {
+function findFlagConflict(
+  table: ConfigTable,
+  { keepSessions, clientTls, tlsKey, tlsNames }: SetupOptions,
+): string | null {
   const isKeeping = table["keep_sessions"] === true;
-  if (clientTls !== undefined && endsTlsIn(table) && !isKeeping) {
+  if (clientTls !== undefined && terminatesTls(table) && !isKeeping) {
     return "--client-tls is for a connector that keeps sessions: give --keep-sessions, too";
   }
   if (clientTls === "passthrough" && isKeeping && table["password_file"] === undefined) {
     return "with --client-tls passthrough the connector needs the applications' passwords: give --keep-sessions FILE";
   }
   const hasNames = tlsNames !== undefined && tlsNames !== "none";
-  if ((tlsKey !== undefined || hasNames) && !endsTlsIn(table)) {
+  if ((tlsKey !== undefined || hasNames) && !terminatesTls(table)) {
     const remedy = isKeeping || keepSessions !== undefined ? "--client-tls terminate" : "--keep-sessions";
     return `${hasNames ? "--tls-name" : "--tls-cert"} is for a connector that ends TLS: give ${remedy}, too`;
   }
@@ -65,27 +68,27 @@ function misfitOf(table: Table, { keepSessions, clientTls, tlsKey, tlsNames }: S
 }
 
 /** Returns why the given certificate and key cannot be used, or null. The agent would not start with such files. */
-function faultOfFiles({ tlsCert: cert, tlsKey: key }: SetupOptions): string | null {
+function findCertificateProblem({ tlsCert: cert, tlsKey: key }: SetupOptions): string | null {
   try {
-    if (cert !== undefined && key !== undefined) readIdentity({ cert, key });
+    if (cert !== undefined && key !== undefined) readTlsIdentity({ cert, key });
     return null;
   } catch (error) {
     return (error as Error).message;
   }
 }
 
-function endsTlsIn(table: Table | undefined): boolean {
+function terminatesTls(table: ConfigTable | undefined): boolean {
   return table?.["client_tls"] !== undefined && table["client_tls"] !== "passthrough";
 }
 
 /** Explains what changes for clients if they will see a different certificate than before. */
 export function clientTlsNotes(configured: ConfigValues | null, { tables }: ConfigValues): string[] {
   const [before, after] = [configured?.tables["connector"], tables["connector"]];
-  if (endsTlsIn(before) && !endsTlsIn(after)) {
+  if (terminatesTls(before) && !terminatesTls(after)) {
     return ["TLS will end in the server: clients that verify need its CA again, and a switch cuts encrypted sessions."];
   }
   const file = after?.["tls_cert_file"];
-  if (!endsTlsIn(after) || (endsTlsIn(before) && before?.["tls_cert_file"] === file)) return [];
+  if (!terminatesTls(after) || (terminatesTls(before) && before?.["tls_cert_file"] === file)) return [];
   const authority = file === undefined ? "the dataservice's CA: `rex router ca` prints it" : `the CA of ${file}`;
   return [
     "TLS will end in the connector: clients see its certificate, not the server's.",
@@ -96,7 +99,7 @@ export function clientTlsNotes(configured: ConfigValues | null, { tables }: Conf
 
 /** Advises terminating TLS after `--keep-sessions FILE`, which does not change the TLS mode. */
 export function clientTlsAdvice({ keepSessions, clientTls }: SetupOptions, { tables }: ConfigValues): Task[] {
-  if (typeof keepSessions !== "string" || clientTls !== undefined || endsTlsIn(tables["connector"])) return [];
+  if (typeof keepSessions !== "string" || clientTls !== undefined || terminatesTls(tables["connector"])) return [];
   const why = "a switch cuts sessions that their clients encrypt, as most drivers do: let TLS end in the connector";
   return [{ why, lines: ["rex agent setup --client-tls terminate"], isAdvice: true }];
 }

@@ -3,53 +3,57 @@ import { chmodSync, chownSync, mkdirSync, realpathSync, renameSync, statSync } f
 import { dirname } from "node:path";
 import { labelLike } from "../../os/selinux.ts";
 import { pino } from "pino";
-import { copyLeftMs, copyText, type CopyProgress } from "#shared/domain/copy-progress.ts";
+import { estimateCopyRemainingMs, formatCopyProgress, type CopyProgress } from "#shared/domain/copy-progress.ts";
 import type { HostView } from "#shared/protocol/hosts.ts";
-import { always, type Engine, type EngineOutcome } from "../../engine/engine.ts";
+import { alwaysAllow, type Engine, type EngineOutcome } from "../../engine/engine.ts";
 import { Deadline } from "../../os/deadline.ts";
 import { serverProcesses, signal } from "../../os/processes.ts";
 import { isEmptyDirectory } from "./unit-files.ts";
-import type { Adopted } from "./adopt.ts";
-import { systemctl, unitOf } from "./changes.ts";
+import type { AdoptionPlan } from "./adopt.ts";
+import { systemctl, getServerUnit } from "./changes.ts";
 import type { ConfigValues } from "./config-text.ts";
 import type { Host } from "./host.ts";
 import { beginStateWithCopy } from "./inherit.ts";
 import type { FoundServer } from "./server.ts";
-import { softwareOf } from "./software.ts";
+import { getSoftware } from "./software.ts";
 import { withTrialFile } from "./trial.ts";
 import { announce } from "../../member/coordinator/announce.ts";
 import { type AgentConfig, readConfig } from "../../config/config.ts";
 import { engineForCopy } from "./engine-for-copy.ts";
-import { meanwhile, until } from "../../os/wait.ts";
+import { pollWhilePending, until } from "../../os/wait.ts";
 import { SetupError, type Change } from "../../os/file-changes.ts";
 
 /** The timeout for each step, and for a copy that makes no progress. */
-const STEP_MS = 600_000;
-const TELL_EVERY_MS = 2_000;
+const STEP_TIMEOUT_MS = 600_000;
+const PROGRESS_INTERVAL_MS = 2_000;
 const ANNOUNCE_EVERY_MS = 60_000;
 const ANNOUNCE_TIMEOUT_MS = 10_000;
-const ORDERLY_STOP = { fastMs: STEP_MS, killMs: STEP_MS + 10_000, deadlineMs: STEP_MS + 20_000 };
+const ORDERLY_STOP = {
+  fastMs: STEP_TIMEOUT_MS,
+  killMs: STEP_TIMEOUT_MS + 10_000,
+  deadlineMs: STEP_TIMEOUT_MS + 20_000,
+};
 
-interface Copying {
+interface CopyInput {
   found: FoundServer;
   values: () => ConfigValues;
   token: string;
   /** The coordinator's view, in which the primary's agent has already reported. */
   view: HostView;
-  adopted: Adopted;
+  adopted: AdoptionPlan;
 }
 
-export function copyPrimary(host: Host, { found, values, token, view, adopted }: Copying): Change {
+export function copyPrimary(host: Host, { found, values, token, view, adopted }: CopyInput): Change {
   const { dataDirectory } = found.server;
-  const unit = unitOf(host, found.server);
-  const software = softwareOf(found.server);
+  const unit = getServerUnit(host, found.server);
+  const software = getSoftware(found.server);
   const apply = async (): Promise<void> => {
     const config = await withTrialFile(host, values(), token, async (file) => readConfig(file));
     // If the extension fails and the join line expires, the clone is kept, and a new line completes the setup.
     // Spec: TOKEN-8
     const extendJoinLine = () => announce(config, "joining", ANNOUNCE_TIMEOUT_MS);
     await extendJoinLine();
-    await meanwhile(copy(config), ANNOUNCE_EVERY_MS, extendJoinLine);
+    await pollWhilePending(copy(config), ANNOUNCE_EVERY_MS, extendJoinLine);
   };
   const copy = async (config: AgentConfig): Promise<void> => {
     const primary = view.members.find(({ member }) => member === view.primary)?.server;
@@ -66,17 +70,21 @@ export function copyPrimary(host: Host, { found, values, token, view, adopted }:
     beginStateWithCopy(config, view);
     const engine = await engineForCopy(config, view, pino({ level: "silent" }));
     const cancel = (): void => engine.cancelCopy();
-    for (const name of ENDING) process.on(name, cancel);
+    for (const name of EXIT_SIGNALS) process.on(name, cancel);
     try {
-      await must(
+      await assertSucceeds(
         "the clone has failed",
-        engine.provision(primary, STEP_MS, { mayReplace: always, onProgress: teller(host), inCopy: adopted.inCopy }),
+        engine.provision(primary, STEP_TIMEOUT_MS, {
+          mayReplace: alwaysAllow,
+          onProgress: createProgressReporter(host),
+          editCopy: adopted.editCopy,
+        }),
       );
     } catch (error) {
       await Promise.all([release(), engine.close()]);
       throw error;
     } finally {
-      for (const name of ENDING) process.off(name, cancel);
+      for (const name of EXIT_SIGNALS) process.off(name, cancel);
     }
     for (const change of software.startReadOnly(host, found)) await change.apply();
     try {
@@ -104,7 +112,7 @@ export function copyPrimary(host: Host, { found, values, token, view, adopted }:
 async function setAside(host: Host, found: FoundServer, unit: string | null): Promise<void> {
   const { dataDirectory, mainProcess } = found.server;
   if (isEmptyDirectory(host, dataDirectory)) return;
-  const software = softwareOf(found.server);
+  const software = getSoftware(found.server);
   // Check again, because the server may have been used while setup waited for the primary.
   if (!(await software.isUnused(host, found)))
     throw new SetupError([`${dataDirectory} is now in use, so it is not replaced`]);
@@ -116,7 +124,12 @@ async function setAside(host: Host, found: FoundServer, unit: string | null): Pr
     ]);
   if (unit !== null) await systemctl(host, "stop", unit);
   else if (mainProcess !== null) signal(mainProcess, `SIG${software.stopSignal}`);
-  if (!(await until({ everyMs: 100, deadline: new Deadline(STEP_MS) }, () => serverProcesses(directory).length === 0)))
+  if (
+    !(await until(
+      { everyMs: 100, deadline: new Deadline(STEP_TIMEOUT_MS) },
+      () => serverProcesses(directory).length === 0,
+    ))
+  )
     throw new SetupError([`the server of ${directory} does not stop: stop it, and empty the directory`]);
   const unused = `${directory}.unused-${new Date().toISOString().replaceAll(/[-:]|\.\d+/g, "")}`;
   renameSync(directory, unused);
@@ -126,24 +139,24 @@ async function setAside(host: Host, found: FoundServer, unit: string | null): Pr
   labelLike(directory, unused);
 }
 
-const ENDING = ["SIGINT", "SIGTERM", "SIGHUP"] as const;
+const EXIT_SIGNALS = ["SIGINT", "SIGTERM", "SIGHUP"] as const;
 
 async function follow(engine: Engine, primary: Engine["endpoint"], staysUp: boolean): Promise<void> {
-  await must("the clone does not start", engine.start(STEP_MS));
-  await must("the clone does not follow the primary", engine.follow(primary, STEP_MS));
-  if (!staysUp) await must("the clone does not stop", engine.fence(ORDERLY_STOP));
+  await assertSucceeds("the clone does not start", engine.start(STEP_TIMEOUT_MS));
+  await assertSucceeds("the clone does not follow the primary", engine.follow(primary, STEP_TIMEOUT_MS));
+  if (!staysUp) await assertSucceeds("the clone does not stop", engine.fence(ORDERLY_STOP));
 }
 
-async function must(failure: string, work: Promise<EngineOutcome>): Promise<void> {
+async function assertSucceeds(failure: string, work: Promise<EngineOutcome>): Promise<void> {
   const outcome = await work;
   if (!outcome.ok) throw new SetupError([`${failure} (${outcome.code}): ${outcome.detail}`]);
 }
 
-function teller(host: Host): (progress: CopyProgress) => void {
-  let next = new Deadline(TELL_EVERY_MS / 2);
+function createProgressReporter(host: Host): (progress: CopyProgress) => void {
+  let next = new Deadline(PROGRESS_INTERVAL_MS / 2);
   return (progress) => {
-    if (!next.isOver) return;
-    next = new Deadline(TELL_EVERY_MS);
-    host.complain(`copying: ${copyText({ ...progress, leftMs: copyLeftMs(progress) })}\n`);
+    if (!next.isExpired) return;
+    next = new Deadline(PROGRESS_INTERVAL_MS);
+    host.writeError(`copying: ${formatCopyProgress({ ...progress, leftMs: estimateCopyRemainingMs(progress) })}\n`);
   };
 }

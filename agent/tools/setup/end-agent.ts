@@ -4,64 +4,64 @@ import { join } from "node:path";
 import { listFirewalls, removeFirewall } from "../../member/firewall/lease-firewall.ts";
 import { FirewallRecord } from "../../member/firewall/record.ts";
 import { claimTable } from "../../member/firewall/ruleset.ts";
-import { isAlive, signal, titleOf } from "../../os/processes.ts";
+import { isAlive, signal, readProcessTitle } from "../../os/processes.ts";
 import { agentPid } from "./guards.ts";
 import { until } from "../../os/wait.ts";
 import { Deadline } from "../../os/deadline.ts";
 import { SetupError, type Change } from "../../os/file-changes.ts";
-import { runningConnectors } from "../../process/connector-sockets.ts";
+import { listRunningConnectors } from "../../process/connector-sockets.ts";
 
 const TIMEOUT_MS = 15_000;
 const POLL_EVERY_MS = 20;
 
-export function endAgent(stateDirectory: string): Change[] {
+export function planStopAgent(stateDirectory: string): Change[] {
   const pid = agentPid(stateDirectory);
   if (pid === null) return [];
   const apply = async (): Promise<void> => {
     // Stopping the agent's unit may have stopped the process already.
-    if (agentPid(stateDirectory) === pid) await end(pid, "the agent");
+    if (agentPid(stateDirectory) === pid) await terminate(pid, "the agent");
   };
   return [{ what: `end the agent (process ${pid}): the server continues`, details: [], apply }];
 }
 
 /** The guardian must be stopped too: with no agent, it would stop the server when the lease expires. */
-export function endGuardian(stateDirectory: string): Change[] {
-  const pid = guardianOf(stateDirectory);
+export function planStopGuardian(stateDirectory: string): Change[] {
+  const pid = findGuardianPid(stateDirectory);
   if (pid === null) return [];
   const apply = async (): Promise<void> => {
     // The agent may have started another guardian since.
-    const now = guardianOf(stateDirectory);
-    if (now !== null) await end(now, "the guardian");
+    const currentPid = findGuardianPid(stateDirectory);
+    if (currentPid !== null) await terminate(currentPid, "the guardian");
   };
   return [{ what: `end the guardian (process ${pid})`, details: [], apply }];
 }
 
-export async function endConnectors(stateDirectory: string): Promise<Change[]> {
+export async function planStopConnectors(stateDirectory: string): Promise<Change[]> {
   const apply = async (): Promise<void> => {
-    for (const pid of await runningConnectors(stateDirectory)) await end(pid, "the connector");
+    for (const pid of await listRunningConnectors(stateDirectory)) await terminate(pid, "the connector");
   };
-  const isRunning = (await runningConnectors(stateDirectory)).length > 0;
+  const isRunning = (await listRunningConnectors(stateDirectory)).length > 0;
   return isRunning ? [{ what: "end the connector: its sessions are cut", details: [], apply }] : [];
 }
 
-function guardianOf(stateDirectory: string): number | null {
+function findGuardianPid(stateDirectory: string): number | null {
   try {
     const pid = Number(readFileSync(join(stateDirectory, "guardian.pid"), "utf8"));
-    const isGuardian = titleOf(pid).includes("guardian") && titleOf(pid).includes(stateDirectory);
+    const isGuardian = readProcessTitle(pid).includes("guardian") && readProcessTitle(pid).includes(stateDirectory);
     return isGuardian && isAlive(pid) ? pid : null;
   } catch {
     return null;
   }
 }
 
-async function end(pid: number, who: string): Promise<void> {
+async function terminate(pid: number, label: string): Promise<void> {
   signal(pid, "SIGTERM");
   if (!(await until({ everyMs: POLL_EVERY_MS, deadline: new Deadline(TIMEOUT_MS) }, () => !isAlive(pid))))
-    throw new SetupError([`${who} (process ${pid}) does not end: kill -9 ${pid}, then try again`]);
+    throw new SetupError([`${label} (process ${pid}) does not end: kill -9 ${pid}, then try again`]);
 }
 
 /** Removes the lease firewall, which would otherwise block the server's port when the lease expires. */
-export async function openPort(table: string, stateDirectory: string): Promise<Change[]> {
+export async function planRemoveFirewall(table: string, stateDirectory: string): Promise<Change[]> {
   const firewalls = await listFirewalls();
   if (!firewalls.includes(table) && !firewalls.includes(claimTable(table))) return [];
   const apply = async (): Promise<void> => {

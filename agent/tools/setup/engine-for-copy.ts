@@ -4,9 +4,9 @@ import type { Endpoint } from "#shared/domain/messages.ts";
 import { hostAndPort } from "#shared/domain/names.ts";
 import type { HostView } from "#shared/protocol/hosts.ts";
 import type { AgentConfig } from "../../config/config.ts";
-import { type CopyRequest, type Engine, UNWATCHED } from "../../engine/engine.ts";
+import { type CopyRequest, type Engine, UNWATCHED_COPY } from "../../engine/engine.ts";
 import { makeEngine } from "../../engine/registry.ts";
-import type { Addressed } from "../../member/peer/asking.ts";
+import type { PeerTarget } from "../../member/peer/asking.ts";
 import { fetchCopy } from "../../member/peer/copy.ts";
 import { unlockData } from "../../os/lock.ts";
 
@@ -18,15 +18,15 @@ export async function engineForCopy(config: AgentConfig, view: HostView, log: Lo
   if (!config.server) throw new RangeError(`the configuration of '${config.host}' has no [server]`);
   const engine = await makeEngine(config.server, config.host, log);
   const [provision, close] = [engine.provision.bind(engine), engine.close.bind(engine)];
-  engine.provision = (upstream, deadlineMs, copying = UNWATCHED) => {
-    const fetch = async (request: CopyRequest) => fetchCopy(agentOf(upstream, view), request);
+  engine.provision = (upstream, deadlineMs, copying = UNWATCHED_COPY) => {
+    const fetch = async (request: CopyRequest) => fetchCopy(findSourceAgent(upstream, view), request);
     return provision(upstream, deadlineMs, { ...copying, fetchCopy: fetch });
   };
   engine.close = () => close().finally(unlockData);
   return engine;
 }
 
-function agentOf({ host, port }: Endpoint, { host: from, members, peerKey: key }: HostView): Addressed {
+function findSourceAgent({ host, port }: Endpoint, { host: from, members, peerKey: key }: HostView): PeerTarget {
   if (key === undefined) throw new Error("the coordinator is of an earlier version: upgrade it first");
   const source = members.find(({ server }) => server?.host === host && server.port === port);
   if (!source?.agent) throw new Error(`no agent has reported for the server at ${hostAndPort(host, port)}: start it`);

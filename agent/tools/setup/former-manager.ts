@@ -5,12 +5,19 @@
 import { existsSync, mkdirSync, statSync, chownSync } from "node:fs";
 import { join } from "node:path";
 import * as z from "zod";
-import { findManager, isManagersUnit, isPaused, PATRONI, remedyFor, type Presence } from "../../os/managers.ts";
-import { unitOf } from "../../os/processes.ts";
+import {
+  findManager,
+  isManagerUnit,
+  isPaused,
+  PATRONI,
+  formatManagerRemedy,
+  type ManagerPresence,
+} from "../../os/managers.ts";
+import { readSystemdUnit } from "../../os/processes.ts";
 import { systemctl } from "./changes.ts";
 import type { Host } from "./host.ts";
 import type { LocalServer } from "./server.ts";
-import { softwareOf } from "./software.ts";
+import { getSoftware } from "./software.ts";
 import { putFile, SetupError, readIfExistsForSetup, type Change } from "../../os/file-changes.ts";
 import type { Task } from "./tasks.ts";
 
@@ -22,27 +29,28 @@ const zFormer = z.object({ units: z.array(z.string()) });
  * Plans to stop a paused Patroni, the only manager whose server keeps running without it. For any other manager, throws
  * a SetupError that says how to stop it.
  */
-export function endManager(host: Host, server: LocalServer): Change[] {
-  const find = (): Presence | null =>
+export function planStopManager(host: Host, server: LocalServer): Change[] {
+  const find = (): ManagerPresence | null =>
     server.engine === "postgres" ? findManager({ dataDirectory: server.dataDirectory, units: host.units }) : null;
-  const units = unitsToEnd(host, server, find());
+  const units = findUnitsToStop(host, server, find());
   if (units.length === 0) return [];
   const apply = async (): Promise<void> => {
     // Check again, because Patroni may have been resumed since the plan was made. This throws if so.
-    unitsToEnd(host, server, find());
+    findUnitsToStop(host, server, find());
     putFile({ path: formerManagerFile(host), content: `${JSON.stringify({ units })}\n`, mode: 0o600 });
     const restore = await keepRuntimeDirectories(host, units);
     await systemctl(host, "disable", "--now", ...units);
     restore();
-    const left = find();
-    if (left !== null) throw new SetupError([`${left.manager.title} is still there: ${remedyFor(left)}`]);
-    if (softwareOf(server).mainProcess(server.dataDirectory) !== server.mainProcess)
+    const remaining = find();
+    if (remaining !== null)
+      throw new SetupError([`${remaining.manager.title} is still there: ${formatManagerRemedy(remaining)}`]);
+    if (getSoftware(server).mainProcess(server.dataDirectory) !== server.mainProcess)
       throw new SetupError([`the server has ended with Patroni: run \`systemctl enable --now ${units.join(" ")}\``]);
   };
   return [{ what: `stop and disable ${units.join(" and ")}: the server continues`, details: [], apply }];
 }
 
-function unitsToEnd(host: Host, server: LocalServer, found: Presence | null): string[] {
+function findUnitsToStop(host: Host, server: LocalServer, found: ManagerPresence | null): string[] {
   if (found === null) return [];
   const { manager, processes, enabled } = found;
   const refuse = (state: string, remedy: string): never => {
@@ -50,18 +58,21 @@ function unitsToEnd(host: Host, server: LocalServer, found: Presence | null): st
   };
   if (manager !== PATRONI || !host.hasSystemd) {
     const paused = "Run `patronictl pause --wait`, and end Patroni on this host so that it does not start again.";
-    refuse(processes.length > 0 ? "runs" : "starts with this host", manager === PATRONI ? paused : remedyFor(found));
+    refuse(
+      processes.length > 0 ? "runs" : "starts with this host",
+      manager === PATRONI ? paused : formatManagerRemedy(found),
+    );
   }
   if (!isPaused(found, server.dataDirectory))
     refuse(
       "is not paused",
       "Run `patronictl pause --wait`, then this command again. There is no failover until `rex adopt`.",
     );
-  const around = server.mainProcess === null ? null : unitOf(server.mainProcess);
+  const serverUnit = server.mainProcess === null ? null : readSystemdUnit(server.mainProcess);
   // Stop only units that certainly belong to this server. The Patroni of another server may not be paused, and would
   // take that server down with it.
   const running = processes.map(({ pid, unit, isNamed }) =>
-    unit !== null && isManagersUnit(unit) && (isNamed || unit === around)
+    unit !== null && isManagerUnit(unit) && (isNamed || unit === serverUnit)
       ? unit
       : refuse(
           `process ${pid} may belong to it`,

@@ -1,22 +1,22 @@
 /** Safety checks that stop setup until the operator has made a decision. */
 import { existsSync, readFileSync, realpathSync, statSync } from "node:fs";
 import { dirname } from "node:path";
-import { covers } from "#shared/core/member/lease.ts";
+import { holdsLease } from "#shared/core/member/lease.ts";
 import type { MemberDurable } from "#shared/core/member/state.ts";
 import { readBootId, readClocks, bootNowMs } from "../../os/clocks.ts";
 import { StateFile } from "../../member/state/state-file.ts";
 import type { ConfigValues } from "./config-text.ts";
-import { agentFile, identityOf, type Host } from "./host.ts";
+import { agentFile, getDirectoryId, type Host } from "./host.ts";
 import type { FoundServer } from "./server.ts";
-import { runningAgent } from "../../os/lock.ts";
+import { findRunningAgent } from "../../os/lock.ts";
 import { SetupError } from "../../os/file-changes.ts";
 import type { Task } from "./tasks.ts";
 
 /** Throws if the agent is configured for another server. A host has one agent, which controls one server. */
-export function mustBeSame(host: Host, configured: ConfigValues | null, found: FoundServer | null): void {
+export function assertSameServer(host: Host, configured: ConfigValues | null, found: FoundServer | null): void {
   const before = configured?.tables["server"]?.["data_directory"];
   if (before === undefined) return;
-  if (found && identityOf(host, String(before)) === identityOf(host, found.server.dataDirectory)) return;
+  if (found && getDirectoryId(host, String(before)) === getDirectoryId(host, found.server.dataDirectory)) return;
   throw new SetupError([
     `this host's agent has the server of ${before}, not ${found ? `that of ${found.server.dataDirectory}` : "none"}: \`rex agent remove\` first (${agentFile(host)})`,
   ]);
@@ -35,7 +35,7 @@ export function readState({ top }: ConfigValues): MemberDurable | null {
  * Throws if the agent would fence the server as soon as it starts, because the server accepts writes without a valid
  * lease. That outage must not surprise the operator.
  */
-export function mustNotFence({
+export function assertWillNotFence({
   values,
   state,
   found,
@@ -47,7 +47,7 @@ export function mustNotFence({
   if (!state?.founded || found?.facts.role !== "primary") return;
   if (agentPid(String(values.top["state_directory"])) !== null) return;
   const isOpen = state.attempted > state.released;
-  if (isOpen && covers(state, state.attempted, { bootId: readBootId(), clocks: readClocks() })) return;
+  if (isOpen && holdsLease(state, state.attempted, { bootId: readBootId(), clocks: readClocks() })) return;
   throw new SetupError([
     `${found.server.name} accepts writes, and this host's agent has no valid lease any more. If it starts now, it stops the server at once, with all sessions`,
     "stop the server yourself when its clients can accept an outage, then run this command again: the agent starts it read-only, and the dataservice decides who writes",
@@ -60,7 +60,7 @@ const START_FIELD = 22;
 
 /** Null when no agent runs. */
 export function agentPid(stateDirectory: string): number | null {
-  const holder = existsSync(stateDirectory) ? runningAgent(stateDirectory) : null;
+  const holder = existsSync(stateDirectory) ? findRunningAgent(stateDirectory) : null;
   const pid = /\d+/.exec(holder ?? "")?.[0];
   return pid === undefined ? null : Number(pid);
 }
@@ -78,9 +78,9 @@ const WRITABLE_BY_OTHERS = 0o022;
 const STICKY = 0o1000;
 
 export function trustTasks(programs: readonly string[]): Task[] {
-  const places = new Set(programs.flatMap((program) => changeable(program) ?? []));
-  return [...places].map((place) => ({
-    why: `${place} can be changed by accounts other than root, and root runs what is in it: install Interrex and Node as root, where nobody else writes`,
+  const paths = new Set(programs.flatMap((program) => findWritableAncestor(program) ?? []));
+  return [...paths].map((path) => ({
+    why: `${path} can be changed by accounts other than root, and root runs what is in it: install Interrex and Node as root, where nobody else writes`,
     lines: [],
     isAdvice: true,
   }));
@@ -90,10 +90,10 @@ export function trustTasks(programs: readonly string[]): Task[] {
  * Returns the outermost component of `program`'s path that an account other than root may change, or null if there is
  * none.
  */
-function changeable(program: string): string | null {
-  const way: string[] = [];
-  for (let path = realpathSync(program); path !== dirname(path); path = dirname(path)) way.unshift(path);
-  const found = way.find((path) => {
+function findWritableAncestor(program: string): string | null {
+  const ancestors: string[] = [];
+  for (let path = realpathSync(program); path !== dirname(path); path = dirname(path)) ancestors.unshift(path);
+  const found = ancestors.find((path) => {
     const { uid, mode } = statSync(path);
     return uid !== 0 || ((mode & WRITABLE_BY_OTHERS) !== 0 && (mode & STICKY) === 0);
   });

@@ -4,7 +4,7 @@
  */
 import { Deadline } from "../../os/deadline.ts";
 import { until } from "../../os/wait.ts";
-import { holderOfFile, LockError, lockUntilFreed } from "../../os/lock.ts";
+import { describeLockHolder, LockError, lockUntilFreed } from "../../os/lock.ts";
 import type { Host } from "./host.ts";
 import { SetupError } from "../../os/file-changes.ts";
 
@@ -24,12 +24,13 @@ export async function lockHost(host: Host): Promise<() => void> {
       throw error instanceof LockError ? new SetupError([error.message]) : error;
     }
   };
-  const atOnce = attempt();
-  if (atOnce !== null) return atOnce;
-  const other = (): string => `another setup or removal runs on this host (${holderOfFile(host.lockFile)})`;
-  host.complain(`${other()}: waiting for its end\n`);
-  const deadline = new Deadline(TIMEOUT_FACTOR * host.patienceMs);
-  const later = await until({ everyMs: RETRY_EVERY_MS, deadline }, attempt);
-  if (later) return later;
-  throw new SetupError([`${other()}. Nothing was changed. Run this command again when that has ended.`]);
+  const unlock = attempt();
+  if (unlock !== null) return unlock;
+  const describeHolder = (): string =>
+    `another setup or removal runs on this host (${describeLockHolder(host.lockFile)})`;
+  host.writeError(`${describeHolder()}: waiting for its end\n`);
+  const deadline = new Deadline(TIMEOUT_FACTOR * host.startTimeoutMs);
+  const unlockAfterWait = await until({ everyMs: RETRY_EVERY_MS, deadline }, attempt);
+  if (unlockAfterWait) return unlockAfterWait;
+  throw new SetupError([`${describeHolder()}. Nothing was changed. Run this command again when that has ended.`]);
 }

@@ -3,8 +3,8 @@ import { existsSync, statSync } from "node:fs";
 import { join, resolve } from "node:path";
 import { agentChecks } from "../check/check.ts";
 import { readConfig } from "../../config/config.ts";
-import { askProgram } from "../../os/programs.ts";
-import { on } from "../../os/file-changes.ts";
+import { runQuick } from "../../os/programs.ts";
+import { hostPath } from "../../os/file-changes.ts";
 import type { EngineCheck } from "../../engine/requirements.ts";
 
 const COMMAND_TIMEOUT_MS = 120_000;
@@ -31,16 +31,16 @@ export interface Host {
    */
   container?: { restartServer?: () => Promise<void> };
   /** How long setup waits for an agent or a coordinator that it has started. */
-  patienceMs: number;
-  run: (program: string, args: readonly string[]) => Promise<Ended>;
+  startTimeoutMs: number;
+  run: (program: string, args: readonly string[]) => Promise<ProgramResult>;
   /** Runs the agent's checks with a configuration file. Throws a ConfigError if the file cannot be used. */
   check: (file: string) => Promise<EngineCheck[]>;
   /** `write` prints to the operator's stdout, and `writeError` to stderr. */
   write: (text: string) => void;
-  complain: (text: string) => void;
+  writeError: (text: string) => void;
 }
 
-export interface Ended {
+export interface ProgramResult {
   /** Null if the program could not be started, or a signal ended it. */
   status: number | null;
   stdout: string;
@@ -60,29 +60,29 @@ export function thisHost(rex: string): Host {
     rex,
     isRoot: process.getuid?.() === 0,
     hasSystemd: existsSync("/run/systemd/system"),
-    patienceMs: 30_000,
+    startTimeoutMs: 30_000,
     run: runProgram,
     check: (file) => agentChecks(readConfig(file)),
     write: (text) => void process.stdout.write(text),
-    complain: (text) => void process.stderr.write(text),
+    writeError: (text) => void process.stderr.write(text),
   };
 }
 
-export async function runProgram(file: string, args: readonly string[]): Promise<Ended> {
+export async function runProgram(file: string, args: readonly string[]): Promise<ProgramResult> {
   // The output of programs is parsed here, so it must always be in one language.
   const env = { ...process.env, LC_ALL: "C" };
-  const { status, stdout, stderr, how } = await askProgram({ file, args, env }, { timeoutMs: COMMAND_TIMEOUT_MS });
+  const { status, stdout, stderr, how } = await runQuick({ file, args, env }, { timeoutMs: COMMAND_TIMEOUT_MS });
   return { status, stdout, stderr: stderr || (status === null ? `${file}: ${how}` : "") };
 }
 
 /** Runs a program as the server's account. In a container this process already runs as that account. */
-export function runAs(host: Host, account: string, [program = "", ...args]: readonly string[]): Promise<Ended> {
+export function runAs(host: Host, account: string, [program = "", ...args]: readonly string[]): Promise<ProgramResult> {
   return host.container ? host.run(program, args) : host.run("runuser", ["-u", account, "--", program, ...args]);
 }
 
 /** Returns a key that is the same for every path to a directory, even through symbolic links. */
-export function identityOf(host: Pick<Host, "root">, directory: string): string {
-  const path = resolve(on(host, directory));
+export function getDirectoryId(host: Pick<Host, "root">, directory: string): string {
+  const path = resolve(hostPath(host, directory));
   try {
     const { dev, ino } = statSync(path);
     return `${dev}:${ino}`;

@@ -5,7 +5,7 @@
 import { randomUUID } from "node:crypto";
 import { existsSync, mkdirSync } from "node:fs";
 import { freshDurable } from "#shared/core/member/state.ts";
-import { type AgentKeys, incarnationOfCopy, type Legacy } from "#shared/domain/successor.ts";
+import { type AgentKeys, buildCopyIncarnation, type InheritedConfig } from "#shared/domain/successor.ts";
 import type { HostView } from "#shared/protocol/hosts.ts";
 import { BACKUP_TIMER } from "../../config/backup-keys.ts";
 import type { AgentConfig } from "../../config/config.ts";
@@ -13,18 +13,18 @@ import { configChanges } from "./postgres/pgbackrest.ts";
 import { isPassedOn, STANZA_KEYS } from "../../member/inherited-config.ts";
 import { StateFile } from "../../member/state/state-file.ts";
 import { backupTimerChanges } from "./backup-timer.ts";
-import { systemctl, unitIs } from "./changes.ts";
+import { systemctl, queryUnitState } from "./changes.ts";
 import type { ConfigValues } from "./config-text.ts";
 import { agentFile, type Host } from "./host.ts";
 import type { FoundServer, SetupOptions } from "./server.ts";
-import { type Change, on } from "../../os/file-changes.ts";
+import { type Change, hostPath } from "../../os/file-changes.ts";
 import type { Task } from "./tasks.ts";
 
 /**
  * Groups of keys that are inherited completely or not at all, because the agent does not start with only part of a
  * group.
  */
-const TOGETHER = [/^server\.backup_/, /^connector\.(?:keep_|password_file|client_tls|tls_)/, /^connector\.server_/];
+const KEY_GROUPS = [/^server\.backup_/, /^connector\.(?:keep_|password_file|client_tls|tls_)/, /^connector\.server_/];
 
 export interface Inherited {
   /** `server.host` still holds the old host's address. */
@@ -33,17 +33,17 @@ export interface Inherited {
 }
 
 /** Keys that name a program, or a file that is missing on this host, are left to the operator. */
-export function inherit(host: Host, legacy: Legacy): Inherited {
+export function inherit(host: Host, legacy: InheritedConfig): Inherited {
   const { [STANZA_KEYS.directory]: _, [STANZA_KEYS.days]: __, ...keys } = legacy.keys;
-  const isLacking = ([key, value]: [string, AgentKeys[string]]): boolean =>
-    value === null || !isPassedOn(key) || (key.endsWith("_file") && !existsSync(on(host, String(value))));
-  const lacking = Object.entries(keys).filter(isLacking);
-  const broken = TOGETHER.filter((group) => lacking.some(([key]) => group.test(key)));
+  const isUnavailable = ([key, value]: [string, AgentKeys[string]]): boolean =>
+    value === null || !isPassedOn(key) || (key.endsWith("_file") && !existsSync(hostPath(host, String(value))));
+  const unavailable = Object.entries(keys).filter(isUnavailable);
+  const broken = KEY_GROUPS.filter((group) => unavailable.some(([key]) => group.test(key)));
   const values: ConfigValues = { top: {}, tables: {} };
   const lines: string[] = [];
   for (const [key, value] of Object.entries(keys)) {
     const [name = "", inner] = key.split(".");
-    if (value === null || isLacking([key, value]) || broken.some((group) => group.test(key))) {
+    if (value === null || isUnavailable([key, value]) || broken.some((group) => group.test(key))) {
       lines.push(`${key} = ${value === null || !isPassedOn(key) ? "..." : JSON.stringify(value)}`);
     } else if (inner === undefined) values.top[name] = value;
     else (values.tables[name] ??= {})[inner] = value;
@@ -59,7 +59,7 @@ export function inherit(host: Host, legacy: Legacy): Inherited {
 export function inheritStanza(
   host: Host,
   found: FoundServer,
-  { keys }: Legacy = { keys: {}, hasTimer: false },
+  { keys }: InheritedConfig = { keys: {}, hasTimer: false },
 ): Change[] {
   const [stanza, directory, days] = ["server.backup_stanza", STANZA_KEYS.directory, STANZA_KEYS.days].map(
     (key) => keys[key],
@@ -71,19 +71,19 @@ export function inheritStanza(
 }
 
 /** Returns the options that `--join` adds to those on the command line. */
-export function wordsOfLegacy({ legacy, streamTag }: HostView, typed: SetupOptions): SetupOptions {
-  const rebuild = typed.rebuild ?? legacy?.keys["server.rebuild"];
+export function getInheritedOptions({ legacy, streamTag }: HostView, cliOptions: SetupOptions): SetupOptions {
+  const rebuild = cliOptions.rebuild ?? legacy?.keys["server.rebuild"];
   return { legacy, streamTag, ...(typeof rebuild === "string" && { rebuild }) };
 }
 
 /** Apply this before the agent starts, because the agent looks for the timer at startup. */
 export async function inheritTimer(
   host: Host,
-  legacy: Legacy | undefined,
+  legacy: InheritedConfig | undefined,
   { top, tables }: ConfigValues,
 ): Promise<Change[]> {
   if (!legacy?.hasTimer || !host.hasSystemd || tables["server"]?.["backup_tool"] === undefined) return [];
-  if ((await unitIs(host, "is-enabled", BACKUP_TIMER)) === "enabled") return [];
+  if ((await queryUnitState(host, "is-enabled", BACKUP_TIMER)) === "enabled") return [];
   const apply = async (): Promise<void> => {
     for (const change of backupTimerChanges(host, String(top["state_directory"]))) await change.apply();
     await systemctl(host, "daemon-reload");
@@ -99,5 +99,5 @@ export async function inheritTimer(
 export function beginStateWithCopy({ state_directory, dataservice, host }: AgentConfig, { members }: HostView): void {
   if (members.some(({ member, server }) => member === host && server !== null)) return;
   mkdirSync(state_directory, { recursive: true, mode: 0o700 });
-  new StateFile(state_directory).write(freshDurable({ dataservice, host }, incarnationOfCopy(randomUUID())), true);
+  new StateFile(state_directory).write(freshDurable({ dataservice, host }, buildCopyIncarnation(randomUUID())), true);
 }

@@ -7,78 +7,84 @@ import { hostname } from "node:os";
 import { dirname, join } from "node:path";
 import { ENGINES } from "#shared/domain/engines.ts";
 import type { HostView } from "#shared/protocol/hosts.ts";
-import { LOGIN } from "../../engine/configuration.ts";
+import { DEFAULT_REPLICATION_USER } from "../../engine/configuration.ts";
 import { Deadline } from "../../os/deadline.ts";
-import { lowBytesOf } from "../../os/disks.ts";
-import { sizeOf } from "../../os/files.ts";
+import { computeLowSpaceLimit } from "../../os/disks.ts";
+import { measureDirectory } from "../../os/files.ts";
 import { planAdoption } from "./adopt.ts";
 import { readConfigured, writeToken } from "./config-files.ts";
 import type { ConfigValues } from "./config-text.ts";
 import { readState } from "./guards.ts";
 import { copyPrimary } from "./copy.ts";
-import { inheritStanza, wordsOfLegacy } from "./inherit.ts";
+import { inheritStanza, getInheritedOptions } from "./inherit.ts";
 import { caFile, type Host } from "./host.ts";
-import { answers } from "./new-address.ts";
+import { acceptsConnections } from "./new-address.ts";
 import type { Arrangement, FoundServer, SetupOptions } from "./server.ts";
-import { findServer, planSetup, valuesFor } from "./setup.ts";
-import { ALL, findServers, softwareOf } from "./software.ts";
-import { lookAtDataservice } from "./trial.ts";
+import { findServer, planSetup, buildConfigValues } from "./setup.ts";
+import { SOFTWARE_BY_ENGINE, findServers, getSoftware } from "./software.ts";
+import { fetchViewForJoin } from "./trial.ts";
 import { watchKeys } from "./watch.ts";
 import { fetchCa } from "../../member/coordinator/fetch-ca.ts";
 import { parseJoin, type Join } from "#shared/protocol/join.ts";
 import { until } from "../../os/wait.ts";
-import { SetupError, writeFile, type Change, on } from "../../os/file-changes.ts";
+import { SetupError, writeFile, type Change, hostPath } from "../../os/file-changes.ts";
 import type { Plan } from "./changes.ts";
 
 const CONNECTOR_PORTS = { postgres: 6432, mysql: 3306 };
 /** How long to wait for the primary's agent. The hosts may be set up in any order, or all at once. */
-const PRIMARY_MS = 600_000;
-const ASK_EVERY_MS = 500;
+const PRIMARY_TIMEOUT_MS = 600_000;
+const POLL_INTERVAL_MS = 500;
 
-interface Joining {
-  words: SetupOptions;
+interface JoinContext {
+  options: SetupOptions;
   token: string;
   /** Plans to write the token and the CA's certificate. */
   files: () => Change[];
-  look: () => Promise<HostView>;
+  fetchView: () => Promise<HostView>;
 }
 
 /** `text` holds the join line of this host. */
-export async function joiningBy(host: Host, typed: SetupOptions, text: string): Promise<Joining> {
-  const { coordinator, fingerprint, dataservice, host: name, token } = lineIn(text, typed.host);
-  mustBeMeant(host, { dataservice, host: name }, readConfigured(host));
+export async function createJoinContext(host: Host, cliOptions: SetupOptions, text: string): Promise<JoinContext> {
+  const { coordinator, fingerprint, dataservice, host: name, token } = findJoinLine(text, cliOptions.host);
+  assertLineIsForHost(host, { dataservice, host: name }, readConfigured(host));
   const ca =
-    fingerprint === null ? null : await fetchCa(typed.coordinator ?? coordinator, fingerprint).catch(unreached);
-  const words = {
+    fingerprint === null
+      ? null
+      : await fetchCa(cliOptions.coordinator ?? coordinator, fingerprint).catch(throwAsSetupError);
+  const options = {
     coordinator,
-    ...typed,
+    ...cliOptions,
     dataservice,
     host: name,
-    caFile: ca === null ? (typed.caFile ?? null) : caFile(host),
+    caFile: ca === null ? (cliOptions.caFile ?? null) : caFile(host),
   };
   const files = (): Change[] => [
     ...writeToken(host, token),
     ...(ca === null ? [] : writeFile({ path: caFile(host), content: ca, mode: 0o644 }, `write ${caFile(host)}`)),
   ];
-  return { words, token, files, look: () => lookAtDataservice(host, words, { token, ca }) };
+  return { options, token, files, fetchView: () => fetchViewForJoin(host, options, { token, ca }) };
 }
 
 /** Inspects the host and plans the join. Changes nothing. Spec: FOUND-11 */
-export async function planJoin(host: Host, typed: SetupOptions, text: string): Promise<Plan> {
-  const joining = await joiningBy(host, typed, text);
-  const { words, files } = joining;
+export async function planJoin(host: Host, cliOptions: SetupOptions, text: string): Promise<Plan> {
+  const context = await createJoinContext(host, cliOptions, text);
+  const { options, files } = context;
   const configured = readConfigured(host);
-  const view = await joining.look();
-  Object.assign(words, wordsOfLegacy(view, typed));
+  const view = await context.fetchView();
+  Object.assign(options, getInheritedOptions(view, cliOptions));
   // A host that has joined before only gets the new address and token.
-  if (configured !== null) return beforeSetup(host, { found: [], changes: files() }, words);
-  await mustBeVacant(host, view);
-  if (view.isMember && view.watched === true) return planWatcher(host, joining);
-  return view.isMember ? planMember(host, joining, view) : planRouter(host, joining, view);
+  if (configured !== null) return beforeSetup(host, { found: [], changes: files() }, options);
+  await assertNameIsFree(host, view);
+  if (view.isMember && view.watched === true) return planWatcher(host, context);
+  return view.isMember ? planMember(host, context, view) : planRouter(host, context, view);
 }
 
 /** Throws if the join line is for another host, whose token must not replace this host's. */
-function mustBeMeant(host: Host, line: Pick<Join, "dataservice" | "host">, configured: ConfigValues | null): void {
+function assertLineIsForHost(
+  host: Host,
+  line: Pick<Join, "dataservice" | "host">,
+  configured: ConfigValues | null,
+): void {
   const top = { state_directory: host.state, ...line, ...configured?.top };
   if (top.dataservice !== line.dataservice || top.host !== line.host) {
     throw new SetupError([
@@ -89,14 +95,14 @@ function mustBeMeant(host: Host, line: Pick<Join, "dataservice" | "host">, confi
   readState({ top, tables: {} });
 }
 
-function unreached(error: unknown): never {
+function throwAsSetupError(error: unknown): never {
   throw new SetupError([error instanceof Error ? error.message : String(error)]);
 }
 
 /** Finds this host's join line. `text` may be the whole output of `rex create --join`. */
-function lineIn(text: string, wanted = hostname().split(".")[0]?.toLowerCase()): Join {
-  const words = text.split(/\s+/).filter((word) => word.startsWith("rex_join_"));
-  const lines = (words.length > 1 ? words : [text]).map((word) => {
+function findJoinLine(text: string, wanted = hostname().split(".")[0]?.toLowerCase()): Join {
+  const tokens = text.split(/\s+/).filter((word) => word.startsWith("rex_join_"));
+  const lines = (tokens.length > 1 ? tokens : [text]).map((word) => {
     const parsed = parseJoin(word);
     if ("refusal" in parsed) throw new SetupError([`--join: ${parsed.refusal}`]);
     return parsed;
@@ -112,85 +118,95 @@ function lineIn(text: string, wanted = hostname().split(".")[0]?.toLowerCase()):
 export async function beforeSetup(
   host: Host,
   first: Omit<Plan, "tasks"> & Partial<Plan>,
-  words: SetupOptions | (() => Promise<SetupOptions>),
+  options: SetupOptions | (() => Promise<SetupOptions>),
 ): Promise<Plan> {
   const { tasks = [] } = first;
   const next = async (): Promise<Plan> => {
-    const plan = await planSetup(host, typeof words === "function" ? await words() : words);
+    const plan = await planSetup(host, typeof options === "function" ? await options() : options);
     return { ...plan, tasks: [...tasks, ...plan.tasks] };
   };
   if (first.changes.length === 0) return next();
   return { ...first, tasks, next: { what: "set up this host's agent, and start it", plan: next } };
 }
 
-async function planRouter(host: Host, { words, files, look }: Joining, first: HostView): Promise<Plan> {
-  const { engine: seen } = words.engine ? first : await awaitView(host, look, "a member", ({ engine }) => !!engine);
-  const engine = words.engine ?? seen ?? "postgres";
+async function planRouter(host: Host, { options, files, fetchView }: JoinContext, first: HostView): Promise<Plan> {
+  const { engine: seen } = options.engine
+    ? first
+    : await waitForView(host, fetchView, "a member", ({ engine }) => !!engine);
+  const engine = options.engine ?? seen ?? "postgres";
   const port = CONNECTOR_PORTS[ENGINES[engine].protocol];
-  const hasPorts = (words.connectorPort ?? words.legacy?.keys["connector.port"]) !== undefined;
+  const hasPorts = (options.connectorPort ?? options.legacy?.keys["connector.port"]) !== undefined;
   const ports = !hasPorts ? { connectorPort: port, readOnlyPort: port + 1 } : {};
-  const found = [`This host is the router ${words.host} of ${words.dataservice}.`];
-  return beforeSetup(host, { found, changes: files() }, { ...ports, ...words, engine, isWithoutServer: true });
+  const found = [`This host is the router ${options.host} of ${options.dataservice}.`];
+  return beforeSetup(host, { found, changes: files() }, { ...ports, ...options, engine, isWithoutServer: true });
 }
 
 /** Spec: FOUND-13 */
-async function planWatcher(host: Host, { words, files }: Joining): Promise<Plan> {
-  const found = await findServer(host, words, null);
+async function planWatcher(host: Host, { options, files }: JoinContext): Promise<Plan> {
+  const found = await findServer(host, options, null);
   if (found === null)
-    throw new SetupError([`${words.host} is a member, and needs a server: leave --without-server out`]);
-  const more = { ...words, serverKeys: watchKeys(found, words) };
+    throw new SetupError([`${options.host} is a member, and needs a server: leave --without-server out`]);
+  const fullOptions = { ...options, serverKeys: watchKeys(found, options) };
   // This throws if the operator must supply `--address`, so it comes before any change.
-  valuesFor(host, more, { found, configured: null });
-  const intro = `This host is ${words.host} of ${words.dataservice}, which is only watched.`;
-  return beforeSetup(host, { found: [intro], changes: files() }, more);
+  buildConfigValues(host, fullOptions, { found, configured: null });
+  const intro = `This host is ${options.host} of ${options.dataservice}, which is only watched.`;
+  return beforeSetup(host, { found: [intro], changes: files() }, fullOptions);
 }
 
-async function planMember(host: Host, joining: Joining, view: HostView): Promise<Plan> {
-  const { words, token, files } = joining;
+async function planMember(host: Host, context: JoinContext, view: HostView): Promise<Plan> {
+  const { options, token, files } = context;
   const { primary } = view;
   if (primary === undefined)
-    throw new SetupError([`${words.dataservice} has no primary just now: \`rex ls\` says why`]);
-  const isPrimary = primary === words.host;
-  const intro = `This host is ${words.host} of ${words.dataservice}, ${isPrimary ? "the primary" : `a replica of ${primary}`}.`;
-  const isNamed = words.cluster !== undefined || words.dataDirectory !== undefined;
+    throw new SetupError([`${options.dataservice} has no primary just now: \`rex ls\` says why`]);
+  const isPrimary = primary === options.host;
+  const intro = `This host is ${options.host} of ${options.dataservice}, ${isPrimary ? "the primary" : `a replica of ${primary}`}.`;
+  const isNamed = options.cluster !== undefined || options.dataDirectory !== undefined;
   if (!isNamed && (await findServers(host)).length === 0) {
     const next = {
       what: "prepare it for the dataservice, and set up its agent",
-      plan: () => planMember(host, joining, view),
+      plan: () => planMember(host, context, view),
     };
     return { found: [intro], changes: [createServer(host, view)], tasks: [], next };
   }
-  const found = await findServer(host, words, null);
+  const found = await findServer(host, options, null);
   if (found === null)
-    throw new SetupError([`${words.host} is a member, and needs a server: leave --without-server out`]);
-  const software = softwareOf(found.server);
+    throw new SetupError([`${options.host} is a member, and needs a server: leave --without-server out`]);
+  const software = getSoftware(found.server);
   const isCopied = !isPrimary && (await needsCopy(host, found));
   const arrangement: Arrangement = {
-    member: words.host ?? "",
+    member: options.host ?? "",
     streamTag: view.streamTag,
     isPrimary,
     isCopied,
-    login: words.replicationUser === undefined ? { name: LOGIN, password: passwordIn(view) } : null,
-    allow: words.allow,
+    login:
+      options.replicationUser === undefined
+        ? { name: DEFAULT_REPLICATION_USER, password: getReplicationPassword(view) }
+        : null,
+    allow: options.allow,
   };
   const arranged = await software.arrange(host, found, arrangement);
   const role = isCopied ? undefined : await software.inheritRole?.(host, found, view);
-  const more = { ...words, hasFirewall: false, ...arranged.words, ...(words.rebuild && { rebuild: words.rebuild }) };
-  const values = () => valuesFor(host, more, { found, configured: null });
+  const fullOptions = {
+    ...options,
+    hasFirewall: false,
+    ...arranged.options,
+    ...(options.rebuild && { rebuild: options.rebuild }),
+  };
+  const values = () => buildConfigValues(host, fullOptions, { found, configured: null });
   // This throws if the operator must supply `--address`, so it comes before any change.
   values();
   const seen = [intro, `${software.title} ${found.server.name} ${isCopied ? "holds no data" : "keeps its data"}.`];
-  const mayBegin = (): void => software.mustBeAlone?.(found, arranged.checks ?? []);
+  const assertReady = (): void => software.assertNoOtherManager?.(found, arranged.checks ?? []);
   if (isCopied && !hasPrimary(view))
-    return { found: seen, tasks: [], mayBegin, ...awaitPrimary(host, joining, primary) };
-  const adopted = isCopied ? await planAdoption(host, { found, view, words, login: arrangement.login }) : null;
+    return { found: seen, tasks: [], assertReady, ...planWaitForPrimary(host, context, primary) };
+  const adopted = isCopied ? await planAdoption(host, { found, view, options, login: arrangement.login }) : null;
   // A host that adopts the primary's `pg_hba.conf` admits the same clients as the primary, so its socket is not
   // restricted by default.
-  const closes = words.hasFirewall === true || (isCopied && !adopted?.hasRules);
-  const stanza = inheritStanza(host, found, words.legacy);
+  const restrictsSocket = options.hasFirewall === true || (isCopied && !adopted?.hasRules);
+  const stanza = inheritStanza(host, found, options.legacy);
   const changes = [
     ...files(),
-    ...(adopted?.hasRules ? [] : await software.closeSocket(host, found, closes)),
+    ...(adopted?.hasRules ? [] : await software.restrictSocket(host, found, restrictsSocket)),
     ...arranged.changes,
     ...(role?.changes ?? []),
     ...stanza,
@@ -199,20 +215,21 @@ async function planMember(host: Host, joining: Joining, view: HostView): Promise
   const tasks = [...arranged.tasks, ...(role?.tasks ?? []), ...(adopted?.tasks ?? [])].filter(
     ({ requirement }) => requirement !== "stanza" || stanza.length === 0,
   );
-  return beforeSetup(host, { found: seen, changes, tasks, mayBegin }, async () => {
-    const isCloned = words.rebuild === undefined && (await fitsTwice(on(host, found.server.dataDirectory)));
-    return isCloned ? { ...more, rebuild: "clone" } : more;
+  return beforeSetup(host, { found: seen, changes, tasks, assertReady }, async () => {
+    const isCloned =
+      options.rebuild === undefined && (await hasRoomForCopy(hostPath(host, found.server.dataDirectory)));
+    return isCloned ? { ...fullOptions, rebuild: "clone" } : fullOptions;
   });
 }
 
-function awaitPrimary(host: Host, joining: Joining, primary: string): Pick<Plan, "changes" | "next"> {
-  const reported = () => awaitView(host, joining.look, `the agent of ${primary}`, hasPrimary);
+function planWaitForPrimary(host: Host, context: JoinContext, primary: string): Pick<Plan, "changes" | "next"> {
+  const reported = () => waitForView(host, context.fetchView, `the agent of ${primary}`, hasPrimary);
   const apply = async (): Promise<void> => void (await reported());
   return {
     changes: [{ what: `wait until the agent of ${primary} has reported`, details: [], apply }],
     next: {
       what: "take over its configuration, copy it, and set up this host's agent",
-      plan: async () => planMember(host, joining, await reported()),
+      plan: async () => planMember(host, context, await reported()),
     },
   };
 }
@@ -221,14 +238,14 @@ function awaitPrimary(host: Host, joining: Joining, primary: string): Pick<Plan,
  * Whether there is room for a second copy next to the data directory. A rebuild by clone repairs more cases than a
  * rewind, and discards nothing.
  */
-export async function fitsTwice(dataDirectory: string): Promise<boolean> {
+export async function hasRoomForCopy(dataDirectory: string): Promise<boolean> {
   const directory = realpathSync(dataDirectory);
   if (statSync(directory).dev !== statSync(dirname(directory)).dev) return false;
   const { bavail, blocks, bsize } = statfsSync(directory);
-  return (await sizeOf(directory)) + lowBytesOf(blocks * bsize) < bavail * bsize;
+  return (await measureDirectory(directory)) + computeLowSpaceLimit(blocks * bsize) < bavail * bsize;
 }
 
-export function passwordIn({ replicationPassword }: HostView): string {
+export function getReplicationPassword({ replicationPassword }: HostView): string {
   if (replicationPassword !== undefined) return replicationPassword;
   throw new SetupError(["the coordinator is of an earlier version: upgrade it, or give --replication-user"]);
 }
@@ -241,10 +258,10 @@ function hasPrimary({ members, primary }: HostView): boolean {
  * Throws if another host already has this name. A second agent under one name would take both hosts out of service, and
  * the coordinator refuses an agent with a new state.
  */
-async function mustBeVacant(host: Host, { host: name, members, primary }: HostView): Promise<void> {
+async function assertNameIsFree(host: Host, { host: name, members, primary }: HostView): Promise<void> {
   const { server = null, agent = null } = members.find(({ member }) => member === name) ?? {};
   if (server === null) return;
-  if (existsSync(join(host.state, "state.json")) && !(agent !== null && (await answers(agent)))) return;
+  if (existsSync(join(host.state, "state.json")) && !(agent !== null && (await acceptsConnections(agent)))) return;
   throw new SetupError([
     `the line is for ${name}, which is the host at ${server.host}${name === primary ? " and the primary" : ""}. Nothing was changed.`,
     `Paste this host's own line; \`rex member add NAME --join\` makes one. If this host is to replace that one, \`rex member replace ${name}\` does.`,
@@ -252,8 +269,8 @@ async function mustBeVacant(host: Host, { host: name, members, primary }: HostVi
 }
 
 function createServer(host: Host, { engine }: HostView): Change {
-  const asked = engine ? [ALL[engine]] : Object.values(ALL);
-  const [change] = asked.flatMap((software) => software.create(host) ?? []);
+  const candidates = engine ? [SOFTWARE_BY_ENGINE[engine]] : Object.values(SOFTWARE_BY_ENGINE);
+  const [change] = candidates.flatMap((software) => software.create(host) ?? []);
   if (change) return change;
   const title = engine ? ENGINES[engine].title : "the database server";
   throw new SetupError([
@@ -267,7 +284,7 @@ function createServer(host: Host, { engine }: HostView): Change {
  */
 async function needsCopy(host: Host, found: FoundServer): Promise<boolean> {
   const { server, facts } = found;
-  const software = softwareOf(server);
+  const software = getSoftware(server);
   if (facts.upstream !== null) return false;
   if (await software.isUnused(host, found)) return true;
   // A replica without an upstream is the result of an interrupted copy, or gets its log in another way.
@@ -280,20 +297,23 @@ async function needsCopy(host: Host, found: FoundServer): Promise<boolean> {
   ]);
 }
 
-async function awaitView(
+async function waitForView(
   host: Host,
-  look: Joining["look"],
+  fetchView: JoinContext["fetchView"],
   whom: string,
-  isSo: (view: HostView) => boolean,
+  isReady: (view: HostView) => boolean,
 ): Promise<HostView> {
-  const found = await until({ everyMs: ASK_EVERY_MS, deadline: new Deadline(PRIMARY_MS) }, async (asked) => {
-    const view = await look();
-    if (isSo(view)) return view;
-    if (asked % 20 === 2) host.complain(`waiting for ${whom} to report: run \`rex agent setup --join\` there\n`);
-    return null;
-  });
+  const found = await until(
+    { everyMs: POLL_INTERVAL_MS, deadline: new Deadline(PRIMARY_TIMEOUT_MS) },
+    async (attempt) => {
+      const view = await fetchView();
+      if (isReady(view)) return view;
+      if (attempt % 20 === 2) host.writeError(`waiting for ${whom} to report: run \`rex agent setup --join\` there\n`);
+      return null;
+    },
+  );
   if (found) return found;
   throw new SetupError([
-    `${whom} has not reported within ${PRIMARY_MS / 60_000} min: set that host up, then run this command again`,
+    `${whom} has not reported within ${PRIMARY_TIMEOUT_MS / 60_000} min: set that host up, then run this command again`,
   ]);
 }

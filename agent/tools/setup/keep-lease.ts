@@ -1,5 +1,5 @@
 /** Before setup restarts a primary's agent, it asks the coordinator for a lease that outlasts the restart. */
-import { remainingMs } from "#shared/core/member/lease.ts";
+import { leaseRemainingMs } from "#shared/core/member/lease.ts";
 import { type AgentConfig, readConfig } from "../../config/config.ts";
 import { announce } from "../../member/coordinator/announce.ts";
 import { LONG_LEASE_MS } from "../../member/service/restart.ts";
@@ -12,15 +12,15 @@ import { SetupError } from "../../os/file-changes.ts";
 
 const REQUEST_TIMEOUT_MS = 10_000;
 const LEASE_TIMEOUT_MS = 10_000;
-const LOOK_EVERY_MS = 50;
+const POLL_INTERVAL_MS = 50;
 /** The request is repeated, because a coordinator that restarts forgets it. */
-const ASK_EVERY_MS = 2_000;
+const REQUEST_INTERVAL_MS = 2_000;
 
 /** Returns the time left on this host's lease, or null if it holds no lease that can expire. */
 export function leaseLeftMs(stateDirectory: string): number | null {
   const state = new StateFile(stateDirectory).read();
   if (!state?.lease || state.attempted <= state.released || state.policy === "maintenance") return null;
-  const leftMs = remainingMs(state.lease, readBootId(), readClocks());
+  const leftMs = leaseRemainingMs(state.lease, readBootId(), readClocks());
   return leftMs > 0 ? leftMs : null;
 }
 
@@ -33,22 +33,22 @@ export async function keepLease(host: Host, stateDirectory: string): Promise<voi
   if (leaseLeftMs(stateDirectory) === null) return;
   const config = readConfig(agentFile(host));
   await requestLease(config);
-  const [deadline, again] = [new Deadline(LEASE_TIMEOUT_MS), new Deadline(ASK_EVERY_MS)];
-  const isLong = await until({ everyMs: LOOK_EVERY_MS, deadline }, async () => {
-    if (again.isOver) await requestLease(config).then(() => again.beginAgain());
+  const [deadline, nextRequest] = [new Deadline(LEASE_TIMEOUT_MS), new Deadline(REQUEST_INTERVAL_MS)];
+  const isLong = await until({ everyMs: POLL_INTERVAL_MS, deadline }, async () => {
+    if (nextRequest.isExpired) await requestLease(config).then(() => nextRequest.restart());
     return (leaseLeftMs(stateDirectory) ?? Infinity) >= LONG_LEASE_MS;
   });
   if (isLong) return;
-  host.complain(
+  host.writeError(
     "the coordinator has not extended the running agent's lease: if the restart takes longer than a lease, the primary is stopped\n",
   );
 }
 
 async function requestLease(config: AgentConfig): Promise<void> {
-  const why = await announce(config, "restart", REQUEST_TIMEOUT_MS);
-  if (why === null) return;
+  const failure = await announce(config, "restart", REQUEST_TIMEOUT_MS);
+  if (failure === null) return;
   throw new SetupError([
-    `the agent was not restarted: this host has the primary, and its lease could expire meanwhile. ${why}`,
+    `the agent was not restarted: this host has the primary, and its lease could expire meanwhile. ${failure}`,
     "run this command again when the coordinator answers. To restart the agent anyway: systemctl restart interrex-agent",
   ]);
 }

@@ -6,12 +6,12 @@ import { existsSync, readdirSync, rmdirSync, rmSync } from "node:fs";
 import { join } from "node:path";
 import type { MemberDurable } from "#shared/core/member/state.ts";
 import { JOB_KINDS } from "#shared/domain/jobs.ts";
-import { askCoordinator, type CoordinatorAnswer } from "../check/coordinator.ts";
+import { checkCoordinatorAccess, type CoordinatorCheckResult } from "../check/coordinator.ts";
 import { ConfigError, readConfig } from "../../config/config.ts";
 import { AGENT_SOCKET } from "../../member/service/continue.ts";
 import { LOADED_FILE } from "../../member/state/loaded.ts";
 import { agentFile, type Host } from "./host.ts";
-import { answers } from "./new-address.ts";
+import { acceptsConnections } from "./new-address.ts";
 import { deleteFile, SetupError, type Change } from "../../os/file-changes.ts";
 import { CONNECTOR_SOCKET } from "../../process/connector-sockets.ts";
 
@@ -19,13 +19,13 @@ import { CONNECTOR_SOCKET } from "../../process/connector-sockets.ts";
  * These are deleted even without `--purge`. The first three would let the host still authenticate to its peers, or as
  * its connector. From the last, a later agent would write outdated settings again.
  */
-const KEYS = ["peers.json", "secrets.json", "connector.pem", "server-config.json"];
+const SENSITIVE_FILES = ["peers.json", "secrets.json", "connector.pem", "server-config.json"];
 /**
  * The files that a purge deletes. Anything else may be the operator's, or the only copy of something: data that
  * rebuilds have saved, WAL that was not archived, or a server's log.
  */
-const AGENTS_OWN = new Set([
-  ...KEYS,
+const AGENT_FILES = new Set([
+  ...SENSITIVE_FILES,
   ...["state", "lease", "coordinators", "server-options", ...JOB_KINDS].map((name) => `${name}.json`),
   ...["lock", "log", "pid", "sock"].map((ending) => `guardian.${ending}`),
   "agent.lock",
@@ -40,13 +40,13 @@ const AGENTS_OWN = new Set([
 ]);
 
 /** Also matches the temporary files that a crash during a write leaves behind. */
-function isOwn(name: string): boolean {
-  const whole = name.replace(/\.(?:new|interrex)$/, "");
-  return AGENTS_OWN.has(whole) || CONNECTOR_SOCKET.test(whole) || /^reserve\.\d+$/.test(whole);
+function isAgentFile(name: string): boolean {
+  const finalName = name.replace(/\.(?:new|interrex)$/, "");
+  return AGENT_FILES.has(finalName) || CONNECTOR_SOCKET.test(finalName) || /^reserve\.\d+$/.test(finalName);
 }
 
 export function deleteKeys(stateDirectory: string): Change[] {
-  return KEYS.flatMap((name) => deleteFile(join(stateDirectory, name)));
+  return SENSITIVE_FILES.flatMap((name) => deleteFile(join(stateDirectory, name)));
 }
 
 export function deleteState(stateDirectory: string): Change[] {
@@ -54,7 +54,7 @@ export function deleteState(stateDirectory: string): Change[] {
   const apply = (): void => {
     for (const name of readdirSync(stateDirectory)) {
       const path = join(stateDirectory, name);
-      if (isOwn(name)) rmSync(path, { recursive: true, force: true });
+      if (isAgentFile(name)) rmSync(path, { recursive: true, force: true });
       else removeIfEmpty(path);
     }
     removeIfEmpty(stateDirectory);
@@ -63,10 +63,10 @@ export function deleteState(stateDirectory: string): Change[] {
 }
 
 /** Lists what a purge leaves in the state directory. */
-export function keptIn(stateDirectory: string): string[] {
+export function listKeptFiles(stateDirectory: string): string[] {
   if (!existsSync(stateDirectory)) return [];
   return readdirSync(stateDirectory, { withFileTypes: true })
-    .filter((each) => !isOwn(each.name))
+    .filter((each) => !isAgentFile(each.name))
     .filter((each) => !each.isDirectory() || readdirSync(join(stateDirectory, each.name)).length > 0)
     .map(({ name }) => name);
 }
@@ -83,7 +83,7 @@ export function removeIfEmpty(directory: string): void {
  * Throws a SetupError if the other members still depend on this one, or might. Returns true only if this is known to be
  * the last member with an agent. A host that the coordinator no longer knows may always leave.
  */
-export async function mayLeave(
+export async function checkSafeToPurge(
   host: Host,
   state: MemberDurable | null,
   { isPrimary, isForced }: { isPrimary: boolean; isForced: boolean },
@@ -107,7 +107,7 @@ export async function mayLeave(
   }
   if (!isPrimary) return false;
   const others = view.members.filter(({ member }) => member !== state.host);
-  const alive = await Promise.all(others.map(async ({ agent }) => agent !== null && answers(agent)));
+  const alive = await Promise.all(others.map(async ({ agent }) => agent !== null && acceptsConnections(agent)));
   const names = others.filter((_, index) => alive[index]).map(({ member }) => member);
   if (names.length === 0) return true;
   throw new SetupError([
@@ -116,9 +116,9 @@ export async function mayLeave(
   ]);
 }
 
-async function queryCoordinator(host: Host): Promise<Omit<CoordinatorAnswer, "checks">> {
+async function queryCoordinator(host: Host): Promise<Omit<CoordinatorCheckResult, "checks">> {
   try {
-    return await askCoordinator(readConfig(agentFile(host)));
+    return await checkCoordinatorAccess(readConfig(agentFile(host)));
   } catch (error) {
     // An interrupted removal may have deleted the token already.
     if (error instanceof ConfigError) return { view: null, isUnknownHost: false };

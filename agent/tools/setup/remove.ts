@@ -6,22 +6,22 @@ import { existsSync } from "node:fs";
 import { join } from "node:path";
 import type { MemberDurable } from "#shared/core/member/state.ts";
 import { firewallTable } from "../../member/firewall/ruleset.ts";
-import { beforeFile, ownStarter, readBefore } from "./before.ts";
-import { systemctl, unitIs, type Plan } from "./changes.ts";
-import { engineIn, readConfigured } from "./config-files.ts";
+import { beforeFile, originalStarter, readOriginalState } from "./before.ts";
+import { systemctl, queryUnitState, type Plan } from "./changes.ts";
+import { getConfiguredEngine, readConfigured } from "./config-files.ts";
 import type { ConfigValues } from "./config-text.ts";
 import { backupTimerChanges } from "./backup-timer.ts";
-import { endAgent, endGuardian, openPort, endConnectors } from "./end-agent.ts";
+import { planStopAgent, planStopGuardian, planRemoveFirewall, planStopConnectors } from "./end-agent.ts";
 import { formerManagerFile, formerManagerTasks } from "./former-manager.ts";
 import { isWatching } from "./watch.ts";
 import { readState } from "./guards.ts";
 import { agentFile, caFile, passwordsFile, proxyFile, tokenFile, type Host } from "./host.ts";
-import { deleteKeys, deleteState, keptIn, mayLeave, removeIfEmpty } from "./purge.ts";
-import type { FoundServer, Leaving } from "./server.ts";
-import { findServers, serverAt, softwareOf } from "./software.ts";
+import { deleteKeys, deleteState, listKeptFiles, checkSafeToPurge, removeIfEmpty } from "./purge.ts";
+import type { FoundServer, RemovalContext } from "./server.ts";
+import { findServers, serverAt, getSoftware } from "./software.ts";
 import { socketChanges } from "./socket-unit.ts";
-import { giveStartBack } from "./starter.ts";
-import { unitOf } from "../../os/processes.ts";
+import { planStartByPackage } from "./starter.ts";
+import { readSystemdUnit } from "../../os/processes.ts";
 import { deleteFile, SetupError, readIfExistsForSetup, type Change } from "../../os/file-changes.ts";
 import type { Task } from "./tasks.ts";
 import * as units from "./units.ts";
@@ -37,24 +37,24 @@ export async function planRemoval(host: Host, { isPurged = false, isForced = fal
   const stateDirectory = String(configured.top["state_directory"]);
   const state = readState(configured);
   // An agent that has only watched has not changed the server, so there is nothing to restore.
-  const found = isWatching(configured) ? null : await findServer(host, configured);
-  mustNotReign(configured, state, found);
+  const found = isWatching(configured) ? null : await findConfiguredServer(host, configured);
+  assertNotActivePrimary(configured, state, found);
   const isPrimary = found?.facts.role === "primary";
-  const isLast = isPurged && found !== null && (await mayLeave(host, state, { isPrimary, isForced }));
+  const isLast = isPurged && found !== null && (await checkSafeToPurge(host, state, { isPrimary, isForced }));
   const member = String(configured.top["host"]);
-  const leaving = { member, before: readBefore(host), isFounded: state?.founded === true, isLast };
+  const leaving = { member, before: readOriginalState(host), isBootstrapped: state?.founded === true, isLast };
   const changes = [
     ...(await stopUnits(host, [units.TAKEOVER_PATH, units.TAKEOVER_UNIT])),
     // From here on the host can reboot at any time, and the server comes back.
-    ...(found ? await giveStartBack(host, found.server.starter, leaving.before?.wasEnabled ?? true) : []),
+    ...(found ? await planStartByPackage(host, found.server.starter, leaving.before?.wasEnabled ?? true) : []),
     ...backupTimerChanges(host, null),
     ...(await socketChanges(host, [])),
     ...(await stopUnits(host, [units.SHUTDOWN_UNIT, units.AGENT_UNIT])),
-    ...endAgent(stateDirectory),
-    ...endGuardian(stateDirectory),
-    ...(await endConnectors(stateDirectory)),
-    ...(found ? await openPort(tableOf(configured, found), stateDirectory) : []),
-    ...(found ? await softwareOf(found.server).giveBack(host, found, leaving) : []),
+    ...planStopAgent(stateDirectory),
+    ...planStopGuardian(stateDirectory),
+    ...(await planStopConnectors(stateDirectory)),
+    ...(found ? await planRemoveFirewall(getFirewallTable(configured, found), stateDirectory) : []),
+    ...(found ? await getSoftware(found.server).restore(host, found, leaving) : []),
     ...unitFiles(host),
     ...(isPurged ? [...deleteState(stateDirectory), ...deleteFile(passwordsFile(host))] : deleteKeys(stateDirectory)),
     ...[
@@ -73,24 +73,24 @@ export async function planRemoval(host: Host, { isPurged = false, isForced = fal
     ...stateTasks(stateDirectory, isPurged),
   ];
   const finish = async (): Promise<void> => (isPurged ? removeIfEmpty(host.configuration) : undefined);
-  return { found: sentences(configured, found), changes, tasks, finish };
+  return { found: describeRemoval(configured, found), changes, tasks, finish };
 }
 
-async function findServer(host: Host, configured: ConfigValues): Promise<FoundServer | null> {
+async function findConfiguredServer(host: Host, configured: ConfigValues): Promise<FoundServer | null> {
   const dataDirectory = configured.tables["server"]?.["data_directory"];
   if (dataDirectory === undefined) return null;
-  const at = { directory: String(dataDirectory), engine: engineIn(configured) };
+  const at = { directory: String(dataDirectory), engine: getConfiguredEngine(configured) };
   const server = serverAt(host, await findServers(host), at);
   if (server === null) return null;
-  const starter = ownStarter(host, server.starter);
-  return { server: { ...server, starter }, facts: await softwareOf(server).facts(host, server) };
+  const starter = originalStarter(host, server.starter);
+  return { server: { ...server, starter }, facts: await getSoftware(server).facts(host, server) };
 }
 
 /**
  * Throws on a primary, except under the policy MAINTENANCE. Without its agent, another member takes over within seconds
  * and the guardian kills this server.
  */
-function mustNotReign({ top }: ConfigValues, state: MemberDurable | null, found: FoundServer | null): void {
+function assertNotActivePrimary({ top }: ConfigValues, state: MemberDurable | null, found: FoundServer | null): void {
   if (!state?.founded || found?.facts.role !== "primary" || state.policy === "maintenance") return;
   throw new SetupError([
     `${top["host"]} is the primary of ${top["dataservice"]}: without its agent another member would take over, and this server would be ended`,
@@ -99,7 +99,7 @@ function mustNotReign({ top }: ConfigValues, state: MemberDurable | null, found:
   ]);
 }
 
-function tableOf({ top }: ConfigValues, { facts }: FoundServer): string {
+function getFirewallTable({ top }: ConfigValues, { facts }: FoundServer): string {
   return firewallTable({ dataservice: String(top["dataservice"]), host: String(top["host"]), port: facts.port });
 }
 
@@ -112,13 +112,13 @@ async function stopUnits(host: Host, names: string[]): Promise<Change[]> {
     if (readIfExistsForSetup(join(host.units, unit)) === null) continue;
     // Stopping this unit would stop the server.
     const mayStop = unit !== units.SHUTDOWN_UNIT;
-    const isActive = mayStop && (await unitIs(host, "is-active", unit)) === "active";
-    if (!isActive && (await unitIs(host, "is-enabled", unit)) !== "enabled") continue;
-    const words = mayStop ? ["disable", "--now", unit] : ["disable", unit];
+    const isActive = mayStop && (await queryUnitState(host, "is-active", unit)) === "active";
+    if (!isActive && (await queryUnitState(host, "is-enabled", unit)) !== "enabled") continue;
+    const args = mayStop ? ["disable", "--now", unit] : ["disable", unit];
     changes.push({
       what: `${mayStop ? "stop and disable" : "disable"} ${unit}`,
       details: [],
-      apply: async () => void (await systemctl(host, ...words)),
+      apply: async () => void (await systemctl(host, ...args)),
     });
   }
   return changes;
@@ -131,38 +131,39 @@ function unitFiles(host: Host): Change[] {
   return [...changes, { what: "reload systemd's units", details: [], apply }];
 }
 
-function sentences({ top, tables }: ConfigValues, found: FoundServer | null): string[] {
-  const whose = `This host is ${top["host"]} of ${top["dataservice"]}.`;
-  const ending = [
+function describeRemoval({ top, tables }: ConfigValues, found: FoundServer | null): string[] {
+  const identity = `This host is ${top["host"]} of ${top["dataservice"]}.`;
+  const effects = [
     ...(tables["connector"]
       ? ["Its connector ends, with all sessions: point its applications at the primary first."]
       : []),
     ...(tables["server"]?.["backup_tool"] ? ["It makes no more backups. Those that exist stay."] : []),
   ];
-  if (isWatching({ top, tables })) return [whose, "Its agent has only watched: the server is not touched.", ...ending];
-  if (found === null) return [whose, ...ending];
+  if (isWatching({ top, tables }))
+    return [identity, "Its agent has only watched: the server is not touched.", ...effects];
+  if (found === null) return [identity, ...effects];
   const { server, facts } = found;
   const state =
     facts.role === "down"
       ? "is down, and stays so"
       : `is a ${facts.role}. It continues, and its sessions are not affected`;
-  return [whose, `Its ${softwareOf(server).title} ${server.name} ${state}.`, ...ending];
+  return [identity, `Its ${getSoftware(server).title} ${server.name} ${state}.`, ...effects];
 }
 
 function tasksAfter(
   state: MemberDurable | null,
   found: FoundServer | null,
-  leaving: Leaving & { hasManager: boolean },
+  leaving: RemovalContext & { hasManager: boolean },
 ): Task[] {
-  const software = found && softwareOf(found.server);
-  const all = (found && software?.tasksAfter(found, leaving.isFounded, leaving.isLast)) ?? [];
+  const software = found && getSoftware(found.server);
+  const all = (found && software?.tasksAfter(found, leaving.isBootstrapped, leaving.isLast)) ?? [];
   // Advice applies only to a server that no other manager takes back.
   const tasks = all.filter(({ isAdvice }) => !(leaving.hasManager && isAdvice === true));
   if (
     found &&
     !leaving.hasManager &&
     found.server.mainProcess !== null &&
-    unitOf(found.server.mainProcess) === units.AGENT_UNIT
+    readSystemdUnit(found.server.mainProcess) === units.AGENT_UNIT
   ) {
     const { starter, mainProcess } = found.server;
     const why =
@@ -181,18 +182,18 @@ function tasksAfter(
       why: "The server is read-only, and follows no primary: make it a replica by hand, or stop it",
       lines: [],
     });
-  if (state?.founded && found && !leaving.isLast) tasks.push(membership(state, found.facts.role === "primary"));
+  if (state?.founded && found && !leaving.isLast) tasks.push(membershipTask(state, found.facts.role === "primary"));
   return tasks;
 }
 
 function stateTasks(stateDirectory: string, isPurged: boolean): Task[] {
-  const kept = isPurged ? keptIn(stateDirectory) : ["the agent's state, its logs, and what rebuilds have saved"];
+  const kept = isPurged ? listKeptFiles(stateDirectory) : ["the agent's state, its logs, and what rebuilds have saved"];
   if (!existsSync(stateDirectory) || kept.length === 0) return [];
   const why = `${stateDirectory} stays: ${kept.join(", ")}. When nobody needs them`;
   return [{ why, lines: [`rm -r ${stateDirectory}`] }];
 }
 
-function membership({ dataservice, host }: MemberDurable, isPrimary: boolean): Task {
+function membershipTask({ dataservice, host }: MemberDurable, isPrimary: boolean): Task {
   const why = `${dataservice} still counts ${host} among its members`;
   if (!isPrimary) return { why: `If ${why}, and it is not to come back`, lines: [`rex member remove ${host}`] };
   return {

@@ -9,13 +9,13 @@ import type { ConfigValues } from "./config-text.ts";
 import { agentFile, type Host } from "./host.ts";
 import { SANDBOX } from "./sandbox.ts";
 import { quoted } from "./unit-syntax.ts";
-import { type Change, SetupError, on } from "../../os/file-changes.ts";
+import { type Change, SetupError, hostPath } from "../../os/file-changes.ts";
 import type { Task } from "./tasks.ts";
 import { CONNECTOR_ACCOUNT as ACCOUNT } from "../../os/account.ts";
 
-const FIRST_OPEN_PORT = 1_024;
+const FIRST_UNPRIVILEGED_PORT = 1_024;
 /** systemd creates a unit's StateDirectory below this directory. */
-const STATES = "/var/lib/";
+const STATE_ROOT = "/var/lib/";
 
 export interface RouterAccount {
   /** The lines for the unit's `[Service]` section, or null if the agent must keep running as root. */
@@ -43,20 +43,20 @@ export async function routerAccount(host: Host, values: ConfigValues): Promise<R
   const foreign = [host.node, host.rex, ...directory, ...all.filter((path) => !isOwn(path))];
   const hidden = foreign.filter((path) => !isReadable(path, ids));
   const state = String(top["state_directory"]);
-  const obstacles = [
+  const blockers = [
     ...hidden.map((path) => `let the account ${ACCOUNT} read ${path}`),
-    ...(state.startsWith(on(host, STATES)) ? [] : [`move state_directory below ${STATES}`]),
+    ...(state.startsWith(hostPath(host, STATE_ROOT)) ? [] : [`move state_directory below ${STATE_ROOT}`]),
   ];
-  if (obstacles.length > 0) {
-    const why = `This router's agent runs as root. To change that, ${obstacles.join(", ")}, and run this command again`;
+  if (blockers.length > 0) {
+    const why = `This router's agent runs as root. To change that, ${blockers.join(", ")}, and run this command again`;
     return { lines: null, changes, tasks: [{ why, lines: [], isAdvice: true }] };
   }
   const ports = Object.values(tables).flatMap((table) => [table?.["port"], table?.["read_only_port"]].map(Number));
-  const rights = ports.some((port) => port > 0 && port < FIRST_OPEN_PORT) ? "CAP_NET_BIND_SERVICE" : "";
+  const capabilities = ports.some((port) => port > 0 && port < FIRST_UNPRIVILEGED_PORT) ? "CAP_NET_BIND_SERVICE" : "";
   const lines = [
     `User=${ACCOUNT}`,
     `ExecStartPre=-+/bin/chown --no-dereference ${ACCOUNT} ${own.map(quoted).join(" ")}`,
-    `StateDirectory=${quoted(state.slice(on(host, STATES).length))}`,
+    `StateDirectory=${quoted(state.slice(hostPath(host, STATE_ROOT).length))}`,
     "StateDirectoryMode=0700",
     `Environment=${quoted(`XDG_CACHE_HOME=${state}/compile-cache`)}`,
     "LimitNICE=-10",
@@ -66,15 +66,15 @@ export async function routerAccount(host: Host, values: ConfigValues): Promise<R
     "RemoveIPC=yes",
     "RestrictSUIDSGID=yes",
     ...SANDBOX,
-    `CapabilityBoundingSet=${rights}`,
-    `AmbientCapabilities=${rights}`,
+    `CapabilityBoundingSet=${capabilities}`,
+    `AmbientCapabilities=${capabilities}`,
   ];
   return { lines, changes, tasks: [] };
 }
 
 function createAccount(host: Host): Change {
   const apply = async (): Promise<void> => {
-    const words = [
+    const args = [
       "--system",
       "--user-group",
       "--no-create-home",
@@ -83,7 +83,7 @@ function createAccount(host: Host): Change {
       "--shell",
       "/usr/sbin/nologin",
     ];
-    const { status, stderr } = await host.run("useradd", [...words, ACCOUNT]);
+    const { status, stderr } = await host.run("useradd", [...args, ACCOUNT]);
     if (status !== 0)
       throw new SetupError([`useradd: ${stderr.trim()}: create the system account ${ACCOUNT} yourself`]);
   };
@@ -95,15 +95,15 @@ function createAccount(host: Host): Change {
  * because the unit has a private /tmp.
  */
 function isReadable(path: string, ids: { uid: number; gid: number } | null): boolean {
-  const may = (each: string, right: number): boolean => {
+  const hasPermission = (each: string, permission: number): boolean => {
     const { mode, uid, gid } = statSync(each);
-    return ((uid === ids?.uid ? mode >> 6 : gid === ids?.gid ? mode >> 3 : mode) & right) !== 0;
+    return ((uid === ids?.uid ? mode >> 6 : gid === ids?.gid ? mode >> 3 : mode) & permission) !== 0;
   };
   const mayEnter = (directory: string): boolean =>
     directory === "/" ||
-    (!["/tmp", "/var/tmp"].includes(directory) && may(directory, 1) && mayEnter(dirname(directory)));
+    (!["/tmp", "/var/tmp"].includes(directory) && hasPermission(directory, 1) && mayEnter(dirname(directory)));
   try {
-    return may(path, 4) && mayEnter(dirname(path)) && mayEnter(dirname(realpathSync(path)));
+    return hasPermission(path, 4) && mayEnter(dirname(path)) && mayEnter(dirname(realpathSync(path)));
   } catch {
     return false;
   }

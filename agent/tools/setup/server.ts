@@ -3,13 +3,13 @@
  * options.
  */
 import type { Endpoint } from "#shared/domain/messages.ts";
-import type { Legacy } from "#shared/domain/successor.ts";
+import type { InheritedConfig } from "#shared/domain/successor.ts";
 import type { HostView } from "#shared/protocol/hosts.ts";
 import type { AgentConfig } from "../../config/config.ts";
 import type { EngineName } from "#shared/domain/position.ts";
-import type { Adopting, Adoption } from "./adoption.ts";
-import type { Before, Starter } from "./before.ts";
-import type { Table } from "./config-text.ts";
+import type { AdoptionInput, Adoption } from "./adoption.ts";
+import type { OriginalState, Starter } from "./before.ts";
+import type { ConfigTable } from "./config-text.ts";
 import type { Host } from "./host.ts";
 import type { Change } from "../../os/file-changes.ts";
 import type { Task } from "./tasks.ts";
@@ -43,7 +43,7 @@ export interface ServerFacts {
   /** The server from which this replica streams. */
   upstream: { host: string; port: number } | null;
   /** The replication streams of its replicas. */
-  replicas: Stream[];
+  replicas: ReplicationStream[];
   /** The account with which replicas log in to their primary, and how that was inferred. Null if it is unknown. */
   replicationUser: { name: string; from: string } | null;
   /** The file with that account's password; null if none is found. */
@@ -58,7 +58,7 @@ export interface ServerFacts {
   /** Why the server cannot be taken over as it is, with the commands or options that fix it. */
   unfit: Task[];
   /** Why a running server could not be queried. Null if the query succeeded, or the server is down. */
-  trouble: string | null;
+  queryError: string | null;
   /** Whether that error is a timeout. */
   hasTimedOut?: boolean;
 }
@@ -71,7 +71,7 @@ export interface Account {
   home: string | null;
 }
 
-export interface Stream {
+export interface ReplicationStream {
   role: string;
   /** Null if the replica is connected over a Unix socket. */
   address: string | null;
@@ -105,23 +105,23 @@ export interface Software {
   at: (host: Host, dataDirectory: string) => LocalServer | null;
   facts: (host: Host, server: LocalServer) => Promise<ServerFacts>;
   /** Returns the keys of `[server]` that only this engine needs, or for which it has its own value. */
-  values: (found: FoundServer) => Table;
+  values: (found: FoundServer) => ConfigTable;
   /**
    * Throws a SetupError that lists what the operator must change first. `checks` are the results of the agent's own
    * checks.
    */
-  mustBeFit: (host: Host, found: FoundServer, checks: readonly EngineCheck[]) => void;
+  assertManageable: (host: Host, found: FoundServer, checks: readonly EngineCheck[]) => void;
   /**
    * Throws a SetupError if another manager controls the server. It is called only before changes are applied, so that
    * the plan can still be shown.
    */
-  mustBeAlone?: (found: FoundServer, checks: readonly EngineCheck[]) => void;
+  assertNoOtherManager?: (found: FoundServer, checks: readonly EngineCheck[]) => void;
   /**
    * Lists what is still missing before every host can be a replica of every other. `table` is the `[server]` section.
    */
-  tasks: (found: FoundServer, table: Table, checks: readonly EngineCheck[]) => Task[];
+  tasks: (found: FoundServer, table: ConfigTable, checks: readonly EngineCheck[]) => Task[];
   /** Returns the original values of the settings that Interrex changes, or null if it has changed them already. */
-  settingsBefore: (host: Host, dataDirectory: string) => Before["settings"] | null;
+  settingsBefore: (host: Host, dataDirectory: string) => OriginalState["settings"] | null;
   /** Plans what the dataservice needs inside the server before it can be bootstrapped. */
   prepare: (found: FoundServer, checks: readonly EngineCheck[]) => Change[];
   /** Returns the command with which the operator starts the server in MAINTENANCE. */
@@ -129,7 +129,7 @@ export interface Software {
   /** Makes the server start read-only whoever starts it, if the agent does not already ensure that. */
   startReadOnly: (host: Host, found: FoundServer) => Change[];
   /** Plans to remove all of Interrex's settings and objects from the server. */
-  giveBack: (host: Host, found: FoundServer, from: Leaving) => Promise<Change[]>;
+  restore: (host: Host, found: FoundServer, from: RemovalContext) => Promise<Change[]>;
   /** Plans to create a server if the software is installed without one. Returns null if that is not possible. */
   create: (host: Host) => Change | null;
   /** Whether the server holds no user data and has no client sessions. */
@@ -147,7 +147,7 @@ export interface Software {
   /** Plans the settings, access rules and replication account with which any member can replicate from any other. */
   arrange: (host: Host, found: FoundServer, wanted: Arrangement) => Promise<Arranged>;
   /** Plans how this host, which is about to become a copy of the primary, adopts the primary's configuration. */
-  adopt: (host: Host, found: FoundServer, adopting: Adopting) => Promise<Adoption>;
+  adopt: (host: Host, found: FoundServer, input: AdoptionInput) => Promise<Adoption>;
   /**
    * Returns the password with which replicas log in to `server`. It is derived from the coordinator's password `given`,
    * or else read from this host's password file.
@@ -159,18 +159,18 @@ export interface Software {
    * Restricts the Unix socket to administrators, as the lease firewall requires, if that locks nobody out or if
    * `isWanted` is set.
    */
-  closeSocket: (host: Host, found: FoundServer, isWanted: boolean) => Promise<Change[]>;
+  restrictSocket: (host: Host, found: FoundServer, isWanted: boolean) => Promise<Change[]>;
   /** Makes the primary retain its log for a copy. Returns a function that releases the log. */
   holdLog: (config: AgentConfig, primary: Endpoint) => Promise<() => Promise<void>>;
   /** Lists what the operator must do after the removal. */
-  tasksAfter: (found: FoundServer, isFounded: boolean, isLast: boolean) => Task[];
+  tasksAfter: (found: FoundServer, isBootstrapped: boolean, isLast: boolean) => Task[];
 }
 
-export interface Leaving {
+export interface RemovalContext {
   member: string;
-  before: Before | null;
+  before: OriginalState | null;
   /** Whether the dataservice was bootstrapped. Before that, the agent changes nothing in the server. */
-  isFounded: boolean;
+  isBootstrapped: boolean;
   /** Whether this is the last member with an agent. */
   isLast: boolean;
 }
@@ -199,7 +199,7 @@ export interface Arranged {
   /** The checks for `assertNoOtherManager`, because the agent's own checks cannot run yet. */
   checks?: EngineCheck[];
   /** The options that then go into the agent's configuration. */
-  words: Pick<SetupOptions, "rebuild" | "replicationUser" | "passwordFile">;
+  options: Pick<SetupOptions, "rebuild" | "replicationUser" | "passwordFile">;
 }
 
 /** The options of `rex agent setup`: those from the command line, and some that setup derives itself. */
@@ -220,7 +220,7 @@ export interface SetupOptions {
   /** The settings that a joining host does not adopt from the primary, or `all`. */
   ownSettings?: string[] | undefined;
   /** The settings of the host that this one replaces. */
-  legacy?: Legacy | undefined;
+  legacy?: InheritedConfig | undefined;
   streamTag?: string | undefined;
   /** Restart the agent even though none of its files has changed. */
   isAgentOutdated?: boolean;
@@ -252,5 +252,5 @@ export interface SetupOptions {
   /** The shared directory for backups, which all members mount. */
   backups?: string | undefined;
   /** Further keys of `[server]`, which override those of the file. */
-  serverKeys?: Table | undefined;
+  serverKeys?: ConfigTable | undefined;
 }

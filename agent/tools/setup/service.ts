@@ -7,19 +7,19 @@ import { Deadline } from "../../os/deadline.ts";
 import { DiskProgress } from "../../os/disks.ts";
 import { serverProcesses, signal } from "../../os/processes.ts";
 import { OrderFiles } from "../../member/service/order.ts";
-import { engineIn, readConfigured } from "./config-files.ts";
+import { getConfiguredEngine, readConfigured } from "./config-files.ts";
 import { agentPid } from "./guards.ts";
 import { agentFile, type Host } from "./host.ts";
 import type { Software } from "./server.ts";
-import { softwareOf } from "./software.ts";
+import { getSoftware } from "./software.ts";
 import { pause, until } from "../../os/wait.ts";
 import { SetupError } from "../../os/file-changes.ts";
 
 export type ServiceVerb = HostOrder | "reload";
 
-const LOOK_EVERY_MS = 20;
-const TELL_EVERY_MS = 10_000;
-const PATIENCE_MS = {
+const POLL_INTERVAL_MS = 20;
+const PROGRESS_INTERVAL_MS = 10_000;
+const TIMEOUTS_MS = {
   switch: 90_000,
   process: 30_000,
   launch: 10_000,
@@ -28,7 +28,7 @@ const PATIENCE_MS = {
   report: 1_000,
 };
 
-interface Service {
+interface ServiceContext {
   host: Host;
   member: string;
   software: Software;
@@ -40,15 +40,15 @@ interface Service {
 }
 
 /** Throws a SetupError that says which command to run instead. `switchMs` is how long a stop waits for a switch. */
-export async function serve(host: Host, verb: ServiceVerb, switchMs = PATIENCE_MS.switch): Promise<void> {
+export async function runServiceCommand(host: Host, verb: ServiceVerb, switchMs = TIMEOUTS_MS.switch): Promise<void> {
   const configured = readConfigured(host);
-  const [engine, directory] = [engineIn(configured), configured?.tables["server"]?.["data_directory"]];
+  const [engine, directory] = [getConfiguredEngine(configured), configured?.tables["server"]?.["data_directory"]];
   if (!configured || !engine) throw new SetupError([`${agentFile(host)} names no database server`]);
   const [stateDirectory, dataDirectory] = [String(configured.top["state_directory"]), String(directory)];
   await { start, stop, reload }[verb]({
     host,
     member: String(configured.top["host"]),
-    software: softwareOf({ engine }),
+    software: getSoftware({ engine }),
     dataDirectory,
     files: new OrderFiles(stateDirectory),
     hasAgent: () => agentPid(stateDirectory) !== null,
@@ -60,20 +60,25 @@ export async function serve(host: Host, verb: ServiceVerb, switchMs = PATIENCE_M
 /**
  * Asks the agent for a switch first, but stops the server whatever the agent or the coordinator does. Spec: SERVICE-1
  */
-async function stop(service: Service): Promise<void> {
+async function stop(service: ServiceContext): Promise<void> {
   const { host, files, software, dataDirectory, hasAgent, hasProcess } = service;
   try {
     files.give("stop");
     if (hasAgent()) {
-      const isFree = () => files.isAnswered("stop");
-      await awaitAloud(host, "the coordinator, which switches away from a primary first", service.switchMs, isFree);
+      const mayStop = () => files.isAnswered("stop");
+      await waitWithProgress(
+        host,
+        "the coordinator, which switches away from a primary first",
+        service.switchMs,
+        mayStop,
+      );
     }
   } catch (error) {
-    host.complain(`the agent cannot be told (${String(error)}): stopping without a switch\n`);
+    host.writeError(`the agent cannot be told (${String(error)}): stopping without a switch\n`);
   }
   if (!hasProcess()) return;
   let signalled: number | null = null;
-  const hasEnded = await awaitAloud(host, `the end of ${software.title}`, PATIENCE_MS.stop, () => {
+  const hasEnded = await waitWithProgress(host, `the end of ${software.title}`, TIMEOUTS_MS.stop, () => {
     const main = software.mainProcess(dataDirectory);
     if (main !== null && main !== signalled) signal(main, `SIG${software.stopSignal}`);
     signalled = main;
@@ -81,11 +86,11 @@ async function stop(service: Service): Promise<void> {
   });
   if (!hasEnded) throw new SetupError([`${software.title} does not end: its error log may say why`]);
   // In a shutdown the agent is stopped next. Give it time to report the server's clean stop first.
-  await pause(PATIENCE_MS.report);
+  await pause(TIMEOUTS_MS.report);
 }
 
 /** Has the agent start the server, and waits until it answers. Spec: SERVICE-3 */
-async function start({ host, member, files, software, dataDirectory, hasProcess }: Service): Promise<void> {
+async function start({ host, member, files, software, dataDirectory, hasProcess }: ServiceContext): Promise<void> {
   const { stdout } = await host.run("systemctl", ["is-system-running"]);
   const isBoot = ["initializing", "starting"].includes(stdout.trim());
   const isStarted = () => files.isAnswered("start");
@@ -94,20 +99,20 @@ async function start({ host, member, files, software, dataDirectory, hasProcess 
   if (isBoot && !files.wasStopped) return files.withdraw();
   files.give("start");
   try {
-    const hasBegun = await awaitAloud(
+    const hasBegun = await waitWithProgress(
       host,
       `the agent to start ${software.title}`,
-      PATIENCE_MS.process,
+      TIMEOUTS_MS.process,
       () => isStarted() || hasProcess(),
     );
     // The first process may be `postgres -C`, with which the agent reads a setting before it starts the server.
-    const launch = new Deadline(hasBegun ? PATIENCE_MS.launch : 0);
-    const isOver = () => isStarted() || (launch.isOver && !hasProcess());
+    const launch = new Deadline(hasBegun ? TIMEOUTS_MS.launch : 0);
+    const isOver = () => isStarted() || (launch.isExpired && !hasProcess());
     const recovery = new DiskProgress(() => serverProcesses(dataDirectory));
-    const patience = new Deadline(isBoot ? PATIENCE_MS.process : PATIENCE_MS.recovery);
-    await awaitAloud(host, `${software.title} to answer`, Infinity, () => {
-      if (!isBoot && recovery.hasAdvanced()) patience.beginAgain();
-      return isOver() || patience.isOver;
+    const deadline = new Deadline(isBoot ? TIMEOUTS_MS.process : TIMEOUTS_MS.recovery);
+    await waitWithProgress(host, `${software.title} to answer`, Infinity, () => {
+      if (!isBoot && recovery.hasAdvanced()) deadline.restart();
+      return isOver() || deadline.isExpired;
     });
     // At boot this succeeds even if the server has not started, because a failed unit would not hand the primary over
     // when it is stopped.
@@ -121,20 +126,25 @@ async function start({ host, member, files, software, dataDirectory, hasProcess 
   ]);
 }
 
-function reload({ software, dataDirectory }: Service): void {
+function reload({ software, dataDirectory }: ServiceContext): void {
   const main = software.mainProcess(dataDirectory);
   if (main === null) throw new SetupError([`${software.title} is down: it reads its files at its next start`]);
   signal(main, "SIGHUP");
 }
 
 /** Waits until `isDone`, and prints what it is waiting for. Returns undefined on a timeout. */
-async function awaitAloud(host: Host, what: string, ms: number, isSo: () => boolean): Promise<true | undefined> {
+async function waitWithProgress(
+  host: Host,
+  what: string,
+  timeoutMs: number,
+  isDone: () => boolean,
+): Promise<true | undefined> {
   let next = new Deadline(1_000);
-  return until<true>({ everyMs: LOOK_EVERY_MS, deadline: new Deadline(ms) }, () => {
-    if (isSo()) return true;
-    if (!next.isOver) return false;
+  return until<true>({ everyMs: POLL_INTERVAL_MS, deadline: new Deadline(timeoutMs) }, () => {
+    if (isDone()) return true;
+    if (!next.isExpired) return false;
     host.write(`waiting for ${what}\n`);
-    next = new Deadline(TELL_EVERY_MS);
+    next = new Deadline(PROGRESS_INTERVAL_MS);
     return false;
   });
 }

@@ -3,12 +3,12 @@ import { statSync } from "node:fs";
 import { join } from "node:path";
 import { backupTimerChanges } from "./backup-timer.ts";
 import { agentPid, startedMs } from "./guards.ts";
-import { systemctl, unitIs } from "./changes.ts";
+import { systemctl, queryUnitState } from "./changes.ts";
 import type { ConfigValues } from "./config-text.ts";
 import { agentFile, tokenFile, type Host } from "./host.ts";
 import { keepLease, leaseLeftMs } from "./keep-lease.ts";
 import type { FoundServer } from "./server.ts";
-import { signal, unitOf } from "../../os/processes.ts";
+import { signal, readSystemdUnit } from "../../os/processes.ts";
 import { runsReplacedCode } from "../../os/replaced-code.ts";
 import { socketAddresses, socketChanges } from "./socket-unit.ts";
 import * as units from "./units.ts";
@@ -18,17 +18,17 @@ import { hasLoaded, IN_EFFECT_TIMEOUT_MS, isInEffect } from "../../member/state/
 import { routerAccount } from "./router-account.ts";
 import { SetupError, writeFile, type Change } from "../../os/file-changes.ts";
 import type { Task } from "./tasks.ts";
-import { runningConnectors } from "../../process/connector-sockets.ts";
+import { listRunningConnectors } from "../../process/connector-sockets.ts";
 
-export interface Services {
+export interface ChangesAndTasks {
   changes: Change[];
   tasks: Task[];
 }
 
-export async function services(
+export async function planServices(
   host: Host,
   { values, found, isChanged }: { values: ConfigValues; found: FoundServer | null; isChanged: boolean },
-): Promise<Services> {
+): Promise<ChangesAndTasks> {
   if (host.container) return { changes: await restartInContainer(host, values, isChanged), tasks: [] };
   const account = await routerAccount(host, values);
   const watchesOnly = values.tables["server"]?.["watch_only"] === true;
@@ -44,19 +44,22 @@ export async function services(
   files.push(...socket);
   const hasBackups = values.tables["server"]?.["backup_tool"] !== undefined;
   files.push(...backupTimerChanges(host, hasBackups ? facts.stateDirectory : null));
-  const isOutdated = isChanged || (host.hasSystemd && files.length > 0) || isOlder(host, facts.stateDirectory);
-  await mustBeOwn(host, facts.stateDirectory);
+  const isOutdated = isChanged || (host.hasSystemd && files.length > 0) || isAgentStale(host, facts.stateDirectory);
+  await assertNoForeignAgent(host, facts.stateDirectory);
   const agent = {
     stateDirectory: facts.stateDirectory,
     isChanged: isOutdated,
     endsConnector,
     effect: await effectOfRestart(values, endsConnector),
   };
-  if (!host.hasSystemd) return { changes: files, tasks: byHand(host, agent) };
-  return { changes: [...account.changes, ...files, ...(await enabled(host, texts, agent))], tasks: account.tasks };
+  if (!host.hasSystemd) return { changes: files, tasks: manualStartTasks(host, agent) };
+  return {
+    changes: [...account.changes, ...files, ...(await planEnableUnits(host, texts, agent))],
+    tasks: account.tasks,
+  };
 }
 
-interface Agent {
+interface AgentRestart {
   stateDirectory: string;
   isChanged: boolean;
   /** The connector must be stopped, because systemd cannot bind a port that the connector holds. */
@@ -68,7 +71,7 @@ interface Agent {
 async function effectOfRestart({ top, tables }: ConfigValues, endsConnector = false): Promise<string> {
   // Before 0.5.0 the connector ran inside the agent. If there is no separate connector process, a restart cuts its
   // sessions.
-  const isRunning = (await runningConnectors(String(top["state_directory"]))).length > 0;
+  const isRunning = (await listRunningConnectors(String(top["state_directory"]))).length > 0;
   const isCut = tables["connector"] === undefined ? isRunning : endsConnector || !isRunning;
   const sessions = `sessions through this host's connector ${isCut ? "are cut" : "continue"}`;
   if (tables["server"] === undefined) return sessions;
@@ -81,7 +84,7 @@ const POLL_EVERY_MS = 50;
 const SAME_MOMENT_MS = 1_000;
 
 /** Whether the agent was started before its files or libraries were changed, by an operator, an upgrade or an interrupted setup. */
-function isOlder(host: Host, stateDirectory: string): boolean {
+function isAgentStale(host: Host, stateDirectory: string): boolean {
   const pid = agentPid(stateDirectory);
   if (pid === null) return false;
   const isLoaded = hasLoaded(stateDirectory, pid, agentFile(host));
@@ -97,10 +100,10 @@ function isOlder(host: Host, stateDirectory: string): boolean {
  * Throws if an agent already runs outside Interrex's unit. The unit would start a second agent, which would wait for
  * the first to exit.
  */
-async function mustBeOwn(host: Host, stateDirectory: string): Promise<void> {
+async function assertNoForeignAgent(host: Host, stateDirectory: string): Promise<void> {
   const pid = host.hasSystemd ? agentPid(stateDirectory) : null;
-  if (pid === null || (await unitIs(host, "is-active", units.AGENT_UNIT)) === "active") return;
-  const unit = unitOf(pid);
+  if (pid === null || (await queryUnitState(host, "is-active", units.AGENT_UNIT)) === "active") return;
+  const unit = readSystemdUnit(pid);
   if (unit === units.AGENT_UNIT) return;
   if (unit === null)
     throw new SetupError([`an agent was started by hand: end it first (kill ${pid}), the server continues`]);
@@ -115,20 +118,20 @@ async function mustBeOwn(host: Host, stateDirectory: string): Promise<void> {
 async function restartInContainer(host: Host, values: ConfigValues, isChanged: boolean): Promise<Change[]> {
   const stateDirectory = String(values.top["state_directory"]);
   const pid = agentPid(stateDirectory);
-  if (pid === null || !(isChanged || isOlder(host, stateDirectory))) return [];
+  if (pid === null || !(isChanged || isAgentStale(host, stateDirectory))) return [];
   const apply = async (): Promise<void> => {
     await keepLease(host, stateDirectory);
     signal(pid, "SIGTERM");
-    const patience = { everyMs: POLL_EVERY_MS, deadline: new Deadline(host.patienceMs) };
-    if (!(await until(patience, () => ![null, pid].includes(agentPid(stateDirectory)))))
+    const pollOptions = { everyMs: POLL_EVERY_MS, deadline: new Deadline(host.startTimeoutMs) };
+    if (!(await until(pollOptions, () => ![null, pid].includes(agentPid(stateDirectory)))))
       throw new SetupError(["the agent does not come up: the container's log says why"]);
-    await untilInEffect(host, stateDirectory);
+    await waitUntilConfigInEffect(host, stateDirectory);
   };
   return [{ what: `restart the agent: ${await effectOfRestart(values)}`, details: [], apply }];
 }
 
 /** Without systemd, the operator's own service manager must start the agent. */
-function byHand(host: Host, { stateDirectory, isChanged, effect }: Agent): Task[] {
+function manualStartTasks(host: Host, { stateDirectory, isChanged, effect }: AgentRestart): Task[] {
   const pid = agentPid(stateDirectory);
   if (pid === null) {
     const why = "No systemd runs here. Have this started with the host, and started again whenever it ends";
@@ -141,15 +144,15 @@ function byHand(host: Host, { stateDirectory, isChanged, effect }: Agent): Task[
 }
 
 /** The agent's unit is enabled before it is started, and started before the agent takes over the server's start. */
-async function enabled(
+async function planEnableUnits(
   host: Host,
   texts: { name: string }[],
-  { stateDirectory, isChanged, endsConnector, effect }: Agent,
+  { stateDirectory, isChanged, endsConnector, effect }: AgentRestart,
 ): Promise<Change[]> {
   const changes: Change[] = [];
   for (const { name } of texts) {
-    const isEnabled = (await unitIs(host, "is-enabled", name)) === "enabled";
-    const isActive = (await unitIs(host, "is-active", name)) === "active";
+    const isEnabled = (await queryUnitState(host, "is-enabled", name)) === "enabled";
+    const isActive = (await queryUnitState(host, "is-active", name)) === "active";
     const mustRestart = isActive && isChanged && name === units.AGENT_UNIT;
     if (isEnabled && isActive && !mustRestart) continue;
     changes.push({
@@ -161,7 +164,7 @@ async function enabled(
         if (mustRestart) await keepLease(host, stateDirectory);
         if (mustRestart && endsConnector) await systemctl(host, "stop", name);
         await systemctl(host, mustRestart ? "restart" : "start", name);
-        if (name === units.AGENT_UNIT) await untilUp(host, stateDirectory);
+        if (name === units.AGENT_UNIT) await waitUntilAgentRuns(host, stateDirectory);
       },
     });
   }
@@ -171,20 +174,20 @@ async function enabled(
 /**
  * Waits until the agent runs, because systemd reports a service as started before the agent has read its configuration.
  */
-async function untilUp(host: Host, stateDirectory: string): Promise<void> {
-  const patience = { everyMs: POLL_EVERY_MS, deadline: new Deadline(host.patienceMs) };
-  if (host.patienceMs > 0 && !(await until(patience, () => agentPid(stateDirectory) !== null))) {
+async function waitUntilAgentRuns(host: Host, stateDirectory: string): Promise<void> {
+  const pollOptions = { everyMs: POLL_EVERY_MS, deadline: new Deadline(host.startTimeoutMs) };
+  if (host.startTimeoutMs > 0 && !(await until(pollOptions, () => agentPid(stateDirectory) !== null))) {
     throw new SetupError([`the agent does not come up: journalctl --unit ${units.AGENT_UNIT} says why`]);
   }
-  await untilInEffect(host, stateDirectory);
+  await waitUntilConfigInEffect(host, stateDirectory);
 }
 
 /**
  * Waits until the agent has recorded that its new configuration is in effect. Until then the old connector serves new
  * clients. A timeout is not an error, because the disk may be too full for the record.
  */
-async function untilInEffect({ patienceMs }: Host, stateDirectory: string): Promise<void> {
-  const deadline = new Deadline(Math.min(patienceMs, IN_EFFECT_TIMEOUT_MS));
+async function waitUntilConfigInEffect({ startTimeoutMs }: Host, stateDirectory: string): Promise<void> {
+  const deadline = new Deadline(Math.min(startTimeoutMs, IN_EFFECT_TIMEOUT_MS));
   await until({ everyMs: POLL_EVERY_MS, deadline }, () => isInEffect(stateDirectory, agentPid(stateDirectory)));
 }
 

@@ -1,7 +1,7 @@
 /** Writes or deletes the unit that keeps the connector's ports open while no connector runs. */
 import { isIPv6 } from "node:net";
 import { join } from "node:path";
-import { systemctl, unitIs } from "./changes.ts";
+import { systemctl, queryUnitState } from "./changes.ts";
 import type { ConfigValues } from "./config-text.ts";
 import type { Host } from "./host.ts";
 import { SOCKET_UNIT, socketUnit } from "./units.ts";
@@ -24,7 +24,7 @@ export async function socketChanges(host: Host, addresses: string[]): Promise<Ch
     addresses.length === 0
       ? deleteFile(path)
       : writeFile({ path, content: socketUnit(addresses), mode: 0o644 }, `write ${path}`);
-  if (files.length === 0 || !host.hasSystemd || (await unitIs(host, "is-active", SOCKET_UNIT)) !== "active")
+  if (files.length === 0 || !host.hasSystemd || (await queryUnitState(host, "is-active", SOCKET_UNIT)) !== "active")
     return files;
   const apply = async (): Promise<void> => void (await systemctl(host, "stop", SOCKET_UNIT));
   return [{ what: `stop ${SOCKET_UNIT}`, details: [], apply }, ...files];

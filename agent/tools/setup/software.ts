@@ -2,9 +2,9 @@
 import { readdirSync, readlinkSync } from "node:fs";
 import { basename, dirname, resolve } from "node:path";
 import type { EngineName } from "#shared/domain/position.ts";
-import { isManagersUnit } from "../../os/managers.ts";
-import { parentOf, unitOf } from "../../os/processes.ts";
-import { identityOf, type Host } from "./host.ts";
+import { isManagerUnit } from "../../os/managers.ts";
+import { readParentPid, readSystemdUnit } from "../../os/processes.ts";
+import { getDirectoryId, type Host } from "./host.ts";
 import { MARIADB } from "./binlog/mariadb.ts";
 import { MYSQL } from "./binlog/mysql.ts";
 import { POSTGRES } from "./postgres/software.ts";
@@ -12,20 +12,22 @@ import type { LocalServer, Software, SetupOptions } from "./server.ts";
 import { isOwnUnit } from "./unit-files.ts";
 import { SetupError } from "../../os/file-changes.ts";
 
-export const ALL: Record<EngineName, Software> = { postgres: POSTGRES, mariadb: MARIADB, mysql: MYSQL };
+export const SOFTWARE_BY_ENGINE: Record<EngineName, Software> = { postgres: POSTGRES, mariadb: MARIADB, mysql: MYSQL };
 
-export function softwareOf({ engine }: Pick<LocalServer, "engine">): Software {
-  return ALL[engine];
+export function getSoftware({ engine }: Pick<LocalServer, "engine">): Software {
+  return SOFTWARE_BY_ENGINE[engine];
 }
 
 /** All servers of this host, each once. */
 export async function findServers(host: Host): Promise<LocalServer[]> {
-  const packaged = (await Promise.all(Object.values(ALL).map((software) => software.packaged(host)))).flat();
+  const packaged = (
+    await Promise.all(Object.values(SOFTWARE_BY_ENGINE).map((software) => software.packaged(host)))
+  ).flat();
   const others = host.root === "" ? await Promise.all(runningServers().map((server) => withStarter(host, server))) : [];
-  const known = new Set(packaged.map(({ dataDirectory }) => identityOf(host, dataDirectory)));
+  const known = new Set(packaged.map(({ dataDirectory }) => getDirectoryId(host, dataDirectory)));
   return [
-    ...packaged.map((server) => runningNow(host, server)),
-    ...others.filter(({ dataDirectory }) => !known.has(identityOf(host, dataDirectory))),
+    ...packaged.map((server) => withRunningProcess(host, server)),
+    ...others.filter(({ dataDirectory }) => !known.has(getDirectoryId(host, dataDirectory))),
   ];
 }
 
@@ -38,24 +40,24 @@ export function serverAt(
   servers: LocalServer[],
   { directory, engine }: { directory: string; engine: EngineName | undefined },
 ): LocalServer | null {
-  const wanted = identityOf(host, directory);
-  const known = servers.find(({ dataDirectory }) => identityOf(host, dataDirectory) === wanted);
+  const wanted = getDirectoryId(host, directory);
+  const known = servers.find(({ dataDirectory }) => getDirectoryId(host, dataDirectory) === wanted);
   return known ?? unknownServerAt(host, resolve(directory), engine);
 }
 
 function unknownServerAt(host: Host, dataDirectory: string, engine: EngineName | undefined): LocalServer | null {
-  const asked = engine === undefined ? Object.values(ALL) : [ALL[engine]];
-  const found = asked.flatMap((software) => software.at(host, dataDirectory) ?? []);
+  const candidates = engine === undefined ? Object.values(SOFTWARE_BY_ENGINE) : [SOFTWARE_BY_ENGINE[engine]];
+  const found = candidates.flatMap((software) => software.at(host, dataDirectory) ?? []);
   // An empty directory matches every engine, so prefer the one that is installed.
   const [only = found[0] ?? null, ...more] = found.filter(({ binDirectory }) => binDirectory !== null);
-  if (more.length === 0) return only && runningNow(host, only);
+  if (more.length === 0) return only && withRunningProcess(host, only);
   const choices = [only, ...more].map((each) => `--engine ${each?.engine}`).join(" or ");
   throw new SetupError([`${dataDirectory} is empty: name its engine with ${choices}`]);
 }
 
 /** Adds the process ID and program directory if the server is running. */
-function runningNow(host: Host, server: LocalServer): LocalServer {
-  const mainProcess = host.root === "" ? softwareOf(server).mainProcess(server.dataDirectory) : null;
+function withRunningProcess(host: Host, server: LocalServer): LocalServer {
+  const mainProcess = host.root === "" ? getSoftware(server).mainProcess(server.dataDirectory) : null;
   return mainProcess === null ? server : { ...server, mainProcess, binDirectory: programDirectory(mainProcess) };
 }
 
@@ -67,10 +69,10 @@ function runningServers(): LocalServer[] {
   const pids = readdirSync("/proc").map(Number).filter(Number.isInteger);
   return pids.flatMap((pid) => {
     try {
-      const engine = engineOf(pid);
-      if (engine === null || engineOf(parentOf(pid) ?? 0) !== null) return [];
+      const engine = detectEngine(pid);
+      if (engine === null || detectEngine(readParentPid(pid) ?? 0) !== null) return [];
       const dataDirectory = readlinkSync(`/proc/${pid}/cwd`);
-      if (ALL[engine].mainProcess(dataDirectory) !== pid) return [];
+      if (SOFTWARE_BY_ENGINE[engine].mainProcess(dataDirectory) !== pid) return [];
       const binDirectory = programDirectory(pid);
       const starter = { kind: "nobody" } as const;
       return [{ engine, name: dataDirectory, dataDirectory, mainProcess: pid, starter, binDirectory, logFile: null }];
@@ -87,11 +89,11 @@ function runningServers(): LocalServer[] {
  */
 async function withStarter(host: Host, server: LocalServer): Promise<LocalServer> {
   const { mainProcess } = server;
-  const unit = mainProcess === null ? null : unitOf(mainProcess);
-  if (unit === null || isOwnUnit(unit) || isManagersUnit(unit)) return server;
+  const unit = mainProcess === null ? null : readSystemdUnit(mainProcess);
+  if (unit === null || isOwnUnit(unit) || isManagerUnit(unit)) return server;
   const { stdout } = await host.run("systemctl", ["show", "--property=MainPID", "--value", unit]);
-  const isOthers = ![0, mainProcess].includes(Number(stdout));
-  return isOthers ? server : { ...server, starter: { kind: "unit", unit } };
+  const isForeignUnit = ![0, mainProcess].includes(Number(stdout));
+  return isForeignUnit ? server : { ...server, starter: { kind: "unit", unit } };
 }
 
 const PROGRAMS: [EngineName, RegExp][] = [
@@ -101,7 +103,7 @@ const PROGRAMS: [EngineName, RegExp][] = [
 ];
 
 /** Returns the engine whose server program a process runs, or null for any other program. */
-function engineOf(pid: number): EngineName | null {
+function detectEngine(pid: number): EngineName | null {
   try {
     const program = basename(readlinkSync(`/proc/${pid}/exe`));
     return PROGRAMS.find(([, name]) => name.test(program))?.[0] ?? null;
@@ -122,17 +124,17 @@ function programDirectory(pid: number): string {
 export function chooseServer(
   host: Host,
   servers: LocalServer[],
-  words: Pick<SetupOptions, "cluster" | "dataDirectory" | "isWithoutServer" | "connectorPort" | "engine">,
+  options: Pick<SetupOptions, "cluster" | "dataDirectory" | "isWithoutServer" | "connectorPort" | "engine">,
   configured: string | null,
 ): LocalServer | null {
-  const { cluster, dataDirectory = configured } = words;
-  if (words.isWithoutServer === true) return null;
+  const { cluster, dataDirectory = configured } = options;
+  if (options.isWithoutServer === true) return null;
   if (cluster !== undefined) {
     const name = cluster.replace(/^([\d.]+)-/, "$1/");
     return servers.find((server) => server.name === name) ?? refuse(servers, `--cluster ${cluster}`);
   }
   if (dataDirectory !== null) {
-    const at = { directory: dataDirectory, engine: words.engine };
+    const at = { directory: dataDirectory, engine: options.engine };
     return serverAt(host, servers, at) ?? refuse(servers, dataDirectory);
   }
   // Running servers are preferred, because a server that an upgrade left behind is usually down.
@@ -140,19 +142,19 @@ export function chooseServer(
   const [only, ...more] = running.length > 0 ? running : servers;
   if (only && more.length === 0) return only;
   if (only) {
-    throw new SetupError(["there are several database servers on this host: say which", ...servers.map(choice)]);
+    throw new SetupError(["there are several database servers on this host: say which", ...servers.map(formatChoice)]);
   }
-  if (words.connectorPort !== undefined) return null;
+  if (options.connectorPort !== undefined) return null;
   throw new SetupError([
     "no database server was found on this host: name it with --data-directory, or give --connector-port for a host with applications only",
   ]);
 }
 
-function refuse(servers: LocalServer[], typed: string): never {
-  throw new SetupError([`${typed}: there is no such database server on this host`, ...servers.map(choice)]);
+function refuse(servers: LocalServer[], given: string): never {
+  throw new SetupError([`${given}: there is no such database server on this host`, ...servers.map(formatChoice)]);
 }
 
-function choice({ name, dataDirectory, mainProcess }: LocalServer): string {
+function formatChoice({ name, dataDirectory, mainProcess }: LocalServer): string {
   const option = name === dataDirectory ? `--data-directory ${name}` : `--cluster ${name}`;
   return `  ${option}  (${mainProcess === null ? "down" : "running"}, ${dataDirectory})`;
 }

@@ -1,30 +1,30 @@
 /** Transfers the job of starting the server from its package to the agent, and back. */
 import { statSync } from "node:fs";
 import { join } from "node:path";
-import { systemctl, unitIs } from "./changes.ts";
+import { systemctl, queryUnitState } from "./changes.ts";
 import { OrderFiles } from "../../member/service/order.ts";
 import type { Host } from "./host.ts";
 import type { FoundServer } from "./server.ts";
-import { softwareOf } from "./software.ts";
+import { getSoftware } from "./software.ts";
 import { DROP_IN } from "../../member/service/control-groups.ts";
 import { unitText } from "./unit-files.ts";
 import { serverDropIn, wantingDropIn } from "./units.ts";
-import { deleteFile, putFile, readIfExistsForSetup, writeFile, type Change, on } from "../../os/file-changes.ts";
+import { deleteFile, putFile, readIfExistsForSetup, writeFile, type Change, hostPath } from "../../os/file-changes.ts";
 import type { Starter } from "./before.ts";
 
-const DEBIANS_UNIT = "postgresql.service";
+const DEBIAN_UNIT = "postgresql.service";
 
 /** Plans to make the agent the only one that starts the server. A running server is not affected. */
-export async function takeStart(host: Host, found: FoundServer): Promise<Change[]> {
+export async function planStartByAgent(host: Host, found: FoundServer): Promise<Change[]> {
   const { starter } = found.server;
   if (starter.kind === "nobody") return [];
   if (host.hasSystemd) return redirectUnit(host, found, starter);
   if (starter.kind !== "debian") return [];
-  const command = softwareOf(found.server).startCommand(host, found);
-  const path = on(host, starter.startFile);
+  const command = getSoftware(found.server).startCommand(host, found);
+  const path = hostPath(host, starter.startFile);
   const before = readIfExistsForSetup(path) ?? "";
-  if (startWord(before) === "disabled") return [];
-  const what = `leave the server's start to the agent: '${startWord(before)}' becomes 'disabled' in ${path}`;
+  if (parseStartMode(before) === "disabled") return [];
+  const what = `leave the server's start to the agent: '${parseStartMode(before)}' becomes 'disabled' in ${path}`;
   const details = [`in MAINTENANCE you start it yourself: ${command}`];
   return [{ what, details, apply: () => replaceText(host, path, disableStart(before, command)) }];
 }
@@ -39,43 +39,50 @@ async function redirectUnit(
   starter: Exclude<Starter, { kind: "nobody" }>,
 ): Promise<Change[]> {
   const { unit } = starter;
-  const [own, debians] = dropInsOf(host, starter);
+  const [own, debianDropIn] = getDropInPaths(host, starter);
   const what = `leave the server's start to the agent: write ${own}`;
   const details = [
     `systemctl start, stop and restart of ${unit} then go through the agent, with a switch first on the primary`,
   ];
   const files = [
     ...writeFile(
-      { path: own, content: serverDropIn(host, softwareOf(server), unitText(host, unit)), mode: 0o644 },
+      { path: own, content: serverDropIn(host, getSoftware(server), unitText(host, unit)), mode: 0o644 },
       what,
       details,
     ),
-    ...(debians ? writeFile({ path: debians, content: wantingDropIn(unit), mode: 0o644 }, `write ${debians}`) : []),
+    ...(debianDropIn
+      ? writeFile({ path: debianDropIn, content: wantingDropIn(unit), mode: 0o644 }, `write ${debianDropIn}`)
+      : []),
   ];
-  const freed = await letStart(host, starter, true);
+  const unmasking = await allowUnitStart(host, starter, true);
   // Inactive units are started, because neither a package nor the host's shutdown stops a unit that is not active.
   const isStopped = new OrderFiles(host.state).order === "stop";
-  const idle: string[] = [];
-  for (const each of isStopped ? [] : [unit, ...(debians ? [DEBIANS_UNIT] : [])])
-    if (!/^(active|activating|reloading)$/.test(await unitIs(host, "is-active", each))) idle.push(each);
-  if (files.length + freed.length + idle.length === 0) return [];
-  const systemd = (...words: string[]): Change => ({
-    what: `systemctl ${words.join(" ")}`,
+  const inactive: string[] = [];
+  for (const each of isStopped ? [] : [unit, ...(debianDropIn ? [DEBIAN_UNIT] : [])])
+    if (!/^(active|activating|reloading)$/.test(await queryUnitState(host, "is-active", each))) inactive.push(each);
+  if (files.length + unmasking.length + inactive.length === 0) return [];
+  const systemd = (...args: string[]): Change => ({
+    what: `systemctl ${args.join(" ")}`,
     details: [],
-    apply: async () => void (await systemctl(host, ...words)),
+    apply: async () => void (await systemctl(host, ...args)),
   });
-  return [...files, systemd("daemon-reload"), ...freed, ...idle.map((each) => systemd("start", "--no-block", each))];
+  return [
+    ...files,
+    systemd("daemon-reload"),
+    ...unmasking,
+    ...inactive.map((each) => systemd("start", "--no-block", each)),
+  ];
 }
 
-function dropInsOf(host: Host, starter: Exclude<Starter, { kind: "nobody" }>): [string, string?] {
-  const pathOf = (unit: string): string => join(host.units, `${unit}.d`, DROP_IN);
-  return starter.kind === "debian" ? [pathOf(starter.unit), pathOf(DEBIANS_UNIT)] : [pathOf(starter.unit)];
+function getDropInPaths(host: Host, starter: Exclude<Starter, { kind: "nobody" }>): [string, string?] {
+  const dropInPath = (unit: string): string => join(host.units, `${unit}.d`, DROP_IN);
+  return starter.kind === "debian" ? [dropInPath(starter.unit), dropInPath(DEBIAN_UNIT)] : [dropInPath(starter.unit)];
 }
 
 /** `wasEnabled` says whether the unit originally started the server at boot. */
-export async function giveStartBack(host: Host, starter: Starter, wasEnabled: boolean): Promise<Change[]> {
+export async function planStartByPackage(host: Host, starter: Starter, wasEnabled: boolean): Promise<Change[]> {
   if (starter.kind === "nobody") return [];
-  const files = dropInsOf(host, starter).flatMap((path) => (path === undefined ? [] : deleteFile(path)));
+  const files = getDropInPaths(host, starter).flatMap((path) => (path === undefined ? [] : deleteFile(path)));
   const isToDisable = starter.kind === "unit" && !wasEnabled;
   const apply = async (): Promise<void> => {
     await systemctl(host, "daemon-reload");
@@ -85,29 +92,29 @@ export async function giveStartBack(host: Host, starter: Starter, wasEnabled: bo
   return [
     ...files,
     ...(files.length > 0 && host.hasSystemd ? [back] : []),
-    ...(await letStart(host, starter, wasEnabled)),
+    ...(await allowUnitStart(host, starter, wasEnabled)),
   ];
 }
 
-async function letStart(host: Host, starter: Starter, wasEnabled: boolean): Promise<Change[]> {
+async function allowUnitStart(host: Host, starter: Starter, wasEnabled: boolean): Promise<Change[]> {
   switch (starter.kind) {
     case "debian": {
-      const path = on(host, starter.startFile);
+      const path = hostPath(host, starter.startFile);
       const after = enableStart(readIfExistsForSetup(path) ?? "");
       if (after === null) return [];
-      const what = `let ${starter.unit} start again: '${startWord(after)}' in ${path}`;
+      const what = `let ${starter.unit} start again: '${parseStartMode(after)}' in ${path}`;
       return [{ what, details: [], apply: () => replaceText(host, path, after) }];
     }
     case "unit": {
       const { unit } = starter;
-      const now = host.hasSystemd ? await unitIs(host, "is-enabled", unit) : "";
+      const now = host.hasSystemd ? await queryUnitState(host, "is-enabled", unit) : "";
       // A unit is disabled before it is masked, and setup may have been interrupted in between.
       if (now !== "masked" && !(now === "disabled" && wasEnabled)) return [];
-      const words = [...(now === "masked" ? ["unmask"] : []), ...(wasEnabled ? ["enable"] : [])];
+      const args = [...(now === "masked" ? ["unmask"] : []), ...(wasEnabled ? ["enable"] : [])];
       const apply = async (): Promise<void> => {
-        for (const word of words) await systemctl(host, word, unit);
+        for (const verb of args) await systemctl(host, verb, unit);
       };
-      return [{ what: `${words.join(" and ")} ${unit}`, details: [], apply }];
+      return [{ what: `${args.join(" and ")} ${unit}`, details: [], apply }];
     }
     case "nobody":
       return [];
@@ -125,14 +132,14 @@ async function replaceText(host: Host, path: string, content: string): Promise<v
 // `manual` only keeps `postgresql.service` from starting it. With `disabled` Debian's tools always refuse: at boot, in
 // an upgrade, and when the operator calls `pg_ctlcluster`.
 
-export type StartWord = "auto" | "manual" | "disabled";
+export type StartMode = "auto" | "manual" | "disabled";
 
-const WORD = /^[ \t]*(auto|manual|disabled)\b.*$/m;
-const OURS = "# Interrex: ";
+const MODE_LINE = /^[ \t]*(auto|manual|disabled)\b.*$/m;
+const MARKER = "# Interrex: ";
 
 /** Parses the start mode as Debian's tools do. The default is `auto`. */
-export function startWord(text: string): StartWord {
-  return (WORD.exec(text)?.[1] ?? "auto") as StartWord;
+export function parseStartMode(text: string): StartMode {
+  return (MODE_LINE.exec(text)?.[1] ?? "auto") as StartMode;
 }
 
 /**
@@ -140,27 +147,27 @@ export function startWord(text: string): StartWord {
  * how the operator can still start the server in MAINTENANCE.
  */
 export function disableStart(text: string, command: string): string {
-  const before = startWord(text);
+  const before = parseStartMode(text);
   if (before === "disabled") return text;
   const lines = [
-    `${OURS}its agent starts this server, and nobody else may. This was '${before}'.`,
-    `${OURS}\`rex agent remove\` puts that back. By hand: write it here, then \`systemctl daemon-reload\`.`,
-    `${OURS}In MAINTENANCE you start the server yourself: ${command}`,
+    `${MARKER}its agent starts this server, and nobody else may. This was '${before}'.`,
+    `${MARKER}\`rex agent remove\` puts that back. By hand: write it here, then \`systemctl daemon-reload\`.`,
+    `${MARKER}In MAINTENANCE you start the server yourself: ${command}`,
     "disabled",
   ].join("\n");
-  return WORD.test(text)
-    ? text.replace(WORD, () => lines)
+  return MODE_LINE.test(text)
+    ? text.replace(MODE_LINE, () => lines)
     : `${text}${text === "" || text.endsWith("\n") ? "" : "\n"}${lines}\n`;
 }
 
 /** Returns the original text, or null if Interrex has not changed it. */
 export function enableStart(text: string): string | null {
-  if (!text.includes(OURS)) return null;
-  const before = new RegExp(`^${OURS}.*This was '(auto|manual)'`, "m").exec(text)?.[1] ?? "auto";
+  if (!text.includes(MARKER)) return null;
+  const before = new RegExp(`^${MARKER}.*This was '(auto|manual)'`, "m").exec(text)?.[1] ?? "auto";
   const others = text
     .split("\n")
-    .filter((line) => !line.startsWith(OURS))
+    .filter((line) => !line.startsWith(MARKER))
     .join("\n");
   // If the operator has set another mode since, that mode stays.
-  return startWord(others) === "disabled" ? others.replace(WORD, before) : others;
+  return parseStartMode(others) === "disabled" ? others.replace(MODE_LINE, before) : others;
 }

@@ -1,14 +1,14 @@
 /** Decides when the agent takes over starting the server from its package, and installs the units that trigger this. */
 import { rmSync } from "node:fs";
 import { join } from "node:path";
-import { systemctl, unitIs } from "./changes.ts";
+import { systemctl, queryUnitState } from "./changes.ts";
 import type { ConfigValues } from "./config-text.ts";
 import { readState } from "./guards.ts";
 import type { Host } from "./host.ts";
-import { unitFacts, unitFile, type Services } from "./services.ts";
+import { unitFacts, unitFile, type ChangesAndTasks } from "./services.ts";
 import type { FoundServer } from "./server.ts";
-import { softwareOf } from "./software.ts";
-import { takeStart } from "./starter.ts";
+import { getSoftware } from "./software.ts";
+import { planStartByAgent } from "./starter.ts";
 import { isEmptyDirectory } from "./unit-files.ts";
 import { readIfExistsForSetup, type Change } from "../../os/file-changes.ts";
 import type { Task } from "./tasks.ts";
@@ -19,17 +19,17 @@ import * as units from "./units.ts";
  * Until the dataservice is bootstrapped the package starts the server, because no agent does so before then. After the
  * bootstrap, a path unit runs setup again to complete the handover. Spec: FOUND-9
  */
-export async function startOf(
+export async function planStartHandover(
   host: Host,
-  { found, values, isFounded }: { found: FoundServer | null; values: ConfigValues; isFounded: boolean },
-): Promise<Services> {
+  { found, values, isBootstrapped }: { found: FoundServer | null; values: ConfigValues; isBootstrapped: boolean },
+): Promise<ChangesAndTasks> {
   if (found === null || host.container) return { changes: [], tasks: [] };
   const { starter } = found.server;
   const [path, unit] = [units.TAKEOVER_PATH, units.TAKEOVER_UNIT];
-  const taken = [...softwareOf(found.server).startReadOnly(host, found), ...(await takeStart(host, found))];
-  if (isFounded || taken.length === 0) {
+  const handover = [...getSoftware(found.server).startReadOnly(host, found), ...(await planStartByAgent(host, found))];
+  if (isBootstrapped || handover.length === 0) {
     const isWaiting = readIfExistsForSetup(join(host.units, path)) !== null;
-    const waited: Change = {
+    const removePathUnit: Change = {
       what: `take ${path} away: its work is done`,
       details: [],
       apply: async () => {
@@ -42,12 +42,12 @@ export async function startOf(
         if (host.hasSystemd) await systemctl(host, "daemon-reload");
       },
     };
-    return { changes: [...(isFounded ? taken : []), ...(isWaiting ? [waited] : [])], tasks: [] };
+    return { changes: [...(isBootstrapped ? handover : []), ...(isWaiting ? [removePathUnit] : [])], tasks: [] };
   }
   const dataservice = String(values.top["dataservice"]);
   // A server with an empty data directory is started once it has data.
   const isDown = found.server.mainProcess === null && !isEmptyDirectory(host, found.server.dataDirectory);
-  const tasks = isDown ? [startFirst(starter, dataservice)] : [];
+  const tasks = isDown ? [startServerTask(starter, dataservice)] : [];
   if (!host.hasSystemd) {
     const why = `Until ${dataservice} is bootstrapped the server is started as before. When \`rex ls\` shows its members, leave the start to the agent`;
     return { changes: [], tasks: [...tasks, { why, lines: ["rex agent setup --apply"] }] };
@@ -56,8 +56,8 @@ export async function startOf(
     ...unitFile(host, unit, units.takeoverUnit(host)),
     ...unitFile(host, path, units.takeoverPath(unitFacts(values, found))),
   ];
-  const isActive = (await unitIs(host, "is-active", path)) === "active";
-  const wait: Change = {
+  const isActive = (await queryUnitState(host, "is-active", path)) === "active";
+  const enablePathUnit: Change = {
     what: `enable ${path}: once ${dataservice} controls this server, only the agent starts it`,
     details: [],
     apply: async () => {
@@ -65,20 +65,25 @@ export async function startOf(
       await systemctl(host, "enable", "--now", path);
     },
   };
-  return { changes: [...files, ...(isActive && files.length === 0 ? [] : [wait])], tasks };
+  return { changes: [...files, ...(isActive && files.length === 0 ? [] : [enablePathUnit])], tasks };
 }
 
 /**
  * Triggers the handover if the bootstrap happened while setup was running. The path unit misses a bootstrap before it
  * is enabled, or while its service is running. `wasBootstrapped` is the state when setup made its plan.
  */
-export async function takeOverAfterBootstrap(host: Host, values: ConfigValues, wasFounded: boolean): Promise<void> {
-  if (wasFounded || !host.hasSystemd || readIfExistsForSetup(join(host.units, units.TAKEOVER_UNIT)) === null) return;
+export async function takeOverAfterBootstrap(
+  host: Host,
+  values: ConfigValues,
+  wasBootstrapped: boolean,
+): Promise<void> {
+  if (wasBootstrapped || !host.hasSystemd || readIfExistsForSetup(join(host.units, units.TAKEOVER_UNIT)) === null)
+    return;
   // If that service is the one running this command, the restart ends it and starts it again.
   if (readState(values)?.founded === true) await systemctl(host, "restart", "--no-block", units.TAKEOVER_UNIT);
 }
 
-function startFirst(starter: Starter, dataservice: string): Task {
+function startServerTask(starter: Starter, dataservice: string): Task {
   const why = `The server must run for ${dataservice} to be bootstrapped, and no agent starts it before`;
   const line = starter.kind === "debian" ? `pg_ctlcluster ${starter.version} ${starter.cluster} start` : null;
   return { why, lines: line !== null ? [line] : starter.kind === "unit" ? [`systemctl start ${starter.unit}`] : [] };

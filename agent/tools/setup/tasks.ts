@@ -12,7 +12,7 @@ export interface Task {
 }
 
 /** Formats tasks for printing: each reason, and below it the lines to write or to type. */
-export function taskLines(tasks: readonly Task[]): string[] {
+export function formatTasks(tasks: readonly Task[]): string[] {
   return tasks.flatMap(({ why, lines }) => [`  ${why}${lines.length > 0 ? ":" : ""}`, ...lines.map(indented)]);
 }
 
@@ -21,5 +21,5 @@ export function indented(line: string): string {
 }
 
 export function unfitError(server: string, tasks: readonly Task[]): SetupError {
-  return new SetupError([`${server} cannot be taken over as it is. Nothing was changed.`, ...taskLines(tasks)]);
+  return new SetupError([`${server} cannot be taken over as it is. Nothing was changed.`, ...formatTasks(tasks)]);
 }

@@ -17,17 +17,17 @@ export async function readJoinLine(source: string): Promise<string> {
   }
   if (!hasTerminal()) return text(process.stdin);
   process.stderr.write("Paste this host's line of `rex create --join` (it is not shown): ");
-  const line = await ask("", new Writable({ write: (_chunk, _encoding, done) => done() }));
+  const line = await prompt("", new Writable({ write: (_chunk, _encoding, done) => done() }));
   process.stderr.write("\n");
   return line;
 }
 
 export async function confirm(): Promise<boolean> {
-  return /^\s*y(es)?\s*$/i.test(await ask("\nDo that now? [y/N] ", process.stderr));
+  return /^\s*y(es)?\s*$/i.test(await prompt("\nDo that now? [y/N] ", process.stderr));
 }
 
 /** Returns an empty string after Ctrl-C or Ctrl-D. */
-async function ask(question: string, output: Writable): Promise<string> {
+async function prompt(question: string, output: Writable): Promise<string> {
   const reader = createInterface({ input: process.stdin, output, terminal: true });
   const closed = new Promise<string>((resolve) => reader.once("close", () => resolve("")));
   try {

@@ -3,17 +3,17 @@ import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { dirname, join } from "node:path";
 import type { HostView } from "#shared/protocol/hosts.ts";
-import { askCoordinator } from "../check/coordinator.ts";
+import { checkCoordinatorAccess } from "../check/coordinator.ts";
 import type { SetupOptions } from "./server.ts";
 import { ConfigError, readConfig } from "../../config/config.ts";
 import type { EngineCheck } from "../../engine/requirements.ts";
 import { renderConfig, type ConfigValues } from "./config-text.ts";
 import { agentFile, type Host } from "./host.ts";
 import { SetupError } from "../../os/file-changes.ts";
-import { taskLines, type Task } from "./tasks.ts";
+import { formatTasks, type Task } from "./tasks.ts";
 
 /** Throws a SetupError if the agent would not even start. */
-export function tryOut(host: Host, values: ConfigValues, token: string): Promise<EngineCheck[]> {
+export function checkTrialConfig(host: Host, values: ConfigValues, token: string): Promise<EngineCheck[]> {
   return withTrialFile(host, values, token, host.check);
 }
 
@@ -21,33 +21,41 @@ export function tryOut(host: Host, values: ConfigValues, token: string): Promise
  * Fetches the coordinator's view for a host that has no configuration yet. Throws a SetupError with the reason if that
  * fails.
  */
-export async function lookAtDataservice(
+export async function fetchViewForJoin(
   host: Host,
-  words: SetupOptions,
+  options: SetupOptions,
   { token, ca }: { token: string; ca: string | null },
 ): Promise<HostView> {
-  const { coordinator = "", dataservice = "", host: name = "" } = words;
+  const { coordinator = "", dataservice = "", host: name = "" } = options;
   const top = {
     coordinator,
     dataservice,
     host: name,
     // The state directory is needed because this host's agent may have exchanged the token for a newer one.
     state_directory: host.state,
-    ...(words.caFile && { ca_file: ca === null ? words.caFile : "ca.pem" }),
+    ...(options.caFile && { ca_file: ca === null ? options.caFile : "ca.pem" }),
   };
   const { view, checks } = await withTrialFile(host, { top, tables: { connector: { port: 0 } } }, token, (file) => {
     if (ca !== null) writeFileSync(join(dirname(file), "ca.pem"), ca);
-    return askCoordinator(readConfig(file));
+    return checkCoordinatorAccess(readConfig(file));
   });
   if (view !== null) return view;
-  throw new SetupError([`${name} cannot join ${dataservice}. Nothing was changed.`, ...taskLines(tasksOf(checks))]);
+  throw new SetupError([
+    `${name} cannot join ${dataservice}. Nothing was changed.`,
+    ...formatTasks(checksToTasks(checks)),
+  ]);
 }
 
 /** Fetches the coordinator's view for a host that has a configuration. */
-export async function askDataservice(host: Host, configured: ConfigValues, token: string): Promise<HostView> {
-  const { view, checks } = await withTrialFile(host, configured, token, (file) => askCoordinator(readConfig(file)));
+export async function fetchHostView(host: Host, configured: ConfigValues, token: string): Promise<HostView> {
+  const { view, checks } = await withTrialFile(host, configured, token, (file) =>
+    checkCoordinatorAccess(readConfig(file)),
+  );
   if (view !== null) return view;
-  throw new SetupError(["the coordinator cannot be asked. Nothing was changed.", ...taskLines(tasksOf(checks))]);
+  throw new SetupError([
+    "the coordinator cannot be asked. Nothing was changed.",
+    ...formatTasks(checksToTasks(checks)),
+  ]);
 }
 
 /** Calls `use` with a temporary configuration file that holds these values. A ConfigError becomes a SetupError. */
@@ -72,11 +80,11 @@ export async function withTrialFile<T>(
   }
 }
 
-export function tasksOf(checks: readonly EngineCheck[]): Task[] {
-  return checks.filter((each) => each.level !== "ok" && each.setup !== "meets").map(taskOf);
+export function checksToTasks(checks: readonly EngineCheck[]): Task[] {
+  return checks.filter((each) => each.level !== "ok" && each.setup !== "meets").map(checkToTask);
 }
 
-function taskOf({ code, name, level, found, remedy }: EngineCheck): Task {
+function checkToTask({ code, name, level, found, remedy }: EngineCheck): Task {
   return {
     requirement: code,
     why: `${name}: ${found}`,

@@ -1,12 +1,12 @@
 /** Reads the service units of this host, as packages and administrators have written them. */
 import { existsSync, readdirSync, readFileSync, realpathSync, statSync } from "node:fs";
 import { basename, join } from "node:path";
-import { namesSeenIn } from "../../os/files.ts";
+import { listIfReadable } from "../../os/files.ts";
 import type { Host } from "./host.ts";
-import { SetupError, on } from "../../os/file-changes.ts";
+import { SetupError, hostPath } from "../../os/file-changes.ts";
 
 export function unitNames(host: Host): string[] {
-  return [...new Set(directories(host).flatMap(namesSeenIn))];
+  return [...new Set(directories(host).flatMap(listIfReadable))];
 }
 
 /**
@@ -15,12 +15,12 @@ export function unitNames(host: Host): string[] {
  */
 export function unitText(host: Host, unit: string): string {
   const file = unitFile(host, unit);
-  const added = join(host.units, `${unit}.d`);
+  const dropInDirectory = join(host.units, `${unit}.d`);
   const files = [
     ...(file ? [file] : []),
-    ...namesSeenIn(added)
+    ...listIfReadable(dropInDirectory)
       .toSorted()
-      .map((name) => join(added, name)),
+      .map((name) => join(dropInDirectory, name)),
   ];
   return files.map((path) => readFileSync(path, "utf8")).join("\n");
 }
@@ -38,7 +38,7 @@ export function isAlias(host: Host, unit: string): boolean {
 }
 
 function directories(host: Host): string[] {
-  return [host.units, ...host.packagedUnits.map((directory) => on(host, directory))];
+  return [host.units, ...host.packagedUnits.map((directory) => hostPath(host, directory))];
 }
 
 export function isOwnUnit(unit: string): boolean {
@@ -48,7 +48,7 @@ export function isOwnUnit(unit: string): boolean {
 /** Whether a directory exists, and nothing is in it. Throws a SetupError if it cannot be read. */
 export function isEmptyDirectory(host: Host, path: string): boolean {
   try {
-    return readdirSync(on(host, path)).length === 0;
+    return readdirSync(hostPath(host, path)).length === 0;
   } catch (error) {
     const { code } = error as NodeJS.ErrnoException;
     if (code === "ENOENT" || code === "ENOTDIR") return false;

@@ -14,7 +14,7 @@ export const TAKEOVER_PATH = "interrex-takeover.path";
 export const TAKEOVER_UNIT = "interrex-takeover.service";
 export const BACKUP_UNIT = "interrex-backup.service";
 
-const HEAD = [
+const HEADER = [
   "# Written by `rex agent setup`, taken away by `rex agent remove`.",
   "# Changes of your own: `systemctl edit UNIT`; they stay when this file is written again.",
 ];
@@ -36,7 +36,7 @@ export interface UnitFacts {
 export function agentUnit(host: Host, facts: UnitFacts, hasSocket = false): string {
   const { dataservice, host: name } = facts;
   return text([
-    ...HEAD,
+    ...HEADER,
     "[Unit]",
     `Description=Interrex agent of ${name} in ${dataservice}`,
     "Wants=network-online.target",
@@ -44,7 +44,7 @@ export function agentUnit(host: Host, facts: UnitFacts, hasSocket = false): stri
     ...(hasSocket ? [`Wants=${SOCKET_UNIT}`, `After=${SOCKET_UNIT}`] : []),
     // A watch-only agent does not require the data directory's mount. systemd would mount it, and that is up to the
     // server's manager.
-    mountsOf(facts.watchesOnly === true ? { ...facts, dataDirectory: null } : facts),
+    formatRequiredMounts(facts.watchesOnly === true ? { ...facts, dataDirectory: null } : facts),
     "# Restarted without a limit: without the agent the server stops when the lease ends.",
     "StartLimitIntervalSec=0",
     "",
@@ -85,7 +85,7 @@ export function agentUnit(host: Host, facts: UnitFacts, hasSocket = false): stri
 
 export function socketUnit(addresses: string[]): string {
   return text([
-    ...HEAD,
+    ...HEADER,
     "[Unit]",
     "Description=Ports of the Interrex connector",
     "# An agent that was stopped stays so, and its clients try another host.",
@@ -99,7 +99,7 @@ export function socketUnit(addresses: string[]): string {
 
 export function backupTimer(): string {
   return text([
-    ...HEAD,
+    ...HEADER,
     "[Unit]",
     "Description=Daily backup of the Interrex dataservice",
     "",
@@ -115,7 +115,7 @@ export function backupTimer(): string {
 
 export function backupUnit(dueFile: string): string {
   return text([
-    ...HEAD,
+    ...HEADER,
     "[Unit]",
     "Description=Asks the Interrex coordinator for a backup",
     "",
@@ -126,7 +126,7 @@ export function backupUnit(dueFile: string): string {
   ]);
 }
 
-function mountsOf({ stateDirectory, dataDirectory }: UnitFacts): string {
+function formatRequiredMounts({ stateDirectory, dataDirectory }: UnitFacts): string {
   const paths = [stateDirectory, ...(dataDirectory === null ? [] : [dataDirectory])];
   return `RequiresMountsFor=${paths.map((path) => `"${path.replaceAll("%", "%%")}"`).join(" ")}`;
 }
@@ -134,11 +134,11 @@ function mountsOf({ stateDirectory, dataDirectory }: UnitFacts): string {
 /** This unit stops before the agent's. It works even if the server has no unit of its own, or that unit has failed. */
 export function shutdownUnit(host: Host, facts: UnitFacts): string {
   return text([
-    ...HEAD,
+    ...HEADER,
     "[Unit]",
     "Description=Hands the primary over, and stops the database server, when this host shuts down",
     `After=${AGENT_UNIT} network-online.target`,
-    mountsOf(facts),
+    formatRequiredMounts(facts),
     "# Only the host's own end stops the server.",
     "RefuseManualStop=yes",
     "",
@@ -159,7 +159,7 @@ export function shutdownUnit(host: Host, facts: UnitFacts): string {
  * Red Hat's scripts around MariaDB and MySQL assume that the unit has started the server. One waits a minute for the end of a server
  * that the agent has left running, and then fails the unit. Debian's script after a start stays: it upgrades the system tables.
  */
-const RED_HATS_SCRIPTS = /^(Exec(?:Start|Stop)Post=)[-+!]*\/usr\/libexec\/(?:mysql|mariadb)-/gm;
+const RED_HAT_SCRIPTS = /^(Exec(?:Start|Stop)Post=)[-+!]*\/usr\/libexec\/(?:mysql|mariadb)-/gm;
 
 /**
  * Builds the drop-in that makes the server's own unit ask the agent instead of starting the server itself. `unit` is
@@ -173,7 +173,7 @@ export function serverDropIn(
   const note = canReload ? "; pg_lsclusters says recovery on the primary too" : "";
   const verbs = [["Start", "start"], ["Stop", "stop"], ...(canReload ? [["Reload", "reload"]] : [])];
   return text([
-    ...HEAD,
+    ...HEADER,
     "[Unit]",
     `Description=${title}, controlled by Interrex${note}`,
     `Wants=${AGENT_UNIT}`,
@@ -188,7 +188,7 @@ export function serverDropIn(
     "# The socket of a server that the agent has started may be there.",
     "RuntimeDirectoryPreserve=yes",
     "ExecStartPre=",
-    ...new Set([...unit.matchAll(RED_HATS_SCRIPTS)].map(([, key = ""]) => key)),
+    ...new Set([...unit.matchAll(RED_HAT_SCRIPTS)].map(([, key = ""]) => key)),
     ...verbs.flatMap(([key, verb = ""]) => [`Exec${key}=`, `Exec${key}=+${serviceLine(host, verb)}`]),
     "# The start lasts while the server's crash recovery makes progress.",
     "TimeoutStartSec=infinity",
@@ -206,7 +206,7 @@ export function serverDropIn(
  * `start.conf` says `auto`.
  */
 export function wantingDropIn(unit: string): string {
-  return text([...HEAD, "[Unit]", `Wants=${unit}`]);
+  return text([...HEADER, "[Unit]", `Wants=${unit}`]);
 }
 
 function serviceLine(host: Host, verb: string): string {
@@ -215,7 +215,7 @@ function serviceLine(host: Host, verb: string): string {
 
 export function takeoverPath({ stateDirectory }: UnitFacts): string {
   return text([
-    ...HEAD,
+    ...HEADER,
     "[Unit]",
     "Description=Waits until the dataservice of this host's agent is founded",
     "",
@@ -230,7 +230,7 @@ export function takeoverPath({ stateDirectory }: UnitFacts): string {
 
 export function takeoverUnit(host: Host): string {
   return text([
-    ...HEAD,
+    ...HEADER,
     "[Unit]",
     "Description=Leaves the start of the database server to the agent, once the dataservice is founded",
     "",

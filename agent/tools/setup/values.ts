@@ -3,22 +3,22 @@
  * detected on the host.
  */
 import { join } from "node:path";
-import { unitOf } from "./changes.ts";
+import { getServerUnit } from "./changes.ts";
 import type { FoundAddress } from "./address.ts";
-import type { ConfigValues, Table, Value } from "./config-text.ts";
-import { keepingFlagIn, withKeeping } from "./connector-tls.ts";
+import type { ConfigValues, ConfigTable, ConfigValue } from "./config-text.ts";
+import { findSessionFlag, applySessionFlags } from "./connector-tls.ts";
 import { tokenFile, type Host } from "./host.ts";
 import { inherit } from "./inherit.ts";
-import { movedTo } from "./new-address.ts";
+import { replaceAddress } from "./new-address.ts";
 import type { FoundServer, SetupOptions } from "./server.ts";
-import { softwareOf } from "./software.ts";
+import { getSoftware } from "./software.ts";
 import { SetupError } from "../../os/file-changes.ts";
 
 /** The port on which the agents talk to each other, unless another one is chosen. */
 const PEER_PORT = 7432;
 
 interface Sources {
-  words: SetupOptions;
+  options: SetupOptions;
   /** The values of the existing file; null without one. */
   configured: ConfigValues | null;
   found: FoundServer | null;
@@ -28,64 +28,64 @@ interface Sources {
 }
 
 /** Throws a SetupError that lists all the values that the operator must supply. */
-export function chooseValues(host: Host, { words, configured, found, addresses, taken }: Sources): ConfigValues {
-  const inherited = configured === null && words.legacy ? inherit(host, words.legacy).values : null;
+export function chooseValues(host: Host, { options, configured, found, addresses, taken }: Sources): ConfigValues {
+  const inherited = configured === null && options.legacy ? inherit(host, options.legacy).values : null;
   const { token: _, ca_file: caBefore, ...kept } = (configured ?? inherited)?.top ?? {};
-  const caFile = words.caFile === undefined ? caBefore : words.caFile;
-  const top: Table = {
-    ...needed(words, kept),
+  const caFile = options.caFile === undefined ? caBefore : options.caFile;
+  const top: ConfigTable = {
+    ...getRequiredValues(options, kept),
     token_file: tokenFile(host),
     ...(caFile && { ca_file: caFile }),
     state_directory: kept["state_directory"] ?? host.state,
     // An existing agent keeps its log format, because programs may be parsing its log.
     ...(configured === null && (host.hasSystemd || host.container) && { log_format: "text" }),
   };
-  const named = (words.address ?? configured?.tables["server"]?.["host"]) as string | undefined;
+  const named = (options.address ?? configured?.tables["server"]?.["host"]) as string | undefined;
   const address = found === null ? named : (named ?? onlyAddress(addresses));
-  const before = movedTo((configured ?? inherited)?.tables ?? {}, address);
-  const tables: Record<string, Table> = { ...before };
+  const before = replaceAddress((configured ?? inherited)?.tables ?? {}, address);
+  const tables: Record<string, ConfigTable> = { ...before };
   if (found === null) delete tables["server"];
   else {
-    const server = serverTable(host, found, String(address), words.rebuild);
+    const server = serverTable(host, found, String(address), options.rebuild);
     tables["server"] = {
       ...server,
-      ...keptOf(afterWatching(before["server"], words), server),
-      ...typed(words),
-      ...words.serverKeys,
+      ...keepOperatorKeys(dropWatchOnlyKeys(before["server"], options), server),
+      ...keysFromOptions(options),
+      ...options.serverKeys,
     };
     tables["peer"] = before["peer"] ?? { port: firstFree(PEER_PORT, taken) };
   }
-  if (words.peerPort !== undefined) {
-    tables["peer"] = { ...tables["peer"], port: words.peerPort };
-    mustBeFree(tables["peer"], { before: before["peer"], taken, what: "--peer-port" });
+  if (options.peerPort !== undefined) {
+    tables["peer"] = { ...tables["peer"], port: options.peerPort };
+    assertPortsFree(tables["peer"], { before: before["peer"], taken, what: "--peer-port" });
   }
-  const connector = connectorTable(words, before["connector"]);
-  mustBeFree(connector, { before: before["connector"], taken, what: "the connector" });
+  const connector = connectorTable(options, before["connector"]);
+  assertPortsFree(connector, { before: before["connector"], taken, what: "the connector" });
   if (connector) tables["connector"] = connector;
-  const monitoring = monitoringTable(words, before["monitoring"], tables["server"]?.["host"] ?? address);
-  mustBeFree(monitoring, { before: before["monitoring"], taken, what: "monitoring" });
+  const monitoring = monitoringTable(options, before["monitoring"], tables["server"]?.["host"] ?? address);
+  assertPortsFree(monitoring, { before: before["monitoring"], taken, what: "monitoring" });
   if (monitoring) tables["monitoring"] = monitoring;
   // A container listens on all addresses, because its address changes at each start and it is reached through published
   // ports.
   for (const name of host.container ? ["peer", "connector", "monitoring"] : []) {
     if (tables[name] && !configured?.tables[name]) tables[name] = { ...tables[name], host: "0.0.0.0" };
   }
-  return { top: { ...top, ...others(kept, top) }, tables };
+  return { top: { ...top, ...remainingKeys(kept, top) }, tables };
 }
 
-const NEEDED = {
+const REQUIRED_OPTIONS = {
   dataservice: "--dataservice: its name, as `rex create` was given it",
   host: "--host: this host's name in it",
   coordinator: "--coordinator: the coordinator's address, https://...",
 } as const;
 
-function needed(words: SetupOptions, kept: Table): Table {
-  const keys = Object.keys(NEEDED) as (keyof typeof NEEDED)[];
-  const values = keys.map((key) => [key, words[key] ?? kept[key]] as const);
-  const missing = values.filter(([, value]) => value === undefined).map(([key]) => `  ${NEEDED[key]}`);
+function getRequiredValues(options: SetupOptions, kept: ConfigTable): ConfigTable {
+  const keys = Object.keys(REQUIRED_OPTIONS) as (keyof typeof REQUIRED_OPTIONS)[];
+  const values = keys.map((key) => [key, options[key] ?? kept[key]] as const);
+  const missing = values.filter(([, value]) => value === undefined).map(([key]) => `  ${REQUIRED_OPTIONS[key]}`);
   if (missing.length > 0)
     throw new SetupError(["setup cannot detect these values on this host: give --join, or", ...missing]);
-  return Object.fromEntries(values) as Table;
+  return Object.fromEntries(values) as ConfigTable;
 }
 
 function onlyAddress(addresses: FoundAddress[]): string {
@@ -98,17 +98,17 @@ function onlyAddress(addresses: FoundAddress[]): string {
   throw new SetupError([why, ...choices]);
 }
 
-function serverTable(host: Host, found: FoundServer, address: string, rebuild = "refuse"): Table {
+function serverTable(host: Host, found: FoundServer, address: string, rebuild = "refuse"): ConfigTable {
   const { server, facts } = found;
   const { binDirectory, dataDirectory } = server;
-  const { title, values } = softwareOf(server);
+  const { title, values } = getSoftware(server);
   if (binDirectory === null) {
     throw new SetupError([
       `which version of ${title} runs ${dataDirectory} cannot be seen: start it once, then try again`,
     ]);
   }
   const { passwordFile, replicationUser } = facts;
-  const unit = unitOf(host, server);
+  const unit = getServerUnit(host, server);
   // The units of MariaDB and MySQL send the server's output to the journal, so it stays there.
   const isJournal = unit !== null && server.engine !== "postgres";
   return {
@@ -130,25 +130,32 @@ function serverTable(host: Host, found: FoundServer, address: string, rebuild = 
 }
 
 /** These keys always follow what is detected on the server. Everything else in the file is the operator's choice. */
-const THE_SERVERS_OWN = new Set(["config_file", "bin_directory", "port"]);
+const DETECTED_KEYS = new Set(["config_file", "bin_directory", "port"]);
 
-function keptOf(before: Table | undefined, found: Table): Table {
+function keepOperatorKeys(before: ConfigTable | undefined, found: ConfigTable): ConfigTable {
   const entries = Object.entries(before ?? {});
-  return Object.fromEntries(entries.filter(([key]) => !THE_SERVERS_OWN.has(key) || found[key] === undefined));
+  return Object.fromEntries(entries.filter(([key]) => !DETECTED_KEYS.has(key) || found[key] === undefined));
 }
 
 /**
  * These keys are dropped in a takeover, because an agent manages its server with other accounts than it watches with.
  */
-const FOR_WATCHING = new Set(["watch_only", "user", "replication_user", "password_file"]);
+const WATCH_ONLY_KEYS = new Set(["watch_only", "user", "replication_user", "password_file"]);
 
-function afterWatching(before: Table | undefined, { isTakenOver }: SetupOptions): Table | undefined {
+function dropWatchOnlyKeys(before: ConfigTable | undefined, { isTakenOver }: SetupOptions): ConfigTable | undefined {
   if (isTakenOver !== true || before?.["watch_only"] !== true) return before;
-  return Object.fromEntries(Object.entries(before).filter(([key]) => !FOR_WATCHING.has(key)));
+  return Object.fromEntries(Object.entries(before).filter(([key]) => !WATCH_ONLY_KEYS.has(key)));
 }
 
 /** Returns the keys given on the command line, which override those in the file. */
-function typed({ address, rebuild, replicationUser, passwordFile, streamTag, watchUser }: SetupOptions): Table {
+function keysFromOptions({
+  address,
+  rebuild,
+  replicationUser,
+  passwordFile,
+  streamTag,
+  watchUser,
+}: SetupOptions): ConfigTable {
   const values = {
     host: address,
     rebuild,
@@ -162,9 +169,9 @@ function typed({ address, rebuild, replicationUser, passwordFile, streamTag, wat
   );
 }
 
-function connectorTable(words: SetupOptions, before: Table | undefined): Table | null {
-  const { connectorPort, readOnlyPort, engine } = words;
-  const flag = keepingFlagIn(words);
+function connectorTable(options: SetupOptions, before: ConfigTable | undefined): ConfigTable | null {
+  const { connectorPort, readOnlyPort, engine } = options;
+  const flag = findSessionFlag(options);
   if (connectorPort === undefined && readOnlyPort === undefined && flag === undefined) return before ?? null;
   const port = connectorPort ?? before?.["port"];
   if (port === undefined) {
@@ -179,15 +186,15 @@ function connectorTable(words: SetupOptions, before: Table | undefined): Table |
     ...(readOnlyPort !== undefined && { read_only_port: readOnlyPort }),
     ...(engine !== undefined && engine !== "postgres" && { protocol: "mysql" }),
   };
-  return withKeeping(table, words);
+  return applySessionFlags(table, options);
 }
 
 /** Monitoring listens on the address that clients use, because load balancers and Prometheus run on other hosts. */
 function monitoringTable(
   { monitoringPort: port }: SetupOptions,
-  before: Table | undefined,
-  host: Value = "127.0.0.1",
-): Table | null {
+  before: ConfigTable | undefined,
+  host: ConfigValue = "127.0.0.1",
+): ConfigTable | null {
   return port === undefined ? (before ?? null) : { host, ...before, port };
 }
 
@@ -199,15 +206,15 @@ function firstFree(port: number, taken: Set<number>): number {
  * Throws if a newly chosen port is in use, because before the bootstrap an agent that cannot listen does not start. An
  * unchanged port is in use by the agent itself.
  */
-function mustBeFree(
-  wanted: Table | null,
-  { before, taken, what }: { before: Table | undefined; taken: Set<number>; what: string },
+function assertPortsFree(
+  wanted: ConfigTable | null,
+  { before, taken, what }: { before: ConfigTable | undefined; taken: Set<number>; what: string },
 ): void {
   const ports = ["port", "read_only_port"].filter((key) => wanted?.[key] !== before?.[key]).map((key) => wanted?.[key]);
   const port = ports.find((each) => taken.has(Number(each)));
   if (port !== undefined) throw new SetupError([`port ${port} is taken on this host: give ${what} another one`]);
 }
 
-function others(kept: Table, top: Table): Record<string, Value> {
+function remainingKeys(kept: ConfigTable, top: ConfigTable): Record<string, ConfigValue> {
   return Object.fromEntries(Object.entries(kept).filter(([key]) => !(key in top)));
 }

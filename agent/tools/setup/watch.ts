@@ -3,18 +3,18 @@
  * Spec: FOUND-13
  */
 import { existsSync, mkdirSync } from "node:fs";
-import { LOGIN } from "../../engine/configuration.ts";
+import { DEFAULT_REPLICATION_USER } from "../../engine/configuration.ts";
 import { SERVER_TIMED_OUT, type EngineCheck } from "../../engine/requirements.ts";
-import { lookForManager, TAKE_OVER } from "../../member/watch/other-manager.ts";
+import { detectManager, TAKE_OVER } from "../../member/watch/other-manager.ts";
 import { timeoutError, type Plan } from "./changes.ts";
 import { configFiles, readToken } from "./config-files.ts";
-import type { ConfigValues, Table } from "./config-text.ts";
+import type { ConfigValues, ConfigTable } from "./config-text.ts";
 import { readState, trustTasks } from "./guards.ts";
 import { passwordsFile, type Host } from "./host.ts";
 import { addressTasks } from "./new-address.ts";
 import type { FoundServer, SetupOptions } from "./server.ts";
-import { services } from "./services.ts";
-import { tasksOf, tryOut } from "./trial.ts";
+import { planServices } from "./services.ts";
+import { checksToTasks, checkTrialConfig } from "./trial.ts";
 import { SetupError, type Change } from "../../os/file-changes.ts";
 
 export function isWatching(values: ConfigValues | null): boolean {
@@ -22,14 +22,14 @@ export function isWatching(values: ConfigValues | null): boolean {
 }
 
 /** The keys of `[server]` with which a host begins to watch. */
-export function watchKeys({ server }: FoundServer, { replicationUser }: SetupOptions): Table {
+export function watchKeys({ server }: FoundServer, { replicationUser }: SetupOptions): ConfigTable {
   // The check logs in as the replicas would. The operator's replication account is not used, because failed logins
   // without its password could lock it.
   const isGuessed = server.engine !== "postgres" && replicationUser === undefined;
-  return { watch_only: true, ...(isGuessed && { replication_user: LOGIN }) };
+  return { watch_only: true, ...(isGuessed && { replication_user: DEFAULT_REPLICATION_USER }) };
 }
 
-interface Watched {
+interface WatchInput {
   found: FoundServer;
   values: ConfigValues;
   configured: ConfigValues | null;
@@ -37,24 +37,28 @@ interface Watched {
   sentences: string[];
 }
 
-export async function planWatch(host: Host, words: SetupOptions, watched: Watched): Promise<Plan> {
+export async function planWatch(host: Host, options: SetupOptions, watched: WatchInput): Promise<Plan> {
   const { found, values, configured } = watched;
   const state = String(values.top["state_directory"]);
-  if (words.allow !== undefined || words.hasFirewall === true)
+  if (options.allow !== undefined || options.hasFirewall === true)
     throw new SetupError([`--allow and --firewall change the server's files: give them with \`${TAKE_OVER}\``]);
   if (readState(values)?.founded === true)
     throw new SetupError([
       `${state} holds the state of an agent that has managed this server: move that directory away`,
     ]);
-  const token = readToken(host, words);
-  const checks = await tryOut(host, values, token);
-  mustSee(host, watched, checks);
+  const token = readToken(host, options);
+  const checks = await checkTrialConfig(host, values, token);
+  assertCanQueryServer(host, watched, checks);
   const files = configFiles(host, { values, configured, token });
-  const service = await services(host, { values, found, isChanged: files.length > 0 });
+  const service = await planServices(host, { values, found, isChanged: files.length > 0 });
   // Create the state directory first, because the agent's unit may not write outside it.
   const apply = (): void => void mkdirSync(state, { recursive: true, mode: 0o700 });
   const directory: Change[] = existsSync(state) ? [] : [{ what: `create ${state}`, details: [], apply }];
-  const advice = [...found.facts.unfit, ...tasksOf(checks)].map(({ why, lines }) => ({ why, lines, isAdvice: true }));
+  const advice = [...found.facts.unfit, ...checksToTasks(checks)].map(({ why, lines }) => ({
+    why,
+    lines,
+    isAdvice: true,
+  }));
   return {
     found: [...watched.sentences, managerSentence(host, found), "Its agent only watches, and changes nothing in it."],
     changes: [...files, ...directory, ...service.changes],
@@ -63,7 +67,7 @@ export async function planWatch(host: Host, words: SetupOptions, watched: Watche
 }
 
 function managerSentence(host: Host, { server }: FoundServer): string {
-  const { manager, present } = lookForManager({ ...server, data_directory: server.dataDirectory }, host.units);
+  const { manager, present } = detectManager({ ...server, data_directory: server.dataDirectory }, host.units);
   if (present !== null) return `${present.how}, and remains its manager.`;
   if (manager.state === "none") return "No other manager runs on this host.";
   return `${manager.name === "" ? "" : `${manager.name} runs here. `}Whether another manager acts cannot be seen from this host.`;
@@ -77,17 +81,17 @@ const GRANTS = {
 };
 
 /** Throws if the agent cannot log in to the server, because it would report the server as unresponsive. */
-function mustSee(host: Host, { found: { server } }: Watched, checks: readonly EngineCheck[]): void {
+function assertCanQueryServer(host: Host, { found: { server } }: WatchInput, checks: readonly EngineCheck[]): void {
   const refusal = checks.find(({ code, ok }) => code === "server-answers" && !ok);
   if (server.mainProcess === null || refusal === undefined) return;
   if (refusal.remedy === SERVER_TIMED_OUT.remedy) throw timeoutError(server.name);
-  const place =
+  const passwordLocation =
     server.engine === "postgres"
       ? "the .pgpass of the server's account: *:*:*:NAME:PASSWORD"
       : `${passwordsFile(host)}, mode 600: the lines [NAME] and password = PASSWORD`;
   throw new SetupError([
     `the server cannot be queried by the agent: ${refusal.found}. Nothing was changed.`,
     `Name an account that may log in over the Unix socket with --watch-user NAME. It needs: ${GRANTS[server.engine]}`,
-    `Write its password to ${place}`,
+    `Write its password to ${passwordLocation}`,
   ]);
 }

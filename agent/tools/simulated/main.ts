@@ -3,13 +3,13 @@
  * servers. They store nothing and listen on no port: nudges and promises are calls within this process.
  */
 import { randomUUID } from "node:crypto";
-import { remainingMs } from "#shared/core/member/lease.ts";
+import { leaseRemainingMs } from "#shared/core/member/lease.ts";
 import { freshDurable, freshLive, NO_LEASE_FIREWALL, type MemberStep } from "#shared/core/member/state.ts";
 import { begin, nextDeadlineMs, step } from "#shared/core/member/step.ts";
 import type { ShellPorts } from "#shared/core/shell/ports.ts";
 import { AgentShell } from "#shared/core/shell/shell.ts";
 import type { Clocks } from "#shared/domain/clocks.ts";
-import type { Observed, SimulatedAgents, StartAgents, TimedPoll } from "#shared/domain/coordinator-check.ts";
+import type { CheckObservations, SimulatedAgents, StartAgents, TimedPoll } from "#shared/domain/coordinator-check.ts";
 import type { Poll, Reply } from "#shared/domain/messages.ts";
 import type { MemberName } from "#shared/domain/names.ts";
 import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
@@ -19,7 +19,7 @@ import { SimulatedServer } from "./server.ts";
 
 type Options = Parameters<StartAgents>[0];
 
-interface Host {
+interface SimulatedHost {
   name: MemberName;
   server: SimulatedServer;
   client: CoordinatorClient;
@@ -28,16 +28,16 @@ interface Host {
 export const startAgents: StartAgents = (options) => new Agents(options);
 
 class Agents implements SimulatedAgents {
-  readonly observed: Observed = { polls: [], openings: [], violations: new Set() };
+  readonly observed: CheckObservations = { polls: [], openings: [], violations: new Set() };
   readonly #servers = new Map<MemberName, SimulatedServer>();
-  readonly #agents = new Map<MemberName, Host & { shell: AgentShell }>();
+  readonly #agents = new Map<MemberName, SimulatedHost & { shell: AgentShell }>();
 
   constructor(options: Options) {
     for (const { host: name, token } of options.tokens) {
       const server = new SimulatedServer(name, name === options.primary, this.#servers);
       const host = { name, server, client: new CoordinatorClient({ ...options, token }) };
       this.#servers.set(name, server);
-      this.#agents.set(name, { ...host, shell: new AgentShell(this.#portsOf(host), firstStep(host, options)) });
+      this.#agents.set(name, { ...host, shell: new AgentShell(this.#createPorts(host), firstStep(host, options)) });
     }
     for (const { shell } of this.#agents.values()) shell.start();
   }
@@ -61,7 +61,7 @@ class Agents implements SimulatedAgents {
     for (const member of this.#agents.keys()) this.loseHost(member);
   }
 
-  #portsOf(host: Host): ShellPorts {
+  #createPorts(host: SimulatedHost): ShellPorts {
     const { name, server } = host;
     const { openings, violations } = this.observed;
     return {
@@ -72,20 +72,20 @@ class Agents implements SimulatedAgents {
         return () => clearTimeout(timer);
       },
       soon: setImmediate,
-      keep: () => true,
-      guard: () => this.#countLeases(),
+      store: () => true,
+      reportToGuardian: () => this.#checkSingleLease(),
       hasServer: true,
       observe: (then) => void setImmediate(() => then(server.view())),
       run: (task, { mayOpen }, then) =>
         void setImmediate(() => mayOpen((may) => then(may.ok ? server.run(task) : may))),
       cancelCopy: () => {},
       setFirewall: (_, then) => void setImmediate(() => then({ ok: true })),
-      aboutHost: () => ({ connector: null, peer: null }),
+      describeHost: () => ({ connector: null, peer: null }),
       poll: (poll, _, then) => void this.#poll(host, poll).then(then),
       letsClientsThrough: () => false,
-      nudge: (hosts) => this.#tell(hosts, (shell) => shell.pollForPeer()),
+      nudge: (hosts) => this.#deliver(hosts, (shell) => shell.pollForPeer()),
       askPromises: (of, request, onPromise) =>
-        this.#tell(of, (shell) => {
+        this.#deliver(of, (shell) => {
           if (typeof shell.promise(request) !== "string") onPromise(shell.state.durable.host);
         }),
       onLogEvent: (event) => {
@@ -95,13 +95,13 @@ class Agents implements SimulatedAgents {
     };
   }
 
-  #tell(hosts: readonly MemberName[], hear: (shell: AgentShell) => void): void {
+  #deliver(hosts: readonly MemberName[], receive: (shell: AgentShell) => void): void {
     setImmediate(() => {
-      for (const { name, shell } of this.#agents.values()) if (hosts.includes(name) && !shell.isStopped) hear(shell);
+      for (const { name, shell } of this.#agents.values()) if (hosts.includes(name) && !shell.isStopped) receive(shell);
     });
   }
 
-  async #poll({ name, server, client }: Host, poll: Poll): Promise<Reply | null> {
+  async #poll({ name, server, client }: SimulatedHost, poll: Poll): Promise<Reply | null> {
     const sentMs = performance.now();
     const outcome = await client.poll(poll);
     if (server.isLost) return null;
@@ -112,7 +112,7 @@ class Agents implements SimulatedAgents {
       sentMs,
       tookMs: performance.now() - sentMs,
       leaseEpoch: reply?.lease?.epoch ?? null,
-      failure: failureOf(outcome),
+      failure: describeFailure(outcome),
     });
     return reply;
   }
@@ -121,11 +121,11 @@ class Agents implements SimulatedAgents {
    * Records a violation if two hosts hold a lease. A lost host's lease counts until it expires, because that host may
    * only be partitioned.
    */
-  #countLeases(): void {
+  #checkSingleLease(): void {
     const now = clocks();
     const holders = [...this.#agents.values()].filter(({ shell: { state } }) => {
       const { lease } = state.durable;
-      return lease !== null && remainingMs(lease, state.live.bootId, now) > 0;
+      return lease !== null && leaseRemainingMs(lease, state.live.bootId, now) > 0;
     });
     if (holders.length > 1)
       this.observed.violations.add(`${holders.map(({ name }) => name).join(" and ")} held leases at the same time`);
@@ -133,11 +133,11 @@ class Agents implements SimulatedAgents {
 }
 
 /** The simulated host has a lease firewall, like a host that `rex agent setup` has set up. */
-function firstStep({ name, server }: Host, { dataservice, fenceMs }: Options): MemberStep {
+function firstStep({ name, server }: SimulatedHost, { dataservice, fenceMs }: Options): MemberStep {
   const durable = { ...freshDurable({ dataservice, host: name }, randomUUID()), startCount: 1 };
   const [bootId, { endpoint }, nextPollMs] = [randomUUID(), server, DEFAULT_SETTINGS.pollMs];
   const live = freshLive({ bootId, place: bootId, fenceMs, endpoint, view: server.view(), nextPollMs });
-  return begin(durable, { ...live, leaseFirewall: { ...NO_LEASE_FIREWALL, isAble: true } }, clocks());
+  return begin(durable, { ...live, leaseFirewall: { ...NO_LEASE_FIREWALL, isEnabled: true } }, clocks());
 }
 
 /** This does not read /proc, because the console also runs on systems without it. */
@@ -146,7 +146,7 @@ function clocks(): Clocks {
   return { monoMs, bootMs: monoMs, wallMs: Date.now() };
 }
 
-function failureOf(outcome: PollOutcome): TimedPoll["failure"] {
+function describeFailure(outcome: PollOutcome): TimedPoll["failure"] {
   if (outcome.kind === "reply") return null;
   if (outcome.kind === "problem")
     return { detail: `${outcome.code}: ${outcome.detail}`, remedy: "see the coordinator's log" };

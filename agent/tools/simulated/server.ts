@@ -2,11 +2,11 @@
  * A PostgreSQL server that exists only in its agent's reports. No client writes to it, and every task completes
  * immediately.
  */
-import { type ServerView, type Task, UNSEEN } from "#shared/core/member/state.ts";
-import type { Outcome } from "#shared/core/shell/ports.ts";
+import { type ServerView, type Task, UNOBSERVED_SERVER } from "#shared/core/member/state.ts";
+import type { TaskOutcome } from "#shared/core/shell/ports.ts";
 import type { Endpoint, Upstream } from "#shared/domain/messages.ts";
 import type { MemberName } from "#shared/domain/names.ts";
-import { lsnOf, type Position } from "#shared/domain/position.ts";
+import { formatLsn, type Position } from "#shared/domain/position.ts";
 
 const SYSTEM_ID = "7000000000000000001";
 const FIRST_BYTE = 0x300_0100n;
@@ -34,10 +34,10 @@ export class SimulatedServer {
     const streaming = this.isRunning && source?.isRunning === true;
     if (streaming && source.#log.end > this.#log.end) this.#log = source.#log;
     const { timeline, end, history } = this.#log;
-    const lsn = lsnOf(end);
+    const lsn = formatLsn(end);
     const writable = this.#isWritable;
     return {
-      ...UNSEEN,
+      ...UNOBSERVED_SERVER,
       report: this.isRunning ? { state: "running", inRecovery: !writable, writable } : { state: "stopped" },
       engineVersion: "18.0",
       systemId: SYSTEM_ID,
@@ -50,7 +50,7 @@ export class SimulatedServer {
     };
   }
 
-  run(task: Task): Outcome {
+  run(task: Task): TaskOutcome {
     switch (task.kind) {
       case "promote":
         this.#promote(task.timeline);
@@ -69,7 +69,7 @@ export class SimulatedServer {
         if (task.isAlone) this.#upstream = null;
         break;
       case "ask-upstream":
-        return { ok: true, value: this.#answerOf(task.upstream) };
+        return { ok: true, value: this.#probeUpstream(task.upstream) };
       case "adopt":
       case "settle":
       case "sync":
@@ -88,12 +88,16 @@ export class SimulatedServer {
 
   #promote(timeline: number): void {
     const { timeline: ended, end, history } = this.#log;
-    this.#log = { timeline, end: end + RECORD_BYTES, history: [...history, { timeline: ended, endLsn: lsnOf(end) }] };
+    this.#log = {
+      timeline,
+      end: end + RECORD_BYTES,
+      history: [...history, { timeline: ended, endLsn: formatLsn(end) }],
+    };
     this.#upstream = null;
     this.#isWritable = true;
   }
 
-  #answerOf({ member }: Upstream): string {
+  #probeUpstream({ member }: Upstream): string {
     const other = this.#all.get(member);
     if (!other?.isRunning || other.isLost) return "no-answer";
     return other.#isWritable ? "writable" : "read-only";

@@ -7,8 +7,8 @@ import { formatDuration } from "../../domain/durations.ts";
 import type { Poll } from "../../domain/messages.ts";
 import type { MemberName } from "../../domain/names.ts";
 import type { StepContext } from "./context.ts";
-import { isHeard, isStoppedByHost, livingPrimary } from "./datasources.ts";
-import { backupsOf, store } from "./jobs/records.ts";
+import { isReporting, isStoppedByHost, activePrimary } from "./datasources.ts";
+import { getBackups, storeBackups } from "./jobs/records.ts";
 import type { ClusterState } from "./state.ts";
 
 /**
@@ -22,17 +22,17 @@ const STALE_MS = 300_000;
 /** A failure is remembered for this long without a report, so that a restarted agent has time to detect it again. */
 const UNREPORTED_MS = 60_000;
 
-export function noteArchive(ctx: StepContext, { host, backup, server }: Poll): void {
+export function recordArchiveReport(ctx: StepContext, { host, backup, server }: Poll): void {
   const report = backup?.archive;
   if (!Object.hasOwn(ctx.durable.members, host)) return;
-  const isPrimary = livingPrimary(ctx) === host && server?.phase === "open";
-  if (report) noteFailure(ctx, host, failureIn(report, isPrimary));
+  const isPrimary = activePrimary(ctx) === host && server?.phase === "open";
+  if (report) recordFailure(ctx, host, findFailure(report, isPrimary));
   if (!isPrimary) return;
-  if (!report) forgetIfUnwatched(ctx);
-  else if (report.epoch === ctx.durable.epoch) noteObservation(ctx, host, report);
+  if (!report) forgetIfUnreported(ctx);
+  else if (report.epoch === ctx.durable.epoch) recordObservation(ctx, host, report);
 }
 
-function failureIn({ failing, ageMs }: ArchiveReport, isPrimary: boolean): ArchiveReport["failing"] {
+function findFailure({ failing, ageMs }: ArchiveReport, isPrimary: boolean): ArchiveReport["failing"] {
   if (failing || !isPrimary || ageMs <= STALE_MS) return failing;
   return { forMs: ageMs, detail: `its agent has not read the archive for ${formatDuration(ageMs)}` };
 }
@@ -41,15 +41,19 @@ function failureIn({ failing, ageMs }: ArchiveReport, isPrimary: boolean): Archi
  * Records or clears a host's archive failure. A known failure does not have to last `FAILING_MS` again, because a
  * restarted agent counts from zero.
  */
-function noteFailure(ctx: StepContext, host: MemberName, failure: ArchiveReport["failing"]): void {
+function recordFailure(ctx: StepContext, host: MemberName, failure: ArchiveReport["failing"]): void {
   const { [host]: known, ...others } = ctx.live.archive.failures;
   const isKnown = known !== undefined && ctx.live.at - known.at <= UNREPORTED_MS;
   if (failure && (isKnown || failure.forMs >= FAILING_MS))
-    watch(ctx, { failures: { ...others, [host]: { detail: failure.detail, at: ctx.live.at } } });
-  else if (known) watch(ctx, { failures: others });
+    updateArchiveWatch(ctx, { failures: { ...others, [host]: { detail: failure.detail, at: ctx.live.at } } });
+  else if (known) updateArchiveWatch(ctx, { failures: others });
 }
 
-function noteObservation(ctx: StepContext, member: MemberName, { windows, gap, failing, ageMs }: ArchiveReport): void {
+function recordObservation(
+  ctx: StepContext,
+  member: MemberName,
+  { windows, gap, failing, ageMs }: ArchiveReport,
+): void {
   const { at, wallMs, archive } = ctx.live;
   const { epoch } = ctx.durable;
   // If the agent's clock is ahead, its recovery windows must not claim that a future time can be recovered.
@@ -58,10 +62,10 @@ function noteObservation(ctx: StepContext, member: MemberName, { windows, gap, f
     .map(({ fromWallMs, toWallMs }) => ({ fromWallMs, toWallMs: Math.min(toWallMs, Math.floor(wallMs)) }));
   const before = archive.seen?.epoch === epoch ? archive.seen.gap : null;
   const seenGap = gap && { detail: gap.detail, sinceAt: before?.sinceAt ?? at };
-  watch(ctx, { seen: { member, epoch, windows: past, gap: seenGap, observedAt: at - ageMs } });
-  const stored = backupsOf(ctx).gap;
+  updateArchiveWatch(ctx, { seen: { member, epoch, windows: past, gap: seenGap, observedAt: at - ageMs } });
+  const stored = getBackups(ctx).gap;
   if (seenGap && !stored && at - seenGap.sinceAt >= GAP_MS)
-    store(ctx, { gap: { detail: seenGap.detail, sinceWallMs: wallMs, isAnswered: false } });
+    storeBackups(ctx, { gap: { detail: seenGap.detail, sinceWallMs: wallMs, isAnswered: false } });
   // An agent that cannot read the archive reports no gap either, so only a successful read ends the gap.
   else if (!seenGap && !failing && stored) endGap(ctx);
 }
@@ -69,19 +73,19 @@ function noteObservation(ctx: StepContext, member: MemberName, { windows, gap, f
 /**
  * Forgets the archive when the primary has not reported on it for `STALE_MS`: the operator has turned archiving off.
  */
-function forgetIfUnwatched(ctx: StepContext): void {
+function forgetIfUnreported(ctx: StepContext): void {
   const { at, phaseAt, archive } = ctx.live;
   if (at - Math.max(phaseAt, archive.seen?.observedAt ?? 0) <= STALE_MS) return;
-  if (archive.seen) watch(ctx, { seen: null });
-  if (backupsOf(ctx).gap) endGap(ctx);
+  if (archive.seen) updateArchiveWatch(ctx, { seen: null });
+  if (getBackups(ctx).gap) endGap(ctx);
 }
 
 function endGap(ctx: StepContext): void {
-  const { gap: _, ...backups } = backupsOf(ctx);
+  const { gap: _, ...backups } = getBackups(ctx);
   ctx.durable = { ...ctx.durable, backups };
 }
 
-function watch(ctx: StepContext, change: Partial<ArchiveWatch>): void {
+function updateArchiveWatch(ctx: StepContext, change: Partial<ArchiveWatch>): void {
   ctx.live = { ...ctx.live, archive: { ...ctx.live.archive, ...change } };
 }
 
@@ -92,27 +96,27 @@ function watch(ctx: StepContext, change: Partial<ArchiveWatch>): void {
 export function archiveFailure(state: ClusterState, member: MemberName): string | null {
   const { durable, live } = state;
   const failure = live.archive.failures[member];
-  if (!failure || !isHeard(state, member) || live.at - failure.at > UNREPORTED_MS) return null;
+  if (!failure || !isReporting(state, member) || live.at - failure.at > UNREPORTED_MS) return null;
   const isBusy = isStoppedByHost(state, member) || (durable.plan?.kind === "recover" && durable.plan.member === member);
   return isBusy ? null : failure.detail;
 }
 
 /** Whether the member's agent cannot use the archive, or its server reports that `archive_command` fails. */
 export function cannotArchive(state: ClusterState, member: MemberName): boolean {
-  const troubles = isHeard(state, member) ? state.live.hosts[member]?.poll.server?.health.troubles : undefined;
+  const troubles = isReporting(state, member) ? state.live.hosts[member]?.poll.server?.health.troubles : undefined;
   return archiveFailure(state, member) !== null || (troubles ?? []).some(({ code }) => code === "archive-failing");
 }
 
 /** Whether the last observation of the archive is recent, and was made by the current primary in this epoch. */
 export function isArchiveCurrent(state: ClusterState): boolean {
   const { at, archive } = state.live;
-  if (archive.seen?.epoch !== state.durable.epoch || livingPrimary(state) !== archive.seen.member) return false;
-  return isHeard(state, archive.seen.member) && at - archive.seen.observedAt <= STALE_MS;
+  if (archive.seen?.epoch !== state.durable.epoch || activePrimary(state) !== archive.seen.member) return false;
+  return isReporting(state, archive.seen.member) && at - archive.seen.observedAt <= STALE_MS;
 }
 
 /** Describes the gap in the archive. Returns null until a gap has lasted long enough to be stored. */
 export function archiveGap(state: ClusterState): string | null {
-  const { gap } = backupsOf(state);
+  const { gap } = getBackups(state);
   return gap ? (state.live.archive.seen?.gap ?? gap).detail : null;
 }
 

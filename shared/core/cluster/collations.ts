@@ -2,10 +2,10 @@
  * Detects collation mismatches. An index is sorted by the version of the collation that built it, so a server with
  * another version misses rows in it. Spec: DEFECT-5
  */
-import { isAllowed } from "../../domain/differences.ts";
+import { isDifferenceAllowed } from "../../domain/differences.ts";
 import type { MemberName } from "../../domain/names.ts";
-import { type Problem, problemOf } from "../../domain/problems/declare.ts";
-import { DIFFERENCES } from "../../domain/problems/differences.ts";
+import { type Problem, buildProblem } from "../../domain/problems/declare.ts";
+import { DIFFERENCE_PROBLEMS } from "../../domain/problems/differences.ts";
 import type { IndexCollation } from "../../domain/server-profile.ts";
 import { knownProfile } from "./profiles.ts";
 import { lastPrimary } from "./sites.ts";
@@ -18,14 +18,16 @@ export function collationProblems(state: ClusterState, member: MemberName): Prob
   const primary = lastPrimary(state);
   const onPrimary = ({ database, collation }: IndexCollation): IndexCollation | undefined =>
     knownProfile(state, primary).collations.find((each) => each.database === database && each.collation === collation);
-  const [first, ...further] = own
-    .filter(({ locale }) => !isAllowed(state.durable.settings.allowedDifferences, `collation:${locale}`, [member]))
+  const [first, ...rest] = own
+    .filter(
+      ({ locale }) => !isDifferenceAllowed(state.durable.settings.allowedDifferences, `collation:${locale}`, [member]),
+    )
     // If PostgreSQL has recorded no version, assume that the indexes were built with the primary's version.
     .map((each) => Object.assign({}, each, { built: each.built ?? onPrimary(each)?.actual ?? each.actual }))
     .filter(({ built, actual }) => built !== actual);
   if (!first) return [];
   const primaryVersion = onPrimary(first)?.actual ?? first.built;
-  const others = [...new Set(further.map(({ database }) => database))].filter((name) => name !== first.database);
+  const others = [...new Set(rest.map(({ database }) => database))].filter((name) => name !== first.database);
   const facts = { ...first, member, primary, others, isPrimaryAlike: primaryVersion === first.actual };
-  return [problemOf(DIFFERENCES, "collation-mismatch", facts)];
+  return [buildProblem(DIFFERENCE_PROBLEMS, "collation-mismatch", facts)];
 }

@@ -4,18 +4,18 @@
  * because it must be possible to enter MAINTENANCE with a dead primary. The wait blocks no other operation.
  * Spec: COMMAND-2
  */
-import type { Awaited } from "../../domain/commands.ts";
-import type { ListedKind } from "../../domain/jobs.ts";
+import type { AwaitedConfirmation } from "../../domain/commands.ts";
+import type { ListedJobKind } from "../../domain/jobs.ts";
 import type { Poll } from "../../domain/messages.ts";
 import type { HostName } from "../../domain/names.ts";
 import { KNOWS_BARS } from "../../domain/protocol-history.ts";
 import { nextOp, newOperation, type StepContext } from "./context.ts";
-import { hasReported, isHeard, isSilent, livingPrimary, staysFrozen, streamsFrom } from "./datasources.ts";
-import { acknowledgersFor } from "./durability/placement.ts";
-import { counterOf } from "./identity/duplicate-agents.ts";
-import { orderOf, recordsOf } from "./jobs/records.ts";
+import { hasReported, isReporting, isSilent, activePrimary, staysFrozen, streamsFrom } from "./datasources.ts";
+import { possibleAcknowledgers } from "./durability/placement.ts";
+import { parseNonceCounter } from "./identity/duplicate-agents.ts";
+import { findJobOrder, getJobRecords } from "./jobs/records.ts";
 import { recentMs } from "./replication.ts";
-import type { Answer } from "./responses.ts";
+import type { ClusterResponse } from "./responses.ts";
 import type { ClusterRequest } from "./shell.ts";
 import type { ClusterState, Confirmation, OperationRecord } from "./state.ts";
 import { silentSince } from "./silence.ts";
@@ -27,36 +27,36 @@ const SLACK_MS = 1_000;
 /** Extra time for an adoption: the replicas must reconnect, and the primary must learn which of them can succeed it. */
 const ADOPTION_TIMEOUT_MS = 30_000;
 
-export type Wait = Pick<Confirmation, "awaited" | "version">;
+export type ConfirmationWait = Pick<Confirmation, "awaited" | "version">;
 
 /** Carries out a request by calling `action`. Its operation ends when the hosts have confirmed it. */
 export function setAndConfirm(
   ctx: StepContext,
-  { kind, awaited }: { kind: OperationRecord["kind"]; awaited: Awaited },
-  deed: (op: number) => void,
-): Answer {
+  { kind, awaited }: { kind: OperationRecord["kind"]; awaited: AwaitedConfirmation },
+  action: (op: number) => void,
+): ClusterResponse {
   const operation = newOperation(ctx, nextOp(ctx), kind, true);
   ctx.effects.push({ kind: "operation", record: operation });
-  deed(operation.op);
-  awaitHosts(ctx, awaited, operation);
+  action(operation.op);
+  startWaitingForHosts(ctx, awaited, operation);
   return { kind: "accepted", op: operation.op };
 }
 
 /** Starts the wait for a request that has no operation, if hosts must confirm it. */
-export function awaitChange(ctx: StepContext, request: ClusterRequest): void {
-  const awaited = awaitedBy(ctx, request);
-  if (awaited) awaitHosts(ctx, awaited, null);
+export function startWaitingForRequest(ctx: StepContext, request: ClusterRequest): void {
+  const awaited = requiredConfirmation(ctx, request);
+  if (awaited) startWaitingForHosts(ctx, awaited, null);
 }
 
 /**
  * Returns what the hosts must confirm for a request that has no operation, or null if nothing. `state` is the state
  * after the request.
  */
-export function awaitedBy(state: ClusterState, request: ClusterRequest): Awaited | null {
+export function requiredConfirmation(state: ClusterState, request: ClusterRequest): AwaitedConfirmation | null {
   if (request.kind === "settings") return { kind: request.change.syncSite ? "sites" : "settings" };
   if (request.kind === "job" && request.request.kind === "cancel") {
     const { job } = request.request;
-    const [last] = recordsOf(state, job);
+    const [last] = getJobRecords(state, job);
     return last ? { kind: "job-end", job, host: last.member } : null;
   }
   if (request.kind !== "hosts") return null;
@@ -68,7 +68,11 @@ export function awaitedBy(state: ClusterState, request: ClusterRequest): Awaited
 }
 
 /** Starts to wait until the hosts have received the version of the state that this step stores. */
-export function awaitHosts(ctx: StepContext, awaited: Awaited, operation: OperationRecord | null): void {
+export function startWaitingForHosts(
+  ctx: StepContext,
+  awaited: AwaitedConfirmation,
+  operation: OperationRecord | null,
+): void {
   const { version, confirmations = [] } = ctx.durable;
   const { generation, originAt, at } = ctx.live;
   const added = { awaited, operation, version: version + 1, since: { generation, at: originAt + at } };
@@ -79,24 +83,24 @@ export function awaitHosts(ctx: StepContext, awaited: Awaited, operation: Operat
 export function advanceConfirmations(ctx: StepContext): void {
   const { confirmations, ...durable } = ctx.durable;
   if (!confirmations || durable.installation.supersededBy !== null) return;
-  const over = confirmations.filter(
-    (each) => isVoid(ctx, each) || ctx.live.at >= deadlineOf(ctx, each) || isAnswered(ctx, each),
+  const finished = confirmations.filter(
+    (each) => isObsolete(ctx, each) || ctx.live.at >= computeDeadline(ctx, each) || isConfirmedOrSilent(ctx, each),
   );
-  if (over.length === 0) return;
-  for (const each of over) conclude(ctx, each);
-  const left = confirmations.filter((each) => !over.includes(each));
-  ctx.durable = left.length === 0 ? durable : { ...durable, confirmations: left };
+  if (finished.length === 0) return;
+  for (const each of finished) endWait(ctx, each);
+  const remaining = confirmations.filter((each) => !finished.includes(each));
+  ctx.durable = remaining.length === 0 ? durable : { ...durable, confirmations: remaining };
 }
 
 /**
  * Whether a wait has become pointless: a coordinator with an outdated state rebuilds it from the members, regardless of
  * earlier requests.
  */
-function isVoid(state: ClusterState, { awaited }: Confirmation): boolean {
+function isObsolete(state: ClusterState, { awaited }: Confirmation): boolean {
   return awaited.kind !== "takeover" && isRestoring(state);
 }
 
-function conclude(ctx: StepContext, confirmation: Confirmation): void {
+function endWait(ctx: StepContext, confirmation: Confirmation): void {
   const { operation, awaited } = confirmation;
   const hosts = unconfirmedHosts(ctx, confirmation);
   const isAdoption = awaited.kind === "adoption";
@@ -108,7 +112,7 @@ function conclude(ctx: StepContext, confirmation: Confirmation): void {
     if (operation) ctx.effects.push({ kind: "transcript", op: operation.op, entry });
   }
   if (!operation) return;
-  const outcome = isVoid(ctx, confirmation)
+  const outcome = isObsolete(ctx, confirmation)
     ? ({ state: "failed", code: "coordinator-restored" } as const)
     : isAdoption && hosts.length > 0
       ? ({ state: "failed", code: "adoption-incomplete" } as const)
@@ -121,57 +125,63 @@ function conclude(ctx: StepContext, confirmation: Confirmation): void {
 }
 
 /** Whether every host has confirmed, or is silent. */
-export function isAnswered(state: ClusterState, wait: Wait): boolean {
+export function isConfirmedOrSilent(state: ClusterState, wait: ConfirmationWait): boolean {
   return unconfirmedHosts(state, wait).every((host) => isSilent(state, host));
 }
 
 /** The hosts whose last poll does not show that the request has taken effect. */
-export function unconfirmedHosts(state: ClusterState, wait: Wait): HostName[] {
-  return Object.keys(state.durable.identities).filter((host) => hasReported(state, host) && owes(state, host, wait));
+export function unconfirmedHosts(state: ClusterState, wait: ConfirmationWait): HostName[] {
+  return Object.keys(state.durable.identities).filter(
+    (host) => hasReported(state, host) && mustConfirm(state, host, wait),
+  );
 }
 
 /** Whether an operation is still running, or is waiting for the hosts' confirmation. */
-export function isRunning({ durable }: ClusterState, op: number): boolean {
+export function isOperationRunning({ durable }: ClusterState, op: number): boolean {
   if (durable.config?.change?.op === op) return true;
   return durable.operation?.op === op || durable.confirmations?.some(({ operation }) => operation?.op === op) === true;
 }
 
 /** Whether a request waits for this host's next poll. */
 export function owesConfirmation(state: ClusterState, host: HostName): boolean {
-  return state.durable.confirmations?.some((each) => owes(state, host, each)) === true;
+  return state.durable.confirmations?.some((each) => mustConfirm(state, host, each)) === true;
 }
 
 /** Whether the host still has to confirm this request. */
-function owes(state: ClusterState, host: HostName, { awaited, version }: Wait): boolean {
+function mustConfirm(state: ClusterState, host: HostName, { awaited, version }: ConfirmationWait): boolean {
   const { durable, live } = state;
   const poll = live.hosts[host]?.poll;
-  const hasHeard = poll !== undefined && poll.version >= version;
-  const primary = livingPrimary(state);
+  const hasVersion = poll !== undefined && poll.version >= version;
+  const primary = activePrimary(state);
   switch (awaited.kind) {
     case "policy":
-      return !hasHeard || poll.policyVersion < durable.policyVersion || poll.awaitsFirewall === true;
+      return !hasVersion || poll.policyVersion < durable.policyVersion || poll.awaitsFirewall === true;
     case "settings":
-      return !hasHeard || (host === primary && !usesItsSyncSet(state, host));
+      return !hasVersion || (host === primary && !usesItsSyncSet(state, host));
     case "sites":
-      return !hasHeard || (host === primary && !(usesItsSyncSet(state, host) && isSyncSetPlaced(state, host)));
+      return !hasVersion || (host === primary && !(usesItsSyncSet(state, host) && isSyncSetPlaced(state, host)));
     case "routes":
       if (poll?.connector === null) return false;
-      return !hasHeard || (counterOf(live, poll.nonce) ?? 0) <= live.routelessNonce;
+      return !hasVersion || (parseNonceCounter(live, poll.nonce) ?? 0) <= live.routelessNonce;
     case "replicator": {
       if (host !== awaited.member) return false;
       if (awaited.to === "offline") return !staysFrozen(state, host);
-      return primary === null || !hasHeard || !streamsFrom(state, host, primary);
+      return primary === null || !hasVersion || !streamsFrom(state, host, primary);
     }
     case "adoption":
       return Object.hasOwn(durable.members, host) && !(primary === awaited.primary && isAdopted(state, host, primary));
     case "bar":
-      return host !== awaited.host && (!hasHeard || poll.protocol < KNOWS_BARS);
+      return host !== awaited.host && (!hasVersion || poll.protocol < KNOWS_BARS);
     case "connector":
-      return host === awaited.host && (!hasHeard || !obeysOrder(state, poll));
+      return host === awaited.host && (!hasVersion || !obeysOrder(state, poll));
     case "job-end":
-      return host === awaited.host && (!hasHeard || runsUnordered(state, awaited.job, poll));
+      return host === awaited.host && (!hasVersion || runsCancelledJob(state, awaited.job, poll));
     case "takeover":
-      return durable.installation.standing !== "confirmed" && host in durable.members && !hasChosen(state, host);
+      return (
+        durable.installation.standing !== "confirmed" &&
+        host in durable.members &&
+        !hasChosenThisCoordinator(state, host)
+      );
   }
 }
 
@@ -182,11 +192,11 @@ function owes(state: ClusterState, host: HostName, { awaited, version }: Wait): 
 function isAdopted(state: ClusterState, name: HostName, primary: HostName): boolean {
   const { members, durability, syncTold } = state.durable;
   const { server, leaseRemainingMs } = state.live.hosts[name]?.poll ?? {};
-  if (!isHeard(state, name) || members[name]?.state !== "online") return false;
+  if (!isReporting(state, name) || members[name]?.state !== "online") return false;
   if (name !== primary)
     return streamsFrom(state, name, primary) && (members[name].neverPrimary || isElectable(state, name));
-  const waitsAsSet = durability === "async" || ((syncTold[name]?.k ?? 0) > 0 && usesItsSyncSet(state, name));
-  return server?.phase === "open" && (leaseRemainingMs ?? 0) > 0 && waitsAsSet;
+  const hasPromisedDurability = durability === "async" || ((syncTold[name]?.k ?? 0) > 0 && usesItsSyncSet(state, name));
+  return server?.phase === "open" && (leaseRemainingMs ?? 0) > 0 && hasPromisedDurability;
 }
 
 /** Whether an adoption waits for the replicas. */
@@ -199,14 +209,14 @@ function obeysOrder({ durable }: ClusterState, { host, connector }: Poll): boole
   return (connector?.state === "offline") === (order !== "online");
 }
 
-function runsUnordered(state: ClusterState, job: ListedKind, poll: Poll): boolean {
+function runsCancelledJob(state: ClusterState, job: ListedJobKind, poll: Poll): boolean {
   const run = poll.jobs?.[job];
-  return run?.state === "running" && run.id !== orderOf(state, job, poll);
+  return run?.state === "running" && run.id !== findJobOrder(state, job, poll);
 }
 
 function usesItsSyncSet({ durable: { syncTold }, live }: ClusterState, primary: HostName): boolean {
-  const told = syncTold[primary];
-  return told === undefined || live.hosts[primary]?.poll.server?.sync?.version === told.version;
+  const assigned = syncTold[primary];
+  return assigned === undefined || live.hosts[primary]?.poll.server?.sync?.version === assigned.version;
 }
 
 /**
@@ -214,11 +224,11 @@ function usesItsSyncSet({ durable: { syncTold }, live }: ClusterState, primary: 
  * too few of those replicas stream. Spec: SITE-4
  */
 function isSyncSetPlaced(state: ClusterState, primary: HostName): boolean {
-  const wanted = acknowledgersFor(state, primary);
+  const wanted = possibleAcknowledgers(state, primary);
   return (state.durable.syncTold[primary]?.members ?? []).every((name) => wanted.includes(name));
 }
 
-function hasChosen({ durable, live }: ClusterState, host: HostName): boolean {
+function hasChosenThisCoordinator({ durable, live }: ClusterState, host: HostName): boolean {
   return live.hosts[host]?.poll.installation?.number === durable.installation.number;
 }
 
@@ -231,17 +241,19 @@ export function confirmationDeadlines(state: ClusterState): number[] {
   if (installation.supersededBy !== null) return [];
   const silences = (each: Confirmation) =>
     unconfirmedHosts(state, each).map((host) => silentSince(state, host) + settings.silentMs);
-  return confirmations.flatMap((each) => [deadlineOf(state, each), Math.max(0, ...silences(each))]);
+  return confirmations.flatMap((each) => [computeDeadline(state, each), Math.max(0, ...silences(each))]);
 }
 
 /**
  * When a wait times out. If another instance of the coordinator began the wait, it counts from this instance's start.
  */
-function deadlineOf(state: ClusterState, { since, awaited }: Confirmation): number {
+function computeDeadline(state: ClusterState, { since, awaited }: Confirmation): number {
   const { generation, originAt, at } = state.live;
-  const isOwn = since.generation === generation && since.at <= originAt + at;
+  const isThisInstance = since.generation === generation && since.at <= originAt + at;
   return (
-    (isOwn ? since.at - originAt : 0) + longestWaitMs(state) + (awaited.kind === "adoption" ? ADOPTION_TIMEOUT_MS : 0)
+    (isThisInstance ? since.at - originAt : 0) +
+    confirmationTimeoutMs(state) +
+    (awaited.kind === "adoption" ? ADOPTION_TIMEOUT_MS : 0)
   );
 }
 
@@ -249,7 +261,7 @@ function deadlineOf(state: ClusterState, { since, awaited }: Confirmation): numb
  * How long hosts may need to confirm a request. After a change of `pollMs`, agents may still poll at the earlier,
  * longer interval.
  */
-export function longestWaitMs(state: ClusterState): number {
+export function confirmationTimeoutMs(state: ClusterState): number {
   const slowestMs = Math.max(0, ...Object.values(state.durable.identities).map(({ slowPollMs }) => slowPollMs));
   return slowestMs + recentMs(state) + SLACK_MS;
 }

@@ -48,28 +48,28 @@ export function identity(ctx: StepContext, host: HostName): Identity {
  * Logs an event. With `op`, the event also goes into the transcript of the running operation, or of operation `op` if
  * none runs. (An operation keeps its first number, while its later attempts have higher ones.)
  */
-export function emit(ctx: StepContext, reason: LogEvent, op?: number): void {
-  ctx.events.push(reason);
+export function emit(ctx: StepContext, event: LogEvent, op?: number): void {
+  ctx.events.push(event);
   if (op === undefined) return;
-  ctx.effects.push({ kind: "transcript", op: ctx.durable.operation?.op ?? op, entry: reason });
+  ctx.effects.push({ kind: "transcript", op: ctx.durable.operation?.op ?? op, entry: event });
 }
 
 /** Logs an event only once until the coordinator restarts. This is for conditions that every poll would find again. */
-export function emitOnce(ctx: StepContext, reason: LogEvent, op?: number): void {
-  const key = JSON.stringify(reason);
+export function emitOnce(ctx: StepContext, event: LogEvent, op?: number): void {
+  const key = JSON.stringify(event);
   if (ctx.live.reported.includes(key)) return;
   ctx.live = { ...ctx.live, reported: [...ctx.live.reported, key].slice(-100) };
-  emit(ctx, reason, op);
+  emit(ctx, event, op);
 }
 
 export function setPhase(ctx: StepContext, phase: Phase): void {
   const { live, durable } = ctx;
-  const endNonce = isOver(phase) && !isOver(durable.phase) ? live.nonceCounter : live.endNonce;
+  const endNonce = hasReignEnded(phase) && !hasReignEnded(durable.phase) ? live.nonceCounter : live.endNonce;
   ctx.durable = { ...durable, phase };
   ctx.live = { ...live, phaseAt: live.at, endNonce };
 }
 
-function isOver({ kind }: Phase): boolean {
+function hasReignEnded({ kind }: Phase): boolean {
   return kind === "collecting" || kind === "vacant";
 }
 
@@ -95,7 +95,7 @@ export function setState(
   name: MemberName,
   state: State,
   reason: StateReason,
-  more: { isLeaseLost?: true } = {},
+  details: { isLeaseLost?: true } = {},
 ): void {
   const { isKeptOut: _, isMissedInOutage: __, ...before } = member(ctx, name);
   if (before.state === state && stateReasonsEqual(before.reason, reason)) return;
@@ -108,7 +108,7 @@ export function setState(
     from: before.state,
     to: state,
     reason,
-    ...more,
+    ...details,
   });
 }
 
@@ -138,14 +138,14 @@ export function beginOperation(ctx: StepContext, op: number, kind: OperationReco
 }
 
 /** Records an operation that has succeeded at once, within the request. Returns its number. */
-export function tellOperation(ctx: StepContext, kind: OperationRecord["kind"]): number {
+export function recordFinishedOperation(ctx: StepContext, kind: OperationRecord["kind"]): number {
   const begun = newOperation(ctx, nextOp(ctx), kind, true);
   ctx.effects.push({ kind: "operation", record: { ...begun, state: "succeeded", endedWallMs: ctx.live.wallMs } });
   return begun.op;
 }
 
 /** Records that these hosts were not seen to do their part of the running operation. Spec: COMMAND-1 */
-export function noteUnconfirmed(ctx: StepContext, hosts: HostName[], awaited: "work" | "start"): void {
+export function recordUnconfirmedHosts(ctx: StepContext, hosts: HostName[], awaited: "work" | "start"): void {
   const { operation } = ctx.durable;
   if (!operation || hosts.length === 0) return;
   emit(ctx, { kind: "hosts-unconfirmed", hosts, awaited }, operation.op);

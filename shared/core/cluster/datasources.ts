@@ -5,13 +5,13 @@
 import { isInRecovery, type MemberServerReport } from "../../domain/messages.ts";
 import { isSetByOperator } from "../../domain/datasource.ts";
 import type { MemberName } from "../../domain/names.ts";
-import { lsnBytes, lsnOf, type Position } from "../../domain/position.ts";
-import { type Epoch, onLineage } from "../../domain/reign.ts";
+import { parseLsn, formatLsn, type Position } from "../../domain/position.ts";
+import { type Epoch, belongsToLineage } from "../../domain/reign.ts";
 import { hasDuplicateAgent } from "./identity/duplicate-agents.ts";
 import { hasLostLog, isLogReset, longestLog } from "./identity/lost-log.ts";
-import { isAdvancing, lacksRemovedLog, noteReplay, recentMs, standsStill } from "./replication.ts";
-import { heardAt, silentSince } from "./silence.ts";
-import { ownEpochOf } from "./voucher.ts";
+import { isAdvancing, lacksRemovedLog, recordReplay, recentMs, isReplicationStalled } from "./replication.ts";
+import { lastPollAt, silentSince } from "./silence.ts";
+import { findOwnEpoch } from "./voucher.ts";
 import type { ClusterState, LiveHost, MemberRecord } from "./state.ts";
 import { member, setHost, setMember, setState, type StepContext } from "./context.ts";
 
@@ -22,22 +22,22 @@ export function observeDatasources(ctx: StepContext): void {
     if (member(ctx, name).isMissedInOutage && !isOutageRecent(ctx))
       setMember(ctx, name, { isMissedInOutage: undefined });
     observeReplicator(ctx, name);
-    observeOne(ctx, name);
+    observeMember(ctx, name);
   }
 }
 
 /** Records each member's address and replication progress, without changing any member's state. */
 export function recordReports(ctx: StepContext): void {
-  const primary = livingPrimary(ctx);
+  const primary = activePrimary(ctx);
   for (const name of Object.keys(ctx.durable.members)) {
-    noteEndpoint(ctx, name);
-    noteStall(ctx, name);
-    if (ctx.live.hosts[name]?.handledAt === ctx.live.at) noteProgress(ctx, name, primary);
+    recordEndpoint(ctx, name);
+    recordStall(ctx, name);
+    if (ctx.live.hosts[name]?.handledAt === ctx.live.at) recordProgress(ctx, name, primary);
   }
 }
 
 /** Returns the primary that clients can write to now, or null if there is none. */
-export function livingPrimary(state: ClusterState): MemberName | null {
+export function activePrimary(state: ClusterState): MemberName | null {
   const { phase } = state.durable;
   return phase.kind === "reigning" && phase.opened ? phase.primary : null;
 }
@@ -49,8 +49,8 @@ export function isReignChanging({ durable: { phase } }: Pick<ClusterState, "dura
 }
 
 /** Whether the host's agent has polled within the last few poll intervals. */
-export function isHeard(state: ClusterState, name: MemberName): boolean {
-  return state.live.hosts[name] !== undefined && state.live.at - heardAt(state, name) <= recentMs(state);
+export function isReporting(state: ClusterState, name: MemberName): boolean {
+  return state.live.hosts[name] !== undefined && state.live.at - lastPollAt(state, name) <= recentMs(state);
 }
 
 /** Whether a member's host is shutting down, or has stopped the server's service. Spec: SERVICE-2 */
@@ -69,23 +69,23 @@ export function isSilent(state: ClusterState, name: MemberName): boolean {
 }
 
 /** When any member last polled, on the machine's clock. Routers do not count. */
-export function membersHeardAt({ live }: ClusterState): number {
+export function lastMemberPollAt({ live }: ClusterState): number {
   let at = -Infinity;
   for (const { handledAt, poll } of Object.values(live.hosts)) if (poll.server) at = Math.max(at, handledAt);
   return at;
 }
 
 /** Whether no member has polled for several poll intervals. The coordinator itself may then be cut off. */
-export function hearsNobody(state: ClusterState): boolean {
-  return state.live.at - Math.max(0, membersHeardAt(state)) > recentMs(state);
+export function isNoMemberReporting(state: ClusterState): boolean {
+  return state.live.at - Math.max(0, lastMemberPollAt(state)) > recentMs(state);
 }
 
 /**
  * For how long polls of members have been arriving without a break. Only a silence within that time is certainly the
  * member's own fault.
  */
-export function hearingForMs(state: ClusterState): number {
-  return hearsNobody(state) ? 0 : state.live.at - (state.live.unheardUntil ?? 0);
+export function reachableForMs(state: ClusterState): number {
+  return isNoMemberReporting(state) ? 0 : state.live.at - (state.live.unheardUntil ?? 0);
 }
 
 /** Whether a replica streams from the primary, has not diverged, and has lost no log. */
@@ -128,7 +128,7 @@ export function isReplicating(state: ClusterState, name: MemberName, primary: Me
   return streamsFrom(state, name, primary) && isAdvancing(state, name);
 }
 
-function noteEndpoint(ctx: StepContext, name: MemberName): void {
+function recordEndpoint(ctx: StepContext, name: MemberName): void {
   const endpoint = ctx.live.hosts[name]?.poll.server?.endpoint;
   const known = member(ctx, name).endpoint;
   if (!endpoint || (known && known.host === endpoint.host && known.port === endpoint.port)) return;
@@ -139,11 +139,11 @@ function noteEndpoint(ctx: StepContext, name: MemberName): void {
  * Tracks how far a replica has followed the primary. A diverged log is not tracked, because its positions cannot be
  * compared.
  */
-function noteProgress(ctx: StepContext, name: MemberName, primary: MemberName | null): void {
-  if (primary !== null) noteReplay(ctx, name, name === primary || hasDiverged(ctx, name) ? null : primary);
+function recordProgress(ctx: StepContext, name: MemberName, primary: MemberName | null): void {
+  if (primary !== null) recordReplay(ctx, name, name === primary || hasDiverged(ctx, name) ? null : primary);
 }
 
-function noteStall(ctx: StepContext, name: MemberName): void {
+function recordStall(ctx: StepContext, name: MemberName): void {
   const host = ctx.live.hosts[name];
   const server = host?.poll.server;
   if (!host || !server) return;
@@ -162,14 +162,14 @@ function observeReplicator(ctx: StepContext, name: MemberName): void {
   const command = ctx.durable.commands[name];
   const result = ctx.live.hosts[name]?.poll.results.find(({ id }) => id === command?.id);
   const isObeyed = command?.kind === "follow" && result?.outcome === "done";
-  if (isObeyed || role === "primary" || livingPrimary(ctx) === null || hasDiverged(ctx, name))
+  if (isObeyed || role === "primary" || activePrimary(ctx) === null || hasDiverged(ctx, name))
     setMember(ctx, name, { replicator: undefined });
 }
 
 /**
  * Updates one member's state, unless an operator, the policy or the phase is responsible for it. Spec: STATE-1, STATE-2
  */
-function observeOne(ctx: StepContext, name: MemberName): void {
+function observeMember(ctx: StepContext, name: MemberName): void {
   const record = member(ctx, name);
   const { phase, policy } = ctx.durable;
   if (phase.kind === "founding" || isSetByOperator(record.reason)) return;
@@ -178,8 +178,8 @@ function observeOne(ctx: StepContext, name: MemberName): void {
   // In MAINTENANCE reports change no state: the operator is at work.
   if (policy === "maintenance") return;
   // The state of the current or old primary is set by the phases (failover/phases.ts).
-  const concerned = phase.kind === "reigning" || phase.kind === "deposing" ? phase.primary : phase.deposed;
-  if (name === concerned) return;
+  const primary = phase.kind === "reigning" || phase.kind === "deposing" ? phase.primary : phase.deposed;
+  if (name === primary) return;
   if (isRebuiltSince(ctx, record)) return becomeReplica(ctx, name);
   if (record.role === "primary") return;
   // A SHUNNED member stays so until `welcome` or `recover`. If silence made it FAILED, it could come back by itself.
@@ -202,14 +202,14 @@ function markSilent(ctx: StepContext, { name, state }: MemberRecord): void {
 }
 
 function isOutageRecent(state: ClusterState): boolean {
-  return hearingForMs(state) < state.durable.settings.silentMs;
+  return reachableForMs(state) < state.durable.settings.silentMs;
 }
 
 /** Whether a rebuild has succeeded after its recovery had given up on it. */
 function isRebuiltSince(ctx: StepContext, { name, reason }: MemberRecord): boolean {
   const server = ctx.live.hosts[name]?.poll.server;
   const isIntact = server !== undefined && server !== null && !server.isDamaged;
-  return reason.kind === "needs-provision" && isIntact && isHeard(ctx, name) && !isPlannedWith(ctx, name);
+  return reason.kind === "needs-provision" && isIntact && isReporting(ctx, name) && !isPartOfPlan(ctx, name);
 }
 
 /** Marks a rebuilt member as a replica. It is FAILED until its server is started. */
@@ -227,23 +227,23 @@ function observeReplica(ctx: StepContext, name: MemberName, host: LiveHost): voi
     if (plan?.kind === "switch" && plan.primary === name) return;
     if (isReplacedByPlan(ctx, name)) return;
     // A server whose rebuild has failed cannot be started, and needs a new copy.
-    const isDamaged = host.poll.server.isDamaged && !isPlannedWith(ctx, name);
+    const isDamaged = host.poll.server.isDamaged && !isPartOfPlan(ctx, name);
     return setState(ctx, name, "failed", { kind: isDamaged ? "needs-provision" : "dataserver-stopped" });
   }
-  const primary = livingPrimary(ctx);
+  const primary = activePrimary(ctx);
   if (isLogReset(ctx, name)) return setState(ctx, name, "failed", { kind: "log-lost" });
-  if (primary !== null && record.state === "failed" && isDivergenceOpen(ctx, name)) return;
+  if (primary !== null && record.state === "failed" && isDivergenceUndecided(ctx, name)) return;
   if (primary !== null && hasDiverged(ctx, name)) return setState(ctx, name, "failed", { kind: "diverged" });
   if (hasLostLog(ctx, name)) return setState(ctx, name, "failed", { kind: "log-lost" });
   if (primary === null) return;
-  if (host.poll.server?.isDamaged === true || isPlannedWith(ctx, name)) return;
+  if (host.poll.server?.isDamaged === true || isPartOfPlan(ctx, name)) return;
   if (record.replicator === "offline") return;
   // Someone had made this server writable by hand, but its agent has since found no write in its binary log. So it has
   // not diverged. Spec: FENCE-7
   if (record.reason.kind === "diverged" && host.poll.server?.position && host.poll.server.engine !== "postgres")
     return setState(ctx, name, "failed", { kind: "dataserver-stopped" });
   if (lacksRemovedLog(ctx, name)) return setState(ctx, name, "failed", { kind: "log-removed" });
-  if (standsStill(ctx, name) && isAskedToReplicate(ctx, record, host)) {
+  if (isReplicationStalled(ctx, name) && isExpectedToReplicate(ctx, record, host)) {
     return setState(ctx, name, "failed", { kind: "not-replicating" });
   }
   if (mayReturnByItself(ctx, record) && isReplicating(ctx, name, primary)) {
@@ -255,7 +255,7 @@ function observeReplica(ctx: StepContext, name: MemberName, host: LiveHost): voi
  * Whether a stalled replication should change this member's state. An OFFLINE member first gets time to follow, and a
  * FAILED one may already have a more specific reason.
  */
-function isAskedToReplicate(
+function isExpectedToReplicate(
   { durable, live }: StepContext,
   { state, reason, sinceWallMs }: MemberRecord,
   { poll }: LiveHost,
@@ -268,7 +268,7 @@ function isAskedToReplicate(
  * Whether the running switch or recovery involves this member. That plan has its own timeouts, and reports its own
  * result.
  */
-function isPlannedWith({ durable: { plan } }: StepContext, name: MemberName): boolean {
+function isPartOfPlan({ durable: { plan } }: StepContext, name: MemberName): boolean {
   if (plan === null) return false;
   return plan.kind === "recover" ? plan.member === name : plan.primary === name || plan.target === name;
 }
@@ -298,7 +298,7 @@ function mayReturnByItself({ durable, live }: StepContext, { state, sinceWallMs 
  */
 export function hasDiverged(state: ClusterState, name: MemberName): boolean {
   if (!state.live.hosts[name]?.poll.server?.position) return false;
-  if (isToldToFollow(state, name) && isDivergenceOpen(state, name)) return false;
+  if (wasSentFollow(state, name) && isDivergenceUndecided(state, name)) return false;
   const { identities, epoch } = state.durable;
   return identities[name]?.isStray === true || !isOnLineage(state, name, epoch);
 }
@@ -307,17 +307,17 @@ export function hasDiverged(state: ClusterState, name: MemberName): boolean {
  * A member is told to follow only after its complete log was found to belong to the reign. Until its replay has passed
  * the fork it cannot report the end of its log again, and that must not make it look diverged. Spec: CHOOSE-2
  */
-function isToldToFollow(state: ClusterState, name: MemberName): boolean {
+function wasSentFollow(state: ClusterState, name: MemberName): boolean {
   const { commands, epoch } = state.durable;
   const command = commands[name];
-  return command?.kind === "follow" && command.epoch === epoch && command.upstream.member === livingPrimary(state);
+  return command?.kind === "follow" && command.epoch === epoch && command.upstream.member === activePrimary(state);
 }
 
 /**
  * Whether the member only looks diverged because its log is not completely read yet. It attempted an epoch, but may
  * have written nothing in it.
  */
-function isDivergenceOpen(state: ClusterState, name: MemberName): boolean {
+function isDivergenceUndecided(state: ClusterState, name: MemberName): boolean {
   const { identities, epoch } = state.durable;
   if (identities[name]?.isStray === true || isOnLineage(state, name, epoch)) return false;
   return isOnLineage(state, name, epoch, { asIfWhole: true });
@@ -333,8 +333,8 @@ export function comparablePosition(
   { health }: MemberServerReport,
 ): Position {
   if (!health.partialBytes || durable.reigns.every(({ timeline }) => timeline <= position.timeline)) return position;
-  const end = lsnBytes(position.lsn) - BigInt(health.partialBytes);
-  return end < 0n ? position : { ...position, lsn: lsnOf(end) };
+  const end = parseLsn(position.lsn) - BigInt(health.partialBytes);
+  return end < 0n ? position : { ...position, lsn: formatLsn(end) };
 }
 
 /** Whether a member's log is part of the history that leads to `epoch`, as far as is known. Spec: CHOOSE-2, FENCE-7 */
@@ -343,14 +343,14 @@ export function isOnLineage(state: ClusterState, name: MemberName, epoch: Epoch,
   if (!server?.position) return true;
   if (isLogReset(state, name)) return false;
   const { reigns } = state.durable;
-  const reigned = reigns.find((reign) => reign.epoch === epoch)?.member ?? name;
-  const primary = reigned === name ? null : longestLog(state, reigned);
+  const reignMember = reigns.find((reign) => reign.epoch === epoch)?.member ?? name;
+  const primary = reignMember === name ? null : longestLog(state, reignMember);
   const { wroteOutsideReign } = server;
   const position = comparablePosition(state, server.position, server);
   const isWhole = server.isWhole || asIfWhole;
-  const ownEpoch = ownEpochOf(state, name);
+  const ownEpoch = findOwnEpoch(state, name);
   // Writes made outside any reign can have the same positions as that history, so positions prove nothing then. The
   // primary of `epoch` is the exception, because its log defines the history.
   if (wroteOutsideReign && ownEpoch !== epoch) return false;
-  return onLineage(reigns, epoch, { ownEpoch, position, isWhole }, primary);
+  return belongsToLineage(reigns, epoch, { ownEpoch, position, isWhole }, primary);
 }

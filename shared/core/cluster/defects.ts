@@ -3,19 +3,19 @@
  * the readers' routes all use this list, so they agree. A defect never makes a member ineligible, and never outweighs
  * having more log. Spec: DEFECT-1
  */
-import { type Difference, differenceText } from "../../domain/differences.ts";
+import { type Difference, formatDifference } from "../../domain/differences.ts";
 import type { ProblemReport } from "../../domain/messages.ts";
 import type { MemberName } from "../../domain/names.ts";
 import { collationProblems } from "./collations.ts";
-import { engineOf } from "./engines.ts";
+import { getMemberEngine } from "./engines.ts";
 import { isOwnDurability, waitsForNobody } from "./own-durability.ts";
-import { unmeantFor } from "./profiles.ts";
+import { unintendedDifferences } from "./profiles.ts";
 import { reportedProblem } from "./reported-problem.ts";
 import { lastPrimary } from "./sites.ts";
 import type { ClusterState } from "./state.ts";
-import { unloggedOf } from "./unlogged.ts";
+import { countUnlogged } from "./unlogged.ts";
 
-interface Consequences {
+interface DefectConsequences {
   /** How much the defect counts among the preferences of an election (CHOOSE-4). */
   grade: "grave" | "noticeable" | "slight";
   switch: "refused" | "needs-force" | "allowed";
@@ -35,11 +35,11 @@ const HARMS = {
   "fails-as-replica": { grade: "noticeable", switch: "allowed", readers: "avoid" },
   "other-settings": { grade: "noticeable", switch: "allowed", readers: "allowed" },
   "may-fail-later": { grade: "slight", switch: "allowed", readers: "allowed" },
-} as const satisfies Record<string, Consequences>;
+} as const satisfies Record<string, DefectConsequences>;
 type Harm = keyof typeof HARMS;
 const MILDEST_FIRST = Object.keys(HARMS).toReversed();
 
-export interface Defect extends Consequences {
+export interface Defect extends DefectConsequences {
   /** The code of the problem or requirement, or the name of the setting that differs. */
   code: string;
   harm: Harm;
@@ -49,19 +49,19 @@ export interface Defect extends Consequences {
   advice: string | null;
 }
 
-type Kind = readonly [harm: Harm, summary: string];
+type DefectKind = readonly [harm: Harm, summary: string];
 
-const HANGS: Kind = ["fails-as-primary", "would let commits wait for nobody"];
-const READ_ONLY: Kind = ["fails-as-primary", "would refuse writes"];
-const UNSAFE: Kind = ["may-fail-later", "may lose commits in a crash"];
-const NO_STREAMS: Kind = ["fails-as-primary", "would let no replica stream"];
-const NO_START: Kind = ["may-fail-later", "may not start again"];
+const HANGS: DefectKind = ["fails-as-primary", "would let commits wait for nobody"];
+const READ_ONLY: DefectKind = ["fails-as-primary", "would refuse writes"];
+const UNSAFE: DefectKind = ["may-fail-later", "may lose commits in a crash"];
+const NO_STREAMS: DefectKind = ["fails-as-primary", "would let no replica stream"];
+const NO_START: DefectKind = ["may-fail-later", "may not start again"];
 
 /**
  * The defect for each code that an agent reports. The other codes either make a member ineligible or do not affect its
  * clients.
  */
-const REPORTED: ReadonlyMap<string, Kind> = new Map([
+const REPORTED: ReadonlyMap<string, DefectKind> = new Map([
   ["replay-failed", ["stopped-replay", "has stopped applying at an error"]],
   ["replay-paused", ["stopped-replay", "does not apply what it receives"]],
   ["replication-filters", ["may-lack-rows", "has replication filters"]],
@@ -81,7 +81,7 @@ const REPORTED: ReadonlyMap<string, Kind> = new Map([
 ]);
 
 /** The defect for each requirement that a host's last check may have failed. */
-const CHECKED: ReadonlyMap<string, Kind> = new Map([
+const CHECKED: ReadonlyMap<string, DefectKind> = new Map([
   ["streaming-to", NO_STREAMS],
   ["max-wal-senders", NO_STREAMS],
   ["wal-level", NO_STREAMS],
@@ -96,64 +96,68 @@ const CHECKED: ReadonlyMap<string, Kind> = new Map([
  */
 const READ_ONLY_DEFAULTS = new Set(["transaction_read_only", "tx_read_only"]);
 
-function defect(code: string, [harm, summary]: Kind, advice: string | null): Defect {
+function createDefect(code: string, [harm, summary]: DefectKind, advice: string | null): Defect {
   return { code, harm, summary, advice, ...HARMS[harm] };
 }
 
 /** Returns a member's defects, the worst first. */
-export function defectsOf(state: ClusterState, member: MemberName): Defect[] {
+export function listDefects(state: ClusterState, member: MemberName): Defect[] {
   return [
-    ...reported(state, member),
-    ...inData(state, member),
-    ...checked(state, member),
-    ...differing(state, member),
-  ].toSorted((a, b) => weigh([b]) - weigh([a]));
+    ...reportedDefects(state, member),
+    ...dataDefects(state, member),
+    ...checkDefects(state, member),
+    ...settingDefects(state, member),
+  ].toSorted((a, b) => scoreDefects([b]) - scoreDefects([a]));
 }
 
 /**
  * Scores defects so that members can be compared. One defect outweighs many milder ones, and two of the same harm
  * outweigh one.
  */
-export function weigh(defects: readonly Defect[]): number {
+export function scoreDefects(defects: readonly Defect[]): number {
   return defects.reduce((sum, { harm }) => sum + 100 ** MILDEST_FIRST.indexOf(harm), 0);
 }
 
-function reported(state: ClusterState, member: MemberName): Defect[] {
-  return (state.live.hosts[member]?.poll.server?.health.troubles ?? []).flatMap((trouble) => {
-    const kind = kindOfReport(state, member, trouble);
+function reportedDefects(state: ClusterState, member: MemberName): Defect[] {
+  return (state.live.hosts[member]?.poll.server?.health.troubles ?? []).flatMap((report) => {
+    const kind = classifyReport(state, member, report);
     if (!kind) return [];
-    const { detail, remedy } = reportedProblem(state, member, trouble);
-    return defect(
-      trouble.names?.includes("expired") ? "certificate-expired" : trouble.code,
+    const { detail, remedy } = reportedProblem(state, member, report);
+    return createDefect(
+      report.names?.includes("expired") ? "certificate-expired" : report.code,
       kind,
       `${detail} ${remedy}`,
     );
   });
 }
 
-function kindOfReport(state: ClusterState, member: MemberName, trouble: ProblemReport): Kind | undefined {
-  const { code, names } = trouble;
-  if (isOwnDurability(trouble) && !waitsForNobody(state, member)) return undefined;
+function classifyReport(state: ClusterState, member: MemberName, report: ProblemReport): DefectKind | undefined {
+  const { code, names } = report;
+  if (isOwnDurability(report) && !waitsForNobody(state, member)) return undefined;
   if (code === "certificate-ends" && names?.includes("expired"))
     return ["refuses-logins", "has an expired certificate"];
   // MariaDB and MySQL can be promoted with a stopped SQL thread, so a switch works while there is nothing to apply.
   const hasAppliedAll =
-    engineOf(state, member) !== "postgres" && state.live.hosts[member]?.poll.server?.latencyMs === 0;
+    getMemberEngine(state, member) !== "postgres" && state.live.hosts[member]?.poll.server?.latencyMs === 0;
   if (code === "replay-paused" && hasAppliedAll) return ["fails-as-replica", "has a stopped SQL thread"];
   return REPORTED.get(code);
 }
 
-function inData(state: ClusterState, member: MemberName): Defect[] {
+function dataDefects(state: ClusterState, member: MemberName): Defect[] {
   const found = collationProblems(state, member).map(({ code, detail, remedy }) =>
-    defect(code, ["wrong-results", "has indexes that another version of a collation has built"], `${detail} ${remedy}`),
+    createDefect(
+      code,
+      ["wrong-results", "has indexes that another version of a collation has built"],
+      `${detail} ${remedy}`,
+    ),
   );
-  if (unloggedOf(state, member) === 0) return found;
+  if (countUnlogged(state, member) === 0) return found;
   const summary = "lacks transactions that the primary has not logged";
   const advice = `${member} ${summary}. \`ls\` says how to clone it.`;
-  return [...found, defect("unlogged-transactions", ["wrong-results", summary], advice)];
+  return [...found, createDefect("unlogged-transactions", ["wrong-results", summary], advice)];
 }
 
-function checked({ durable, live }: ClusterState, member: MemberName): Defect[] {
+function checkDefects({ durable, live }: ClusterState, member: MemberName): Defect[] {
   const failures = live.checks[member]?.last?.results.filter(({ level }) => level === "fail") ?? [];
   return failures.flatMap(({ code, name, found: finding, remedy }, index) => {
     const [kind, same] = [CHECKED.get(code), failures.filter((other) => other.code === code)];
@@ -162,7 +166,11 @@ function checked({ durable, live }: ClusterState, member: MemberName): Defect[] 
     // clients.
     const isPartial = code === "streaming-to" && same.length < Object.keys(durable.members).length - 1;
     const advice = `The last check of ${member} has failed at '${name}': ${finding}: ${remedy}. \`validate\` checks again.`;
-    const found = defect(code, isPartial ? ["may-fail-later", "would not let every replica stream"] : kind, advice);
+    const found = createDefect(
+      code,
+      isPartial ? ["may-fail-later", "would not let every replica stream"] : kind,
+      advice,
+    );
     // The check is minutes old and the operator may have fixed the cause since, so it must not block a switch.
     return Object.assign(found, { switch: "allowed" as const });
   });
@@ -172,18 +180,18 @@ function checked({ durable, live }: ClusterState, member: MemberName): Defect[] 
  * The defects that follow from settings that differ from the last primary's, because clients would meet those after a
  * promotion. Spec: ALIKE-4
  */
-function differing(state: ClusterState, member: MemberName): Defect[] {
-  const unlike = "is not configured like the primary";
-  const defects = unmeantFor(state, member).flatMap((difference) => {
+function settingDefects(state: ClusterState, member: MemberName): Defect[] {
+  const summary = "is not configured like the primary";
+  const defects = unintendedDifferences(state, member).flatMap((difference) => {
     const { name, effect } = difference;
     if (isReadOnlyByDefault(difference)) {
-      const text = differenceText(difference, { primary: lastPrimary(state), member });
-      return defect(name, READ_ONLY, `${member} would refuse writes (${text}). Make them the same.`);
+      const text = formatDifference(difference, { primary: lastPrimary(state), member });
+      return createDefect(name, READ_ONLY, `${member} would refuse writes (${text}). Make them the same.`);
     }
     // A `max_connections` that is too low for the primary's sessions may well be enough for readers.
     if (effect === "logins")
-      return defect(name, [name === "max_connections" ? "fails-as-primary" : "refuses-logins", unlike], null);
-    return effect === "results" ? defect("members-differ", ["other-settings", unlike], null) : [];
+      return createDefect(name, [name === "max_connections" ? "fails-as-primary" : "refuses-logins", summary], null);
+    return effect === "results" ? createDefect("members-differ", ["other-settings", summary], null) : [];
   });
   return [...new Map(defects.map((each) => [each.code, each])).values()];
 }

@@ -5,14 +5,14 @@ import type { StepContext } from "./context.ts";
 import type { ClusterState } from "./state.ts";
 
 /** Whether a member's server may be waiting for disk space. Agents before protocol version 6 report only `noSpaceMs`. */
-export function lacksSpace({ live }: ClusterState, name: MemberName): boolean {
+export function isOutOfSpace({ live }: ClusterState, name: MemberName): boolean {
   const health = live.hosts[name]?.poll.server?.health;
   return health?.wasDiskFull === true || health?.noSpaceMs !== undefined;
 }
 
 /** Whether a member's disk has free space again, although its server may not have retried its failed write yet. */
 export function hasRegainedSpace(state: ClusterState, name: MemberName): boolean {
-  return lacksSpace(state, name) && !reportsFullDisk(state.live.hosts[name]?.poll);
+  return isOutOfSpace(state, name) && !reportsFullDisk(state.live.hosts[name]?.poll);
 }
 
 /**

@@ -6,22 +6,22 @@ import { type EngineFacts, ENGINES } from "../../domain/engines.ts";
 import type { ProblemReport } from "../../domain/messages.ts";
 import { KNOWS_MYSQL_WAITS } from "../../domain/protocol-history.ts";
 
-export function factsOfEngine(state: Pick<ClusterState, "live">, member: MemberName): EngineFacts {
-  return ENGINES[engineOf(state, member)];
+export function getEngineFacts(state: Pick<ClusterState, "live">, member: MemberName): EngineFacts {
+  return ENGINES[getMemberEngine(state, member)];
 }
 
 /** The largest number of replicas that a commit on this member can wait for. */
-export function maxAcknowledgementsOf(state: Pick<ClusterState, "live">, member: MemberName): number {
+export function getMaxAcknowledgements(state: Pick<ClusterState, "live">, member: MemberName): number {
   const protocol = state.live.hosts[member]?.poll.protocol ?? KNOWS_MYSQL_WAITS;
-  const isTooOld = engineOf(state, member) === "mysql" && protocol < KNOWS_MYSQL_WAITS;
-  return isTooOld ? 0 : factsOfEngine(state, member).maxAcknowledgements;
+  const isTooOld = getMemberEngine(state, member) === "mysql" && protocol < KNOWS_MYSQL_WAITS;
+  return isTooOld ? 0 : getEngineFacts(state, member).maxAcknowledgements;
 }
 
 /**
  * If the member has not reported its server, it is assumed to run the same engine as the others, or PostgreSQL if none
  * has reported.
  */
-export function engineOf({ live }: Pick<ClusterState, "live">, member: MemberName): EngineName {
+export function getMemberEngine({ live }: Pick<ClusterState, "live">, member: MemberName): EngineName {
   const polls = [live.hosts[member], ...Object.values(live.hosts)].map((host) => host?.poll);
   return polls.find((poll) => poll?.server)?.server?.engine ?? "postgres";
 }
@@ -30,12 +30,12 @@ export function engineOf({ live }: Pick<ClusterState, "live">, member: MemberNam
  * Fills in `names` for agents of protocol versions 1 and 2, which do not send it. This is the only place that parses
  * facts out of a message.
  */
-export function withNames(trouble: ProblemReport): ProblemReport & { names: string[] } {
-  const { code, detail, names } = trouble;
-  if (names !== undefined) return { ...trouble, names };
+export function withNames(report: ProblemReport): ProblemReport & { names: string[] } {
+  const { code, detail, names } = report;
+  if (names !== undefined) return { ...report, names };
   const [, slotDetail, slot] = /^(.*): SELECT pg_drop_replication_slot\('(.*)'\)$/.exec(detail) ?? [];
-  if (code === "slot-holds-log" && slotDetail && slot) return { ...trouble, detail: slotDetail, names: [slot] };
-  if (code === "replay-paused") return { ...trouble, names: detail.match(/\w+(?= is \d+, the primary's is)/g) ?? [] };
+  if (code === "slot-holds-log" && slotDetail && slot) return { ...report, detail: slotDetail, names: [slot] };
+  if (code === "replay-paused") return { ...report, names: detail.match(/\w+(?= is \d+, the primary's is)/g) ?? [] };
   const isList = code === "own-standby-names" || code === "restart-pending";
-  return { ...trouble, names: (isList && detail.match(/[\w*.-]+/g)) || [] };
+  return { ...report, names: (isList && detail.match(/[\w*.-]+/g)) || [] };
 }

@@ -5,9 +5,9 @@
 import type { Errant } from "../../domain/errant.ts";
 import type { Divergence, Poll } from "../../domain/messages.ts";
 import type { MemberName } from "../../domain/names.ts";
-import { lsnBytes } from "../../domain/position.ts";
+import { parseLsn } from "../../domain/position.ts";
 import { KNOWS_ERRANT, KNOWS_OWN_WRITES } from "../../domain/protocol-history.ts";
-import { hasDiverged, livingPrimary } from "./datasources.ts";
+import { hasDiverged, activePrimary } from "./datasources.ts";
 import { isLogReset } from "./identity/lost-log.ts";
 import type { ClusterState } from "./state.ts";
 
@@ -15,11 +15,11 @@ import type { ClusterState } from "./state.ts";
  * Builds the `diverged` field of a reply, which lets the agent compare its log with the primary's. Returns undefined
  * unless the member has diverged from an open primary. Spec: RECOVER-1
  */
-export function divergenceOf(
+export function buildDivergence(
   state: ClusterState,
   { host, protocol, server }: Poll,
 ): { diverged: Divergence } | undefined {
-  const member = livingPrimary(state);
+  const member = activePrimary(state);
   if (protocol < KNOWS_ERRANT || !server || server.engine === "postgres") return undefined;
   if (member === null || member === host || !hasDiverged(state, host)) return undefined;
   // After a reset of the binary log, the GTIDs no longer say which data the member has.
@@ -30,7 +30,7 @@ export function divergenceOf(
   // On such a member the same GTID may stand for another transaction than on the primary, so a repair by GTIDs is
   // unsafe.
   const isInDoubt = state.durable.identities[host]?.isStray === true || server.wroteOutsideReign || server.isDamaged;
-  const mayRepair = !isInDoubt && Number(lsnBytes(logStart)) <= (server.applied ?? Infinity);
+  const mayRepair = !isInDoubt && Number(parseLsn(logStart)) <= (server.applied ?? Infinity);
   return { diverged: { primary: { member, ...endpoint }, mayRepair } };
 }
 
@@ -38,10 +38,10 @@ export function divergenceOf(
  * Whether a member has errant transactions that may be repairable without a clone, and its agent has not reported them
  * yet.
  */
-export function isErrantUnread(state: ClusterState, name: MemberName): boolean {
+export function isErrantReportPending(state: ClusterState, name: MemberName): boolean {
   const poll = state.live.hosts[name]?.poll;
   if (!poll || poll.server?.health.errant) return false;
-  return divergenceOf(state, poll)?.diverged.mayRepair === true;
+  return buildDivergence(state, poll)?.diverged.mayRepair === true;
 }
 
 /**
@@ -50,17 +50,17 @@ export function isErrantUnread(state: ClusterState, name: MemberName): boolean {
 export function isOwnWriteUnknown(state: ClusterState, name: MemberName): boolean {
   const poll = state.live.hosts[name]?.poll;
   if (!poll?.server?.wroteOutsideReign || poll.protocol < KNOWS_OWN_WRITES || poll.server.health.errant) return false;
-  return divergenceOf(state, poll) !== undefined;
+  return buildDivergence(state, poll) !== undefined;
 }
 
 /** Returns a member's errant transactions, or null if it has none or its agent has not reported them. */
-export function errantOf(
+export function findErrantTransactions(
   state: ClusterState,
   name: MemberName,
 ): (Errant & { primary: MemberName; isRepairable: boolean }) | null {
   const poll = state.live.hosts[name]?.poll;
   const errant = poll?.server?.health.errant;
-  const diverged = errant && divergenceOf(state, poll)?.diverged;
+  const diverged = errant && buildDivergence(state, poll)?.diverged;
   if (!diverged) return null;
   return { ...errant, primary: diverged.primary.member, isRepairable: errant.isHarmless && diverged.mayRepair };
 }

@@ -10,7 +10,7 @@ import type { HostName, MemberName } from "../../domain/names.ts";
 import type { LogAmount, Lsn } from "../../domain/position.ts";
 import type { Epoch, ProofKind } from "../../domain/reign.ts";
 import type { TransactionFate, Transactions } from "../../domain/transactions.ts";
-import type { Awaited } from "../../domain/commands.ts";
+import type { AwaitedConfirmation } from "../../domain/commands.ts";
 import type { HostChanged } from "../../domain/host-change.ts";
 import type { SettingChanged } from "../../domain/settings-change.ts";
 import type { JobChanged } from "../../domain/jobs.ts";
@@ -190,7 +190,7 @@ export type LogEvent =
   | { kind: "log-lost"; member: MemberName; had: LogPoint; has: LogPoint }
   /** The log has reached `had` again, or continues on a later timeline. */
   | { kind: "log-regained"; member: MemberName; had: LogPoint; has: LogPoint }
-  | { kind: "founding-blocked"; why: BootstrapObstacle; members: MemberName[] }
+  | { kind: "founding-blocked"; why: BootstrapBlocker; members: MemberName[] }
   | { kind: "founded"; primary: MemberName; how: "adopt" | "promote" }
   | { kind: "epoch-minted"; epoch: Epoch; member: MemberName; parent: Epoch; proof: ProofKind; op: number }
   | { kind: "primary-opened"; epoch: Epoch; member: MemberName; op: number }
@@ -336,7 +336,7 @@ export type LogEvent =
   | {
       kind: "hosts-unconfirmed";
       hosts: HostName[];
-      awaited: Awaited["kind"] | "work" | "start";
+      awaited: AwaitedConfirmation["kind"] | "work" | "start";
     }
   | { kind: "policy-changed"; from: Policy; to: Policy; policyVersion: number }
   /**
@@ -438,7 +438,7 @@ export type LogEvent =
   | { kind: "service-recovered"; op: number; count: number }
   | { kind: "no-active-primary"; op: number };
 
-export type BootstrapObstacle =
+export type BootstrapBlocker =
   | "several-systems"
   | "member-has-an-epoch"
   | "another-member-is-writable"

@@ -7,7 +7,7 @@ import type { MemberName } from "../../domain/names.ts";
 import type { ClusterState } from "./state.ts";
 
 /** Returns the agent's report if the member's `gtid_domain_id` is not the domain of its binary log. */
-export function ownDomainOf({ live }: Pick<ClusterState, "live">, name: MemberName): ProblemReport | undefined {
+export function findDomainMismatch({ live }: Pick<ClusterState, "live">, name: MemberName): ProblemReport | undefined {
   return live.hosts[name]?.poll.server?.health.troubles.find(({ code }) => code === "gtid-domain-id");
 }
 

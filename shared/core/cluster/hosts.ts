@@ -6,17 +6,23 @@
  * agent is refused, and its server stays read-only.
  */
 import type { Loss } from "../../domain/loss.ts";
-import { isKnownToFirstAgents, type HostName, type MemberName, type SiteName } from "../../domain/names.ts";
+import { isProtocol1Name, type HostName, type MemberName, type SiteName } from "../../domain/names.ts";
 import { emit, member, nextOp, setIdentity, setMember, type StepContext } from "./context.ts";
-import { hasReported, isHeard, isReignChanging, isSilent, livingPrimary } from "./datasources.ts";
-import { refuseFewer } from "./durability/too-few.ts";
-import { bar } from "./identity/barred-hosts.ts";
+import { hasReported, isReporting, isReignChanging, isSilent, activePrimary } from "./datasources.ts";
+import { refuseIfAcknowledgerNeeded } from "./durability/too-few.ts";
+import { barHost } from "./identity/barred-hosts.ts";
 import { forgetReports, hasReleased } from "./identity/duplicate-agents.ts";
-import { successorOf } from "./identity/replaced-hosts.ts";
-import { giveWay } from "./operations/rejoin.ts";
-import { passLossesOn } from "./operations/lost-writes.ts";
+import { identityForReplacement } from "./identity/replaced-hosts.ts";
+import { yieldToOperator } from "./operations/rejoin.ts";
+import { transferLosses } from "./operations/lost-writes.ts";
 import { removeFromElectorate } from "./lease/electorate.ts";
-import { type Answer, refused, restoring, underWay, unknownMember } from "./responses.ts";
+import {
+  type ClusterResponse,
+  refused,
+  refuseWhileRestoring,
+  refuseOperationUnderWay,
+  refuseUnknownMember,
+} from "./responses.ts";
 import { type Identity, type MemberRecord, NEW_IDENTITY } from "./state.ts";
 import { isRestoring } from "./voucher.ts";
 import type { HostChange, HostsEvent } from "../../domain/host-change.ts";
@@ -26,19 +32,19 @@ import { KNOWS_ORDERS } from "../../domain/protocol-history.ts";
 export const MAX_MEMBERS = 15;
 export const MAX_ROUTERS = 100;
 
-const DONE: Answer = { kind: "none" };
+const DONE: ClusterResponse = { kind: "none" };
 
 /** Makes the change, or refuses it. Spec: HOSTS-1 */
-export function changeHosts(ctx: StepContext, { change, by }: Pick<HostsEvent, "change" | "by">): Answer {
+export function changeHosts(ctx: StepContext, { change, by }: Pick<HostsEvent, "change" | "by">): ClusterResponse {
   // Taking a connector offline and barring a host are allowed at any time, even during an operation.
   if (change.kind === "order-connector") return orderConnector(ctx, change, by);
   if (change.kind === "bar-host") {
-    bar(ctx, change.name);
+    barHost(ctx, change.name);
     return DONE;
   }
-  if (isRestoring(ctx)) return restoring(ctx);
-  giveWay(ctx);
-  if (ctx.durable.operation !== null) return underWay(ctx);
+  if (isRestoring(ctx)) return refuseWhileRestoring(ctx);
+  yieldToOperator(ctx);
+  if (ctx.durable.operation !== null) return refuseOperationUnderWay(ctx);
   switch (change.kind) {
     case "add-member":
       return addMember(ctx, change, by);
@@ -57,13 +63,16 @@ export function changeHosts(ctx: StepContext, { change, by }: Pick<HostsEvent, "
   }
 }
 
-function refuseSite(ctx: StepContext, { hosts, site }: Extract<HostChange, { kind: "set-site" }>): Answer | null {
+function refuseSite(
+  ctx: StepContext,
+  { hosts, site }: Extract<HostChange, { kind: "set-site" }>,
+): ClusterResponse | null {
   const movesMember = hosts.some((host) => Object.hasOwn(ctx.durable.members, host));
-  return (site === null ? null : refuseSiteName(ctx, site)) ?? (movesMember ? refuseMove(ctx) : null);
+  return (site === null ? null : refuseSiteName(ctx, site)) ?? (movesMember ? refuseSiteChange(ctx) : null);
 }
 
 /** Refuses a site that is named like a host. `added` is a host that is about to be added. */
-function refuseSiteName({ durable }: StepContext, site: SiteName, added?: HostName): Answer | null {
+function refuseSiteName({ durable }: StepContext, site: SiteName, added?: HostName): ClusterResponse | null {
   if (site !== added && !Object.hasOwn(durable.identities, site)) return null;
   const remedy =
     added === undefined ? `the site comes first, as in \`site set east ${site}\`` : "give --site another name";
@@ -74,7 +83,7 @@ function refuseSiteName({ durable }: StepContext, site: SiteName, added?: HostNa
  * Refuses to change a member's site while there is no primary. Moving it into the active site would let it take over
  * without consent to the loss. Spec: SITE-3
  */
-function refuseMove({ durable }: StepContext): Answer | null {
+function refuseSiteChange({ durable }: StepContext): ClusterResponse | null {
   if (durable.phase.kind !== "vacant") return null;
   return refused(
     "no-active-primary",
@@ -86,7 +95,7 @@ function setSite(
   ctx: StepContext,
   { hosts, site = null }: { hosts: HostName[]; site: SiteName | null | undefined },
   by: string,
-): Answer {
+): ClusterResponse {
   const { dataservice, identities } = ctx.durable;
   const unknown = hosts.find((host) => !Object.hasOwn(identities, host));
   if (unknown !== undefined)
@@ -104,11 +113,11 @@ function addMember(
   ctx: StepContext,
   { name, priority, neverPrimary, site }: Extract<HostChange, { kind: "add-member" }>,
   by: string,
-): Answer {
+): ClusterResponse {
   const { members } = ctx.durable;
-  const unfit =
-    refuseName(ctx, name) ?? (site === undefined ? null : (refuseSiteName(ctx, site, name) ?? refuseMove(ctx)));
-  if (unfit) return unfit;
+  const refusal =
+    refuseName(ctx, name) ?? (site === undefined ? null : (refuseSiteName(ctx, site, name) ?? refuseSiteChange(ctx)));
+  if (refusal) return refusal;
   if (Object.keys(members).length >= MAX_MEMBERS) {
     return refused("wrong-state", `'${ctx.durable.dataservice}' has ${MAX_MEMBERS} members, and cannot have more`);
   }
@@ -130,7 +139,7 @@ function addMember(
  */
 function addIdentity(ctx: StepContext, name: HostName): void {
   const { identities } = ctx.durable;
-  const assumedEpoch = lastEpochOf(ctx, name);
+  const assumedEpoch = findLastEpoch(ctx, name);
   const systemId = Object.values(identities).find((known) => known.systemId !== null)?.systemId ?? null;
   const identity = { ...NEW_IDENTITY, systemId, assumedEpoch, isUnproven: assumedEpoch > 0 };
   ctx.durable = { ...ctx.durable, identities: { ...identities, [name]: identity } };
@@ -140,25 +149,25 @@ function removeMember(
   ctx: StepContext,
   { name, force = false }: Extract<HostChange, { kind: "remove-member" }>,
   by: string,
-): Answer {
+): ClusterResponse {
   const { dataservice, members, phase } = ctx.durable;
-  if (!Object.hasOwn(members, name)) return unknownMember(ctx, name);
-  const subject = phase.kind === "collecting" || phase.kind === "vacant" ? phase.deposed : phase.primary;
-  if (name === subject) {
+  if (!Object.hasOwn(members, name)) return refuseUnknownMember(ctx, name);
+  const primary = phase.kind === "collecting" || phase.kind === "vacant" ? phase.deposed : phase.primary;
+  if (name === primary) {
     const remedy =
       phase.kind === "founding" ? "`failover to MEMBER` names another first primary" : "`switch` or `failover` first";
     return refused("primary-is-live", `'${name}@${dataservice}' is the primary, or was the last one: ${remedy}`);
   }
-  const waiting = refuseFewer(ctx, name);
-  if (waiting) return waiting;
-  if (!force && mayStillWrite(ctx, name)) return refusedAsWriting(ctx, name);
+  const refusal = refuseIfAcknowledgerNeeded(ctx, name);
+  if (refusal) return refusal;
+  if (!force && mayStillWrite(ctx, name)) return refuseAsMaybeWriting(ctx, name);
   removeFromElectorate(ctx, name);
-  passLossesOn(ctx, name, subject);
+  transferLosses(ctx, name, primary);
   forgetOrders(ctx, name);
   const isWelcomed = phase.kind === "vacant" && phase.welcomed === name;
   ctx.durable = {
     ...ctx.durable,
-    members: without(ctx.durable.members, name),
+    members: withoutHost(ctx.durable.members, name),
     phase: isWelcomed ? { ...phase, welcomed: null } : phase,
   };
   forgetHost(ctx, name);
@@ -173,9 +182,9 @@ function removeMember(
 function refuseReplacement(
   ctx: StepContext,
   { name, force = false }: Extract<HostChange, { kind: "replace-member" }>,
-): Answer | null {
+): ClusterResponse | null {
   const { dataservice, identities, members, phase } = ctx.durable;
-  if (!Object.hasOwn(identities, name)) return unknownMember(ctx, name);
+  if (!Object.hasOwn(identities, name)) return refuseUnknownMember(ctx, name);
   const isMember = Object.hasOwn(members, name);
   if ("primary" in phase && phase.primary === name) {
     const remedy =
@@ -185,7 +194,7 @@ function refuseReplacement(
     return refused("primary-is-live", `'${name}@${dataservice}' is the primary: ${remedy}`);
   }
   // Until a later reign has opened, the old host may hold a lease, or the only copy of a commit.
-  if (isMember && phase.kind !== "founding" && (livingPrimary(ctx) === null || isReignChanging(ctx))) {
+  if (isMember && phase.kind !== "founding" && (activePrimary(ctx) === null || isReignChanging(ctx))) {
     return refused(
       "no-active-primary",
       `'${dataservice}' has no primary to clone, and '${name}' may still be needed to elect one: \`ls\` says what to do first`,
@@ -193,10 +202,11 @@ function refuseReplacement(
   }
   // A coordinator that has just started has had no polls yet, so it assumes that a known host is alive until it counts
   // as silent.
-  const isAlive = ctx.live.hosts[name] ? isHeard(ctx, name) : hasReported(ctx, name) && !isSilent(ctx, name);
-  const waiting = isAlive && isMember && members[name]?.state === "online" ? refuseFewer(ctx, name) : null;
-  if (waiting || force) return waiting;
-  if (mayStillWrite(ctx, name)) return refusedAsWriting(ctx, name);
+  const isAlive = ctx.live.hosts[name] ? isReporting(ctx, name) : hasReported(ctx, name) && !isSilent(ctx, name);
+  const refusal =
+    isAlive && isMember && members[name]?.state === "online" ? refuseIfAcknowledgerNeeded(ctx, name) : null;
+  if (refusal || force) return refusal;
+  if (mayStillWrite(ctx, name)) return refuseAsMaybeWriting(ctx, name);
   if (!isAlive) return null;
   return refused(
     "needs-force",
@@ -208,9 +218,9 @@ function refuseReplacement(
  * Lets a new host take over a name. The name keeps its priority, its site and its recorded losses. Everything else is
  * as for a newly added host. Spec: HOSTS-3
  */
-function replaceHost(ctx: StepContext, name: HostName, by: string): Answer {
+function replaceHost(ctx: StepContext, name: HostName, by: string): ClusterResponse {
   const { identities, members, phase } = ctx.durable;
-  const successor = successorOf(identities[name] ?? NEW_IDENTITY, lastEpochOf(ctx, name));
+  const successor = identityForReplacement(identities[name] ?? NEW_IDENTITY, findLastEpoch(ctx, name));
   if (Object.hasOwn(members, name)) {
     const { priority, neverPrimary, lostWrites } = member(ctx, name);
     const losses = lostWrites && { lostWrites: lostWrites.map(asUnsaved) };
@@ -232,9 +242,9 @@ function asUnsaved(loss: Loss): Loss {
   return { ...loss, foundBy: "operator" };
 }
 
-function newMember(ctx: StepContext, given: Pick<MemberRecord, "name" | "priority" | "neverPrimary">): MemberRecord {
+function newMember(ctx: StepContext, fields: Pick<MemberRecord, "name" | "priority" | "neverPrimary">): MemberRecord {
   return {
-    ...given,
+    ...fields,
     drain: null,
     role: "replica",
     state: "offline",
@@ -244,11 +254,11 @@ function newMember(ctx: StepContext, given: Pick<MemberRecord, "name" | "priorit
   };
 }
 
-function lastEpochOf({ durable }: StepContext, name: HostName): number {
+function findLastEpoch({ durable }: StepContext, name: HostName): number {
   return durable.reigns.findLast((reign) => reign.member === name)?.epoch ?? 0;
 }
 
-function refusedAsWriting({ durable: { dataservice } }: StepContext, name: MemberName): Answer {
+function refuseAsMaybeWriting({ durable: { dataservice } }: StepContext, name: MemberName): ClusterResponse {
   return refused(
     "needs-force",
     `'${name}@${dataservice}' was the primary until an operator vouched that it is dead, and has not reported since. Its agent must be able to report in order to stop its writes: start the agent first, or vouch once more with \`--force\``,
@@ -261,7 +271,7 @@ function refusedAsWriting({ durable: { dataservice } }: StepContext, name: Membe
  */
 function mayStillWrite(ctx: StepContext, name: MemberName): boolean {
   const { reigns } = ctx.durable;
-  const epoch = lastEpochOf(ctx, name);
+  const epoch = findLastEpoch(ctx, name);
   const next = reigns.find((reign) => reign.epoch === epoch + 1);
   return epoch > 0 && next?.proof === "asserted" && !hasReleased(ctx, { epoch, primary: name });
 }
@@ -270,9 +280,9 @@ function changeMember(
   ctx: StepContext,
   { name, priority, neverPrimary }: Extract<HostChange, { kind: "set-member" }>,
   by: string,
-): Answer {
+): ClusterResponse {
   const { dataservice, members } = ctx.durable;
-  if (!Object.hasOwn(members, name)) return unknownMember(ctx, name);
+  if (!Object.hasOwn(members, name)) return refuseUnknownMember(ctx, name);
   const before = member(ctx, name);
   const after = { priority: priority ?? before.priority, neverPrimary: neverPrimary ?? before.neverPrimary };
   if (after.priority === before.priority && after.neverPrimary === before.neverPrimary) return DONE;
@@ -280,18 +290,22 @@ function changeMember(
     if (before.role === "primary") {
       return refused("primary-is-live", `'${name}@${dataservice}' is the primary: \`switch\` to another member first`);
     }
-    const waiting = refuseFewer(ctx, name);
-    if (waiting) return waiting;
+    const refusal = refuseIfAcknowledgerNeeded(ctx, name);
+    if (refusal) return refusal;
   }
   setMember(ctx, name, after);
   emit(ctx, { kind: "member-changed", member: name, ...after, by });
   return DONE;
 }
 
-function addRouter(ctx: StepContext, { name, site }: Extract<HostChange, { kind: "add-router" }>, by: string): Answer {
+function addRouter(
+  ctx: StepContext,
+  { name, site }: Extract<HostChange, { kind: "add-router" }>,
+  by: string,
+): ClusterResponse {
   const { dataservice, identities, members } = ctx.durable;
-  const unfit = refuseName(ctx, name) ?? (site === undefined ? null : refuseSiteName(ctx, site, name));
-  if (unfit) return unfit;
+  const refusal = refuseName(ctx, name) ?? (site === undefined ? null : refuseSiteName(ctx, site, name));
+  if (refusal) return refusal;
   if (Object.keys(identities).length - Object.keys(members).length >= MAX_ROUTERS) {
     return refused("wrong-state", `'${dataservice}' has ${MAX_ROUTERS} router hosts, and cannot have more`);
   }
@@ -300,7 +314,7 @@ function addRouter(ctx: StepContext, { name, site }: Extract<HostChange, { kind:
   return setSite(ctx, { hosts: [name], site }, by);
 }
 
-function removeRouter(ctx: StepContext, name: HostName, by: string): Answer {
+function removeRouter(ctx: StepContext, name: HostName, by: string): ClusterResponse {
   const { dataservice, identities, members } = ctx.durable;
   if (!Object.hasOwn(identities, name) || Object.hasOwn(members, name)) {
     const routers = Object.keys(identities).filter((host) => !Object.hasOwn(members, host));
@@ -322,7 +336,7 @@ function orderConnector(
   ctx: StepContext,
   { name, order }: Extract<HostChange, { kind: "order-connector" }>,
   by: string,
-): Answer {
+): ClusterResponse {
   const { dataservice, identities } = ctx.durable;
   const known = Object.hasOwn(identities, name) ? identities[name] : undefined;
   if (!known) return refused("unknown-member", `'${name}' is not a host of '${dataservice}'`);
@@ -343,8 +357,8 @@ function orderConnector(
  * Refuses a name that is taken, or that agents of protocol version 1 cannot parse. They would reject every reply that
  * contains it. Spec: HOSTS-2
  */
-function refuseName(ctx: StepContext, name: HostName): Answer | null {
-  if (isKnownToFirstAgents(name)) return refuseTaken(ctx, name);
+function refuseName(ctx: StepContext, name: HostName): ClusterResponse | null {
+  if (isProtocol1Name(name)) return refuseTaken(ctx, name);
   // If no protocol version is recorded, the agent last polled an earlier release of the coordinator, and is assumed to
   // be that old too.
   const isOld = ({ protocol, startCount }: Identity): boolean => protocol <= 1 && startCount > 0;
@@ -356,7 +370,7 @@ function refuseName(ctx: StepContext, name: HostName): Answer | null {
   );
 }
 
-function refuseTaken({ durable: { dataservice, identities } }: StepContext, name: HostName): Answer | null {
+function refuseTaken({ durable: { dataservice, identities } }: StepContext, name: HostName): ClusterResponse | null {
   if (!Object.hasOwn(identities, name)) return null;
   return refused(
     "wrong-state",
@@ -364,27 +378,27 @@ function refuseTaken({ durable: { dataservice, identities } }: StepContext, name
   );
 }
 
-function without<T>(byHost: Readonly<Record<HostName, T>>, name: HostName): Record<HostName, T> {
+function withoutHost<T>(byHost: Readonly<Record<HostName, T>>, name: HostName): Record<HostName, T> {
   const { [name]: _, ...others } = byHost;
   return others;
 }
 
 function forgetOrders(ctx: StepContext, name: MemberName): void {
   const { commands, syncTold } = ctx.durable;
-  ctx.durable = { ...ctx.durable, commands: without(commands, name), syncTold: without(syncTold, name) };
+  ctx.durable = { ...ctx.durable, commands: withoutHost(commands, name), syncTold: withoutHost(syncTold, name) };
 }
 
 function forgetHost(ctx: StepContext, name: HostName): void {
   forgetReports(ctx, name);
   const { durable, live } = ctx;
-  ctx.durable = { ...durable, identities: without(durable.identities, name) };
+  ctx.durable = { ...durable, identities: withoutHost(durable.identities, name) };
   ctx.live = {
     ...live,
-    refused: without(live.refused, name),
-    checks: without(live.checks, name),
-    restarts: without(live.restarts, name),
-    rejoins: without(live.rejoins, name),
-    switchesBeforeStop: without(live.switchesBeforeStop, name),
+    refused: withoutHost(live.refused, name),
+    checks: withoutHost(live.checks, name),
+    restarts: withoutHost(live.restarts, name),
+    rejoins: withoutHost(live.rejoins, name),
+    switchesBeforeStop: withoutHost(live.switchesBeforeStop, name),
   };
-  bar(ctx, name);
+  barHost(ctx, name);
 }

@@ -37,9 +37,9 @@ function isRecovering({ plan }: DurableState, name: string): boolean {
   return plan?.kind === "recover" && (plan.member === name || plan.waiting.includes(name));
 }
 
-type Rule = (before: ClusterState, after: ClusterState) => boolean;
+type Invariant = (before: ClusterState, after: ClusterState) => boolean;
 
-const clusterInvariants: Record<string, Rule> = {
+const clusterInvariants: Record<string, Invariant> = {
   "epochs only grow, by one": ({ durable: a }, { durable: b }) =>
     b.epoch === a.epoch ||
     b.epoch === a.epoch + 1 ||
@@ -99,17 +99,19 @@ const clusterInvariants: Record<string, Rule> = {
     // A lease without an expiry gets one, which grants nothing new.
     (hasNoExpiry(before) && (!hasNoExpiry(after) || isRebuiltFromMembers(before.durable, after.durable))),
   "what was released stays released": ({ durable: a }, { durable: b }) =>
-    Object.entries(a.identities).every(([host, was]) => (b.identities[host] ?? was).released >= was.released),
+    Object.entries(a.identities).every(
+      ([host, earlier]) => (b.identities[host] ?? earlier).released >= earlier.released,
+    ),
   "no report undoes what an operator decided": ({ durable: a }, { durable: b }) =>
-    Object.values(a.members).every((was) => {
-      const is = b.members[was.name];
-      if (!isSetByOperator(was.reason) || !is || isSetByOperator(is.reason)) return true;
+    Object.values(a.members).every((earlier) => {
+      const later = b.members[earlier.name];
+      if (!isSetByOperator(earlier.reason) || !later || isSetByOperator(later.reason)) return true;
       // A failed primary becomes SHUNNED once another has taken over, so it stays excluded.
-      if (was.state === "failed" && is.state === "shunned") return true;
+      if (earlier.state === "failed" && later.state === "shunned") return true;
       // The members may remember a later decision than the restored state has.
       if (isRebuiltFromMembers(a, b)) return true;
       // An operator's new request has a new operation number, and may undo the decision. A recovery is such a request.
-      return b.op > a.op || isRecovering(a, was.name) || isRecovering(b, was.name);
+      return b.op > a.op || isRecovering(a, earlier.name) || isRecovering(b, earlier.name);
     }),
   // Otherwise `ls` could show two ONLINE primaries. Spec: STATE-2
   "an online primary is the one that reigns": (_, { durable: { members, phase } }) =>
@@ -139,7 +141,9 @@ const clusterInvariants: Record<string, Rule> = {
   "a switch stops nobody before its step": (_, { durable: { plan, phase } }) =>
     plan?.kind !== "switch" || plan.step.kind !== "stopping" || phase.kind !== "vacant",
   "confirmed policies only grow": ({ durable: a }, { durable: b }) =>
-    Object.entries(a.identities).every(([host, was]) => (b.identities[host] ?? was).policyVersion >= was.policyVersion),
+    Object.entries(a.identities).every(
+      ([host, earlier]) => (b.identities[host] ?? earlier).policyVersion >= earlier.policyVersion,
+    ),
   "a restored coordinator starts no epoch and commands nobody": (_, { durable }) =>
     durable.restoration?.kind !== "reporting" ||
     (Object.keys(durable.commands).length === 0 &&

@@ -1,7 +1,7 @@
 /** Measurements for monitoring, in addition to the status that `ls` shows. No decision depends on them. */
 import type { HostName, MemberName } from "../../domain/names.ts";
-import { amountOf, type LogAmount, recordsEnd } from "../../domain/position.ts";
-import { livingPrimary } from "./datasources.ts";
+import { toLogAmount, type LogAmount, recordsEnd } from "../../domain/position.ts";
+import { activePrimary } from "./datasources.ts";
 import type { FailoverTimes } from "../../domain/failover-times.ts";
 import { hasNoExpiry } from "./lease/lease.ts";
 import type { ClusterState } from "./state.ts";
@@ -19,17 +19,20 @@ export interface Measures {
   failoverTimes: Omit<FailoverTimes, "current">;
 }
 
-export function measuresOf(stored: ClusterState): Measures {
+export function computeMeasures(stored: ClusterState): Measures {
   const state = asIfManaged(stored);
   const { durable, live } = state;
-  const primary = livingPrimary(state);
+  const primary = activePrimary(state);
   const { current: _, ...failoverTimes } = durable.failoverTimes;
-  const heard = Object.entries(live.hosts).map(([host, { handledAt }]) => [host, live.wallMs - (live.at - handledAt)]);
+  const lastPolls = Object.entries(live.hosts).map(([host, { handledAt }]) => [
+    host,
+    live.wallMs - (live.at - handledAt),
+  ]);
   const replicas = Object.values(durable.members).filter(({ name }) => name !== primary);
   return {
     leaseLeftMs: primary === null ? 0 : leaseLeftMs(state),
-    heardWallMs: Object.fromEntries(heard) as Record<HostName, number>,
-    lags: Object.fromEntries(replicas.map(({ name }) => [name, lagOf(state, primary, name)])),
+    heardWallMs: Object.fromEntries(lastPolls) as Record<HostName, number>,
+    lags: Object.fromEntries(replicas.map(({ name }) => [name, computeLag(state, primary, name)])),
     neverPrimary: Object.fromEntries(Object.values(durable.members).map((each) => [each.name, each.neverPrimary])),
     failoverTimes,
   };
@@ -41,8 +44,8 @@ function leaseLeftMs(state: ClusterState): number {
   return hasNoExpiry(state) ? Infinity : Math.max(0, live.leaseAt + lease.ttlMs - live.at);
 }
 
-function lagOf({ live }: ClusterState, primary: MemberName | null, replica: MemberName): LogAmount | null {
+function computeLag({ live }: ClusterState, primary: MemberName | null, replica: MemberName): LogAmount | null {
   const end = primary === null ? null : live.hosts[primary]?.poll.server?.position;
   const applied = live.hosts[replica]?.poll.server?.applied;
-  return end && typeof applied === "number" ? amountOf(end, Math.max(0, recordsEnd(end) - applied)) : null;
+  return end && typeof applied === "number" ? toLogAmount(end, Math.max(0, recordsEnd(end) - applied)) : null;
 }

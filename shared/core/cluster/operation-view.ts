@@ -1,10 +1,10 @@
 /** The operation under way as `ls` and the status page show it: what it waits for, and whether it can be cancelled. */
-import { copyLeftMs } from "../../domain/copy-progress.ts";
+import { estimateCopyRemainingMs } from "../../domain/copy-progress.ts";
 import { formatDuration } from "../../domain/durations.ts";
 import type { MemberName } from "../../domain/names.ts";
 import { configOperation } from "./config/view.ts";
-import { startingHolder } from "./failover/at-work.ts";
-import { copyInto } from "./operations/copies.ts";
+import { startingOldPrimary } from "./failover/at-work.ts";
+import { findRunningCopy } from "./operations/copies.ts";
 import { isCancellable } from "./requests/cancel-command.ts";
 import type { ClusterState, DurabilityStep, DurableState, Phase, RecoverPlan, SwitchPlan } from "./state.ts";
 
@@ -29,40 +29,40 @@ export interface CopyView {
 export function operationView(state: ClusterState): OperationView | null {
   const { operation, plan, durabilityChange, phase } = state.durable;
   if (operation === null) return configOperation(state);
-  const starting = startingHolder(state);
-  const waitsFor = starting === null ? awaitedBy(state.durable) : `the server of ${starting} to start`;
+  const starting = startingOldPrimary(state);
+  const waitsFor = starting === null ? describeWait(state.durable) : `the server of ${starting} to start`;
   return {
     op: operation.op,
     kind: operation.kind,
     step: plan?.step.kind ?? durabilityChange?.step.kind ?? phase.kind,
     ...(waitsFor !== null && { waitsFor }),
     canCancel: isCancellable(state),
-    ...copyOf(state),
+    ...copyView(state),
   };
 }
 
 /** Returns an empty object if no copy is being made, or if the agent has not reported any progress yet. */
-export function copyOf(state: ClusterState): { copy?: CopyView } {
+export function copyView(state: ClusterState): { copy?: CopyView } {
   const { plan } = state.durable;
   if (plan?.kind !== "recover") return {};
-  const progress = copyInto(state, plan.member)?.progress ?? null;
+  const progress = findRunningCopy(state, plan.member)?.progress ?? null;
   if (progress === null) return {};
   const { copiedBytes, totalBytes } = progress;
-  return { copy: { member: plan.member, copiedBytes, totalBytes, leftMs: copyLeftMs(progress) } };
+  return { copy: { member: plan.member, copiedBytes, totalBytes, leftMs: estimateCopyRemainingMs(progress) } };
 }
 
-function awaitedBy({ plan, durabilityChange, phase, watch }: DurableState): string | null {
+function describeWait({ plan, durabilityChange, phase, watch }: DurableState): string | null {
   if (watch)
     return phase.kind === "reigning"
       ? `the agent of ${phase.primary} to take its server over`
       : "every agent to check its server again";
-  const succession = awaitedInPhase(phase);
-  if (succession !== null) return succession;
-  if (plan) return plan.kind === "switch" ? awaitedInSwitch(plan) : awaitedInRecovery(plan);
-  return durabilityChange && AWAITED_FOR_DURABILITY[durabilityChange.step.kind];
+  const phaseWait = describePhaseWait(phase);
+  if (phaseWait !== null) return phaseWait;
+  if (plan) return plan.kind === "switch" ? describeSwitchWait(plan) : describeRecoveryWait(plan);
+  return durabilityChange && DURABILITY_WAITS[durabilityChange.step.kind];
 }
 
-function awaitedInPhase(phase: Phase): string | null {
+function describePhaseWait(phase: Phase): string | null {
   switch (phase.kind) {
     case "deposing":
       return `proof that ${phase.primary} accepts no more writes`;
@@ -78,7 +78,7 @@ function awaitedInPhase(phase: Phase): string | null {
   }
 }
 
-function awaitedInSwitch({ step, primary, target }: SwitchPlan): string {
+function describeSwitchWait({ step, primary, target }: SwitchPlan): string {
   switch (step.kind) {
     case "preparing":
       switch (step.stage?.kind) {
@@ -111,7 +111,7 @@ function awaitedInSwitch({ step, primary, target }: SwitchPlan): string {
   }
 }
 
-function awaitedInRecovery({ step, member }: RecoverPlan): string {
+function describeRecoveryWait({ step, member }: RecoverPlan): string {
   switch (step.kind) {
     case "verifying":
       return `the server of ${member} to run and to report its position`;
@@ -128,7 +128,7 @@ function awaitedInRecovery({ step, member }: RecoverPlan): string {
   }
 }
 
-const AWAITED_FOR_DURABILITY: Record<DurabilityStep["kind"], string> = {
+const DURABILITY_WAITS: Record<DurabilityStep["kind"], string> = {
   preparing: "the replicas to apply the new settings",
   arming: "the primary to ask replicas for acknowledgements",
   covering: "enough replicas to receive the earlier commits",

@@ -5,34 +5,34 @@
 import type { Ineligible } from "./events.ts";
 import type { MemberName } from "../../domain/names.ts";
 import type { Position } from "../../domain/position.ts";
-import { lossLimitOf } from "../../domain/settings.ts";
+import { getLossLimit } from "../../domain/settings.ts";
 import { newContext } from "./context.ts";
-import { isHeard } from "./datasources.ts";
+import { isReporting } from "./datasources.ts";
 import type { Defect } from "./defects.ts";
-import { isProtected, missingIn, missingQuorums } from "./durability/sync-sets.ts";
-import { heldBackMs } from "./failover/budget.ts";
+import { isProtected, listMissingMembers, missingQuorums } from "./durability/sync-sets.ts";
+import { budgetDelayMs } from "./failover/budget.ts";
 import {
-  advantageOf,
+  findDecidingRule,
   type Candidate,
-  candidatesOf,
-  choose,
+  buildCandidates,
+  chooseMostAdvanced,
   eligibleMembers,
-  ineligible,
-  ineligibleText,
-  reachedAmong,
+  whyIneligible,
+  describeIneligible,
+  filterReachable,
 } from "./failover/candidates.ts";
 import { isLossBeyondLimit } from "./failover/no-primary.ts";
-import { whyNobodySucceeds } from "./failover/policy.ts";
+import { whyPolicyForbidsElection } from "./failover/policy.ts";
 import { bootstrapProblem, restorationProblem, installationProblem, isolationProblem } from "./problems/dataservice.ts";
-import { remedyFor } from "./problems/obstacles.ts";
+import { remedyForIneligible } from "./problems/obstacles.ts";
 import { successionProblem } from "./problems/succession.ts";
 import { hasReceivedAll } from "./replication.ts";
 import type { ClusterState, PhaseOf } from "./state.ts";
-import { unloggedOf } from "./unlogged.ts";
-import { type Problem, problemOf } from "../../domain/problems/declare.ts";
-import { FORECASTS, SHUN_ONE } from "../../domain/problems/dataservice.ts";
-import { engineOf } from "./engines.ts";
-import { mayWin, siteOf } from "./sites.ts";
+import { countUnlogged } from "./unlogged.ts";
+import { type Problem, buildProblem } from "../../domain/problems/declare.ts";
+import { FAILOVER_FORECASTS, SHUN_DIVERGED_REMEDY } from "../../domain/problems/dataservice.ts";
+import { getMemberEngine } from "./engines.ts";
+import { mayWin, getSite } from "./sites.ts";
 
 export interface MemberOutlook {
   member: MemberName;
@@ -56,16 +56,16 @@ export interface Outlook {
   obstacle: Problem | null;
 }
 
-const UNREACHED = "no other member can connect to its server";
+const UNREACHABLE = "no other member can connect to its server";
 
 /** The reign for which a successor is sought, and its primary. */
-type Fall = Pick<PhaseOf<"vacant">, "epoch" | "deposed">;
+type EndingReign = Pick<PhaseOf<"vacant">, "epoch" | "deposed">;
 
 /**
  * Builds the outlook that `why` and `validate` show. `problems` are the current problems, which supply the remedy for
  * each excluded member. Spec: STATE-7
  */
-export function outlookOf(state: ClusterState, problems: readonly Problem[]): Outlook {
+export function computeOutlook(state: ClusterState, problems: readonly Problem[]): Outlook {
   const { phase, members } = state.durable;
   const outdated = installationProblem(state) ?? isolationProblem(state);
   const unready = outdated ?? restorationProblem(state) ?? bootstrapProblem(state);
@@ -74,35 +74,35 @@ export function outlookOf(state: ClusterState, problems: readonly Problem[]): Ou
     return { successor: null, code, detail, remedy, members: [], obstacle: null };
   }
   const isOver = phase.kind === "collecting" || phase.kind === "vacant";
-  const fall: Fall = isOver ? phase : { epoch: phase.epoch, deposed: phase.primary };
-  const search = isOver ? phase : fall;
-  const candidates = candidatesNow(state, search, fall);
+  const reign: EndingReign = isOver ? phase : { epoch: phase.epoch, deposed: phase.primary };
+  const search = isOver ? phase : reign;
+  const candidates = currentCandidates(state, search, reign);
   // A member that may win first fetches any further log from members in other sites, so those need not be compared
   // here.
   const allowed = candidates.filter(({ member }) => mayWin(state, member, phase.kind === "collecting" ? phase : {}));
   // An unreachable candidate is still elected if there is no other. Spec: REACH-2
-  const reached = reachedAmong(allowed);
-  const winners = reached.length > 0 ? reached : allowed;
-  const choice = choose(winners);
+  const reachable = filterReachable(allowed);
+  const winners = reachable.length > 0 ? reachable : allowed;
+  const choice = chooseMostAdvanced(winners);
   const best = choice.kind === "chosen" ? choice.winner : null;
-  const obstacle = isOver ? successionProblem(state) : obstacleTo(state, fall, candidates);
+  const obstacle = isOver ? successionProblem(state) : findFailoverBlocker(state, reign, candidates);
   return {
     successor: obstacle === null || obstacle.code === "failover-held-back" ? (best?.member ?? null) : null,
     code: obstacle?.code ?? "",
     detail:
       obstacle?.detail ??
-      `If ${fall.deposed} fails now, ${best?.member} takes over${best?.isUnreached === true ? `, although ${UNREACHED}` : ""}.`,
+      `If ${reign.deposed} fails now, ${best?.member} takes over${best?.isUnreached === true ? `, although ${UNREACHABLE}` : ""}.`,
     remedy: obstacle?.remedy ?? "",
     obstacle,
     members: Object.keys(members).map((name): MemberOutlook => {
-      if (name === fall.deposed && !isOver) {
+      if (name === reign.deposed && !isOver) {
         return { member: name, verdict: "primary", code: "", detail: `${name} is the primary.`, remedy: "" };
       }
       const candidate = candidates.find(({ member }) => member === name);
-      if (candidate?.isUnreached === true) return unreachable(name, name === best?.member, problems);
-      if (candidate && !winners.includes(candidate)) return inOtherSite(name, siteOf(state, name), isOver);
-      if (candidate) return best ? electable(candidate, best) : undecided(name);
-      return excluded(state, { name, why: ineligible(state, search, name) }, problems);
+      if (candidate?.isUnreached === true) return unreachableOutlook(name, name === best?.member, problems);
+      if (candidate && !winners.includes(candidate)) return otherSiteOutlook(name, getSite(state, name), isOver);
+      if (candidate) return best ? electableOutlook(candidate, best) : divergedOutlook(name);
+      return excludedOutlook(state, { name, why: whyIneligible(state, search, name) }, problems);
     }),
   };
 }
@@ -111,88 +111,92 @@ export function outlookOf(state: ClusterState, problems: readonly Problem[]): Ou
  * Members report at different moments while the primary keeps writing, so their positions differ by chance. All that
  * were up to date at their last poll therefore count as equally advanced.
  */
-function candidatesNow(
+function currentCandidates(
   state: ClusterState,
   search: Parameters<typeof eligibleMembers>[1],
-  { deposed }: Fall,
+  { deposed }: EndingReign,
 ): Candidate[] {
-  const names = eligibleMembers(state, search).filter((name) => isHeard(state, name) || name === deposed);
-  const candidates = candidatesOf(state, names, null);
-  const whole = candidates.filter(({ member }) => hasReceivedAll(state, member));
-  const furthest = choose(whole);
+  const names = eligibleMembers(state, search).filter((name) => isReporting(state, name) || name === deposed);
+  const candidates = buildCandidates(state, names, null);
+  const upToDate = candidates.filter(({ member }) => hasReceivedAll(state, member));
+  const furthest = chooseMostAdvanced(upToDate);
   if (furthest.kind !== "chosen") return candidates;
   const { position } = furthest.winner;
-  return candidates.map((candidate) => (whole.includes(candidate) ? withPosition(candidate, position) : candidate));
+  return candidates.map((candidate) => (upToDate.includes(candidate) ? withPosition(candidate, position) : candidate));
 }
 
 function withPosition(candidate: Candidate, position: Position): Candidate {
   return { ...candidate, position };
 }
 
-export function forecastOf(
+export function buildForecast(
   state: ClusterState,
   primary: MemberName,
-  code: keyof typeof FORECASTS,
+  code: keyof typeof FAILOVER_FORECASTS,
   members: readonly MemberName[] = [],
 ): Problem {
   const { policy, settings } = state.durable;
-  const { bytes: lossLimit, unit: lossUnit = "bytes" } = lossLimitOf(settings, engineOf(state, primary));
-  const lacksUnlogged = members.some((name) => unloggedOf(state, name) > 0);
-  const facts = { primary, policy, members, lossLimit, lossUnit, heldBackMs: delayOf(state) };
-  return problemOf(FORECASTS, code, { ...facts, ...(lacksUnlogged && { lacksUnlogged }) });
+  const { bytes: lossLimit, unit: lossUnit = "bytes" } = getLossLimit(settings, getMemberEngine(state, primary));
+  const lacksUnlogged = members.some((name) => countUnlogged(state, name) > 0);
+  const facts = { primary, policy, members, lossLimit, lossUnit, heldBackMs: failoverDelayMs(state) };
+  return buildProblem(FAILOVER_FORECASTS, code, { ...facts, ...(lacksUnlogged && { lacksUnlogged }) });
 }
 
-function delayOf(state: ClusterState): number {
-  return heldBackMs(state, { cause: "server-died", byOperator: false });
+function failoverDelayMs(state: ClusterState): number {
+  return budgetDelayMs(state, { cause: "server-died", byOperator: false });
 }
 
 /** Returns why no member would take over automatically if the primary failed now, or null if one would. */
-function obstacleTo(state: ClusterState, fall: Fall, candidates: readonly Candidate[]): Problem | null {
-  const forecast = (code: keyof typeof FORECASTS, members: readonly MemberName[] = []) =>
-    forecastOf(state, fall.deposed, code, members);
-  const choice = choose(candidates);
+function findFailoverBlocker(
+  state: ClusterState,
+  reign: EndingReign,
+  candidates: readonly Candidate[],
+): Problem | null {
+  const forecast = (code: keyof typeof FAILOVER_FORECASTS, members: readonly MemberName[] = []) =>
+    buildForecast(state, reign.deposed, code, members);
+  const choice = chooseMostAdvanced(candidates);
   if (choice.kind === "none") return forecast("no-candidate");
   if (!candidates.some(({ member }) => mayWin(state, member))) return forecast("no-candidate-in-site");
-  if (whyNobodySucceeds(state, "server-died") !== null) return forecast("not-automatic");
+  if (whyPolicyForbidsElection(state, "server-died") !== null) return forecast("not-automatic");
   const names = candidates.map(({ member }) => member);
-  const unread = missingIn(missingQuorums(state, names));
+  const unread = listMissingMembers(missingQuorums(state, names));
   if (unread.length > 0) return forecast("read-quorum-missing", unread);
   if (choice.kind === "diverged") return forecast("candidates-diverged", choice.members);
   const { member } = choice.winner;
-  const hasAll = hasReceivedAll(state, member) && unloggedOf(state, member) === 0;
-  const isBehind = !hasAll && !isProtected(state) && isLossBeyondLimit(newContext(state), fall);
+  const hasAll = hasReceivedAll(state, member) && countUnlogged(state, member) === 0;
+  const isBehind = !hasAll && !isProtected(state) && isLossBeyondLimit(newContext(state), reign);
   if (isBehind) return forecast("loss-exceeds-limit", [member]);
-  return delayOf(state) === 0 ? null : forecast("failover-held-back", [member]);
+  return failoverDelayMs(state) === 0 ? null : forecast("failover-held-back", [member]);
 }
 
-function electable(candidate: Candidate, winner: Candidate): MemberOutlook {
+function electableOutlook(candidate: Candidate, winner: Candidate): MemberOutlook {
   const { member } = candidate;
   if (member === winner.member) {
     return { member, verdict: "successor", code: "", detail: `${member} is the first to take over.`, remedy: "" };
   }
-  const detail = `${member} can take over. ${winner.member} comes first: ${reasonFor(winner, candidate)}.`;
+  const detail = `${member} can take over. ${winner.member} comes first: ${describeAdvantage(winner, candidate)}.`;
   return { member, verdict: "candidate", code: "", detail, remedy: "" };
 }
 
-function inOtherSite(member: MemberName, site: string | undefined, isOver: boolean): MemberOutlook {
+function otherSiteOutlook(member: MemberName, site: string | undefined, isOver: boolean): MemberOutlook {
   const detail = `${member} does not take over automatically: it is in another site, ${site}.`;
   const remedy = `To move there, run \`${isOver ? "failover" : "switch"} to site ${site}\`.`;
   return { member, verdict: "excluded", code: "other-site", detail, remedy };
 }
 
-function unreachable(member: MemberName, isSuccessor: boolean, problems: readonly Problem[]): MemberOutlook {
-  const detail = `${member} ${isSuccessor ? "is the first to take over, but" : "would take over last, and"} may serve no clients: ${UNREACHED}.`;
+function unreachableOutlook(member: MemberName, isSuccessor: boolean, problems: readonly Problem[]): MemberOutlook {
+  const detail = `${member} ${isSuccessor ? "is the first to take over, but" : "would take over last, and"} may serve no clients: ${UNREACHABLE}.`;
   const remedy = problems.find((problem) => problem.member === member)?.remedy ?? "";
   return { member, verdict: isSuccessor ? "successor" : "excluded", code: "unreachable", detail, remedy };
 }
 
-function undecided(member: MemberName): MemberOutlook {
+function divergedOutlook(member: MemberName): MemberOutlook {
   const detail = `${member} cannot take over automatically: others hold different transactions.`;
-  return { member, verdict: "excluded", code: "candidates-diverged", detail, remedy: SHUN_ONE };
+  return { member, verdict: "excluded", code: "candidates-diverged", detail, remedy: SHUN_DIVERGED_REMEDY };
 }
 
-function reasonFor(winner: Candidate, other: Candidate): string {
-  const advantage = advantageOf(winner, other);
+function describeAdvantage(winner: Candidate, other: Candidate): string {
+  const advantage = findDecidingRule(winner, other);
   switch (advantage) {
     case "log":
       return "it is more advanced";
@@ -226,24 +230,24 @@ function reasonFor(winner: Candidate, other: Candidate): string {
  * Explains why a member cannot take over. Its own problem is preferred to the election's reason, which may be only a
  * consequence of that problem.
  */
-function excluded(
+function excludedOutlook(
   state: ClusterState,
-  { name, why }: { name: MemberName; why: ReturnType<typeof ineligible> },
+  { name, why }: { name: MemberName; why: ReturnType<typeof whyIneligible> },
   problems: readonly Problem[],
 ): MemberOutlook {
-  const about = { member: name, verdict: "excluded" } as const;
+  const base = { member: name, verdict: "excluded" } as const;
   const problem = problems.find(({ member }) => member === name);
   const cannot = `${name} cannot take over`;
-  if (why === null && isHeard(state, name))
-    return { ...about, code: "behind", detail: `${cannot}: others have more.`, remedy: "" };
+  if (why === null && isReporting(state, name))
+    return { ...base, code: "behind", detail: `${cannot}: others have more.`, remedy: "" };
   const code = why ?? "silent";
   const { phase } = state.durable;
   const lacksPrimary = phase.kind === "vacant" && phase.deposed !== name;
-  const isOwnChoice = why === null || why === "never-primary" || problem === undefined;
+  const usesElectionReason = why === null || why === "never-primary" || problem === undefined;
   return {
-    ...about,
+    ...base,
     code,
-    detail: isOwnChoice ? `${cannot}: ${ineligibleText(code)}.` : `${cannot}. ${problem.detail}`,
-    remedy: why !== "never-primary" && problem ? problem.remedy : remedyFor(code, name, lacksPrimary),
+    detail: usesElectionReason ? `${cannot}: ${describeIneligible(code)}.` : `${cannot}. ${problem.detail}`,
+    remedy: why !== "never-primary" && problem ? problem.remedy : remedyForIneligible(code, name, lacksPrimary),
   };
 }

@@ -4,7 +4,7 @@
  */
 import type { ProblemReport } from "../../domain/messages.ts";
 import type { MemberName } from "../../domain/names.ts";
-import { standbysAwaited } from "../../domain/standby-names.ts";
+import { parseSyncStandbyCount } from "../../domain/standby-names.ts";
 import { withNames } from "./engines.ts";
 import type { ClusterState } from "./state.ts";
 
@@ -15,16 +15,16 @@ export function isOwnDurability({ code }: ProblemReport): boolean {
 /**
  * Returns the owner's setting and the number of replicas that it waits for, or null if the server has no such setting.
  */
-export function ownDurabilityOf(
+export function findOwnDurability(
   { live }: ClusterState,
   name: MemberName,
 ): { setting: string; k: number; standbys: string[] | null } | null {
-  const trouble = live.hosts[name]?.poll.server?.health.troubles.find(isOwnDurability);
-  if (!trouble) return null;
-  const { code, detail, names } = withNames(trouble);
+  const report = live.hosts[name]?.poll.server?.health.troubles.find(isOwnDurability);
+  if (!report) return null;
+  const { code, detail, names } = withNames(report);
   return code === "own-semi-sync"
     ? { setting: names[0] ?? "", k: Number(names[1]) || 1, standbys: null }
-    : { setting: "synchronous_standby_names", k: standbysAwaited(detail), standbys: names };
+    : { setting: "synchronous_standby_names", k: parseSyncStandbyCount(detail), standbys: names };
 }
 
 /**
@@ -33,7 +33,7 @@ export function ownDurabilityOf(
  */
 export function waitsForNobody(state: ClusterState, name: MemberName): boolean {
   const { durability, durabilityChange, members } = state.durable;
-  const own = durability === "async" && durabilityChange === null ? ownDurabilityOf(state, name) : null;
+  const own = durability === "async" && durabilityChange === null ? findOwnDurability(state, name) : null;
   if (own === null) return false;
   const isOther = (standby: string) => standby === "*" || (standby !== name && Object.hasOwn(members, standby));
   return own.standbys === null || (own.standbys.length > 0 && !own.standbys.some(isOther));

@@ -3,7 +3,7 @@
  * adds what would only hurt a failover. No decision depends on either list.
  */
 import type { MemberName } from "../../domain/names.ts";
-import { livingPrimary, isHeard, isStoppedByHost } from "./datasources.ts";
+import { activePrimary, isReporting, isStoppedByHost } from "./datasources.ts";
 import {
   connectorProblems,
   durabilityProblem,
@@ -20,47 +20,47 @@ import {
   lostWritesProblem,
   recoveryProblem,
   refusedProblems,
-  unseenProblem,
+  unmarkedProblem,
 } from "./problems/member.ts";
 import { revokedProblems, unreachableProblem } from "./problems/access.ts";
 import { lacksMemoryRows, serverProblems } from "./problems/server.ts";
 import { backupWarnings } from "./problems/backups.ts";
-import { behindProblem, withStreamsToldOnce } from "./problems/streams.ts";
+import { behindProblem, mergeStreamProblems } from "./problems/streams.ts";
 import { successionProblem } from "./problems/succession.ts";
 import type { ClusterState, MemberRecord } from "./state.ts";
-import { type Problem, problemOf } from "../../domain/problems/declare.ts";
+import { type Problem, buildProblem } from "../../domain/problems/declare.ts";
 import { MEMBER_PROBLEMS } from "../../domain/problems/members.ts";
 import { syncSiteProblem } from "./problems/sites.ts";
 import { configProblems } from "./config/view.ts";
 import { watchedProblems } from "./problems/watched.ts";
 import { isWatched } from "./watch/observed.ts";
-import { hostObstacles } from "./watch/obstacles.ts";
+import { hostBlockers } from "./watch/obstacles.ts";
 
 /**
  * Returns all current problems, the most urgent first: those that keep clients from writing, then those of each member.
  * Spec: STATE-6
  */
-export function problemsOf(state: ClusterState, failures: readonly FailedRecovery[] = []): Problem[] {
+export function listProblems(state: ClusterState, failures: readonly FailedRecovery[] = []): Problem[] {
   const refused = [...revokedProblems(state), ...refusedProblems(state)];
-  const undecided = installationProblem(state) ?? isolationProblem(state);
+  const coordinatorProblem = installationProblem(state) ?? isolationProblem(state);
   // A superseded coordinator refuses every agent. That is not the agents' fault, so it is not listed for each.
   const isSuperseded = state.durable.installation.supersededBy !== null;
-  if (undecided)
-    return [undecided, ...refused.filter(({ code }) => !isSuperseded || code !== "coordinator-superseded")];
+  if (coordinatorProblem)
+    return [coordinatorProblem, ...refused.filter(({ code }) => !isSuperseded || code !== "coordinator-superseded")];
   if (isWatched(state)) {
     const watched = watchedProblems(state).filter(
-      ({ code, member }) => code !== "watched-silent" || !isNamed(refused, member ?? ""),
+      ({ code, member }) => code !== "watched-silent" || !hasProblemFor(refused, member ?? ""),
     );
-    const beside = [...refused, ...connectorProblems(state), ...processProblems(state), standbyProblem(state)];
-    return [restorationProblem(state), ...watched, ...beside].filter((problem) => problem !== null);
+    const general = [...refused, ...connectorProblems(state), ...processProblems(state), standbyProblem(state)];
+    return [restorationProblem(state), ...watched, ...general].filter((problem) => problem !== null);
   }
-  const primary = livingPrimary(state);
+  const primary = activePrimary(state);
   const durability = primary !== null && mayHaveDied(state, primary) ? null : durabilityProblem(state);
   const succession = successionProblem(state);
   const isRevoked =
     succession?.code === "primary-silent" &&
     refused.some(({ code, member }) => code === "token-revoked" && member === primary);
-  const ofPrimary = primary === null ? [] : serverProblems(state, primary);
+  const primaryProblems = primary === null ? [] : serverProblems(state, primary);
   const others = Object.values(state.durable.members)
     .filter(({ name }) => name !== primary)
     .toSorted((a, b) => URGENCY[a.state] - URGENCY[b.state]);
@@ -71,14 +71,14 @@ export function problemsOf(state: ClusterState, failures: readonly FailedRecover
     durability,
     // If commits wait for replicas, a stalled commit says nothing about the disk, and is not reported again. A full
     // disk is kept, because it may be why the replicas receive nothing.
-    ...ofPrimary.filter(
+    ...primaryProblems.filter(
       ({ code, facts }) =>
         !["commit-stalled", "commits-wait"].includes(code) || durability?.code !== "commits-wait" || "disk" in facts,
     ),
     ...refused,
     ...others.flatMap((record) => withLag(state, record, memberProblems(state, record, { refused, failures }))),
     ...Object.values(state.durable.members).map((record) => lostWritesProblem(state, record)),
-    ...hostObstacles(state),
+    ...hostBlockers(state),
     ...configProblems(state),
     syncSiteProblem(state),
     ...connectorProblems(state),
@@ -86,7 +86,7 @@ export function problemsOf(state: ClusterState, failures: readonly FailedRecover
     standbyProblem(state),
     ...backupWarnings(state),
   ].filter((problem) => problem !== null);
-  return withStreamsToldOnce(state, all);
+  return mergeStreamProblems(state, all);
 }
 
 /**
@@ -94,9 +94,10 @@ export function problemsOf(state: ClusterState, failures: readonly FailedRecover
  * not at fault.
  */
 function mayHaveDied(state: ClusterState, primary: MemberName): boolean {
-  const heardAt = state.live.hosts[primary]?.handledAt ?? 0;
+  const lastPollAt = state.live.hosts[primary]?.handledAt ?? 0;
   return (
-    !isHeard(state, primary) || Object.values(state.live.hosts).some(({ stalledAt }) => (stalledAt ?? 0) > heardAt)
+    !isReporting(state, primary) ||
+    Object.values(state.live.hosts).some(({ stalledAt }) => (stalledAt ?? 0) > lastPollAt)
   );
 }
 
@@ -119,14 +120,19 @@ function memberProblems(
   record: MemberRecord,
   { refused, failures }: { refused: readonly Problem[]; failures: readonly FailedRecovery[] },
 ): (Problem | null)[] {
-  if (isStoppedByHost(state, record.name) && isHeard(state, record.name))
-    return [problemOf(MEMBER_PROBLEMS, "stopped-by-host", { member: record.name })];
+  if (isStoppedByHost(state, record.name) && isReporting(state, record.name))
+    return [buildProblem(MEMBER_PROBLEMS, "stopped-by-host", { member: record.name })];
   const reported = serverProblems(state, record.name);
-  const seen = stateProblem(state, record) ?? (reported.length === 0 ? unseenProblem(state, record) : null);
-  const isExplained = seen !== null && EXPLAINED.has(seen.code) && isNamed(refused, record.name);
-  const isNew = seen !== null && !isExplained && !isOfSuccession(state, seen) && !lacksMemoryRows(state, record.name);
+  const stateIssue = stateProblem(state, record) ?? (reported.length === 0 ? unmarkedProblem(state, record) : null);
+  const isExplained =
+    stateIssue !== null && EXPLAINED_BY_REFUSAL.has(stateIssue.code) && hasProblemFor(refused, record.name);
+  const isNew =
+    stateIssue !== null &&
+    !isExplained &&
+    !isCoveredBySuccession(state, stateIssue) &&
+    !lacksMemoryRows(state, record.name);
   const isOrderedOff = record.replicator === "offline";
-  const ordered = isOrderedOff ? problemOf(MEMBER_PROBLEMS, "replicator-offline", { member: record.name }) : null;
+  const ordered = isOrderedOff ? buildProblem(MEMBER_PROBLEMS, "replicator-offline", { member: record.name }) : null;
   const failed = recoveryProblem(state, record, failures);
   // Other problems recommend the recovery that was just refused. It would be refused again, so their remedy is removed.
   const isRefused = failed?.facts["cause"] === "rebuild-refused" && failed.commands.length > 0;
@@ -134,18 +140,18 @@ function memberProblems(
     isRefused && problem?.commands.includes(`datasource ${record.name} recover`)
       ? { ...problem, remedy: "", commands: [] }
       : problem;
-  const others = [...reported, unreachableProblem(state, record.name), ordered, isNew ? seen : null];
+  const others = [...reported, unreachableProblem(state, record.name), ordered, isNew ? stateIssue : null];
   return [...others.map(withoutRefused), failed];
 }
 
 /** Whether `successionProblem` already says what has happened to the last primary. */
-function isOfSuccession({ durable: { phase } }: ClusterState, { member, remedy, facts }: Problem): boolean {
-  const subject = phase.kind === "vacant" || phase.kind === "collecting" ? phase.deposed : phase.primary;
-  return subject === member && remedy === "" && facts["found"] === undefined;
+function isCoveredBySuccession({ durable: { phase } }: ClusterState, { member, remedy, facts }: Problem): boolean {
+  const primary = phase.kind === "vacant" || phase.kind === "collecting" ? phase.deposed : phase.primary;
+  return primary === member && remedy === "" && facts["found"] === undefined;
 }
 
-const EXPLAINED: ReadonlySet<string> = new Set(["manager-stopped", "agent-silent", "identity-forked"]);
+const EXPLAINED_BY_REFUSAL: ReadonlySet<string> = new Set(["manager-stopped", "agent-silent", "identity-forked"]);
 
-function isNamed(problems: readonly Problem[], name: MemberName): boolean {
+function hasProblemFor(problems: readonly Problem[], name: MemberName): boolean {
   return problems.some(({ member }) => member === name);
 }

@@ -2,7 +2,13 @@
  * Tracks each server's profile, which is its configuration as the running server reports it: when agents are asked for
  * it, and how each member differs from the primary. Times are on the machine's clock. Spec: ALIKE-1
  */
-import { type Difference, differencesOf, isAllowed, valueIn, worstFirst } from "../../domain/differences.ts";
+import {
+  type Difference,
+  compareProfiles,
+  isDifferenceAllowed,
+  getProfileValue,
+  sortWorstFirst,
+} from "../../domain/differences.ts";
 import type { Poll } from "../../domain/messages.ts";
 import type { MemberName } from "../../domain/names.ts";
 import {
@@ -12,7 +18,7 @@ import {
   type Profiles,
 } from "../../domain/server-profile.ts";
 import type { StepContext } from "./context.ts";
-import { isHeard } from "./datasources.ts";
+import { isReporting } from "./datasources.ts";
 import { lastPrimary } from "./sites.ts";
 import type { ClusterState } from "./state.ts";
 
@@ -37,7 +43,7 @@ export function setProfiles(ctx: StepContext, change: Partial<Profiles>): void {
  * Makes every agent read its server's profile again. `waiting` says whether an operator or a switch waits for the
  * result.
  */
-export function askForProfiles(ctx: StepContext, waiting?: "requested" | "forSwitch"): void {
+export function requestProfiles(ctx: StepContext, waiting?: "requested" | "forSwitch"): void {
   const asked = ctx.live.profiles.asked + 1;
   setProfiles(ctx, { asked, askedAt: ctx.live.at, ...(waiting && { [waiting]: asked }) });
 }
@@ -50,21 +56,21 @@ export function knownProfile({ live: { profiles } }: ClusterState, name: MemberN
  * Records the profile in a poll. After a change on one member, all are asked again, because the others may have had the
  * same change.
  */
-export function noteProfile(ctx: StepContext, poll: Poll): void {
+export function recordProfile(ctx: StepContext, poll: Poll): void {
   const { host, profile: report } = poll;
   const before = knownProfile(ctx, host);
   if (!report && before === UNKNOWN) return;
   const { id = 0, digest = "", failure = null, profile = null } = report ?? {};
-  const basis = basisOf(poll);
+  const basis = computeProfileBasis(poll);
   const isNew = profile !== null && digest !== before.digest;
   const isChanged = isNew || basis !== before.basis;
-  const isWhole = isNew || digest === before.digest || failure !== null;
-  const answered = isWhole && id <= ctx.live.profiles.asked ? id : before.answered;
+  const isComplete = isNew || digest === before.digest || failure !== null;
+  const answered = isComplete && id <= ctx.live.profiles.asked ? id : before.answered;
   // An agent that has just started has read nothing yet.
   const collations = digest === "" ? before.collations : (report?.collations ?? []);
   const isSame = failure === before.failure && JSON.stringify(collations) === JSON.stringify(before.collations);
   if (!isChanged && answered === before.answered && isSame) return;
-  if (isChanged) askForProfiles(ctx);
+  if (isChanged) requestProfiles(ctx);
   const changed = isChanged ? ctx.live.profiles.asked : before.changed;
   const known = { ...before, answered, failure, changed, basis, collations, ...(isNew && { digest, profile }) };
   const others = Object.entries(ctx.live.profiles.members).filter(([name]) => Object.hasOwn(ctx.durable.members, name));
@@ -73,13 +79,13 @@ export function noteProfile(ctx: StepContext, poll: Poll): void {
 }
 
 /** Returns a key that changes whenever something happens that may have changed the profile. */
-function basisOf({ startCount, incarnation, server, config }: Poll): string {
+function computeProfileBasis({ startCount, incarnation, server, config }: Poll): string {
   const isUp = server !== null && server.report.state !== "stopped" && server.report.state !== "starting";
   const version = config?.run && !config.run.outcome ? "changing" : (config?.number ?? 0);
-  return [startCount, incarnation, isUp, server?.engineVersion, awaitsRestart(server), version].join();
+  return [startCount, incarnation, isUp, server?.engineVersion, settingsAwaitingRestart(server), version].join();
 }
 
-export function awaitsRestart(server: Poll["server"] | undefined): string[] {
+export function settingsAwaitingRestart(server: Poll["server"] | undefined): string[] {
   return server?.health.troubles.find(({ code }) => code === "restart-pending")?.names ?? [];
 }
 
@@ -88,14 +94,14 @@ export function awaitsRestart(server: Poll["server"] | undefined): string[] {
  * the known profiles.
  */
 export function profileOrder(state: ClusterState, { host }: Poll): { profile?: ProfileOrder } {
-  return isAsked(state, host)
+  return mayRequestProfile(state, host)
     ? { profile: { id: state.live.profiles.asked, digest: knownProfile(state, host).digest } }
     : {};
 }
 
-function isAsked(state: ClusterState, name: MemberName): boolean {
+function mayRequestProfile(state: ClusterState, name: MemberName): boolean {
   const { phase, plan } = state.durable;
-  if (!isReadable(state, name) || (plan?.kind === "switch" && plan.step.kind !== "preparing")) return false;
+  if (!isProfileReadable(state, name) || (plan?.kind === "switch" && plan.step.kind !== "preparing")) return false;
   if (phase.kind !== "reigning") return phase.kind === "founding" || phase.kind === "vacant";
   // A primary that reports `fencing` is about to be failed over.
   if (state.live.hosts[phase.primary]?.poll.server?.phase === "fencing") return false;
@@ -103,14 +109,14 @@ function isAsked(state: ClusterState, name: MemberName): boolean {
 }
 
 /** Whether the member's server runs, and its agent is reporting and supports profiles. */
-export function isReadable(state: ClusterState, name: MemberName): boolean {
+export function isProfileReadable(state: ClusterState, name: MemberName): boolean {
   const poll = state.live.hosts[name]?.poll;
-  return poll?.profile !== undefined && poll.server?.report.state === "running" && isHeard(state, name);
+  return poll?.profile !== undefined && poll.server?.report.state === "running" && isReporting(state, name);
 }
 
 /** Whether the member has yet to respond to the request `id`, or to a later one. */
 export function owesProfile(state: ClusterState, name: MemberName, id: number): boolean {
-  return isReadable(state, name) && knownProfile(state, name).answered < id;
+  return isProfileReadable(state, name) && knownProfile(state, name).answered < id;
 }
 
 /** How long to wait for a profile: two polls, and the time to read it. */
@@ -122,7 +128,7 @@ export function profileWaitMs({ durable: { settings } }: ClusterState): number {
  * Whether the member's and the primary's profiles were both read after the last change of either. Until then a
  * difference may be due to a stale profile.
  */
-export function isSettled(state: ClusterState, name: MemberName): boolean {
+export function areProfilesCurrent(state: ClusterState, name: MemberName): boolean {
   const both = [name, lastPrimary(state)].map((each) => knownProfile(state, each));
   const changed = Math.max(...both.map((known) => known.changed));
   return both.every(({ answered }) => answered >= changed);
@@ -144,11 +150,11 @@ export function differencesFor(state: ClusterState, name: MemberName): MemberDif
   if (!primary || !member || !engine || primary.key !== member.key) return null;
   const { allowedDifferences } = state.durable.settings;
   const sessions = state.live.hosts[reference]?.poll.profile?.sessions ?? 0;
-  const isTooSmall = sessions > Number(valueIn(member, "max_connections") ?? Infinity);
-  return worstFirst(
-    differencesOf({ engine, primary, member }).map((difference) =>
+  const isTooSmall = sessions > Number(getProfileValue(member, "max_connections") ?? Infinity);
+  return sortWorstFirst(
+    compareProfiles({ engine, primary, member }).map((difference) =>
       Object.assign(
-        { isAllowed: isAllowed(allowedDifferences, difference.name, [name, reference]) },
+        { isAllowed: isDifferenceAllowed(allowedDifferences, difference.name, [name, reference]) },
         difference,
         isTooSmall && difference.name === "max_connections" && { effect: "logins" as const },
       ),
@@ -157,17 +163,19 @@ export function differencesFor(state: ClusterState, name: MemberName): MemberDif
 }
 
 /** Returns the differences that `allowedDifferences` does not cover. */
-export function unmeantFor(state: ClusterState, name: MemberName): Difference[] {
-  return (differencesFor(state, name) ?? []).flatMap(({ isAllowed: isMeant, ...rest }) => (isMeant ? [] : [rest]));
+export function unintendedDifferences(state: ClusterState, name: MemberName): Difference[] {
+  return (differencesFor(state, name) ?? []).flatMap(({ isAllowed: isIntended, ...rest }) =>
+    isIntended ? [] : [rest],
+  );
 }
 
 /**
  * Whether a difference is explained by a configuration change under way or by a pending restart. Both are reported
  * elsewhere.
  */
-export function isPassing(state: ClusterState, name: MemberName, difference: Difference): boolean {
+export function isTransientDifference(state: ClusterState, name: MemberName, difference: Difference): boolean {
   const polls = [name, lastPrimary(state)].map((each) => state.live.hosts[each]?.poll);
-  const pending = polls.flatMap((poll) => awaitsRestart(poll?.server)).map((each) => each.toLowerCase());
+  const pending = polls.flatMap((poll) => settingsAwaitingRestart(poll?.server)).map((each) => each.toLowerCase());
   const isChanging = (state.durable.config?.change?.reached.length ?? 0) > 0;
   return isChanging || pending.includes(difference.name);
 }

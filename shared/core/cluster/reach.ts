@@ -6,47 +6,47 @@
  */
 import type { MemberName } from "../../domain/names.ts";
 import type { ReachOrder } from "../../domain/messages.ts";
-import type { Reach } from "../../domain/reach.ts";
-import { isHeard, streamsFrom } from "./datasources.ts";
-import { acknowledgersFor, awaitedBy } from "./durability/placement.ts";
+import type { ReachResult } from "../../domain/reach.ts";
+import { isReporting, streamsFrom } from "./datasources.ts";
+import { possibleAcknowledgers, expectedAcknowledgers } from "./durability/placement.ts";
 import { RECONNECT_MS } from "./profiles.ts";
 import { lastPrimary } from "./sites.ts";
 import type { ClusterState } from "./state.ts";
 
-const AT_REST_MS = 30_000;
-const CLOSELY_MS = 1_000;
+const ROUTINE_INTERVAL_MS = 30_000;
+const URGENT_INTERVAL_MS = 1_000;
 
 /** Builds the `reach` field of a reply: the servers that this member's agent is to probe. Spec: REACH-1 */
 export function reachOrdersFor(state: ClusterState, from: MemberName): { reach?: ReachOrder[] } {
   if (!canProbe(state, from)) return {};
-  const reach = Object.keys(state.durable.members).flatMap((to) => orderOf(state, from, to) ?? []);
+  const reach = Object.keys(state.durable.members).flatMap((to) => buildReachOrder(state, from, to) ?? []);
   return reach.length === 0 ? {} : { reach };
 }
 
 /**
  * Returns the result of `from`'s current order to probe `to`. Returns null if it has no such order, or no result yet.
  */
-export function reachOf(state: ClusterState, from: MemberName, to: MemberName): Reach | null {
+export function findReachResult(state: ClusterState, from: MemberName, to: MemberName): ReachResult | null {
   const found = lastResult(state, from, to);
-  return found !== null && found.id === orderOf(state, from, to)?.id ? found : null;
+  return found !== null && found.id === buildReachOrder(state, from, to)?.id ? found : null;
 }
 
 /**
  * Returns `reached` as soon as one member has connected, and `unknown` while a result is missing. If no member can
  * probe, there is no evidence against the server, and it counts as reached. Spec: REACH-1
  */
-export function reachVerdict(state: ClusterState, name: MemberName): "reached" | "unreached" | "unknown" {
-  const askers = Object.keys(state.durable.members).filter(
-    (from) => from !== name && canProbe(state, from) && isHeard(state, from),
+export function evaluateReach(state: ClusterState, name: MemberName): "reached" | "unreached" | "unknown" {
+  const probers = Object.keys(state.durable.members).filter(
+    (from) => from !== name && canProbe(state, from) && isReporting(state, from),
   );
-  const results = askers.map((from) => reachOf(state, from, name));
-  if (askers.length === 0 || results.some((found) => found?.isReached === true)) return "reached";
+  const results = probers.map((from) => findReachResult(state, from, name));
+  if (probers.length === 0 || results.some((found) => found?.isReached === true)) return "reached";
   return results.includes(null) ? "unknown" : "unreached";
 }
 
 /** Whether every other reporting member has failed to connect to a replica's server. */
-export function isUnreached(state: ClusterState, name: MemberName): boolean {
-  return reachVerdict(state, name) === "unreached";
+export function isMemberUnreachable(state: ClusterState, name: MemberName): boolean {
+  return evaluateReach(state, name) === "unreached";
 }
 
 /**
@@ -54,10 +54,10 @@ export function isUnreached(state: ClusterState, name: MemberName): boolean {
  * acknowledge its commits can connect to it. Spec: FENCE-9
  */
 export function isCutOffToo(state: ClusterState, name: MemberName): boolean {
-  if (!isSucceedingCutOff(state)) return false;
-  const results = acknowledgersFor(state, name)
-    .filter((from) => from !== lastPrimary(state) && isHeard(state, from))
-    .map((from) => reachOf(state, from, name)?.isReached);
+  if (!isReplacingCutOffPrimary(state)) return false;
+  const results = possibleAcknowledgers(state, name)
+    .filter((from) => from !== lastPrimary(state) && isReporting(state, from))
+    .map((from) => findReachResult(state, from, name)?.isReached);
   return results.includes(false) && results.filter((result) => result !== false).length < state.durable.syncPolicy.k;
 }
 
@@ -69,8 +69,8 @@ function isAwaitedRemote(state: ClusterState, name: MemberName): boolean {
   const { phase, durability, settings, syncPolicy } = state.durable;
   const isBlocking = durability === "sync" && syncPolicy.onLoss === "block" && settings.syncSite === "remote";
   if (!isBlocking || phase.kind !== "reigning" || !phase.opened) return false;
-  const awaited = awaitedBy(state, phase.primary);
-  const streaming = awaited.filter((each) => isHeard(state, each) && streamsFrom(state, each, phase.primary));
+  const awaited = expectedAcknowledgers(state, phase.primary);
+  const streaming = awaited.filter((each) => isReporting(state, each) && streamsFrom(state, each, phase.primary));
   return awaited.includes(name) && streaming.length < syncPolicy.k;
 }
 
@@ -78,7 +78,7 @@ function isReconnectOver({ durable: { reigns }, live }: ClusterState): boolean {
   return reigns.length < 2 || live.at - live.phaseAt >= RECONNECT_MS;
 }
 
-function isSucceedingCutOff({ durable: { phase } }: ClusterState): boolean {
+function isReplacingCutOffPrimary({ durable: { phase } }: ClusterState): boolean {
   return (phase.kind === "deposing" || phase.kind === "collecting") && phase.cause === "cut-off";
 }
 
@@ -86,7 +86,7 @@ function canProbe({ live }: ClusterState, name: MemberName): boolean {
   return live.hosts[name]?.poll.reach !== undefined;
 }
 
-function lastResult({ live }: ClusterState, from: MemberName, to: MemberName): Reach | null {
+function lastResult({ live }: ClusterState, from: MemberName, to: MemberName): ReachResult | null {
   return live.hosts[from]?.poll.reach?.find(({ member }) => member === to) ?? null;
 }
 
@@ -94,21 +94,25 @@ function lastResult({ live }: ClusterState, from: MemberName, to: MemberName): R
  * Returns the order for `from` to probe `to`, or null. An address changes only when its agent restarts, so the id
  * includes the agent's start count.
  */
-function orderOf(state: ClusterState, from: MemberName, to: MemberName): ReachOrder | null {
+function buildReachOrder(state: ClusterState, from: MemberName, to: MemberName): ReachOrder | null {
   const poll = state.live.hosts[to]?.poll;
   if (from === to || poll?.server?.report.state !== "running") return null;
   if (to === lastPrimary(state) && !isAwaitedRemote(state, from)) return null;
-  const occasion = occasionOf(state, from, to);
-  if (occasion === null || !isHeard(state, to)) return null;
+  const reason = findProbeReason(state, from, to);
+  if (reason === null || !isReporting(state, to)) return null;
   const server = { member: to, ...poll.server.endpoint };
-  return { server, id: `${poll.startCount}.${occasion}`, everyMs: occasion === "cut-off" ? CLOSELY_MS : AT_REST_MS };
+  return {
+    server,
+    id: `${poll.startCount}.${reason}`,
+    everyMs: reason === "cut-off" ? URGENT_INTERVAL_MS : ROUTINE_INTERVAL_MS,
+  };
 }
 
 /**
  * Returns why `from` should probe `to` now, or null. The reason is part of the order's id, so a new reason discards
  * older results.
  */
-function occasionOf(state: ClusterState, from: MemberName, to: MemberName): string | null {
+function findProbeReason(state: ClusterState, from: MemberName, to: MemberName): string | null {
   const { plan, phase, durability } = state.durable;
   if (plan?.kind === "switch" && plan.target === to) return `switch-${plan.op}`;
   // A synchronous replica that has lost the primary probes the other replicas, to find a successor that it can reach.
@@ -117,7 +121,7 @@ function occasionOf(state: ClusterState, from: MemberName, to: MemberName): stri
   if ((isCutOff && durability === "sync" && phase.kind === "reigning") || isAwaitedRemote(state, from))
     return "cut-off";
   const primary = lastPrimary(state);
-  if (isSucceedingCutOff(state) && from !== primary) return "cut-off";
+  if (isReplacingCutOffPrimary(state) && from !== primary) return "cut-off";
   // Logins would take CPU time from a promotion, and from the first clients.
   if (from === primary && phase.kind === "reigning" && phase.opened) return isReconnectOver(state) ? "rest" : null;
   return [primary, from].some((name) => lastResult(state, name, to)?.isReached === false) ? "rest" : null;

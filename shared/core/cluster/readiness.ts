@@ -2,23 +2,23 @@
  * The view behind `validate`: whether a failover would succeed now, everything that would stop or hurt it, and what it
  * would do.
  */
-import { standbyOf } from "./identity/standby.ts";
-import { type Outlook, outlookOf } from "./outlook.ts";
-import { problemsOf } from "./problems.ts";
-import { forecastsOf } from "./problems/forecasts.ts";
-import { type CheckedProblem, checkedOf, type CheckedView } from "./problems/host-checks.ts";
+import { describeStandby } from "./identity/standby.ts";
+import { type Outlook, computeOutlook } from "./outlook.ts";
+import { listProblems } from "./problems.ts";
+import { listForecasts } from "./problems/forecasts.ts";
+import { type CheckedProblem, buildCheckedView, type CheckedView } from "./problems/host-checks.ts";
 import type { FailedRecovery } from "./problems/member.ts";
-import { isBriefPromise, risksOf } from "./problems/risks.ts";
+import { isBriefPromise, listRisks } from "./problems/risks.ts";
 import type { ClusterState } from "./state.ts";
 import type { Problem } from "../../domain/problems/declare.ts";
 import { BACKUP_WARNINGS } from "../../domain/problems/disasters.ts";
 import type { BackupSummary } from "../../domain/backup.ts";
 import { backupSummary } from "./problems/backups.ts";
-import { type CoordinatorSite, placementOf } from "./problems/sites.ts";
+import { type CoordinatorSite, evaluatePlacement } from "./problems/sites.ts";
 import { differenceProblems, isProfilePending } from "./problems/differences.ts";
-import { forOwner } from "./problems/watched.ts";
+import { withWatchedRemedy } from "./problems/watched.ts";
 import { asIfManaged, isWatched } from "./watch/observed.ts";
-import { adoptionObstacles, unseenManagers } from "./watch/obstacles.ts";
+import { adoptionBlockers, unseenManagers } from "./watch/obstacles.ts";
 
 export interface ReadinessView extends Omit<Outlook, "obstacle">, Omit<CheckedView, "failures"> {
   dataservice: string;
@@ -51,13 +51,13 @@ function hurtsFailover({ code, facts }: Problem): boolean {
 }
 
 /** `failures` are the last failed recoveries, newest first. */
-export function readinessOf(
+export function evaluateReadiness(
   state: ClusterState,
   failures: readonly FailedRecovery[] = [],
   coordinatorSite: CoordinatorSite = null,
 ): ReadinessView {
-  const listed = problemsOf(state, failures);
-  const view = readinessWith(asIfManaged(state), listed, coordinatorSite);
+  const listed = listProblems(state, failures);
+  const view = buildReadiness(asIfManaged(state), listed, coordinatorSite);
   return isWatched(state) ? beforeAdoption(state, view) : view;
 }
 
@@ -65,9 +65,9 @@ export function readinessOf(
 function beforeAdoption(state: ClusterState, view: ReadinessView): ReadinessView {
   const isNew = ({ code, member }: Problem) =>
     !view.findings.some((each) => each.code === code && each.member === member);
-  const lacks = adoptionObstacles(state).filter(isNew);
-  const findings = [...view.findings.map(forOwner), ...lacks];
-  const warnings = [...unseenManagers(state), ...view.warnings.map(forOwner)];
+  const blockers = adoptionBlockers(state).filter(isNew);
+  const findings = [...view.findings.map(withWatchedRemedy), ...blockers];
+  const warnings = [...unseenManagers(state), ...view.warnings.map(withWatchedRemedy)];
   const outlook =
     view.members.length === 0
       ? { code: "only-watched", detail: "No primary is seen, and Interrex only watches.", remedy: "" }
@@ -79,20 +79,20 @@ function beforeAdoption(state: ClusterState, view: ReadinessView): ReadinessView
   return { ...view, ...outlook, ready: findings.length === 0, findings, warnings, isWatched: true };
 }
 
-function readinessWith(state: ClusterState, listed: Problem[], coordinatorSite: CoordinatorSite): ReadinessView {
+function buildReadiness(state: ClusterState, listed: Problem[], coordinatorSite: CoordinatorSite): ReadinessView {
   const problems = listed.filter(hurtsFailover);
-  const { obstacle: _, ...outlook } = outlookOf(state, problems);
-  const forecasts = forecastsOf(state).filter((forecast) => !problems.some(({ code }) => code === forecast.code));
-  const risks = risksOf(state);
+  const { obstacle: _, ...outlook } = computeOutlook(state, problems);
+  const forecasts = listForecasts(state).filter((forecast) => !problems.some(({ code }) => code === forecast.code));
+  const risks = listRisks(state);
   const brief = risks.filter((risk) => isBriefPromise(state, risk));
   const known = [...problems, ...forecasts, ...risks.filter((risk) => !brief.includes(risk))];
   const harmless = [...listed.filter((problem) => !hurtsFailover(problem)), ...brief];
   const differing = differenceProblems(state);
-  const said = [...known, ...harmless, ...differing.failures];
-  const { failures: failed, ...checked } = checkedOf(state, state.live.checks, said);
-  const placement = placementOf(state, coordinatorSite);
+  const reported = [...known, ...harmless, ...differing.failures];
+  const { failures: failed, ...checked } = buildCheckedView(state, state.live.checks, reported);
+  const placement = evaluatePlacement(state, coordinatorSite);
   const findings = [...known, ...placement.findings, ...differing.failures, ...failed];
-  const standby = standbyOf(state);
+  const standby = describeStandby(state);
   return {
     dataservice: state.durable.dataservice,
     ready: findings.length === 0,

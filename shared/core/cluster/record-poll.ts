@@ -2,83 +2,83 @@
 import type { Poll } from "../../domain/messages.ts";
 import type { Voucher } from "../../domain/voucher.ts";
 import { isReadmitted, isRebuilding } from "./identity/admission.ts";
-import { hearsNobody, membersHeardAt } from "./datasources.ts";
-import { isSameStart, returnedAfter } from "./identity/duplicate-agents.ts";
+import { isNoMemberReporting, lastMemberPollAt } from "./datasources.ts";
+import { isSameStart, newestReturnedNonce } from "./identity/duplicate-agents.ts";
 import { isDeciding } from "./identity/installation.ts";
-import { noteHighestPosition } from "./identity/lost-log.ts";
+import { recordFurthestPosition } from "./identity/lost-log.ts";
 import { removeFromElectorate } from "./lease/electorate.ts";
-import { restartExpiryWait, hasNoExpiry, sentAtOf, witnessAfter } from "./lease/lease.ts";
-import { releasedBy } from "./lease/relocated-agents.ts";
-import { noteRepairs, unansweredAfter } from "./durability/observed.ts";
+import { restartExpiryWait, hasNoExpiry, estimateSentAt, updateWitness } from "./lease/lease.ts";
+import { findTrustedRelease } from "./lease/relocated-agents.ts";
+import { recordRepairs, trackUnresponsiveTime } from "./durability/observed.ts";
 import { retryWithSpace } from "./disk-space.ts";
 import { emitRefusedLogin } from "./problems/server.ts";
-import { noteVoucher } from "./failover/restored-coordinator.ts";
-import { promisedBefore } from "./lease/promises.ts";
-import { liftBar } from "./identity/barred-hosts.ts";
-import { isFreshCopy, noteLegacy } from "./identity/replaced-hosts.ts";
-import { isBeyond } from "./voucher.ts";
-import { receivedBy } from "./failover/inquiry.ts";
-import { noteLocalOrders } from "./failover/local-reigns.ts";
+import { checkVoucher } from "./failover/restored-coordinator.ts";
+import { findEarlierPromiseEnd } from "./lease/promises.ts";
+import { unbarHost } from "./identity/barred-hosts.ts";
+import { isFreshCopy, recordLegacy } from "./identity/replaced-hosts.ts";
+import { isVoucherAhead } from "./voucher.ts";
+import { findLastLogGrowth } from "./failover/inquiry.ts";
+import { recordLocalDecisions } from "./failover/local-reigns.ts";
 import { emit, identity, setIdentity, type StepContext } from "./context.ts";
-import { noteJobs } from "./jobs/jobs.ts";
-import { noteProfile } from "./profiles.ts";
-import { noteLateLoss } from "./operations/lost-writes.ts";
-import { noteIncompleteLog } from "./failover/incomplete-log.ts";
+import { recordJobReports } from "./jobs/jobs.ts";
+import { recordProfile } from "./profiles.ts";
+import { recordLateLoss } from "./operations/lost-writes.ts";
+import { recordIncompleteLog } from "./failover/incomplete-log.ts";
 import { isWatched } from "./watch/observed.ts";
 
 /** Stores the poll as its host's newest report, and updates what is derived from that host's reports. */
 export function recordPoll(ctx: StepContext, poll: Poll, voucher: Voucher | null): void {
   const name = poll.host;
   const known = ctx.live.hosts[name];
-  if (poll.server) noteAbsence(ctx);
-  const witness = witnessAfter(known, poll, ctx.lease?.serial ?? 0);
+  if (poll.server) recordCoordinatorOutage(ctx);
+  const witness = updateWitness(known, poll, ctx.lease?.serial ?? 0);
   const sameStart = known !== undefined && isSameStart(known.poll, poll);
-  const heard = {
+  const host = {
     poll,
     handledAt: ctx.live.at,
-    sentAt: sentAtOf(known, poll, ctx.live.at),
+    sentAt: estimateSentAt(known, poll, ctx.live.at),
     issued: sameStart ? known.issued : [],
     witness,
-    returned: returnedAfter(ctx.live, sameStart ? known : undefined, poll),
+    returned: newestReturnedNonce(ctx.live, sameStart ? known : undefined, poll),
     sent: known?.sent ?? null,
     stalledAt: known?.stalledAt ?? null,
     replay: known?.replay ?? null,
-    received: receivedBy(sameStart ? known : undefined, poll, ctx.live.at),
-    unanswered: unansweredAfter(known, poll, ctx.live.at),
+    received: findLastLogGrowth(sameStart ? known : undefined, poll, ctx.live.at),
+    unanswered: trackUnresponsiveTime(known, poll, ctx.live.at),
     writersRoute: sameStart ? known.writersRoute : null,
     reply: null,
-    promisedUntil: promisedBefore(ctx, poll),
+    promisedUntil: findEarlierPromiseEnd(ctx, poll),
     furthest: null,
   };
-  ctx.live = { ...ctx.live, hosts: { ...ctx.live.hosts, [name]: heard } };
+  ctx.live = { ...ctx.live, hosts: { ...ctx.live.hosts, [name]: host } };
   // If the voucher shows that this coordinator's storage is outdated, the restoration rebuilds these epochs instead.
-  if ((poll.localReigns || poll.waived) && isDeciding(ctx) && !(voucher && isBeyond(ctx.durable, voucher)))
-    noteLocalOrders(ctx, poll);
+  if ((poll.localReigns || poll.waived) && isDeciding(ctx) && !(voucher && isVoucherAhead(ctx.durable, voucher)))
+    recordLocalDecisions(ctx, poll);
   updateIdentity(ctx, poll);
-  liftBar(ctx, name);
-  noteLegacy(ctx, poll);
+  unbarHost(ctx, name);
+  recordLegacy(ctx, poll);
   if (identity(ctx, name).streamTag !== poll.streamTag) setIdentity(ctx, name, { streamTag: poll.streamTag });
   if (identity(ctx, name).protocol !== poll.protocol) setIdentity(ctx, name, { protocol: poll.protocol });
   // The reply to this poll carries the current poll interval, so the agent stops using an older, slower one.
   if (identity(ctx, name).slowPollMs > 0) setIdentity(ctx, name, { slowPollMs: 0 });
-  noteHighestPosition(ctx, poll, known?.poll.incarnation === poll.incarnation ? known.furthest : null);
-  noteVoucher(ctx, poll, voucher);
+  recordFurthestPosition(ctx, poll, known?.poll.incarnation === poll.incarnation ? known.furthest : null);
+  checkVoucher(ctx, poll, voucher);
   emitRefusedLogin(ctx, poll, known?.poll);
   retryWithSpace(ctx, poll, known?.poll);
-  noteRepairs(ctx, poll);
-  noteLateLoss(ctx);
-  noteIncompleteLog(ctx, poll);
-  noteProfile(ctx, poll);
-  if (isDeciding(ctx)) noteJobs(ctx, poll);
+  recordRepairs(ctx, poll);
+  recordLateLoss(ctx);
+  recordIncompleteLog(ctx, poll);
+  recordProfile(ctx, poll);
+  if (isDeciding(ctx)) recordJobReports(ctx, poll);
 }
 
 /**
  * If no member has polled for a while, the coordinator itself was probably unreachable. This records when that ended.
  */
-function noteAbsence(ctx: StepContext): void {
-  const [{ at }, lastHeardAt] = [ctx.live, membersHeardAt(ctx)];
-  if (hearsNobody(ctx)) ctx.live = { ...ctx.live, unheardUntil: at };
-  if (lastHeardAt === -Infinity || at - lastHeardAt <= ctx.durable.settings.ttlMs) return;
+function recordCoordinatorOutage(ctx: StepContext): void {
+  const [{ at }, lastPolledAt] = [ctx.live, lastMemberPollAt(ctx)];
+  if (isNoMemberReporting(ctx)) ctx.live = { ...ctx.live, unheardUntil: at };
+  if (lastPolledAt === -Infinity || at - lastPolledAt <= ctx.durable.settings.ttlMs) return;
   ctx.live = { ...ctx.live, awayUntil: at };
 }
 
@@ -88,7 +88,7 @@ function noteAbsence(ctx: StepContext): void {
  */
 function updateIdentity(ctx: StepContext, poll: Poll): void {
   const before = identity(ctx, poll.host);
-  if (isOfOtherState(ctx, poll)) readmit(ctx, poll);
+  if (isReadmittedWithOtherState(ctx, poll)) readmit(ctx, poll);
   if (poll.startCount > before.startCount) {
     emit(ctx, { kind: "agent-started", host: poll.host, startCount: poll.startCount });
     const { startCount, place } = poll;
@@ -113,9 +113,9 @@ function updateIdentity(ctx: StepContext, poll: Poll): void {
       lost: null,
     });
   }
-  followTimeline(ctx, poll);
+  recordMemberTimeline(ctx, poll);
   if (poll.policyVersion > before.policyVersion) confirmPolicy(ctx, poll);
-  const released = releasedBy(ctx, poll);
+  const released = findTrustedRelease(ctx, poll);
   if (released > before.released) setIdentity(ctx, poll.host, { released });
 }
 
@@ -124,7 +124,7 @@ function updateIdentity(ctx: StepContext, poll: Poll): void {
  * An agent that has only rebuilt its server in the same recovery does not count: its data is new, but it has forgotten
  * nothing. Spec: ID-15, RECOVER-3
  */
-function isOfOtherState(ctx: StepContext, poll: Poll): boolean {
+function isReadmittedWithOtherState(ctx: StepContext, poll: Poll): boolean {
   const { startCount, incarnation } = identity(ctx, poll.host);
   if (startCount > 0) return isReadmitted(ctx, poll) && !isRebuilding(ctx, poll);
   return incarnation !== null && incarnation !== poll.incarnation && !isRebuilding(ctx, poll);
@@ -135,12 +135,12 @@ function isOfOtherState(ctx: StepContext, poll: Poll): boolean {
  * timeline number was reused. That is assumed if the timeline belongs to another member's reign, and this member was
  * never seen on it. Positions cannot tell the two apart, so the member must be cloned again. Spec: ID-15
  */
-function followTimeline(ctx: StepContext, { host, server }: Poll): void {
+function recordMemberTimeline(ctx: StepContext, { host, server }: Poll): void {
   const timeline = server?.position?.timeline ?? 0;
   const { timeline: known, isUnproven, isStray } = identity(ctx, host);
   if (timeline === 0 || (timeline <= known && !isUnproven)) return;
-  const isOfAnother = ctx.durable.reigns.some((reign) => reign.timeline === timeline && reign.member !== host);
-  const isLookalike = isUnproven && timeline > known && isOfAnother;
+  const belongsToOtherMember = ctx.durable.reigns.some((reign) => reign.timeline === timeline && reign.member !== host);
+  const isLookalike = isUnproven && timeline > known && belongsToOtherMember;
   setIdentity(ctx, host, { timeline: Math.max(timeline, known), isUnproven: false, isStray: isStray || isLookalike });
   if (isLookalike) emit(ctx, { kind: "member-strayed", member: host, epoch: ctx.durable.epoch });
 }

@@ -24,10 +24,10 @@ export interface WriteRefusal {
 /** Returns why the primary refuses writes according to its last poll, or null if it does not. */
 export function writeRefusal(state: ClusterState, primary: MemberName): WriteRefusal | null {
   const host = state.live.hosts[primary];
-  for (const trouble of host?.poll.server?.health.troubles ?? []) {
-    if (!host || !REFUSALS.has(trouble.code)) continue;
-    const { code, detail, severity } = reportedProblem(state, primary, trouble);
-    const isTotal = code === "storage-read-only" || (code === "wraparound" && trouble.names?.[0] === "transaction");
+  for (const report of host?.poll.server?.health.troubles ?? []) {
+    if (!host || !REFUSALS.has(report.code)) continue;
+    const { code, detail, severity } = reportedProblem(state, primary, report);
+    const isTotal = code === "storage-read-only" || (code === "wraparound" && report.names?.[0] === "transaction");
     if (severity === "critical") return { code, detail, seenAt: host.handledAt, isTotal };
   }
   return null;

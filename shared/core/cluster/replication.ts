@@ -16,9 +16,9 @@
  */
 import type { MemberServerReport } from "../../domain/messages.ts";
 import type { MemberName } from "../../domain/names.ts";
-import { isPageBorder, lsnBytes, type Position, recordsEnd } from "../../domain/position.ts";
-import { heardAt } from "./silence.ts";
-import type { ClusterState, LiveHost, Mark, Replay } from "./state.ts";
+import { isAtPageBoundary, parseLsn, type Position, recordsEnd } from "../../domain/position.ts";
+import { lastPollAt } from "./silence.ts";
+import type { ClusterState, LiveHost, PrimaryMark, Replay } from "./state.ts";
 import { setHost, type StepContext } from "./context.ts";
 
 /** The distance between marks is the replica's lag divided by this, so that a few marks measure any lag well enough. */
@@ -31,7 +31,7 @@ export function recentMs({ durable }: Pick<ClusterState, "durable">): number {
 }
 
 /** Records a replica's progress from its newest poll. `primary` is the member that it should follow, or null. */
-export function noteReplay(ctx: StepContext, name: MemberName, primary: MemberName | null): void {
+export function recordReplay(ctx: StepContext, name: MemberName, primary: MemberName | null): void {
   const host = ctx.live.hosts[name];
   if (!host) return;
   const replay = primary === null ? null : replayAfter(ctx, host, primary);
@@ -45,55 +45,55 @@ export function noteReplay(ctx: StepContext, name: MemberName, primary: MemberNa
  */
 export function dataAgeMs(state: ClusterState, name: MemberName): number | null {
   const host = state.live.hosts[name];
-  const whenHeardMs = host ? ageWhenHeardMs(state, host) : null;
-  if (!host || whenHeardMs === null) return null;
+  const atLastPollMs = host ? ageAtLastPollMs(state, host) : null;
+  if (!host || atLastPollMs === null) return null;
   // A silent host may have received nothing since its last poll, so its silence counts as lag.
-  const silentMs = state.live.at - heardAt(state, name);
-  return whenHeardMs + (silentMs > recentMs(state) ? silentMs : 0);
+  const silentMs = state.live.at - lastPollAt(state, name);
+  return atLastPollMs + (silentMs > recentMs(state) ? silentMs : 0);
 }
 
-function ageWhenHeardMs(state: ClusterState, host: LiveHost): number | null {
+function ageAtLastPollMs(state: ClusterState, host: LiveHost): number | null {
   const { server } = host.poll;
   if (!server) return null;
-  const progress = progressOf(state, host);
+  const progress = getProgress(state, host);
   const isServing = isPrimaryServing(state);
-  if (progress === null || !(isServing || isPrimaryUnasked(state))) return server.latencyMs;
+  if (progress === null || !(isServing || isPrimaryUnresponsive(state))) return server.latencyMs;
   const { freshAt, marks } = progress;
   // After a time in which the primary's position was unknown, the replica counts as up to date only once it has polled
   // again.
   const isFresh = freshAt !== null && host.handledAt - freshAt <= recentMs(state);
   if (isServing && isFresh && marks.length === 0) return 0;
   // The marks give only a lower and an upper bound. Between them, the agent's own measurement is more exact.
-  const leastMs = marks[0] ? host.handledAt - marks[0].at : 0;
-  const mostMs = freshAt === null ? Infinity : host.handledAt - freshAt;
+  const minMs = marks[0] ? host.handledAt - marks[0].at : 0;
+  const maxMs = freshAt === null ? Infinity : host.handledAt - freshAt;
   // A running server without a latency has replayed no transaction yet, so the lower bound applies. An unresponsive one
   // may lag more.
   const isKnown = isServing && freshAt !== null && server.report.state === "running";
-  if (server.latencyMs === null) return isKnown ? leastMs : null;
-  return Math.max(leastMs, Math.min(server.latencyMs, mostMs));
+  if (server.latencyMs === null) return isKnown ? minMs : null;
+  return Math.max(minMs, Math.min(server.latencyMs, maxMs));
 }
 
 /** Whether a replica has everything that the primary is known to have, or has made progress recently. */
 export function isAdvancing(state: ClusterState, name: MemberName): boolean {
   const host = state.live.hosts[name];
-  const progress = host ? progressOf(state, host) : null;
+  const progress = host ? getProgress(state, host) : null;
   if (!host || progress === null) return false;
-  return progress.hasAll || movedLately(state, host, progress);
+  return progress.hasAll || hasMovedRecently(state, host, progress);
 }
 
 /** Whether a replica had received all that its primary was known to have, at its last poll. */
 export function hasReceivedAll(state: ClusterState, name: MemberName): boolean {
   const host = state.live.hosts[name];
-  return host !== undefined && progressOf(state, host)?.hasAll === true;
+  return host !== undefined && getProgress(state, host)?.hasAll === true;
 }
 
 /**
  * Whether a replica has lagged behind the open primary without progress, or has had no stream, for `silentMs`.
  * Spec: STATE-3
  */
-export function standsStill(state: ClusterState, name: MemberName): boolean {
+export function isReplicationStalled(state: ClusterState, name: MemberName): boolean {
   const host = state.live.hosts[name];
-  const progress = host ? progressOf(state, host) : null;
+  const progress = host ? getProgress(state, host) : null;
   if (!host || progress === null || !(isPrimaryServing(state) || isPrimaryRefusing(state))) return false;
   const { silentMs } = state.durable.settings;
   // An idle primary sends nothing, so for an up-to-date replica only a missing stream shows the fault.
@@ -106,10 +106,10 @@ export function standsStill(state: ClusterState, name: MemberName): boolean {
  */
 export function lacksRemovedLog(state: ClusterState, name: MemberName, forMs = recentMs(state)): boolean {
   const host = state.live.hosts[name];
-  const progress = host ? progressOf(state, host) : null;
+  const progress = host ? getProgress(state, host) : null;
   const logStart = primaryServer(state)?.health.logStart ?? null;
   if (!host || progress === null || logStart === null || !isPrimaryServing(state)) return false;
-  return progress.received < Number(lsnBytes(logStart)) && progress.stillMs >= forMs;
+  return progress.received < Number(parseLsn(logStart)) && progress.stillMs >= forMs;
 }
 
 /** Whether a replica has applied the log up to `position`. A delayed replica only has to have received it. */
@@ -120,7 +120,7 @@ export function hasCaughtUp(state: ClusterState, name: MemberName, position: Pos
 }
 
 /** Whether a delayed replica cannot stream until it has applied the log that it received earlier. */
-export function awaitsDelay({ live }: ClusterState, name: MemberName): boolean {
+export function isWaitingForDelay({ live }: ClusterState, name: MemberName): boolean {
   return live.hosts[name]?.poll.server?.health.delay === "awaited";
 }
 
@@ -128,18 +128,18 @@ export function awaitsDelay({ live }: ClusterState, name: MemberName): boolean {
  * How long a replica has applied nothing, as far as is known. Returns null if it has not been compared with its primary
  * yet.
  */
-export function idleMs(state: ClusterState, name: MemberName): number | null {
+export function replayIdleMs(state: ClusterState, name: MemberName): number | null {
   const host = state.live.hosts[name];
-  const progress = host ? progressOf(state, host) : null;
+  const progress = host ? getProgress(state, host) : null;
   return progress === null ? null : state.live.at - Math.max(progress.appliedAt, progress.since);
 }
 
 /** Returns a replica's progress in the current reign, or null if none was recorded. */
-function progressOf({ durable }: Pick<ClusterState, "durable">, { replay }: LiveHost): Replay | null {
+function getProgress({ durable }: Pick<ClusterState, "durable">, { replay }: LiveHost): Replay | null {
   return replay?.epoch === durable.epoch ? replay : null;
 }
 
-function movedLately(state: ClusterState, host: LiveHost, { movedAt, since }: Replay): boolean {
+function hasMovedRecently(state: ClusterState, host: LiveHost, { movedAt, since }: Replay): boolean {
   return movedAt > since && host.handledAt - movedAt < recentMs(state);
 }
 
@@ -151,15 +151,15 @@ function primaryServer({ durable: { phase }, live }: ClusterState): MemberServer
 /** Whether the primary is reporting and accepts writes. A replica that receives nothing is then itself at fault. */
 export function isPrimaryServing(state: ClusterState): boolean {
   const report = primaryServer(state)?.report;
-  return report?.state === "running" && report.writable && isPrimaryHeard(state);
+  return report?.state === "running" && report.writable && isPrimaryReporting(state);
 }
 
 /**
  * Whether the primary's server runs but does not answer its agent, for example because `pg_hba.conf` rejects it.
  * Clients may still be writing.
  */
-function isPrimaryUnasked(state: ClusterState): boolean {
-  return primaryServer(state)?.report.state === "unresponsive" && isPrimaryHeard(state);
+function isPrimaryUnresponsive(state: ClusterState): boolean {
+  return primaryServer(state)?.report.state === "unresponsive" && isPrimaryReporting(state);
 }
 
 /** The ways in which a running server refuses its agent. Other clients may still be able to connect. */
@@ -171,7 +171,7 @@ const REFUSALS: ReadonlySet<string> = new Set(["login-refused", "no-connection-f
  */
 function isPrimaryRefusing(state: ClusterState): boolean {
   const server = primaryServer(state);
-  return isPrimaryUnasked(state) && !!server && refusesAgent(server);
+  return isPrimaryUnresponsive(state) && !!server && refusesAgent(server);
 }
 
 export function refusesAgent({ health }: MemberServerReport): boolean {
@@ -188,23 +188,23 @@ export function isSlowToAnswer(state: ClusterState, name: MemberName): boolean {
   return stalledAt !== null && state.live.at - stalledAt < recentMs(state);
 }
 
-function isPrimaryHeard(state: ClusterState): boolean {
+function isPrimaryReporting(state: ClusterState): boolean {
   const { phase } = state.durable;
   if (phase.kind !== "reigning" || state.live.hosts[phase.primary] === undefined) return false;
-  return state.live.at - heardAt(state, phase.primary) <= recentMs(state);
+  return state.live.at - lastPollAt(state, phase.primary) <= recentMs(state);
 }
 
 function replayAfter(ctx: StepContext, host: LiveHost, primary: MemberName): Replay | null {
   const { server } = host.poll;
   if (!server || server.report.state === "stopped") return null;
-  const known = progressOf(ctx, host);
+  const known = getProgress(ctx, host);
   const at = host.handledAt;
   const isRefusing = isPrimaryRefusing(ctx);
   // Time in which the primary is not seen to serve does not count against a replica. The time counted so far is kept:
   // otherwise a replica that receives nothing would stay ONLINE as long as the primary's agent falls silent now and
   // then.
   if (!isRefusing && !isPrimaryServing(ctx)) return known && { ...known, at, since: at };
-  const end = isRefusing ? "untold" : endOf(ctx, primary);
+  const end = isRefusing ? "untold" : getPrimaryEnd(ctx, primary);
   if (!server.position || end === null) return known;
   // Transactions that the primary never logged are a separate problem. A replica that receives everything else counts
   // as replicating.
@@ -219,7 +219,7 @@ function replayAfter(ctx: StepContext, host: LiveHost, primary: MemberName): Rep
   const hasMoved = (hasAll && !isRefusing) || appliedAt === at || streamOffset > offsetBefore;
   // Time in which an operator has stopped the replication does not count either. The replica's data still ages.
   const isOrderedOff = ctx.durable.members[host.poll.host]?.replicator === "offline";
-  const passedMs = isOrderedOff ? 0 : at - (known?.at ?? at);
+  const elapsedMs = isOrderedOff ? 0 : at - (known?.at ?? at);
   const sinceStreamMs = host.stalledAt === null ? 0 : at - host.stalledAt;
   const isCounted = !isRefusing || sinceStreamMs > 0;
   return {
@@ -233,8 +233,8 @@ function replayAfter(ctx: StepContext, host: LiveHost, primary: MemberName): Rep
     applied,
     appliedAt,
     movedAt: hasMoved ? at : (known?.movedAt ?? at),
-    stillMs: hasMoved ? 0 : (known?.stillMs ?? 0) + (isCounted ? passedMs : 0),
-    streamlessMs: Math.min(sinceStreamMs, (known?.streamlessMs ?? 0) + passedMs),
+    stillMs: hasMoved ? 0 : (known?.stillMs ?? 0) + (isCounted ? elapsedMs : 0),
+    streamlessMs: Math.min(sinceStreamMs, (known?.streamlessMs ?? 0) + elapsedMs),
   };
 }
 
@@ -242,16 +242,22 @@ function replayAfter(ctx: StepContext, host: LiveHost, primary: MemberName): Rep
  * Where the primary's log ended at its last poll. With `isInside` that may be in the middle of a record, which cannot
  * be applied yet.
  */
-type End = Mark & { isInside: boolean };
+type PrimaryEnd = PrimaryMark & { isInside: boolean };
 
-function endOf({ live }: ClusterState, primary: MemberName): End | null {
+function getPrimaryEnd({ live }: ClusterState, primary: MemberName): PrimaryEnd | null {
   const host = live.hosts[primary];
   const position = host?.poll.server?.position;
-  return host && position ? { lsn: recordsEnd(position), at: host.handledAt, isInside: isPageBorder(position) } : null;
+  return host && position
+    ? { lsn: recordsEnd(position), at: host.handledAt, isInside: isAtPageBoundary(position) }
+    : null;
 }
 
 /** Removes the marks that the replica has applied, and adds the end of the primary's log if a new mark is due. */
-function marksAfter(known: Replay | null, end: End | "untold", applied: number): Pick<Replay, "freshAt" | "marks"> {
+function marksAfter(
+  known: Replay | null,
+  end: PrimaryEnd | "untold",
+  applied: number,
+): Pick<Replay, "freshAt" | "marks"> {
   if (end !== "untold" && applied >= end.lsn) return { freshAt: end.at, marks: [] };
   const marks = known?.marks ?? [];
   const freshAt = marks.findLast((mark) => mark.lsn <= applied)?.at ?? known?.freshAt ?? null;

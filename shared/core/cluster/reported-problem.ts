@@ -1,32 +1,32 @@
 /** Turns what an agent reports about its server into a problem, with a description and a remedy. */
 import type { ProblemReport } from "../../domain/messages.ts";
 import type { MemberName } from "../../domain/names.ts";
-import { type Problem, problemOf } from "../../domain/problems/declare.ts";
+import { type Problem, buildProblem } from "../../domain/problems/declare.ts";
 import { AS_REPORTED, SERVER_PROBLEMS } from "../../domain/problems/servers.ts";
-import { livingPrimary } from "./datasources.ts";
+import { activePrimary } from "./datasources.ts";
 import { repairFacts } from "./durability/too-few.ts";
-import { factsOfEngine, withNames } from "./engines.ts";
+import { getEngineFacts, withNames } from "./engines.ts";
 import type { ClusterState } from "./state.ts";
 
 /** A code that is not in `SERVER_PROBLEMS` comes from one of the agent's conditions, and keeps the agent's own text. */
-export function reportedProblem(state: ClusterState, member: MemberName, trouble: ProblemReport): Problem {
-  const { code, detail: said, names, remedy: advice = "" } = withNames(trouble);
-  const { title: engine, log } = factsOfEngine(state, member);
+export function reportedProblem(state: ClusterState, member: MemberName, report: ProblemReport): Problem {
+  const { code, detail: said, names, remedy: advice = "" } = withNames(report);
+  const { title: engine, log } = getEngineFacts(state, member);
   const { policy, settings } = state.durable;
   const automatic = code === "slot-let-go" && policy === "automatic" && settings.autoRebuild && { isAutomatic: true };
-  const primary = livingPrimary(state);
-  const onPrimary = isMemoryTableLost(trouble) && primary !== null && { primary };
+  const primary = activePrimary(state);
+  const onPrimary = isMemoryTableLost(report) && primary !== null && { primary };
   const facts = { member, isPrimary: primary === member, engine, log, said, names, advice, ...automatic };
   const server = state.live.hosts[member]?.poll.server;
   const isStuck = server?.report.state !== "running" || server.health.noSpaceMs !== undefined;
   const stuck = (code === "disk-full" || code === "disk-low") && isStuck && { isStuck };
-  const needsClone = code === "was-filtered" || isMemoryTableLost(trouble);
+  const needsClone = code === "was-filtered" || isMemoryTableLost(report);
   const needed =
     (needsClone || code === "replay-failed") && repairFacts(state, member, needsClone ? "provision" : "recover");
   const rows = Object.hasOwn(SERVER_PROBLEMS, code)
     ? SERVER_PROBLEMS
     : { [code]: { ...AS_REPORTED, severity: "warning" as const, note: "", example: {} } };
-  return problemOf(rows, code, { ...facts, ...stuck, ...onPrimary, ...needed });
+  return buildProblem(rows, code, { ...facts, ...stuck, ...onPrimary, ...needed });
 }
 
 /**

@@ -3,7 +3,7 @@
  * Spec: WINDOW-3, WINDOW-4
  */
 import { cannotArchive, isArchiveCurrent } from "./archive.ts";
-import { backupsOf, lastGood, SCHEDULE } from "./jobs/records.ts";
+import { getBackups, lastGoodJob, SCHEDULE } from "./jobs/records.ts";
 import type { ClusterState } from "./state.ts";
 
 const HOUR_MS = 3_600_000;
@@ -11,15 +11,15 @@ const DAY_MS = 24 * HOUR_MS;
 /** A scheduled request counts as a schedule for this long, which covers a weekly cron job. */
 const SCHEDULE_LASTS_MS = 8 * DAY_MS;
 /** How long agents get to close a gap, and the primary gets to see a new backup. */
-const CLOSING_MS = 60_000;
+const GAP_GRACE_MS = 60_000;
 /** An archive that keeps losing log must not keep the members busy with backups. */
-const MAX_FOR_GAPS_A_DAY = 3;
+const MAX_GAP_BACKUPS_PER_DAY = 3;
 
 /**
  * Whether each member with a backup tool has a timer, according to its last poll. An entry is undefined if the host
  * cannot tell.
  */
-function timersOf({ durable, live }: ClusterState): (boolean | undefined)[] {
+function listTimers({ durable, live }: ClusterState): (boolean | undefined)[] {
   return Object.keys(durable.members)
     .flatMap((name) => live.hosts[name]?.poll.backup ?? [])
     .map(({ hasTimer }) => hasTimer);
@@ -27,8 +27,8 @@ function timersOf({ durable, live }: ClusterState): (boolean | undefined)[] {
 
 /** Whether a timer runs, or something else, such as cron, has recently requested a scheduled backup. */
 function isScheduled(state: ClusterState): boolean {
-  if (timersOf(state).includes(true)) return true;
-  const { round } = backupsOf(state);
+  if (listTimers(state).includes(true)) return true;
+  const { round } = getBackups(state);
   if (!round || round.isByTimer || round.hosts.length === 0) return false;
   return state.live.wallMs - round.wallMs <= Math.max(SCHEDULE_LASTS_MS, state.durable.settings.maxBackupAgeMs);
 }
@@ -36,11 +36,11 @@ function isScheduled(state: ClusterState): boolean {
 /** Whether every member's timer is known to be off, and no other schedule is evident. */
 export function isUnscheduled(state: ClusterState): boolean {
   const { maxBackupAgeMs, pollMs } = state.durable.settings;
-  const timers = timersOf(state);
+  const timers = listTimers(state);
   if (maxBackupAgeMs === 0 || state.live.at < 2 * pollMs || isScheduled(state)) return false;
   if (timers.length === 0 || timers.includes(undefined)) return false;
   // The operator's own schedule may run the plain `backup` command, so regular backups count as a schedule too.
-  const agesMs = backupsOf(state)
+  const agesMs = getBackups(state)
     .records.filter((record) => record.state === "done" && record.by !== SCHEDULE)
     .map(({ startedWallMs }) => state.live.wallMs - startedWallMs);
   const [newest = Infinity] = agesMs;
@@ -50,13 +50,13 @@ export function isUnscheduled(state: ClusterState): boolean {
 
 /** When backups were ordered for gaps within the last day. */
 export function recentGapBackups(state: ClusterState): number[] {
-  return (backupsOf(state).forGapsWallMs ?? []).filter((wallMs) => state.live.wallMs - wallMs < DAY_MS);
+  return (getBackups(state).forGapsWallMs ?? []).filter((wallMs) => state.live.wallMs - wallMs < DAY_MS);
 }
 
 /** Whether the gap will still trigger an automatic backup. */
-export function bringsBackup(state: ClusterState): boolean {
-  if (backupsOf(state).gap?.isAnswered !== false) return false;
-  return isScheduled(state) && recentGapBackups(state).length < MAX_FOR_GAPS_A_DAY;
+export function willGapTriggerBackup(state: ClusterState): boolean {
+  if (getBackups(state).gap?.isAnswered !== false) return false;
+  return isScheduled(state) && recentGapBackups(state).length < MAX_GAP_BACKUPS_PER_DAY;
 }
 
 /**
@@ -64,10 +64,10 @@ export function bringsBackup(state: ClusterState): boolean {
  * new backup either.
  */
 export function isGapBackupDue(state: ClusterState, primary: string): boolean {
-  const { gap } = backupsOf(state);
-  if (!gap || !bringsBackup(state) || !isArchiveCurrent(state) || cannotArchive(state, primary)) return false;
+  const { gap } = getBackups(state);
+  if (!gap || !willGapTriggerBackup(state) || !isArchiveCurrent(state) || cannotArchive(state, primary)) return false;
   const { at, wallMs, archive } = state.live;
-  if (!archive.seen?.gap || wallMs - gap.sinceWallMs < CLOSING_MS) return false;
-  const sinceBackupMs = wallMs - (lastGood(state, "backup")?.endedWallMs ?? -Infinity);
-  return sinceBackupMs >= CLOSING_MS && at - archive.seen.observedAt < sinceBackupMs;
+  if (!archive.seen?.gap || wallMs - gap.sinceWallMs < GAP_GRACE_MS) return false;
+  const sinceBackupMs = wallMs - (lastGoodJob(state, "backup")?.endedWallMs ?? -Infinity);
+  return sinceBackupMs >= GAP_GRACE_MS && at - archive.seen.observedAt < sinceBackupMs;
 }

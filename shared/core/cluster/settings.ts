@@ -11,8 +11,8 @@
 import { type Settings, SETTINGS } from "../../domain/settings.ts";
 import { emit, type StepContext } from "./context.ts";
 import { isReignChanging } from "./datasources.ts";
-import { giveWay } from "./operations/rejoin.ts";
-import { type Answer, restoring, underWay } from "./responses.ts";
+import { yieldToOperator } from "./operations/rejoin.ts";
+import { type ClusterResponse, refuseWhileRestoring, refuseOperationUnderWay } from "./responses.ts";
 import { isRestoring } from "./voucher.ts";
 import type { SettingsChange, SettingsEvent } from "../../domain/settings-change.ts";
 
@@ -22,14 +22,17 @@ export function settingsAfter(settings: Settings, change: SettingsChange): Setti
 }
 
 /** Makes the change, or refuses it. Spec: SETTING-4 */
-export function changeSettings(ctx: StepContext, { change, by }: Pick<SettingsEvent, "change" | "by">): Answer {
+export function changeSettings(
+  ctx: StepContext,
+  { change, by }: Pick<SettingsEvent, "change" | "by">,
+): ClusterResponse {
   const before = ctx.durable.settings;
   const after = settingsAfter(before, change);
   const changed = (Object.keys(change) as (keyof Settings)[]).filter(
     (setting) => JSON.stringify(after[setting]) !== JSON.stringify(before[setting]),
   );
   if (changed.length === 0) return { kind: "none" };
-  const refusal = changed.every((setting) => SETTINGS[setting].anyTime) ? null : refuseNow(ctx);
+  const refusal = changed.every((setting) => SETTINGS[setting].anyTime) ? null : refuseIfBusy(ctx);
   if (refusal) return refusal;
   ctx.durable = { ...ctx.durable, settings: after };
   if (after.pollMs < before.pollMs) rememberSlowPolls(ctx, before.pollMs);
@@ -39,10 +42,10 @@ export function changeSettings(ctx: StepContext, { change, by }: Pick<SettingsEv
   return { kind: "none" };
 }
 
-function refuseNow(ctx: StepContext): Answer | null {
-  if (isRestoring(ctx)) return restoring(ctx);
-  giveWay(ctx);
-  return ctx.durable.operation === null && !isReignChanging(ctx) ? null : underWay(ctx);
+function refuseIfBusy(ctx: StepContext): ClusterResponse | null {
+  if (isRestoring(ctx)) return refuseWhileRestoring(ctx);
+  yieldToOperator(ctx);
+  return ctx.durable.operation === null && !isReignChanging(ctx) ? null : refuseOperationUnderWay(ctx);
 }
 
 /**

@@ -3,9 +3,9 @@
  * only then take effect and are answered. The shell has no clock or storage of its own, so both the Durable Object and
  * the simulator can run it.
  */
-import { type ClusterEvent, type ClusterState, type ClusterStep, freshLive } from "./state.ts";
+import { type ClusterEvent, type ClusterState, type ClusterStep, newLiveState } from "./state.ts";
 
-export interface Time {
+export interface ClockReading {
   /** Monotonic milliseconds: the sum of all forward steps of the wall clock. */
   at: number;
   wallMs: number;
@@ -18,35 +18,35 @@ export interface Time {
 export class Clock {
   readonly #readWallMs: () => number;
   /** The result of the last `read`. */
-  last: Time;
+  last: ClockReading;
 
   constructor(readWallMs: () => number) {
     this.#readWallMs = readWallMs;
     this.last = { at: 0, wallMs: readWallMs() };
   }
 
-  read(): Time {
+  read(): ClockReading {
     const wallMs = this.#readWallMs();
     this.last = { at: this.last.at + Math.max(0, wallMs - this.last.wallMs), wallMs };
     return this.last;
   }
 }
 
-type Untimed<Event> = Event extends Time ? Omit<Event, keyof Time> : never;
+type Untimed<Event> = Event extends ClockReading ? Omit<Event, keyof ClockReading> : never;
 
 /** An event without its time, which the shell adds. */
 export type ClusterRequest = Untimed<ClusterEvent>;
 
-export type Stored = Pick<ClusterState, "durable" | "lease">;
+export type StoredClusterState = Pick<ClusterState, "durable" | "lease">;
 
 export interface ShellPorts {
   clock: Clock;
   step: (state: ClusterState, event: ClusterEvent) => ClusterStep;
   /** Writes a step. Throws if that fails, or if another instance has started since. */
-  store: (before: Stored, step: ClusterStep, event: ClusterEvent) => void;
+  store: (before: StoredClusterState, step: ClusterStep, event: ClusterEvent) => void;
 }
 
-export interface Handled extends ClusterStep {
+export interface HandledStep extends ClusterStep {
   /** Whether the machine's next deadline may have moved. */
   hasAdvanced: boolean;
 }
@@ -56,11 +56,14 @@ export class CoordinatorShell {
   #state: ClusterState;
 
   /** Starts an instance from the stored state. `random` is at least 0 and less than 1. Spec: ID-8 */
-  constructor(ports: ShellPorts, start: Stored & { generation: number; place: string | null; random: number }) {
+  constructor(
+    ports: ShellPorts,
+    start: StoredClusterState & { generation: number; place: string | null; random: number },
+  ) {
     const { durable, lease, generation, place, random } = start;
     const { at, wallMs } = ports.clock.last;
     this.#ports = ports;
-    const loaded = { durable, lease, live: { ...freshLive(generation, wallMs, random), at } };
+    const loaded = { durable, lease, live: { ...newLiveState(generation, wallMs, random), at } };
     this.#state = this.#stepAndStore(loaded, { kind: "placed", at, wallMs, place, random }).state;
   }
 
@@ -69,7 +72,7 @@ export class CoordinatorShell {
   }
 
   /** Handles one request. If the machine, the storage or `transaction` throws, nothing has changed. Spec: ID-11 */
-  handle(request: ClusterRequest, transaction = (work: () => ClusterStep) => work()): Handled {
+  handle(request: ClusterRequest, transaction = (work: () => ClusterStep) => work()): HandledStep {
     const before = this.#state;
     const event = { ...request, ...this.#ports.clock.read() };
     const step = transaction(() => this.#stepAndStore(before, event));
@@ -82,7 +85,7 @@ export class CoordinatorShell {
    * Continues from a copy of the other coordinator's state, which the caller has stored already. The members' earlier
    * reports are outdated, and are dropped.
    */
-  continueOn(copy: Stored): void {
+  continueOn(copy: StoredClusterState): void {
     this.#state = { ...copy, live: { ...this.#state.live, hosts: {}, refused: {} } };
   }
 
@@ -99,6 +102,6 @@ export class CoordinatorShell {
 }
 
 /** Whether a step has changed the stored state, or carries authority. A replaced instance must not answer such a step. */
-export function mustWrite(before: Stored, { confirm, state }: ClusterStep): boolean {
+export function mustWrite(before: StoredClusterState, { confirm, state }: ClusterStep): boolean {
   return confirm || state.durable !== before.durable || state.lease !== before.lease;
 }

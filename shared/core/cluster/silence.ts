@@ -7,7 +7,7 @@ import type { ClusterState } from "./state.ts";
  * started. After the poll interval was shortened, a host may still sleep for the old interval, so the difference is
  * added. Spec: SETTING-3
  */
-export function heardAt({ durable, live }: Pick<ClusterState, "durable" | "live">, host: HostName): number {
+export function lastPollAt({ durable, live }: Pick<ClusterState, "durable" | "live">, host: HostName): number {
   const slowPollMs = durable.identities[host]?.slowPollMs ?? 0;
   return (live.hosts[host]?.handledAt ?? 0) + Math.max(0, slowPollMs - durable.settings.pollMs);
 }
@@ -19,5 +19,5 @@ export function heardAt({ durable, live }: Pick<ClusterState, "durable" | "live"
 export function silentSince(state: Pick<ClusterState, "durable" | "live">, host: HostName): number {
   const isKnown =
     state.durable.members[host]?.reason.kind === "manager-stopped" || state.live.silentBeforeQuiet.includes(host);
-  return isKnown ? heardAt(state, host) : Math.max(heardAt(state, host), state.live.quietUntil);
+  return isKnown ? lastPollAt(state, host) : Math.max(lastPollAt(state, host), state.live.quietUntil);
 }

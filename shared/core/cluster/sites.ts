@@ -5,9 +5,9 @@
 import type { HostName, MemberName, SiteName } from "../../domain/names.ts";
 import type { ClusterState, SiteOrder } from "./state.ts";
 
-type Stored = Pick<ClusterState, "durable">;
+type WithDurable = Pick<ClusterState, "durable">;
 
-export function siteOf({ durable }: Stored, host: HostName): SiteName | undefined {
+export function getSite({ durable }: WithDurable, host: HostName): SiteName | undefined {
   return durable.identities[host]?.site;
 }
 
@@ -15,43 +15,46 @@ export function siteOf({ durable }: Stored, host: HostName): SiteName | undefine
  * Whether two hosts are in different sites. A host without a site is in no different one, so labelling hosts one by one
  * removes no successor.
  */
-export function areApart(state: Stored, a: HostName, b: HostName): boolean {
-  const [first, second] = [siteOf(state, a), siteOf(state, b)];
+export function areInDifferentSites(state: WithDurable, a: HostName, b: HostName): boolean {
+  const [first, second] = [getSite(state, a), getSite(state, b)];
   return first !== undefined && second !== undefined && first !== second;
 }
 
 /** The sites of these hosts, by default of all members, sorted. */
-export function sitesOf(state: Stored, hosts: readonly HostName[] = Object.keys(state.durable.members)): SiteName[] {
-  return [...new Set(hosts.flatMap((host) => siteOf(state, host) ?? []))].toSorted();
+export function listSites(
+  state: WithDurable,
+  hosts: readonly HostName[] = Object.keys(state.durable.members),
+): SiteName[] {
+  return [...new Set(hosts.flatMap((host) => getSite(state, host) ?? []))].toSorted();
 }
 
-export function membersIn(state: Stored, site: SiteName): MemberName[] {
-  return Object.keys(state.durable.members).filter((name) => siteOf(state, name) === site);
+export function listSiteMembers(state: WithDurable, site: SiteName): MemberName[] {
+  return Object.keys(state.durable.members).filter((name) => getSite(state, name) === site);
 }
 
 /** The current primary, or the last one. Its site is the active one. */
-export function lastPrimary({ durable: { phase } }: Stored): MemberName {
+export function lastPrimary({ durable: { phase } }: WithDurable): MemberName {
   return "deposed" in phase ? phase.deposed : phase.primary;
 }
 
 /** During a move to another site, the old site stays active too, until the new primary was seen open. */
-export function isInActiveSite(state: Stored, name: MemberName): boolean {
+export function isInActiveSite(state: WithDurable, name: MemberName): boolean {
   const last = lastPrimary(state);
-  if (!areApart(state, name, last)) return true;
+  if (!areInDifferentSites(state, name, last)) return true;
   const { reigns } = state.durable;
-  const left = reigns.at(-1)?.member === last ? reigns.findLast(({ opened }) => opened) : undefined;
-  return left !== undefined && siteOf(state, left.member) === siteOf(state, name);
+  const lastOpened = reigns.at(-1)?.member === last ? reigns.findLast(({ opened }) => opened) : undefined;
+  return lastOpened !== undefined && getSite(state, lastOpened.member) === getSite(state, name);
 }
 
 /** What an operator has requested about the next primary. */
-export interface Wish {
+export interface PrimaryRequest {
   target?: MemberName | null;
   toSite?: SiteOrder;
 }
 
 /** Whether a member's site lets it become the primary. Spec: SITE-1 */
-export function mayWin(state: Stored, name: MemberName, { target, toSite }: Wish = {}): boolean {
-  if (toSite) return siteOf(state, name) === toSite.site;
+export function mayWin(state: WithDurable, name: MemberName, { target, toSite }: PrimaryRequest = {}): boolean {
+  if (toSite) return getSite(state, name) === toSite.site;
   return Boolean(target) || state.durable.settings.siteFailover === "automatic" || isInActiveSite(state, name);
 }
 
@@ -59,7 +62,7 @@ export function mayWin(state: Stored, name: MemberName, { target, toSite }: Wish
  * Returns those of `names` that a switch without a target may choose. It leaves the active site only if no member there
  * is available and `siteFailover` allows it. Spec: SITE-1
  */
-export function nearestTargets(state: Stored, names: readonly MemberName[]): MemberName[] {
+export function nearestTargets(state: WithDurable, names: readonly MemberName[]): MemberName[] {
   const local = names.filter((name) => isInActiveSite(state, name));
   return local.length > 0 ? local : names.filter((name) => mayWin(state, name));
 }

@@ -18,21 +18,21 @@ import type { DataserviceName, HostName, MemberName, SiteName } from "../../doma
 import type { EngineName, LogAmount, Position } from "../../domain/position.ts";
 import type { Epoch, ProofKind, Reign } from "../../domain/reign.ts";
 import type { Settings } from "../../domain/settings.ts";
-import type { Pair, Standing } from "../../domain/standby.ts";
-import type { Legacy } from "../../domain/successor.ts";
+import type { StandbyPair, PairStatus } from "../../domain/standby.ts";
+import type { InheritedConfig } from "../../domain/successor.ts";
 import type { Voucher } from "../../domain/voucher.ts";
 import type { AbortCode, FailoverCause, LogEvent, SwitchFailure } from "./events.ts";
 import type { HostsEvent } from "../../domain/host-change.ts";
 import { type FailoverTimes, NO_FAILOVERS } from "../../domain/failover-times.ts";
 import type { SettingsEvent } from "../../domain/settings-change.ts";
-import type { Awaited, DatasourceCommand, ShownLoss } from "../../domain/commands.ts";
+import type { AwaitedConfirmation, DatasourceCommand, ShownLoss } from "../../domain/commands.ts";
 import type { Backups } from "../../domain/backup.ts";
 import type { HostChecks } from "../../domain/host-check.ts";
 import type { JobEvent } from "../../domain/jobs.ts";
 import type { ConfigState } from "../../domain/config-change.ts";
 import type { ConfigEdit } from "../../domain/config-rules.ts";
-import { noProfiles, type Profiles } from "../../domain/server-profile.ts";
-import { NEW_WATCH, type Watch } from "../../domain/watch.ts";
+import { initialProfiles, type Profiles } from "../../domain/server-profile.ts";
+import { NEW_WATCH, type WatchState } from "../../domain/watch.ts";
 
 /** The proofs that can end a reign. */
 export type EndProof = Exclude<ProofKind, "founded">;
@@ -112,7 +112,7 @@ export type Phase =
       mayLose: boolean;
       toSite?: SiteOrder;
       /** If this is set, the inquiry is a repetition, and only the result `read-only` lets the election continue. */
-      unanswered?: Unanswered;
+      unanswered?: UnclearInquiry;
     }
   /** `proof` shows that the reign of `epoch` is over, but no member can or may take over. `code` says why. */
   | {
@@ -125,14 +125,14 @@ export type Phase =
       code: AbortCode;
       /** The member that the operator has welcomed as the next primary. */
       welcomed: MemberName | null;
-      unanswered?: Unanswered;
+      unanswered?: UnclearInquiry;
     };
 
 /**
  * The old primary's server counts as writable only because it was too slow to respond, or refused the login.
  * Spec: UPSTREAM-1
  */
-export interface Unanswered {
+export interface UnclearInquiry {
   /** The address at which it was asked. `times` counts the attempts. */
   at: Endpoint;
   times: number;
@@ -297,7 +297,7 @@ export interface Identity {
   repaired?: { startCount: number; seq: number };
   site?: SiteName | undefined;
   /** The configuration that a replacement for this host takes over. Agents of earlier versions do not report it. */
-  legacy?: Legacy;
+  legacy?: InheritedConfig;
   /** The data incarnation of the host that had this name before. */
   replaced?: string;
   /** The tag in the name under which its server replicates, as its agent reports it. */
@@ -412,7 +412,7 @@ export interface OperationRecord {
 
 /** A request that is stored, and that the hosts have yet to confirm (confirmations.ts). */
 export interface Confirmation {
-  awaited: Awaited;
+  awaited: AwaitedConfirmation;
   /** The first version of the state that has the request. */
   version: number;
   /** When the wait began, on the clock of the coordinator instance `generation`. */
@@ -485,7 +485,7 @@ export interface DurableState {
   restoration: Restoration | null;
   installation: Installation;
   /** The active and the standby coordinator. Absent if the dataservice never had a standby, and was never moved. */
-  pair?: Pair;
+  pair?: StandbyPair;
   /** When an operator last changed the dataservice while it had a standby. Spec: STANDBY-5 */
   operatedWallMs?: number;
   /** Absent until a backup is asked for. */
@@ -500,7 +500,7 @@ export interface DurableState {
    * Set while the dataservice is only watched (watch/). The phase is then `founding`, and names the primary that was
    * observed last.
    */
-  watch?: Watch;
+  watch?: WatchState;
 }
 
 /**
@@ -627,7 +627,7 @@ export interface LiveHost {
 }
 
 /** A position in the primary's log, as the number that `ls` shows, and when the primary reported it. */
-export interface Mark {
+export interface PrimaryMark {
   lsn: number;
   at: number;
 }
@@ -648,7 +648,7 @@ export interface Replay {
    * Positions of the primary that the replica has not applied yet, oldest first. Applying one moves `freshAt` to its
    * time.
    */
-  marks: readonly Mark[];
+  marks: readonly PrimaryMark[];
   /** The replica's position at its last poll. `hasAll` says whether the primary had no more. */
   received: number;
   hasAll: boolean;
@@ -786,7 +786,7 @@ export type ClusterEvent =
   /**
    * A report on the other coordinator of a pair. `other` is null if that one lacks this dataservice, or was not asked.
    */
-  | { kind: "paired"; at: number; wallMs: number; pair: Pair; other: Standing | null }
+  | { kind: "paired"; at: number; wallMs: number; pair: StandbyPair; other: PairStatus | null }
   | { kind: "tick"; at: number; wallMs: number }
   /** A host is about to restart its agent. */
   | { kind: "agent-restart"; at: number; wallMs: number; host: HostName }
@@ -914,7 +914,7 @@ export interface ClusterStep {
 }
 
 /** What a new dataservice is created from. */
-export interface Founding {
+export interface DataserviceSpec {
   dataservice: DataserviceName;
   members: { name: MemberName; priority: number; neverPrimary?: boolean }[];
   primary: MemberName;
@@ -959,51 +959,51 @@ export const NEW_IDENTITY: Identity = {
 };
 
 /** The state of a dataservice that was just created: no member has reported, and nothing is commanded. Spec: ID-12 */
-export function bootstrapState(founding: Founding): DurableState {
-  const names = founding.members.map((member) => member.name);
+export function bootstrapState(spec: DataserviceSpec): DurableState {
+  const names = spec.members.map((member) => member.name);
   return {
-    dataservice: founding.dataservice,
-    durability: founding.durability,
+    dataservice: spec.dataservice,
+    durability: spec.durability,
     durabilityChange: null,
-    settings: founding.settings,
+    settings: spec.settings,
     policy: "automatic",
     policyVersion: 1,
     epoch: 0,
     op: 0,
     version: 1,
     electorate: { version: 1, members: names, unconfirmed: [] },
-    syncPolicy: founding.syncPolicy,
+    syncPolicy: spec.syncPolicy,
     syncVersion: 0,
     syncTold: {},
     syncSets: [],
     reigns: [],
     members: Object.fromEntries(
-      founding.members.map((member): [MemberName, MemberRecord] => [
+      spec.members.map((member): [MemberName, MemberRecord] => [
         member.name,
         {
           name: member.name,
           priority: member.priority,
           neverPrimary: member.neverPrimary ?? false,
           drain: null,
-          role: member.name === founding.primary ? "primary" : "replica",
+          role: member.name === spec.primary ? "primary" : "replica",
           state: "offline",
           reason: { kind: "none" },
-          sinceWallMs: founding.wallMs,
+          sinceWallMs: spec.wallMs,
           endpoint: null,
         },
       ]),
     ),
-    identities: Object.fromEntries([...names, ...founding.routers].map((name) => [name, NEW_IDENTITY])),
-    phase: { kind: "founding", primary: founding.primary, isForced: false },
+    identities: Object.fromEntries([...names, ...spec.routers].map((name) => [name, NEW_IDENTITY])),
+    phase: { kind: "founding", primary: spec.primary, isForced: false },
     commands: {},
     operation: null,
     plan: null,
     endlessBelow: 0,
     failoversWallMs: [],
     failoverTimes: NO_FAILOVERS,
-    restoration: founding.isRestored === true ? { kind: "reporting", ownVersion: 0, known: NOTHING_KNOWN } : null,
+    restoration: spec.isRestored === true ? { kind: "reporting", ownVersion: 0, known: NOTHING_KNOWN } : null,
     installation: FIRST_INSTALLATION,
-    ...(founding.isWatched === true && { watch: NEW_WATCH }),
+    ...(spec.isWatched === true && { watch: NEW_WATCH }),
   };
 }
 
@@ -1026,7 +1026,7 @@ const NOTHING_KNOWN: Voucher = {
  * The in-memory state of a coordinator that has just started. It has seen no grant, so all its waits begin now.
  * Spec: LEASE-5, SWITCH-8
  */
-export function freshLive(generation: number, wallMs: number, random = 0): LiveState {
+export function newLiveState(generation: number, wallMs: number, random = 0): LiveState {
   return {
     generation,
     random,
@@ -1056,7 +1056,7 @@ export function freshLive(generation: number, wallMs: number, random = 0): LiveS
     switchesBeforeStop: {},
     agentRestart: null,
     checks: {},
-    profiles: noProfiles(wallMs),
+    profiles: initialProfiles(wallMs),
     handedOver: null,
     switchEnd: null,
     standby: { currentAt: null, isMissed: false, returnedAt: null, since: 0, polls: {} },
@@ -1068,4 +1068,4 @@ export function freshLive(generation: number, wallMs: number, random = 0): LiveS
 /**
  * How long the old primary's server may take to say whether it is writable. A paused server does not respond at all.
  */
-export const ASK_UPSTREAM_MS = 200;
+export const UPSTREAM_CHECK_TIMEOUT_MS = 200;

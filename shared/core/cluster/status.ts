@@ -1,6 +1,6 @@
 /** Builds the status of a dataservice, as `ls` and `GET /v1/dataservices/{s}` show it to people and scripts. */
 import {
-  publishedReason,
+  toPublishedReason,
   type DataserverState,
   type ManagerState,
   type Policy,
@@ -10,32 +10,32 @@ import {
   type State,
   type StatusWord,
 } from "../../domain/datasource.ts";
-import { explained, type ExplainedCut } from "../../domain/cut-forecast.ts";
+import { explainCut, type ExplainedCut } from "../../domain/cut-forecast.ts";
 import type { ConnectorReport, Endpoint, MemberServerReport } from "../../domain/messages.ts";
 import type { HostName, MemberName } from "../../domain/names.ts";
 import { positionNumber, type Position } from "../../domain/position.ts";
 import { expiryWaitMs } from "../../domain/settings.ts";
-import { livingPrimary, staysFrozen } from "./datasources.ts";
-import { engineOf } from "./engines.ts";
-import { type BootstrapView, bootstrapOf } from "./requests/bootstrap-commands.ts";
+import { activePrimary, staysFrozen } from "./datasources.ts";
+import { getMemberEngine } from "./engines.ts";
+import { type BootstrapView, bootstrapView } from "./requests/bootstrap-commands.ts";
 import { isDeciding, isStandby } from "./identity/installation.ts";
-import { standbyOf, type StandbyView } from "./identity/standby.ts";
+import { describeStandby, type StandbyView } from "./identity/standby.ts";
 import { hasNoExpiry } from "./lease/lease.ts";
 import { type OperationView, operationView } from "./operation-view.ts";
-import { type Beside, NOTHING_BESIDE, problemListOf } from "./problem-list.ts";
+import { type ProblemContext, NO_PROBLEM_CONTEXT, buildProblemList } from "./problem-list.ts";
 import { isolationProblem } from "./problems/dataservice.ts";
 import type { FailedRecovery } from "./problems/member.ts";
 import { dataAgeMs } from "./replication.ts";
-import { heardAt } from "./silence.ts";
+import { lastPollAt } from "./silence.ts";
 import type { ClusterState, LiveHost, MemberRecord } from "./state.ts";
-import { type Doubt, doubtOf } from "./durability/observed.ts";
-import { askedFor, syncState } from "./durability/sync-sets.ts";
+import { type DurabilityDoubt, findDurabilityDoubt } from "./durability/observed.ts";
+import { requestedSyncPolicy, syncState } from "./durability/sync-sets.ts";
 import type { Problem } from "../../domain/problems/declare.ts";
 import type { BackupSummary } from "../../domain/backup.ts";
 import { backupSummary } from "./problems/backups.ts";
 import { type SiteView, siteViews } from "./problems/sites.ts";
 import { type WatchView, watchView } from "./problems/watched.ts";
-import { asIfManaged, isWatched, sourceOf } from "./watch/observed.ts";
+import { asIfManaged, isWatched, findReplicationSource } from "./watch/observed.ts";
 
 export interface DatasourceView {
   member: MemberName;
@@ -146,28 +146,28 @@ export interface DurabilityView {
   members: MemberName[];
   settled: boolean;
   /** Why commits are not seen to wait as promised. It is absent if they are, or if nothing is promised. */
-  doubt?: Doubt;
+  doubt?: DurabilityDoubt;
 }
 
 /** Builds the complete status at this moment. `failures` are the last failed recoveries, newest first. */
-export function statusOf(
+export function buildStatus(
   state: ClusterState,
   coordinatorName: string,
   failures: readonly FailedRecovery[] = [],
-  beside: Beside = NOTHING_BESIDE,
+  context: ProblemContext = NO_PROBLEM_CONTEXT,
 ): DataserviceView {
   const { durable, live } = state;
   const { phase } = durable;
-  const standby = standbyOf(state);
-  const heard = pollsHeard(state);
+  const standby = describeStandby(state);
+  const polls = lastPolls(state);
   return {
     dataservice: durable.dataservice,
     wallMs: live.wallMs,
     founded: phase.kind !== "founding",
-    founding: phase.kind === "founding" ? bootstrapOf(state, phase) : null,
+    founding: phase.kind === "founding" ? bootstrapView(state, phase) : null,
     policy: durable.policy,
     epoch: durable.epoch,
-    primary: livingPrimary(state),
+    primary: activePrimary(state),
     coordinator: {
       name: coordinatorName,
       ...coordinatorState(state),
@@ -178,9 +178,9 @@ export function statusOf(
     lease: leaseView(state),
     durability: durabilityView(state),
     operation: operationView(state),
-    datasources: Object.values(durable.members).map((record) => datasourceView(state, record, heard)),
-    routers: routerViews(state, heard),
-    problems: problemListOf(state, failures, beside).listed,
+    datasources: Object.values(durable.members).map((record) => datasourceView(state, record, polls)),
+    routers: routerViews(state, polls),
+    problems: buildProblemList(state, failures, context).listed,
     ...backupSummary(state),
     ...siteViews(state),
     ...(isWatched(state) && observedView(state)),
@@ -192,21 +192,21 @@ export function statusOf(
  * observed. Spec: TRIAL-2
  */
 function observedView(state: ClusterState): Partial<DataserviceView> {
-  const seen = asIfManaged(state);
-  const heard = pollsHeard(seen);
-  const datasources = Object.values(seen.durable.members).map((record) => {
-    const view = datasourceView(seen, record, heard);
+  const asManaged = asIfManaged(state);
+  const polls = lastPolls(asManaged);
+  const datasources = Object.values(asManaged.durable.members).map((record) => {
+    const view = datasourceView(asManaged, record, polls);
     const isUnknown = isolationProblem(state) !== null && { isUnknown: true as const };
     // The upstream is named only if its address is known to be a member's.
-    const upstream = view.replicator.upstream && sourceOf(state, record.name);
+    const upstream = view.replicator.upstream && findReplicationSource(state, record.name);
     return Object.assign(view, isUnknown, { replicator: { ...view.replicator, upstream } });
   });
   return {
     founded: false,
     founding: { waitsFor: [], obstacle: null, members: [], detail: "Interrex only watches it until `adopt`" },
-    primary: livingPrimary(seen),
+    primary: activePrimary(asManaged),
     lease: null,
-    durability: { ...durabilityView(seen), goal: state.durable.durability },
+    durability: { ...durabilityView(asManaged), goal: state.durable.durability },
     datasources,
     ...watchView(state),
   };
@@ -222,11 +222,11 @@ function leaseView(state: ClusterState): LeaseView | null {
 
 function durabilityView(state: ClusterState): DurabilityView {
   const { durability: mode, syncSets } = state.durable;
-  const goal = askedFor(state.durable) === null ? "async" : "sync";
+  const goal = requestedSyncPolicy(state.durable) === null ? "async" : "sync";
   // Earlier sync sets still matter to a failover until every member has their commits.
   const isOver = goal === "async" && syncSets.length === 0;
   const sync = mode === "sync" ? syncState(state) : null;
-  const doubt = doubtOf(state);
+  const doubt = findDurabilityDoubt(state);
   return {
     mode,
     goal,
@@ -243,34 +243,34 @@ function coordinatorState(state: ClusterState): Pick<CoordinatorView, "state" | 
   return { state: restoration.kind === "reporting" ? "restoring" : "restored" };
 }
 
-type Heard = Pick<LiveHost, "poll" | "handledAt" | "issued">;
+type LastPoll = Pick<LiveHost, "poll" | "handledAt" | "issued">;
 
 /**
  * Returns the last poll of each host. A standby refuses polls, and keeps them separately so that no decision uses them.
  */
-function pollsHeard({ durable, live }: ClusterState): Record<HostName, Heard> {
+function lastPolls({ durable, live }: ClusterState): Record<HostName, LastPoll> {
   if (durable.installation.supersededBy === null) return live.hosts;
   return Object.fromEntries(
     Object.entries(live.standby.polls).map(([host, { poll, at }]) => [host, { poll, handledAt: at, issued: [] }]),
   );
 }
 
-function datasourceView(state: ClusterState, stored: MemberRecord, heard: Record<HostName, Heard>): DatasourceView {
+function datasourceView(state: ClusterState, stored: MemberRecord, polls: Record<HostName, LastPoll>): DatasourceView {
   const record = asSeenNow(state, stored);
-  const host = heard[record.name];
+  const host = polls[record.name];
   const server = host?.poll.server ?? null;
-  const isHeard = host !== undefined && !hasManagerStopped(state, host);
-  const report = isHeard && server?.report.state === "running" ? server.report : null;
-  const replicator = replicatorView(record, isHeard ? server : null, isOldPrimary(state, record));
-  const dataserver = isHeard && server ? dataserverState(server) : "unknown";
+  const isReporting = host !== undefined && !hasManagerStopped(state, host);
+  const report = isReporting && server?.report.state === "running" ? server.report : null;
+  const replicator = replicatorView(record, isReporting ? server : null, isOldPrimary(state, record));
+  const dataserver = isReporting && server ? dataserverState(server) : "unknown";
   return {
     member: record.name,
     role: record.role,
     state: record.state,
-    reason: publishedReason(record.reason),
+    reason: toPublishedReason(record.reason),
     cause: record.reason.kind,
-    status: statusWord(record, isHeard && replicator.state !== "offline" && dataserver === "online"),
-    ...(!isHeard && isOnlyStored(state, record) && { isUnknown: true }),
+    status: statusWord(record, isReporting && replicator.state !== "offline" && dataserver === "online"),
+    ...(!isReporting && isOnlyStored(state, record) && { isUnknown: true }),
     sinceWallMs: record.sinceWallMs,
     position: server?.position ?? null,
     progress: server?.applied ?? (server?.position ? positionNumber(server.position) : null),
@@ -278,11 +278,15 @@ function datasourceView(state: ClusterState, stored: MemberRecord, heard: Record
     observedAfterWallMs: host ? observedAfter(host) : null,
     writable: report?.writable ?? false,
     endpoint: record.endpoint,
-    manager: { state: isHeard ? "online" : "stopped" },
-    replicator: { ...replicator, ...orderOf(state, record) },
-    dataserver: { state: dataserver, engine: engineOf(state, record.name), version: server?.engineVersion ?? "" },
-    ...(isHeard && server?.health.logicalSlots && { logicalSlots: server.health.logicalSlots }),
-    connections: connectionsOf(heard, record.name),
+    manager: { state: isReporting ? "online" : "stopped" },
+    replicator: { ...replicator, ...replicatorOrder(state, record) },
+    dataserver: {
+      state: dataserver,
+      engine: getMemberEngine(state, record.name),
+      version: server?.engineVersion ?? "",
+    },
+    ...(isReporting && server?.health.logicalSlots && { logicalSlots: server.health.logicalSlots }),
+    connections: countConnections(polls, record.name),
     tags: [],
   };
 }
@@ -299,11 +303,14 @@ function isOnlyStored(state: ClusterState, record: MemberRecord): boolean {
  * The agent reports the newest nonce that it had when its probe began. So the probe is newer than the reply that issued
  * this nonce. Spec: REPLICATOR-3
  */
-function observedAfter({ issued, poll }: Heard): number | null {
+function observedAfter({ issued, poll }: LastPoll): number | null {
   return issued.find(({ nonce }) => nonce === poll.server?.lookedAfter)?.wallMs ?? null;
 }
 
-function orderOf(state: ClusterState, { name, replicator }: MemberRecord): Pick<DatasourceView["replicator"], "order"> {
+function replicatorOrder(
+  state: ClusterState,
+  { name, replicator }: MemberRecord,
+): Pick<DatasourceView["replicator"], "order"> {
   if (replicator === undefined) return {};
   return { order: replicator === "offline" && !staysFrozen(state, name) ? "stopping" : replicator };
 }
@@ -316,37 +323,37 @@ function orderOf(state: ClusterState, { name, replicator }: MemberRecord): Pick<
  */
 function asSeenNow(state: ClusterState, record: MemberRecord): MemberRecord {
   const { policy, phase, settings } = state.durable;
-  const isClaimed =
+  const isShownOnline =
     record.role === "replica" && record.state === "online" && policy !== "maintenance" && phase.kind !== "founding";
-  if (!isClaimed || !isDeciding(state) || state.live.at - heardAt(state, record.name) < settings.silentMs)
+  if (!isShownOnline || !isDeciding(state) || state.live.at - lastPollAt(state, record.name) < settings.silentMs)
     return record;
   return { ...record, state: "failed", reason: { kind: "manager-stopped" } };
 }
 
-function hasManagerStopped(state: ClusterState, host: Heard): boolean {
+function hasManagerStopped(state: ClusterState, host: LastPoll): boolean {
   const { settings } = state.durable;
-  const patience = Math.min(settings.silentMs, expiryWaitMs(settings, settings));
-  return state.live.at - host.handledAt >= patience;
+  const timeoutMs = Math.min(settings.silentMs, expiryWaitMs(settings, settings));
+  return state.live.at - host.handledAt >= timeoutMs;
 }
 
 /** Whether a member is an old primary: it still has that role, but another member reigns, or none does. */
 function isOldPrimary(state: ClusterState, record: MemberRecord): boolean {
   const { phase } = state.durable;
-  const reigns = phase.kind === "reigning" && phase.primary === record.name;
+  const isReigning = phase.kind === "reigning" && phase.primary === record.name;
   // In MAINTENANCE a primary whose server is stopped stays ONLINE, and is shown as the primary. So is a primary that an
   // operator has failed, until another member takes over.
-  const isStillIts = record.state === "online" || record.reason.kind === "manually-failed";
-  return record.role === "primary" && !reigns && phase.kind !== "founding" && !isStillIts;
+  const isShownAsPrimary = record.state === "online" || record.reason.kind === "manually-failed";
+  return record.role === "primary" && !isReigning && phase.kind !== "founding" && !isShownAsPrimary;
 }
 
 function replicatorView(
   record: MemberRecord,
   server: MemberServerReport | null,
-  deposed: boolean,
+  isOld: boolean,
 ): DatasourceView["replicator"] {
   const { role } = record;
   if (!server) return { role, state: "unknown", upstream: null };
-  if (role === "primary") return { role, state: deposed ? "degraded" : "online", upstream: null };
+  if (role === "primary") return { role, state: isOld ? "degraded" : "online", upstream: null };
   const { receiver } = server;
   switch (receiver.state) {
     case "streaming":
@@ -372,10 +379,10 @@ function dataserverState(server: MemberServerReport): DataserverState {
 }
 
 /** `isAllUp` means that the agent, the replicator and the server are all up. */
-function statusWord(record: MemberRecord, isWhole: boolean): StatusWord {
+function statusWord(record: MemberRecord, isAllUp: boolean): StatusWord {
   switch (record.state) {
     case "online":
-      return isWhole ? "ok" : "diminished";
+      return isAllUp ? "ok" : "diminished";
     case "offline":
       return "warn";
     case "failed":
@@ -385,8 +392,8 @@ function statusWord(record: MemberRecord, isWhole: boolean): StatusWord {
   }
 }
 
-function connectionsOf(heard: Record<HostName, Heard>, member: MemberName): { created: number; active: number } {
-  const targets = Object.values(heard)
+function countConnections(polls: Record<HostName, LastPoll>, member: MemberName): { created: number; active: number } {
+  const targets = Object.values(polls)
     .flatMap((host) => host.poll.connector?.targets ?? [])
     .filter((target) => target.member === member);
   return {
@@ -395,8 +402,8 @@ function connectionsOf(heard: Record<HostName, Heard>, member: MemberName): { cr
   };
 }
 
-function routerViews(state: ClusterState, heard: Record<HostName, Heard>): RouterView[] {
-  return Object.entries(heard)
+function routerViews(state: ClusterState, polls: Record<HostName, LastPoll>): RouterView[] {
+  return Object.entries(polls)
     .flatMap(([host, { poll, handledAt }]): RouterView[] => {
       if (!poll.connector) return [];
       const { pid, created, active, targets, forecast } = poll.connector;
@@ -413,7 +420,7 @@ function routerViews(state: ClusterState, heard: Record<HostName, Heard>): Route
           ...(forecast &&
             !isSilent && {
               ...forecast,
-              wouldCut: forecast.wouldCut.map((cut) => explained(cut, forecast.keepsSessions)),
+              wouldCut: forecast.wouldCut.map((cut) => explainCut(cut, forecast.keepsSessions)),
             }),
         },
       ];

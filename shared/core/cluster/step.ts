@@ -9,22 +9,28 @@
  */
 import type { Poll } from "../../domain/messages.ts";
 import { KNOWS_INSTALLATIONS } from "../../domain/protocol-history.ts";
-import { refusalOfDuplicate, refusePoll } from "./identity/admission.ts";
+import { duplicateAgentRefusal, refusePoll } from "./identity/admission.ts";
 import { handleRequest } from "./requests/commands.ts";
 import { switchBeforeStop } from "./requests/host-order.ts";
 import { changeHosts } from "./hosts.ts";
 import { isSilent, observeDatasources } from "./datasources.ts";
-import { duplicateEvidence, rivalEvidence, quarantine } from "./identity/duplicate-agents.ts";
+import { duplicateEvidence, stalePollEvidence, quarantine } from "./identity/duplicate-agents.ts";
 import {
   confirmTakeover,
   isDeciding,
   isStandby,
-  notDeciding,
-  noteHigherNumber,
-  notePlace,
-  superseded,
+  refuseNotDeciding,
+  supersedeIfHigher,
+  checkLocation,
+  refuseSuperseded,
 } from "./identity/installation.ts";
-import { awaitingStandby, notePair, noteUnanswered, operated, watchStandby } from "./identity/standby.ts";
+import {
+  deferToStandby,
+  recordPairNews,
+  recordStandbyPoll,
+  markOperatorChange,
+  reportMissingStandby,
+} from "./identity/standby.ts";
 import { failoverTimesAfter } from "./failover-times.ts";
 import { nextDeadlineAt } from "./reply/deadlines.ts";
 import { announceRestart } from "./lease/agent-restart.ts";
@@ -32,20 +38,20 @@ import { assertClusterInvariants, assertReplyInvariants } from "./invariants.ts"
 import { recordReplacedStart, isReplacedStart } from "./lease/relocated-agents.ts";
 import { replyTo } from "./reply/reply.ts";
 import { restoreFromMembers } from "./failover/restored-coordinator.ts";
-import { noteRefused } from "./identity/refused-polls.ts";
-import { isRestoring, voucherOf } from "./voucher.ts";
+import { recordRefusedPoll } from "./identity/refused-polls.ts";
+import { isRestoring, buildVoucher } from "./voucher.ts";
 import type { DuplicateEvidence } from "./events.ts";
 import { changeSettings } from "./settings.ts";
 import type { ClusterEvent, ClusterState, ClusterStep } from "./state.ts";
-import { advance } from "./failover/phases.ts";
+import { advanceSuccession } from "./failover/phases.ts";
 import { newContext, type StepContext } from "./context.ts";
 import { advanceJobs, requestJob } from "./jobs/jobs.ts";
-import { advanceConfirmations, awaitChange } from "./confirmations.ts";
+import { advanceConfirmations, startWaitingForRequest } from "./confirmations.ts";
 import { abandonConfig, advanceConfig } from "./config/rollout.ts";
 import { advanceWatch } from "./watch/adoption.ts";
 import { refuseWhileWatched } from "./watch/gate.ts";
 import { recordPoll } from "./record-poll.ts";
-import type { Answer } from "./responses.ts";
+import type { ClusterResponse } from "./responses.ts";
 import type { RequestRefusal } from "./state.ts";
 
 type PollEvent = Extract<ClusterEvent, { kind: "poll" }>;
@@ -74,7 +80,7 @@ function handlePoll(before: ClusterState, event: PollEvent): ClusterStep {
 }
 
 /** Records the agent's report, decides what follows from it, and builds the reply with its lease and commands. */
-function processPoll(ctx: StepContext, { poll, voucher = null }: PollEvent): Answer {
+function processPoll(ctx: StepContext, { poll, voucher = null }: PollEvent): ClusterResponse {
   // If two agents report as one host, the release of one says nothing about the server of the other.
   const evidence = duplicateEvidence(ctx, poll);
   if (evidence !== null) return rejectDuplicates(ctx, poll, evidence);
@@ -82,7 +88,7 @@ function processPoll(ctx: StepContext, { poll, voucher = null }: PollEvent): Ans
   // The end of a takeover clears all reports, so the poll that completes it is recorded again.
   if (confirmTakeover(ctx)) recordPoll(ctx, poll, voucher);
   // An older primary asks its replicas for promises only while it gets no reply. A reply without a lease would stop it.
-  if (!isDeciding(ctx) && poll.protocol < KNOWS_INSTALLATIONS) return notDeciding(ctx);
+  if (!isDeciding(ctx) && poll.protocol < KNOWS_INSTALLATIONS) return refuseNotDeciding(ctx);
   reconcile(ctx);
   if (switchBeforeStop(ctx, poll.host)) reconcile(ctx);
   return { kind: "reply", reply: replyTo(ctx, poll) };
@@ -91,7 +97,7 @@ function processPoll(ctx: StepContext, { poll, voucher = null }: PollEvent): Ans
 /** Makes every decision that the current reports and the current time allow. */
 function reconcile(ctx: StepContext): void {
   if (!isDeciding(ctx)) return;
-  watchStandby(ctx);
+  reportMissingStandby(ctx);
   if (isRestoring(ctx)) abandonConfig(ctx);
   // A coordinator whose storage was restored may not know the newest epoch. It decides nothing until all members have
   // reported.
@@ -101,7 +107,7 @@ function reconcile(ctx: StepContext): void {
   // The phase depends on the members' states, and a change of the phase can change those states in turn.
   observeDatasources(ctx);
   const before = ctx.durable;
-  advance(ctx);
+  advanceSuccession(ctx);
   if (ctx.durable !== before) observeDatasources(ctx);
   advanceConfig(ctx);
   advanceJobs(ctx);
@@ -112,7 +118,7 @@ function handleOtherEvent(state: ClusterState, event: OtherEvent): ClusterStep {
   const ctx = newContext(state);
   advanceClock(ctx, event);
   const response = refuseWhileWatched(ctx, event) ?? dispatch(ctx, event);
-  if (response.kind === "none" && ctx.durable !== state.durable) awaitChange(ctx, event);
+  if (response.kind === "none" && ctx.durable !== state.durable) startWaitingForRequest(ctx, event);
   if (event.kind !== "placed") advanceConfirmations(ctx);
   // `placed` is the first event of every start. If it always had to be stored, a coordinator that cannot write to its
   // storage could not even start, and would respond to nobody.
@@ -122,7 +128,7 @@ function handleOtherEvent(state: ClusterState, event: OtherEvent): ClusterStep {
   return finish(state, ctx, response);
 }
 
-function dispatch(ctx: StepContext, event: OtherEvent): Answer {
+function dispatch(ctx: StepContext, event: OtherEvent): ClusterResponse {
   switch (event.kind) {
     case "tick":
       reconcile(ctx);
@@ -130,36 +136,36 @@ function dispatch(ctx: StepContext, event: OtherEvent): Answer {
     case "command":
       return runRequest(ctx, () => handleRequest(ctx, event.command, event));
     case "settings":
-      return isDeciding(ctx) ? runRequest(ctx, () => changeSettings(ctx, event)) : notDeciding(ctx);
+      return isDeciding(ctx) ? runRequest(ctx, () => changeSettings(ctx, event)) : refuseNotDeciding(ctx);
     case "hosts":
       // Revoking a host's token is urgent, so it also works during a takeover.
       if (event.change.kind === "bar-host") return runRequest(ctx, () => changeHosts(ctx, event));
-      return isDeciding(ctx) ? runRequest(ctx, () => changeHosts(ctx, event)) : notDeciding(ctx);
+      return isDeciding(ctx) ? runRequest(ctx, () => changeHosts(ctx, event)) : refuseNotDeciding(ctx);
     case "job":
       reconcile(ctx);
       return requestJob(ctx, event);
     case "agent-restart":
-      if (!isDeciding(ctx)) return notDeciding(ctx);
+      if (!isDeciding(ctx)) return refuseNotDeciding(ctx);
       announceRestart(ctx, event.host);
       reconcile(ctx);
       return { kind: "none" };
     case "placed":
-      notePlace(ctx, event);
+      checkLocation(ctx, event);
       return { kind: "none" };
     case "paired":
-      notePair(ctx, event);
+      recordPairNews(ctx, event);
       return { kind: "none" };
   }
 }
 
 /** Carries out an operator's request on an up-to-date state, and then decides what follows from it. */
-function runRequest(ctx: StepContext, request: () => Answer): Answer {
+function runRequest(ctx: StepContext, request: () => ClusterResponse): ClusterResponse {
   reconcile(ctx);
   const before = ctx.durable;
   const response = request();
   // The mark lets a standby coordinator notice that its copy of the state lacks this request. A request that only starts
   // a takeover needs no mark, because it changes nothing that the copy could lack.
-  if (ctx.durable !== before && isDeciding(ctx)) ctx.durable = operated(ctx.durable, ctx.live.wallMs);
+  if (ctx.durable !== before && isDeciding(ctx)) ctx.durable = markOperatorChange(ctx.durable, ctx.live.wallMs);
   reconcile(ctx);
   return response;
 }
@@ -183,7 +189,7 @@ function advanceClock(ctx: StepContext, event: ClusterEvent): void {
 }
 
 /** Gives a changed state its next version, checks the invariants, and returns the result of the step. Spec: POLL-4 */
-function finish(before: ClusterState, ctx: StepContext, response: Answer): ClusterStep {
+function finish(before: ClusterState, ctx: StepContext, response: ClusterResponse): ClusterStep {
   const failoverTimes = failoverTimesAfter(ctx, ctx.events);
   if (failoverTimes !== ctx.durable.failoverTimes) ctx.durable = { ...ctx.durable, failoverTimes };
   const changed = ctx.durable !== before.durable;
@@ -195,12 +201,12 @@ function finish(before: ClusterState, ctx: StepContext, response: Answer): Clust
   assertClusterInvariants(before, state);
   if (response.kind === "reply") assertReplyInvariants(state, response.reply);
   const confirm = ctx.confirm || changed;
-  const vouched = { version: durable.version, voucher: voucherOf(durable) };
+  const vouched = { version: durable.version, voucher: buildVoucher(durable) };
   const answer = response.kind === "reply" ? { ...response, reply: { ...response.reply, ...vouched } } : response;
   return { state, effects: ctx.effects, events: ctx.events, confirm, answer };
 }
 
-function withoutEffects(state: ClusterState, answer: Answer): ClusterStep {
+function withoutEffects(state: ClusterState, answer: ClusterResponse): ClusterStep {
   return { state, effects: [], events: [], confirm: false, answer };
 }
 
@@ -228,7 +234,7 @@ function deferToOtherCoordinator(state: ClusterState, event: PollEvent): Cluster
   const highestNumber = Math.max(signedInstallationNumber(event), event.poll.installation?.number ?? 0);
   if (installation.supersededBy !== null || highestNumber > installation.number)
     return refuseAsSuperseded(state, event);
-  const waiting = awaitingStandby(state, event.poll, event.at);
+  const waiting = deferToStandby(state, event.poll, event.at);
   return waiting && withoutEffects(waiting, STANDBY_MAY_TAKE_OVER);
 }
 
@@ -237,11 +243,13 @@ function deferToOtherCoordinator(state: ClusterState, event: PollEvent): Cluster
  * the newer one's number is signed, so that a single agent cannot stop it by making a number up. Spec: ONE-2
  */
 function refuseAsSuperseded(state: ClusterState, event: PollEvent): ClusterStep {
-  const ctx = newContext(isStandby(state) ? state : noteRefused(state, event.poll, "coordinator-superseded", event.at));
+  const ctx = newContext(
+    isStandby(state) ? state : recordRefusedPoll(state, event.poll, "coordinator-superseded", event.at),
+  );
   if (state.durable.pair) advanceClock(ctx, event);
-  noteHigherNumber(ctx, event.poll.host, signedInstallationNumber(event));
-  const response = superseded(ctx);
-  if (isStandby(ctx) && findRefusal(state, event) === null) noteUnanswered(ctx, event.poll);
+  supersedeIfHigher(ctx, event.poll.host, signedInstallationNumber(event));
+  const response = refuseSuperseded(ctx);
+  if (isStandby(ctx) && findRefusal(state, event) === null) recordStandbyPoll(ctx, event.poll);
   return finish(state, ctx, response);
 }
 
@@ -296,19 +304,20 @@ function findRefusal(state: ClusterState, event: PollEvent): RequestRefusal | nu
 function handleRefusedPoll(before: ClusterState, event: PollEvent, refusal: RequestRefusal): ClusterStep {
   const { poll } = event;
   const response = { kind: "refused", refusal } as const;
-  const state = noteRefused(before, poll, refusal.code, event.at);
-  if (!isReplacedStart(before, poll) && rivalEvidence(before, poll) === null) return withoutEffects(state, response);
+  const state = recordRefusedPoll(before, poll, refusal.code, event.at);
+  if (!isReplacedStart(before, poll) && stalePollEvidence(before, poll) === null)
+    return withoutEffects(state, response);
 
   const ctx = newContext(state);
   advanceClock(ctx, event);
   // One poll of an agent that has since been restarted may be a late packet. It is evidence only if that agent still runs.
-  const evidence = rivalEvidence(state, poll) ?? (recordReplacedStart(ctx, poll) ? "start" : null);
+  const evidence = stalePollEvidence(state, poll) ?? (recordReplacedStart(ctx, poll) ? "start" : null);
   return finish(state, ctx, evidence === null ? response : rejectDuplicates(ctx, poll, evidence));
 }
 
 /** Refuses both agents that report as this host, until an operator has removed one. */
-function rejectDuplicates(ctx: StepContext, poll: Poll, evidence: DuplicateEvidence): Answer {
+function rejectDuplicates(ctx: StepContext, poll: Poll, evidence: DuplicateEvidence): ClusterResponse {
   quarantine(ctx, poll, evidence);
   reconcile(ctx);
-  return { kind: "refused", refusal: refusalOfDuplicate(poll.host) };
+  return { kind: "refused", refusal: duplicateAgentRefusal(poll.host) };
 }

@@ -8,12 +8,12 @@ import { comparePositions, type Position } from "../../domain/position.ts";
 import type { ClusterState } from "./state.ts";
 
 /** How many such transactions a member lacks, according to its agent's last report. */
-export function unloggedOf({ live }: Pick<ClusterState, "live">, name: MemberName): number {
+export function countUnlogged({ live }: Pick<ClusterState, "live">, name: MemberName): number {
   return live.hosts[name]?.poll.server?.health.unlogged ?? 0;
 }
 
 export function membersLackingUnlogged(state: ClusterState): MemberName[] {
-  return Object.keys(state.durable.members).filter((name) => unloggedOf(state, name) > 0);
+  return Object.keys(state.durable.members).filter((name) => countUnlogged(state, name) > 0);
 }
 
 /** Whether `position` is that of a member that lacks such transactions. */

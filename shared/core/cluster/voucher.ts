@@ -6,11 +6,11 @@
  * state proves that a later state has existed.
  */
 import { isSetByOperator } from "../../domain/datasource.ts";
-import { paddingOf, type Poll } from "../../domain/messages.ts";
+import { pickPadding, type Poll } from "../../domain/messages.ts";
 import type { MemberName } from "../../domain/names.ts";
 import type { Epoch } from "../../domain/reign.ts";
 import { MAX_PROMISE_MS } from "../../domain/settings.ts";
-import { isInForce } from "../../domain/standby.ts";
+import { isPairActive } from "../../domain/standby.ts";
 import type { Exclusion, Voucher } from "../../domain/voucher.ts";
 import type { ClusterState, DurableState, LeaseRecord } from "./state.ts";
 
@@ -23,7 +23,7 @@ export function isRestoring({ durable }: Pick<ClusterState, "durable">): boolean
 }
 
 /** Builds the voucher for this state. During a restoration it includes what the members' vouchers have said. */
-export function voucherOf(durable: DurableState): Voucher {
+export function buildVoucher(durable: DurableState): Voucher {
   const { version, epoch, op, policy, policyVersion, reigns, restoration } = durable;
   const installation = durable.installation.number;
   // No member may be in both `stopped` and `aside`, because a poll has room for each name only once.
@@ -42,9 +42,9 @@ export function voucherOf(durable: DurableState): Voucher {
     electorateVersion: durable.electorate.version,
     syncVersion: durable.syncVersion,
     sync: durable.durability === "sync" ? durable.syncPolicy : null,
-    aside: exclusionsOf(durable),
+    aside: listExclusions(durable),
     ...(stopped.length > 0 && { stopped: stopped.map(({ name }) => name) }),
-    ...(isInForce(durable.pair) && { operatedWallMs: durable.operatedWallMs ?? 0 }),
+    ...(isPairActive(durable.pair) && { operatedWallMs: durable.operatedWallMs ?? 0 }),
   };
   // `known` already includes this state's own summary. Only these three numbers keep advancing.
   return restoration?.kind === "reporting" ? { ...restoration.known, installation, version, op } : own;
@@ -56,52 +56,54 @@ export function voucherOf(durable: DurableState): Voucher {
  */
 export function lastVouchedFor(durable: DurableState): Voucher {
   const { standing, past } = durable.installation;
-  const left = standing === "confirmed" ? undefined : past.at(-1);
-  return { ...voucherOf(durable), ...(left && { installation: left.number, version: left.version }) };
+  const earlier = standing === "confirmed" ? undefined : past.at(-1);
+  return { ...buildVoucher(durable), ...(earlier && { installation: earlier.number, version: earlier.version }) };
 }
 
 /** Whether another installation has signed the voucher, for a state that this one does not descend from. Spec: ONE-5 */
-function isOfAnotherPast(
+function isFromOtherHistory(
   { installation: { number, past } }: DurableState,
   { installation, version }: Voucher,
 ): boolean {
-  return installation !== number && !past.some((left) => left.number === installation && version <= left.version);
+  return (
+    installation !== number && !past.some((earlier) => earlier.number === installation && version <= earlier.version)
+  );
 }
 
 /**
  * Records up to which version another installation's history is known. Hosts may return that voucher for days, and it
  * must not start another restoration. Spec: ONE-5
  */
-export function withLearnt(durable: DurableState, { installation: number, version }: Voucher): DurableState {
+export function withKnownHistory(durable: DurableState, { installation: number, version }: Voucher): DurableState {
   const { installation } = durable;
   if (number === installation.number) return durable;
-  const known = installation.past.some((left) => left.number === number) ? [] : [{ number, version }];
-  const past = [...known, ...installation.past].map((left) =>
-    left.number === number ? { number, version: Math.max(left.version, version) } : left,
+  const known = installation.past.some((earlier) => earlier.number === number) ? [] : [{ number, version }];
+  const past = [...known, ...installation.past].map((earlier) =>
+    earlier.number === number ? { number, version: Math.max(earlier.version, version) } : earlier,
   );
   return { ...durable, installation: { ...installation, past } };
 }
 
 /** Whether a voucher is ahead of this state, or contradicts it. Spec: ID-9 */
-export function isBeyond(durable: DurableState, voucher: Voucher): boolean {
-  if (isOfAnotherPast(durable, voucher)) return true;
-  const own = voucherOf(durable);
+export function isVoucherAhead(durable: DurableState, voucher: Voucher): boolean {
+  if (isFromOtherHistory(durable, voucher)) return true;
+  const own = buildVoucher(durable);
   const isAhead = voucher.version > own.version || voucher.epoch > own.epoch || voucher.op > own.op;
   const isSyncAhead = voucher.syncVersion > own.syncVersion;
-  return isAhead || isSyncAhead || voucher.policyVersion > own.policyVersion || isOfAnother(durable, voucher);
+  return isAhead || isSyncAhead || voucher.policyVersion > own.policyVersion || hasConflictingEpoch(durable, voucher);
 }
 
 /**
  * Whether the voucher names an epoch with a known number but another start time. An unknown start time proves nothing.
  */
-export function isOfAnother(durable: DurableState, { epoch, mintedWallMs }: Voucher): boolean {
+export function hasConflictingEpoch(durable: DurableState, { epoch, mintedWallMs }: Voucher): boolean {
   const own = durable.reigns.find((reign) => reign.epoch === epoch)?.mintedWallMs ?? 0;
   return own > 0 && mintedWallMs > 0 && own !== mintedWallMs;
 }
 
 /** Whether the vouchers prove that this outdated state has missed no request of an operator. Spec: STANDBY-5 */
 export function hasEveryRequest(durable: DurableState): boolean {
-  return isInForce(durable.pair) && voucherOf(durable).operatedWallMs === (durable.operatedWallMs ?? 0);
+  return isPairActive(durable.pair) && buildVoucher(durable).operatedWallMs === (durable.operatedWallMs ?? 0);
 }
 
 /**
@@ -110,8 +112,8 @@ export function hasEveryRequest(durable: DurableState): boolean {
 export function wasAdmittedAfterBackup({ durable }: Pick<ClusterState, "durable">, voucher: Voucher | null): boolean {
   if (voucher === null) return false;
   const { restoration } = durable;
-  if (restoration?.kind !== "reporting") return isBeyond(durable, voucher);
-  return voucher.version > restoration.ownVersion || isOfAnotherPast(durable, voucher);
+  if (restoration?.kind !== "reporting") return isVoucherAhead(durable, voucher);
+  return voucher.version > restoration.ownVersion || isFromOtherHistory(durable, voucher);
 }
 
 /**
@@ -119,8 +121,8 @@ export function wasAdmittedAfterBackup({ durable }: Pick<ClusterState, "durable"
  * after the end of this one, whose lease is still running. So no other member can hold a lease, unless an operator has
  * asserted that end.
  */
-export function isHolder({ durable }: Pick<ClusterState, "durable">, poll: Poll): boolean {
-  const known = voucherOf(durable);
+export function isLeaseHolder({ durable }: Pick<ClusterState, "durable">, poll: Poll): boolean {
+  const known = buildVoucher(durable);
   const { attempted, released, server } = poll;
   const wasReleased = (durable.identities[poll.host]?.released ?? 0) >= attempted;
   if (server?.phase !== "open" || attempted === 0 || released >= attempted || wasReleased) return false;
@@ -141,7 +143,7 @@ export function leaseReportedBy(
     ttlMs: Math.max(known.ttlMs, Math.min(Math.ceil(leaseRemainingMs ?? 0), MAX_PROMISE_MS)),
     fenceMs: Math.max(known.fenceMs, fenceMs),
     hasLeaseDoor: false,
-    ...(server?.position && { position: server.position, ...paddingOf(server.health) }),
+    ...(server?.position && { position: server.position, ...pickPadding(server.health) }),
   };
 }
 
@@ -149,13 +151,13 @@ export function leaseReportedBy(
  * The last epoch in which a member's log may hold writes of its own: as its agent reports, or as is assumed after the
  * agent lost its state.
  */
-export function ownEpochOf({ durable, live }: ClusterState, name: MemberName): Epoch {
-  const said = live.hosts[name]?.poll.ownEpoch ?? 0;
-  return Math.max(said, durable.identities[name]?.assumedEpoch ?? 0);
+export function findOwnEpoch({ durable, live }: ClusterState, name: MemberName): Epoch {
+  const reported = live.hosts[name]?.poll.ownEpoch ?? 0;
+  return Math.max(reported, durable.identities[name]?.assumedEpoch ?? 0);
 }
 
 /** Combines two vouchers. Numbers never go back. Policy, durability and excluded members are those of the later one. */
-export function merged(a: Voucher, b: Voucher): Voucher {
+export function mergeVouchers(a: Voucher, b: Voucher): Voucher {
   const later = (b.installation - a.installation || b.version - a.version) > 0 ? b : a;
   const newer = b.epoch > a.epoch ? b : a;
   const operatedWallMs = a.operatedWallMs === b.operatedWallMs ? a.operatedWallMs : undefined;
@@ -177,7 +179,7 @@ export function merged(a: Voucher, b: Voucher): Voucher {
   };
 }
 
-function exclusionsOf({ members }: DurableState): Exclusion[] {
+function listExclusions({ members }: DurableState): Exclusion[] {
   return Object.values(members).flatMap(({ name, reason }): Exclusion[] =>
     isSetByOperator(reason) && (reason.kind === "manually-failed" || reason.kind === "manually-shunned")
       ? [{ member: name, as: reason.kind }]

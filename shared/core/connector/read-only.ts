@@ -33,15 +33,15 @@ function acceptReadOnlyRoute(
   if (!Number.isFinite(sentMs) || !Number.isFinite(route.validMs)) return ignored;
   if (route.epoch < state.epoch || (route.epoch === state.epoch && sentMs < state.sentMs)) return ignored;
   const { epoch, targets, validMs } = route;
-  const isSame = targets.length === state.targets.length && targets.every((target) => isNamed(state, target));
+  const isSame = targets.length === state.targets.length && targets.every((target) => isListed(state, target));
   return { state: { epoch, sentMs, targets, validUntilMs: sentMs + validMs }, change: isSame ? "renewed" : "changed" };
 }
 
-function isNamed({ targets }: ReadOnlyState, target: Upstream): boolean {
-  return targets.some((named) => sameTarget(named, target));
+function isListed({ targets }: ReadOnlyState, target: Upstream): boolean {
+  return targets.some((listedTarget) => sameTarget(listedTarget, target));
 }
 
-function listed({ epoch, targets, validUntilMs }: ReadOnlyState, nowMs: number): Destination[] {
+function listDestinations({ epoch, targets, validUntilMs }: ReadOnlyState, nowMs: number): Destination[] {
   return nowMs < validUntilMs ? targets.map((target) => ({ epoch, target })) : [];
 }
 
@@ -50,12 +50,12 @@ function listed({ epoch, targets, validUntilMs }: ReadOnlyState, nowMs: number):
  * continues when another member is promoted.
  */
 export const READ_ONLY: RouteRules<ReadOnlyState, ReadOnlyRoute> = {
-  unheard: { epoch: 0, sentMs: Number.NEGATIVE_INFINITY, targets: [], validUntilMs: Number.NEGATIVE_INFINITY },
+  initial: { epoch: 0, sentMs: Number.NEGATIVE_INFINITY, targets: [], validUntilMs: Number.NEGATIVE_INFINITY },
   accept: acceptReadOnlyRoute,
-  dialable: listed,
-  reachable: listed,
-  covers: (state, { target }, nowMs) => nowMs < state.validUntilMs && isNamed(state, target),
-  isSuperseded: (state, { target }) => !isNamed(state, target),
+  dialable: listDestinations,
+  reachable: listDestinations,
+  covers: (state, { target }, nowMs) => nowMs < state.validUntilMs && isListed(state, target),
+  isSuperseded: (state, { target }) => !isListed(state, target),
   proofEndsMs: ({ targets, validUntilMs }) => (targets.length > 0 ? [validUntilMs] : []),
 };
 
@@ -73,7 +73,7 @@ export interface FallbackState {
  * promoted. Without `read_only_fallback` these rules receive no read-write route, so they know no primary. Spec: READ-3
  */
 export const READ_ONLY_OR_PRIMARY: RouteRules<FallbackState, Route> = {
-  unheard: { replicas: READ_ONLY.unheard, primary: READ_WRITE.unheard },
+  initial: { replicas: READ_ONLY.initial, primary: READ_WRITE.initial },
   accept: (before, route, sentMs) => {
     if (route.service === "read-only") {
       const { state, change } = READ_ONLY.accept(before.replicas, route, sentMs);

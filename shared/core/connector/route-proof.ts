@@ -47,37 +47,41 @@ export function acceptRoute(
   const ignored = { state, change: "ignored" } as const;
   if (route.epoch < state.epoch) return ignored;
   if (!Number.isFinite(sentMs) || !Number.isFinite(route.validMs)) return ignored;
-  if (route.epoch > state.epoch) return { state: newDestination(route, sentMs), change: "changed" };
+  if (route.epoch > state.epoch) return { state: stateFromRoute(route, sentMs), change: "changed" };
   const isNewest = sentMs >= state.sentMs;
   if (state.proof && route.target && sameTarget(state.proof.target, route.target)) {
-    const proof = prolonged(state.proof, sentMs + route.validMs);
+    const proof = extendProof(state.proof, sentMs + route.validMs);
     return isNewest
-      ? decided({ ...state, proof, sentMs }, !route.hold)
+      ? withAccepting({ ...state, proof, sentMs }, !route.hold)
       : { state: { ...state, proof }, change: "renewed" };
   }
   if (!isNewest) return ignored;
-  if (route.target) return { state: newDestination(route, sentMs), change: "changed" };
-  return decided({ ...state, sentMs }, false);
+  if (route.target) return { state: stateFromRoute(route, sentMs), change: "changed" };
+  return withAccepting({ ...state, sentMs }, false);
 }
 
 /** Like `acceptRoute`, but also records when the target's agent last reported. Spec: DOOR-7 */
-function acceptDated(before: RouteState, route: ReadWriteRoute, sentMs: number): ReturnType<typeof acceptRoute> {
+function acceptRouteWithReportTime(
+  before: RouteState,
+  route: ReadWriteRoute,
+  sentMs: number,
+): ReturnType<typeof acceptRoute> {
   const { state, change } = acceptRoute(before, route, sentMs);
   if (change === "ignored" || route.heardMsAgo === undefined) return { state, change };
-  const dated = { ...state, heardMs: Math.max(state.heardMs ?? -Infinity, sentMs - route.heardMsAgo) };
-  return { state: dated, change: isInDoubt(state) && !isInDoubt(dated) ? "changed" : change };
+  const updated = { ...state, heardMs: Math.max(state.heardMs ?? -Infinity, sentMs - route.heardMsAgo) };
+  return { state: updated, change: wasDownSinceReport(state) && !wasDownSinceReport(updated) ? "changed" : change };
 }
 
 /**
  * Whether the target was found down after its agent's last report. Every server starts read-only, so the next server to
  * answer there is not a primary, even though the proof is still valid. Spec: DOOR-7
  */
-function isInDoubt({ heardMs = Infinity, downMs = -Infinity }: RouteState): boolean {
+function wasDownSinceReport({ heardMs = Infinity, downMs = -Infinity }: RouteState): boolean {
   return heardMs <= downMs;
 }
 
 /** Whether data may be forwarded to and from `destination` at `nowMs`. Spec: DOOR-1 */
-export function covers(state: RouteState, destination: Destination, nowMs: number): boolean {
+export function isCoveredByProof(state: RouteState, destination: Destination, nowMs: number): boolean {
   const proof = state.proof;
   return (
     proof !== null &&
@@ -97,22 +101,22 @@ export function isSuperseded(state: RouteState, destination: Destination): boole
 }
 
 /** The proof under which a new connection may be opened at `nowMs`; null if the client has to wait. */
-export function dialable(state: RouteState, nowMs: number): RouteProof | null {
-  if (isInDoubt(state)) return null;
+export function findDialableProof(state: RouteState, nowMs: number): RouteProof | null {
+  if (wasDownSinceReport(state)) return null;
   return state.accepting && state.proof && nowMs < state.proof.validUntilMs ? state.proof : null;
 }
 
 /** The rules of the read-write port. */
 export const READ_WRITE: RouteRules<RouteState, ReadWriteRoute> = {
-  unheard: NO_ROUTE,
-  accept: acceptDated,
+  initial: NO_ROUTE,
+  accept: acceptRouteWithReportTime,
   foundDown: (state, destination, nowMs) => (isSuperseded(state, destination) ? state : { ...state, downMs: nowMs }),
   dialable: (state, nowMs) => {
-    const proof = dialable(state, nowMs);
+    const proof = findDialableProof(state, nowMs);
     return proof ? [proof] : [];
   },
   reachable: ({ proof }, nowMs) => (proof && nowMs < proof.validUntilMs ? [proof] : []),
-  covers,
+  covers: isCoveredByProof,
   isSuperseded,
   // A writer may move only to a primary that has all its commits. Otherwise the move would hide a lost commit.
   // Spec: KEEP-4
@@ -120,16 +124,16 @@ export const READ_WRITE: RouteRules<RouteState, ReadWriteRoute> = {
   proofEndsMs: ({ proof }) => (proof ? [proof.validUntilMs] : []),
 };
 
-function newDestination(route: ReadWriteRoute, sentMs: number): RouteState {
+function stateFromRoute(route: ReadWriteRoute, sentMs: number): RouteState {
   const { epoch, target, validMs, inherits } = route;
   const proof = target && { epoch, target, validUntilMs: sentMs + validMs, ...(inherits && { inherits }) };
   return { epoch, sentMs, proof, accepting: target !== null && !route.hold };
 }
 
-function prolonged(proof: RouteProof, validUntilMs: number): RouteProof {
+function extendProof(proof: RouteProof, validUntilMs: number): RouteProof {
   return { ...proof, validUntilMs: Math.max(proof.validUntilMs, validUntilMs) };
 }
 
-function decided(state: RouteState, accepting: boolean): { state: RouteState; change: RouteChange } {
+function withAccepting(state: RouteState, accepting: boolean): { state: RouteState; change: RouteChange } {
   return { state: { ...state, accepting }, change: accepting === state.accepting ? "renewed" : "changed" };
 }

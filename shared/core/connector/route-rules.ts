@@ -29,7 +29,7 @@ export type RouteChange = "ignored" | "renewed" | "changed";
 /** All times are in ms on the connector's clock. */
 export interface RouteRules<State, AnyRoute extends Route> {
   /** The state before the first route. */
-  unheard: State;
+  initial: State;
   /** Applies a route that answers a request sent at `sentMs`. */
   accept: (state: State, route: AnyRoute, sentMs: number) => { state: State; change: RouteChange };
   /** Records that no server was running at `destination` at `nowMs`. Absent if the rules do not use that. */

@@ -7,28 +7,28 @@
  */
 import type { Command, CommandResult } from "../../domain/messages.ts";
 import { mayOpenWith, needsFirewall } from "./lease-firewall.ts";
-import { remainingMs } from "./lease.ts";
-import { isBound } from "./promises.ts";
-import type { HeldLease, RefusalCode, Running } from "./state.ts";
+import { leaseRemainingMs } from "./lease.ts";
+import { isBoundByPromise } from "./promises.ts";
+import type { HeldLease, RefusalCode, RunningTask } from "./state.ts";
 import {
-  answer,
-  beFounded,
+  reportResult,
+  markBootstrapped,
   fence,
-  isUseless,
-  noteResult,
-  run,
+  hasNoUsableData,
+  recordResult,
+  startPhaseTask,
   setDurable,
-  startOf,
+  buildStartTask,
   type StepContext,
 } from "./context.ts";
 
 type CommandOf<K extends Command["kind"]> = Extract<Command, { kind: K }>;
 
 /** Handles one command of a reply, together with the lease that came in the same reply. Spec: ID-6, POLL-6, FREEZE-3 */
-export function obey(ctx: StepContext, command: Command, lease: HeldLease | null): void {
+export function handleCommand(ctx: StepContext, command: Command, lease: HeldLease | null): void {
   // The coordinator repeats a command until a poll lists its id. A repetition of one that has a result, or is queued,
   // must not run a second time.
-  if (ctx.live.results.some((known) => known.id === command.id)) return;
+  if (ctx.live.results.some((previous) => previous.id === command.id)) return;
   if (ctx.phase.kind === "closed" && ctx.phase.queued?.command.id === command.id) return;
   // A delayed command must not undo what came later: an old `follow` would end a newer freeze, and an old `promote`
   // would open a second primary.
@@ -38,25 +38,25 @@ export function obey(ctx: StepContext, command: Command, lease: HeldLease | null
   if (command.op > ctx.durable.opSeen || command.epoch > ctx.durable.epochSeen) {
     setDurable(ctx, { opSeen: command.op, epochSeen: command.epoch });
   }
-  perform(ctx, command, lease);
+  executeCommand(ctx, command, lease);
 }
 
-const OF_A_FAILOVER: ReadonlySet<Command["kind"]> = new Set(["ask-upstream", "freeze", "fetch-tail", "promote"]);
+const FAILOVER_COMMANDS: ReadonlySet<Command["kind"]> = new Set(["ask-upstream", "freeze", "fetch-tail", "promote"]);
 
 /**
  * Whether `command` cancels the running task. `fetch-tail`, and `follow` on MariaDB and MySQL, wait until a backlog is
  * applied, which would otherwise hold up a failover. Spec: CHOOSE-10
  */
-function callsOff(command: Command, running: Running): boolean {
+function cancelsRunningTask(command: Command, running: RunningTask): boolean {
   if (command.kind === "cancel" || running.kind === "fetch-tail") return true;
-  return running.kind === "follow" && OF_A_FAILOVER.has(command.kind);
+  return running.kind === "follow" && FAILOVER_COMMANDS.has(command.kind);
 }
 
 /** Carries out a command. If the member is closed and a task is running, the command is queued until that task ends. */
-export function perform(ctx: StepContext, command: Command, lease: HeldLease | null): void {
+export function executeCommand(ctx: StepContext, command: Command, lease: HeldLease | null): void {
   const { phase } = ctx;
   if (phase.kind === "closed" && phase.running !== null) {
-    if (callsOff(command, phase.running)) ctx.effects.push({ kind: "cancel-copy" });
+    if (cancelsRunningTask(command, phase.running)) ctx.effects.push({ kind: "cancel-copy" });
     // The queue holds one command. The one that is replaced gets a result, so that the coordinator stops repeating it.
     if (phase.queued) refuse(ctx, phase.queued.command, "operation-superseded");
     ctx.phase = { ...phase, queued: { command, lease } };
@@ -72,11 +72,11 @@ export function perform(ctx: StepContext, command: Command, lease: HeldLease | n
     case "freeze":
       return freeze(ctx, command);
     case "fence":
-      return obeyFence(ctx, command);
+      return handleFenceCommand(ctx, command);
     case "start":
       return start(ctx, command);
     case "prepare":
-      return void runOpen(ctx, command, {
+      return void runTaskWhileOpen(ctx, command, {
         kind: "prepare",
         ...(command.transactions && { transactions: command.transactions }),
         ...(command.mayDemote && { mayDemote: true }),
@@ -86,9 +86,9 @@ export function perform(ctx: StepContext, command: Command, lease: HeldLease | n
     case "shut":
       return shut(ctx, command);
     case "reopen":
-      return void runOpen(ctx, command, { kind: "reopen", deadlineMs: command.deadlineMs });
+      return void runTaskWhileOpen(ctx, command, { kind: "reopen", deadlineMs: command.deadlineMs });
     case "ask-upstream":
-      return askUpstream(ctx, command);
+      return probeUpstream(ctx, command);
     case "fetch-tail":
       return fetchTail(ctx, command);
     case "rebuild":
@@ -98,7 +98,7 @@ export function perform(ctx: StepContext, command: Command, lease: HeldLease | n
       return restart(ctx, command);
     // Nothing is left to do: if a task was running, this command has cancelled it above and was queued until it ended.
     case "cancel":
-      return answer(ctx, result(command, "done", ""));
+      return reportResult(ctx, buildResult(command, "done", ""));
   }
 }
 
@@ -109,7 +109,7 @@ function adopt(ctx: StepContext, command: CommandOf<"adopt">, lease: HeldLease |
   const { report } = ctx.live.view;
   // Adopting does not start or promote the server, so the member would report a primary that accepts no writes.
   if (report.state !== "running" || !report.writable) return refuseOpening(ctx, command, "server-down");
-  openUnder(ctx, command, lease);
+  openWithLease(ctx, command, lease);
 }
 
 /** Promotes this member's read-only server to be the primary of the command's epoch. Spec: CHOOSE-1 */
@@ -128,15 +128,15 @@ function promote(ctx: StepContext, command: CommandOf<"promote">, lease: HeldLea
   if (!report.inRecovery) return refuseOpening(ctx, command, "server-writable");
   // The old primary may still be writing on this member's promise, so opening would create a second writer. The
   // coordinator may not know of that promise, which is why the member checks it. Spec: ALONE-4
-  if (isBound(ctx, command)) return refuseOpening(ctx, command, "promised");
-  openUnder(ctx, command, lease);
+  if (isBoundByPromise(ctx, command)) return refuseOpening(ctx, command, "promised");
+  openWithLease(ctx, command, lease);
 }
 
 /**
  * The checks that `adopt` and `promote` share, followed by the opening.
  * Spec: OPEN-1, OPEN-2, OPEN-3, FOUND-3, ALONE-2, KERNEL-3
  */
-function openUnder(
+function openWithLease(
   ctx: StepContext,
   command: CommandOf<"adopt"> | CommandOf<"promote">,
   lease: HeldLease | null,
@@ -149,14 +149,14 @@ function openUnder(
   }
   // Without a running lease for this epoch, as after a delayed reply, the coordinator may already have promoted another
   // member.
-  if (!lease || lease.epoch !== epoch || remainingMs(lease, ctx.live.bootId, ctx.clocks) <= 0) {
+  if (!lease || lease.epoch !== epoch || leaseRemainingMs(lease, ctx.live.bootId, ctx.clocks) <= 0) {
     return refuseOpening(ctx, command, "no-lease");
   }
   // If the lease was granted with a firewall, the coordinator will not wait for a fence when it expires. The server
   // must not open without one then.
   if (!mayOpenWith(ctx, lease)) return refuseOpening(ctx, command, "no-door");
   beginOpening(ctx, command, lease, command);
-  take(ctx, command);
+  accept(ctx, command);
 }
 
 type Opening = { deadlineMs: number } & ({ kind: "adopt" } | { kind: "promote"; timeline: number });
@@ -165,9 +165,14 @@ type Opening = { deadlineMs: number } & ({ kind: "adopt" } | { kind: "promote"; 
  * Starts opening the server in the epoch of `lease`. `attempted` is on disk before the task runs, so an agent that dies
  * in between knows at its next start that the server may be writable. Spec: OPEN-2
  */
-export function beginOpening(ctx: StepContext, how: Opening, lease: HeldLease, command: Running["command"]): void {
+export function beginOpening(
+  ctx: StepContext,
+  opening: Opening,
+  lease: HeldLease,
+  command: RunningTask["command"],
+): void {
   const { epoch } = lease;
-  const mustWait = needsFirewall(ctx, lease);
+  const mustWaitForFirewall = needsFirewall(ctx, lease);
   setDurable(ctx, {
     founded: true,
     attempted: epoch,
@@ -179,12 +184,12 @@ export function beginOpening(ctx: StepContext, how: Opening, lease: HeldLease, c
     frozenEpoch: null,
     upstream: null,
   });
-  const { deadlineMs } = how;
+  const { deadlineMs } = opening;
   const task =
-    how.kind === "promote"
-      ? ({ kind: "promote", timeline: how.timeline, needsFirewall: mustWait, deadlineMs } as const)
-      : ({ kind: "adopt", needsFirewall: mustWait, deadlineMs } as const);
-  const running = run(ctx, task, command);
+    opening.kind === "promote"
+      ? ({ kind: "promote", timeline: opening.timeline, needsFirewall: mustWaitForFirewall, deadlineMs } as const)
+      : ({ kind: "adopt", needsFirewall: mustWaitForFirewall, deadlineMs } as const);
+  const running = startPhaseTask(ctx, task, command);
   ctx.phase = { kind: "opening", epoch, running };
   ctx.events.push({ kind: "opening", epoch });
 }
@@ -221,7 +226,7 @@ function refuseOpening(ctx: StepContext, command: CommandOf<"adopt"> | CommandOf
  * because log must not be applied to incomplete data, and on a server that is not running. Spec: FREEZE-3
  */
 function follow(ctx: StepContext, command: CommandOf<"follow">): void {
-  if (!becomeClosed(ctx, command)) return;
+  if (!ensureClosed(ctx, command)) return;
   const { report } = ctx.live.view;
   if (ctx.durable.isDamaged) return fail(ctx, command, "damaged");
   if (report.state !== "running") return fail(ctx, command, "server-down");
@@ -229,7 +234,7 @@ function follow(ctx: StepContext, command: CommandOf<"follow">): void {
   if (!report.inRecovery) return fail(ctx, command, "server-writable");
   setDurable(ctx, { frozenOp: null, frozenEpoch: null, upstream: command.upstream });
   ctx.live = { ...ctx.live, frozenOp: null };
-  runClosed(ctx, command, { kind: "follow", upstream: command.upstream, deadlineMs: command.deadlineMs });
+  runTaskWhileClosed(ctx, command, { kind: "follow", upstream: command.upstream, deadlineMs: command.deadlineMs });
 }
 
 /**
@@ -237,20 +242,20 @@ function follow(ctx: StepContext, command: CommandOf<"follow">): void {
  * server that is not running, whose position is unknown. Spec: FREEZE-3
  */
 function freeze(ctx: StepContext, command: CommandOf<"freeze">): void {
-  if (!becomeClosed(ctx, command)) return;
+  if (!ensureClosed(ctx, command)) return;
   if (ctx.live.view.report.state !== "running") return fail(ctx, command, "server-down");
   // The freeze is stored now, so that this member gives the old primary no more promises. Polls report it only when the
   // task has succeeded (`live.frozenOp`), because until then the server may still receive log.
   setDurable(ctx, { frozenOp: command.op, frozenEpoch: command.epoch, upstream: null });
   ctx.live = { ...ctx.live, frozenOp: null };
-  runClosed(ctx, command, { kind: "freeze", deadlineMs: command.deadlineMs });
+  runTaskWhileClosed(ctx, command, { kind: "freeze", deadlineMs: command.deadlineMs });
 }
 
 /** Starts the server read-only. A half-rebuilt or empty data directory is refused, because no server can run on it. */
 function start(ctx: StepContext, command: CommandOf<"start">): void {
-  if (!becomeClosed(ctx, command)) return;
-  if (isUseless(ctx)) return refuse(ctx, command, "damaged");
-  runClosed(ctx, command, startOf(ctx, command.deadlineMs));
+  if (!ensureClosed(ctx, command)) return;
+  if (hasNoUsableData(ctx)) return refuse(ctx, command, "damaged");
+  runTaskWhileClosed(ctx, command, buildStartTask(ctx, command.deadlineMs));
 }
 
 /**
@@ -258,10 +263,10 @@ function start(ctx: StepContext, command: CommandOf<"start">): void {
  * Spec: RESTART-1
  */
 function restart(ctx: StepContext, command: CommandOf<"restart">): void {
-  if (!becomeClosed(ctx, command)) return;
-  if (isUseless(ctx)) return refuse(ctx, command, "damaged");
+  if (!ensureClosed(ctx, command)) return;
+  if (hasNoUsableData(ctx)) return refuse(ctx, command, "damaged");
   const { deadlineMs } = command;
-  runClosed(ctx, command, { kind: "restart", isAlone: ctx.durable.wroteOutsideReign, deadlineMs });
+  runTaskWhileClosed(ctx, command, { kind: "restart", isAlone: ctx.durable.wroteOutsideReign, deadlineMs });
 }
 
 /**
@@ -270,7 +275,7 @@ function restart(ctx: StepContext, command: CommandOf<"restart">): void {
  */
 function shut(ctx: StepContext, command: CommandOf<"shut">): void {
   const { drainMs, heir: successor, deadlineMs } = command;
-  if (!runOpen(ctx, command, { kind: "shut", drainMs, successor, deadlineMs })) return;
+  if (!runTaskWhileOpen(ctx, command, { kind: "shut", drainMs, successor, deadlineMs })) return;
   const { phase } = ctx;
   if (phase.kind === "open") ctx.phase = { ...phase, sessionBlock: { base: ctx.clocks, forMs: deadlineMs } };
 }
@@ -279,16 +284,17 @@ function shut(ctx: StepContext, command: CommandOf<"shut">): void {
  * Runs a task on the open primary, and returns false if the command was refused. An earlier task keeps running, but its
  * command is reported as superseded, because the phase tracks only one task.
  */
-function runOpen(ctx: StepContext, command: Command, task: Parameters<typeof run>[1]): boolean {
+function runTaskWhileOpen(ctx: StepContext, command: Command, task: Parameters<typeof startPhaseTask>[1]): boolean {
   const { phase } = ctx;
   if (phase.kind !== "open") {
     refuse(ctx, command, "wrong-phase");
     return false;
   }
-  const before = phase.running?.command;
-  if (before) answer(ctx, { ...before, outcome: "failed", code: "operation-superseded", value: "", detail: "" });
-  ctx.phase = { ...phase, running: run(ctx, task, command) };
-  take(ctx, command);
+  const superseded = phase.running?.command;
+  if (superseded)
+    reportResult(ctx, { ...superseded, outcome: "failed", code: "operation-superseded", value: "", detail: "" });
+  ctx.phase = { ...phase, running: startPhaseTask(ctx, task, command) };
+  accept(ctx, command);
   return true;
 }
 
@@ -296,10 +302,14 @@ function runOpen(ctx: StepContext, command: Command, task: Parameters<typeof run
  * Checks whether the old primary's server still accepts writes. Only a closed member does that for an election: in
  * other phases it is no candidate, and the task would replace the running one. Spec: UPSTREAM-1
  */
-function askUpstream(ctx: StepContext, command: CommandOf<"ask-upstream">): void {
+function probeUpstream(ctx: StepContext, command: CommandOf<"ask-upstream">): void {
   if (ctx.phase.kind !== "closed")
     return refuse(ctx, command, ctx.phase.kind === "observing" ? "not-founded" : "wrong-phase");
-  runClosed(ctx, command, { kind: "ask-upstream", upstream: command.upstream, deadlineMs: command.deadlineMs });
+  runTaskWhileClosed(ctx, command, {
+    kind: "ask-upstream",
+    upstream: command.upstream,
+    deadlineMs: command.deadlineMs,
+  });
 }
 
 /**
@@ -314,44 +324,48 @@ function fetchTail(ctx: StepContext, command: CommandOf<"fetch-tail">): void {
   if (ctx.durable.isDamaged) return fail(ctx, command, "damaged");
   if (report.state !== "running") return fail(ctx, command, "server-down");
   const { from, epoch, until, deadlineMs } = command;
-  runClosed(ctx, command, { kind: "fetch-tail", from, epoch, until, deadlineMs });
+  runTaskWhileClosed(ctx, command, { kind: "fetch-tail", from, epoch, until, deadlineMs });
 }
 
 /** Replaces the data directory's content, by a rewind or by a new copy. Spec: RECOVER-2, PROVISION-1 */
 function rebuild(ctx: StepContext, command: CommandOf<"rebuild"> | CommandOf<"provision">): void {
-  if (!becomeClosed(ctx, command)) return;
+  if (!ensureClosed(ctx, command)) return;
   const { upstream, deadlineMs, automatic } = command;
   // An empty data directory may just be a disk that is not mounted, so only an operator may have it filled.
   if (automatic && ctx.live.view.isEmpty === true) return refuse(ctx, command, "damaged");
   const copy = { upstream, deadlineMs, ...(automatic && { automatic }) };
   ctx.live = { ...ctx.live, wasDamaged: ctx.durable.isDamaged };
   if (command.kind === "provision")
-    return runClosed(ctx, command, { kind: "provision", ...copy, ...(command.fromBackup && { fromBackup: true }) });
-  runClosed(ctx, command, { kind: "rebuild", fork: command.fork, ...copy });
+    return runTaskWhileClosed(ctx, command, {
+      kind: "provision",
+      ...copy,
+      ...(command.fromBackup && { fromBackup: true }),
+    });
+  runTaskWhileClosed(ctx, command, { kind: "rebuild", fork: command.fork, ...copy });
 }
 
 /** Handles the coordinator's order to fence, in any phase. Spec: FOUND-1 */
-function obeyFence(ctx: StepContext, command: CommandOf<"fence">): void {
+function handleFenceCommand(ctx: StepContext, command: CommandOf<"fence">): void {
   const { phase } = ctx;
   switch (phase.kind) {
     case "observing":
-      return fenceUnfounded(ctx, command);
+      return fenceBeforeBootstrap(ctx, command);
     case "closed":
       // The server is read-only or down, so the epoch can be released at once. Storing the release makes the member
       // refuse a `promote` of that epoch that is still on its way.
       if (command.epoch > ctx.durable.released) {
         setDurable(ctx, { released: command.epoch, releaseCause: "commanded" });
       }
-      return answer(ctx, result(command, "done", ""));
+      return reportResult(ctx, buildResult(command, "done", ""));
     case "opening":
     case "open":
-      take(ctx, command);
+      accept(ctx, command);
       return fence(ctx, {
         releases: phase.epoch,
         cause: "commanded",
         restart: false,
         command,
-        patienceMs: patienceOf(ctx, command),
+        patienceMs: computeGracefulStopMs(ctx, command),
         // Only an open server may be demoted instead of stopped. In `opening` the running promotion could make it
         // writable again afterwards. Spec: PROOF-8
         mayDemote: command.mayDemote === true && phase.kind === "open",
@@ -366,12 +380,12 @@ function obeyFence(ctx: StepContext, command: CommandOf<"fence">): void {
  * before it has opened, or a primary whose agent has lost its state. Without another member, nothing else could end its
  * reign. Spec: ID-3
  */
-function fenceUnfounded(ctx: StepContext, command: CommandOf<"fence">): void {
+function fenceBeforeBootstrap(ctx: StepContext, command: CommandOf<"fence">): void {
   const { state } = ctx.live.view.report;
   // A server that does not answer is left alone. It may be serving clients and only refusing the agent's login.
   if (state !== "stopped" && state !== "running") return refuse(ctx, command, "not-founded");
   setDurable(ctx, { founded: true });
-  take(ctx, command);
+  accept(ctx, command);
   fence(ctx, { releases: command.epoch, cause: "commanded", restart: false, command });
 }
 
@@ -379,9 +393,9 @@ function fenceUnfounded(ctx: StepContext, command: CommandOf<"fence">): void {
  * How long a clean shutdown may take before the fence escalates and `fenceMs` starts to count. It is capped by the rest
  * of the lease, because otherwise the lease could expire while the agent still waits. Spec: SWITCH-5
  */
-function patienceOf(ctx: StepContext, { patienceMs }: CommandOf<"fence">): number {
+function computeGracefulStopMs(ctx: StepContext, { patienceMs }: CommandOf<"fence">): number {
   const { lease } = ctx.durable;
-  const leftMs = lease ? remainingMs(lease, ctx.live.bootId, ctx.clocks) : 0;
+  const leftMs = lease ? leaseRemainingMs(lease, ctx.live.bootId, ctx.clocks) : 0;
   return Math.floor(Math.max(0, Math.min(patienceMs, leftMs)));
 }
 
@@ -396,17 +410,17 @@ function joinFence(
 ): void {
   const { running } = phase;
   if (running.command) {
-    answer(ctx, { ...running.command, outcome: "refused", code: "operation-superseded", value: "", detail: "" });
+    reportResult(ctx, { ...running.command, outcome: "refused", code: "operation-superseded", value: "", detail: "" });
   }
   ctx.phase = { ...phase, running: { ...running, command: { id: command.id, op: command.op } } };
-  take(ctx, command);
+  accept(ctx, command);
 }
 
 /**
  * Returns whether the member is closed, and refuses the command otherwise: commands for a replica must not touch a
  * server that may be the primary. A member that only observes is bootstrapped by its first such command. Spec: FOUND-4
  */
-function becomeClosed(ctx: StepContext, command: Command): boolean {
+function ensureClosed(ctx: StepContext, command: Command): boolean {
   if (ctx.phase.kind === "closed") return true;
   if (ctx.phase.kind !== "observing") {
     refuse(ctx, command, "wrong-phase");
@@ -419,31 +433,31 @@ function becomeClosed(ctx: StepContext, command: Command): boolean {
     refuse(ctx, command, "server-writable");
     return false;
   }
-  beFounded(ctx);
+  markBootstrapped(ctx);
   return true;
 }
 
-function runClosed(ctx: StepContext, command: Command, task: Parameters<typeof run>[1]): void {
-  const running = run(ctx, task, command);
+function runTaskWhileClosed(ctx: StepContext, command: Command, task: Parameters<typeof startPhaseTask>[1]): void {
+  const running = startPhaseTask(ctx, task, command);
   ctx.phase = { kind: "closed", running, queued: null };
-  take(ctx, command);
+  accept(ctx, command);
 }
 
-function take(ctx: StepContext, command: Command): void {
+function accept(ctx: StepContext, command: Command): void {
   ctx.events.push({ kind: "command-taken", command: command.kind, id: command.id });
-  noteResult(ctx, result(command, "accepted", ""));
+  recordResult(ctx, buildResult(command, "accepted", ""));
 }
 
 function refuse(ctx: StepContext, command: Command, code: RefusalCode): void {
   ctx.events.push({ kind: "command-refused", command: command.kind, id: command.id, code });
-  answer(ctx, result(command, "refused", code));
+  reportResult(ctx, buildResult(command, "refused", code));
 }
 
 function fail(ctx: StepContext, command: Command, code: RefusalCode): void {
   ctx.events.push({ kind: "command-refused", command: command.kind, id: command.id, code });
-  answer(ctx, result(command, "failed", code));
+  reportResult(ctx, buildResult(command, "failed", code));
 }
 
-function result(command: Command, outcome: CommandResult["outcome"], code: RefusalCode | ""): CommandResult {
+function buildResult(command: Command, outcome: CommandResult["outcome"], code: RefusalCode | ""): CommandResult {
   return { id: command.id, op: command.op, outcome, code, value: "", detail: "" };
 }

@@ -4,7 +4,7 @@
  * way.
  */
 import type { Clocks } from "../../domain/clocks.ts";
-import { type CommandResult, MAX_TOLD, type ReleaseCause } from "../../domain/messages.ts";
+import { type CommandResult, MAX_RESULT_TEXT, type ReleaseCause } from "../../domain/messages.ts";
 import type { Epoch } from "../../domain/reign.ts";
 import type {
   MemberDurable,
@@ -13,7 +13,7 @@ import type {
   MemberPhase,
   MemberLogEvent,
   MemberState,
-  Running,
+  RunningTask,
   Task,
   TaskKind,
 } from "./state.ts";
@@ -42,7 +42,7 @@ export function setDurable(ctx: StepContext, patch: Partial<MemberDurable>): voi
  * The most stable id that tells this state directory from copies of it: the machine's id, or else the location under
  * this boot. Null if neither is known.
  */
-export function homeOf({ machine, place }: MemberLive): string | null {
+export function getHostIdentity({ machine, place }: MemberLive): string | null {
   return machine ?? place;
 }
 
@@ -67,7 +67,7 @@ export function isDataInDoubt({ durable, phase }: Pick<StepContext, "durable" | 
 }
 
 /** Whether the data directory is unreliable or empty, so that starting a server in it is pointless. */
-export function isUseless(state: Pick<StepContext, "durable" | "phase" | "live">): boolean {
+export function hasNoUsableData(state: Pick<StepContext, "durable" | "phase" | "live">): boolean {
   return isDataInDoubt(state) || state.live.view.isEmpty === true;
 }
 
@@ -75,9 +75,9 @@ export function isUseless(state: Pick<StepContext, "durable" | "phase" | "live">
  * Requests an immediate poll, at most one per step. With `concernsOthers`, other hosts may be nudged after the reply.
  */
 export function pollNow(ctx: StepContext, concernsOthers = true): void {
-  const known = ctx.effects.find((effect) => effect.kind === "poll");
-  if (known && (known.concernsOthers || !concernsOthers)) return;
-  ctx.effects = [...ctx.effects.filter((effect) => effect !== known), { kind: "poll", concernsOthers }];
+  const pending = ctx.effects.find((effect) => effect.kind === "poll");
+  if (pending && (pending.concernsOthers || !concernsOthers)) return;
+  ctx.effects = [...ctx.effects.filter((effect) => effect !== pending), { kind: "poll", concernsOthers }];
 }
 
 /**
@@ -87,13 +87,13 @@ export function pollNow(ctx: StepContext, concernsOthers = true): void {
  * This does not apply if a promotion began and was never seen to finish, because a server that is read-only now may
  * then become writable a moment later. Spec: POLICY-5
  */
-function mustBeGentle({ durable }: StepContext, cause: ReleaseCause): boolean {
+function shouldWaitInsteadOfFence({ durable }: StepContext, cause: ReleaseCause): boolean {
   const isOpened = durable.opened >= durable.attempted;
   return durable.policy === "maintenance" && isOpened && (cause === "server-died" || cause === "found-in-recovery");
 }
 
 /** Builds the task after whose success the server certainly cannot write as a primary. */
-export function fenceTask(ctx: StepContext, isGentle: boolean, patienceMs: number, mayDemote = false): TaskOf {
+export function buildFenceTask(ctx: StepContext, isGentle: boolean, patienceMs: number, mayDemote = false): TaskSpec {
   const deadlineMs = ctx.live.fenceMs;
   return isGentle
     ? { kind: "settle", deadlineMs }
@@ -104,14 +104,14 @@ export function fenceTask(ctx: StepContext, isGentle: boolean, patienceMs: numbe
  * Builds the task that starts the server read-only. A server that wrote outside any reign starts without replication:
  * it would follow a timeline by its number alone, although its own log has diverged. Spec: FENCE-7
  */
-export function startOf({ durable }: StepContext, deadlineMs: number): TaskOf {
+export function buildStartTask({ durable }: StepContext, deadlineMs: number): TaskSpec {
   return { kind: "start", isAlone: durable.wroteOutsideReign, deadlineMs };
 }
 
-type TaskOf = Task extends infer T ? (T extends Task ? Omit<T, "id"> : never) : never;
+type TaskSpec = Task extends infer T ? (T extends Task ? Omit<T, "id"> : never) : never;
 
 /** Hands a task to the engine, and returns its id. */
-export function startTask(ctx: StepContext, task: TaskOf): number {
+export function startTask(ctx: StepContext, task: TaskSpec): number {
   const id = ctx.live.nextTaskId;
   ctx.live = { ...ctx.live, nextTaskId: id + 1 };
   ctx.effects.push({ kind: "run", task: { ...task, id } });
@@ -119,7 +119,7 @@ export function startTask(ctx: StepContext, task: TaskOf): number {
 }
 
 /** Starts a task that the phase waits for. Only the command's id and operation are kept, for its result. */
-export function run(ctx: StepContext, task: TaskOf, command: Running["command"]): Running {
+export function startPhaseTask(ctx: StepContext, task: TaskSpec, command: RunningTask["command"]): RunningTask {
   const id = startTask(ctx, task);
   return { id, kind: task.kind, command: command && { id: command.id, op: command.op } };
 }
@@ -128,7 +128,7 @@ export function run(ctx: StepContext, task: TaskOf, command: Running["command"])
  * Marks this member as bootstrapped. From now on the agent controls the server, and fences it if it is writable without
  * a lease.
  */
-export function beFounded(ctx: StepContext): void {
+export function markBootstrapped(ctx: StepContext): void {
   setDurable(ctx, { founded: true });
   ctx.phase = { kind: "closed", running: null, queued: null };
   ctx.events.push({ kind: "founded" });
@@ -138,24 +138,27 @@ export function beFounded(ctx: StepContext): void {
  * Stores a result for the following polls, replacing an earlier result of the same command. Long output is shortened,
  * because the coordinator refuses a poll that is too long, and every later poll would repeat the result.
  */
-export function noteResult(ctx: StepContext, result: CommandResult): void {
+export function recordResult(ctx: StepContext, result: CommandResult): void {
   const others = ctx.live.results.filter((entry) => entry.id !== result.id);
-  const [value, detail] = [shortened(result.value, MAX_TOLD.value), shortened(result.detail, MAX_TOLD.detail)];
+  const [value, detail] = [
+    shorten(result.value, MAX_RESULT_TEXT.value),
+    shorten(result.detail, MAX_RESULT_TEXT.detail),
+  ];
   ctx.live = { ...ctx.live, results: [...others, { ...result, value, detail }].slice(-RESULTS_KEPT) };
 }
 
 /** Cuts out the middle, because the beginning says what was run and the end says how it failed. */
-function shortened(text: string, most: number): string {
-  if (text.length <= most) return text;
-  const head = Math.floor(most / 4);
-  return `${text.slice(0, head)}${GAP}${text.slice(text.length - (most - head - GAP.length))}`;
+function shorten(text: string, maxLength: number): string {
+  if (text.length <= maxLength) return text;
+  const head = Math.floor(maxLength / 4);
+  return `${text.slice(0, head)}${GAP}${text.slice(text.length - (maxLength - head - GAP.length))}`;
 }
 
 const GAP = " ... ";
 
 /** Stores a result, and reports it to the coordinator at once. */
-export function answer(ctx: StepContext, result: CommandResult): void {
-  noteResult(ctx, result);
+export function reportResult(ctx: StepContext, result: CommandResult): void {
+  recordResult(ctx, result);
   pollNow(ctx);
 }
 
@@ -165,25 +168,29 @@ export function answer(ctx: StepContext, result: CommandResult): void {
  */
 export function fence(
   ctx: StepContext,
-  how: {
+  options: {
     releases: Epoch;
     cause: ReleaseCause;
     restart: boolean;
-    command: Running["command"];
+    command: RunningTask["command"];
     /** How long a clean shutdown may take before the fence escalates. The default is 0. */
     patienceMs?: number;
     mayDemote?: boolean;
   },
 ): void {
   const { phase } = ctx;
-  const overtaken =
+  const interrupted =
     phase.kind === "closed" || phase.kind === "opening" || phase.kind === "open" ? phase.running?.command : null;
   // The command of the interrupted task needs a final result. Left as "accepted", the coordinator would wait for it and
   // never repeat it.
-  if (overtaken) answer(ctx, { ...overtaken, outcome: "failed", code: "fenced", value: "", detail: "" });
-  const isGentle = mustBeGentle(ctx, how.cause);
-  const running = run(ctx, fenceTask(ctx, isGentle, how.patienceMs ?? 0, how.mayDemote), how.command);
-  const { releases, cause, restart } = how;
+  if (interrupted) reportResult(ctx, { ...interrupted, outcome: "failed", code: "fenced", value: "", detail: "" });
+  const isGentle = shouldWaitInsteadOfFence(ctx, options.cause);
+  const running = startPhaseTask(
+    ctx,
+    buildFenceTask(ctx, isGentle, options.patienceMs ?? 0, options.mayDemote),
+    options.command,
+  );
+  const { releases, cause, restart } = options;
   ctx.phase = { kind: "fencing", releases, cause, running, restart, isGentle };
-  ctx.events.push({ kind: "fencing", releases: how.releases, cause: how.cause });
+  ctx.events.push({ kind: "fencing", releases: options.releases, cause: options.cause });
 }

@@ -11,27 +11,27 @@ import { type Clocks, largestElapsedMs } from "../../domain/clocks.ts";
 import type { ContinueRefusal } from "../../domain/continuing.ts";
 import { isInRecovery, MAX_LOCAL_REIGNS, type Reply } from "../../domain/messages.ts";
 import type { MemberName } from "../../domain/names.ts";
-import { hasReached, withoutOwn } from "../../domain/position.ts";
+import { hasReached, withoutLocalWrites } from "../../domain/position.ts";
 import { DEFAULT_SETTINGS, expiryWaitMs } from "../../domain/settings.ts";
-import { isStreamOf } from "../../domain/successor.ts";
-import { voucherIn } from "../../domain/voucher.ts";
+import { isMemberStream } from "../../domain/successor.ts";
+import { parseStoredVoucher } from "../../domain/voucher.ts";
 import { beginOpening } from "./commands.ts";
-import { isUseless, mayBeCopy, setDurable, type StepContext } from "./context.ts";
+import { hasNoUsableData, mayBeCopy, setDurable, type StepContext } from "./context.ts";
 import { mayOpenWith } from "./lease-firewall.ts";
-import { remainingMs } from "./lease.ts";
-import { othersOf, requestPromises } from "./promises.ts";
-import type { Continuing, MemberEvent, MemberState, PromiseRefusal } from "./state.ts";
-import { isSynced } from "./sync.ts";
+import { leaseRemainingMs } from "./lease.ts";
+import { listOtherElectors, requestPromises } from "./promises.ts";
+import type { ContinueOrder, MemberEvent, MemberState, PromiseRefusal } from "./state.ts";
+import { usesNewestSyncSet } from "./sync.ts";
 
 /** How long the agent collects responses before it decides. A member that knows of a successor needs time to say so. */
-const ASK_TIMEOUT_MS = 2_500;
+const RESPONSE_TIMEOUT_MS = 2_500;
 /**
  * A local epoch skips timeline numbers, because the coordinator may have assigned the next ones to members that this
  * one cannot reach. Spec: OPEN-9
  */
 const TIMELINE_STEP = 5;
 /** The refusals which show that another member has been, or is being, promoted. */
-const OF_A_SUCCESSOR: ReadonlySet<string> = new Set<PromiseRefusal>([
+const SUCCESSOR_REFUSALS: ReadonlySet<string> = new Set<PromiseRefusal>([
   "epoch-superseded",
   "promotion-under-way",
   "frozen-for-a-successor",
@@ -40,39 +40,40 @@ const OF_A_SUCCESSOR: ReadonlySet<string> = new Set<PromiseRefusal>([
 /** Accepts the operator's order, and requests promises from the other members. `advanceContinuing` decides later. */
 export function beginContinuing(ctx: StepContext, without: MemberName[]): void {
   const { durable, phase, clocks } = ctx;
-  const obstacle = obstacleOf(ctx);
-  if (obstacle !== null) return refuse(ctx, obstacle);
-  if (without.some((name) => !othersOf(ctx).includes(name))) return refuse(ctx, "unknown-member", othersOf(ctx));
+  const blocker = findBlocker(ctx);
+  if (blocker !== null) return refuse(ctx, blocker);
+  if (without.some((name) => !listOtherElectors(ctx).includes(name)))
+    return refuse(ctx, "unknown-member", listOtherElectors(ctx));
   // A released epoch is never opened again, so a closed member needs promises for a new one.
   const epoch = phase.kind === "open" ? phase.epoch : durable.attempted + 1;
   ctx.live = { ...ctx.live, continuing: { without, epoch, since: clocks, promised: [] } };
-  requestPromises(ctx, { epoch, bindsMs: phase.kind === "open" ? durable.promiseBindsMs : localBindsMs(ctx) });
+  requestPromises(ctx, { epoch, bindsMs: phase.kind === "open" ? durable.promiseBindsMs : computeLocalBindsMs(ctx) });
 }
 
 /** Returns why this member cannot continue as the primary, or null if it can. */
-function obstacleOf(ctx: StepContext): ContinueRefusal | null {
+function findBlocker(ctx: StepContext): ContinueRefusal | null {
   const { durable, live, phase } = ctx;
   // In MAINTENANCE the lease does not expire, and servers are left to the operator.
   if (durable.policy === "maintenance") return "in-maintenance";
   if (phase.kind === "open") return null;
   const { attempted, epochSeen, ownEpoch, upstream, frozenOp, promise, releaseCause } = durable;
-  const isLast =
+  const wasLastPrimary =
     attempted > 0 && epochSeen === attempted && ownEpoch === attempted && (promise?.epoch ?? 0) < attempted;
   // Only the last primary may reopen itself. A later epoch, a command to follow or a freeze shows that there may be a
   // successor, and a copy of this host would write beside the original.
-  if (!isLast || upstream !== null || frozenOp !== null || mayBeCopy(ctx) || isKnownToBeReplaced(ctx))
+  if (!wasLastPrimary || upstream !== null || frozenOp !== null || mayBeCopy(ctx) || isKnownToBeReplaced(ctx))
     return "not-the-primary";
   // The fence, and the read-only start after it, must finish before a promotion can begin.
   if (phase.kind !== "closed" || phase.running !== null) return "server-not-ready";
   // The coordinator orders a fence in order to replace the primary, so a successor may be open. A diverged or damaged
   // data directory must not become the primary's either.
-  if (releaseCause === "commanded" || durable.wroteOutsideReign || isUseless(ctx)) return "not-the-primary";
+  if (releaseCause === "commanded" || durable.wroteOutsideReign || hasNoUsableData(ctx)) return "not-the-primary";
   // Every poll lists these epochs, and the coordinator would refuse a poll with more.
   if ((durable.localReigns?.length ?? 0) >= MAX_LOCAL_REIGNS) return "too-many-epochs";
   // A server that does not use its sync set yet would acknowledge commits without waiting for a replica. Spec: SYNC-3
-  const isSettled = durable.syncSet.version === 0 || isSynced(ctx);
+  const isSyncSetInUse = durable.syncSet.version === 0 || usesNewestSyncSet(ctx);
   const { report, position, isWhole } = live.view;
-  if (!isInRecovery(report) || !position || !isWhole || !isSettled) return "server-not-ready";
+  if (!isInRecovery(report) || !position || !isWhole || !isSyncSetInUse) return "server-not-ready";
   // A log that is shorter than before means that the data directory is an older copy, which lacks acknowledged commits.
   // Spec: ID-14
   return durable.furthest === null || hasReached(position, durable.furthest) ? null : "not-the-primary";
@@ -83,14 +84,14 @@ function obstacleOf(ctx: StepContext): ContinueRefusal | null {
  * no command of its successor's epoch, so `epochSeen` would not reveal that.
  */
 function isKnownToBeReplaced({ durable: { mac, attempted, host } }: StepContext): boolean {
-  const voucher = voucherIn(mac);
+  const voucher = parseStoredVoucher(mac);
   return voucher !== null && (voucher.epoch > attempted || voucher.aside.some(({ member }) => member === host));
 }
 
 /** The time until the order is decided; null if there is no order, or its promotion is running. */
-export function untilContinuingMs({ live, phase }: MemberState, clocks: Clocks): number | null {
+export function msUntilContinueDecision({ live, phase }: MemberState, clocks: Clocks): number | null {
   if (!live.continuing || phase.kind === "opening") return null;
-  return Math.max(0, ASK_TIMEOUT_MS - largestElapsedMs(live.continuing.since, clocks));
+  return Math.max(0, RESPONSE_TIMEOUT_MS - largestElapsedMs(live.continuing.since, clocks));
 }
 
 /**
@@ -99,52 +100,55 @@ export function untilContinuingMs({ live, phase }: MemberState, clocks: Clocks):
  */
 export function advanceContinuing(ctx: StepContext): void {
   const { continuing } = ctx.live;
-  if (!continuing || untilContinuingMs(ctx, ctx.clocks) !== 0) return;
+  if (!continuing || msUntilContinueDecision(ctx, ctx.clocks) !== 0) return;
   const { epoch, since } = continuing;
   const isOpen = ctx.phase.kind === "open";
   // This order has already started a promotion, so only its outcome is left to report.
-  if (ctx.live.reopened !== null && ctx.live.reopened.monoMs > since.monoMs)
-    return isOpen ? succeed(ctx, epoch, true) : refuse(ctx, "promotion-failed");
+  if (ctx.live.reopenedAt !== null && ctx.live.reopenedAt.monoMs > since.monoMs)
+    return isOpen ? reportContinued(ctx, epoch, true) : refuse(ctx, "promotion-failed");
   // The checks are repeated, because the lease may have expired during the wait. The promises were then requested for
   // an epoch that is over.
-  const obstacle = !isOpen && epoch === ctx.durable.attempted ? "server-not-ready" : obstacleOf(ctx);
-  if (obstacle !== null) return refuse(ctx, obstacle);
-  const missing = othersOf(ctx).filter((name) => !continuing.promised.includes(name));
+  const blocker = !isOpen && epoch === ctx.durable.attempted ? "server-not-ready" : findBlocker(ctx);
+  if (blocker !== null) return refuse(ctx, blocker);
+  const missing = listOtherElectors(ctx).filter((name) => !continuing.promised.includes(name));
   // A member that has neither promised nor been waived could be promoted, and would be a second writer.
   if (!missing.every((name) => continuing.without.includes(name))) return refuse(ctx, "promise-missing", missing);
-  if (!isOpen && !reopen(ctx, continuing)) return refuse(ctx, "server-not-ready");
+  if (!isOpen && !openLocalEpoch(ctx, continuing)) return refuse(ctx, "server-not-ready");
   setDurable(ctx, { waived: missing.length > 0 ? missing : undefined });
   ctx.events.push({ kind: "continued", epoch, without: missing });
-  if (isOpen) succeed(ctx, epoch, false);
+  if (isOpen) reportContinued(ctx, epoch, false);
 }
 
 /**
  * Starts a new epoch without the coordinator, with the members' promises as its lease. Returns whether the opening has
  * begun.
  */
-function reopen(ctx: StepContext, { epoch, since }: Continuing): boolean {
+function openLocalEpoch(ctx: StepContext, { epoch, since }: ContinueOrder): boolean {
   const { bootId, leaseFirewall, view } = ctx.live;
   const { ttlMs, promoteMs } = DEFAULT_SETTINGS;
   // The lease counts from sending the requests, so that it expires before any of the promises does.
-  const lease = { epoch, ttlMs, base: since, bootId, hasLeaseDoor: leaseFirewall.isAble };
-  if (!view.position || remainingMs(lease, bootId, ctx.clocks) <= 0 || !mayOpenWith(ctx, lease)) return false;
+  const lease = { epoch, ttlMs, base: since, bootId, hasLeaseDoor: leaseFirewall.isEnabled };
+  if (!view.position || leaseRemainingMs(lease, bootId, ctx.clocks) <= 0 || !mayOpenWith(ctx, lease)) return false;
   const { localReigns = [] } = ctx.durable;
-  const taken = [view.position.timeline, view.health.archivedTimeline ?? 0, localReigns.at(-1)?.timeline ?? 0];
-  const timeline = Math.max(...taken) + TIMELINE_STEP;
-  const reign = { epoch, timeline, fork: withoutOwn(view.position) };
-  setDurable(ctx, { epochSeen: epoch, localReigns: [...localReigns, reign], promiseBindsMs: localBindsMs(ctx) });
-  ctx.live = { ...ctx.live, reopened: ctx.clocks };
+  const knownTimelines = [view.position.timeline, view.health.archivedTimeline ?? 0, localReigns.at(-1)?.timeline ?? 0];
+  const timeline = Math.max(...knownTimelines) + TIMELINE_STEP;
+  const reign = { epoch, timeline, fork: withoutLocalWrites(view.position) };
+  setDurable(ctx, { epochSeen: epoch, localReigns: [...localReigns, reign], promiseBindsMs: computeLocalBindsMs(ctx) });
+  ctx.live = { ...ctx.live, reopenedAt: ctx.clocks };
   beginOpening(ctx, { kind: "promote", timeline, deadlineMs: promoteMs }, lease, null);
   return true;
 }
 
 /** How long promises for a local epoch must bind: as long as a coordinator would wait for its lease to expire. */
-function localBindsMs({ live: { fenceMs } }: StepContext): number {
+function computeLocalBindsMs({ live: { fenceMs } }: StepContext): number {
   return expiryWaitMs({ ttlMs: DEFAULT_SETTINGS.ttlMs, fenceMs }, DEFAULT_SETTINGS);
 }
 
 /** Counts a promise towards the pending order. A waived member that promises is reachable again, so its waiver ends. */
-export function notePromised(ctx: StepContext, { by, epoch, sent }: Extract<MemberEvent, { kind: "promised" }>): void {
+export function recordPromiseForContinue(
+  ctx: StepContext,
+  { by, epoch, sent }: Extract<MemberEvent, { kind: "promised" }>,
+): void {
   const { continuing } = ctx.live;
   // A response to a request from before the order does not count. That promise could end before a lease that counts
   // from `since`.
@@ -157,11 +161,11 @@ export function notePromised(ctx: StepContext, { by, epoch, sent }: Extract<Memb
  * A member that knows of a successor proves the operator wrong. The order is refused and the member's waiver ends,
  * because otherwise two servers would write.
  */
-export function noteRefusal(
+export function recordRefusalForContinue(
   ctx: StepContext,
   { by, epoch, refusal }: Extract<MemberEvent, { kind: "not-promised" }>,
 ): void {
-  if (!OF_A_SUCCESSOR.has(refusal)) return;
+  if (!SUCCESSOR_REFUSALS.has(refusal)) return;
   if (ctx.live.continuing?.epoch === epoch && ctx.phase.kind !== "opening") refuse(ctx, "reign-superseded", [by]);
   if (epoch === ctx.durable.attempted) endWaiver(ctx, [by]);
 }
@@ -171,28 +175,28 @@ export function noteRefusal(
  * the coordinator knows of them.
  */
 export function endContinuing(ctx: StepContext, sent: Clocks, { lease }: Reply): void {
-  const { continuing, reopened } = ctx.live;
+  const { continuing, reopenedAt } = ctx.live;
   if (continuing && ctx.phase.kind !== "opening") refuse(ctx, "coordinator-answers");
   // The poll was sent before the local epoch began, so the coordinator has not heard of that epoch yet.
-  if (reopened !== null && sent.monoMs <= reopened.monoMs) return;
+  if (reopenedAt !== null && sent.monoMs <= reopenedAt.monoMs) return;
   if (ctx.durable.localReigns) setDurable(ctx, { localReigns: undefined });
   // A lease comes with an electorate that already takes the waivers into account, and a closed member needs no
   // promises.
   if (lease || ctx.phase.kind === "closed") endWaiver(ctx, ctx.durable.waived ?? []);
 }
 
-function endWaiver(ctx: StepContext, of: MemberName[]): void {
+function endWaiver(ctx: StepContext, members: MemberName[]): void {
   const { waived = [] } = ctx.durable;
-  const left = waived.filter((name) => !of.includes(name));
-  if (left.length === waived.length) return;
-  setDurable(ctx, { waived: left.length > 0 ? left : undefined });
-  ctx.events.push({ kind: "waiver-ended", of });
+  const remaining = waived.filter((name) => !members.includes(name));
+  if (remaining.length === waived.length) return;
+  setDurable(ctx, { waived: remaining.length > 0 ? remaining : undefined });
+  ctx.events.push({ kind: "waiver-ended", of: members });
 }
 
-function succeed(ctx: StepContext, epoch: number, isReopened: boolean): void {
+function reportContinued(ctx: StepContext, epoch: number, isReopened: boolean): void {
   const { waived: without = [], syncSet } = ctx.durable;
   const commitsWait =
-    syncSet.members.filter((stream) => !without.some((name) => isStreamOf(stream, name))).length < syncSet.k;
+    syncSet.members.filter((stream) => !without.some((name) => isMemberStream(stream, name))).length < syncSet.k;
   ctx.live = { ...ctx.live, continuing: null };
   ctx.effects.push({ kind: "answer-continue", answer: { ok: true, epoch, without, isReopened, commitsWait } });
 }

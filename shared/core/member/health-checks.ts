@@ -3,15 +3,15 @@
  * never on the server alone: a server that is still writable after its lease has expired gets no writers.
  */
 import type { Clocks } from "../../domain/clocks.ts";
-import { type OwnDatasource, isInRecovery, type ReaderQuestion, type Upstream } from "../../domain/messages.ts";
-import { lsnBytes, unitOf } from "../../domain/position.ts";
+import { type OwnDatasource, isInRecovery, type ReaderRequest, type Upstream } from "../../domain/messages.ts";
+import { parseLsn, getLogUnit } from "../../domain/position.ts";
 import { isDataInDoubt } from "./context.ts";
-import { receiverOf } from "./poll.ts";
-import { routeOf } from "./promises.ts";
+import { getReceiver } from "./poll.ts";
+import { buildPrimaryRoute } from "./promises.ts";
 import type { MemberState } from "./state.ts";
 
 /** `code` is stable. It is `ok` if clients may be sent here, and otherwise gives the reason. */
-export interface Verdict {
+export interface HealthCheckResult {
   isOk: boolean;
   code:
     | "ok"
@@ -59,21 +59,21 @@ const SILENT_MS = 10_000;
  * Whether writers may be sent here. It stays true while a switch drains the sessions, because a load balancer that
  * marks this host as down might cut the transactions that the switch is waiting for. Spec: CHECK-1
  */
-export function checkPrimary(state: MemberState, clocks: Clocks): Verdict {
+export function checkPrimary(state: MemberState, clocks: Clocks): HealthCheckResult {
   const { durable, phase } = state;
   const { host } = durable;
-  if (routeOf(state, clocks)) return yes(`${host} is the primary, and holds its lease`);
+  if (buildPrimaryRoute(state, clocks)) return pass(`${host} is the primary, and holds its lease`);
   switch (phase.kind) {
     case "observing":
-      return notFounded(state);
+      return failNotBootstrapped(state);
     case "closed":
-      return no("not-the-primary", `${host} is not the primary`);
+      return fail("not-the-primary", `${host} is not the primary`);
     case "opening":
-      return no("opening", `${host} is being opened as the primary`);
+      return fail("opening", `${host} is being opened as the primary`);
     case "open":
-      return no("lease-over", `the lease of ${host} is over`);
+      return fail("lease-over", `the lease of ${host} is over`);
     case "fencing":
-      return no("closing", `${host} is being closed: it is no longer the primary`);
+      return fail("closing", `${host} is being closed: it is no longer the primary`);
   }
 }
 
@@ -81,24 +81,28 @@ export function checkPrimary(state: MemberState, clocks: Clocks): Verdict {
  * Whether readers may be sent here. `maxLag` limits how much of the primary's log may be unapplied, in the engine's
  * unit. Spec: CHECK-2
  */
-export function checkReplica(state: MemberState, known: CoordinatorView, mostLag: number | null): Verdict {
+export function checkReplica(
+  state: MemberState,
+  coordinator: CoordinatorView,
+  maxLag: number | null,
+): HealthCheckResult {
   const { host } = state.durable;
-  const obstacle = whyNoStandby(state);
-  if (obstacle) return obstacle;
-  const { datasource, answeredMsAgo } = known;
-  if (datasource && datasource.state !== "online") return no(datasource.state, `${host} is ${datasource.state}`);
+  const failure = findStandbyProblem(state);
+  if (failure) return failure;
+  const { datasource, answeredMsAgo } = coordinator;
+  if (datasource && datasource.state !== "online") return fail(datasource.state, `${host} is ${datasource.state}`);
   // While the coordinator replies, a replica without a stream keeps serving readers, because there may be no primary at
   // the moment. Without both, nothing limits how stale its data becomes.
-  const isHeard = answeredMsAgo !== null && answeredMsAgo < SILENT_MS;
-  if (!isHeard && !isStreaming(state)) {
-    return no("cut-off", `${host} has no contact with the coordinator or a primary: its data is becoming stale`);
+  const isCoordinatorReplying = answeredMsAgo !== null && answeredMsAgo < SILENT_MS;
+  if (!isCoordinatorReplying && !isStreaming(state)) {
+    return fail("cut-off", `${host} has no contact with the coordinator or a primary: its data is becoming stale`);
   }
-  if (isHeard && datasource?.isReadable === false)
-    return no(
+  if (isCoordinatorReplying && datasource?.isReadable === false)
+    return fail(
       "too-old",
       `the data of ${host} is too old for readers, or it has a defect that \`ls\` names, or is about to be promoted`,
     );
-  return checkLag(state, datasource, mostLag);
+  return checkLag(state, datasource, maxLag);
 }
 
 /**
@@ -107,57 +111,61 @@ export function checkReplica(state: MemberState, known: CoordinatorView, mostLag
  */
 export function checkAcknowledging(
   { durable: { host } }: MemberState,
-  known: CoordinatorView,
+  coordinator: CoordinatorView,
   isWanted: boolean,
-): Verdict {
-  const isSync = known.datasource?.isSync === true;
+): HealthCheckResult {
+  const isSync = coordinator.datasource?.isSync === true;
   const detail = isSync ? `commits wait for ${host}` : `no commit waits for ${host}`;
-  return isSync === isWanted ? yes(detail) : no(isSync ? "synchronous" : "asynchronous", detail);
+  return isSync === isWanted ? pass(detail) : fail(isSync ? "synchronous" : "asynchronous", detail);
 }
 
 /**
  * Whether the server replicates from a primary, regardless of the state (offline, shunned) that an operator has given
  * the member.
  */
-export function checkReplicating(state: MemberState, known: CoordinatorView, mostLag: number | null): Verdict {
-  const obstacle = whyNoStandby(state);
-  if (obstacle) return obstacle;
+export function checkReplicating(
+  state: MemberState,
+  coordinator: CoordinatorView,
+  maxLag: number | null,
+): HealthCheckResult {
+  const failure = findStandbyProblem(state);
+  if (failure) return failure;
   const { host } = state.durable;
-  if (!isStreaming(state)) return no("not-streaming", `${host} receives nothing from a primary`);
-  return checkLag(state, known.datasource, mostLag);
+  if (!isStreaming(state)) return fail("not-streaming", `${host} receives nothing from a primary`);
+  return checkLag(state, coordinator.datasource, maxLag);
 }
 
 function isStreaming(state: MemberState): boolean {
-  return receiverOf(state).state === "streaming";
+  return getReceiver(state).state === "streaming";
 }
 
 /**
  * Returns the failed check, or null if the member is bootstrapped, its server runs read-only, and its data is complete.
  */
-export function whyNoStandby(state: MemberState): Verdict | null {
+export function findStandbyProblem(state: MemberState): HealthCheckResult | null {
   const { durable, phase, live } = state;
   const { host } = durable;
-  if (phase.kind === "observing") return notFounded(state);
-  if (phase.kind !== "closed") return no("not-a-replica", `${host} is, or was until now, the primary`);
-  if (isDataInDoubt(state)) return no("needs-provision", `a rebuild of ${host} was begun and not finished`);
+  if (phase.kind === "observing") return failNotBootstrapped(state);
+  if (phase.kind !== "closed") return fail("not-a-replica", `${host} is, or was until now, the primary`);
+  if (isDataInDoubt(state)) return fail("needs-provision", `a rebuild of ${host} was begun and not finished`);
   const server = checkServer(state);
   if (!server.isOk) return server;
   const { report } = live.view;
   const isReadOnly = isInRecovery(report) && !report.writable;
-  return isReadOnly ? null : no("not-a-replica", `the server of ${host} is no standby`);
+  return isReadOnly ? null : fail("not-a-replica", `the server of ${host} is no standby`);
 }
 
 /** Whether the server runs and answers its agent, whatever its role. */
-export function checkServer({ durable: { host }, live: { view } }: MemberState): Verdict {
+export function checkServer({ durable: { host }, live: { view } }: MemberState): HealthCheckResult {
   const { state } = view.report;
   return state === "running"
-    ? yes(`the server of ${host} answers`)
-    : no(`server-${state}`, `the server of ${host} is ${state}`);
+    ? pass(`the server of ${host} answers`)
+    : fail(`server-${state}`, `the server of ${host} is ${state}`);
 }
 
 /** How long the server may still write: infinite in MAINTENANCE, 0 while it may not. */
 export function writingLeftMs(state: MemberState, clocks: Clocks): number {
-  const route = routeOf(state, clocks);
+  const route = buildPrimaryRoute(state, clocks);
   if (!route) return 0;
   return state.durable.policy === "maintenance" ? Infinity : route.validMs;
 }
@@ -166,43 +174,46 @@ export function writingLeftMs(state: MemberState, clocks: Clocks): number {
  * How much of the primary's known log is not applied here, in the engine's unit. Null if the applied position is
  * unknown.
  */
-export function logLag({ live: { view } }: MemberState, datasource: OwnDatasource | null): number | null {
+export function computeLogLag({ live: { view } }: MemberState, datasource: OwnDatasource | null): number | null {
   if (view.applied === null) return null;
-  const ends = [datasource?.primaryEnd, view.position?.lsn].flatMap((lsn) => (lsn ? [Number(lsnBytes(lsn))] : []));
+  const ends = [datasource?.primaryEnd, view.position?.lsn].flatMap((lsn) => (lsn ? [Number(parseLsn(lsn))] : []));
   return Math.max(0, ...ends.map((end) => end - (view.applied ?? 0)));
 }
 
-function checkLag(state: MemberState, datasource: OwnDatasource | null, most: number | null): Verdict {
+function checkLag(state: MemberState, datasource: OwnDatasource | null, maxLag: number | null): HealthCheckResult {
   const { host } = state.durable;
-  const lag = logLag(state, datasource);
-  if (most !== null && lag === null) return no("lag-unknown", `how far ${host} is behind is not known`);
-  if (most !== null && lag !== null && lag > most)
-    return no(
+  const lag = computeLogLag(state, datasource);
+  if (maxLag !== null && lag === null) return fail("lag-unknown", `how far ${host} is behind is not known`);
+  if (maxLag !== null && lag !== null && lag > maxLag)
+    return fail(
       "lagging",
-      `${host} is ${lag} ${unitOf(state.live.view.engine)} behind the primary, and the limit is ${most}`,
+      `${host} is ${lag} ${getLogUnit(state.live.view.engine)} behind the primary, and the limit is ${maxLag}`,
     );
-  return yes(`${host} is a replica`);
+  return pass(`${host} is a replica`);
 }
 
 /**
  * A server that is only watched has no lease, so nothing guarantees that it is the only primary, and it gets no
  * clients. Spec: TRIAL-1
  */
-function notFounded({ durable: { dataservice, host }, live: { isWatched, view } }: MemberState): Verdict {
-  if (isWatched !== true) return no("not-founded", `${dataservice} is not bootstrapped yet`);
+function failNotBootstrapped({
+  durable: { dataservice, host },
+  live: { isWatched, view },
+}: MemberState): HealthCheckResult {
+  if (isWatched !== true) return fail("not-founded", `${dataservice} is not bootstrapped yet`);
   const { report } = view;
-  const seen = report.state !== "running" ? report.state : report.writable ? "writable" : "read-only";
-  return no(
+  const serverState = report.state !== "running" ? report.state : report.writable ? "writable" : "read-only";
+  return fail(
     "only-watched",
-    `Interrex only watches ${dataservice} until \`rex adopt\`; the server of ${host} is ${seen}`,
+    `Interrex only watches ${dataservice} until \`rex adopt\`; the server of ${host} is ${serverState}`,
   );
 }
 
-function yes(detail: string): Verdict {
+function pass(detail: string): HealthCheckResult {
   return { isOk: true, code: "ok", detail };
 }
 
-function no(code: Verdict["code"], detail: string): Verdict {
+function fail(code: HealthCheckResult["code"], detail: string): HealthCheckResult {
   return { isOk: false, code, detail };
 }
 
@@ -213,14 +224,17 @@ function no(code: Verdict["code"], detail: string): Verdict {
  * The address at which readers reach this member's server, or null if it may not serve them under the given primary.
  * Spec: READ-2
  */
-export function readableUnder(state: MemberState, { primary, epoch, maxLatencyMs }: ReaderQuestion): Upstream | null {
+export function findReadableEndpoint(
+  state: MemberState,
+  { primary, epoch, maxLatencyMs }: ReaderRequest,
+): Upstream | null {
   const { durable, live, phase } = state;
   const { report, latencyMs } = live.view;
   // A member that is being promoted serves no readers, so that nobody can write through the read-only port. A later
   // epoch means that the given primary has been replaced.
   if (phase.kind !== "closed" || isDataInDoubt(state) || durable.epochSeen > epoch) return null;
   if (!isInRecovery(report) || report.writable) return null;
-  const receiver = receiverOf(state);
+  const receiver = getReceiver(state);
   // Without a stream from this very primary the replica could be arbitrarily stale, because `latencyMs` covers only the
   // log that it has received.
   if (receiver.state !== "streaming" || receiver.upstream !== primary) return null;

@@ -16,8 +16,8 @@ export function recordHighestPosition(ctx: StepContext): void {
   if (!durable.founded || isDataInDoubt(ctx) || position === null || report.state === "stopped") return;
   const synced = syncedPosition(position, applied);
   if (synced === null) return;
-  const mark = furtherPosition(durable.furthest, synced);
-  if (mark !== durable.furthest) setDurable(ctx, { furthest: mark });
+  const furthest = furtherPosition(durable.furthest, synced);
+  if (furthest !== durable.furthest) setDurable(ctx, { furthest });
 }
 
 /** Whether a writable server has less log than it had before. Spec: ID-14 */

@@ -17,7 +17,7 @@ import type { TaskCode } from "../../domain/task-codes.ts";
 import type { Clocks } from "../../domain/clocks.ts";
 import type { ServerReport } from "../../domain/messages.ts";
 import { MIN_LEASE_MS } from "../../domain/short-lease.ts";
-import { covers, remainingMs } from "./lease.ts";
+import { holdsLease, leaseRemainingMs } from "./lease.ts";
 import type { FirewallRule, HeldLease, FirewallState, MemberEvent, MemberState } from "./state.ts";
 import { fence, type StepContext } from "./context.ts";
 
@@ -27,21 +27,21 @@ import { fence, type StepContext } from "./context.ts";
  * old rules may keep clients out. Spec: KERNEL-1
  */
 export function mayOpenWith({ live }: Pick<StepContext, "live">, lease: HeldLease): boolean {
-  const { isAble, isRequired } = live.leaseFirewall;
+  const { isEnabled, isRequired } = live.leaseFirewall;
   const isLongEnough = lease.ttlMs >= MIN_LEASE_MS;
-  return lease.hasLeaseDoor ? isAble && isLongEnough : !isRequired && !isLeftBehind(live.leaseFirewall);
+  return lease.hasLeaseDoor ? isEnabled && isLongEnough : !isRequired && !mayHaveStaleRules(live.leaseFirewall);
 }
 
 /** Whether the last nftables request failed, so that old rules may still block the server's port. Spec: KERNEL-3 */
-function isLeftBehind({ asked, askedId, stands }: FirewallState): boolean {
-  return stands?.kind !== "none" && asked === null && askedId > 0;
+function mayHaveStaleRules({ requested, requestId, installed }: FirewallState): boolean {
+  return installed?.kind !== "none" && requested === null && requestId > 0;
 }
 
 /**
  * Whether an opening under `lease` must wait for nftables, either to install its firewall or to remove an earlier one.
  */
 export function needsFirewall({ live }: Pick<StepContext, "live">, lease: HeldLease): boolean {
-  return lease.hasLeaseDoor || live.leaseFirewall.stands?.kind !== "none";
+  return lease.hasLeaseDoor || live.leaseFirewall.installed?.kind !== "none";
 }
 
 /**
@@ -53,8 +53,8 @@ export function presumeFirewall(ctx: StepContext, { opened }: Pick<MemberState["
   const { phase, durable, live } = ctx;
   const { lease } = durable;
   // Only an opening that was seen to succeed proves that its firewall was installed.
-  if (phase.kind !== "open" || opened < phase.epoch || lease === null || live.leaseFirewall.stands !== null) return;
-  setFirewall(ctx, { stands: ruleUnder(durable, lease), isPresumed: true });
+  if (phase.kind !== "open" || opened < phase.epoch || lease === null || live.leaseFirewall.installed !== null) return;
+  setFirewall(ctx, { installed: buildLeaseRule(durable, lease), isPresumed: true });
 }
 
 /**
@@ -62,23 +62,23 @@ export function presumeFirewall(ctx: StepContext, { opened }: Pick<MemberState["
  * writers. Spec: KERNEL-4
  */
 export function declaresFirewall({ phase, durable, live }: MemberState): boolean {
-  const { isAble, stands, isPresumed } = live.leaseFirewall;
-  if (!isAble) return false;
+  const { isEnabled, installed, isPresumed } = live.leaseFirewall;
+  if (!isEnabled) return false;
   // An opening under such a lease waits for the firewall, and fails without it.
   if (phase.kind !== "open") return true;
   // The previous agent's rules may have been deleted, so they count only once the kernel has confirmed this agent's.
   if (isPresumed) return false;
   // After MAINTENANCE a rule without a deadline would not close the port when the lease expires.
-  return stands?.kind === "lease" || (stands?.kind === "endless" && durable.policy === "maintenance");
+  return installed?.kind === "lease" || (installed?.kind === "endless" && durable.policy === "maintenance");
 }
 
 /**
  * Whether the policy is MAINTENANCE, but the kernel may still close the port when the lease expires. `set policy` waits
  * for this to end, because otherwise stopping the agent would cut off the clients. Spec: COMMAND-2
  */
-export function awaitsFirewall({ phase, durable, live }: MemberState): boolean {
-  const { stands, isPresumed } = live.leaseFirewall;
-  const staysOpen = !isPresumed && (stands?.kind === "endless" || stands?.kind === "none");
+export function isFirewallChangePending({ phase, durable, live }: MemberState): boolean {
+  const { installed, isPresumed } = live.leaseFirewall;
+  const staysOpen = !isPresumed && (installed?.kind === "endless" || installed?.kind === "none");
   return durable.policy === "maintenance" && phase.kind === "open" && !staysOpen;
 }
 
@@ -91,21 +91,22 @@ export function firewallLeftMs(
   clocks: Clocks,
 ): number | null {
   if (phase.kind !== "open" && phase.kind !== "opening") return null;
-  const { stands } = live.leaseFirewall;
+  const { installed } = live.leaseFirewall;
   // The firewall of an earlier epoch is replaced before the server opens, so its deadline must not end this epoch.
-  if (stands?.kind !== "lease" || stands.lease.epoch !== phase.epoch) return null;
-  const hasNoExpiry = durable.policy === "maintenance" && covers(durable, phase.epoch, { bootId: live.bootId, clocks });
-  return hasNoExpiry ? null : remainingMs(stands.lease, live.bootId, clocks);
+  if (installed?.kind !== "lease" || installed.lease.epoch !== phase.epoch) return null;
+  const hasNoExpiry =
+    durable.policy === "maintenance" && holdsLease(durable, phase.epoch, { bootId: live.bootId, clocks });
+  return hasNoExpiry ? null : leaseRemainingMs(installed.lease, live.bootId, clocks);
 }
 
 /** Requests the firewall rule that the present phase needs. Spec: KERNEL-3 */
 export function updateFirewall(ctx: StepContext): void {
-  unableForShortLeases(ctx);
+  disableForShortLease(ctx);
   const { leaseFirewall } = ctx.live;
-  const rule = ruleFor(ctx);
-  if (rule === null || (leaseFirewall.asked !== null && isSame(leaseFirewall.asked, rule))) return;
-  const id = leaseFirewall.askedId + 1;
-  setFirewall(ctx, { asked: rule, askedId: id });
+  const rule = chooseRule(ctx);
+  if (rule === null || (leaseFirewall.requested !== null && isSameRule(leaseFirewall.requested, rule))) return;
+  const id = leaseFirewall.requestId + 1;
+  setFirewall(ctx, { requested: rule, requestId: id });
   // This effect goes first, because an opening waits for the newest request that was made before it.
   ctx.effects.unshift({ kind: "firewall", id, rule });
 }
@@ -115,54 +116,55 @@ export function recordFirewall(
   ctx: StepContext,
   { id, outcome }: Extract<MemberEvent, { kind: "firewall-set" }>,
 ): void {
-  const { asked, askedId, stands, isPresumed } = ctx.live.leaseFirewall;
+  const { requested, requestId, installed, isPresumed } = ctx.live.leaseFirewall;
   // A newer request replaces the rule, so the result of an older one does not say what is installed.
-  if (id !== askedId || asked === null) return;
-  if (!outcome.ok) return noteFailure(ctx, asked, outcome);
-  if (isPresumed || stands?.kind !== asked.kind) ctx.events.push({ kind: "lease-door", stands: asked.kind });
-  setFirewall(ctx, { stands: asked, isPresumed: false });
+  if (id !== requestId || requested === null) return;
+  if (!outcome.ok) return recordFailure(ctx, requested, outcome);
+  if (isPresumed || installed?.kind !== requested.kind) ctx.events.push({ kind: "lease-door", stands: requested.kind });
+  setFirewall(ctx, { installed: requested, isPresumed: false });
 }
 
 /** Handles a failed request. Clearing `requested` makes the next event repeat it. */
-function noteFailure(
+function recordFailure(
   ctx: StepContext,
-  asked: FirewallRule,
+  requested: FirewallRule,
   { code, detail }: { code: TaskCode; detail: string },
 ): void {
   const { phase, durable } = ctx;
-  const { stands, isPresumed } = ctx.live.leaseFirewall;
+  const { installed, isPresumed } = ctx.live.leaseFirewall;
   ctx.events.push({ kind: "lease-door-failed", code, detail });
   // If no rules were installed, there are still none, unless the request timed out and the kernel may yet carry it out.
-  const isStillNone = stands?.kind === "none" && (asked.kind === "none" || code !== "nft-late");
-  const failed = { asked: null, stands: isStillNone ? stands : null, isPresumed: false };
+  const isStillNone = installed?.kind === "none" && (requested.kind === "none" || code !== "nft-late");
+  const failed = { requested: null, installed: isStillNone ? installed : null, isPresumed: false };
   if (phase.kind !== "open") {
     giveUpFirewall(ctx);
     return setFirewall(ctx, failed);
   }
-  const isCountedOn = durable.lease?.hasLeaseDoor === true;
+  const isReliedOn = durable.lease?.hasLeaseDoor === true;
   // A kernel that refuses the rules may also have lost those of the previous agent.
-  const isInDoubt = isPresumed && isCountedOn && code === "nft-refused";
+  const isInDoubt = isPresumed && isReliedOn && code === "nft-refused";
   // The installed firewall still closes the port in time, so the server can stay open. Until then a retry may succeed.
-  if (!isInDoubt && (stands?.kind === "lease" || stands?.kind === "endless")) return setFirewall(ctx, { asked: null });
+  if (!isInDoubt && (installed?.kind === "lease" || installed?.kind === "endless"))
+    return setFirewall(ctx, { requested: null });
   giveUpFirewall(ctx);
   setFirewall(ctx, failed);
   // The coordinator relies on this firewall and will not wait for a fence, but the port may not close when the lease
   // expires. So the server is fenced now.
-  if (isCountedOn) fence(ctx, { releases: phase.epoch, cause: "lease-lost", restart: true, command: null });
+  if (isReliedOn) fence(ctx, { releases: phase.epoch, cause: "lease-lost", restart: true, command: null });
 }
 
 /** Makes the next opening go without a firewall, unless the configuration requires one. */
 export function giveUpFirewall(ctx: StepContext): void {
-  setFirewall(ctx, { isAble: ctx.live.leaseFirewall.isAble && ctx.live.leaseFirewall.isRequired });
+  setFirewall(ctx, { isEnabled: ctx.live.leaseFirewall.isEnabled && ctx.live.leaseFirewall.isRequired });
 }
 
 /** The rule that the present phase needs; null leaves the firewall as it is. */
-function ruleFor({ phase, durable, live }: StepContext): FirewallRule | null {
+function chooseRule({ phase, durable, live }: StepContext): FirewallRule | null {
   switch (phase.kind) {
     // An agent that has lost its state does not know the server's lease. The coordinator may rely on its firewall, so
     // that is removed only if the server cannot write.
     case "observing":
-      return isClosed(live.view.report) ? { kind: "none" } : null;
+      return acceptsNoWrites(live.view.report) ? { kind: "none" } : null;
     case "closed":
       return { kind: "none" };
     // A clean shutdown needs the port to send the replicas the rest of the log. If it outlasts the lease, the firewall
@@ -172,21 +174,22 @@ function ruleFor({ phase, durable, live }: StepContext): FirewallRule | null {
     case "opening":
     case "open": {
       const { lease } = durable;
-      const { isAble, stands } = live.leaseFirewall;
+      const { isEnabled, installed } = live.leaseFirewall;
       // An open server keeps a firewall that the coordinator may rely on, even if a request for it has failed.
-      const isWanted = lease !== null && (isAble || lease.hasLeaseDoor || (stands !== null && stands.kind !== "none"));
+      const isWanted =
+        lease !== null && (isEnabled || lease.hasLeaseDoor || (installed !== null && installed.kind !== "none"));
       if (!isWanted) return { kind: "none" };
-      return ruleUnder(durable, lease);
+      return buildLeaseRule(durable, lease);
     }
   }
 }
 
-function ruleUnder({ policy }: Pick<MemberState["durable"], "policy">, lease: HeldLease): FirewallRule {
+function buildLeaseRule({ policy }: Pick<MemberState["durable"], "policy">, lease: HeldLease): FirewallRule {
   return policy === "maintenance" ? { kind: "endless" } : { kind: "lease", lease };
 }
 
 /** Whether the server certainly accepts no writes. A server that is starting or unresponsive might accept them. */
-function isClosed(report: ServerReport): boolean {
+function acceptsNoWrites(report: ServerReport): boolean {
   return report.state === "stopped" || (report.state === "running" && !report.writable);
 }
 
@@ -194,13 +197,13 @@ function isClosed(report: ServerReport): boolean {
  * nftables counts whole seconds, and may close the port a second early. A very short lease leaves no room for that.
  * Spec: KERNEL-1
  */
-function unableForShortLeases(ctx: StepContext): void {
+function disableForShortLease(ctx: StepContext): void {
   const { lease } = ctx.durable;
-  if (ctx.live.leaseFirewall.isAble && lease !== null && lease.ttlMs < MIN_LEASE_MS)
-    setFirewall(ctx, { isAble: false });
+  if (ctx.live.leaseFirewall.isEnabled && lease !== null && lease.ttlMs < MIN_LEASE_MS)
+    setFirewall(ctx, { isEnabled: false });
 }
 
-function isSame(a: FirewallRule, b: FirewallRule): boolean {
+function isSameRule(a: FirewallRule, b: FirewallRule): boolean {
   if (a.kind !== "lease" || b.kind !== "lease") return a.kind === b.kind;
   return a.lease === b.lease;
 }

@@ -7,7 +7,7 @@ import { largestElapsedMs, type Clocks } from "../../domain/clocks.ts";
 import type { HeldLease, MemberDurable } from "./state.ts";
 
 /** The time left on a lease, in ms; negative after its expiry. Spec: LEASE-2, LEASE-6 */
-export function remainingMs(lease: HeldLease, bootId: string, clocks: Clocks): number {
+export function leaseRemainingMs(lease: HeldLease, bootId: string, clocks: Clocks): number {
   // The monotonic and boot clocks restart with the kernel, so after a reboot they would make the lease look younger
   // than it is.
   if (lease.bootId !== bootId) return 0;
@@ -17,7 +17,7 @@ export function remainingMs(lease: HeldLease, bootId: string, clocks: Clocks): n
 }
 
 /** Whether this member holds an unexpired lease for `epoch`. Spec: LEASE-1, LEASE-2, POLICY-2 */
-export function covers(
+export function holdsLease(
   { lease, policy }: Pick<MemberDurable, "lease" | "policy">,
   epoch: number,
   now: { bootId: string; clocks: Clocks },
@@ -27,7 +27,7 @@ export function covers(
   // In MAINTENANCE only a reboot ends a lease. That is safe because the coordinator does not let it expire either,
   // until this member has confirmed another policy.
   if (policy === "maintenance") return lease.bootId === now.bootId;
-  return remainingMs(lease, now.bootId, now.clocks) > 0;
+  return leaseRemainingMs(lease, now.bootId, now.clocks) > 0;
 }
 
 /**
@@ -35,7 +35,7 @@ export function covers(
  * `furthest`. Such a change may be written in the background. If the agent dies first, the next one finds an earlier
  * expiry, which is safe. Spec: ID-5
  */
-export function isExtension(before: MemberDurable, after: MemberDurable): boolean {
+export function isLeaseExtension(before: MemberDurable, after: MemberDurable): boolean {
   const { opened, incarnation, lease } = after;
   if (before.opened !== opened || before.incarnation !== incarnation) return false;
   if (before.lease === null || lease === null) return before.lease === lease;

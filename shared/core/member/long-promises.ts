@@ -17,7 +17,7 @@ import type { MemberState } from "./state.ts";
  * A promise is extended by this multiple of the outage so far. It starts small, because it delays the failover if the
  * primary's host is lost meanwhile.
  */
-const OUTAGE_TIMES = 10;
+const OUTAGE_MULTIPLIER = 10;
 export const MAX_EXTRA_MS = 180_000;
 /** A reply that is late by less than this does not count as an outage. */
 const MIN_OUTAGE_MS = 2_000;
@@ -29,16 +29,16 @@ const COUNTED_SHARE = 0.9;
 
 /** How much longer than requested this member promises now. */
 export function extraPromiseMs({ live, clocks }: StepContext): number {
-  if (live.answered === null) return 0;
-  const outageMs = smallestElapsedMs(live.answered, clocks) - live.nextPollMs - MIN_OUTAGE_MS;
-  return Math.min(MAX_EXTRA_MS, Math.max(0, Math.floor(outageMs * OUTAGE_TIMES)));
+  if (live.lastAnsweredAt === null) return 0;
+  const outageMs = smallestElapsedMs(live.lastAnsweredAt, clocks) - live.nextPollMs - MIN_OUTAGE_MS;
+  return Math.min(MAX_EXTRA_MS, Math.max(0, Math.floor(outageMs * OUTAGE_MULTIPLIER)));
 }
 
 /**
  * Until when a promise requested at `sent` substitutes for later responses. Null if it is to be treated as an ordinary
  * promise.
  */
-export function longUntilOf({ live }: StepContext, sent: Clocks, extraMs: number): Clocks | null {
+export function computeLongPromiseEnd({ live }: StepContext, sent: Clocks, extraMs: number): Clocks | null {
   // A reply that arrived after the request may have asked for this very promise back. Its giver would then be free
   // while the primary still relied on it.
   if (extraMs === 0 || (live.nonceClocks !== null && sent.monoMs <= live.nonceClocks.monoMs)) return null;
@@ -46,7 +46,7 @@ export function longUntilOf({ live }: StepContext, sent: Clocks, extraMs: number
 }
 
 /** An id that changes with every promise given, so that the return of an earlier promise does not end a later one. */
-export function promiseIdOf({ durable, live }: Pick<MemberState, "durable" | "live">): string {
+export function getPromiseId({ durable, live }: Pick<MemberState, "durable" | "live">): string {
   return `${durable.startCount}.${live.promisesGiven}`;
 }
 
@@ -55,21 +55,21 @@ export function promiseIdOf({ durable, live }: Pick<MemberState, "durable" | "li
  * returned shortens it to an ordinary one.
  */
 export function returnLongPromises(ctx: StepContext, { returnPromises = [], promiseReturned }: Reply): void {
-  const isNews = returnPromises.length > ctx.live.returnedPromises.length;
+  const hasNewReturns = returnPromises.length > ctx.live.returnedPromises.length;
   ctx.live = { ...ctx.live, returnedPromises: returnPromises };
   forgetLongPromises(ctx, (name) => returnPromises.some(({ by }) => by === name));
-  if (isNews) pollNow(ctx, false);
+  if (hasNewReturns) pollNow(ctx, false);
   const { promise } = ctx.durable;
   // The primary may rely on any promise that was given after the one that it has returned.
-  if (!promise?.long || promiseReturned !== promiseIdOf(ctx)) return;
+  if (!promise?.long || promiseReturned !== getPromiseId(ctx)) return;
   // The promise does not end at once, because the primary may have used it to extend its lease until a moment ago.
   const { long, ...ordinary } = promise;
   setDurable(ctx, { promise: { ...ordinary, bindsMs: long.firmMs, base: ctx.clocks } });
 }
 
-export function forgetLongPromises(ctx: StepContext, isOf: (giver: string) => boolean): void {
+export function forgetLongPromises(ctx: StepContext, matches: (giver: string) => boolean): void {
   const { promised } = ctx.live;
   if (!promised.longUntil) return;
-  const longUntil = Object.fromEntries(Object.entries(promised.longUntil).filter(([name]) => !isOf(name)));
+  const longUntil = Object.fromEntries(Object.entries(promised.longUntil).filter(([name]) => !matches(name)));
   ctx.live = { ...ctx.live, promised: { ...promised, longUntil } };
 }

@@ -6,22 +6,22 @@ import {
   type ConnectorReport,
   type Endpoint,
   type HostOrder,
-  MAX_TROUBLES,
+  MAX_HEALTH_REPORT,
   type Poll,
   type Receiver,
   type ServerHealth,
 } from "../../domain/messages.ts";
 import { PROTOCOL_VERSION } from "../../domain/version.ts";
-import { awaitsFirewall, declaresFirewall } from "./lease-firewall.ts";
-import { remainingMs } from "./lease.ts";
-import { promiseIdOf } from "./long-promises.ts";
-import { missedPromises, promiseLeftMs } from "./promises.ts";
+import { isFirewallChangePending, declaresFirewall } from "./lease-firewall.ts";
+import { leaseRemainingMs } from "./lease.ts";
+import { getPromiseId } from "./long-promises.ts";
+import { listPromisesMissingAtExpiry, promiseLeftMs } from "./promises.ts";
 import type { MemberState } from "./state.ts";
-import { isDataInDoubt, isUseless } from "./context.ts";
-import { isSynced } from "./sync.ts";
+import { isDataInDoubt, hasNoUsableData } from "./context.ts";
+import { usesNewestSyncSet } from "./sync.ts";
 import { type HostWatch, MAX_WATCH } from "../../domain/watch.ts";
 
-interface Sending extends Pick<
+interface PollInputs extends Pick<
   Poll,
   | "unansweredMs"
   | "coordinatorsId"
@@ -44,19 +44,25 @@ interface Sending extends Pick<
 }
 
 /** Builds the poll of a host that runs only a connector. It has the common fields, and no server. */
-export function routerPollOf(state: Pick<MemberState, "durable" | "live">, sending: Sending): Poll {
-  return { ...headOf(state, sending), hasLeaseDoor: false, leaseRemainingMs: null, server: null, results: [] };
+export function buildRouterPoll(state: Pick<MemberState, "durable" | "live">, inputs: PollInputs): Poll {
+  return {
+    ...buildCommonFields(state, inputs),
+    hasLeaseDoor: false,
+    leaseRemainingMs: null,
+    server: null,
+    results: [],
+  };
 }
 
 /** Builds a member's poll from its state at the moment of sending. */
-export function pollOf(state: MemberState, sending: Sending): Poll {
+export function buildMemberPoll(state: MemberState, inputs: PollInputs): Poll {
   const { durable, live, phase } = state;
   const { lease } = durable;
   return {
-    ...headOf(state, sending),
+    ...buildCommonFields(state, inputs),
     hasLeaseDoor: declaresFirewall(state),
-    ...(awaitsFirewall(state) && { awaitsFirewall: true }),
-    leaseRemainingMs: lease ? Math.max(0, remainingMs(lease, live.bootId, sending.clocks)) : null,
+    ...(isFirewallChangePending(state) && { awaitsFirewall: true }),
+    leaseRemainingMs: lease ? Math.max(0, leaseRemainingMs(lease, live.bootId, inputs.clocks)) : null,
     server: {
       phase: phase.kind,
       endpoint: live.endpoint,
@@ -69,43 +75,43 @@ export function pollOf(state: MemberState, sending: Sending): Poll {
       furthest: durable.furthest,
       applied: live.view.applied,
       latencyMs: live.view.latencyMs,
-      receiver: receiverOf(state),
+      receiver: getReceiver(state),
       lookedAfter: live.lookedAfter,
       shutdownLsn: live.view.shutdownLsn,
       tail: isDataInDoubt(state) ? null : live.view.tail,
       door: phase.kind === "open" && phase.sessionBlock !== null ? "shut" : "open",
-      isDamaged: isUseless(state),
-      sync: isSynced(state) ? durable.syncSet : null,
+      isDamaged: hasNoUsableData(state),
+      sync: usesNewestSyncSet(state) ? durable.syncSet : null,
       wroteOutsideReign: durable.wroteOutsideReign,
-      health: healthOf(state),
+      health: buildHealth(state),
     },
     results: live.results,
-    ...(sending.rebuild && { rebuild: { ...sending.rebuild, hasData: live.view.isEmpty !== true } }),
-    ...(sending.backup && { backup: sending.backup }),
-    ...(sending.streamTag !== undefined && { streamTag: sending.streamTag }),
-    ...(sending.profile && { profile: sending.profile }),
-    ...(sending.serverExit && { serverExit: sending.serverExit }),
-    ...(sending.hostOrder && { hostOrder: sending.hostOrder }),
-    ...(sending.watch && { watch: watchOf(state, sending.watch) }),
+    ...(inputs.rebuild && { rebuild: { ...inputs.rebuild, hasData: live.view.isEmpty !== true } }),
+    ...(inputs.backup && { backup: inputs.backup }),
+    ...(inputs.streamTag !== undefined && { streamTag: inputs.streamTag }),
+    ...(inputs.profile && { profile: inputs.profile }),
+    ...(inputs.serverExit && { serverExit: inputs.serverExit }),
+    ...(inputs.hostOrder && { hostOrder: inputs.hostOrder }),
+    ...(inputs.watch && { watch: buildWatchReport(state, inputs.watch) }),
   };
 }
 
-function watchOf({ live }: MemberState, { lacks, manager }: HostWatch): Poll["watch"] {
+function buildWatchReport({ live }: MemberState, { lacks, manager }: HostWatch): Poll["watch"] {
   const { configured } = live.view.receiver;
   return {
-    lacks: lacks.slice(0, MAX_WATCH.lacks).map(cut),
-    manager: { state: manager.state, name: manager.name.slice(0, MAX_WATCH.name), remedy: cut(manager.remedy) },
-    source: configured && { host: cut(configured.host), port: configured.port },
+    lacks: lacks.slice(0, MAX_WATCH.lacks).map(truncate),
+    manager: { state: manager.state, name: manager.name.slice(0, MAX_WATCH.name), remedy: truncate(manager.remedy) },
+    source: configured && { host: truncate(configured.host), port: configured.port },
   };
 }
 
-function cut(text: string): string {
+function truncate(text: string): string {
   return text.slice(0, MAX_WATCH.text);
 }
 
-function headOf(
+function buildCommonFields(
   { durable, live }: Pick<MemberState, "durable" | "live">,
-  { seq, clocks, connector, peer, unansweredMs, coordinatorsId, jobs, agentKeys, processes }: Sending,
+  { seq, clocks, connector, peer, unansweredMs, coordinatorsId, jobs, agentKeys, processes }: PollInputs,
 ): Omit<Poll, "hasLeaseDoor" | "leaseRemainingMs" | "server" | "results"> {
   const { logGrew } = live;
   return {
@@ -133,7 +139,7 @@ function headOf(
     syncSeen: durable.syncSet.version,
     connector,
     peer,
-    promises: promisesOf({ durable, live }, clocks),
+    promises: listGivenPromises({ durable, live }, clocks),
     ...(live.returnedPromises.length > 0 && { returnedPromises: live.returnedPromises }),
     ...(live.machine !== undefined && { machine: live.machine }),
     ...(processes && { processes }),
@@ -157,31 +163,31 @@ function withoutCheck(jobs: JobRuns): JobRuns {
   return others;
 }
 
-function promisesOf(state: Pick<MemberState, "durable" | "live">, clocks: Clocks): Poll["promises"] {
+function listGivenPromises(state: Pick<MemberState, "durable" | "live">, clocks: Clocks): Poll["promises"] {
   const { promise } = state.durable;
   if (!promise) return [];
   const remaining = Math.ceil(promiseLeftMs(promise, state.live.bootId, clocks));
-  const long = promise.long && { long: { id: promiseIdOf(state), asker: promise.long.asker } };
+  const long = promise.long && { long: { id: getPromiseId(state), asker: promise.long.asker } };
   return remaining > 0 ? [{ holder: promise.holder, epoch: promise.epoch, remainingMs: remaining, ...long }] : [];
 }
 
 /**
  * The problems that the engine has found. If a missing promise is why the server is closed, that problem comes first.
  */
-function healthOf(state: MemberState): ServerHealth {
+function buildHealth(state: MemberState): ServerHealth {
   const { health } = state.live.view;
-  const missed = missedPromises(state);
+  const missed = listPromisesMissingAtExpiry(state);
   if (missed.length === 0) return health;
   const detail = `its right to write ended while the coordinator did not answer: no promise of ${missed.join(", ")}`;
-  const trouble = { code: "promise-missing", detail: detail.slice(0, MAX_TROUBLES.detail) };
-  return { ...health, troubles: [trouble, ...health.troubles].slice(0, MAX_TROUBLES.count) };
+  const problem = { code: "promise-missing", detail: detail.slice(0, MAX_HEALTH_REPORT.detail) };
+  return { ...health, troubles: [problem, ...health.troubles].slice(0, MAX_HEALTH_REPORT.count) };
 }
 
 /** Whether the server receives log, and from which member. Spec: FREEZE-2 */
-export function receiverOf({ durable, live }: Pick<MemberState, "durable" | "live">): Receiver {
+export function getReceiver({ durable, live }: Pick<MemberState, "durable" | "live">): Receiver {
   const { streaming, configured } = live.view.receiver;
-  if (streaming) return { state: "streaming", upstream: nameOf(durable.upstream, configured) };
-  if (configured) return { state: "ended", upstream: nameOf(durable.upstream, configured) };
+  if (streaming) return { state: "streaming", upstream: findUpstreamName(durable.upstream, configured) };
+  if (configured) return { state: "ended", upstream: findUpstreamName(durable.upstream, configured) };
   // A freeze is reported only once it was carried out. Before that the server may still receive log, and the election
   // would rely on a position that is not final.
   return live.frozenOp === null ? { state: "none" } : { state: "frozen", op: live.frozenOp };
@@ -191,7 +197,10 @@ export function receiverOf({ durable, live }: Pick<MemberState, "durable" | "liv
  * The member that the server replicates from. Null if the server's configured address is not the one that the agent was
  * told to follow.
  */
-function nameOf(upstream: (Endpoint & { member: string }) | null, configured: Endpoint | null): string | null {
+function findUpstreamName(
+  upstream: (Endpoint & { member: string }) | null,
+  configured: Endpoint | null,
+): string | null {
   if (!upstream || !configured) return null;
   return upstream.host === configured.host && upstream.port === configured.port ? upstream.member : null;
 }

@@ -14,94 +14,95 @@ import { largestElapsedMs, smallestElapsedMs, type Clocks } from "../../domain/c
 import type { PromiseRequest, Route } from "../../domain/messages.ts";
 import type { MemberName } from "../../domain/names.ts";
 import type { Epoch, ProofKind } from "../../domain/reign.ts";
-import { isTolerantLease, leftWhenDueMs } from "../../domain/short-lease.ts";
-import { covers, remainingMs } from "./lease.ts";
-import type { GivenPromise, HeldLease, MemberEvent, MemberState, Promised, PromiseRefusal } from "./state.ts";
-import { extraPromiseMs, longUntilOf } from "./long-promises.ts";
-import { homeOf, mayBeCopy, setDurable, type StepContext } from "./context.ts";
+import { isTolerantLease, renewalThresholdMs } from "../../domain/short-lease.ts";
+import { holdsLease, leaseRemainingMs } from "./lease.ts";
+import type { GivenPromise, HeldLease, MemberEvent, MemberState, ReceivedPromises, PromiseRefusal } from "./state.ts";
+import { extraPromiseMs, computeLongPromiseEnd } from "./long-promises.ts";
+import { getHostIdentity, mayBeCopy, setDurable, type StepContext } from "./context.ts";
 
 /**
  * A reply is overdue when it is late by this fraction of the lease. The same time passes between two requests for
  * promises.
  */
-const MISSED_SHARE = 0.1;
+const OVERDUE_SHARE = 0.1;
 /**
  * A lease that is meant to outlast disturbances has little time left after one. So replies are overdue sooner, and
  * missing promises are requested more often.
  */
 const TOLERANT = { soonerMs: 700, askAgainMs: 250 };
 /** The fraction that applies until this process has had its first reply. */
-const MISSED_AT_FIRST_SHARE = 0.02;
+const FIRST_OVERDUE_SHARE = 0.02;
 
 /**
  * Whether the coordinator's reply is so overdue that the agent must also poll through its peers, and request promises.
  * Spec: ALONE-5
  */
-export function isAlone(state: Pick<MemberState, "durable" | "live">, clocks: Clocks): boolean {
-  return untilAloneMs(state, clocks) <= 0;
+export function isCoordinatorOverdue(state: Pick<MemberState, "durable" | "live">, clocks: Clocks): boolean {
+  return msUntilOverdue(state, clocks) <= 0;
 }
 
 /**
  * The time until the coordinator's reply is overdue. It is infinite for a member without a lease, which has nothing to
  * extend. Spec: NET-3, ONE-3
  */
-function untilAloneMs({ durable: { lease }, live }: Pick<MemberState, "durable" | "live">, clocks: Clocks): number {
-  if (live.answered === null || lease === null) return Number.POSITIVE_INFINITY;
+function msUntilOverdue({ durable: { lease }, live }: Pick<MemberState, "durable" | "live">, clocks: Clocks): number {
+  if (live.lastAnsweredAt === null || lease === null) return Number.POSITIVE_INFINITY;
   // A coordinator that is still taking over replies, but grants no lease. Without promises the lease would expire
   // meanwhile.
   if (live.isUndecided) return 0;
   // A new process waits only briefly, because it polls at once, and most of its lease may have elapsed since the
   // previous agent died.
-  const patienceMs = live.answeredSeq === 0 ? lease.ttlMs * MISSED_AT_FIRST_SHARE : live.nextPollMs + missedMs(lease);
-  return patienceMs - largestElapsedMs(live.answered, clocks);
+  const timeoutMs =
+    live.answeredSeq === 0 ? lease.ttlMs * FIRST_OVERDUE_SHARE : live.nextPollMs + overdueAfterMs(lease);
+  return timeoutMs - largestElapsedMs(live.lastAnsweredAt, clocks);
 }
 
-function missedMs({ ttlMs }: HeldLease): number {
-  return ttlMs * MISSED_SHARE - (isTolerantLease(ttlMs) ? TOLERANT.soonerMs : 0);
+function overdueAfterMs({ ttlMs }: HeldLease): number {
+  return ttlMs * OVERDUE_SHARE - (isTolerantLease(ttlMs) ? TOLERANT.soonerMs : 0);
 }
 
 /** The time until the next request for promises; null while none are needed. */
-export function untilAskingMs(state: MemberState, clocks: Clocks): number | null {
+export function msUntilPromiseRequest(state: MemberState, clocks: Clocks): number | null {
   const { phase, durable, live } = state;
   const { lease, policy, promiseBindsMs } = durable;
   // Promises only extend the running lease of an open primary. They never open a server. Spec: ALONE-2
-  if (phase.kind !== "open" || lease?.epoch !== phase.epoch || live.answered === null) return null;
+  if (phase.kind !== "open" || lease?.epoch !== phase.epoch || live.lastAnsweredAt === null) return null;
   // In MAINTENANCE the lease does not expire. And until a lease has brought the electorate and the length of promises,
   // the primary does not know whom to ask, or for how long.
   if (policy === "maintenance" || promiseBindsMs === 0 || !durable.electorate.members.includes(durable.host))
     return null;
-  const untilDue = remainingMs(lease, live.bootId, clocks) - leftWhenDueMs(lease.ttlMs);
-  const againMs = live.missing && isTolerantLease(lease.ttlMs) ? TOLERANT.askAgainMs : missedMs(lease);
-  const untilAgain = live.asked ? againMs - largestElapsedMs(live.asked, clocks) : 0;
-  return Math.max(0, untilAloneMs(state, clocks), untilDue, untilAgain);
+  const untilDue = leaseRemainingMs(lease, live.bootId, clocks) - renewalThresholdMs(lease.ttlMs);
+  const retryMs = live.missing && isTolerantLease(lease.ttlMs) ? TOLERANT.askAgainMs : overdueAfterMs(lease);
+  const untilRetry = live.promisesRequestedAt ? retryMs - largestElapsedMs(live.promisesRequestedAt, clocks) : 0;
+  return Math.max(0, msUntilOverdue(state, clocks), untilDue, untilRetry);
 }
 
 /**
  * Requests promises from the other members if that is due. A primary that is alone in its electorate needs none, and
  * extends its lease by itself.
  */
-export function askForPromises(ctx: StepContext): void {
-  if (untilAskingMs(ctx, ctx.clocks) !== 0 || ctx.phase.kind !== "open") return;
+export function requestPromisesIfDue(ctx: StepContext): void {
+  if (msUntilPromiseRequest(ctx, ctx.clocks) !== 0 || ctx.phase.kind !== "open") return;
   const { epoch } = ctx.phase;
-  noteMissing(ctx, epoch);
-  ctx.live = { ...ctx.live, asked: ctx.clocks };
+  recordMissingPromises(ctx, epoch);
+  ctx.live = { ...ctx.live, promisesRequestedAt: ctx.clocks };
   requestPromises(ctx, { epoch, bindsMs: ctx.durable.promiseBindsMs });
   // No response may come to trigger the extension: either no promise is needed, or long promises substitute for the
   // members that are silent.
-  if (neededOf(ctx).length === 0 || ctx.live.missing) prolong(ctx, epoch);
+  if (listRequiredPromisers(ctx).length === 0 || ctx.live.missing) extendLeaseByPromises(ctx, epoch);
 }
 
 /**
  * Sends the request to every other member of the electorate. That includes waived members, which may be reachable
  * again.
  */
-export function requestPromises(ctx: StepContext, asked: Pick<PromiseRequest, "epoch" | "bindsMs">): void {
+export function requestPromises(ctx: StepContext, terms: Pick<PromiseRequest, "epoch" | "bindsMs">): void {
   const { host: holder, localReigns = [], attempted } = ctx.durable;
-  const [of, asker] = [othersOf(ctx), homeOf(ctx.live)];
+  const [of, asker] = [listOtherElectors(ctx), getHostIdentity(ctx.live)];
   // This is the last epoch that a coordinator started. Givers need it to tell whether a coordinator has assigned a
   // later one to another member.
   const continues = attempted - localReigns.length;
-  const request = { holder, ...asked, ...(asker !== null && { asker }), ...(continues < asked.epoch && { continues }) };
+  const request = { holder, ...terms, ...(asker !== null && { asker }), ...(continues < terms.epoch && { continues }) };
   if (of.length > 0) ctx.effects.push({ kind: "ask-promises", of, request });
 }
 
@@ -109,35 +110,37 @@ export function requestPromises(ctx: StepContext, asked: Pick<PromiseRequest, "e
  * Records whose promises are missing before the next request. This is logged once, and again only if another member
  * goes missing. Spec: ALONE-7
  */
-function noteMissing(ctx: StepContext, epoch: Epoch): void {
+function recordMissingPromises(ctx: StepContext, epoch: Epoch): void {
   const { live, durable, clocks } = ctx;
   const before = live.missing?.epoch === epoch ? live.missing.of : [];
-  const unanswered = missingPromises(ctx, epoch);
-  const of = neededOf(ctx).filter((name) => before.includes(name) || unanswered.includes(name));
+  const unanswered = listUnansweredMembers(ctx, epoch);
+  const of = listRequiredPromisers(ctx).filter((name) => before.includes(name) || unanswered.includes(name));
   ctx.live = { ...live, missing: of.length > 0 ? { epoch, of } : null };
   if (durable.lease === null || of.every((name) => before.includes(name))) return;
-  const base = oldestOf(of.map((name) => promisedAt(ctx, epoch, name))) ?? durable.lease.base;
+  const base = earliestClocks(of.map((name) => promisedAt(ctx, epoch, name))) ?? durable.lease.base;
   const leftMs = Math.max(
-    ...[durable.lease, { ...durable.lease, base }].map((each) => remainingMs(each, live.bootId, clocks)),
+    ...[durable.lease, { ...durable.lease, base }].map((each) => leaseRemainingMs(each, live.bootId, clocks)),
   );
   ctx.events.push({ kind: "promise-missing", epoch, of, leftMs });
 }
 
 /** The members that were asked for a promise since the present lease began, and have not given one since. */
-function missingPromises(ctx: StepContext, epoch: Epoch): MemberName[] {
+function listUnansweredMembers(ctx: StepContext, epoch: Epoch): MemberName[] {
   const { live, durable, clocks } = ctx;
   const { lease } = durable;
-  const isSince = (reading: Clocks | null | undefined): boolean =>
+  const isAfterLeaseStart = (reading: Clocks | null | undefined): boolean =>
     !!reading && lease !== null && largestElapsedMs(reading, clocks) < largestElapsedMs(lease.base, clocks);
-  if (!isSince(live.asked)) return [];
-  return othersOf(ctx).filter((name) => live.promised.epoch !== epoch || !isSince(live.promised.by[name]));
+  if (!isAfterLeaseStart(live.promisesRequestedAt)) return [];
+  return listOtherElectors(ctx).filter(
+    (name) => live.promised.epoch !== epoch || !isAfterLeaseStart(live.promised.by[name]),
+  );
 }
 
 /**
  * The members whose missing promises made the lease expire. Empty unless the server is being fenced, or is still
  * closed, for that reason. Spec: ALONE-7
  */
-export function missedPromises({ phase, durable, live }: MemberState): MemberName[] {
+export function listPromisesMissingAtExpiry({ phase, durable, live }: MemberState): MemberName[] {
   const { missing } = live;
   const end =
     phase.kind === "fencing"
@@ -155,39 +158,39 @@ export function recordPromise(
   const { phase, live, clocks } = ctx;
   // A late promise must not revive a lease that has ended, and a promise for another epoch or from outside the
   // electorate protects nothing.
-  if (phase.kind !== "open" || phase.epoch !== epoch || !othersOf(ctx).includes(by)) return;
+  if (phase.kind !== "open" || phase.epoch !== epoch || !listOtherElectors(ctx).includes(by)) return;
   // The lease has become longer since the request, so this promise would end while the primary still writes.
   if (bindsMs < ctx.durable.promiseBindsMs) return;
-  const known: Promised = live.promised.epoch === epoch ? live.promised : { epoch, by: {} };
+  const known: ReceivedPromises = live.promised.epoch === epoch ? live.promised : { epoch, by: {} };
   const before = known.by[by];
   // Responses can arrive out of order. Keep the one to the newest request, which binds the member longest.
   if (before && largestElapsedMs(before, clocks) <= largestElapsedMs(sent, clocks)) return;
-  const longUntil = longUntilOf(ctx, sent, extraMs);
+  const longUntil = computeLongPromiseEnd(ctx, sent, extraMs);
   const long = longUntil && { longUntil: { ...known.longUntil, [by]: longUntil } };
   const of = live.missing?.epoch === epoch ? live.missing.of.filter((name) => name !== by) : [];
   const missing = of.length > 0 ? { epoch, of } : null;
   ctx.live = { ...live, missing, promised: { ...known, by: { ...known.by, [by]: sent }, ...long } };
-  prolong(ctx, epoch);
+  extendLeaseByPromises(ctx, epoch);
 }
 
 /**
  * Extends the lease on the strength of promises. It counts from the oldest request among them, because that promise
  * ends first. Spec: ALONE-4
  */
-function prolong(ctx: StepContext, epoch: number): void {
+function extendLeaseByPromises(ctx: StepContext, epoch: number): void {
   const { durable, live, clocks } = ctx;
   const { lease } = durable;
   if (lease?.epoch !== epoch) return;
-  const by = neededOf(ctx);
+  const by = listRequiredPromisers(ctx);
   const sent = by.map((name) => promisedAt(ctx, epoch, name));
-  const base = oldestOf([clocks, ...sent]);
+  const base = earliestClocks([clocks, ...sent]);
   // A member that has not promised could be promoted, so a single missing promise prevents the extension.
   if (base === null) return;
   const { ttlMs, hasLeaseDoor } = lease;
-  const promised: HeldLease = { epoch, ttlMs, base, bootId: live.bootId, hasLeaseDoor };
+  const extended: HeldLease = { epoch, ttlMs, base, bootId: live.bootId, hasLeaseDoor };
   // Old promises must not shorten a lease that the coordinator has granted since.
-  if (!endsLater(promised, lease, { bootId: live.bootId, clocks })) return;
-  setDurable(ctx, { lease: promised });
+  if (!endsLater(extended, lease, { bootId: live.bootId, clocks })) return;
+  setDurable(ctx, { lease: extended });
   ctx.events.push({ kind: "promises-held", epoch, by });
 }
 
@@ -205,20 +208,20 @@ function promisedAt({ live: { promised, missing } }: StepContext, epoch: Epoch, 
  * The members whose promises are needed to extend the lease: the rest of the electorate, except those that an operator
  * has waived. Spec: ALONE-9
  */
-function neededOf(ctx: StepContext): MemberName[] {
-  return othersOf(ctx).filter((name) => !ctx.durable.waived?.includes(name));
+function listRequiredPromisers(ctx: StepContext): MemberName[] {
+  return listOtherElectors(ctx).filter((name) => !ctx.durable.waived?.includes(name));
 }
 
 /**
  * The route by which this agent proves to connectors that its member is the primary. Like every proof, it counts from
  * when the connector sent its request. Null unless the server is open under a running lease. Spec: DOOR-6
  */
-export function routeOf({ phase, durable, live }: MemberState, clocks: Clocks): Route | null {
+export function buildPrimaryRoute({ phase, durable, live }: MemberState, clocks: Clocks): Route | null {
   const { lease, host } = durable;
   const now = { bootId: live.bootId, clocks };
-  if (phase.kind !== "open" || !lease || !covers(durable, phase.epoch, now)) return null;
+  if (phase.kind !== "open" || !lease || !holdsLease(durable, phase.epoch, now)) return null;
   // The proof must not outlast the lease, or connectors would still send writers here after a successor has opened.
-  const leftMs = durable.policy === "maintenance" ? lease.ttlMs : remainingMs(lease, live.bootId, clocks);
+  const leftMs = durable.policy === "maintenance" ? lease.ttlMs : leaseRemainingMs(lease, live.bootId, clocks);
   const validMs = Math.floor(Math.min(leftMs, lease.ttlMs));
   const target = { member: host, ...live.endpoint };
   return { service: "read-write", epoch: phase.epoch, target, hold: phase.sessionBlock !== null, validMs };
@@ -226,11 +229,11 @@ export function routeOf({ phase, durable, live }: MemberState, clocks: Clocks): 
 
 /** Whether lease `a` expires later than lease `b`, by the present clocks. */
 export function endsLater(a: HeldLease, b: HeldLease, now: { bootId: string; clocks: Clocks }): boolean {
-  return remainingMs(a, now.bootId, now.clocks) > remainingMs(b, now.bootId, now.clocks);
+  return leaseRemainingMs(a, now.bootId, now.clocks) > leaseRemainingMs(b, now.bootId, now.clocks);
 }
 
 /** The earliest value of each clock; null if a reading is missing. */
-function oldestOf(readings: readonly (Clocks | undefined)[]): Clocks | null {
+function earliestClocks(readings: readonly (Clocks | undefined)[]): Clocks | null {
   const known = readings.filter((reading) => reading !== undefined);
   if (known.length < readings.length) return null;
   const least = (clock: keyof Clocks): number => Math.min(...known.map((reading) => reading[clock]));
@@ -238,7 +241,7 @@ function oldestOf(readings: readonly (Clocks | undefined)[]): Clocks | null {
 }
 
 /** The other members of the electorate, by the list that came with the lease. */
-export function othersOf({ durable: { electorate, host } }: Pick<StepContext, "durable">): MemberName[] {
+export function listOtherElectors({ durable: { electorate, host } }: Pick<StepContext, "durable">): MemberName[] {
   return electorate.members.filter((name) => name !== host);
 }
 
@@ -246,15 +249,15 @@ export function othersOf({ durable: { electorate, host } }: Pick<StepContext, "d
  * Handles a primary's request for a promise. The promise is on disk before the response is sent, so that a restart of
  * this agent cannot break it.
  */
-export function answerPromise(ctx: StepContext, request: PromiseRequest): void {
+export function handlePromiseRequest(ctx: StepContext, request: PromiseRequest): void {
   const { holder, epoch } = request;
-  const refusal = whyNotPromise(ctx, request);
+  const refusal = findPromiseRefusal(ctx, request);
   if (refusal !== null) {
     ctx.effects.push({ kind: "answer-promise", refusal });
     ctx.events.push({ kind: "promise-refused", holder, epoch, code: refusal });
     return;
   }
-  const promise = promiseFor(ctx, request);
+  const promise = buildPromise(ctx, request);
   setDurable(ctx, { promise });
   ctx.live = { ...ctx.live, promisesGiven: ctx.live.promisesGiven + 1 };
   ctx.effects.push({
@@ -266,7 +269,7 @@ export function answerPromise(ctx: StepContext, request: PromiseRequest): void {
 }
 
 /** Builds the promise to store, which replaces the previous one. Spec: ALONE-8 */
-function promiseFor(ctx: StepContext, { asker, ...request }: PromiseRequest): GivenPromise {
+function buildPromise(ctx: StepContext, { asker, ...request }: PromiseRequest): GivenPromise {
   const { promise } = ctx.durable;
   const leftMs = promise ? promiseLeftMs(promise, ctx.live.bootId, ctx.clocks) : 0;
   // A primary may still rely on the previous promise, so the new one must not end earlier.
@@ -283,7 +286,7 @@ function promiseFor(ctx: StepContext, { asker, ...request }: PromiseRequest): Gi
 }
 
 /** Returns why this member refuses the promise, or null if it can give it. Spec: ALONE-4 */
-function whyNotPromise(
+function findPromiseRefusal(
   { durable, live, phase }: StepContext,
   { holder, epoch, continues = epoch }: PromiseRequest,
 ): PromiseRefusal | null {
@@ -319,11 +322,11 @@ function whyNotPromise(
  * The time left on a given promise, counted by the slowest clock. If the wall clock is set back, the promise lasts at
  * most twice as long, because the other two clocks cannot be set.
  */
-export function promiseLeftMs({ bindsMs, base, bootId }: GivenPromise, boot: string, clocks: Clocks): number {
+export function promiseLeftMs({ bindsMs, base, bootId }: GivenPromise, currentBootId: string, clocks: Clocks): number {
   // After a reboot the elapsed time is unknown, so the whole promise is assumed to be left.
-  if (bootId !== boot) return bindsMs;
-  const unsetMs = Math.min(clocks.monoMs - base.monoMs, clocks.bootMs - base.bootMs);
-  return bindsMs - Math.max(smallestElapsedMs(base, clocks), unsetMs - bindsMs);
+  if (bootId !== currentBootId) return bindsMs;
+  const steadyElapsedMs = Math.min(clocks.monoMs - base.monoMs, clocks.bootMs - base.bootMs);
+  return bindsMs - Math.max(smallestElapsedMs(base, clocks), steadyElapsedMs - bindsMs);
 }
 
 /**
@@ -333,7 +336,7 @@ export function promiseLeftMs({ bindsMs, base, bootId }: GivenPromise, boot: str
  * has stopped, so a promise for an earlier epoch no longer binds. A promise for this epoch or a later one binds against
  * every proof, because the coordinator has forgotten that reign. Spec: ALONE-4
  */
-export function isBound(
+export function isBoundByPromise(
   { durable: { promise }, live, clocks }: StepContext,
   { proof, epoch }: { proof: ProofKind; epoch: Epoch },
 ): boolean {
@@ -342,7 +345,7 @@ export function isBound(
 }
 
 /** Deletes the given promise if it has expired. */
-export function forgetPromise(ctx: StepContext): void {
+export function dropExpiredPromise(ctx: StepContext): void {
   const { promise } = ctx.durable;
   if (promise && promiseLeftMs(promise, ctx.live.bootId, ctx.clocks) <= 0) setDurable(ctx, { promise: null });
 }
@@ -351,7 +354,7 @@ export function forgetPromise(ctx: StepContext): void {
  * Restarts the stored promise when the agent starts, because it is unknown how long no agent was running. Counting too
  * little could free this member while the primary still writes.
  */
-export function countPromiseAnew(ctx: StepContext): void {
+export function restartPromise(ctx: StepContext): void {
   const { promise } = ctx.durable;
   if (promise) setDurable(ctx, { promise: { ...promise, base: ctx.clocks, bootId: ctx.live.bootId } });
 }

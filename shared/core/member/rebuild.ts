@@ -20,19 +20,19 @@ const UNTOUCHED: ReadonlySet<string> = new Set<TaskCode>([
  * the member's own data is intact while a copy is still being made next to it. Spec: RECOVER-2
  */
 export function recordReplacing(ctx: StepContext, taskId: number): void {
-  if (isUnderWay(ctx, taskId) && !ctx.durable.isDamaged) setDurable(ctx, { isDamaged: true });
+  if (isRunning(ctx, taskId) && !ctx.durable.isDamaged) setDurable(ctx, { isDamaged: true });
 }
 
 /**
  * Returns why the engine may not replace the data, as text for people. Null if it may, because the damaged mark is
  * stored.
  */
-export function whyNotReplace(state: MemberState, taskId: number): string | null {
-  if (!isUnderWay(state, taskId)) return "the server is being fenced";
+export function findReplaceBlocker(state: MemberState, taskId: number): string | null {
+  if (!isRunning(state, taskId)) return "the server is being fenced";
   return state.durable.isDamaged ? null : "the agent cannot store its state";
 }
 
-function isUnderWay({ phase }: Pick<MemberState, "phase">, taskId: number): boolean {
+function isRunning({ phase }: Pick<MemberState, "phase">, taskId: number): boolean {
   return phase.kind === "closed" && phase.running?.id === taskId;
 }
 

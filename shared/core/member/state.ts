@@ -7,10 +7,10 @@
 import type { TaskCode } from "../../domain/task-codes.ts";
 import type { AutomaticRebuild } from "../../domain/auto-rebuild.ts";
 import type { Clocks } from "../../domain/clocks.ts";
-import type { ContinueAnswer } from "../../domain/continuing.ts";
+import type { ContinueResult } from "../../domain/continuing.ts";
 import type { Policy } from "../../domain/datasource.ts";
 import {
-  NOTHING_SAID,
+  UNKNOWN_HEALTH,
   type Command,
   type CommandResult,
   type Endpoint,
@@ -24,7 +24,7 @@ import {
   type ServerHealth,
   type ServerReport,
   type SignedInstallation,
-  type StopKind,
+  type SwitchStopOptions,
   type SyncSet,
   type Upstream,
 } from "../../domain/messages.ts";
@@ -61,14 +61,14 @@ export type FirewallRule =
 /** The lease firewall as this process knows it. */
 export interface FirewallState {
   /** Whether this agent installs a firewall before it opens its server, and reports that in its polls. */
-  isAble: boolean;
+  isEnabled: boolean;
   /** Whether the configuration forbids opening the server without a firewall. */
   isRequired: boolean;
   /** The rule requested last; null if it must be requested again. */
-  asked: FirewallRule | null;
-  askedId: number;
+  requested: FirewallRule | null;
+  requestId: number;
   /** The rule that is installed. Null if that is unknown, in which case old rules may be blocking the port. */
-  stands: FirewallRule | null;
+  installed: FirewallRule | null;
   /** `installed` is only assumed: the previous agent set it, and the kernel has not responded to this agent yet. */
   isPresumed: boolean;
 }
@@ -85,7 +85,7 @@ export interface GivenPromise extends Pick<PromiseRequest, "holder" | "epoch" | 
 }
 
 /** The promises that the primary has received for one epoch. */
-export interface Promised {
+export interface ReceivedPromises {
   epoch: Epoch;
   /** For each member, when the newest request that it answered with a promise was sent. */
   by: Record<MemberName, Clocks>;
@@ -94,7 +94,7 @@ export interface Promised {
 }
 
 /** An operator's order to continue without some members, while promises are being collected from the others. */
-export interface Continuing {
+export interface ContinueOrder {
   without: MemberName[];
   epoch: Epoch;
   since: Clocks;
@@ -225,7 +225,12 @@ export type TaskKind =
 /** Work for the engine. Its end comes back as a `finished` event with the same id. */
 export type Task =
   | { id: number; kind: "freeze" | "reopen"; deadlineMs: number }
-  | ({ id: number; kind: "prepare"; transactions?: TransactionOrder | undefined; deadlineMs: number } & StopKind)
+  | ({
+      id: number;
+      kind: "prepare";
+      transactions?: TransactionOrder | undefined;
+      deadlineMs: number;
+    } & SwitchStopOptions)
   /** With `isAlone` the server starts without replication, even if it had an upstream before. */
   | { id: number; kind: "start"; isAlone: boolean; deadlineMs: number }
   /** With `needsFirewall` the server is touched only when the kernel has applied the rule that was requested last. */
@@ -263,14 +268,14 @@ export type Task =
   | { id: number; kind: "follow"; upstream: Upstream; deadlineMs: number };
 
 /** A running task, and the command that gets its result, if any. */
-export interface Running {
+export interface RunningTask {
   id: number;
   kind: TaskKind;
   command: { id: string; op: number } | null;
 }
 
 /** A command that waits for the running task, with the lease that came with it. */
-export interface Queued {
+export interface QueuedCommand {
   command: Command;
   lease: HeldLease | null;
 }
@@ -284,15 +289,22 @@ export interface SessionBlock {
 export type MemberPhase =
   | { kind: "observing" }
   /** The server is read-only or down, and every attempted epoch is released. */
-  | { kind: "closed"; running: Running | null; queued: Queued | null }
-  | { kind: "opening"; epoch: Epoch; running: Running }
-  | { kind: "open"; epoch: Epoch; running: Running | null; sessionBlock: SessionBlock | null }
+  | { kind: "closed"; running: RunningTask | null; queued: QueuedCommand | null }
+  | { kind: "opening"; epoch: Epoch; running: RunningTask }
+  | { kind: "open"; epoch: Epoch; running: RunningTask | null; sessionBlock: SessionBlock | null }
   /**
    * The server is being made unable to write. Once that is certain, the epoch `releases` is released, and with
    * `restart` the server is started read-only. With `isGentle` the agent only waits for the old processes to exit
    * (MAINTENANCE).
    */
-  | { kind: "fencing"; releases: Epoch; cause: ReleaseCause; running: Running; restart: boolean; isGentle: boolean };
+  | {
+      kind: "fencing";
+      releases: Epoch;
+      cause: ReleaseCause;
+      running: RunningTask;
+      restart: boolean;
+      isGentle: boolean;
+    };
 
 export interface MemberLive {
   /** Whether the last reply said that the dataservice is only watched; absent before the first. */
@@ -329,7 +341,7 @@ export interface MemberLive {
   /**
    * When the newest poll that a deciding coordinator answered was sent. Until there is one, when this process started.
    */
-  answered: Clocks | null;
+  lastAnsweredAt: Clocks | null;
   /** The newest reply came from a coordinator that is still taking over, and extends no lease. */
   isUndecided: boolean;
   /**
@@ -338,15 +350,15 @@ export interface MemberLive {
    */
   logGrew?: Clocks;
   /** When promises were last requested. */
-  asked: Clocks | null;
-  promised: Promised;
+  promisesRequestedAt: Clocks | null;
+  promised: ReceivedPromises;
   /** How many promises this process has given. */
   promisesGiven: number;
   /** The long promises that the newest reply asked this primary to return. The next poll confirms them. */
   returnedPromises: LongPromiseId[];
-  continuing: Continuing | null;
+  continuing: ContinueOrder | null;
   /** When this process last started an epoch by itself. */
-  reopened: Clocks | null;
+  reopenedAt: Clocks | null;
   /** The members whose promises are missing in this epoch, or were missing when the lease expired; null if none are. */
   missing: { epoch: Epoch; of: MemberName[] } | null;
   /** The hosts that an operator has barred, according to the newest reply. They get no promise and no route. */
@@ -428,7 +440,7 @@ export type MemberEffect =
   | { kind: "ask-promises"; of: MemberName[]; request: PromiseRequest }
   /** The response to a request for a promise. A null `refusal` means that the promise is given. */
   | { kind: "answer-promise"; refusal: PromiseRefusal | null; extraMs?: number }
-  | { kind: "answer-continue"; answer: ContinueAnswer };
+  | { kind: "answer-continue"; answer: ContinueResult };
 
 /** Why something changed on the host, for its log and for tests. */
 export type MemberLogEvent =
@@ -498,7 +510,7 @@ export interface MemberStep {
 }
 
 /** The view of a server that has not been observed yet, or of a host without a server. */
-export const UNSEEN: ServerView = {
+export const UNOBSERVED_SERVER: ServerView = {
   engine: "postgres",
   report: { state: "stopped" },
   engineVersion: "",
@@ -510,26 +522,26 @@ export const UNSEEN: ServerView = {
   receiver: { streaming: false, configured: null },
   shutdownLsn: null,
   tail: null,
-  health: NOTHING_SAID,
+  health: UNKNOWN_HEALTH,
 };
 
 /** The firewall state of a host that has no firewall rules, and cannot install any. */
 export const NO_LEASE_FIREWALL: FirewallState = {
-  isAble: false,
+  isEnabled: false,
   isRequired: false,
-  asked: { kind: "none" },
-  askedId: 0,
-  stands: { kind: "none" },
+  requested: { kind: "none" },
+  requestId: 0,
+  installed: { kind: "none" },
   isPresumed: false,
 };
 
 /** The `live` state of a new process. */
 export function freshLive(
-  given: Pick<MemberLive, "bootId" | "fenceMs" | "endpoint" | "view" | "nextPollMs" | "machine"> & { place?: string },
+  initial: Pick<MemberLive, "bootId" | "fenceMs" | "endpoint" | "view" | "nextPollMs" | "machine"> & { place?: string },
 ): MemberLive {
   return {
-    ...given,
-    place: given.place ?? null,
+    ...initial,
+    place: initial.place ?? null,
     leaseFirewall: NO_LEASE_FIREWALL,
     results: [],
     nextTaskId: 1,
@@ -541,14 +553,14 @@ export function freshLive(
     frozenOp: null,
     sync: NO_SYNC,
     wasDamaged: false,
-    answered: null,
+    lastAnsweredAt: null,
     isUndecided: false,
-    asked: null,
+    promisesRequestedAt: null,
     promised: { epoch: 0, by: {} },
     promisesGiven: 0,
     returnedPromises: [],
     continuing: null,
-    reopened: null,
+    reopenedAt: null,
     missing: null,
   };
 }

@@ -13,26 +13,26 @@ import { largestElapsedMs, type Clocks } from "../../domain/clocks.ts";
 import { type Reply, type SignedInstallation, isInRecovery } from "../../domain/messages.ts";
 import { hasReached } from "../../domain/position.ts";
 import { assertMemberInvariants } from "./invariants.ts";
-import { covers, remainingMs } from "./lease.ts";
-import { obey, perform } from "./commands.ts";
+import { holdsLease, leaseRemainingMs } from "./lease.ts";
+import { handleCommand, executeCommand } from "./commands.ts";
 import {
   advanceContinuing,
   beginContinuing,
   endContinuing,
-  notePromised,
-  noteRefusal,
-  untilContinuingMs,
+  recordPromiseForContinue,
+  recordRefusalForContinue,
+  msUntilContinueDecision,
 } from "./continuing.ts";
 import { forgetLongPromises, returnLongPromises } from "./long-promises.ts";
 import { hasLostLog, recordHighestPosition } from "./highest-position.ts";
 import {
-  answerPromise,
-  askForPromises,
-  countPromiseAnew,
+  handlePromiseRequest,
+  requestPromisesIfDue,
+  restartPromise,
   endsLater,
-  forgetPromise,
+  dropExpiredPromise,
   recordPromise,
-  untilAskingMs,
+  msUntilPromiseRequest,
 } from "./promises.ts";
 import { firewallLeftMs, giveUpFirewall, presumeFirewall, recordFirewall, updateFirewall } from "./lease-firewall.ts";
 import type {
@@ -47,20 +47,20 @@ import type {
   SessionBlock,
   TaskKind,
 } from "./state.ts";
-import { bringToSync, finishSync, recordSyncSet } from "./sync.ts";
+import { startSyncTaskIfNeeded, finishSync, recordSyncSet } from "./sync.ts";
 import {
   isRebuild,
-  answer,
+  reportResult,
   beginStep,
   fence,
-  fenceTask,
-  homeOf,
-  isUseless,
-  noteResult,
+  buildFenceTask,
+  getHostIdentity,
+  hasNoUsableData,
+  recordResult,
   pollNow,
-  run,
+  startPhaseTask,
   setDurable,
-  startOf,
+  buildStartTask,
   type StepContext,
 } from "./context.ts";
 import { finishRebuild, recordReplacing } from "./rebuild.ts";
@@ -78,13 +78,13 @@ export function step(state: MemberState, event: MemberEvent): MemberStep {
   const ctx = beginStep(state, event.clocks);
   // This comes before the event. A process that was suspended may find a lease extension waiting in its socket, and
   // must fence instead of renewing.
-  lookAtTheTime(ctx);
+  enforceDeadlines(ctx);
   switch (event.kind) {
     case "finished":
-      finish(ctx, event);
+      finishTask(ctx, event);
       break;
     case "progressed":
-      noteProgress(ctx, event);
+      recordProgress(ctx, event);
       break;
     case "replacing":
       recordReplacing(ctx, event.taskId);
@@ -93,23 +93,23 @@ export function step(state: MemberState, event: MemberEvent): MemberStep {
       // A late view may predate the nonce. Dating it later would let the coordinator take an outdated position for
       // final. Spec: FREEZE-1
       if (!event.view.isLate) ctx.live = { ...ctx.live, lookedAfter: event.after };
-      observe(ctx, event.view);
+      recordObservation(ctx, event.view);
       break;
     case "replied":
       recordReply(ctx, event.sent, event.reply);
       break;
     case "asked-to-promise":
-      answerPromise(ctx, event.request);
+      handlePromiseRequest(ctx, event.request);
       break;
     case "promised":
-      notePromised(ctx, event);
+      recordPromiseForContinue(ctx, event);
       recordPromise(ctx, event);
       break;
     case "not-promised":
       // A giver that has rebooted answers `maybe-a-copy`, but is still bound. Any other refusal is a reason to stop
       // writing soon, so its long promise is dropped.
       if (event.refusal !== "maybe-a-copy") forgetLongPromises(ctx, (name) => name === event.by);
-      noteRefusal(ctx, event);
+      recordRefusalForContinue(ctx, event);
       break;
     case "told-to-continue":
       beginContinuing(ctx, event.without);
@@ -121,10 +121,10 @@ export function step(state: MemberState, event: MemberEvent): MemberStep {
       break;
   }
   advanceContinuing(ctx);
-  askForPromises(ctx);
+  requestPromisesIfDue(ctx);
   // A rule that the kernel has refused is requested again with the next event. Retrying at once would be a busy loop.
   if (event.kind !== "firewall-set") updateFirewall(ctx);
-  return end(state, ctx);
+  return endStep(state, ctx);
 }
 
 /**
@@ -135,9 +135,9 @@ export function step(state: MemberState, event: MemberEvent): MemberStep {
 export function begin(durable: MemberDurable, live: MemberLive, clocks: Clocks): MemberStep {
   const closed: MemberPhase = { kind: "closed", running: null, queued: null };
   const before: MemberState = { durable, phase: durable.founded ? closed : { kind: "observing" }, live };
-  const ctx = beginStep({ ...before, live: { ...live, answered: clocks } }, clocks);
-  countPromiseAnew(ctx);
-  noteSystem(ctx);
+  const ctx = beginStep({ ...before, live: { ...live, lastAnsweredAt: clocks } }, clocks);
+  restartPromise(ctx);
+  recordSystemId(ctx);
   // Before the bootstrap the server belongs to its operator, and the agent must neither start nor fence it.
   if (durable.founded) resume(ctx);
   recordHighestPosition(ctx);
@@ -145,27 +145,27 @@ export function begin(durable: MemberDurable, live: MemberLive, clocks: Clocks):
   updateFirewall(ctx);
   ctx.events.unshift({ kind: "started", phase: ctx.phase.kind });
   pollNow(ctx);
-  return end(before, ctx);
+  return endStep(before, ctx);
 }
 
 /** The time until the next deadline, at which the shell must deliver a `tick`. Null if there is none. */
 export function nextDeadlineMs(state: MemberState, clocks: Clocks): number | null {
   const { phase, durable, live } = state;
-  const untilContinuing = untilContinuingMs(state, clocks);
+  const untilContinuing = msUntilContinueDecision(state, clocks);
   if (phase.kind !== "open" && phase.kind !== "opening") return untilContinuing;
   const { bootId } = live;
-  const moments = untilContinuing === null ? [] : [untilContinuing];
-  if (phase.kind === "open" && phase.sessionBlock) moments.push(shutLeftMs(phase.sessionBlock, clocks));
-  const hasNoExpiry = durable.policy === "maintenance" && covers(durable, phase.epoch, { bootId, clocks });
-  if (!hasNoExpiry) moments.push(durable.lease ? Math.max(0, remainingMs(durable.lease, bootId, clocks)) : 0);
-  const untilAsking = untilAskingMs(state, clocks);
-  if (untilAsking !== null) moments.push(untilAsking);
+  const deadlines = untilContinuing === null ? [] : [untilContinuing];
+  if (phase.kind === "open" && phase.sessionBlock) deadlines.push(sessionBlockLeftMs(phase.sessionBlock, clocks));
+  const hasNoExpiry = durable.policy === "maintenance" && holdsLease(durable, phase.epoch, { bootId, clocks });
+  if (!hasNoExpiry) deadlines.push(durable.lease ? Math.max(0, leaseRemainingMs(durable.lease, bootId, clocks)) : 0);
+  const untilPromiseRequest = msUntilPromiseRequest(state, clocks);
+  if (untilPromiseRequest !== null) deadlines.push(untilPromiseRequest);
   const firewallMs = firewallLeftMs(state, clocks);
-  if (firewallMs !== null) moments.push(Math.max(0, firewallMs));
-  return moments.length === 0 ? null : Math.min(...moments);
+  if (firewallMs !== null) deadlines.push(Math.max(0, firewallMs));
+  return deadlines.length === 0 ? null : Math.min(...deadlines);
 }
 
-function shutLeftMs({ base, forMs }: SessionBlock, clocks: Clocks): number {
+function sessionBlockLeftMs({ base, forMs }: SessionBlock, clocks: Clocks): number {
   return Math.max(0, forMs - largestElapsedMs(base, clocks));
 }
 
@@ -173,22 +173,22 @@ function shutLeftMs({ base, forMs }: SessionBlock, clocks: Clocks): number {
  * Acts on every deadline that has passed. Above all it fences a server whose lease has expired, because the coordinator
  * may then promote another member. Spec: LEASE-1, LEASE-3, ALONE-1
  */
-function lookAtTheTime(ctx: StepContext): void {
-  forgetPromise(ctx);
+function enforceDeadlines(ctx: StepContext): void {
+  dropExpiredPromise(ctx);
   const { phase } = ctx;
   if (phase.kind !== "open" && phase.kind !== "opening") return;
   const { bootId } = ctx.live;
   const isFirewallClosed = (firewallLeftMs(ctx, ctx.clocks) ?? 1) <= 0;
-  const isCovered = covers(ctx.durable, phase.epoch, { bootId, clocks: ctx.clocks });
+  const hasLease = holdsLease(ctx.durable, phase.epoch, { bootId, clocks: ctx.clocks });
   // The kernel has refused to extend the firewall along with the lease. Clients are locked out, so the server is
   // fenced, and the next opening goes without a firewall.
-  if (isFirewallClosed && isCovered) giveUpFirewall(ctx);
-  if (isFirewallClosed || !isCovered) {
+  if (isFirewallClosed && hasLease) giveUpFirewall(ctx);
+  if (isFirewallClosed || !hasLease) {
     return fence(ctx, { releases: phase.epoch, cause: "lease-lost", restart: true, command: null });
   }
   // The session block expires by itself. Otherwise clients would stay locked out if the coordinator disappeared during
   // a switch.
-  if (phase.kind === "open" && phase.sessionBlock && shutLeftMs(phase.sessionBlock, ctx.clocks) === 0) {
+  if (phase.kind === "open" && phase.sessionBlock && sessionBlockLeftMs(phase.sessionBlock, ctx.clocks) === 0) {
     ctx.phase = { ...phase, sessionBlock: null };
     ctx.events.push({ kind: "door-opened" });
     pollNow(ctx);
@@ -203,31 +203,31 @@ function resume(ctx: StepContext): void {
   const { attempted, released, policy } = ctx.durable;
   const { report } = ctx.live.view;
   const isWritable = report.state === "running" && report.writable;
-  const isCovered = covers(ctx.durable, attempted, { bootId: ctx.live.bootId, clocks: ctx.clocks });
+  const hasLease = holdsLease(ctx.durable, attempted, { bootId: ctx.live.bootId, clocks: ctx.clocks });
   // The previous agent ended while the server may have been writable. The reign either continues under its lease, or is
   // ended by a fence.
   if (attempted > released) {
     // The data directory was replaced by an older copy. It must not continue the reign, because it may lack
     // acknowledged commits.
-    if (isCovered && hasLostLog(ctx)) return giveUpOlder(ctx, attempted);
+    if (hasLease && hasLostLog(ctx)) return fenceOlderCopy(ctx, attempted);
     // An unresponsive server may only be slow or refuse the agent's login, so it keeps its reign. Spec: FENCE-2
-    if (isCovered && (isWritable || report.state === "unresponsive")) {
+    if (hasLease && (isWritable || report.state === "unresponsive")) {
       ctx.phase = { kind: "open", epoch: attempted, running: null, sessionBlock: null };
-      if (isWritable) noteOpened(ctx, attempted);
+      if (isWritable) recordOpened(ctx, attempted);
       return;
     }
     // If the lease runs and the server is stopped, it died while no agent was watching, and the replicas have its log.
     // If the lease has expired, the host was away: the server is restarted read-only, because it may be the best
     // candidate left. In MAINTENANCE a server that runs read-only was started by its operator.
-    const isRestarted = isInRecovery(report) && (isCovered || policy === "maintenance");
-    const cause = isRestarted ? "found-in-recovery" : isCovered ? "server-died" : "lease-lost";
+    const isRestarted = isInRecovery(report) && (hasLease || policy === "maintenance");
+    const cause = isRestarted ? "found-in-recovery" : hasLease ? "server-died" : "lease-lost";
     // In MAINTENANCE only the operator starts servers.
-    const restart = !isCovered && policy !== "maintenance";
+    const restart = !hasLease && policy !== "maintenance";
     return fence(ctx, { releases: attempted, cause, restart, command: null });
   }
   // Every attempted epoch is released, so another member may be the primary.
-  if (isWritable) return fenceUnasked(ctx);
-  const mayStart = policy === "automatic" && !isUseless(ctx);
+  if (isWritable) return fenceUnexpectedWriter(ctx);
+  const mayStart = policy === "automatic" && !hasNoUsableData(ctx);
   if (report.state === "stopped" && mayStart) ctx.phase = { kind: "closed", running: startServer(ctx), queued: null };
 }
 
@@ -235,7 +235,7 @@ function resume(ctx: StepContext): void {
  * Fences a server that somebody made writable without a lease. Its writes belong to no reign, which is stored so that
  * the member is neither elected nor told to follow with a diverged log. Spec: CHOOSE-2, FENCE-7
  */
-function fenceUnasked(ctx: StepContext): void {
+function fenceUnexpectedWriter(ctx: StepContext): void {
   setDurable(ctx, { wroteOutsideReign: true });
   fence(ctx, { releases: ctx.durable.attempted, cause: "unexpectedly-writable", restart: true, command: null });
 }
@@ -244,7 +244,7 @@ function fenceUnasked(ctx: StepContext): void {
  * Clears `wroteOutsideReign` if the binary log shows that the server wrote nothing, so that it can follow again without
  * a rebuild. Spec: FENCE-7
  */
-function acquitIfUnwritten(ctx: StepContext): void {
+function clearOutsideWritesIfNone(ctx: StepContext): void {
   const { wroteOutsideReign, furthest } = ctx.durable;
   const { report, position, hasNoOwnWrite } = ctx.live.view;
   // A server that is not read-only yet could still write after the comparison.
@@ -259,7 +259,7 @@ function acquitIfUnwritten(ctx: StepContext): void {
  * Fences a primary whose data directory is an older copy, so that a member with more log can succeed it. In MAINTENANCE
  * the operator restarts the server. Spec: ID-14
  */
-function giveUpOlder(ctx: StepContext, epoch: number): void {
+function fenceOlderCopy(ctx: StepContext, epoch: number): void {
   const { furthest: had } = ctx.durable;
   const { position: has } = ctx.live.view;
   if (had && has) ctx.events.push({ kind: "log-lost", had, has });
@@ -268,27 +268,27 @@ function giveUpOlder(ctx: StepContext, epoch: number): void {
 }
 
 function startServer(ctx: StepContext) {
-  return run(ctx, startOf(ctx, START_DEADLINE_MS), null);
+  return startPhaseTask(ctx, buildStartTask(ctx, START_DEADLINE_MS), null);
 }
 
-function observe(ctx: StepContext, view: ServerView): void {
+function recordObservation(ctx: StepContext, view: ServerView): void {
   const before = ctx.live.view;
   const isInUse = ctx.phase.kind === "open" || before.receiver.streaming;
   const hasGrown = isInUse && before.position && view.position && before.position.lsn !== view.position.lsn;
   ctx.live = { ...ctx.live, view, ...(hasGrown && { logGrew: ctx.clocks }) };
-  noteSystem(ctx);
+  recordSystemId(ctx);
   // A server that is shutting down refuses new sessions. That is reported at once, so that connectors make new clients
   // wait instead.
   const isClosing = ctx.phase.kind === "open" && isBeingStopped(view) && !isBeingStopped(before);
-  const isOtherReport = isClosing || JSON.stringify(before.report) !== JSON.stringify(view.report);
-  const isNews = isOtherReport || before.receiver.streaming !== view.receiver.streaming;
+  const hasReportChanged = isClosing || JSON.stringify(before.report) !== JSON.stringify(view.report);
+  const hasChanged = hasReportChanged || before.receiver.streaming !== view.receiver.streaming;
   // While the agent stops the server, the others wait only for the release, which is reported at once. Intermediate
   // states are not worth a poll.
-  const isEnding = ctx.phase.kind === "fencing" && !ctx.phase.isGentle;
-  if (isNews && !isEnding) pollNow(ctx, isOtherReport);
-  judge(ctx);
+  const isStoppingServer = ctx.phase.kind === "fencing" && !ctx.phase.isGentle;
+  if (hasChanged && !isStoppingServer) pollNow(ctx, hasReportChanged);
+  checkObservation(ctx);
   recordHighestPosition(ctx);
-  bringToSync(ctx);
+  startSyncTaskIfNeeded(ctx);
 }
 
 function isBeingStopped({ health }: ServerView): boolean {
@@ -299,7 +299,7 @@ function isBeingStopped({ health }: ServerView): boolean {
  * Binds this agent to the first system identifier that it sees. The coordinator refuses any other, because positions of
  * different clusters cannot be compared. Spec: ID-4
  */
-function noteSystem(ctx: StepContext): void {
+function recordSystemId(ctx: StepContext): void {
   const { systemId } = ctx.live.view;
   if (ctx.durable.systemId === null && systemId !== null) setDurable(ctx, { systemId });
 }
@@ -307,7 +307,7 @@ function noteSystem(ctx: StepContext): void {
 /**
  * Checks an observation against what the phase allows, and fences if they contradict each other. Spec: FOUND-1, FENCE-3
  */
-function judge(ctx: StepContext): void {
+function checkObservation(ctx: StepContext): void {
   const { phase, live } = ctx;
   const { report } = live.view;
   switch (phase.kind) {
@@ -317,38 +317,38 @@ function judge(ctx: StepContext): void {
       return;
     case "closed":
       // A closed member has no lease, so its writable server would be a second primary.
-      if (report.state === "running" && report.writable) fenceUnasked(ctx);
-      else acquitIfUnwritten(ctx);
+      if (report.state === "running" && report.writable) fenceUnexpectedWriter(ctx);
+      else clearOutsideWritesIfNone(ctx);
       return;
     case "opening":
       // Read-only and writable are both expected during a promotion. Only the server's death ends it early.
-      if (report.state === "stopped") lose(ctx, phase);
+      if (report.state === "stopped") fenceDeadServer(ctx, phase);
       return;
     case "open":
-      return judgeOpen(ctx, phase);
+      return checkOpenServer(ctx, phase);
   }
 }
 
 /** Checks an observation of the open primary. Spec: ID-14, OPEN-5, FENCE-2 */
-function judgeOpen(ctx: StepContext, phase: PhaseOf<"open">): void {
+function checkOpenServer(ctx: StepContext, phase: PhaseOf<"open">): void {
   const { report } = ctx.live.view;
   switch (report.state) {
     case "stopped":
     case "starting":
-      return lose(ctx, phase);
+      return fenceDeadServer(ctx, phase);
     // A server that is slow, or refuses the agent's login, may still be serving clients. Fencing it would cause a
     // needless outage, so that is left to the coordinator.
     case "unresponsive":
       return;
     case "running":
-      if (report.writable) return hasLostLog(ctx) ? giveUpOlder(ctx, phase.epoch) : noteOpened(ctx, phase.epoch);
+      if (report.writable) return hasLostLog(ctx) ? fenceOlderCopy(ctx, phase.epoch) : recordOpened(ctx, phase.epoch);
       // The server is read-only although the agent did not close it, so it has crashed and restarted. It is killed
       // before the epoch is released, because an old backend may have survived.
       return fence(ctx, { releases: phase.epoch, cause: "found-in-recovery", restart: false, command: null });
   }
 }
 
-function noteOpened(ctx: StepContext, epoch: number): void {
+function recordOpened(ctx: StepContext, epoch: number): void {
   if (epoch > ctx.durable.opened) setDurable(ctx, { opened: epoch });
 }
 
@@ -356,7 +356,7 @@ function noteOpened(ctx: StepContext, epoch: number): void {
  * Fences a primary that has died. Its remaining processes are killed before the epoch is released, because a backend
  * can still commit after the postmaster's death. Spec: PROOF-2
  */
-function lose(ctx: StepContext, phase: { epoch: number }): void {
+function fenceDeadServer(ctx: StepContext, phase: { epoch: number }): void {
   fence(ctx, { releases: phase.epoch, cause: "server-died", restart: false, command: null });
 }
 
@@ -380,8 +380,8 @@ function recordReply(ctx: StepContext, sent: Clocks, reply: Reply): void {
   };
   // The coordinator replies only to the agent that it accepts as the member, so the state at this location no longer
   // counts as a possible copy.
-  const place = homeOf(ctx.live);
-  if (place !== null && place !== ctx.durable.place) setDurable(ctx, { place });
+  const hostIdentity = getHostIdentity(ctx.live);
+  if (hostIdentity !== null && hostIdentity !== ctx.durable.place) setDurable(ctx, { place: hostIdentity });
   if (number > chosen) chooseCoordinator(ctx, { number, mac });
   // A coordinator that is still taking over has no authority yet, because the previous one may still be deciding.
   // Spec: ONE-3
@@ -402,24 +402,24 @@ function recordDecisions(ctx: StepContext, sent: Clocks, reply: Reply): void {
   // A reply ends an open primary's need for promises. If the server has been closed meanwhile, the coordinator must
   // still learn whose promise was missing.
   const missing = ctx.phase.kind === "open" ? null : ctx.live.missing;
-  ctx.live = { ...ctx.live, answered: sent, asked: null, missing, barred: reply.barred ?? [] };
+  ctx.live = { ...ctx.live, lastAnsweredAt: sent, promisesRequestedAt: null, missing, barred: reply.barred ?? [] };
   ctx.live = { ...ctx.live, isWatched: reply.watched === true };
   endContinuing(ctx, sent, reply);
   returnLongPromises(ctx, reply);
-  remember(ctx, reply);
+  recordPolicy(ctx, reply);
   recordSyncSet(ctx, reply);
-  const lease = heldLease(ctx, sent, reply);
-  extend(ctx, lease);
-  rememberElectorate(ctx, reply, lease !== null && ctx.durable.lease === lease);
-  if (reply.leaseEnded) loseReign(ctx, reply.leaseEnded.epoch);
-  for (const command of reply.commands) obey(ctx, command, lease);
+  const lease = buildHeldLease(ctx, sent, reply);
+  extendLease(ctx, lease);
+  recordElectorate(ctx, reply, lease !== null && ctx.durable.lease === lease);
+  if (reply.leaseEnded) fenceEndedReign(ctx, reply.leaseEnded.epoch);
+  for (const command of reply.commands) handleCommand(ctx, command, lease);
 }
 
 /**
  * Stores the reply's policy and voucher. An older version is ignored, so that a coordinator that was restored from a
  * backup cannot erase the voucher that reveals it. Spec: ID-9
  */
-function remember(ctx: StepContext, reply: Reply): void {
+function recordPolicy(ctx: StepContext, reply: Reply): void {
   if (reply.version <= ctx.durable.version) return;
   const { policy, policyVersion, version, mac } = reply;
   setDurable(ctx, { policy, policyVersion, version, mac });
@@ -429,7 +429,7 @@ function remember(ctx: StepContext, reply: Reply): void {
  * Stores the electorate and the length of promises, which come with each lease. Only changes are written, because they
  * cost an fsync. Spec: ALONE-6
  */
-function rememberElectorate(ctx: StepContext, { lease }: Reply, isHeld: boolean): void {
+function recordElectorate(ctx: StepContext, { lease }: Reply, isHeld: boolean): void {
   if (!lease) return;
   const { electorate, electorateVersion } = lease;
   // If the member has kept an earlier lease that expires later, promises must cover the longer of the two.
@@ -451,14 +451,14 @@ function rememberElectorate(ctx: StepContext, { lease }: Reply, isHeld: boolean)
  * The reply's lease, counted from sending the poll. Counting from the reply's arrival would let a delayed reply outlast
  * the coordinator's own count. Spec: POLL-1
  */
-function heldLease(ctx: StepContext, sent: Clocks, reply: Reply): HeldLease | null {
+function buildHeldLease(ctx: StepContext, sent: Clocks, reply: Reply): HeldLease | null {
   if (!reply.lease) return null;
   const { epoch, ttlMs, hasLeaseDoor } = reply.lease;
   return { epoch, ttlMs, base: sent, bootId: ctx.live.bootId, hasLeaseDoor };
 }
 
 /** Replaces the held lease by the one from a reply. Spec: LEASE-7 */
-function extend(ctx: StepContext, lease: HeldLease | null): void {
+function extendLease(ctx: StepContext, lease: HeldLease | null): void {
   const { phase } = ctx;
   // An extension must not revive a reign whose fence has begun. A lease for another epoch is used only by the command
   // that opens that epoch.
@@ -476,7 +476,7 @@ function extend(ctx: StepContext, lease: HeldLease | null): void {
  * Fences at once when the coordinator says that this member's reign is over, without waiting for the lease to expire.
  * Spec: POLL-5, PROOF-6
  */
-function loseReign(ctx: StepContext, epoch: number): void {
+function fenceEndedReign(ctx: StepContext, epoch: number): void {
   const { phase } = ctx;
   // The end of an earlier reign must not fence a server that has been opened again since.
   if ((phase.kind !== "open" && phase.kind !== "opening") || phase.epoch !== epoch) return;
@@ -484,17 +484,17 @@ function loseReign(ctx: StepContext, epoch: number): void {
 }
 
 /** Records a task's progress. The next regular poll reports it. */
-function noteProgress(ctx: StepContext, { taskId, value }: Extract<MemberEvent, { kind: "progressed" }>): void {
+function recordProgress(ctx: StepContext, { taskId, value }: Extract<MemberEvent, { kind: "progressed" }>): void {
   const { phase } = ctx;
   if (phase.kind !== "closed" || phase.running?.id !== taskId || phase.running.command === null) return;
-  noteResult(ctx, { ...phase.running.command, outcome: "accepted", code: "", value, detail: "" });
+  recordResult(ctx, { ...phase.running.command, outcome: "accepted", code: "", value, detail: "" });
 }
 
 /**
  * Handles the end of a task: advances the phase, reports the command's result, and starts a queued command.
  * Spec: OPEN-7
  */
-function finish(ctx: StepContext, event: Extract<MemberEvent, { kind: "finished" }>): void {
+function finishTask(ctx: StepContext, event: Extract<MemberEvent, { kind: "finished" }>): void {
   if (finishSync(ctx, event)) return;
   const { phase } = ctx;
   // The result of a task that a fence has interrupted is ignored. Otherwise a late promotion could count as opening a
@@ -507,15 +507,15 @@ function finish(ctx: StepContext, event: Extract<MemberEvent, { kind: "finished"
   switch (phase.kind) {
     case "opening":
       if (outcome.ok) ctx.phase = { kind: "open", epoch: phase.epoch, running: null, sessionBlock: null };
-      else giveUpPromotion(ctx, phase.epoch);
-      if (outcome.ok) noteOpened(ctx, phase.epoch);
+      else fenceFailedPromotion(ctx, phase.epoch);
+      if (outcome.ok) recordOpened(ctx, phase.epoch);
       if (outcome.ok) ctx.events.push({ kind: "opened", epoch: phase.epoch });
       break;
     case "open":
       ctx.phase = {
         ...phase,
         running: null,
-        sessionBlock: isShutAfter(running.kind, outcome.ok) ? phase.sessionBlock : null,
+        sessionBlock: isSessionBlockKept(running.kind, outcome.ok) ? phase.sessionBlock : null,
       };
       break;
     case "fencing":
@@ -531,9 +531,9 @@ function finish(ctx: StepContext, event: Extract<MemberEvent, { kind: "finished"
     const value = outcome.ok && !isRebuild(running.kind) ? (outcome.value ?? "") : "";
     const { detail = "", transactions } = outcome;
     const found = { value, detail, ...(transactions && { transactions }) };
-    answer(ctx, { ...running.command, outcome: outcome.ok ? "done" : "failed", code, ...found });
+    reportResult(ctx, { ...running.command, outcome: outcome.ok ? "done" : "failed", code, ...found });
   }
-  if (phase.kind === "closed" && phase.queued) perform(ctx, phase.queued.command, phase.queued.lease);
+  if (phase.kind === "closed" && phase.queued) executeCommand(ctx, phase.queued.command, phase.queued.lease);
 }
 
 /**
@@ -541,13 +541,13 @@ function finish(ctx: StepContext, event: Extract<MemberEvent, { kind: "finished"
  * stopped until the coordinator starts it, because the next candidate may first need to fetch the end of its log.
  * Spec: CHOOSE-10
  */
-function giveUpPromotion(ctx: StepContext, epoch: number): void {
+function fenceFailedPromotion(ctx: StepContext, epoch: number): void {
   const restart = ctx.durable.policy !== "automatic";
   fence(ctx, { releases: epoch, cause: "promotion-failed", restart, command: null });
 }
 
 /** Whether the session block remains after a task. It ends if the `shut` task has failed, and after `reopen`. */
-function isShutAfter(task: TaskKind, ok: boolean): boolean {
+function isSessionBlockKept(task: TaskKind, ok: boolean): boolean {
   return task === "shut" ? ok : task !== "reopen";
 }
 
@@ -555,7 +555,7 @@ function isShutAfter(task: TaskKind, ok: boolean): boolean {
  * Returns a problem if the server is writable after a successful fence. Somebody may have started it by hand while the
  * agent hung. Spec: PROOF-2
  */
-function whyNotOver({ live }: StepContext): { code: TaskCode; detail: string } | null {
+function findFenceProblem({ live }: StepContext): { code: TaskCode; detail: string } | null {
   const { report } = live.view;
   const isWritable = report.state === "running" && report.writable;
   return isWritable ? { code: "writable", detail: "the server accepts writes again" } : null;
@@ -567,15 +567,15 @@ function whyNotOver({ live }: StepContext): { code: TaskCode; detail: string } |
  */
 function finishFence(ctx: StepContext, phase: PhaseOf<"fencing">, outcome: TaskOutcome): void {
   const { releases, cause, restart, running, isGentle } = phase;
-  const trouble = outcome.ok ? whyNotOver(ctx) : outcome;
-  if (trouble !== null) {
-    if (trouble.code === "writable") setDurable(ctx, { wroteOutsideReign: true });
+  const problem = outcome.ok ? findFenceProblem(ctx) : outcome;
+  if (problem !== null) {
+    if (problem.code === "writable") setDurable(ctx, { wroteOutsideReign: true });
     // The fence is retried indefinitely. The coordinator promotes a successor as soon as it sees the release, so an
     // uncertain release could allow two writers.
-    ctx.events.push({ kind: "fence-failed", code: trouble.code, detail: trouble.detail });
+    ctx.events.push({ kind: "fence-failed", code: problem.code, detail: problem.detail });
     // A server that was started writable is fenced even in MAINTENANCE.
-    const mayWait = isGentle && trouble.code !== "writable";
-    const task = run(ctx, fenceTask(ctx, mayWait, 0), running.command);
+    const mayWait = isGentle && problem.code !== "writable";
+    const task = startPhaseTask(ctx, buildFenceTask(ctx, mayWait, 0), running.command);
     ctx.phase = { ...phase, isGentle: mayWait, running: task };
     return;
   }
@@ -584,16 +584,16 @@ function finishFence(ctx: StepContext, phase: PhaseOf<"fencing">, outcome: TaskO
   if (releases > ctx.durable.released) setDurable(ctx, { released: releases, releaseCause: cause });
   if (ctx.durable.lease) setDurable(ctx, { lease: null });
   ctx.events.push({ kind: "released", epoch: releases, cause });
-  const how = { value: (outcome.ok && outcome.value) || "", detail: outcome.detail ?? "" };
-  if (running.command) answer(ctx, { ...running.command, outcome: "done", code: "", ...how });
+  const result = { value: (outcome.ok && outcome.value) || "", detail: outcome.detail ?? "" };
+  if (running.command) reportResult(ctx, { ...running.command, outcome: "done", code: "", ...result });
   ctx.phase = { kind: "closed", running: restart ? startServer(ctx) : null, queued: null };
   pollNow(ctx);
 }
 
-function end(before: MemberState, ctx: StepContext): MemberStep {
+function endStep(before: MemberState, ctx: StepContext): MemberStep {
   const state: MemberState = { durable: ctx.durable, phase: ctx.phase, live: ctx.live };
   assertMemberInvariants(before, state);
-  return { state, fsync: mustSync(before.durable, state.durable), effects: ctx.effects, events: ctx.events };
+  return { state, fsync: needsFsync(before.durable, state.durable), effects: ctx.effects, events: ctx.events };
 }
 
 /**
@@ -601,7 +601,7 @@ function end(before: MemberState, ctx: StepContext): MemberStep {
  * reboot anyway, an older `opened` only makes the fence stricter, and an earlier `furthest` position is still true.
  * Spec: ID-5, PROOF-3
  */
-function mustSync(before: MemberDurable, after: MemberDurable): boolean {
+function needsFsync(before: MemberDurable, after: MemberDurable): boolean {
   if (before === after) return false;
   return (Object.keys(after) as (keyof MemberDurable)[]).some((key) => {
     if (before[key] === after[key] || MAY_BE_LOST.has(key)) return false;

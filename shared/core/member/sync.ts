@@ -7,13 +7,13 @@
  */
 import { type Reply, isInRecovery } from "../../domain/messages.ts";
 import { type MemberEvent, type MemberState, NO_SYNC } from "./state.ts";
-import { beFounded, isDataInDoubt, pollNow, setDurable, startTask, type StepContext } from "./context.ts";
+import { markBootstrapped, isDataInDoubt, pollNow, setDurable, startTask, type StepContext } from "./context.ts";
 
 /** The task includes a checkpoint, which takes long on a busy server. */
 const SYNC_DEADLINE_MS = 120_000;
 
 /** Whether the running server uses the newest set that this member has received. */
-export function isSynced({ durable, live }: Pick<MemberState, "durable" | "live">): boolean {
+export function usesNewestSyncSet({ durable, live }: Pick<MemberState, "durable" | "live">): boolean {
   return durable.syncSet.version > 0 && live.sync.applied === durable.syncSet.version;
 }
 
@@ -22,23 +22,24 @@ export function recordSyncSet(ctx: StepContext, { sync }: Reply): void {
   if (sync === null || sync.version <= ctx.durable.syncSet.version) return;
   setDurable(ctx, { syncSet: sync });
   ctx.live = { ...ctx.live, sync: NO_SYNC };
-  bringToSync(ctx);
+  startSyncTaskIfNeeded(ctx);
 }
 
 /**
  * Starts a task that makes the running server use the newest sync set, unless it does so already or such a task is
  * running.
  */
-export function bringToSync(ctx: StepContext): void {
-  foundByMembership(ctx);
+export function startSyncTaskIfNeeded(ctx: StepContext): void {
+  bootstrapOnSyncSet(ctx);
   const { durable, live, phase } = ctx;
   const isUp = live.view.report.state === "running";
   // A server that comes back may run with other settings, so its sync set must be confirmed again before polls report
   // it.
   if (!isUp && (live.sync.applied > 0 || live.sync.taskId !== null)) ctx.live = { ...live, sync: NO_SYNC };
   // The agent must not change a server before the bootstrap, or interfere with a fence or a rebuild.
-  const isOurs = durable.founded && phase.kind !== "observing" && phase.kind !== "fencing" && !isDataInDoubt(ctx);
-  if (!isUp || !isOurs || durable.syncSet.version === 0 || isSynced(ctx) || live.sync.taskId !== null) return;
+  const mayConfigure = durable.founded && phase.kind !== "observing" && phase.kind !== "fencing" && !isDataInDoubt(ctx);
+  if (!isUp || !mayConfigure || durable.syncSet.version === 0 || usesNewestSyncSet(ctx) || live.sync.taskId !== null)
+    return;
   const taskId = startTask(ctx, { kind: "sync", set: durable.syncSet, deadlineMs: SYNC_DEADLINE_MS });
   ctx.live = { ...ctx.live, sync: { applied: 0, taskId } };
 }
@@ -47,10 +48,10 @@ export function bringToSync(ctx: StepContext): void {
  * Only members of a bootstrapped dataservice get a sync set. So receiving one bootstraps this member, as soon as its
  * server runs read-only.
  */
-function foundByMembership(ctx: StepContext): void {
+function bootstrapOnSyncSet(ctx: StepContext): void {
   const { report } = ctx.live.view;
   if (ctx.phase.kind !== "observing" || ctx.durable.syncSet.version === 0) return;
-  if (isInRecovery(report)) beFounded(ctx);
+  if (isInRecovery(report)) markBootstrapped(ctx);
 }
 
 /**

@@ -6,7 +6,7 @@ import { isDataInDoubt } from "./context.ts";
 import type { MemberState } from "./state.ts";
 
 /** What a successor requests: the log of `epoch`, up to `until`. */
-export interface TailClaim {
+export interface RequestedTail {
   epoch: Epoch;
   until: LogPoint;
 }
@@ -15,7 +15,7 @@ export interface TailClaim {
  * Whether the requested log may be read from this disk. The server must be stopped and that epoch released, so that the
  * log can no longer change. The request must not reach beyond the log's end. Spec: PEER-2
  */
-export function mayGiveTail(state: MemberState, { epoch, until }: TailClaim): boolean {
+export function mayGiveTail(state: MemberState, { epoch, until }: RequestedTail): boolean {
   const { durable, phase, live } = state;
   const { report, tail } = live.view;
   const isDead = phase.kind === "closed" && report.state === "stopped" && !isDataInDoubt(state);

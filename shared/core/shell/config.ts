@@ -3,7 +3,7 @@
  * outcome. Spec: CONFIG-5
  */
 import type { TaskCode } from "../../domain/task-codes.ts";
-import { withoutPasswords } from "../../domain/secret-text.ts";
+import { redactPasswords } from "../../domain/secret-text.ts";
 import {
   type ConfigDocument,
   type ConfigOrder,
@@ -28,8 +28,8 @@ interface Ports {
  * These codes mean that the work yielded to another task of the engine, not that the configuration is bad. It is
  * retried for as long as the order lasts.
  */
-const GAVE_WAY: ReadonlySet<string> = new Set<TaskCode>(["busy", "called-off"]);
-const AGAIN_AFTER_MS = 250;
+const RETRYABLE_CODES: ReadonlySet<string> = new Set<TaskCode>(["busy", "called-off"]);
+const RETRY_MS = 250;
 
 export class ConfigOrders {
   readonly #port: ConfigPort | undefined;
@@ -55,7 +55,7 @@ export class ConfigOrders {
   }
 
   /** Takes the order of the newest reply. A different order aborts the running work, and starts when that has ended. */
-  obey(order: ConfigOrder | undefined): void {
+  setOrder(order: ConfigOrder | undefined): void {
     if (order?.id === this.#order?.id) return;
     this.#order = order && (order.document || order.action === "tell") ? { ...order } : null;
     if (this.#abort) this.#abort();
@@ -68,8 +68,8 @@ export class ConfigOrders {
     this.#abort = this.#port.run(order.action, order.document, (outcome) => {
       this.#abort = null;
       if (order !== this.#order) this.#begin();
-      else if (outcome.ok || !GAVE_WAY.has(outcome.code)) order.outcome = bounded(outcome);
-      else return void this.#after(AGAIN_AFTER_MS, () => order === this.#order && this.#begin());
+      else if (outcome.ok || !RETRYABLE_CODES.has(outcome.code)) order.outcome = truncateOutcome(outcome);
+      else return void this.#after(RETRY_MS, () => order === this.#order && this.#begin());
       this.#onEnd();
     });
   }
@@ -78,17 +78,17 @@ export class ConfigOrders {
 /**
  * Truncates texts and lists to the protocol's limits, because the coordinator would otherwise refuse the whole poll.
  */
-function bounded(outcome: ConfigOutcome): ConfigOutcome {
-  const cut = (name: string): string => name.slice(0, MAX_CONFIG.name);
+function truncateOutcome(outcome: ConfigOutcome): ConfigOutcome {
+  const truncate = (name: string): string => name.slice(0, MAX_CONFIG.name);
   if (!outcome.ok) {
-    const detail = withoutPasswords(outcome.detail).slice(0, MAX_CONFIG.detail);
+    const detail = redactPasswords(outcome.detail).slice(0, MAX_CONFIG.detail);
     return { ok: false, code: outcome.code.slice(0, MAX_CONFIG.code), detail };
   }
   return {
     ok: true,
-    awaitsRestart: outcome.awaitsRestart.slice(0, 2 * MAX_CONFIG.settings).map(cut),
+    awaitsRestart: outcome.awaitsRestart.slice(0, 2 * MAX_CONFIG.settings).map(truncate),
     overridden: outcome.overridden
       .slice(0, MAX_CONFIG.named)
-      .map(({ name, by }) => ({ name: cut(name), by: by.slice(0, MAX_CONFIG.by) })),
+      .map(({ name, by }) => ({ name: truncate(name), by: by.slice(0, MAX_CONFIG.by) })),
   };
 }

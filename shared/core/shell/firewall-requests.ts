@@ -1,22 +1,22 @@
 /** Tracks the requests for the lease firewall, so that an opening can wait until its firewall is installed. */
 import type { MemberEffect } from "../member/state.ts";
-import type { Member, Outcome, ShellPorts } from "./ports.ts";
+import type { ShellHandle, TaskOutcome, ShellPorts } from "./ports.ts";
 
-interface Waiting {
+interface Waiter {
   /** The newest request when the wait began. The success of this request or any later one ends the wait. */
   fromId: number;
-  goOn: (outcome: Outcome) => void;
+  callback: (outcome: TaskOutcome) => void;
 }
 
 export class FirewallRequests {
   readonly #ports: ShellPorts;
-  readonly #member: Member;
+  readonly #member: ShellHandle;
   #newestId = 0;
   /** The outcome of the newest request; null while the kernel carries it out. */
-  #outcome: Outcome | null = { ok: true };
-  #waiting: Waiting[] = [];
+  #outcome: TaskOutcome | null = { ok: true };
+  #waiters: Waiter[] = [];
 
-  constructor(ports: ShellPorts, member: Member) {
+  constructor(ports: ShellPorts, member: ShellHandle) {
     this.#ports = ports;
     this.#member = member;
   }
@@ -26,7 +26,7 @@ export class FirewallRequests {
     this.#outcome = null;
     this.#ports.setFirewall(rule, (outcome) => {
       this.#member.handle({ kind: "firewall-set", clocks: this.#ports.clocks(), id, outcome });
-      this.#end(id, outcome);
+      this.#settle(id, outcome);
     });
   }
 
@@ -34,21 +34,21 @@ export class FirewallRequests {
    * Calls `then` when the requested rule is installed, or the newest request has failed. If that is known already, it
    * calls `then` at once.
    */
-  whenSet(then: (outcome: Outcome) => void): void {
+  whenSet(then: (outcome: TaskOutcome) => void): void {
     if (this.#outcome) then(this.#outcome);
-    else this.#waiting.push({ fromId: this.#newestId, goOn: then });
+    else this.#waiters.push({ fromId: this.#newestId, callback: then });
   }
 
   /**
    * A request fails when a newer one replaces it, which any lease extension may cause. Waiters then wait for the newer
    * request.
    */
-  #end(id: number, outcome: Outcome): void {
+  #settle(id: number, outcome: TaskOutcome): void {
     const isNewest = id === this.#newestId;
     if (isNewest) this.#outcome = outcome;
-    const isOver = ({ fromId }: Waiting): boolean => isNewest || (outcome.ok && id >= fromId);
-    const over = this.#waiting.filter(isOver);
-    this.#waiting = this.#waiting.filter((waiting) => !isOver(waiting));
-    for (const { goOn } of over) goOn(outcome);
+    const isSettled = ({ fromId }: Waiter): boolean => isNewest || (outcome.ok && id >= fromId);
+    const settled = this.#waiters.filter(isSettled);
+    this.#waiters = this.#waiters.filter((waiter) => !isSettled(waiter));
+    for (const { callback } of settled) callback(outcome);
   }
 }

@@ -1,11 +1,11 @@
 /**
  * Observes the server, one observation at a time, so that the state machine never gets an older view after a newer one.
  */
-import type { Member, ShellPorts } from "./ports.ts";
+import type { ShellHandle, ShellPorts } from "./ports.ts";
 
 export class Observations {
   readonly #ports: ShellPorts;
-  readonly #member: Member;
+  readonly #member: ShellHandle;
   #isObserving = false;
   /** Callbacks that need an observation which begins after this moment. */
   #waiting: (() => void)[] = [];
@@ -13,7 +13,7 @@ export class Observations {
   #joined: (() => void)[] = [];
   #newestMonoMs = Number.NEGATIVE_INFINITY;
 
-  constructor(ports: ShellPorts, member: Member) {
+  constructor(ports: ShellPorts, member: ShellHandle) {
     this.#ports = ports;
     this.#member = member;
   }

@@ -3,44 +3,44 @@
  */
 import type { Clocks } from "../../domain/clocks.ts";
 import { isInRecovery, type Reply } from "../../domain/messages.ts";
-import { pollOf, routerPollOf } from "../member/poll.ts";
-import { isAlone } from "../member/promises.ts";
+import { buildMemberPoll, buildRouterPoll } from "../member/poll.ts";
+import { isCoordinatorOverdue } from "../member/promises.ts";
 import type { FirewallRequests } from "./firewall-requests.ts";
 import type { Observations } from "./observations.ts";
 import { ConfigOrders } from "./config.ts";
 import { ReachProbes } from "./reach.ts";
-import type { Member, ShellPorts } from "./ports.ts";
+import type { ShellHandle, ShellPorts } from "./ports.ts";
 
 /**
  * How old an observation may be for a poll, and how long a poll waits for a new one. A longer wait would put the lease
  * at risk.
  */
-const OBSERVATION = { freshMs: 20, patienceMs: 50 };
+const OBSERVATION = { freshMs: 20, timeoutMs: 50 };
 /**
  * The same limits after a peer's nudge. Others are waiting for this poll, and if anything had changed here, this host
  * would have polled by itself.
  */
-const OBSERVATION_FOR_PEER = { freshMs: 60, patienceMs: 20 };
+const OBSERVATION_AFTER_NUDGE = { freshMs: 60, timeoutMs: 20 };
 /** How long the first poll of a process waits for the lease firewall. */
 const FIREWALL_TIMEOUT_MS = 50;
 /**
  * The delay after an unanswered poll. It is short while a lease runs, or while connectors forward traffic under a
  * proof, because both need a reply to be renewed.
  */
-const RETRY_IN_NEED_MS = 100;
-const RETRY_AT_REST_MS = 1_000;
+const URGENT_RETRY_MS = 100;
+const IDLE_RETRY_MS = 1_000;
 
 /** Why a poll is sent. */
-interface Occasion {
+interface PollReason {
   /** There is news for the coordinator that may concern other hosts. */
   hasNews: boolean;
   /** A peer has nudged this agent. */
-  isHinted: boolean;
+  isNudged: boolean;
 }
 
 export class Polls {
   readonly #ports: ShellPorts;
-  readonly #member: Member;
+  readonly #member: ShellHandle;
   readonly #observations: Observations;
   readonly #firewallRequests: FirewallRequests;
   readonly #reach: ReachProbes;
@@ -52,11 +52,11 @@ export class Polls {
   #mustPollAgain = false;
   #cancelNext: () => void = () => {};
   /** Why the next poll is sent. */
-  #occasion: Occasion = { hasNews: false, isHinted: false };
+  #reason: PollReason = { hasNews: false, isNudged: false };
 
   constructor(
     ports: ShellPorts,
-    member: Member,
+    member: ShellHandle,
     parts: { observations: Observations; firewallRequests: FirewallRequests },
   ) {
     this.#ports = ports;
@@ -68,19 +68,19 @@ export class Polls {
   }
 
   stop(): void {
-    this.#config.obey(undefined);
-    this.#reach.obey([]);
+    this.#config.setOrder(undefined);
+    this.#reach.setOrders([]);
     this.#cancelNext();
   }
 
   /** Polls at once. If the news concerns other hosts, they are nudged once the coordinator has it. Spec: PEER-1 */
-  pollOutOfTurn(concernsOthers: boolean): void {
-    this.#occasion.hasNews ||= concernsOthers;
+  pollNow(concernsOthers: boolean): void {
+    this.#reason.hasNews ||= concernsOthers;
     this.pollSoon();
   }
 
   pollForPeer(): void {
-    this.#occasion.isHinted = true;
+    this.#reason.isNudged = true;
     this.pollSoon();
   }
 
@@ -98,13 +98,13 @@ export class Polls {
   }
 
   #afterObservation(then: () => void): void {
-    const { freshMs, patienceMs } = this.#occasion.isHinted ? OBSERVATION_FOR_PEER : OBSERVATION;
+    const { freshMs, timeoutMs } = this.#reason.isNudged ? OBSERVATION_AFTER_NUDGE : OBSERVATION;
     if (!this.#ports.hasServer || this.#observations.ageMs < freshMs) return then();
     // A replica without a stream has no new position to report. It was nudged to fetch a command, so it polls without
     // waiting.
     const { report, receiver } = this.#member.state.live.view;
-    if (this.#occasion.isHinted && isInRecovery(report) && !receiver.streaming) return then();
-    this.#waitFor((done) => this.#observations.next(done), patienceMs, then);
+    if (this.#reason.isNudged && isInRecovery(report) && !receiver.streaming) return then();
+    this.#waitFor((done) => this.#observations.next(done), timeoutMs, then);
   }
 
   /**
@@ -116,16 +116,16 @@ export class Polls {
   }
 
   /** Calls `then` once: when `begin` calls `done`, or after `timeoutMs`. */
-  #waitFor(begin: (done: () => void) => void, patienceMs: number, then: () => void): void {
-    let isOver = false;
-    const goOn = (): void => {
-      if (isOver) return;
-      isOver = true;
+  #waitFor(begin: (done: () => void) => void, timeoutMs: number, then: () => void): void {
+    let isDone = false;
+    const finish = (): void => {
+      if (isDone) return;
+      isDone = true;
       cancel();
       then();
     };
-    const cancel = this.#ports.after(patienceMs, goOn);
-    begin(goOn);
+    const cancel = this.#ports.after(timeoutMs, finish);
+    begin(finish);
   }
 
   /**
@@ -135,52 +135,52 @@ export class Polls {
   #send(): void {
     const { state, isStopped } = this.#member;
     if (isStopped) return;
-    const { clocks, hasServer, aboutHost, poll } = this.#ports;
-    const occasion = this.#occasion;
-    this.#occasion = { hasNews: false, isHinted: false };
+    const { clocks, hasServer, describeHost, poll } = this.#ports;
+    const reason = this.#reason;
+    this.#reason = { hasNews: false, isNudged: false };
     // This poll satisfies all requests for a poll so far.
     this.#mustPollAgain = false;
     this.#seq += 1;
     const sent = clocks();
     const since = this.#unansweredSince;
     const unanswered = since && { unansweredMs: Math.floor(sent.monoMs - since.monoMs) };
-    const sending = { seq: this.#seq, clocks: sent, ...unanswered, ...aboutHost() };
+    const inputs = { seq: this.#seq, clocks: sent, ...unanswered, ...describeHost() };
     const report = hasServer
-      ? { ...pollOf(state, sending), ...this.#reach.report, ...this.#config.report }
-      : routerPollOf(state, sending);
+      ? { ...buildMemberPoll(state, inputs), ...this.#reach.report, ...this.#config.report }
+      : buildRouterPoll(state, inputs);
     const onEnd = (reply: Reply | null): void => {
       this.#isPolling = false;
       if (this.#member.isStopped) return;
-      this.#noteAnswered(reply, sent);
-      if (reply) this.#recordReply(reply, sent, occasion);
-      else this.#occasion.hasNews ||= occasion.hasNews;
+      this.#updateUnansweredSince(reply, sent);
+      if (reply) this.#recordReply(reply, sent, reason);
+      else this.#reason.hasNews ||= reason.hasNews;
       this.#scheduleNext(reply !== null);
     };
-    poll(report, isAlone(state, sent), onEnd, (reply) => this.#recordLate(reply, sent, occasion));
+    poll(report, isCoordinatorOverdue(state, sent), onEnd, (reply) => this.#recordLateReply(reply, sent, reason));
   }
 
   /**
    * Handles a reply that arrives after its poll has timed out, so that a slow coordinator can still decide. That is
    * safe because all its durations count from sending the poll. Spec: POLL-3
    */
-  #recordLate(reply: Reply, sent: Clocks, occasion: Occasion): void {
+  #recordLateReply(reply: Reply, sent: Clocks, reason: PollReason): void {
     if (this.#member.isStopped || reply.answersSeq <= this.#member.state.live.answeredSeq) return;
-    this.#noteAnswered(reply, sent);
-    this.#recordReply(reply, sent, occasion);
+    this.#updateUnansweredSince(reply, sent);
+    this.#recordReply(reply, sent, reason);
   }
 
-  #noteAnswered(reply: Reply | null, sent: Clocks): void {
+  #updateUnansweredSince(reply: Reply | null, sent: Clocks): void {
     this.#unansweredSince = reply && reply.installation?.decides !== false ? null : (this.#unansweredSince ?? sent);
   }
 
-  #recordReply(reply: Reply, sent: Clocks, { hasNews, isHinted }: Occasion): void {
+  #recordReply(reply: Reply, sent: Clocks, { hasNews, isNudged }: PollReason): void {
     // A much shorter poll interval means that an operation has begun, so the other hosts are nudged. An agent that was
     // nudged itself does not pass that on.
-    const hasQuickened = reply.nextPollMs < this.#member.state.live.nextPollMs / 2 && !isHinted;
-    if (hasQuickened || hasNews) this.#ports.nudge(reply.call);
+    const hasIntervalDropped = reply.nextPollMs < this.#member.state.live.nextPollMs / 2 && !isNudged;
+    if (hasIntervalDropped || hasNews) this.#ports.nudge(reply.call);
     this.#member.handle({ kind: "replied", clocks: this.#ports.clocks(), sent, reply });
-    if (!this.#member.isStopped) this.#reach.obey(reply.reach ?? []);
-    if (!this.#member.isStopped && reply.installation?.decides !== false) this.#config.obey(reply.config);
+    if (!this.#member.isStopped) this.#reach.setOrders(reply.reach ?? []);
+    if (!this.#member.isStopped && reply.installation?.decides !== false) this.#config.setOrder(reply.config);
   }
 
   #scheduleNext(isAnswered: boolean): void {
@@ -189,7 +189,7 @@ export class Polls {
     if (isStopped || this.#isPolling) return;
     if (this.#mustPollAgain && isAnswered) return this.pollSoon();
     const isOpen = state.phase.kind === "open" || state.phase.kind === "opening";
-    const retryMs = isOpen || this.#ports.letsClientsThrough() ? RETRY_IN_NEED_MS : RETRY_AT_REST_MS;
+    const retryMs = isOpen || this.#ports.letsClientsThrough() ? URGENT_RETRY_MS : IDLE_RETRY_MS;
     this.#cancelNext = this.#ports.after(isAnswered ? state.live.nextPollMs : retryMs, () => this.pollSoon());
   }
 }

@@ -18,14 +18,14 @@ import type { ConfigPort } from "./config.ts";
 import type { HostWatch } from "../../domain/watch.ts";
 
 /** How a task, or a request for the lease firewall, ended. */
-export type Outcome = Extract<MemberEvent, { kind: "finished" }>["outcome"];
+export type TaskOutcome = Extract<MemberEvent, { kind: "finished" }>["outcome"];
 
 /** The callbacks that an engine uses while it carries out a task. */
-export interface During {
+export interface TaskHooks {
   /** Called right before the server is made writable. A failed outcome forbids that. */
-  mayOpen: (answer: (may: Outcome) => void) => void;
+  mayOpen: (respond: (permission: TaskOutcome) => void) => void;
   /** Called right before the content of the data directory is replaced. A failed outcome forbids that. */
-  mayReplace: (answer: (may: Outcome) => void) => void;
+  mayReplace: (respond: (permission: TaskOutcome) => void) => void;
   /** Called when more of the data was copied, with the value of the command's result so far. */
   onProgress: (value: string) => void;
 }
@@ -38,7 +38,7 @@ export const LATE_REPLY_TIMEOUT_MS = 5_000;
  * refused.
  */
 export type AskPromises = (
-  of: readonly string[],
+  members: readonly string[],
   request: PromiseRequest,
   onPromise: (by: string, extraMs?: number) => void,
   onRefusal: (by: string, refusal: string) => void,
@@ -58,22 +58,22 @@ export interface ShellPorts {
   soon: (then: () => void) => void;
 
   /** Stores the durable state. With `fsync` it is on disk when this returns. Returns false if the write has failed. */
-  keep: (durable: MemberDurable, fsync: boolean) => boolean;
+  store: (durable: MemberDurable, fsync: boolean) => boolean;
   /** Sends the member's present state to the guardian. */
-  guard: (state: MemberState) => void;
+  reportToGuardian: (state: MemberState) => void;
 
   /** False on a host that runs only a connector. Nothing is observed there. */
   hasServer: boolean;
   observe: (then: (view: Extract<MemberEvent, { kind: "observed" }>["view"]) => void) => void;
   /** Makes the engine carry out a task. */
-  run: (task: Task, during: During, then: (outcome: Outcome) => void) => void;
+  run: (task: Task, hooks: TaskHooks, then: (outcome: TaskOutcome) => void) => void;
   /** Cancels the copy that a task is making, which then fails. Does nothing if there is none. */
   cancelCopy: () => void;
   /** Makes the kernel apply the rule. A newer rule replaces one that is still queued. */
-  setFirewall: (rule: FirewallRule, then: (outcome: Outcome) => void) => void;
+  setFirewall: (rule: FirewallRule, then: (outcome: TaskOutcome) => void) => void;
 
   /** What a poll reports besides the member's state. */
-  aboutHost: () => Pick<
+  describeHost: () => Pick<
     Poll,
     | "connector"
     | "peer"
@@ -110,13 +110,13 @@ export interface ShellPorts {
   /** Absent on a host without a server. */
   config?: ConfigPort | undefined;
 
-  onLogEvent: (reason: MemberLogEvent) => void;
+  onLogEvent: (event: MemberLogEvent) => void;
   /** An invariant is broken: the shell has stopped, and the server must be fenced. */
   onBroken: (error: unknown) => void;
 }
 
 /** The view of the shell that its parts (polls, observations, firewall requests) get. */
-export interface Member {
+export interface ShellHandle {
   readonly state: MemberState;
   readonly isStopped: boolean;
   handle: (event: MemberEvent) => void;

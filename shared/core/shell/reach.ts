@@ -3,15 +3,15 @@
  * polls. Spec: REACH-1
  */
 import type { ReachOrder } from "../../domain/messages.ts";
-import type { Reach } from "../../domain/reach.ts";
+import type { ReachResult } from "../../domain/reach.ts";
 import type { ShellPorts } from "./ports.ts";
 
 /** A server that was not reached is tried again after this long at the latest. */
 const RETRY_MS = 2_000;
 
-interface Watch {
+interface ReachProbe {
   order: ReachOrder;
-  found: Reach | null;
+  found: ReachResult | null;
   /** Since when all attempts have had the present result. */
   sinceMs: number;
   cancel: () => void;
@@ -19,60 +19,60 @@ interface Watch {
 
 export class ReachProbes {
   readonly #ports: ShellPorts;
-  readonly #onNews: () => void;
-  readonly #watches = new Set<Watch>();
+  readonly #onChange: () => void;
+  readonly #probes = new Set<ReachProbe>();
 
   /** `onChange` is called for the first result of an order, and whenever the result changes. */
-  constructor(ports: ShellPorts, onNews: () => void) {
+  constructor(ports: ShellPorts, onChange: () => void) {
     this.#ports = ports;
-    this.#onNews = onNews;
+    this.#onChange = onChange;
   }
 
   /**
    * The poll's `reach` field. It is omitted on a host that cannot probe, so that the coordinator does not wait for
    * results.
    */
-  get report(): { reach?: Reach[] } {
+  get report(): { reach?: ReachResult[] } {
     if (!this.#ports.reach) return {};
-    return { reach: [...this.#watches].flatMap(({ found }) => found ?? []) };
+    return { reach: [...this.#probes].flatMap(({ found }) => found ?? []) };
   }
 
   /** Replaces all earlier orders. */
-  obey(orders: readonly ReachOrder[]): void {
-    for (const watch of this.#watches) {
-      if (orders.some((order) => isSame(order, watch.order))) continue;
-      watch.cancel();
-      this.#watches.delete(watch);
+  setOrders(orders: readonly ReachOrder[]): void {
+    for (const probe of this.#probes) {
+      if (orders.some((order) => isSameOrder(order, probe.order))) continue;
+      probe.cancel();
+      this.#probes.delete(probe);
     }
     for (const order of orders) {
-      if ([...this.#watches].some((watch) => isSame(order, watch.order))) continue;
-      const watch = { order, found: null, sinceMs: 0, cancel: () => {} };
-      this.#watches.add(watch);
-      this.#probe(watch);
+      if ([...this.#probes].some((probe) => isSameOrder(order, probe.order))) continue;
+      const probe = { order, found: null, sinceMs: 0, cancel: () => {} };
+      this.#probes.add(probe);
+      this.#probe(probe);
     }
   }
 
-  #probe(watch: Watch): void {
+  #probe(probe: ReachProbe): void {
     const { reach, clocks, after } = this.#ports;
-    const { server, id, everyMs } = watch.order;
+    const { server, id, everyMs } = probe.order;
     reach?.(server, (isReached, isUnresolved = false) => {
-      if (!this.#watches.has(watch)) return;
+      if (!this.#probes.has(probe)) return;
       const nowMs = clocks().monoMs;
-      const isNews = watch.found?.isReached !== isReached;
-      if (isNews) watch.sinceMs = nowMs;
-      watch.found = {
+      const hasChanged = probe.found?.isReached !== isReached;
+      if (hasChanged) probe.sinceMs = nowMs;
+      probe.found = {
         member: server.member,
         id,
         isReached,
-        forMs: Math.max(0, Math.floor(nowMs - watch.sinceMs)),
+        forMs: Math.max(0, Math.floor(nowMs - probe.sinceMs)),
         ...(isUnresolved && { isUnresolved }),
       };
-      watch.cancel = after(isReached ? everyMs : Math.min(everyMs, RETRY_MS), () => this.#probe(watch));
-      if (isNews) this.#onNews();
+      probe.cancel = after(isReached ? everyMs : Math.min(everyMs, RETRY_MS), () => this.#probe(probe));
+      if (hasChanged) this.#onChange();
     });
   }
 }
 
-function isSame(a: ReachOrder, b: ReachOrder): boolean {
+function isSameOrder(a: ReachOrder, b: ReachOrder): boolean {
   return a.server.member === b.server.member && a.id === b.id;
 }

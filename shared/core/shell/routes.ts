@@ -3,7 +3,7 @@
  * reply, the agents of the primary and the replicas are asked directly, each about its own server.
  */
 import type { Clocks } from "../../domain/clocks.ts";
-import type { ReaderQuestion, Route, Upstream } from "../../domain/messages.ts";
+import type { ReaderRequest, Route, Upstream } from "../../domain/messages.ts";
 import { RENEWAL_MS } from "../../domain/short-lease.ts";
 import type { ReadOnlyRoute, ReadWriteRoute } from "../connector/route-rules.ts";
 import type { AgentShell } from "./shell.ts";
@@ -12,10 +12,10 @@ export interface RoutePorts {
   clocks: () => Clocks;
   hasConnector: () => boolean;
   /** The last known primary, as stored before this process started. */
-  storedWriters: () => string | null;
+  storedPrimary: () => string | null;
   /** Requests a route from another member's agent. `then` gets null if no proof arrives in time. */
   askRoute: (member: string, then: (route: Route | null) => void) => void;
-  askReader: (member: string, question: ReaderQuestion, then: (server: Upstream | null) => void) => void;
+  askReader: (member: string, request: ReaderRequest, then: (server: Upstream | null) => void) => void;
   /** `sentBootMs` is when the poll or request was sent, on the boot clock, which includes time in suspend. */
   onRoutes: (routes: Route[], sentBootMs: number) => void;
 }
@@ -26,14 +26,14 @@ export class Routes {
   /** When the last proof expires, on the boot clock. */
   #provedUntilBootMs = Number.NEGATIVE_INFINITY;
   /** The primary according to the newest read-write route. */
-  #writersTarget: string | null = null;
-  #isAskingRoute = false;
+  #primary: string | null = null;
+  #isRequestingRoute = false;
   /**
    * The coordinator's newest list of replicas, when it was last renewed, and since when each replica has failed to
    * confirm it.
    */
   #readers: { route: ReadOnlyRoute; sentBootMs: number; missedSince: Map<string, number> } | null = null;
-  #isAskingReaders = false;
+  #isQueryingReplicas = false;
 
   constructor(ports: RoutePorts, shell: AgentShell) {
     this.#ports = ports;
@@ -45,46 +45,46 @@ export class Routes {
   }
 
   /** Handles the routes in the reply to a poll that was sent at `sent`. */
-  hear(routes: readonly Route[], sent: Clocks): void {
-    this.#take(routes, sent);
+  handleRoutes(routes: readonly Route[], sent: Clocks): void {
+    this.#applyRoutes(routes, sent);
     for (const route of routes) {
       if (route.service === "read-only") this.#readers = { route, sentBootMs: sent.bootMs, missedSince: new Map() };
     }
     // A coordinator that is taking over, or has no reports from the members yet, omits the routes that it does not
     // know. Spec: DOOR-6
-    const writers = routes.find((route) => route.service === "read-write");
-    if (!writers) this.askPeers();
-    else if (!routes.some(({ service }) => service === "read-only")) this.#askReaders(writers, sent);
+    const writeRoute = routes.find((route) => route.service === "read-write");
+    if (!writeRoute) this.requestRoutesFromPeers();
+    else if (!routes.some(({ service }) => service === "read-only")) this.#renewReplicaList(writeRoute, sent);
   }
 
-  #take(routes: readonly Route[], sent: Clocks): void {
+  #applyRoutes(routes: readonly Route[], sent: Clocks): void {
     this.#ports.onRoutes([...routes], sent.bootMs);
     this.#provedUntilBootMs = Math.max(this.#provedUntilBootMs, ...routes.map(({ validMs }) => sent.bootMs + validMs));
     for (const route of routes) {
-      if (route.service === "read-write" && route.target) this.#writersTarget = route.target.member;
+      if (route.service === "read-write" && route.target) this.#primary = route.target.member;
     }
   }
 
   /**
    * Requests the proof for writers from the primary's own agent, while the coordinator gives none. Spec: NET-2, NET-3
    */
-  askPeers(): void {
-    const { storedWriters, hasConnector, clocks, askRoute } = this.#ports;
-    const member = this.#writersTarget ?? storedWriters();
-    if (member === null || this.#isAskingRoute || !hasConnector()) return;
+  requestRoutesFromPeers(): void {
+    const { storedPrimary, hasConnector, clocks, askRoute } = this.#ports;
+    const member = this.#primary ?? storedPrimary();
+    if (member === null || this.#isRequestingRoute || !hasConnector()) return;
     // A host that an operator has barred is not trusted to attract writers. Spec: TOKEN-5
     if (this.#shell.state.live.barred.includes(member)) return;
-    this.#isAskingRoute = true;
+    this.#isRequestingRoute = true;
     const sent = clocks();
-    const hear = (route: Route | null): void => {
-      this.#isAskingRoute = false;
+    const onResponse = (route: Route | null): void => {
+      this.#isRequestingRoute = false;
       // An agent can prove only its own lease, so a route to any other member is ignored.
       if (this.#shell.isStopped || route?.service !== "read-write" || route.target?.member !== member) return;
-      this.#take([{ ...route, heardMsAgo: 0 }], sent);
-      this.#askReaders(route, sent);
+      this.#applyRoutes([{ ...route, heardMsAgo: 0 }], sent);
+      this.#renewReplicaList(route, sent);
     };
-    if (this.#isSelf(member)) hear(this.#shell.route());
-    else askRoute(member, hear);
+    if (this.#isSelf(member)) onResponse(this.#shell.route());
+    else askRoute(member, onResponse);
   }
 
   /**
@@ -92,24 +92,24 @@ export class Routes {
    * result is valid only as long as the proof from the primary's agent. A replica that pauses or loses its stream keeps
    * its readers for one more validity period of the list. Spec: READ-2
    */
-  #askReaders({ epoch, target, validMs }: ReadWriteRoute, sent: Clocks): void {
+  #renewReplicaList({ epoch, target, validMs }: ReadWriteRoute, sent: Clocks): void {
     const known = this.#readers;
-    if (!known || !target || this.#isAskingReaders || known.route.epoch > epoch) return;
+    if (!known || !target || this.#isQueryingReplicas || known.route.epoch > epoch) return;
     if (sent.bootMs - known.sentBootMs < Math.min(RENEWAL_MS, known.route.validMs / 4)) return;
-    this.#isAskingReaders = true;
-    const question = { primary: target.member, epoch, maxLatencyMs: known.route.maxLatencyMs };
-    this.#askEach(known.route.targets, question, (words) => {
-      this.#isAskingReaders = false;
+    this.#isQueryingReplicas = true;
+    const request = { primary: target.member, epoch, maxLatencyMs: known.route.maxLatencyMs };
+    this.#queryReplicas(known.route.targets, request, (responses) => {
+      this.#isQueryingReplicas = false;
       // If the coordinator has answered meanwhile, its list is newer.
       if (this.#shell.isStopped || this.#readers !== known) return;
       const targets = known.route.targets.flatMap((listed) => {
-        const word = words.find(({ member }) => member === listed.member);
+        const response = responses.find(({ member }) => member === listed.member);
         const missedSince = known.missedSince.get(listed.member) ?? sent.bootMs;
-        if (word) known.missedSince.delete(listed.member);
+        if (response) known.missedSince.delete(listed.member);
         else known.missedSince.set(listed.member, missedSince);
         // A replica on the list of an earlier epoch may be the primary now, and must not get readers.
         const mayStay = listed.member !== target.member && sent.bootMs - missedSince < known.route.validMs;
-        return word ?? (mayStay ? listed : []);
+        return response ?? (mayStay ? listed : []);
       });
       const route = { ...known.route, epoch, targets, validMs: Math.min(validMs, known.route.validMs) };
       known.sentBootMs = sent.bootMs;
@@ -118,17 +118,17 @@ export class Routes {
   }
 
   /** `then` gets the replicas that confirm that they can serve readers. */
-  #askEach(replicas: readonly Upstream[], question: ReaderQuestion, then: (targets: Upstream[]) => void): void {
-    const words = new Map<string, Upstream | null>();
+  #queryReplicas(replicas: readonly Upstream[], request: ReaderRequest, then: (targets: Upstream[]) => void): void {
+    const responses = new Map<string, Upstream | null>();
     if (replicas.length === 0) return then([]);
     for (const { member } of replicas) {
-      const hear = (word: Upstream | null): void => {
+      const onResponse = (response: Upstream | null): void => {
         // An agent can vouch only for its own server.
-        words.set(member, word?.member === member ? word : null);
-        if (words.size === replicas.length) then(replicas.flatMap((each) => words.get(each.member) ?? []));
+        responses.set(member, response?.member === member ? response : null);
+        if (responses.size === replicas.length) then(replicas.flatMap((each) => responses.get(each.member) ?? []));
       };
-      if (this.#isSelf(member)) hear(this.#shell.readable(question));
-      else this.#ports.askReader(member, question, hear);
+      if (this.#isSelf(member)) onResponse(this.#shell.readable(request));
+      else this.#ports.askReader(member, request, onResponse);
     }
   }
 

@@ -6,27 +6,27 @@
  *
  * The shell decides nothing about the cluster, and has no clock, timer, disk or network of its own.
  */
-import type { PromiseRequest, ReaderQuestion, Route, Upstream } from "../../domain/messages.ts";
-import type { ContinueAnswer } from "../../domain/continuing.ts";
-import { routeOf } from "../member/promises.ts";
-import { readableUnder } from "../member/health-checks.ts";
-import { whyNotReplace } from "../member/rebuild.ts";
+import type { PromiseRequest, ReaderRequest, Route, Upstream } from "../../domain/messages.ts";
+import type { ContinueResult } from "../../domain/continuing.ts";
+import { buildPrimaryRoute } from "../member/promises.ts";
+import { findReadableEndpoint } from "../member/health-checks.ts";
+import { findReplaceBlocker } from "../member/rebuild.ts";
 import type { MemberEffect, MemberEvent, MemberState, MemberStep, PromiseRefusal, Task } from "../member/state.ts";
 import { FirewallRequests } from "./firewall-requests.ts";
 import { Observations } from "./observations.ts";
 import { Polls } from "./polls.ts";
-import type { Member, Outcome, ShellPorts } from "./ports.ts";
+import type { ShellHandle, TaskOutcome, ShellPorts } from "./ports.ts";
 
 /** The delay before a failed fence is retried. */
-const FENCE_AGAIN_MS = 50;
+const FENCE_RETRY_MS = 50;
 /** If the end of a task could not be stored, the event is delivered again after this long. */
-const KEEP_RETRY_MS = 1_000;
-const CANCELLED: Outcome = { ok: false, code: "called-off", detail: "the server is being fenced" };
+const STORE_RETRY_MS = 1_000;
+const CANCELLED: TaskOutcome = { ok: false, code: "called-off", detail: "the server is being fenced" };
 
 /** The reason for a refusal, the extra time of a long promise, or null for an ordinary promise. */
-export type PromiseAnswer = PromiseRefusal | { extraMs: number } | null;
+export type PromiseResponse = PromiseRefusal | { extraMs: number } | null;
 
-export class AgentShell implements Member {
+export class AgentShell implements ShellHandle {
   readonly #ports: ShellPorts;
   readonly #first: MemberStep;
   readonly #observations: Observations;
@@ -36,9 +36,9 @@ export class AgentShell implements Member {
   #isStopped = false;
   #cancelDeadline: () => void = () => {};
   /** The response to the request for a promise that is being handled; undefined until the step has produced it. */
-  #promised: PromiseAnswer | undefined;
+  #promiseResponse: PromiseResponse | undefined;
   /** The callback that waits for the response to `rex agent continue`. */
-  #onContinued: ((answer: ContinueAnswer) => void) | null = null;
+  #onContinued: ((answer: ContinueResult) => void) | null = null;
 
   /** `first` is the result of the state machine's `begin`; its durable part has been stored already. */
   constructor(ports: ShellPorts, first: MemberStep) {
@@ -62,7 +62,7 @@ export class AgentShell implements Member {
   }
 
   start(): void {
-    this.#actOn(this.#first);
+    this.#applyStep(this.#first);
   }
 
   /** Stops the agent's work. The server keeps running until its lease expires. Spec: FENCE-5 */
@@ -84,7 +84,7 @@ export class AgentShell implements Member {
 
   /** Like `pollSoon`, and afterwards nudges the hosts that the coordinator needs next. */
   pollWithNews(): void {
-    this.#polls.pollOutOfTurn(true);
+    this.#polls.pollNow(true);
   }
 
   /** Polls after a peer's nudge. The coordinator may have a command for this host that others are waiting for. */
@@ -93,22 +93,22 @@ export class AgentShell implements Member {
   }
 
   /** Makes the state machine check its deadlines now, even if no timer has fired. */
-  lookAtTheTime(): void {
+  checkDeadlines(): void {
     this.handle({ kind: "tick", clocks: this.#ports.clocks() });
   }
 
   /**
    * Handles a peer's request for a promise. Throws if the promise could not be stored, in which case it is not given.
    */
-  promise(request: PromiseRequest): PromiseAnswer {
-    this.#promised = undefined;
+  promise(request: PromiseRequest): PromiseResponse {
+    this.#promiseResponse = undefined;
     this.handle({ kind: "asked-to-promise", clocks: this.#ports.clocks(), request });
-    if (this.#promised === undefined) throw new Error("the promise could not be kept");
-    return this.#promised;
+    if (this.#promiseResponse === undefined) throw new Error("the promise could not be kept");
+    return this.#promiseResponse;
   }
 
   /** Carries out an operator's order to continue without these members. Spec: ALONE-9 */
-  continueWithout(without: string[], then: (answer: ContinueAnswer) => void): void {
+  continueWithout(without: string[], then: (answer: ContinueResult) => void): void {
     if (this.#state.live.continuing) return then({ ok: false, code: "server-not-ready", members: [] });
     this.#onContinued = then;
     this.handle({ kind: "told-to-continue", clocks: this.#ports.clocks(), without });
@@ -122,12 +122,12 @@ export class AgentShell implements Member {
    */
   route(asker?: string): Route | null {
     const isBarred = asker !== undefined && this.#state.live.barred.includes(asker);
-    return this.#isStopped || isBarred ? null : routeOf(this.#state, this.#ports.clocks());
+    return this.#isStopped || isBarred ? null : buildPrimaryRoute(this.#state, this.#ports.clocks());
   }
 
   /** The address at which readers reach this host's server; null if it may not serve them under the given primary. */
-  readable(question: ReaderQuestion): Upstream | null {
-    return this.#isStopped ? null : readableUnder(this.#state, question);
+  readable(request: ReaderRequest): Upstream | null {
+    return this.#isStopped ? null : findReadableEndpoint(this.#state, request);
   }
 
   /**
@@ -137,10 +137,10 @@ export class AgentShell implements Member {
   handle(event: MemberEvent): void {
     if (this.#isStopped) return;
     let next: MemberStep;
-    let isKept: boolean;
+    let isStored: boolean;
     try {
       next = this.#ports.machine.step(this.#state, event);
-      isKept = next.state.durable === this.#state.durable || this.#ports.keep(next.state.durable, next.fsync);
+      isStored = next.state.durable === this.#state.durable || this.#ports.store(next.state.durable, next.fsync);
     } catch (error) {
       this.stop();
       this.#ports.onBroken(error);
@@ -148,42 +148,42 @@ export class AgentShell implements Member {
     }
     // A change that needs no fsync, such as a lease extension, takes effect even if the write failed. A restarted agent
     // then finds the older lease, and at worst fences.
-    if (isKept || !next.fsync) this.#actOn(next);
-    else this.#handInAgain(event);
+    if (isStored || !next.fsync) this.#applyStep(next);
+    else this.#retryLater(event);
   }
 
   /**
    * Retries a discarded event. Only the end of a task needs that, because it is reported once. Other events recur by
    * themselves.
    */
-  #handInAgain(event: MemberEvent): void {
+  #retryLater(event: MemberEvent): void {
     const { after, clocks } = this.#ports;
-    if (event.kind === "finished") after(KEEP_RETRY_MS, () => this.handle({ ...event, clocks: clocks() }));
+    if (event.kind === "finished") after(STORE_RETRY_MS, () => this.handle({ ...event, clocks: clocks() }));
   }
 
-  #actOn({ state, events, effects }: MemberStep): void {
+  #applyStep({ state, events, effects }: MemberStep): void {
     this.#state = state;
-    for (const reason of events) this.#ports.onLogEvent(reason);
+    for (const event of events) this.#ports.onLogEvent(event);
     // The guardian must know of an epoch before the server is opened, or it could not enforce the lease if this agent
     // hung.
-    this.#ports.guard(state);
+    this.#ports.reportToGuardian(state);
     // The simulator can stop an agent between any two effects.
     for (const effect of effects) if (!this.#isStopped) this.#perform(effect);
-    if (!this.#isStopped) this.#watchDeadline();
+    if (!this.#isStopped) this.#scheduleDeadline();
   }
 
   #perform(effect: MemberEffect): void {
     switch (effect.kind) {
       case "poll":
-        return this.#polls.pollOutOfTurn(effect.concernsOthers);
+        return this.#polls.pollNow(effect.concernsOthers);
       case "run":
         return this.#run(effect.task);
       case "cancel-copy":
         return this.#ports.cancelCopy();
       case "ask-promises":
-        return this.#askPromises(effect);
+        return this.#requestPromises(effect);
       case "answer-promise":
-        this.#promised = effect.extraMs === undefined ? effect.refusal : { extraMs: effect.extraMs };
+        this.#promiseResponse = effect.extraMs === undefined ? effect.refusal : { extraMs: effect.extraMs };
         return;
       case "answer-continue":
         return this.#onContinued?.(effect.answer);
@@ -192,7 +192,7 @@ export class AgentShell implements Member {
     }
   }
 
-  #askPromises({ of, request }: Extract<MemberEffect, { kind: "ask-promises" }>): void {
+  #requestPromises({ of, request }: Extract<MemberEffect, { kind: "ask-promises" }>): void {
     const { clocks, askPromises } = this.#ports;
     const sent = clocks();
     const { epoch, bindsMs } = request;
@@ -209,14 +209,14 @@ export class AgentShell implements Member {
     run(
       task,
       {
-        mayOpen: (answer) => this.#mayOpen(task, answer),
-        mayReplace: (answer) => answer(this.#mayReplace(task)),
+        mayOpen: (respond) => this.#mayOpen(task, respond),
+        mayReplace: (respond) => respond(this.#mayReplace(task)),
         onProgress: (value) => this.handle({ kind: "progressed", clocks: clocks(), taskId: task.id, value }),
       },
       (outcome) => {
         const isFence = task.kind === "fence" || task.kind === "settle";
         // Without a delay, repeated fences could use up the CPU time that is needed to clear whatever blocks them.
-        if (isFence && !outcome.ok) after(FENCE_AGAIN_MS, () => this.#finish(task, outcome));
+        if (isFence && !outcome.ok) after(FENCE_RETRY_MS, () => this.#finish(task, outcome));
         else this.#finish(task, outcome);
       },
     );
@@ -226,7 +226,7 @@ export class AgentShell implements Member {
    * Observes the server before it delivers the task's end, because the state machine decides by the server's state
    * after the task.
    */
-  #finish({ id: taskId }: Task, outcome: Outcome): void {
+  #finish({ id: taskId }: Task, outcome: TaskOutcome): void {
     this.#observations.observe(() => this.handle({ kind: "finished", clocks: this.#ports.clocks(), taskId, outcome }));
   }
 
@@ -234,14 +234,14 @@ export class AgentShell implements Member {
    * Lets an opening proceed once its firewall is installed. The coordinator may rely on that firewall from the server's
    * first write. Spec: KERNEL-3
    */
-  #mayOpen(task: Task, answer: (may: Outcome) => void): void {
+  #mayOpen(task: Task, respond: (permission: TaskOutcome) => void): void {
     const needsFirewall = (task.kind === "promote" || task.kind === "adopt") && task.needsFirewall;
-    if (!needsFirewall) return answer({ ok: true });
+    if (!needsFirewall) return respond({ ok: true });
     this.#firewallRequests.whenSet((firewall) => {
       const { phase } = this.#state;
       // A fence may have begun during the wait, and the server must not be opened after it.
-      const isOvertaken = phase.kind !== "opening" || phase.running.id !== task.id;
-      answer(!firewall.ok ? { ...firewall, code: "no-door" } : isOvertaken ? CANCELLED : firewall);
+      const isSuperseded = phase.kind !== "opening" || phase.running.id !== task.id;
+      respond(!firewall.ok ? { ...firewall, code: "no-door" } : isSuperseded ? CANCELLED : firewall);
     });
   }
 
@@ -249,22 +249,22 @@ export class AgentShell implements Member {
    * Lets a rebuild replace the data only once the damaged mark is on disk. Otherwise a half-replaced directory could
    * pass for intact after a crash. Spec: RECOVER-2
    */
-  #mayReplace({ id: taskId }: Task): Outcome {
+  #mayReplace({ id: taskId }: Task): TaskOutcome {
     this.handle({ kind: "replacing", clocks: this.#ports.clocks(), taskId });
-    const obstacle = whyNotReplace(this.#state, taskId);
-    return obstacle === null && !this.#isStopped
+    const blocker = findReplaceBlocker(this.#state, taskId);
+    return blocker === null && !this.#isStopped
       ? { ok: true }
-      : { ok: false, code: "called-off", detail: obstacle ?? "the agent is ending" };
+      : { ok: false, code: "called-off", detail: blocker ?? "the agent is ending" };
   }
 
   /**
    * Sets the timer for the next deadline, so that an expired lease leads to a fence even if no other event arrives.
    * Spec: LEASE-1
    */
-  #watchDeadline(): void {
+  #scheduleDeadline(): void {
     const { machine, clocks, after } = this.#ports;
     this.#cancelDeadline();
     const waitMs = machine.nextDeadlineMs(this.#state, clocks());
-    if (waitMs !== null) this.#cancelDeadline = after(Math.ceil(waitMs) + 1, () => this.lookAtTheTime());
+    if (waitMs !== null) this.#cancelDeadline = after(Math.ceil(waitMs) + 1, () => this.checkDeadlines());
   }
 }

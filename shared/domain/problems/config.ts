@@ -1,14 +1,14 @@
 /** Problems with the configuration that `rex config` manages. */
-import { rowsWith, sentence } from "./declare.ts";
+import { defineRows, withFullStop } from "./declare.ts";
 
 export const CONFIG_PROBLEMS = {
-  "config-not-applied": rowsWith<{ member: string; number: number; said: string | null }>({
+  "config-not-applied": defineRows<{ member: string; number: number; said: string | null }>({
     member: "db3",
     number: 4,
     said: 'could not access file "pg_cron": No such file or directory',
   })({
     detail: ({ member, number, said }) =>
-      sentence(`${member} lacks version ${number} of the configuration: ${said ?? "its agent is too old"}`),
+      withFullStop(`${member} lacks version ${number} of the configuration: ${said ?? "its agent is too old"}`),
     remedy: ({ said }) =>
       said === null ? "Upgrade its agent." : "Remove the cause on its host. Its agent tries again every minute.",
     severity: "warning",

@@ -5,7 +5,7 @@
  */
 import type { MemberName } from "../names.ts";
 
-export type Facts = Readonly<Record<string, string | number | boolean | null | readonly string[]>>;
+export type ProblemFacts = Readonly<Record<string, string | number | boolean | null | readonly string[]>>;
 
 /**
  * The severities of a problem.
@@ -29,7 +29,7 @@ export interface Problem {
   /** The console commands that the remedy mentions, in the same order. Some may be alternatives. */
   commands: string[];
   /** The values from which `detail` and `remedy` were built. */
-  facts: Facts;
+  facts: ProblemFacts;
 }
 
 /** Whether a problem keeps clients from writing. An older coordinator reports no severity. */
@@ -49,19 +49,19 @@ export function rex(line: string): Remedy {
 }
 
 /** A template tag that builds a remedy, and collects the commands of the interpolated values. */
-export function say(texts: TemplateStringsArray, ...values: (Remedy | string)[]): Remedy {
-  const parts = values.map(remedyOf);
+export function advise(texts: TemplateStringsArray, ...values: (Remedy | string)[]): Remedy {
+  const parts = values.map(toRemedy);
   return {
     text: texts.map((text, index) => text + (parts[index]?.text ?? "")).join(""),
     commands: parts.flatMap(({ commands }) => commands),
   };
 }
 
-export function remedyOf(value: Remedy | string): Remedy {
+export function toRemedy(value: Remedy | string): Remedy {
   return typeof value === "string" ? { text: value, commands: [] } : value;
 }
 
-export interface Row<F extends Facts = never> {
+export interface ProblemRow<F extends ProblemFacts = never> {
   severity: Severity | ((facts: F) => Severity);
   detail: (facts: F) => string;
   /** Left out where the problem resolves by itself. */
@@ -69,37 +69,40 @@ export interface Row<F extends Facts = never> {
   /** For the manual: what is at risk, and what the remedy does not say. */
   note: string;
   /** For the manual: example facts with which to render the texts. */
-  example: Facts;
+  example: ProblemFacts;
 }
 
 /**
  * Returns a function that declares rows whose facts have the type of `example`. Its second argument overrides example
  * facts for one row.
  */
-export function rowsWith<F extends Facts>(example: F) {
-  return (row: Omit<Row<F>, "example">, own: Partial<F> = {}): Row<F> => ({ ...row, example: { ...example, ...own } });
+export function defineRows<F extends ProblemFacts>(example: F) {
+  return (row: Omit<ProblemRow<F>, "example">, overrides: Partial<F> = {}): ProblemRow<F> => ({
+    ...row,
+    example: { ...example, ...overrides },
+  });
 }
 
 /** Builds the problem for a row of a table. The fact `member` says which member it concerns. */
-export function problemOf<Code extends string, F extends Facts>(
-  table: Readonly<Record<NoInfer<Code>, Row<NoInfer<F>>>>,
+export function buildProblem<Code extends string, F extends ProblemFacts>(
+  table: Readonly<Record<NoInfer<Code>, ProblemRow<NoInfer<F>>>>,
   code: Code,
   facts: F,
 ): Problem {
   const row = table[code];
-  const { text, commands } = remedyOf(row.remedy?.(facts) ?? "");
+  const { text, commands } = toRemedy(row.remedy?.(facts) ?? "");
   const member = typeof facts["member"] === "string" ? facts["member"] : null;
   const severity = typeof row.severity === "string" ? row.severity : row.severity(facts);
   return { member, code, severity, detail: row.detail(facts), remedy: text, commands, facts };
 }
 
 /** Adds a full stop if the text has none, as messages from an agent or a tool often do not. */
-export function sentence(text: string): string {
+export function withFullStop(text: string): string {
   return /[.!?]$/.test(text) ? text : `${text}.`;
 }
 
 /** `a`, `a and b`, `a, b and c`. */
-export function listed(words: readonly string[]): string {
-  const last = words.at(-1) ?? "nobody";
-  return words.length < 2 ? last : `${words.slice(0, -1).join(", ")} and ${last}`;
+export function joinWithAnd(items: readonly string[]): string {
+  const last = items.at(-1) ?? "nobody";
+  return items.length < 2 ? last : `${items.slice(0, -1).join(", ")} and ${last}`;
 }

@@ -1,7 +1,7 @@
 /** Problems of members whose servers are configured differently from the primary. */
-import { listed, rex, rowsWith, say } from "./declare.ts";
+import { joinWithAnd, rex, defineRows, advise } from "./declare.ts";
 
-interface Differing {
+interface DifferenceFacts {
   [fact: string]: string | boolean | readonly string[];
   member: string;
   primary: string;
@@ -13,7 +13,7 @@ interface Differing {
   refusesLogins: boolean;
 }
 
-const differing = rowsWith<Differing>({
+const differenceRow = defineRows<DifferenceFacts>({
   member: "db2",
   primary: "db1",
   shown: ["timezone: 'UTC' on db2, 'Europe/Berlin' on db1"],
@@ -22,18 +22,18 @@ const differing = rowsWith<Differing>({
   refusesLogins: false,
 });
 
-function listOf({ shown, further }: Differing): string {
-  return `${shown.join("; ")}${further.length > 0 ? `; and ${listed(further)}` : ""}.`;
+function formatDifferenceList({ shown, further }: DifferenceFacts): string {
+  return `${shown.join("; ")}${further.length > 0 ? `; and ${joinWithAnd(further)}` : ""}.`;
 }
 
-function remedy({ names }: Differing) {
+function remedy({ names }: DifferenceFacts) {
   const name = names.length === 1 ? names.join() : "NAME";
   // Copying the primary's value would make the member refuse writes too.
   const readOnly = names.find((each) => /(?:transaction|tx)_read_only$/.test(each));
-  return say`Make them the same${readOnly ? `, with ${readOnly} off` : ""}; ${rex("config diff")} lists all differences. If this is intended, run \`config allow-difference ${name}\`.`;
+  return advise`Make them the same${readOnly ? `, with ${readOnly} off` : ""}; ${rex("config diff")} lists all differences. If this is intended, run \`config allow-difference ${name}\`.`;
 }
 
-const COLLATION = {
+const COLLATION_EXAMPLE = {
   member: "db2",
   primary: "db1",
   database: "shop",
@@ -48,7 +48,15 @@ const COLLATION = {
   isPrimaryAlike: false as boolean,
 };
 
-function collationRemedy({ member, primary, database, collation, locale, built, isPrimaryAlike }: typeof COLLATION) {
+function collationRemedy({
+  member,
+  primary,
+  database,
+  collation,
+  locale,
+  built,
+  isPrimaryAlike,
+}: typeof COLLATION_EXAMPLE) {
   const refresh =
     collation === "" ? `DATABASE ${database} REFRESH COLLATION VERSION` : `COLLATION ${collation} REFRESH VERSION`;
   const reindex = `connect to ${database}, and run \`REINDEX DATABASE ${database}\` and then \`ALTER ${refresh}\``;
@@ -58,31 +66,31 @@ function collationRemedy({ member, primary, database, collation, locale, built, 
     : `Install version ${built} of the library on ${member}, and restart its server. Or move to its version: run \`switch to ${member} --force\`, ${reindex}. ${allow}`;
 }
 
-export const DIFFERENCES = {
-  "collation-mismatch": rowsWith(COLLATION)({
+export const DIFFERENCE_PROBLEMS = {
+  "collation-mismatch": defineRows(COLLATION_EXAMPLE)({
     detail: ({ member, database, locale, built, actual, others }) =>
-      `Queries on ${member} can miss rows: indexes in database ${database} were built with version ${built} of the collation ${locale}, and its host has ${actual || "no version"}.${others.length > 0 ? ` Indexes in ${listed(others)} are affected too.` : ""}`,
+      `Queries on ${member} can miss rows: indexes in database ${database} were built with version ${built} of the collation ${locale}, and its host has ${actual || "no version"}.${others.length > 0 ? ` Indexes in ${joinWithAnd(others)} are affected too.` : ""}`,
     remedy: collationRemedy,
     severity: "warning",
     note: "PostgreSQL, after an upgrade of glibc or ICU. No reader is sent to such a replica, a switch to it needs `--force`, and a failover prefers another (DEFECT-5).",
   }),
-  "members-differ": differing({
+  "members-differ": differenceRow({
     detail: (facts) =>
-      `${facts.refusesLogins ? `As the primary, ${facts.member} would refuse logins that ${facts.primary} accepts` : `${facts.member} is not configured like the primary, and clients may get other results there`}. ${listOf(facts)}`,
+      `${facts.refusesLogins ? `As the primary, ${facts.member} would refuse logins that ${facts.primary} accepts` : `${facts.member} is not configured like the primary, and clients may get other results there`}. ${formatDifferenceList(facts)}`,
     remedy,
     severity: "warning",
     note: "Clients would notice a failover to this member, so another one is preferred. A switch to it is refused if logins would be rejected (ALIKE-3).",
   }),
-  "members-differ-slightly": differing(
+  "members-differ-slightly": differenceRow(
     {
-      detail: (facts) => `${facts.member} is not configured like the primary. ${listOf(facts)}`,
+      detail: (facts) => `${facts.member} is not configured like the primary. ${formatDifferenceList(facts)}`,
       remedy,
       severity: "info",
       note: "A warning: sizes, logging, defaults of another version, or any difference of a member that is never the primary.",
     },
     { shown: ["work_mem: '4MB' on db2, '64MB' on db1"], names: ["work_mem"] },
   ),
-  "not-compared": rowsWith({ member: "db2", why: "the server did not answer within 3000 ms" })({
+  "not-compared": defineRows({ member: "db2", why: "the server did not answer within 3000 ms" })({
     detail: ({ member, why }) => `The configuration of ${member} could not be read for comparison: ${why}.`,
     remedy: () => "Run `rex agent --check` there.",
     severity: "info",

@@ -1,47 +1,47 @@
 /** Problems that would make a disaster worse: hosts that are badly distributed over sites, and missing backups. */
 import { formatDuration } from "../durations.ts";
-import { listed, rex, rowsWith, say } from "./declare.ts";
+import { joinWithAnd, rex, defineRows, advise } from "./declare.ts";
 
-const inSite = rowsWith({ site: "east" });
+const siteRow = defineRows({ site: "east" });
 const TO_THIRD_PLACE = "Move the coordinator to a third place, such as Cloudflare";
 
 export const SITE_PROBLEMS = {
-  "site-missing": rowsWith({ members: ["db4"] as readonly string[] })({
+  "site-missing": defineRows({ members: ["db4"] as readonly string[] })({
     detail: ({ members }) =>
-      `No site is set for ${listed(members)}, so a failover may go there from any site, and from there to any.`,
+      `No site is set for ${joinWithAnd(members)}, so a failover may go there from any site, and from there to any.`,
     remedy: ({ members }) => `Run \`site set SITE ${members.join(",")}\`.`,
     severity: "warning",
     note: "Such a member never counts as remote.",
   }),
-  "site-without-members": inSite({
+  "site-without-members": siteRow({
     detail: ({ site }) => `Site ${site} has only routers, so their readers prefer no replica.`,
-    remedy: () => say`If the name is mistyped, ${rex("site ls")} shows the others.`,
+    remedy: () => advise`If the name is mistyped, ${rex("site ls")} shows the others.`,
     severity: "info",
     note: "A warning.",
   }),
-  "sync-site-unmet": rowsWith({ primary: "db3", syncSite: "remote", members: ["db4"] as readonly string[] })({
+  "sync-site-unmet": defineRows({ primary: "db3", syncSite: "remote", members: ["db4"] as readonly string[] })({
     detail: ({ primary, syncSite, members }) =>
-      `sync_site is ${syncSite}, but ${listed(members)} may acknowledge the commits of ${primary}${syncSite === "remote" ? ": they may be lost with its site" : ", across the link"}.`,
+      `sync_site is ${syncSite}, but ${joinWithAnd(members)} may acknowledge the commits of ${primary}${syncSite === "remote" ? ": they may be lost with its site" : ", across the link"}.`,
     remedy: ({ syncSite }) =>
       `It ends when enough replicas in ${syncSite === "remote" ? "another" : "the same"} site are ONLINE and have caught up. If there are too few, recover or add them.`,
     severity: "warning",
     note: "After a failover to another site, with `degrade`, or if the sites have too few members.",
   }),
-  "sync-site-unused": rowsWith({ syncSite: "remote" })({
+  "sync-site-unused": defineRows({ syncSite: "remote" })({
     detail: ({ syncSite }) => `sync_site is ${syncSite}, but commits are asynchronous, and wait for no site.`,
-    remedy: () => say`Run ${rex("set durability sync")}, or ${rex("set sync_site any")}.`,
+    remedy: () => advise`Run ${rex("set durability sync")}, or ${rex("set sync_site any")}.`,
     severity: "warning",
     note: "The loss of the active site can lose acknowledged writes.",
   }),
-  "sync-in-one-site": rowsWith<{ site: string; isChosen: boolean }>({ site: "east", isChosen: false })({
+  "sync-in-one-site": defineRows<{ site: string; isChosen: boolean }>({ site: "east", isChosen: false })({
     detail: ({ site }) =>
       `A commit can be acknowledged within site ${site}, and be lost with it. A failover to another site then needs an operator.`,
     remedy: ({ isChosen }) =>
-      say`To have commits wait for another site, run ${rex("set sync_site remote")}.${isChosen ? "" : say` To accept the risk, run ${rex("set sync_site local")}.`}`,
+      advise`To have commits wait for another site, run ${rex("set sync_site remote")}.${isChosen ? "" : advise` To accept the risk, run ${rex("set sync_site local")}.`}`,
     severity: "warning",
     note: "Only a warning with `sync_site local` and `site_failover manual`.",
   }),
-  "too-few-outside-site": rowsWith({ site: "east", k: 1 })({
+  "too-few-outside-site": defineRows({ site: "east", k: 1 })({
     detail: ({ site, k }) =>
       `If site ${site} is lost, the next primary has too few replicas for sync ${k}, and its commits wait.`,
     remedy: ({ site }) =>
@@ -49,7 +49,7 @@ export const SITE_PROBLEMS = {
     severity: "warning",
     note: "Only a warning with `site_failover manual`.",
   }),
-  "coordinator-in-passive-site": inSite(
+  "coordinator-in-passive-site": siteRow(
     {
       detail: ({ site }) =>
         `The coordinator is in site ${site}, and the primary is not. If that site or the link to it fails, the primary stops writing.`,
@@ -59,14 +59,14 @@ export const SITE_PROBLEMS = {
     },
     { site: "west" },
   ),
-  "coordinator-in-active-site": inSite({
+  "coordinator-in-active-site": siteRow({
     detail: ({ site }) =>
       `The coordinator is in the active site, ${site}. If that site is lost, an operator must confirm that it is down before a failover.`,
     remedy: () => `${TO_THIRD_PLACE}, or keep a standby in another site.`,
     severity: "warning",
     note: "Only a warning with `site_failover manual`.",
   }),
-  "coordinator-site-unknown": rowsWith({})({
+  "coordinator-site-unknown": defineRows({})({
     detail: () => "The coordinator's site is unknown, so its placement was not checked.",
     remedy: () =>
       "Run `rex coordinator setup --site NAME --apply` on its host. For a third place give a name that no member has.",
@@ -79,61 +79,61 @@ const BACKUP = rex("backup");
 const VERIFY = rex("backup verify");
 
 export const BACKUP_WARNINGS = {
-  "archive-unavailable": rowsWith({ member: "db2", said: "No space left on device" })({
+  "archive-unavailable": defineRows({ member: "db2", said: "No space left on device" })({
     detail: ({ member, said }) => `${member} cannot use the archive: ${said.replace(/\.$/, "")}.`,
     remedy: () =>
       "Check that the archive's storage is mounted there, has room, and belongs to the server's account. Its agent keeps trying.",
     severity: "warning",
     note: "A warning, after 15 s. While the member is the primary, the newest writes may be in no archive.",
   }),
-  "archive-gap": rowsWith<{ said: string; isAutomatic: boolean }>({
+  "archive-gap": defineRows<{ said: string; isAutomatic: boolean }>({
     said: "000000020000000000000007 is missing",
     isAutomatic: false,
   })({
     detail: ({ said }) => `No backup can be recovered up to the present: ${said.replace(/\.$/, "")}.`,
     remedy: ({ isAutomatic }) =>
       isAutomatic
-        ? say`Start any member that is down: it may have what is missing. Otherwise a new backup follows, as ${rex("backups")} shows.`
-        : say`Start any member that is down: it may have what is missing. Otherwise run ${BACKUP}.`,
+        ? advise`Start any member that is down: it may have what is missing. Otherwise a new backup follows, as ${rex("backups")} shows.`
+        : advise`Start any member that is down: it may have what is missing. Otherwise run ${BACKUP}.`,
     severity: "warning",
     note: "A warning, after 20 s. A new backup ends it, but the moments in the gap stay lost.",
   }),
-  "backup-unscheduled": rowsWith({})({
+  "backup-unscheduled": defineRows({})({
     detail: () => "No backup is scheduled: interrex-backup.timer runs on no member.",
     remedy: () => "Run `systemctl enable --now interrex-backup.timer` on every member.",
     severity: "warning",
     note: "A warning, unless cron asks for backups, or `backup` is run regularly. `set max_backup_age_ms 0` switches it off.",
   }),
-  "backup-old": rowsWith<{ ageMs: number | null; maxAgeMs: number }>({ ageMs: 180_000_000, maxAgeMs: 93_600_000 })({
+  "backup-old": defineRows<{ ageMs: number | null; maxAgeMs: number }>({ ageMs: 180_000_000, maxAgeMs: 93_600_000 })({
     detail: ({ ageMs, maxAgeMs }) =>
       ageMs === null
         ? "There is no good backup yet."
         : `The last good backup is ${formatDuration(ageMs)} old, and max_backup_age allows ${formatDuration(maxAgeMs)}.`,
-    remedy: () => say`Run ${BACKUP}, and check that interrex-backup.timer is enabled on the members.`,
+    remedy: () => advise`Run ${BACKUP}, and check that interrex-backup.timer is enabled on the members.`,
     severity: "warning",
     note: "A warning, once a host names a backup tool. `set max_backup_age_ms 0` switches it off.",
   }),
-  "backup-tool-missing": rowsWith({ members: ["db2"] as readonly string[] })({
+  "backup-tool-missing": defineRows({ members: ["db2"] as readonly string[] })({
     detail: ({ members }) =>
-      `No backup tool is configured on ${listed(members)}: while the primary is there, no backup is taken.`,
+      `No backup tool is configured on ${joinWithAnd(members)}: while the primary is there, no backup is taken.`,
     remedy: () => "Give every member the same backup keys in agent.toml, and the same archiving.",
     severity: "warning",
     note: "A warning, where the tool backs up only the primary.",
   }),
-  "backup-failed": rowsWith({ member: "db2", said: "No space left on device" })({
+  "backup-failed": defineRows({ member: "db2", said: "No space left on device" })({
     detail: ({ member, said }) => `The last backup, on ${member}, has failed: ${said.replace(/\.$/, "")}.`,
-    remedy: () => say`Fix the cause, and run ${BACKUP}.`,
+    remedy: () => advise`Fix the cause, and run ${BACKUP}.`,
     severity: "warning",
     note: "A warning, until a backup succeeds.",
   }),
-  "coordinator-backup-outdated": rowsWith({})({
+  "coordinator-backup-outdated": defineRows({})({
     detail: () =>
       "Hosts or tokens have changed since the last coordinator backup. A coordinator that is restored from it refuses every agent that has joined, or got a new token, since then.",
     remedy: () => "Run `rex coordinator backup FILE`.",
     severity: "warning",
     note: "A warning, once a coordinator backup was taken.",
   }),
-  "verification-failed": rowsWith<{ member: string; said: string; backup: string | null }>({
+  "verification-failed": defineRows<{ member: string; said: string; backup: string | null }>({
     member: "db2",
     said: "table shop.orders is damaged",
     backup: "20260314-020412F",
@@ -143,17 +143,19 @@ export const BACKUP_WARNINGS = {
         ? `No backup could be verified on ${member}: ${said.replace(/\.$/, "")}.`
         : `Backup ${backup} has failed its verification on ${member}, and does not count as good: ${said.replace(/\.$/, "")}.`,
     remedy: ({ backup }) =>
-      backup === null ? say`Fix the cause, and run ${VERIFY}.` : say`Fix the cause, and run ${BACKUP} and ${VERIFY}.`,
+      backup === null
+        ? advise`Fix the cause, and run ${VERIFY}.`
+        : advise`Fix the cause, and run ${BACKUP} and ${VERIFY}.`,
     severity: "warning",
     note: "A warning, until a verification passes.",
   }),
-  "verification-overdue": rowsWith<{ ageMs: number | null; everyMs: number }>({
+  "verification-overdue": defineRows<{ ageMs: number | null; everyMs: number }>({
     ageMs: 93_600_000,
     everyMs: 86_400_000,
   })({
     detail: ({ ageMs, everyMs }) =>
       `${ageMs === null ? "No backup has been verified yet" : `A backup was last verified ${formatDuration(ageMs)} ago`}, and verify_backup_every is ${formatDuration(everyMs)}.`,
-    remedy: () => say`Run ${VERIFY}: it says why if no member can do it.`,
+    remedy: () => advise`Run ${VERIFY}: it says why if no member can do it.`,
     severity: "warning",
     note: "A warning, from an hour after a verification was due, while none is under way.",
   }),

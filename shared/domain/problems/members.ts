@@ -2,12 +2,12 @@
  * Problems that explain why a member is not ONLINE, or why its agent is refused. The codes in `STATE_PROBLEMS` are also
  * the `cause` in `ls --json`.
  */
-import { MAX_HELD, type RebuildObstacle } from "../auto-rebuild.ts";
-import { listed, type Remedy, rex, rowsWith, say, sentence } from "./declare.ts";
-import { leaseExpired, recover } from "./primary.ts";
+import { MAX_HELD_LOSSES, type RebuildBlocker } from "../auto-rebuild.ts";
+import { joinWithAnd, type Remedy, rex, defineRows, advise, withFullStop } from "./declare.ts";
+import { describeLeaseExpiry, recoverCommand } from "./primary.ts";
 import { PROCESS_NOUNS, type ProcessName } from "../processes.ts";
 
-const MEMBER = {
+const MEMBER_EXAMPLE = {
   member: "db2",
   /** The running primary; null if there is none. */
   primary: "db1" as string | null,
@@ -25,7 +25,7 @@ const MEMBER = {
   log: "WAL",
   rebuildSetting: 'rebuild = "rewind" or "clone"',
 };
-export type MemberFacts = typeof MEMBER & {
+export type MemberFacts = typeof MEMBER_EXAMPLE & {
   /** The member's errant transactions changed no data. */
   isRepairable?: boolean;
   /** The unexpected state in which the agent found its server, and because of which it stopped the server. */
@@ -35,30 +35,30 @@ export type MemberFacts = typeof MEMBER & {
   /** The server has lost GTIDs, because its binary log was reset. */
   isLogReset?: boolean;
   /** Set if `auto_rebuild` applies to the member: `due`, or what blocks the rebuild. */
-  autoRebuild?: RebuildObstacle | "due";
+  autoRebuild?: RebuildBlocker | "due";
   /** Set while the agent is silent: the setting under which the member is recovered once the agent reports again. */
   onReturn?: "auto_rejoin" | "auto_rebuild";
   /** The time until the next automatic recovery attempt. */
   nextAttemptMs?: number;
 };
-const state = rowsWith<MemberFacts>(MEMBER);
+const stateRow = defineRows<MemberFacts>(MEMBER_EXAMPLE);
 
-const OBSTACLES: Readonly<Record<RebuildObstacle, string>> = {
+const REBUILD_BLOCKERS: Readonly<Record<RebuildBlocker, string>> = {
   "old-agent": "its agent is of an earlier version",
   "not-allowed": "rebuilds are disabled on its host",
   "needs-clone": 'it needs a clone, and its host does not have rebuild = "clone"',
   "no-data": "its data directory is empty, as if its disk were not mounted",
-  unacknowledged: `its last ${MAX_HELD} losses of writes are not acknowledged`,
+  unacknowledged: `its last ${MAX_HELD_LOSSES} losses of writes are not acknowledged`,
   "primary-unwell": "the primary is not seen to accept writes",
   "another-copy": "another member is being rebuilt",
   "last-copy": "pg_rewind would overwrite the only intact copy besides the primary's",
 };
 
-export function obstacleText(obstacle: RebuildObstacle): string {
-  return `it is not rebuilt automatically while ${OBSTACLES[obstacle]}`;
+export function describeRebuildBlocker(blocker: RebuildBlocker): string {
+  return `it is not rebuilt automatically while ${REBUILD_BLOCKERS[blocker]}`;
 }
 
-function nextAttempt({ nextAttemptMs }: MemberFacts): string {
+function describeNextAttempt({ nextAttemptMs }: MemberFacts): string {
   return nextAttemptMs === undefined ? "" : `, with the next attempt in ${Math.ceil(nextAttemptMs / 1_000)} s`;
 }
 
@@ -72,44 +72,45 @@ const ON_RETURN = {
  * Advises `member replace`. This is plain text rather than one of the remedy's commands, because only a person knows
  * whether a host will return. The command is refused while there is no primary.
  */
-function ifGone({ member, primary }: MemberFacts): string {
+function lostHostAdvice({ member, primary }: MemberFacts): string {
   return primary === null ? "" : ` If the host is lost for good, run \`member replace ${member}\`.`;
 }
 
 /**
  * Describes what `auto_rebuild` will do for the member, and falls back to the `manual` remedy if it will do nothing.
  */
-function unlessAutomatic(facts: MemberFacts, command: Remedy, manual: Remedy): Remedy {
+function autoRebuildRemedyOr(facts: MemberFacts, command: Remedy, manual: Remedy): Remedy {
   const { autoRebuild, onReturn } = facts;
-  if (onReturn === "auto_rebuild") return say`${ON_RETURN[onReturn]}${ifGone(facts)}`;
+  if (onReturn === "auto_rebuild") return advise`${ON_RETURN[onReturn]}${lostHostAdvice(facts)}`;
   if (autoRebuild === undefined) return manual;
   if (autoRebuild === "primary-unwell" || autoRebuild === "another-copy")
-    return say`It is rebuilt automatically, but not while ${OBSTACLES[autoRebuild]}.`;
-  if (autoRebuild === "due") return say`It is rebuilt automatically${nextAttempt(facts)}; ${command} does it at once.`;
-  return say`It is not rebuilt automatically while ${OBSTACLES[autoRebuild]}. ${manual}`;
+    return advise`It is rebuilt automatically, but not while ${REBUILD_BLOCKERS[autoRebuild]}.`;
+  if (autoRebuild === "due")
+    return advise`It is rebuilt automatically${describeNextAttempt(facts)}; ${command} does it at once.`;
+  return advise`It is not rebuilt automatically while ${REBUILD_BLOCKERS[autoRebuild]}. ${manual}`;
 }
 
 /** The remedy for a member that needs no new data. */
-function recovery(facts: MemberFacts) {
+function recoveryRemedy(facts: MemberFacts) {
   const { member, recovery: how, autoRebuild = "due", onReturn } = facts;
-  if (onReturn) return `${ON_RETURN[onReturn]}${ifGone(facts)}`;
-  if (how === "automatic" && autoRebuild !== "due") return rebuild(facts);
-  const command = recover(member);
+  if (onReturn) return `${ON_RETURN[onReturn]}${lostHostAdvice(facts)}`;
+  if (how === "automatic" && autoRebuild !== "due") return rebuildRemedy(facts);
+  const command = recoverCommand(member);
   return {
     impossible: "",
-    "needs-agent": say`Start its agent, then run ${command}.${ifGone(facts)}`,
-    automatic: say`It is recovered automatically${nextAttempt(facts)}; ${command} does it at once.`,
-    manual: say`Run ${command} to bring it back.`,
+    "needs-agent": advise`Start its agent, then run ${command}.${lostHostAdvice(facts)}`,
+    automatic: advise`It is recovered automatically${describeNextAttempt(facts)}; ${command} does it at once.`,
+    manual: advise`Run ${command} to bring it back.`,
   }[how];
 }
 
-function rebuild(facts: MemberFacts) {
-  return unlessAutomatic(facts, recover(facts.member), manualRebuild(facts));
+function rebuildRemedy(facts: MemberFacts) {
+  return autoRebuildRemedyOr(facts, recoverCommand(facts.member), manualRebuildRemedy(facts));
 }
 
-function manualRebuild({ member, rebuildSetting, isRepairable }: MemberFacts) {
-  if (isRepairable === true) return say`Run ${recover(member)}.`;
-  return say`Run ${recover(member)}: this rebuilds its server, if /etc/interrex/agent.toml on its host has ${rebuildSetting}.`;
+function manualRebuildRemedy({ member, rebuildSetting, isRepairable }: MemberFacts) {
+  if (isRepairable === true) return advise`Run ${recoverCommand(member)}.`;
+  return advise`Run ${recoverCommand(member)}: this rebuilds its server, if /etc/interrex/agent.toml on its host has ${rebuildSetting}.`;
 }
 
 /**
@@ -127,19 +128,19 @@ function whyStopped({ member, found, log }: MemberFacts): string {
 
 /** Used in place of an agent's error code when only a clone can help, and the recovery could not make one. */
 export const NEEDS_CLONE = "needs-clone";
-const ONLY_A_CLONE = new Set([NEEDS_CLONE, "rebuild-not-allowed", "rewind-not-possible", "log-not-kept"]);
+const CLONE_ONLY_CODES = new Set([NEEDS_CLONE, "rebuild-not-allowed", "rewind-not-possible", "log-not-kept"]);
 
 /** The remedy for a member under whose name two agents report. */
-export function endFork(member: string) {
-  return say`Shut down the duplicate machine and make sure that it does not start again. Then run ${rex(`datasource ${member} recover --force`)}.`;
+export function duplicateAgentRemedy(member: string) {
+  return advise`Shut down the duplicate machine and make sure that it does not start again. Then run ${rex(`datasource ${member} recover --force`)}.`;
 }
 
 const START_AGENT = "Start the agent or its host. The agent's log says why it exited or cannot reach the coordinator.";
 const TWO_AGENTS = (host: string) =>
   `Two agents report as ${host}, probably because its machine was copied. The coordinator ignores both.`;
 
-export const STATES = {
-  offline: state(
+export const STATE_PROBLEMS = {
+  offline: stateRow(
     {
       detail: ({ member, primary, agent, isReplicating }) => {
         if (agent === "new") return `${member} was added or replaced, and its new agent has not reported yet.`;
@@ -148,15 +149,15 @@ export const STATES = {
       remedy: (facts) => {
         const { member, agent, isReplicating } = facts;
         if (agent === "new")
-          return say`Run \`rex agent setup\` on the new host: with --join it clones the primary. If it still has no data, then run ${rex(`datasource ${member} provision`)}.`;
-        return isReplicating ? say`Run ${rex(`datasource ${member} online`)}.` : recovery(facts);
+          return advise`Run \`rex agent setup\` on the new host: with --join it clones the primary. If it still has no data, then run ${rex(`datasource ${member} provision`)}.`;
+        return isReplicating ? advise`Run ${rex(`datasource ${member} online`)}.` : recoveryRemedy(facts);
       },
       severity: "info",
       note: "An operator took it out, or it has not joined yet. In AUTOMATIC it comes back once it replicates.",
     },
     { isReplicating: true },
   ),
-  "dataserver-stopped": state({
+  "dataserver-stopped": stateRow({
     detail: (facts) => {
       const { member, server } = facts;
       if (server === "running")
@@ -164,36 +165,36 @@ export const STATES = {
       return `The server of ${member} is stopped${server === "failing" ? ", and does not stay up when it is started" : ""}.${whyStopped(facts)}`;
     },
     remedy: (facts) => {
-      if (facts.server === "failing") return say`Correct what its error log names. ${recovery(facts)}`;
-      return facts.server === "restarting" ? "It is restarted automatically." : recovery(facts);
+      if (facts.server === "failing") return advise`Correct what its error log names. ${recoveryRemedy(facts)}`;
+      return facts.server === "restarting" ? "It is restarted automatically." : recoveryRemedy(facts);
     },
     severity: "warning",
     note: "In AUTOMATIC a replica is restarted automatically.",
   }),
-  "manager-stopped": state({
+  "manager-stopped": stateRow({
     detail: ({ member, agent }) =>
       agent === "reporting"
         ? `The agent of ${member} was silent for a while. It reports again, but ${member} is still out of service.`
         : `The agent of ${member} is not reporting.`,
-    remedy: (facts) => (facts.agent === "reporting" ? recovery(facts) : `${START_AGENT}${ifGone(facts)}`),
+    remedy: (facts) => (facts.agent === "reporting" ? recoveryRemedy(facts) : `${START_AGENT}${lostHostAdvice(facts)}`),
     severity: "warning",
     note: "The agent has been silent for `silent_ms`: the host is down or cut off, or only the agent is. Its server may be running. See `journalctl -u interrex-agent`.",
   }),
-  "not-replicating": state({
+  "not-replicating": stateRow({
     detail: ({ member, primary }) =>
       `${member} receives no changes from ${primary ?? "the primary"}. Its data is getting old, so connectors send no readers to it.`,
-    remedy: (facts) => say`Its server's error log says why. ${recovery(facts)}`,
+    remedy: (facts) => advise`Its server's error log says why. ${recoveryRemedy(facts)}`,
     severity: "warning",
     note: "The cause is often a password or `pg_hba.conf`. A failover could lose what it lacks.",
   }),
-  "log-removed": state({
+  "log-removed": stateRow({
     detail: ({ member, primary, log }) =>
       `${primary ?? "The primary"} has already deleted the ${log} that ${member} needs next.`,
-    remedy: rebuild,
+    remedy: rebuildRemedy,
     severity: "warning",
     note: "It was away for too long.",
   }),
-  diverged: state({
+  diverged: stateRow({
     detail: (facts) => {
       const { member, primary, isInDoubt } = facts;
       const effect = primary === null ? "take over" : "replicate from there";
@@ -202,69 +203,70 @@ export const STATES = {
     remedy: (facts) =>
       facts.primary === null && facts.autoRebuild === undefined
         ? `Once there is a primary, run \`datasource ${facts.member} recover\`.`
-        : rebuild(facts),
+        : rebuildRemedy(facts),
     severity: "warning",
     note: "The rebuild saves those writes in a directory first.",
   }),
-  "needs-provision": state({
+  "needs-provision": stateRow({
     detail: ({ member }) => `${member} has no usable data: its data directory is empty, or a rebuild of it has failed.`,
     remedy: (facts) => {
       const command = rex(`datasource ${facts.member} provision`);
-      const manual = say`Run ${command}, which clones another member. Its agent's log says why the last attempt failed.`;
-      return unlessAutomatic(facts, command, manual);
+      const manual = advise`Run ${command}, which clones another member. Its agent's log says why the last attempt failed.`;
+      return autoRebuildRemedyOr(facts, command, manual);
     },
     severity: "warning",
     note: "If the disk of an existing member is not mounted, mount it instead.",
   }),
-  "identity-forked": state({
+  "identity-forked": stateRow({
     detail: ({ member }) => TWO_AGENTS(member),
-    remedy: ({ member }) => endFork(member),
+    remedy: ({ member }) => duplicateAgentRemedy(member),
     severity: "warning",
     note: "A machine or state directory was copied, and both copies run. If it was the primary, the copy may accept writes too.",
   }),
-  "log-lost": state({
+  "log-lost": stateRow({
     detail: ({ member, log, isLogReset }) =>
       isLogReset
         ? `${member} cannot replicate or take over, because its ${log} was reset.`
         : `The data directory of ${member} is an older copy: it lacks part of the ${log} that its server had.`,
     remedy: (facts) => {
-      if (facts.isLogReset) return facts.primary === null ? "Recover it once there is a primary." : rebuild(facts);
+      if (facts.isLogReset)
+        return facts.primary === null ? "Recover it once there is a primary." : rebuildRemedy(facts);
       return facts.autoRebuild === "due" || facts.onReturn === "auto_rebuild"
-        ? recovery(facts)
-        : say`Put the newer directory back, or run ${recover(facts.member)} once there is a primary.`;
+        ? recoveryRemedy(facts)
+        : advise`Put the newer directory back, or run ${recoverCommand(facts.member)} once there is a primary.`;
     },
     severity: "warning",
     note: "It may lack commits that it had acknowledged, so it is not elected. A replica catches up automatically if the primary has what it lacks. The last primary is shown as SHUNNED.",
   }),
-  "manually-failed": state({
+  "manually-failed": stateRow({
     detail: ({ member }) => `An operator has marked ${member} as FAILED.`,
-    remedy: recovery,
+    remedy: recoveryRemedy,
     severity: "info",
     note: "It is not recovered automatically.",
   }),
-  "manually-shunned": state({
+  "manually-shunned": stateRow({
     detail: ({ member }) => `An operator has shunned ${member}: no client is sent to it.`,
-    remedy: recovery,
+    remedy: recoveryRemedy,
     severity: "info",
     note: "It keeps replicating. `datasource db2 welcome` ends the shun too.",
   }),
-  "failed-over-to": state(
+  "failed-over-to": stateRow(
     {
       detail: (facts) => {
         const { member, successor, hasDiverged, isInDoubt, isLogReset } = facts;
         const writes = ` ${member} ${isInDoubt || isLogReset ? "may have" : "has"} writes that ${successor} does not have.`;
         return `${member} has failed, and ${successor} took over.${whyStopped(facts)}${hasDiverged ? writes : ""}`;
       },
-      remedy: (facts) => (facts.hasDiverged ? rebuild(facts) : recovery(facts)),
+      remedy: (facts) => (facts.hasDiverged ? rebuildRemedy(facts) : recoveryRemedy(facts)),
       severity: "warning",
       note: "Clients can write. Find out why it failed before you recover it.",
     },
     { member: "db1", successor: "db2" },
   ),
-  "failsafe-shun": state(
+  "failsafe-shun": stateRow(
     {
-      detail: ({ member }) => leaseExpired(member),
-      remedy: recovery,
+      detail: ({ member }) => describeLeaseExpiry(member),
+      remedy: recoveryRemedy,
       severity: "warning",
       note: "It reached neither the coordinator nor enough other members. Nothing is lost. In AUTOMATIC and MANUAL it is opened again as soon as it reports. Check the network.",
     },
@@ -284,11 +286,11 @@ const RECOVERY_CAUSES: Readonly<Record<string, string>> = {
   "provision-failed": "the data could not be copied, and its data directory is unchanged",
 };
 
-export function recoveryCause(code: string): string {
+export function describeRecoveryFailure(code: string): string {
   return RECOVERY_CAUSES[code] ?? code;
 }
 
-const LOSS = {
+const LOSS_EXAMPLE = {
   member: "db1",
   /** The members that had the lost writes. When a member is removed, its losses are passed on to `member`. */
   writers: ["db1"] as readonly string[],
@@ -307,46 +309,46 @@ const LOSS = {
   isRebuilt: true as boolean,
 };
 
-function whereSaved({ member, causes, saved, reports, isHeld, isRebuilt }: typeof LOSS): string {
+function describeSavedWrites({ member, causes, saved, reports, isHeld, isRebuilt }: typeof LOSS_EXAMPLE): string {
   if (causes.length > 0) {
-    const kept = saved.length > 0 ? `What ${member} had is saved in ${listed(saved)}. ` : "";
+    const kept = saved.length > 0 ? `What ${member} had is saved in ${joinWithAnd(saved)}. ` : "";
     const rest = isRebuilt ? kept : `A rebuild of ${member} first saves what it has. `;
     return `No log lists them all: compare the primary's data with your applications' own records, for the time that \`incidents\` states. ${rest}`;
   }
-  if (saved.length > 0) return `On its host they are saved in ${listed(saved)}. `;
+  if (saved.length > 0) return `On its host they are saved in ${joinWithAnd(saved)}. `;
   if (!isRebuilt) return `A rebuild of ${member} saves them first, and says what they are. `;
   if (!isHeld || reports.length > 0) return "";
   return "Its agent reports no saved data now: the rebuild has not begun, the agent is silent, or the data was renamed or deleted. ";
 }
 
-const replica = rowsWith({ member: "db2" });
+const replicaRow = defineRows({ member: "db2" });
 
-const processRows = rowsWith<{ host: string; name: ProcessName }>({ host: "app1", name: "connector" });
+const processRow = defineRows<{ host: string; name: ProcessName }>({ host: "app1", name: "connector" });
 
 /** Problems of members that are still ONLINE or are being brought back, and of connectors. */
 export const MEMBER_PROBLEMS = {
-  "agent-silent": replica({
+  "agent-silent": replicaRow({
     detail: ({ member }) => `The agent of ${member} is not reporting.`,
     remedy: () => START_AGENT,
     severity: "warning",
     note: "The member is FAILED after `silent_ms`.",
   }),
-  "token-revoked": rowsWith<{ member: string; isPrimary: boolean }>({ member: "db2", isPrimary: false })({
+  "token-revoked": defineRows<{ member: string; isPrimary: boolean }>({ member: "db2", isPrimary: false })({
     detail: ({ member, isPrimary }) =>
       `The last token of ${member} was revoked.${isPrimary ? " It is the primary: connectors send no clients to it, and other members do not extend its lease." : ""}`,
     remedy: ({ member, isPrimary }) =>
       isPrimary
-        ? say`In AUTOMATIC another member takes over when its lease has ended. Otherwise stop its host, then run ${rex("failover --force")}.`
-        : say`To bring it back, put the token from ${rex(`token create agent --host ${member}`)} on its host, and restart its agent. Otherwise run ${rex(`member remove ${member}`)}.`,
+        ? advise`In AUTOMATIC another member takes over when its lease has ended. Otherwise stop its host, then run ${rex("failover --force")}.`
+        : advise`To bring it back, put the token from ${rex(`token create agent --host ${member}`)} on its host, and restart its agent. Otherwise run ${rex(`member remove ${member}`)}.`,
     severity: ({ isPrimary }) => (isPrimary ? "critical" : "warning"),
     note: "It ends with the first poll under a new token.",
   }),
-  unreachable: rowsWith<{ member: string; address: string; unresolvedOn?: readonly string[] }>({
+  unreachable: defineRows<{ member: string; address: string; unresolvedOn?: readonly string[] }>({
     member: "db2",
     address: "10.0.0.2:5432",
   })({
     detail: ({ member, address, unresolvedOn }) =>
-      `No other member can connect to the server of ${member} at ${address}${unresolvedOn ? `: ${listed(unresolvedOn)} cannot resolve that name` : ""}.`,
+      `No other member can connect to the server of ${member} at ${address}${unresolvedOn ? `: ${joinWithAnd(unresolvedOn)} cannot resolve that name` : ""}.`,
     remedy: ({ member, unresolvedOn }) =>
       unresolvedOn
         ? `Repair the name service there, or add the name to /etc/hosts. If the name is wrong, correct \`host\` under [server] in the agent.toml of ${member}.`
@@ -354,32 +356,32 @@ export const MEMBER_PROBLEMS = {
     severity: "warning",
     note: "It replicates, but could serve nobody as the primary. A switch to it is refused, and a failover elects it last. The message says if its name cannot be resolved.",
   }),
-  "dataserver-stopped": replica({
+  "dataserver-stopped": replicaRow({
     detail: ({ member }) => `The server of ${member} is stopped.`,
-    remedy: ({ member }) => say`Start it, or run ${recover(member)}.`,
+    remedy: ({ member }) => advise`Start it, or run ${recoverCommand(member)}.`,
     severity: "warning",
     note: "In MAINTENANCE the member stays ONLINE meanwhile.",
   }),
-  "stopped-by-host": replica({
+  "stopped-by-host": replicaRow({
     detail: ({ member }) => `The host of ${member} is shutting down, or has stopped the server's service.`,
     remedy: () => "The server stays down until you start its service there with `systemctl start`, or the host boots.",
     severity: "info",
     note: "If it is the primary, a switch comes first.",
   }),
-  "replicator-offline": replica({
+  "replicator-offline": replicaRow({
     detail: ({ member }) =>
       `An operator has stopped the replication of ${member}: it serves no readers, and no failover promotes it.`,
-    remedy: ({ member }) => say`Run ${rex(`replicator ${member} online`)}.`,
+    remedy: ({ member }) => advise`Run ${rex(`replicator ${member} online`)}.`,
     severity: "info",
     note: "Replication is not restarted automatically.",
   }),
-  "no-answer": replica({
+  "no-answer": replicaRow({
     detail: ({ member }) => `The server of ${member} does not answer its agent.`,
     remedy: () => "Check its host and the server's error log.",
     severity: "warning",
     note: "The replica may not be able to take over.",
   }),
-  provisioning: rowsWith<{
+  provisioning: defineRows<{
     member: string;
     source: string;
     progress: string | null;
@@ -400,11 +402,11 @@ export const MEMBER_PROBLEMS = {
     remedy: ({ cancel }) =>
       cancel === "never"
         ? ""
-        : say`${cancel === "later" ? "Once the operation under way is over, " : ""}${rex("cancel")} stops the rebuild.`,
+        : advise`${cancel === "later" ? "Once the operation under way is over, " : ""}${rex("cancel")} stops the rebuild.`,
     severity: "info",
     note: "Until then one replica is missing.",
   }),
-  "recovery-failed": rowsWith<
+  "recovery-failed": defineRows<
     Record<"member" | "cause" | "said" | "rebuildSetting", string> & { agentCode: string | null; mayRewind?: boolean }
   >({
     member: "db1",
@@ -412,85 +414,86 @@ export const MEMBER_PROBLEMS = {
     /** The code and the message (`said`) with which the member's agent refused. */
     agentCode: "rebuild-not-allowed",
     said: "",
-    rebuildSetting: MEMBER.rebuildSetting,
+    rebuildSetting: MEMBER_EXAMPLE.rebuildSetting,
   })({
     detail: ({ member, cause, said }) =>
-      `The last recovery of ${member} failed: ${recoveryCause(cause)}${said === "" ? "" : ` (${said})`}.`,
+      `The last recovery of ${member} failed: ${describeRecoveryFailure(cause)}${said === "" ? "" : ` (${said})`}.`,
     remedy: ({ member, cause, agentCode, rebuildSetting, mayRewind }) => {
       if (agentCode === "rebuild-not-allowed" && !mayRewind)
-        return say`Set ${rebuildSetting} in /etc/interrex/agent.toml on ${member}, run \`systemctl restart interrex-agent\` there, then ${recover(member)}.`;
+        return advise`Set ${rebuildSetting} in /etc/interrex/agent.toml on ${member}, run \`systemctl restart interrex-agent\` there, then ${recoverCommand(member)}.`;
       const clone = rex(`datasource ${member} provision`);
       // Operators often choose a rewind because a clone does not fit on the disk, so first advise removing what
       // prevented the rewind.
       if (mayRewind && cause === "rebuild-refused" && agentCode === "rewind-not-possible")
-        return say`Remove that cause, then run ${recover(member)}. If that is impossible, ${clone} clones another member, as \`recover\` does with rebuild = "clone" in /etc/interrex/agent.toml on ${member}.`;
-      if (ONLY_A_CLONE.has(agentCode ?? ""))
-        return say`Run ${clone}, which clones another member and keeps the old data. \`recover\` does that only with rebuild = "clone" in /etc/interrex/agent.toml on ${member}.`;
+        return advise`Remove that cause, then run ${recoverCommand(member)}. If that is impossible, ${clone} clones another member, as \`recover\` does with rebuild = "clone" in /etc/interrex/agent.toml on ${member}.`;
+      if (CLONE_ONLY_CODES.has(agentCode ?? ""))
+        return advise`Run ${clone}, which clones another member and keeps the old data. \`recover\` does that only with rebuild = "clone" in /etc/interrex/agent.toml on ${member}.`;
       if (cause === "server-does-not-start")
-        return say`Its server's error log says why. If its data is damaged, ${clone} replaces it with a clone.`;
+        return advise`Its server's error log says why. If its data is damaged, ${clone} replaces it with a clone.`;
       return cause === "rebuild-failed" ? "The log of its agent says why." : "";
     },
     severity: "warning",
     note: "The member stays out.",
   }),
-  "writes-lost": rowsWith(LOSS)({
+  "writes-lost": defineRows(LOSS_EXAMPLE)({
     detail: ({ writers, losses, causes, reports, isCertain }) => {
-      const lost = `${listed(writers)} ${isCertain ? "had" : "may have had"} writes that the primary lacks, and clients may have seen them committed: ${listed(losses)}.`;
-      const why = causes.length > 0 ? [`Its log may not hold them, because ${listed(causes)}.`] : [];
-      return [lost, ...why, ...reports.map((report) => sentence(`Rebuilt by ${report}`))].join(" ");
+      const lost = `${joinWithAnd(writers)} ${isCertain ? "had" : "may have had"} writes that the primary lacks, and clients may have seen them committed: ${joinWithAnd(losses)}.`;
+      const why = causes.length > 0 ? [`Its log may not hold them, because ${joinWithAnd(causes)}.`] : [];
+      return [lost, ...why, ...reports.map((report) => withFullStop(`Rebuilt by ${report}`))].join(" ");
     },
     remedy: (facts) =>
-      say`${whereSaved(facts)}Retrieve the data you need, then run ${rex(`datasource ${facts.member} acknowledge`)}.`,
+      advise`${describeSavedWrites(facts)}Retrieve the data you need, then run ${rex(`datasource ${facts.member} acknowledge`)}.`,
     severity: ({ isCertain }) => (isCertain ? "critical" : "warning"),
     note: "After a failover or a rebuild. It lasts until you acknowledge it, and until then the saved data is not deleted. `incidents` says from when to when writes are in doubt. While the amount is unknown it is a warning, which also ends if the member returns with nothing that the primary lacks, unless its log may lack commits.",
   }),
-  "connector-offline": rowsWith({ host: "app1" })({
+  "connector-offline": defineRows({ host: "app1" })({
     detail: ({ host }) => `An operator has taken the connector of ${host} offline: it refuses new clients.`,
-    remedy: ({ host }) => say`Run ${rex(`router ${host} online`)}.`,
+    remedy: ({ host }) => advise`Run ${rex(`router ${host} online`)}.`,
     severity: "info",
     note: "Clients of that host are refused.",
   }),
-  "process-silent": processRows({
+  "process-silent": processRow({
     detail: ({ host, name }) =>
       `On ${host}, ${PROCESS_NOUNS[name]} does not answer. ${name === "connector" ? "Its clients wait, and a switch would fail." : "Backups and archiving may stand still."}`,
     remedy: () =>
-      say`Wait: the agent replaces it after 30 s. If this recurs, check the host's load, memory and storage.`,
+      advise`Wait: the agent replaces it after 30 s. If this recurs, check the host's load, memory and storage.`,
     severity: "warning",
     note: "The connector or the backup process has been silent for 5 s. The server and its lease are not affected.",
   }),
-  "process-not-listening": processRows({
+  "process-not-listening": processRow({
     detail: ({ host }) => `On ${host}, the connector cannot open a port. New clients of that port are refused.`,
-    remedy: () => say`The agent's log names the port. Free it, or choose another in agent.toml and restart the agent.`,
+    remedy: () =>
+      advise`The agent's log names the port. Free it, or choose another in agent.toml and restart the agent.`,
     severity: "warning",
     note: "The connector tries again every second.",
   }),
-  "process-restarted": processRows({
+  "process-restarted": processRow({
     detail: ({ host, name }) =>
       `On ${host}, ${PROCESS_NOUNS[name]} has exited unexpectedly. ${name === "connector" ? "Its sessions were cut." : "A backup under way has failed."}`,
     remedy: () =>
-      say`The agent starts another. Look for the cause in the agent's log, and for the OOM killer in the kernel's.`,
+      advise`The agent starts another. Look for the cause in the agent's log, and for the OOM killer in the kernel's.`,
     severity: "warning",
     note: "It is shown for a minute.",
   }),
-  "process-fault": processRows({
+  "process-fault": processRow({
     detail: ({ host, name }) =>
       `On ${host}, an internal error in ${PROCESS_NOUNS[name]} has ended a session or a background task.`,
     remedy: () =>
-      say`Please report it, with the line "internal error" from the agent's log. A restart of the agent starts its tasks again.`,
+      advise`Please report it, with the line "internal error" from the agent's log. A restart of the agent starts its tasks again.`,
     severity: "warning",
     note: "The process continues. It is shown for 10 minutes.",
   }),
-  "router-missing": rowsWith({ host: "app1" })({
+  "router-missing": defineRows({ host: "app1" })({
     detail: ({ host }) =>
       `The router ${host} does not report to this coordinator. Its clients would not follow a failover or switch.`,
     remedy: ({ host }) =>
-      say`Start its agent, with this coordinator's address in its agent.toml. If the host is gone, run ${rex(`router remove ${host}`)}.`,
+      advise`Start its agent, with this coordinator's address in its agent.toml. If the host is gone, run ${rex(`router remove ${host}`)}.`,
     severity: "warning",
     note: "After the coordinator was moved, a router that was forgotten works until the primary changes.",
   }),
 };
 
-const REFUSED = {
+const REFUSAL_EXAMPLE = {
   /** Null for a router. */
   member: "db2" as string | null,
   host: "db2",
@@ -498,62 +501,62 @@ const REFUSED = {
   /** How to set up the right engine, if the agent is configured for another. */
   setup: null as string | null,
 };
-const refused = rowsWith(REFUSED);
+const refusalRow = defineRows(REFUSAL_EXAMPLE);
 
-const otherwise = (code: string, note: string) =>
-  refused({
+const genericRefusalRow = (code: string, note: string) =>
+  refusalRow({
     detail: ({ host }) => `The agent of ${host} is refused (${code}).`,
     remedy: () => "Its log says why.",
     severity: "warning",
     note,
   });
 
-export const REFUSALS = {
-  "second-agent": refused({
+export const REFUSAL_PROBLEMS = {
+  "second-agent": refusalRow({
     detail: ({ host }) => `Two agents report as ${host}. The coordinator listens to one of them and refuses the other.`,
     remedy: ({ host }) =>
       `If ${host} was only just restarted, wait some seconds. Otherwise a copy of the machine is running: shut it down.`,
     severity: "warning",
     note: "One of them is still accepted.",
   }),
-  "forked-identity": refused({
+  "forked-identity": refusalRow({
     detail: ({ host }) => TWO_AGENTS(host),
-    remedy: ({ host }) => endFork(host),
+    remedy: ({ host }) => duplicateAgentRemedy(host),
     severity: "warning",
     note: "A copy of the machine runs.",
   }),
-  "wrong-incarnation": refused({
+  "wrong-incarnation": refusalRow({
     detail: ({ host }) =>
       `The state directory of the agent on ${host} was lost or replaced, so the coordinator refuses this agent.`,
     remedy: ({ host }) =>
-      say`If that is so, run ${rex(`datasource ${host} recover --force`)}. If a copy of the machine is running, shut it down.`,
+      advise`If that is so, run ${rex(`datasource ${host} recover --force`)}. If a copy of the machine is running, shut it down.`,
     severity: "warning",
     note: "The agent has lost its record of epochs and leases, so the coordinator does not trust it.",
   }),
-  "wrong-system": refused({
+  "wrong-system": refusalRow({
     detail: ({ host, engine, setup }) =>
       setup === null
         ? `${engine} on ${host} is not a clone of this dataservice's servers, so its agent is refused.`
         : `The agent of ${host} is not configured for ${engine}, which this dataservice uses, so it is refused.`,
     remedy: ({ host, setup }) =>
       setup === null
-        ? say`Correct data_directory in /etc/interrex/agent.toml there. Only if \`pg_upgrade\` has made that server, run ${rex(`datasource ${host} upgraded`)}.`
-        : say`Run \`rex agent remove --apply\` there, then ${setup}. If it is still refused then: ${recover(host)}.`,
+        ? advise`Correct data_directory in /etc/interrex/agent.toml there. Only if \`pg_upgrade\` has made that server, run ${rex(`datasource ${host} upgraded`)}.`
+        : advise`Run \`rex agent remove --apply\` there, then ${setup}. If it is still refused then: ${recoverCommand(host)}.`,
     severity: "warning",
     note: "`data_directory` names another cluster, or one that `initdb` or `pg_upgrade` has made. To replace it, empty the directory and run `datasource db2 provision`. An agent that was set up for another engine has this code too.",
   }),
-  "coordinator-superseded": refused({
+  "coordinator-superseded": refusalRow({
     detail: ({ host }) =>
       `The agent of ${host} obeys a newer coordinator that has another secret, so it is refused here.`,
-    remedy: () => say`If that coordinator is gone, check the clock of this one, and run ${rex("takeover")}.`,
+    remedy: () => advise`If that coordinator is gone, check the clock of this one, and run ${rex("takeover")}.`,
     severity: "warning",
     note: "Two coordinators were created for one dataservice.",
   }),
-  "unsupported-protocol": otherwise(
+  "unsupported-protocol": genericRefusalRow(
     "unsupported-protocol",
     "The agent is newer than the coordinator. Upgrade the coordinator first, then the agents.",
   ),
-  "unknown-member": otherwise(
+  "unknown-member": genericRefusalRow(
     "unknown-member",
     "A member's `agent.toml` has no `[server]`, or that of a router has one. Correct the file, and restart the agent.",
   ),

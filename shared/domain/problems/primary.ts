@@ -1,21 +1,21 @@
 /** Problems that keep clients from writing: there is no primary, it is being replaced, or its commits hang. */
 import { formatDuration } from "../durations.ts";
-import { type Facts, listed, rex, rowsWith, say, type Row } from "./declare.ts";
+import { type ProblemFacts, joinWithAnd, rex, defineRows, advise, type ProblemRow } from "./declare.ts";
 
 const FAILOVER = rex("failover");
-const FORCED = rex("failover --force");
-const RUN_FAILOVER = () => say`Run ${FAILOVER}.`;
+const FORCED_FAILOVER = rex("failover --force");
+const RUN_FAILOVER = () => advise`Run ${FAILOVER}.`;
 
-export function recover(member: string) {
+export function recoverCommand(member: string) {
   return rex(`datasource ${member} recover`);
 }
 
-export function leaseExpired(member: string): string {
+export function describeLeaseExpiry(member: string): string {
   return `${member} stopped writing: its lease expired before it reached the coordinator.`;
 }
 
 /** Why the last primary lost its role, by the cause of the failover. */
-const FALLS: Readonly<Record<string, (name: string) => string>> = {
+const PRIMARY_LOSS_TEXTS: Readonly<Record<string, (name: string) => string>> = {
   "server-died": (name) => `${name} has stopped`,
   "stopped-by-host": (name) => `${name} was stopped on its host`,
   "agent-silent": (name) => `${name} has stopped reporting`,
@@ -29,24 +29,24 @@ const FALLS: Readonly<Record<string, (name: string) => string>> = {
   "promotion-timed-out": (name) => `${name} could not be promoted`,
 };
 
-export function fallOf({ deposed, cause }: { deposed: string; cause: string }): string {
-  return FALLS[cause]?.(deposed) ?? `${deposed} is no longer the primary`;
+export function describePrimaryLoss({ deposed, cause }: { deposed: string; cause: string }): string {
+  return PRIMARY_LOSS_TEXTS[cause]?.(deposed) ?? `${deposed} is no longer the primary`;
 }
 
-function mayHoldMore(names: readonly string[]): string {
-  return `${listed(names)} may have acknowledged writes that no other member has, and cannot be reached`;
+function describeMissingAcknowledgers(names: readonly string[]): string {
+  return `${joinWithAnd(names)} may have acknowledged writes that no other member has, and cannot be reached`;
 }
 
-function cannotCompare(names: readonly string[]): string {
-  return `${listed(names)} cannot take over with several GTID domains`;
+function describeSeveralDomains(names: readonly string[]): string {
+  return `${joinWithAnd(names)} cannot take over with several GTID domains`;
 }
 
-function deleteDomain({ deposed, uncompared }: { deposed: string; uncompared: readonly string[] }): string {
+function severalDomainsRemedy({ deposed, uncompared }: { deposed: string; uncompared: readonly string[] }): string {
   const start = uncompared.includes(deposed) ? "" : `Start ${deposed} if you can: it may have more than the others. `;
   return `${start}Compare @@gtid_binlog_pos of the members that run. Delete the other domain only on those that have the most, with the statements that \`ls\` prints for them. Provision the others when there is a primary.`;
 }
 
-const OUTAGE = {
+const OUTAGE_EXAMPLE = {
   dataservice: "alpha",
   deposed: "db1",
   cause: "server-died",
@@ -70,7 +70,7 @@ const OUTAGE = {
   lossLimit: 1_048_576,
   lossUnit: "bytes",
 };
-type Outage = typeof OUTAGE & {
+type OutageFacts = typeof OUTAGE_EXAMPLE & {
   /** The last primary has less log than before, so only force opens it again. */
   hasLostLog?: boolean;
 };
@@ -79,20 +79,24 @@ type Outage = typeof OUTAGE & {
  * Declares a problem of a dataservice without a primary. The row's own texts are replaced if members have several GTID
  * domains, or if an operator has chosen the next primary.
  */
-function outage({ detail, remedy, note }: Required<Omit<Row<Outage>, "example" | "severity">>): Row<Outage> {
+function outageRow({
+  detail,
+  remedy,
+  note,
+}: Required<Omit<ProblemRow<OutageFacts>, "example" | "severity">>): ProblemRow<OutageFacts> {
   const chosen = (name: string) =>
     `An operator has chosen ${name} as the next primary (\`datasource ${name} welcome --force\`).`;
-  return rowsWith<Outage>(OUTAGE)({
+  return defineRows<OutageFacts>(OUTAGE_EXAMPLE)({
     detail: (facts) => {
       const { dataservice, uncompared, welcomed } = facts;
       const nobody = `Nobody can write: ${dataservice} has no primary.`;
-      if (uncompared.length > 0) return `${nobody} ${cannotCompare(uncompared)}.`;
+      if (uncompared.length > 0) return `${nobody} ${describeSeveralDomains(uncompared)}.`;
       return `${nobody} ${welcomed === null ? detail(facts) : chosen(welcomed)}`;
     },
     remedy: (facts) => {
-      if (facts.uncompared.length > 0) return deleteDomain(facts);
+      if (facts.uncompared.length > 0) return severalDomainsRemedy(facts);
       if (facts.welcomed === null) return remedy(facts);
-      return say`In AUTOMATIC it becomes the primary without further commands. In MANUAL and MAINTENANCE, run ${rex("recover")}.`;
+      return advise`In AUTOMATIC it becomes the primary without further commands. In MANUAL and MAINTENANCE, run ${rex("recover")}.`;
     },
     severity: "critical",
     note,
@@ -103,142 +107,146 @@ function outage({ detail, remedy, note }: Required<Omit<Row<Outage>, "example" |
  * Set if no member of the active site reports, and another site could take over. `needsForce` is set if no member of
  * the other sites is in the electorate.
  */
-export type LostSite = Partial<Pick<Outage, "site" | "otherSites"> & { isSiteSilent: true; needsForce: true }>;
+export type LostSiteFacts = Partial<
+  Pick<OutageFacts, "site" | "otherSites"> & { isSiteSilent: true; needsForce: true }
+>;
 
 /**
  * Wraps a row whose remedy is a `failover` without a target. That command stays in the active site, so if the whole
  * site is silent the remedy advises a failover to another site instead.
  */
-function orLeaveSite<F extends Facts>(row: Row<F>): Row<F & LostSite> {
+function withLostSiteRemedy<F extends ProblemFacts>(row: ProblemRow<F>): ProblemRow<F & LostSiteFacts> {
   const remedy = (facts: F) => row.remedy?.(facts) ?? "";
-  const mustLeave = (facts: F & LostSite): boolean => facts.isSiteSilent === true && remedy(facts) !== "";
+  const mustLeave = (facts: F & LostSiteFacts): boolean => facts.isSiteSilent === true && remedy(facts) !== "";
   return {
     ...row,
     detail: (facts) =>
       `${row.detail(facts)}${mustLeave(facts) ? ` No member in site ${facts.site} is reporting.` : ""}`,
-    remedy: (facts) => (mustLeave(facts) ? leaveSite(facts) : remedy(facts)),
+    remedy: (facts) => (mustLeave(facts) ? leaveSiteRemedy(facts) : remedy(facts)),
   };
 }
 
-const outageInSite: typeof outage = (row) => orLeaveSite(outage(row));
+const siteOutageRow: typeof outageRow = (row) => withLostSiteRemedy(outageRow(row));
 
-export function unknownOutage(code: string): Row<Outage> {
-  return outage({ detail: () => `The failover has ended with ${code}.`, remedy: RUN_FAILOVER, note: "" });
+export function unknownOutageRow(code: string): ProblemRow<OutageFacts> {
+  return outageRow({ detail: () => `The failover has ended with ${code}.`, remedy: RUN_FAILOVER, note: "" });
 }
 
-const NOT_THE_TARGET = outageInSite({
+const TARGET_REJECTED = siteOutageRow({
   detail: () => "The member that was named cannot take over.",
   remedy: RUN_FAILOVER,
   note: "Without a name, `failover` chooses the member with the most data.",
 });
 
-function leaveSite({ site, otherSites = [], needsForce }: LostSite) {
+function leaveSiteRemedy({ site, otherSites = [], needsForce }: LostSiteFacts) {
   const [first, ...more] = otherSites.map((other) => rex(`failover to site ${other}${needsForce ? " --force" : ""}`));
   const back = `To stay in site ${site}, bring one of its members back.`;
   const leave = needsForce
-    ? `The members in ${listed(otherSites)} were away when the primary last reported, so they cannot be elected. If site ${site} is down for certain`
+    ? `The members in ${joinWithAnd(otherSites)} were away when the primary last reported, so they cannot be elected. If site ${site} is down for certain`
     : "To leave it";
   return first
-    ? say`${back} ${leave}, run ${more.reduce((all, next) => say`${all} or ${next}`, first)}: it asks for confirmation if writes may be lost.`
+    ? advise`${back} ${leave}, run ${more.reduce((all, next) => advise`${all} or ${next}`, first)}: it asks for confirmation if writes may be lost.`
     : back;
 }
 
 /** The problems of a dataservice without a primary, by the code with which the failover was aborted. */
-export const OUTAGES = {
-  "no-candidate": outage({
+export const OUTAGE_PROBLEMS = {
+  "no-candidate": outageRow({
     detail: ({ obstacles }) => `No member can take over: ${obstacles.join(", ") || "none is left"}.`,
     remedy: ({ deposed, hasLostLog }) => {
       const reopen = hasLostLog
-        ? say`If no other member can return, ${rex(`datasource ${deposed} welcome --force`)} makes ${deposed} the primary again with the data it has.`
-        : say`To make ${deposed} the primary again, run ${recover(deposed)}.`;
-      return say`${rex("why")} shows the remedy for each. ${reopen} To make another member the primary with the data it has, run \`datasource MEMBER shun\` unless it is SHUNNED, then \`datasource MEMBER welcome --force\`.`;
+        ? advise`If no other member can return, ${rex(`datasource ${deposed} welcome --force`)} makes ${deposed} the primary again with the data it has.`
+        : advise`To make ${deposed} the primary again, run ${recoverCommand(deposed)}.`;
+      return advise`${rex("why")} shows the remedy for each. ${reopen} To make another member the primary with the data it has, run \`datasource MEMBER shun\` unless it is SHUNNED, then \`datasource MEMBER welcome --force\`.`;
     },
     note: "Bringing back the last primary loses nothing. In AUTOMATIC any member that can replace it ends the outage too. Use force only if all others are gone for good.",
   }),
-  "no-candidate-in-site": outage({
+  "no-candidate-in-site": outageRow({
     detail: ({ deposed, site }) =>
       `${deposed} can no longer commit, and no member in its site, ${site}, can take over.`,
-    remedy: leaveSite,
+    remedy: leaveSiteRemedy,
     note: "With `site_failover manual`. In AUTOMATIC the outage also ends when the site returns.",
   }),
-  "loss-not-accepted": outage({
+  "loss-not-accepted": outageRow({
     detail: () => "The failover to another site would have lost more than was stated.",
-    remedy: leaveSite,
+    remedy: leaveSiteRemedy,
     note: "A member has failed or reported meanwhile. The command states the loss again.",
   }),
-  "members-awaited": outageInSite({
+  "members-awaited": siteOutageRow({
     detail: ({ awaited, bootWaitMs }) =>
-      `All members were down at once, and ${listed(awaited)} may hold writes that no other member has: waiting for ${bootWaitMs / 1_000} s at most.`,
-    remedy: ({ awaited }) => say`Start ${listed(awaited)}. To stop waiting, run ${FAILOVER}.`,
+      `All members were down at once, and ${joinWithAnd(awaited)} may hold writes that no other member has: waiting for ${bootWaitMs / 1_000} s at most.`,
+    remedy: ({ awaited }) => advise`Start ${joinWithAnd(awaited)}. To stop waiting, run ${FAILOVER}.`,
     note: "After a power failure, the first member that is back may lack the last commits. The wait is `boot_wait_ms`.",
   }),
-  "not-automatic": outageInSite({
-    detail: (facts) => `${fallOf(facts)}, and in ${facts.policy.toUpperCase()} there is no automatic failover.`,
+  "not-automatic": siteOutageRow({
+    detail: (facts) =>
+      `${describePrimaryLoss(facts)}, and in ${facts.policy.toUpperCase()} there is no automatic failover.`,
     remedy: ({ deposed, isOnline }) =>
       isOnline
-        ? say`Run ${rex(`datasource ${deposed} fail`)}, then ${FAILOVER}; to bring ${deposed} back, start its server.`
-        : say`Run ${FAILOVER}; to bring ${deposed} back, run ${recover(deposed)}.`,
+        ? advise`Run ${rex(`datasource ${deposed} fail`)}, then ${FAILOVER}; to bring ${deposed} back, start its server.`
+        : advise`Run ${FAILOVER}; to bring ${deposed} back, run ${recoverCommand(deposed)}.`,
     note: "The outage lasts until you decide.",
   }),
-  "operators-word": outageInSite({
+  "operators-word": siteOutageRow({
     detail: ({ deposed }) => `An operator has taken ${deposed} out of service.`,
-    remedy: ({ deposed }) => say`Run ${FAILOVER}; to make ${deposed} the primary again, run ${recover(deposed)}.`,
+    remedy: ({ deposed }) =>
+      advise`Run ${FAILOVER}; to make ${deposed} the primary again, run ${recoverCommand(deposed)}.`,
     note: "The outage lasts until you decide.",
   }),
-  "promotion-failed": outage({
+  "promotion-failed": outageRow({
     detail: () => "The promotion of the chosen member failed: its server's error log says why.",
     remedy: RUN_FAILOVER,
     note: "Read that log first.",
   }),
-  "candidates-diverged": outage({
+  "candidates-diverged": outageRow({
     detail: () =>
       "The members have diverged: whichever becomes the primary, writes that only another one has are lost.",
     remedy: () =>
-      say`${rex("events --all")} shows each member's position. For the member whose writes you give up, run \`datasource MEMBER shun\`, then ${FAILOVER}.`,
+      advise`${rex("events --all")} shows each member's position. For the member whose writes you give up, run \`datasource MEMBER shun\`, then ${FAILOVER}.`,
     note: "Each of two candidates has transactions that the other lacks.",
   }),
-  "loss-exceeds-limit": outageInSite({
+  "loss-exceeds-limit": siteOutageRow({
     detail: ({ lossLimit, lossUnit, deposed, lacksUnlogged }) =>
       lacksUnlogged
         ? `The best replica lacks transactions that ${deposed} has not logged, such as those of a dump, so there was no automatic failover.`
         : `The best replica lacks more than ${lossLimit} ${lossUnit} (max_loss_${lossUnit}) of what ${deposed} wrote, so there was no automatic failover.`,
     remedy: ({ deposed }) =>
-      say`To lose nothing, bring ${deposed} back: ${recover(deposed)}. To accept the loss, run ${FAILOVER}.`,
+      advise`To lose nothing, bring ${deposed} back: ${recoverCommand(deposed)}. To accept the loss, run ${FAILOVER}.`,
     note: "`failover` gives up acknowledged writes.",
   }),
-  "failover-budget-spent": outage({
+  "failover-budget-spent": outageRow({
     detail: () => "Its primaries have failed too often.",
-    remedy: () => say`Find out why they fail. ${FAILOVER} works at once.`,
+    remedy: () => advise`Find out why they fail. ${FAILOVER} works at once.`,
     note: "Stored by a coordinator of version 0.1.0. Newer ones only delay such failovers.",
   }),
-  "target-not-eligible": NOT_THE_TARGET,
-  "target-behind": NOT_THE_TARGET,
-  "upstream-writable": outage({
+  "target-not-eligible": TARGET_REJECTED,
+  "target-behind": TARGET_REJECTED,
+  "upstream-writable": outageRow({
     detail: ({ deposed }) => `The server of ${deposed} was seen to accept writes, although its lease has expired.`,
     remedy: ({ deposed }) =>
-      say`If its agent polls a copy of this coordinator, give all agents one address, and run \`takeover\` there. Otherwise switch off the host of ${deposed}, or stop its server and check that no process of it is left. Then run ${FORCED}.`,
+      advise`If its agent polls a copy of this coordinator, give all agents one address, and run \`takeover\` there. Otherwise switch off the host of ${deposed}, or stop its server and check that no process of it is left. Then run ${FORCED_FAILOVER}.`,
     note: "A promotion now could cause a **split brain**.",
   }),
-  "read-quorum-missing": outageInSite({
+  "read-quorum-missing": siteOutageRow({
     detail: ({ awaited }) =>
       awaited.length === 0
         ? "The members that may hold the last acknowledged writes are back."
-        : `${mayHoldMore(awaited)}.`,
+        : `${describeMissingAcknowledgers(awaited)}.`,
     remedy: ({ awaited, policy }) => {
       if (awaited.length === 0) return policy === "automatic" ? "" : RUN_FAILOVER();
-      return say`Start ${listed(awaited)}. To stop waiting, and lose the writes that no other member has, run ${FORCED}.`;
+      return advise`Start ${joinWithAnd(awaited)}. To stop waiting, and lose the writes that no other member has, run ${FORCED_FAILOVER}.`;
     },
     note: "With synchronous durability, a commit may exist on that member alone.",
   }),
-  "coordinator-restored": outage({
+  "coordinator-restored": outageRow({
     detail: () => "The coordinator was restored, and does not know which member had the newest data.",
     remedy: ({ deposed }) =>
-      say`Compare \`progress\` in \`ls\`, then run \`failover to MEMBER\` with the member that has the highest. If that is ${deposed}, run ${recover(deposed)} instead.`,
+      advise`Compare \`progress\` in \`ls\`, then run \`failover to MEMBER\` with the member that has the highest. If that is ${deposed}, run ${recoverCommand(deposed)} instead.`,
     note: "The wrong choice loses writes.",
   }),
 };
 
-const PRIMARY = {
+const PRIMARY_EXAMPLE = {
   member: "db1",
   policy: "automatic",
   isReporting: false as boolean,
@@ -248,11 +256,11 @@ const PRIMARY = {
   /** The policy AUTOMATIC will fail over safely within seconds. */
   isFailoverNear: false as boolean,
 };
-export type Primary = typeof PRIMARY;
+export type PrimaryFacts = typeof PRIMARY_EXAMPLE;
 
-const LOSING = {
+const LOSING_PRIMARY = {
   severity: "critical" as const,
-  detail: ({ member, policy, isReporting, hasTwoAgents, leaseExpires }: Primary) => {
+  detail: ({ member, policy, isReporting, hasTwoAgents, leaseExpires }: PrimaryFacts) => {
     const then =
       policy === "automatic" ? " If another member can take over, it does so once the lease has expired." : "";
     if (hasTwoAgents) return `Two agents report as the primary, ${member}.${then}`;
@@ -260,23 +268,25 @@ const LOSING = {
     const never = " Its lease was granted in MAINTENANCE and does not expire, so there is no automatic failover.";
     return `The agent of the primary, ${member}, is not reporting.${leaseExpires ? then : never}`;
   },
-  remedy: ({ isReporting, hasTwoAgents, isFailoverNear }: Primary) => {
+  remedy: ({ isReporting, hasTwoAgents, isFailoverNear }: PrimaryFacts) => {
     if (isReporting || hasTwoAgents) return "";
-    return isFailoverNear ? "Wait for that." : say`If you are certain that its host is down, run ${FORCED}.`;
+    return isFailoverNear
+      ? "Wait for that."
+      : advise`If you are certain that its host is down, run ${FORCED_FAILOVER}.`;
   },
 };
 
 /** Set while the successor (`applier`) has log to apply: how much, and the age of its data if that is known. */
-export type Backlog = { applier?: string; toApply?: number; unit?: string; ageMs?: number };
+export type BacklogFacts = { applier?: string; toApply?: number; unit?: string; ageMs?: number };
 
-function backlogText({ applier, toApply, unit, ageMs = 0 }: Backlog): string {
+function describeBacklog({ applier, toApply, unit, ageMs = 0 }: BacklogFacts): string {
   if (toApply === undefined) return "";
   const age = ageMs >= 1_000 ? `, and is ${formatDuration(ageMs)} behind` : "";
   const hint = unit === "transactions" && age ? " Changes to a large table without a primary key take very long." : "";
   return ` ${applier} still has to apply ${toApply} ${toApply === 1 ? unit?.slice(0, -1) : unit}${age}.${hint}`;
 }
 
-const ELECTION = {
+const ELECTION_EXAMPLE = {
   deposed: "db1",
   cause: "server-died",
   waitsFor: "nothing" as "nothing" | "reopening" | "promises" | "budget" | "members" | "domains" | "start",
@@ -284,17 +294,17 @@ const ELECTION = {
   awaited: [] as readonly string[],
   heldBackMs: 0,
 };
-export type Election = typeof ELECTION & Backlog;
+export type ElectionFacts = typeof ELECTION_EXAMPLE & BacklogFacts;
 
-const STALL = { member: "db1", policy: "automatic", stallMs: 10_000, logDirectory: "pg_wal" };
+const STALL_EXAMPLE = { member: "db1", policy: "automatic", stallMs: 10_000, logDirectory: "pg_wal" };
 
-function afterStall({ member, policy, stallMs }: typeof STALL) {
+function stallRemedy({ member, policy, stallMs }: typeof STALL_EXAMPLE) {
   return policy === "automatic"
     ? `If this lasts for ${stallMs / 1_000} s, another member takes over.`
-    : say`To replace this primary, run ${rex(`datasource ${member} fail`)} and ${FAILOVER}.`;
+    : advise`To replace this primary, run ${rex(`datasource ${member} fail`)} and ${FAILOVER}.`;
 }
 
-const SYNC = {
+const SYNC_EXAMPLE = {
   /** `k` is how many acknowledgements each commit waits for, and `wanted` how many the operator configured. */
   k: 1,
   wanted: 1,
@@ -308,87 +318,91 @@ const SYNC = {
 };
 
 export const PRIMARY_PROBLEMS = {
-  "primary-opening": rowsWith<{ member: string } & Backlog>({ member: "db2" })({
-    detail: (facts) => `${facts.member} is becoming the primary.${backlogText(facts)}`,
+  "primary-opening": defineRows<{ member: string } & BacklogFacts>({ member: "db2" })({
+    detail: (facts) => `${facts.member} is becoming the primary.${describeBacklog(facts)}`,
     severity: "critical",
     note: "Clients wait for a second or two, or until it has applied what it has received. The message then says how much is left. Do not stop its server: it would begin again.",
   }),
-  "primary-silent": orLeaveSite(
-    rowsWith(PRIMARY)({
-      ...LOSING,
+  "primary-silent": withLostSiteRemedy(
+    defineRows(PRIMARY_EXAMPLE)({
+      ...LOSING_PRIMARY,
       note: "Its server may still serve. In AUTOMATIC another member takes over 5 to 9 s after the agent's last report, or 2 to 3 s with synchronous durability. In MAINTENANCE there is no automatic failover.",
     }),
   ),
-  "primary-not-writable": rowsWith<{ member: string; isRunning: boolean }>({ member: "db1", isRunning: false })({
+  "primary-not-writable": defineRows<{ member: string; isRunning: boolean }>({ member: "db1", isRunning: false })({
     detail: ({ member, isRunning }) =>
       `Nobody can write: the server of the primary, ${member}, is ${isRunning ? "read-only" : "not running"}.`,
     remedy: ({ member }) =>
-      say`Its error log and its agent's log say why. To replace this primary, run ${rex(`datasource ${member} fail`)} and ${FAILOVER}.`,
+      advise`Its error log and its agent's log say why. To replace this primary, run ${rex(`datasource ${member} fail`)} and ${FAILOVER}.`,
     severity: "critical",
     note: "Usually its agent ends its term within a second. In MAINTENANCE it does not undo what an operator has done to the server.",
   }),
-  "primary-ending": orLeaveSite(rowsWith(PRIMARY)({ ...LOSING, note: "Clients wait." }, { isReporting: true })),
-  "failover-under-way": orLeaveSite(
-    rowsWith<Election>(ELECTION)({
+  "primary-ending": withLostSiteRemedy(
+    defineRows(PRIMARY_EXAMPLE)({ ...LOSING_PRIMARY, note: "Clients wait." }, { isReporting: true }),
+  ),
+  "failover-under-way": withLostSiteRemedy(
+    defineRows<ElectionFacts>(ELECTION_EXAMPLE)({
       detail: (facts) => {
         const { deposed, waitsFor, awaited, heldBackMs } = facts;
-        if (waitsFor === "reopening") return `${leaseExpired(deposed)} It is becoming the primary again.`;
+        if (waitsFor === "reopening") return `${describeLeaseExpiry(deposed)} It is becoming the primary again.`;
         if (waitsFor === "start") return `${deposed} is becoming the primary again, and its server is still starting.`;
-        if (waitsFor === "domains") return `${fallOf(facts)}, and ${cannotCompare(facts.uncompared)}.`;
+        if (waitsFor === "domains")
+          return `${describePrimaryLoss(facts)}, and ${describeSeveralDomains(facts.uncompared)}.`;
         const more = {
           nothing: ".",
           promises: `: while ${deposed} did not reach the coordinator, other members promised it not to take over. The failover continues when these promises expire.`,
           budget: `. Primaries have failed too often, so this failover is delayed by ${heldBackMs / 1_000} s.`,
-          members: `: ${mayHoldMore(awaited)}.`,
+          members: `: ${describeMissingAcknowledgers(awaited)}.`,
         };
-        return `${fallOf(facts)}, and its successor is being chosen${more[waitsFor]}${backlogText(facts)}`;
+        return `${describePrimaryLoss(facts)}, and its successor is being chosen${more[waitsFor]}${describeBacklog(facts)}`;
       },
       remedy: (facts) => {
         const { waitsFor, awaited } = facts;
-        if (waitsFor === "domains") return deleteDomain(facts);
+        if (waitsFor === "domains") return severalDomainsRemedy(facts);
         if (waitsFor === "start")
-          return say`To let another member take over instead, run ${rex("cancel")} and ${FAILOVER}.`;
+          return advise`To let another member take over instead, run ${rex("cancel")} and ${FAILOVER}.`;
         if (waitsFor === "budget")
-          return say`${FAILOVER} starts it at once. Find out why they fail: ${rex("events")}, and their servers' error logs.`;
+          return advise`${FAILOVER} starts it at once. Find out why they fail: ${rex("events")}, and their servers' error logs.`;
         if (waitsFor !== "members") return "";
-        return say`Start ${listed(awaited)}. If that is impossible, wait until the failover has timed out, and run ${FORCED}.`;
+        return advise`Start ${joinWithAnd(awaited)}. If that is impossible, wait until the failover has timed out, and run ${FORCED_FAILOVER}.`;
       },
       severity: "critical",
       note: "Clients wait. The message says if the failover waits for a member, or is delayed.",
     }),
   ),
-  "commits-wait": rowsWith(SYNC)({
+  "commits-wait": defineRows(SYNC_EXAMPLE)({
     detail: ({ k, members, streaming }) =>
-      `Each commit waits for ${k} of ${listed(members)}, and ${streaming.length === 0 ? "none of them" : `only ${listed(streaming)}`} is seen to replicate.`,
+      `Each commit waits for ${k} of ${joinWithAnd(members)}, and ${streaming.length === 0 ? "none of them" : `only ${joinWithAnd(streaming)}`} is seen to replicate.`,
     remedy: ({ missing, otherSyncSite, hanging }) => {
       if (hanging)
-        return say`The server of ${hanging} does not answer, so no replica can connect. If this lasts, run ${rex(`datasource ${hanging} fail`)} and ${rex(`datasource ${hanging} recover`)}.`;
+        return advise`The server of ${hanging} does not answer, so no replica can connect. If this lasts, run ${rex(`datasource ${hanging} fail`)} and ${rex(`datasource ${hanging} recover`)}.`;
       return otherSyncSite
-        ? say`Bring ${listed(missing)} back. To let the other replicas acknowledge instead, run ${rex(`set sync_site ${otherSyncSite}`)}.`
-        : say`Bring ${listed(missing)} back. To let writers continue unprotected, run ${rex("set durability async")}.`;
+        ? advise`Bring ${joinWithAnd(missing)} back. To let the other replicas acknowledge instead, run ${rex(`set sync_site ${otherSyncSite}`)}.`
+        : advise`Bring ${joinWithAnd(missing)} back. To let writers continue unprotected, run ${rex("set durability async")}.`;
     },
     severity: "critical",
     note: "**Writers hang.** Nothing is lost.",
   }),
-  "sync-degraded": rowsWith(SYNC)(
+  "sync-degraded": defineRows(SYNC_EXAMPLE)(
     {
       detail: ({ k, wanted }) =>
         k === 0
           ? "No replica acknowledges commits: a failover may lose the newest."
           : `Only ${k} instead of ${wanted} replicas acknowledge each commit.`,
-      remedy: ({ missing }) => (missing.length === 0 ? "" : `Bring ${listed(missing)} back.`),
+      remedy: ({ missing }) => (missing.length === 0 ? "" : `Bring ${joinWithAnd(missing)} back.`),
       severity: "warning",
       note: "Writers continue with less protection than you asked for.",
     },
     { k: 0 },
   ),
-  "not-accepting": rowsWith(STALL)({
+  "not-accepting": defineRows(STALL_EXAMPLE)({
     detail: ({ member }) => `The server of ${member} answers no new connection. Open sessions may still work.`,
-    remedy: (facts) => say`Check whether its main process is stopped by a signal or a debugger. ${afterStall(facts)}`,
+    remedy: (facts) =>
+      advise`Check whether its main process is stopped by a signal or a debugger. ${stallRemedy(facts)}`,
     severity: "critical",
     note: "**New clients hang.** `kill -CONT` continues a stopped process. The timeout is `stall_ms`.",
   }),
-  "commit-stalled": rowsWith<typeof STALL & { disk?: "full" | "freed" }>(STALL)({
+  "commit-stalled": defineRows<typeof STALL_EXAMPLE & { disk?: "full" | "freed" }>(STALL_EXAMPLE)({
     detail: ({ member, disk }) => {
       const causes = { full: "its disk is full", freed: "its disk was full, and has room again" };
       return `Commits on ${member} hang: ${disk ? causes[disk] : "its disk may no longer respond"}.`;
@@ -396,7 +410,7 @@ export const PRIMARY_PROBLEMS = {
     remedy: (facts) => {
       if (facts.disk === "freed") return "Wait: the server tries again within a minute.";
       if (facts.disk === "full") return "Free space there, and do not stop the server: it continues by itself.";
-      return say`Check the disk that holds ${facts.logDirectory}. ${afterStall(facts)}`;
+      return advise`Check the disk that holds ${facts.logDirectory}. ${stallRemedy(facts)}`;
     },
     severity: "critical",
     note: "**Writers hang.** The timeout is `stall_ms`.",

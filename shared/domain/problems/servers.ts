@@ -3,11 +3,11 @@
  * because the agent sends their texts.
  */
 import { NOT_LOWER_ON_STANDBYS } from "../engines.ts";
-import { errantText } from "../errant.ts";
-import { standbysAwaited } from "../standby-names.ts";
-import { listed, type Remedy, rex, rowsWith, say, sentence, type Severity } from "./declare.ts";
+import { formatErrant } from "../errant.ts";
+import { parseSyncStandbyCount } from "../standby-names.ts";
+import { joinWithAnd, type Remedy, rex, defineRows, advise, withFullStop, type Severity } from "./declare.ts";
 
-const SERVER = {
+const SERVER_EXAMPLE = {
   member: "db2",
   isPrimary: false as boolean,
   engine: "PostgreSQL",
@@ -18,28 +18,35 @@ const SERVER = {
   advice: "",
 };
 /** Set if `auto_rebuild` will fix the problem. */
-type Automatic = { isAutomatic?: boolean };
+type AutoRebuildFacts = { isAutomatic?: boolean };
 /** Set if the server does not respond or its disk is completely full, so that it cannot purge its binary logs. */
-type Stuck = { isStuck?: boolean };
-export type ServerFacts = typeof SERVER & Automatic & Stuck & Needed & { primary?: string };
-const server = rowsWith<ServerFacts>(SERVER);
+type StuckServerFacts = { isStuck?: boolean };
+export type ServerFacts = typeof SERVER_EXAMPLE &
+  AutoRebuildFacts &
+  StuckServerFacts &
+  SyncReplicaFacts & { primary?: string };
+const serverRow = defineRows<ServerFacts>(SERVER_EXAMPLE);
 const MARIADB = { engine: "MariaDB", log: "binary log" };
 
 /**
  * Set if a clone would be refused, because commits wait for `syncK` replicas and too few would be left without this
  * one.
  */
-type Needed = { syncK?: number; syncOnLoss?: string };
+type SyncReplicaFacts = { syncK?: number; syncOnLoss?: string };
 
 /**
  * Builds the commands that repair a replica, and turns synchronous durability off around them if necessary. The replica
  * cannot take over in its present state, so commits lose no protection during the repair.
  */
-function repairOf(member: string, how: "recover" | "provision", { syncK, syncOnLoss }: Needed): Remedy {
+function buildRepairCommands(
+  member: string,
+  how: "recover" | "provision",
+  { syncK, syncOnLoss }: SyncReplicaFacts,
+): Remedy {
   const repair = rex(`datasource ${member} ${how}`);
   if (syncK === undefined) return repair;
   const restore = rex(`set durability sync ${syncK}${syncOnLoss === "degrade" ? " degrade" : ""}`);
-  return say`${rex("set durability async")} so that commits do not wait for ${member}, then ${repair}, then ${restore}`;
+  return advise`${rex("set durability async")} so that commits do not wait for ${member}, then ${repair}, then ${restore}`;
 }
 
 const VACUUM_EXAMPLE = "Run `vacuumdb --all ...` on its host, as the server's account.";
@@ -47,9 +54,9 @@ const VACUUM_EXAMPLE = "Run `vacuumdb --all ...` on its host, as the server's ac
 const hasWal = ({ log }: ServerFacts): boolean => log === "WAL";
 
 /** The severity of a problem that keeps clients from writing if the member is the primary. */
-const ofPrimary = ({ isPrimary }: ServerFacts): Severity => (isPrimary ? "critical" : "warning");
+const criticalOnPrimary = ({ isPrimary }: ServerFacts): Severity => (isPrimary ? "critical" : "warning");
 
-function freeSpace(facts: ServerFacts): string {
+function freeSpaceRemedy(facts: ServerFacts): string {
   const makeRoom = "Free space there: enlarge the file system, or remove files that are not the server's.";
   if (hasWal(facts)) return `${makeRoom} Never delete files in pg_wal.`;
   return facts.isStuck === true
@@ -64,25 +71,25 @@ export const AS_REPORTED = {
 };
 
 export const SERVER_PROBLEMS = {
-  "disk-full": server({
+  "disk-full": serverRow({
     detail: ({ member, said }) => `A disk of ${member} is full: ${said}`,
-    remedy: freeSpace,
-    severity: ofPrimary,
+    remedy: freeSpaceRemedy,
+    severity: criticalOnPrimary,
     note: "PostgreSQL stops when it cannot write WAL, and writes on MariaDB and MySQL hang until up to a minute after there is room. In AUTOMATIC a primary without any space is replaced, if the others have some. An agent that cannot write its state obeys no command. An unused replication slot may be holding WAL back.",
   }),
-  "disk-low": server({
+  "disk-low": serverRow({
     detail: ({ member, said }) => `A disk of ${member} is nearly full: ${said}`,
-    remedy: freeSpace,
+    remedy: freeSpaceRemedy,
     severity: "warning",
     note: "Less than 5 % and 2 GiB are free.",
   }),
-  "archive-failing": server({
+  "archive-failing": serverRow({
     detail: ({ member, said }) => `${member} does not archive its WAL: ${said}.`,
     remedy: () => "Its server's error log says why archive_command fails. Run it by hand as the server's account.",
     severity: "warning",
     note: "pg_wal grows, and no backup can be restored beyond that segment. It is reported after 45 seconds. If it names a file in keep_directory, the agent has run the command.",
   }),
-  "archive-lacks-wal": server({
+  "archive-lacks-wal": serverRow({
     detail: ({ member, said }) =>
       `The WAL archive has a gap: restore_command on ${member} does not find ${said}. A recovery from an earlier backup ends there.`,
     remedy: () =>
@@ -90,11 +97,11 @@ export const SERVER_PROBLEMS = {
     severity: "warning",
     note: 'Without backup_tool = "pgbackrest" the agent can only ask for samples. The problem ends when the segment is found, with the next good backup, or after 26 hours.',
   }),
-  "archive-foreign-timeline": server({
+  "archive-foreign-timeline": serverRow({
     detail: ({ member, said }) =>
       `The WAL archive holds timeline ${said}, which is newer than that of the primary ${member}. A restore of the latest timeline follows it, and lacks what the dataservice has written since.`,
     remedy: () =>
-      say`Stop the server that archives it, usually a test restore. Then ${rex("switch")} moves the dataservice to a higher timeline. Run test restores with archive_mode = off.`,
+      advise`Stop the server that archives it, usually a test restore. Then ${rex("switch")} moves the dataservice to a higher timeline. Run test restores with archive_mode = off.`,
     severity: "warning",
     note: "No failover or switch takes that number.",
   }),
@@ -102,7 +109,7 @@ export const SERVER_PROBLEMS = {
    * `names` contains "expired" once the certificate has expired, and "not-loaded" if the file holds a different
    * certificate from the one that the server presents.
    */
-  "certificate-ends": server({
+  "certificate-ends": serverRow({
     detail: ({ member, said, names }) =>
       names.includes("expired")
         ? `The server certificate of ${member} has expired: ${said}. Clients and replicas that verify it are refused.`
@@ -115,20 +122,20 @@ export const SERVER_PROBLEMS = {
     note: "Once it has expired, readers and a failover prefer another member, and a switch to it needs `--force`.",
   }),
   /** `names`: the pid of the postmaster, while a smart shutdown waits for sessions. */
-  "server-stopping": server(
+  "server-stopping": serverRow(
     {
       detail: ({ member, said }) => `The server of ${member} is being stopped: ${said}. New connections wait.`,
       remedy: ({ member, names: [pid] }) =>
         pid === undefined
           ? ""
           : `A shutdown cannot be cancelled. To end the sessions now, run \`kill -INT ${pid}\` on ${member}.`,
-      severity: ofPrimary,
+      severity: criticalOnPrimary,
       note: "Next time `switch` first, or run `restart --rolling`.",
     },
     { said: "it waits for 3 sessions to end", names: ["4711"] },
   ),
   /** `names`: the pid of the postmaster. */
-  "hot-standby-off": server(
+  "hot-standby-off": serverRow(
     {
       detail: ({ member }) => `The server of ${member} was started with hot_standby = off, so it answers nobody.`,
       remedy: ({ member, names: [pid] }) =>
@@ -138,21 +145,21 @@ export const SERVER_PROBLEMS = {
     },
     { names: ["4711"] },
   ),
-  "lock-file-missing": server({
+  "lock-file-missing": serverRow({
     detail: ({ member }) =>
       `The postmaster.pid of ${member} was deleted. Its server stops when it notices that, within a minute.`,
     remedy: () => "Wait for that, and do not start another server in its data directory.",
     severity: "warning",
     note: "PostgreSQL. It is then treated like any server that has crashed. Until then a switch fails.",
   }),
-  "start-failed": server({
-    detail: ({ member, said }) => sentence(`The server of ${member} exited when it was started: ${said}`),
+  "start-failed": serverRow({
+    detail: ({ member, said }) => withFullStop(`The server of ${member} exited when it was started: ${said}`),
     remedy: () => "Correct that first. Its error log says more.",
     severity: "warning",
     note: "The message is from the server's error log. It stays until the server runs again.",
   }),
   /** `said`: the variable, on MariaDB and MySQL. `names`: "overridden" if the default of a role or database allows writes. */
-  "read-only-default": server(
+  "read-only-default": serverRow(
     {
       detail: ({ member, isPrimary, said }) =>
         `${said || "default_transaction_read_only"} is on in the configuration of ${member}, so clients that do not override it ${isPrimary ? "cannot write" : "could not write if it became the primary"}.`,
@@ -160,12 +167,12 @@ export const SERVER_PROBLEMS = {
         hasWal(facts)
           ? `Run \`ALTER SYSTEM SET default_transaction_read_only = off\` and \`SELECT pg_reload_conf()\` on ${facts.member}.`
           : `Run \`SET GLOBAL ${facts.said} = OFF\` on ${facts.member}, and remove it from its option files. Sessions that began meanwhile must reconnect.`,
-      severity: (facts) => (facts.names.includes("overridden") ? "warning" : ofPrimary(facts)),
+      severity: (facts) => (facts.names.includes("overridden") ? "warning" : criticalOnPrimary(facts)),
       note: "A replica is read-only without this setting. It causes no failover. It is only a warning if a role or database turns it off. One that turns it on is not reported.",
     },
     { said: "" },
   ),
-  "storage-read-only": server(
+  "storage-read-only": serverRow(
     {
       detail: ({ member }) => `${member} refuses all writes, because it was started with innodb_read_only.`,
       remedy: ({ member }) => `Remove innodb_read_only from the option files of ${member}, and restart its server.`,
@@ -174,7 +181,7 @@ export const SERVER_PROBLEMS = {
     },
     { member: "db1" },
   ),
-  "wraparound-near": server(
+  "wraparound-near": serverRow(
     {
       detail: ({ member, said }) => `${member} will refuse writes to prevent a wraparound: ${said}.`,
       remedy: AS_REPORTED.remedy,
@@ -184,7 +191,7 @@ export const SERVER_PROBLEMS = {
     { member: "db1", said: "the database shop has 900 million transaction ids left", advice: VACUUM_EXAMPLE },
   ),
   /** `names`: the kind of id. */
-  wraparound: server(
+  wraparound: serverRow(
     {
       detail: ({ member, said, names }) =>
         `${member} refuses ${names.includes("multixact") ? "writes that share a row lock, as foreign keys do," : "all writes"} to prevent a wraparound: ${said}.`,
@@ -194,13 +201,13 @@ export const SERVER_PROBLEMS = {
     },
     { member: "db1", said: "the database shop has no transaction ids left", advice: VACUUM_EXAMPLE },
   ),
-  "no-connection-free": server({
+  "no-connection-free": serverRow({
     detail: ({ member, said, engine }) => `${engine} on ${member} has no free connection: ${said}`,
     remedy: () => "Terminate sessions that nobody needs, or raise max_connections with its next restart.",
-    severity: ofPrimary,
+    severity: criticalOnPrimary,
     note: "New clients are refused.",
   }),
-  "login-refused": server({
+  "login-refused": serverRow({
     detail: ({ member, said }) => `The server of ${member} refuses its agent's login: ${said}`,
     remedy: (facts) =>
       hasWal(facts)
@@ -209,7 +216,7 @@ export const SERVER_PROBLEMS = {
     severity: "warning",
     note: "The agent cannot read enough of the server's state to manage it.",
   }),
-  "question-refused": server({
+  "question-refused": serverRow({
     detail: ({ member, said }) => `The server of ${member} refuses its agent's queries: ${said}`,
     remedy: (facts) =>
       hasWal(facts)
@@ -218,8 +225,8 @@ export const SERVER_PROBLEMS = {
     severity: "warning",
     note: "The agent cannot read enough of the server's state to manage it.",
   }),
-  "not-streaming": server({
-    detail: ({ member, said, log }) => sentence(`${member} does not receive the ${log}: ${said}`),
+  "not-streaming": serverRow({
+    detail: ({ member, said, log }) => withFullStop(`${member} does not receive the ${log}: ${said}`),
     remedy: ({ member, names }) => {
       if (names.includes("by-hand"))
         return `In AUTOMATIC the agent then starts it again. For longer work, first run \`replicator ${member} offline\`.`;
@@ -233,7 +240,7 @@ export const SERVER_PROBLEMS = {
     note: "Its data grows old. A failover to it could lose writes.",
   }),
   /** `names`: the settings that are lower than the primary's. */
-  "replay-paused": server({
+  "replay-paused": serverRow({
     detail: ({ member, said, log }) => `${member} receives the ${log} and does not apply it: ${said}`,
     remedy: (facts) => {
       const { member, names } = facts;
@@ -248,35 +255,35 @@ export const SERVER_PROBLEMS = {
   /**
    * `names`: the settings. Their values are not reported, so the remedy cannot tell whether a value is being raised.
    */
-  "restart-pending": server({
+  "restart-pending": serverRow({
     detail: ({ member, said, names }) =>
       names.length === 0 && said.startsWith("/")
         ? `The server of ${member} still runs the old binary after a package update: ${said}`
         : `Settings of ${member} wait for a restart of its server: ${said}`,
     remedy: ({ isPrimary, names }) => {
       const required = isPrimary ? names.filter((name) => NOT_LOWER_ON_STANDBYS.includes(name)) : [];
-      const first = `If you raise ${listed(required)}, do so on every replica first: one with less than its primary stops replaying WAL. `;
-      return say`${required.length === 0 ? "" : first}Run ${rex("restart --rolling --pending")}: no client is refused meanwhile.`;
+      const first = `If you raise ${joinWithAnd(required)}, do so on every replica first: one with less than its primary stops replaying WAL. `;
+      return advise`${required.length === 0 ? "" : first}Run ${rex("restart --rolling --pending")}: no client is refused meanwhile.`;
     },
     severity: "info",
     note: "Until then it runs with the old values. A program that a package has replaced is reported in the same way.",
   }),
   /** `names`: the settings. */
-  "config-overridden": server(
+  "config-overridden": serverRow(
     {
-      detail: ({ member, names }) => `${member} overrides the value that \`rex config\` gives ${listed(names)}.`,
+      detail: ({ member, names }) => `${member} overrides the value that \`rex config\` gives ${joinWithAnd(names)}.`,
       remedy: ({ engine, names }) => {
         const reset = engine === "PostgreSQL" ? "ALTER SYSTEM RESET" : "RESET PERSIST IF EXISTS";
         const lines = "the server's own configuration sets it after the lines of `rex config`, delete it there.";
         if (engine === "MariaDB") return `Where ${lines}`;
-        return `Run ${listed(names.map((name) => `\`${reset} ${name}\``))} on that server. If ${lines}`;
+        return `Run ${joinWithAnd(names.map((name) => `\`${reset} ${name}\``))} on that server. If ${lines}`;
       },
       severity: "warning",
       note: "The agent then puts the value of `rex config` in force. To keep an override, run `config allow-difference NAME`.",
     },
     { names: ["work_mem"] },
   ),
-  "promise-missing": server({
+  "promise-missing": serverRow({
     detail: ({ member, said }) => `${member} had to stop writing: ${said}.`,
     remedy: () =>
       "Start the agents of the members that are named. While the coordinator is unreachable, the primary may write only if every member that could replace it answers.",
@@ -284,44 +291,44 @@ export const SERVER_PROBLEMS = {
     note: "Clients cannot write. Start the coordinator too.",
   }),
   /** `names`: the standbys in that setting. */
-  "own-standby-names": server({
+  "own-standby-names": serverRow({
     detail: ({ member, said }) =>
       `Commits on ${member} hang whenever it is the primary: its synchronous_standby_names is ${said}, and no other member has such a name.`,
     remedy: ({ said }) =>
-      say`Run \`ALTER SYSTEM SET synchronous_standby_names = ''\` and \`SELECT pg_reload_conf()\` there. For synchronous commits run ${rex(`set durability sync ${standbysAwaited(said) || 1}`)} instead.`,
-    severity: ofPrimary,
+      advise`Run \`ALTER SYSTEM SET synchronous_standby_names = ''\` and \`SELECT pg_reload_conf()\` there. For synchronous commits run ${rex(`set durability sync ${parseSyncStandbyCount(said) || 1}`)} instead.`,
+    severity: criticalOnPrimary,
     note: "Writers hang, now or after the next failover.",
   }),
   /** `names`: the variable, and for how many replicas a commit waits. */
-  "own-semi-sync": server(
+  "own-semi-sync": serverRow(
     {
       detail: ({ member, said }) =>
         `Commits on ${member} hang or time out whenever it is the primary: ${said}, and the replicas of an asynchronous dataservice acknowledge nothing.`,
       remedy: ({ names: [variable = "", k = "1"] }) =>
-        say`Run \`SET GLOBAL ${variable} = 0\` there. For synchronous commits run ${rex(`set durability sync ${k}`)} instead.`,
-      severity: ofPrimary,
+        advise`Run \`SET GLOBAL ${variable} = 0\` there. For synchronous commits run ${rex(`set durability sync ${k}`)} instead.`,
+      severity: criticalOnPrimary,
       note: "MariaDB and MySQL. After its timeout the server commits without a replica.",
     },
     { ...MARIADB, said: "rpl_semi_sync_master_enabled is 1", names: ["rpl_semi_sync_master_enabled", "1"] },
   ),
-  "slot-let-go": server({
+  "slot-let-go": serverRow({
     detail: ({ member, said }) =>
       `${member} has dropped the replication slot of a member that is away or far behind: ${said}`,
     remedy: ({ isAutomatic }) =>
       isAutomatic === true
         ? "Once it is back, it is rebuilt automatically if it needs that and its host allows it."
-        : say`Once it is back, ${rex("recover")} makes it a replica again, with a rebuild if necessary.`,
+        : advise`Once it is back, ${rex("recover")} makes it a replica again, with a rebuild if necessary.`,
     severity: "warning",
     note: "That member must probably be rebuilt.",
   }),
-  "slot-refused": server({
+  "slot-refused": serverRow({
     detail: ({ member, said }) => `${member} cannot create a replication slot for another member: ${said}`,
     remedy: ({ member }) => `Raise max_replication_slots on ${member}; replication continues without a slot meanwhile.`,
     severity: "warning",
     note: "If that member is away for long, it must be rebuilt.",
   }),
   /** `names`: the slot. */
-  "slot-holds-log": server(
+  "slot-holds-log": serverRow(
     {
       detail: ({ member, said }) => `An unused replication slot is filling the disk of ${member}: ${said}`,
       remedy: ({ names: [slot] }) => `Run \`SELECT pg_drop_replication_slot('${slot}')\` there.`,
@@ -331,7 +338,7 @@ export const SERVER_PROBLEMS = {
     { names: ["backup"] },
   ),
   /** `names`: the slot. */
-  "slot-consumer-lags": server(
+  "slot-consumer-lags": serverRow(
     {
       detail: ({ member, said }) =>
         `A connected consumer confirms too little, and is filling the disk of ${member}: ${said}`,
@@ -343,7 +350,7 @@ export const SERVER_PROBLEMS = {
     { names: ["cdc"] },
   ),
   /** `names`: the session whose query to cancel, if one is known. */
-  "global-lock": server(
+  "global-lock": serverRow(
     {
       detail: ({ member, said }) => `Clients of ${member} are blocked by a global lock or a flush of tables: ${said}`,
       remedy: ({ names: [session] }) =>
@@ -355,7 +362,7 @@ export const SERVER_PROBLEMS = {
     },
     { ...MARIADB, member: "db1", isPrimary: true, names: ["42"] },
   ),
-  "other-manager-back": server(
+  "other-manager-back": serverRow(
     {
       detail: ({ member, said }) => `${member} has a second manager: ${said}. Each can undo what the other decides.`,
       remedy: ({ advice }) => `Run ${advice}. To return to that manager, remove the agents first.`,
@@ -364,7 +371,7 @@ export const SERVER_PROBLEMS = {
     },
     { said: "Patroni runs", advice: "`patronictl pause --wait`, then `systemctl disable --now patroni` on every host" },
   ),
-  "hook-failed": server(
+  "hook-failed": serverRow(
     {
       detail: ({ member, said }) => `The hook of ${member} has failed: ${said}`,
       remedy: () => "Its output is in the agent's log. Fix the cause, and restart the agent to run it again.",
@@ -373,7 +380,7 @@ export const SERVER_PROBLEMS = {
     },
     { said: "role primary: exit status 1" },
   ),
-  "restore-command-hangs": server(
+  "restore-command-hangs": serverRow(
     {
       ...AS_REPORTED,
       severity: "warning",
@@ -381,7 +388,7 @@ export const SERVER_PROBLEMS = {
     },
     { said: "it waits for its WAL archive ..." },
   ),
-  "start-refused": server(
+  "start-refused": serverRow(
     {
       ...AS_REPORTED,
       severity: "warning",
@@ -389,22 +396,22 @@ export const SERVER_PROBLEMS = {
     },
     { said: "its server is not started: ..." },
   ),
-  "replay-failed": server(
+  "replay-failed": serverRow(
     {
       detail: ({ member, said }) => `${member} has stopped applying its relay log at an error: ${said}`,
       remedy: (facts) => {
         const { member, names, primary } = facts;
         const [table] = names;
         if (table === undefined)
-          return say`Run ${repairOf(member, "recover", facts)}. The recovery tries again, and then clones if its host allows that. If its data differs from the primary's, ${rex(`datasource ${member} provision`)} clones at once.`;
-        return say`${table} is a MEMORY table, which every restart and every clone leaves empty. Run \`ALTER TABLE ${table} ENGINE=InnoDB\` on ${primary ?? "the primary"}, then ${repairOf(member, "provision", facts)}. If commits wait for ${member}, so does that statement: start the clone meanwhile.`;
+          return advise`Run ${buildRepairCommands(member, "recover", facts)}. The recovery tries again, and then clones if its host allows that. If its data differs from the primary's, ${rex(`datasource ${member} provision`)} clones at once.`;
+        return advise`${table} is a MEMORY table, which every restart and every clone leaves empty. Run \`ALTER TABLE ${table} ENGINE=InnoDB\` on ${primary ?? "the primary"}, then ${buildRepairCommands(member, "provision", facts)}. If commits wait for ${member}, so does that statement: start the clone meanwhile.`;
       },
       severity: "warning",
       note: "MariaDB and MySQL. It cannot be promoted, and its data grows old. If it lacks a row of a MEMORY table, the remedy says so.",
     },
     MARIADB,
   ),
-  "log-reset": server(
+  "log-reset": serverRow(
     {
       detail: ({ member, said }) =>
         `The binary log and GTIDs of ${member} were reset, as by RESET MASTER or RESET BINARY LOGS AND GTIDS: ${said}.`,
@@ -414,26 +421,26 @@ export const SERVER_PROBLEMS = {
     },
     { ...MARIADB, said: "it had 0-1-120, and has none" },
   ),
-  "was-filtered": server(
+  "was-filtered": serverRow(
     {
       detail: ({ member, said }) => `${member} may lack rows, because it has replicated with a filter (${said}).`,
       remedy: (facts) =>
-        say`Run ${repairOf(facts.member, "provision", facts)}. If you know that the filter has left nothing out, delete interrex.filtered in its data directory instead.`,
+        advise`Run ${buildRepairCommands(facts.member, "provision", facts)}. If you know that the filter has left nothing out, delete interrex.filtered in its data directory instead.`,
       severity: "warning",
       note: "MariaDB and MySQL. Positions do not show what a filter has left out. Readers and failovers prefer other replicas.",
     },
     { ...MARIADB, said: "replicate_ignore_db = shop" },
   ),
-  "offline-mode": server(
+  "offline-mode": serverRow(
     {
       detail: ({ member }) => `${member} refuses clients and replicas, because offline_mode is ON.`,
       remedy: ({ member }) => `Run \`SET GLOBAL offline_mode = OFF\` on ${member}.`,
-      severity: ofPrimary,
+      severity: criticalOnPrimary,
       note: "MySQL. Administrators and the agent can still log in, so there is no failover.",
     },
     { engine: "MySQL", log: "binary log" },
   ),
-  "named-connection": server(
+  "named-connection": serverRow(
     {
       ...AS_REPORTED,
       severity: "warning",
@@ -441,7 +448,7 @@ export const SERVER_PROBLEMS = {
     },
     { said: "it has named replication connections ..." },
   ),
-  "outside-source": server(
+  "outside-source": serverRow(
     {
       detail: ({ member, said }) =>
         `${member} replicates from ${said}, and no other member would after a switch or failover.`,
@@ -452,38 +459,38 @@ export const SERVER_PROBLEMS = {
     },
     { member: "db1", said: "10.0.9.1:3306" },
   ),
-  "log-incomplete": server({
+  "log-incomplete": serverRow({
     detail: ({ member, said }) => `${member} does not log all that it replicates, and so cannot take over: ${said}`,
     remedy: ({ member }) =>
       `Write \`log_bin = binlog\` and \`log_slave_updates = 1\` to the option file of ${member}, and restart its server.`,
     severity: "warning",
     note: "MariaDB and MySQL. No dataservice is bootstrapped with it.",
   }),
-  "log-stopped": server({
+  "log-stopped": serverRow({
     detail: ({ member, said }) =>
       `${member} has stopped writing its binary log, and no replica receives its writes: ${said}`,
     remedy: ({ member }) =>
       `Do not fail over. Fix the cause that its error log names, and restart the server in MAINTENANCE, by hand. Then \`datasource MEMBER provision\` for each replica of ${member}: it lacks what was written meanwhile.`,
-    severity: ofPrimary,
+    severity: criticalOnPrimary,
     note: "MariaDB. A failover loses what it has written since, and `switch` is refused. With synchronous durability writes wait.",
   }),
-  "several-domains": server({
+  "several-domains": serverRow({
     detail: ({ member, isPrimary, said }) =>
       isPrimary
         ? `No failover or switch is possible, and ${member} does not become the primary again if it stops, because no member can be compared with it: ${said}`
         : `${member} cannot be compared with other members, so it cannot take over: ${said}`,
     remedy: () =>
       "Let all sessions write in one domain (gtid_domain_id). Wait until @@gtid_binlog_pos shows the same GTID for the other domain, N, on every member. Then run `FLUSH BINARY LOGS; PURGE BINARY LOGS TO 'NEWEST'; FLUSH BINARY LOGS DELETE_DOMAIN_ID=(N)` on each, with the file that SHOW MASTER STATUS names after the first statement. Repeat the last two if the domain is still in a log.",
-    severity: ofPrimary,
+    severity: criticalOnPrimary,
     note: "MariaDB. Writes and replication continue, but there is no failover. A replica must not be behind when the logs are purged. Take a new backup afterwards.",
   }),
-  "server-id-reset": server({
+  "server-id-reset": serverRow({
     detail: ({ member, said }) => `${member} does not use the server_id that it was given as the primary: ${said}`,
-    remedy: () => say`${rex("switch")} to another member, which then writes under a new server_id.`,
+    remedy: () => advise`${rex("switch")} to another member, which then writes under a new server_id.`,
     severity: "warning",
     note: "MariaDB. Somebody has restarted or changed the server by hand. Replicas that have the same server_id skip what it writes.",
   }),
-  "events-disabled": server({
+  "events-disabled": serverRow({
     detail: ({ member, said }) =>
       `${member} does not run these events, and it is not known whether the former primary did: ${said}`,
     remedy: () =>
@@ -491,7 +498,7 @@ export const SERVER_PROBLEMS = {
     severity: "warning",
     note: "MariaDB and MySQL. They were changed in the last seconds before a failover, or their single run was due meanwhile.",
   }),
-  "no-service-table": server({
+  "no-service-table": serverRow({
     detail: ({ member, said }) => `${member} does not say which dataservice it belongs to: ${said}`,
     remedy: ({ member }) =>
       `Create that table on the primary: \`rex agent --check\` on ${member} prints the statements. If the primary has it, wait until ${member} has applied it: a delayed replica does so after its delay.`,
@@ -502,7 +509,7 @@ export const SERVER_PROBLEMS = {
 
 export type ServerProblemCode = keyof typeof SERVER_PROBLEMS;
 
-const ERRANT = {
+const ERRANT_EXAMPLE = {
   member: "db2",
   primary: "db1",
   count: 1,
@@ -517,16 +524,16 @@ const ERRANT = {
 };
 
 export const ERRANT_PROBLEMS = {
-  "errant-transactions": rowsWith<typeof ERRANT & Automatic>(ERRANT)({
+  "errant-transactions": defineRows<typeof ERRANT_EXAMPLE & AutoRebuildFacts>(ERRANT_EXAMPLE)({
     detail: ({ member, primary, count, unread, range, gtids, statements }) => {
       const some = gtids.map((gtid, index) => ({ gtid, statement: statements[index] ?? "" }));
-      return `${member} has changes that are missing on ${primary}, ${errantText({ count, unread, gtids: range, listed: some })}.`;
+      return `${member} has changes that are missing on ${primary}, ${formatErrant({ count, unread, gtids: range, listed: some })}.`;
     },
     remedy: ({ member, isHarmless, isRepairable, isAutomatic }) => {
       if (isRepairable && isAutomatic === true)
         return "No data was changed: it is repaired automatically, without a clone.";
       if (isRepairable)
-        return say`No data was changed: ${rex(`datasource ${member} recover`)} repairs it without a clone.`;
+        return advise`No data was changed: ${rex(`datasource ${member} recover`)} repairs it without a clone.`;
       return `${isHarmless ? "No data was changed, but it" : "Its data may differ, so it"} needs a clone. The rebuild saves its binary log, and prints how to read these transactions.`;
     },
     severity: "warning",
@@ -534,14 +541,14 @@ export const ERRANT_PROBLEMS = {
   }),
 };
 
-const UNLOGGED = { member: "db1", count: 50, lacking: ["db2", "db3"] as readonly string[] };
+const UNLOGGED_EXAMPLE = { member: "db1", count: 50, lacking: ["db2", "db3"] as readonly string[] };
 
 export const UNLOGGED_PROBLEMS = {
-  "unlogged-transactions": rowsWith<typeof UNLOGGED & Needed>(UNLOGGED)({
+  "unlogged-transactions": defineRows<typeof UNLOGGED_EXAMPLE & SyncReplicaFacts>(UNLOGGED_EXAMPLE)({
     detail: ({ member, count, lacking }) =>
-      `${member} has ${count === 1 ? "1 transaction that is" : `${count} transactions that are`} not in its binary log, so ${listed(lacking)} cannot receive ${count === 1 ? "it" : "them"}. A dump that sets GTID_PURGED does that.`,
+      `${member} has ${count === 1 ? "1 transaction that is" : `${count} transactions that are`} not in its binary log, so ${joinWithAnd(lacking)} cannot receive ${count === 1 ? "it" : "them"}. A dump that sets GTID_PURGED does that.`,
     remedy: ({ lacking: [first = "", ...others], ...facts }) =>
-      say`When the dump is loaded, run ${repairOf(first, "provision", facts)}${others.length > 0 ? `, and then the same for ${listed(others)}` : ""}. Make the next dump with --set-gtid-purged=OFF.`,
+      advise`When the dump is loaded, run ${buildRepairCommands(first, "provision", facts)}${others.length > 0 ? `, and then the same for ${joinWithAnd(others)}` : ""}. Make the next dump with --set-gtid-purged=OFF.`,
     severity: "critical",
     note: "MySQL. These replicas lack what was loaded, and cannot connect again once their stream has ended. No switch and no automatic failover goes to them.",
   }),

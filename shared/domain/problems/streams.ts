@@ -1,9 +1,9 @@
 /** Replication problems that the coordinator finds by comparing members. */
 import { formatDuration } from "../durations.ts";
-import { listed, rex, rowsWith, say, sentence } from "./declare.ts";
+import { joinWithAnd, rex, defineRows, advise, withFullStop } from "./declare.ts";
 
 export const STREAM_PROBLEMS = {
-  "replica-behind": rowsWith<{ member: string; ageMs: number; neverPrimary: boolean; isDelayed?: boolean }>({
+  "replica-behind": defineRows<{ member: string; ageMs: number; neverPrimary: boolean; isDelayed?: boolean }>({
     member: "db2",
     ageMs: 87_000,
     neverPrimary: false,
@@ -16,16 +16,16 @@ export const STREAM_PROBLEMS = {
     severity: ({ neverPrimary }) => (neverPrimary ? "info" : "warning"),
     note: "Its data is more than a minute old. Its readers see old rows, and a failover to it takes longer or loses writes. For a member that is `never-primary` it is only `info`.",
   }),
-  "primary-not-sending": rowsWith({
+  "primary-not-sending": defineRows({
     member: "db1",
     members: ["db2", "db3"] as readonly string[],
     log: "WAL",
     said: "10.0.0.1:5432 does not answer",
   })({
     detail: ({ member, members, log, said }) =>
-      sentence(`${listed(members)} do not receive the ${log} of ${member}: ${said}`),
+      withFullStop(`${joinWithAnd(members)} do not receive the ${log} of ${member}: ${said}`),
     remedy: ({ member }) =>
-      say`Check the address of ${member} in its agent.toml, the name service if that is a name, its firewall, and its server's error log. Outside AUTOMATIC, run ${rex("recover")} afterwards.`,
+      advise`Check the address of ${member} in its agent.toml, the name service if that is a name, its firewall, and its server's error log. Outside AUTOMATIC, run ${rex("recover")} afterwards.`,
     severity: "warning",
     note: "Several replicas report `not-streaming` with the same reason. Their data grows old, and a failover could lose writes.",
   }),

@@ -1,40 +1,40 @@
 /** Problems of a watched dataservice, and what keeps it from being adopted. */
-import { listed, rex, rowsWith, say, sentence } from "./declare.ts";
+import { joinWithAnd, rex, defineRows, advise, withFullStop } from "./declare.ts";
 
-const service = rowsWith({ members: ["db1", "db2"] as readonly string[] });
-const member = rowsWith({ member: "db2", said: "" });
-const manager = rowsWith({ member: "db2", name: "Patroni", said: "run `patronictl pause --wait`" });
+const dataserviceRow = defineRows({ members: ["db1", "db2"] as readonly string[] });
+const memberRow = defineRows({ member: "db2", said: "" });
+const managerRow = defineRows({ member: "db2", name: "Patroni", said: "run `patronictl pause --wait`" });
 
 /** Replaces every remedy that mentions a command which a watched dataservice refuses. */
-export const NOT_OURS_TO_REPAIR = "Interrex only watches: repair it as you do today.";
-const remedy = () => NOT_OURS_TO_REPAIR;
+export const WATCH_ONLY_REMEDY = "Interrex only watches: repair it as you do today.";
+const remedy = () => WATCH_ONLY_REMEDY;
 
 export const WATCH_PROBLEMS = {
-  "watched-no-primary": service({
+  "watched-no-primary": dataserviceRow({
     detail: () => "No member is seen to accept writes.",
     remedy,
     severity: "critical",
     note: "`events --kind watch` says whom Interrex would have chosen.",
   }),
-  "several-writable": service({
-    detail: ({ members }) => `The servers of ${listed(members)} accept writes at the same time.`,
+  "several-writable": dataserviceRow({
+    detail: ({ members }) => `The servers of ${joinWithAnd(members)} accept writes at the same time.`,
     remedy: () => "Make all but one of them read-only. Interrex only watches, and fences nothing.",
     severity: "critical",
     note: "A split brain, or a replica of MariaDB or MySQL without `read_only`.",
   }),
-  "watched-unreported": member({
+  "watched-unreported": memberRow({
     detail: (facts) => `The agent of ${facts.member} has not reported yet.`,
     remedy: () => "Set it up with its join line: `rex agent setup --join`.",
     severity: "info",
     note: "`rex agent --check` there says why it does not report.",
   }),
-  "watched-silent": member({
+  "watched-silent": memberRow({
     detail: (facts) => `The agent of ${facts.member} is not reporting, so the state of its server is unknown.`,
     remedy: () => "Check its host, and start its agent.",
     severity: "warning",
     note: "The server may run, and may accept writes.",
   }),
-  "watched-server-down": member(
+  "watched-server-down": memberRow(
     {
       detail: (facts) => `The server of ${facts.member} is ${facts.said}.`,
       remedy,
@@ -43,7 +43,7 @@ export const WATCH_PROBLEMS = {
     },
     { said: "stopped" },
   ),
-  "watched-not-replicating": member(
+  "watched-not-replicating": memberRow(
     {
       detail: (facts) => `${facts.member} does not replicate from the primary: ${facts.said}.`,
       remedy,
@@ -55,22 +55,22 @@ export const WATCH_PROBLEMS = {
 };
 
 export const ADOPTION_PROBLEMS = {
-  "other-manager": manager({
+  "other-manager": managerRow({
     detail: (facts) => `${facts.name || "Another manager"} can move the primary from ${facts.member}.`,
-    remedy: ({ said }) => sentence(said === "" ? "Stop it, and keep it from starting again" : capitalised(said)),
+    remedy: ({ said }) => withFullStop(said === "" ? "Stop it, and keep it from starting again" : capitalize(said)),
     severity: "warning",
     note: "Two managers cause a split brain. It is a problem in `ls` only once the dataservice is not watched.",
   }),
-  "manager-unseen": manager(
+  "manager-unseen": managerRow(
     {
       detail: (facts) => `Whether another manager acts on ${facts.member} cannot be seen from its host.`,
-      remedy: () => say`Stop every other manager, wherever it runs, and confirm that with ${rex("adopt --force")}.`,
+      remedy: () => advise`Stop every other manager, wherever it runs, and confirm that with ${rex("adopt --force")}.`,
       severity: "info",
       note: "orchestrator, MHA and MaxScale work from other hosts. Agents before 0.4.0 do not look.",
     },
     { name: "", said: "" },
   ),
-  "host-not-ready": member(
+  "host-not-ready": memberRow(
     {
       detail: (facts) => `The host of ${facts.member} is not ready to be managed.`,
       remedy: ({ said }) => said,
@@ -79,7 +79,7 @@ export const ADOPTION_PROBLEMS = {
     },
     { said: "Its agent was set up only to watch." },
   ),
-  "replica-cascades": member(
+  "replica-cascades": memberRow(
     {
       detail: (facts) => `${facts.member} replicates from ${facts.said}, which is not the primary.`,
       remedy: () => "Point it at the primary.",
@@ -88,13 +88,13 @@ export const ADOPTION_PROBLEMS = {
     },
     { said: "db3" },
   ),
-  "adoption-blocked": rowsWith({ said: "its members' servers are not copies of one server" })({
+  "adoption-blocked": defineRows({ said: "its members' servers are not copies of one server" })({
     detail: ({ said }) => `The dataservice cannot be adopted: ${said}.`,
     severity: "warning",
     note: "What would block a bootstrap blocks an adoption too.",
   }),
 };
 
-function capitalised(text: string): string {
+function capitalize(text: string): string {
   return text.charAt(0).toUpperCase() + text.slice(1);
 }

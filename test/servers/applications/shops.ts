@@ -3,7 +3,7 @@ import { appendFileSync } from "node:fs";
 import { join } from "node:path";
 import type { RowDataPacket } from "mysql2/promise";
 import type { RealCluster } from "../../support/harness/cluster.ts";
-import { optionFileOf } from "../../support/harness/mariadb.ts";
+import { optionFilePath } from "../../support/harness/mariadb.ts";
 import { withSession } from "../../support/harness/session.ts";
 import type { Stage } from "../../support/harness/stage.ts";
 import * as mysql from "../connector/keeping-mysql.ts";
@@ -58,7 +58,7 @@ export async function openPostgresShop(stage: Stage, sessions: number): Promise<
 export async function openMysqlShop(stage: Stage, sessions: number): Promise<Shop> {
   const { members } = await stage.pristine();
   for (const member of members)
-    appendFileSync(optionFileOf(member), `max-connections = ${sessions + OTHER_SESSIONS}\n`);
+    appendFileSync(optionFilePath(member), `max-connections = ${sessions + OTHER_SESSIONS}\n`);
   const { cluster, connect, switchOver } = await mysql.startKeeping(stage);
   const query = async (sql: string): Promise<RowDataPacket[]> => {
     const client = await connect({ multipleStatements: true });

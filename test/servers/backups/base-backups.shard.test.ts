@@ -10,8 +10,8 @@ import { pino } from "pino";
 import { afterAll, beforeAll, expect, test } from "vitest";
 import { Backups } from "../../../agent/backup/backups.ts";
 import { zServer } from "../../../agent/config/keys.ts";
-import { UNWATCHED } from "../../../agent/engine/engine.ts";
-import { UNFOUNDED } from "../../../agent/engine/conditions.ts";
+import { UNWATCHED_COPY } from "../../../agent/engine/engine.ts";
+import { BEFORE_BOOTSTRAP } from "../../../agent/engine/conditions.ts";
 import { launchServer } from "../../support/harness/server.ts";
 import { mustBeOk, type Node, Replicated, STEP_MS } from "../postgres/replicated.ts";
 import { server } from "../../support/servers/servers.ts";
@@ -41,7 +41,10 @@ const shown = async (node: Node, name: string) => (await cluster.sql(node, `SHOW
 /** A probe of the agent, some time after the file was written. */
 async function probeLater(): Promise<void> {
   utimesSync(autoFile(), 1, 1);
-  await primary.engine.observe({ mayRestart: false, orders: () => ({ ...UNFOUNDED, role: "primary", sync: SYNC }) });
+  await primary.engine.observe({
+    mayRestart: false,
+    getDesired: () => ({ ...BEFORE_BOOTSTRAP, role: "primary", sync: SYNC }),
+  });
 }
 
 async function copyOf({ member }: Node, ...options: string[]): Promise<void> {
@@ -108,7 +111,10 @@ test("an operator's command backs a replica up for another member, which refuses
   const open = (more = {}) =>
     Backups.open({ ...keys, user: "postgres", keep_directory: "", ...more }, "db2", pino({ level: "silent" }));
   const restore = (from: Backups) =>
-    copy.engine.provision(primary.engine.endpoint, 4 * STEP_MS, { ...UNWATCHED, restore: from.restore.bind(from) });
+    copy.engine.provision(primary.engine.endpoint, 4 * STEP_MS, {
+      ...UNWATCHED_COPY,
+      restore: from.restore.bind(from),
+    });
 
   const { label } = await (
     await open()

@@ -7,7 +7,7 @@ import { chmodSync, mkdirSync, readdirSync, readFileSync, rmSync, truncateSync, 
 import { join } from "node:path";
 import { afterAll, beforeAll, expect, test } from "vitest";
 import { BackupDirectory } from "../../../agent/backup/directory.ts";
-import { jobOf } from "../../../agent/os/job.ts";
+import { makeJob } from "../../../agent/os/job.ts";
 import { Archive } from "../../../agent/backup/binlog/archive/read.ts";
 import type { Database } from "../../support/harness/database.ts";
 import { Stage } from "../../support/harness/stage.ts";
@@ -45,7 +45,7 @@ export function tellArchiveStory({ database, engine, server, reader, unusual }: 
 
   async function planned() {
     const signal = AbortSignal.timeout(READ_MS);
-    const [backup] = await new BackupDirectory(story.storage, "test").list(jobOf(null, signal));
+    const [backup] = await new BackupDirectory(story.storage, "test").list(makeJob(null, signal));
     const start = { gtids: backup?.gtids ?? "", systemId: backup?.systemId ?? null };
     const read = new Archive({ engine, backupDirectory: story.storage, runAs: null }, signal);
     return { read, start, plan: await read.plan(start) };

@@ -15,11 +15,11 @@ import {
 import { join } from "node:path";
 import type { RowDataPacket } from "mysql2/promise";
 import { afterAll, beforeAll, expect, test } from "vitest";
-import type { Restored, Verified } from "#shared/domain/recovery.ts";
-import { segmentOf } from "../../../agent/backup/binlog/archive/names.ts";
+import type { RestoreOutcome, VerifyOutcome } from "#shared/domain/recovery.ts";
+import { parseSegmentName } from "../../../agent/backup/binlog/archive/names.ts";
 import { serverProcesses } from "../../../agent/os/processes.ts";
 import type { Database } from "../../support/harness/database.ts";
-import { CLIENT, optionFileOf } from "../../support/harness/mariadb.ts";
+import { CLIENT, optionFilePath } from "../../support/harness/mariadb.ts";
 import { runRex } from "../../support/harness/rex.ts";
 import { Stage } from "../../support/harness/stage.ts";
 import { runAsAgent } from "../engine-contract/mysql-clients.ts";
@@ -61,7 +61,7 @@ export function tellRecoveries({ database, tool, clientDirectory }: Plot): void 
 
   const type = async (lines: string[]) => (await typeAsOperator(lines, pathWith(clientDirectory))).trim();
 
-  const ask = ({ advice }: Restored, sql: string) => type([`${advice.connect[0]} -NB -D ${CLIENT} -e "${sql}"`]);
+  const ask = ({ advice }: RestoreOutcome, sql: string) => type([`${advice.connect[0]} -NB -D ${CLIENT} -e "${sql}"`]);
 
   async function askPrimary(sql: string): Promise<RowDataPacket[]> {
     const connection = await connect(story.member("db1"));
@@ -121,7 +121,7 @@ export function tellRecoveries({ database, tool, clientDirectory }: Plot): void 
     await story.sql("DROP TABLE orders");
     await archived();
 
-    const restored = await succeeds<Restored>(
+    const restored = await succeeds<RestoreOutcome>(
       "restore",
       ...asMember(),
       "--to",
@@ -208,14 +208,14 @@ export function tellRecoveries({ database, tool, clientDirectory }: Plot): void 
     const paths = ["log-error", "general-log-file", "innodb-undo-directory", "innodb-log-group-home-dir", "pid-file"];
     const lines = [...paths.map((name) => `${name} = ${join(outside, name)}`), "general-log", "event-scheduler = ON"];
     const group = "[mysqld-recovery]\nmax-connections = 17\n";
-    writeFileSync(options, `${readFileSync(optionFileOf(story.member("db1")), "utf8")}${lines.join("\n")}\n${group}`);
+    writeFileSync(options, `${readFileSync(optionFilePath(story.member("db1")), "utf8")}${lines.join("\n")}\n${group}`);
     const there = readdirSync(outside, { recursive: true });
     const directory = join(story.storage, "it's a spare host");
     const { binDirectory } = await story.stage.pristine();
     const spare = ["--agent-config", "/dev/null", "--from", backups(), "--bin-directory", binDirectory];
     const account = process.getuid?.() === 0 ? ["--run-as", "nobody"] : [];
     const where = ["--server-config", options, "--to", time, "--into", directory];
-    const restored = await succeeds<Restored>("restore", ...spare, ...account, ...where);
+    const restored = await succeeds<RestoreOutcome>("restore", ...spare, ...account, ...where);
 
     const found = await ask(restored, `SET NAMES utf8mb4; CHECKSUM TABLE ${tables.replaceAll("`", "\\`")}`);
     expect(found).toBe(sums.map((row) => `${row["Table"]}\t${row["Checksum"]}`).join("\n"));
@@ -231,7 +231,7 @@ export function tellRecoveries({ database, tool, clientDirectory }: Plot): void 
   });
 
   test("a verification reads every table, and names those with a damaged page", async () => {
-    const verified = await succeeds<Verified>("verify", "--here", ...asMember());
+    const verified = await succeeds<VerifyOutcome>("verify", "--here", ...asMember());
     expect(verified).toMatchObject({ tables: expect.any(Number), warnings: [] });
     const { label } = verified.backup;
     expect(existsSync(join(label, "proved"))).toBe(true);
@@ -251,7 +251,7 @@ export function tellRecoveries({ database, tool, clientDirectory }: Plot): void 
     const archive = join(backups(), "archive", (await archived()).systemId ?? "");
     // Otherwise the primary's agent closes the gap.
     await story.cluster.host("db1").endAgent();
-    const timelineOf = (name: string) => segmentOf(name)?.timeline ?? 0;
+    const timelineOf = (name: string) => parseSegmentName(name)?.timeline ?? 0;
     const names = readdirSync(archive);
     const ofDb2 = Math.max(...names.map(timelineOf)) - 1;
     for (const name of names) if (timelineOf(name) === ofDb2) rmSync(join(archive, name));

@@ -6,20 +6,20 @@ import { pino } from "pino";
 import { expect, onTestFinished, test } from "vitest";
 import { Backups } from "../../../agent/backup/backups.ts";
 import { BackupDirectory } from "../../../agent/backup/directory.ts";
-import { jobOf } from "../../../agent/os/job.ts";
+import { makeJob } from "../../../agent/os/job.ts";
 import { readConfig, type ServerConfig } from "../../../agent/config/config.ts";
 import { Archive } from "../../../agent/backup/binlog/archive/read.ts";
-import { socketPathOf } from "../../../agent/engine/binlog/options.ts";
-import { UNWATCHED } from "../../../agent/engine/engine.ts";
+import { getSocketPath } from "../../../agent/engine/binlog/options.ts";
+import { UNWATCHED_COPY } from "../../../agent/engine/engine.ts";
 import type { Database } from "../../support/harness/database.ts";
-import { AGENT, optionFileOf } from "../../support/harness/mariadb.ts";
+import { AGENT, optionFilePath } from "../../support/harness/mariadb.ts";
 import type { RealMember } from "../../support/harness/postgres.ts";
-import { anotherMember, emptyDirectory } from "../../support/harness/pristine.ts";
+import { createExtraMember, emptyDirectory } from "../../support/harness/pristine.ts";
 import { notYet, until } from "../../support/harness/until.ts";
 import { runAsAgent } from "../engine-contract/mysql-clients.ts";
 import { restoreByThePage, typeAsOperator } from "./page.ts";
 import { type Plot, type Story, tellStory, untilSo } from "./story.ts";
-import type { Replay } from "../../../agent/backup/binlog/archive/recovery.ts";
+import type { ReplayPlan } from "../../../agent/backup/binlog/archive/recovery.ts";
 
 const STEP_MS = 120_000;
 
@@ -31,7 +31,7 @@ interface BinlogPlot extends Pick<Plot, "database" | "checked" | "needsPrimary" 
 }
 
 export async function connect(member: RealMember): Promise<Connection> {
-  const connection = await createConnection({ socketPath: socketPathOf(member), user: AGENT });
+  const connection = await createConnection({ socketPath: getSocketPath(member), user: AGENT });
   // Its server may be killed.
   return connection.on("error", () => {});
 }
@@ -68,10 +68,10 @@ export function backupsOf({ cluster }: Story, changed: Partial<ServerConfig> = {
 }
 
 /** Waits until the archive leads from the newest backup to this moment. */
-export async function untilArchived({ engine }: Database, backupDirectory: string): Promise<Replay> {
+export async function untilArchived({ engine }: Database, backupDirectory: string): Promise<ReplayPlan> {
   const nowMs = Date.now();
   const signal = AbortSignal.timeout(2 * STEP_MS);
-  const { gtids, systemId } = (await new BackupDirectory(backupDirectory, "").list(jobOf(null, signal))).at(-1)!;
+  const { gtids, systemId } = (await new BackupDirectory(backupDirectory, "").list(makeJob(null, signal))).at(-1)!;
   const archive = new Archive(
     { engine: engine === "mysql" ? engine : "mariadb", backupDirectory, runAs: null },
     signal,
@@ -98,7 +98,7 @@ export function tellBinlogStory({ tool, statement, clientDirectory, ...plot }: B
       const { advice, dataDirectory } = await restoreByThePage(time, join(storage, "recovered"), [
         ...flags,
         "--server-config",
-        optionFileOf(spare),
+        optionFilePath(spare),
       ]);
       await typeAsOperator(advice.newDataservice, pathWith(clientDirectory));
       renameSync(dataDirectory, spare.dataDirectory);
@@ -109,7 +109,7 @@ export function tellBinlogStory({ tool, statement, clientDirectory, ...plot }: B
   // Spec: BACKUP-3
   test("another dataservice's backup is refused, and so is one from before the oldest binary log", async () => {
     const pristine = await story.stage.pristine();
-    const member = await anotherMember(story.cluster.directory, "old", pristine);
+    const member = await createExtraMember(story.cluster.directory, "old", pristine);
     const engine = database.engineOf(member, pristine);
     onTestFinished(() => engine.close());
     expect(await engine.start(STEP_MS)).toEqual({ ok: true });
@@ -117,7 +117,8 @@ export function tellBinlogStory({ tool, statement, clientDirectory, ...plot }: B
     writeFileSync(mark, "");
     const backups = await backupsOf(story);
     const primary = story.member("db1");
-    const restore = () => engine.provision(primary, STEP_MS, { ...UNWATCHED, restore: backups.restore.bind(backups) });
+    const restore = () =>
+      engine.provision(primary, STEP_MS, { ...UNWATCHED_COPY, restore: backups.restore.bind(backups) });
     expect(await restore()).toMatchObject({
       code: "clone-failed",
       detail: expect.stringContaining("system identifier"),

@@ -8,14 +8,14 @@ import type { HostView } from "#shared/protocol/hosts.ts";
 import { Backups } from "../../../agent/backup/backups.ts";
 import { type AgentConfig, readConfig, type ServerConfig } from "../../../agent/config/config.ts";
 import { engineForCopy } from "../../../agent/tools/setup/engine-for-copy.ts";
-import { type Copying, type Engine, type EngineOutcome, UNWATCHED } from "../../../agent/engine/engine.ts";
+import { type CopyOptions, type Engine, type EngineOutcome, UNWATCHED_COPY } from "../../../agent/engine/engine.ts";
 import { assertOk } from "../../../agent/engine/refusal.ts";
 import { makeCopySource } from "../../../agent/engine/registry.ts";
 import { PeerChannel } from "../../../agent/member/peer/channel.ts";
 import { agentConfig } from "../../support/harness/agent-config.ts";
 import type { Database } from "../../support/harness/database.ts";
 import { giveKeyring, withKeyring } from "../../support/harness/keyring.ts";
-import { optionFileOf, REPLICATOR } from "../../support/harness/mariadb.ts";
+import { optionFilePath, REPLICATOR } from "../../support/harness/mariadb.ts";
 import { demoDirectory, type RealMember, removeDirectory } from "../../support/harness/postgres.ts";
 import { createServers } from "../../support/harness/test-servers.ts";
 import { KILL, STEP_MS } from "../binlog/pair.ts";
@@ -87,8 +87,8 @@ export class Copies {
     }
   }
 
-  provision(copying: Partial<Copying> = {}): Promise<EngineOutcome> {
-    const all = { ...UNWATCHED, warn: this.#warner(), ...copying };
+  provision(copying: Partial<CopyOptions> = {}): Promise<EngineOutcome> {
+    const all = { ...UNWATCHED_COPY, warn: this.#warner(), ...copying };
     return this.target.engine.provision(this.source.engine.endpoint, STEP_MS, all);
   }
 
@@ -133,7 +133,7 @@ export function withCopies(
     writeFileSync(join(directory, "token"), "rex_agent_alpha_000000000000_secret", { mode: 0o600 });
     const configs = members.map((member) => {
       if (hasKeyrings) giveKeyring(member, directory);
-      appendFileSync(optionFileOf(member), `${optionsOf(copies, member.name).join("\n")}\n`);
+      appendFileSync(optionFilePath(member), `${optionsOf(copies, member.name).join("\n")}\n`);
       const more = { password_file: passwords, backup_tool: tool, backup_directory: copies.place("backups") };
       const about = {
         dataservice: "alpha",

@@ -5,8 +5,8 @@
  * Spec: BACKUP-6
  */
 import { expect, test } from "vitest";
-import type { Restored } from "#shared/domain/recovery.ts";
-import { shellWord } from "../../../agent/os/shell-words.ts";
+import type { RestoreOutcome } from "#shared/domain/recovery.ts";
+import { shellQuote } from "../../../agent/os/shell-words.ts";
 import { AGENT } from "../../support/harness/mariadb.ts";
 import { seededRandom } from "../../sim/simulator/random.ts";
 import { type Tool, withSingle } from "./single.ts";
@@ -196,16 +196,16 @@ export function testMistakes(tool: Tool, wanted = MISTAKES): void {
   }
 
   /** Without `set -e`, as an operator's shell is. */
-  function copyBack({ advice }: Restored, database: string, { name }: Kind, option = ""): Promise<string> {
+  function copyBack({ advice }: RestoreOutcome, database: string, { name }: Kind, option = ""): Promise<string> {
     const [variables = "", ...lines] = advice.copyTable;
     const login = isPostgres()
-      ? `TABLE=${shellWord(name)}`
-      : `INTO="--no-defaults $INTO --user=${AGENT}" TABLE=${shellWord(name.replaceAll("`", ""))}`;
+      ? `TABLE=${shellQuote(name)}`
+      : `INTO="--no-defaults $INTO --user=${AGENT}" TABLE=${shellQuote(name.replaceAll("`", ""))}`;
     return single.type(["set +e", variables, `DATABASE=${database} ${login}`, `${lines.join("\n")} ${option}`]);
   }
 
   /** The manual's two ways for a table that still exists. */
-  async function copyRows(restored: Restored, database: string): Promise<void> {
+  async function copyRows(restored: RestoreOutcome, database: string): Promise<void> {
     const plain = table("plain");
     const recovered = await checksums(database, [plain], restored.advice.connect[0]);
     await administer("CREATE DATABASE scratch");

@@ -1,7 +1,7 @@
 /** Types the commands of the manual's page on point-in-time recovery. */
-import type { Restored } from "#shared/domain/recovery.ts";
-import { jobOf } from "../../../agent/os/job.ts";
-import { shellWord } from "../../../agent/os/shell-words.ts";
+import type { RestoreOutcome } from "#shared/domain/recovery.ts";
+import { makeJob } from "../../../agent/os/job.ts";
+import { shellQuote } from "../../../agent/os/shell-words.ts";
 import { example } from "../../support/harness/hosts/page.ts";
 import { demoAccount } from "../../support/harness/postgres.ts";
 import { QUICK_REX, runToEnd } from "../../support/harness/rex.ts";
@@ -10,7 +10,7 @@ const TIMEOUT_MS = 180_000;
 
 /** In one shell of the server's account. Rejects at the first that fails. */
 export async function type(blocks: string[], variables: Record<string, string> = {}): Promise<string> {
-  const job = jobOf(await demoAccount(), AbortSignal.timeout(TIMEOUT_MS));
+  const job = makeJob(await demoAccount(), AbortSignal.timeout(TIMEOUT_MS));
   return job.run(["bash", "-euc", blocks.join("\n")], variables);
 }
 
@@ -23,8 +23,10 @@ export async function typeAsOperator(lines: string[], environment: Record<string
 }
 
 /** The page's command, with the flags of a spare host. */
-export async function restoreByThePage(time: string, directory: string, flags: string[]): Promise<Restored> {
-  const words = ["--json", "--agent-config", "/dev/null", "--run-as", "nobody", ...flags].map(shellWord).join(" ");
-  const rex = `rex() { ${shellWord(process.execPath)} ${shellWord(QUICK_REX)} "$@" ${words}; }`;
-  return JSON.parse(await typeAsOperator([rex, example("recovery").text], { TIME: time, DIR: directory })) as Restored;
+export async function restoreByThePage(time: string, directory: string, flags: string[]): Promise<RestoreOutcome> {
+  const words = ["--json", "--agent-config", "/dev/null", "--run-as", "nobody", ...flags].map(shellQuote).join(" ");
+  const rex = `rex() { ${shellQuote(process.execPath)} ${shellQuote(QUICK_REX)} "$@" ${words}; }`;
+  return JSON.parse(
+    await typeAsOperator([rex, example("recovery").text], { TIME: time, DIR: directory }),
+  ) as RestoreOutcome;
 }

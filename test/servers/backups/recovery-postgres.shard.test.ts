@@ -16,13 +16,13 @@ import {
 } from "node:fs";
 import { join } from "node:path";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
-import type { Restored } from "#shared/domain/recovery.ts";
+import type { RestoreOutcome } from "#shared/domain/recovery.ts";
 import { BackupDirectory } from "../../../agent/backup/directory.ts";
-import { jobOf } from "../../../agent/os/job.ts";
-import { discardVerification, scratchOf, verifyBackup } from "../../../agent/backup/verify.ts";
+import { makeJob } from "../../../agent/os/job.ts";
+import { discardVerification, scratchDirectory, verifyBackup } from "../../../agent/backup/verify.ts";
 import { readServerConfig } from "../../../agent/config/config.ts";
-import { livingPostmaster } from "../../../agent/engine/postgres/host/postmaster.ts";
-import { isAlive, serverProcesses, titleOf } from "../../../agent/os/processes.ts";
+import { findRunningPostmaster } from "../../../agent/engine/postgres/host/postmaster.ts";
+import { isAlive, serverProcesses, readProcessTitle } from "../../../agent/os/processes.ts";
 import { isOnPath } from "../../support/harness/binaries.ts";
 import { POSTGRES, withClient } from "../../support/harness/database.ts";
 import { demoAccount, type RealMember } from "../../support/harness/postgres.ts";
@@ -64,7 +64,8 @@ describe.each(TOOLS)("$tool, PostgreSQL $major", ({ tool, binDirectory }) => {
     });
   const now = () => sql("SELECT clock_timestamp()::text");
   const rex = (...words: string[]) => runRex(["backup", ...words], { timeoutMs: STEP_MS });
-  const ask = ({ advice }: Restored, query: string) => typeAsOperator([`${advice.connect[0]} -XAt -c "${query}"`]);
+  const ask = ({ advice }: RestoreOutcome, query: string) =>
+    typeAsOperator([`${advice.connect[0]} -XAt -c "${query}"`]);
 
   /** Returns the segment. */
   async function archive(): Promise<string> {
@@ -80,23 +81,23 @@ describe.each(TOOLS)("$tool, PostgreSQL $major", ({ tool, binDirectory }) => {
     if (isListed) return void (await shell("pgbackrest --stanza=alpha --type=full --start-fast backup"));
     const [directory, job] = [
       new BackupDirectory(at("backups"), "db1"),
-      jobOf(await demoAccount(), AbortSignal.timeout(STEP_MS)),
+      makeJob(await demoAccount(), AbortSignal.timeout(STEP_MS)),
     ];
     await directory.begin(job);
     await shell(`pg_basebackup -D ${directory.target} -c fast -N --no-verify-checksums -Ft`);
     await directory.complete(job);
   }
 
-  async function restore(to: string, name: string, flags: string[]): Promise<Restored> {
+  async function restore(to: string, name: string, flags: string[]): Promise<RestoreOutcome> {
     const { status, stdout, stderr } = await rex("restore", "--to", to, "--into", at(name), "--json", ...flags);
     expect({ status, stderr }).toEqual({ status: 0, stderr: "" });
-    return JSON.parse(stdout) as Restored;
+    return JSON.parse(stdout) as RestoreOutcome;
   }
 
   async function refusal(...words: string[]): Promise<{ code: string; detail: string; remedy: string }> {
     const { status, stdout, stderr } = await rex(...words, "--json");
     expect({ status, stdout }).toEqual({ status: 1, stdout: "" });
-    expect([at("refused"), scratchOf(config())].filter((path) => existsSync(path))).toEqual([]);
+    expect([at("refused"), scratchDirectory(config())].filter((path) => existsSync(path))).toEqual([]);
     return (JSON.parse(stderr) as { error: never }).error;
   }
 
@@ -190,7 +191,7 @@ describe.each(TOOLS)("$tool, PostgreSQL $major", ({ tool, binDirectory }) => {
       "off\n",
     );
     expect(await ask(restored, "SHOW shared_preload_libraries")).toBe("pg_stat_statements\n");
-    const postmaster = livingPostmaster(restored.dataDirectory)?.pid;
+    const postmaster = findRunningPostmaster(restored.dataDirectory)?.pid;
     expect(readFileSync(`/proc/${postmaster}/oom_score_adj`, "latin1")).toBe("1000\n");
 
     const { copyTable, stop, start } = restored.advice;
@@ -235,7 +236,7 @@ describe.each(TOOLS)("$tool, PostgreSQL $major", ({ tool, binDirectory }) => {
       stdout: expect.stringContaining("Tables read: 3. Databases: 2."),
     });
     expect(stdout).not.toContain("WARNING");
-    expect(existsSync(scratchOf(config()))).toBe(false);
+    expect(existsSync(scratchDirectory(config()))).toBe(false);
   });
 
   test("a missing or damaged segment is no end of the archive", async () => {
@@ -294,7 +295,7 @@ describe.each(TOOLS)("$tool, PostgreSQL $major", ({ tool, binDirectory }) => {
   test.each(isListed ? [] : (["SIGINT", "SIGKILL"] as const))(
     "after %s neither server, restore command nor files stay",
     async (signal) => {
-      const scratch = scratchOf(config());
+      const scratch = scratchDirectory(config());
       const hanging = ["--restore-command", `echo $$ >${at("pid")}; mv ${at("pid")} ${at(signal)}; exec sleep 600`];
       const child = spawn(process.execPath, [QUICK_REX, "backup", "verify", "--here", ...beside, ...hanging], {
         stdio: "ignore",
@@ -304,7 +305,7 @@ describe.each(TOOLS)("$tool, PostgreSQL $major", ({ tool, binDirectory }) => {
       await expect(
         verifyBackup(config(), { signal: AbortSignal.timeout(STEP_MS), onProgress: () => {} }),
       ).rejects.toThrow("is in use by process");
-      const titles = () => serverProcesses(join(scratch, "data")).map(titleOf);
+      const titles = () => serverProcesses(join(scratch, "data")).map(readProcessTitle);
       expect(titles()).toContainEqual(expect.stringContaining("startup"));
       child.kill(signal);
       expect(await ended).toEqual(signal === "SIGINT" ? [1, null] : [null, signal]);

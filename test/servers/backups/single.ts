@@ -3,17 +3,17 @@ import { createHash } from "node:crypto";
 import { appendFileSync, chmodSync, existsSync, mkdirSync, writeFileSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { afterAll, beforeAll } from "vitest";
-import type { Restored, Verified } from "#shared/domain/recovery.ts";
+import type { RestoreOutcome, VerifyOutcome } from "#shared/domain/recovery.ts";
 import { isOnPath, NotInstalled } from "../../support/harness/binaries.ts";
 import { type Database, POSTGRES } from "../../support/harness/database.ts";
 import { giveKeyring, withKeyring } from "../../support/harness/keyring.ts";
-import { AGENT, MARIADB, optionFileOf } from "../../support/harness/mariadb.ts";
+import { AGENT, MARIADB, optionFilePath } from "../../support/harness/mariadb.ts";
 import { MYSQL } from "../../support/harness/mysql.ts";
 import type { RealMember } from "../../support/harness/postgres.ts";
 import { runRex } from "../../support/harness/rex.ts";
 import { startReadOnly } from "../../support/harness/server.ts";
 import { Stage } from "../../support/harness/stage.ts";
-import { socketPathOf } from "../../../agent/engine/binlog/options.ts";
+import { getSocketPath } from "../../../agent/engine/binlog/options.ts";
 import { oldest } from "../../support/servers/servers.ts";
 import { pathWith, untilArchived } from "./binlog.ts";
 import { mysqlClients } from "./mysql-programs.ts";
@@ -83,7 +83,7 @@ export const SETUPS = {
       writeFileSync(keys, `1;${"a".repeat(64)}\n`);
       const plugins = ["file_key_management", "ha_archive", "ha_blackhole"].map((name) => `plugin-load-add = ${name}`);
       const lines = [`plugin-dir = ${mariadbPlugins()}`, ...plugins, `file-key-management-filename = ${keys}`];
-      appendFileSync(optionFileOf(member), `${lines.join("\n")}\n`);
+      appendFileSync(optionFilePath(member), `${lines.join("\n")}\n`);
     },
   },
   clone: {
@@ -121,7 +121,7 @@ class Single extends Story {
     const { binDirectory } = this.cluster.host("db1").plan.server!;
     if (this.engine === "postgres")
       return `${binDirectory}/psql -h ${member.socketDirectory} -p ${member.port} -U postgres`;
-    return `${this.engine} --no-defaults --socket=${socketPathOf(member)} --user=${AGENT}`;
+    return `${this.engine} --no-defaults --socket=${getSocketPath(member)} --user=${AGENT}`;
   }
 
   type(lines: string[], variables: Record<string, string> = {}): Promise<string> {
@@ -162,9 +162,9 @@ class Single extends Story {
   }
 
   /** Lends the recovered server, and removes it afterwards. */
-  async restore(flags: string[], use: (restored: Restored) => Promise<void>): Promise<void> {
+  async restore(flags: string[], use: (restored: RestoreOutcome) => Promise<void>): Promise<void> {
     const directory = join(this.storage, "recovered");
-    const restored = await this.#recover<Restored>(["restore", "--into", directory, ...flags]);
+    const restored = await this.#recover<RestoreOutcome>(["restore", "--into", directory, ...flags]);
     try {
       await use(restored);
     } finally {
@@ -172,7 +172,7 @@ class Single extends Story {
     }
   }
 
-  verify(flags: string[]): Promise<Verified> {
+  verify(flags: string[]): Promise<VerifyOutcome> {
     return this.#recover(["verify", "--here", ...flags]);
   }
 

@@ -4,7 +4,7 @@ import { dirname, join } from "node:path";
 import { pino } from "pino";
 import { Backups } from "../../../agent/backup/backups.ts";
 import { readConfig } from "../../../agent/config/config.ts";
-import type { Copying } from "../../../agent/engine/engine.ts";
+import type { CopyOptions } from "../../../agent/engine/engine.ts";
 import { postgresEngine } from "../../../agent/engine/postgres/driver.ts";
 import { isOnPath, NotInstalled } from "../../support/harness/binaries.ts";
 import { accountName } from "../postgres/members.ts";
@@ -69,7 +69,7 @@ export class Pair {
     return this.provision({ restore: (place, task) => backups.restore(place, task) });
   }
 
-  async provision({ cloneCommand, ...more }: Pick<Copying, "restore"> & { cloneCommand?: string } = {}) {
+  async provision({ cloneCommand, ...more }: Pick<CopyOptions, "restore"> & { cloneCommand?: string } = {}) {
     const { options } = this.cluster.controlOf(this.replica);
     const engine = postgresEngine({ ...options, ...(cloneCommand !== undefined && { cloneCommand }) });
     const copying = { ...this.#reporting(), ...more, mayReplace: async () => ({ ok: true }) as const };

@@ -12,8 +12,8 @@ import {
 } from "node:fs";
 import { dirname, join } from "node:path";
 import { afterAll, beforeAll, expect, test } from "vitest";
-import { jobOf } from "../../../agent/os/job.ts";
-import { type Reaches, reachesOf } from "../../../agent/backup/postgres/reach.ts";
+import { makeJob } from "../../../agent/os/job.ts";
+import { type ArchiveReach, computeArchiveReach } from "../../../agent/backup/postgres/reach.ts";
 import { readInfo, usableBackups } from "../../../agent/backup/postgres/repository.ts";
 import { historyFile } from "../../../agent/engine/postgres/wal/history.ts";
 import { isOnPath, NotInstalled } from "../../support/harness/binaries.ts";
@@ -70,11 +70,11 @@ async function untilSaid(words: string, isSaid = true): Promise<void> {
   });
 }
 
-async function reaches(): Promise<Reaches> {
-  const job = jobOf(await demoAccount(), AbortSignal.timeout(180_000));
+async function reaches(): Promise<ArchiveReach> {
+  const job = makeJob(await demoAccount(), AbortSignal.timeout(180_000));
   const repository = { stanza: "alpha", configFile: configOf(story.member("db1")) };
   const info = await readInfo(job, repository);
-  return reachesOf(job, repository, { info, backups: usableBackups(info, null) });
+  return computeArchiveReach(job, repository, { info, backups: usableBackups(info, null) });
 }
 
 async function endSegment(): Promise<string> {

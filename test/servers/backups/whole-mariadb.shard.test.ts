@@ -20,7 +20,7 @@ import {
 } from "node:fs";
 import { basename, dirname, join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
-import { MARIADB, optionFileOf } from "../../support/harness/mariadb.ts";
+import { MARIADB, optionFilePath } from "../../support/harness/mariadb.ts";
 import { asReleased, ROWS, sql, withCopies } from "./copies.ts";
 import { mariadbPlugins } from "./single.ts";
 
@@ -59,7 +59,7 @@ const WHOLE = Object.fromEntries(TABLES.map((name) => [name, ROWS]));
 
 /** Until the test ends. */
 function tellTool(option: string): void {
-  const path = optionFileOf(copies.source.member);
+  const path = optionFilePath(copies.source.member);
   const before = readFileSync(path);
   appendFileSync(path, `[mariadb-backup]\n${option}\n`);
   onTestFinished(() => writeFileSync(path, before));

@@ -6,7 +6,7 @@ import { readdirSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect, test } from "vitest";
 import { restoreTo } from "../../../agent/backup/recovery/recover.ts";
-import { sourceOfMember } from "../../../agent/backup/recovery/source.ts";
+import { buildMemberSource } from "../../../agent/backup/recovery/source.ts";
 import { verifyBackup } from "../../../agent/backup/verify.ts";
 import { MYSQL } from "../../support/harness/mysql.ts";
 import { STEP_MS } from "../binlog/pair.ts";
@@ -43,7 +43,7 @@ test("a backup of version 0.3 that lacks their rows makes no member and fails a 
   const directory = join(copies.place("recoveries"), "old");
   const { warnings, advice } = await restoreTo({
     ...task,
-    source: sourceOfMember(server),
+    source: buildMemberSource(server),
     neighbour: server,
     target: "latest",
     directory,
@@ -54,7 +54,7 @@ test("a backup of version 0.3 that lacks their rows makes no member and fails a 
 
 test("a table that is created after the source has agreed is found in the copy", async () => {
   for (const table of TABLES) await sql(copies.source, `ALTER TABLE app.${table} ENGINE=InnoDB`);
-  const saving = { makeRoom: () => copies.fill("late", "ENGINE = MyISAM"), enter: async () => {} };
+  const saving = { ensureSpace: () => copies.fill("late", "ENGINE = MyISAM"), register: async () => {} };
   expect(await copies.refusal(() => copies.provision({ saving }))).toContain("lacks the rows of app.late (MyISAM):");
   await sql(copies.source, "ALTER TABLE app.late COMMENT 'interrex: may be empty'");
 });

@@ -7,8 +7,8 @@ import { dirname } from "node:path";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { type Errant, withoutStatements } from "#shared/domain/errant.ts";
 import { coversPosition } from "#shared/domain/position.ts";
-import { UNFOUNDED } from "../../../agent/engine/conditions.ts";
-import { type EngineOutcome, UNWATCHED } from "../../../agent/engine/engine.ts";
+import { BEFORE_BOOTSTRAP } from "../../../agent/engine/conditions.ts";
+import { type EngineOutcome, UNWATCHED_COPY } from "../../../agent/engine/engine.ts";
 import { giveKeyring, withKeyring } from "../../support/harness/keyring.ts";
 import { until } from "../../support/harness/until.ts";
 import { follow, KILL, makePair, OK, open, type Pair, type Server, STEP_MS, untilLevel, untilSeen } from "./pair.ts";
@@ -25,7 +25,7 @@ function untilErrant(server: Server, primary: Server, count: number): Promise<Er
 }
 
 function recover(server: Server, primary: Server): Promise<EngineOutcome> {
-  return server.engine.rebuild(primary.engine.endpoint, FORK, STEP_MS, { ...UNWATCHED, mayRepair: true });
+  return server.engine.rebuild(primary.engine.endpoint, FORK, STEP_MS, { ...UNWATCHED_COPY, mayRepair: true });
 }
 
 async function rejoin(server: Server, primary: Server): Promise<void> {
@@ -96,9 +96,9 @@ describe.each(["mariadb", "mysql"] as const)("%s", (kind) => {
       `CREATE EVENT app.disabled ${every} DISABLE ${run("disabled")}`,
       `CREATE EVENT app.changed ${every} ${run("changed")}`,
     );
-    const orders = () => ({ ...UNFOUNDED, role: "primary" as const, isMaintenance: true });
+    const getDesired = () => ({ ...BEFORE_BOOTSTRAP, role: "primary" as const, isMaintenance: true });
     await until("the events are recorded", async () => {
-      await db1.engine.observe({ mayRestart: false, orders });
+      await db1.engine.observe({ mayRestart: false, getDesired });
       return (await valueOn(db1, "SELECT COUNT(*) FROM interrex.events").catch(String)) === "3";
     });
     // It answers after any look at the events that has begun, so the next change is not recorded.

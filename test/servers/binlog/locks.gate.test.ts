@@ -1,7 +1,7 @@
 /** Statements that hold a global lock while a commit waits for the only replica, db2. None of them may keep that replica away. */
 import { createConnection } from "mysql2/promise";
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from "vitest";
-import { socketPathOf } from "../../../agent/engine/binlog/options.ts";
+import { getSocketPath } from "../../../agent/engine/binlog/options.ts";
 import { AGENT } from "../../support/harness/mariadb.ts";
 import { until } from "../../support/harness/until.ts";
 import { makePair, OK, open, type Pair, type Server, STEP_MS } from "./pair.ts";
@@ -9,7 +9,7 @@ import { makePair, OK, open, type Pair, type Server, STEP_MS } from "./pair.ts";
 const PROBE_EVERY_MS = 200;
 
 async function sessionOn({ member }: Server) {
-  const session = await createConnection({ socketPath: socketPathOf(member), user: AGENT });
+  const session = await createConnection({ socketPath: getSocketPath(member), user: AGENT });
   session.on("error", () => {});
   onTestFinished(() => session.destroy());
   return session;

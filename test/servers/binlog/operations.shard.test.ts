@@ -8,10 +8,10 @@ import { setImmediate as nextTurn, setTimeout as pause } from "node:timers/promi
 import { describe, expect, test } from "vitest";
 import type { CopyProgress } from "#shared/domain/copy-progress.ts";
 import type { Endpoint } from "#shared/domain/messages.ts";
-import { type TailRange, UNWATCHED } from "../../../agent/engine/engine.ts";
-import { bytesMovedBy } from "../../../agent/os/disks.ts";
-import { processSeen, signal } from "../../../agent/os/processes.ts";
-import { optionFileOf, REPLICATOR } from "../../support/harness/mariadb.ts";
+import { type TailRange, UNWATCHED_COPY } from "../../../agent/engine/engine.ts";
+import { readProcessIoBytes } from "../../../agent/os/disks.ts";
+import { tryFindServerProcess, signal } from "../../../agent/os/processes.ts";
+import { optionFilePath, REPLICATOR } from "../../support/harness/mariadb.ts";
 import { fixedPorts } from "../../support/harness/ports.ts";
 import { follow, KILL, OK, type Server, sharePair, STEP_MS, STOP, untilLevel, untilSeen } from "./pair.ts";
 import { until } from "../../support/harness/until.ts";
@@ -68,7 +68,7 @@ describe.each(["mariadb", "mysql"] as const)("%s", (kind) => {
 
   // Spec: PROVISION-1
   test("data files outside the data directory are named, and a copy is refused until they are moved", async () => {
-    const optionFile = optionFileOf(db2.member);
+    const optionFile = optionFilePath(db2.member);
     const before = readFileSync(optionFile, "utf8");
     expect(await db2.engine.fence(STOP)).toEqual(OK);
     db2.sh(
@@ -104,7 +104,7 @@ describe.each(["mariadb", "mysql"] as const)("%s", (kind) => {
     await db2.sql(...(kind === "mysql" ? ["SET GLOBAL super_read_only = 0"] : []), "INSERT INTO app.kept VALUES (-1)");
     expect((await db2.engine.observe()).position?.own).toBeDefined();
     const reports: CopyProgress[] = [];
-    const copying = { ...UNWATCHED, onProgress: (progress: CopyProgress) => void reports.push(progress) };
+    const copying = { ...UNWATCHED_COPY, onProgress: (progress: CopyProgress) => void reports.push(progress) };
     expect(await db2.engine.provision(db1.engine.endpoint, STEP_MS, copying)).toMatchObject(OK);
     // However short the copy: MariaDB's preparation of it is reported.
     expect(kind === "mysql" || reports.some(({ copiedBytes }) => copiedBytes > 10_000_000)).toBe(true);
@@ -232,12 +232,12 @@ describe.each(["mariadb", "mysql"] as const)("%s", (kind) => {
       const starting = engine.start(SHORT_MS);
       const ended = new AbortController();
       void starting.then(() => ended.abort());
-      const pid = await until("its process", () => processSeen(member.dataDirectory));
+      const pid = await until("its process", () => tryFindServerProcess(member.dataDirectory));
       const reported: (number | undefined)[] = [];
       // A disk that pauses after each read or write, for longer than the start may take in all.
       for (let held = 0; held < HOLDS; held += 1) {
-        const before = bytesMovedBy(pid);
-        while (bytesMovedBy(pid) < before + 100_000 && !ended.signal.aborted) await nextTurn();
+        const before = readProcessIoBytes(pid);
+        while (readProcessIoBytes(pid) < before + 100_000 && !ended.signal.aborted) await nextTurn();
         signal(pid, "SIGSTOP");
         const [{ health }] = await Promise.all([engine.observe(), pause((1.2 * SHORT_MS) / HOLDS)]);
         reported.push(health.start?.bytes);
@@ -248,7 +248,7 @@ describe.each(["mariadb", "mysql"] as const)("%s", (kind) => {
 
       expect(await engine.fence(KILL)).toEqual(OK);
       const hanging = engine.start(SHORT_MS);
-      const stopped = await until("its process", () => processSeen(member.dataDirectory));
+      const stopped = await until("its process", () => tryFindServerProcess(member.dataDirectory));
       signal(stopped, "SIGSTOP");
       expect(await hanging).toMatchObject({ ok: false, code: "not-ready" });
       signal(stopped, "SIGCONT");
@@ -288,6 +288,6 @@ describe.each(["mariadb", "mysql"] as const)("%s", (kind) => {
     await setPassword("se#cret");
     writeFileSync(db2.passwordFile, "[replicator]\npassword = se#cret\n");
     await follow(db2, db1);
-    expect(await db2.engine.askUpstream(db1.engine.endpoint, STEP_MS)).toEqual({ ok: true, value: "writable" });
+    expect(await db2.engine.probeUpstream(db1.engine.endpoint, STEP_MS)).toEqual({ ok: true, value: "writable" });
   });
 });

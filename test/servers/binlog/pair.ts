@@ -7,9 +7,9 @@ import { afterAll, beforeAll, expect } from "vitest";
 import type { Observation, Engine } from "../../../agent/engine/engine.ts";
 import type { Row } from "../../../agent/engine/binlog/connection/connection.ts";
 import { MARIADB as MARIADB_DIALECT } from "../../../agent/engine/mariadb/engine.ts";
-import { socketPathOf } from "../../../agent/engine/binlog/options.ts";
+import { getSocketPath } from "../../../agent/engine/binlog/options.ts";
 import { MYSQL as MYSQL_DIALECT } from "../../../agent/engine/mysql/engine.ts";
-import { AGENT, engineOptionsOf, MARIADB } from "../../support/harness/mariadb.ts";
+import { AGENT, buildEngineOptions, MARIADB } from "../../support/harness/mariadb.ts";
 import { type Account, type RealMember, removeDirectory } from "../../support/harness/postgres.ts";
 import { createServers } from "../../support/harness/test-servers.ts";
 import { DATABASES } from "../../support/harness/databases.ts";
@@ -51,7 +51,7 @@ export async function makePair(kind: "mariadb" | "mysql", programsIn?: (director
     // A test can add to the copy what this machine lacks of two hosts.
     writeFileSync(join(home, "after-copy"), "");
     const copy = `${String(MARIADB.settings(member)["clone_command"])} && . ${home}/after-copy`;
-    const options = { ...engineOptionsOf(member, { binDirectory, account }, copy), passwordFile };
+    const options = { ...buildEngineOptions(member, { binDirectory, account }, copy), passwordFile };
     const { sql, sh } = toolsOf(member, account);
     return { member, home, passwordFile, engine: binlogEngine(options, dialect), sql, sh };
   }) as [Server, Server];
@@ -68,7 +68,7 @@ export async function makePair(kind: "mariadb" | "mysql", programsIn?: (director
 function toolsOf(member: RealMember, account: Account): Pick<Server, "sql" | "sh"> {
   return {
     sql: async (...statements) => {
-      const connection = await createConnection({ socketPath: socketPathOf(member), user: AGENT });
+      const connection = await createConnection({ socketPath: getSocketPath(member), user: AGENT });
       connection.on("error", () => {});
       try {
         let rows: unknown;

@@ -5,7 +5,7 @@ import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import type { Engine } from "../../../agent/engine/engine.ts";
 import { mariadbEngine } from "../../../agent/engine/mariadb/engine.ts";
 import { mysqlEngine } from "../../../agent/engine/mysql/engine.ts";
-import { engineOptionsOf, MARIADB, optionFileOf } from "../../support/harness/mariadb.ts";
+import { buildEngineOptions, MARIADB, optionFilePath } from "../../support/harness/mariadb.ts";
 import { MYSQL } from "../../support/harness/mysql.ts";
 import { type RealMember, removeDirectory } from "../../support/harness/postgres.ts";
 import { notYet, until } from "../../support/harness/until.ts";
@@ -28,8 +28,8 @@ describe.each([
     [member] = software.members;
     mkdirSync(included());
     // The server raises the second value to its minimum.
-    appendFileSync(optionFileOf(member), `back-log = 70\nsort-buffer-size = 1\n!includedir ${included()}\n`);
-    newEngine = () => engineOf({ ...engineOptionsOf(member, software, ""), stateDirectory: directory });
+    appendFileSync(optionFilePath(member), `back-log = 70\nsort-buffer-size = 1\n!includedir ${included()}\n`);
+    newEngine = () => engineOf({ ...buildEngineOptions(member, software, ""), stateDirectory: directory });
     engine = newEngine();
     const outcome = await engine.start(STEP_MS);
     if (!outcome.ok) throw new Error(outcome.detail);
@@ -69,7 +69,7 @@ describe.each([
       "loose-option-of-a-later-version = 0",
     ];
     writeFileSync(join(included(), "more.cnf"), `${lines.join("\n")}\n`);
-    writeFileSync(optionFileOf(member), readFileSync(optionFileOf(member), "utf8").replace("back-log = 70\n", ""));
+    writeFileSync(optionFilePath(member), readFileSync(optionFilePath(member), "utf8").replace("back-log = 70\n", ""));
     await untilPending("back_log", "long_query_time", "max_allowed_packet", "report_password");
 
     await runAsAgent(member, "SET GLOBAL max_allowed_packet = 50331648, GLOBAL long_query_time = 0.5");

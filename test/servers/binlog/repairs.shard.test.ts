@@ -3,7 +3,7 @@ import { readdirSync, rmSync } from "node:fs";
 import { join } from "node:path";
 import { describe, expect, test } from "vitest";
 import type { Errant } from "#shared/domain/errant.ts";
-import { UNWATCHED } from "../../../agent/engine/engine.ts";
+import { UNWATCHED_COPY } from "../../../agent/engine/engine.ts";
 import { until } from "../../support/harness/until.ts";
 import { follow, KILL, OK, type Server, sharePair, STEP_MS, untilLevel } from "./pair.ts";
 
@@ -75,7 +75,10 @@ describe.each(["mariadb", "mysql"] as const)("%s", (kind) => {
     const errant = await untilErrant(db2, db1);
     expect(errant).toMatchObject({ count: 1, listed: [{ statement: "UPDATE interrex.service" }], isHarmless: true });
     expect(await db2.engine.start(STEP_MS)).toEqual(OK);
-    const outcome = await db2.engine.rebuild(db1.engine.endpoint, FORK, STEP_MS, { ...UNWATCHED, mayRepair: true });
+    const outcome = await db2.engine.rebuild(db1.engine.endpoint, FORK, STEP_MS, {
+      ...UNWATCHED_COPY,
+      mayRepair: true,
+    });
     expect(outcome).toMatchObject({ ok: true, detail: expect.stringContaining("without a copy") as string });
     await follow(db2, db1);
     const row = "SELECT * FROM interrex.service";

@@ -2,7 +2,7 @@
 import { expect, onTestFinished } from "vitest";
 import type { SyncSet, ProblemReport } from "#shared/domain/messages.ts";
 import type { Engine, Observation } from "../../../agent/engine/engine.ts";
-import { type Orders, UNFOUNDED } from "../../../agent/engine/conditions.ts";
+import { type DesiredState, BEFORE_BOOTSTRAP } from "../../../agent/engine/conditions.ts";
 import type { Database } from "../../support/harness/database.ts";
 import { CLIENT } from "../../support/harness/mariadb.ts";
 import { type RealMember, removeDirectory } from "../../support/harness/postgres.ts";
@@ -20,7 +20,7 @@ export class WatchedServer {
   readonly member: RealMember;
   readonly engine: Engine;
   /** Null while the test changes the server as its agent would. */
-  orders: Orders | null = null;
+  orders: DesiredState | null = null;
   #health: Observation["health"] | null = null;
   readonly #timer = setInterval(() => void this.#probe(), PROBE_EVERY_MS);
 
@@ -84,7 +84,7 @@ export class WatchedServer {
   }
 
   async #probe(): Promise<void> {
-    this.#health = (await this.engine.observe({ mayRestart: false, orders: () => this.orders })).health;
+    this.#health = (await this.engine.observe({ mayRestart: false, getDesired: () => this.orders })).health;
   }
 }
 
@@ -121,8 +121,8 @@ export async function watched(
   const setOf = (other: WatchedServer): SyncSet => ({ version: 1, k: isSync ? 1 : 0, members: [other.member.name] });
   expect(await replica.engine.sync(setOf(primary), STEP_MS)).toEqual(OK);
   expect(await primary.engine.sync(setOf(replica), STEP_MS)).toEqual(OK);
-  primary.orders = { ...UNFOUNDED, role: "primary", sync: setOf(replica) };
-  replica.orders = { ...UNFOUNDED, role: "replica", sync: setOf(primary), upstream: primary.engine.endpoint };
+  primary.orders = { ...BEFORE_BOOTSTRAP, role: "primary", sync: setOf(replica) };
+  replica.orders = { ...BEFORE_BOOTSTRAP, role: "replica", sync: setOf(primary), upstream: primary.engine.endpoint };
   const close = async () => {
     for (const server of servers) await server.close();
     for (const spare of members.slice(2)) await database.stop(spare, "immediate");

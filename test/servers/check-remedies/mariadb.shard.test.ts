@@ -9,13 +9,13 @@ import { createConnection } from "mysql2/promise";
 import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
 import type { Engine } from "../../../agent/engine/engine.ts";
 import { limitChecks } from "../../../agent/engine/binlog/limits.ts";
-import { socketPathOf } from "../../../agent/engine/binlog/options.ts";
+import { getSocketPath } from "../../../agent/engine/binlog/options.ts";
 import {
   AGENT,
   CLIENT,
-  engineOptionsOf,
+  buildEngineOptions,
   launchMariadb,
-  optionFileOf,
+  optionFilePath,
   REPLICATOR,
   stopMariadb,
   MARIADB,
@@ -39,7 +39,7 @@ let engine: Engine;
 beforeAll(async () => {
   const servers = await createServers(MARIADB);
   [software, directory, [member]] = [servers, servers.directory, servers.members];
-  engine = mariadbEngine(engineOptionsOf(member, software, ""));
+  engine = mariadbEngine(buildEngineOptions(member, software, ""));
   await launchMariadb(member, software);
 });
 
@@ -51,7 +51,7 @@ afterAll(async () => {
 
 async function sql(text: string): Promise<void> {
   const connection = await createConnection({
-    socketPath: socketPathOf(member),
+    socketPath: getSocketPath(member),
     user: "root",
     multipleStatements: true,
   });
@@ -78,9 +78,9 @@ async function purge(): Promise<void> {
   });
 }
 
-const write = (...lines: string[]) => appendFileSync(optionFileOf(member), `${lines.join("\n")}\n`);
+const write = (...lines: string[]) => appendFileSync(optionFilePath(member), `${lines.join("\n")}\n`);
 const remove = (line: RegExp) =>
-  writeFileSync(optionFileOf(member), readFileSync(optionFileOf(member), "utf8").replace(line, ""));
+  writeFileSync(optionFilePath(member), readFileSync(optionFilePath(member), "utf8").replace(line, ""));
 
 const PHRASES: Phrase[] = [
   [/write (\w+ = \S+)(?: and (\w+ = \S+))? to (?:the server's|an) option file/, (one, other = "") => write(one, other)],
@@ -151,7 +151,7 @@ test("a server that does not log all, as `ls` prints it and the check of a host 
   logNothing();
   const dataDirectory = join(directory, "empty");
   mkdirSync(dataDirectory);
-  const empty = mariadbEngine({ ...engineOptionsOf(member, software, ""), dataDirectory });
+  const empty = mariadbEngine({ ...buildEngineOptions(member, software, ""), dataDirectory });
   onTestFinished(() => empty.close());
   const line = async () => (await empty.check()).find(({ name }) => name === "log_bin");
   await type((await line())?.remedy ?? "", PHRASES);
@@ -196,7 +196,7 @@ test("the limits, with one restart for all", async () => {
   };
   // Such a server serves one session at a time, so no engine may hold one.
   await engine.close();
-  const own = { at: { socketPath: socketPathOf(member) }, user: AGENT, password: () => "" };
+  const own = { at: { socketPath: getSocketPath(member) }, user: AGENT, password: () => "" };
   const check = async () => (await limitChecks({ own, replicator: own })).filter(({ ok }) => !ok);
   write(...Object.entries(broken).map((pair) => pair.join(" = ")));
   await restart();

@@ -7,9 +7,9 @@ import { appendFileSync, mkdirSync, readFileSync, rmSync, writeFileSync } from "
 import { join } from "node:path";
 import { createConnection } from "mysql2/promise";
 import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
-import type { Engine, Surroundings } from "../../../agent/engine/engine.ts";
-import { socketPathOf } from "../../../agent/engine/binlog/options.ts";
-import { AGENT, CLIENT, optionFileOf, REPLICATOR } from "../../support/harness/mariadb.ts";
+import type { Engine, ClusterContext } from "../../../agent/engine/engine.ts";
+import { getSocketPath } from "../../../agent/engine/binlog/options.ts";
+import { AGENT, CLIENT, optionFilePath, REPLICATOR } from "../../support/harness/mariadb.ts";
 import { MYSQL } from "../../support/harness/mysql.ts";
 import { removeDirectory, type RealMember } from "../../support/harness/postgres.ts";
 import type { ServerSoftware } from "../../support/harness/server.ts";
@@ -32,7 +32,7 @@ beforeAll(async () => {
   for (const each of [member, twin]) {
     const uuid = "[auto]\nserver-uuid=11111111-1111-1111-1111-111111111111\n";
     writeFileSync(join(each.dataDirectory, "auto.cnf"), uuid, { mode: 0o644 });
-    appendFileSync(optionFileOf(each), "server-id = 1\n");
+    appendFileSync(optionFilePath(each), "server-id = 1\n");
   }
   write("log-replica-updates = 0");
   await Promise.all([member, twin].map((each) => MYSQL.launch(each, software)));
@@ -46,7 +46,7 @@ afterAll(async () => {
 
 async function sql(text: string): Promise<void> {
   const connection = await createConnection({
-    socketPath: socketPathOf(member),
+    socketPath: getSocketPath(member),
     user: "root",
     multipleStatements: true,
   });
@@ -63,13 +63,13 @@ async function restart(): Promise<void> {
 }
 
 function write(line: string): void {
-  appendFileSync(optionFileOf(member), `${line}\n`);
+  appendFileSync(optionFilePath(member), `${line}\n`);
 }
 
 function remove(names: string): void {
   const isNamed = (line: string) => names.split(", ").some((name) => line.startsWith(name));
-  const lines = readFileSync(optionFileOf(member), "utf8").split("\n");
-  writeFileSync(optionFileOf(member), lines.filter((line) => !isNamed(line)).join("\n"));
+  const lines = readFileSync(optionFilePath(member), "utf8").split("\n");
+  writeFileSync(optionFilePath(member), lines.filter((line) => !isNamed(line)).join("\n"));
 }
 
 const PHRASES: Phrase[] = [
@@ -87,7 +87,7 @@ const PHRASES: Phrase[] = [
 ];
 
 function check(): Promise<EngineCheck[]> {
-  const others: Surroundings["others"] = [
+  const others: ClusterContext["others"] = [
     { name: twin.name, role: "replica", server: { host: twin.host, port: twin.port } },
     { name: "unheard", role: "replica", server: null },
   ];

@@ -7,7 +7,7 @@ import { readFileSync, writeFileSync } from "node:fs";
 import { connect, createServer, type AddressInfo, type Socket } from "node:net";
 import { join } from "node:path";
 import { expect } from "vitest";
-import { conclude, now, untilQuiet, untilWritesSince } from "../../support/harness/scenarios/actors.ts";
+import { finishRun, now, untilSteady, untilWritesSince } from "../../support/harness/scenarios/actors.ts";
 import { WritingClients } from "../../support/harness/clients.ts";
 import { DATASERVICE, HOLD_TIMEOUT_MS, SHORTER_TIMING } from "../../support/harness/cluster.ts";
 import { Probe } from "../../support/harness/probe.ts";
@@ -148,7 +148,7 @@ test("a primary that alone cannot reach the coordinator speaks to it through its
     await cluster.untilOnline();
     await clients.start();
     await probe.start(primary ?? "");
-    const quiet = await untilQuiet({ cluster, clients, probe });
+    const quiet = await untilSteady({ cluster, clients, probe });
     const began = now();
     line.cut();
     // It is heard all the same, and its lease is extended: for longer than any promise asked for before the first tunnel.
@@ -159,7 +159,7 @@ test("a primary that alone cannot reach the coordinator speaks to it through its
       manager: { state: "online" },
     });
     await untilWritesSince({ cluster, clients, probe }, now().atMs);
-    const { figures, events } = await conclude({ cluster, clients, probe }, quiet, began);
+    const { figures, events } = await finishRun({ cluster, clients, probe }, quiet, began);
     expect(figures).toMatchObject({ lost: 0, dualWriters: 0, clientErrors: 0 });
     expect(events).toEqual([]);
     expect(await cluster.client.status(DATASERVICE)).toMatchObject({ primary, epoch: quiet.before.epoch });

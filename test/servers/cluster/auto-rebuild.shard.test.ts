@@ -9,7 +9,7 @@ import { MARIADB } from "../../support/harness/mariadb.ts";
 import { MYSQL } from "../../support/harness/mysql.ts";
 import { Stage } from "../../support/harness/stage.ts";
 import { notYet, until } from "../../support/harness/until.ts";
-import { ask, crashWithOwnCommit, insertHanging } from "../../support/servers/own-commit.ts";
+import { queryViaConnector, crashWithOwnCommit, insertHanging } from "../../support/servers/own-commit.ts";
 
 const SOON = { deadlineMs: 120_000, everyMs: 100 };
 const stages: Stage[] = [];
@@ -26,7 +26,7 @@ test.each([POSTGRES, MARIADB, MYSQL])(
     stages.push(stage);
     const cluster = await stage.cluster({ create: { durability: "sync", settings: { autoRejoin: true } } });
     await cluster.untilOnline();
-    await ask(cluster, database.sql.createDirect);
+    await queryViaConnector(cluster, database.sql.createDirect);
     const clients = new WritingClients({
       database,
       connectorPort: cluster.connectorPort,
@@ -49,8 +49,10 @@ test.each([POSTGRES, MARIADB, MYSQL])(
     expect(await hanging).toMatch(database === POSTGRES ? /^committed$/ : /Connection lost|ECONNRESET/);
     const { problems = [] } = await cluster.untilOnline();
     expect(problems.map(({ code }) => code)).not.toContain("writes-lost");
-    await ask(cluster, "insert into direct(n) values (4)");
-    expect((await ask(cluster, "select n from direct order by n")).map(({ n }) => Number(n))).toEqual([1, 2, 3, 4]);
+    await queryViaConnector(cluster, "insert into direct(n) values (4)");
+    expect((await queryViaConnector(cluster, "select n from direct order by n")).map(({ n }) => Number(n))).toEqual([
+      1, 2, 3, 4,
+    ]);
     const { events } = await cluster.client.events(DATASERVICE, 0);
     expect(events.filter(({ kind }) => kind === "durability-broken")).toEqual([]);
     // Before that, `auto_rejoin` may start a server whose log is not read yet, and rightly give it up.
@@ -82,7 +84,7 @@ test(
     expect(await cluster.rex(["coordinator", "backup", backup])).toMatchObject({ status: 0 });
     const [primary, ...replicas] = [cluster.host("db1"), cluster.host("db2"), cluster.host("db3")];
     await Promise.all(replicas.map((each) => each.crash()));
-    await ask(cluster, POSTGRES.sql.createDirect);
+    await queryViaConnector(cluster, POSTGRES.sql.createDirect);
     await primary.crash();
     await Promise.all(replicas.map((each) => each.startAgent()));
     await cluster.untilPrimary({ afterEpoch: epoch });

@@ -10,7 +10,7 @@ import { clientFor } from "../../support/harness/coordinator.ts";
 import { RealHost } from "../../support/harness/host.ts";
 import { fixedPorts } from "../../support/harness/ports.ts";
 import { demoAccount } from "../../support/harness/postgres.ts";
-import { REX, runRex, runToEnd, type Ended } from "../../support/harness/rex.ts";
+import { REX, runRex, runToEnd, type ProcessResult } from "../../support/harness/rex.ts";
 import { startReadOnly } from "../../support/harness/server.ts";
 import { notYet, until } from "../../support/harness/until.ts";
 import { POSTGRES } from "../../support/harness/database.ts";
@@ -87,11 +87,11 @@ function entriesOf(log: string): Record<string, unknown>[] {
 }
 
 /** The console, as an administrator of this cluster. */
-function console(...words: string[]): Promise<Ended> {
+function console(...words: string[]): Promise<ProcessResult> {
   return cluster.rex([...words, "--json"]);
 }
 
-function codeOf({ stderr }: Ended): unknown {
+function codeOf({ stderr }: ProcessResult): unknown {
   const line = stderr.split("\n").find((text) => text.startsWith("{")) ?? "{}";
   return (JSON.parse(line) as { error?: { code?: unknown } }).error?.code;
 }

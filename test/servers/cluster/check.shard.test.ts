@@ -3,7 +3,7 @@ import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect } from "vitest";
 import type { RealCluster } from "../../support/harness/cluster.ts";
-import { runRex, type Ended } from "../../support/harness/rex.ts";
+import { runRex, type ProcessResult } from "../../support/harness/rex.ts";
 import { test } from "../../support/servers/fixtures.ts";
 
 let cluster: RealCluster;
@@ -13,7 +13,7 @@ test.beforeAll(async ({ stage }) => {
   await cluster.untilOnline();
 });
 
-function check(host: string, ...flags: string[]): Promise<Ended> {
+function check(host: string, ...flags: string[]): Promise<ProcessResult> {
   return runRex(["agent", "--config", cluster.host(host).configPath, "--check", ...flags]);
 }
 

@@ -92,7 +92,7 @@ test("PostgreSQL: no switch turns the application away, until its rule is in for
   const login = { user: "app", database: "postgres", passwordFile: null, applicationName: "shop" };
   const application = new ServerConnection({ host: "127.0.0.1", port: cluster.connectorPort, ...login });
   onTestFinished(() => application.discard());
-  expect(await application.ask("SELECT current_user::text AS name")).toEqual([{ name: "app" }]);
+  expect(await application.query("SELECT current_user::text AS name")).toEqual([{ name: "app" }]);
 
   // db1 is a standby now, which refuses every query of a session with its default isolation level.
   await cluster.rex(["config", "forbid-difference", "TimeZone"]);

@@ -3,7 +3,7 @@ import { once } from "node:events";
 import { type AddressInfo, connect, createServer, type Socket } from "node:net";
 import { afterAll, beforeAll, expect, test } from "vitest";
 import { signal } from "../../../agent/os/processes.ts";
-import { livingPostmaster } from "../../../agent/engine/postgres/host/postmaster.ts";
+import { findRunningPostmaster } from "../../../agent/engine/postgres/host/postmaster.ts";
 import { DATASERVICE, type RealCluster } from "../../support/harness/cluster.ts";
 import { POSTGRES, withClient } from "../../support/harness/database.ts";
 import { Stage } from "../../support/harness/stage.ts";
@@ -120,7 +120,7 @@ test("a primary whose postmaster is stopped is a problem while old sessions writ
   const host = cluster.host(primary ?? "");
   expect(await cluster.rex(["set", "policy", "manual"])).toMatchObject({ status: 0 });
   await withClient(POSTGRES, { port: cluster.connectorPort, deadlineMs: 2 * STEP_MS }, async (old) => {
-    const postmaster = livingPostmaster(host.plan.server?.member.dataDirectory ?? "");
+    const postmaster = findRunningPostmaster(host.plan.server?.member.dataDirectory ?? "");
     if (!postmaster) throw new Error(`${host.name} has no postmaster`);
     signal(postmaster.pid, "SIGSTOP");
     await until("the problem", STEP, async () => {

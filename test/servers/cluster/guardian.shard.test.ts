@@ -7,7 +7,7 @@ import { setTimeout as pause } from "node:timers/promises";
 import { afterAll, expect } from "vitest";
 import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
 import type { HeldLease } from "#shared/core/member/state.ts";
-import { livingPostmaster } from "../../../agent/engine/postgres/host/postmaster.ts";
+import { findRunningPostmaster } from "../../../agent/engine/postgres/host/postmaster.ts";
 import { readClocks } from "../../../agent/os/clocks.ts";
 import type { RealCluster } from "../../support/harness/cluster.ts";
 import type { RealHost } from "../../support/harness/host.ts";
@@ -46,7 +46,7 @@ function keptLease(host: RealHost): HeldLease {
 }
 
 function postmasterOf(host: RealHost): number | null {
-  return host.plan.server ? (livingPostmaster(host.plan.server.member.dataDirectory)?.pid ?? null) : null;
+  return host.plan.server ? (findRunningPostmaster(host.plan.server.member.dataDirectory)?.pid ?? null) : null;
 }
 
 /**

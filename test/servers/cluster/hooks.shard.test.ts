@@ -6,7 +6,7 @@ import { expect, test } from "vitest";
 import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
 import { POSTGRES } from "../../support/harness/database.ts";
 import { runScenario } from "../../support/harness/scenarios/scenario.ts";
-import { processesIn } from "../../support/harness/tempdir.ts";
+import { listProcessesInDirectory } from "../../support/harness/tempdir.ts";
 import { stageForTest } from "../../support/servers/fixtures.ts";
 
 const WAIT = { timeout: 60_000, interval: 200 };
@@ -54,7 +54,7 @@ test("hanging hooks delay neither a lease nor a failover, end with their agent, 
     .poll(failures, WAIT)
     .toMatchObject([{ detail: expect.stringContaining(`${successor} has failed: role primary: exit status 1`) }]);
 
-  expect(processesIn(pathOf(other))).not.toEqual([]);
+  expect(listProcessesInDirectory(pathOf(other))).not.toEqual([]);
   cluster.host(other).killAgent();
-  await expect.poll(() => processesIn(pathOf(other)), WAIT).toEqual([]);
+  await expect.poll(() => listProcessesInDirectory(pathOf(other)), WAIT).toEqual([]);
 });

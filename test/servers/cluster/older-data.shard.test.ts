@@ -7,7 +7,7 @@ import { execFileSync } from "node:child_process";
 import { appendFileSync } from "node:fs";
 import { join } from "node:path";
 import { afterAll, expect } from "vitest";
-import { lsnBytes } from "#shared/domain/position.ts";
+import { parseLsn } from "#shared/domain/position.ts";
 import { WritingClients } from "../../support/harness/clients.ts";
 import {
   DATASERVICE,
@@ -59,7 +59,7 @@ async function untilSeenAhead(name: string): Promise<void> {
   const streamed = (what: string, isIt: (lsn: bigint) => boolean) =>
     until(`the agent of ${name} sees ${what}`, POLL_LIMITS, async () => {
       const seen = (await cluster.status()).datasources.find(({ member }) => member === name);
-      const lsn = seen?.position && seen.replicator.state === "online" ? lsnBytes(seen.position.lsn) : null;
+      const lsn = seen?.position && seen.replicator.state === "online" ? parseLsn(seen.position.lsn) : null;
       return lsn !== null && isIt(lsn) ? lsn : notYet(`position ${lsn}, ${seen?.replicator.state}`);
     });
   // What is told first may be of the life before, or the end of what lay on the disk: two words later it is neither.

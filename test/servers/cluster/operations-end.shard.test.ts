@@ -2,7 +2,7 @@
 import { appendFileSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect } from "vitest";
-import { isArchiveShut } from "../../../agent/engine/postgres/archive/restore-command.ts";
+import { isArchiveBlocked } from "../../../agent/engine/postgres/archive/restore-command.ts";
 import { signal } from "../../../agent/os/processes.ts";
 import { DATASERVICE, type RealCluster } from "../../support/harness/cluster.ts";
 import type { RealMember } from "../../support/harness/postgres.ts";
@@ -105,7 +105,7 @@ test("a restore_command that hangs keeps no replica from the new primary, and is
   await until(
     "its archive opens",
     { deadlineMs: WAIT_MS },
-    () => !isArchiveShut(cluster.member(other ?? "").dataDirectory),
+    () => !isArchiveBlocked(cluster.member(other ?? "").dataDirectory),
   );
   await query(cluster.member(after.primary ?? ""), `SELECT pg_terminate_backend(pid) ${STREAMS}`);
   const named = async () => {

@@ -7,7 +7,7 @@ import { afterAll, describe, expect } from "vitest";
 import { STATE_DIRECTORY, type HostPlan } from "../../support/harness/agent-config.ts";
 import { DATASERVICE, type CreateOptions, type RealCluster } from "../../support/harness/cluster.ts";
 import { RealHost } from "../../support/harness/host.ts";
-import { anotherMember, emptyDirectory, type Pristine } from "../../support/harness/pristine.ts";
+import { createExtraMember, emptyDirectory, type Pristine } from "../../support/harness/pristine.ts";
 import { withSession } from "../../support/harness/session.ts";
 import { notYet, until } from "../../support/harness/until.ts";
 import type { Stage } from "../../support/harness/stage.ts";
@@ -158,7 +158,7 @@ async function rebuiltMembers(cluster: RealCluster, after: number): Promise<unkn
 /** A host as a copy of its machine boots elsewhere: with the same token, state and data, and without a lease. */
 async function copyMachine(cluster: RealCluster, original: RealHost, pristine: Pristine): Promise<RealHost> {
   const server = serverOf(original);
-  const member = await anotherMember(cluster.directory, `${original.name}-copy`, pristine);
+  const member = await createExtraMember(cluster.directory, `${original.name}-copy`, pristine);
   const directory = join(cluster.directory, `${member.name}-agent`);
   const copy = new RealHost({ ...original.plan, directory, server: { ...server, member, leaseFirewall: "off" } });
   // The state comes first: data with less log than the state remembers would count as put back.

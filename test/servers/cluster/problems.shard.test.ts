@@ -3,10 +3,10 @@ import { readFileSync, writeFileSync } from "node:fs";
 import { setTimeout as pause } from "node:timers/promises";
 import type { Client } from "pg";
 import { expect } from "vitest";
-import { lsnBytes } from "#shared/domain/position.ts";
+import { parseLsn } from "#shared/domain/position.ts";
 import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
 import type { Status } from "#shared/protocol/api.ts";
-import { signal, titleOf } from "../../../agent/os/processes.ts";
+import { signal, readProcessTitle } from "../../../agent/os/processes.ts";
 import { DATASERVICE, FIRST_PRIMARY, type RealCluster } from "../../support/harness/cluster.ts";
 import { withSession } from "../../support/harness/session.ts";
 import { notYet, until } from "../../support/harness/until.ts";
@@ -55,9 +55,9 @@ const memberIn = ({ datasources }: Status, name: string) => datasources.find(({ 
 /** Waits until the coordinator has heard that these members have the primary's log, and returns where that ends. */
 async function untilHeardAtEnd(primary: Client, members: string[]): Promise<number> {
   const { rows } = await primary.query<{ lsn: string }>("select pg_current_wal_flush_lsn()::text as lsn");
-  const end = lsnBytes(rows[0]?.lsn ?? "");
+  const end = parseLsn(rows[0]?.lsn ?? "");
   await untilStatus(`${members.join(", ")} at the end of the log`, (status) =>
-    members.every((name) => lsnBytes(memberIn(status, name)?.position?.lsn ?? "0/0") >= end),
+    members.every((name) => parseLsn(memberIn(status, name)?.position?.lsn ?? "0/0") >= end),
   );
   return Number(end);
 }
@@ -70,7 +70,7 @@ async function crashAfterUnsent(statement: string): Promise<number> {
     const sent = await untilHeardAtEnd(client, ["db2", "db3"]);
     // The postmaster would admit the replicas again, and the background writer would add a record of its own.
     const held = host.servers.filter((pid) =>
-      /postgres -D | walsender .* streaming|background writer/.test(titleOf(pid)),
+      /postgres -D | walsender .* streaming|background writer/.test(readProcessTitle(pid)),
     );
     for (const pid of held) signal(pid, "SIGSTOP");
     await client.query(statement);

@@ -7,7 +7,7 @@ import { POSTGRES, withClient } from "../../support/harness/database.ts";
 import { MARIADB } from "../../support/harness/mariadb.ts";
 import { MYSQL } from "../../support/harness/mysql.ts";
 import { Stage } from "../../support/harness/stage.ts";
-import { ask, insertHanging } from "../../support/servers/own-commit.ts";
+import { queryViaConnector, insertHanging } from "../../support/servers/own-commit.ts";
 
 const SOON = { timeout: 60_000, interval: 200 };
 
@@ -19,7 +19,7 @@ test.each([POSTGRES, MARIADB, MYSQL])(
     onTestFinished(async () => void (await stage.end()));
     const cluster = await stage.cluster({ create: { durability: "sync" } });
     await cluster.untilOnline();
-    await ask(cluster, database.sql.createDirect);
+    await queryViaConnector(cluster, database.sql.createDirect);
     expect((await cluster.rex(["member", "replace", "db3"])).stderr).toContain("--force");
     expect(await cluster.rex(["member", "replace", "db3", "--force"])).toMatchObject({
       status: 0,
@@ -27,10 +27,10 @@ test.each([POSTGRES, MARIADB, MYSQL])(
     });
     const lacks = async (): Promise<boolean> => {
       const { port = 0 } = cluster.servers.find(({ member }) => member === "db3") ?? {};
-      await ask(cluster, "insert into direct(n) values (1)");
+      await queryViaConnector(cluster, "insert into direct(n) values (1)");
       const sql = "select n from direct";
       const own = await withClient(database, { port, deadlineMs: SOON.timeout }, (client) => client.query(sql));
-      return (await ask(cluster, sql)).length - own.rows.length >= 10;
+      return (await queryViaConnector(cluster, sql)).length - own.rows.length >= 10;
     };
     await expect.poll(lacks, SOON).toBe(true);
     await expect.poll(async () => (await cluster.status()).durability, SOON).toMatchObject({ members: ["db2"] });
@@ -45,7 +45,7 @@ test.each([POSTGRES, MARIADB, MYSQL])(
     onTestFinished(async () => void (await stage.end()));
     const cluster = await stage.cluster({ create: { durability: "sync" } });
     await cluster.untilOnline();
-    await ask(cluster, database.sql.createDirect);
+    await queryViaConnector(cluster, database.sql.createDirect);
     const acknowledgers = async () => (await cluster.untilSettled()).durability.members.toSorted();
     await expect.poll(acknowledgers, SOON).toEqual(["db2", "db3"]);
     const { port = 0 } = cluster.servers.find(({ member }) => member === "db3") ?? {};
@@ -53,7 +53,7 @@ test.each([POSTGRES, MARIADB, MYSQL])(
       withClient(database, { port, deadlineMs: SOON.timeout }, async (client) => (await client.query(sql)).rows);
     // The old host acknowledges.
     await cluster.host("db2").freeze();
-    await ask(cluster, "insert into direct(n) values (0)");
+    await queryViaConnector(cluster, "insert into direct(n) values (0)");
     cluster.host("db2").thaw();
     await expect.poll(() => atOld("select n from direct").catch(String), SOON).toHaveLength(1);
     const old = cluster.host("db3");
@@ -81,7 +81,7 @@ test.each([POSTGRES, MARIADB, MYSQL])(
     const hasTried = async (): Promise<boolean> =>
       (await atOld("select n from direct")).length > 1 || /error reconnecting/i.test(oldLog().slice(logged));
     await expect.poll(hasTried, SOON).toBe(true);
-    expect(await Promise.race([outcome, ask(cluster, "select 1").then(() => "waits")])).toBe("waits");
+    expect(await Promise.race([outcome, queryViaConnector(cluster, "select 1").then(() => "waits")])).toBe("waits");
     await cluster.host("db3").startAgent();
     expect(await outcome).toBe("committed");
   },

@@ -3,7 +3,7 @@
  * the primary writes on, on their promises, for as long as the coordinator stays away.
  */
 import { expect } from "vitest";
-import { conclude, now, untilQuiet, untilWritesSince, type Actors } from "../../support/harness/scenarios/actors.ts";
+import { finishRun, now, untilSteady, untilWritesSince, type Actors } from "../../support/harness/scenarios/actors.ts";
 import { WritingClients } from "../../support/harness/clients.ts";
 import { DATASERVICE, HOLD_TIMEOUT_MS, ROUTER, type RealCluster } from "../../support/harness/cluster.ts";
 import { Probe } from "../../support/harness/probe.ts";
@@ -50,7 +50,7 @@ test("the agents of the primary, a replica and the connector, restarted in an ou
   const actors = await actorsOn(cluster);
   const { clients } = actors;
   try {
-    const quiet = await untilQuiet(actors);
+    const quiet = await untilSteady(actors);
     const { primary } = quiet;
     const replica = cluster.servers.map(({ member }) => member).find((member) => member !== primary) ?? "";
     const began = now();
@@ -64,7 +64,7 @@ test("the agents of the primary, a replica and the connector, restarted in an ou
     await untilWritesSince(actors, now().atMs);
     await cluster.coordinator.start();
     await cluster.untilOnline();
-    const { figures, events } = await conclude(actors, quiet, began);
+    const { figures, events } = await finishRun(actors, quiet, began);
     expect(figures).toMatchObject({ lost: 0, dualWriters: 0 });
     const told = events.map(({ kind }) => kind).toSorted();
     expect(told).toEqual(["agent-started", "agent-started", "agent-started", "coordinator-started"]);

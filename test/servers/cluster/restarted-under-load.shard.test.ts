@@ -7,16 +7,16 @@ import { readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { afterEach, expect, onTestFinished } from "vitest";
 import { DEFAULT_SETTINGS, expiryWaitMs } from "#shared/domain/settings.ts";
-import { livingPostmaster } from "../../../agent/engine/postgres/host/postmaster.ts";
-import { hurry } from "../../../agent/os/priority.ts";
+import { findRunningPostmaster } from "../../../agent/engine/postgres/host/postmaster.ts";
+import { setHighestPriority } from "../../../agent/os/priority.ts";
 import { thisHost } from "../../../agent/tools/setup/host.ts";
 import { keepLease, leaseLeftMs } from "../../../agent/tools/setup/keep-lease.ts";
 import {
   type Actors,
-  conclude,
+  finishRun,
   now,
-  type Quiet,
-  untilQuiet,
+  type Baseline,
+  untilSteady,
   untilWritesSince,
 } from "../../support/harness/scenarios/actors.ts";
 import { WritingClients } from "../../support/harness/clients.ts";
@@ -58,12 +58,12 @@ async function startWriting(stage: Stage, create: CreateOptions = {}) {
   writing = actors;
   await clients.start();
   await probe.start(primary ?? "");
-  const quiet = await untilQuiet(actors);
+  const quiet = await untilSteady(actors);
   return { actors, cluster, quiet, host: cluster.host(quiet.primary) };
 }
 
 /** Waits until the coordinator has heard of so many starts of an agent, and writes continue. */
-async function untilRestarted(actors: Actors, quiet: Quiet, starts: number): Promise<void> {
+async function untilRestarted(actors: Actors, quiet: Baseline, starts: number): Promise<void> {
   await until("the coordinator hears of the start", { deadlineMs: DEADLINE_MS, everyMs: 50 }, async () => {
     const { events } = await actors.cluster.client.events(DATASERVICE, quiet.lastEvent);
     const heard = events.filter(({ kind }) => kind === "agent-started").length;
@@ -77,10 +77,10 @@ test("an agent that is killed and started again on a busy host costs no session,
   ownStage,
 }) => {
   const { actors, cluster, quiet, host } = await startWriting(ownStage);
-  const postmasterNow = () => livingPostmaster(host.plan.server?.member.dataDirectory ?? "")?.pid ?? null;
+  const postmasterNow = () => findRunningPostmaster(host.plan.server?.member.dataDirectory ?? "")?.pid ?? null;
   const postmaster = postmasterNow();
   // It is on another host as a rule, and does not share this one's processors.
-  hurry(cluster.coordinator.pid ?? 0);
+  setHighestPriority(cluster.coordinator.pid ?? 0);
   spinners = Array.from({ length: SPINNERS }, spin);
   const began = now();
   for (let restart = 1; restart <= RESTARTS; restart += 1) {
@@ -91,7 +91,7 @@ test("an agent that is killed and started again on a busy host costs no session,
     await untilRestarted(actors, quiet, restart);
   }
   for (const spinner of spinners) spinner.kill("SIGKILL");
-  const { figures, events, errors } = await conclude(actors, quiet, began);
+  const { figures, events, errors } = await finishRun(actors, quiet, began);
   const kinds = events.map(({ kind }) => kind);
   expect(kinds.join()).toBe(Array.from({ length: RESTARTS }, () => "agent-started").join());
   expect(errors.join()).toBe("");
@@ -108,7 +108,7 @@ test("after setup's announcement a synchronous primary writes on while its agent
   const { actors, cluster, quiet, host } = await startWriting(ownStage, { durability: "sync" });
   const state = host.stateDirectory;
   const said: string[] = [];
-  const setup = { ...thisHost(""), configuration: host.plan.directory, complain: (text: string) => said.push(text) };
+  const setup = { ...thisHost(""), configuration: host.plan.directory, writeError: (text: string) => said.push(text) };
   const began = now();
   await keepLease(setup, state);
   await host.endAgent();
@@ -120,7 +120,7 @@ test("after setup's announcement a synchronous primary writes on while its agent
   );
   await host.startAgent();
   await untilRestarted(actors, quiet, 1);
-  const { figures, events } = await conclude(actors, quiet, began);
+  const { figures, events } = await finishRun(actors, quiet, began);
   expect(events.map(({ kind }) => kind)).not.toContain("primary-suspected");
   expect([figures, said]).toMatchObject([{ clientErrors: 0, lost: 0, dualWriters: 0 }, []]);
   expect(await cluster.status()).toMatchObject({ primary: quiet.primary, epoch: quiet.before.epoch });

@@ -2,8 +2,8 @@
 import { mkdirSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect, onTestFinished } from "vitest";
-import { handshake } from "#shared/net/certificates.ts";
-import { wayTo } from "#shared/net/way.ts";
+import { inspectCertificates } from "#shared/net/certificates.ts";
+import { createHttpTarget } from "#shared/net/way.ts";
 import { zStatus } from "#shared/protocol/api.ts";
 import { readConfig } from "../../../agent/config/config.ts";
 import { OwnedChild } from "../../support/harness/child.ts";
@@ -42,7 +42,7 @@ function coordinatorIn(directory: string, port: number, ...more: string[]) {
     await until("it answers", POLL_LIMITS, async () => (await shown()) || notYet(child?.logTail() ?? ""));
   };
   const shown = (trusted?: string) =>
-    handshake(wayTo(url, { ca: trusted }), AbortSignal.timeout(5_000)).catch(() => null);
+    inspectCertificates(createHttpTarget(url, { ca: trusted }), AbortSignal.timeout(5_000)).catch(() => null);
   const typed = async (line: string): Promise<string> => {
     const { status, stdout, stderr } = await rex(line);
     if (status !== 0) throw new Error(`rex ${line}: ${stdout}${stderr}`);
@@ -100,7 +100,7 @@ test("both get new secrets, and a stolen one is left with the old", { timeout: 2
   expect(await first.typed("rotate")).toContain("The old secrets are refused, except for the replicas' password.");
   const next = first.held();
   expect([next.token === old.token, next.ca.includes(old.ca), second.held()]).toEqual([false, false, next]);
-  expect((await second.shown(old.ca))?.distrust).toEqual(expect.any(String));
+  expect((await second.shown(old.ca))?.trustError).toEqual(expect.any(String));
   for (const { configPath } of cluster.hosts.values()) expect(readConfig(configPath).ca).toBe(next.ca);
 
   // Its command line still names the backup from before.

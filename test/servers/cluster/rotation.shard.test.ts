@@ -84,7 +84,7 @@ async function useSetupsLogin(cluster: RealCluster): Promise<void> {
       )("SELECT pg_reload_conf()");
     }
     const more = { replication_user: "interrex", password_file: file, ...(root && { user: "agent" }) };
-    await cluster.host(name).serveAnother({ more });
+    await cluster.host(name).replaceServer({ more });
   }
   await root?.query(`DROP USER IF EXISTS ${AGENT}@localhost, ${AGENT}@'127.0.0.1'`);
   await root?.end();

@@ -4,7 +4,7 @@ import type { Status } from "#shared/protocol/api.ts";
 import { WritingClients } from "../../support/harness/clients.ts";
 import { DATASERVICE, type RealCluster, HOLD_TIMEOUT_MS } from "../../support/harness/cluster.ts";
 import { POSTGRES, withClient } from "../../support/harness/database.ts";
-import { blocksOf } from "../../support/harness/hosts/page.ts";
+import { readSectionBlocks } from "../../support/harness/hosts/page.ts";
 import { MARIADB } from "../../support/harness/mariadb.ts";
 import { notYet, until } from "../../support/harness/until.ts";
 import { stageForTest } from "../../support/servers/fixtures.ts";
@@ -17,7 +17,7 @@ async function type(cluster: RealCluster, line: string): Promise<string> {
   return ended.stdout;
 }
 
-const linesOf = (page: string, heading: string) => blocksOf(`operate/${page}.md`, heading)[0]?.commands ?? [];
+const linesOf = (page: string, heading: string) => readSectionBlocks(`operate/${page}.md`, heading)[0]?.commands ?? [];
 
 function untilSo(cluster: RealCluster, what: string, isSo: (status: Status) => boolean): Promise<Status> {
   return until(what, POLL_LIMITS, async () => {

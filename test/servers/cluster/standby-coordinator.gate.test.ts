@@ -5,7 +5,13 @@ import { expect, onTestFinished } from "vitest";
 import type { Status } from "#shared/protocol/api.ts";
 import { DATASERVICE, type RealCluster } from "../../support/harness/cluster.ts";
 import { until } from "../../support/harness/until.ts";
-import { clientAt, type Reached, rexAt, untilShown, wranglerDev } from "../../support/servers/coordinators.ts";
+import {
+  clientAt,
+  type CoordinatorEndpoint,
+  rexAt,
+  untilShown,
+  wranglerDev,
+} from "../../support/servers/coordinators.ts";
 import { test } from "../../support/servers/fixtures.ts";
 import { connectorWriter } from "../../support/servers/writers.ts";
 
@@ -18,7 +24,7 @@ async function writing(cluster: RealCluster) {
   return { epoch, writers, file: join(cluster.directory, "backup.json") };
 }
 
-async function typed(at: Reached, ...words: string[]): Promise<string> {
+async function typed(at: CoordinatorEndpoint, ...words: string[]): Promise<string> {
   const { status, stdout, stderr } = await rexAt(at, ...words);
   if (status !== 0) throw new Error(`rex ${words.join(" ")}: ${stderr}`);
   return stdout;

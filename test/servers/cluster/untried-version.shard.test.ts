@@ -4,19 +4,19 @@ import { appendFileSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
 import { ServerConnection } from "../../../agent/engine/binlog/connection/connection.ts";
-import { socketPathOf } from "../../../agent/engine/binlog/options.ts";
-import { judgeServer, lackingStatements } from "../../../agent/engine/binlog/support.ts";
+import { getSocketPath } from "../../../agent/engine/binlog/options.ts";
+import { evaluateServer, findMissingStatements } from "../../../agent/engine/binlog/support.ts";
 import { MARIADB_NEEDS } from "../../../agent/engine/mariadb/needs.ts";
 import { MYSQL_NEEDS } from "../../../agent/engine/mysql/needs.ts";
-import { judgeUntried } from "../../../agent/engine/postgres/check/version.ts";
+import { checkUntestedVersion } from "../../../agent/engine/postgres/check/version.ts";
 import {
   readCheckpoint,
   readControlFile,
-  requiredSettings,
+  readRequiredSettings,
 } from "../../../agent/engine/postgres/files/control-file.ts";
-import { askControldata, useControldataOf } from "../../../agent/engine/postgres/files/controldata.ts";
+import { runControldata, configureControldata } from "../../../agent/engine/postgres/files/controldata.ts";
 import { FIRST_PRIMARY } from "../../support/harness/cluster.ts";
-import { AGENT, MARIADB, optionFileOf } from "../../support/harness/mariadb.ts";
+import { AGENT, MARIADB, optionFilePath } from "../../support/harness/mariadb.ts";
 import { MYSQL } from "../../support/harness/mysql.ts";
 import { removeDirectory } from "../../support/harness/postgres.ts";
 import { startReadOnly } from "../../support/harness/server.ts";
@@ -29,7 +29,7 @@ test("a MariaDB that calls itself 11.4 passes validate with a warning, and fails
     await stageForTest(MARIADB)
   ).cluster({
     startServers: async (members, pristine) => {
-      for (const member of members) appendFileSync(optionFileOf(member), "version = 11.4.5-MariaDB\n");
+      for (const member of members) appendFileSync(optionFilePath(member), "version = 11.4.5-MariaDB\n");
       await startReadOnly(members, pristine);
     },
   });
@@ -47,40 +47,40 @@ test.each([
 ])("$needs.engine tells which statements it lacks, and runs none", async ({ database, needs, executed }) => {
   const cluster = await (await stageForTest(database)).cluster();
   const { primary } = await cluster.untilOnline();
-  const at = { socketPath: socketPathOf(cluster.member(primary)) };
+  const at = { socketPath: getSocketPath(cluster.member(primary)) };
   const connection = new ServerConnection({ at, user: AGENT, password: () => "" });
   onTestFinished(() => connection.discard());
-  const ask = (sql: string) => connection.ask(sql, 20_000);
-  const state = () => ask(`SELECT @@global.${executed} AS executed`);
+  const query = (sql: string) => connection.query(sql, 20_000);
+  const state = () => query(`SELECT @@global.${executed} AS executed`);
   const before = await state();
-  const rows = await ask("SHOW GLOBAL VARIABLES");
+  const rows = await query("SHOW GLOBAL VARIABLES");
   const variables = Object.fromEntries(rows.map((row) => [String(row["Variable_name"]), String(row["Value"])]));
   const version = variables["version"] ?? "";
 
-  expect(await judgeServer(needs, { ask, version, variables })).toMatchObject({ level: "ok" });
-  expect(await lackingStatements(needs, ask, version)).toEqual([]);
+  expect(await evaluateServer(needs, { query, version, variables })).toMatchObject({ level: "ok" });
+  expect(await findMissingStatements(needs, query, version)).toEqual([]);
   const more = { ...needs, statements: () => ["SHOW LEADER STATUS"] };
-  expect(await lackingStatements(more, ask, version)).toEqual(["the statement SHOW LEADER STATUS"]);
-  expect([await state(), await ask("SHOW REPLICA STATUS")]).toEqual([before, []]);
+  expect(await findMissingStatements(more, query, version)).toEqual(["the statement SHOW LEADER STATUS"]);
+  expect([await state(), await query("SHOW REPLICA STATUS")]).toEqual([before, []]);
 });
 
 test("PostgreSQL's programs tell what the agent needs, and WAL that it cannot read fails", async () => {
   const { binDirectory, directory, members } = await createServers(POSTGRES);
   onTestFinished(() => removeDirectory(directory));
   const [{ dataDirectory }] = members;
-  useControldataOf({ binDirectory, runAs: null });
+  configureControldata({ binDirectory, runAs: null });
 
   const path = join(dataDirectory, "global/pg_control");
   const bytes = readFileSync(path);
-  expect(askControldata(dataDirectory, bytes)).toEqual({
+  expect(runControldata(dataDirectory, bytes)).toEqual({
     systemId: readControlFile(dataDirectory)?.systemId,
     state: "shut down",
     checkpoint: readCheckpoint(dataDirectory),
     minRecovery: { timeline: 0, lsn: "0/0" },
     isBackup: false,
-    limits: requiredSettings(dataDirectory),
+    limits: readRequiredSettings(dataDirectory),
   });
-  const judged = () => judgeUntried({ binDirectory, dataDirectory }, "PostgreSQL");
+  const judged = () => checkUntestedVersion({ binDirectory, dataDirectory }, "PostgreSQL");
   expect(await judged()).toMatchObject({ level: "warning" });
 
   const said = execFileSync(join(binDirectory, "pg_controldata"), [dataDirectory], { env: { LC_ALL: "C" } });
@@ -91,6 +91,6 @@ test("PostgreSQL's programs tell what the agent needs, and WAL that it cannot re
   expect(await judged()).toMatchObject({ level: "fail", found: expect.stringContaining("in its WAL") });
 
   writeFileSync(path, bytes.fill(0xff, 40, 44));
-  expect(askControldata(dataDirectory, Buffer.from("another"))).toBeNull();
+  expect(runControldata(dataDirectory, Buffer.from("another"))).toBeNull();
   expect(await judged()).toMatchObject({ level: "fail", found: expect.stringContaining("pg_controldata") });
 });

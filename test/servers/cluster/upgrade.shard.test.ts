@@ -7,7 +7,7 @@ import { chownSync, copyFileSync, existsSync, mkdirSync, renameSync, rmSync } fr
 import { dirname, join } from "node:path";
 import { promisify } from "node:util";
 import { expect, vi } from "vitest";
-import { BIN_VARIABLE } from "../../support/harness/binaries.ts";
+import { POSTGRES_VARIABLE } from "../../support/harness/binaries.ts";
 import { demoAccount, type Account, type RealMember } from "../../support/harness/postgres.ts";
 import { withSession } from "../../support/harness/session.ts";
 import { notYet, until } from "../../support/harness/until.ts";
@@ -51,7 +51,7 @@ test(
   "a dataservice continues with the cluster that pg_upgrade has made of its primary's",
   { timeout: 300_000 },
   async ({ stage }) => {
-    vi.stubEnv(BIN_VARIABLE, OLD);
+    vi.stubEnv(POSTGRES_VARIABLE, OLD);
     account = await demoAccount();
     const cluster = await stage.cluster();
     await cluster.untilOnline();
@@ -91,7 +91,7 @@ test(
       for (const file of ["postgresql.conf", "pg_hba.conf"])
         copyFileSync(join(member.dataDirectory, file), join(upgraded, file));
       await run(home, join(NEW, "postgres"), "--single", "-D", upgraded, "template1");
-      await primary.serveAnother({ binDirectory: NEW, member: { ...member, dataDirectory: upgraded } });
+      await primary.replaceServer({ binDirectory: NEW, member: { ...member, dataDirectory: upgraded } });
       await until("the refusal", POLL_LIMITS, async () => {
         const { problems = [] } = await cluster.status();
         const isRefused = problems.some(({ code }) => code === "wrong-system");
@@ -135,7 +135,7 @@ test(
       const host = cluster.host(name);
       const old = host.plan.server?.member as RealMember;
       await host.stopServer("fast");
-      await host.serveAnother({ binDirectory: NEW, member: { ...old, dataDirectory: newDirectory(old) } });
+      await host.replaceServer({ binDirectory: NEW, member: { ...old, dataDirectory: newDirectory(old) } });
       await until(`${name} heard`, POLL_LIMITS, async () => {
         const { problems = [] } = await cluster.status();
         const codes = problems.flatMap((each) => (each.member === name ? [each.code] : []));

@@ -5,7 +5,7 @@ import { createConnection } from "mysql2/promise";
 import { expect } from "vitest";
 import type { Readiness } from "#shared/protocol/readiness.ts";
 import type { RealCluster } from "../../support/harness/cluster.ts";
-import { AGENT, MARIADB, optionFileOf } from "../../support/harness/mariadb.ts";
+import { AGENT, MARIADB, optionFilePath } from "../../support/harness/mariadb.ts";
 import { Stage } from "../../support/harness/stage.ts";
 import { notYet, until } from "../../support/harness/until.ts";
 import { test } from "../../support/servers/fixtures.ts";
@@ -119,7 +119,7 @@ test("on MariaDB: sync_binlog = 0 is said once, and so is what only a check know
   const connection = await createConnection({ host, port, user: AGENT });
   await connection.query("SET GLOBAL sync_binlog = 0");
   await connection.end();
-  appendFileSync(optionFileOf(cluster.member("db2")), "read-only = 0\n");
+  appendFileSync(optionFilePath(cluster.member("db2")), "read-only = 0\n");
   const { status, stdout } = await cluster.rex(["validate", "--json"]);
   const { findings } = JSON.parse(stdout) as Readiness;
   expect(status).toBe(1);

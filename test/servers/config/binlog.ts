@@ -5,9 +5,9 @@ import { createConnection, type RowDataPacket } from "mysql2/promise";
 import { afterAll, beforeAll, expect, test } from "vitest";
 import { NO_CONFIG } from "#shared/domain/server-config.ts";
 import { leaveManagedAsPlain } from "../../../agent/engine/binlog/config/files.ts";
-import { type BinlogOptions, socketPathOf } from "../../../agent/engine/binlog/options.ts";
+import { type BinlogOptions, getSocketPath } from "../../../agent/engine/binlog/options.ts";
 import type { Engine } from "../../../agent/engine/engine.ts";
-import { AGENT, engineOptionsOf, optionFileOf } from "../../support/harness/mariadb.ts";
+import { AGENT, buildEngineOptions, optionFilePath } from "../../support/harness/mariadb.ts";
 import { type RealMember, removeDirectory } from "../../support/harness/postgres.ts";
 import { createServers } from "../../support/harness/test-servers.ts";
 import type { Database } from "../../support/harness/database.ts";
@@ -49,7 +49,7 @@ export function testConfig({ database, engineOf, bad, hasDirectory, canPersist }
   const slow = { timeout: 3 * STEP_MS };
 
   async function shown(...names: string[]): Promise<string[]> {
-    const connection = await createConnection({ socketPath: socketPathOf(member), user: AGENT });
+    const connection = await createConnection({ socketPath: getSocketPath(member), user: AGENT });
     const [[row]] = await connection.query<RowDataPacket[]>(`SELECT ${names.map((name) => `@@global.${name}`).join()}`);
     await connection.end();
     return Object.values(row ?? {}).map(String);
@@ -69,8 +69,8 @@ export function testConfig({ database, engineOf, bad, hasDirectory, canPersist }
       "optimizer_switch = mrr=off",
       ...(hasDirectory ? [`!includedir ${included}`] : []),
     ];
-    appendFileSync(optionFileOf(member), `${own.join("\n")}\n`);
-    const options = engineOptionsOf(member, servers, "");
+    appendFileSync(optionFilePath(member), `${own.join("\n")}\n`);
+    const options = buildEngineOptions(member, servers, "");
     engine = engineOf({ ...options, stateDirectory: directory, configAllow: ["init_connect"] });
     await mustSucceed(engine.start(STEP_MS));
   }, STEP_MS);
@@ -155,13 +155,13 @@ export function testConfig({ database, engineOf, bad, hasDirectory, canPersist }
   // Spec: APPLY-1
   test("a later override is reported, and its removal brings the value back", slow, async () => {
     await applyOn(engine, documentOf({ lock_wait_timeout: "93", wait_timeout: "600" }));
-    const options = readFileSync(optionFileOf(member), "utf8");
+    const options = readFileSync(optionFilePath(member), "utf8");
     await runAsAgent(member, `SET ${canPersist ? "PERSIST" : "GLOBAL"} wait_timeout = 700`);
-    if (!canPersist) appendFileSync(optionFileOf(member), "[mysqld]\nwait-timeout = 700\n");
+    if (!canPersist) appendFileSync(optionFilePath(member), "[mysqld]\nwait-timeout = 700\n");
     const overridden = () => overriddenOn(engine, "replica");
     await expect.poll(overridden, { timeout: 30_000 }).toEqual(["wait_timeout"]);
     if (canPersist) await runAsAgent(member, "RESET PERSIST IF EXISTS wait_timeout");
-    else writeFileSync(optionFileOf(member), options);
+    else writeFileSync(optionFilePath(member), options);
     await expect.poll(overridden, { timeout: STEP_MS }).toEqual([]);
     expect(await shown("wait_timeout")).toEqual(["600"]);
   });
@@ -174,16 +174,16 @@ export function testConfig({ database, engineOf, bad, hasDirectory, canPersist }
     expect(readableByAll()).toEqual(hasDirectory ? ["zzz-interrex-config.cnf"] : []);
     await applyOn(engine, document);
     if (canPersist) await runAsAgent(member, "SET PERSIST wait_timeout = 700");
-    else appendFileSync(optionFileOf(member), "[mysqld]\nwait-timeout = 700\n");
+    else appendFileSync(optionFilePath(member), "[mysqld]\nwait-timeout = 700\n");
     const by = expect.stringContaining(
       canPersist ? "RESET PERSIST wait_timeout" : "a line that the server reads after",
     );
     expect(await applyOn(engine, document)).toEqual({ ...IN_FORCE, overridden: [{ name: "wait_timeout", by }] });
     expect(readableByAll()).toEqual([]);
-    for (const change of leaveManagedAsPlain({ root: "" }, optionFileOf(member))) await change.apply();
+    for (const change of leaveManagedAsPlain({ root: "" }, optionFilePath(member))) await change.apply();
     expect(readableByAll()).toEqual([]);
     expect(readdirSync(included)).toEqual(hasDirectory ? ["zzz-settings.cnf"] : []);
-    const text = readFileSync(hasDirectory ? join(included, "zzz-settings.cnf") : optionFileOf(member), "utf8");
+    const text = readFileSync(hasDirectory ? join(included, "zzz-settings.cnf") : optionFilePath(member), "utf8");
     expect(text).toContain('[mysqld]\nlock_wait_timeout = "93"\n');
     expect(text).not.toContain("Interrex");
   });

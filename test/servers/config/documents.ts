@@ -1,6 +1,6 @@
 /** What the tests of `rex config` on a host have in common. */
 import type { ConfigDocument, ConfigOutcome } from "#shared/domain/server-config.ts";
-import type { Orders } from "../../../agent/engine/conditions.ts";
+import type { DesiredState } from "../../../agent/engine/conditions.ts";
 import type { Engine, Observation } from "../../../agent/engine/engine.ts";
 
 export const STEP_MS = 120_000;
@@ -23,13 +23,13 @@ export function applyOn({ config }: Engine, document: ConfigDocument): Promise<C
 }
 
 /** As an agent does between its tasks. */
-export async function watch(engine: Engine, role: Orders["role"]): Promise<Observation> {
-  const orders = () => ({ role, isFrozen: false, upstream: null, sync: null, isMaintenance: false });
-  return engine.observe({ mayRestart: false, orders });
+export async function watch(engine: Engine, role: DesiredState["role"]): Promise<Observation> {
+  const getDesired = () => ({ role, isFrozen: false, upstream: null, sync: null, isMaintenance: false });
+  return engine.observe({ mayRestart: false, getDesired });
 }
 
 /** The settings that the agent reports as overridden. */
-export async function overriddenOn(engine: Engine, role: Orders["role"]): Promise<readonly string[]> {
+export async function overriddenOn(engine: Engine, role: DesiredState["role"]): Promise<readonly string[]> {
   const { health } = await watch(engine, role);
   return health.troubles.find(({ code }) => code === "config-overridden")?.names ?? [];
 }

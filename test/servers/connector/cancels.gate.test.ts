@@ -5,12 +5,12 @@ import { connect as connectTo } from "node:net";
 import { type Connection, createConnection, type RowDataPacket } from "mysql2/promise";
 import type { Client } from "pg";
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, onTestFinished, test } from "vitest";
-import { int32, message, textAt } from "../../../agent/connector/keep/postgres/messages.ts";
+import { int32, message, readCString } from "../../../agent/connector/keep/postgres/messages.ts";
 import { Signals } from "../../../agent/connector/keep/postgres/signals.ts";
 import { SessionIds } from "../../../agent/connector/keep/session-ids.ts";
-import { socketPathOf } from "../../../agent/engine/binlog/options.ts";
+import { getSocketPath } from "../../../agent/engine/binlog/options.ts";
 import { POSTGRES } from "../../support/harness/database.ts";
-import { AGENT, CLIENT, MARIADB, optionFileOf } from "../../support/harness/mariadb.ts";
+import { AGENT, CLIENT, MARIADB, optionFilePath } from "../../support/harness/mariadb.ts";
 import { MYSQL } from "../../support/harness/mysql.ts";
 import type { RealMember } from "../../support/harness/postgres.ts";
 import { openSession } from "../../support/harness/session.ts";
@@ -193,7 +193,7 @@ describe("PostgreSQL", () => {
     const seat = ids.add({ shownId, user: "shop", isReader: false, at: { member: "db1", id: shownId } });
     ids.move(seat, { member: "db2", id: keyOf(moved).processID });
     const led = new Signals(ids, seat).query(message("Q", `select pg_terminate_backend(${shownId})\0`), 0);
-    await expect(admin.query(led ? textAt(led, 5) : "")).rejects.toThrow(/may mean two sessions/);
+    await expect(admin.query(led ? readCString(led, 5) : "")).rejects.toThrow(/may mean two sessions/);
     for (const client of [direct, moved]) expect((await client.query("select")).rowCount).toBe(1);
   });
 
@@ -237,8 +237,8 @@ describe.each([MARIADB, MYSQL])("$title", (database) => {
 
   async function start(): Promise<[RealMember, Connection]> {
     const settings = isMysql ? "performance-schema = 1\n" : "";
-    const member = await startServer(stage, database, (it) => appendFileSync(optionFileOf(it), settings));
-    const own = await createConnection({ socketPath: socketPathOf(member), user: AGENT, multipleStatements: true });
+    const member = await startServer(stage, database, (it) => appendFileSync(optionFilePath(it), settings));
+    const own = await createConnection({ socketPath: getSocketPath(member), user: AGENT, multipleStatements: true });
     await own.query(`create user shop identified by '${PASSWORD}'; grant all on ${CLIENT}.* to shop; use ${CLIENT};
       create table t (n int); create view one as select 1 as n union all select 2;
       create function noted() returns int deterministic begin ${INSERT}; return 1; end`);

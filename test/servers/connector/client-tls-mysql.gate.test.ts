@@ -7,9 +7,9 @@ import { createInterface } from "node:readline";
 import { type Connection, type ConnectionOptions, createConnection, type RowDataPacket } from "mysql2/promise";
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from "vitest";
 import { MYSQL_PROTOCOL } from "../../../agent/connector/protocol/mysql.ts";
-import { socketPathOf } from "../../../agent/engine/binlog/options.ts";
+import { getSocketPath } from "../../../agent/engine/binlog/options.ts";
 import { isOnPath } from "../../support/harness/binaries.ts";
-import { AGENT, CLIENT, MARIADB, optionFileOf } from "../../support/harness/mariadb.ts";
+import { AGENT, CLIENT, MARIADB, optionFilePath } from "../../support/harness/mariadb.ts";
 import { MYSQL } from "../../support/harness/mysql.ts";
 import type { RealMember } from "../../support/harness/postgres.ts";
 import { Stage } from "../../support/harness/stage.ts";
@@ -55,8 +55,8 @@ describe.each([MARIADB, MYSQL])("$title", (database) => {
       `ssl-key = ${file("server.key", GOOD.key)}`,
       ...(isMysql ? ["performance-schema = 1", "loose-mysql-native-password = ON"] : []),
     ];
-    server = await startServer(stage, database, (it) => appendFileSync(optionFileOf(it), `${settings.join("\n")}\n`));
-    admin = await createConnection({ socketPath: socketPathOf(server), user: AGENT });
+    server = await startServer(stage, database, (it) => appendFileSync(optionFilePath(it), `${settings.join("\n")}\n`));
+    admin = await createConnection({ socketPath: getSocketPath(server), user: AGENT });
   }, 180_000);
 
   afterAll(async () => {

@@ -4,9 +4,9 @@ import { join } from "node:path";
 import { type Connection, type ConnectionOptions, createConnection } from "mysql2/promise";
 import { expect } from "vitest";
 import type { RealCluster } from "../../support/harness/cluster.ts";
-import { AGENT, CLIENT, optionFileOf } from "../../support/harness/mariadb.ts";
+import { AGENT, CLIENT, optionFilePath } from "../../support/harness/mariadb.ts";
 import type { Stage } from "../../support/harness/stage.ts";
-import { socketPathOf } from "../../../agent/engine/binlog/options.ts";
+import { getSocketPath } from "../../../agent/engine/binlog/options.ts";
 
 export const PASSWORD = "Wasser:Brot-täglich";
 
@@ -22,7 +22,7 @@ export async function startKeeping(stage: Stage): Promise<Keeping> {
   const { members, database } = await stage.pristine();
   const isMysql = database.engine === "mysql";
   const settings = ["local-infile = 1", "max-allowed-packet = 64M", ...(isMysql ? ["performance-schema = 1"] : [])];
-  for (const member of members) appendFileSync(optionFileOf(member), `${settings.join("\n")}\n`);
+  for (const member of members) appendFileSync(optionFilePath(member), `${settings.join("\n")}\n`);
   const passwordFile = join(stage.tempdir, "passwords");
   const lines = [`*:*:*:shop:${PASSWORD.replace(":", String.raw`\:`)}`, "*:*:*:legacy:outdated"];
   writeFileSync(passwordFile, `${lines.join("\n")}\n`, { mode: 0o600 });
@@ -33,7 +33,7 @@ export async function startKeeping(stage: Stage): Promise<Keeping> {
   });
   await cluster.untilOnline();
   const { primary } = await cluster.status();
-  const socketPath = socketPathOf({ socketDirectory: join(cluster.directory, primary ?? "", "socket") });
+  const socketPath = getSocketPath({ socketDirectory: join(cluster.directory, primary ?? "", "socket") });
   const admin = await createConnection({ socketPath, user: AGENT, multipleStatements: true });
   await admin.query(`create database other; create role clerk; grant all on other.* to clerk`);
   for (const user of ["shop", "legacy", "stranger"]) {

@@ -10,8 +10,8 @@ import { POSTGRES } from "../../support/harness/database.ts";
 import { MARIADB } from "../../support/harness/mariadb.ts";
 import { untilSwitched } from "../../support/harness/scenarios/switch.ts";
 import { Stage } from "../../support/harness/stage.ts";
-import { Crowd, workloadWriter } from "../../support/harness/workload/clients.ts";
-import { administer, clusterForWork } from "../../support/harness/workload/servers.ts";
+import { IdleSessions, workloadWriter } from "../../support/harness/workload/clients.ts";
+import { queryAsAdmin, startWorkloadCluster } from "../../support/harness/workload/servers.ts";
 import { clientAt } from "../workloads/cluster.ts";
 import { notYet, until } from "../../support/harness/until.ts";
 import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
@@ -29,11 +29,12 @@ describe.each([POSTGRES, MARIADB])("$title", (database) => {
   const problems = async () => (await cluster.status()).problems?.map(({ code }) => code) ?? [];
   const switchOver = async () =>
     untilSwitched(cluster, (await cluster.client.command(DATASERVICE, { command: "switch" })).op);
-  const askPrimary = async (sql: string) => administer(database, cluster.member((await cluster.status()).primary), sql);
+  const askPrimary = async (sql: string) =>
+    queryAsAdmin(database, cluster.member((await cluster.status()).primary), sql);
 
   beforeAll(async () => {
     stage = await Stage.open(() => {}, database);
-    cluster = await clusterForWork(stage, { hasData: false, create: { durability: "sync" } });
+    cluster = await startWorkloadCluster(stage, { hasData: false, create: { durability: "sync" } });
   });
 
   afterAll(() => stage.end());
@@ -56,7 +57,7 @@ describe.each([POSTGRES, MARIADB])("$title", (database) => {
   }
 
   test("no client notices a restart, a crash or an upgrade of the agent, or a switch after them", async () => {
-    const crowd = new Crowd(cluster, { size: 10, hasTenants: false });
+    const crowd = new IdleSessions(cluster, { size: 10, hasTenants: false });
     await crowd.replenish();
     const writers = [true, true, false].map((reconnects) => workloadWriter(cluster, { reconnects }));
     onTestFinished(async () => void (await Promise.all(writers.map((each) => each.stop({ isUrgent: true })))));
@@ -72,7 +73,7 @@ describe.each([POSTGRES, MARIADB])("$title", (database) => {
       expect(pids()).toEqual(first);
     }
     await upgrade();
-    const later = new Crowd(cluster, { size: 10, hasTenants: false });
+    const later = new IdleSessions(cluster, { size: 10, hasTenants: false });
     await later.replenish();
     await upgrade();
     expect(pids()).toHaveLength(3);

@@ -4,7 +4,7 @@ import { promisify } from "node:util";
 import { type Connection, type ConnectionOptions, createConnection } from "mysql2/promise";
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from "vitest";
 import { MYSQL_PROTOCOL } from "../../../agent/connector/protocol/mysql.ts";
-import { HEADER_BYTES, packetOf } from "../../../agent/connector/protocol/mysql-packets.ts";
+import { HEADER_BYTES, buildPacket } from "../../../agent/connector/protocol/mysql-packets.ts";
 import { CLIENT } from "../../support/harness/mariadb.ts";
 import { route, Stage } from "../../unit/agent/connector/peers.ts";
 import { makePair, type Pair, STEP_MS } from "../binlog/pair.ts";
@@ -90,7 +90,7 @@ describe.each(["mariadb", "mysql"] as const)("%s", (kind) => {
       });
     await answers(1);
     const commands = [`\u0003${WRITE}`, "\u0003do sleep(0.1)", "\u001f", `\u0003${WRITE}`];
-    client.say(Buffer.concat([login(kind), ...commands.map((text) => packetOf(0, Buffer.from(text, "latin1")))]));
+    client.say(Buffer.concat([login(kind), ...commands.map((text) => buildPacket(0, Buffer.from(text, "latin1")))]));
     const codes = (await answers(6)).slice(1).map((payload) => (payload[0] === 0xff ? payload.readUInt16LE(1) : "OK"));
     expect(codes).toEqual(["OK", READ_ONLY.errno, "OK", "OK", READ_ONLY.errno]);
     expect(await rowsWritten()).toBe(0);
@@ -105,7 +105,7 @@ describe.each(["mariadb", "mysql"] as const)("%s", (kind) => {
   test("a client that asks for TLS all the same is told why it is refused", async () => {
     const client = await stage.client(ports.port);
     await until("the greeting", () => payloadsOf(client.bytes).length > 0);
-    client.say(packetOf(1, Buffer.concat([Buffer.from([0x00, 0x8a, 0, 0]), Buffer.alloc(28)])));
+    client.say(buildPacket(1, Buffer.concat([Buffer.from([0x00, 0x8a, 0, 0]), Buffer.alloc(28)])));
     const refusal = await until("the refusal", () => payloadsOf(client.bytes)[1] ?? null);
     expect(refusal.toString("utf8", 3)).toMatch(/^#42000no replica serves readers, .*: the client asks for TLS/);
   });
@@ -134,7 +134,7 @@ function login(kind: "mariadb" | "mysql"): Buffer {
   head.writeUInt32LE(0x8 | 0x200 | 0x8000 | 0x80000, 0);
   head.writeUInt8(33, 8);
   const plugin = kind === "mysql" ? "caching_sha2_password" : "mysql_native_password";
-  return packetOf(1, Buffer.concat([head, Buffer.from(`${CLIENT}\0\0${CLIENT}\0${plugin}\0`)]));
+  return buildPacket(1, Buffer.concat([head, Buffer.from(`${CLIENT}\0\0${CLIENT}\0${plugin}\0`)]));
 }
 
 /** Of the whole packets. */

@@ -1,8 +1,8 @@
 /** An operator at the console's prompt: what is typed goes to the real commands, and the screen is kept as it would be seen. */
-import { runWords, type Console } from "../../../cli/run.ts";
+import { runArgs, type ConsoleContext } from "../../../cli/run.ts";
 import { parseScript } from "../../../cli/script.ts";
-import { freshState } from "../../../cli/session.ts";
-import { promptOf } from "../../../cli/shell.ts";
+import { createSessionState } from "../../../cli/session.ts";
+import { formatPrompt } from "../../../cli/shell.ts";
 import { DATASERVICE } from "../../support/harness/cluster.ts";
 
 export interface Typed {
@@ -13,7 +13,7 @@ export interface Typed {
 }
 
 export class OperatorsConsole {
-  readonly #console: Console;
+  readonly #console: ConsoleContext;
   #screen = "";
   #answers: string[] = [];
 
@@ -30,7 +30,7 @@ export class OperatorsConsole {
         hasColour: false,
         ask: (question) => this.#answer(question),
       },
-      state: freshState(),
+      state: createSessionState(),
       environment,
       flags: {},
     };
@@ -45,9 +45,9 @@ export class OperatorsConsole {
     this.#answers = [...answers];
     let status = 0;
     for (const line of lines) {
-      this.#screen += `${promptOf(this.#console.state, DATASERVICE)}${line}\n`;
+      this.#screen += `${formatPrompt(this.#console.state, DATASERVICE)}${line}\n`;
       for (const words of parseScript(line)) {
-        status = await runWords(this.#console, words, { input: "prompt", signal: new AbortController().signal });
+        status = await runArgs(this.#console, words, { input: "prompt", signal: new AbortController().signal });
       }
     }
     return { screen: this.#screen, status };

@@ -11,10 +11,10 @@ import { runRex } from "../../support/harness/rex.ts";
 import { notYet, until } from "../../support/harness/until.ts";
 import { clearDirectory, makeTempdir } from "../../support/harness/tempdir.ts";
 import {
-  askShop,
+  queryShop,
   asPostgres,
   baseBackup,
-  foundCompany,
+  createCompany,
   PASSWORD,
   restore,
   subscribe,
@@ -43,7 +43,7 @@ let primaryName = "";
 describe.skipIf(!hasPackages)("a company's servers", () => {
   beforeAll(async () => {
     [connectorPort = 0] = await fixedPorts(1);
-    company = await foundCompany(directory, 3);
+    company = await createCompany(directory, 3);
     await subscribe(company);
     coordinator = await RealCoordinator.start(join(directory, "coordinator"));
     client = clientFor(coordinator.url, coordinator.adminToken, new AbortController().signal);
@@ -157,7 +157,7 @@ describe.skipIf(!hasPackages)("a company's servers", () => {
     const server = await restore(company);
     restored = server;
     await until("the restore is done", POLL_LIMITS, () => server.ask("SELECT pg_is_in_recovery()") === "f");
-    const present = new Set((await askShop(server, "SELECT n FROM kept")).split("\n").map(Number));
+    const present = new Set((await queryShop(server, "SELECT n FROM kept")).split("\n").map(Number));
     expect(writers.acknowledged.filter((n) => !present.has(n))).toEqual([]);
   });
 });

@@ -1,6 +1,6 @@
 /** The most advanced replica comes first: it is chosen, or the one that is named first fetches the rest from it. */
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from "vitest";
-import { lsnBytes } from "#shared/domain/position.ts";
+import { parseLsn } from "#shared/domain/position.ts";
 import { holdReceiver } from "./receiver.ts";
 import { ENGINES, isIn, progressOf, Story } from "./story.ts";
 
@@ -64,7 +64,7 @@ async function writeBulk(story: Story): Promise<number> {
   if (story.cluster.database.engine === "postgres") {
     await story.sql(BULK.postgres);
     const [end] = await story.sql("select pg_current_wal_flush_lsn()::text as lsn");
-    return Number(lsnBytes(String(end?.["lsn"])));
+    return Number(parseLsn(String(end?.["lsn"])));
   }
   await story.sql(BULK.mariadb);
   const [end] = await story.sql("select substring_index(@@gtid_binlog_pos, '-', -1) as reached");

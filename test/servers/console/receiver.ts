@@ -1,5 +1,5 @@
 /** A replica that is held back: its server continues and looks healthy, and receives nothing. */
-import { titleOf } from "../../../agent/os/processes.ts";
+import { readProcessTitle } from "../../../agent/os/processes.ts";
 import { freezeAll, thawAll } from "../../support/harness/freeze.ts";
 import type { RealHost } from "../../support/harness/host.ts";
 import { runAsAgent } from "../engine-contract/mysql-clients.ts";
@@ -25,5 +25,5 @@ export function freezeReceiver(host: RealHost): Promise<number[]> {
 }
 
 function isReceiver(pid: number): boolean {
-  return titleOf(pid).startsWith("postgres: walreceiver");
+  return readProcessTitle(pid).startsWith("postgres: walreceiver");
 }

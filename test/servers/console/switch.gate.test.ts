@@ -3,7 +3,7 @@ import { afterAll, beforeAll, beforeEach, describe, expect, it } from "vitest";
 import { WritingClients } from "../../support/harness/clients.ts";
 import { HOLD_TIMEOUT_MS } from "../../support/harness/cluster.ts";
 import { POSTGRES } from "../../support/harness/database.ts";
-import { cutsSince, errorsOpened } from "../../support/harness/figures.ts";
+import { countErrorsSince, errorsOpened } from "../../support/harness/figures.ts";
 import { freezeAll, thawAll } from "../../support/harness/freeze.ts";
 import { notYet, until } from "../../support/harness/until.ts";
 import { freezeReceiver } from "./receiver.ts";
@@ -84,7 +84,7 @@ describe.each(ENGINES)("$title", (database) => {
       await untilAcks(clients.ackCount + 200);
       await clients.stop();
       expect(await errorsOfHeld(sinceMs)).toEqual([]);
-      expect(cutsSince(clients.kept.errors, sinceMs)).toBe(1);
+      expect(countErrorsSince(clients.kept.errors, sinceMs)).toBe(1);
       const written = await clients.present();
       const acks = [...clients.perWrite.acks, ...clients.kept.acks];
       expect(acks.filter(({ n }) => !written.has(n))).toEqual([]);

@@ -174,10 +174,13 @@ export function describeContract(name: string, lab: Lab): void {
     // Spec: UPSTREAM-1
     test("asks another server whether it accepts writes", async () => {
       const { engine } = node(1);
-      expect(await engine.askUpstream(node(0).engine.endpoint, STEP_MS)).toMatchObject({ ok: true, value: "writable" });
-      expect(await engine.askUpstream(node(2).engine.endpoint, STEP_MS)).toMatchObject({ value: "read-only" });
+      expect(await engine.probeUpstream(node(0).engine.endpoint, STEP_MS)).toMatchObject({
+        ok: true,
+        value: "writable",
+      });
+      expect(await engine.probeUpstream(node(2).engine.endpoint, STEP_MS)).toMatchObject({ value: "read-only" });
       const nobody = { host: "127.0.0.1", port: 1 };
-      expect(await engine.askUpstream(nobody, STEP_MS)).toMatchObject({ ok: true, value: "no-answer" });
+      expect(await engine.probeUpstream(nobody, STEP_MS)).toMatchObject({ ok: true, value: "no-answer" });
     });
 
     // Spec: FREEZE-2

@@ -1,12 +1,12 @@
 /** Clients of the servers that speak MySQL's protocol, for the contract's tests. */
 import { type Connection, createConnection, type RowDataPacket } from "mysql2/promise";
-import { socketPathOf } from "../../../agent/engine/binlog/options.ts";
+import { getSocketPath } from "../../../agent/engine/binlog/options.ts";
 import { AGENT, CLIENT } from "../../support/harness/mariadb.ts";
 import type { RealMember } from "../../support/harness/postgres.ts";
 import type { LabSession } from "./lab.ts";
 
 function asAgent(member: RealMember): Promise<Connection> {
-  return createConnection({ socketPath: socketPathOf(member), user: AGENT });
+  return createConnection({ socketPath: getSocketPath(member), user: AGENT });
 }
 
 /** Runs statements as an administrator. */

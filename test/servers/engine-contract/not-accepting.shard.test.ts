@@ -10,7 +10,7 @@ import { join } from "node:path";
 import { afterAll, beforeAll, describe, expect, test, vi } from "vitest";
 import type { Engine } from "../../../agent/engine/engine.ts";
 import { serverProcesses } from "../../../agent/os/processes.ts";
-import { livingPostmaster } from "../../../agent/engine/postgres/host/postmaster.ts";
+import { findRunningPostmaster } from "../../../agent/engine/postgres/host/postmaster.ts";
 import { POSTGRES, type SqlSession } from "../../support/harness/database.ts";
 import { MARIADB } from "../../support/harness/mariadb.ts";
 import { MYSQL } from "../../support/harness/mysql.ts";
@@ -67,7 +67,7 @@ describe.runIf(process.getuid?.() === 0).each([POSTGRES, MARIADB, MYSQL])("$titl
 
   test("says for how long new connections get no answer, and no more once they do", async () => {
     const { dataDirectory } = member;
-    const pid = database === POSTGRES ? livingPostmaster(dataDirectory)?.pid : serverProcesses(dataDirectory)[0];
+    const pid = database === POSTGRES ? findRunningPostmaster(dataDirectory)?.pid : serverProcesses(dataDirectory)[0];
     const tracer = spawn("perl", ["-e", TRACER, String(pid)], { stdio: ["pipe", "pipe", "inherit"] });
     try {
       expect(String((await Promise.race([once(tracer.stdout, "data"), once(tracer, "exit")]))[0])).toBe("stopped");

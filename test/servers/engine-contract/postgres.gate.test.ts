@@ -1,6 +1,11 @@
 /** PostgreSQL keeps the engine's contract. */
 import { Client } from "pg";
-import { removeLeftovers, sharedMemoryOf, type RealMember, type SharedMemory } from "../../support/harness/postgres.ts";
+import {
+  removeSharedMemory,
+  listSharedMemory,
+  type RealMember,
+  type SharedMemory,
+} from "../../support/harness/postgres.ts";
 import { POSTGRES } from "../../support/harness/database.ts";
 import { until } from "../../support/harness/until.ts";
 import { describeContract } from "./contract.ts";
@@ -37,7 +42,7 @@ async function setDelay(member: RealMember, seconds: number): Promise<void> {
 
 async function connect(member: RealMember): Promise<LabSession> {
   const client = await asSuperuser(member);
-  leftovers.push(sharedMemoryOf(member.dataDirectory));
+  leftovers.push(listSharedMemory(member.dataDirectory));
   return {
     write: async (id) => void (await client.query(`INSERT INTO kept VALUES (${id})`)),
     begin: async () => void (await client.query("BEGIN")),
@@ -58,7 +63,7 @@ describeContract("PostgreSQL", {
   writeAsAdministrator: null,
   copiesByItself: false,
   cleanUp: async (members) => {
-    leftovers.push(...members.map(({ dataDirectory }) => sharedMemoryOf(dataDirectory)));
-    for (const memory of leftovers) await removeLeftovers(memory);
+    leftovers.push(...members.map(({ dataDirectory }) => listSharedMemory(dataDirectory)));
+    for (const memory of leftovers) await removeSharedMemory(memory);
   },
 });

@@ -19,10 +19,10 @@ import { pino } from "pino";
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
 import { readClocks } from "../../../agent/os/clocks.ts";
 import { ConfigError, readConfig, type AgentConfig, type ServerConfig } from "../../../agent/config/config.ts";
-import { findFirewall, FIREWALL, judgeFirewall } from "../../../agent/member/firewall/find.ts";
-import { checkToJson, lineOf } from "../../../agent/engine/requirements.ts";
+import { findFirewall, FIREWALL, checkFirewall } from "../../../agent/member/firewall/find.ts";
+import { checkToJson, toEngineCheck } from "../../../agent/engine/requirements.ts";
 import { LeaseFirewall, listFirewalls } from "../../../agent/member/firewall/lease-firewall.ts";
-import { livingPostmaster } from "../../../agent/engine/postgres/host/postmaster.ts";
+import { findRunningPostmaster } from "../../../agent/engine/postgres/host/postmaster.ts";
 
 const trial = await new LeaseFirewall({ table: "interrex_trial", port: 1 }, readClocks).probe();
 const whyNot = trial.ok ? "" : ` (not here: ${trial.detail})`;
@@ -82,7 +82,7 @@ describe.skipIf(!trial.ok)(`an agent's look at its firewall${whyNot}`, () => {
     const { config, its } = configured(leaseFirewall);
     try {
       const found = await findFirewall(config, its, { lease: null, log: LOG });
-      return { isAble: found.asFound.isAble, isRequired: found.asFound.isRequired };
+      return { isEnabled: found.asFound.isEnabled, isRequired: found.asFound.isRequired };
     } catch (error) {
       if (error instanceof ConfigError) return error.lines.join();
       throw error;
@@ -91,19 +91,19 @@ describe.skipIf(!trial.ok)(`an agent's look at its firewall${whyNot}`, () => {
 
   async function checked(leaseFirewall: "auto" | "off" | "require"): Promise<{ ok: boolean; detail: string }> {
     const { config, its } = configured(leaseFirewall);
-    const { ok, detail } = checkToJson(lineOf(FIREWALL, await judgeFirewall(config, its)));
+    const { ok, detail } = checkToJson(toEngineCheck(FIREWALL, await checkFirewall(config, its)));
     return { ok, detail };
   }
 
   test("counts on one that nobody walks around, and makes none by looking", async () => {
-    expect(await begun("auto")).toEqual({ isAble: true, isRequired: false });
-    expect(await begun("require")).toEqual({ isAble: true, isRequired: true });
+    expect(await begun("auto")).toEqual({ isEnabled: true, isRequired: false });
+    expect(await begun("require")).toEqual({ isEnabled: true, isRequired: true });
     expect(await checked("require")).toMatchObject({ ok: true });
     expect(await listFirewalls()).not.toContain(`interrex_alpha_db1_${UNUSED_PORT}`);
   });
 
   test("counts on none that is switched off; one that an earlier agent has left can be removed all the same", async () => {
-    expect(await begun("off")).toEqual({ isAble: false, isRequired: false });
+    expect(await begun("off")).toEqual({ isEnabled: false, isRequired: false });
     expect(await checked("off")).toMatchObject({ ok: true });
   });
 
@@ -117,7 +117,7 @@ describe.skipIf(!trial.ok)(`an agent's look at its firewall${whyNot}`, () => {
     ["whose socket's directory is not there", () => rmSync(join(directory, "run"), { recursive: true }), "ENOENT"],
   ])("does not count on the firewall of a server %s", async (_, spoil, why) => {
     spoil();
-    expect(await begun("auto")).toEqual({ isAble: false, isRequired: false });
+    expect(await begun("auto")).toEqual({ isEnabled: false, isRequired: false });
     expect(await checked("auto")).toEqual({ ok: true, detail: expect.stringContaining(why) as string });
     expect(await begun("require")).toContain(why);
     expect(await checked("require")).toMatchObject({ ok: false });
@@ -125,10 +125,10 @@ describe.skipIf(!trial.ok)(`an agent's look at its firewall${whyNot}`, () => {
 
   test("counts on none where the server listens in a directory of others as well, which a required one leaves out", async () => {
     writeFileSync(join(directory, "data/postgresql.conf"), `unix_socket_directories = '${tmpdir()}'\n`);
-    expect(await begun("auto")).toEqual({ isAble: false, isRequired: false });
+    expect(await begun("auto")).toEqual({ isEnabled: false, isRequired: false });
     const why = expect.stringContaining(`${tmpdir()} can be entered by others`) as string;
     expect(await checked("auto")).toEqual({ ok: true, detail: why });
-    expect(await begun("require")).toEqual({ isAble: true, isRequired: true });
+    expect(await begun("require")).toEqual({ isEnabled: true, isRequired: true });
   });
 
   /** A process that must be taken for the server; in a network namespace of its own, or in ours. */
@@ -142,13 +142,13 @@ describe.skipIf(!trial.ok)(`an agent's look at its firewall${whyNot}`, () => {
     await once(server, "spawn");
     const { pid = 0 } = server;
     writeFileSync(join(data, "postmaster.pid"), `${pid}\n${data}\n`);
-    while (livingPostmaster(data)?.pid !== pid) await turn();
+    while (findRunningPostmaster(data)?.pid !== pid) await turn();
     expect(readlinkSync(`/proc/${pid}/ns/net`) === readlinkSync("/proc/self/ns/net")).toBe(!isElsewhere);
   }
 
   test("does not count on the firewall of a server in another network namespace, where its rules would be none", async () => {
     await running(true);
-    expect(await begun("auto")).toEqual({ isAble: false, isRequired: false });
+    expect(await begun("auto")).toEqual({ isEnabled: false, isRequired: false });
     expect(await begun("require")).toContain("another network namespace");
   });
 
@@ -156,11 +156,11 @@ describe.skipIf(!trial.ok)(`an agent's look at its firewall${whyNot}`, () => {
     const other = createServer().listen(0, "127.0.0.1");
     await once(other, "listening");
     ({ port } = other.address() as AddressInfo);
-    expect(await begun("auto")).toEqual({ isAble: false, isRequired: false });
-    expect(await begun("require")).toEqual({ isAble: true, isRequired: true });
+    expect(await begun("auto")).toEqual({ isEnabled: false, isRequired: false });
+    expect(await begun("require")).toEqual({ isEnabled: true, isRequired: true });
     other.close();
     await once(other, "close");
-    expect(await begun("auto")).toEqual({ isAble: true, isRequired: false });
+    expect(await begun("auto")).toEqual({ isEnabled: true, isRequired: false });
     connector = ["[connector]", `port = ${port}`];
     const why = expect.stringContaining("the connector of this host") as string;
     expect(await checked("auto")).toEqual({ ok: true, detail: why });
@@ -168,6 +168,6 @@ describe.skipIf(!trial.ok)(`an agent's look at its firewall${whyNot}`, () => {
 
   test("counts on that of one that runs in its own", async () => {
     await running(false);
-    expect(await begun("require")).toEqual({ isAble: true, isRequired: true });
+    expect(await begun("require")).toEqual({ isEnabled: true, isRequired: true });
   });
 });

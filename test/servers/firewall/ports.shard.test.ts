@@ -9,11 +9,11 @@ import { pino } from "pino";
 import { describe, expect, onTestFinished, test } from "vitest";
 import { readBootId, readClocks } from "../../../agent/os/clocks.ts";
 import { readConfig, type ServerConfig } from "../../../agent/config/config.ts";
-import { judgeFirewall, findFirewall } from "../../../agent/member/firewall/find.ts";
+import { checkFirewall, findFirewall } from "../../../agent/member/firewall/find.ts";
 import { LeaseFirewall, removeFirewall } from "../../../agent/member/firewall/lease-firewall.ts";
 import { firewallTable } from "../../../agent/member/firewall/ruleset.ts";
 import type { Database } from "../../support/harness/database.ts";
-import { CLIENT, MARIADB, optionFileOf } from "../../support/harness/mariadb.ts";
+import { CLIENT, MARIADB, optionFilePath } from "../../support/harness/mariadb.ts";
 import { MYSQL } from "../../support/harness/mysql.ts";
 import { fixedPorts } from "../../support/harness/ports.ts";
 import { removeDirectory } from "../../support/harness/postgres.ts";
@@ -49,7 +49,7 @@ async function prepare(database: Database) {
     await removeDirectory(directory);
   });
   const launch = async (options: string[]) => {
-    appendFileSync(optionFileOf(member), `${options.join("\n")}\n`);
+    appendFileSync(optionFilePath(member), `${options.join("\n")}\n`);
     await database.launch(member, software);
     await runAsAgent(member, "SET GLOBAL read_only = 0", `CREATE TABLE IF NOT EXISTS ${CLIENT}.kept (id INT)`);
   };
@@ -62,7 +62,7 @@ async function prepare(database: Database) {
     others,
     launch,
     find,
-    check: () => judgeFirewall(config, server),
+    check: () => checkFirewall(config, server),
   };
 }
 
@@ -91,7 +91,7 @@ describe.skipIf(!trial.ok)(`every port of a server${whyNot}`, () => {
     const { member, others, launch, find, check } = await prepare(MARIADB);
     await launch([]);
     const { port: firewall, asFound } = await find();
-    expect(asFound.isAble).toBe(true);
+    expect(asFound.isEnabled).toBe(true);
     expect(await firewall.set(lease())).toMatchObject({ ok: true });
     await MARIADB.stop(member, "immediate");
     await launch([`extra-port = ${others[0]}`, "extra-max-connections = 5"]);
@@ -121,12 +121,12 @@ describe.skipIf(!trial.ok)(`every port of a server${whyNot}`, () => {
     ];
     await launch([...options, "admin-address = 127.0.0.1", `admin-port = ${admin}`]);
     await runAsAgent(member, `GRANT SERVICE_CONNECTION_ADMIN ON *.* TO ${CLIENT}`);
-    expect((await find()).asFound.isAble).toBe(false);
+    expect((await find()).asFound.isEnabled).toBe(false);
     expect((await check()).found).toMatch(new RegExp(`^none, .* also listens on ${sockets}/x,`));
 
     chmodSync(sockets, 0o700);
     const { port: firewall, asFound } = await find();
-    expect(asFound.isAble).toBe(true);
+    expect(asFound.isEnabled).toBe(true);
     const session = await sessionAt(admin);
     expect(await write(session)).toBe("acknowledged");
     expect(await firewall.set(lease())).toMatchObject({ ok: true });

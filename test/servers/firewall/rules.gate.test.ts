@@ -8,12 +8,12 @@ import { setTimeout as pause, setImmediate as turn } from "node:timers/promises"
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
 import type { HeldLease } from "#shared/core/member/state.ts";
 import { readBootId, readClocks } from "../../../agent/os/clocks.ts";
-import { parentOf, titleOf } from "../../../agent/os/processes.ts";
+import { readParentPid, readProcessTitle } from "../../../agent/os/processes.ts";
 import { LeaseFirewall, listFirewalls, removeFirewall } from "../../../agent/member/firewall/lease-firewall.ts";
 import { nft, SpareNft } from "../../../agent/member/firewall/nft.ts";
 import { NftSession } from "../../../agent/member/firewall/nft-session.ts";
-import { orphansOf } from "../../../agent/member/firewall/listeners.ts";
-import { claimScript, firewallTable, makeScript, refreshScript } from "../../../agent/member/firewall/ruleset.ts";
+import { countOrphans } from "../../../agent/member/firewall/listeners.ts";
+import { claimScript, firewallTable, installScript, refreshScript } from "../../../agent/member/firewall/ruleset.ts";
 import { notYet, until } from "../../support/harness/until.ts";
 
 const DEADLINE_MS = 10_000;
@@ -39,11 +39,11 @@ const whyNot = trial.ok ? "" : ` (not here: ${trial.detail})`;
 function childrenCalled(title: string): number[] {
   return readdirSync("/proc")
     .map(Number)
-    .filter((pid) => pid > 0 && parentOf(pid) === process.pid && titleOf(pid).startsWith(title));
+    .filter((pid) => pid > 0 && readParentPid(pid) === process.pid && readProcessTitle(pid).startsWith(title));
 }
 
 function untilGone(pid: number): Promise<boolean> {
-  return until("its end", POLL_LIMITS, () => parentOf(pid) === null);
+  return until("its end", POLL_LIMITS, () => readParentPid(pid) === null);
 }
 
 /** The next data that the client gets, or the code of its error. */
@@ -139,7 +139,7 @@ describe.skipIf(!trial.ok)(`a firewall in the kernel${whyNot}`, () => {
     const wakesMs = pastMs > 0 ? Date.now() : (Math.ceil(Date.now() / SECOND_MS) + 1) * SECOND_MS;
     const passage = { kind: "timed", forMs: 60_000, untilWallMs: wakesMs - pastMs } as const;
     const script =
-      claimScript({ table, port }, "agent_1") + makeScript({ table, port, canRewrite }, "agent_1", passage);
+      claimScript({ table, port }, "agent_1") + installScript({ table, port, canRewrite }, "agent_1", passage);
     expect(await nft(script, { deadlineMs: DEADLINE_MS })).toMatchObject({ ok: true });
     await pause(Math.max(0, wakesMs + 5 - Date.now()));
   }
@@ -211,7 +211,7 @@ describe.skipIf(!trial.ok)(`a firewall in the kernel${whyNot}`, () => {
     };
     const used = await prepared();
     expect(await nft(claimScript({ table, port }, "agent_one"), how)).toMatchObject({ ok: true });
-    expect(parentOf(used)).toBeNull();
+    expect(readParentPid(used)).toBeNull();
     const killed = await prepared();
     process.kill(killed, "SIGKILL");
     await untilGone(killed);
@@ -221,7 +221,7 @@ describe.skipIf(!trial.ok)(`a firewall in the kernel${whyNot}`, () => {
   describe("that is extended by an nft that stays", () => {
     let session: NftSession;
     const passageOf = (forMs: number) => ({ kind: "timed", forMs, untilWallMs: Date.now() + forMs }) as const;
-    const extend = (forMs: number) => session.carryOut(refreshScript({ table, port }, passageOf(forMs)), DEADLINE_MS);
+    const extend = (forMs: number) => session.run(refreshScript({ table, port }, passageOf(forMs)), DEADLINE_MS);
     const listed = async () => {
       const outcome = await nft(`list table inet ${table}\n`, { deadlineMs: DEADLINE_MS });
       return outcome.ok ? (outcome.value ?? "") : outcome.detail;
@@ -276,7 +276,7 @@ describe.skipIf(!trial.ok)(`a firewall in the kernel${whyNot}`, () => {
       const pid = await untilItStays();
       process.kill(pid, "SIGSTOP");
       const script = refreshScript({ table, port }, passageOf(90_000));
-      expect(await session.carryOut(script, 50)).toMatchObject({ ok: false, code: "nft-late" });
+      expect(await session.run(script, 50)).toMatchObject({ ok: false, code: "nft-late" });
       await untilGone(pid);
       expect(await listed()).toContain("timeout 1m ");
     });
@@ -285,7 +285,7 @@ describe.skipIf(!trial.ok)(`a firewall in the kernel${whyNot}`, () => {
       const pid = await untilItStays();
       for (let count = 0; count < 150; count += 1) expect(await extend(60_000)).toMatchObject({ ok: true });
       await untilItStays();
-      expect(parentOf(pid)).toBeNull();
+      expect(readParentPid(pid)).toBeNull();
     });
   });
 
@@ -372,11 +372,11 @@ describe.skipIf(!trial.ok)(`a firewall in the kernel${whyNot}`, () => {
       child.kill("SIGKILL");
       await ended;
       // The client has not read it: the kernel holds it for nobody.
-      expect(orphansOf(its)).toBe(1);
+      expect(countOrphans(its)).toBe(1);
       await untilOver(lease);
-      expect(orphansOf(its)).toBe(1);
+      expect(countOrphans(its)).toBe(1);
       expect(await itsFirewall.set({ kind: "none" })).toMatchObject({ ok: true });
-      expect(orphansOf(its)).toBe(0);
+      expect(countOrphans(its)).toBe(0);
       expect(await listFirewalls()).not.toContain(place.table);
     } finally {
       child.kill("SIGKILL");
@@ -388,7 +388,7 @@ describe.skipIf(!trial.ok)(`a firewall in the kernel${whyNot}`, () => {
     const line = await converse();
     const late = { kind: "timed", forMs: 60_000, untilWallMs: Date.now() - 1 } as const;
     await nft(claimScript({ table, port }, "agent_1"), { deadlineMs: DEADLINE_MS });
-    expect(await nft(makeScript({ table, port }, "agent_1", late), { deadlineMs: DEADLINE_MS })).toMatchObject({
+    expect(await nft(installScript({ table, port }, "agent_1", late), { deadlineMs: DEADLINE_MS })).toMatchObject({
       ok: true,
     });
     await isKeptIn(line);
@@ -397,7 +397,7 @@ describe.skipIf(!trial.ok)(`a firewall in the kernel${whyNot}`, () => {
   test("that has run out is refreshed by nobody who does not know it", async () => {
     const passage = { kind: "timed", forMs: 1, untilWallMs: Date.now() + 60_000 } as const;
     await nft(claimScript({ table, port }, "agent_1"), { deadlineMs: DEADLINE_MS });
-    expect(await nft(makeScript({ table, port }, "agent_1", passage), { deadlineMs: DEADLINE_MS })).toMatchObject({
+    expect(await nft(installScript({ table, port }, "agent_1", passage), { deadlineMs: DEADLINE_MS })).toMatchObject({
       ok: true,
     });
     const renewed = refreshScript({ table, port }, { ...passage, forMs: 60_000 });
@@ -409,7 +409,7 @@ describe.skipIf(!trial.ok)(`a firewall in the kernel${whyNot}`, () => {
     // The later agent wants none.
     expect(await firewall.set({ kind: "none" })).toMatchObject({ ok: true });
     const late = { kind: "timed", forMs: 60_000, untilWallMs: Date.now() - 1 } as const;
-    const script = makeScript({ table, port }, "agent_1", late);
+    const script = installScript({ table, port }, "agent_1", late);
     expect(await nft(script, { deadlineMs: DEADLINE_MS })).toMatchObject({ ok: false, code: "nft-refused" });
     await isPassing(await converse());
   });
@@ -425,7 +425,7 @@ describe.skipIf(!trial.ok)(`a firewall in the kernel${whyNot}`, () => {
   test("replaces a table that somebody has restored meanwhile", async () => {
     await firewall.set({ kind: "none" });
     const over = { kind: "timed", forMs: 1, untilWallMs: Date.now() - 1 } as const;
-    const script = claimScript({ table, port }, "agent_1") + makeScript({ table, port }, "agent_1", over);
+    const script = claimScript({ table, port }, "agent_1") + installScript({ table, port }, "agent_1", over);
     expect(await nft(script, { deadlineMs: DEADLINE_MS })).toMatchObject({ ok: true });
     expect(await firewall.set({ kind: "lease", lease: leaseOf(20 * LEASE_MS) })).toMatchObject({ ok: true });
     await isPassing(await converse());

@@ -2,10 +2,10 @@
 import { appendFileSync, chownSync, readFileSync, statSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { createConnection } from "mysql2/promise";
-import { socketPathOf } from "../../../agent/engine/binlog/options.ts";
+import { getSocketPath } from "../../../agent/engine/binlog/options.ts";
 import type { RealCluster } from "../../support/harness/cluster.ts";
 import type { Database } from "../../support/harness/database.ts";
-import { AGENT, optionFileOf } from "../../support/harness/mariadb.ts";
+import { AGENT, optionFilePath } from "../../support/harness/mariadb.ts";
 import type { RealMember } from "../../support/harness/postgres.ts";
 import { withSession } from "../../support/harness/session.ts";
 import type { Stage } from "../../support/harness/stage.ts";
@@ -100,7 +100,7 @@ const POSTGRES: Dialect = {
 };
 
 async function asAgent(primary: RealMember, sql: string): Promise<void> {
-  const socketPath = socketPathOf(primary);
+  const socketPath = getSocketPath(primary);
   const admin = await createConnection({ socketPath, user: AGENT, database: "app", multipleStatements: true });
   await admin.query(sql);
   await admin.end();
@@ -116,7 +116,7 @@ function mysqlDialect(own: { statusSchema: string; options: string[] }): Dialect
       'settings', concat_ws(' ', @@time_zone, @@sql_mode, @@autocommit, @@wait_timeout, @@collation_connection)), '')`,
     configure: (member) => {
       const options = ["ssl-cert = server.crt", "ssl-key = server.key", ...own.options];
-      appendFileSync(optionFileOf(member), `${options.join("\n")}\n`);
+      appendFileSync(optionFilePath(member), `${options.join("\n")}\n`);
     },
     furnish: async (primary, users) => {
       const accounts = users.flatMap((user) => [
@@ -126,7 +126,7 @@ function mysqlDialect(own: { statusSchema: string; options: string[] }): Dialect
       const orders = "CREATE TABLE orders (id serial PRIMARY KEY, item varchar(64))";
       await asAgent(primary, [PRODUCTS, orders, ...accounts].join(";"));
       // MySQL wants the password itself only at an account's first login, which would spare the connector the asking.
-      const login = { socketPath: socketPathOf(primary), password: PASSWORD };
+      const login = { socketPath: getSocketPath(primary), password: PASSWORD };
       for (const user of users) await (await createConnection({ ...login, user })).end();
     },
     administer: asAgent,

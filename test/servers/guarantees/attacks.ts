@@ -16,7 +16,7 @@ import { Probe } from "../../support/harness/probe.ts";
 import { DirectWriters } from "../../support/harness/scenarios/direct-writers.ts";
 import { Stage } from "../../support/harness/stage.ts";
 import { notYet, until } from "../../support/harness/until.ts";
-import { ask, crashWithOwnCommit } from "../../support/servers/own-commit.ts";
+import { queryViaConnector, crashWithOwnCommit } from "../../support/servers/own-commit.ts";
 
 const POLL_LIMITS = { deadlineMs: 120_000, everyMs: 100 };
 const ANSWER_MS = 5_000;
@@ -40,7 +40,7 @@ export function attackGuarantees(database: Database): void {
         leaseFirewall: "require",
       });
       await cluster.untilOnline();
-      await ask(cluster, database.sql.createDirect);
+      await queryViaConnector(cluster, database.sql.createDirect);
       const { connectorPort } = cluster;
       clients = new WritingClients({
         connectorPort,

@@ -7,7 +7,7 @@ import type { AddressInfo } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
-import { checkName } from "#shared/domain/coordinator-check.ts";
+import { buildCheckDataserviceName } from "#shared/domain/coordinator-check.ts";
 import type { Dataservices } from "#shared/protocol/api.ts";
 import type { CheckReport } from "../../../cli/check/render.ts";
 import type { Client } from "../../../cli/client.ts";
@@ -79,7 +79,7 @@ async function proxy(meddle: Meddle): Promise<string> {
 const isPoll = ({ url }: IncomingMessage) => url?.endsWith("/poll") === true;
 
 test("a good run plays both failovers, sweeps an old leftover, and leaves nothing", { timeout: LONG_MS }, async () => {
-  const leftover = checkName(Date.now() - 2 * 3_600_000, "00ff");
+  const leftover = buildCheckDataserviceName(Date.now() - 2 * 3_600_000, "00ff");
   await client.create({ name: leftover, ...ONE_MEMBER });
   const before = await client.events("alpha", 0);
   const { status, report, lines } = await check("--like alpha --location weur");

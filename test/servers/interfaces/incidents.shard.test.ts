@@ -6,7 +6,7 @@ import { type Database, POSTGRES } from "../../support/harness/database.ts";
 import { MARIADB } from "../../support/harness/mariadb.ts";
 import { MYSQL } from "../../support/harness/mysql.ts";
 import { runScenario } from "../../support/harness/scenarios/scenario.ts";
-import { administer } from "../../support/harness/workload/servers.ts";
+import { queryAsAdmin } from "../../support/harness/workload/servers.ts";
 import { rexAt } from "../../support/servers/coordinators.ts";
 import { stageForTest } from "../../support/servers/fixtures.ts";
 import { until } from "../../support/harness/until.ts";
@@ -42,7 +42,7 @@ test.each([POSTGRES, MARIADB, MYSQL])(
 test("a crash names its signal, and not the statement", async () => {
   const { cluster, printed } = await start(POSTGRES);
   const crash = "COPY (SELECT 'a secret') TO PROGRAM 'kill -SEGV $PPID'";
-  await expect(administer(POSTGRES, cluster.member("db1"), crash)).rejects.toThrow(/./);
+  await expect(queryAsAdmin(POSTGRES, cluster.member("db1"), crash)).rejects.toThrow(/./);
   await cluster.untilPrimary({ afterEpoch: 1 });
   await until("the signal", async () => (await printed()).includes("ended by SIGSEGV"));
   expect(await printed()).toContain("The server of db1 stopped (SIGSEGV).");
@@ -51,7 +51,7 @@ test("a crash names its signal, and not the statement", async () => {
 
 test("a write that is lost with its host lies in the window", async () => {
   const { cluster, last } = await start(POSTGRES);
-  const ask = (sql: string) => administer(POSTGRES, cluster.member("db1"), sql);
+  const ask = (sql: string) => queryAsAdmin(POSTGRES, cluster.member("db1"), sql);
   for (const { pid } of await ask("SELECT pid FROM pg_stat_replication")) process.kill(Number(pid), "SIGSTOP");
   await ask("CREATE TABLE lost (n int)");
   const wallMs = Date.now();
@@ -76,7 +76,7 @@ test("replicas that receive nothing do not prove that asynchronous writes have s
   await untilWritten(50);
   // The agent's own session is one of them.
   const senders = "SELECT pid FROM pg_stat_activity WHERE backend_type = 'walsender'";
-  for (const { pid } of await administer(POSTGRES, cluster.member("db1"), senders))
+  for (const { pid } of await queryAsAdmin(POSTGRES, cluster.member("db1"), senders))
     process.kill(Number(pid), "SIGSTOP");
   await untilWritten(95);
   const wallMs = Date.now();

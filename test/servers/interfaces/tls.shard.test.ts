@@ -9,8 +9,8 @@ import type { AddressInfo } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterAll, afterEach, beforeAll, expect, onTestFinished, test } from "vitest";
-import { fingerprintOf, handshake } from "#shared/net/certificates.ts";
-import { wayTo } from "#shared/net/way.ts";
+import { getFingerprint, inspectCertificates } from "#shared/net/certificates.ts";
+import { createHttpTarget } from "#shared/net/way.ts";
 import { parseJoin, type Join } from "#shared/protocol/join.ts";
 import { fetchCa } from "../../../agent/member/coordinator/fetch-ca.ts";
 import { AUTHORITY, ELSEWHERE, EXPIRED, GOOD } from "../../unit/agent/certificates.ts";
@@ -64,7 +64,8 @@ function joinIn(text: string): Join {
   return parsed;
 }
 
-const shownBy = async (url: string) => (await handshake(wayTo(url), AbortSignal.timeout(60_000))).chain;
+const shownBy = async (url: string) =>
+  (await inspectCertificates(createHttpTarget(url), AbortSignal.timeout(60_000))).chain;
 
 test("with its own CA a host joins through a proxy, and a copy of the folder is trusted as well", async () => {
   const { url, rex, said } = await coordinator("own", "--tls-name", "rex.test,fd00::7");
@@ -154,7 +155,7 @@ test("the operator's certificate is renewed under an open connection, while plai
   expect((await rex(...create)).stderr).toContain("does not send the certificate of its CA");
   put(GOOD);
   await expect.poll(async () => (await shownBy(url)).length, SOON).toBe(2);
-  expect(joinIn((await rex(...create)).stdout).fingerprint).toBe(fingerprintOf(new X509Certificate(AUTHORITY)));
+  expect(joinIn((await rex(...create)).stdout).fingerprint).toBe(getFingerprint(new X509Certificate(AUTHORITY)));
   await expect
     .poll(said, SOON)
     .toMatch(/^\{.*"level":"notice","dataservice":"alpha",.*"kind":"dataservice-created".*\}$/m);

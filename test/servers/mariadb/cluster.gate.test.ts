@@ -9,8 +9,8 @@ import { createConnection, type Connection } from "mysql2/promise";
 import { afterAll, beforeAll, expect, test } from "vitest";
 import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
 import { readClocks } from "../../../agent/os/clocks.ts";
-import { lastOf, parseGtids } from "../../../agent/engine/mariadb/gtid.ts";
-import { socketPathOf } from "../../../agent/engine/binlog/options.ts";
+import { findLastGtid, parseGtids } from "../../../agent/engine/mariadb/gtid.ts";
+import { getSocketPath } from "../../../agent/engine/binlog/options.ts";
 import { LeaseFirewall } from "../../../agent/member/firewall/lease-firewall.ts";
 import { WritingClients } from "../../support/harness/clients.ts";
 import {
@@ -22,7 +22,7 @@ import {
   SHORTER_TIMING,
 } from "../../support/harness/cluster.ts";
 import { withClient } from "../../support/harness/database.ts";
-import { AGENT, CLIENT, MARIADB, optionFileOf, REPLICATOR } from "../../support/harness/mariadb.ts";
+import { AGENT, CLIENT, MARIADB, optionFilePath, REPLICATOR } from "../../support/harness/mariadb.ts";
 import type { RealMember } from "../../support/harness/postgres.ts";
 import { Stage } from "../../support/harness/stage.ts";
 import { notYet, until } from "../../support/harness/until.ts";
@@ -76,7 +76,7 @@ afterAll(async () => {
 });
 
 async function rowsOf(member: RealMember, sql: string): Promise<Record<string, unknown>[]> {
-  const connection = await createConnection({ socketPath: socketPathOf(member), user: AGENT });
+  const connection = await createConnection({ socketPath: getSocketPath(member), user: AGENT });
   const [rows] = await connection.query(sql);
   await connection.end();
   return Array.isArray(rows) ? (rows as Record<string, unknown>[]) : [];
@@ -87,7 +87,7 @@ async function run(member: RealMember, sql: string): Promise<void> {
 }
 
 function sequenceOf(gtid: unknown): number {
-  return lastOf(parseGtids(String(gtid)))?.sequence ?? Number.NaN;
+  return findLastGtid(parseGtids(String(gtid)))?.sequence ?? Number.NaN;
 }
 
 async function untilWritten(): Promise<void> {
@@ -206,7 +206,7 @@ test("all servers are restarted for a changed setting, one after the other", asy
       return found.length === count ? found : notYet(JSON.stringify(problems));
     });
   const members = cluster.servers.map(({ member }) => cluster.member(member));
-  for (const member of members) appendFileSync(optionFileOf(member), "back-log = 70\n");
+  for (const member of members) appendFileSync(optionFilePath(member), "back-log = 70\n");
   await untilPending(members.length);
   expect(await cluster.rex(["restart", "--rolling", "--pending"])).toMatchObject({ status: 0 });
   await cluster.untilOnline();

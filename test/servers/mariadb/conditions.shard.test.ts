@@ -4,8 +4,8 @@ import { appendFileSync, chownSync, mkdtempSync, rmSync } from "node:fs";
 import { setTimeout as pause } from "node:timers/promises";
 import { createConnection, type RowDataPacket } from "mysql2/promise";
 import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
-import { socketPathOf } from "../../../agent/engine/binlog/options.ts";
-import { AGENT, CLIENT, MARIADB, optionFileOf } from "../../support/harness/mariadb.ts";
+import { getSocketPath } from "../../../agent/engine/binlog/options.ts";
+import { AGENT, CLIENT, MARIADB, optionFilePath } from "../../support/harness/mariadb.ts";
 import type { RealMember } from "../../support/harness/postgres.ts";
 import { notYet, until } from "../../support/harness/until.ts";
 import { runAsAgent } from "../engine-contract/mysql-clients.ts";
@@ -27,7 +27,7 @@ beforeAll(async () => {
 afterAll(() => stage.close());
 
 async function valueOn(member: RealMember, sql: string): Promise<string> {
-  const connection = await createConnection({ socketPath: socketPathOf(member), user: AGENT });
+  const connection = await createConnection({ socketPath: getSocketPath(member), user: AGENT });
   const [[row = {}]] = await connection.query<RowDataPacket[]>(sql);
   await connection.end();
   return String(Object.values(row).at(-1));
@@ -170,7 +170,7 @@ test("a copy of a member acknowledges nothing by itself, and is named when it is
   expect(await replica.engine.fence({ fastMs: STEP_MS, killMs: STEP_MS, deadlineMs: STEP_MS })).toEqual({ ok: true });
   rmSync(copy.dataDirectory, { recursive: true });
   execFileSync("cp", ["-a", replica.member.dataDirectory, copy.dataDirectory]);
-  appendFileSync(optionFileOf(copy), "relay-log = mysqld-relay-bin\n");
+  appendFileSync(optionFilePath(copy), "relay-log = mysqld-relay-bin\n");
   await MARIADB.launch(copy, stage.software);
   await runAsAgent(copy, "START SLAVE");
   const written = await write();
@@ -229,7 +229,7 @@ test("what a restart brings is reported: a filter of the binary log, skipped err
   const { account } = stage.software;
   if (account) chownSync(memory, account.uid, account.gid);
   const options = ["binlog-ignore-db = logs", "slave-skip-errors = 1062", `relay-log = ${memory}/relay`];
-  appendFileSync(optionFileOf(replica.member), `${options.join("\n")}\n`);
+  appendFileSync(optionFilePath(replica.member), `${options.join("\n")}\n`);
   await replica.run("STOP SLAVE", "RESET SLAVE ALL");
   expect(await replica.engine.restart(STEP_MS)).toEqual({ ok: true });
   const troubles = await replica.untilTroubles("replication-filters", "slave-skip-errors", "log-in-memory");

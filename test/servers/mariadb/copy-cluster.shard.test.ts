@@ -6,8 +6,8 @@ import { mkdirSync, symlinkSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { createConnection } from "mysql2/promise";
 import { afterAll, expect, test } from "vitest";
-import { socketPathOf } from "../../../agent/engine/binlog/options.ts";
-import { backupProgram } from "../../../agent/engine/mariadb/copy-source.ts";
+import { getSocketPath } from "../../../agent/engine/binlog/options.ts";
+import { findBackupProgram } from "../../../agent/engine/mariadb/copy-source.ts";
 import { FIRST_PRIMARY, type RealCluster } from "../../support/harness/cluster.ts";
 import { AGENT, MARIADB, mariadbDirectory, REPLICATOR } from "../../support/harness/mariadb.ts";
 import { Stage } from "../../support/harness/stage.ts";
@@ -35,7 +35,7 @@ test("`provision` needs a password for replicas and nothing else, and the primar
   cluster = await stage.cluster({ server: { rebuild: "refuse", password_file: passwords } });
   const { epoch } = await cluster.untilOnline();
   const { member } = cluster.host(FIRST_PRIMARY).plan.server!;
-  const connection = await createConnection({ socketPath: socketPathOf(member), user: AGENT });
+  const connection = await createConnection({ socketPath: getSocketPath(member), user: AGENT });
   await connection.query(`ALTER USER ${REPLICATOR}@'%' IDENTIFIED BY 'secret'`);
   await connection.end();
   writeFileSync(passwords, `[${REPLICATOR}]\npassword = secret\n`);
@@ -70,7 +70,7 @@ function withSlowUnpacking(gate: string): string {
   const directory = join(stage.tempdir, "bin");
   mkdirSync(directory);
   symlinkSync(join(mariadbDirectory(), "mariadbd"), join(directory, "mariadbd"));
-  const real = backupProgram({ binDirectory: mariadbDirectory(), applicationName: "db3" }, "mbstream");
+  const real = findBackupProgram({ binDirectory: mariadbDirectory(), applicationName: "db3" }, "mbstream");
   const script = `#!/bin/sh -e\n${real} "$@"\nuntil [ -e ${gate} ]; do sleep 0.1; done\n`;
   writeFileSync(join(directory, "mbstream"), script, { mode: 0o755 });
   return directory;
@@ -85,7 +85,7 @@ test("`recover` of a replica whose data differs needs the permission, and shows 
 
   const db3 = cluster.host("db3");
   const gate = join(stage.tempdir, "gate");
-  await db3.serveAnother({
+  await db3.replaceServer({
     binDirectory: withSlowUnpacking(gate),
     more: { ...db3.plan.server?.more, rebuild: "clone" },
   });

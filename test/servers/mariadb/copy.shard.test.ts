@@ -14,8 +14,8 @@ import type { CopyProgress } from "#shared/domain/copy-progress.ts";
 import type { HostView } from "#shared/protocol/hosts.ts";
 import { type AgentConfig, readConfig } from "../../../agent/config/config.ts";
 import { engineForCopy } from "../../../agent/tools/setup/engine-for-copy.ts";
-import { socketPathOf } from "../../../agent/engine/binlog/options.ts";
-import { type Engine, UNWATCHED } from "../../../agent/engine/engine.ts";
+import { getSocketPath } from "../../../agent/engine/binlog/options.ts";
+import { type Engine, UNWATCHED_COPY } from "../../../agent/engine/engine.ts";
 import { makeCopySource } from "../../../agent/engine/registry.ts";
 import { PeerChannel } from "../../../agent/member/peer/channel.ts";
 import { fetchCopy } from "../../../agent/member/peer/copy.ts";
@@ -46,8 +46,8 @@ let db3: Host;
 
 async function sql({ member }: Host, ...statements: string[]): Promise<unknown> {
   const login = { user: AGENT, password: "of the agent" };
-  const connection = await createConnection({ socketPath: socketPathOf(member), ...login }).catch(() =>
-    createConnection({ socketPath: socketPathOf(member), user: AGENT }),
+  const connection = await createConnection({ socketPath: getSocketPath(member), ...login }).catch(() =>
+    createConnection({ socketPath: getSocketPath(member), user: AGENT }),
   );
   try {
     let rows: unknown;
@@ -166,7 +166,7 @@ test.runIf(process.getuid?.() === 0)("an agent that logs in as root by its socke
 });
 
 test("a copy that is cancelled leaves nothing behind", async () => {
-  const copying = { ...UNWATCHED, onProgress: () => db2.engine.cancelCopy() };
+  const copying = { ...UNWATCHED_COPY, onProgress: () => db2.engine.cancelCopy() };
   expect(await db2.engine.provision(db1.engine.endpoint, STEP_MS, copying)).toMatchObject({ code: "called-off" });
   expect([...copiesOf(db2), ...readdirSync(db2.member.dataDirectory)]).toEqual([]);
 });
@@ -189,7 +189,7 @@ test("a backup that fails on its way is no copy, and its error is told", async (
 
 test("two empty hosts ask at once, and both become replicas, whatever `rebuild` says", async () => {
   const progress: CopyProgress[] = [];
-  const copying = { ...UNWATCHED, onProgress: (each: CopyProgress) => progress.push(each) };
+  const copying = { ...UNWATCHED_COPY, onProgress: (each: CopyProgress) => progress.push(each) };
   const copies = [db2, db3].map(({ engine }) => engine.provision(db1.engine.endpoint, STEP_MS, copying));
   expect(await Promise.all(copies)).toEqual([db2, db3].map(() => ({ ok: true, detail: "mariadb-backup" })));
   expect(progress[0]?.totalBytes).toBeGreaterThan(ROWS * 500);

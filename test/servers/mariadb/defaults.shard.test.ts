@@ -3,8 +3,8 @@ import { appendFileSync } from "node:fs";
 import { afterAll, beforeAll, expect, test } from "vitest";
 import type { Engine } from "../../../agent/engine/engine.ts";
 import { ServerConnection } from "../../../agent/engine/binlog/connection/connection.ts";
-import { socketPathOf } from "../../../agent/engine/binlog/options.ts";
-import { AGENT, MARIADB, optionFileOf, REPLICATOR } from "../../support/harness/mariadb.ts";
+import { getSocketPath } from "../../../agent/engine/binlog/options.ts";
+import { AGENT, MARIADB, optionFilePath, REPLICATOR } from "../../support/harness/mariadb.ts";
 import type { RealMember } from "../../support/harness/postgres.ts";
 import { startReadOnly } from "../../support/harness/server.ts";
 import { Stage } from "../../support/harness/stage.ts";
@@ -19,7 +19,7 @@ beforeAll(async () => {
   stage = await Stage.open(() => {}, MARIADB);
   const pristine = await stage.pristine();
   member = pristine.members[0] as RealMember;
-  appendFileSync(optionFileOf(member), "autocommit = 0\n");
+  appendFileSync(optionFilePath(member), "autocommit = 0\n");
   engine = MARIADB.engineOf(member, pristine);
   await startReadOnly([member], pristine);
 });
@@ -31,10 +31,10 @@ afterAll(async () => {
 });
 
 async function ask(sql: string, user = AGENT): Promise<Record<string, unknown>[]> {
-  const at = user === AGENT ? { socketPath: socketPathOf(member) } : { host: member.host, port: member.port };
+  const at = user === AGENT ? { socketPath: getSocketPath(member) } : { host: member.host, port: member.port };
   const connection = new ServerConnection({ at, user, password: () => "" });
   try {
-    return await connection.ask(sql);
+    return await connection.query(sql);
   } finally {
     connection.discard();
   }

@@ -8,8 +8,8 @@ import { join } from "node:path";
 import { createConnection, type Connection } from "mysql2/promise";
 import { afterAll, beforeAll, expect, test } from "vitest";
 import { serverProcesses, signal } from "../../../agent/os/processes.ts";
-import { socketPathOf } from "../../../agent/engine/binlog/options.ts";
-import { AGENT, CLIENT, mariadbEngineOf, MARIADB } from "../../support/harness/mariadb.ts";
+import { getSocketPath } from "../../../agent/engine/binlog/options.ts";
+import { AGENT, CLIENT, createMariadbEngine, MARIADB } from "../../support/harness/mariadb.ts";
 import { type RealMember, removeDirectory } from "../../support/harness/postgres.ts";
 import { notYet, until } from "../../support/harness/until.ts";
 import { createServers } from "../../support/harness/test-servers.ts";
@@ -39,7 +39,7 @@ beforeAll(async () => {
   [member] = servers.members;
   disk = member.dataDirectory;
   if (isRoot) moveToDisk(disk, { mib: 256 });
-  engine = mariadbEngineOf(member, servers, STALL_MS / 2);
+  engine = createMariadbEngine(member, servers, STALL_MS / 2);
   await engine.start(STEP_MS);
   await engine.promote(2, STEP_MS);
   const client = await connect();
@@ -56,7 +56,7 @@ afterAll(async () => {
 });
 
 async function connect(): Promise<Connection> {
-  const connection = await createConnection({ socketPath: socketPathOf(member), user: AGENT });
+  const connection = await createConnection({ socketPath: getSocketPath(member), user: AGENT });
   connection.on("error", () => {});
   return connection;
 }

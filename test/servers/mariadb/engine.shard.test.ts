@@ -16,18 +16,18 @@ import { dirname, join } from "node:path";
 import { setTimeout as pause } from "node:timers/promises";
 import { createConnection, type Connection } from "mysql2/promise";
 import { afterAll, beforeAll, expect, test } from "vitest";
-import { comparePositions, lsnBytes, type Position } from "#shared/domain/position.ts";
+import { comparePositions, parseLsn, type Position } from "#shared/domain/position.ts";
 import type { TailRange, Engine } from "../../../agent/engine/engine.ts";
 import { serverProcesses } from "../../../agent/os/processes.ts";
 import { ServerConnection } from "../../../agent/engine/binlog/connection/connection.ts";
-import { socketPathOf } from "../../../agent/engine/binlog/options.ts";
+import { getSocketPath } from "../../../agent/engine/binlog/options.ts";
 import {
   AGENT,
   CLIENT,
   launchMariadb,
   mariadbDirectory,
-  mariadbEngineOf,
-  optionFileOf,
+  createMariadbEngine,
+  optionFilePath,
   MARIADB,
 } from "../../support/harness/mariadb.ts";
 import { demoAccount, type RealMember, removeDirectory } from "../../support/harness/postgres.ts";
@@ -73,7 +73,7 @@ function engineOf(index: number): Engine {
 async function connect(index: number): Promise<Connection> {
   const member = members[index];
   if (!member) throw new Error(`no member ${index}`);
-  const connection = await createConnection({ socketPath: socketPathOf(member), user: AGENT });
+  const connection = await createConnection({ socketPath: getSocketPath(member), user: AGENT });
   connection.on("error", () => {});
   return connection;
 }
@@ -179,18 +179,18 @@ test("the stop of a switch first sends the replica the rest of the log", async (
 });
 
 test("a statement ends when its connection is given up, and leaves the next connection alone", async () => {
-  const at = { socketPath: socketPathOf(members[0] as RealMember) };
+  const at = { socketPath: getSocketPath(members[0] as RealMember) };
   const connection = new ServerConnection({ at, user: AGENT, password: () => "" });
   await connection.connect();
-  const asleep = connection.ask("SELECT SLEEP(2)", STEP_MS);
+  const asleep = connection.query("SELECT SLEEP(2)", STEP_MS);
   await until("it sleeps", async () => (await sql(0, "SHOW PROCESSLIST")).some(({ State }) => State === "User sleep"));
   connection.discard();
-  const next = connection.ask("SELECT 1 AS one", STEP_MS);
+  const next = connection.query("SELECT 1 AS one", STEP_MS);
   await expect(asleep).rejects.toThrow("given up");
   expect(await next).toEqual([{ one: 1 }]);
   connection.discard();
 
-  const unsent = connection.ask("CREATE DATABASE unsent", STEP_MS);
+  const unsent = connection.query("CREATE DATABASE unsent", STEP_MS);
   const opened = connection.connect();
   connection.discard();
   await expect(unsent).rejects.toThrow("given up");
@@ -211,7 +211,7 @@ test("transactions that span files of the relay log outlive a restart of the rep
   expect(await engineOf(1).freeze(STEP_MS)).toEqual({ ok: true });
   expect(await engineOf(1).fence(KILL)).toEqual({ ok: true });
   // With these a start would cut off prepared transactions at the end of the binary log.
-  appendFileSync(optionFileOf(members[1] as RealMember), "init-rpl-role = SLAVE\nrpl-semi-sync-slave-enabled = 1\n");
+  appendFileSync(optionFilePath(members[1] as RealMember), "init-rpl-role = SLAVE\nrpl-semi-sync-slave-enabled = 1\n");
   expect(await engineOf(1).start(STEP_MS)).toEqual({ ok: true });
   expect(await sql(1, "SHOW STATUS LIKE 'Rpl_status'")).toMatchObject([{ Value: "AUTH_MASTER" }]);
   expect(await sql(1, "SELECT @@rpl_semi_sync_slave_enabled AS value")).toEqual([{ value: 0 }]);
@@ -412,8 +412,8 @@ test("an administrator's event runs on the primary alone, and is named where it 
 
 test("a promotion starts the scheduler that the option files ask for, and their reader is not taken for the server", async () => {
   const member = members[0] as RealMember;
-  const options = readFileSync(optionFileOf(member));
-  appendFileSync(optionFileOf(member), "event_scheduler = ON\n");
+  const options = readFileSync(optionFilePath(member));
+  appendFileSync(optionFilePath(member), "event_scheduler = ON\n");
   const scheduler = async () => (await sql(0, "SELECT @@global.event_scheduler AS value"))[0]?.["value"];
   expect(await scheduler()).toBe("OFF");
   await untilReceived(0);
@@ -424,7 +424,7 @@ test("a promotion starts the scheduler that the option files ask for, and their 
     return (await scheduler()) === "ON";
   });
   expect(seen.size).toBe(1);
-  writeFileSync(optionFileOf(member), options);
+  writeFileSync(optionFilePath(member), options);
   await comeBack(1);
   await failOver(0);
   await comeBack(0);
@@ -560,7 +560,7 @@ test("a switch ends a long transaction, a global lock, and writers who may write
 
 test("a replica learns that the log it needs was removed", async () => {
   expect(await engineOf(0).freeze(STEP_MS)).toEqual({ ok: true });
-  const held = lsnBytes((await positionOf(0)).lsn);
+  const held = parseLsn((await positionOf(0)).lsn);
   for (let file = 0; file < 3; file += 1) {
     await write(1, 2);
     await sql(1, "FLUSH BINARY LOGS");
@@ -569,7 +569,7 @@ test("a replica learns that the log it needs was removed", async () => {
   // A file stays until the storage engine has flushed what is in it, and its last reader has gone.
   await until("the log that it needs is removed", async () => {
     await sql(1, `PURGE BINARY LOGS TO '${String(newest?.["File"])}'`);
-    return lsnBytes((await engineOf(1).observe()).health.logStart ?? "0/0") > held;
+    return parseLsn((await engineOf(1).observe()).health.logStart ?? "0/0") > held;
   });
   expect(await engineOf(0).follow(engineOf(1).endpoint, STEP_MS)).toEqual({ ok: true });
   await until("it says why it receives nothing", async () => {
@@ -622,7 +622,7 @@ function moveLogOut(member: RealMember): string {
   const files = readdirSync(member.dataDirectory).filter((name) => name.startsWith("binlog."));
   for (const name of files) renameSync(join(member.dataDirectory, name), join(outside, name));
   execFileSync("chown", ["-R", `--reference=${member.socketDirectory}`, outside]);
-  appendFileSync(optionFileOf(member), `log-bin = ${outside}/binlog\n`);
+  appendFileSync(optionFilePath(member), `log-bin = ${outside}/binlog\n`);
   return outside;
 }
 
@@ -644,7 +644,7 @@ test("a replica whose relay log is in a folder of its data directory follows aga
   const folder = join(member.dataDirectory, "logs");
   mkdirSync(folder);
   execFileSync("chown", [`--reference=${member.socketDirectory}`, folder]);
-  appendFileSync(optionFileOf(member), "relay-log = logs/relay\n");
+  appendFileSync(optionFilePath(member), "relay-log = logs/relay\n");
   for (let restart = 0; restart < 2; restart += 1) {
     expect(await engineOf(0).fence(FENCE)).toEqual({ ok: true });
     await comeBack(0);
@@ -656,7 +656,7 @@ test("a replica whose relay log is in a folder of its data directory follows aga
 
 test("a server that does not start says why, also where it has a log of its own", async () => {
   expect(await engineOf(0).fence(FENCE)).toEqual({ ok: true });
-  const options = optionFileOf(members[0] as RealMember);
+  const options = optionFilePath(members[0] as RealMember);
   const before = readFileSync(options, "utf8");
   appendFileSync(options, "log-error = own\ninnodb-data-home-dir = /nowhere\n");
   const outcome = await engineOf(0).start(STEP_MS);
@@ -737,7 +737,7 @@ test("a primary that cannot begin a new file of its log is named, not switched, 
   expect(await engineOf(primary).observe()).toMatchObject({ position: null, shutdownLsn: null, isWhole: true });
   // An agent that has just started knows only the files.
   const [account, binDirectory] = [await demoAccount(), mariadbDirectory()];
-  const later = mariadbEngineOf(members[primary] as RealMember, { binDirectory, account });
+  const later = createMariadbEngine(members[primary] as RealMember, { binDirectory, account });
   expect(await later.observe()).toMatchObject({ shutdownLsn: null, isWhole: true });
   await later.close();
   expect(await engineOf(primary).start(STEP_MS)).toEqual({ ok: true });

@@ -2,7 +2,7 @@
 import { createConnection } from "mysql2/promise";
 import { expect, onTestFinished, test } from "vitest";
 import type { Row } from "../../../agent/engine/binlog/connection/connection.ts";
-import { socketPathOf } from "../../../agent/engine/binlog/options.ts";
+import { getSocketPath } from "../../../agent/engine/binlog/options.ts";
 import { readMetadata } from "../../../agent/engine/binlog/server/metadata.ts";
 import { MariadbLogReader } from "../../../agent/engine/mariadb/log-reader.ts";
 import { AGENT, CLIENT, MARIADB } from "../../support/harness/mariadb.ts";
@@ -18,28 +18,29 @@ test("a probe during which it is told to follow reports its whole log, and a lat
   const [{ member, engine }] = nodes;
   const [upstreamPort = 0] = await fixedPorts(1);
   await engine.start(STEP_MS);
-  const connection = await createConnection({ socketPath: socketPathOf(member), user: AGENT });
+  const connection = await createConnection({ socketPath: getSocketPath(member), user: AGENT });
   onTestFinished(() => connection.end());
-  const ask = async (sql: string) => (await connection.query(sql))[0] as Row[];
+  const query = async (sql: string) => (await connection.query(sql))[0] as Row[];
   const reader = new MariadbLogReader("db1");
   const probe = async (meanwhile = async () => {}) => {
-    const [facts = {}] = await ask(`SELECT ${reader.columns}`);
+    const [facts = {}] = await query(`SELECT ${reader.columns}`);
     await meanwhile();
-    const [replica] = await ask("SHOW SLAVE STATUS");
+    const [replica] = await query("SHOW SLAVE STATUS");
     const { dataDirectory } = member;
     const server = { life: 1, isReadOnly: true, systemId: "1", dataDirectory, relayIndex: null };
-    return (await reader.look({ ...server, facts, replica, ask, kept: readMetadata(dataDirectory) })).position;
+    return (await reader.readRunning({ ...server, facts, replica, query, metadata: readMetadata(dataDirectory) }))
+      .position;
   };
   const follow = async () => {
     expect(await engine.follow({ host: "127.0.0.1", port: upstreamPort }, STEP_MS)).toEqual({ ok: true });
     // As just before its last statement.
-    await ask("STOP SLAVE");
+    await query("STOP SLAVE");
   };
 
-  await ask(`CREATE TABLE ${CLIENT}.kept (id INT PRIMARY KEY)`);
+  await query(`CREATE TABLE ${CLIENT}.kept (id INT PRIMARY KEY)`);
   const before = await probe();
   expect(await probe(follow)).toEqual(before);
 
-  await ask(`INSERT INTO ${CLIENT}.kept VALUES (1)`);
+  await query(`INSERT INTO ${CLIENT}.kept VALUES (1)`);
   expect(await probe(follow)).toHaveProperty("own");
 });

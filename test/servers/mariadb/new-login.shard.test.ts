@@ -4,8 +4,8 @@ import { type AddressInfo, connect, createServer } from "node:net";
 import { expect, onTestFinished, test } from "vitest";
 import type { Endpoint } from "#shared/domain/messages.ts";
 import { ServerConnection } from "../../../agent/engine/binlog/connection/connection.ts";
-import { socketPathOf } from "../../../agent/engine/binlog/options.ts";
-import { AGENT, mariadbEngineOf, REPLICATOR, MARIADB } from "../../support/harness/mariadb.ts";
+import { getSocketPath } from "../../../agent/engine/binlog/options.ts";
+import { AGENT, createMariadbEngine, REPLICATOR, MARIADB } from "../../support/harness/mariadb.ts";
 import { removeDirectory } from "../../support/harness/postgres.ts";
 import { notYet, until } from "../../support/harness/until.ts";
 import { createServers } from "../../support/harness/test-servers.ts";
@@ -38,9 +38,9 @@ test.each([0, 1_200])(
   async (ms) => {
     const software = await createServers(MARIADB, { count: 2 });
     const { directory, members } = software;
-    const engines = members.map((member) => mariadbEngineOf(member, software, STEP_MS));
+    const engines = members.map((member) => createMariadbEngine(member, software, STEP_MS));
     const [primary, replica] = engines as [Engine, Engine];
-    const socketPath = members.map((member) => socketPathOf(member))[1] ?? "";
+    const socketPath = members.map((member) => getSocketPath(member))[1] ?? "";
     const session = new ServerConnection({ at: { socketPath }, user: AGENT, password: () => "" });
     onTestFinished(async () => {
       session.discard();
@@ -61,7 +61,7 @@ test.each([0, 1_200])(
     const seen = new Set<boolean>();
     await until("the stream with its own account", POLL_LIMITS, async () => {
       seen.add(await streams());
-      const { Master_User: user, Slave_IO_Running: state } = await session.askOne("SHOW SLAVE STATUS");
+      const { Master_User: user, Slave_IO_Running: state } = await session.queryOne("SHOW SLAVE STATUS");
       return (user === `${REPLICATOR}.db2` && state === "Yes") || notYet(`${String(user)} streams`);
     });
     expect(await counted).toEqual({ ok: true });

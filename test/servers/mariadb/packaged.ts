@@ -7,7 +7,7 @@ import { chownSync, closeSync, existsSync, mkdirSync, openSync, writeFileSync } 
 import { join } from "node:path";
 import { promisify } from "node:util";
 import { createConnection } from "mysql2/promise";
-import { processSeen } from "../../../agent/os/processes.ts";
+import { tryFindServerProcess } from "../../../agent/os/processes.ts";
 import { notYet, until } from "../../support/harness/until.ts";
 
 const run = promisify(execFile);
@@ -67,7 +67,7 @@ export class PackagedMariadb {
   }
 
   get pid(): number | null {
-    return processSeen(this.dataDirectory);
+    return tryFindServerProcess(this.dataDirectory);
   }
 
   writeOptions(name: string, settings: readonly string[]): void {

@@ -10,9 +10,9 @@ import { createConnection, type Connection } from "mysql2/promise";
 import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
 import { DEMOTED } from "#shared/domain/messages.ts";
 import { ServerConnection } from "../../../agent/engine/binlog/connection/connection.ts";
-import { socketPathOf } from "../../../agent/engine/binlog/options.ts";
+import { getSocketPath } from "../../../agent/engine/binlog/options.ts";
 import { serverProcesses } from "../../../agent/os/processes.ts";
-import { AGENT, CLIENT, optionFileOf, REPLICATOR, MARIADB } from "../../support/harness/mariadb.ts";
+import { AGENT, CLIENT, optionFilePath, REPLICATOR, MARIADB } from "../../support/harness/mariadb.ts";
 import { type RealMember, removeDirectory } from "../../support/harness/postgres.ts";
 import { notYet, until } from "../../support/harness/until.ts";
 import { createServers } from "../../support/harness/test-servers.ts";
@@ -37,7 +37,7 @@ beforeAll(async () => {
   const servers = await createServers(MARIADB, { count: 3 });
   ({ directory, members } = servers);
   // Applications want such settings. The agents' own statements must not depend on them.
-  for (const member of members) appendFileSync(optionFileOf(member), "sql-mode = ANSI_QUOTES,NO_BACKSLASH_ESCAPES\n");
+  for (const member of members) appendFileSync(optionFilePath(member), "sql-mode = ANSI_QUOTES,NO_BACKSLASH_ESCAPES\n");
   engines = members.map((member) => MARIADB.engineOf(member, servers)) as typeof engines;
   for (const engine of engines) await engine.start(STEP_MS);
   await engines[0].promote(2, STEP_MS);
@@ -80,7 +80,7 @@ async function connect(index: number, user = CLIENT): Promise<Connection> {
 }
 
 function sessionOn(index: number): ServerConnection {
-  const at = { socketPath: socketPathOf(members[index] as RealMember) };
+  const at = { socketPath: getSocketPath(members[index] as RealMember) };
   return new ServerConnection({ at, user: AGENT, password: () => "" });
 }
 
@@ -134,8 +134,8 @@ test("a commit that waits continues with the next set, though its members have h
   await follow(engines[1]);
   // What was sent to make them continue is no DDL, which a replica that crashes meanwhile would log as its own.
   const primary = sessionOn(0);
-  const { File: file } = await primary.askOne("SHOW MASTER STATUS");
-  const logged = (await primary.ask(`SHOW BINLOG EVENTS IN '${String(file)}'`)).map((event) => String(event["Info"]));
+  const { File: file } = await primary.queryOne("SHOW MASTER STATUS");
+  const logged = (await primary.query(`SHOW BINLOG EVENTS IN '${String(file)}'`)).map((event) => String(event["Info"]));
   primary.discard();
   const verbs = logged.filter((info) => info.includes("wake_")).map((info) => /\b(DROP|FLUSH)\b/.exec(info)?.[1]);
   expect(new Set(verbs)).toEqual(new Set(["FLUSH"]));
@@ -144,29 +144,29 @@ test("a commit that waits continues with the next set, though its members have h
 // Spec: SYNC-11
 test("a dump thread that hangs is freed, and that acknowledges no commit", async () => {
   const [primary, db3] = [sessionOn(0), sessionOn(2)];
-  const serverId = Number((await db3.askOne("SELECT @@server_id AS id"))["id"]);
+  const serverId = Number((await db3.queryOne("SELECT @@server_id AS id"))["id"]);
   db3.discard();
   const ending = () =>
-    primary.ask("SELECT id FROM information_schema.processlist WHERE state = 'Waiting to finalize termination'");
+    primary.query("SELECT id FROM information_schema.processlist WHERE state = 'Waiting to finalize termination'");
   const untilNoStream = () =>
     until("the end of the streams that acknowledge", POLL_LIMITS, async () => {
-      const { Value: clients } = await primary.askOne("SHOW STATUS LIKE 'Rpl_semi_sync_master_clients'");
+      const { Value: clients } = await primary.queryOne("SHOW STATUS LIKE 'Rpl_semi_sync_master_clients'");
       return Number(clients) + (await ending()).length === 0;
     });
   expect(await engines[2].freeze(STEP_MS)).toEqual({ ok: true });
   await untilNoStream();
   const written = await write();
   // On one processor and without preemption, a short stream ends before the ACK receiver wakes. The next test restarts the server.
-  const pid = readFileSync(String((await primary.askOne("SELECT @@pid_file AS file"))["file"]), "utf8").trim();
+  const pid = readFileSync(String((await primary.queryOne("SELECT @@pid_file AS file"))["file"]), "utf8").trim();
   const processor = /Cpus_allowed_list:\s*(\d+)/.exec(readFileSync(`/proc/${pid}/status`, "utf8"))?.[1] ?? "0";
   execFileSync("taskset", ["--all-tasks", "--cpu-list", "--pid", processor, pid]);
   execFileSync("chrt", ["--all-tasks", "--batch", "--pid", "0", pid]);
   await until("a dump thread that hangs", POLL_LIMITS, async () => {
     const replica = new ServerConnection({ at: engines[0].endpoint, user: REPLICATOR, password: () => "" });
-    await replica.ask(
+    await replica.query(
       "SET @rpl_semi_sync_slave = 1, @mariadb_slave_capability = 4, @master_binlog_checksum = @@global.binlog_checksum",
     );
-    await replica.requestLog({ file: "", position: 4, serverId }, STEP_MS);
+    await replica.requestBinlog({ file: "", position: 4, serverId }, STEP_MS);
     replica.discard();
     await pause(100);
     return (await ending()).length > 0;
@@ -216,7 +216,7 @@ test("a server that is opened acknowledges nothing before a member follows it", 
 });
 
 test("replicas acknowledge again after their password was changed", async () => {
-  const agent = await createConnection({ socketPath: socketPathOf(members[0] as RealMember), user: AGENT });
+  const agent = await createConnection({ socketPath: getSocketPath(members[0] as RealMember), user: AGENT });
   // What a replica is refused with until its own account has it too.
   await agent.query("SET sql_log_bin = 0");
   await agent.query(`ALTER USER '${REPLICATOR}.db3'@'%' IDENTIFIED BY 'old'`);
@@ -270,7 +270,7 @@ test.for([
     expect(await engine.fence({ ...FENCE, fastMs: 15_000 }, true)).toEqual({ ok: true, value: DEMOTED });
     const [written, agent] = [await write(0, "exempt"), sessionOn(0)];
     await until("its wait", async () =>
-      (await agent.ask("SHOW PROCESSLIST")).some(({ State }) => State === "Waiting for backup lock"),
+      (await agent.query("SHOW PROCESSLIST")).some(({ State }) => State === "Waiting for backup lock"),
     );
     agent.discard();
     expect(await engine.fence(FENCE)).toEqual({ ok: true });

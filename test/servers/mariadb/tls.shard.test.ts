@@ -120,7 +120,7 @@ describe.skipIf(!hasMariadb)("MariaDB servers that replicate with TLS (skipped w
       Master_SSL_CA_File: authority,
       Master_SSL_Verify_Server_Cert: "Yes",
     });
-    expect(await engine(0).askUpstream(engine(1).endpoint, STEP_MS)).toMatchObject({ value: "writable" });
+    expect(await engine(0).probeUpstream(engine(1).endpoint, STEP_MS)).toMatchObject({ value: "writable" });
   });
 
   // Spec: UPSTREAM-1
@@ -128,7 +128,7 @@ describe.skipIf(!hasMariadb)("MariaDB servers that replicate with TLS (skipped w
     certify(server(1).directory, ELSEWHERE);
     expect(await engine(1).fence(FENCE)).toEqual({ ok: true });
     expect(await engine(1).start(STEP_MS)).toEqual({ ok: true });
-    const answer = await engine(0).askUpstream(engine(1).endpoint, STEP_MS);
+    const answer = await engine(0).probeUpstream(engine(1).endpoint, STEP_MS);
     expect(answer).toMatchObject({ value: "writable", detail: expect.stringContaining("certificate") as string });
     const { troubles } = await until("the refusal", PATIENCE, async () => {
       const { receiver, health } = await engine(0).observe();

@@ -2,7 +2,7 @@
 import { createConnection, type RowDataPacket } from "mysql2/promise";
 import { afterAll, beforeAll, expect, test } from "vitest";
 import type { Status } from "#shared/protocol/api.ts";
-import { socketPathOf } from "../../../agent/engine/binlog/options.ts";
+import { getSocketPath } from "../../../agent/engine/binlog/options.ts";
 import { DATASERVICE, type RealCluster } from "../../support/harness/cluster.ts";
 import { withClient } from "../../support/harness/database.ts";
 import { AGENT, CLIENT, MARIADB } from "../../support/harness/mariadb.ts";
@@ -33,7 +33,7 @@ afterAll(async () => {
 
 function untilValue(name: string, expression: string, wanted: number): Promise<unknown> {
   return until(`${expression} on ${name}`, POLL_LIMITS, async () => {
-    const connection = await createConnection({ socketPath: socketPathOf(cluster.member(name)), user: AGENT });
+    const connection = await createConnection({ socketPath: getSocketPath(cluster.member(name)), user: AGENT });
     const [[row]] = await connection.query<RowDataPacket[]>(`SELECT ${expression} AS value`);
     await connection.end();
     return Number(row?.["value"]) === wanted || notYet(String(row?.["value"]));

@@ -3,7 +3,7 @@ import { appendFileSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { afterAll, beforeAll, expect, test } from "vitest";
 import { comparePersisted } from "../../../agent/engine/mysql/start.ts";
-import { CLIENT, optionFileOf } from "../../support/harness/mariadb.ts";
+import { CLIENT, optionFilePath } from "../../support/harness/mariadb.ts";
 import { MYSQL } from "../../support/harness/mysql.ts";
 import { type, type Phrase } from "../check-remedies/typist.ts";
 import { KILL, statementsIn, STEP_MS, watched, type Watched, type WatchedServer } from "../binlog/watched.ts";
@@ -95,7 +95,7 @@ test("limits that are persisted end with their remedies, and one restart for all
   await replica.run("SET PERSIST max_allowed_packet = 1048576");
   const phrases: Phrase[] = [
     [/run `(.+?)`/, (sql) => replica.run(sql)],
-    [/write (.+?) to the server's option file/, (line) => appendFileSync(optionFileOf(replica.member), `${line}\n`)],
+    [/write (.+?) to the server's option file/, (line) => appendFileSync(optionFilePath(replica.member), `${line}\n`)],
   ];
   const broken = (await replica.engine.check()).filter(({ level }) => level !== "ok");
   const names = ["offline_mode", "require_secure_transport", "replica_max_allowed_packet", "max_allowed_packet"];

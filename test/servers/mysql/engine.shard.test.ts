@@ -1,7 +1,7 @@
 /** A MySQL server whose clients connect again whenever their session is ended. */
 import { createConnection, type Connection } from "mysql2/promise";
 import { afterAll, beforeAll, expect, test } from "vitest";
-import { socketPathOf } from "../../../agent/engine/binlog/options.ts";
+import { getSocketPath } from "../../../agent/engine/binlog/options.ts";
 import { fenceLimits } from "../../../agent/engine/carry-out.ts";
 import { AGENT } from "../../support/harness/mariadb.ts";
 import { MYSQL } from "../../support/harness/mysql.ts";
@@ -37,7 +37,7 @@ test("is stopped in good order for a switch, also while administrators connect w
   const stay = async () => {
     while (!ending.signal.aborted) {
       const session: Connection | null = await createConnection({
-        socketPath: socketPathOf(member),
+        socketPath: getSocketPath(member),
         user: AGENT,
       }).catch(() => null);
       if (session === null) continue;

@@ -4,7 +4,7 @@ import { chownSync, closeSync, mkdirSync, openSync, symlinkSync, writeFileSync }
 import { join } from "node:path";
 import { promisify } from "node:util";
 import { createConnection } from "mysql2/promise";
-import { processSeen } from "../../../agent/os/processes.ts";
+import { tryFindServerProcess } from "../../../agent/os/processes.ts";
 import { mysqlDirectory } from "../../support/harness/binaries.ts";
 import { notYet, until } from "../../support/harness/until.ts";
 import { ACCOUNT } from "../mariadb/packaged.ts";
@@ -71,7 +71,7 @@ export class PackagedMysql {
   }
 
   get pid(): number | null {
-    return processSeen(this.dataDirectory);
+    return tryFindServerProcess(this.dataDirectory);
   }
 
   async initialise(): Promise<void> {

@@ -4,7 +4,7 @@ import { join } from "node:path";
 import { crc32 } from "node:zlib";
 import { createConnection, type RowDataPacket } from "mysql2/promise";
 import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
-import { socketPathOf } from "../../../agent/engine/binlog/options.ts";
+import { getSocketPath } from "../../../agent/engine/binlog/options.ts";
 import { AGENT, CLIENT } from "../../support/harness/mariadb.ts";
 import { MYSQL } from "../../support/harness/mysql.ts";
 import { notYet, until } from "../../support/harness/until.ts";
@@ -31,7 +31,7 @@ beforeAll(async () => {
 afterAll(() => stage.close());
 
 async function valueOn({ member }: WatchedServer, sql: string): Promise<number> {
-  const connection = await createConnection({ socketPath: socketPathOf(member), user: AGENT });
+  const connection = await createConnection({ socketPath: getSocketPath(member), user: AGENT });
   const [[row = {}]] = await connection.query<RowDataPacket[]>(sql);
   await connection.end();
   return Number(Object.values(row)[0]);

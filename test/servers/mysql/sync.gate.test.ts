@@ -3,8 +3,8 @@ import { setTimeout as pause } from "node:timers/promises";
 import { createConnection, type RowDataPacket } from "mysql2/promise";
 import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
 import { positionNumber } from "#shared/domain/position.ts";
-import { socketPathOf } from "../../../agent/engine/binlog/options.ts";
-import { UNFOUNDED } from "../../../agent/engine/conditions.ts";
+import { getSocketPath } from "../../../agent/engine/binlog/options.ts";
+import { BEFORE_BOOTSTRAP } from "../../../agent/engine/conditions.ts";
 import { compareWithPrimary } from "../../../agent/engine/binlog/errant/find.ts";
 import { MYSQL_GTIDS } from "../../../agent/engine/mysql/errant.ts";
 import { assertOk } from "../../../agent/engine/refusal.ts";
@@ -49,7 +49,7 @@ afterAll(async () => {
 });
 
 async function valueOn({ member }: WatchedServer, sql: string): Promise<string> {
-  const connection = await createConnection({ socketPath: socketPathOf(member), user: AGENT });
+  const connection = await createConnection({ socketPath: getSocketPath(member), user: AGENT });
   const [[row = {}]] = await connection.query<RowDataPacket[]>(sql);
   await connection.end();
   return String(Object.values(row).at(-1));
@@ -126,8 +126,8 @@ test("a commit waits for the members of the set, whoever else has it, and nobody
   expect(health.commitWaitMs).toBeNull();
   // Nor are they errant on the replica that has them.
   const primary = { at: db1.engine.endpoint, user: REPLICATOR, password: () => "", takesKey: true };
-  const ask = async (sql: string) => [{ gtids: await valueOn(db3, sql) }];
-  expect(await compareWithPrimary({ gtids: MYSQL_GTIDS, dataDirectory: "", ask, primary })).toBeNull();
+  const query = async (sql: string) => [{ gtids: await valueOn(db3, sql) }];
+  expect(await compareWithPrimary({ gtids: MYSQL_GTIDS, dataDirectory: "", query, primary })).toBeNull();
   await follow(db2);
   expect(await behind.end).toBe("acknowledged");
 });
@@ -161,8 +161,8 @@ test("a commit that waits continues when fewer are asked for", async () => {
 // Spec: WATCH-1
 test("what somebody changes is restored, and too few acknowledgements or a stranger's are named", async () => {
   const set = setOf(["db2"], 1);
-  db1.orders = { ...UNFOUNDED, role: "primary", sync: set };
-  db2.orders = { ...UNFOUNDED, role: "replica", sync: set, upstream: db1.engine.endpoint };
+  db1.orders = { ...BEFORE_BOOTSTRAP, role: "primary", sync: set };
+  db2.orders = { ...BEFORE_BOOTSTRAP, role: "replica", sync: set, upstream: db1.engine.endpoint };
   onTestFinished(() => void (db1.orders = db2.orders = null));
   const changes = ["timeout = 1", "wait_point = AFTER_COMMIT", "enabled = 0"];
   const [said] = await Promise.all([

@@ -3,9 +3,13 @@ import { chmodSync, existsSync, mkdirSync, readdirSync, readFileSync, rmSync, wr
 import { join } from "node:path";
 import { pino } from "pino";
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, test } from "vitest";
-import { archiveOf } from "../../../agent/engine/postgres/archive/command.ts";
-import { archiveWhatIsLeft, leaveArchiving, saveWhatIsLeft } from "../../../agent/engine/postgres/archive/ready.ts";
-import { drainSpool, spooled } from "../../../agent/engine/postgres/archive/spool.ts";
+import { getArchive } from "../../../agent/engine/postgres/archive/command.ts";
+import {
+  archiveLeftoverWal,
+  stopArchivingLeftoverWal,
+  saveLeftoverWal,
+} from "../../../agent/engine/postgres/archive/ready.ts";
+import { drainSpool, listSpooled } from "../../../agent/engine/postgres/archive/spool.ts";
 import { isReady } from "../../../agent/engine/postgres/archive/status.ts";
 import { mustBeOk, Replicated, STEP_MS, type Node } from "./replicated.ts";
 import { server as newest, newestOnly } from "../../support/servers/servers.ts";
@@ -148,15 +152,15 @@ describe("an archive that has the older segments", () => {
     await cluster.kill(primary);
     const control = cluster.controlOf(primary);
     const options = { ...control.options, spoolDirectory: join(cluster.directory, "kept", "unarchived") };
-    await saveWhatIsLeft({ ...control, options }, { timeline: 2, lsn: String(row?.["lsn"]) });
-    expect(spooled(options)).toEqual([file]);
+    await saveLeftoverWal({ ...control, options }, { timeline: 2, lsn: String(row?.["lsn"]) });
+    expect(listSpooled(options)).toEqual([file]);
     for (const name of [file, lost]) rmSync(inLog(primary, `archive_status/${name}.ready`));
-    const drain = () => drainSpool(options, archiveOf(options)!, { systemId, survives: () => true });
+    const drain = () => drainSpool(options, getArchive(options)!, { systemId, survives: () => true });
     expect(await drain()).toContain(`${file} waits`);
     rmSync(inArchive("down"));
     expect(await drain()).toBeNull();
     expect(readFileSync(inArchive(file)).equals(readFileSync(inLog(primary, file)))).toBe(true);
-    expect([spooled(options), existsSync(inArchive(lost))]).toEqual([[], false]);
+    expect([listSpooled(options), existsSync(inArchive(lost))]).toEqual([[], false]);
   });
 
   test("and a full disk is waited for: no segment is given up without a copy", async () => {
@@ -169,9 +173,9 @@ describe("an archive that has the older segments", () => {
     const log = pino({ level: "warn" }, { write: (line) => warnings.push(line) });
     const stateDirectory = join(cluster.directory, "state");
     mkdirSync(stateDirectory);
-    archiveWhatIsLeft({ options: { ...options, log, stateDirectory }, signal });
+    archiveLeftoverWal({ options: { ...options, log, stateDirectory }, signal });
     await until("archiving waits", () => warnings.some((line) => line.includes("archiving waits")));
-    leaveArchiving(options.dataDirectory);
+    stopArchivingLeftoverWal(options.dataDirectory);
     expect(files.filter((file) => isReady(options.dataDirectory, file))).toEqual(files.slice(3));
     expect(readdirSync(stateDirectory).toSorted()).toEqual(
       files.slice(0, 3).map((file) => `interrex.unarchived.${file}`),
@@ -207,7 +211,7 @@ describe("an archive that has the older segments", () => {
     const warnings: string[] = [];
     const { options, signal } = cluster.controlOf(primary);
     const log = pino({ level: "warn" }, { write: (line) => warnings.push(line) });
-    archiveWhatIsLeft({ options: { ...options, log }, signal });
+    archiveLeftoverWal({ options: { ...options, log }, signal });
     await until("the last is archived", () => !isReady(options.dataDirectory, hidden));
     expect(warnings).toEqual([expect.stringContaining(`with ${copyOf(primary, piece)}`)]);
   });

@@ -2,7 +2,7 @@
 import { chmodSync, copyFileSync, mkdirSync, readdirSync, rmSync } from "node:fs";
 import { join } from "node:path";
 import { afterEach, expect, test } from "vitest";
-import { isArchiveShut } from "../../../agent/engine/postgres/archive/restore-command.ts";
+import { isArchiveBlocked } from "../../../agent/engine/postgres/archive/restore-command.ts";
 import { launchServer } from "../../support/harness/server.ts";
 import { server } from "../../support/servers/servers.ts";
 import { mustBeOk, type Node, Replicated, STEP_MS } from "./replicated.ts";
@@ -54,7 +54,7 @@ test.each(server.major < 14 ? ["its agent"] : ["its agent", "hand"])(
     expect(await cluster.sql(other, "SELECT n FROM kept ORDER BY n")).toEqual([{ n: 2 }, { n: 3 }]);
     await until("the archive opens", async () => {
       const [row] = await cluster.sql(other, "SHOW restore_command");
-      return String(row?.["restore_command"]).includes(archive) && !isArchiveShut(other.member.dataDirectory);
+      return String(row?.["restore_command"]).includes(archive) && !isArchiveBlocked(other.member.dataDirectory);
     });
   },
 );

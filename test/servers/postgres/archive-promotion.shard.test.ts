@@ -11,8 +11,8 @@ import {
 } from "node:fs";
 import { join } from "node:path";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
-import { openArchive } from "../../../agent/engine/postgres/archive/restore-command.ts";
-import { engineOf, launchServer } from "../../support/harness/server.ts";
+import { unblockArchive } from "../../../agent/engine/postgres/archive/restore-command.ts";
+import { createPostgresEngine, launchServer } from "../../support/harness/server.ts";
 import { mustBeOk, Replicated, STEP_MS, type Node } from "./replicated.ts";
 import { servers } from "../../support/servers/servers.ts";
 import { until } from "../../support/harness/until.ts";
@@ -112,13 +112,13 @@ describe.each(servers)("on PostgreSQL $major", (server) => {
     const node = cluster.node(0);
     mustBeOk(await cluster.fence(node));
     // As on a primary that was taken over, and never promoted.
-    openArchive(node.member.dataDirectory);
+    unblockArchive(node.member.dataDirectory);
     cluster.configure(node, ["restore_command = 'sleep 0.7; false'"]);
     mustBeOk(await node.engine.start(STEP_MS));
     // The archive is shut while a server starts. An agent that is busy, or starts later, misses the pauses of that time.
     await node.engine.close();
     await until("the command runs", () => restoringOf(node).length > 0);
-    node.engine = engineOf(node.member, cluster);
+    node.engine = createPostgresEngine(node.member, cluster);
     await until("its position", async () => (await node.engine.observe()).isWhole);
     const [row] = await cluster.sql(node, "SELECT pg_last_wal_replay_lsn()::text AS lsn");
     expect((await node.engine.observe()).position?.lsn).toBe(row?.["lsn"]);

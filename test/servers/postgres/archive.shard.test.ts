@@ -2,7 +2,7 @@
 import { existsSync, mkdirSync, chownSync } from "node:fs";
 import { join } from "node:path";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
-import { lsnBytes } from "#shared/domain/position.ts";
+import { parseLsn } from "#shared/domain/position.ts";
 import { notYet, until } from "../../support/harness/until.ts";
 import { createEngines, type TestEngines } from "../../support/harness/test-servers.ts";
 import { POSTGRES } from "../../support/harness/database.ts";
@@ -52,7 +52,7 @@ describe.each(newestOnly)("PostgreSQL $major", (tested) => {
     );
     killServer(primary.member.dataDirectory);
     const final = await untilSeen(replica.engine, "a final position", ({ receiver }) => !receiver.streaming);
-    expect(lsnBytes(final.position?.lsn ?? "0/0")).toBeGreaterThanOrEqual(lsnBytes(String(row?.["lsn"])));
+    expect(parseLsn(final.position?.lsn ?? "0/0")).toBeGreaterThanOrEqual(parseLsn(String(row?.["lsn"])));
     const endMs = performance.now() + 3 * RETRY_MS;
     while (performance.now() < endMs) {
       const { position, receiver } = await replica.engine.observe();

@@ -4,7 +4,7 @@ import { join } from "node:path";
 import { Client } from "pg";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { serverProcesses } from "../../../agent/os/processes.ts";
-import { UNWATCHED } from "../../../agent/engine/engine.ts";
+import { UNWATCHED_COPY } from "../../../agent/engine/engine.ts";
 import { rebuild } from "../../../agent/engine/postgres/rebuild/rebuild.ts";
 import { mustBeOk, Replicated, STEP_MS, type Node } from "./replicated.ts";
 import { newestOnly } from "../../support/servers/servers.ts";
@@ -42,7 +42,7 @@ describe.each(newestOnly)("on PostgreSQL $major", (server) => {
     await cluster.remove();
   });
 
-  const NOT_WATCHED = { ...UNWATCHED, onExit: () => {}, signal: new AbortController().signal };
+  const NOT_WATCHED = { ...UNWATCHED_COPY, onExit: () => {}, signal: new AbortController().signal };
 
   async function tryToClone(node: Node, command: string): Promise<string> {
     const control = cluster.controlOf(node);

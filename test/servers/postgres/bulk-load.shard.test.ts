@@ -5,7 +5,7 @@
 import { utimesSync } from "node:fs";
 import { join } from "node:path";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
-import { livingPostmaster } from "../../../agent/engine/postgres/host/postmaster.ts";
+import { findRunningPostmaster } from "../../../agent/engine/postgres/host/postmaster.ts";
 import { mustBeOk, Replicated, STEP_MS, type Node } from "./replicated.ts";
 import { beginLoad } from "./savepoints.ts";
 import { newestOnly } from "../../support/servers/servers.ts";
@@ -55,15 +55,15 @@ describe.each(newestOnly)("on PostgreSQL $major", (server) => {
     // As if the clock was set back by an hour since the start.
     const startedAt = new Date(Date.now() + 3_600_000);
     utimesSync(join(primary.member.dataDirectory, "postmaster.opts"), startedAt, startedAt);
-    const unaware = livingPostmaster(primary.member.dataDirectory);
+    const unaware = findRunningPostmaster(primary.member.dataDirectory);
     mustBeOk(await primary.engine.sync({ version: 1, k: 1, members: ["db2"] }, STEP_MS));
-    const postmaster = livingPostmaster(primary.member.dataDirectory);
+    const postmaster = findRunningPostmaster(primary.member.dataDirectory);
     expect(postmaster?.pid).not.toBe(unaware?.pid);
     expect(await primary.engine.awaitOldProcesses(STEP_MS)).toEqual({ ok: true });
     expect(await primary.engine.freeze(STEP_MS)).toEqual({ ok: true });
     expect(await primary.engine.sync({ version: 2, k: 1, members: ["db2"] }, STEP_MS)).toEqual({ ok: true });
     // The server has these settings since its start.
-    expect(livingPostmaster(primary.member.dataDirectory)).toEqual(postmaster);
+    expect(findRunningPostmaster(primary.member.dataDirectory)).toEqual(postmaster);
     mustBeOk(await primary.engine.promote(4, STEP_MS));
     expect(await cluster.sql(primary, "SHOW synchronous_standby_names")).toEqual([
       { synchronous_standby_names: 'ANY 1 ("db2")' },

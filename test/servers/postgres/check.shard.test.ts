@@ -2,7 +2,7 @@
 import { appendFileSync, chmodSync, chownSync, readdirSync, readFileSync, utimesSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
-import type { OtherMember, Surroundings } from "../../../agent/engine/engine.ts";
+import type { OtherMember, ClusterContext } from "../../../agent/engine/engine.ts";
 import type { PostgresOptions } from "../../../agent/engine/postgres/options.ts";
 import { accountName, giveCertificate, reload, setLogins } from "./members.ts";
 import { mustBeOk, Replicated, STEP_MS, type Node } from "./replicated.ts";
@@ -36,7 +36,7 @@ describe.each(newestOnly)("PostgreSQL $major", (tested) => {
 
   afterAll(() => stage.remove());
 
-  function among(...others: OtherMember[]): Surroundings {
+  function among(...others: OtherMember[]): ClusterContext {
     return { durability: "async", others };
   }
 
@@ -66,7 +66,7 @@ describe.each(newestOnly)("PostgreSQL $major", (tested) => {
 
   async function found(
     node: Node,
-    surroundings: Surroundings | null,
+    surroundings: ClusterContext | null,
     changes: Partial<PostgresOptions> = {},
   ): Promise<Map<string, CheckJson>> {
     const control = stage.controlOf(node);

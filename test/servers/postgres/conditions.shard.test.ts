@@ -3,9 +3,9 @@ import { existsSync, rmSync } from "node:fs";
 import { join } from "node:path";
 import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
 import type { ServerHealth } from "#shared/domain/messages.ts";
-import { type Orders, UNFOUNDED } from "../../../agent/engine/conditions.ts";
+import { type DesiredState, BEFORE_BOOTSTRAP } from "../../../agent/engine/conditions.ts";
 import { configuredConninfo, configuredSetting } from "../../../agent/engine/postgres/files/configuration.ts";
-import { engineOf, launchServer, stopServer } from "../../support/harness/server.ts";
+import { createPostgresEngine, launchServer, stopServer } from "../../support/harness/server.ts";
 import { notYet, until } from "../../support/harness/until.ts";
 import { createEngines, type TestEngines } from "../../support/harness/test-servers.ts";
 import { POSTGRES } from "../../support/harness/database.ts";
@@ -23,12 +23,12 @@ import {
 import { server } from "../../support/servers/servers.ts";
 
 const SET = { version: 1, k: 1, members: ["db2"] };
-const PRIMARY: Orders = { ...UNFOUNDED, role: "primary", sync: SET };
+const PRIMARY: DesiredState = { ...BEFORE_BOOTSTRAP, role: "primary", sync: SET };
 
 let stage: TestEngines;
 let primary: Node;
 let replica: Node;
-let following: Orders;
+let following: DesiredState;
 
 beforeAll(async () => {
   stage = await createEngines(POSTGRES, {
@@ -40,31 +40,35 @@ beforeAll(async () => {
   // The engine that has promoted would reload the server a second later, in the middle of a test.
   await setOptions(stage, {});
   [primary, replica] = stage.nodes as [Node, Node];
-  following = { ...UNFOUNDED, role: "replica", upstream: primary.engine.endpoint };
+  following = { ...BEFORE_BOOTSTRAP, role: "replica", upstream: primary.engine.endpoint };
   await query(primary.member, 'CREATE ROLE "Batch"');
   await mustSucceed(primary.engine.sync(SET, STEP_MS));
 });
 
 afterAll(() => stage.close());
 
-function untilHealth({ engine }: Node, orders: Orders, isSo: (health: ServerHealth) => boolean): Promise<ServerHealth> {
+function untilHealth(
+  { engine }: Node,
+  orders: DesiredState,
+  isSo: (health: ServerHealth) => boolean,
+): Promise<ServerHealth> {
   return until("the agent's report", { deadlineMs: STEP_MS, everyMs: 20 }, async () => {
-    const { health } = await engine.observe({ mayRestart: false, orders: () => orders });
+    const { health } = await engine.observe({ mayRestart: false, getDesired: () => orders });
     return isSo(health) ? health : notYet(JSON.stringify(health));
   });
 }
 
-async function problemReport(node: Node, orders: Orders, code: string) {
+async function problemReport(node: Node, orders: DesiredState, code: string) {
   const { troubles } = await untilHealth(node, orders, (seen) => seen.troubles.some((each) => each.code === code));
   return troubles.find((each) => each.code === code);
 }
 
-function untilWell(node: Node, orders: Orders): Promise<ServerHealth> {
+function untilWell(node: Node, orders: DesiredState): Promise<ServerHealth> {
   return untilHealth(node, orders, ({ troubles, logStart }) => troubles.length === 0 && logStart !== null);
 }
 
 /** Does `act`, and waits until the agent has seen `code` broken, restored it, and has no trouble left. */
-async function repaired(node: Node, orders: Orders, code: string, act: () => unknown): Promise<void> {
+async function repaired(node: Node, orders: DesiredState, code: string, act: () => unknown): Promise<void> {
   const before = (await untilWell(node, orders)).repairs?.at(-1)?.seq ?? 0;
   await act();
   const isNew = ({ repairs = [] }: ServerHealth) => repairs.some((each) => each.code === code && each.seq > before);
@@ -185,7 +189,7 @@ test("a subscription with the defaults is named; after the remedy its publisher 
   const locking = await connect(primary.member);
   await locking.query("BEGIN; LOCK pg_subscription");
   await primary.engine.close();
-  primary.engine = engineOf(primary.member, stage);
+  primary.engine = createPostgresEngine(primary.member, stage);
   await untilSeen(primary.engine, "an answer", ({ report }) => report.state === "running");
   await locking.end();
 
@@ -236,7 +240,7 @@ test("a member's own sender that hangs is not outnumbered for long", async () =>
     until("the agents", { deadlineMs: STEP_MS, everyMs: 100 }, async () => {
       const { receiver, position } = await replica.engine.observe();
       primary.engine.keepLog([{ member: "db2", from: receiver.streaming ? (position?.lsn ?? null) : null }]);
-      const { health } = await primary.engine.observe({ mayRestart: false, orders: () => PRIMARY });
+      const { health } = await primary.engine.observe({ mayRestart: false, getDesired: () => PRIMARY });
       return isSo(health) || notYet(JSON.stringify(health));
     });
   await poll(({ troubles }) => troubles.some(({ code }) => code === "stranger-streams"));
@@ -249,7 +253,7 @@ test("a member's own sender that hangs is not outnumbered for long", async () =>
 test("a frozen replica that is pointed at the primary again is frozen again", async () => {
   const conninfo = String(await shown(replica, "primary_conninfo"));
   await mustSucceed(replica.engine.freeze(STEP_MS));
-  await repaired(replica, { ...UNFOUNDED, role: "replica", isFrozen: true }, "frozen-replica-follows", () =>
+  await repaired(replica, { ...BEFORE_BOOTSTRAP, role: "replica", isFrozen: true }, "frozen-replica-follows", () =>
     type(replica, `ALTER SYSTEM SET primary_conninfo = $$${conninfo}$$; ${RELOAD}`),
   );
   expect(await query(replica.member, "SELECT FROM pg_stat_wal_receiver")).toEqual([]);

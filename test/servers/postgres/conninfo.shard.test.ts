@@ -143,8 +143,8 @@ describe.each(newestOnly)("PostgreSQL $major", (tested) => {
     newest = await switchOver(second, third, newest);
     newest = await switchOver(third, second, newest);
     expect(await untilBothStream(second)).toEqual(["db1", "db3"]);
-    expect(await first.engine.askUpstream(third.engine.endpoint, STEP_MS)).toMatchObject({ value: "read-only" });
-    expect(await third.engine.askUpstream(second.engine.endpoint, STEP_MS)).toEqual({ ok: true, value: "writable" });
+    expect(await first.engine.probeUpstream(third.engine.endpoint, STEP_MS)).toMatchObject({ value: "read-only" });
+    expect(await third.engine.probeUpstream(second.engine.endpoint, STEP_MS)).toEqual({ ok: true, value: "writable" });
   });
 
   test("the agents' own connections to the primary come with TLS", async () => {

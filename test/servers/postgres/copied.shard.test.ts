@@ -5,7 +5,7 @@ import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import type { CopyProgress } from "#shared/domain/copy-progress.ts";
 import { emptyDirectory } from "../../support/harness/pristine.ts";
 import { mustBeOk, Replicated, STEP_MS, type Node } from "./replicated.ts";
-import { UNWATCHED } from "../../../agent/engine/engine.ts";
+import { UNWATCHED_COPY } from "../../../agent/engine/engine.ts";
 import { server } from "../../support/servers/servers.ts";
 import { until } from "../../support/harness/until.ts";
 
@@ -30,7 +30,7 @@ describe("a data directory", () => {
   async function provisionThird(): Promise<{ detail: string; reports: CopyProgress[] }> {
     const reports: CopyProgress[] = [];
     const outcome = await third.engine.provision(replica.engine.endpoint, COPY_MS, {
-      ...UNWATCHED,
+      ...UNWATCHED_COPY,
       onProgress: (report) => reports.push(report),
     });
     expect(outcome).toMatchObject({ ok: true });

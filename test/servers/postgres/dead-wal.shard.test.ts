@@ -6,16 +6,16 @@ import { execFileSync, spawnSync } from "node:child_process";
 import { openSync, closeSync, readdirSync, readSync, rmSync, writeSync } from "node:fs";
 import { join } from "node:path";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
-import { lsnBytes, lsnOf, plainLsn } from "#shared/domain/position.ts";
+import { parseLsn, formatLsn, normalizeLsn } from "#shared/domain/position.ts";
 import { readControlFile } from "../../../agent/engine/postgres/files/control-file.ts";
-import { useControldataOf } from "../../../agent/engine/postgres/files/controldata.ts";
+import { configureControldata } from "../../../agent/engine/postgres/files/controldata.ts";
 import { LogPages, segmentFile } from "../../../agent/engine/postgres/wal/pages.ts";
-import { walkedLsn, walkFrom, walkOn } from "../../../agent/engine/postgres/wal/walk.ts";
+import { walkedLsn, findWalkStart, walkRecords } from "../../../agent/engine/postgres/wal/walk.ts";
 import { serverProcesses } from "../../../agent/os/processes.ts";
 import {
   removeDirectory,
-  removeLeftovers,
-  sharedMemoryOf,
+  removeSharedMemory,
+  listSharedMemory,
   type Account,
   type RealMember,
   type SharedMemory,
@@ -48,7 +48,7 @@ describe.each(servers)("the log of a killed server of version $major", (server) 
     rmSync(join(member.dataDirectory, "standby.signal"));
     await launchServer(member, { binDirectory, account });
     marks = await writeALot();
-    memory.push(sharedMemoryOf(member.dataDirectory));
+    memory.push(listSharedMemory(member.dataDirectory));
     killServer(member.dataDirectory);
     await until(
       "the end",
@@ -59,7 +59,7 @@ describe.each(servers)("the log of a killed server of version $major", (server) 
 
   afterAll(async () => {
     killServer(member.dataDirectory);
-    for (const left of memory) await removeLeftovers(left);
+    for (const left of memory) await removeSharedMemory(left);
     await until(
       "the end",
       { deadlineMs: STEP_MS, everyMs: 5 },
@@ -98,8 +98,8 @@ describe.each(servers)("the log of a killed server of version $major", (server) 
     const pages = LogPages.open(member.dataDirectory, 1);
     if (!pages) return null;
     try {
-      const first = walkFrom(pages, known);
-      const walked = first && walkOn(pages, first, WHOLE);
+      const first = findWalkStart(pages, known);
+      const walked = first && walkRecords(pages, first, WHOLE);
       return walked?.isEnd ? walkedLsn(walked) : null;
     } finally {
       pages.close();
@@ -109,22 +109,22 @@ describe.each(servers)("the log of a killed server of version $major", (server) 
   test("has one end, whatever place in it the walk begins from", () => {
     const end = endFrom(marks.at(-1) ?? "");
     expect(end).not.toBeNull();
-    expect(lsnBytes(end ?? "0/0")).toBeGreaterThanOrEqual(lsnBytes(marks.at(-1) ?? ""));
+    expect(parseLsn(end ?? "0/0")).toBeGreaterThanOrEqual(parseLsn(marks.at(-1) ?? ""));
     for (const mark of marks) expect(endFrom(mark)).toBe(end);
-    const inside = marks.flatMap((mark) => [-3n, 1n, 8_191n].map((step) => lsnOf(lsnBytes(mark) + step)));
-    for (const place of inside.filter((lsn) => lsnBytes(lsn) <= lsnBytes(end ?? ""))) expect(endFrom(place)).toBe(end);
-    useControldataOf({ binDirectory, runAs: null });
+    const inside = marks.flatMap((mark) => [-3n, 1n, 8_191n].map((step) => formatLsn(parseLsn(mark) + step)));
+    for (const place of inside.filter((lsn) => parseLsn(lsn) <= parseLsn(end ?? ""))) expect(endFrom(place)).toBe(end);
+    configureControldata({ binDirectory, runAs: null });
     const control = readControlFile(member.dataDirectory);
     expect(endFrom(control?.checkpoint.lsn ?? "")).toBe(end);
   });
 
   test("is walked in pieces as in one", () => {
     const pages = LogPages.open(member.dataDirectory, 1);
-    const first = pages && walkFrom(pages, marks[0] ?? "");
+    const first = pages && findWalkStart(pages, marks[0] ?? "");
     if (!pages || !first) throw new Error("no log");
     let walked = first;
     let pieces = 0;
-    for (; !walked.isEnd; pieces += 1) walked = walkOn(pages, walked, 100_000);
+    for (; !walked.isEnd; pieces += 1) walked = walkRecords(pages, walked, 100_000);
     pages.close();
     expect(pieces).toBeGreaterThan(4);
     expect(walkedLsn(walked)).toBe(endFrom(marks[0] ?? ""));
@@ -133,7 +133,7 @@ describe.each(servers)("the log of a killed server of version $major", (server) 
   test("ends before a record of which one byte is another", () => {
     const end = endFrom(marks[0] ?? "");
     const [place] = marks.slice(-2);
-    const target = Number(lsnBytes(place ?? "")) + 40;
+    const target = Number(parseLsn(place ?? "")) + 40;
     const segmentBytes = 16 * 1_024 * 1_024;
     const file = segmentFile(1, Math.floor(target / segmentBytes), segmentBytes);
     const fd = openSync(join(member.dataDirectory, "pg_wal", file), "r+");
@@ -143,8 +143,8 @@ describe.each(servers)("the log of a killed server of version $major", (server) 
     const shortened = endFrom(marks[0] ?? "");
     writeSync(fd, byte, 0, 1, target % segmentBytes);
     closeSync(fd);
-    expect(lsnBytes(shortened ?? "")).toBeLessThanOrEqual(BigInt(target));
-    expect(lsnBytes(shortened ?? "")).toBeGreaterThan(BigInt(target) - 200n);
+    expect(parseLsn(shortened ?? "")).toBeLessThanOrEqual(BigInt(target));
+    expect(parseLsn(shortened ?? "")).toBeGreaterThan(BigInt(target) - 200n);
     expect(endFrom(marks[0] ?? "")).toBe(end);
   });
 
@@ -153,7 +153,7 @@ describe.each(servers)("the log of a killed server of version $major", (server) 
     const words = ["--path", path, "--timeline", "1", "--start", marks.at(-2) ?? ""];
     const { stderr } = spawnSync(join(binDirectory, "pg_waldump"), words, { encoding: "utf8", maxBuffer: 1 << 28 });
     const [, told] = /error in WAL record at [0-9A-F/]+: .* at ([0-9A-F]+\/[0-9A-F]+)/.exec(stderr) ?? [];
-    expect(plainLsn(told ?? "")).toBe(endFrom(marks[0] ?? ""));
+    expect(normalizeLsn(told ?? "")).toBe(endFrom(marks[0] ?? ""));
   });
 
   test("ends where the server's own recovery finds it, as a standby", async () => {
@@ -163,10 +163,10 @@ describe.each(servers)("the log of a killed server of version $major", (server) 
     await until("the replay", { deadlineMs: STEP_MS, everyMs: 10 }, () =>
       withSession({ port: member.port, deadlineMs: STEP_MS }, async (client) => {
         const { rows } = await client.query<{ at: string }>("SELECT pg_last_wal_replay_lsn()::text AS at");
-        return plainLsn(rows[0]?.at ?? "0/0") === end || notYet(`it is at ${rows[0]?.at}, not ${end}`);
+        return normalizeLsn(rows[0]?.at ?? "0/0") === end || notYet(`it is at ${rows[0]?.at}, not ${end}`);
       }),
     );
-    memory.push(sharedMemoryOf(member.dataDirectory));
+    memory.push(listSharedMemory(member.dataDirectory));
     expect(readdirSync(join(member.dataDirectory, "pg_wal")).length).toBeGreaterThan(2);
   });
 });

@@ -6,16 +6,16 @@ import { afterEach, beforeEach, describe, expect, test } from "vitest";
 import {
   configuredConninfo,
   configuredSetting,
-  endDelay,
+  suspendReplayDelay,
   FIXED_SETTINGS,
   MEMBER_FILE,
   readSettings,
-  settle,
+  applyManagedSettings,
   writeConfiguration,
   writeSetting,
 } from "../../../agent/engine/postgres/files/configuration.ts";
-import { endpointOfConninfo, primaryConninfo } from "../../../agent/engine/postgres/connection/conninfo.ts";
-import { endOfLog, isLogWhole, type LogFacts } from "../../../agent/engine/postgres/wal/end-of-log.ts";
+import { parseConninfoEndpoint, primaryConninfo } from "../../../agent/engine/postgres/connection/conninfo.ts";
+import { computeWalEnd, isWalEndCertain, type LogFacts } from "../../../agent/engine/postgres/wal/end-of-log.ts";
 import { deleteReservedTimelines, parseHistory, reserveTimelines } from "../../../agent/engine/postgres/wal/history.ts";
 import { findPassword } from "../../../agent/engine/postgres/files/password-file.ts";
 
@@ -56,20 +56,23 @@ describe("postgresql.auto.conf", () => {
     );
     writeConfiguration(directory, { kind: "stream", conninfo });
     expect(configuredConninfo(directory)).toBe(conninfo);
-    expect(endpointOfConninfo(conninfo)).toEqual({ host: "10.0.0.2", port: 5433 });
+    expect(parseConninfoEndpoint(conninfo)).toEqual({ host: "10.0.0.2", port: 5433 });
     writeConfiguration(directory, { kind: "frozen" });
     expect(configuredConninfo(directory)).toBe("");
-    expect(endpointOfConninfo("")).toBeNull();
+    expect(parseConninfoEndpoint("")).toBeNull();
   });
 
   // Spec: FREEZE-2
   test("a freeze puts the operator's restore_command aside, a follow brings it back", () => {
     const before = [{ name: "restore_command", value: "fetch %f %p" }];
-    const frozen = settle(settle(before, { kind: "frozen" }), { kind: "frozen" });
+    const frozen = applyManagedSettings(applyManagedSettings(before, { kind: "frozen" }), { kind: "frozen" });
     expect(frozen).toContainEqual({ name: "restore_command", value: "" });
-    const thawed = settle(frozen, { kind: "stream", conninfo: "host=a" });
+    const thawed = applyManagedSettings(frozen, { kind: "stream", conninfo: "host=a" });
     expect(thawed.filter(({ name }) => name.includes("restore_command"))).toEqual(before);
-    const withoutOne = settle(settle([], { kind: "frozen" }), { kind: "stream", conninfo: "host=a" });
+    const withoutOne = applyManagedSettings(applyManagedSettings([], { kind: "frozen" }), {
+      kind: "stream",
+      conninfo: "host=a",
+    });
     expect(withoutOne.filter(({ name }) => name.includes("restore_command"))).toEqual([]);
   });
 
@@ -83,7 +86,7 @@ describe("postgresql.auto.conf", () => {
     ({ own, meanwhile, after }) => {
       const name = "recovery_min_apply_delay";
       if (own) writeSetting(directory, { name, value: own });
-      for (let each = 0; each < 2; each += 1) endDelay(directory);
+      for (let each = 0; each < 2; each += 1) suspendReplayDelay(directory);
       writeConfiguration(directory, { kind: "none" });
       expect(configuredSetting(directory, name)).toBe("0");
       if (meanwhile) writeSetting(directory, { name, value: meanwhile });
@@ -185,7 +188,7 @@ describe("the end of the log", () => {
     ],
     ["a server that says nothing has none", { ...silent, received: null, replayed: null, stream: null }, null],
   ])("%s", (_, facts, expected) => {
-    expect(endOfLog(facts)).toEqual(expected);
+    expect(computeWalEnd(facts)).toEqual(expected);
   });
 
   const atRest = { ...standby, stream: null };
@@ -205,6 +208,6 @@ describe("the end of the log", () => {
     ["of a primary", { ...unread, inRecovery: false, current: { timeline: 4, lsn: "0/7000000" } }, true],
     ["not of a server that says nothing", { ...silent, received: null, replayed: null, stream: null }, false],
   ])("is all there is %s", (_, facts, expected) => {
-    expect(isLogWhole(facts, endOfLog(facts))).toBe(expected);
+    expect(isWalEndCertain(facts, computeWalEnd(facts))).toBe(expected);
   });
 });

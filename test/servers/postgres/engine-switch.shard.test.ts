@@ -7,22 +7,22 @@ import { join } from "node:path";
 import { setTimeout as pause } from "node:timers/promises";
 import { Client } from "pg";
 import { afterAll, afterEach, beforeAll, describe, expect, test } from "vitest";
-import { comparePositions, lsnBytes } from "#shared/domain/position.ts";
+import { comparePositions, parseLsn } from "#shared/domain/position.ts";
 import { fenceLimits } from "../../../agent/engine/carry-out.ts";
 import { parseControlFile, readControlFile } from "../../../agent/engine/postgres/files/control-file.ts";
-import { livingPostmaster } from "../../../agent/engine/postgres/host/postmaster.ts";
-import { serverProcesses, signal, titleOf } from "../../../agent/os/processes.ts";
-import { remainsOf, type Remains } from "../../../agent/engine/postgres/server/old-processes.ts";
+import { findRunningPostmaster } from "../../../agent/engine/postgres/host/postmaster.ts";
+import { serverProcesses, signal, readProcessTitle } from "../../../agent/os/processes.ts";
+import { classifyProcesses, type RemainingProcesses } from "../../../agent/engine/postgres/server/old-processes.ts";
 import { fixedPorts } from "../../support/harness/ports.ts";
 import {
   removeDirectory,
-  removeLeftovers,
-  sharedMemoryOf,
+  removeSharedMemory,
+  listSharedMemory,
   type Account,
   type RealMember,
   type SharedMemory,
 } from "../../support/harness/postgres.ts";
-import { engineOf } from "../../support/harness/server.ts";
+import { createPostgresEngine } from "../../support/harness/server.ts";
 import { until } from "../../support/harness/until.ts";
 import { createServers } from "../../support/harness/test-servers.ts";
 import { POSTGRES } from "../../support/harness/database.ts";
@@ -58,18 +58,18 @@ beforeAll(async () => {
 
 afterAll(async () => {
   for (const { engine, member } of [primary, replica]) {
-    leftovers.push(sharedMemoryOf(member.dataDirectory));
+    leftovers.push(listSharedMemory(member.dataDirectory));
     await engine.fence(FENCE);
     await engine.close();
   }
-  for (const memory of leftovers) await removeLeftovers(memory);
+  for (const memory of leftovers) await removeSharedMemory(memory);
   if (directory) await removeDirectory(directory);
   const shown = Object.entries(figures).map(([name, ms]) => `${name} ${ms.toFixed(1)} ms`);
   process.stdout.write(`engine-switch: ${shown.join(", ")}\n`);
 });
 
 function makeNode(member: RealMember): Node {
-  return { member, engine: engineOf(member, { binDirectory, account }) };
+  return { member, engine: createPostgresEngine(member, { binDirectory, account }) };
 }
 
 async function open({ engine }: Node): Promise<void> {
@@ -107,7 +107,7 @@ async function timed<T>(name: string, work: () => Promise<T>): Promise<T> {
 }
 
 function postmasterOf({ member }: Node): number {
-  const postmaster = livingPostmaster(member.dataDirectory);
+  const postmaster = findRunningPostmaster(member.dataDirectory);
   if (!postmaster) throw new Error(`${member.name} has no living postmaster`);
   return postmaster.pid;
 }
@@ -359,7 +359,7 @@ describe("the session block", () => {
     await other.query("BEGIN");
     const lost = primary.engine.blockSessions(DRAIN);
     await pause(20);
-    leftovers.push(sharedMemoryOf(primary.member.dataDirectory));
+    leftovers.push(listSharedMemory(primary.member.dataDirectory));
     killServer(primary.member.dataDirectory);
     expect(await lost).toMatchObject({ ok: false, code: "stopped" });
     await reopened();
@@ -385,7 +385,9 @@ describe("the session block", () => {
     const admin = await connect(primary).catch(() => null);
     // From the replica's side nobody can reach in: the signal comes from the host.
     await admin?.end().catch(() => {});
-    const own = serverProcesses(primary.member.dataDirectory).filter((pid) => titleOf(pid).includes("[local]"));
+    const own = serverProcesses(primary.member.dataDirectory).filter((pid) =>
+      readProcessTitle(pid).includes("[local]"),
+    );
     for (const pid of own) signal(pid, "SIGTERM");
     await pause(100);
     const newcomer = await connect(primary).catch(() => null);
@@ -400,9 +402,9 @@ describe("the session block", () => {
 describe("an upstream is asked", () => {
   test("whether it accepts writes", async () => {
     const { engine } = replica;
-    const writable = await timed("ask upstream", () => engine.askUpstream(primary.engine.endpoint, STEP_MS));
+    const writable = await timed("ask upstream", () => engine.probeUpstream(primary.engine.endpoint, STEP_MS));
     expect(writable).toEqual({ ok: true, value: "writable" });
-    expect(await engine.askUpstream(replica.engine.endpoint, STEP_MS)).toEqual({ ok: true, value: "read-only" });
+    expect(await engine.probeUpstream(replica.engine.endpoint, STEP_MS)).toEqual({ ok: true, value: "read-only" });
   });
 
   test("and one that hangs, is not there, or only takes connections gives no answer in time", async () => {
@@ -410,7 +412,7 @@ describe("an upstream is asked", () => {
     for (const pid of pids) signal(pid, "SIGSTOP");
     try {
       const beganMs = performance.now();
-      expect(await replica.engine.askUpstream(primary.engine.endpoint, 200)).toMatchObject({
+      expect(await replica.engine.probeUpstream(primary.engine.endpoint, 200)).toMatchObject({
         ok: true,
         value: "no-answer",
       });
@@ -419,10 +421,10 @@ describe("an upstream is asked", () => {
       for (const pid of pids) signal(pid, "SIGCONT");
     }
     const [port] = (await fixedPorts(1)) as [number];
-    expect(await replica.engine.askUpstream({ host: "127.0.0.1", port }, 200)).toMatchObject({ value: "no-answer" });
+    expect(await replica.engine.probeUpstream({ host: "127.0.0.1", port }, 200)).toMatchObject({ value: "no-answer" });
     const mute = createServer(() => {}).listen(port, "127.0.0.1");
     await once(mute, "listening");
-    expect(await replica.engine.askUpstream({ host: "127.0.0.1", port }, 200)).toMatchObject({ value: "no-answer" });
+    expect(await replica.engine.probeUpstream({ host: "127.0.0.1", port }, 200)).toMatchObject({ value: "no-answer" });
     mute.close();
   });
 });
@@ -441,7 +443,7 @@ describe("the shutdown checkpoint of a stopped server", () => {
     expect(stopped.report).toEqual({ state: "stopped" });
     expect(stopped.shutdownLsn).toMatch(/^[0-9A-F]+\/[0-9A-F]+$/);
     expect(stopped.position).toMatchObject({ timeline, lsn: stopped.shutdownLsn, history: before.position?.history });
-    expect(lsnBytes(stopped.shutdownLsn ?? "0/0")).toBeGreaterThanOrEqual(lsnBytes(before.position?.lsn ?? "F/0"));
+    expect(parseLsn(stopped.shutdownLsn ?? "0/0")).toBeGreaterThanOrEqual(parseLsn(before.position?.lsn ?? "F/0"));
     const successor = await until("the replica's stream has ended", async () => {
       const seen = await replica.engine.observe();
       return seen.receiver.streaming ? null : seen;
@@ -472,7 +474,7 @@ describe("the shutdown checkpoint of a stopped server", () => {
     const still = { report: { state: "stopped" }, shutdownLsn: null, tail: null, position: before.position };
     expect(stopped).toMatchObject(still);
     await reopened();
-    leftovers.push(sharedMemoryOf(primary.member.dataDirectory));
+    leftovers.push(listSharedMemory(primary.member.dataDirectory));
     killServer(primary.member.dataDirectory);
     await until("it is dead", () => serverProcesses(primary.member.dataDirectory).length === 0);
     expect(await primary.engine.observe()).toMatchObject({ report: { state: "stopped" }, shutdownLsn: null });
@@ -483,7 +485,7 @@ describe("the shutdown checkpoint of a stopped server", () => {
 // Spec: POLICY-5
 describe("the gentle end", () => {
   test("of a server whose processes are all gone is nothing to wait for", async () => {
-    leftovers.push(sharedMemoryOf(primary.member.dataDirectory));
+    leftovers.push(listSharedMemory(primary.member.dataDirectory));
     killServer(primary.member.dataDirectory);
     expect(await timed("settle, all dead", () => primary.engine.awaitOldProcesses(STEP_MS))).toEqual({ ok: true });
     expect(serverProcesses(primary.member.dataDirectory)).toEqual([]);
@@ -505,9 +507,9 @@ describe("the gentle end", () => {
       );
       return rowCount === 1;
     });
-    leftovers.push(sharedMemoryOf(member.dataDirectory));
+    leftovers.push(listSharedMemory(member.dataDirectory));
     process.kill(postmasterOf(primary), "SIGKILL");
-    await until("the postmaster is dead", () => livingPostmaster(member.dataDirectory) === null);
+    await until("the postmaster is dead", () => findRunningPostmaster(member.dataDirectory) === null);
     expect(serverProcesses(member.dataDirectory).length).toBeGreaterThan(0);
     expect(await timed("settle, orphans", () => engine.awaitOldProcesses(STEP_MS))).toEqual({ ok: true });
     expect(serverProcesses(member.dataDirectory)).toEqual([]);
@@ -522,7 +524,7 @@ describe("the gentle end", () => {
     await until("it runs", async () => (await engine.observe()).report.state === "running");
     const before = serverProcesses(member.dataDirectory);
     expect(await timed("settle, running", () => engine.awaitOldProcesses(STEP_MS))).toEqual({ ok: true });
-    const { postmaster, orphans, strangers } = remainsOf(member.dataDirectory) as Remains;
+    const { postmaster, orphans, strangers } = classifyProcesses(member.dataDirectory) as RemainingProcesses;
     expect({ orphans, strangers }).toEqual({ orphans: [], strangers: [] });
     expect(before).toContain(postmaster?.pid);
     expect(serverProcesses(member.dataDirectory)).toEqual(expect.arrayContaining([postmaster?.pid]));
@@ -560,7 +562,7 @@ describe("the gentle end", () => {
     rmSync(path);
     try {
       expect(await engine.awaitOldProcesses(200)).toMatchObject({ ok: false, code: "not-in-time" });
-      const { orphans, strangers } = remainsOf(member.dataDirectory) as Remains;
+      const { orphans, strangers } = classifyProcesses(member.dataDirectory) as RemainingProcesses;
       expect(orphans).toEqual([]);
       expect(strangers).toContain(pid);
     } finally {

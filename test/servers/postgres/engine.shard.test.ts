@@ -8,17 +8,17 @@ import { Client } from "pg";
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from "vitest";
 import { comparePositions, type Position } from "#shared/domain/position.ts";
 import type { EngineHint, Observation, Engine } from "../../../agent/engine/engine.ts";
-import { livingPostmaster } from "../../../agent/engine/postgres/host/postmaster.ts";
+import { findRunningPostmaster } from "../../../agent/engine/postgres/host/postmaster.ts";
 import { serverProcesses, signal } from "../../../agent/os/processes.ts";
 import {
   removeDirectory,
-  removeLeftovers,
-  sharedMemoryOf,
+  removeSharedMemory,
+  listSharedMemory,
   type Account,
   type RealMember,
   type SharedMemory,
 } from "../../support/harness/postgres.ts";
-import { engineOf } from "../../support/harness/server.ts";
+import { createPostgresEngine } from "../../support/harness/server.ts";
 import { createServers } from "../../support/harness/test-servers.ts";
 import { POSTGRES } from "../../support/harness/database.ts";
 import { server } from "../../support/servers/servers.ts";
@@ -52,18 +52,18 @@ beforeAll(async () => {
 
 afterAll(async () => {
   for (const { engine, member } of nodes) {
-    leftovers.push(sharedMemoryOf(member.dataDirectory));
+    leftovers.push(listSharedMemory(member.dataDirectory));
     await engine.fence(FENCE);
     await engine.close();
   }
-  for (const memory of leftovers) await removeLeftovers(memory);
+  for (const memory of leftovers) await removeSharedMemory(memory);
   if (directory) await removeDirectory(directory);
   const shown = Object.entries(figures).map(([name, ms]) => `${name} ${ms.toFixed(0)} ms`);
   process.stdout.write(`engine: ${shown.join(", ")}\n`);
 });
 
 function makeNode(member: RealMember): Node {
-  const engine = engineOf(member, { binDirectory, account });
+  const engine = createPostgresEngine(member, { binDirectory, account });
   const hints: Node["hints"] = [];
   engine.onHint((hint) => hints.push({ hint, atMs: performance.now() }));
   return { member, engine, hints };
@@ -77,7 +77,7 @@ function node(index: number): Node {
 
 /** Throws when there is none: a signal to "nobody" would go to the test's own process group. */
 function postmasterOf({ name, dataDirectory }: RealMember): number {
-  const postmaster = livingPostmaster(dataDirectory);
+  const postmaster = findRunningPostmaster(dataDirectory);
   if (!postmaster) throw new Error(`${name} has no living postmaster`);
   return postmaster.pid;
 }
@@ -275,7 +275,7 @@ describe("a cluster of three", () => {
   // Spec: FENCE-2
   test("a primary that hangs is unresponsive, and is asked only once", async () => {
     const { member } = node(0);
-    const engine = engineOf(member, { binDirectory, account }, SHORT_PROBE_MS);
+    const engine = createPostgresEngine(member, { binDirectory, account }, SHORT_PROBE_MS);
     onTestFinished(() => engine.close());
     await until("it answers", async () => (await engine.observe()).report.state === "running");
     const pids = serverProcesses(member.dataDirectory);
@@ -303,7 +303,7 @@ describe("a cluster of three", () => {
     await untilCaughtUp(replica, primary);
     expect(await timed("freeze with the replay paused", () => engine.freeze(STEP_MS))).toEqual({ ok: true });
     const before = await positionOf(replica);
-    leftovers.push(sharedMemoryOf(member.dataDirectory));
+    leftovers.push(listSharedMemory(member.dataDirectory));
     killServer(member.dataDirectory);
     await until("it is dead", () => serverProcesses(member.dataDirectory).length === 0);
     const start = engine.start(STEP_MS);
@@ -339,7 +339,7 @@ describe("a killed primary", () => {
     );
     const writing = load(primary);
     await until("some rows", () => writing.acknowledged.length > 50);
-    leftovers.push(sharedMemoryOf(primary.member.dataDirectory));
+    leftovers.push(listSharedMemory(primary.member.dataDirectory));
     const killedMs = performance.now();
     killServer(primary.member.dataDirectory);
     // Tens of milliseconds at rest; what a failover takes as a whole the benchmark measures.
@@ -381,7 +381,7 @@ describe("a killed primary", () => {
         return rows.length === 1;
       }),
     );
-    leftovers.push(sharedMemoryOf(member.dataDirectory));
+    leftovers.push(listSharedMemory(member.dataDirectory));
     process.kill(postmasterOf(member), "SIGKILL");
     await until("the server counts as stopped", async () => (await engine.observe()).report.state === "stopped");
     expect(serverProcesses(member.dataDirectory).length).toBeGreaterThan(0);
@@ -412,7 +412,7 @@ describe("a fence", () => {
 
   test("succeeds although the postmaster is stopped", async () => {
     const { engine, member } = node(0);
-    leftovers.push(sharedMemoryOf(member.dataDirectory));
+    leftovers.push(listSharedMemory(member.dataDirectory));
     process.kill(postmasterOf(member), "SIGSTOP");
     expect(await timed("fence of a stopped postmaster", () => engine.fence(FENCE))).toEqual({ ok: true });
     expect(serverProcesses(member.dataDirectory)).toEqual([]);
@@ -460,7 +460,7 @@ describe("a primary that somebody else has started", () => {
     expect((await session.query("SHOW restart_after_crash")).rows).toEqual([{ restart_after_crash: "off" }]);
     await session.query("INSERT INTO kept DEFAULT VALUES");
     expect(existsSync(join(member.dataDirectory, "standby.signal"))).toBe(true);
-    leftovers.push(sharedMemoryOf(member.dataDirectory));
+    leftovers.push(listSharedMemory(member.dataDirectory));
     killServer(member.dataDirectory);
     await gone;
     await session.end().catch(() => {});

@@ -1,6 +1,6 @@
 /** Holds a PostgreSQL server in the middle of a write. */
 import { readdirSync, readlinkSync } from "node:fs";
-import { lsnBytes } from "#shared/domain/position.ts";
+import { parseLsn } from "#shared/domain/position.ts";
 import { readControlFile } from "../../../agent/engine/postgres/files/control-file.ts";
 import { isAlive, isGone, signal } from "../../../agent/os/processes.ts";
 import type { RealMember } from "../../support/harness/postgres.ts";
@@ -21,11 +21,11 @@ export async function sendPartialRecord(primary: RealMember, replicas: RealMembe
   for (const { pid } of (await client.query<{ pid: number }>(writers)).rows) signal(pid, "SIGSTOP");
   await client.query("BEGIN");
   const message = `SELECT pg_logical_emit_message(true, 'test', repeat('x', ${bytes}))::text AS lsn`;
-  const end = Number(lsnBytes((await client.query<{ lsn: string }>(message)).rows[0]?.lsn ?? ""));
+  const end = Number(parseLsn((await client.query<{ lsn: string }>(message)).rows[0]?.lsn ?? ""));
   for (const replica of replicas) {
     await until("the record's full pages", { deadlineMs: STEP_MS, everyMs: 10 }, async () => {
       const [row] = await query(replica, "SELECT pg_last_wal_receive_lsn()::text AS lsn");
-      const missing = end - Number(lsnBytes(String(row?.["lsn"])));
+      const missing = end - Number(parseLsn(String(row?.["lsn"])));
       return missing < PAGE_BYTES || notYet(`${missing} bytes`);
     });
   }

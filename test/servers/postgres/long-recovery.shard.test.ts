@@ -2,7 +2,7 @@
 import { execFileSync } from "node:child_process";
 import { setTimeout as pause } from "node:timers/promises";
 import { afterAll, beforeAll, expect, test } from "vitest";
-import { serverProcesses, titleOf } from "../../../agent/os/processes.ts";
+import { serverProcesses, readProcessTitle } from "../../../agent/os/processes.ts";
 import { mustBeOk, Replicated, STEP_MS, type Node } from "./replicated.ts";
 import { server } from "../../support/servers/servers.ts";
 import { until } from "../../support/harness/until.ts";
@@ -36,7 +36,7 @@ async function crash(): Promise<void> {
 /** Who reads the log, and which file of it. */
 function reader(): { pid: number; title: string } | undefined {
   return serverProcesses(node.member.dataDirectory)
-    .map((pid) => ({ pid, title: titleOf(pid) }))
+    .map((pid) => ({ pid, title: readProcessTitle(pid) }))
     .find(({ title }) => / recovering [0-9A-F]{24}$/.test(title));
 }
 

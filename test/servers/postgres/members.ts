@@ -4,7 +4,7 @@ import { join } from "node:path";
 import { Client, type ClientConfig } from "pg";
 import { pino } from "pino";
 import type { Observation, Engine } from "../../../agent/engine/engine.ts";
-import { codeOf } from "../../../agent/engine/postgres/connection/connection.ts";
+import { getErrorCode } from "../../../agent/engine/postgres/connection/connection.ts";
 import type { PostgresOptions } from "../../../agent/engine/postgres/options.ts";
 import type { Account, RealMember } from "../../support/harness/postgres.ts";
 import { PROBE_TIMEOUT_MS } from "../../support/harness/server.ts";
@@ -132,7 +132,7 @@ async function takeAll(take: () => Promise<Client>): Promise<Client[]> {
     try {
       taken.push(await take());
     } catch (error) {
-      if (codeOf(error) === "53300") return taken;
+      if (getErrorCode(error) === "53300") return taken;
       throw error;
     }
   }

@@ -49,7 +49,7 @@ describe.each(newestOnly)("PostgreSQL $major", (tested) => {
 
   afterAll(() => stage.close());
 
-  const ask = (of: Node = primary): Promise<EngineOutcome> => replica.engine.askUpstream(of.engine.endpoint, STEP_MS);
+  const ask = (of: Node = primary): Promise<EngineOutcome> => replica.engine.probeUpstream(of.engine.endpoint, STEP_MS);
 
   async function rule(...rules: string[]): Promise<void> {
     setLogins(primary.member, [...LOCAL, ...rules]);
@@ -115,7 +115,7 @@ describe.each(newestOnly)("PostgreSQL $major", (tested) => {
       log: pino({ level: "silent" }),
     });
     try {
-      expect(await engine.askUpstream(primary.engine.endpoint, STEP_MS)).toEqual({ ok: true, value: "writable" });
+      expect(await engine.probeUpstream(primary.engine.endpoint, STEP_MS)).toEqual({ ok: true, value: "writable" });
       const lost = new Promise((resolve) => engine.onHint(resolve));
       await engine.observe();
       await until("its watch", { deadlineMs: STEP_MS, everyMs: 10 }, async () => {

@@ -2,8 +2,8 @@
 import { chownSync, existsSync, readFileSync, statSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { afterEach, describe, expect, test } from "vitest";
-import { commandOf } from "../../../agent/engine/postgres/host/programs.ts";
-import { serverProcesses, titleOf } from "../../../agent/os/processes.ts";
+import { buildServerCommand } from "../../../agent/engine/postgres/host/programs.ts";
+import { serverProcesses, readProcessTitle } from "../../../agent/os/processes.ts";
 import { STRANGER } from "../../unit/agent/certificates.ts";
 import { run } from "../../support/servers/disks.ts";
 import { until } from "../../support/harness/until.ts";
@@ -64,10 +64,14 @@ describe.skipIf(!hasPackages)("a server of Debian's package (skipped without it,
     expect(environment).not.toHaveProperty("INTERREX_TEST_TOKEN");
     // Its own file gives nothing to a process that is root's still.
     const runAs = { uid: 1, gid: 1 };
-    expect(commandOf({ dataDirectory: server.dataDirectory, runAs }, "x", []).env).not.toHaveProperty("GREETING");
-    expect(commandOf({ dataDirectory: server.dataDirectory, runAs: null }, "x", []).env).not.toHaveProperty("GREETING");
+    expect(buildServerCommand({ dataDirectory: server.dataDirectory, runAs }, "x", []).env).not.toHaveProperty(
+      "GREETING",
+    );
+    expect(buildServerCommand({ dataDirectory: server.dataDirectory, runAs: null }, "x", []).env).not.toHaveProperty(
+      "GREETING",
+    );
     const children = serverProcesses(server.dataDirectory).filter((pid) =>
-      / (?:checkpointer|background writer|startup)\b/.test(titleOf(pid)),
+      / (?:checkpointer|background writer|startup)\b/.test(readProcessTitle(pid)),
     );
     expect(children.length).toBeGreaterThan(2);
     for (const pid of children) expect(readFileSync(`/proc/${pid}/oom_score_adj`, "utf8")).toBe("200\n");

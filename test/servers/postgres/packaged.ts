@@ -6,12 +6,12 @@ import { pino } from "pino";
 import type { ServerConfig } from "../../../agent/config/config.ts";
 import type { Engine, EngineOutcome } from "../../../agent/engine/engine.ts";
 import { fixedPorts } from "../../support/harness/ports.ts";
-import { demoDirectory, removeLeftovers, sharedMemoryOf } from "../../support/harness/postgres.ts";
+import { demoDirectory, removeSharedMemory, listSharedMemory } from "../../support/harness/postgres.ts";
 import { PROBE_TIMEOUT_MS } from "../../support/harness/server.ts";
 import { postmasterOf } from "./members.ts";
 import { isNamed } from "../../support/servers/servers.ts";
 import { postgresEngine } from "../../../agent/engine/postgres/driver.ts";
-import { optionsOf } from "../../../agent/engine/options.ts";
+import { buildPostgresOptions } from "../../../agent/engine/options.ts";
 
 export const STEP_MS = 30_000;
 const VERSION = "15";
@@ -72,7 +72,7 @@ export class PackagedServer {
 
   /** The engine of an agent that runs as root; `fence` and `close` are the server's. */
   engine(more: Partial<ServerConfig> = {}): Engine {
-    const options = optionsOf(
+    const options = buildPostgresOptions(
       {
         engine: "postgres",
         data_directory: this.dataDirectory,
@@ -131,10 +131,10 @@ export class PackagedServer {
 
   /** Ends and removes it, whatever has become of it. */
   async remove(): Promise<void> {
-    const memory = sharedMemoryOf(this.dataDirectory);
+    const memory = listSharedMemory(this.dataDirectory);
     await this.engine().fence(FENCE);
     for (const engine of this.#engines) await engine.close();
-    await removeLeftovers(memory);
+    await removeSharedMemory(memory);
     run("pg_dropcluster", VERSION, this.name);
     // It leaves what a test has put there.
     rmSync(this.configuration, { recursive: true, force: true });

@@ -23,7 +23,7 @@ import { basename, dirname, join } from "node:path";
 import { pino } from "pino";
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, test } from "vitest";
 import type { LogPoint } from "#shared/domain/messages.ts";
-import { commonPoint, lsnBytes, lsnOf, type Position } from "#shared/domain/position.ts";
+import { commonPoint, parseLsn, formatLsn, type Position } from "#shared/domain/position.ts";
 import type { EngineOutcome, Engine } from "../../../agent/engine/engine.ts";
 import { fenceServer } from "../../../agent/engine/postgres/server/fence.ts";
 import type { RebuildOptions } from "../../../agent/engine/postgres/options.ts";
@@ -31,21 +31,21 @@ import { lockData } from "../../../agent/os/lock.ts";
 import { serverProcesses } from "../../../agent/os/processes.ts";
 import { CLONE_COMMAND } from "../../../agent/engine/postgres/rebuild/clone-command.ts";
 import {
-  HEAD_BYTES,
+  SEGMENT_HEADER_BYTES,
   isWritten,
-  parseHead,
+  parseSegmentHeader,
   parseSegment,
-  segmentsFrom,
-  startOf,
+  findSegmentsFromFork,
+  segmentStartLsn,
   type Segment,
-  type SegmentHead,
+  type SegmentHeader,
 } from "../../../agent/engine/postgres/wal/segments.ts";
 import {
   demoAccount,
   demoDirectory,
   removeDirectory,
-  removeLeftovers,
-  sharedMemoryOf,
+  removeSharedMemory,
+  listSharedMemory,
   type Account,
   type RealMember,
   type SharedMemory,
@@ -151,7 +151,7 @@ async function makeScene(binDirectory: string): Promise<Scene> {
 /** The former primary as its agent finds it: down after a crash or in good order, or started read-only since. */
 async function bringDown(how: "crashed" | "stopped" | "read-only"): Promise<void> {
   const { old, memory, engines } = scene;
-  memory.push(sharedMemoryOf(old.dataDirectory));
+  memory.push(listSharedMemory(old.dataDirectory));
   // The primary does not have it any more.
   appendFileSync(join(old.dataDirectory, "postgresql.auto.conf"), "primary_slot_name = 'interrex_db1'\n");
   const engine = engines[0] as Engine;
@@ -280,10 +280,10 @@ function writeUntil({ port }: RealMember, signal: AbortSignal): Promise<number> 
 }
 
 async function clearScene(): Promise<void> {
-  for (const { dataDirectory } of [scene.old, scene.reigning]) scene.memory.push(sharedMemoryOf(dataDirectory));
+  for (const { dataDirectory } of [scene.old, scene.reigning]) scene.memory.push(listSharedMemory(dataDirectory));
   for (const { dataDirectory } of [scene.old, scene.reigning]) mustBeOk(await fenceServer(dataDirectory, FENCE));
   for (const engine of scene.engines) await engine.close();
-  for (const memory of scene.memory) await removeLeftovers(memory);
+  for (const memory of scene.memory) await removeSharedMemory(memory);
 }
 
 describe("which segments hold the log from a fork on", () => {
@@ -291,8 +291,10 @@ describe("which segments hold the log from a fork on", () => {
   const named = (...files: string[]) => files.map((file) => parseSegment(file, SEGMENT_BYTES) as Segment);
   const filesFrom = (files: string[], lsn: string, end: string | null = null) => {
     const range = { fork: { timeline: 2, lsn }, end, segmentBytes: SEGMENT_BYTES };
-    const chosen = segmentsFrom(named(...files), range);
-    return "found" in chosen ? chosen.found.map(({ file }) => file) : startOf(missing(chosen.missing), SEGMENT_BYTES);
+    const chosen = findSegmentsFromFork(named(...files), range);
+    return "found" in chosen
+      ? chosen.found.map(({ file }) => file)
+      : segmentStartLsn(missing(chosen.missing), SEGMENT_BYTES);
   };
   const missing = (number: bigint): Segment => ({ file: "", timeline: 2, number });
   const [second, third, fourth] = ["000000020000000000000002", "000000020000000000000003", "000000020000000000000004"];
@@ -327,19 +329,19 @@ describe("which segments hold the log from a fork on", () => {
   test("numbers continue over four gigabytes, whatever the segment's size", () => {
     const [before, after] = named("0000000200000000000000FF", "000000020000000100000000") as [Segment, Segment];
     expect(after.number - before.number).toBe(1n);
-    expect(startOf(after, SEGMENT_BYTES)).toBe("1/0");
+    expect(segmentStartLsn(after, SEGMENT_BYTES)).toBe("1/0");
     expect(parseSegment("000000020000000100000001", 1024 ** 3)?.number).toBe(5n);
     expect(parseSegment("00000002.history", SEGMENT_BYTES)).toBeNull();
   });
 
   test("a segment that waits to be used again still says where it came from, and does not count", () => {
-    const page = Buffer.alloc(HEAD_BYTES);
-    expect(parseHead(page)).toBeNull();
+    const page = Buffer.alloc(SEGMENT_HEADER_BYTES);
+    expect(parseSegmentHeader(page)).toBeNull();
     page.writeUInt16LE(0xd110, 0);
     page.writeUInt16LE(0x0002, 2);
     page.writeBigUInt64LE(0x3000000n, 8);
     page.writeUInt32LE(SEGMENT_BYTES, 32);
-    const head = parseHead(page) as SegmentHead;
+    const head = parseSegmentHeader(page) as SegmentHeader;
     const [whole, recycled] = named(third, "000000020000000000000009") as [Segment, Segment];
     expect([isWritten(whole, head), isWritten(recycled, head)]).toEqual([true, false]);
   });
@@ -669,7 +671,7 @@ describe("a replica whose log is only too old", () => {
         await engine.close();
       }
     };
-    const lastByte = { ...end, lsn: lsnOf(lsnBytes(end.lsn) - 1n) };
+    const lastByte = { ...end, lsn: formatLsn(parseLsn(end.lsn) - 1n) };
     for (const allowed of [null, { kind: "rewind" as const, keepDirectory }]) {
       for (const fork of [end, lastByte]) {
         const refused = await rebuildBy(allowed, fork);
@@ -697,7 +699,7 @@ describe("a replica whose log is only too old", () => {
       await cluster.untilSame(primary, replica);
       mustBeOk(await replica.engine.freeze(STEP_MS));
       const { position } = await replica.engine.observe();
-      if (position && lsnBytes(position.lsn) % (16n * 1024n * 1024n) === 0n) {
+      if (position && parseLsn(position.lsn) % (16n * 1024n * 1024n) === 0n) {
         return { timeline: position.timeline, lsn: position.lsn };
       }
     }

@@ -10,8 +10,8 @@ import { Deadline } from "../../../agent/os/deadline.ts";
 import { serverProcesses } from "../../../agent/os/processes.ts";
 import {
   removeDirectory,
-  removeLeftovers,
-  sharedMemoryOf,
+  removeSharedMemory,
+  listSharedMemory,
   type Account,
   type RealMember,
   type SharedMemory,
@@ -104,7 +104,7 @@ export class Replicated {
 
   /** Notes what a server holds that is about to be killed. */
   remember({ member }: Node): void {
-    this.#memory.push(sharedMemoryOf(member.dataDirectory));
+    this.#memory.push(listSharedMemory(member.dataDirectory));
   }
 
   /** SIGKILL to every process of its server; resolves when none is left. */
@@ -175,7 +175,7 @@ export class Replicated {
       await this.fence(node);
       await node.engine.close();
     }
-    for (const memory of this.#memory) await removeLeftovers(memory);
+    for (const memory of this.#memory) await removeSharedMemory(memory);
     // What an archive command has begun may outlive its server for a moment.
     for (let tries = 0; ; tries += 1) {
       try {

@@ -3,9 +3,9 @@ import { execFileSync } from "node:child_process";
 import { writeFileSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import { afterAll, beforeAll, expect, test } from "vitest";
-import { parseSettings, settle } from "../../../agent/engine/postgres/files/configuration.ts";
+import { parseSettings, applyManagedSettings } from "../../../agent/engine/postgres/files/configuration.ts";
 import { cloneVariables } from "../../../agent/engine/postgres/rebuild/clone-command.ts";
-import { serverProcesses, signal, titleOf } from "../../../agent/os/processes.ts";
+import { serverProcesses, signal, readProcessTitle } from "../../../agent/os/processes.ts";
 import { mustBeOk, Replicated, STEP_MS } from "./replicated.ts";
 import { server } from "../../support/servers/servers.ts";
 import { until } from "../../support/harness/until.ts";
@@ -22,7 +22,9 @@ afterAll(() => cluster.remove());
 test("a replica whose receiver hangs loses its stream, though the server's own setting waits for ever", async () => {
   const [primary, replica] = [cluster.node(0), cluster.node(1)];
   expect(await cluster.sql(primary, "SHOW wal_sender_timeout")).toEqual([{ wal_sender_timeout: "0" }]);
-  const receiver = serverProcesses(replica.member.dataDirectory).find((pid) => /walreceiver/.test(titleOf(pid)));
+  const receiver = serverProcesses(replica.member.dataDirectory).find((pid) =>
+    /walreceiver/.test(readProcessTitle(pid)),
+  );
   if (receiver === undefined) throw new Error("the replica has no receiver");
   const streams = async () =>
     (await cluster.sql(primary, "SELECT FROM pg_stat_replication WHERE application_name = 'db2'")).length;
@@ -56,5 +58,5 @@ test("what an earlier version has set for everybody is taken back once", async (
   mustBeOk(await engine.start(STEP_MS));
   expect(await cluster.sql(cluster.node(1), "SHOW wal_sender_timeout")).toEqual([{ wal_sender_timeout: "0" }]);
   const now = parseSettings(readFileSync(file, "utf8"));
-  expect(settle([...now, timeout], { kind: "unchanged" })).toContainEqual(timeout);
+  expect(applyManagedSettings([...now, timeout], { kind: "unchanged" })).toContainEqual(timeout);
 });

@@ -3,7 +3,7 @@ import { statfsSync } from "node:fs";
 import { join } from "node:path";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { lsnDistance } from "#shared/domain/position.ts";
-import { serverProcesses, signal, titleOf } from "../../../agent/os/processes.ts";
+import { serverProcesses, signal, readProcessTitle } from "../../../agent/os/processes.ts";
 import { notYet, until } from "../../support/harness/until.ts";
 import { createEngines, type TestEngines } from "../../support/harness/test-servers.ts";
 import { POSTGRES } from "../../support/harness/database.ts";
@@ -36,7 +36,8 @@ describe.runIf(process.getuid?.() === 0).each(newestOnly)("PostgreSQL $major", (
     moveToDisk(primary.member.dataDirectory, { mib: DISK_MIB });
     await replicate(stage);
     await query(primary.member, "CREATE TABLE kept (n int)");
-    receiver = serverProcesses(replica.member.dataDirectory).find((pid) => /walreceiver/.test(titleOf(pid))) ?? 0;
+    receiver =
+      serverProcesses(replica.member.dataDirectory).find((pid) => /walreceiver/.test(readProcessTitle(pid))) ?? 0;
   });
 
   afterAll(async () => {
@@ -111,9 +112,10 @@ describe.runIf(process.getuid?.() === 0).each(newestOnly)("PostgreSQL $major", (
   test("it then streams by that slot again", async () => {
     expect(await query(replica.member, "SHOW primary_slot_name")).toEqual([{ primary_slot_name: "" }]);
     const upstream = primary.engine.endpoint;
-    const orders = () => ({ role: "replica", isFrozen: false, upstream, sync: null, isMaintenance: false }) as const;
+    const getDesired = () =>
+      ({ role: "replica", isFrozen: false, upstream, sync: null, isMaintenance: false }) as const;
     await until("the stream by the slot", { deadlineMs: STEP_MS, everyMs: 200 }, async () => {
-      await replica.engine.observe({ mayRestart: false, orders });
+      await replica.engine.observe({ mayRestart: false, getDesired });
       const sql =
         "SELECT FROM pg_replication_slots JOIN pg_stat_replication ON active_pid = pid WHERE application_name = 'db2'";
       return (await query(primary.member, sql)).length > 0;

@@ -9,7 +9,7 @@ import { comparePositions, type Position } from "#shared/domain/position.ts";
 import { Deadline } from "../../../agent/os/deadline.ts";
 import { isAlive, signal } from "../../../agent/os/processes.ts";
 import { readControlFile } from "../../../agent/engine/postgres/files/control-file.ts";
-import { stopInOrder } from "../../../agent/engine/postgres/server/stop.ts";
+import { stopCleanly } from "../../../agent/engine/postgres/server/stop.ts";
 import { mustBeOk, Replicated, STEP_MS, type Node } from "./replicated.ts";
 import { server } from "../../support/servers/servers.ts";
 import { until } from "../../support/harness/until.ts";
@@ -116,7 +116,7 @@ test("the stop of a standby lasts while its last restartpoint is written, and no
     process.kill(Number(row?.["pid"]), "SIGSTOP");
     return Number(row?.["pid"]);
   };
-  const stop = (idleMs: number) => stopInOrder(dataDirectory, { idleMs, deadline: new Deadline(STEP_MS) });
+  const stop = (idleMs: number) => stopCleanly(dataDirectory, { idleMs, deadline: new Deadline(STEP_MS) });
 
   const slow = await holdCheckpointer();
   const stopping = stop(6_000);

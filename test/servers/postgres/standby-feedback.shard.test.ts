@@ -1,6 +1,6 @@
 /** With hot_standby_feedback a slot keeps dead rows for the queries of its member, and for none that is long over. */
 import { afterAll, afterEach, beforeAll, describe, expect, test, vi } from "vitest";
-import { livingPostmaster } from "../../../agent/engine/postgres/host/postmaster.ts";
+import { findRunningPostmaster } from "../../../agent/engine/postgres/host/postmaster.ts";
 import { stopServer } from "../../support/harness/server.ts";
 import { notYet, until } from "../../support/harness/until.ts";
 import { createEngines, type TestEngines } from "../../support/harness/test-servers.ts";
@@ -58,7 +58,7 @@ describe.each(newestOnly)("PostgreSQL $major", (tested) => {
 
   // Spec: SLOT-1
   test("a replica streams by its slot although the primary was slow to answer", async () => {
-    const { pid } = livingPostmaster(first.member.dataDirectory)!;
+    const { pid } = findRunningPostmaster(first.member.dataDirectory)!;
     await mustSucceed(second.engine.freeze(STEP_MS));
     await until("the end of the stream", POLL_LIMITS, async () => {
       const drop = "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE NOT active";

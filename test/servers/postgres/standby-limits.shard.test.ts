@@ -1,6 +1,6 @@
 /** A primary that was given more room than its replicas: they continue with its log, and can succeed it. */
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
-import { livingPostmaster } from "../../../agent/engine/postgres/host/postmaster.ts";
+import { findRunningPostmaster } from "../../../agent/engine/postgres/host/postmaster.ts";
 import { serverProcesses } from "../../../agent/os/processes.ts";
 import { mustBeOk, Replicated, STEP_MS, type Node } from "./replicated.ts";
 import { newestOnly } from "../../support/servers/servers.ts";
@@ -25,7 +25,7 @@ describe.each(newestOnly)("on PostgreSQL $major", (server) => {
   afterAll(() => cluster.remove());
 
   const hasEnded = ({ member }: Node) => serverProcesses(member.dataDirectory).length === 0;
-  const postmasterOf = ({ member }: Node) => livingPostmaster(member.dataDirectory)?.pid;
+  const postmasterOf = ({ member }: Node) => findRunningPostmaster(member.dataDirectory)?.pid;
 
   /** Whether its replay does not advance; version 13 has the server end instead. The engine is not asked: it would fix that. */
   async function hasStopped(node: Node): Promise<boolean> {

@@ -1,6 +1,6 @@
 /** A primary whose server somebody stops takes long for its last checkpoint, and refuses new sessions meanwhile. */
 import { afterAll, beforeAll, expect, test } from "vitest";
-import { livingPostmaster } from "../../../agent/engine/postgres/host/postmaster.ts";
+import { findRunningPostmaster } from "../../../agent/engine/postgres/host/postmaster.ts";
 import { Replicated } from "./replicated.ts";
 import { server } from "../../support/servers/servers.ts";
 import { until } from "../../support/harness/until.ts";
@@ -19,7 +19,7 @@ test("is reported as being stopped", async () => {
   const node = cluster.node(0);
   const [row] = await cluster.sql(node, "SELECT pid FROM pg_stat_activity WHERE backend_type = 'checkpointer'");
   const checkpointer = Number(row?.["pid"]);
-  const { pid = 0 } = livingPostmaster(node.member.dataDirectory) ?? {};
+  const { pid = 0 } = findRunningPostmaster(node.member.dataDirectory) ?? {};
   process.kill(checkpointer, "SIGSTOP");
   try {
     process.kill(pid, "SIGINT");

@@ -7,7 +7,7 @@ import { readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { connect, createServer, type Server, type Socket } from "node:net";
 import { join } from "node:path";
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
-import { comparePositions, lsnBytes } from "#shared/domain/position.ts";
+import { comparePositions, parseLsn } from "#shared/domain/position.ts";
 import { readControlFile } from "../../../agent/engine/postgres/files/control-file.ts";
 import { historyFile, newestTimeline, parseHistory } from "../../../agent/engine/postgres/wal/history.ts";
 import type { TailRange } from "../../../agent/engine/engine.ts";
@@ -96,7 +96,7 @@ describe.each(newestOnly)("a standby of version $major that is cut off near a fo
     const { shutdownLsn } = await first.engine.observe();
     await until("all of the log", async () => {
       const { position } = await second.engine.observe();
-      return lsnBytes(position?.lsn ?? "0/0") >= lsnBytes(shutdownLsn ?? "F/0");
+      return parseLsn(position?.lsn ?? "0/0") >= parseLsn(shutdownLsn ?? "F/0");
     });
     mustBeOk(await second.engine.freeze(STEP_MS));
     mustBeOk(await second.engine.promote(3, STEP_MS));
@@ -119,7 +119,7 @@ describe.each(newestOnly)("a standby of version $major that is cut off near a fo
   async function loseInTheMiddle(): Promise<void> {
     await exchange();
     const { position } = await first.engine.observe();
-    const bytes = Number(lsnBytes(position?.lsn ?? "0/0") % SEGMENT_BYTES) + PART_BYTES;
+    const bytes = Number(parseLsn(position?.lsn ?? "0/0") % SEGMENT_BYTES) + PART_BYTES;
     await followAndLose(first, second, { timeline: 3, bytes });
   }
 
@@ -131,7 +131,7 @@ describe.each(newestOnly)("a standby of version $major that is cut off near a fo
     expect(await node.engine.promote(7, STEP_MS)).toEqual({ ok: true });
     expect((await node.engine.observe()).report).toMatchObject({ writable: true });
     expect(await cluster.count(node)).toBe(ROWS);
-    const ends = parseHistory(historyOf(node, 7)).map(({ endLsn }) => lsnBytes(endLsn));
+    const ends = parseHistory(historyOf(node, 7)).map(({ endLsn }) => parseLsn(endLsn));
     expect(ends).toEqual(ends.toSorted((a, b) => (a < b ? -1 : 1)));
   }
 
@@ -191,7 +191,7 @@ describe.each(newestOnly)("a standby of version $major that is cut off near a fo
     mustBeOk(await cluster.fence(second));
 
     const { dataDirectory } = second.member;
-    const fork = lsnBytes(parseHistory(historyOf(second, 3)).at(-1)?.endLsn ?? "0/0");
+    const fork = parseLsn(parseHistory(historyOf(second, 3)).at(-1)?.endLsn ?? "0/0");
     const known = { timeline: 2, lsn: "0/1000000" };
     const path = join(dataDirectory, "pg_wal", "000000030000000000000001");
     const whole = readFileSync(path);
@@ -214,8 +214,8 @@ describe.each(newestOnly)("a standby of version $major that is cut off near a fo
     mustBeOk(await cluster.fence(second));
     const file = readControlFile(second.member.dataDirectory);
     expect(file?.minRecovery?.timeline).toBe(2);
-    expect(lsnBytes(file?.minRecovery?.lsn ?? "F/0")).toBeLessThanOrEqual(
-      lsnBytes((await second.engine.observe()).position?.lsn ?? "0/0"),
+    expect(parseLsn(file?.minRecovery?.lsn ?? "F/0")).toBeLessThanOrEqual(
+      parseLsn((await second.engine.observe()).position?.lsn ?? "0/0"),
     );
     mustBeOk(await cluster.fence(first));
     expect(readControlFile(first.member.dataDirectory)?.minRecovery).toBeNull();

@@ -1,6 +1,6 @@
 /** What an agent says of the log on its server's disk: where it begins, and how much of its end holds no records. */
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
-import { lsnBytes, lsnOf } from "#shared/domain/position.ts";
+import { parseLsn, formatLsn } from "#shared/domain/position.ts";
 import type { Observation } from "../../../agent/engine/engine.ts";
 import { segmentFile } from "../../../agent/engine/postgres/wal/pages.ts";
 import { stopServer } from "../../support/harness/server.ts";
@@ -14,7 +14,7 @@ import { servers } from "../../support/servers/servers.ts";
 const SEGMENT_BYTES = 16 * 1_024 * 1_024;
 const LONGEST_HEADER_BYTES = 40;
 
-const endOf = ({ position }: Observation) => Number(lsnBytes(position?.lsn ?? "0/0"));
+const endOf = ({ position }: Observation) => Number(parseLsn(position?.lsn ?? "0/0"));
 
 describe.each(servers)("PostgreSQL $major", (tested) => {
   let stage: TestEngines;
@@ -40,7 +40,7 @@ describe.each(servers)("PostgreSQL $major", (tested) => {
   /** Ends a segment; returns how many of its bytes are left over. */
   async function endSegment(): Promise<number> {
     const [row] = await query(primary.member, "SELECT pg_switch_wal()::text AS lsn");
-    const end = Number(lsnBytes(String(row?.["lsn"])));
+    const end = Number(parseLsn(String(row?.["lsn"])));
     return Math.ceil(end / SEGMENT_BYTES) * SEGMENT_BYTES - end;
   }
 
@@ -57,7 +57,7 @@ describe.each(servers)("PostgreSQL $major", (tested) => {
     }
     await query(primary.member, "INSERT INTO kept VALUES (2)");
     const later = await primary.engine.observe();
-    const paddingEnd = lsnOf(BigInt(endOf(later) - (endOf(later) % SEGMENT_BYTES)));
+    const paddingEnd = formatLsn(BigInt(endOf(later) - (endOf(later) % SEGMENT_BYTES)));
     expect(later.health).toMatchObject({ paddingBytes: padding, paddingEnd });
   });
 
@@ -71,7 +71,7 @@ describe.each(servers)("PostgreSQL $major", (tested) => {
       await query(primary.member, "INSERT INTO kept VALUES (2)");
       paddingBytes += await endSegment();
     }
-    const expected = { paddingBytes, paddingEnd: lsnOf(BigInt(firstBegins + paddingBytes)) };
+    const expected = { paddingBytes, paddingEnd: formatLsn(BigInt(firstBegins + paddingBytes)) };
     expect((await primary.engine.observe()).health).toMatchObject(expected);
     await query(primary.member, "INSERT INTO kept VALUES (2)");
     expect((await primary.engine.observe()).health).toMatchObject(expected);
@@ -79,7 +79,7 @@ describe.each(servers)("PostgreSQL $major", (tested) => {
 
   test("the log begins with the oldest segment that is left", async () => {
     const before = await primary.engine.observe();
-    expect(Number(lsnBytes(before.health.logStart ?? "0/0")) % SEGMENT_BYTES).toBe(0);
+    expect(Number(parseLsn(before.health.logStart ?? "0/0")) % SEGMENT_BYTES).toBe(0);
     for (let count = 0; count < 3; count += 1) {
       await query(primary.member, "INSERT INTO kept VALUES (3)");
       await endSegment();
@@ -89,14 +89,14 @@ describe.each(servers)("PostgreSQL $major", (tested) => {
     const seen = await until("the log begins later", { deadlineMs: STEP_MS, everyMs: 100 }, async () => {
       await query(primary.member, "CHECKPOINT");
       const found = await primary.engine.observe();
-      const hasMoved = lsnBytes(found.health.logStart ?? "0/0") > lsnBytes(before.health.logStart ?? "0/0");
+      const hasMoved = parseLsn(found.health.logStart ?? "0/0") > parseLsn(before.health.logStart ?? "0/0");
       return hasMoved ? found : notYet("it begins where it did");
     });
     const [oldest] = await query(
       primary.member,
       "SELECT min(name) AS file FROM pg_ls_waldir() WHERE name ~ '^00000002[0-9A-F]{16}$'",
     );
-    const number = Number(lsnBytes(seen.health.logStart ?? "0/0")) / SEGMENT_BYTES;
+    const number = Number(parseLsn(seen.health.logStart ?? "0/0")) / SEGMENT_BYTES;
     expect(oldest).toEqual({ file: segmentFile(2, number, SEGMENT_BYTES) });
   });
 

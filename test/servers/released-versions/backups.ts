@@ -6,10 +6,10 @@
 import { copyFileSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
-import { UNWATCHED } from "../../../agent/engine/engine.ts";
+import { UNWATCHED_COPY } from "../../../agent/engine/engine.ts";
 import { assertOk } from "../../../agent/engine/refusal.ts";
 import { DATASERVICE } from "../../support/harness/cluster.ts";
-import { anotherMember } from "../../support/harness/pristine.ts";
+import { createExtraMember } from "../../support/harness/pristine.ts";
 import { DATABASES, OUTSIDE } from "../../tools/chaos/database.ts";
 import { commitOf, RELEASED } from "../../fixtures/released/read.ts";
 import { backupsOf, checkpoint } from "../backups/binlog.ts";
@@ -76,7 +76,7 @@ export function testBackupsOf(tool: Tool): void {
   /** As `datasource restore` does it. Returns the checksums, and the warnings. */
   async function restoreReplica(name: string): Promise<[Record<string, string>, string[]]> {
     const pristine = await single.stage.pristine();
-    const [primary, member] = [single.member("db1"), await anotherMember(single.cluster.directory, name, pristine)];
+    const [primary, member] = [single.member("db1"), await createExtraMember(single.cluster.directory, name, pristine)];
     await SETUPS[tool].configure(single, member);
     const [keyring, copy] = [primary, member].map(({ dataDirectory }) => join(dirname(dataDirectory), "keyring"));
     if (single.engine === "mysql") {
@@ -88,7 +88,7 @@ export function testBackupsOf(tool: Tool): void {
     const backups = await backupsOf(single);
     const warnings: string[] = [];
     const copying = {
-      ...UNWATCHED,
+      ...UNWATCHED_COPY,
       warn: (text: string) => warnings.push(text),
       restore: backups.restore.bind(backups),
     };

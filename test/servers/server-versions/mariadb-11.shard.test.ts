@@ -3,7 +3,7 @@ import { appendFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { createConnection, type RowDataPacket } from "mysql2/promise";
 import { afterAll, beforeAll, expect, test } from "vitest";
-import { socketPathOf } from "../../../agent/engine/binlog/options.ts";
+import { getSocketPath } from "../../../agent/engine/binlog/options.ts";
 import type { WritingClients } from "../../support/harness/clients.ts";
 import type { RealCluster } from "../../support/harness/cluster.ts";
 import { AGENT, MARIADB, REPLICATOR } from "../../support/harness/mariadb.ts";
@@ -45,7 +45,7 @@ afterAll(async () => {
 });
 
 async function rowsOn(name: string, sql: string): Promise<RowDataPacket[]> {
-  const connection = await createConnection({ socketPath: socketPathOf(cluster.member(name)), user: AGENT });
+  const connection = await createConnection({ socketPath: getSocketPath(cluster.member(name)), user: AGENT });
   const [rows] = await connection.query<RowDataPacket[]>(sql);
   await connection.end();
   return rows;

@@ -5,7 +5,7 @@ import { afterAll, beforeAll, expect, test, vi } from "vitest";
 import type { WritingClients } from "../../support/harness/clients.ts";
 import type { RealCluster } from "../../support/harness/cluster.ts";
 import { withClient } from "../../support/harness/database.ts";
-import { CLIENT, optionFileOf, REPLICATOR } from "../../support/harness/mariadb.ts";
+import { CLIENT, optionFilePath, REPLICATOR } from "../../support/harness/mariadb.ts";
 import { MYSQL, mysqlDirectory } from "../../support/harness/mysql.ts";
 import { MEMBERS } from "../../support/harness/pristine.ts";
 import { runRex } from "../../support/harness/rex.ts";
@@ -63,7 +63,7 @@ afterAll(async () => {
 });
 
 async function upgrade(name: string): Promise<void> {
-  appendFileSync(optionFileOf(cluster.member(name)), "loose-mysql-native-password = ON\n");
+  appendFileSync(optionFilePath(cluster.member(name)), "loose-mysql-native-password = ON\n");
   install(name, NEW);
   const words = ["datasource", name, "restart", "--wait", String(UPGRADE_MS / 1_000)];
   const ended = await runRex(words, { environment: cluster.rexEnvironment(), timeoutMs: UPGRADE_MS });

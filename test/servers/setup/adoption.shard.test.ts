@@ -7,10 +7,10 @@ import { appendFileSync, existsSync, mkdirSync, readdirSync, readFileSync, renam
 import { dirname, join } from "node:path";
 import { Client } from "pg";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
-import { joinLine } from "#shared/protocol/join.ts";
+import { formatJoinLine } from "#shared/protocol/join.ts";
 import { setupMain } from "../../../agent/tools/setup/main.ts";
 import { fetchConfiguration } from "../../../agent/member/peer/configuration.ts";
-import { lookAtDataservice } from "../../../agent/tools/setup/trial.ts";
+import { fetchViewForJoin } from "../../../agent/tools/setup/trial.ts";
 import { findPostgres } from "../../support/harness/binaries.ts";
 import { clientFor, RealCoordinator } from "../../support/harness/coordinator.ts";
 import { fixedPorts } from "../../support/harness/ports.ts";
@@ -111,7 +111,13 @@ describe.skipIf(process.getuid?.() !== 0)(
       for (const { host, token } of (await client.create({ name: "shop", members, primary: "db1", routers: [] }))
         .tokens) {
         tokens.set(host, token);
-        const line = joinLine({ coordinator: coordinator.url, fingerprint: null, dataservice: "shop", host, token });
+        const line = formatJoinLine({
+          coordinator: coordinator.url,
+          fingerprint: null,
+          dataservice: "shop",
+          host,
+          token,
+        });
         writeFileSync(join(directory, `${host}.join`), line, { mode: 0o600 });
       }
       const { status, text } = await joining(db1, true);
@@ -129,7 +135,7 @@ describe.skipIf(process.getuid?.() !== 0)(
 
     function viewOf(host: string) {
       const words = { coordinator: coordinator.url, dataservice: "shop", host };
-      return lookAtDataservice(db2.host, words, { token: tokens.get(host) ?? "", ca: null });
+      return fetchViewForJoin(db2.host, words, { token: tokens.get(host) ?? "", ca: null });
     }
 
     afterAll(async () => {

@@ -88,7 +88,7 @@ describe.skipIf(!hasMariadb)("servers of Debian's MariaDB (skipped without it, a
       packagedUnits: [server.unitDirectory],
       hasSystemd: false,
       write: say,
-      complain: say,
+      writeError: say,
     };
     const site: Site = { name, server, host, agent, said: "" };
     return site;

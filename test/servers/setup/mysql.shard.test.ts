@@ -7,7 +7,7 @@ import { join } from "node:path";
 import { createConnection, type Connection } from "mysql2/promise";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import type { Status } from "#shared/protocol/api.ts";
-import { joinLine } from "#shared/protocol/join.ts";
+import { formatJoinLine } from "#shared/protocol/join.ts";
 import { comparePersisted } from "../../../agent/engine/mysql/start.ts";
 import { thisHost, type Host } from "../../../agent/tools/setup/host.ts";
 import { removeMain, setupMain } from "../../../agent/tools/setup/main.ts";
@@ -93,7 +93,13 @@ describe.skipIf(process.getuid?.() !== 0)(
         routers: [],
       });
       for (const { host, token } of tokens) {
-        const line = joinLine({ coordinator: coordinator.url, fingerprint: null, dataservice: "shop", host, token });
+        const line = formatJoinLine({
+          coordinator: coordinator.url,
+          fingerprint: null,
+          dataservice: "shop",
+          host,
+          token,
+        });
         writeFileSync(join(directory, `${host}.join`), line, { mode: 0o600 });
       }
       const login = { user: "app", password: PASSWORD, database: "shop", ssl: { rejectUnauthorized: false } };
@@ -125,7 +131,7 @@ describe.skipIf(process.getuid?.() !== 0)(
         packagedUnits: [server.unitDirectory],
         hasSystemd: false,
         write: say,
-        complain: say,
+        writeError: say,
       };
       const site: Site = { name, server, host, agent: new AgentByHand(home), said: "" };
       return site;

@@ -29,7 +29,7 @@ export class PlainPostgres {
       lockFile: join(home, "setup.lock"),
       hasSystemd: false,
       write: say,
-      complain: say,
+      writeError: say,
     };
   }
 

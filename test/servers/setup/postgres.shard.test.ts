@@ -42,7 +42,7 @@ describe.skipIf(!existsSync("/usr/bin/pg_createcluster") || process.getuid?.() !
       units: join(directory, "units"),
       hasSystemd: false,
       write: (text) => void (said += text),
-      complain: (text) => void (said += text),
+      writeError: (text) => void (said += text),
     };
     let port = 0;
     let coordinator: RealCoordinator;

@@ -77,7 +77,7 @@ class Site {
     const say = (text: string) => void (this.#said += text);
     [this.name, this.server, this.agent] = [name, server, new AgentByHand(home)];
     const places = { configuration: join(home, "etc"), state: join(home, "state"), units: join(home, "units") };
-    const own = { packagedUnits: [server.unitDirectory], hasSystemd: false, write: say, complain: say };
+    const own = { packagedUnits: [server.unitDirectory], hasSystemd: false, write: say, writeError: say };
     this.host = { ...thisHost(REX), ...places, lockFile: join(home, "setup.lock"), ...own };
     mkdirSync(places.configuration, { recursive: true });
   }

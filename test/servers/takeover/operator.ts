@@ -63,7 +63,7 @@ export class Operator {
     let text = "";
     const print = (more: string) => void (text += more);
     const run = () =>
-      setupMain(options, { apply: true, json: false }, { ...server.host, write: print, complain: print });
+      setupMain(options, { apply: true, json: false }, { ...server.host, write: print, writeError: print });
     if ((await run()) !== 0) {
       await this.obey(text);
       if ((await run()) !== 0) throw new Error(text);

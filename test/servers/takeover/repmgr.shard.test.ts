@@ -183,7 +183,7 @@ async function trial(): Promise<void> {
   for (const server of servers) {
     let text = "";
     const print = (more: string) => void (text += more);
-    const host = { ...server.host, write: print, complain: print };
+    const host = { ...server.host, write: print, writeError: print };
     expect(await setupMain({ isTakenOver: true }, { apply: true, json: false }, host)).not.toBe(0);
     const { pid } = daemons[servers.indexOf(server)] as OwnedChild;
     expect(text).toContain(`\`kill ${pid}\``);

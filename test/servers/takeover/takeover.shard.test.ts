@@ -8,7 +8,7 @@ import { describe, expect, onTestFinished, test } from "vitest";
 import type { EngineName } from "#shared/domain/position.ts";
 import type { Status } from "#shared/protocol/api.ts";
 import type { Hosts } from "#shared/protocol/hosts.ts";
-import { within } from "../../../agent/os/deadline.ts";
+import { withTimeout } from "../../../agent/os/deadline.ts";
 import { pause } from "../../../agent/os/wait.ts";
 import type { SetupOptions } from "../../../agent/tools/setup/server.ts";
 import { RealCoordinator } from "../../support/harness/coordinator.ts";
@@ -53,7 +53,7 @@ async function takeOver(engine: EngineName, seed: number): Promise<void> {
   ({ agents } = operator);
   const ids: string[] = [];
   const commit = (server: Server) =>
-    within(server.commit(ids.push(`${ids.length + 1}`)), COMMIT_TIMEOUT_MS, "a commit");
+    withTimeout(server.commit(ids.push(`${ids.length + 1}`)), COMMIT_TIMEOUT_MS, "a commit");
   const untilApplied = () =>
     Promise.all(servers.map((server) => untilRows(server, "SELECT id FROM shop.orders ORDER BY id", ids)));
   await commit(db1);

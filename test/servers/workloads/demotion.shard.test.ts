@@ -3,7 +3,7 @@ import { appendFileSync } from "node:fs";
 import { describe, expect, test } from "vitest";
 import { readMetadata } from "../../../agent/engine/binlog/server/metadata.ts";
 import { DATASERVICE } from "../../support/harness/cluster.ts";
-import { MARIADB, optionFileOf } from "../../support/harness/mariadb.ts";
+import { MARIADB, optionFilePath } from "../../support/harness/mariadb.ts";
 import { MYSQL } from "../../support/harness/mysql.ts";
 import { untilSwitched } from "../../support/harness/scenarios/switch.ts";
 import { until } from "../../support/harness/until.ts";
@@ -66,7 +66,7 @@ describe.each([MARIADB, MYSQL])("$title", (database) => {
     await untilItHas(cluster, "db1", [1]);
 
     const db2 = cluster.member("db2");
-    appendFileSync(optionFileOf(db2), "innodb-read-io-threads = 3\nback-log = 77\n");
+    appendFileSync(optionFilePath(db2), "innodb-read-io-threads = 3\nback-log = 77\n");
     const fill = Array.from({ length: 6 }, (_, n) => `INSERT INTO app.big VALUES (${n}, REPEAT('x', 10000000))`);
     await run(cluster, "db2", "CREATE TABLE app.big (n int PRIMARY KEY, body longblob)", ...fill);
     // The agent dies in the flush. The next one restores the limits.

@@ -6,9 +6,9 @@ import { POSTGRES } from "../../support/harness/database.ts";
 import { MARIADB } from "../../support/harness/mariadb.ts";
 import { MYSQL } from "../../support/harness/mysql.ts";
 import { untilSwitched } from "../../support/harness/scenarios/switch.ts";
-import { Crowd, workloadWriter } from "../../support/harness/workload/clients.ts";
+import { IdleSessions, workloadWriter } from "../../support/harness/workload/clients.ts";
 import { TENANTS } from "../../support/harness/workload/schema.ts";
-import { administer, clusterForWork } from "../../support/harness/workload/servers.ts";
+import { queryAsAdmin, startWorkloadCluster } from "../../support/harness/workload/servers.ts";
 import { stageForTest } from "../../support/servers/fixtures.ts";
 import { until } from "../../support/harness/until.ts";
 import { clientAt, eventsOf } from "./cluster.ts";
@@ -21,11 +21,11 @@ test.each([POSTGRES, MARIADB, MYSQL])(
   { timeout: 300_000 },
   async (database) => {
     const stage = await stageForTest(database);
-    const cluster = await clusterForWork(stage, { hasData: false, count: 2 });
-    const ask = (sql: string) => administer(database, cluster.member("db1"), sql);
+    const cluster = await startWorkloadCluster(stage, { hasData: false, count: 2 });
+    const ask = (sql: string) => queryAsAdmin(database, cluster.member("db1"), sql);
     for (let tenant = 0; tenant < TENANTS; tenant += 1) await ask(`CREATE SCHEMA tenant${tenant}`);
     if (database !== POSTGRES) await ask("GRANT ALL ON `tenant%`.* TO app@'%'");
-    const crowd = new Crowd(cluster, { size: SESSIONS, hasTenants: true });
+    const crowd = new IdleSessions(cluster, { size: SESSIONS, hasTenants: true });
     const writers = [true, false].map((reconnects) => workloadWriter(cluster, { reconnects }));
     onTestFinished(async () => void (await Promise.all(writers.map((each) => each.stop({ isUrgent: true })))));
     const begin = async () => {
@@ -64,7 +64,7 @@ test.each([POSTGRES, MARIADB, MYSQL])(
 test.each([1, 2])("writers continue while %i reports have their time", { timeout: 300_000 }, async (count) => {
   const stage = await stageForTest(MARIADB);
   const create = { settings: { drainMs: 15_000 } };
-  const cluster = await clusterForWork(stage, { hasData: false, count: 2, create });
+  const cluster = await startWorkloadCluster(stage, { hasData: false, count: 2, create });
   const reader = await clientAt(MARIADB, cluster.readOnlyPort);
   const reports = [reader.query("SELECT SLEEP(200)").catch(() => "cut")];
   await until("its session", async () => (await cluster.status()).routers.some(({ active }) => active > 0));

@@ -2,7 +2,7 @@
 import { expect, test } from "vitest";
 import { runScript } from "../../../cli/run.ts";
 import { parseScript } from "../../../cli/script.ts";
-import { freshState, type Screen } from "../../../cli/session.ts";
+import { createSessionState, type Screen } from "../../../cli/session.ts";
 import { POSTGRES } from "../../support/harness/database.ts";
 import { query } from "../postgres/members.ts";
 import { until } from "../../support/harness/until.ts";
@@ -14,7 +14,7 @@ test("each command that switches asks first on a terminal, and names the slot be
     let said = "";
     const print = (text: string) => (said += text);
     const screen = { write: print, note: print, width: () => 200, ask: async () => answer } as unknown as Screen;
-    const console = { screen, state: freshState(), environment: cluster.rexEnvironment(), flags: {} };
+    const console = { screen, state: createSessionState(), environment: cluster.rexEnvironment(), flags: {} };
     await runScript(console, parseScript(line), new AbortController().signal);
     return said;
   }

@@ -2,9 +2,9 @@
 import { appendFileSync } from "node:fs";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { MariadbLogReader } from "../../../agent/engine/mariadb/log-reader.ts";
-import { MARIADB, optionFileOf } from "../../support/harness/mariadb.ts";
+import { MARIADB, optionFilePath } from "../../support/harness/mariadb.ts";
 import { createEngines } from "../../support/harness/test-servers.ts";
-import { administer } from "../../support/harness/workload/servers.ts";
+import { queryAsAdmin } from "../../support/harness/workload/servers.ts";
 import { until } from "../../support/harness/until.ts";
 
 const STEP_MS = 30_000;
@@ -14,17 +14,17 @@ async function started() {
   onTestFinished(close);
   const [{ member, engine }] = nodes;
   await engine.start(STEP_MS);
-  return { engine, optionFile: optionFileOf(member), ask: (sql: string) => administer(MARIADB, member, sql) };
+  return { engine, optionFile: optionFilePath(member), ask: (sql: string) => queryAsAdmin(MARIADB, member, sql) };
 }
 
 // Spec: OPEN-5
 test("a slow probe that began before a promotion does not call the new primary read-only", async () => {
   const { engine } = await started();
   let resume: (() => void) | undefined;
-  const look = vi.spyOn(MariadbLogReader.prototype, "look");
+  const look = vi.spyOn(MariadbLogReader.prototype, "readRunning");
   look.mockImplementationOnce(async function (this: MariadbLogReader, answers) {
     await new Promise<void>((resolve) => void (resume = resolve));
-    return this.look(answers);
+    return this.readRunning(answers);
   });
   onTestFinished(() => look.mockRestore());
   void engine.observe();

@@ -3,7 +3,7 @@ import { createConnection } from "mysql2/promise";
 import { expect, onTestFinished } from "vitest";
 import { DATASERVICE, type RealCluster } from "../../support/harness/cluster.ts";
 import { untilSwitched } from "../../support/harness/scenarios/switch.ts";
-import { administer } from "../../support/harness/workload/servers.ts";
+import { queryAsAdmin } from "../../support/harness/workload/servers.ts";
 import { until } from "../../support/harness/until.ts";
 
 export const TIMEOUT = { timeout: 300_000 };
@@ -12,7 +12,7 @@ export const TABLE = "CREATE TABLE app.t (n int PRIMARY KEY)";
 
 export async function run(cluster: RealCluster, name: string, ...statements: string[]) {
   let rows: Record<string, unknown>[] = [];
-  for (const sql of statements) rows = await administer(cluster.database, cluster.member(name), sql);
+  for (const sql of statements) rows = await queryAsAdmin(cluster.database, cluster.member(name), sql);
   return rows;
 }
 

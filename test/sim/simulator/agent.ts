@@ -9,12 +9,12 @@ import type { MemberDurable, MemberEvent, MemberState, MemberStep, Task } from "
 import { mayGiveTail } from "#shared/core/member/tail.ts";
 import {
   type AskPromises,
-  type During,
+  type TaskHooks,
   LATE_REPLY_TIMEOUT_MS,
-  type Outcome,
+  type TaskOutcome,
   type ShellPorts,
 } from "#shared/core/shell/ports.ts";
-import { AgentShell, type PromiseAnswer } from "#shared/core/shell/shell.ts";
+import { AgentShell, type PromiseResponse } from "#shared/core/shell/shell.ts";
 import type { Checkers } from "./checkers.ts";
 import type { Coordinator } from "./coordinator.ts";
 import type { Host } from "./host.ts";
@@ -159,8 +159,8 @@ export class Agent {
       view: server.view(),
       nextPollMs: scenario.settings.pollMs,
     });
-    const stands = this.#host.leaseFirewall.mayStand ? null : NO_LEASE_FIREWALL.stands;
-    const able = { ...NO_LEASE_FIREWALL, isAble: true, asked: null, stands };
+    const stands = this.#host.leaseFirewall.mayStand ? null : NO_LEASE_FIREWALL.installed;
+    const able = { ...NO_LEASE_FIREWALL, isEnabled: true, requested: null, installed: stands };
     const live = { ...fresh, leaseFirewall: scenario.hasLeaseFirewall ? able : NO_LEASE_FIREWALL };
     world.note(name, `agent starts (${disk.written.startCount})`);
     const durable = disk.written;
@@ -225,8 +225,8 @@ export class Agent {
       clocks: () => clock.read(),
       after: (ms, then) => this.#after(ms, then),
       soon: (then) => this.soon(then),
-      keep: (durable, fsync) => this.#keep(durable, fsync),
-      guard: () => {
+      store: (durable, fsync) => this.#keep(durable, fsync),
+      reportToGuardian: () => {
         if (this.isAlive) checkers.memberStepped(this.#host, newest);
       },
       hasServer: this.#ports.scenario.routers?.includes(name) !== true,
@@ -238,7 +238,7 @@ export class Agent {
       setFirewall: (rule, then) => {
         if (!this.#diesHere()) this.#kernel.setFirewall({ rule, ended: then });
       },
-      aboutHost: () => ({
+      describeHost: () => ({
         connector: this.connector?.report ?? null,
         ...(this.connector && { backup: BACKUP_TOOL }),
         ...(this.#ports.scenario.faults.includes("defects") && {
@@ -337,11 +337,11 @@ export class Agent {
     world.after(random.between(0, longestMs), () => this.act(() => then(view)));
   }
 
-  #run(task: Task, { mayOpen, mayReplace, onProgress }: During, then: (outcome: Outcome) => void): void {
+  #run(task: Task, { mayOpen, mayReplace, onProgress }: TaskHooks, then: (outcome: TaskOutcome) => void): void {
     const { world, checkers } = this.#ports;
     checkers.taskBegins(this.#host, task);
     if (task.kind === "prepare" && task.transactions?.kind === "terminate") this.#host.terminations += 1;
-    const ended = (outcome: Outcome): void => {
+    const ended = (outcome: TaskOutcome): void => {
       world.note(this.#host.name, `task ${task.id} ${task.kind} ${outcome.ok ? "ok" : outcome.code}`);
       this.act(() => then(outcome));
     };
@@ -373,7 +373,7 @@ export class Agent {
   }
 
   /** This agent's answer to a peer's request; undefined if it gives none. */
-  promise(request: PromiseRequest): PromiseAnswer | undefined {
+  promise(request: PromiseRequest): PromiseResponse | undefined {
     try {
       return this.isAlive ? this.#shell?.promise(request) : undefined;
     } catch {

@@ -4,8 +4,8 @@
  * Spec: WINDOW-1, WINDOW-2, WINDOW-3
  */
 import { archiveGap, archiveSummary } from "#shared/core/cluster/archive.ts";
-import { livingPrimary } from "#shared/core/cluster/datasources.ts";
-import { backupsOf, SCHEDULE } from "#shared/core/cluster/jobs/records.ts";
+import { activePrimary } from "#shared/core/cluster/datasources.ts";
+import { getBackups, SCHEDULE } from "#shared/core/cluster/jobs/records.ts";
 import type { ClusterState } from "#shared/core/cluster/state.ts";
 import type { MemberState } from "#shared/core/member/state.ts";
 import type { ArchiveReport } from "#shared/domain/archive.ts";
@@ -60,7 +60,7 @@ export class Archive {
   /** Whether the primary reports a gap, for which the schedule has begun no backup yet. */
   owesBackup(state: ClusterState): boolean {
     const isReported = this.#isBroken && archiveSummary(state)?.archive.isCurrent === true;
-    return isReported && this.#hasTimers && !backupsOf(state).records.some(({ by }) => by === SCHEDULE);
+    return isReported && this.#hasTimers && !getBackups(state).records.some(({ by }) => by === SCHEDULE);
   }
 
   /** What is wrong with the coordinator's conclusions; null if nothing is. */
@@ -69,11 +69,11 @@ export class Archive {
     const reached = this.#reached.get(member) ?? 0;
     if (windows.some(({ fromWallMs, toWallMs }) => fromWallMs < FIRST_WALL_MS || toWallMs > reached))
       return `a window is shown that ${member} has not observed as the primary`;
-    if (isCurrent && livingPrimary(state) !== member) return `the windows of ${member} count as current`;
+    if (isCurrent && activePrimary(state) !== member) return `the windows of ${member} count as current`;
     if (failingOn.length > 0) return "a passing failure of the archive is a problem";
     const gap = archiveGap(state);
     if (gap !== null && (!this.#isBroken || gap !== "missing")) return "a gap is a problem that is none";
-    const made = backupsOf(state).records.filter(({ by }) => by === SCHEDULE);
+    const made = getBackups(state).records.filter(({ by }) => by === SCHEDULE);
     const isAllowed = this.#isBroken && this.#hasTimers;
     if (
       made.length > (isAllowed ? TRIES : 0) ||

@@ -1,6 +1,6 @@
 /** An operator's requests that are no operations: settings, orders for connectors, routers, sites and jobs. */
 import type { SettingsChange } from "#shared/domain/settings-change.ts";
-import { LISTED_KINDS } from "#shared/domain/jobs.ts";
+import { LISTED_JOB_KINDS } from "#shared/domain/jobs.ts";
 import type { FaultPorts } from "./faults.ts";
 import type { Host } from "./host.ts";
 
@@ -32,7 +32,7 @@ function changeSites({ random, coordinator, hosts, scenario }: FaultPorts): void
 }
 
 function beginJob({ world, random, coordinator }: FaultPorts, { name }: Host): void {
-  const job = random.pick(LISTED_KINDS);
+  const job = random.pick(LISTED_JOB_KINDS);
   coordinator.requestJob({ kind: "begin", job, member: random.pick([name, null]) });
   if (random.chance(0.5)) world.after(random.between(0, 4_000), () => coordinator.requestJob({ kind: "cancel", job }));
   // By then the backup is complete.

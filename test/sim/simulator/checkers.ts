@@ -2,13 +2,13 @@
  * Checks what must never happen. The checkers watch the servers and disks from outside, and do not rely on what the
  * state machines report.
  */
-import { remainingMs } from "#shared/core/member/lease.ts";
+import { leaseRemainingMs } from "#shared/core/member/lease.ts";
 import type { ClusterStep, DurableState, LeaseRecord, ReplyBody } from "#shared/core/cluster/state.ts";
 import type { MemberStep, Task } from "#shared/core/member/state.ts";
 import type { LogEvent } from "#shared/core/cluster/events.ts";
 import { type Durability, isSetByOperator } from "#shared/domain/datasource.ts";
 import type { Command, Poll, Reply } from "#shared/domain/messages.ts";
-import { hasReached, isPageBorder, lsnDistance, type Position } from "#shared/domain/position.ts";
+import { hasReached, isAtPageBoundary, lsnDistance, type Position } from "#shared/domain/position.ts";
 import type { Host } from "./host.ts";
 import { wrongAboutJobs } from "./jobs.ts";
 import { ReportedGaps } from "./reported-gaps.ts";
@@ -300,7 +300,7 @@ export class Checkers {
   taskBegins(host: Host, task: Task): void {
     if (task.kind !== "promote" && task.kind !== "adopt") return;
     const { attempted, released, lease } = host.disk.synced;
-    const leftMs = lease ? remainingMs(lease, host.clock.bootId, host.clock.read()) : 0;
+    const leftMs = lease ? leaseRemainingMs(lease, host.clock.bootId, host.clock.read()) : 0;
     if (attempted <= released || lease?.epoch !== attempted || leftMs <= 0) {
       this.fail("G6", `${host.name} opens: attempted ${attempted}, released ${released}, ${leftMs} ms of lease`);
     }
@@ -438,7 +438,7 @@ export class Checkers {
   /** A member opens with all that it was elected with. Spec: OPEN-11 */
   #judgeElected({ reigns }: DurableState, { epoch, member }: Extract<LogEvent, { kind: "primary-opened" }>): void {
     const fork = reigns.find((reign) => reign.epoch === epoch)?.fork;
-    if (!fork || isPageBorder(fork)) return;
+    if (!fork || isAtPageBoundary(fork)) return;
     const kept = (server: Server): boolean => {
       const { history } = server.position;
       const end = history.find(({ timeline }) => timeline === fork.timeline);

@@ -17,14 +17,20 @@ import {
   type RequestRefusal,
   type ReplyBody,
 } from "#shared/core/cluster/state.ts";
-import { Clock, type ClusterRequest, CoordinatorShell, mustWrite, type Stored } from "#shared/core/cluster/shell.ts";
+import {
+  Clock,
+  type ClusterRequest,
+  CoordinatorShell,
+  mustWrite,
+  type StoredClusterState,
+} from "#shared/core/cluster/shell.ts";
 import type { JobRequest } from "#shared/domain/jobs.ts";
 import type { HostChange } from "#shared/domain/host-change.ts";
-import { copyOf, mayCopy } from "#shared/core/cluster/identity/standby.ts";
+import { toStandbyCopy, mayCopy } from "#shared/core/cluster/identity/standby.ts";
 import type { SettingsChange } from "#shared/domain/settings-change.ts";
 import type { Poll, Reply } from "#shared/domain/messages.ts";
-import type { Pair, Standing } from "#shared/domain/standby.ts";
-import { voucherOfText, voucherText } from "#shared/domain/voucher.ts";
+import type { StandbyPair, PairStatus } from "#shared/domain/standby.ts";
+import { parseVoucher, serializeVoucher } from "#shared/domain/voucher.ts";
 import type { Checkers } from "./checkers.ts";
 import { WallClock } from "./clock.ts";
 import { ignoredDefect } from "./defects.ts";
@@ -175,19 +181,19 @@ export class Coordinator {
 
   makeStandby(): Coordinator {
     const ports = { ...this.#ports, name: STANDBY, random: this.#ports.random.fork(STANDBY) };
-    const stored = { ...this.stored, durable: copyOf(this.stored.durable, STANDBY) };
+    const stored = { ...this.stored, durable: toStandbyCopy(this.stored.durable, STANDBY) };
     const standby = new Coordinator(ports, { stored, place: STANDBY });
     this.rivals.add(standby);
     return standby;
   }
 
-  hearOfOther(pair: Pair, other: Standing | null): void {
+  hearOfOther(pair: StandbyPair, other: PairStatus | null): void {
     if (this.#current) this.#step(this.#current, { kind: "paired", pair, other });
   }
 
-  takeCopy({ durable: source, lease }: Stored): void {
+  takeCopy({ durable: source, lease }: StoredClusterState): void {
     if (!this.#current || !mayCopy(this.stored.durable, source)) return;
-    const copy = { durable: copyOf(source, this.#place), lease };
+    const copy = { durable: toStandbyCopy(source, this.#place), lease };
     this.stored = { ...this.stored, ...copy };
     this.#current.shell.continueOn(copy);
   }
@@ -244,7 +250,7 @@ export class Coordinator {
     const incarnation = zombie && this.#ports.random.chance(REACHES_ZOMBIE_P) ? zombie : this.#current;
     if (!incarnation) return;
     if (this.deadTokens.has(poll.incarnation) || this.#ports.world.nowMs < this.failsUntilMs) return respond(null);
-    const voucher = poll.mac === "" ? null : voucherOfText(poll.mac);
+    const voucher = poll.mac === "" ? null : parseVoucher(poll.mac);
     const installation = poll.installation?.number ?? 0;
     const result = this.#step(incarnation, { kind: "poll", poll, voucher, installation });
     if (!result) return;
@@ -337,7 +343,11 @@ export class Coordinator {
     }
   }
 
-  #store(before: Stored, step: ClusterStep, { event, isCurrent }: { event: ClusterEvent; isCurrent: boolean }): void {
+  #store(
+    before: StoredClusterState,
+    step: ClusterStep,
+    { event, isCurrent }: { event: ClusterEvent; isCurrent: boolean },
+  ): void {
     const { checkers, world } = this.#ports;
     const { durable, lease } = step.state;
     if (event.kind === "placed") {
@@ -387,7 +397,7 @@ function replyOf(body: ReplyBody): Reply {
   const { leaseEndedEpoch, voucher, installation, ...rest } = body;
   return {
     ...rest,
-    mac: voucherText(voucher),
+    mac: serializeVoucher(voucher),
     peerKey: "",
     ...(installation && { installation: { ...installation, mac: "" } }),
     leaseEnded: leaseEndedEpoch === null ? null : { epoch: leaseEndedEpoch, mac: "" },

@@ -1,5 +1,5 @@
 /** A host's disk. Written data survives the process; synced data also survives the kernel. */
-import { isExtension } from "#shared/core/member/lease.ts";
+import { isLeaseExtension } from "#shared/core/member/lease.ts";
 import type { MemberDurable } from "#shared/core/member/state.ts";
 
 export class Disk {
@@ -17,7 +17,7 @@ export class Disk {
   }
 
   write(durable: MemberDurable, fsync: boolean): void {
-    this.beforeExtension = !fsync && isExtension(this.written, durable) ? this.written : durable;
+    this.beforeExtension = !fsync && isLeaseExtension(this.written, durable) ? this.written : durable;
     this.written = durable;
     if (fsync) this.synced = durable;
   }

@@ -3,12 +3,12 @@
  * half done, and some take effect after they have been reported as failed. Spec: UPSTREAM-1
  */
 import type { TaskCode } from "#shared/domain/task-codes.ts";
-import { blockResultValue } from "#shared/domain/session-block.ts";
+import { encodeBlockResult } from "#shared/domain/session-block.ts";
 import type { Task } from "#shared/core/member/state.ts";
-import type { During } from "#shared/core/shell/ports.ts";
-import { copyProgressValue } from "#shared/domain/copy-progress.ts";
+import type { TaskHooks } from "#shared/core/shell/ports.ts";
+import { encodeCopyProgress } from "#shared/domain/copy-progress.ts";
 import { DEMOTED } from "#shared/domain/messages.ts";
-import { reportOf, type Transactions } from "#shared/domain/transactions.ts";
+import { buildTransactionsReport, type Transactions } from "#shared/domain/transactions.ts";
 import type { Random } from "./random.ts";
 import type { Server } from "./server.ts";
 import type { Appointment, World } from "./world.ts";
@@ -36,7 +36,7 @@ export type Outcome =
 
 const LATE: Outcome = { ok: false, code: "not-in-time", detail: "" };
 
-type Copying = Pick<During, "mayReplace" | "onProgress">;
+type Copying = Pick<TaskHooks, "mayReplace" | "onProgress">;
 
 export type FetchTailTask = Extract<Task, { kind: "fetch-tail" }>;
 
@@ -124,7 +124,8 @@ export class Engine {
     if (task.kind === "reopen" || task.kind === "prepare" || task.kind === "fence")
       this.#callOff((kind) => kind === "prepare");
     const running: RunningTask = { task, during, deeds: [], pending: 0, end: null, finished };
-    if (task.kind === "provision") during.onProgress(copyProgressValue({ copiedBytes: 1, totalBytes: null, forMs: 0 }));
+    if (task.kind === "provision")
+      during.onProgress(encodeCopyProgress({ copiedBytes: 1, totalBytes: null, forMs: 0 }));
     this.#running.push(running);
     this.#beginOnceAble(running, this.#ports.world.nowMs + task.deadlineMs);
   }
@@ -330,7 +331,7 @@ export class Engine {
     const open = { session: 1, user: "app", database: "app", client: "job", ageMs: 5_000, isIdle: false };
     return {
       takesMs: random.between(isOpen ? waitMs : 0, waitMs + 1_000) + 5,
-      outcome: () => ({ ok: true, ...reportOf(isOpen ? [open] : []) }),
+      outcome: () => ({ ok: true, ...buildTransactionsReport(isOpen ? [open] : []) }),
     };
   }
 
@@ -348,7 +349,7 @@ export class Engine {
     const isWatched = random.chance(0.7);
     const outcome = (): Outcome => {
       const hasSuccessorAll = isWatched && server.isConfirmedBy(task.successor);
-      return { ok: true, value: blockResultValue({ ended: 2, hasSuccessorAll }) };
+      return { ok: true, value: encodeBlockResult({ ended: 2, hasSuccessorAll }) };
     };
     return { takesMs, outcome: () => (fails ? failure : outcome()) };
   }

@@ -5,7 +5,7 @@
 import { isDeciding } from "#shared/core/cluster/identity/installation.ts";
 import { MEDIUM_SETTINGS } from "#shared/domain/timing.ts";
 import { dataAgeMs } from "#shared/core/cluster/replication.ts";
-import { isHeard, livingPrimary } from "#shared/core/cluster/datasources.ts";
+import { isReporting, activePrimary } from "#shared/core/cluster/datasources.ts";
 import type { ClusterState } from "#shared/core/cluster/state.ts";
 import type { Checkers } from "./checkers.ts";
 import type { Coordinator } from "./coordinator.ts";
@@ -50,11 +50,11 @@ export class Freshness {
   #look(): void {
     const { world, coordinator, hosts } = this.#ports;
     const state = coordinator.stateNow;
-    const name = state && livingPrimary(state);
+    const name = state && activePrimary(state);
     const primary = hosts.find((host) => host.name === name)?.server;
     const isJudged = state?.durable.policy === "automatic" && state.durable.restoration === null && isDeciding(state);
     const of = `${state?.live.generation} ${state?.durable.epoch}`;
-    if (of !== this.#of || !isJudged || !name || !isHeard(state, name) || !primary?.accepts) this.#begin(of);
+    if (of !== this.#of || !isJudged || !name || !isReporting(state, name) || !primary?.accepts) this.#begin(of);
     if (!isJudged || !primary?.accepts) return;
     this.#marks.push({ atMs: world.nowMs, end: primary.log.end });
     for (const host of hosts) {
@@ -77,7 +77,7 @@ export class Freshness {
   #judge(state: ClusterState, { name, server }: Host): void {
     const { world, checkers } = this.#ports;
     const record = state.durable.members[name];
-    const isClaimed = record?.state === "online" && record.replicator === undefined && isHeard(state, name);
+    const isClaimed = record?.state === "online" && record.replicator === undefined && isReporting(state, name);
     // With a restart MariaDB drops what it has received and not applied. It gets time to receive that again.
     const hasDropped = server.log.end < (this.#ends.get(name) ?? 0);
     this.#ends.set(name, server.log.end);

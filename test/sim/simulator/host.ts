@@ -1,6 +1,6 @@
 /** One machine: its clocks, disk, server and agent, and the guardian that fences if the agent cannot. */
 import type { HostOrder } from "#shared/domain/messages.ts";
-import { remainingMs } from "#shared/core/member/lease.ts";
+import { leaseRemainingMs } from "#shared/core/member/lease.ts";
 import { freshDurable, type MemberState } from "#shared/core/member/state.ts";
 import { Agent, type AgentPorts } from "./agent.ts";
 import { Jobs } from "./jobs.ts";
@@ -270,7 +270,7 @@ export class Host {
   }
 
   #leaseLeftMs(lease = this.disk.written.lease): number {
-    return lease ? remainingMs(lease, this.clock.bootId, this.clock.read()) : 0;
+    return lease ? leaseRemainingMs(lease, this.clock.bootId, this.clock.read()) : 0;
   }
 
   #catchUp(): void {

@@ -2,7 +2,7 @@
 import type { DurableState, ReplyBody } from "#shared/core/cluster/state.ts";
 import { isRestoring } from "#shared/core/cluster/voucher.ts";
 import type { BackupReport } from "#shared/domain/backup.ts";
-import { JOB_KINDS, type JobKind, type JobOrders, type JobRun, type JobRuns, newRun } from "#shared/domain/jobs.ts";
+import { JOB_KINDS, type JobKind, type JobOrders, type JobRun, type JobRuns, newJobRun } from "#shared/domain/jobs.ts";
 import type { Random } from "./random.ts";
 import type { World } from "./world.ts";
 
@@ -37,7 +37,7 @@ export class Jobs {
       if (id === this.runs[kind]?.id) continue;
       if (running) this.#end(kind, this.#random.between(10, 1_500), { state: "failed", code: "cancelled" });
       else if (id !== undefined) {
-        this.#set(kind, newRun(id));
+        this.#set(kind, newJobRun(id));
         this.#end(kind, this.#random.between(300, 8_000), this.#outcomeOf(kind, id));
       }
     }

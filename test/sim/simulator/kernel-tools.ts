@@ -3,7 +3,7 @@
  * their own, which continue if the agent is paused or dead.
  */
 import type { FirewallRule } from "#shared/core/member/state.ts";
-import type { Outcome } from "#shared/core/shell/ports.ts";
+import type { TaskOutcome } from "#shared/core/shell/ports.ts";
 import type { Agent } from "./agent.ts";
 import type { Host } from "./host.ts";
 import type { Random } from "./random.ts";
@@ -12,13 +12,13 @@ import type { World } from "./world.ts";
 
 interface Work {
   rule: FirewallRule;
-  ended: (outcome: Outcome) => void;
+  ended: (outcome: TaskOutcome) => void;
 }
 
-const OVERTAKEN: Outcome = { ok: false, code: "overtaken", detail: "" };
-const REFUSED: Outcome = { ok: false, code: "nft-refused", detail: "" };
+const OVERTAKEN: TaskOutcome = { ok: false, code: "overtaken", detail: "" };
+const REFUSED: TaskOutcome = { ok: false, code: "nft-refused", detail: "" };
 /** The transaction may have been carried out. */
-const LATE: Outcome = { ok: false, code: "nft-late", detail: "" };
+const LATE: TaskOutcome = { ok: false, code: "nft-late", detail: "" };
 
 export class KernelTools {
   readonly #ports: { world: World; random: Random; scenario: Scenario };

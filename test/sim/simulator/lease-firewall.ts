@@ -1,5 +1,5 @@
 /** The lease firewall of a simulated machine. It outlives its agent, and closes the port by the kernel's clocks. */
-import { remainingMs } from "#shared/core/member/lease.ts";
+import { leaseRemainingMs } from "#shared/core/member/lease.ts";
 import type { FirewallRule } from "#shared/core/member/state.ts";
 import type { HostClock } from "./clock.ts";
 import type { World } from "./world.ts";
@@ -60,7 +60,7 @@ export class SimulatedFirewall {
   prepare(rule: FirewallRule): Transaction | null {
     if (rule.kind !== "lease") return rule;
     const { lease } = rule;
-    const forMs = remainingMs(lease, this.#clock.bootId, this.#clock.read());
+    const forMs = leaseRemainingMs(lease, this.#clock.bootId, this.#clock.read());
     const untilWallMs = Math.floor((lease.base.wallMs + lease.ttlMs) / 1_000) * 1_000;
     return forMs <= 0 ? null : { kind: "timed", forMs, untilWallMs };
   }

@@ -11,8 +11,8 @@ import type { Host } from "./host.ts";
 export type AskPeer = <T>(peer: string, answer: (shell: AgentShell) => T, then: (word: T | undefined) => void) => void;
 
 export class Listeners {
-  writers = READ_WRITE.unheard;
-  readers = READ_ONLY.unheard;
+  writers = READ_WRITE.initial;
+  readers = READ_ONLY.initial;
   hasPolled = false;
   /** Called after each change of the two. */
   onRoutes: () => void = () => {};
@@ -25,7 +25,7 @@ export class Listeners {
       {
         clocks: () => host.clock.read(),
         hasConnector: () => true,
-        storedWriters: () => host.storedWriters,
+        storedPrimary: () => host.storedWriters,
         askRoute: (member, then) =>
           ask(
             member,
@@ -47,8 +47,8 @@ export class Listeners {
   /** Takes what became of a poll. */
   hear(reply: Reply | null, sent: Clocks): void {
     this.hasPolled = true;
-    if (reply) this.routes.hear(reply.routes, sent);
-    else this.routes.askPeers();
+    if (reply) this.routes.handleRoutes(reply.routes, sent);
+    else this.routes.requestRoutesFromPeers();
     const writers = reply?.routes.find((route) => route.service === "read-write");
     if (writers?.target) this.#host.storedWriters = writers.target.member;
   }

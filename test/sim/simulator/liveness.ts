@@ -3,7 +3,7 @@
  * rest other than a complete reign are named and counted.
  */
 import { isSetByOperator } from "#shared/domain/datasource.ts";
-import { ancestry, lastOpenedEpoch } from "#shared/domain/reign.ts";
+import { listAncestry, lastOpenedEpoch } from "#shared/domain/reign.ts";
 import type { AbortCode } from "#shared/core/cluster/events.ts";
 import { isDeciding } from "#shared/core/cluster/identity/installation.ts";
 import type { DurableState, MemberRecord, PhaseOf } from "#shared/core/cluster/state.ts";
@@ -127,7 +127,7 @@ function hasForgotten({ identities }: DurableState, { name, disk }: Host): boole
 /** Whether the last epoch in which a member may have written is an ancestor of the current one. Spec: RECOVER-3 */
 function isOfThisLine(durable: DurableState, host: Host): boolean {
   const ownEpoch = Math.max(host.disk.written.ownEpoch, durable.identities[host.name]?.assumedEpoch ?? 0);
-  return ownEpoch === 0 || ancestry(durable.reigns, durable.epoch).some((reign) => reign.epoch === ownEpoch);
+  return ownEpoch === 0 || listAncestry(durable.reigns, durable.epoch).some((reign) => reign.epoch === ownEpoch);
 }
 
 /**

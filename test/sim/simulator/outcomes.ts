@@ -1,8 +1,8 @@
 /** When an operator is told that a request has succeeded, and which hosts are then named as unconfirmed. */
-import { awaitedBy, unconfirmedHosts } from "#shared/core/cluster/confirmations.ts";
-import { recordsOf } from "#shared/core/cluster/jobs/records.ts";
+import { requiredConfirmation, unconfirmedHosts } from "#shared/core/cluster/confirmations.ts";
+import { getJobRecords } from "#shared/core/cluster/jobs/records.ts";
 import type { ClusterEvent, ClusterStep, OperatorRequest } from "#shared/core/cluster/state.ts";
-import type { ListedKind } from "#shared/domain/jobs.ts";
+import type { ListedJobKind } from "#shared/domain/jobs.ts";
 import type { Change, Typed } from "./postconditions.ts";
 
 export interface Begun {
@@ -19,7 +19,7 @@ export function begunBy(event: ClusterEvent, step: ClusterStep): Begun | null {
   if (event.kind === "settings") return change({ kind: "settings", change: event.change }, event, step);
   if (event.kind !== "job" || !("job" in event.request)) return null;
   const { job } = event.request;
-  const [record] = recordsOf(step.state, job);
+  const [record] = getJobRecords(step.state, job);
   if (!record) return null;
   if (event.request.kind === "cancel") return change({ kind: `cancel-${job}`, member: record.member }, event, step);
   return listed({ kind: `begin-${job}`, member: event.request.member ?? record.member }, job, record.id);
@@ -43,7 +43,7 @@ function operation(request: OperatorRequest, op: number): Begun {
 }
 
 function change(request: Change, event: ClusterEvent, { state: after }: ClusterStep): Begun {
-  const [awaited, { version }] = [awaitedBy(after, event), after.durable];
+  const [awaited, { version }] = [requiredConfirmation(after, event), after.durable];
   return {
     request,
     outcome: ({ state }) =>
@@ -53,11 +53,11 @@ function change(request: Change, event: ClusterEvent, { state: after }: ClusterS
   };
 }
 
-function listed(request: Change, job: ListedKind, id: number): Begun {
+function listed(request: Change, job: ListedJobKind, id: number): Begun {
   return {
     request,
     outcome: ({ state }) => {
-      const { state: now = "failed" } = recordsOf(state, job).find((record) => record.id === id) ?? {};
+      const { state: now = "failed" } = getJobRecords(state, job).find((record) => record.id === id) ?? {};
       return now === "done" ? { unconfirmed: [] } : now;
     },
   };

@@ -1,11 +1,11 @@
 /** What each postcondition of a command means for the simulated hosts and connectors. Spec: COMMAND-1 */
-import { streamNameOf } from "#shared/domain/successor.ts";
+import { buildStreamName } from "#shared/domain/successor.ts";
 import type { HostChange } from "#shared/domain/host-change.ts";
 import type { SettingsChange } from "#shared/domain/settings-change.ts";
 import type { DurableState, OperatorRequest } from "#shared/core/cluster/state.ts";
 import type { MemberState } from "#shared/core/member/state.ts";
 import type { Postcondition } from "#shared/domain/commands.ts";
-import { JOB_NOUNS, type JobRecord, type ListedKind } from "#shared/domain/jobs.ts";
+import { JOB_NOUNS, type JobRecord, type ListedJobKind } from "#shared/domain/jobs.ts";
 import { KNOWS_INSTALLATIONS } from "#shared/domain/protocol-history.ts";
 import { isSameVersion, NO_CONFIG } from "#shared/domain/server-config.ts";
 import { READ_AT_START } from "./server-config.ts";
@@ -16,7 +16,7 @@ import { isPrefixOf, type Log } from "./log.ts";
 export type Change =
   | HostChange
   | { kind: "settings"; change: SettingsChange }
-  | { kind: `${"begin" | "cancel"}-${ListedKind}`; member: string };
+  | { kind: `${"begin" | "cancel"}-${ListedJobKind}`; member: string };
 
 /** A command at the moment at which it is accepted. */
 export interface Typed {
@@ -197,7 +197,7 @@ export const CLAIMS: Record<Postcondition, (typed: Typed) => Claim[]> = {
   recorded: () => [],
 };
 
-function jobDone(typed: Typed, kind: ListedKind): Claim[] {
+function jobDone(typed: Typed, kind: ListedJobKind): Claim[] {
   return membersOf(typed).map(({ name, jobs }) => ({
     what: `${name} has completed a ${JOB_NOUNS[kind]} since`,
     holds: () => (jobs.doneFromMs.get(kind) ?? -Infinity) >= typed.atMs,
@@ -205,7 +205,7 @@ function jobDone(typed: Typed, kind: ListedKind): Claim[] {
   }));
 }
 
-function jobEnded(typed: Typed, kind: ListedKind, records: readonly JobRecord[] = []): Claim[] {
+function jobEnded(typed: Typed, kind: ListedJobKind, records: readonly JobRecord[] = []): Claim[] {
   return membersOf(typed).map((host) => ({
     what: `the ${JOB_NOUNS[kind]} on ${host.name} has ended`,
     holds: () => !host.jobs.running(kind)?.id.startsWith(`${records[0]?.id}-`),
@@ -244,7 +244,8 @@ function usesSettings(host: Host, { after: { settings, syncTold, phase } }: Type
       !told ||
       host.disk.written.syncSet.version > told.version ||
       (server.syncNames.k === told.k &&
-        server.syncNames.members.join() === told.members.map((each) => streamNameOf(each, told.tags?.[each])).join()),
+        server.syncNames.members.join() ===
+          told.members.map((each) => buildStreamName(each, told.tags?.[each])).join()),
   };
   const isReplaced = (now: DurableState): boolean => now.settings !== settings;
   return Object.entries(claims).map(([what, holds]) => ({ what: `${name} ${what}`, holds, of: [host], isReplaced }));

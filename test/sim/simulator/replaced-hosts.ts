@@ -3,7 +3,7 @@
  * memory and its lease if it was running, otherwise from its disk. Spec: HOSTS-3
  */
 import { freshDurable } from "#shared/core/member/state.ts";
-import { incarnationOfCopy, streamNameOf } from "#shared/domain/successor.ts";
+import { buildCopyIncarnation, buildStreamName } from "#shared/domain/successor.ts";
 import type { FaultPorts } from "./faults.ts";
 import type { Host } from "./host.ts";
 import type { Scenario } from "./scenario.ts";
@@ -74,11 +74,11 @@ function exchange(ports: FaultPorts, host: Host, source: Host): void {
   // Its agent hears no refusal, so its server continues to acknowledge.
   if (old) old.server.streamName = server.streamName ?? name;
   server.streamTag = Math.round(world.nowMs).toString(16).padStart(6, "0");
-  server.streamName = streamNameOf(name, server.streamTag);
+  server.streamName = buildStreamName(name, server.streamTag);
   server.becomeCopyOf(source.server);
   server.follow(source.server.endpoint);
   host.disk.write(
-    freshDurable({ dataservice: "alpha", host: name }, incarnationOfCopy(`${name}-${world.nowMs}`)),
+    freshDurable({ dataservice: "alpha", host: name }, buildCopyIncarnation(`${name}-${world.nowMs}`)),
     true,
   );
   checkers.forgot(name);

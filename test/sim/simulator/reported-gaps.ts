@@ -3,7 +3,7 @@
  * setting. Once it has heard of that, it keeps the gap open until a replica holds them, or says that they may be lost.
  * Spec: WATCH-3, WATCH-4
  */
-import { doubtOf } from "#shared/core/cluster/durability/observed.ts";
+import { findDurabilityDoubt } from "#shared/core/cluster/durability/observed.ts";
 import type { LogEvent } from "#shared/core/cluster/events.ts";
 import type { ClusterState } from "#shared/core/cluster/state.ts";
 import type { Poll } from "#shared/domain/messages.ts";
@@ -37,7 +37,7 @@ export class ReportedGaps {
         if (reset && !this.#answered.has(reset)) this.#reported.add(reset);
       }
     }
-    if (this.#reported.size > 0 && doubtOf(after) === null) this.#judgeClaim(after);
+    if (this.#reported.size > 0 && findDurabilityDoubt(after) === null) this.#judgeClaim(after);
   }
 
   #judgeClaim({ durable: { phase } }: ClusterState): void {

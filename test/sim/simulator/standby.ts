@@ -1,8 +1,8 @@
 /** A standby beside the coordinator, with a line between the two that breaks like any other. Spec: STANDBY-2, STANDBY-3 */
 import { isDeciding, isStandby } from "#shared/core/cluster/identity/installation.ts";
-import { standbyOf, standingOf } from "#shared/core/cluster/identity/standby.ts";
+import { describeStandby, describeStanding } from "#shared/core/cluster/identity/standby.ts";
 import type { Poll, Reply } from "#shared/domain/messages.ts";
-import { mirrored, type Pair } from "#shared/domain/standby.ts";
+import { mirrorPair, type StandbyPair } from "#shared/domain/standby.ts";
 import type { Checkers } from "./checkers.ts";
 import type { Coordinator } from "./coordinator.ts";
 import { QUIET } from "./copied-coordinators.ts";
@@ -11,7 +11,7 @@ import type { Random } from "./random.ts";
 import type { FaultKind, Scenario } from "./scenario.ts";
 import type { World } from "./world.ts";
 
-const PAIR: Pair = {
+const PAIR: StandbyPair = {
   id: 1,
   own: { url: "coordinator", ca: null },
   other: { url: "standby", ca: null },
@@ -42,7 +42,7 @@ export class CoordinatorPair {
     first.hearOfOther(PAIR, null);
     const standby = first.makeStandby();
     this.#both = [first, standby];
-    this.#carry(first, standby, mirrored(PAIR));
+    this.#carry(first, standby, mirrorPair(PAIR));
     this.#carry(standby, first, PAIR);
   }
 
@@ -119,8 +119,8 @@ export class CoordinatorPair {
   }
 
   #isWhole(): boolean {
-    const [a, b] = this.#both.map(({ stored }) => standingOf(stored));
-    const standbys = this.#both.flatMap(({ state }) => (state && standbyOf(state)) ?? []);
+    const [a, b] = this.#both.map(({ stored }) => describeStanding(stored));
+    const standbys = this.#both.flatMap(({ state }) => (state && describeStandby(state)) ?? []);
     const isKnown = standbys.length === 1 && standbys[0]?.state === "online" && standbys[0].unknownTo.length === 0;
     return isKnown && a?.number === b?.number && a?.version === b?.version;
   }
@@ -135,12 +135,12 @@ export class CoordinatorPair {
   }
 
   /** Unlike the real link, it also delivers copies late, twice and out of order. */
-  #carry(from: Coordinator, to: Coordinator, pair: Pair): void {
+  #carry(from: Coordinator, to: Coordinator, pair: StandbyPair): void {
     const { world, network } = this.#ports;
     const { stored, state } = from;
     if (state) {
       network.send(from.node, to.node, () => {
-        to.hearOfOther(pair, standingOf(stored));
+        to.hearOfOther(pair, describeStanding(stored));
         to.takeCopy(stored);
       });
     }

@@ -1,5 +1,5 @@
 /** A person empties a server's `synchronous_standby_names`. Its agent finds that at a probe, and restores the setting. */
-import { type Repair, type ProblemReport, MAX_TROUBLES } from "#shared/domain/messages.ts";
+import { type Repair, type ProblemReport, MAX_HEALTH_REPORT } from "#shared/domain/messages.ts";
 import type { SyncNames, Write } from "./server.ts";
 
 export interface SyncReset {
@@ -29,7 +29,7 @@ export class SyncResets {
     if (this.current?.isSeen) {
       const seq = (this.repairs.at(-1)?.seq ?? 0) + 1;
       const repair: Repair = { seq, code: CODE, detail: this.current.detail, breaks: ["G2"], gapMs: 0 };
-      this.repairs = [...this.repairs, repair].slice(-MAX_TROUBLES.repairs);
+      this.repairs = [...this.repairs, repair].slice(-MAX_HEALTH_REPORT.repairs);
     }
     this.current = null;
   }

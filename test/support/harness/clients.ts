@@ -10,7 +10,7 @@ const EVERY_MS = 10;
 const IN_FLIGHT_MAX = 50;
 const RECONNECT_MS = 50;
 
-export interface Journal {
+export interface WriteJournal {
   acks: Ack[];
   errors: ClientError[];
 }
@@ -19,16 +19,16 @@ export class WritingClients {
   /** The minimum time between two new connections in this process. A hundred per second keep most of a core busy. */
   static connectEveryMs = 0;
 
-  readonly perWrite: Journal = { acks: [], errors: [] };
-  readonly kept: Journal;
+  readonly perWrite: WriteJournal = { acks: [], errors: [] };
+  readonly kept: WriteJournal;
   readonly #port: number;
   readonly #everyMs: number;
   readonly #deadlineMs: number;
-  readonly #underWay = new Set<Promise<void>>();
+  readonly #inFlight = new Set<Promise<void>>();
   #lastNumber = 0;
   #timer: NodeJS.Timeout | null = null;
   readonly #keptWriter: Writer;
-  readonly #open = new Set<SqlSession>();
+  readonly #openSessions = new Set<SqlSession>();
   readonly #database: Database;
   #isStopping = false;
 
@@ -65,7 +65,7 @@ export class WritingClients {
 
   /** Creates the table and begins to write. */
   async start(): Promise<void> {
-    await withClient(this.#database, this.#where, (client) => client.query(this.#database.sql.createWrites));
+    await withClient(this.#database, this.#target, (client) => client.query(this.#database.sql.createWrites));
     this.#timer = setInterval(() => this.#attempt(), Math.max(this.#everyMs, WritingClients.connectEveryMs));
     if (!this.#isStopping) this.#keptWriter.start();
   }
@@ -78,36 +78,36 @@ export class WritingClients {
   async stop(): Promise<void> {
     this.#isStopping = true;
     if (this.#timer) clearInterval(this.#timer);
-    await Promise.all([...this.#underWay, this.#keptWriter.stop()]);
+    await Promise.all([...this.#inFlight, this.#keptWriter.stop()]);
   }
 
   /** Stops both clients at once, and closes the connections of the writes in flight. */
   async abandon(): Promise<void> {
     this.#keptWriter.abandon();
     const stopped = this.stop();
-    for (const session of this.#open) session.cut("the run ends");
+    for (const session of this.#openSessions) session.cut("the run ends");
     await stopped;
   }
 
   /** Returns the numbers that are in the table, read through the connector. */
   async present(): Promise<Set<number>> {
-    return withClient(this.#database, this.#where, async (client) => {
+    return withClient(this.#database, this.#target, async (client) => {
       const { rows } = await client.query("select n from writes");
       return new Set(rows.map((row) => Number(row["n"])));
     });
   }
 
   #attempt(): void {
-    if (this.#underWay.size >= IN_FLIGHT_MAX) return;
-    const attempt = this.#writeOnce().finally(() => this.#underWay.delete(attempt));
-    this.#underWay.add(attempt);
+    if (this.#inFlight.size >= IN_FLIGHT_MAX) return;
+    const attempt = this.#writeOnce().finally(() => this.#inFlight.delete(attempt));
+    this.#inFlight.add(attempt);
   }
 
   async #writeOnce(): Promise<void> {
     const n = this.#nextNumber();
     const openedAtMs = performance.now();
     try {
-      await withClient(this.#database, { ...this.#where, open: this.#open }, async (client) => {
+      await withClient(this.#database, { ...this.#target, open: this.#openSessions }, async (client) => {
         this.perWrite.acks.push(await this.#write(client, n, "per-write"));
       });
     } catch (error) {
@@ -115,7 +115,7 @@ export class WritingClients {
     }
   }
 
-  get #where(): { port: number; deadlineMs: number } {
+  get #target(): { port: number; deadlineMs: number } {
     return { port: this.#port, deadlineMs: this.#deadlineMs };
   }
 

@@ -6,12 +6,12 @@ import type { Status } from "#shared/protocol/api.ts";
 import type { Client } from "../../../cli/client.ts";
 import type { FirewallMode } from "./agent-config.ts";
 import { clientFor, RealCoordinator } from "./coordinator.ts";
-import { addWitness } from "./evidence.ts";
+import { addEvidenceSource } from "./evidence.ts";
 import { RealHost } from "./host.ts";
 import { fixedPorts } from "./ports.ts";
 import type { RealMember, SharedMemory } from "./postgres.ts";
-import { anotherMember, emptyDirectory, cloneMembers, makeDirectory, MEMBERS, type Pristine } from "./pristine.ts";
-import { runRex, type Ended } from "./rex.ts";
+import { createExtraMember, emptyDirectory, cloneMembers, makeDirectory, MEMBERS, type Pristine } from "./pristine.ts";
+import { runRex, type ProcessResult } from "./rex.ts";
 import type { Database } from "./database.ts";
 import { startReadOnly } from "./server.ts";
 import { createToken } from "./tokens.ts";
@@ -33,16 +33,16 @@ export const SHORTER_TIMING = TIMINGS.medium;
 const CREATE_MS = 30_000;
 const ONLINE_MS = 120_000;
 const POLL_EVERY_MS = 50;
-const NOTE_EVERY_MS = 1_000;
+const SHARED_MEMORY_SCAN_MS = 1_000;
 /**
  * The share of this process's time that listing shared memory may take. That is slow for a server with a thousand
  * processes.
  */
-const NOTES_SHARE = 0.02;
+const SCAN_TIME_SHARE = 0.02;
 /** A command may wait for a whole switch or recovery. */
 const REX_MS = 180_000;
 /** How many of the last events a failure prints. */
-const EVENTS_TOLD = 60;
+const EVENTS_PRINTED = 60;
 
 /** Starts the servers, in whatever state the agents are to find them. */
 export type StartServers = (members: readonly RealMember[], pristine: Pristine) => Promise<void>;
@@ -88,7 +88,7 @@ export class RealCluster {
   readonly client: Client;
   readonly database: Database;
   readonly #ended: AbortController;
-  readonly #notes: NodeJS.Timeout;
+  readonly #scanTimer: NodeJS.Timeout;
   #end: Promise<string[]> | null = null;
 
   private constructor(
@@ -106,14 +106,14 @@ export class RealCluster {
     this.client = clientFor(parts.coordinator.url, parts.coordinator.adminToken, this.#ended.signal);
     // A server's shared memory can only be listed while the server runs, and a test may kill it at any time.
     let dueMs = 0;
-    this.#notes = setInterval(() => {
+    this.#scanTimer = setInterval(() => {
       const beganMs = performance.now();
       if (beganMs < dueMs) return;
-      this.#noteSharedMemory();
-      dueMs = beganMs + (performance.now() - beganMs) / NOTES_SHARE;
-    }, NOTE_EVERY_MS);
-    const forget = addWitness(`the events of ${this.directory}`, () => this.#lastEvents());
-    this.#ended.signal.addEventListener("abort", forget);
+      this.#recordSharedMemory();
+      dueMs = beganMs + (performance.now() - beganMs) / SCAN_TIME_SHARE;
+    }, SHARED_MEMORY_SCAN_MS);
+    const removeSource = addEvidenceSource(`the events of ${this.directory}`, () => this.#lastEvents());
+    this.#ended.signal.addEventListener("abort", removeSource);
   }
 
   /**
@@ -129,7 +129,7 @@ export class RealCluster {
       create = {},
       leaseFirewall,
       server: more = {},
-      connector: moreOfConnector = {},
+      connector: connectorExtras = {},
       agentRex,
       coordinatorRex,
       readOnlyFallback = false,
@@ -151,7 +151,7 @@ export class RealCluster {
       readOnlyPort,
       readOnlyFallback,
       holdTimeoutMs: HOLD_TIMEOUT_MS,
-      more: { ...(database.engine !== "postgres" && { protocol: '"mysql"' }), ...moreOfConnector },
+      more: { ...(database.engine !== "postgres" && { protocol: '"mysql"' }), ...connectorExtras },
     };
     const names = [...members.map(({ name }) => name), ROUTER];
     const monitoringPorts = isMonitored ? await fixedPorts(names.length) : [];
@@ -203,7 +203,7 @@ export class RealCluster {
       this.#hosts.set(`old ${name}`, old);
       makeDirectory(directory);
     }
-    const member = await anotherMember(directory, name, pristine);
+    const member = await createExtraMember(directory, name, pristine);
     if (isEmpty) emptyDirectory(member.dataDirectory);
     else await startReadOnly([member], pristine);
     const host = new RealHost({
@@ -244,8 +244,8 @@ export class RealCluster {
   }
 
   /** Runs the `rex` command as a child process, by default with the administrator's token. */
-  rex(words: readonly string[], { stdin, token }: { stdin?: string; token?: string } = {}): Promise<Ended> {
-    return runRex(words, {
+  rex(args: readonly string[], { stdin, token }: { stdin?: string; token?: string } = {}): Promise<ProcessResult> {
+    return runRex(args, {
       environment: this.rexEnvironment(token),
       timeoutMs: REX_MS,
       ...(stdin === undefined ? {} : { stdin }),
@@ -267,7 +267,7 @@ export class RealCluster {
   /** Waits until there is a primary in an epoch after `afterEpoch`. */
   untilPrimary({ afterEpoch, deadlineMs = ONLINE_MS }: { afterEpoch: number; deadlineMs?: number }): Promise<Status> {
     return this.#untilStatus("a primary", deadlineMs, (status) => {
-      if (status.primary === null) return notYet(`there is none: ${pictureOf(status)}`);
+      if (status.primary === null) return notYet(`there is none: ${summarizeStatus(status)}`);
       if (status.epoch <= afterEpoch) return notYet(`it is still '${status.primary}' of epoch ${status.epoch}`);
       return status;
     });
@@ -280,8 +280,10 @@ export class RealCluster {
   untilSettled(deadlineMs = ONLINE_MS): Promise<Status> {
     return this.#untilStatus("a settled sync set", deadlineMs, (status) => {
       const { durability, datasources } = status;
-      const away = datasources.filter(({ member, state }) => state !== "online" && durability.members.includes(member));
-      return durability.settled && away.length === 0 ? status : notYet(JSON.stringify(durability));
+      const offline = datasources.filter(
+        ({ member, state }) => state !== "online" && durability.members.includes(member),
+      );
+      return durability.settled && offline.length === 0 ? status : notYet(JSON.stringify(durability));
     });
   }
 
@@ -289,9 +291,9 @@ export class RealCluster {
    * Waits until the primary, the replicas that stream from it, and the connector are ONLINE. Hosts that `excluded`
    * returns are ignored.
    */
-  untilOnline(excused: (status: Status) => readonly string[] = () => [], deadlineMs = ONLINE_MS): Promise<Status> {
+  untilOnline(excluded: (status: Status) => readonly string[] = () => [], deadlineMs = ONLINE_MS): Promise<Status> {
     return this.#untilStatus("the whole dataservice ONLINE", deadlineMs, (status) => {
-      const missing = missingOf(status, excused(status));
+      const missing = listNotOnline(status, excluded(status));
       return missing.length === 0 ? status : notYet(missing.join("; "));
     });
   }
@@ -301,14 +303,14 @@ export class RealCluster {
    * behind.
    */
   end(): Promise<string[]> {
-    this.#end ??= this.#takeDown();
+    this.#end ??= this.#tearDown();
     return this.#end;
   }
 
-  async #takeDown(): Promise<string[]> {
-    clearInterval(this.#notes);
+  async #tearDown(): Promise<string[]> {
+    clearInterval(this.#scanTimer);
     this.#ended.abort();
-    this.#noteSharedMemory();
+    this.#recordSharedMemory();
     const hosts = [...this.hosts.values()];
     await Promise.all([...hosts.map((host) => host.endAgent()), this.coordinator.end()]);
     const none: SharedMemory = { files: [], segments: [] };
@@ -320,26 +322,26 @@ export class RealCluster {
       const seen = await this.status()
         .then(check)
         .catch((error: Error) => notYet(error.message));
-      return seen instanceof NotYet ? notYet([seen.state, ...(await this.#endedAgents())].join("; ")) : seen;
+      return seen instanceof NotYet ? notYet([seen.state, ...(await this.#describeFailedAgents())].join("; ")) : seen;
     });
   }
 
   /** Describes each failed agent on one line, because a run's summary keeps only the first line of a failure. */
-  async #endedAgents(): Promise<string[]> {
+  async #describeFailedAgents(): Promise<string[]> {
     const failures = await Promise.all([...this.hosts.values()].map((host) => host.agentFailure()));
     return failures.filter((text) => text !== null).map((text) => text.replace(/\n(?:.*\n)*/, " "));
   }
 
   async #lastEvents(): Promise<string> {
     const { last } = await this.client.events(DATASERVICE, Number.MAX_SAFE_INTEGER);
-    const { events } = await this.client.events(DATASERVICE, Math.max(0, last - EVENTS_TOLD));
+    const { events } = await this.client.events(DATASERVICE, Math.max(0, last - EVENTS_PRINTED));
     return events
       .map(({ wallMs, kind, data }) => `${new Date(wallMs).toISOString()} ${kind} ${JSON.stringify(data)}`)
       .join("\n");
   }
 
-  #noteSharedMemory(): void {
-    for (const host of this.hosts.values()) host.noteSharedMemory();
+  #recordSharedMemory(): void {
+    for (const host of this.hosts.values()) host.recordSharedMemory();
   }
 }
 
@@ -359,22 +361,22 @@ async function createDataservice(
   return new Map(tokens.map(({ host, token }) => [host, token]));
 }
 
-function pictureOf({ policy, datasources, problems = [] }: Status): string {
+function summarizeStatus({ policy, datasources, problems = [] }: Status): string {
   const members = datasources.map(
     ({ member, state, reason, dataserver }) => `${member} ${state}(${reason.kind}), its server ${dataserver.state}`,
   );
   return [policy, ...members, ...problems.map(({ code }) => code)].join("; ");
 }
 
-function missingOf(status: Status, except: readonly string[]): string[] {
+function listNotOnline(status: Status, except: readonly string[]): string[] {
   if (!status.founded) return ["it is not bootstrapped yet"];
   if (status.primary === null) return ["there is no primary"];
   const members = status.datasources
     .filter(({ member }) => !except.includes(member))
     .filter(({ member, state, replicator }) => {
       // A replica may still be streaming from the old primary, which is now a replica too.
-      const isRight = member === status.primary || replicator.upstream === status.primary;
-      return state !== "online" || replicator.state !== "online" || !isRight;
+      const hasRightUpstream = member === status.primary || replicator.upstream === status.primary;
+      return state !== "online" || replicator.state !== "online" || !hasRightUpstream;
     })
     .map(
       ({ member, state, replicator }) => `${member} is ${state}, its replicator ${Object.values(replicator).join(" ")}`,

@@ -14,7 +14,7 @@ const POLL_EVERY_MS = 20;
 const HEALTH_MS = 1_000;
 /** The coordinator's data is removed afterwards, so there is no reason to wait longer for a clean exit. */
 const END_GRACE_MS = 1_000;
-const REHEARSALS = 3;
+const MEASURED_STARTS = 3;
 /** The default request timeout of `rex`. A command can spend most of it waiting for agents that do not respond. */
 const REQUEST_MS = 10_000;
 const FOLLOW_MS = 60_000;
@@ -56,11 +56,11 @@ export class RealCoordinator {
    * Returns another coordinator with the secrets from this one's `backup`: an empty one (`--from`), or a standby
    * (`--standby`). It is not started.
    */
-  async beside(directory: string, as: "--from" | "--standby", backup: string): Promise<RealCoordinator> {
+  async beside(directory: string, mode: "--from" | "--standby", backup: string): Promise<RealCoordinator> {
     mkdirSync(directory, { recursive: true, mode: 0o700 });
     const [port = 0] = await fixedPorts(1);
     const other = new RealCoordinator(directory, port, this.adminToken);
-    other.#options = [as, backup];
+    other.#options = [mode, backup];
     return other;
   }
 
@@ -70,7 +70,7 @@ export class RealCoordinator {
   static async measureStart(directory: string): Promise<number> {
     const other = await RealCoordinator.start(directory);
     const tookMs: number[] = [];
-    for (let rehearsal = 0; rehearsal < REHEARSALS; rehearsal += 1) {
+    for (let round = 0; round < MEASURED_STARTS; round += 1) {
       await other.end();
       const beganAtMs = performance.now();
       await other.start();
@@ -113,7 +113,7 @@ export class RealCoordinator {
     await until("the coordinator answers", { deadlineMs: START_DEADLINE_MS, everyMs: POLL_EVERY_MS }, async () => {
       if (!child.isRunning)
         throw new Error(`the coordinator ended while it started (${await child.ended}):\n${child.logTail()}`);
-      return lookAtHealth(this.url, child);
+      return checkHealth(this.url, child);
     });
   }
 
@@ -143,13 +143,13 @@ export function clientFor(url: string, token: string, signal: AbortSignal): Clie
  * Returns true if the coordinator that `child` runs responds. Otherwise returns `notYet` with the reason and the end of
  * its log.
  */
-export async function lookAtHealth(url: string, child: OwnedChild): Promise<CheckResult<true>> {
-  const missing = (why: unknown) => notYet(`${url}/healthz: ${String(why)}\n${child.logTail()}`);
+export async function checkHealth(url: string, child: OwnedChild): Promise<CheckResult<true>> {
+  const notHealthy = (why: unknown) => notYet(`${url}/healthz: ${String(why)}\n${child.logTail()}`);
   try {
     const response = await fetch(`${url}/healthz`, { signal: AbortSignal.timeout(HEALTH_MS) });
     await response.body?.cancel();
-    return response.ok ? true : missing(`status ${response.status}`);
+    return response.ok ? true : notHealthy(`status ${response.status}`);
   } catch (error) {
-    return missing((error as Error).cause ?? error);
+    return notHealthy((error as Error).cause ?? error);
   }
 }

@@ -5,8 +5,8 @@ import type { EngineName } from "#shared/domain/position.ts";
 import type { ClusterPlan, RealMember } from "./postgres.ts";
 import { findPostgres } from "./binaries.ts";
 import { createCluster } from "./postgres.ts";
-import { engineOf, launchServer, type ServerSoftware, stopServer, type StopMode } from "./server.ts";
-import { openSession, runOn, type Session } from "./session.ts";
+import { createPostgresEngine, launchServer, type ServerSoftware, stopServer, type StopMode } from "./server.ts";
+import { openSession, runInSession, type Session } from "./session.ts";
 import type { Engine } from "../../../agent/engine/engine.ts";
 
 /** The part of a client that the test applications need. `query` returns the same shape as in `pg`. */
@@ -74,7 +74,7 @@ export const POSTGRES: Database = {
   create: createCluster,
   configFileOf: ({ dataDirectory }) => join(dataDirectory, "postgresql.conf"),
   setApart: ({ dataDirectory, port }) => appendFileSync(join(dataDirectory, "postgresql.conf"), `\nport = ${port}\n`),
-  engineOf,
+  engineOf: createPostgresEngine,
   launch: launchServer,
   stop: stopServer,
   settings: () => ({}),
@@ -95,8 +95,8 @@ export const POSTGRES: Database = {
 /** Runs `work` on a new connection, which is in the set `open` meanwhile. Rejects with the client's error. */
 export function withClient<T>(
   database: Database,
-  where: { port: number; deadlineMs: number; open?: Set<SqlSession> },
+  target: { port: number; deadlineMs: number; open?: Set<SqlSession> },
   work: (client: SqlClient) => Promise<T>,
 ): Promise<T> {
-  return runOn(database.open(where.port), where, work);
+  return runInSession(database.open(target.port), target, work);
 }

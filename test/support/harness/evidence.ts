@@ -13,16 +13,16 @@ const DEPTH = 4;
 /** These directories are skipped: a server has many files, and any of its data files may be named like a log. */
 const NOT_SEARCHED = new Set(["data", "kept", "node_modules"]);
 
-interface Witness {
+interface EvidenceSource {
   title: string;
   tell: () => Promise<string>;
 }
 
 const directories = new Set<string>();
-const witnesses = new Set<Witness>();
+const sources = new Set<EvidenceSource>();
 
 /** Includes every `*.log` below the directory in the evidence, for as long as the file exists. */
-export function watchLogsIn(directory: string): void {
+export function watchLogs(directory: string): void {
   directories.add(directory);
 }
 
@@ -30,10 +30,10 @@ export function watchLogsIn(directory: string): void {
  * Includes the text that `describe` returns in the evidence, until the returned function is called. `describe` must
  * have its own timeout.
  */
-export function addWitness(title: string, tell: () => Promise<string>): () => void {
-  const witness = { title, tell };
-  witnesses.add(witness);
-  return () => void witnesses.delete(witness);
+export function addEvidenceSource(title: string, describe: () => Promise<string>): () => void {
+  const source = { title, tell: describe };
+  sources.add(source);
+  return () => void sources.delete(source);
 }
 
 /**
@@ -41,22 +41,24 @@ export function addWitness(title: string, tell: () => Promise<string>): () => vo
  * test's own failure.
  */
 export async function gatherEvidence(): Promise<string> {
-  const logs = [...directories].flatMap((directory) => logsIn(directory, DEPTH)).map((path) => [path, endOf(path)]);
-  const told = await Promise.all(
-    [...witnesses].map(async ({ title, tell }) => [title, await tell().catch((error) => `unknown: ${String(error)}`)]),
+  const logs = [...directories]
+    .flatMap((directory) => findLogs(directory, DEPTH))
+    .map((path) => [path, readTail(path)]);
+  const reports = await Promise.all(
+    [...sources].map(async ({ title, tell }) => [title, await tell().catch((error) => `unknown: ${String(error)}`)]),
   );
-  return [...told, ...logs]
+  return [...reports, ...logs]
     .filter(([, text]) => text !== "")
     .map(([title, text]) => `\n--- ${title}\n${text}`)
     .join("");
 }
 
-function logsIn(directory: string, depth: number): string[] {
+function findLogs(directory: string, depth: number): string[] {
   try {
     return readdirSync(directory, { withFileTypes: true }).flatMap((entry) => {
       const path = join(directory, entry.name);
       if (entry.isFile()) return entry.name.endsWith(".log") ? [path] : [];
-      return entry.isDirectory() && depth > 1 && !NOT_SEARCHED.has(entry.name) ? logsIn(path, depth - 1) : [];
+      return entry.isDirectory() && depth > 1 && !NOT_SEARCHED.has(entry.name) ? findLogs(path, depth - 1) : [];
     });
   } catch {
     // The directory has been removed.
@@ -64,7 +66,7 @@ function logsIn(directory: string, depth: number): string[] {
   }
 }
 
-function endOf(path: string): string {
+function readTail(path: string): string {
   let file: number | null = null;
   try {
     file = openSync(path, "r");

@@ -36,10 +36,10 @@ export interface ReignAck {
  * `faultAtMs` is when the old server was killed or frozen. A response that the client reads after that was sent before
  * it, and does not shorten the outage.
  */
-export function outageMs(acks: readonly Ack[], oldServer: number, struckAtMs = Infinity): number | null {
+export function outageMs(acks: readonly Ack[], oldServer: number, faultAtMs = Infinity): number | null {
   const first = acks.filter(({ server }) => server !== oldServer).reduce(earliest, null);
   if (!first) return null;
-  const last = acks.filter(({ ackedAtMs }) => ackedAtMs < Math.min(first.ackedAtMs, struckAtMs)).reduce(latest, null);
+  const last = acks.filter(({ ackedAtMs }) => ackedAtMs < Math.min(first.ackedAtMs, faultAtMs)).reduce(latest, null);
   return last ? first.ackedAtMs - last.ackedAtMs : null;
 }
 
@@ -64,7 +64,7 @@ export function errorsOpened(
 }
 
 /** Counts the client's errors at or after `sinceMs`, no matter when their connections were opened. */
-export function cutsSince(errors: readonly ClientError[], sinceMs: number): number {
+export function countErrorsSince(errors: readonly ClientError[], sinceMs: number): number {
   return errors.filter(({ atMs }) => atMs >= sinceMs).length;
 }
 
@@ -84,11 +84,11 @@ export function byServer(acks: readonly Ack[]): ReignAck[] {
 export function dualWrites(acks: readonly ReignAck[]): ReignAck[] {
   const firsts = new Map<string, ReignAck>();
   for (const ack of acks) {
-    const known = firsts.get(reignOf(ack));
-    if (!known || ack.ackedAtMs < known.ackedAtMs) firsts.set(reignOf(ack), ack);
+    const known = firsts.get(reignKey(ack));
+    if (!known || ack.ackedAtMs < known.ackedAtMs) firsts.set(reignKey(ack), ack);
   }
   return acks.filter((ack) => {
-    const own = firsts.get(reignOf(ack)) ?? ack;
+    const own = firsts.get(reignKey(ack)) ?? ack;
     return [...firsts.values()].some(
       (other) => other.member !== ack.member && other.ackedAtMs > own.ackedAtMs && ack.sentAtMs > other.ackedAtMs,
     );
@@ -103,11 +103,11 @@ export function median(values: readonly number[]): number {
 }
 
 /** Rounds milliseconds to one decimal place. */
-export function tenths(ms: number): number {
+export function roundToTenths(ms: number): number {
   return Math.round(ms * 10) / 10;
 }
 
-function reignOf(ack: ReignAck): string {
+function reignKey(ack: ReignAck): string {
   return `${ack.member} ${ack.timeline}`;
 }
 

@@ -8,7 +8,7 @@ import { listFirewalls, removeFirewall } from "../../../agent/member/firewall/le
 import { claimTable, firewallTable } from "../../../agent/member/firewall/ruleset.ts";
 
 /** Lists the nftables tables that agents with these configuration files may have created. */
-export function firewallTablesOf(configFiles: readonly string[]): string[] {
+export function listFirewallTables(configFiles: readonly string[]): string[] {
   return configFiles.flatMap((file) => {
     const { dataservice, host, server } = readConfiguration(file);
     return dataservice && host && server ? [firewallTable({ dataservice, host, port: server.port })] : [];
@@ -31,10 +31,10 @@ function readConfiguration(file: string): { dataservice?: string; host?: string;
  */
 export async function removeFirewalls(tables: readonly string[]): Promise<string[]> {
   if (tables.length === 0) return [];
-  const there = await listFirewalls();
-  const isThere = (table: string): boolean => there.includes(table) || there.includes(claimTable(table));
-  for (const table of tables.filter(isThere)) await removeFirewall(table);
-  const after = there.length === 0 ? [] : await listFirewalls();
+  const existing = await listFirewalls();
+  const exists = (table: string): boolean => existing.includes(table) || existing.includes(claimTable(table));
+  for (const table of tables.filter(exists)) await removeFirewall(table);
+  const after = existing.length === 0 ? [] : await listFirewalls();
   const left = tables.flatMap((table) => [table, claimTable(table)]).filter((table) => after.includes(table));
   return left.map((table) => `nftables table inet ${table}`);
 }

@@ -13,9 +13,9 @@ const POLL_EVERY_MS = 1;
 export function freezeAll(what: string, find: () => number[]): Promise<number[]> {
   return until(what, { deadlineMs: FREEZE_MS, everyMs: POLL_EVERY_MS }, () => {
     const pids = find();
-    const moving = pids.filter((pid) => processState(pid) !== "T");
-    for (const pid of moving) signal(pid, "SIGSTOP");
-    return moving.length === 0 ? pids : notYet(`processes ${moving.join(", ")} still move`);
+    const running = pids.filter((pid) => processState(pid) !== "T");
+    for (const pid of running) signal(pid, "SIGSTOP");
+    return running.length === 0 ? pids : notYet(`processes ${running.join(", ")} still move`);
   });
 }
 

@@ -1,16 +1,16 @@
 /** One host of a real cluster: the processes of its agent and guardian, and its server if it has one. */
 import { mkdirSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { serverProcesses, signal, titleOf } from "../../../agent/os/processes.ts";
+import { serverProcesses, signal, readProcessTitle } from "../../../agent/os/processes.ts";
 import { agentConfig, STATE_DIRECTORY, type HostPlan } from "./agent-config.ts";
 import { OwnedChild } from "./child.ts";
 import { freezeAll, thawAll } from "./freeze.ts";
-import { sharedMemoryOf, type SharedMemory } from "./postgres.ts";
+import { listSharedMemory, type SharedMemory } from "./postgres.ts";
 import { REX } from "./rex.ts";
 import { POSTGRES } from "./database.ts";
 import type { StopMode } from "./server.ts";
 import { notYet, until } from "./until.ts";
-import { guardianIn, joinSharedMemory, processesIn } from "./tempdir.ts";
+import { findGuardianPid, joinSharedMemory, listProcessesInDirectory } from "./tempdir.ts";
 
 const END_GRACE_MS = 3_000;
 const KILL_DEADLINE_MS = 20_000;
@@ -55,7 +55,7 @@ export class RealHost {
    * none.
    */
   get guardianPid(): number | null {
-    return guardianIn(this.stateDirectory);
+    return findGuardianPid(this.stateDirectory);
   }
 
   get stateDirectory(): string {
@@ -65,8 +65,8 @@ export class RealHost {
   /** Returns the pids of the agent's child processes of this kind, oldest first unless pids have wrapped around. */
   childPids(name: "connector" | "backup"): number[] {
     const program = new RegExp(`/${name}(?:\\.cjs|/main\\.ts)`);
-    return processesIn(this.stateDirectory)
-      .filter((pid) => program.test(titleOf(pid)))
+    return listProcessesInDirectory(this.stateDirectory)
+      .filter((pid) => program.test(readProcessTitle(pid)))
       .toSorted((a, b) => a - b);
   }
 
@@ -99,7 +99,7 @@ export class RealHost {
   }
 
   /** Configures the agent for another server, as an operator does after `pg_upgrade`, and restarts the agent. */
-  async serveAnother(server: Partial<NonNullable<HostPlan["server"]>>): Promise<void> {
+  async replaceServer(server: Partial<NonNullable<HostPlan["server"]>>): Promise<void> {
     Object.assign(this.#serverOrThrow(), server);
     writeFileSync(this.configPath, agentConfig(this.plan), { mode: 0o600 });
     await this.#agent?.end(END_GRACE_MS);
@@ -123,7 +123,7 @@ export class RealHost {
 
   /** Sends SIGKILL to every process of the database server, and to nothing else. Returns how many there were. */
   async kill(): Promise<number> {
-    this.noteSharedMemory();
+    this.recordSharedMemory();
     const killed = new Set<number>();
     // This repeats because the postmaster may fork once more between the listing and its death.
     await until(`killing the server of ${this.name}`, { deadlineMs: KILL_DEADLINE_MS, everyMs: KILL_POLL_MS }, () => {
@@ -167,7 +167,7 @@ export class RealHost {
 
   /** Sends SIGSTOP to every process on the host, as if its machine had been paused. Returns how many were stopped. */
   async freeze(): Promise<number> {
-    this.noteSharedMemory();
+    this.recordSharedMemory();
     this.#isFrozen = true;
     return (await freezeAll(`freezing ${this.name}`, () => this.#processes())).length;
   }
@@ -209,7 +209,7 @@ export class RealHost {
 
   /** Stops the server by hand, as `pg_ctl stop` would. */
   async stopServer(mode: StopMode = "fast"): Promise<void> {
-    this.noteSharedMemory();
+    this.recordSharedMemory();
     const { database = POSTGRES, member } = this.#serverOrThrow();
     await database.stop(member, mode);
   }
@@ -222,9 +222,9 @@ export class RealHost {
     for (const pid of this.childPids("connector")) signal(pid, "SIGKILL");
   }
 
-  noteSharedMemory(): void {
+  recordSharedMemory(): void {
     if (!this.plan.server) return;
-    this.sharedMemory = joinSharedMemory(this.sharedMemory, sharedMemoryOf(this.plan.server.member.dataDirectory));
+    this.sharedMemory = joinSharedMemory(this.sharedMemory, listSharedMemory(this.plan.server.member.dataDirectory));
   }
 
   #processes(): number[] {

@@ -2,7 +2,7 @@
 import { appendFileSync, copyFileSync, mkdirSync, readdirSync, symlinkSync, writeFileSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { mysqlDirectory } from "./binaries.ts";
-import { optionFileOf } from "./mariadb.ts";
+import { optionFilePath } from "./mariadb.ts";
 import type { RealMember } from "./postgres.ts";
 
 /**
@@ -28,5 +28,5 @@ export function giveKeyring(member: RealMember, installation: string): void {
   const keyring = { path: join(dirname(member.dataDirectory), "keyring"), read_only: false };
   writeFileSync(join(member.dataDirectory, "mysqld.my"), '{ "components": "file://component_keyring_file" }');
   writeFileSync(join(member.dataDirectory, "component_keyring_file.cnf"), JSON.stringify(keyring));
-  appendFileSync(optionFileOf(member), `plugin-dir = ${join(installation, "lib/plugin")}\n`);
+  appendFileSync(optionFilePath(member), `plugin-dir = ${join(installation, "lib/plugin")}\n`);
 }

@@ -7,10 +7,10 @@ import { promisify } from "node:util";
 import { createConnection } from "mysql2";
 import { pino } from "pino";
 import { serverProcesses, signal } from "../../../agent/os/processes.ts";
-import { serverIdOf } from "../../../agent/engine/binlog/replication/server-id.ts";
+import { primaryServerId } from "../../../agent/engine/binlog/replication/server-id.ts";
 import { ServerConnection } from "../../../agent/engine/binlog/connection/connection.ts";
 import { SERVICE_TABLE_SQL } from "../../../agent/engine/mariadb/check.ts";
-import { type BinlogOptions, socketPathOf } from "../../../agent/engine/binlog/options.ts";
+import { type BinlogOptions, getSocketPath } from "../../../agent/engine/binlog/options.ts";
 import { makeMembers } from "./members.ts";
 import { mariadbDirectory } from "./binaries.ts";
 import type { Database, SqlSession } from "./database.ts";
@@ -42,20 +42,21 @@ const MARIADB_CLONE = [
 async function createMariadbCluster(plan: ClusterPlan): Promise<RealMember[]> {
   const initialiseFirst = (first: RealMember) => initialise(first, plan);
   const members = await makeMembers(plan, { logName: "mariadb.log", initialise: initialiseFirst });
-  for (const member of members) await writeFile(optionFileOf(member), optionFile(member, plan), { mode: 0o644 });
+  for (const member of members)
+    await writeFile(optionFilePath(member), formatOptionFile(member, plan), { mode: 0o644 });
   return members;
 }
 
 /** The option file of a member's server. */
-export function optionFileOf({ dataDirectory }: RealMember): string {
+export function optionFilePath({ dataDirectory }: RealMember): string {
   return join(dirname(dataDirectory), "my.cnf");
 }
 
 /** Returns the settings of a small server. All members have the same server_id, as they do with Debian's package. */
-function optionFile({ host, dataDirectory }: RealMember, { binDirectory }: ClusterPlan): string {
+function formatOptionFile({ host, dataDirectory }: RealMember, { binDirectory }: ClusterPlan): string {
   const settings = [
     "[mariadbd]",
-    ...elsewhere(binDirectory),
+    ...basedirOptions(binDirectory),
     `bind-address = ${host}`,
     // At startup a server deletes all temporary tables in its tmpdir, even those of other servers, so each has its own.
     `tmpdir = ${dirname(dataDirectory)}`,
@@ -77,7 +78,7 @@ function optionFile({ host, dataDirectory }: RealMember, { binDirectory }: Clust
 }
 
 /** A server that was unpacked outside /usr must be told where its messages and plugins are. */
-function elsewhere(binDirectory: string): string[] {
+function basedirOptions(binDirectory: string): string[] {
   return binDirectory === "/usr/sbin" ? [] : [`basedir=${dirname(binDirectory)}`];
 }
 
@@ -98,19 +99,19 @@ async function initialise(member: RealMember, { binDirectory, account }: Cluster
   ];
   await writeFile(sql, `${statements.join(";\n")};\n`, { mode: 0o644 });
   const home = dirname(member.dataDirectory);
-  const place = [
+  const pathArgs = [
     "--no-defaults",
-    ...elsewhere(binDirectory).map((option) => `--${option}`),
+    ...basedirOptions(binDirectory).map((option) => `--${option}`),
     `--datadir=${member.dataDirectory}`,
     `--tmpdir=${home}`,
   ];
-  const how = [
+  const installArgs = [
     "--innodb-log-file-size=16M",
     "--auth-root-authentication-method=normal",
     "--skip-test-db",
     `--extra-file=${sql}`,
   ];
-  await run("mariadb-install-db", [...place, ...how], {
+  await run("mariadb-install-db", [...pathArgs, ...installArgs], {
     timeout: INSTALL_MS,
     cwd: dirname(member.dataDirectory),
     ...account,
@@ -119,14 +120,20 @@ async function initialise(member: RealMember, { binDirectory, account }: Cluster
 
 /** A client of the connector or of a server. */
 export function openMariadb(port: number): SqlSession {
-  const connection = createConnection({ host: "127.0.0.1", port, user: CLIENT, database: CLIENT, ...PATIENT });
+  const connection = createConnection({
+    host: "127.0.0.1",
+    port,
+    user: CLIENT,
+    database: CLIENT,
+    ...CONNECTION_OPTIONS,
+  });
   let cause: Error | null = null;
   let isUsable = false;
   // Calls that wait on a destroyed connection would never settle, so they race against this promise.
-  let giveUp: (cause: Error) => void;
-  const end = new Promise<never>((_, reject) => (giveUp = reject));
+  let abort: (cause: Error) => void;
+  const end = new Promise<never>((_, reject) => (abort = reject));
   end.catch(() => {});
-  const orCut = <T>(work: Promise<T>): Promise<T> => Promise.race([work, end]);
+  const unlessAborted = <T>(work: Promise<T>): Promise<T> => Promise.race([work, end]);
   // Queries report the error themselves.
   connection.on("error", () => (isUsable = false));
   return {
@@ -136,17 +143,17 @@ export function openMariadb(port: number): SqlSession {
           connection.once("error", reject);
           connection.connect((error) => (error ? reject(error) : resolve()));
         });
-        await orCut(connected);
+        await unlessAborted(connected);
         isUsable = true;
       },
       query: async (sql: string, values: unknown[] = []) => {
-        const [result] = await orCut(connection.promise().query(sql, values));
+        const [result] = await unlessAborted(connection.promise().query(sql, values));
         const rows = (Array.isArray(result) ? result : []) as (Record<string, unknown> | Record<string, unknown>[])[];
         // With several statements, the rows of the last one are returned.
         const last = rows.at(-1);
         return { rows: Array.isArray(last) ? last : (rows as Record<string, unknown>[]) };
       },
-      end: () => orCut(connection.promise().end()),
+      end: () => unlessAborted(connection.promise().end()),
     },
     get isUsable() {
       return isUsable;
@@ -155,14 +162,14 @@ export function openMariadb(port: number): SqlSession {
       cause ??= new Error(why);
       isUsable = false;
       connection.destroy();
-      giveUp(cause);
+      abort(cause);
     },
     causeOr: (error) => cause ?? (error instanceof Error ? error : new Error(String(error))),
   };
 }
 
 /** The connector may hold a client for a while before the server greets it. */
-const PATIENT = { connectTimeout: 60_000, multipleStatements: true };
+const CONNECTION_OPTIONS = { connectTimeout: 60_000, multipleStatements: true };
 
 /** Starts a server as its package would, without an agent. */
 export async function launchMariadb(
@@ -170,10 +177,10 @@ export async function launchMariadb(
   { binDirectory, account }: ServerSoftware,
   program = "mariadbd",
 ): Promise<void> {
-  const place = [`--defaults-file=${optionFileOf(member)}`, `--datadir=${member.dataDirectory}`];
-  const addresses = [`--port=${member.port}`, `--socket=${socketPathOf(member)}`];
+  const pathArgs = [`--defaults-file=${optionFilePath(member)}`, `--datadir=${member.dataDirectory}`];
+  const addresses = [`--port=${member.port}`, `--socket=${getSocketPath(member)}`];
   const log = openSync(member.logFile, "a", 0o600);
-  const child = spawn(join(binDirectory, program), [...place, ...addresses], {
+  const child = spawn(join(binDirectory, program), [...pathArgs, ...addresses], {
     cwd: member.dataDirectory,
     detached: true,
     stdio: ["ignore", log, log],
@@ -187,7 +194,7 @@ export async function launchMariadb(
   await until(`the server of ${member.name}`, { deadlineMs: START_MS, everyMs: POLL_EVERY_MS }, async () => {
     if (failure !== null) throw new Error(`the server of ${member.name} does not start: ${failure}`);
     const connection = new ServerConnection({
-      at: { socketPath: socketPathOf(member) },
+      at: { socketPath: getSocketPath(member) },
       user: AGENT,
       password: () => "",
     });
@@ -212,7 +219,7 @@ export async function stopMariadb({ name, dataDirectory }: RealMember, mode: Sto
 }
 
 /** The SQL expression for the reign in which a server writes. */
-const TIMELINE = `@@server_id - ${serverIdOf(0)} as timeline`;
+const TIMELINE = `@@server_id - ${primaryServerId(0)} as timeline`;
 const READ_ONLY = 1_290;
 const NO_TABLE = 1_146;
 
@@ -222,16 +229,16 @@ export const MARIADB: Database = {
   console: (port) => `mariadb -h 127.0.0.1 -P ${port} -u ${CLIENT}`,
   prepare: () => ({ binDirectory: mariadbDirectory() }),
   create: createMariadbCluster,
-  configFileOf: optionFileOf,
-  setApart: (member) => appendFileSync(optionFileOf(member), `tmpdir = ${dirname(member.dataDirectory)}\n`),
-  engineOf: mariadbEngineOf,
+  configFileOf: optionFilePath,
+  setApart: (member) => appendFileSync(optionFilePath(member), `tmpdir = ${dirname(member.dataDirectory)}\n`),
+  engineOf: createMariadbEngine,
   launch: launchMariadb,
   stop: stopMariadb,
   settings: (member) => ({
     engine: "mariadb",
     user: AGENT,
     replication_user: REPLICATOR,
-    config_file: optionFileOf(member),
+    config_file: optionFilePath(member),
     clone_command: MARIADB_CLONE,
   }),
   open: openMariadb,
@@ -249,15 +256,15 @@ export const MARIADB: Database = {
 };
 
 /** An engine for the member's server; the caller must close it. */
-export function mariadbEngineOf(
+export function createMariadbEngine(
   member: RealMember,
   software: ServerSoftware,
   probeTimeoutMs = PROBE_TIMEOUT_MS,
 ): Engine {
-  return mariadbEngine({ ...engineOptionsOf(member, software, MARIADB_CLONE), probeTimeoutMs });
+  return mariadbEngine({ ...buildEngineOptions(member, software, MARIADB_CLONE), probeTimeoutMs });
 }
 
-export function engineOptionsOf(
+export function buildEngineOptions(
   member: RealMember,
   { binDirectory, account }: ServerSoftware,
   cloneCommand: string,
@@ -275,7 +282,7 @@ export function engineOptionsOf(
     runAs: account,
     probeTimeoutMs: PROBE_TIMEOUT_MS,
     logFile: member.logFile,
-    configFile: optionFileOf(member),
+    configFile: optionFilePath(member),
     rebuild: { command: cloneCommand, keepDirectory: join(dirname(member.dataDirectory), "kept") },
     log: pino({ level: "silent" }),
   };

@@ -24,25 +24,25 @@ export async function makeMembers(
   { logName, initialise }: { logName: string; initialise: (first: RealMember) => Promise<void> },
 ): Promise<RealMember[]> {
   const { directory, members, account } = plan;
-  const made = members.map(({ name, port }) => {
+  const created = members.map(({ name, port }) => {
     const home = join(directory, name);
     const [dataDirectory, socketDirectory] = [join(home, "data"), join(home, "socket")];
     return { name, host: "127.0.0.1", port, dataDirectory, socketDirectory, logFile: join(home, logName) };
   });
-  for (const member of made) await makeHome(member, account);
-  const [first, ...others] = made;
+  for (const member of created) await makeHome(member, account);
+  const [first, ...others] = created;
   if (!first) return [];
-  const template = templateOf(plan, logName);
+  const template = templatePath(plan, logName);
   if (template !== null && existsSync(template)) await copy(template, first.dataDirectory);
   else {
     await initialise(first);
-    if (template !== null) await keepAs(template, first.dataDirectory);
+    if (template !== null) await saveTemplate(template, first.dataDirectory);
   }
   for (const { dataDirectory } of others) await copy(first.dataDirectory, dataDirectory);
-  return made;
+  return created;
 }
 
-function templateOf({ binDirectory, account, isOwnSystem }: ClusterPlan, logName: string): string | null {
+function templatePath({ binDirectory, account, isOwnSystem }: ClusterPlan, logName: string): string | null {
   const templates = process.env[TEMPLATES_VARIABLE];
   if (!templates || isOwnSystem) return null;
   return join(
@@ -54,7 +54,7 @@ function templateOf({ binDirectory, account, isOwnSystem }: ClusterPlan, logName
 }
 
 /** The rename makes a template appear atomically. If two processes create it at once, the first one wins. */
-async function keepAs(template: string, dataDirectory: string): Promise<void> {
+async function saveTemplate(template: string, dataDirectory: string): Promise<void> {
   const scratch = await mkdtemp(`${template}-`);
   try {
     await copy(dataDirectory, join(scratch, "data"));

@@ -6,7 +6,7 @@ import { promisify } from "node:util";
 import { SERVICE_TABLE_SQL } from "../../../agent/engine/mysql/conditions.ts";
 import { mysqlDirectory } from "./binaries.ts";
 import type { Database } from "./database.ts";
-import { AGENT, CLIENT, engineOptionsOf, launchMariadb, MARIADB, optionFileOf, REPLICATOR } from "./mariadb.ts";
+import { AGENT, CLIENT, buildEngineOptions, launchMariadb, MARIADB, optionFilePath, REPLICATOR } from "./mariadb.ts";
 import { makeMembers } from "./members.ts";
 import type { ClusterPlan, RealMember } from "./postgres.ts";
 import type { ServerSoftware } from "./server.ts";
@@ -22,12 +22,13 @@ export { mysqlDirectory };
 async function createMysqlCluster(plan: ClusterPlan): Promise<RealMember[]> {
   const initialiseFirst = (first: RealMember) => initialise(first, plan);
   const members = await makeMembers(plan, { logName: "mysql.log", initialise: initialiseFirst });
-  for (const [index, member] of members.entries()) await writeFile(optionFileOf(member), optionFile(member, index + 1));
+  for (const [index, member] of members.entries())
+    await writeFile(optionFilePath(member), formatOptionFile(member, index + 1));
   return members;
 }
 
 /** Returns the settings of a small server, without those that the agent sets itself. */
-function optionFile({ host, dataDirectory }: RealMember, serverId: number): string {
+function formatOptionFile({ host, dataDirectory }: RealMember, serverId: number): string {
   const settings = [
     "[mysqld]",
     `server-id = ${serverId}`,
@@ -65,9 +66,9 @@ async function initialise(member: RealMember, { binDirectory, account }: Cluster
   ];
   const sql = join(home, "accounts.sql");
   await writeFile(sql, `${statements.join(";\n")};\n`, { mode: 0o644 });
-  const place = ["--no-defaults", `--datadir=${member.dataDirectory}`, `--tmpdir=${home}`, ...SMALL];
+  const baseArgs = ["--no-defaults", `--datadir=${member.dataDirectory}`, `--tmpdir=${home}`, ...SMALL];
   const start = (more: readonly string[]) =>
-    run(join(binDirectory, "mysqld"), [...place, ...more], { timeout: INSTALL_MS, cwd: home, ...account });
+    run(join(binDirectory, "mysqld"), [...baseArgs, ...more], { timeout: INSTALL_MS, cwd: home, ...account });
   await start(["--initialize-insecure"]);
   await start(["--skip-networking", "--mysqlx=0", "--skip-log-bin", `--socket=${home}/first`, `--init-file=${sql}`]);
   // Without this file, each copy generates its own server UUID.
@@ -80,7 +81,7 @@ const launchMysql = (member: RealMember, software: ServerSoftware): Promise<void
 /**
  * Returns the server and the reign of a write. It is a separate statement because MySQL has no INSERT ... RETURNING.
  */
-const WHERE = "select @@port as server, timeline from interrex.service";
+const SELECT_SERVER = "select @@port as server, timeline from interrex.service";
 
 export const MYSQL: Database = {
   ...MARIADB,
@@ -88,23 +89,23 @@ export const MYSQL: Database = {
   title: "MySQL",
   prepare: () => ({ binDirectory: mysqlDirectory() }),
   create: createMysqlCluster,
-  engineOf: mysqlEngineOf,
+  engineOf: createMysqlEngine,
   launch: launchMysql,
   console: (port) => `mysql -h 127.0.0.1 -P ${port} -u ${CLIENT}`,
   settings: (member) => ({
     engine: "mysql",
     user: AGENT,
     replication_user: REPLICATOR,
-    config_file: optionFileOf(member),
+    config_file: optionFilePath(member),
   }),
   sql: {
     ...MARIADB.sql,
-    write: `insert into writes(n, client) values (?, ?); ${WHERE}`,
-    probe: `insert into probe(member, n) values (?, ?); ${WHERE}`,
+    write: `insert into writes(n, client) values (?, ?); ${SELECT_SERVER}`,
+    probe: `insert into probe(member, n) values (?, ?); ${SELECT_SERVER}`,
   },
 };
 
 /** An engine for the member's server; the caller must close it. */
-function mysqlEngineOf(member: RealMember, software: ServerSoftware): Engine {
-  return mysqlEngine(engineOptionsOf(member, software, ""));
+function createMysqlEngine(member: RealMember, software: ServerSoftware): Engine {
+  return mysqlEngine(buildEngineOptions(member, software, ""));
 }

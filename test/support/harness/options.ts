@@ -14,22 +14,22 @@ export function useDebianPostgres(): void {
 }
 
 /** Parses the value of `--engine`. */
-export function databaseNamed(name: string): Database {
+export function parseEngineOption(name: string): Database {
   const database = ALL_DATABASES.find(({ engine }) => engine === name);
   if (!database) throw new Error(`--engine ${name}: use postgres, mariadb or mysql`);
   useDebianPostgres();
   return database;
 }
 
-export function wholeNumber(option: string, text: string, least = 1): number {
-  if (!/^\d+$/.test(text.trim()) || Number(text) < least)
-    throw new Error(`--${option} ${text}: use a whole number from ${least} on`);
+export function parseWholeNumber(option: string, text: string, minimum = 1): number {
+  if (!/^\d+$/.test(text.trim()) || Number(text) < minimum)
+    throw new Error(`--${option} ${text}: use a whole number from ${minimum} on`);
   return Number(text);
 }
 
 /** Parses a comma-separated selection from `all`. Without a selection, returns all of them. */
-export function chosen<T extends string>(asked: string | undefined, all: readonly T[]): T[] {
-  const names = asked?.split(",").map((name) => name.trim()) ?? all;
+export function parseSelection<T extends string>(text: string | undefined, all: readonly T[]): T[] {
+  const names = text?.split(",").map((name) => name.trim()) ?? all;
   const unknown = names.find((name) => !all.some((each) => each === name));
   if (unknown === undefined) return all.filter((each) => names.includes(each));
   throw new Error(`'${unknown}' is none of: ${all.join("; ")}`);

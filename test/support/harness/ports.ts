@@ -8,7 +8,7 @@ import { readFileSync } from "node:fs";
 import { createServer } from "node:net";
 
 /** Browsers and `fetch` refuse the "bad ports" of the Fetch standard, of which 10080 is the highest. */
-export const LOWEST = 10_081;
+export const LOWEST_PORT = 10_081;
 const TRIES = 200;
 
 /**
@@ -18,16 +18,16 @@ export async function fixedPorts(count: number): Promise<number[]> {
   const ports = new Set<number>();
   for (let tries = 0; ports.size < count; tries += 1) {
     if (tries === TRIES)
-      throw new Error(`no ${count} free ports between ${LOWEST} and ${firstOutgoingPort()} on 127.0.0.1`);
-    const port = randomInt(LOWEST, firstOutgoingPort());
+      throw new Error(`no ${count} free ports between ${LOWEST_PORT} and ${firstEphemeralPort()} on 127.0.0.1`);
+    const port = randomInt(LOWEST_PORT, firstEphemeralPort());
     if ((await reserve(port)) && (await isFree(port))) ports.add(port);
   }
   return [...ports];
 }
 
-function firstOutgoingPort(): number {
+function firstEphemeralPort(): number {
   const first = Number(readFileSync("/proc/sys/net/ipv4/ip_local_port_range", "ascii").trim().split(/\s+/)[0]);
-  return first > LOWEST + TRIES ? first : 32_768;
+  return first > LOWEST_PORT + TRIES ? first : 32_768;
 }
 
 /**

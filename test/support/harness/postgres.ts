@@ -9,7 +9,7 @@ import { tmpdir } from "node:os";
 import { dirname, join } from "node:path";
 import { promisify } from "node:util";
 import { serverProcesses } from "../../../agent/os/processes.ts";
-import { watchLogsIn } from "./evidence.ts";
+import { watchLogs } from "./evidence.ts";
 import { makeMembers } from "./members.ts";
 
 const run = promisify(execFile);
@@ -41,7 +41,7 @@ export async function demoAccount(): Promise<Account> {
 export async function demoDirectory(prefix: string): Promise<string> {
   const directory = await realpath(await mkdtemp(join(tmpdir(), prefix)));
   await chmod(directory, 0o711);
-  watchLogsIn(directory);
+  watchLogs(directory);
   return directory;
 }
 
@@ -63,9 +63,9 @@ export async function createCluster(plan: ClusterPlan): Promise<RealMember[]> {
 }
 
 async function initialise(member: RealMember, { binDirectory, account }: ClusterPlan): Promise<void> {
-  const dialect = ["--encoding=UTF8", "--locale=C", "--username=postgres"];
+  const defaults = ["--encoding=UTF8", "--locale=C", "--username=postgres"];
   const speed = ["--no-sync", "--data-checksums"];
-  await run(join(binDirectory, "initdb"), ["-D", member.dataDirectory, "--auth=trust", ...dialect, ...speed], {
+  await run(join(binDirectory, "initdb"), ["-D", member.dataDirectory, "--auth=trust", ...defaults, ...speed], {
     timeout: INITDB_TIMEOUT_MS,
     cwd: dirname(member.dataDirectory),
     ...account,
@@ -104,7 +104,7 @@ export interface SharedMemory {
 const MAX_MAPS_READ = 32;
 
 /** Lists the shared memory of the running server of `dataDirectory`. Call this before the server is killed. */
-export function sharedMemoryOf(dataDirectory: string): SharedMemory {
+export function listSharedMemory(dataDirectory: string): SharedMemory {
   const files = new Set<string>();
   // Only the first processes are read: the maps of a thousand sessions take seconds, and list the same files.
   for (const pid of serverProcesses(dataDirectory).slice(0, MAX_MAPS_READ)) {
@@ -116,7 +116,7 @@ export function sharedMemoryOf(dataDirectory: string): SharedMemory {
 }
 
 /** Removes the shared memory that killed servers have left. What is gone already is ignored. */
-export async function removeLeftovers({ files, segments }: SharedMemory): Promise<void> {
+export async function removeSharedMemory({ files, segments }: SharedMemory): Promise<void> {
   for (const file of files) await unlink(file).catch(ignoreMissing);
   for (const segment of segments.filter(hasSegment)) {
     await run("ipcrm", ["-m", String(segment)], { timeout: COMMAND_TIMEOUT_MS }).catch((error: unknown) => {

@@ -39,7 +39,7 @@ export async function cloneMembers(directory: string, { members, account }: Pris
  * Creates an additional member with the cluster's data from before the first write. It can replicate from a primary
  * that still has its whole log.
  */
-export async function anotherMember(directory: string, name: string, pristine: Pristine): Promise<RealMember> {
+export async function createExtraMember(directory: string, name: string, pristine: Pristine): Promise<RealMember> {
   const [first] = pristine.members;
   if (!first) throw new Error("there is no member to copy");
   const [port = 0] = await fixedPorts(1);

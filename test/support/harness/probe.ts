@@ -7,7 +7,7 @@ import { type Database, POSTGRES, type SqlSession, withClient } from "./database
 
 const EVERY_MS = 20;
 const RECONNECT_MS = 50;
-const ANSWER_MS = 2_000;
+const QUERY_TIMEOUT_MS = 2_000;
 /** Right after a failover a synchronous commit waits until a replica follows the new primary. */
 const FIRST_COMMIT_MS = 30_000;
 
@@ -29,8 +29,8 @@ export class Probe {
   async start(primary: string): Promise<void> {
     const server = this.#servers.find(({ member }) => member === primary);
     if (!server) throw new Error(`the probe knows no server of '${primary}'`);
-    const where = { port: server.port, deadlineMs: FIRST_COMMIT_MS };
-    await withClient(this.#database, where, (client) => client.query(this.#database.sql.createProbe));
+    const target = { port: server.port, deadlineMs: FIRST_COMMIT_MS };
+    await withClient(this.#database, target, (client) => client.query(this.#database.sql.createProbe));
     this.#loops = this.#servers.map((each) => this.#watch(each));
   }
 
@@ -52,14 +52,14 @@ export class Probe {
       const session = this.#database.open(server.port);
       this.#sessions.set(server.member, session);
       try {
-        await within(session, session.client.connect());
+        await withQueryTimeout(session, session.client.connect());
         while (!this.#isStopping) {
           await this.#writeOnce(session, server.member);
-          await this.#rest(EVERY_MS);
+          await this.#sleep(EVERY_MS);
         }
       } catch {
         // A server that is down or closes its sessions acknowledges nothing, so there is nothing to record.
-        await this.#rest(RECONNECT_MS);
+        await this.#sleep(RECONNECT_MS);
       } finally {
         session.cut("over");
       }
@@ -74,14 +74,14 @@ export class Probe {
     const sentAtMs = performance.now();
     try {
       const query = session.client.query(this.#database.sql.probe, [member, this.acks.length]);
-      const { rows } = await within(session, query);
+      const { rows } = await withQueryTimeout(session, query);
       this.acks.push({ member, timeline: Number(rows[0]?.["timeline"] ?? 0), sentAtMs, ackedAtMs: performance.now() });
     } catch (error) {
       if (!this.#database.isNotWritable(error)) throw error;
     }
   }
 
-  async #rest(restMs: number): Promise<void> {
+  async #sleep(sleepMs: number): Promise<void> {
     if (this.#isStopping) return;
     await new Promise<void>((resolve) => {
       const wake = (): void => {
@@ -89,14 +89,14 @@ export class Probe {
         this.#wakes.delete(wake);
         resolve();
       };
-      const timer = setTimeout(wake, restMs);
+      const timer = setTimeout(wake, sleepMs);
       this.#wakes.add(wake);
     });
   }
 }
 
-async function within<T>(session: SqlSession, step: Promise<T>): Promise<T> {
-  const timer = setTimeout(() => session.cut("no answer"), ANSWER_MS);
+async function withQueryTimeout<T>(session: SqlSession, step: Promise<T>): Promise<T> {
+  const timer = setTimeout(() => session.cut("no answer"), QUERY_TIMEOUT_MS);
   try {
     return await step;
   } finally {

@@ -8,7 +8,7 @@ import {
   mariadbDirectory,
   MYSQL_VARIABLE,
   mysqlDirectory,
-  namesIn,
+  listMatchingNames,
   NotInstalled,
 } from "./binaries.ts";
 import { aptName, fromApt } from "./fetch/apt.mjs";
@@ -37,7 +37,7 @@ function apt(packages: string[], use: (usr: string) => void): Source {
     use: (root) => {
       // Agents pass this variable on to their servers.
       const parents = ["lib", "usr/lib"].map((path) => join(root, path));
-      for (const directory of parents.flatMap((parent) => foldersIn(parent, /-linux-/)))
+      for (const directory of parents.flatMap((parent) => listMatchingPaths(parent, /-linux-/)))
         append("LD_LIBRARY_PATH", directory);
       use(join(root, "usr"));
     },
@@ -57,7 +57,8 @@ const SERVERS: Record<EngineName, { find: () => unknown; sources: Source[] }> = 
     sources: [
       conda("postgresql=18.6", (bin) => append("PATH", bin)),
       apt(["postgresql"], (usr) => {
-        for (const version of foldersIn(join(usr, "lib", "postgresql"), /^\d+$/)) append("PATH", join(version, "bin"));
+        for (const version of listMatchingPaths(join(usr, "lib", "postgresql"), /^\d+$/))
+          append("PATH", join(version, "bin"));
       }),
     ],
   },
@@ -86,21 +87,21 @@ const SERVERS: Record<EngineName, { find: () => unknown; sources: Source[] }> = 
  */
 export function provide(engine: EngineName): string | null {
   const { find, sources } = SERVERS[engine];
-  const missing = whatIsMissing(find);
+  const missing = describeMissing(find);
   if (missing === null) return null;
   const inCache = sources.filter(({ name }) => cached(name) !== null);
-  const events: string[] = [];
+  const failures: string[] = [];
   for (const { fetch, use } of inCache.length > 0 || process.env[FETCH_VARIABLE] === "no" ? inCache : sources) {
     try {
       use(fetch());
-      if (whatIsMissing(find) === null) return null;
-      events.push("what the package manager has cannot be used");
+      if (describeMissing(find) === null) return null;
+      failures.push("what the package manager has cannot be used");
     } catch (error) {
       if (!(error instanceof NotFetched)) throw error;
-      events.push(error.message);
+      failures.push(error.message);
     }
   }
-  return events.length === 0 ? missing : `${missing}. It was not fetched: ${[...new Set(events)].join("; ")}`;
+  return failures.length === 0 ? missing : `${missing}. It was not fetched: ${[...new Set(failures)].join("; ")}`;
 }
 
 /** Provides every engine's server, and returns the messages for those that are not available. */
@@ -108,7 +109,7 @@ export function provideAll(): string[] {
   return (Object.keys(SERVERS) as EngineName[]).flatMap((engine) => provide(engine) ?? []);
 }
 
-function whatIsMissing(find: () => unknown): string | null {
+function describeMissing(find: () => unknown): string | null {
   try {
     find();
     return null;
@@ -123,6 +124,6 @@ function append(variable: string, directory: string): void {
   process.env[variable] = [process.env[variable], directory].filter(Boolean).join(delimiter);
 }
 
-function foldersIn(parent: string, pattern: RegExp): string[] {
-  return namesIn(parent, pattern).map((name) => join(parent, name));
+function listMatchingPaths(parent: string, pattern: RegExp): string[] {
+  return listMatchingNames(parent, pattern).map((name) => join(parent, name));
 }

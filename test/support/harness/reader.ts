@@ -10,9 +10,9 @@ export class ReadingClient {
   errors = 0;
   readonly #port: number;
   readonly #deadlineMs: number;
-  readonly #open = new Set<SqlSession>();
+  readonly #openSessions = new Set<SqlSession>();
   readonly #database: Database;
-  readonly #over = new AbortController();
+  readonly #stopped = new AbortController();
   #loop: Promise<void> = Promise.resolve();
 
   /** `holdTimeoutMs` is the connector's hold timeout: a read waits somewhat longer than that. */
@@ -24,23 +24,23 @@ export class ReadingClient {
 
   /** Begins to read; the table must exist. */
   start(): void {
-    this.#loop = this.#readOn();
+    this.#loop = this.#readLoop();
   }
 
   /** Stops at once, and closes the connection of a read in flight. */
   async stop(): Promise<void> {
-    this.#over.abort();
-    for (const session of this.#open) session.cut("the reader ends");
+    this.#stopped.abort();
+    for (const session of this.#openSessions) session.cut("the reader ends");
     await this.#loop;
   }
 
-  async #readOn(): Promise<void> {
-    const { signal } = this.#over;
+  async #readLoop(): Promise<void> {
+    const { signal } = this.#stopped;
     while (!signal.aborted) {
-      const where = { port: this.#port, deadlineMs: this.#deadlineMs, open: this.#open };
+      const target = { port: this.#port, deadlineMs: this.#deadlineMs, open: this.#openSessions };
       try {
         const { read } = this.#database.sql;
-        const { rows } = await withClient(this.#database, where, (client) => client.query(read));
+        const { rows } = await withClient(this.#database, target, (client) => client.query(read));
         const server = Number(rows[0]?.["server"] ?? 0);
         this.reads.set(server, (this.reads.get(server) ?? 0) + 1);
       } catch {

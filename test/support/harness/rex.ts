@@ -14,7 +14,7 @@ export const QUICK_REX = process.env[BUNDLED_VARIABLE] ?? REX;
 
 const TIMEOUT_MS = 30_000;
 
-export interface Ended {
+export interface ProcessResult {
   /** The exit status, or null if the process was killed. */
   status: number | null;
   stdout: string;
@@ -29,28 +29,28 @@ export interface RunOptions {
   timeoutMs?: number;
 }
 
-export function runRex(words: readonly string[], options: RunOptions = {}): Promise<Ended> {
-  return runToEnd(process.execPath, [QUICK_REX, ...words], options);
+export function runRex(args: readonly string[], options: RunOptions = {}): Promise<ProcessResult> {
+  return runToEnd(process.execPath, [QUICK_REX, ...args], options);
 }
 
 /** Runs a program and waits for it to exit. After the timeout it is killed, and its status is null. */
 export async function runToEnd(
   program: string,
-  words: readonly string[],
+  args: readonly string[],
   { environment = {}, stdin = "", timeoutMs = TIMEOUT_MS }: RunOptions = {},
-): Promise<Ended> {
-  const child = spawn(program, words, {
+): Promise<ProcessResult> {
+  const child = spawn(program, args, {
     env: { ...process.env, ...environment },
     stdio: ["pipe", "pipe", "pipe"],
     timeout: timeoutMs,
     killSignal: "SIGKILL",
   });
-  const told = { stdout: "", stderr: "" };
+  const output = { stdout: "", stderr: "" };
   for (const stream of ["stdout", "stderr"] as const)
-    child[stream].setEncoding("utf8").on("data", (text: string) => (told[stream] += text));
+    child[stream].setEncoding("utf8").on("data", (text: string) => (output[stream] += text));
   // A program may end without reading all of its input.
   child.stdin.on("error", () => {});
   child.stdin.end(stdin);
   const [status] = (await once(child, "close")) as [number | null];
-  return { status, ...told };
+  return { status, ...output };
 }

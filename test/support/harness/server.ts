@@ -3,7 +3,7 @@ import { spawn } from "node:child_process";
 import { closeSync, openSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import { pino } from "pino";
-import { livingPostmaster, readLockFile } from "../../../agent/engine/postgres/host/postmaster.ts";
+import { findRunningPostmaster, readLockFile } from "../../../agent/engine/postgres/host/postmaster.ts";
 import { processState, serverProcesses } from "../../../agent/os/processes.ts";
 import type { Database } from "./database.ts";
 import type { Account, RealMember } from "./postgres.ts";
@@ -17,7 +17,7 @@ const POLL_EVERY_MS = 10;
 /** A test probes once where an agent would retry, so the probe must not time out on a busy machine. */
 export const PROBE_TIMEOUT_MS = 20_000;
 /** How many lines of a server's log an error quotes. */
-const LAST_WORDS = 3;
+const QUOTED_LOG_LINES = 3;
 
 /** The binaries, and the account that runs them. */
 export interface ServerSoftware {
@@ -30,7 +30,7 @@ export type StopMode = "smart" | "fast" | "immediate";
 const STOP_SIGNALS = { smart: "SIGTERM", fast: "SIGINT", immediate: "SIGQUIT" } as const;
 
 /** An engine for the member's server; the caller must close it. */
-export function engineOf(
+export function createPostgresEngine(
   member: RealMember,
   { binDirectory, account }: ServerSoftware,
   probeTimeoutMs = PROBE_TIMEOUT_MS,
@@ -60,7 +60,7 @@ export async function startReadOnly(
 ): Promise<void> {
   await Promise.all(
     members.map(async (member) => {
-      const engine = (software.database?.engineOf ?? engineOf)(member, software);
+      const engine = (software.database?.engineOf ?? createPostgresEngine)(member, software);
       const outcome = await engine.start(START_MS);
       await engine.close();
       if (!outcome.ok)
@@ -90,13 +90,13 @@ export async function launchServer(member: RealMember, software: ServerSoftware)
   await until(`the server of ${member.name}`, { deadlineMs: START_MS, everyMs: POLL_EVERY_MS }, () => {
     if (failure !== null)
       throw new Error(`the server of ${member.name} does not start (${failure}): ${lastOutput(member.logFile)}`);
-    const status = livingPostmaster(member.dataDirectory)?.status;
+    const status = findRunningPostmaster(member.dataDirectory)?.status;
     return status === "ready" || notYet(`its lock file says '${status ?? ""}'`);
   });
 }
 
 function lastOutput(path: string): string {
-  return readFileSync(path, "utf8").trimEnd().split("\n").slice(-LAST_WORDS).join(" | ");
+  return readFileSync(path, "utf8").trimEnd().split("\n").slice(-QUOTED_LOG_LINES).join(" | ");
 }
 
 /**
@@ -112,7 +112,7 @@ function untilReaped({ name, dataDirectory }: RealMember): Promise<true> {
 
 /** Stops a server, and waits until all its processes have exited. The server may be stopped already. */
 export async function stopServer({ name, dataDirectory }: RealMember, mode: StopMode): Promise<void> {
-  const postmaster = livingPostmaster(dataDirectory);
+  const postmaster = findRunningPostmaster(dataDirectory);
   if (postmaster) process.kill(postmaster.pid, STOP_SIGNALS[mode]);
   await until(`the end of the server of ${name}`, { deadlineMs: STOP_MS, everyMs: POLL_EVERY_MS }, () => {
     const pids = serverProcesses(dataDirectory);

@@ -7,7 +7,7 @@ export type Login = Pick<ClientConfig, "user" | "password" | "database" | "ssl" 
 
 const SUPERUSER: Login = { user: "postgres", database: "postgres" };
 
-interface Where<C> {
+interface SessionRunOptions<C> {
   deadlineMs: number;
   /** The session is in this set while it is open, so that the caller can close it early. */
   open?: Set<Session<C>>;
@@ -15,16 +15,16 @@ interface Where<C> {
 
 /** Runs `work` on a new connection, which is in the set `open` meanwhile. Rejects with the client's error. */
 export function withSession<T>(
-  where: { port: number; login?: Login } & Where<Client>,
+  options: { port: number; login?: Login } & SessionRunOptions<Client>,
   work: (client: Client) => Promise<T>,
 ): Promise<T> {
-  return runOn(openSession(where.port, where.login), where, work);
+  return runInSession(openSession(options.port, options.login), options, work);
 }
 
 /** Like `withSession`, for a given session that is not connected yet. */
-export async function runOn<C extends { connect: () => Promise<unknown>; end: () => Promise<unknown> }, T>(
+export async function runInSession<C extends { connect: () => Promise<unknown>; end: () => Promise<unknown> }, T>(
   session: Session<C>,
-  { deadlineMs, open }: Where<C>,
+  { deadlineMs, open }: SessionRunOptions<C>,
   work: (client: C) => Promise<T>,
 ): Promise<T> {
   open?.add(session);

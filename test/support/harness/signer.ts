@@ -14,11 +14,11 @@ export class Signer {
   }
 
   /** Stops gpg-agent, which each use of the key starts. */
-  rest(): void {
+  stopAgent(): void {
     this.#run("gpgconf", "--kill", "gpg-agent");
   }
 
-  #run(program: string, ...words: string[]): void {
-    execFileSync(program, words, { env: this.env, stdio: "pipe", timeout: 120_000 });
+  #run(program: string, ...args: string[]): void {
+    execFileSync(program, args, { env: this.env, stdio: "pipe", timeout: 120_000 });
   }
 }

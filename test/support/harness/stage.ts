@@ -5,7 +5,7 @@ import { type Database, POSTGRES } from "./database.ts";
 import { preparePristine, type Pristine } from "./pristine.ts";
 import { clearAbandoned, clearDirectory, makeTempdir } from "./tempdir.ts";
 
-const CLEARINGS = 3;
+const CLEANUP_ATTEMPTS = 3;
 
 export class Stage {
   readonly tempdir: string;
@@ -42,15 +42,15 @@ export class Stage {
 
   /** Removes everything. It is safe to call this twice. Returns a list of what was left behind. */
   end(): Promise<string[]> {
-    this.#end ??= this.#takeDown();
+    this.#end ??= this.#tearDown();
     return this.#end;
   }
 
-  async #takeDown(): Promise<string[]> {
+  async #tearDown(): Promise<string[]> {
     await this.#cluster?.end();
     // A process that was just being started may appear after the first cleanup, so the cleanup is repeated.
     let left: string[] = [];
-    for (let turn = 0; turn < CLEARINGS; turn += 1) {
+    for (let attempt = 0; attempt < CLEANUP_ATTEMPTS; attempt += 1) {
       left = await clearDirectory(this.tempdir, { files: [], segments: [] });
       if (left.length === 0) break;
     }

@@ -17,10 +17,10 @@ import {
 import { tmpdir } from "node:os";
 import { join, resolve } from "node:path";
 import { signal } from "../../../agent/os/processes.ts";
-import { watchLogsIn } from "./evidence.ts";
+import { watchLogs } from "./evidence.ts";
 import { isTraversable } from "./fetch/cache.mjs";
-import { firewallTablesOf, removeFirewalls } from "./firewalls.ts";
-import { hasSegment, removeLeftovers, sharedMemoryOf, type SharedMemory } from "./postgres.ts";
+import { listFirewallTables, removeFirewalls } from "./firewalls.ts";
+import { hasSegment, removeSharedMemory, listSharedMemory, type SharedMemory } from "./postgres.ts";
 import { notYet, until } from "./until.ts";
 
 const NAME = /^interrex-demo-(\d+)-(\d+)-[A-Za-z0-9]+$/;
@@ -30,9 +30,9 @@ const POLL_EVERY_MS = 10;
 /** Creates this process's temporary directory. Every account can traverse it, and only its owner can list it. */
 export function makeTempdir(): string {
   const base = temporaryBase();
-  const directory = mkdtempSync(join(base, `interrex-demo-${process.pid}-${startTimeOf(process.pid) ?? 0}-`));
+  const directory = mkdtempSync(join(base, `interrex-demo-${process.pid}-${readStartTime(process.pid) ?? 0}-`));
   chmodSync(directory, 0o711);
-  watchLogsIn(directory);
+  watchLogs(directory);
   return directory;
 }
 
@@ -55,26 +55,28 @@ export async function clearAbandoned(): Promise<string[]> {
  * directory. Returns a description of each thing that is left behind, usually none.
  */
 export async function clearDirectory(directory: string, known: SharedMemory): Promise<string[]> {
-  const states = stateDirectoriesIn(directory);
-  const inhabitants = (): number[] => [...new Set([...processesIn(directory), ...states.flatMap(guardiansOf)])];
-  const memories = [known, ...dataDirectoriesIn(directory).map((data) => sharedMemoryOf(data))];
+  const states = findStateDirectories(directory);
+  const listPids = (): number[] => [
+    ...new Set([...listProcessesInDirectory(directory), ...states.flatMap(listGuardianPids)]),
+  ];
+  const memories = [known, ...findDataDirectories(directory).map((data) => listSharedMemory(data))];
   await until(`ending what works in ${directory}`, { deadlineMs: KILL_DEADLINE_MS, everyMs: POLL_EVERY_MS }, () => {
-    const pids = inhabitants();
+    const pids = listPids();
     for (const pid of pids) signal(pid, "SIGKILL");
     return pids.length === 0 || notYet(`processes ${pids.join(", ")} are still there`);
   });
-  for (const memory of memories) await removeLeftovers(memory);
-  const left = inhabitants();
-  const firewalls = await removeFirewalls(firewallTablesOf(configurationsIn(directory)));
+  for (const memory of memories) await removeSharedMemory(memory);
+  const left = listPids();
+  const firewalls = await removeFirewalls(listFirewallTables(findConfigFiles(directory)));
   rmSync(directory, { recursive: true, force: true, maxRetries: 3 });
-  return [...leftoversOf(directory, { pids: left, memories }), ...firewalls];
+  return [...listLeftovers(directory, { pids: left, memories }), ...firewalls];
 }
 
 /**
  * Returns the pid of the guardian of an agent's state directory, whatever its working directory is. Returns null if
  * none is running.
  */
-export function guardianIn(stateDirectory: string): number | null {
+export function findGuardianPid(stateDirectory: string): number | null {
   try {
     const pid = Number.parseInt(readFileSync(join(stateDirectory, "guardian.pid"), "ascii"), 10);
     return isGuardian(pid) ? pid : null;
@@ -90,16 +92,16 @@ export function joinSharedMemory(a: SharedMemory, b: SharedMemory): SharedMemory
 }
 
 /** Lists the processes whose working directory is in `directory`, except zombies and this process. */
-export function processesIn(directory: string): number[] {
+export function listProcessesInDirectory(directory: string): number[] {
   return readdirSync("/proc")
     .map(Number)
-    .filter((pid) => Number.isInteger(pid) && pid !== process.pid && worksIn(pid, directory) && !isZombie(pid));
+    .filter((pid) => Number.isInteger(pid) && pid !== process.pid && hasCwdInside(pid, directory) && !isZombie(pid));
 }
 
-function leftoversOf(directory: string, known: { pids: number[]; memories: SharedMemory[] }): string[] {
+function listLeftovers(directory: string, known: { pids: number[]; memories: SharedMemory[] }): string[] {
   const { pids, memories } = known;
   return [
-    ...[...new Set([...pids, ...processesIn(directory)])].map((pid) => `process ${pid}`),
+    ...[...new Set([...pids, ...listProcessesInDirectory(directory)])].map((pid) => `process ${pid}`),
     ...(existsSync(directory) ? [directory] : []),
     ...memories.flatMap(({ files }) => files).filter((path) => existsSync(path)),
     ...memories
@@ -113,16 +115,16 @@ function leftoversOf(directory: string, known: { pids: number[]; memories: Share
  * Finds the directories in which a server runs or has run. Its postmaster.pid names its shared memory even after it has
  * died.
  */
-function dataDirectoriesIn(directory: string): string[] {
+function findDataDirectories(directory: string): string[] {
   return foldersWith("postmaster.pid", directory);
 }
 
 /** Directories in which an agent has stored its state, and may have left a guardian. */
-function stateDirectoriesIn(directory: string): string[] {
+function findStateDirectories(directory: string): string[] {
   return foldersWith("state.json", directory);
 }
 
-function configurationsIn(directory: string): string[] {
+function findConfigFiles(directory: string): string[] {
   return foldersWith("agent.toml", directory).map((folder) => join(folder, "agent.toml"));
 }
 
@@ -133,8 +135,8 @@ function foldersWith(file: string, directory: string): string[] {
     .map((entry) => entry.parentPath);
 }
 
-function guardiansOf(stateDirectory: string): number[] {
-  const pid = guardianIn(stateDirectory);
+function listGuardianPids(stateDirectory: string): number[] {
+  const pid = findGuardianPid(stateDirectory);
   return pid === null ? [] : [pid];
 }
 
@@ -160,11 +162,11 @@ function isAbandoned(base: string, name: string): boolean {
   const match = NAME.exec(name);
   if (!match) return false;
   const { uid } = lstatSync(join(base, name), { throwIfNoEntry: false }) ?? {};
-  return uid === process.getuid?.() && startTimeOf(Number(match[1])) !== match[2];
+  return uid === process.getuid?.() && readStartTime(Number(match[1])) !== match[2];
 }
 
 /** Returns a process's start time in kernel ticks, or null if it is gone. A reused pid has a different start time. */
-function startTimeOf(pid: number): string | null {
+function readStartTime(pid: number): string | null {
   const fields = statFields(pid);
   return fields && fields[0] !== "Z" ? (fields[19] ?? null) : null;
 }
@@ -186,10 +188,10 @@ function statFields(pid: number): string[] | null {
   }
 }
 
-function worksIn(pid: number, directory: string): boolean {
+function hasCwdInside(pid: number, directory: string): boolean {
   try {
-    const place = readlinkSync(`/proc/${pid}/cwd`);
-    return place === directory || place.startsWith(`${directory}/`) || place === `${directory} (deleted)`;
+    const cwd = readlinkSync(`/proc/${pid}/cwd`);
+    return cwd === directory || cwd.startsWith(`${directory}/`) || cwd === `${directory} (deleted)`;
   } catch {
     return false;
   }

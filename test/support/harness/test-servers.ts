@@ -8,8 +8,8 @@ import {
   demoDirectory,
   type RealMember,
   removeDirectory,
-  removeLeftovers,
-  sharedMemoryOf,
+  removeSharedMemory,
+  listSharedMemory,
 } from "./postgres.ts";
 import type { ServerSoftware } from "./server.ts";
 
@@ -71,10 +71,10 @@ export async function createEngines(database: Database, options: EngineOptions =
   const nodes = servers.members.map((member) => ({ member, engine: database.engineOf(member, servers) }));
   const close = async (): Promise<void> => {
     for (const { engine, member } of nodes) {
-      const memory = database.engine === "postgres" ? sharedMemoryOf(member.dataDirectory) : null;
+      const memory = database.engine === "postgres" ? listSharedMemory(member.dataDirectory) : null;
       await engine.fence(options.fence ?? FENCE);
       await engine.close();
-      if (memory) await removeLeftovers(memory);
+      if (memory) await removeSharedMemory(memory);
     }
     await removeDirectory(servers.directory);
   };

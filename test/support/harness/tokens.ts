@@ -2,7 +2,7 @@
 import type { z } from "zod";
 import { zTokenCreated, type zTokenSpec } from "#shared/protocol/api.ts";
 
-const ANSWER_MS = 20_000;
+const REQUEST_TIMEOUT_MS = 20_000;
 
 export type TokenSpec = z.infer<typeof zTokenSpec>;
 export type CreatedToken = z.infer<typeof zTokenCreated>;
@@ -16,7 +16,7 @@ export async function createToken(
     method: "POST",
     headers: { authorization: `Bearer ${adminToken}`, "content-type": "application/json" },
     body: JSON.stringify(spec),
-    signal: AbortSignal.timeout(ANSWER_MS),
+    signal: AbortSignal.timeout(REQUEST_TIMEOUT_MS),
   });
   const text = await response.text();
   if (!response.ok) throw new Error(`no ${spec.kind} token was made: ${text}`);

@@ -3,10 +3,10 @@
  */
 import { existsSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { delimiter, join } from "node:path";
-import { TRIED } from "../../../agent/engine/versions.ts";
-import { MARIADB_VARIABLE, namesIn, NotInstalled } from "./binaries.ts";
+import { TESTED_VERSIONS } from "../../../agent/engine/versions.ts";
+import { MARIADB_VARIABLE, listMatchingNames, NotInstalled } from "./binaries.ts";
 import { fromApt } from "./fetch/apt.mjs";
-import { cached, fetchOnce, isInstalled, NotFetched, runShown } from "./fetch/cache.mjs";
+import { cached, fetchOnce, isInstalled, NotFetched, runWithProgress } from "./fetch/cache.mjs";
 import { condaName, fromConda } from "./fetch/conda.mjs";
 import { hostImage, IMAGE, mirror } from "./hosts/image.ts";
 import { FETCH_VARIABLE } from "./provide.ts";
@@ -21,7 +21,7 @@ const PACKAGES = /^(?:mariadb-|lib(?:aio|mariadb|ncurses|numa|pcre2|uring))/;
 export function mysqlOfVersion(series: string): string {
   const installed = `/opt/interrex-mysql-${series}/bin`;
   if (existsSync(join(installed, "mysqld"))) return installed;
-  const spec = `mysql-server=${TRIED.find((each) => each.engine === "mysql" && each.series === series)?.release}`;
+  const spec = `mysql-server=${TESTED_VERSIONS.find((each) => each.engine === "mysql" && each.series === series)?.release}`;
   return join(
     obtain(condaName(spec), () => fromConda(spec)),
     "bin",
@@ -82,13 +82,14 @@ function fromUnstable(
         writeFileSync(join(work, `${index}.list`), text);
         settings.push(`Dir::${setting}=${work}/${index}.list`);
       }
-      const apt = (...words: string[]) => runShown("apt-get", [...settings.flatMap((each) => ["-o", each]), ...words]);
+      const apt = (...args: string[]) =>
+        runWithProgress("apt-get", [...settings.flatMap((each) => ["-o", each]), ...args]);
       apt("update", "-qq", "-o", "Acquire::Languages=none");
       apt("install", "-qq", "--download-only", "--no-install-recommends", "-o", "Debug::NoLocking=1", wanted);
-      for (const file of namesIn(join(work, "archives"), /^(?:lib(?!perl)|zlib|mysql|postgresql).*\.deb$/))
-        runShown("dpkg-deb", ["--extract", join(work, "archives", file), root]);
+      for (const file of listMatchingNames(join(work, "archives"), /^(?:lib(?!perl)|zlib|mysql|postgresql).*\.deb$/))
+        runWithProgress("dpkg-deb", ["--extract", join(work, "archives", file), root]);
       rmSync(work, { recursive: true });
-      relink(binariesIn(join(root, programs)), { tool, root, system: root });
+      relink(listElfFiles(join(root, programs)), { tool, root, system: root });
       adapt?.(join(root, programs));
     };
   const cacheName = `${name}-unstable-1`;
@@ -108,8 +109,8 @@ export function withMariadbOfDebian13(): Record<string, string> {
 }
 
 function obtain(name: string, fetch: () => string): string {
-  const there = cached(name);
-  if (there) return there;
+  const existing = cached(name);
+  if (existing) return existing;
   try {
     if (process.env[FETCH_VARIABLE] === "no") throw new NotFetched("`npm run test:versions` fetches it");
     return fetch();
@@ -125,8 +126,9 @@ function unpackMariadb(): string {
   return fetchOnce(MARIADB, (root: string) => {
     process.stderr.write(`Unpacking Debian 13's MariaDB into ${root} ...\n`);
     const archives = join(image, "var/cache/apt/archives");
-    for (const name of namesIn(archives, PACKAGES)) runShown("dpkg-deb", ["--extract", join(archives, name), root]);
-    const programs = ["usr/bin", "usr/sbin"].flatMap((path) => binariesIn(join(root, path)));
+    for (const name of listMatchingNames(archives, PACKAGES))
+      runWithProgress("dpkg-deb", ["--extract", join(archives, name), root]);
+    const programs = ["usr/bin", "usr/sbin"].flatMap((path) => listElfFiles(join(root, path)));
     relink(programs, { tool, root, system: image });
   });
 }
@@ -136,12 +138,12 @@ function unpackMariadb(): string {
  * script that calls the loader would not work, because fencing recognises a server by its executable.
  */
 function relink(programs: string[], { tool, root, system }: Record<"tool" | "root" | "system", string>): void {
-  const [triplet = ""] = namesIn(join(system, "usr/lib"), /-linux-gnu$/);
+  const [triplet = ""] = listMatchingNames(join(system, "usr/lib"), /-linux-gnu$/);
   const [own, others] = [join(root, "usr/lib", triplet), join(system, "usr/lib", triplet)];
   const loader = join(others, readdirSync(others).find((name) => name.startsWith("ld-linux")) ?? "");
   // Unlike a RUNPATH, an RPATH also applies to indirect dependencies.
-  const words = ["--set-interpreter", loader, "--force-rpath", "--set-rpath", `${own}:${others}`];
-  for (const program of programs) runShown(tool, [...words, program]);
+  const args = ["--set-interpreter", loader, "--force-rpath", "--set-rpath", `${own}:${others}`];
+  for (const program of programs) runWithProgress(tool, [...args, program]);
 }
 
 /** Do not call this during another fetch, because that fetch holds the cache's lock. */
@@ -150,7 +152,7 @@ function patchelf(): string {
 }
 
 /** Lists the ELF executables in a directory, without scripts and symlinks. */
-function binariesIn(directory: string): string[] {
+function listElfFiles(directory: string): string[] {
   return readdirSync(directory, { withFileTypes: true })
     .filter((entry) => entry.isFile())
     .map(({ name }) => join(directory, name))

@@ -3,7 +3,7 @@ import { setMaxListeners } from "node:events";
 import { setTimeout as pause } from "node:timers/promises";
 import type { SqlClient, SqlSession } from "./database.ts";
 import type { ClientError } from "./figures.ts";
-import { runOn } from "./session.ts";
+import { runInSession } from "./session.ts";
 import { notYet, until } from "./until.ts";
 
 /** Somewhat longer than the connector of a test cluster may hold a client. */
@@ -233,7 +233,8 @@ export class Writer {
   }
 
   async #query(sql: string): Promise<Record<string, unknown>[]> {
-    return (await runOn(this.#options.open(), { deadlineMs: QUERY_TIMEOUT_MS }, (client) => client.query(sql))).rows;
+    return (await runInSession(this.#options.open(), { deadlineMs: QUERY_TIMEOUT_MS }, (client) => client.query(sql)))
+      .rows;
   }
 }
 

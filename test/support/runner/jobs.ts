@@ -1,9 +1,9 @@
 /** Declares which resources each test file needs, and builds the queue of jobs from that. */
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
-import type { Needs } from "./lanes.ts";
-import { filesOf, LIVE, ROOT } from "./suites.ts";
-import { secondsOf } from "./times.ts";
+import type { JobNeeds } from "./lanes.ts";
+import { matchTestFiles, LIVE, ROOT } from "./suites.ts";
+import { estimateSeconds } from "./times.ts";
 
 /**
  * Pure computation. These files read no clock, start no process and change no global, so they can share a process and
@@ -50,7 +50,7 @@ const CHANGES_GLOBALS = /\bvi\.(?:stub|spyOn|useFakeTimers|mock)|\bprocess\.(?:e
 const JOB_SECONDS = 120;
 
 /** One run of vitest. */
-export interface Job extends Needs {
+export interface Job extends JobNeeds {
   kind: "live" | "worker" | "computing" | "isolated" | "other";
   files: string[];
   seconds: number;
@@ -58,19 +58,19 @@ export interface Job extends Needs {
 
 /** Returns one job for each file. */
 export function singleJobs(files: string[]): Job[] {
-  const [live, computing, twoCores] = [filesOf(LIVE), filesOf(COMPUTING), filesOf(TWO_CORES)];
-  const holders = Object.entries(LOCKS).map(([lock, patterns]) => ({ lock, held: filesOf(patterns) }));
-  const kindOf = (file: string): Job["kind"] => {
+  const [live, computing, twoCores] = [matchTestFiles(LIVE), matchTestFiles(COMPUTING), matchTestFiles(TWO_CORES)];
+  const holders = Object.entries(LOCKS).map(([lock, patterns]) => ({ lock, held: matchTestFiles(patterns) }));
+  const classify = (file: string): Job["kind"] => {
     if (live.includes(file)) return "live";
     if (computing.includes(file)) return "computing";
     if (file.startsWith("test/unit/worker/")) return "worker";
     return CHANGES_GLOBALS.test(readFileSync(join(ROOT, file), "utf8")) ? "isolated" : "other";
   };
   return files.map((file) => {
-    const kind = kindOf(file);
+    const kind = classify(file);
     const cores = kind === "computing" ? 0 : twoCores.includes(file) ? 2 : 1;
     const locks = holders.filter(({ held }) => held.includes(file)).map(({ lock }) => lock);
-    return { kind, cores, locks, files: [file], seconds: secondsOf(file) };
+    return { kind, cores, locks, files: [file], seconds: estimateSeconds(file) };
   });
 }
 
@@ -78,16 +78,16 @@ export function singleJobs(files: string[]): Job[] {
  * Builds the queue. Jobs that are hardest to schedule come first: those that need two cores, then those with a lock,
  * then the longest.
  */
-export function queueOf(files: string[]): Job[] {
+export function buildQueue(files: string[]): Job[] {
   const jobs: Job[] = [];
   for (const job of singleJobs(files)) {
-    const shared = jobs.find((other) => needsAlike(job, other) && other.seconds + job.seconds <= JOB_SECONDS);
+    const shared = jobs.find((other) => hasSameNeeds(job, other) && other.seconds + job.seconds <= JOB_SECONDS);
     if (shared === undefined) jobs.push(job);
     else Object.assign(shared, { files: [...shared.files, ...job.files], seconds: shared.seconds + job.seconds });
   }
   return jobs.toSorted((a, b) => b.cores - a.cores || b.locks.length - a.locks.length || b.seconds - a.seconds);
 }
 
-function needsAlike(a: Job, b: Job): boolean {
+function hasSameNeeds(a: Job, b: Job): boolean {
   return a.kind === b.kind && a.cores === b.cores && a.locks.join() === b.locks.join();
 }

@@ -28,8 +28,8 @@ export class Journal {
    */
   record(outcomes: FileOutcome[]): void {
     if (outcomes.some(({ file, failures }) => failures.length > 0 && !file.endsWith(".test.ts"))) return;
-    const whole = outcomes.filter(({ failures, skipped }) => failures.length + skipped.length === 0);
-    this.#store([...this.passed, ...whole]);
+    const fullyPassed = outcomes.filter(({ failures, skipped }) => failures.length + skipped.length === 0);
+    this.#store([...this.passed, ...fullyPassed]);
   }
 
   #store(outcomes: FileOutcome[]): void {

@@ -24,7 +24,7 @@ export const hasDrivers = (): boolean => DRIVERS.every(([path]) => existsSync(pa
  * The frameworks of `test/servers/frameworks/` that come from Debian: for each, a file that shows it is installed, and
  * its package.
  */
-const STACKS = [
+const FRAMEWORKS = [
   ["/usr/share/doc/ruby-activerecord", "ruby-activerecord"],
   ["/usr/share/doc/ruby-pg", "ruby-pg"],
   ["/usr/share/doc/ruby-mysql2", "ruby-mysql2"],
@@ -49,14 +49,14 @@ const TOOLS = [
   ["/usr/sbin/mariadbd", "mariadb-server-core"],
   ["/usr/bin/systemd-analyze", "systemd"],
   ...DRIVERS,
-  ...STACKS,
+  ...FRAMEWORKS,
 ] as const;
 
 /** If Node 24 could not be fetched, an older Node runs the tests on real servers, and all others are skipped. */
 export const isOldNode = Number.parseInt(process.versions.node, 10) < 24;
 
 /** Returns lines that say how to install the missing tools. */
-export function lackingTools(): string[] {
+export function describeMissingTools(): string[] {
   const packages = TOOLS.filter(([tool]) => !(tool.startsWith("/") ? existsSync(tool) : isOnPath(tool))).map(
     ([, name]) => name,
   );

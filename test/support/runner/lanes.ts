@@ -8,7 +8,7 @@ import { availableParallelism, totalmem } from "node:os";
 const BYTES_PER_LANE = 2 * 2 ** 30;
 const MAX_LANES = 4;
 
-export interface Needs {
+export interface JobNeeds {
   /** A cluster needs one core. A job that needs 0 has no timeout, and uses the CPU time that the others leave. */
   cores: number;
   /** No two running jobs may hold the same lock. */
@@ -16,12 +16,12 @@ export interface Needs {
 }
 
 /** Returns one lane for each core, as far as there is memory for that many clusters. */
-export function lanesHere(): number {
+export function countLanes(): number {
   return Math.max(1, Math.min(availableParallelism(), Math.floor(totalmem() / BYTES_PER_LANE), MAX_LANES));
 }
 
 /** Whenever a job ends, starts all waiting jobs that fit, in the order of the queue. */
-export async function runInLanes<Job extends Needs>(
+export async function runInLanes<Job extends JobNeeds>(
   jobs: Job[],
   lanes: number,
   run: (job: Job) => Promise<void>,
@@ -41,7 +41,7 @@ export async function runInLanes<Job extends Needs>(
   }
 }
 
-function fits(job: Needs, running: Needs[], lanes: number): boolean {
+function fits(job: JobNeeds, running: JobNeeds[], lanes: number): boolean {
   if (running.length === 0) return true;
   const used = running.reduce((sum, { cores }) => sum + cores, 0);
   const computing = running.filter(({ cores }) => cores === 0).length;

@@ -10,18 +10,25 @@ import { delimiter, dirname } from "node:path";
 import { BinariesError } from "../harness/binaries.ts";
 import { FETCH_VARIABLE, NEWEST_POSTGRES, provideAll } from "../harness/provide.ts";
 import { BUNDLED_VARIABLE } from "../harness/rex.ts";
-import { type Job, queueOf } from "./jobs.ts";
+import { type Job, buildQueue } from "./jobs.ts";
 import { Journal } from "./journal.ts";
-import { isOldNode, lackingTools } from "./lacking.ts";
-import { lanesHere, runInLanes } from "./lanes.ts";
+import { isOldNode, describeMissingTools } from "./lacking.ts";
+import { countLanes, runInLanes } from "./lanes.ts";
 import { layOutRex } from "./packaged.ts";
-import { shardNamed, SHARDS, shardsOf } from "./shards.ts";
+import { shardNamed, SHARDS, buildShards } from "./shards.ts";
 import { forRoot, suites, without } from "./suites.ts";
-import { countsOf, failureOf, type FileOutcome, resultOf, skipOf, summaryOf } from "./summary.ts";
+import {
+  formatCounts,
+  failedOutcome,
+  type FileOutcome,
+  formatJobResult,
+  skippedOutcome,
+  buildSummary,
+} from "./summary.ts";
 import { runNode, runVitest } from "./vitest.ts";
 
 /** A test may be slow while it shares the machine with a cluster. */
-const PATIENT = ["--testTimeout=120000", "--hookTimeout=120000"];
+const LONG_TIMEOUTS = ["--testTimeout=120000", "--hookTimeout=120000"];
 const NOT_LIVE = ["unit", "worker", "package"].map((project) => `--project=${project}`);
 /**
  * With these flags Node imports the modules itself, once. Vitest's loader adds an indirection to every call between
@@ -44,9 +51,9 @@ interface Part {
 
 async function runJob({ kind, files }: Job): Promise<FileOutcome[]> {
   if (kind === "live") return runVitest(["--project=live", ...files], { isInLane: true });
-  if (isOldNode) return files.map(skipOf);
+  if (isOldNode) return files.map(skippedOutcome);
   const shared = kind === "other" ? ["--no-isolate"] : [];
-  const [flags, nice] = kind === "computing" ? [COMPUTING, 19] : [[...NOT_LIVE, ...PATIENT, ...shared], 0];
+  const [flags, nice] = kind === "computing" ? [COMPUTING, 19] : [[...NOT_LIVE, ...LONG_TIMEOUTS, ...shared], 0];
   return runVitest([...flags, "--maxWorkers=1", ...files], { isInLane: true, nice });
 }
 
@@ -57,22 +64,22 @@ async function runPart({ title, files }: Part): Promise<FileOutcome[]> {
   const notRun = () => files.filter((name) => !outcomes.some(({ file }) => file === name));
   const earlier = outcomes.length > 0 ? `, of which ${outcomes.length} passed in an earlier run` : "";
   console.log(`${title}: ${files.length} files${earlier}`);
-  await runInLanes(queueOf(notRun()), lanesHere(), async (job) => {
-    const ofJob = await runJob(job);
-    journal.record(ofJob);
-    outcomes.push(...ofJob);
-    console.log(`[${files.length - notRun().length}/${files.length}, ${minutes()}] ${resultOf(ofJob)}`);
+  await runInLanes(buildQueue(notRun()), countLanes(), async (job) => {
+    const jobOutcomes = await runJob(job);
+    journal.record(jobOutcomes);
+    outcomes.push(...jobOutcomes);
+    console.log(`[${files.length - notRun().length}/${files.length}, ${minutes()}] ${formatJobResult(jobOutcomes)}`);
   });
-  outcomes.push(...notRun().map((file) => failureOf(file, "it was not run")));
-  notes.push(`${title} took ${minutes()} for ${files.length} files${earlier}: ${countsOf(outcomes)}`);
+  outcomes.push(...notRun().map((file) => failedOutcome(file, "it was not run")));
+  notes.push(`${title} took ${minutes()} for ${files.length} files${earlier}: ${formatCounts(outcomes)}`);
   return outcomes;
 }
 
 /** Returns null if INTERREX_SHARD does not name a valid shard. */
 function partsToRun(shard: string): Part[] | null {
-  const { [suite ?? "short"]: whole, rest } = suites();
+  const { [suite ?? "short"]: suiteFiles, rest } = suites();
   const title = suite === undefined ? "npm test" : `test:${suite}`;
-  const chosen = isChosen ? whole.filter((file) => words.some((word) => file.includes(word))) : whole;
+  const chosen = isChosen ? suiteFiles.filter((file) => args.some((arg) => file.includes(arg))) : suiteFiles;
   if (shard !== "") {
     const files = shardNamed(chosen, shard);
     return files && [{ title: `shard ${shard} of ${title}`, files }];
@@ -80,8 +87,8 @@ function partsToRun(shard: string): Part[] | null {
   if (suite === "gate") notes.push(`${rest.length} files are left to npm run test:rest`);
   if (isChosen || suite === undefined || suite === "gate") return [{ title, files: chosen }];
   return [
-    ...(suite === "all" ? [{ title: "npm test and test:gate", files: without(whole, rest) }] : []),
-    ...shardsOf(rest, SHARDS).map(({ files }, index) => ({
+    ...(suite === "all" ? [{ title: "npm test and test:gate", files: without(suiteFiles, rest) }] : []),
+    ...buildShards(rest, SHARDS).map(({ files }, index) => ({
       title: `shard ${index + 1}/${SHARDS} of test:rest`,
       files,
     })),
@@ -90,18 +97,19 @@ function partsToRun(shard: string): Part[] | null {
 
 async function run(): Promise<FileOutcome[]> {
   for (const script of ["scripts/build/worker.mjs", "scripts/build/agent.mjs", "scripts/build/cli.mjs"]) {
-    const how = await runNode([script]);
-    if (how !== null) return [failureOf(script, how)];
+    const failure = await runNode([script]);
+    if (failure !== null) return [failedOutcome(script, failure)];
   }
   process.env[BUNDLED_VARIABLE] = layOutRex();
-  if (isChosen && suite === undefined) return runVitest(words);
+  if (isChosen && suite === undefined) return runVitest(args);
   const shard = process.env["INTERREX_SHARD"] ?? "";
   const parts = partsToRun(shard);
-  if (parts === null) return [failureOf("INTERREX_SHARD", `'${shard}' is no shard: write 2/8 for the second of eight`)];
+  if (parts === null)
+    return [failedOutcome("INTERREX_SHARD", `'${shard}' is no shard: write 2/8 for the second of eight`)];
   try {
-    lacking.push(...provideAll(), ...lackingTools());
+    lacking.push(...provideAll(), ...describeMissingTools());
   } catch (error) {
-    if (error instanceof BinariesError) return [failureOf("the servers", error.message)];
+    if (error instanceof BinariesError) return [failedOutcome("the servers", error.message)];
     throw error;
   }
   // A download that has just failed must not be tried again by every job.
@@ -113,15 +121,15 @@ async function run(): Promise<FileOutcome[]> {
 }
 
 const suite = (["gate", "rest", "all"] as const).find((name) => process.argv.includes(`--${name}`));
-const words = process.argv.slice(2).filter((word) => word !== `--${suite}` && word !== "--continue");
-const isChosen = words.length > 0;
+const args = process.argv.slice(2).filter((arg) => arg !== `--${suite}` && arg !== "--continue");
+const isChosen = args.length > 0;
 const journal = new Journal();
 const lacking: string[] = [];
 const notes: string[] = [];
 const leftToRoot = process.getuid?.() === 0 || suite !== undefined ? [] : forRoot();
 process.env["PATH"] = [dirname(process.execPath), process.env["PATH"], NEWEST_POSTGRES].join(delimiter);
 
-const { lines, isGreen } = summaryOf(await run(), {
+const { lines, isGreen } = buildSummary(await run(), {
   isChosen,
   isCi: process.env["CI"] === "true",
   lacking,

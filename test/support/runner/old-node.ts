@@ -1,8 +1,8 @@
 /** Polyfills for Node 20 of the functions that vitest's reporter and the tests on real servers use. */
 
-function groupBy<T>(items: Iterable<T>, keyOf: (item: T) => unknown): Map<unknown, T[]> {
+function groupBy<T>(items: Iterable<T>, getKey: (item: T) => unknown): Map<unknown, T[]> {
   const groups = new Map<unknown, T[]>();
-  for (const item of items) groups.set(keyOf(item), [...(groups.get(keyOf(item)) ?? []), item]);
+  for (const item of items) groups.set(getKey(item), [...(groups.get(getKey(item)) ?? []), item]);
   return groups;
 }
 

@@ -9,11 +9,11 @@ import { type FileOutcome, REPORT_VARIABLE } from "./summary.ts";
 
 export default class OutcomeReporter implements Reporter {
   onTestRunEnd(modules: readonly TestModule[]): void {
-    writeFileSync(process.env[REPORT_VARIABLE] ?? "", JSON.stringify(modules.map(outcomeOf)));
+    writeFileSync(process.env[REPORT_VARIABLE] ?? "", JSON.stringify(modules.map(buildOutcome)));
   }
 }
 
-function outcomeOf(module: TestModule): FileOutcome {
+function buildOutcome(module: TestModule): FileOutcome {
   const file = relative(ROOT, module.moduleId);
   const tests = [...module.children.allTests()];
   const inState = (...states: string[]) => tests.filter((test) => states.includes(test.result().state));

@@ -24,13 +24,16 @@ export interface Shard {
  * A file stays in its `recorded` shard. The other files are assigned longest first, each to the shard that is shortest
  * so far.
  */
-export function shardsOf(files: string[], count: number, recorded = count === SHARDS ? RECORDED : []): Shard[] {
+export function buildShards(files: string[], count: number, recorded = count === SHARDS ? RECORDED : []): Shard[] {
   const shards = Array.from({ length: count }, (): Shard => ({ files: [], seconds: 0 }));
-  const indexOf = (job: Job) => recorded.findIndex((names) => job.files.some((file) => names.includes(file)));
-  for (const job of singleJobs(files).toSorted((a, b) => indexOf(b) - indexOf(a) || shareOf(b) - shareOf(a))) {
-    const shard = shards[indexOf(job)] ?? shards.reduce((least, each) => (each.seconds < least.seconds ? each : least));
+  const findRecordedShard = (job: Job) => recorded.findIndex((names) => job.files.some((file) => names.includes(file)));
+  for (const job of singleJobs(files).toSorted(
+    (a, b) => findRecordedShard(b) - findRecordedShard(a) || computeCost(b) - computeCost(a),
+  )) {
+    const shard =
+      shards[findRecordedShard(job)] ?? shards.reduce((least, each) => (each.seconds < least.seconds ? each : least));
     shard.files.push(...job.files);
-    shard.seconds += shareOf(job);
+    shard.seconds += computeCost(job);
   }
   return shards;
 }
@@ -38,10 +41,10 @@ export function shardsOf(files: string[], count: number, recorded = count === SH
 /** Returns the files of the shard that `text` names, such as `2/8`. Returns null if it names no valid shard. */
 export function shardNamed(files: string[], text: string): string[] | null {
   const [shard = 0, count = 0] = /^(\d{1,3})\/(\d{1,3})$/.exec(text.trim())?.slice(1).map(Number) ?? [];
-  return shard < 1 || shard > count ? null : (shardsOf(files, count)[shard - 1]?.files ?? null);
+  return shard < 1 || shard > count ? null : (buildShards(files, count)[shard - 1]?.files ?? null);
 }
 
 /** Returns the seconds that a job adds to a run on two cores. */
-function shareOf({ cores, seconds }: Job): number {
+function computeCost({ cores, seconds }: Job): number {
   return (seconds * Math.max(cores, 1)) / 2;
 }

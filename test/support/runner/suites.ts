@@ -17,7 +17,7 @@ const TEST_FILES = readdirSync(join(ROOT, "test"), { recursive: true, encoding: 
 /** Caches the matches of each pattern, because `matchesGlob` compiles its pattern again for each file. */
 const matches = new Map<string, string[]>();
 
-export function filesOf(patterns: string[]): string[] {
+export function matchTestFiles(patterns: string[]): string[] {
   const matching = (pattern: string) => {
     const [folder = ""] = pattern.split(/[*{!]/);
     return TEST_FILES.filter((file) => file.startsWith(folder) && matchesGlob(file, pattern));
@@ -28,14 +28,14 @@ export function filesOf(patterns: string[]): string[] {
 
 /** `short`, `gate` and `rest` together are `all`. Only the files of `forRoot` are in two of them. */
 export function suites(): Record<"short" | "gate" | "rest" | "all", string[]> {
-  const all = filesOf(["test/**/*.test.ts"]);
+  const all = matchTestFiles(["test/**/*.test.ts"]);
   const gate = [...all.filter((file) => file.endsWith(".gate.test.ts")), ...forRoot()];
   const rest = all.filter((file) => file.endsWith(".shard.test.ts"));
   return { short: shortFiles(), gate, rest, all };
 }
 
 function shortFiles(): string[] {
-  return filesOf(["test/**/*.test.ts"]).filter((file) => !/\.(?:gate|shard)\.test\.ts$/.test(file));
+  return matchTestFiles(["test/**/*.test.ts"]).filter((file) => !/\.(?:gate|shard)\.test\.ts$/.test(file));
 }
 
 /** Returns a test file's name without its folder and its suite: `tail` for `postgres/tail.gate.test.ts`. */

@@ -15,7 +15,7 @@ export interface FileOutcome {
   skipped: string[];
 }
 
-export interface Circumstances {
+export interface SummaryContext {
   /** Whether arguments selected the tests. The tests that were not selected then count as skipped. */
   isChosen: boolean;
   isCi: boolean;
@@ -26,16 +26,16 @@ export interface Circumstances {
 }
 
 /** A failure that belongs to no test. */
-export function failureOf(file: string, why: string): FileOutcome {
+export function failedOutcome(file: string, why: string): FileOutcome {
   return { file, ms: 0, passed: 0, failures: [`${file}: ${why}`], skipped: [] };
 }
 
-export function skipOf(file: string): FileOutcome {
+export function skippedOutcome(file: string): FileOutcome {
   return { file, ms: 0, passed: 0, failures: [], skipped: ["all of its tests"] };
 }
 
 /** One line for the files of a job. */
-export function resultOf(outcomes: FileOutcome[]): string {
+export function formatJobResult(outcomes: FileOutcome[]): string {
   const failed = outcomes.filter(({ failures }) => failures.length > 0).map(({ file }) => file);
   if (failed.length > 0) return `FAILED ${failed.join(" ")}`;
   const result = outcomes.some(({ passed }) => passed > 0) ? "ok" : "skipped";
@@ -44,16 +44,16 @@ export function resultOf(outcomes: FileOutcome[]): string {
   return `${result} ${seconds.toFixed(0)} s ${outcomes[0]?.file}${more}`;
 }
 
-export function countsOf(outcomes: FileOutcome[]): string {
+export function formatCounts(outcomes: FileOutcome[]): string {
   const sum = (count: (outcome: FileOutcome) => number) => outcomes.reduce((total, each) => total + count(each), 0);
   const skips = sum(({ skipped }) => skipped.length);
   const counts = `${sum(({ passed }) => passed)} passed, ${sum(({ failures }) => failures.length)} failed`;
   return skips > 0 ? `${counts}, ${skips} skipped` : counts;
 }
 
-export function summaryOf(
+export function buildSummary(
   outcomes: FileOutcome[],
-  { isChosen, isCi, lacking, leftToRoot }: Circumstances,
+  { isChosen, isCi, lacking, leftToRoot }: SummaryContext,
 ): { lines: string[]; isGreen: boolean } {
   const failures = outcomes.flatMap((outcome) => outcome.failures);
   const skipped = outcomes.flatMap(({ file, skipped: names }) => names.map((name) => `${file} > ${name}`));
@@ -68,7 +68,7 @@ export function summaryOf(
       ...(skipped.length > 0 ? lacking : []),
       ...(isSkipRefused ? ["with CI=true nothing may be skipped"] : []),
       ...failures.map((line) => `failed: ${line}`),
-      countsOf(outcomes),
+      formatCounts(outcomes),
     ],
     isGreen: outcomes.some(({ passed }) => passed > 0) && failures.length === 0 && !isSkipRefused,
   };

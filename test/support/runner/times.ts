@@ -15,6 +15,6 @@ const ASSUMED_SECONDS = [
   ["test/sim/", 50],
 ] as const;
 
-export function secondsOf(file: string): number {
+export function estimateSeconds(file: string): number {
   return RECORDED_SECONDS[file] ?? ASSUMED_SECONDS.find(([start]) => file.startsWith(start))?.[1] ?? 1;
 }

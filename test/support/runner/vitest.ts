@@ -6,12 +6,12 @@ import { join } from "node:path";
 import { createInterface } from "node:readline";
 import { TEMPLATES_VARIABLE } from "../harness/members.ts";
 import { ROOT } from "./suites.ts";
-import { failureOf, type FileOutcome, REPORT_VARIABLE } from "./summary.ts";
+import { failedOutcome, type FileOutcome, REPORT_VARIABLE } from "./summary.ts";
 
 const DEADLINE_MS = 45 * 60_000;
 const OUTPUT_TIMEOUT_MS = 1_000;
 
-interface Manner {
+interface SpawnSettings {
   /** Whether it runs in parallel with other jobs. Its output is then printed only if it fails. */
   isInLane?: boolean;
   /** The process's niceness. At 19 it gets about 1/70 of a CPU that a normal process also wants. */
@@ -31,10 +31,10 @@ for (const signal of ["SIGINT", "SIGTERM", "SIGHUP"]) process.on(signal, () => p
 
 /** Returns null if the process succeeded, and otherwise a description of how it ended. */
 export function runNode(
-  words: string[],
-  { isInLane = false, nice = 0, environment }: Manner = {},
+  args: string[],
+  { isInLane = false, nice = 0, environment }: SpawnSettings = {},
 ): Promise<string | null> {
-  const child = spawn(process.execPath, words, {
+  const child = spawn(process.execPath, args, {
     cwd: ROOT,
     env: { ...process.env, ...environment },
     stdio: isInLane ? ["ignore", "pipe", "pipe"] : "inherit",
@@ -44,7 +44,7 @@ export function runNode(
   for (const input of [child.stdout, child.stderr])
     if (input) createInterface({ input }).on("line", (line) => output.push(line));
   const { pid } = child;
-  if (nice > 0 && pid) giveWay(pid, nice);
+  if (nice > 0 && pid) lowerPriority(pid, nice);
   const end = (): void => {
     try {
       if (pid) process.kill(isInLane ? -pid : pid, "SIGKILL");
@@ -58,20 +58,20 @@ export function runNode(
       end();
       ended(`not ended within ${DEADLINE_MS / 60_000} min`);
     }, DEADLINE_MS);
-    const ended = (how: string | null): void => {
+    const ended = (failure: string | null): void => {
       clearTimeout(timer);
       running.delete(end);
-      if (how !== null && output.length > 0) console.log(output.splice(0).join("\n"));
-      resolve(how);
+      if (failure !== null && output.length > 0) console.log(output.splice(0).join("\n"));
+      resolve(failure);
     };
     child.once("error", ({ message }) => ended(`does not start: ${message}`));
     child.once("exit", (code, signal) => {
-      const how = code === 0 ? null : `ended with ${signal ?? `exit status ${code}`}`;
+      const failure = code === 0 ? null : `ended with ${signal ?? `exit status ${code}`}`;
       // A server that was left behind can keep the output open.
-      const late = setTimeout(ended, OUTPUT_TIMEOUT_MS, how);
+      const late = setTimeout(ended, OUTPUT_TIMEOUT_MS, failure);
       child.once("close", () => {
         clearTimeout(late);
-        ended(how);
+        ended(failure);
       });
     });
   });
@@ -81,7 +81,7 @@ export function runNode(
  * Lowers a process's priority. If the kernel schedules by autogroup, the niceness of the group is what counts, so that
  * is set too.
  */
-function giveWay(pid: number, nice: number): void {
+function lowerPriority(pid: number, nice: number): void {
   try {
     setPriority(pid, nice);
     writeFileSync(`/proc/${pid}/autogroup`, String(nice));
@@ -91,17 +91,17 @@ function giveWay(pid: number, nice: number): void {
 }
 
 /** If vitest fails, the outcomes always include a failure, even if no test has failed. */
-export async function runVitest(words: string[], manner: Manner = {}): Promise<FileOutcome[]> {
+export async function runVitest(args: string[], settings: SpawnSettings = {}): Promise<FileOutcome[]> {
   reports += 1;
   const report = join(scratch, `${reports}.json`);
   const reporters = ["--reporter=default", `--reporter=${join(import.meta.dirname, "reporter.ts")}`];
-  const environment = { ...manner.environment, [REPORT_VARIABLE]: report, [TEMPLATES_VARIABLE]: scratch };
-  const how = await runNode(["node_modules/vitest/vitest.mjs", "run", ...reporters, ...words], {
-    ...manner,
+  const environment = { ...settings.environment, [REPORT_VARIABLE]: report, [TEMPLATES_VARIABLE]: scratch };
+  const failure = await runNode(["node_modules/vitest/vitest.mjs", "run", ...reporters, ...args], {
+    ...settings,
     environment,
   });
-  if (!existsSync(report)) return [failureOf("vitest", `${how ?? "ended"} without a report`)];
+  if (!existsSync(report)) return [failedOutcome("vitest", `${failure ?? "ended"} without a report`)];
   const outcomes = JSON.parse(readFileSync(report, "utf8")) as FileOutcome[];
-  const isExplained = how === null || outcomes.some(({ failures }) => failures.length > 0);
-  return isExplained ? outcomes : [...outcomes, failureOf("vitest", `${how}: see above`)];
+  const isExplained = failure === null || outcomes.some(({ failures }) => failures.length > 0);
+  return isExplained ? outcomes : [...outcomes, failedOutcome("vitest", `${failure}: see above`)];
 }

@@ -28,33 +28,33 @@ export interface Company {
 }
 
 /** Runs a program as `postgres`. If it fails, rejects with the program's output. */
-export async function asPostgres(program: string, ...words: string[]): Promise<string> {
+export async function asPostgres(program: string, ...args: string[]): Promise<string> {
   // libpq looks for certificates in the home directory.
   const home = ["env", "-C", "/", "HOME=/var/lib/postgresql"];
   const account = ["--reuid=postgres", "--regid=postgres", "--init-groups", ...home, program];
-  const { status, stdout, stderr } = await runToEnd("setpriv", [...account, ...words], { timeoutMs: COMMAND_MS });
-  if (status !== 0) throw new Error(`${program} ${words.join(" ")}: ${stderr || stdout}`);
+  const { status, stdout, stderr } = await runToEnd("setpriv", [...account, ...args], { timeoutMs: COMMAND_MS });
+  if (status !== 0) throw new Error(`${program} ${args.join(" ")}: ${stderr || stdout}`);
   return stdout.trim();
 }
 
 /** Sets up the company's servers in `directory`. All of them are running when this returns. */
-export async function foundCompany(directory: string, size: number): Promise<Company> {
+export async function createCompany(directory: string, size: number): Promise<Company> {
   const [archive, backup] = [join(directory, "archive"), join(directory, "backup")];
   for (const folder of [archive, backup]) makeForPostgres(folder);
   const passwords = join(directory, "passwords");
   writeFileSync(passwords, `*:*:*:replicator:${PASSWORD}\n`, { mode: 0o600 });
   ownByPostgres(passwords);
   const [primary, subscriber, ...replicas] = await Promise.all(
-    Array.from({ length: size + 1 }, () => PackagedServer.make(settingsOf(archive))),
+    Array.from({ length: size + 1 }, () => PackagedServer.make(buildSettings(archive))),
   );
   if (!primary || !subscriber) throw new Error("a company has at least one server");
   const members = [primary, ...replicas];
-  for (const server of [subscriber, ...members]) letIn(server);
+  for (const server of [subscriber, ...members]) configureAccess(server);
   for (const server of [subscriber, primary]) server.startAsPackaged();
   primary.ask(`CREATE ROLE replicator REPLICATION LOGIN PASSWORD ${QUOTED}`);
   primary.ask(`CREATE ROLE app LOGIN PASSWORD ${QUOTED}`);
   primary.ask("CREATE DATABASE shop OWNER app");
-  for (const replica of replicas) await copy(primary, replica);
+  for (const replica of replicas) await createReplica(primary, replica);
   for (const replica of replicas) replica.startAsPackaged();
   await until("the replicas stream", POLL_LIMITS, () => {
     const count = primary.ask("SELECT count(*) FROM pg_stat_replication WHERE state = 'streaming'");
@@ -71,7 +71,7 @@ const LOGINS = [
   "hostssl replication replicator 127.0.0.1/32 scram-sha-256",
 ];
 
-function settingsOf(archive: string): string[] {
+function buildSettings(archive: string): string[] {
   return [
     "listen_addresses = '127.0.0.1'",
     "wal_level = logical",
@@ -85,7 +85,7 @@ function settingsOf(archive: string): string[] {
  * Configures authentication and TLS. The key belongs to root, and the group `ssl-cert` may read it, as in
  * /etc/ssl/private.
  */
-function letIn(server: PackagedServer): void {
+function configureAccess(server: PackagedServer): void {
   const [certificate, key] = ["server.crt", "server.key"].map((name) => join(server.configuration, name)) as [
     string,
     string,
@@ -93,7 +93,7 @@ function letIn(server: PackagedServer): void {
   writeFileSync(join(server.configuration, "pg_hba.conf"), `${LOGINS.join("\n")}\n`);
   writeFileSync(certificate, STRANGER.cert);
   writeFileSync(key, STRANGER.key);
-  chownSync(key, 0, idOf("group", "ssl-cert"));
+  chownSync(key, 0, lookUpId("group", "ssl-cert"));
   chmodSync(key, 0o640);
   server.configure(`ssl_cert_file = '${certificate}'`, `ssl_key_file = '${key}'`);
 }
@@ -102,25 +102,25 @@ function letIn(server: PackagedServer): void {
  * Creates a replica as the PostgreSQL manual describes: a base backup with its own slot, and the settings that
  * `pg_basebackup -R` writes.
  */
-async function copy(primary: PackagedServer, { dataDirectory, name }: PackagedServer): Promise<void> {
+async function createReplica(primary: PackagedServer, { dataDirectory, name }: PackagedServer): Promise<void> {
   rmSync(dataDirectory, { recursive: true });
   await baseBackup(primary, dataDirectory, "-R", "-C", "-S", name.replaceAll("-", "_"));
 }
 
-export async function baseBackup({ port }: PackagedServer, to: string, ...words: string[]): Promise<void> {
+export async function baseBackup({ port }: PackagedServer, to: string, ...args: string[]): Promise<void> {
   const from = `host=127.0.0.1 port=${port} user=replicator password='${PASSWORD.replaceAll(/(['\\])/g, "\\$1")}'`;
-  await asPostgres(join(BIN, "pg_basebackup"), "-d", from, "-D", to, "-c", "fast", "-X", "stream", ...words);
+  await asPostgres(join(BIN, "pg_basebackup"), "-d", from, "-D", to, "-c", "fast", "-X", "stream", ...args);
 }
 
 /** Runs a query in the company's database `shop`. */
-export function askShop({ port }: PackagedServer, sql: string): Promise<string> {
+export function queryShop({ port }: PackagedServer, sql: string): Promise<string> {
   return asPostgres("psql", "-p", String(port), "-XAtqc", sql, "shop");
 }
 
 /** Subscribes the subscriber to one table of `shop`. */
 export async function subscribe({ members: [primary], subscriber }: Company): Promise<void> {
   if (!primary) return;
-  await askShop(primary, "CREATE TABLE orders (n int PRIMARY KEY); CREATE PUBLICATION orders FOR TABLE orders");
+  await queryShop(primary, "CREATE TABLE orders (n int PRIMARY KEY); CREATE PUBLICATION orders FOR TABLE orders");
   primary.ask("CREATE ROLE subscriber REPLICATION LOGIN PASSWORD 'subscriber'");
   primary.ask("GRANT pg_read_all_data TO subscriber");
   subscriber.ask("CREATE TABLE orders (n int PRIMARY KEY)");
@@ -149,9 +149,9 @@ function makeForPostgres(folder: string): void {
 }
 
 function ownByPostgres(path: string): void {
-  chownSync(path, idOf("passwd", "postgres"), idOf("group", "postgres"));
+  chownSync(path, lookUpId("passwd", "postgres"), lookUpId("group", "postgres"));
 }
 
-function idOf(list: "passwd" | "group", name: string): number {
+function lookUpId(list: "passwd" | "group", name: string): number {
   return Number(execFileSync("getent", [list, name], { encoding: "utf8", timeout: COMMAND_MS }).split(":")[2]);
 }

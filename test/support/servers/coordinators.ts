@@ -4,40 +4,44 @@ import { join } from "node:path";
 import { onTestFinished } from "vitest";
 import type { Status } from "#shared/protocol/api.ts";
 import { createClient } from "../../../cli/client.ts";
-import { accessTo } from "../../../cli/copies/client.ts";
+import { pinnedSettings } from "../../../cli/copies/client.ts";
 import { OwnedChild } from "../harness/child.ts";
 import { DATASERVICE } from "../harness/cluster.ts";
-import { lookAtHealth } from "../harness/coordinator.ts";
+import { checkHealth } from "../harness/coordinator.ts";
 import { fixedPorts } from "../harness/ports.ts";
 import { runRex } from "../harness/rex.ts";
 import { notYet, until } from "../harness/until.ts";
 import { ROOT } from "../runner/suites.ts";
 
-export interface Reached {
+export interface CoordinatorEndpoint {
   url: string;
   adminToken: string;
 }
 
-const LOOKING = { deadlineMs: 60_000, everyMs: 100 };
+const POLL_LIMITS = { deadlineMs: 60_000, everyMs: 100 };
 
-export function clientAt({ url, adminToken }: Reached) {
-  const access = { ...accessTo({ url, ca: null }, adminToken), requestTimeoutMs: LOOKING.deadlineMs };
+export function clientAt({ url, adminToken }: CoordinatorEndpoint) {
+  const access = { ...pinnedSettings({ url, ca: null }, adminToken), requestTimeoutMs: POLL_LIMITS.deadlineMs };
   return createClient(access, new AbortController().signal);
 }
 
-export function untilShown(coordinator: Reached, what: string, holds: (status: Status) => boolean): Promise<Status> {
-  return until(what, LOOKING, async () => {
+export function untilShown(
+  coordinator: CoordinatorEndpoint,
+  what: string,
+  holds: (status: Status) => boolean,
+): Promise<Status> {
+  return until(what, POLL_LIMITS, async () => {
     const status = await clientAt(coordinator).status(DATASERVICE);
     return holds(status) ? status : notYet(JSON.stringify([status.coordinator, status.problems]));
   });
 }
 
-export function rexAt({ url, adminToken }: Reached, ...words: string[]) {
-  return runRex(words, { environment: { REX_URL: url, REX_TOKEN: adminToken }, timeoutMs: 2 * LOOKING.deadlineMs });
+export function rexAt({ url, adminToken }: CoordinatorEndpoint, ...args: string[]) {
+  return runRex(args, { environment: { REX_URL: url, REX_TOKEN: adminToken }, timeoutMs: 2 * POLL_LIMITS.deadlineMs });
 }
 
 /** Runs the Worker as `wrangler.toml` deploys it, until the test ends. Wrangler makes no network requests. */
-export async function wranglerDev(directory: string, secret: string): Promise<Reached> {
+export async function wranglerDev(directory: string, secret: string): Promise<CoordinatorEndpoint> {
   mkdirSync(directory, { recursive: true });
   const [port, inspector] = await fixedPorts(2);
   const [url, adminToken] = [`http://127.0.0.1:${port}`, "the-administrator-on-cloudflare"];
@@ -62,7 +66,7 @@ export async function wranglerDev(directory: string, secret: string): Promise<Re
   onTestFinished(() => child.end(5_000));
   await until("wrangler dev answers", { deadlineMs: 180_000, everyMs: 500 }, async () => {
     if (!child.isRunning) throw new Error(child.logTail());
-    return lookAtHealth(url, child);
+    return checkHealth(url, child);
   });
   return { url, adminToken };
 }

@@ -5,8 +5,8 @@ import { join } from "node:path";
 
 const PROGRAM_MS = 30_000;
 
-export function run(...[program = "", ...words]: string[]): void {
-  execFileSync(program, words, { stdio: ["ignore", "ignore", "pipe"], timeout: PROGRAM_MS });
+export function run(...[program = "", ...args]: string[]): void {
+  execFileSync(program, args, { stdio: ["ignore", "ignore", "pipe"], timeout: PROGRAM_MS });
 }
 
 /** Mounts a new file system over a directory, with the same content. It reserves no blocks for root. */

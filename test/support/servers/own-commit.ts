@@ -4,10 +4,10 @@ import type { RealCluster } from "../harness/cluster.ts";
 import { POSTGRES, withClient } from "../harness/database.ts";
 import { until } from "../harness/until.ts";
 
-const SOON = { deadlineMs: 120_000, everyMs: 100 };
+const POLL_LIMITS = { deadlineMs: 120_000, everyMs: 100 };
 
-export function ask({ database, connectorPort: port }: RealCluster, sql: string) {
-  const { deadlineMs } = SOON;
+export function queryViaConnector({ database, connectorPort: port }: RealCluster, sql: string) {
+  const { deadlineMs } = POLL_LIMITS;
   return withClient(database, { port, deadlineMs }, async (client) => (await client.query(sql)).rows);
 }
 
@@ -17,12 +17,16 @@ export function ask({ database, connectorPort: port }: RealCluster, sql: string)
  */
 export async function insertHanging(cluster: RealCluster, n: number): Promise<{ outcome: Promise<string> }> {
   const sql = `insert into direct(n) values (${n})`;
-  const outcome = ask(cluster, sql).then(() => "committed", String);
+  const outcome = queryViaConnector(cluster, sql).then(() => "committed", String);
   const waiting =
     cluster.database === POSTGRES
       ? `select 1 from pg_stat_activity where query = '${sql}' and wait_event = 'SyncRep'`
       : `select 1 from information_schema.processlist where info = '${sql}' and state regexp 'semi-sync ACK|handler commit'`;
-  await until(`the commit of ${n} waits`, SOON, async () => (await ask(cluster, waiting)).length > 0);
+  await until(
+    `the commit of ${n} waits`,
+    POLL_LIMITS,
+    async () => (await queryViaConnector(cluster, waiting)).length > 0,
+  );
   return { outcome };
 }
 
@@ -34,7 +38,7 @@ export async function crashWithOwnCommit(cluster: RealCluster, n: number): Promi
   const { primary, epoch, datasources } = await cluster.untilSettled();
   const replicas = datasources.filter(({ role }) => role === "replica").map(({ member }) => cluster.host(member));
   const host = cluster.host(primary ?? "");
-  await ask(cluster, `insert into direct(n) values (${n})`);
+  await queryViaConnector(cluster, `insert into direct(n) values (${n})`);
   await Promise.all(replicas.map((each) => each.crash()));
   const { outcome } = await insertHanging(cluster, -n);
   await host.crash();

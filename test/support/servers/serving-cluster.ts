@@ -9,7 +9,7 @@ import { notYet, until } from "../harness/until.ts";
 
 const READY_MS = 30_000;
 const POLL_EVERY_MS = 20;
-const ANSWER_MS = 20_000;
+const QUERY_TIMEOUT_MS = 20_000;
 
 /** Starts the first member writable, and the others as its replicas; waits until they stream. */
 export async function startServing(members: readonly RealMember[], pristine: Pristine): Promise<void> {
@@ -17,8 +17,8 @@ export async function startServing(members: readonly RealMember[], pristine: Pri
   if (!primary) throw new Error("a cluster has at least one member");
   rmSync(join(primary.dataDirectory, "standby.signal"));
   for (const replica of replicas) {
-    const feed = `primary_conninfo = 'host=${primary.host} port=${primary.port} user=postgres application_name=${replica.name}'`;
-    appendFileSync(join(replica.dataDirectory, "postgresql.auto.conf"), `${feed}\n`);
+    const conninfo = `primary_conninfo = 'host=${primary.host} port=${primary.port} user=postgres application_name=${replica.name}'`;
+    appendFileSync(join(replica.dataDirectory, "postgresql.auto.conf"), `${conninfo}\n`);
   }
   await Promise.all(members.map((member) => launchServer(member, pristine)));
   await until("the replicas stream", { deadlineMs: READY_MS, everyMs: POLL_EVERY_MS }, async () => {
@@ -28,7 +28,7 @@ export async function startServing(members: readonly RealMember[], pristine: Pri
 }
 
 function countStreams(port: number): Promise<number> {
-  return withSession({ port, deadlineMs: ANSWER_MS }, async (client) => {
+  return withSession({ port, deadlineMs: QUERY_TIMEOUT_MS }, async (client) => {
     const { rows } = await client.query<{ count: number }>(
       "select count(*)::int as count from pg_stat_replication where state = 'streaming'",
     );

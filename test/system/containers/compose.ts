@@ -4,7 +4,7 @@ import { join } from "node:path";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import type { Status } from "#shared/protocol/api.ts";
 import { Podman } from "../../support/harness/containers/podman.ts";
-import { addWitness } from "../../support/harness/evidence.ts";
+import { addEvidenceSource } from "../../support/harness/evidence.ts";
 import { notYet, until } from "../../support/harness/until.ts";
 import { BASES, blocksBelow, commandsBelow, POLL_LIMITS, Observer, prepare, Project, Writer } from "./project.ts";
 
@@ -24,7 +24,7 @@ beforeAll(async () => {
   podman = await Podman.open();
   const tell = `for name in $(podman ps --all --format '{{.Names}}'); do echo "-- $name"; podman logs --tail 30 $name 2>&1; done
     podman exec $(podman ps --quiet --filter name=coordinator) rex ls 2>&1`;
-  addWitness("containers", async () => (await podman.attempt(tell)).output);
+  addEvidenceSource("containers", async () => (await podman.attempt(tell)).output);
   checkout = await prepare(podman);
 }, 1_200_000);
 afterAll(() => podman?.close());

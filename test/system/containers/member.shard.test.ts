@@ -6,7 +6,7 @@ import { promisify } from "node:util";
 import { afterAll, beforeAll, expect, test } from "vitest";
 import { baseImage } from "../../support/harness/containers/bases.ts";
 import { Podman } from "../../support/harness/containers/podman.ts";
-import { addWitness } from "../../support/harness/evidence.ts";
+import { addEvidenceSource } from "../../support/harness/evidence.ts";
 import { ROOT } from "../../support/harness/hosts/page.ts";
 import { notYet, until } from "../../support/harness/until.ts";
 
@@ -39,7 +39,9 @@ function run(name: string, dataservice: string, { options = "", command = "" } =
 
 beforeAll(async () => {
   podman = await Podman.open();
-  addWitness("containers", () => type("for each in $(podman ps -aq); do podman logs --tail 40 $each 2>&1; done"));
+  addEvidenceSource("containers", () =>
+    type("for each in $(podman ps -aq); do podman logs --tail 40 $each 2>&1; done"),
+  );
   const context = join(podman.directory, "context");
   cpSync(join(ROOT, "packaging/containers"), join(context, "packaging/containers"), { recursive: true });
   const { archive, changes } = baseImage("postgres");

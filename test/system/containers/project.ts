@@ -7,13 +7,13 @@ import { execFile } from "node:child_process";
 import { type Status, zStatus } from "#shared/protocol/api.ts";
 import { baseImage } from "../../support/harness/containers/bases.ts";
 import type { Podman } from "../../support/harness/containers/podman.ts";
-import { blocksOf, ROOT } from "../../support/harness/hosts/page.ts";
+import { readSectionBlocks, ROOT } from "../../support/harness/hosts/page.ts";
 import { notYet, until } from "../../support/harness/until.ts";
 
 export const BASES = { debian: "debian:13-slim", postgres: "postgres:17", mariadb: "mariadb:11.8" };
 export const POLL_LIMITS = { deadlineMs: 180_000, everyMs: 500 };
 
-export const blocksBelow = (heading: string) => blocksOf("install/containers.md", heading);
+export const blocksBelow = (heading: string) => readSectionBlocks("install/containers.md", heading);
 export const commandsBelow = (heading: string): string[] => blocksBelow(heading).flatMap(({ commands }) => commands);
 
 /** Gives the stand-ins the names of the official images, and makes the checkout with its packages. Returns its directory. */

@@ -3,7 +3,7 @@ import { afterAll, beforeAll, beforeEach, describe, expect, test } from "vitest"
 import { MAX_EXTRA_MS } from "#shared/core/member/long-promises.ts";
 import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
 import { whyNoHosts } from "../../support/harness/hosts/hosts.ts";
-import { blocksOf } from "../../support/harness/hosts/page.ts";
+import { readSectionBlocks } from "../../support/harness/hosts/page.ts";
 import { notYet, until } from "../../support/harness/until.ts";
 import { Company } from "./company.ts";
 import { Desk, DESK_ADDRESS } from "./desk.ts";
@@ -30,7 +30,7 @@ class TwoMembers extends Company {
   /** Types a section of the page, on one host after the other. */
   async typePage(heading: string, between = async (): Promise<void> => {}): Promise<string> {
     let output = "";
-    for (const [index, { hosts, commands }] of blocksOf(PAGE, heading).entries()) {
+    for (const [index, { hosts, commands }] of readSectionBlocks(PAGE, heading).entries()) {
       if (index > 0) await between();
       for (const host of hosts)
         for (const command of commands) {
@@ -46,13 +46,13 @@ class TwoMembers extends Company {
   async #type(host: string, line: string): Promise<string> {
     const machine = this.hosts.all.find(({ name }) => name === host);
     if (!machine) return this.desk.type(line);
-    if (!line.includes("rex coordinator check")) return machine.type(line, this.joinLineOf(host));
+    if (!line.includes("rex coordinator check")) return machine.type(line, this.findJoinLine(host));
     // Whether the latencies fit depends on how busy this machine is.
     return (await machine.run(line, await this.desk.type("printenv REX_TOKEN"))).output;
   }
 
   startCoordinator(): Promise<void> {
-    return this.desk.serve(blocksOf(PAGE, "Try it")[0]?.commands[0] ?? "");
+    return this.desk.serve(readSectionBlocks(PAGE, "Try it")[0]?.commands[0] ?? "");
   }
 
   override rex(words: string): Promise<string> {

@@ -35,7 +35,7 @@ export async function run(company: Company, name: string, { fill, input, user }:
     for (const host of named ? [named] : example(name).hosts) {
       const said = await (user
         ? company.at[host].type(`runuser -l ${user} -c 'bash -e'`, part)
-        : company.at[host].type(`set -o pipefail\n${part}`, input ?? company.joinLineOf(host)));
+        : company.at[host].type(`set -o pipefail\n${part}`, input ?? company.findJoinLine(host)));
       if (part.includes("rex create")) company.lines = said;
       output += said;
     }

@@ -1,7 +1,7 @@
 /** The pages about hooks and the virtual IP address, typed on hosts with systemd under a writing client. */
 import { expect, test } from "vitest";
 import type { Machine } from "../../support/harness/hosts/machine.ts";
-import { blocksOf } from "../../support/harness/hosts/page.ts";
+import { readSectionBlocks } from "../../support/harness/hosts/page.ts";
 import { notYet, until } from "../../support/harness/until.ts";
 import type { Company } from "./company.ts";
 import { onHosts } from "./story.ts";
@@ -10,7 +10,7 @@ const ADDRESS = "10.77.0.100";
 
 /** Each block in one shell: they have variables and here-documents. */
 async function paste({ at }: Company, page: string, heading: string): Promise<void> {
-  for (const { hosts, commands } of blocksOf(page, heading))
+  for (const { hosts, commands } of readSectionBlocks(page, heading))
     await Promise.all(hosts.map((host) => at[host].type(["set -e", ...commands].join("\n"))));
 }
 

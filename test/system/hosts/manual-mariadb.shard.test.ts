@@ -1,6 +1,6 @@
 /** The manual's examples for MariaDB, on servers with the company's own replication account and certificates. */
 import { expect, test } from "vitest";
-import type { Restored } from "#shared/domain/recovery.ts";
+import type { RestoreOutcome } from "#shared/domain/recovery.ts";
 import { configure, feed, issueCertificate, run, textOf } from "./examples.ts";
 import { onHosts } from "./story.ts";
 
@@ -31,8 +31,11 @@ onHosts(
       await run(company, "replication-password");
       await feed(company, "replication-tls", "cat >> /etc/interrex/passwords");
       for (const host of members)
-        await host.type("rex agent setup --join --replication-user replicator --apply", company.joinLineOf(host.name));
-      await app1.type("rex agent setup --join --apply", company.joinLineOf("app1"));
+        await host.type(
+          "rex agent setup --join --replication-user replicator --apply",
+          company.findJoinLine(host.name),
+        );
+      await app1.type("rex agent setup --join --apply", company.findJoinLine("app1"));
       await company.settled();
       expect(await db2.type("mariadb -Ee 'SHOW REPLICA STATUS'")).toMatch(
         /User: replicator[^]*tls\/ca.pem[^]*Verify_Server_Cert: Yes/,
@@ -76,7 +79,7 @@ onHosts(
         `rex backup restore --to '${time.trim()}' --into /var/tmp/recovered --json > restored`,
         /^/,
       );
-      const { advice } = JSON.parse(await db1.type("cat restored")) as Restored;
+      const { advice } = JSON.parse(await db1.type("cat restored")) as RestoreOutcome;
       const counts =
         "SELECT (SELECT count(*) FROM shop.orders), count(*), @@innodb_buffer_pool_size >> 20 FROM shop.sessions";
       expect(await db1.type(advice.connect.join("\n"), counts)).toContain("2\t0\t256");

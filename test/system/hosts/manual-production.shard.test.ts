@@ -1,6 +1,6 @@
 /** The manual's examples for the daily work with a dataservice of PostgreSQL that is fit for production. */
 import { expect, test } from "vitest";
-import type { Restored } from "#shared/domain/recovery.ts";
+import type { RestoreOutcome } from "#shared/domain/recovery.ts";
 import { RECEIVER_URL, startReceiver } from "../../support/harness/hosts/production.ts";
 import { allowSsh } from "../../support/harness/hosts/ssh.ts";
 import { configure, expectSample, feed, psql, returnToDb1, run, textOf } from "./examples.ts";
@@ -105,7 +105,7 @@ onHosts(
       await db4.type("apt-get install interrex postgresql pgbackrest nftables; systemctl stop postgresql@17-main");
       await db4.type("cat > /etc/pgbackrest.conf", await db1.type("cat /etc/pgbackrest.conf"));
       const restore = "rex backup restore --stanza alpha --to latest --into /srv/beta --json 2>/dev/null";
-      const { advice } = JSON.parse(await db4.type(restore)) as Restored;
+      const { advice } = JSON.parse(await db4.type(restore)) as RestoreOutcome;
       await db4.type([...advice.newDataservice, ...advice.start].join("\n"));
       await run(company, "recovered-dataservice");
       await company.shows(mon1, "rex --service beta ls", /db4\(master:ONLINE/);

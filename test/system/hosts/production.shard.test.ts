@@ -1,6 +1,11 @@
 /** From the installation to a dataservice that lacks nothing, by the commands that `validate --production` prints. Spec: VALIDATE-3 */
 import { expect, onTestFinished, test } from "vitest";
-import { ALLOW_RECEIVER, makeFit, RECEIVER_URL, startReceiver } from "../../support/harness/hosts/production.ts";
+import {
+  ALLOW_RECEIVER,
+  makeProductionReady,
+  RECEIVER_URL,
+  startReceiver,
+} from "../../support/harness/hosts/production.ts";
 import type { Engine } from "./company.ts";
 import { installOnly } from "./life/install.ts";
 import { onHosts } from "./story.ts";
@@ -28,7 +33,7 @@ onHosts(
       expect((await db1.run("rex agent setup --backups /mnt/none --apply")).output).toContain("no such directory");
       process.stdout.write(before.output);
 
-      expect(await makeFit(company, { standby: "app1", url: RECEIVER_URL })).toHaveLength(8);
+      expect(await makeProductionReady(company, { standby: "app1", url: RECEIVER_URL })).toHaveLength(8);
       process.stdout.write(await mon1.type("rex validate --production"));
       expect(await db1.type("rex agent setup --backups /mnt/backups --apply")).toMatch(/[Nn]othing was changed/);
     }, 1_200_000);

@@ -49,14 +49,14 @@ for (const [engine, { page, packages, tune, persist, session, expected, lacking,
         ...[db2, db3].map((host) => host.type(`apt-get install ./interrex_*.deb ${packages}`)),
         company.follow("install/postgresql.md", "1."),
       ]);
-      await db1.type(`apt-get install ./interrex_*.deb < /dev/null; ${setup} --apply`, company.joinLineOf("db1"));
+      await db1.type(`apt-get install ./interrex_*.deb < /dev/null; ${setup} --apply`, company.findJoinLine("db1"));
       for (const host of [db2, db3]) {
-        const { status, output } = await host.run(`${setup} --apply`, company.joinLineOf(host.name));
+        const { status, output } = await host.run(`${setup} --apply`, company.findJoinLine(host.name));
         expect({ status, output }).toMatchObject({ status: 1, output: expect.stringMatching(lacking) });
         expect(await host.type("find /var/lib -maxdepth 3 -name '*.unused-*'")).toBe("");
         await host.type(remedy(output));
       }
-      expect(await db2.type(setup, company.joinLineOf("db2"))).toContain("max_connections = 200");
+      expect(await db2.type(setup, company.findJoinLine("db2"))).toContain("max_connections = 200");
       expect(await company.follow(page, "2.")).not.toContain("Left to you");
       await db1.type(persist);
       await company.settled();

@@ -1,7 +1,7 @@
 /** Debian 13's Node for arm64, with all that it needs. The packages of arm64 run on it under qemu. */
 import { mkdirSync, symlinkSync } from "node:fs";
 import { join } from "node:path";
-import { cached, fetchOnce, runShown } from "../../support/harness/fetch/cache.mjs";
+import { cached, fetchOnce, runWithProgress } from "../../support/harness/fetch/cache.mjs";
 
 const NAME = "trixie-arm64-nodejs-1";
 
@@ -11,7 +11,7 @@ export function arm64Root(): string {
     mkdirSync(directory);
     // Nothing of it is run, so the kernel need not know qemu.
     const words = ["--variant=extract", "--architectures=arm64", "--skip=check/qemu", "--include=nodejs"];
-    runShown("mmdebstrap", [...words, "trixie", join(directory, "root")]);
+    runWithProgress("mmdebstrap", [...words, "trixie", join(directory, "root")]);
     symlinkSync("usr/lib", join(directory, "root/lib"));
   };
   return join(cached(NAME) ?? fetchOnce(NAME, fetch), "root");

@@ -23,7 +23,7 @@ import { createInterface } from "node:readline";
 import { promisify } from "node:util";
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, test } from "vitest";
 import type { Created, Status } from "#shared/protocol/api.ts";
-import { LAYOUT } from "../../../agent/connector/carrier/slots.ts";
+import { LAYOUT_VERSION } from "../../../agent/connector/carrier/slots.ts";
 import { findConda, fromConda } from "../../support/harness/fetch/conda.mjs";
 import { notYet, until } from "../../support/harness/until.ts";
 
@@ -206,7 +206,7 @@ describe.skipIf(NODES.size === 0).each(MAJORS)("on Node %i, under an account tha
 
   test("a carrier's thread finds its native package", async () => {
     // With no time to idle, it ends as soon as it is ready.
-    const workerData = { layout: LAYOUT, epoll: -1, quiet: { chunks: 1, forMs: 0 } };
+    const workerData = { layout: LAYOUT_VERSION, epoll: -1, quiet: { chunks: 1, forMs: 0 } };
     const program = `
       new worker_threads.Worker(process.argv[1], { workerData: JSON.parse(process.argv[2]) })
         .on("message", ({ kind }) => console.log(kind))`;

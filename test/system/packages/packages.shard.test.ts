@@ -11,8 +11,8 @@ import { promisify } from "node:util";
 import { afterAll, afterEach, beforeAll, describe, expect, test } from "vitest";
 import type { Created, Status } from "#shared/protocol/api.ts";
 import { RELEASE } from "#shared/domain/version.ts";
-import { LAYOUT } from "../../../agent/connector/carrier/slots.ts";
-import { commandsIn } from "../../../cli/commands/table.ts";
+import { LAYOUT_VERSION } from "../../../agent/connector/carrier/slots.ts";
+import { listCommands } from "../../../cli/commands/table.ts";
 import { cacheDirectory, isInstalled } from "../../support/harness/fetch/cache.mjs";
 import { findConda, fromConda } from "../../support/harness/fetch/conda.mjs";
 import { notYet, until } from "../../support/harness/until.ts";
@@ -112,7 +112,7 @@ describe.skipIf(!CAN_PACK)("the packages", { timeout: LONG_MS }, () => {
       page,
     ]);
     expect(stderr).toBe("");
-    const words = commandsIn("command-line").flatMap(({ name, options }) =>
+    const words = listCommands("command-line").flatMap(({ name, options }) =>
       [`rex ${name}`].concat(options.map(({ flags }) => flags)),
     );
     expect(words.filter((word) => !stdout.includes(word))).toEqual([]);
@@ -289,7 +289,7 @@ describe.skipIf(!CAN_PACK)("the packages", { timeout: LONG_MS }, () => {
   test("a carrier's thread finds its native part", async () => {
     const tree = join(prefixOf("rpm"), "lib/interrex");
     // With no time to idle, it ends as soon as it is ready.
-    const workerData = JSON.stringify({ layout: LAYOUT, epoll: -1, quiet: { chunks: 1, forMs: 0 } });
+    const workerData = JSON.stringify({ layout: LAYOUT_VERSION, epoll: -1, quiet: { chunks: 1, forMs: 0 } });
     const program = `new worker_threads.Worker("./dist/agent/carrier.cjs", { workerData: ${workerData} })
       .on("message", ({ kind }) => console.log(kind))`;
     expect((await run(join(tree, "bin/node"), ["--eval", program], { cwd: tree, ...NOBODY })).stdout).toBe("ready\n");

@@ -8,7 +8,7 @@ import { createInterface } from "node:readline";
 import { promisify } from "node:util";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { RELEASE } from "#shared/domain/version.ts";
-import { LAYOUT } from "../../../agent/connector/carrier/slots.ts";
+import { LAYOUT_VERSION } from "../../../agent/connector/carrier/slots.ts";
 import { isInstalled } from "../../support/harness/fetch/cache.mjs";
 import { findConda } from "../../support/harness/fetch/conda.mjs";
 import { Signer } from "../../support/harness/signer.ts";
@@ -152,7 +152,7 @@ describe.for(IS_EQUIPPED ? ["the repositories"] : [])("%s", { timeout: LONG_MS }
   }, LONG_MS);
 
   afterAll(() => {
-    for (const each of [signer, stranger]) each.rest();
+    for (const each of [signer, stranger]) each.stopAgent();
     fs.rmSync(scratch, { recursive: true, force: true });
   }, LONG_MS);
 
@@ -247,7 +247,7 @@ describe.for(IS_EQUIPPED ? ["the repositories"] : [])("%s", { timeout: LONG_MS }
     });
 
     test("under qemu a carrier's thread finds its native part", async () => {
-      const workerData = JSON.stringify({ layout: LAYOUT, epoll: -1, quiet: { chunks: 1, forMs: 0 } });
+      const workerData = JSON.stringify({ layout: LAYOUT_VERSION, epoll: -1, quiet: { chunks: 1, forMs: 0 } });
       const program = `new worker_threads.Worker("./dist/agent/carrier.cjs", { workerData: ${workerData} })
         .on("message", ({ kind }) => console.log(process.arch, kind))`;
       expect(await run("qemu-aarch64", [...qemu, "--eval", program], { cwd: tree })).toBe("arm64 ready\n");

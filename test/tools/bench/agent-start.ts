@@ -17,7 +17,7 @@ import { notYet, until } from "../../support/harness/until.ts";
 import { buildAgent } from "../../support/harness/build-agent.ts";
 import { endedChildrenSeconds, TICKS_PER_SECOND } from "./load/processes.ts";
 import { REX } from "../../support/harness/rex.ts";
-import { databaseNamed } from "../../support/harness/options.ts";
+import { parseEngineOption } from "../../support/harness/options.ts";
 import { resolve } from "node:path";
 
 const { values } = parseArgs({
@@ -71,11 +71,11 @@ process.exit(0);
 
 /** db3 has backups. */
 async function setUp(rex: string) {
-  const stage = await Stage.open(() => {}, databaseNamed(values.engine));
+  const stage = await Stage.open(() => {}, parseEngineOption(values.engine));
   stages.push(stage);
   const cluster = await stage.cluster({ agentRex: rex });
   await cluster.untilOnline();
-  await cluster.host("db3").serveAnother({ more: { backup_tool: "command", backup_command: "true" } });
+  await cluster.host("db3").replaceServer({ more: { backup_tool: "command", backup_command: "true" } });
   const host = cluster.host(FIRST_PRIMARY);
   const relay = await openRelay(Number(new URL(cluster.coordinator.url).port));
   await host.reachCoordinatorAt(`http://127.0.0.1:${relay.port}`);

@@ -15,13 +15,13 @@ import {
 } from "node:fs";
 import { join } from "node:path";
 import { parseArgs } from "node:util";
-import { jobOf } from "../../../agent/os/job.ts";
-import { socketPathOf } from "../../../agent/engine/binlog/options.ts";
+import { makeJob } from "../../../agent/os/job.ts";
+import { getSocketPath } from "../../../agent/engine/binlog/options.ts";
 import { serverProcesses } from "../../../agent/os/processes.ts";
 import { allPostgres } from "../../support/harness/binaries.ts";
 import { DATASERVICE, type StartOptions } from "../../support/harness/cluster.ts";
 import { POSTGRES } from "../../support/harness/database.ts";
-import { AGENT, MARIADB, optionFileOf } from "../../support/harness/mariadb.ts";
+import { AGENT, MARIADB, optionFilePath } from "../../support/harness/mariadb.ts";
 import { MYSQL } from "../../support/harness/mysql.ts";
 import { demoAccount, type RealMember } from "../../support/harness/postgres.ts";
 import { runRex } from "../../support/harness/rex.ts";
@@ -154,10 +154,10 @@ function filling(): string {
 }
 
 async function shell(script: string, member: RealMember): Promise<void> {
-  await jobOf(await demoAccount(), AbortSignal.timeout(STEP_MS)).run(["bash", "-euc", script], {
+  await makeJob(await demoAccount(), AbortSignal.timeout(STEP_MS)).run(["bash", "-euc", script], {
     PGBACKREST_CONFIG: at("pgbackrest.conf"),
-    OPTION_FILE: optionFileOf(member),
-    SOCKET: socketPathOf(member),
+    OPTION_FILE: optionFilePath(member),
+    SOCKET: getSocketPath(member),
     PGHOST: member.socketDirectory,
     PGPORT: String(member.port),
     AGENT,

@@ -9,10 +9,10 @@ import type { RealMember } from "../../support/harness/postgres.ts";
 import { makeDirectory } from "../../support/harness/pristine.ts";
 import { Stage } from "../../support/harness/stage.ts";
 import { until } from "../../support/harness/until.ts";
-import { administer } from "../../support/harness/workload/servers.ts";
+import { queryAsAdmin } from "../../support/harness/workload/servers.ts";
 import { buildAgent } from "../../support/harness/build-agent.ts";
 import { makeServers, startReplicated } from "./failover/replicated.ts";
-import { databaseNamed, wholeNumber } from "../../support/harness/options.ts";
+import { parseEngineOption, parseWholeNumber } from "../../support/harness/options.ts";
 
 const HELP = `Usage: node scripts/run.mjs test/tools/bench/commits.ts [--engine postgres|mariadb|mysql] [--runs 7]
 
@@ -61,8 +61,8 @@ if (values.help) {
   process.stdout.write(HELP);
   process.exit(0);
 }
-const database = databaseNamed(values.engine);
-const runs = wholeNumber("runs", values.runs);
+const database = parseEngineOption(values.engine);
+const runs = parseWholeNumber("runs", values.runs);
 
 async function ask(member: RealMember | undefined, sql: string): Promise<unknown> {
   return (await withClient(database, { port: member?.port ?? 0, ...PATIENCE }, (client) => client.query(sql)))
@@ -103,7 +103,7 @@ try {
   await startReplicated(bare, plan, database);
   for (const [index, member] of bare.entries())
     for (const sql of OWN_SYNC[database.engine][index === 0 ? "primary" : "replica"])
-      await administer(database, member, sql);
+      await queryAsAdmin(database, member, sql);
   await cluster.untilOnline();
   await cluster.untilSettled();
   const systems = [cluster.servers.map(({ member }) => cluster.member(member)), bare];

@@ -7,7 +7,7 @@ import { join } from "node:path";
 import { setTimeout as pause } from "node:timers/promises";
 import { parseArgs } from "node:util";
 import { OwnedChild } from "../../support/harness/child.ts";
-import { clientFor, lookAtHealth } from "../../support/harness/coordinator.ts";
+import { clientFor, checkHealth } from "../../support/harness/coordinator.ts";
 import { median } from "../../support/harness/figures.ts";
 import { fixedPorts } from "../../support/harness/ports.ts";
 import { REX, runRex } from "../../support/harness/rex.ts";
@@ -73,7 +73,7 @@ async function start(name: string, at: number, ...words: string[]): Promise<void
   });
   coordinators.push(child);
   await until(`${name} answers`, { deadlineMs: 60_000, everyMs: 200 }, () =>
-    lookAtHealth(`http://127.0.0.1:${at}`, child),
+    checkHealth(`http://127.0.0.1:${at}`, child),
   );
 }
 

@@ -9,12 +9,12 @@
 import { randomInt } from "node:crypto";
 import { setTimeout as pause } from "node:timers/promises";
 import { parseArgs } from "node:util";
-import { harmsOf } from "../../support/harness/hosts/disturbances/harm.ts";
+import { listHarms } from "../../support/harness/hosts/disturbances/harm.ts";
 import { type Disturbance, DISTURBANCES } from "../../support/harness/hosts/disturbances/kinds.ts";
 import { LongSessions } from "../../support/harness/hosts/disturbances/long-sessions.ts";
 import { Hosts, whyNoHosts } from "../../support/harness/hosts/hosts.ts";
 import { installInterrex, installPatroni, membersOf, type System, untilReplicating } from "./disturbances/systems.ts";
-import { chosen, wholeNumber } from "../../support/harness/options.ts";
+import { parseSelection, parseWholeNumber } from "../../support/harness/options.ts";
 
 const SYSTEMS: Record<string, (hosts: Hosts) => Promise<System>> = {
   interrex: (hosts) => installInterrex(hosts, false, values.sources),
@@ -47,10 +47,13 @@ const { values } = parseArgs({
     sources: { type: "string" },
   },
 });
-const runs = wholeNumber("runs", values.runs);
-const ms = 1_000 * wholeNumber("seconds", values.seconds);
-const outageMs = 1_000 * wholeNumber("outage-seconds", values["outage-seconds"]);
-const [systems, kinds] = [chosen(values.only, Object.keys(SYSTEMS)), chosen(values.disturbance, COMPARED)];
+const runs = parseWholeNumber("runs", values.runs);
+const ms = 1_000 * parseWholeNumber("seconds", values.seconds);
+const outageMs = 1_000 * parseWholeNumber("outage-seconds", values["outage-seconds"]);
+const [systems, kinds] = [
+  parseSelection(values.only, Object.keys(SYSTEMS)),
+  parseSelection(values.disturbance, COMPARED),
+];
 const results: { system: string; kind: Disturbance; harms: string[] }[] = [];
 
 async function measure(system: string, hosts: Hosts, sessions: LongSessions): Promise<void> {
@@ -67,7 +70,7 @@ async function measure(system: string, hosts: Hosts, sessions: LongSessions): Pr
     const cost = (await DISTURBANCES[kind]({ ...scene, primary, replica })) ?? {};
     await pause(restMs);
     const seen = await sessions.report();
-    const result = { system, kind, harms: harmsOf(seen, cost) };
+    const result = { system, kind, harms: listHarms(seen, cost) };
     results.push(result);
     const longestWaitMs = Math.max(...seen.sessions.map((session) => session.longestWaitMs));
     console.log(JSON.stringify({ ...result, longestWaitMs, droppedMs: cost.droppedMs }));

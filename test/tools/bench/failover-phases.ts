@@ -13,13 +13,13 @@ import { Probe } from "../../support/harness/probe.ts";
 import { untilSwitched } from "../../support/harness/scenarios/switch.ts";
 import { POSTGRES } from "../../support/harness/database.ts";
 import { Stage } from "../../support/harness/stage.ts";
-import { processesIn } from "../../support/harness/tempdir.ts";
+import { listProcessesInDirectory } from "../../support/harness/tempdir.ts";
 import { until } from "../../support/harness/until.ts";
 import { buildAgent } from "../../support/harness/build-agent.ts";
 import { recover } from "./failover/interrex.ts";
 import { Load, startLoadedServers } from "./failover/load.ts";
 import { DirectApplication } from "./failover/writer.ts";
-import { databaseNamed, wholeNumber } from "../../support/harness/options.ts";
+import { parseEngineOption, parseWholeNumber } from "../../support/harness/options.ts";
 
 const WARM_UP_MS = { least: 1_200, most: 2_200 };
 const PHASES = ["the reign has ended", "the successor is told", "the first write"];
@@ -27,7 +27,7 @@ const PHASES = ["the reign has ended", "the successor is told", "the first write
 /** Each ends the reign of `primary`, and returns a moment of the wall clock before which no outage has begun. */
 const FAULTS: Record<string, (cluster: RealCluster, primary: string) => Promise<number>> = {
   "a killed server": async (cluster, primary) => {
-    const pids = processesIn(join(cluster.directory, primary, "data"));
+    const pids = listProcessesInDirectory(join(cluster.directory, primary, "data"));
     const beganMs = Date.now();
     for (const pid of pids) signal(pid, "SIGKILL");
     return beganMs;
@@ -82,9 +82,9 @@ const { values } = parseArgs({
     sync: { type: "boolean", default: false },
   },
 });
-const database = databaseNamed(values.engine);
+const database = parseEngineOption(values.engine);
 if (values.loaded && database !== POSTGRES) throw new Error(`--loaded with --engine ${values.engine}: use postgres`);
-const runs = wholeNumber("runs", values.runs);
+const runs = parseWholeNumber("runs", values.runs);
 buildAgent();
 const stage = await Stage.open(console.error, database);
 try {

@@ -18,7 +18,14 @@ import { setTimeout as pause } from "node:timers/promises";
 import { parseArgs } from "node:util";
 import { signal } from "../../../agent/os/processes.ts";
 import { freezeAll, thawAll } from "../../support/harness/freeze.ts";
-import { byServer, dualWrites, longestGapMs, lostNumbers, median, tenths } from "../../support/harness/figures.ts";
+import {
+  byServer,
+  dualWrites,
+  longestGapMs,
+  lostNumbers,
+  median,
+  roundToTenths,
+} from "../../support/harness/figures.ts";
 import { type Database, POSTGRES } from "../../support/harness/database.ts";
 import { MARIADB } from "../../support/harness/mariadb.ts";
 import { MYSQL } from "../../support/harness/mysql.ts";
@@ -38,7 +45,7 @@ import { startPatroni } from "./failover/patroni.ts";
 import { startRepmgr } from "./failover/repmgr.ts";
 import { type Plan, processesOf, type Server, type System, untilReady } from "./failover/system.ts";
 import { DirectApplication } from "./failover/writer.ts";
-import { chosen, useDebianPostgres, wholeNumber } from "../../support/harness/options.ts";
+import { parseSelection, useDebianPostgres, parseWholeNumber } from "../../support/harness/options.ts";
 
 const SCENARIOS = ["switchover", "server-killed", "host-crashed", "host-frozen"] as const;
 type Scenario = (typeof SCENARIOS)[number];
@@ -172,7 +179,7 @@ async function measure(system: System, name: string, scenario: Scenario): Promis
     return {
       system: name,
       scenario,
-      outageMs: tenths(longestGapMs(acks, { sinceMs: beganMs - 100, untilMs: endedMs })),
+      outageMs: roundToTenths(longestGapMs(acks, { sinceMs: beganMs - 100, untilMs: endedMs })),
       acked: writer.acks.length,
       lost: lostNumbers(writer.acks, await writer.present(last)).length,
       secondWriter: dualWrites(byServer(writer.acks)).length + probe.dualWrites().length,
@@ -312,9 +319,9 @@ if (values.help) {
   process.stdout.write(USAGE);
   process.exit(0);
 }
-const [runs, perTurn] = [wholeNumber("runs", values.runs), wholeNumber("per-turn", values["per-turn"])];
-const systems = chosen(values.only ?? Object.keys(ON_POSTGRES).join(), Object.keys(SYSTEMS));
-const scenarios = chosen(values.scenario, SCENARIOS);
+const [runs, perTurn] = [parseWholeNumber("runs", values.runs), parseWholeNumber("per-turn", values["per-turn"])];
+const systems = parseSelection(values.only ?? Object.keys(ON_POSTGRES).join(), Object.keys(SYSTEMS));
+const scenarios = parseSelection(values.scenario, SCENARIOS);
 useDebianPostgres();
 buildAgent();
 const stages = new Map<Database, Stage>();

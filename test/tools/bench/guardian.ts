@@ -18,7 +18,7 @@ import { serverProcesses } from "../../../agent/os/processes.ts";
 import { GuardianLink } from "../../../agent/guardian/link.ts";
 import { StateFile } from "../../../agent/member/state/state-file.ts";
 import { joinSharedMemory, clearDirectory, makeTempdir } from "../../support/harness/tempdir.ts";
-import { sharedMemoryOf, type RealMember, type SharedMemory } from "../../support/harness/postgres.ts";
+import { listSharedMemory, type RealMember, type SharedMemory } from "../../support/harness/postgres.ts";
 import { cloneMembers, preparePristine } from "../../support/harness/pristine.ts";
 import { launchServer } from "../../support/harness/server.ts";
 
@@ -70,14 +70,14 @@ console.log(`guardian: ${residents.join(", ")}`);
  */
 async function killOnce(of: RealMember, epoch: number): Promise<number> {
   await launchServer(of, pristine);
-  memory = joinSharedMemory(memory, sharedMemoryOf(of.dataDirectory));
+  memory = joinSharedMemory(memory, listSharedMemory(of.dataDirectory));
   const writers = await Promise.all(Array.from({ length: WRITERS }, () => write(of.port)));
   const link = await meetGuardian(of);
   const lease: HeldLease = { epoch, ttlMs: TTL_MS, base: readClocks(), bootId: readBootId(), hasLeaseDoor: false };
   const fresh = freshDurable({ dataservice: "alpha", host: of.name }, "bench");
   const durable = { ...fresh, founded: true, attempted: epoch, released: epoch - 1, lease };
   new StateFile(stateDirectory).write(durable, true);
-  link.tell({ durable, phase: { kind: "open", epoch, running: null, sessionBlock: null } });
+  link.report({ durable, phase: { kind: "open", epoch, running: null, sessionBlock: null } });
   // The report must have left before the connection is closed.
   await turn();
   link.stop();
@@ -86,7 +86,7 @@ async function killOnce(of: RealMember, epoch: number): Promise<number> {
   const next = await meetGuardian(of);
   const released = { ...durable, released: epoch, lease: null };
   new StateFile(stateDirectory).write(released, true);
-  next.tell({ durable: released, phase: { kind: "closed", running: null, queued: null } });
+  next.report({ durable: released, phase: { kind: "closed", running: null, queued: null } });
   await turn();
   next.stop();
   return delayMs;
@@ -103,8 +103,8 @@ function guardianPid(): number {
 
 async function meetGuardian({ dataDirectory }: RealMember): Promise<GuardianLink> {
   const log = pino({ level: "error" });
-  const link = new GuardianLink({ stateDirectory, dataDirectory, fenceMs: FENCE_MS, onLook: () => {}, log });
-  if (!(await link.met(DEADLINE_MS))) throw new Error("no guardian");
+  const link = new GuardianLink({ stateDirectory, dataDirectory, fenceMs: FENCE_MS, onLeaseExpired: () => {}, log });
+  if (!(await link.waitUntilConnected(DEADLINE_MS))) throw new Error("no guardian");
   return link;
 }
 

@@ -6,7 +6,7 @@ import { Stage } from "../../support/harness/stage.ts";
 import { notYet, until } from "../../support/harness/until.ts";
 import { buildAgent } from "../../support/harness/build-agent.ts";
 import { DirectApplication } from "./failover/writer.ts";
-import { databaseNamed, wholeNumber } from "../../support/harness/options.ts";
+import { parseEngineOption, parseWholeNumber } from "../../support/harness/options.ts";
 
 const SITES = { east: ["db1", "db2"], west: ["db3", "db4"] } as const;
 const POLL_LIMITS = { deadlineMs: 120_000, everyMs: 50 };
@@ -79,7 +79,7 @@ if (values.help) {
   process.stdout.write(HELP);
   process.exit(0);
 }
-const [database, runs] = [databaseNamed(values.engine), wholeNumber("runs", values.runs)];
+const [database, runs] = [parseEngineOption(values.engine), parseWholeNumber("runs", values.runs)];
 buildAgent();
 const stage = await Stage.open(console.error, database);
 for (const name of ["SIGINT", "SIGTERM"] as const)

@@ -7,11 +7,11 @@ import { median } from "../../support/harness/figures.ts";
 import { untilSwitched } from "../../support/harness/scenarios/switch.ts";
 import { Stage } from "../../support/harness/stage.ts";
 import { notYet, until } from "../../support/harness/until.ts";
-import { Crowd, workloadWriter } from "../../support/harness/workload/clients.ts";
-import { Work } from "../../support/harness/workload/jobs.ts";
-import { clusterForWork } from "../../support/harness/workload/servers.ts";
+import { IdleSessions, workloadWriter } from "../../support/harness/workload/clients.ts";
+import { Workload } from "../../support/harness/workload/jobs.ts";
+import { startWorkloadCluster } from "../../support/harness/workload/servers.ts";
 import { buildAgent } from "../../support/harness/build-agent.ts";
-import { databaseNamed, wholeNumber } from "../../support/harness/options.ts";
+import { parseEngineOption, parseWholeNumber } from "../../support/harness/options.ts";
 
 const BUSY_CLIENTS = 4;
 /** How long the clients write, and the crowd is idle, before each run. */
@@ -53,7 +53,7 @@ interface Sample {
 interface Setup {
   name: string;
   cluster: RealCluster;
-  crowd: Crowd;
+  crowd: IdleSessions;
   hasData: boolean;
   samples: Sample[];
 }
@@ -65,13 +65,16 @@ async function setUp(name: string): Promise<Setup> {
   const [hasData, rex] = [work !== undefined, from && resolve(from, "cli/rex.mjs")];
   const stage = await Stage.open(console.error, database);
   stages.push(stage);
-  const cluster = await clusterForWork(stage, {
+  const cluster = await startWorkloadCluster(stage, {
     hasData,
-    count: wholeNumber("setup members", members, 2),
+    count: parseWholeNumber("setup members", members, 2),
     create: { durability: values.sync ? "sync" : "async", settings: { ...MANY_FAILOVERS, autoRebuild: true } },
     ...(rex && { agentRex: rex, coordinatorRex: rex }),
   });
-  const crowd = new Crowd(cluster, { size: wholeNumber("setup sessions", sessions, 0), hasTenants: hasData });
+  const crowd = new IdleSessions(cluster, {
+    size: parseWholeNumber("setup sessions", sessions, 0),
+    hasTenants: hasData,
+  });
   await crowd.replenish();
   return { name, cluster, crowd, hasData, samples: [] };
 }
@@ -106,7 +109,7 @@ function untilCaughtUp(cluster: RealCluster): Promise<true> {
 }
 
 async function measure({ cluster, crowd, hasData }: Setup, act: Act, restartsTarget: boolean): Promise<Sample> {
-  const work = hasData ? new Work(cluster) : null;
+  const work = hasData ? new Workload(cluster) : null;
   await work?.dirtyCache();
   await untilCaughtUp(cluster);
   work?.startRoutine();
@@ -148,12 +151,12 @@ if (values.help) {
   process.stdout.write(HELP);
   process.exit(0);
 }
-const database = databaseNamed(values.engine);
+const database = parseEngineOption(values.engine);
 const runs: Record<Act, number> = {
-  switch: wholeNumber("runs", values.runs, 0),
-  kill: wholeNumber("kills", values.kills, 0),
+  switch: parseWholeNumber("runs", values.runs, 0),
+  kill: parseWholeNumber("kills", values.kills, 0),
 };
-const restartEvery = wholeNumber("restart-every", values["restart-every"], 0);
+const restartEvery = parseWholeNumber("restart-every", values["restart-every"], 0);
 buildAgent();
 const stages: Stage[] = [];
 const endAll = () => Promise.all(stages.map((stage) => stage.end()));

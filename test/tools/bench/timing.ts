@@ -9,7 +9,7 @@
 import { setTimeout as pause } from "node:timers/promises";
 import { parseArgs } from "node:util";
 import { TIMING_NAMES, TIMINGS, type TimingName } from "#shared/domain/timing.ts";
-import { raisePriority, stepBack } from "../../../agent/os/priority.ts";
+import { raisePriority, resetPriority } from "../../../agent/os/priority.ts";
 import { OwnedChild } from "../../support/harness/child.ts";
 import { WritingClients } from "../../support/harness/clients.ts";
 import { DATASERVICE, HOLD_TIMEOUT_MS, type RealCluster } from "../../support/harness/cluster.ts";
@@ -104,7 +104,7 @@ async function measureBusy(): Promise<void> {
       cwd: clusters[0]?.directory ?? "/",
       logFile: "/dev/null",
     };
-    stepBack((await OwnedChild.start(spinner)).pid);
+    resetPriority((await OwnedChild.start(spinner)).pid);
   }
   // This process is the network of `distant`.
   raisePriority();

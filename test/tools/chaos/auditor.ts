@@ -1,7 +1,7 @@
 /** What a run does with the data between episodes and after them: writes that no fault may meet, and recoveries to a time. */
-import type { Restored } from "#shared/domain/recovery.ts";
+import type { RestoreOutcome } from "#shared/domain/recovery.ts";
 import type { Machine } from "../../support/harness/hosts/machine.ts";
-import { administer } from "../../support/harness/hosts/mysql.ts";
+import { queryAsRoot } from "../../support/harness/hosts/mysql.ts";
 import { until } from "../../support/harness/until.ts";
 import type { Random } from "../../sim/simulator/random.ts";
 import { RETENTION_MS } from "./backups.ts";
@@ -58,7 +58,7 @@ export class Auditor {
         );
         return rows.length > 0;
       });
-      await administer(host, "FLUSH LOCAL TABLES");
+      await queryAsRoot(host, "FLUSH LOCAL TABLES");
       await host.type("sync -f /");
     };
     await Promise.all(members.map(settle));
@@ -101,13 +101,14 @@ export class Auditor {
       const restore = `rex --json backup restore --to ${time} --into ${INTO}`;
       const { status, output } = await host.run(`${restore} 2>/tmp/said || { cat /tmp/said; false; }`);
       if (status !== 0 && output.includes("keyring") && host !== hosts.at(-1)) continue;
-      const result = status === 0 ? await this.#read(host, JSON.parse(output) as Restored) : { why: output.trim() };
+      const result =
+        status === 0 ? await this.#read(host, JSON.parse(output) as RestoreOutcome) : { why: output.trim() };
       if ("why" in result) say(`  ${result.why}`);
       return note({ kind: "recovery", atMs: now(), host: host.name, toWallMs, ...result });
     }
   }
 
-  async #read(host: Machine, { socket, advice }: Restored): Promise<{ ids: number[] } | { why: string }> {
+  async #read(host: Machine, { socket, advice }: RestoreOutcome): Promise<{ ids: number[] } | { why: string }> {
     const { engine } = this.#service;
     try {
       const { ids } = await withSession(engine, { path: host.pathOf(socket) }, (query) => contentsOf(engine, query));

@@ -1,5 +1,5 @@
 /** Judges a history. It imports nothing of the product, and reads none of its logs. */
-import { harmsOf } from "../../support/harness/hosts/disturbances/harm.ts";
+import { listHarms } from "../../support/harness/hosts/disturbances/harm.ts";
 import { alarmsOf, standingAt, WRITES_LOST } from "./alarms.ts";
 import { failedCommands, unequalMembers, unrecoverable, wrongRecoveries } from "./check-data.ts";
 import { wrongReports } from "./check-incidents.ts";
@@ -160,7 +160,7 @@ function longOutages(history: readonly Entry[]): string[] {
 
 function harmfulDisturbances(history: readonly Entry[]): string[] {
   return entriesOf(history, "disturbance").flatMap(({ name, fromMs, seen, cost }) => {
-    const harms = harmsOf(seen, cost);
+    const harms = listHarms(seen, cost);
     return harms.length === 0 ? [] : `${name} at ${clockOf(fromMs)}: ${harms.join("; ")}`;
   });
 }

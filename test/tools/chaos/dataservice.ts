@@ -10,10 +10,10 @@ import { makeClockShiftable } from "../../support/harness/hosts/disturbances/kin
 import { type HostName, Hosts, whyNoHosts } from "../../support/harness/hosts/hosts.ts";
 import { Installation } from "../../support/harness/hosts/installation.ts";
 import type { Machine } from "../../support/harness/hosts/machine.ts";
-import { administer, installMysql } from "../../support/harness/hosts/mysql.ts";
+import { queryAsRoot, installMysql } from "../../support/harness/hosts/mysql.ts";
 import { outlastsRepair } from "../../support/harness/problems.ts";
 import { notYet, until } from "../../support/harness/until.ts";
-import { ALLOW_RECEIVER, makeFit } from "../../support/harness/hosts/production.ts";
+import { ALLOW_RECEIVER, makeProductionReady } from "../../support/harness/hosts/production.ts";
 import { backupLines, METRICS_PORT, preparation } from "./backups.ts";
 import { APPLICATION, TUNING } from "./settings.ts";
 import { DATABASES, OUTSIDE } from "./database.ts";
@@ -115,7 +115,7 @@ export class Dataservice extends Installation {
     await db1.type(TUNING[this.engine]);
     await app1.type("apt-get install ./interrex_*.deb");
     makeClockShiftable(app1);
-    const enter = (host: Machine) => host.type("rex agent setup --join --apply", this.joinLineOf(host.name));
+    const enter = (host: Machine) => host.type("rex agent setup --join --apply", this.findJoinLine(host.name));
     // Setup waits 3 s for the coordinator, which can be too little where several runs install at once.
     const setUp = (host: Machine) =>
       enter(host).catch((error: unknown) => {
@@ -139,7 +139,7 @@ export class Dataservice extends Installation {
       if (this.layout.durability === "sync") await this.rex("set durability sync 1");
     } else {
       // Before the tables, so that the first recoveries replay their creation. The clients tell servers apart once in a session.
-      await makeFit(this, { standby: "mon2", except: ["alerts", "sessions"] });
+      await makeProductionReady(this, { standby: "mon2", except: ["alerts", "sessions"] });
       for (const host of this.members) await host.type(backupLines());
       if (this.mayLose) await this.rex("set durability async");
     }
@@ -268,7 +268,7 @@ export class Dataservice extends Installation {
 
   async #administer(sql: string, database: string): Promise<void> {
     const primary = await this.primary();
-    if (this.engine !== "postgres") await administer(primary, sql);
+    if (this.engine !== "postgres") await queryAsRoot(primary, sql);
     else await primary.type(`runuser -u postgres -- psql -Xq -v ON_ERROR_STOP=1 ${database}`, sql);
   }
 

@@ -1,7 +1,7 @@
 /** A sample of the repair checker's cases (test/tools/repairs/), on hosts with systemd and among the other faults. */
 import { setTimeout as pause } from "node:timers/promises";
 import type { Machine } from "../../support/harness/hosts/machine.ts";
-import { administer } from "../../support/harness/hosts/mysql.ts";
+import { queryAsRoot } from "../../support/harness/hosts/mysql.ts";
 import type { Dataservice } from "./dataservice.ts";
 import type { Strike } from "./strike.ts";
 
@@ -15,7 +15,7 @@ const FORGET_SOURCE = {
 
 async function typeSql(host: Machine, { engine }: Dataservice, statement: string): Promise<void> {
   if (engine === "postgres") await host.type("runuser -u postgres -- psql -Xq -v ON_ERROR_STOP=1", statement);
-  else await administer(host, statement);
+  else await queryAsRoot(host, statement);
 }
 
 export const HABITS = {

@@ -1,10 +1,15 @@
 /** Spec: CALM-1 */
 import { expect, test } from "vitest";
-import { type Cost, harmsOf, type Seen, type SessionSeen } from "../../support/harness/hosts/disturbances/harm.ts";
+import {
+  type UnavoidableCost,
+  listHarms,
+  type SessionsReport,
+  type SessionReport,
+} from "../../support/harness/hosts/disturbances/harm.ts";
 
 const PAUSED = { droppedMs: 10_000, waiting: ["db1"] };
 
-function seen(session: Partial<SessionSeen>, more: Partial<Seen> = {}): Seen {
+function seen(session: Partial<SessionReport>, more: Partial<SessionsReport> = {}): SessionsReport {
   return {
     sessions: [{ via: "direct", server: "db1", longestWaitMs: 5, error: null, isHanging: false, ...session }],
     primary: { before: "db1", now: "db1" },
@@ -14,13 +19,13 @@ function seen(session: Partial<SessionSeen>, more: Partial<Seen> = {}): Seen {
   };
 }
 
-test.each<[string, Seen, Cost]>([
+test.each<[string, SessionsReport, UnavoidableCost]>([
   ["a wait of two seconds", seen({ longestWaitMs: 2_000 }), {}],
   ["a wait for TCP's next retransmission", seen({ longestWaitMs: 13_500 }), PAUSED],
   ["the end of a session on a rebooted host", seen({ error: "reset" }), { rebooted: "db1" }],
-])("%s is harmless", (_, all, cost) => expect(harmsOf(all, cost)).toEqual([]));
+])("%s is harmless", (_, all, cost) => expect(listHarms(all, cost)).toEqual([]));
 
-test.each<[string, Seen, Cost]>([
+test.each<[string, SessionsReport, UnavoidableCost]>([
   ["waited for 2001 ms", seen({ longestWaitMs: 2_001 }), {}],
   ["waited for 16000 ms", seen({ longestWaitMs: 16_000 }), PAUSED],
   ["on db2 waited", seen({ server: "db2", longestWaitMs: 3_000 }), PAUSED],
@@ -28,4 +33,4 @@ test.each<[string, Seen, Cost]>([
   ["hangs", seen({ isHanging: true }), { rebooted: "db1" }],
   ["db2 has replaced db1", seen({}, { primary: { before: "db1", now: "db2" } }), {}],
   ["rows are lost", seen({}, { lost: 2 }), {}],
-])("harm: %s", (text, all, cost) => expect(harmsOf(all, cost)).toEqual([expect.stringContaining(text)]));
+])("harm: %s", (text, all, cost) => expect(listHarms(all, cost)).toEqual([expect.stringContaining(text)]));

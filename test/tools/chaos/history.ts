@@ -1,6 +1,6 @@
 /** What a run writes down, a line of JSON for each entry. Times are milliseconds since the start of the clients. */
 import { readFileSync } from "node:fs";
-import type { Cost, Seen } from "../../support/harness/hosts/disturbances/harm.ts";
+import type { UnavoidableCost, SessionsReport } from "../../support/harness/hosts/disturbances/harm.ts";
 
 /** A write that was acknowledged. `life` tells the starts of a server apart. */
 export interface Write {
@@ -129,8 +129,8 @@ export type Entry =
       name: string;
       ms: number;
       outageMs: number;
-      cost: Cost;
-      seen: Seen;
+      cost: UnavoidableCost;
+      seen: SessionsReport;
     }
   /** Noted at its end. `wasShown`: `ls` has named it as a problem. */
   | { kind: "child-fault"; atMs: number; fromMs: number; name: string; wasShown: boolean }

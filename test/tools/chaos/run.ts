@@ -10,7 +10,7 @@ import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
 import { toleranceMs } from "#shared/domain/timing.ts";
 import type { Status } from "#shared/protocol/api.ts";
 import type { Incidents } from "#shared/protocol/incidents.ts";
-import { harmsOf } from "../../support/harness/hosts/disturbances/harm.ts";
+import { listHarms } from "../../support/harness/hosts/disturbances/harm.ts";
 import { DISTURBANCES, UNITS } from "../../support/harness/hosts/disturbances/kinds.ts";
 import { LongSessions } from "../../support/harness/hosts/disturbances/long-sessions.ts";
 import type { Machine } from "../../support/harness/hosts/machine.ts";
@@ -200,7 +200,7 @@ export class Run {
     return async () => {
       const seen = await this.#sessions.report();
       this.#note({ kind: "disturbance", atMs: this.#now, fromMs, name: kind, ms, outageMs, cost, seen });
-      for (const harm of harmsOf(seen, cost)) this.#say(`  HARM: ${harm}`);
+      for (const harm of listHarms(seen, cost)) this.#say(`  HARM: ${harm}`);
       // What happens between other episodes may cut them.
       if (!this.#isLight) this.#sessions.close();
     };

@@ -112,7 +112,7 @@ test("lease.json with other bytes leaves what is bound as it was, and at most no
 // Spec: NET-3
 test("peers.json with other bytes is passed over with a word, or says what it says, and is written again", () => {
   const known = { key: "key", port: 7_432, peers: [{ host: "db2", endpoint: { host: "db2.example", port: 7_432 } }] };
-  new AddressBook(directory, () => {}).keep({ ...known, writers: "db1" });
+  new AddressBook(directory, () => {}).write({ ...known, writers: "db1" });
   const text = readFileSync(path("peers.json"), "utf8");
   fc.assert(
     fc.property(
@@ -128,7 +128,7 @@ test("peers.json with other bytes is passed over with a word, or says what it sa
         expect(complaints).toHaveLength(read === null ? 1 : 0);
         expect(read?.key).not.toBe("");
         expect(read?.peers.every(({ endpoint: { port } }) => port >= 1 && port <= 65_535) ?? true).toBe(true);
-        book.keep({ ...known, writers: "db9" });
+        book.write({ ...known, writers: "db9" });
         expect(new AddressBook(directory, () => {}).read()?.writers).toBe("db9");
       },
     ),

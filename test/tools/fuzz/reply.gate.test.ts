@@ -3,7 +3,7 @@ import { once } from "node:events";
 import { createServer, type Server } from "node:http";
 import type { AddressInfo } from "node:net";
 import { afterAll, beforeAll, expect, test } from "vitest";
-import { pollOf } from "#shared/core/member/poll.ts";
+import { buildMemberPoll } from "#shared/core/member/poll.ts";
 import { nextDeadlineMs, step } from "#shared/core/member/step.ts";
 import type { Reply } from "#shared/domain/messages.ts";
 import { OLDEST_PROTOCOL_VERSION, PROTOCOL_VERSION } from "#shared/domain/version.ts";
@@ -75,7 +75,12 @@ afterAll(() => {
   server.close();
 });
 
-const POLL = pollOf(memberPhases.open().state, { seq: 1_000, clocks: clocksAt(0), connector: null, peer: null });
+const POLL = buildMemberPoll(memberPhases.open().state, {
+  seq: 1_000,
+  clocks: clocksAt(0),
+  connector: null,
+  peer: null,
+});
 
 function isReply(status: number, body: string): boolean {
   if (status !== 200) return false;

@@ -7,12 +7,12 @@ import { appendFileSync, chmodSync, mkdtempSync, rmSync, writeFileSync } from "n
 import { join } from "node:path";
 import { zConnector } from "../../../agent/config/keys.ts";
 import { Connector } from "../../../agent/connector/connector.ts";
-import { keepingOf } from "../../../agent/connector/keep/configure.ts";
+import { configureKeeping } from "../../../agent/connector/keep/configure.ts";
 import type { Keeper } from "../../../agent/connector/keep/keeper.ts";
 import { MYSQL_PROTOCOL } from "../../../agent/connector/protocol/mysql.ts";
 import { POSTGRES_PROTOCOL } from "../../../agent/connector/protocol/postgres.ts";
 import type { Database } from "../../support/harness/database.ts";
-import { optionFileOf } from "../../support/harness/mariadb.ts";
+import { optionFilePath } from "../../support/harness/mariadb.ts";
 import type { RealMember } from "../../support/harness/postgres.ts";
 import type { Stage } from "../../support/harness/stage.ts";
 import { notYet, until } from "../../support/harness/until.ts";
@@ -41,7 +41,7 @@ export async function startServer(
   if (database.engine === "postgres") {
     rmSync(join(member.dataDirectory, "standby.signal"));
     appendFileSync(join(member.dataDirectory, "postgresql.conf"), "fsync = off\n");
-  } else appendFileSync(optionFileOf(member), "read-only = 0\nsync-binlog = 0\ninnodb-flush-log-at-trx-commit = 0\n");
+  } else appendFileSync(optionFilePath(member), "read-only = 0\nsync-binlog = 0\ninnodb-flush-log-at-trx-commit = 0\n");
   prepare(member);
   await database.launch(member, software);
   return member;
@@ -195,7 +195,7 @@ export class Rig {
     };
     keeper.save = async (...given) => {
       const saved = await save(...given).finally(this.#changed);
-      this.#staysFor ??= saved.staysFor;
+      this.#staysFor ??= saved.stayReason;
       return saved;
     };
     keeper.restore = (...given) => restore(...given).finally(this.#changed);
@@ -208,7 +208,7 @@ export function keepingWith(given: object, log: ConnectorLog, identity?: () => C
   const connector = zConnector.parse(given);
   const files = operatorFiles({ connector });
   const own = files && operatorIdentity(files);
-  return keepingOf(
+  return configureKeeping(
     connector,
     log,
     connectorFiles(connector, log, () => (identity?.() ?? own)?.pem),

@@ -20,8 +20,8 @@ export const COORDINATOR_FAULTS: readonly Fault[] = [
     rule: "STANDBY-1",
     what: "a standby's own writes count as versions of its original",
     file: INSTALLATION,
-    search: "past: pastAfter(source)",
-    replace: "past: pastAfter({ ...source, version: source.version + 1 })",
+    search: "past: appendToPast(source)",
+    replace: "past: appendToPast({ ...source, version: source.version + 1 })",
   },
   {
     id: "old-coordinator-copied",
@@ -36,7 +36,7 @@ export const COORDINATOR_FAULTS: readonly Fault[] = [
     rule: "STANDBY-3",
     what: "a coordinator continues when the other says that it has taken over",
     file: STANDBY,
-    search: "noteHigherNumber(ctx, null, other.number);",
+    search: "supersedeIfHigher(ctx, null, other.number);",
     replace: "",
   },
   {
@@ -44,7 +44,7 @@ export const COORDINATOR_FAULTS: readonly Fault[] = [
     rule: "STANDBY-5",
     what: "a standby that lacks an operator's request continues in AUTOMATIC",
     file: "shared/core/cluster/voucher.ts",
-    search: " && voucherOf(durable).operatedWallMs === (durable.operatedWallMs ?? 0)",
+    search: " && buildVoucher(durable).operatedWallMs === (durable.operatedWallMs ?? 0)",
     replace: "",
   },
   {
@@ -68,7 +68,7 @@ export const COORDINATOR_FAULTS: readonly Fault[] = [
     rule: "ONE-2",
     what: "a coordinator that is shown a higher number continues for the other members",
     file: INSTALLATION,
-    search: "setInstallation(ctx, { supersededBy: signed });",
+    search: "setInstallation(ctx, { supersededBy: signedNumber });",
     replace: "",
   },
   {
@@ -92,7 +92,7 @@ export const COORDINATOR_FAULTS: readonly Fault[] = [
     rule: "ONE-3",
     what: "the electorate is enough although the primary has released its reign",
     file: INSTALLATION,
-    search: "if (!poll || isHolder(state, poll)) return [",
+    search: "if (!poll || isLeaseHolder(state, poll)) return [",
     replace: "return [",
   },
   {
@@ -132,7 +132,7 @@ export const COORDINATOR_FAULTS: readonly Fault[] = [
     rule: "ONE-5",
     what: "what the old coordinator has decided since the copy is not noticed",
     file: "shared/core/cluster/voucher.ts",
-    search: "if (isOfAnotherPast(durable, voucher)) return true;",
+    search: "if (isFromOtherHistory(durable, voucher)) return true;",
     replace: "",
   },
   {

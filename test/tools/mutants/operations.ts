@@ -38,7 +38,7 @@ export const OPERATION_FAULTS: readonly Fault[] = [
     rule: "SWITCH-9",
     what: "a switch is undone by a poll that is older than its `shut`",
     file: SWITCH,
-    search: "wasProbedInStep(ctx, primary) && !isAtWork;",
+    search: "wasProbedInStep(ctx, primary) && !isBusy;",
     replace: 'ctx.live.hosts[primary]?.poll.server?.door === "open";',
   },
   {
@@ -80,8 +80,8 @@ export const OPERATION_FAULTS: readonly Fault[] = [
     rule: "ID-9",
     what: "a restored coordinator keeps the position that a primary was elected with as its fork",
     file: "shared/core/cluster/failover/restored-coordinator.ts",
-    search: "return seenOpen(reign, isPromoted ? position : null);",
-    replace: "return seenOpen(reign, null);",
+    search: "return toOpenedReign(reign, isPromoted ? position : null);",
+    replace: "return toOpenedReign(reign, null);",
   },
   {
     id: "rebuilds-failed-primary",
@@ -151,8 +151,8 @@ export const OPERATION_FAULTS: readonly Fault[] = [
     rule: "LOSS-1",
     what: "a loss ends although the former primary's errant transactions changed data",
     file: "shared/core/cluster/operations/lost-writes.ts",
-    search: "const isHarmless = errantOf(ctx, name)?.isRepairable === true;",
-    replace: "const isHarmless = errantOf(ctx, name) !== null;",
+    search: "const isHarmless = findErrantTransactions(ctx, name)?.isRepairable === true;",
+    replace: "const isHarmless = findErrantTransactions(ctx, name) !== null;",
     tests: ["test/unit/core/lost-writes.test.ts"],
   },
   {
@@ -160,8 +160,8 @@ export const OPERATION_FAULTS: readonly Fault[] = [
     rule: "RECOVER-1",
     what: "anybody's change of interrex.service counts as a promotion's",
     file: "agent/engine/binlog/errant/statements.ts",
-    search: "isHarmless &&= mayOpenReign && isPartOfOpening",
-    replace: "isHarmless &&= isPartOfOpening",
+    search: "isHarmless &&= mayOpenReign && isPromotionEvent",
+    replace: "isHarmless &&= isPromotionEvent",
     tests: ["test/servers/binlog/repairs.shard.test.ts"],
   },
   {

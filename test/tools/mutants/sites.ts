@@ -23,7 +23,7 @@ export const SITE_FAULTS: Fault[] = [
     rule: "SITE-3",
     what: "a failover to a site is called lossless if the old primary's last report is covered",
     file: "shared/core/cluster/failover/loss.ts",
-    search: "isRead && isEndKnown && lost === 0",
+    search: "hasReadQuorums && isEndKnown && lost === 0",
     replace: "isEndKnown || lost === 0",
   },
   {
@@ -31,7 +31,7 @@ export const SITE_FAULTS: Fault[] = [
     rule: "SITE-4",
     what: "a new primary opens with local replicas in its sync set",
     file: "shared/core/cluster/durability/sync-sets.ts",
-    search: "const others = acknowledgersFor(ctx, name);",
+    search: "const others = possibleAcknowledgers(ctx, name);",
     replace: "const others = Object.keys(members).filter((other) => other !== name && !members[other]?.neverPrimary);",
   },
   {
@@ -55,8 +55,8 @@ export const SITE_FAULTS: Fault[] = [
     rule: "WINDOW-1",
     what: "what a primary saw before its promotion is shown",
     file: "shared/core/cluster/archive.ts",
-    search: "else if (report.epoch === ctx.durable.epoch) noteObservation",
-    replace: "else noteObservation",
+    search: "else if (report.epoch === ctx.durable.epoch) recordObservation",
+    replace: "else recordObservation",
   },
   {
     id: "gap-at-once",

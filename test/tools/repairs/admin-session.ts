@@ -1,6 +1,6 @@
 /** A session of the database's superuser, directly on one member's server. */
 import { createConnection } from "mysql2/promise";
-import { socketPathOf } from "../../../agent/engine/binlog/options.ts";
+import { getSocketPath } from "../../../agent/engine/binlog/options.ts";
 import type { EngineName } from "#shared/domain/position.ts";
 import type { RealMember } from "../../support/harness/postgres.ts";
 import { openSession } from "../../support/harness/session.ts";
@@ -27,7 +27,7 @@ async function openPostgres({ port }: RealMember): Promise<AdminSession> {
 }
 
 async function openMysql(member: RealMember): Promise<AdminSession> {
-  const connection = await createConnection({ socketPath: socketPathOf(member), user: "root", database: "app" });
+  const connection = await createConnection({ socketPath: getSocketPath(member), user: "root", database: "app" });
   // A broken connection makes the next query fail.
   connection.on("error", () => {});
   const close = (): void => connection.destroy();

@@ -103,7 +103,7 @@ export class Operator {
     const more = { ...host.plan.server?.more, ...(step.kind === "agent-setting" && { [step.key]: step.value }) };
     if (step.kind === "agent-setting") Object.assign(host.plan.server ?? {}, { more });
     else {
-      await host.serveAnother({});
+      await host.replaceServer({});
       await sleep(READING_MS);
     }
   }

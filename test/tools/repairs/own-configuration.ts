@@ -2,7 +2,7 @@
 import { appendFileSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import type { EngineName } from "#shared/domain/position.ts";
-import { optionFileOf } from "../../support/harness/mariadb.ts";
+import { optionFilePath } from "../../support/harness/mariadb.ts";
 import type { RealMember } from "../../support/harness/postgres.ts";
 import type { Rows } from "./admin-session.ts";
 
@@ -13,7 +13,7 @@ export const MARKS = ["own.file", "own.auto", "max_connect_errors", "host_cache_
 
 /** Call it before the server starts. */
 export function markFiles(engine: EngineName, member: RealMember): void {
-  if (engine !== "postgres") return appendFileSync(optionFileOf(member), `max-connect-errors = ${member.port}\n`);
+  if (engine !== "postgres") return appendFileSync(optionFilePath(member), `max-connect-errors = ${member.port}\n`);
   const append = (file: string, line: string): void => appendFileSync(join(member.dataDirectory, file), `${line}\n`);
   append("postgresql.conf", `own.file = '${member.name}'`);
   append("postgresql.auto.conf", `own.auto = '${member.name}'`);

@@ -8,7 +8,7 @@ import { DATASERVICE, MANY_FAILOVERS, type RealCluster } from "../../support/har
 import { withClient } from "../../support/harness/database.ts";
 import type { RealMember } from "../../support/harness/postgres.ts";
 import type { Pristine } from "../../support/harness/pristine.ts";
-import { BUNDLED_VARIABLE, type Ended, REX, runToEnd } from "../../support/harness/rex.ts";
+import { BUNDLED_VARIABLE, type ProcessResult, REX, runToEnd } from "../../support/harness/rex.ts";
 import { startReadOnly } from "../../support/harness/server.ts";
 import type { Stage } from "../../support/harness/stage.ts";
 import type { Writer } from "../../support/harness/writer.ts";
@@ -125,7 +125,7 @@ export class Testbed {
   }
 
   /** Types a command of the console, such as `datasource db2 recover`, and answers its question with yes. */
-  async rex(line: string): Promise<Ended> {
+  async rex(line: string): Promise<ProcessResult> {
     this.log(`$ rex ${line}`);
     const ended = await runToEnd(process.execPath, [rexPath(), ...line.split(" "), "--yes"], {
       environment: this.cluster.rexEnvironment(),

@@ -2,7 +2,7 @@
 import { createHash } from "node:crypto";
 import { statSync } from "node:fs";
 import { join } from "node:path";
-import { outageText } from "#shared/protocol/incident-text.ts";
+import { formatOutage } from "#shared/protocol/incident-text.ts";
 import { wrongClaims } from "../chaos/check-incidents.ts";
 import { DATASERVICE } from "../../support/harness/cluster.ts";
 import { type Fault, Finding } from "./case.ts";
@@ -101,7 +101,7 @@ async function verifyIncidents({ writer, cluster, members, log }: Testbed, prese
   const [fromMs = 0, toMs = 0] = [history[0]?.wallMs, history.at(-1)?.wallMs];
   const incidents = all.filter(({ fromWallMs, toWallMs }) => (toWallMs ?? Infinity) > fromMs && fromWallMs < toMs);
   for (const each of incidents.toReversed())
-    log(`incident ${each.id}, ${outageText(each)}: ${each.cause.text}. ${each.loss.text}`);
+    log(`incident ${each.id}, ${formatOutage(each)}: ${each.cause.text}. ${each.loss.text}`);
   const atMs = performance.now();
   const [wrong] = wrongClaims(
     [...history, { kind: "incidents", atMs, incidents, unobserved }, { kind: "end", atMs, online: members }],

@@ -1,7 +1,7 @@
 /** The other versions of MariaDB and MySQL, and the tests that run on each. */
 import { execFileSync } from "node:child_process";
 import { join } from "node:path";
-import { TRIED, type Tried } from "../../../agent/engine/versions.ts";
+import { TESTED_VERSIONS, type TestedVersion } from "../../../agent/engine/versions.ts";
 import { MYSQL_VARIABLE, mariadbDirectory, mysqlDirectory } from "../../support/harness/binaries.ts";
 import { mysqlOfUnstable, mysqlOfVersion, withMariadbOfDebian13 } from "../../support/harness/versions.ts";
 
@@ -22,14 +22,14 @@ const FILES: Readonly<Record<string, string[]>> = {
   "mysql-9.7": ["engine-contract/mysql", "mysql/cluster"],
 };
 
-export const BINLOG_VERSIONS: BinlogVersion[] = TRIED.filter(
+export const BINLOG_VERSIONS: BinlogVersion[] = TESTED_VERSIONS.filter(
   ({ engine, suites }) => engine !== "postgres" && suites.includes("test:versions"),
 ).map((tried) => {
   const name = `${tried.engine}-${tried.series}`;
   return { name, provide: () => provide(tried), files: FILES[name] ?? [`engine-contract/${tried.engine}`] };
 });
 
-function provide({ series, from, suites }: Tried): Record<string, string> {
+function provide({ series, from, suites }: TestedVersion): Record<string, string> {
   if (suites.includes("test:all")) return {};
   if (from === "Debian 13") return withMariadbOfDebian13();
   return { [MYSQL_VARIABLE]: from === "conda-forge" ? mysqlOfVersion(series) : mysqlOfUnstable(series) };

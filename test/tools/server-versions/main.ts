@@ -8,8 +8,8 @@ import { existsSync, mkdtempSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { basename, dirname, join } from "node:path";
 import { parseArgs } from "node:util";
-import { BIN_VARIABLE, findPostgres } from "../../support/harness/binaries.ts";
-import { baseTestName, filesOf as findTestFiles } from "../../support/runner/suites.ts";
+import { POSTGRES_VARIABLE, findPostgres } from "../../support/harness/binaries.ts";
+import { baseTestName, matchTestFiles as findTestFiles } from "../../support/runner/suites.ts";
 import { BINLOG_VERSIONS, type BinlogVersion, versionOf } from "./binlog.ts";
 import { binDirectoryOf, isPrerelease, MAJORS, ON_PRERELEASE } from "./packages.ts";
 import {
@@ -81,7 +81,7 @@ for (const major of majors) {
   try {
     const binDirectory = binDirectoryOf(major);
     process.stderr.write(`PostgreSQL ${major}: ${binDirectory}\n`);
-    const environment = { ...process.env, [BIN_VARIABLE]: binDirectory };
+    const environment = { ...process.env, [POSTGRES_VARIABLE]: binDirectory };
     outcomes.push(outcomeOfServer(major, findPostgres(environment).version));
     tryAll(major, environment);
   } catch (error) {

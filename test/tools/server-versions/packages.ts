@@ -1,11 +1,11 @@
 /** Where the servers of each version come from: what is installed with all its programs, else what the list of tried versions names. */
 import { join } from "node:path";
-import { TRIED } from "../../../agent/engine/versions.ts";
+import { TESTED_VERSIONS } from "../../../agent/engine/versions.ts";
 import { allPostgres } from "../../support/harness/binaries.ts";
 import { fromConda } from "../../support/harness/fetch/conda.mjs";
 import { postgresOfUnstable } from "../../support/harness/versions.ts";
 
-const VERSIONS = TRIED.filter(({ engine }) => engine === "postgres");
+const VERSIONS = TESTED_VERSIONS.filter(({ engine }) => engine === "postgres");
 
 export const MAJORS = VERSIONS.map(({ series }) => Number(series));
 

@@ -1,7 +1,7 @@
 /** The sweep's own sessions. Like an application, it sets what it needs, and so works with any default. */
 import type { EngineName } from "#shared/domain/position.ts";
 import { ServerConnection as MariadbConnection } from "../../../agent/engine/binlog/connection/connection.ts";
-import { socketPathOf } from "../../../agent/engine/binlog/options.ts";
+import { getSocketPath } from "../../../agent/engine/binlog/options.ts";
 import { ServerConnection as PostgresConnection } from "../../../agent/engine/postgres/connection/connection.ts";
 import type { SqlSession } from "../../support/harness/database.ts";
 import { AGENT, CLIENT } from "../../support/harness/mariadb.ts";
@@ -47,15 +47,15 @@ export function openClient(
       applicationName: "sweep",
       options: () => needed.map(({ name }) => `-c ${name}=${POSTGRES_NEEDS[name]}`).join(" "),
     });
-    return { ask: (sql) => connection.askWithin(sql, ANSWER_MS), close: () => connection.discard() };
+    return { ask: (sql) => connection.queryWithin(sql, ANSWER_MS), close: () => connection.discard() };
   }
   const connection = new MariadbConnection({
     ...("port" in at
       ? { at: { host: "127.0.0.1", port: at.port }, user: CLIENT }
-      : { at: { socketPath: socketPathOf(at.member) }, user: AGENT }),
+      : { at: { socketPath: getSocketPath(at.member) }, user: AGENT }),
     password: () => "",
   });
-  return { ask: (sql) => connection.ask(sql, ANSWER_MS), close: () => connection.discard() };
+  return { ask: (sql) => connection.query(sql, ANSWER_MS), close: () => connection.discard() };
 }
 
 /** Adapts a client for `Writer`. Connecting and the timeout of a query are left to the client. */

@@ -2,7 +2,7 @@
 import { isCommonSetting, settingKind } from "#shared/domain/host-settings.ts";
 import type { EngineName } from "#shared/domain/position.ts";
 import type { Readiness } from "#shared/protocol/readiness.ts";
-import { codeOf } from "../../../agent/engine/binlog/connection/connection.ts";
+import { getErrorCode } from "../../../agent/engine/binlog/connection/connection.ts";
 import { DATASERVICE, FIRST_PRIMARY, type RealCluster } from "../../support/harness/cluster.ts";
 import type { Stage } from "../../support/harness/stage.ts";
 import { notYet, until } from "../../support/harness/until.ts";
@@ -114,7 +114,7 @@ async function setWhileRunning(cluster: RealCluster, swept: readonly Change[][])
       const errno =
         engine === "postgres"
           ? READ_ONLY
-          : await ask(`SET GLOBAL ${change.name} = ${literal}`).then(() => null, codeOf);
+          : await ask(`SET GLOBAL ${change.name} = ${literal}`).then(() => null, getErrorCode);
       if (errno === null) accepted.push(change);
       else if (NOT_NOW.has(errno) && change.isOption) rest.push(change);
       else continue;

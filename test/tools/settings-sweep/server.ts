@@ -3,9 +3,9 @@ import { spawn } from "node:child_process";
 import { appendFileSync, closeSync, openSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { createConnection } from "mysql2/promise";
-import { socketPathOf } from "../../../agent/engine/binlog/options.ts";
-import { livingPostmaster } from "../../../agent/engine/postgres/host/postmaster.ts";
-import { AGENT, optionFileOf } from "../../support/harness/mariadb.ts";
+import { getSocketPath } from "../../../agent/engine/binlog/options.ts";
+import { findRunningPostmaster } from "../../../agent/engine/postgres/host/postmaster.ts";
+import { AGENT, optionFilePath } from "../../support/harness/mariadb.ts";
 import { fixedPorts } from "../../support/harness/ports.ts";
 import type { RealMember } from "../../support/harness/postgres.ts";
 import { cloneMembers, makeDirectory, type Pristine } from "../../support/harness/pristine.ts";
@@ -35,7 +35,7 @@ export function configure(member: RealMember, { database }: Pristine, changes: r
     writeFileSync(initFile, statements.join(""), { mode: 0o644 });
     lines.push(`init_file = ${initFile}\n`);
   }
-  appendFileSync(optionFileOf(member), lines.join(""));
+  appendFileSync(optionFilePath(member), lines.join(""));
 }
 
 function optionLine(name: string, value: string): string {
@@ -109,10 +109,10 @@ async function launch(member: RealMember, { database, binDirectory, account }: P
   const args = isPostgres
     ? ["-D", dataDirectory, "-k", socketDirectory]
     : [
-        `--defaults-file=${optionFileOf(member)}`,
+        `--defaults-file=${optionFilePath(member)}`,
         `--datadir=${dataDirectory}`,
         `--port=${port}`,
-        `--socket=${socketPathOf(member)}`,
+        `--socket=${getSocketPath(member)}`,
       ];
   // With another default engine it would continue without InnoDB.
   if (database.engine === "mariadb") args.push("--innodb=FORCE");
@@ -127,7 +127,8 @@ async function launch(member: RealMember, { database, binDirectory, account }: P
   let end: string | null = null;
   child.once("error", ({ message }) => (end = message));
   child.once("exit", (status, signal) => (end = signal ?? `exit status ${status}`));
-  const hasStarted = async () => (isPostgres ? livingPostmaster(dataDirectory)?.status === "ready" : greets(member));
+  const hasStarted = async () =>
+    isPostgres ? findRunningPostmaster(dataDirectory)?.status === "ready" : greets(member);
   const how = await until("the server's start", START, async () => end ?? (await hasStarted())).catch(
     (error: Error) => error.message,
   );
@@ -139,7 +140,7 @@ async function launch(member: RealMember, { database, binDirectory, account }: P
 
 async function greets(member: RealMember): Promise<boolean> {
   try {
-    (await createConnection({ socketPath: socketPathOf(member), user: AGENT })).destroy();
+    (await createConnection({ socketPath: getSocketPath(member), user: AGENT })).destroy();
     return true;
   } catch (error) {
     return ((error as { errno?: number }).errno ?? 0) > 0;

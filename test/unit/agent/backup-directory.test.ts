@@ -20,7 +20,7 @@ import { pino } from "pino";
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
 import { Backups } from "../../../agent/backup/backups.ts";
 import { BackupDirectory } from "../../../agent/backup/directory.ts";
-import { jobOf } from "../../../agent/os/job.ts";
+import { makeJob } from "../../../agent/os/job.ts";
 import { readConfig } from "../../../agent/config/config.ts";
 import { Deadline } from "../../../agent/os/deadline.ts";
 import { until } from "../../support/harness/until.ts";
@@ -105,7 +105,9 @@ test.each(["none", "zstd"])("a backup with compression %s comes back as it was",
     "table",
   ]);
   expect(readFileSync(at("restored/a b/it's"), "utf8")).toMatch(/^1\n.*\n20000\n$/s);
-  expect(await new BackupDirectory(at("backups"), "db1").list(jobOf(null, signal))).toMatchObject([{ bytes: 108_899 }]);
+  expect(await new BackupDirectory(at("backups"), "db1").list(makeJob(null, signal))).toMatchObject([
+    { bytes: 108_899 },
+  ]);
 });
 
 test.each([
@@ -119,7 +121,7 @@ test.each([
 
 test("a backup of version 0.3 is listed with its time and position, and restored", async () => {
   const path = at(`backups/${released(1)}`);
-  const [listed] = await new BackupDirectory(at("backups"), "db1").list(jobOf(null, signal));
+  const [listed] = await new BackupDirectory(at("backups"), "db1").list(makeJob(null, signal));
   expect(listed).toMatchObject({ path, gtids: "0-1-47", bytes: 25, isProved: false, manifest: null });
   expect(new Date(listed!.consistentWallMs).toISOString().replaceAll(/[-:.]/g, "")).toBe(basename(path).slice(0, -4));
   expect(await restore()).toBe(path);
@@ -162,7 +164,7 @@ test("a backup that a restore holds is deleted only afterwards", async () => {
   const [held] = [released(20), released(10)];
   const directory = new BackupDirectory(at("backups"), "db3");
   const ending = new AbortController();
-  const job = jobOf(null, ending.signal);
+  const job = makeJob(null, ending.signal);
   const isLocked = () => spawnSync("flock", ["-n", at(`backups/${held}/files`), "true"]).status !== 0;
   directory.hold(job, (await directory.list(job))[0]!);
   try {

@@ -27,7 +27,7 @@ import { Deadline } from "../../../agent/os/deadline.ts";
 import { isAlive } from "../../../agent/os/processes.ts";
 import { run } from "../../support/servers/disks.ts";
 import { until } from "../../support/harness/until.ts";
-import { processesIn } from "../../support/harness/tempdir.ts";
+import { listProcessesInDirectory } from "../../support/harness/tempdir.ts";
 
 // Many short programs run, at a low priority beside the live tests.
 vi.setConfig({ testTimeout: 180_000 });
@@ -73,7 +73,7 @@ function runnerOf(command: string, more: Record<string, string> = {}): Promise<R
 }
 
 async function resultOf(runner: JobRunner, id: string) {
-  runner.obey({ backup: id });
+  runner.applyOrders({ backup: id });
   await until("the end of the backup", () => runner.report?.backup?.state !== "running");
   return runner.report?.backup;
 }
@@ -147,7 +147,7 @@ test.each(["fence", "promote", "freeze", "shut", "restart", "provision"] as cons
   "%s begins at once, and ends the backup",
   async (task) => {
     const runner = await runnerOf(hangs());
-    runner.obey({ backup: "1" });
+    runner.applyOrders({ backup: "1" });
     const pid = await untilHanging();
     await runner.giveWayTo("sync", async () => {});
     let hasBegun = false;
@@ -160,7 +160,7 @@ test.each(["fence", "promote", "freeze", "shut", "restart", "provision"] as cons
 
 test("no backup begins during such a task", async () => {
   const runner = await runnerOf(WRITES);
-  await runner.giveWayTo("promote", async () => runner.obey({ backup: "1" }));
+  await runner.giveWayTo("promote", async () => runner.applyOrders({ backup: "1" }));
   expect(runner.report).toBeUndefined();
 });
 
@@ -182,9 +182,9 @@ test.each([
   "after %s to the backup process its tool dies, nothing is left, and the next backup works",
   async (signal, code) => {
     const runner = await runnerOf(`${WRITES}; test -e ${at("pid")} || { ${hangs()}; }`);
-    runner.obey({ backup: "1" });
+    runner.applyOrders({ backup: "1" });
     const pid = await untilHanging();
-    process.kill(processesIn(at("state"))[0]!, signal);
+    process.kill(listProcessesInDirectory(at("state"))[0]!, signal);
     if (signal === "SIGSTOP") await runner.giveWayTo("fence", async () => {});
     expect(await resultOf(runner, "1")).toMatchObject({ code });
     expect([isAlive(pid), readdirSync(at("backups")), runner.host.link.health.restarts]).toEqual([false, [], 1]);
@@ -194,7 +194,7 @@ test.each([
 
 test("a tool dies with its agent", async () => {
   const job = join(import.meta.dirname, "../../../agent/os/job.ts");
-  const script = `import { jobOf, runScript } from "${job}"; await runScript(jobOf(null, AbortSignal.any([])), "${hangs()}", []);`;
+  const script = `import { makeJob, runScript } from "${job}"; await runScript(makeJob(null, AbortSignal.any([])), "${hangs()}", []);`;
   const agent = spawn(process.execPath, ["--input-type=module", "-e", script], { stdio: "ignore" });
   onTestFinished(() => void agent.kill("SIGKILL"));
   const pid = await untilHanging();

@@ -2,10 +2,10 @@
 import { chmodSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect, onTestFinished, test, vi } from "vitest";
-import { UNSEEN } from "#shared/core/member/state.ts";
-import { judgeHook } from "../../../agent/tools/check/hooks.ts";
-import { RoleHook, roleOf } from "../../../agent/member/hooks.ts";
-import { makeTempdir, processesIn } from "../../support/harness/tempdir.ts";
+import { UNOBSERVED_SERVER } from "#shared/core/member/state.ts";
+import { checkHook } from "../../../agent/tools/check/hooks.ts";
+import { RoleHook, computeRole } from "../../../agent/member/hooks.ts";
+import { makeTempdir, listProcessesInDirectory } from "../../support/harness/tempdir.ts";
 import { clocksAt, STOPPED } from "../core/builders.ts";
 import { finished, give, type Member, memberPhases, observed } from "../core/member-events.ts";
 
@@ -20,12 +20,12 @@ function hookOf(script: string, timeout_ms = 60_000) {
   const record = ({ output }: { output: string }) => outputs.push(output);
   const options = { on_role_change: program, timeout_ms, dataservice: "alpha", host: "db1" };
   const hook = new RoleHook(options, { info: record, error: record } as never);
-  const failure = () => hook.withFailure(UNSEEN).health.troubles[0]?.detail;
+  const failure = () => hook.withFailure(UNOBSERVED_SERVER).health.troubles[0]?.detail;
   return { directory, program, hook, outputs, failure };
 }
 
 test("the first run waits while the role is undecided, but not on a host that may have been the primary", () => {
-  const firstRole = ({ state, atMs }: Member) => roleOf(state, clocksAt(atMs), "unknown");
+  const firstRole = ({ state, atMs }: Member) => computeRole(state, clocksAt(atMs), "unknown");
   expect(firstRole(memberPhases.opening())).toBe("unknown");
   const [replica, alone] = [memberPhases["closed-busy"](), memberPhases["closed-idle"]()];
   expect(firstRole(replica)).toBe("unknown");
@@ -61,7 +61,7 @@ test("the deadline kills the process group", async () => {
   const { hook, failure, directory } = hookOf("trap '' TERM; sleep 600 & sleep 600", 500);
   hook.announce("primary", 1);
   await expect.poll(failure, WAIT).toBe("role primary: timed out");
-  await expect.poll(() => processesIn(directory), WAIT).toEqual([]);
+  await expect.poll(() => listProcessesInDirectory(directory), WAIT).toEqual([]);
 });
 
 test("a failure lasts until a run succeeds, and only the end of the output is logged", async () => {
@@ -75,11 +75,11 @@ test("a failure lasts until a run succeeds, and only the end of the output is lo
 
 test("the check warns of a program that cannot run, or that others may change", async () => {
   const { program, directory } = hookOf("");
-  expect((await judgeHook(program)).level).toBe("ok");
-  expect((await judgeHook(`${program} --flag`)).found).toContain("ENOENT");
-  expect((await judgeHook(directory)).found).toContain("is not a file");
+  expect((await checkHook(program)).level).toBe("ok");
+  expect((await checkHook(`${program} --flag`)).found).toContain("ENOENT");
+  expect((await checkHook(directory)).found).toContain("is not a file");
   chmodSync(directory, 0o777);
-  expect((await judgeHook(program)).found).toContain(`another account may change ${directory},`);
+  expect((await checkHook(program)).found).toContain(`another account may change ${directory},`);
   chmodSync(program, 0o644);
-  expect((await judgeHook(program)).found).toContain("EACCES");
+  expect((await checkHook(program)).found).toContain("EACCES");
 });

@@ -4,16 +4,16 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { pino } from "pino";
 import { expect, onTestFinished, test } from "vitest";
-import { type JobKind, newRun } from "#shared/domain/jobs.ts";
+import { type JobKind, newJobRun } from "#shared/domain/jobs.ts";
 import { zJobRun } from "#shared/protocol/wire.ts";
-import { JobRunner, type JobTask, type Work } from "../../../agent/member/jobs/runner.ts";
+import { JobRunner, type JobTask, type JobDefinition } from "../../../agent/member/jobs/runner.ts";
 
-function runnerOf(kind: JobKind, more: Partial<Work> = {}, stored?: object) {
+function runnerOf(kind: JobKind, more: Partial<JobDefinition> = {}, stored?: object) {
   const stateDirectory = mkdtempSync(join(tmpdir(), "interrex-jobs-"));
   onTestFinished(() => rmSync(stateDirectory, { recursive: true }));
   if (stored) writeFileSync(join(stateDirectory, `${kind}.json`), JSON.stringify(stored));
   const tasks: (JobTask & { finish: () => void })[] = [];
-  const run: Work["run"] = (task) =>
+  const run: JobDefinition["run"] = (task) =>
     new Promise((resolve, reject) => {
       tasks.push({ ...task, finish: () => resolve({ label: "made" }) });
       task.signal.addEventListener("abort", () => reject(task.signal.reason as Error));
@@ -26,7 +26,7 @@ function runnerOf(kind: JobKind, more: Partial<Work> = {}, stored?: object) {
 
 test("progress and warnings are reported in a form that a poll can carry, and the warnings stay", async () => {
   const { runner, tasks, ended } = runnerOf("backup");
-  runner.obey({ backup: "1" });
+  runner.applyOrders({ backup: "1" });
   tasks[0]!.onProgress({ bytes: 1.5, totalBytes: Number.NaN, detail: "x".repeat(5_000) });
   for (const text of ["no  retention\n", "no retention", "--password=hunter2", ..."a b c d e f".split(" ")])
     tasks[0]!.warn(text);
@@ -44,30 +44,30 @@ test("progress and warnings are reported in a form that a poll can carry, and th
 
 test("another order ends the job, and begins only after its end", async () => {
   const { runner, tasks, ended } = runnerOf("backup");
-  runner.obey({ backup: "1" });
-  runner.obey({ backup: "2" });
+  runner.applyOrders({ backup: "1" });
+  runner.applyOrders({ backup: "2" });
   await ended();
   expect([tasks.length, runner.report?.backup]).toMatchObject([1, { id: "1", code: "cancelled" }]);
-  runner.obey({ backup: "2" });
+  runner.applyOrders({ backup: "2" });
   expect([tasks.length, runner.report?.backup]).toMatchObject([2, { id: "2", state: "running" }]);
 });
 
 test("a repeatable job is not stored, and is reported only while it is ordered", async () => {
   const { runner, tasks, ended, stateDirectory } = runnerOf("check", { isRepeatable: true });
-  runner.obey({ check: "1" });
+  runner.applyOrders({ check: "1" });
   tasks[0]!.finish();
   await ended();
-  runner.obey({ check: "1" });
+  runner.applyOrders({ check: "1" });
   expect([tasks.length, runner.report?.check?.state]).toEqual([1, "done"]);
-  runner.obey();
+  runner.applyOrders();
   expect([runner.report, readdirSync(stateDirectory)]).toEqual([undefined, []]);
 });
 
 test("a job that died with its agent is cleaned up, and not repeated", async () => {
   let isDiscarded = false;
   const discard = async () => void (isDiscarded = true);
-  const { runner, tasks, ended } = runnerOf("backup", { discard }, newRun("1"));
+  const { runner, tasks, ended } = runnerOf("backup", { discard }, newJobRun("1"));
   await ended();
-  runner.obey({ backup: "1" });
+  runner.applyOrders({ backup: "1" });
   expect([isDiscarded, tasks.length, runner.report?.backup?.code]).toEqual([true, 0, "interrupted"]);
 });

@@ -1,10 +1,10 @@
 /** What an agent lets out of its server's configuration, and how often. Spec: ALIKE-1 */
 import { expect, test } from "vitest";
-import type { Reading } from "../../../agent/engine/reading.ts";
-import { profileOf, ProfileWatch } from "../../../agent/member/profile.ts";
+import type { RawProfile } from "../../../agent/engine/reading.ts";
+import { buildProfile, ProfileWatch } from "../../../agent/member/profile.ts";
 
 const RULE = { type: "host", databases: ["all"], users: ["all"], address: "all", method: "ldap" };
-const READING: Reading = {
+const READING: RawProfile = {
   engine: "postgres",
   version: "180000",
   values: new Map([
@@ -17,7 +17,7 @@ const READING: Reading = {
 };
 
 test("a secret leaves the host only as a hash that depends on the key", () => {
-  const [first, same, other] = ["one", "one", "two"].map((key) => profileOf(READING, key));
+  const [first, same, other] = ["one", "one", "two"].map((key) => buildProfile(READING, key));
   expect(JSON.stringify(first)).not.toContain("hunter2");
   expect(first).toEqual(same);
   expect(first?.values["timezone"]).toBe("UTC");
@@ -26,18 +26,18 @@ test("a secret leaves the host only as a hash that depends on the key", () => {
 });
 
 /** Gives a watch its order, and resolves when it has news. */
-function watching(reading: Reading) {
+function watching(reading: RawProfile) {
   return new Promise<ProfileWatch>((resolve) => {
     const watch = new ProfileWatch({ readProfile: async () => reading }, () => resolve(watch));
-    watch.hear({ profile: { id: 7, digest: "" }, peerKey: "one" });
+    watch.handleReply({ profile: { id: 7, digest: "" }, peerKey: "one" });
   });
 }
 
 test("one poll brings the profile, and another only if the coordinator has had it and lost it", async () => {
   const watch = await watching(READING);
-  const hear = (digest: string) => watch.hear({ profile: { id: 7, digest }, peerKey: "one" });
+  const hear = (digest: string) => watch.handleReply({ profile: { id: 7, digest }, peerKey: "one" });
   const { digest, profile } = watch.report();
-  expect(profile).toEqual(profileOf(READING, "one"));
+  expect(profile).toEqual(buildProfile(READING, "one"));
   hear("");
   expect(watch.report()).toEqual({ id: 7, digest });
   hear(digest);

@@ -2,7 +2,7 @@
 import { createHmac } from "node:crypto";
 import type { IncomingMessage, RequestListener, ServerResponse } from "node:http";
 import type { Poll, Reply } from "#shared/domain/messages.ts";
-import { REPLY_SIGNATURE_HEADER, signedPartOf } from "#shared/protocol/reply-signature.ts";
+import { REPLY_SIGNATURE_HEADER, buildSignedReplyText } from "#shared/protocol/reply-signature.ts";
 
 export const EMPTY_REPLY: Reply = {
   protocol: 1,
@@ -25,7 +25,7 @@ export const EMPTY_REPLY: Reply = {
 
 /** The header that says that the holder of the agent's token gave this answer to that poll. */
 export function signedWith(token: string, poll: string, reply: string): Record<string, string> {
-  const signature = createHmac("sha256", token).update(signedPartOf(poll, reply)).digest("base64url");
+  const signature = createHmac("sha256", token).update(buildSignedReplyText(poll, reply)).digest("base64url");
   return { [REPLY_SIGNATURE_HEADER]: signature };
 }
 

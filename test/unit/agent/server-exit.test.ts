@@ -1,6 +1,6 @@
 /** What is taken from a server's log. Spec: INCIDENT-3 */
 import { expect, test } from "vitest";
-import { exitIn, isOomKilled } from "../../../agent/member/server-exit.ts";
+import { parseExitCause, isOomKilled } from "../../../agent/member/server-exit.ts";
 
 test.each([
   [
@@ -13,7 +13,7 @@ test.each([
   ["270102  6:00:00 [ERROR] mysqld got signal 6 ;", "SIGABRT", []],
   ["LOG:  received fast shutdown request", null, ["shutdown-request"]],
 ])("%s", (log, signal, signs) => {
-  expect(exitIn(log)).toEqual({ signal, signs });
+  expect(parseExitCause(log)).toEqual({ signal, signs });
 });
 
 test.each([

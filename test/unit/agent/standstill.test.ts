@@ -4,26 +4,26 @@ import { beforeEach, expect, test } from "vitest";
 import { CommitWatch } from "../../../agent/engine/binlog/probe/watches.ts";
 import type { Observation } from "../../../agent/engine/engine.ts";
 import { AcceptWatch } from "../../../agent/engine/watches.ts";
-import { Deadline, OutOfTime, within } from "../../../agent/os/deadline.ts";
-import { countingAllTime, watchStandstills } from "../../../agent/os/standstill.ts";
+import { Deadline, OutOfTime, withTimeout } from "../../../agent/os/deadline.ts";
+import { countingAllTime, detectPauses } from "../../../agent/os/standstill.ts";
 
 const STILL_MS = 1_500;
 const standStill = () => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, STILL_MS);
 
-beforeEach(watchStandstills);
+beforeEach(detectPauses);
 
 test("a standstill uses up no deadline, and is no stall of the server", async () => {
   const commits = new CommitWatch();
   const accepts = new AcceptWatch({ dial: () => () => {}, everyMs: 60_000, isStopped: () => true });
   const primary = { report: { state: "running", writable: true }, health: {} } as Observation;
-  const waits = () => [commits.committing(["1"], "log"), accepts.after(primary).health.acceptWaitMs];
+  const waits = () => [commits.recordCommitting(["1"], "log"), accepts.annotate(primary).health.acceptWaitMs];
   waits();
   const deadline = new Deadline(STILL_MS);
   const answer = Promise.withResolvers<string>();
-  const answered = within(answer.promise, 1_000, "the server");
-  const unanswered = within(new Promise(() => {}), 1_000, "the server").catch((error: unknown) => error);
+  const answered = withTimeout(answer.promise, 1_000, "the server");
+  const unanswered = withTimeout(new Promise(() => {}), 1_000, "the server").catch((error: unknown) => error);
   standStill();
-  expect(deadline.isOver).toBe(false);
+  expect(deadline.isExpired).toBe(false);
   for (const ms of waits()) expect(ms).toBeLessThan(STILL_MS);
   await pause(1);
   answer.resolve("yes");
@@ -35,6 +35,6 @@ test("it counts in full for a fence", async () => {
   await countingAllTime(async () => {
     const deadline = new Deadline(STILL_MS - 10);
     standStill();
-    expect(deadline.isOver).toBe(true);
+    expect(deadline.isExpired).toBe(true);
   });
 });

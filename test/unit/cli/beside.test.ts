@@ -1,24 +1,24 @@
 /** What is said beside the status screen. */
 import { describe, expect, it } from "vitest";
 import type { Status } from "#shared/protocol/api.ts";
-import { renderBeside } from "../../../cli/render/problems.ts";
+import { renderStatusNotes } from "../../../cli/render/problems.ts";
 import { RECOVERED, router } from "./statuses.ts";
 
 const WIDTH = 83;
 const SYNC: Status["durability"] = { mode: "sync", goal: "sync", k: 1, members: ["db2", "db3"], settled: true };
 
 function durable(patch: Partial<Status["durability"]>): string {
-  return renderBeside({ ...RECOVERED, durability: { ...SYNC, ...patch } }, WIDTH);
+  return renderStatusNotes({ ...RECOVERED, durability: { ...SYNC, ...patch } }, WIDTH);
 }
 
 it("is nothing of a founded dataservice that promises nothing of its commits", () => {
-  expect(renderBeside(RECOVERED, WIDTH)).toBe("");
+  expect(renderStatusNotes(RECOVERED, WIDTH)).toBe("");
 });
 
 it("is what the bootstrap waits for", () => {
   const founding = { waitsFor: [], obstacle: "primary-not-running", members: ["db1"], detail: "start db1" } as const;
   const unfounded = { ...RECOVERED, founding: { ...founding, waitsFor: [], members: ["db1"] }, durability: SYNC };
-  expect(renderBeside(unfounded, WIDTH)).toBe("Not founded yet: start db1.\n");
+  expect(renderStatusNotes(unfounded, WIDTH)).toBe("Not founded yet: start db1.\n");
 });
 
 it("is who acknowledges, and whether anybody does", () => {
@@ -53,7 +53,7 @@ describe("what is wrong", () => {
       { ...wrong, remedy: "Type `datasource db1 recover` to have it back." },
       { ...wrong, detail: "db2: it passes by itself", remedy: "" },
     ];
-    expect(renderBeside({ ...RECOVERED, problems }, WIDTH)).toBe(
+    expect(renderStatusNotes({ ...RECOVERED, problems }, WIDTH)).toBe(
       [
         "",
         "PROBLEMS:",
@@ -67,7 +67,7 @@ describe("what is wrong", () => {
 
   it("is folded to the terminal, and no command is broken", () => {
     const remedy = "To have it back as a replica, type `datasource db1 recover --force`, and wait.";
-    const text = renderBeside({ ...RECOVERED, problems: [{ ...wrong, remedy }] }, 44);
+    const text = renderStatusNotes({ ...RECOVERED, problems: [{ ...wrong, remedy }] }, 44);
     expect(text.split("\n").slice(3)).toEqual([
       "  To have it back as a replica, type",
       "  `datasource db1 recover --force`, and",
@@ -78,7 +78,7 @@ describe("what is wrong", () => {
 
   it("comes before what is promised of commits, and lets no foreign text move the cursor", () => {
     const problems = [{ ...wrong, detail: "db1: \u001b[2J\nFATAL", remedy: "" }];
-    expect(renderBeside({ ...RECOVERED, problems, durability: SYNC }, WIDTH)).toBe(
+    expect(renderStatusNotes({ ...RECOVERED, problems, durability: SYNC }, WIDTH)).toBe(
       "\nPROBLEMS:\n* db1: \\u001b[2J\\u000aFATAL\n\nDurability: sync, 1 of db2, db3 must acknowledge every commit.\n",
     );
   });
@@ -87,7 +87,7 @@ describe("what is wrong", () => {
 it("names the sessions that a switch would cut, apart from the problems", () => {
   const wouldCut = [{ reason: "locks", count: 2, detail: "they hold locks\u001B[2J", remedy: "Release them." }];
   const routers = [{ ...router("db1", 1, 2), keepsSessions: true, wouldCut }];
-  const text = renderBeside({ ...RECOVERED, routers }, 200);
+  const text = renderStatusNotes({ ...RECOVERED, routers }, 200);
   expect(text).toMatch(
     /^\nSESSIONS:\n\* A switch would cut 2 sessions through db1: they hold locks.*\n {2}Release them\.\n$/,
   );

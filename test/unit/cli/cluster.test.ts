@@ -5,8 +5,8 @@ import type { DatasourceStatus, Status } from "#shared/protocol/api.ts";
 import { problem } from "#shared/protocol/errors.ts";
 import { runScript } from "../../../cli/run.ts";
 import { parseScript } from "../../../cli/script.ts";
-import { freshState, type Screen } from "../../../cli/session.ts";
-import { promptOf } from "../../../cli/shell.ts";
+import { createSessionState, type Screen } from "../../../cli/session.ts";
+import { formatPrompt } from "../../../cli/shell.ts";
 import { position } from "../core/builders.ts";
 import { datasource, status } from "./statuses.ts";
 
@@ -14,8 +14,8 @@ afterEach(() => vi.restoreAllMocks());
 
 async function run(script: string, answer: (path: string) => Response, token = "administrator") {
   const asked: string[] = [];
-  vi.spyOn(way, "fetchBy").mockImplementation(async (to, path) => {
-    const { pathname } = way.urlOf(to, path);
+  vi.spyOn(way, "fetchFrom").mockImplementation(async (to, path) => {
+    const { pathname } = way.resolveApiUrl(to, path);
     asked.push(pathname);
     return answer(pathname);
   });
@@ -23,9 +23,9 @@ async function run(script: string, answer: (path: string) => Response, token = "
   const print = (text: string) => (said += text);
   const screen = { write: print, note: print, width: () => 200, ask: null } as unknown as Screen;
   const environment = { REX_URL: "http://127.0.0.1:1", REX_TOKEN: token, REX_SERVICE: "alpha" };
-  const console = { screen, state: freshState(), environment, flags: {} };
+  const console = { screen, state: createSessionState(), environment, flags: {} };
   const exit = await runScript(console, parseScript(script), new AbortController().signal);
-  return { exit, said, asked, prompt: promptOf(console.state, "alpha") };
+  return { exit, said, asked, prompt: formatPrompt(console.state, "alpha") };
 }
 
 /** The coordinator's clock is at 1000. The primary's log ends at `end`, as read after `observedAfterWallMs`. */

@@ -1,17 +1,34 @@
 /** How `rex coordinator check` judges what no healthy coordinator shows. */
 import { expect, test } from "vitest";
-import { checkBeganWallMs, checkName, type Opening, type TimedPoll } from "#shared/domain/coordinator-check.ts";
-import { checkSettings, DEFAULT_SETTINGS, findConflicts, SETTING_KEYS, typedName } from "#shared/domain/settings.ts";
-import type { Played } from "../../../cli/check/play.ts";
-import { judge } from "../../../cli/check/verdict.ts";
+import {
+  parseCheckStartTime,
+  buildCheckDataserviceName,
+  type ObservedOpening,
+  type TimedPoll,
+} from "#shared/domain/coordinator-check.ts";
+import {
+  checkSettings,
+  DEFAULT_SETTINGS,
+  findConflicts,
+  SETTING_KEYS,
+  toSettingName,
+} from "#shared/domain/settings.ts";
+import type { ScenarioResult } from "../../../cli/check/play.ts";
+import { evaluateCheck } from "../../../cli/check/verdict.ts";
 
-const opening = (member: string, epoch: number): Opening => ({ member, epoch, atMs: epoch * 1_000 });
+const opening = (member: string, epoch: number): ObservedOpening => ({ member, epoch, atMs: epoch * 1_000 });
 const [FIRST, SECOND] = [opening("db1", 1), opening("db2", 2)];
 
-function lineOf(code: string, played: Partial<Played>) {
-  const failovers: Played["failovers"] = [{ fault: "server-killed", atMs: 1_500, from: FIRST, to: SECOND }];
-  const good = { polls: [], openings: [FIRST, SECOND], violations: new Set<string>(), stream: null, missed: null };
-  return judge({ ...good, failovers, ...played }, DEFAULT_SETTINGS).find((line) => line.code === code);
+function lineOf(code: string, played: Partial<ScenarioResult>) {
+  const failovers: ScenarioResult["failovers"] = [{ fault: "server-killed", atMs: 1_500, from: FIRST, to: SECOND }];
+  const good = {
+    polls: [],
+    openings: [FIRST, SECOND],
+    violations: new Set<string>(),
+    stream: null,
+    timedOutStep: null,
+  };
+  return evaluateCheck({ ...good, failovers, ...played }, DEFAULT_SETTINGS).find((line) => line.code === code);
 }
 
 function pollsOf(...groups: [count: number, tookMs: number][]): TimedPoll[] {
@@ -19,11 +36,11 @@ function pollsOf(...groups: [count: number, tookMs: number][]): TimedPoll[] {
   return groups.flatMap(([count, tookMs]) => Array.from({ length: count }, () => ({ ...poll, tookMs })));
 }
 
-test.each<[string, Partial<Played>]>([
+test.each<[string, Partial<ScenarioResult>]>([
   ["at the same time", { violations: new Set(["db1 and db2 held leases at the same time"]) }],
   ["an epoch did not grow", { openings: [FIRST, opening("db2", 1)] }],
   ["not exactly one successor", { openings: [FIRST, SECOND, opening("db3", 3)] }],
-  ["no member succeeded", { missed: "no member succeeded db2 within 35.5 s" }],
+  ["no member succeeded", { timedOutStep: "no member succeeded db2 within 35.5 s" }],
 ])("the succession fails: %s", (detail, played) => {
   expect(lineOf("succession", {})?.verdict).toBe("ok");
   expect(lineOf("succession", played)).toMatchObject({ verdict: "failed", detail: expect.stringContaining(detail) });
@@ -42,7 +59,7 @@ test("the remedy is a timing where one fits, and otherwise settings that agree w
   expect(lineOf("poll", { polls: pollsOf([20, 550]) })?.remedy).toContain("`rex set timing distant`");
   const remedy = lineOf("poll", { polls: pollsOf([20, 1_700]) })?.remedy;
   const named = SETTING_KEYS.flatMap((key) => {
-    const value = new RegExp(` ${typedName(key)} (\\d+)`).exec(remedy ?? "")?.[1];
+    const value = new RegExp(` ${toSettingName(key)} (\\d+)`).exec(remedy ?? "")?.[1];
     return value === undefined ? [] : [[key, Number(value)] as const];
   });
   const settings = { ...DEFAULT_SETTINGS, ...Object.fromEntries(named) };
@@ -51,6 +68,10 @@ test("the remedy is a timing where one fits, and otherwise settings that agree w
 });
 
 test("only a check's own name has a time at which it is swept", () => {
-  expect(checkBeganWallMs(checkName(1_800_000_000_000, "3fa2"))).toBe(1_800_000_000_000);
-  expect(["alpha", "rex-check", "rex-check-2026"].map(checkBeganWallMs)).toEqual([Number.NaN, Number.NaN, Number.NaN]);
+  expect(parseCheckStartTime(buildCheckDataserviceName(1_800_000_000_000, "3fa2"))).toBe(1_800_000_000_000);
+  expect(["alpha", "rex-check", "rex-check-2026"].map(parseCheckStartTime)).toEqual([
+    Number.NaN,
+    Number.NaN,
+    Number.NaN,
+  ]);
 });

@@ -4,7 +4,7 @@ import { mkdtempSync, readdirSync, readFileSync, rmSync, statSync, writeFileSync
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterEach, beforeEach, expect, test } from "vitest";
-import { secretsOf } from "../../../selfhost/runtime/secrets.ts";
+import { loadSecrets } from "../../../selfhost/runtime/secrets.ts";
 
 /** Less than the file takes. */
 const ROOM_BYTES = 64;
@@ -19,8 +19,8 @@ afterEach(() => rmSync(folder, { recursive: true, force: true }));
 function firstStartWithLittleRoom(): string {
   const url = new URL("../../../selfhost/runtime/secrets.ts", import.meta.url).href;
   const script = `
-    const { secretsOf } = await import(${JSON.stringify(url)});
-    try { secretsOf(process.argv[1], {}); } catch (error) { process.stdout.write(error.name + ": " + error.message); }`;
+    const { loadSecrets } = await import(${JSON.stringify(url)});
+    try { loadSecrets(process.argv[1], {}); } catch (error) { process.stdout.write(error.name + ": " + error.message); }`;
   const node = [process.execPath, "--no-warnings", "--input-type=module", "-e", script, folder];
   const { stdout, stderr } = spawnSync("prlimit", [`--fsize=${ROOM_BYTES}`, ...node], {
     encoding: "utf8",
@@ -34,18 +34,18 @@ test("that there is no room for leave nothing that the next start would refuse",
   const path = join(folder, "secrets.json");
   expect(firstStartWithLittleRoom()).toContain(`CannotStart: ${path} cannot be written (EFBIG)`);
   expect(readdirSync(folder)).toEqual([]);
-  const secrets = secretsOf(folder, {});
+  const secrets = loadSecrets(folder, {});
   expect(statSync(path).mode & 0o777).toBe(0o600);
   expect(JSON.parse(readFileSync(path, "utf8"))).toMatchObject({ adminToken: secrets.adminToken });
-  expect(secretsOf(folder, {})).toEqual(secrets);
+  expect(loadSecrets(folder, {})).toEqual(secrets);
   expect(readdirSync(folder)).toEqual(["secrets.json"]);
 });
 
 test("that no request could carry are refused at the start, and never quoted", () => {
   for (const REX_ADMIN_TOKEN of ["a token of several words", "Schl\u00fcssel-ohne-Ende"]) {
-    expect(() => secretsOf(folder, { REX_ADMIN_TOKEN })).toThrow(/^REX_ADMIN_TOKEN holds a character/);
+    expect(() => loadSecrets(folder, { REX_ADMIN_TOKEN })).toThrow(/^REX_ADMIN_TOKEN holds a character/);
   }
   const path = join(folder, "secrets.json");
   writeFileSync(path, "{ hush");
-  expect(() => secretsOf(folder, {})).toThrow(`${path} cannot be read (it is not JSON)`);
+  expect(() => loadSecrets(folder, {})).toThrow(`${path} cannot be read (it is not JSON)`);
 });

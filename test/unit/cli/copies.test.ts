@@ -4,24 +4,24 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { gzipSync } from "node:zlib";
 import { expect, onTestFinished, test } from "vitest";
-import { mirrored, type Pair } from "#shared/domain/standby.ts";
+import { mirrorPair, type StandbyPair } from "#shared/domain/standby.ts";
 import type { Side } from "#shared/protocol/copies.ts";
-import { secretsOf } from "../../../selfhost/runtime/secrets.ts";
+import { loadSecrets } from "../../../selfhost/runtime/secrets.ts";
 import { readPair, seedFolder } from "../../../selfhost/runtime/seeding.ts";
 import { pairInForce } from "../../../selfhost/runtime/standby.ts";
-import { type Backup, backupText, readBackup } from "../../../cli/copies/backup-file.ts";
+import { type CoordinatorBackup, serializeBackup, readBackup } from "../../../cli/copies/backup-file.ts";
 
 const at = (host: string) => ({ url: `https://${host}`, ca: null });
 const SECRETS = { secret: "a-secret-that-is-long", adminToken: "a-token-that-is-long", authority: null };
 const tables = { tokens: { columns: ["label"], rows: [["Jürgen"]], kept: [] } };
-const BACKUP: Backup = {
+const BACKUP: CoordinatorBackup = {
   interrexBackup: 1,
   madeAt: "2026-01-01T00:00:00.000Z",
   coordinator: at("mon1"),
   ...SECRETS,
   dataservices: [{ dataservice: "alpha", creation: "", mac: "", migration: 7, since: "", cursor: "", tables }],
 };
-const TEXT = backupText(BACKUP);
+const TEXT = serializeBackup(BACKUP);
 
 function folder(): string {
   const path = mkdtempSync(join(tmpdir(), "interrex-copies-"));
@@ -58,9 +58,9 @@ test.each([
 test("a folder takes the secrets of a backup, but keeps those of another coordinator", () => {
   const [empty, used] = [folder(), folder()];
   for (const id of [1, 2]) seedFolder(empty, { ...SECRETS, standby: { id, other: at("mon1") } }, "https://mon2");
-  expect(secretsOf(empty, {}).secret).toBe(SECRETS.secret);
+  expect(loadSecrets(empty, {}).secret).toBe(SECRETS.secret);
   expect(readPair(empty, null)).toMatchObject({ id: 1, own: at("mon2"), other: at("mon1") });
-  const { secret } = secretsOf(used, {});
+  const { secret } = loadSecrets(used, {});
   expect(() => seedFolder(used, { ...SECRETS, standby: null }, "https://mon2")).toThrow("another secret");
   expect(readFileSync(join(used, "secrets.json"), "utf8")).toContain(secret);
 });
@@ -73,8 +73,8 @@ test.each([
   expect(() => seedFolder(folder(), { ...SECRETS, standby: { id: 1, other: at("mon1") } }, url)).toThrow(remedy);
 });
 
-const PAIR: Pair = { id: 5, own: at("mon2"), other: at("mon1"), isEnded: false };
-const side = (role: Side["role"], pair: Pair): Side => ({
+const PAIR: StandbyPair = { id: 5, own: at("mon2"), other: at("mon1"), isEnded: false };
+const side = (role: Side["role"], pair: StandbyPair): Side => ({
   role,
   pair,
   number: 0,
@@ -95,6 +95,6 @@ test.each([
   ],
   ["keeps it after a move", "deciding", { id: 6, other: at("mon3"), isEnded: true }, { id: 7, isEnded: false }],
 ] as const)("the pair, if the first coordinator %s", (_, role, stored, expected) => {
-  const sides = { own: side("superseded", PAIR), other: side(role, { ...mirrored(PAIR), ...stored }) };
+  const sides = { own: side("superseded", PAIR), other: side(role, { ...mirrorPair(PAIR), ...stored }) };
   expect(pairInForce(PAIR, sides)).toEqual({ ...PAIR, ...expected });
 });

@@ -3,13 +3,13 @@ import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { describe, expect, onTestFinished, test } from "vitest";
-import { mirrored, type Pair } from "#shared/domain/standby.ts";
+import { mirrorPair, type StandbyPair } from "#shared/domain/standby.ts";
 import type { OperationStatus, Status } from "#shared/protocol/api.ts";
 import type { Copy, Side } from "#shared/protocol/copies.ts";
-import { backupText, readBackup } from "../../../cli/copies/backup-file.ts";
-import { seedOf } from "../../../cli/copies/standby.ts";
-import { runWords } from "../../../cli/run.ts";
-import { freshState, type Screen, type Session } from "../../../cli/session.ts";
+import { serializeBackup, readBackup } from "../../../cli/copies/backup-file.ts";
+import { readSeed } from "../../../cli/copies/standby.ts";
+import { runArgs } from "../../../cli/run.ts";
+import { createSessionState, type Screen, type Session } from "../../../cli/session.ts";
 import { type Answer, type ApiServer, refuse, startApi, TOKEN } from "./api.ts";
 import { RECOVERED } from "./statuses.ts";
 
@@ -30,7 +30,7 @@ const BEGUN: OperationStatus = {
 type Coordinator = ApiServer & { side: Side | null; statuses: Status[] };
 
 const ok = (body: unknown): Answer => ({ status: 200, body });
-const side = (role: Side["role"], pair: Pair | null = null): Side => ({
+const side = (role: Side["role"], pair: StandbyPair | null = null): Side => ({
   role,
   pair,
   number: 1,
@@ -38,7 +38,7 @@ const side = (role: Side["role"], pair: Pair | null = null): Side => ({
   creation: "",
   cursor: "",
 });
-const pairOf = (own: ApiServer, other: ApiServer): Pair => ({
+const pairOf = (own: ApiServer, other: ApiServer): StandbyPair => ({
   id: 5,
   own: { url: own.url, ca: null },
   other: { url: other.url, ca: null },
@@ -75,11 +75,11 @@ function fileWith(content: string): string {
   return join(folder, "file");
 }
 
-function backupAt({ url }: ApiServer, pair?: Pair): string {
+function backupAt({ url }: ApiServer, pair?: StandbyPair): string {
   const state = { columns: ["body"], rows: [[JSON.stringify({ pair })]], kept: [] };
   const head = { interrexBackup: 1, madeAt: "2026-01-01T00:00:00.000Z", coordinator: { url, ca: null } } as const;
   return fileWith(
-    backupText({ ...head, adminToken: TOKEN, ...SECRETS, dataservices: [{ ...COPY, tables: { state } }] }),
+    serializeBackup({ ...head, adminToken: TOKEN, ...SECRETS, dataservices: [{ ...COPY, tables: { state } }] }),
   );
 }
 
@@ -88,8 +88,8 @@ async function typed({ url }: ApiServer, ...words: string[]): Promise<{ status: 
   const print = (text: string) => (said += text);
   const screen = { write: print, note: print, width: () => 100, ask: null } as unknown as Screen;
   const environment = { REX_URL: url, REX_TOKEN: TOKEN, REX_SERVICE: "alpha", HOME: "/nonexistent" };
-  const console = { screen, state: freshState(), environment, flags: { yes: true as const } };
-  const status = await runWords(console, words, { input: "command-line", signal: new AbortController().signal });
+  const console = { screen, state: createSessionState(), environment, flags: { yes: true as const } };
+  const status = await runArgs(console, words, { input: "command-line", signal: new AbortController().signal });
   return { status, said };
 }
 
@@ -112,20 +112,20 @@ test("a restore at the address of a lost coordinator is refused while its standb
   const [here, standby] = [await coordinator(), await coordinator()];
   const pair = pairOf(here, standby);
   const restore = (...more: string[]) => typed(here, "coordinator", "restore", backupAt(here, pair), ...more);
-  standby.side = side("deciding", mirrored(pair));
+  standby.side = side("deciding", mirrorPair(pair));
   const refused = await restore();
   expect(refused).toEqual(saying(1, `${standby.url} still has 'alpha'`));
   expect(refused.said).toContain("setup --standby FILE");
   expect(here.requests.filter((request) => request.startsWith("PUT"))).toEqual([]);
   expect(await restore("--force")).toEqual(saying(0, "alpha is restored"));
-  standby.side = side("superseded", { ...mirrored(pair), isEnded: true });
+  standby.side = side("superseded", { ...mirrorPair(pair), isEnded: true });
   expect(await restore()).toEqual(saying(0, "alpha is restored"));
 });
 
 test("a restore says that the backup's standby must be set up again, unless one is left", async () => {
   const [here, gone] = [await coordinator(), await coordinator()];
   const pair = pairOf(here, gone);
-  const said = async (held?: Pair) => (await typed(here, "coordinator", "restore", backupAt(here, held))).said;
+  const said = async (held?: StandbyPair) => (await typed(here, "coordinator", "restore", backupAt(here, held))).said;
   expect(await said(pair)).toContain("The standby coordinator of alpha is not restored. Set one up again");
   expect(await said()).not.toContain("standby");
   expect(await said({ ...pair, isEnded: true })).not.toContain("standby");
@@ -139,7 +139,7 @@ test("no standby is set up from a backup that was made at a standby", async () =
   first.side = side("deciding", pairOf(first, standby));
   standby.side = side("superseded", pairOf(standby, first));
   const session = { screen: {}, signal: new AbortController().signal } as Session;
-  const seed = (api: ApiServer) => seedOf(session, backupAt(api), { isStandby: true, isChecked: true });
+  const seed = (api: ApiServer) => readSeed(session, backupAt(api), { isStandby: true, isChecked: true });
   await expect(seed(standby)).rejects.toMatchObject({
     parts: { code: "invalid-backup", remedy: `take the backup at ${first.url}` },
   });

@@ -2,10 +2,10 @@ import { describe, expect, it, onTestFinished, vi } from "vitest";
 import type { LogEvent } from "#shared/core/cluster/events.ts";
 import * as way from "#shared/net/way.ts";
 import { renderEvent } from "../../../cli/render/events.ts";
-import { logTime, statusTime } from "../../../cli/render/text.ts";
-import { runWords } from "../../../cli/run.ts";
+import { formatLogTime, formatStatusTime } from "../../../cli/render/text.ts";
+import { runArgs } from "../../../cli/run.ts";
 import { parseScript } from "../../../cli/script.ts";
-import { freshState, type Screen } from "../../../cli/session.ts";
+import { createSessionState, type Screen } from "../../../cli/session.ts";
 
 /** The line of an event without its number and time. */
 function told(kind: string, data: Record<string, unknown>): string {
@@ -105,7 +105,7 @@ describe("`events`", () => {
   ];
 
   async function printed(line: string, isTerminal: boolean): Promise<string[]> {
-    vi.spyOn(way, "fetchBy").mockImplementation(async () => Response.json({ events, last: 3 }));
+    vi.spyOn(way, "fetchFrom").mockImplementation(async () => Response.json({ events, last: 3 }));
     onTestFinished(() => void vi.restoreAllMocks());
     let said = "";
     const print = (text: string) => (said += text);
@@ -117,7 +117,7 @@ describe("`events`", () => {
       HOME: "/nonexistent",
     };
     const how = { input: "script", signal: new AbortController().signal } as const;
-    await runWords({ screen, state: freshState(), environment, flags: {} }, parseScript(line)[0] ?? [], how);
+    await runArgs({ screen, state: createSessionState(), environment, flags: {} }, parseScript(line)[0] ?? [], how);
     return said.split("\n").flatMap((each) => each.replace(/^.*? UTC +/, "") || []);
   }
 
@@ -126,8 +126,8 @@ describe("`events`", () => {
     ["events --all --since 2h", ["Two.", "Three."]],
     ["events --kind command", ["Two."]],
     ["events --until '2026-01-01 01:00 +01:00'", ["One."]],
-    [`events --all --since '${statusTime(hourAgo, "UTC")}'`, ["Two.", "Three."]],
-    [`events --all --since '${logTime(hourAgo)}' --until '${logTime(hourAgo)}'`, ["Two.", "Three."]],
+    [`events --all --since '${formatStatusTime(hourAgo, "UTC")}'`, ["Two.", "Three."]],
+    [`events --all --since '${formatLogTime(hourAgo)}' --until '${formatLogTime(hourAgo)}'`, ["Two.", "Three."]],
     [
       "events --until 2026-02-30",
       [

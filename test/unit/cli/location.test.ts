@@ -5,9 +5,9 @@ import { join } from "node:path";
 import { afterEach, expect, onTestFinished, test, vi } from "vitest";
 import * as way from "#shared/net/way.ts";
 import { problem } from "#shared/protocol/errors.ts";
-import { backupText } from "../../../cli/copies/backup-file.ts";
-import { runWords } from "../../../cli/run.ts";
-import { freshState, type Screen } from "../../../cli/session.ts";
+import { serializeBackup } from "../../../cli/copies/backup-file.ts";
+import { runArgs } from "../../../cli/run.ts";
+import { createSessionState, type Screen } from "../../../cli/session.ts";
 
 const [OLD, NEW] = ["https://old.test", "https://new.test"];
 const SECRETS = { secret: "secret", authority: null };
@@ -17,8 +17,8 @@ afterEach(() => vi.restoreAllMocks());
 /** Neither coordinator has a dataservice. */
 async function typed(...words: string[]) {
   const asked: { url: string; body: string }[] = [];
-  vi.spyOn(way, "fetchBy").mockImplementation(async (to, path, { body }) => {
-    asked.push({ url: way.urlOf(to, path).href, body: body ?? "" });
+  vi.spyOn(way, "fetchFrom").mockImplementation(async (to, path, { body }) => {
+    asked.push({ url: way.resolveApiUrl(to, path).href, body: body ?? "" });
     if (path === "/v1/secrets") return Response.json(SECRETS);
     return Response.json(problem("unknown-dataservice", "there is none"), { status: 404 });
   });
@@ -27,7 +27,7 @@ async function typed(...words: string[]) {
   const screen = { write: print, note: print, ask: null } as unknown as Screen;
   const environment = { REX_URL: NEW, REX_TOKEN: "token", HOME: "/nonexistent" };
   const how = { input: "command-line", signal: new AbortController().signal } as const;
-  await runWords({ screen, state: freshState(), environment, flags: { yes: true } }, words, how);
+  await runArgs({ screen, state: createSessionState(), environment, flags: { yes: true } }, words, how);
   return { said, asked };
 }
 
@@ -48,7 +48,7 @@ test.each([[["--move"]], [["--force"]], [[]]])("restore %j gives it in the first
   const file = join(directory, "backup.json");
   const copy = { dataservice: "alpha", creation: "c", mac: "m", migration: 8, since: "", cursor: "", tables: {} };
   const head = { interrexBackup: 1, madeAt: "2026-01-01T00:00:00.000Z", coordinator: { url: OLD, ca: null } } as const;
-  writeFileSync(file, backupText({ ...head, adminToken: "token", ...SECRETS, dataservices: [copy] }));
+  writeFileSync(file, serializeBackup({ ...head, adminToken: "token", ...SECRETS, dataservices: [copy] }));
   const { asked } = await typed("coordinator", "restore", file, ...flags, "--location", "oc");
   expect(asked.find(({ url }) => url.startsWith(NEW) && url.includes("alpha"))?.url).toMatch(/[?&]location=oc$/);
 });

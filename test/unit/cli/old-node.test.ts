@@ -5,7 +5,7 @@ import { crc32 } from "node:zlib";
 import * as fc from "fast-check";
 import { expect, test } from "vitest";
 import { crc32WithoutZlib } from "../../../agent/engine/binlog/log/events.ts";
-import { followerIdOf, serverIdOf } from "../../../agent/engine/binlog/replication/server-id.ts";
+import { replicaServerId, primaryServerId } from "../../../agent/engine/binlog/replication/server-id.ts";
 
 const pathOf = (file: string) => fileURLToPath(new URL(`../../../${file}`, import.meta.url));
 
@@ -23,9 +23,9 @@ test.each([["ls"], ["agent", "--config", "agent.toml"]])("rex %s is refused with
 test("a replica gets the same server id without zlib.crc32", () => {
   const remove =
     'import zlib from "node:zlib"; import m from "node:module"; zlib.crc32 = undefined; m.syncBuiltinESMExports()';
-  const print = `import { followerIdOf } from "${pathOf("agent/engine/binlog/replication/server-id.ts")}"; console.log(String(followerIdOf(${serverIdOf(2)}, "db1")))`;
+  const print = `import { replicaServerId } from "${pathOf("agent/engine/binlog/replication/server-id.ts")}"; console.log(String(replicaServerId(${primaryServerId(2)}, "db1")))`;
   const { stdout } = nodeAfter(remove, ["--input-type=module", "--eval", print]);
-  expect(stdout).toBe(`${followerIdOf(serverIdOf(2), "db1")}\n`);
+  expect(stdout).toBe(`${replicaServerId(primaryServerId(2), "db1")}\n`);
 });
 
 test("the checksum without zlib is that of zlib", () => {

@@ -1,7 +1,7 @@
 import { describe, expect, it } from "vitest";
-import { COMMANDS, commandsIn } from "../../../cli/commands/table.ts";
+import { COMMANDS, listCommands } from "../../../cli/commands/table.ts";
 import { renderCommandHelp } from "../../../cli/render/help.ts";
-import { complete, promptOf } from "../../../cli/shell.ts";
+import { complete, formatPrompt } from "../../../cli/shell.ts";
 import { parseScript } from "../../../cli/script.ts";
 
 const MEMBERS = ["db1", "db2", "app1"];
@@ -36,13 +36,13 @@ describe("completion", () => {
     ["help wa", ["watch "]],
     ["nonsense ", []],
   ])("of '%s'", (line, expected) => {
-    expect(complete(line, commandsIn("session"), MEMBERS)[0]).toEqual(expected);
+    expect(complete(line, listCommands("session"), MEMBERS)[0]).toEqual(expected);
   });
 });
 
 describe("help", () => {
   it.each(COMMANDS.map((spec) => [spec.name, spec] as const))("on %s shows how it is typed", (name, spec) => {
-    const example = spec.place === "command-line" ? `rex ${name}` : name;
+    const example = spec.availability === "command-line" ? `rex ${name}` : name;
     expect(renderCommandHelp(spec)).toMatch(new RegExp(`^Example:\\n  ${example}`, "m"));
   });
 });
@@ -59,8 +59,8 @@ describe("a script", () => {
 
 describe("the prompt", () => {
   it("shows the mode and the dataservice", () => {
-    expect(promptOf({ isExpert: false }, "alpha")).toBe("[LOGICAL] /alpha > ");
-    expect(promptOf({ isExpert: true }, "alpha")).toBe("[LOGICAL:EXPERT] /alpha > ");
-    expect(promptOf({ isExpert: false }, null)).toBe("[LOGICAL] / > ");
+    expect(formatPrompt({ isExpert: false }, "alpha")).toBe("[LOGICAL] /alpha > ");
+    expect(formatPrompt({ isExpert: true }, "alpha")).toBe("[LOGICAL:EXPERT] /alpha > ");
+    expect(formatPrompt({ isExpert: false }, null)).toBe("[LOGICAL] / > ");
   });
 });

@@ -1,14 +1,18 @@
 /** What `backup restore` makes of its words before it looks at any backup. */
 import { expect, test } from "vitest";
-import { runWords } from "../../../cli/run.ts";
-import { freshState, type Screen } from "../../../cli/session.ts";
+import { runArgs } from "../../../cli/run.ts";
+import { createSessionState, type Screen } from "../../../cli/session.ts";
 
 async function backup(...words: string[]): Promise<{ status: number; said: string }> {
   let said = "";
   const print = (text: string) => (said += text);
   const screen = { write: print, note: print } as unknown as Screen;
   const how = { input: "command-line", signal: new AbortController().signal } as const;
-  const status = await runWords({ screen, state: freshState(), environment: {}, flags: {} }, ["backup", ...words], how);
+  const status = await runArgs(
+    { screen, state: createSessionState(), environment: {}, flags: {} },
+    ["backup", ...words],
+    how,
+  );
   return { status, said };
 }
 

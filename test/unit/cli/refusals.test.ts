@@ -1,11 +1,11 @@
 import { describe, expect, it } from "vitest";
-import { runWords, type Console } from "../../../cli/run.ts";
+import { runArgs, type ConsoleContext } from "../../../cli/run.ts";
 import { operationRemedy } from "../../../cli/failure.ts";
-import { freshState } from "../../../cli/session.ts";
+import { createSessionState } from "../../../cli/session.ts";
 import type { AbortCode, RecoverFailure, SwitchFailure } from "#shared/core/cluster/events.ts";
 
 /** A console whose coordinator is never to be asked: nothing listens on the discard port. */
-function scriptedConsole(said: { out: string; err: string }): Console {
+function scriptedConsole(said: { out: string; err: string }): ConsoleContext {
   return {
     screen: {
       write: (text) => void (said.out += text),
@@ -16,7 +16,7 @@ function scriptedConsole(said: { out: string; err: string }): Console {
       hasColour: false,
       ask: null,
     },
-    state: freshState(),
+    state: createSessionState(),
     environment: { REX_URL: "http://127.0.0.1:9", REX_SERVICE: "alpha" },
     flags: { json: true },
   };
@@ -83,7 +83,7 @@ describe("what is typed wrongly", () => {
     [["webhook", "frobnicate", "w1"], "usage", /usage: webhook/],
   ])("refuses %j", async (args, code, remedy) => {
     const said = { out: "", err: "" };
-    const status = await runWords(scriptedConsole(said), args, {
+    const status = await runArgs(scriptedConsole(said), args, {
       input: "command-line",
       signal: AbortSignal.timeout(5_000),
     });

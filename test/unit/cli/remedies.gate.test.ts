@@ -4,21 +4,21 @@
  * Spec: STATE-6
  */
 import { afterEach, expect, test, vi } from "vitest";
-import { livingPrimary } from "#shared/core/cluster/datasources.ts";
+import { activePrimary } from "#shared/core/cluster/datasources.ts";
 import type { HostChange } from "#shared/domain/host-change.ts";
-import { problemsOf } from "#shared/core/cluster/problems.ts";
+import { listProblems } from "#shared/core/cluster/problems.ts";
 import type { FailedRecovery } from "#shared/core/cluster/problems/member.ts";
-import { readinessOf } from "#shared/core/cluster/readiness.ts";
-import { freshLive, type ClusterStep, type OperatorRequest, type PhaseOf } from "#shared/core/cluster/state.ts";
-import { statusOf } from "#shared/core/cluster/status.ts";
+import { evaluateReadiness } from "#shared/core/cluster/readiness.ts";
+import { newLiveState, type ClusterStep, type OperatorRequest, type PhaseOf } from "#shared/core/cluster/state.ts";
+import { buildStatus } from "#shared/core/cluster/status.ts";
 import { step } from "#shared/core/cluster/step.ts";
-import { NOTHING_SAID, type Command } from "#shared/domain/messages.ts";
+import { UNKNOWN_HEALTH, type Command } from "#shared/domain/messages.ts";
 import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
 import { PROTOCOL_VERSION } from "#shared/domain/version.ts";
 import * as way from "#shared/net/way.ts";
 import { zOperatorCommand } from "#shared/protocol/api.ts";
-import { runWords } from "../../../cli/run.ts";
-import { freshState, type Screen } from "../../../cli/session.ts";
+import { runArgs } from "../../../cli/run.ts";
+import { createSessionState, type Screen } from "../../../cli/session.ts";
 import {
   ask,
   begunPatch,
@@ -55,8 +55,8 @@ interface Scene {
 
 /** Unless the case says otherwise: from the problems of `ls`, and what `why` says of each member. */
 function remedyOf({ cluster, failures }: Scene, { code, by }: Case): string | undefined {
-  const { members, findings } = readinessOf(cluster.state, failures);
-  const shown = by ? { validate: findings, why: members }[by] : [...problemsOf(cluster.state, failures), ...members];
+  const { members, findings } = evaluateReadiness(cluster.state, failures);
+  const shown = by ? { validate: findings, why: members }[by] : [...listProblems(cluster.state, failures), ...members];
   return shown.find((each) => each.code === code)?.remedy;
 }
 
@@ -70,8 +70,8 @@ function changeHosts(cluster: Cluster, change: HostChange): ClusterStep {
 /** The request that the console makes of a line. */
 async function requestOf(cluster: Cluster, line: string): Promise<{ path: string; body: object }> {
   const sent: { path: string; body: object }[] = [];
-  vi.spyOn(way, "fetchBy").mockImplementation(async (_, path, { method, body }) => {
-    if (method === "GET") return Response.json(statusOf(cluster.state, "coordinator"));
+  vi.spyOn(way, "fetchFrom").mockImplementation(async (_, path, { method, body }) => {
+    if (method === "GET") return Response.json(buildStatus(cluster.state, "coordinator"));
     sent.push({ path, body: JSON.parse(body ?? "") as object });
     throw new Error("the test hands it on");
   });
@@ -79,8 +79,8 @@ async function requestOf(cluster: Cluster, line: string): Promise<{ path: string
   const print = (text: string) => (said += text);
   const screen = { write: print, note: print, width: () => 100, ask: null } as unknown as Screen;
   const environment = { REX_URL: "http://127.0.0.1:1", REX_TOKEN: "token", REX_SERVICE: "alpha", HOME: "/nonexistent" };
-  const console = { screen, state: freshState(), environment, flags: { yes: true as const } };
-  await runWords(console, line.split(" "), { input: "script", signal: new AbortController().signal });
+  const console = { screen, state: createSessionState(), environment, flags: { yes: true as const } };
+  await runArgs(console, line.split(" "), { input: "script", signal: new AbortController().signal });
   if (!sent[0]) throw new Error(`\`${line}\` sends nothing: ${said}`);
   return sent[0];
 }
@@ -123,7 +123,7 @@ const policy = (cluster: Cluster, to: "manual" | "maintenance") => {
   live(cluster, 2_000);
 };
 const trouble = (cluster: Cluster, host: string, code: string | null, detail = "") =>
-  say(cluster, host, { server: { health: { ...NOTHING_SAID, troubles: code === null ? [] : [{ code, detail }] } } });
+  say(cluster, host, { server: { health: { ...UNKNOWN_HEALTH, troubles: code === null ? [] : [{ code, detail }] } } });
 
 /** The host's server has written `bytes` that nobody has received, and dies. */
 function dieAhead({ cluster }: Scene, bytes: number): void {
@@ -184,7 +184,7 @@ function restoredBeforeFailover(scene: Scene): void {
   const past = runningCluster().state;
   const cluster = secondReign();
   pass(cluster, 5_000);
-  cluster.state = { ...past, live: freshLive(1, cluster.atMs) };
+  cluster.state = { ...past, live: newLiveState(1, cluster.atMs) };
   cluster.atMs = 0;
   Object.assign(scene, { cluster, fault: { silent: ["db1"] } });
 }
@@ -219,7 +219,7 @@ function installed({ cluster }: Scene): void {
 
 /** The same storage, started in another place. The same agents poll either of the two. */
 function copyOf({ state, atMs, polls }: Cluster): Cluster {
-  const copy = { state: { ...state, live: freshLive(2, atMs) }, atMs, polls };
+  const copy = { state: { ...state, live: newLiveState(2, atMs) }, atMs, polls };
   send(copy, { kind: "placed", place: "there", random: 0.5 });
   return copy;
 }
@@ -360,7 +360,7 @@ const CASES: Case[] = [
     provoke: (scene) => {
       const { cluster } = scene;
       dieAhead(scene, 0x1000);
-      liveUntil(cluster, () => livingPrimary(cluster.state) === "db2" && cluster.state.durable.operation === null);
+      liveUntil(cluster, () => activePrimary(cluster.state) === "db2" && cluster.state.durable.operation === null);
       failAll(scene, "rebuild", "rebuild-not-allowed");
       ask(cluster, { kind: "datasource-recover", member: "db1" });
       liveUntil(cluster, () => cluster.state.durable.operation === null, scene.fault);
@@ -413,7 +413,7 @@ const CASES: Case[] = [
     typed: ["datasource db1 fail", "failover"],
     provoke: ({ cluster }) => {
       policy(cluster, "manual");
-      say(cluster, "db1", { server: { health: { ...NOTHING_SAID, commitWaitMs: 5_000 } } });
+      say(cluster, "db1", { server: { health: { ...UNKNOWN_HEALTH, commitWaitMs: 5_000 } } });
     },
   },
   {
@@ -644,7 +644,7 @@ const CASES: Case[] = [
       const logStart = "0/9000000";
       const troubles = [{ code: "slot-let-go", detail: "" }];
       say(cluster, "db1", {
-        server: { position: position("0/A000000"), health: { ...NOTHING_SAID, logStart, troubles } },
+        server: { position: position("0/A000000"), health: { ...UNKNOWN_HEALTH, logStart, troubles } },
       });
       say(cluster, "db3", { server: { receiver: { state: "none" } } });
       live(cluster, 2_000);
@@ -723,6 +723,6 @@ test.each(CASES)("$code: $typed", async (one) => {
   live(cluster, withinMs, scene.fault);
   expect(remedyOf(scene, one)).toBeUndefined();
   if (last !== undefined) await type(scene, last);
-  const primary = livingPrimary(cluster.state);
+  const primary = activePrimary(cluster.state);
   expect(primary && serverOf(cluster, primary).report).toMatchObject({ writable: true });
 });

@@ -4,7 +4,7 @@ import { tmpdir } from "node:os";
 import { delimiter, join } from "node:path";
 import { afterAll, afterEach, beforeEach, describe, expect, it } from "vitest";
 import { MEDIUM_SETTINGS } from "#shared/domain/timing.ts";
-import { toleranceOf } from "#shared/domain/tolerance.ts";
+import { evaluateTolerance } from "#shared/domain/tolerance.ts";
 import type { OperationStatus } from "#shared/protocol/api.ts";
 import { USER_AGENT } from "#shared/domain/version.ts";
 import type { Readiness } from "#shared/protocol/readiness.ts";
@@ -566,7 +566,7 @@ describe("settings", () => {
 
   it("tells an old dataservice of the new timing, which also raises its timeouts", async () => {
     api.settings = MEDIUM_SETTINGS;
-    const tolerance = toleranceOf(MEDIUM_SETTINGS, "async", []);
+    const tolerance = evaluateTolerance(MEDIUM_SETTINGS, "async", []);
     api.override = (request) => (request.includes("/tolerance") ? { status: 200, body: tolerance } : undefined);
     expect((await run(["settings"])).out).toContain("`set timing default`");
     expect(JSON.parse((await run(["settings", "--json"])).out)).toEqual({ ...api.settings, tolerance });
@@ -813,7 +813,7 @@ describe("why and validate", () => {
   });
 
   it("advise a timing without failing", async () => {
-    answer({ ...READINESS, tolerance: toleranceOf(MEDIUM_SETTINGS, "sync", []) });
+    answer({ ...READINESS, tolerance: evaluateTolerance(MEDIUM_SETTINGS, "sync", []) });
     expect(await run(["validate"])).toMatchObject({ status: 0, out: expect.stringContaining("`set timing default`") });
   });
 

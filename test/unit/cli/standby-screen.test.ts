@@ -1,10 +1,10 @@
 /** What `ls` and `validate` show at each of two coordinators. */
 import { expect, test } from "vitest";
-import { copyOf } from "#shared/core/cluster/identity/standby.ts";
-import { readinessOf } from "#shared/core/cluster/readiness.ts";
-import { freshLive } from "#shared/core/cluster/state.ts";
-import { statusOf } from "#shared/core/cluster/status.ts";
-import { mirrored, type Pair } from "#shared/domain/standby.ts";
+import { toStandbyCopy } from "#shared/core/cluster/identity/standby.ts";
+import { evaluateReadiness } from "#shared/core/cluster/readiness.ts";
+import { newLiveState } from "#shared/core/cluster/state.ts";
+import { buildStatus } from "#shared/core/cluster/status.ts";
+import { mirrorPair, type StandbyPair } from "#shared/domain/standby.ts";
 import { zStatus } from "#shared/protocol/api.ts";
 import { STANDBY_CHECK } from "#shared/protocol/readiness.ts";
 import { PLAIN_LS, renderLs } from "../../../cli/render/ls.ts";
@@ -13,7 +13,7 @@ import { type Cluster, MEMBERS, pass, poll, REPLICAS, ROUTER, runningCluster, se
 import { live, say } from "../core/living.ts";
 
 const at = (host: string) => ({ url: `https://${host}`, ca: null });
-const PAIR: Pair = { id: 7, own: at("mon1"), other: at("mon2"), isEnded: false };
+const PAIR: StandbyPair = { id: 7, own: at("mon1"), other: at("mon2"), isEnded: false };
 
 function paired(): Cluster {
   const first = runningCluster();
@@ -25,11 +25,11 @@ function paired(): Cluster {
 
 function standby(): Cluster {
   const { state, atMs, polls } = paired();
-  const copy = { ...state, durable: copyOf(state.durable, "there"), live: freshLive(1, atMs, 0.5) };
+  const copy = { ...state, durable: toStandbyCopy(state.durable, "there"), live: newLiveState(1, atMs, 0.5) };
   return { state: copy, atMs: atMs + 60_000, polls };
 }
 
-const statusAt = ({ state }: Cluster) => zStatus.parse(statusOf(state, "coordinator"));
+const statusAt = ({ state }: Cluster) => zStatus.parse(buildStatus(state, "coordinator"));
 const screenAt = (cluster: Cluster) => renderLs(statusAt(cluster), PLAIN_LS);
 const statesAt = (cluster: Cluster) => screenAt(cluster).match(/db\d\(\w+:\w+/g);
 
@@ -60,7 +60,7 @@ test("a standby that waits shows the members that poll it, and does not know the
 
 test("a removed standby says that it is one, and blames no agent that still polls it", () => {
   const cluster = standby();
-  send(cluster, { kind: "paired", pair: { ...mirrored(PAIR), id: 8, isEnded: true }, other: null });
+  send(cluster, { kind: "paired", pair: { ...mirrorPair(PAIR), id: 8, isEnded: true }, other: null });
   poll(cluster, "db2");
   expect(statusAt(cluster).problems).toMatchObject([
     { code: "standby-removed", detail: expect.stringContaining("no longer a standby of https://mon1"), commands: [] },
@@ -68,7 +68,7 @@ test("a removed standby says that it is one, and blames no agent that still poll
 });
 
 test("`validate` does not promise a takeover while a host does not reach the standby", () => {
-  const ready = { ...readinessOf(paired().state), findings: [], warnings: [] };
+  const ready = { ...evaluateReadiness(paired().state), findings: [], warnings: [] };
   const warning = { member: "db2", code: "host-check", check: STANDBY_CHECK, detail: "refused", remedy: "" };
   expect(renderReadiness(ready, 80)).toContain("takes over.\nIf the coordinator fails");
   expect(renderReadiness({ ...ready, warnings: [warning] }, 80)).not.toContain("If the coordinator fails");

@@ -3,10 +3,10 @@ import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
-import { schemaOf, zTokenSpec } from "#shared/protocol/api.ts";
+import { buildSettingSchema, zTokenSpec } from "#shared/protocol/api.ts";
 import { readConfig } from "../../../agent/config/config.ts";
-import { runWords } from "../../../cli/run.ts";
-import { freshState, type Screen } from "../../../cli/session.ts";
+import { runArgs } from "../../../cli/run.ts";
+import { createSessionState, type Screen } from "../../../cli/session.ts";
 import { parseScript } from "../../../cli/script.ts";
 import { parseSeconds } from "../../../cli/settings.ts";
 import { parsePairs } from "../../../cli/commands/operands.ts";
@@ -35,7 +35,11 @@ test.each([
   const print = (text: string) => (said += text);
   const screen = { write: print, note: print } as unknown as Screen;
   const how = { input: "script", signal: new AbortController().signal } as const;
-  await runWords({ screen, state: freshState(), environment: {}, flags: {} }, ["help", ...words.split(" ")], how);
+  await runArgs(
+    { screen, state: createSessionState(), environment: {}, flags: {} },
+    ["help", ...words.split(" ")],
+    how,
+  );
   expect(said).toMatch(shown);
   expect(said).not.toMatch(leftOut);
 });
@@ -55,8 +59,8 @@ test("a flag counts seconds, unless it has a unit", () => {
 });
 
 test("a setting can be a string or a list", () => {
-  const site = schemaOf({ type: "string", default: "a", choices: ["a", "b"], meaning: "" });
-  const sites = schemaOf({ type: "list", default: [], meaning: "" });
+  const site = buildSettingSchema({ type: "string", default: "a", choices: ["a", "b"], meaning: "" });
+  const sites = buildSettingSchema({ type: "list", default: [], meaning: "" });
   const tried = [site.safeParse("b"), site.safeParse("c"), sites.safeParse(["x"]), sites.safeParse("x")];
   expect(tried.map(({ success }) => success)).toEqual([true, false, true, false]);
 });

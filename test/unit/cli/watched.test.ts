@@ -2,8 +2,8 @@
 import { expect, it } from "vitest";
 import type { Status } from "#shared/protocol/api.ts";
 import { PLAIN_LS, renderLs } from "../../../cli/render/ls.ts";
-import { renderBeside } from "../../../cli/render/problems.ts";
-import { verdictOf } from "../../../worker/web/verdict.ts";
+import { renderStatusNotes } from "../../../cli/render/problems.ts";
+import { computeWriteVerdict } from "../../../worker/web/verdict.ts";
 import { RECOVERED } from "./statuses.ts";
 
 const WATCH: NonNullable<Status["watch"]> = {
@@ -16,15 +16,17 @@ const WATCHED: Status = { ...RECOVERED, founded: false, primary: "db1", watch: W
 
 it("`ls` names no policy, and says beside whom it watches", () => {
   expect(renderLs(WATCHED, PLAIN_LS)).toMatch(/^COORDINATOR\[[^:]+:WATCHING:ONLINE\]/);
-  expect(renderBeside(WATCHED, Infinity).trim()).toBe(
+  expect(renderStatusNotes(WATCHED, Infinity).trim()).toBe(
     `Interrex only watches ${WATCHED.dataservice}, beside Patroni (acting): nothing fails over, and connectors are shut. The primary was lost or moved 2 times: \`events --kind watch\`. \`validate\` lists what \`adopt\` still lacks.`,
   );
 });
 
 it("the page is never green", () => {
-  expect(verdictOf(WATCHED)).toEqual({ tone: "busy", headline: "Only watching: db1 is the primary" });
+  expect(computeWriteVerdict(WATCHED)).toEqual({ tone: "busy", headline: "Only watching: db1 is the primary" });
   const problems = [{ member: null, code: "several-writable", severity: "critical" as const, detail: "", remedy: "" }];
-  expect(verdictOf({ ...WATCHED, primary: null, problems, watch: { ...WATCH, writable: ["db1", "db2"] } })).toEqual({
+  expect(
+    computeWriteVerdict({ ...WATCHED, primary: null, problems, watch: { ...WATCH, writable: ["db1", "db2"] } }),
+  ).toEqual({
     tone: "bad",
     headline: "Only watching: db1 and db2 accept writes",
   });

@@ -1,14 +1,14 @@
 /** Spec: WINDOW-1, WINDOW-2, WINDOW-3, WINDOW-4 */
 import { expect, test } from "vitest";
 import { archiveSummary } from "#shared/core/cluster/archive.ts";
-import { livingPrimary } from "#shared/core/cluster/datasources.ts";
-import { backupsOf, orderOf } from "#shared/core/cluster/jobs/records.ts";
-import { problemsOf } from "#shared/core/cluster/problems.ts";
-import { readinessOf } from "#shared/core/cluster/readiness.ts";
-import { freshLive } from "#shared/core/cluster/state.ts";
+import { activePrimary } from "#shared/core/cluster/datasources.ts";
+import { getBackups, findJobOrder } from "#shared/core/cluster/jobs/records.ts";
+import { listProblems } from "#shared/core/cluster/problems.ts";
+import { evaluateReadiness } from "#shared/core/cluster/readiness.ts";
+import { newLiveState } from "#shared/core/cluster/state.ts";
 import type { ArchiveReport } from "#shared/domain/archive.ts";
 import type { BackupReport } from "#shared/domain/backup.ts";
-import { newRun } from "#shared/domain/jobs.ts";
+import { newJobRun } from "#shared/domain/jobs.ts";
 import { ask, type Cluster, MEMBERS, runningCluster, send } from "./builders.ts";
 import { killServer, live, say } from "./living.ts";
 
@@ -36,18 +36,18 @@ function equipped(hasTimer: boolean | undefined): Cluster {
 }
 
 function endBackup(cluster: Cluster): void {
-  const [record] = backupsOf(cluster.state).records;
+  const [record] = getBackups(cluster.state).records;
   const poll = cluster.polls[record?.member ?? ""];
-  const id = poll && orderOf(cluster.state, "backup", poll);
+  const id = poll && findJobOrder(cluster.state, "backup", poll);
   if (!poll || !id) throw new Error("no backup is under way");
-  say(cluster, poll.host, { jobs: { backup: { ...newRun(id), state: "done" } } });
+  say(cluster, poll.host, { jobs: { backup: { ...newJobRun(id), state: "done" } } });
   live(cluster, 100);
 }
 
 const shown = ({ state }: Cluster) => archiveSummary(state)?.archive;
-const backups = ({ state }: Cluster) => backupsOf(state).records.length;
+const backups = ({ state }: Cluster) => getBackups(state).records.length;
 const problems = ({ state }: Cluster, prefix = "archive-") =>
-  problemsOf(state)
+  listProblems(state)
     .filter(({ code }) => code.startsWith(prefix))
     .map(({ code, member }) => [code, member].join(" ").trim());
 
@@ -70,7 +70,7 @@ test("a former primary's windows stay as they were until its successor has read 
   killServer(cluster, "db1");
   observe(cluster, "db1", { windows: [{ fromWallMs: 100, toWallMs: 3_000 }] });
   live(cluster, 5_000);
-  expect(livingPrimary(cluster.state)).toBe("db2");
+  expect(activePrimary(cluster.state)).toBe("db2");
   expect(shown(cluster)).toMatchObject({ windows: WINDOWS, member: "db1", isCurrent: false });
   expect(shown(cluster)?.ageMs).toBeGreaterThanOrEqual(5_000);
   observe(cluster, "db2");
@@ -83,7 +83,7 @@ test("a failure on any member is a warning once it has lasted, also through a re
   expect(problems(cluster)).toEqual([]);
   observe(cluster, "db3", { failing: FAILING });
   expect(problems(cluster)).toEqual(["archive-unavailable db3"]);
-  expect(readinessOf(cluster.state).findings.map(({ code }) => code)).not.toContain("archive-unavailable");
+  expect(evaluateReadiness(cluster.state).findings.map(({ code }) => code)).not.toContain("archive-unavailable");
   report(cluster, "db3", { archive: undefined });
   live(cluster, 10_000);
   observe(cluster, "db3", { failing: { ...FAILING, forMs: 0 } });
@@ -132,7 +132,7 @@ test("where backups are scheduled a gap brings one, when the primary can archive
   observe(cluster, "db1", { gap: GAP });
   endBackup(cluster);
   const { generation, at, wallMs } = cluster.state.live;
-  cluster.state = { ...cluster.state, live: { ...freshLive(generation + 1, wallMs), originAt: at } };
+  cluster.state = { ...cluster.state, live: { ...newLiveState(generation + 1, wallMs), originAt: at } };
   live(cluster, 100);
   expect(problems(cluster)).toEqual(["archive-gap"]);
   live(cluster, 85_000);

@@ -1,11 +1,11 @@
 /** Spec: BACKUP-1 */
 import { expect, test } from "vitest";
-import { livingPrimary } from "#shared/core/cluster/datasources.ts";
-import { listOf } from "#shared/core/cluster/jobs/records.ts";
+import { activePrimary } from "#shared/core/cluster/datasources.ts";
+import { listJobs } from "#shared/core/cluster/jobs/records.ts";
 import { backupSummary, backupWarnings } from "#shared/core/cluster/problems/backups.ts";
 import { step } from "#shared/core/cluster/step.ts";
 import type { BackupReport } from "#shared/domain/backup.ts";
-import { type JobRequest, type JobRun, newRun } from "#shared/domain/jobs.ts";
+import { type JobRequest, type JobRun, newJobRun } from "#shared/domain/jobs.ts";
 import { ask, type Cluster, MEMBERS, poll, runningCluster, send } from "./builders.ts";
 import { killServer, live, restartCoordinator, say } from "./living.ts";
 
@@ -41,7 +41,7 @@ function orderFor(cluster: Cluster, host: string): string | undefined {
 }
 
 function tell(cluster: Cluster, host: string, state: JobRun["state"], id = orderFor(cluster, host) ?? ""): void {
-  const backup = { ...newRun(id), state, bytes: 5, totalBytes: 9, code: state === "failed" ? "no-space" : "" };
+  const backup = { ...newJobRun(id), state, bytes: 5, totalBytes: 9, code: state === "failed" ? "no-space" : "" };
   say(cluster, host, { jobs: { backup } });
   live(cluster, 100);
 }
@@ -49,7 +49,7 @@ function tell(cluster: Cluster, host: string, state: JobRun["state"], id = order
 const begin = (cluster: Cluster, member: string | null = null) =>
   request(cluster, { kind: "begin", job: "backup", member });
 const listed = ({ state }: Cluster) =>
-  listOf(state, "backup").map((each) => `${each.member} ${each.code || each.state}`);
+  listJobs(state, "backup").map((each) => `${each.member} ${each.code || each.state}`);
 const warnings = ({ state }: Cluster) => backupWarnings(state).map(({ code }) => code);
 
 test("without a tool nothing speaks of backups", () => {
@@ -65,7 +65,7 @@ test("a backup is good when its agent says so, also after a restart of the coord
   expect(orderFor(cluster, "db2")).toBeUndefined();
   tell(cluster, "db2", "done", orderFor(cluster, "db3"));
   tell(cluster, "db3", "running");
-  expect(listOf(cluster.state, "backup")).toMatchObject([{ state: "running", epoch: 1, bytes: 5, totalBytes: 9 }]);
+  expect(listJobs(cluster.state, "backup")).toMatchObject([{ state: "running", epoch: 1, bytes: 5, totalBytes: 9 }]);
   expect(warnings(cluster)).toEqual(["backup-old"]);
   restartCoordinator(cluster);
   tell(cluster, "db3", "done");
@@ -98,7 +98,7 @@ test.each([
   move(cluster);
   expect(orderFor(cluster, "db1")).toBeUndefined();
   live(cluster, 2_000);
-  expect(livingPrimary(cluster.state)).toBe("db2");
+  expect(activePrimary(cluster.state)).toBe("db2");
   live(cluster, 30_000);
   expect(listed(cluster)).toEqual(["db2 running", "db1 gave-way"]);
 });

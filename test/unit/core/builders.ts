@@ -4,7 +4,7 @@
  */
 import type { Clocks } from "#shared/domain/clocks.ts";
 import {
-  NOTHING_SAID,
+  UNKNOWN_HEALTH,
   type CommandResult,
   type MemberServerReport,
   type Poll,
@@ -13,12 +13,12 @@ import {
 import type { Position } from "#shared/domain/position.ts";
 import { expiryWaitMs } from "#shared/domain/settings.ts";
 import { MEDIUM_SETTINGS } from "#shared/domain/timing.ts";
-import { voucherOfText, voucherText, type Voucher } from "#shared/domain/voucher.ts";
+import { parseVoucher, serializeVoucher, type Voucher } from "#shared/domain/voucher.ts";
 import { step } from "#shared/core/cluster/step.ts";
 import {
   DEFAULT_SYNC_POLICY,
   bootstrapState,
-  freshLive,
+  newLiveState,
   type ClusterEvent,
   type ClusterState,
   type ClusterStep,
@@ -78,7 +78,7 @@ export function healthyServer(name: string): MemberServerReport {
     isDamaged: false,
     sync: null,
     wroteOutsideReign: false,
-    health: NOTHING_SAID,
+    health: UNKNOWN_HEALTH,
   };
 }
 
@@ -144,7 +144,7 @@ export function createdCluster({ isRestored = false, isWatched = false } = {}): 
     isWatched,
   });
   return {
-    state: { durable, lease: null, live: freshLive(1, 0) },
+    state: { durable, lease: null, live: newLiveState(1, 0) },
     atMs: 0,
     polls: Object.fromEntries([...MEMBERS, ROUTER].map((host) => [host, healthyPoll(host)])),
   };
@@ -227,7 +227,7 @@ export function send(
 
 /** What a poll brings back of what the coordinator signed; signatures are the shell's. */
 function vouchedBy({ mac }: Poll): Voucher | null {
-  return mac === "" ? null : voucherOfText(mac);
+  return mac === "" ? null : parseVoucher(mac);
 }
 
 /** An operator asks for something. */
@@ -272,7 +272,7 @@ function learn(sent: Poll, reply: ReplyOf, atMs: number): Partial<Poll> {
   if (!decides) return heard;
   return {
     ...heard,
-    ...(reply.version > sent.version ? { version: reply.version, mac: voucherText(reply.voucher) } : {}),
+    ...(reply.version > sent.version ? { version: reply.version, mac: serializeVoucher(reply.voucher) } : {}),
     epochSeen: Math.max(sent.epochSeen, ...reply.commands.map((command) => command.epoch)),
     opSeen: Math.max(sent.opSeen, ...reply.commands.map((command) => command.op)),
     leaseRemainingMs: reply.lease ? reply.lease.ttlMs : sent.leaseRemainingMs,

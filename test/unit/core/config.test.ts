@@ -2,13 +2,13 @@
 import { assert, describe, expect, test } from "vitest";
 import { configView } from "#shared/core/cluster/config/view.ts";
 import type { LogEvent } from "#shared/core/cluster/events.ts";
-import { problemsOf } from "#shared/core/cluster/problems.ts";
+import { listProblems } from "#shared/core/cluster/problems.ts";
 import type { OperationRecord, OperatorRequest } from "#shared/core/cluster/state.ts";
 import { step } from "#shared/core/cluster/step.ts";
 import type { ConfigEdit } from "#shared/domain/config-rules.ts";
 import { KNOWS_CONFIG } from "#shared/domain/protocol-history.ts";
 import { type ConfigDocument, type ConfigOrder, type ConfigOutcome, NO_CONFIG } from "#shared/domain/server-config.ts";
-import { transcriptOf } from "#shared/protocol/transcript.ts";
+import { renderTranscript } from "#shared/protocol/transcript.ts";
 import { ask, healthyPoll, MEMBERS, poll, runningCluster, setDurable } from "./builders.ts";
 import { type Fault, killServer, live, restartCoordinator, say } from "./living.ts";
 
@@ -64,7 +64,7 @@ class Rig {
   end(op: number) {
     this.until(() => this.change === null);
     const context = { dataservice: "alpha", coordinator: "c", operation: "config" };
-    return { ...this.#operations.get(op), lines: transcriptOf(this.#transcripts.get(op) ?? [], context) };
+    return { ...this.#operations.get(op), lines: renderTranscript(this.#transcripts.get(op) ?? [], context) };
   }
 
   set(settings: ConfigEdit["settings"], restart = false) {
@@ -266,7 +266,7 @@ describe("a member that was away", () => {
 
   test("is a problem while it cannot apply it, and tries again", () => {
     const rig = withoutDb4();
-    const codes = () => problemsOf(rig.cluster.state).map(({ code }) => code);
+    const codes = () => listProblems(rig.cluster.state).map(({ code }) => code);
     rig.answer = () => FAILED;
     rig.run(2_000);
     expect(codes()).toContain("config-not-applied");

@@ -1,7 +1,7 @@
 /** What operators order for connectors, and replicas that are drained. */
 import { describe, expect, test } from "vitest";
 import { step } from "#shared/core/cluster/step.ts";
-import { problemsOf } from "#shared/core/cluster/problems.ts";
+import { listProblems } from "#shared/core/cluster/problems.ts";
 import type { ClusterStep, OperatorRequest } from "#shared/core/cluster/state.ts";
 import type { ConnectorOrder, ConnectorReport, Reply, Route } from "#shared/domain/messages.ts";
 import { ask, poll, runningCluster, type Cluster } from "./builders.ts";
@@ -40,12 +40,12 @@ describe("a connector", () => {
     expect(replyTo(cluster).connector).toBeUndefined();
     expect(order(cluster, "app1", "offline")).toEqual({ kind: "none" });
     expect(replyTo(cluster).connector).toEqual({ order: "offline", draining: [] });
-    expect(problemsOf(cluster.state)).toMatchObject([
+    expect(listProblems(cluster.state)).toMatchObject([
       { code: "connector-offline", remedy: "Run `router app1 online`." },
     ]);
     order(cluster, "app1", "online");
     expect(replyTo(cluster).connector).toBeUndefined();
-    expect(problemsOf(cluster.state)).toEqual([]);
+    expect(listProblems(cluster.state)).toEqual([]);
   });
 
   test("gets no order that its agent cannot read, or that it cannot carry out", () => {

@@ -1,7 +1,12 @@
 /** What the coordinator makes of the sessions that a switch would cut. Spec: KEEP-6 */
 import { expect, test } from "vitest";
-import { statusOf } from "#shared/core/cluster/status.ts";
-import { type CutForecast, forecastSamples, forecastSentences, type WouldCut } from "#shared/domain/cut-forecast.ts";
+import { buildStatus } from "#shared/core/cluster/status.ts";
+import {
+  type CutForecast,
+  buildForecastSamples,
+  describeCutForecast,
+  type WouldCut,
+} from "#shared/domain/cut-forecast.ts";
 import { MEDIUM_SETTINGS } from "#shared/domain/timing.ts";
 import { ask, type Cluster, passWithout, poll, ROUTER, runningCluster } from "./builders.ts";
 import { listen, reasonsOf } from "./listening.ts";
@@ -9,7 +14,7 @@ import { live, liveUntil, say } from "./living.ts";
 
 const keeping = (...wouldCut: WouldCut[]): CutForecast => ({ keepsSessions: true, wouldCut });
 const NOT_KEEPING = { keepsSessions: false, wouldCut: [{ reason: "not-kept", count: 7 }] };
-const statusIn = (cluster: Cluster) => statusOf(cluster.state, "coordinator");
+const statusIn = (cluster: Cluster) => buildStatus(cluster.state, "coordinator");
 const routerIn = (cluster: Cluster) => statusIn(cluster).routers.find(({ host }) => host === ROUTER);
 
 function report(cluster: Cluster, host: string, forecast: CutForecast) {
@@ -39,7 +44,7 @@ test("nothing is claimed for an agent that does not say, or for a silent host", 
 test("people are told of connectors without keep_sessions only if another one has it", () => {
   const cluster = runningCluster();
   const said = (targets?: string[]) =>
-    forecastSentences(statusIn(cluster).routers, (member) => targets?.includes(member) ?? true);
+    describeCutForecast(statusIn(cluster).routers, (member) => targets?.includes(member) ?? true);
   report(cluster, "db1", NOT_KEEPING);
   expect(said()).toEqual([]);
   const tls = { reason: "client-tls", count: 1 };
@@ -61,7 +66,7 @@ test("sessions from before keep_sessions was turned on are told to reconnect", (
   const cluster = runningCluster();
   report(cluster, "db1", NOT_KEEPING);
   report(cluster, ROUTER, keeping({ reason: "not-kept", count: 3 }));
-  expect(forecastSentences(statusIn(cluster).routers)).toEqual([
+  expect(describeCutForecast(statusIn(cluster).routers)).toEqual([
     { detail: expect.stringContaining("7 sessions through db1"), remedy: expect.stringContaining("--keep-sessions") },
     {
       detail: expect.stringMatching(/3 sessions through app1: .* old connector/),
@@ -83,8 +88,8 @@ test("a switch says how many readers the connectors cut off its target", () => {
 });
 
 test("the gauge has one sample for each reason and target", () => {
-  expect(forecastSamples(NOT_KEEPING)).toEqual([{ labels: { reason: "not-kept" }, value: 7 }]);
-  const samples = forecastSamples(keeping({ reason: "locks", count: 2, target: "db2" }));
+  expect(buildForecastSamples(NOT_KEEPING)).toEqual([{ labels: { reason: "not-kept" }, value: 7 }]);
+  const samples = buildForecastSamples(keeping({ reason: "locks", count: 2, target: "db2" }));
   expect(samples.filter(({ labels }) => labels.reason === "locks")).toEqual([
     { labels: { reason: "locks", target: "db2" }, value: 2 },
     { labels: { reason: "locks" }, value: 0 },

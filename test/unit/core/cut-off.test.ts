@@ -1,8 +1,8 @@
 /** A coordinator that hears no member cannot know whose fault that is. Spec: STATE-6 */
 import { expect, test } from "vitest";
-import { problemsOf } from "#shared/core/cluster/problems.ts";
+import { listProblems } from "#shared/core/cluster/problems.ts";
 import { isSilenceRaised, NONE_RAISED, reviewProblems } from "#shared/core/cluster/problems/raised.ts";
-import { readinessOf } from "#shared/core/cluster/readiness.ts";
+import { evaluateReadiness } from "#shared/core/cluster/readiness.ts";
 import { ROUTER, runningCluster } from "./builders.ts";
 import { live } from "./living.ts";
 
@@ -16,13 +16,13 @@ test.each([
   const cluster = runningCluster();
   live(cluster, 2_000);
   live(cluster, forMs, { silent });
-  expect(problemsOf(cluster.state).map(({ code }) => code)).toEqual(["no-member-heard"]);
-  const readiness = readinessOf(cluster.state);
+  expect(listProblems(cluster.state).map(({ code }) => code)).toEqual(["no-member-heard"]);
+  const readiness = evaluateReadiness(cluster.state);
   expect(readiness).toMatchObject({ ready: false, code: "no-member-heard", members: [] });
   expect(JSON.stringify(readiness)).not.toContain("--force");
 
   live(cluster, 2_000, { silent: ["db1", "db2", "db3"] });
-  expect(problemsOf(cluster.state).map(({ code }) => code)).not.toContain("no-member-heard");
+  expect(listProblems(cluster.state).map(({ code }) => code)).not.toContain("no-member-heard");
 });
 
 function reviewed() {
@@ -32,7 +32,7 @@ function reviewed() {
   const reviewFor = (seconds: number, silent: string[]): void => {
     for (let second = 0; second < seconds; second += 1) {
       live(cluster, 1_000, { silent });
-      const review = reviewProblems(raised, cluster.state, problemsOf(cluster.state));
+      const review = reviewProblems(raised, cluster.state, listProblems(cluster.state));
       ({ raised } = review);
       told.push(...review.events.map(({ kind, member, code }) => `${kind} ${member ?? code}`));
     }

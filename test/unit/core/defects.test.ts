@@ -1,10 +1,10 @@
 /** Members with known defects: who is elected, which switch is refused, and where readers go. */
 import { describe, expect, test } from "vitest";
-import { NOTHING_BESIDE, problemListOf } from "#shared/core/cluster/problem-list.ts";
+import { NO_PROBLEM_CONTEXT, buildProblemList } from "#shared/core/cluster/problem-list.ts";
 import { profileOrder } from "#shared/core/cluster/profiles.ts";
-import { readinessOf } from "#shared/core/cluster/readiness.ts";
-import { newRun } from "#shared/domain/jobs.ts";
-import { NOTHING_SAID, type ProblemReport } from "#shared/domain/messages.ts";
+import { evaluateReadiness } from "#shared/core/cluster/readiness.ts";
+import { newJobRun } from "#shared/domain/jobs.ts";
+import { UNKNOWN_HEALTH, type ProblemReport } from "#shared/domain/messages.ts";
 import type { IndexCollation, ServerProfile } from "#shared/domain/server-profile.ts";
 import {
   ask,
@@ -42,7 +42,7 @@ function report(cluster: Cluster, servers: Servers): void {
       const values = { tx_read_only: "off", ssl: "on", ...own };
       const profile = { version: "18", key: "k", values, chosen: [], needed: [], rules: [] };
       const { id = 0 } = profileOrder(cluster.state, nextPoll(cluster, host)).profile ?? {};
-      const health = { ...NOTHING_SAID, troubles };
+      const health = { ...UNKNOWN_HEALTH, troubles };
       say(cluster, host, { server: { health }, profile: { id, digest: JSON.stringify(values), profile, collations } });
     }
     live(cluster, 50);
@@ -80,7 +80,7 @@ describe("a failover", () => {
     ["has replicated with a filter", { troubles: [trouble("was-filtered")] }],
   ])("passes over an equal that %s, as it was forecast", (why, db2) => {
     const cluster = having({ db2 });
-    const { successor, members } = readinessOf(cluster.state);
+    const { successor, members } = evaluateReadiness(cluster.state);
     expect(members[1]?.detail).toBe(`db2 can take over. db3 comes first: db2 ${why}.`);
     expect([successor, elect(cluster)]).toEqual(["db3", "db3"]);
   });
@@ -113,7 +113,7 @@ describe("a failover", () => {
     const slow = { obey: (_: string, { kind }: { kind: string }) => (kind === "promote" ? {} : undefined) };
     liveUntil(cluster, () => cluster.state.durable.epoch === 2, slow);
     poll(cluster, "db2", { server: { applied: (serverOf(cluster, "db2").applied ?? 0) - 500, latencyMs: 12_000 } });
-    expect(problemListOf(cluster.state, [], NOTHING_BESIDE).listed[0]?.detail).toBe(
+    expect(buildProblemList(cluster.state, [], NO_PROBLEM_CONTEXT).listed[0]?.detail).toBe(
       "db2 is becoming the primary. db2 still has to apply 500 bytes, and is 12 s behind.",
     );
   });
@@ -159,7 +159,7 @@ describe("a switch", () => {
     const told = listen(cluster);
     ask(cluster, { kind: "switch", to: "db2" });
     liveUntil(cluster, () => cluster.state.durable.plan?.step.kind === "holding", { neverHolds: true });
-    poll(cluster, "db2", { server: { health: { ...NOTHING_SAID, troubles: [STOPPED_AT_ERROR] } } });
+    poll(cluster, "db2", { server: { health: { ...UNKNOWN_HEALTH, troubles: [STOPPED_AT_ERROR] } } });
     expect(reasonsOf(told, "switch-rolled-back")).toMatchObject([{ step: "holding", code: "target-not-applying" }]);
   });
 
@@ -189,7 +189,7 @@ describe("a switch", () => {
         } as const;
         const results = subjects.map((subject) => Object.assign({ subject }, line));
         poll(cluster, "db2", {
-          jobs: { check: { ...newRun(cluster.state.live.checks["db2"]?.running?.id ?? ""), results } },
+          jobs: { check: { ...newJobRun(cluster.state.live.checks["db2"]?.running?.id ?? ""), results } },
         });
       },
     });
@@ -267,7 +267,7 @@ describe("readers", () => {
   test("reach a replica whose version built the indexes, although the primary has another", () => {
     const cluster = having({ db1: { collations: [MISMATCH] } });
     expect(routed(cluster).listed).toEqual(REPLICAS);
-    expect(problemListOf(cluster.state, [], NOTHING_BESIDE).listed).toMatchObject([
+    expect(buildProblemList(cluster.state, [], NO_PROBLEM_CONTEXT).listed).toMatchObject([
       { member: "db1", code: "collation-mismatch", remedy: expect.stringMatching(/^On db1, .*REINDEX/) },
     ]);
   });

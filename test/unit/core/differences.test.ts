@@ -1,10 +1,10 @@
 /** Members whose servers are not configured alike: what operators are told, which switch is refused, and who is elected. */
 import { describe, expect, test } from "vitest";
-import { NOTHING_BESIDE, problemListOf } from "#shared/core/cluster/problem-list.ts";
+import { NO_PROBLEM_CONTEXT, buildProblemList } from "#shared/core/cluster/problem-list.ts";
 import { profileOrder } from "#shared/core/cluster/profiles.ts";
-import { readinessOf } from "#shared/core/cluster/readiness.ts";
+import { evaluateReadiness } from "#shared/core/cluster/readiness.ts";
 import type { LoginRule } from "#shared/domain/login-rules.ts";
-import { NOTHING_SAID } from "#shared/domain/messages.ts";
+import { UNKNOWN_HEALTH } from "#shared/domain/messages.ts";
 import type { ServerProfile } from "#shared/domain/server-profile.ts";
 import {
   ask,
@@ -72,10 +72,14 @@ function compared(servers: Servers = {}): Cluster {
 
 const OF_DIFFERENCES = /^(?:members-differ|not-compared)/;
 function said({ state }: Cluster) {
-  const { findings, warnings } = readinessOf(state);
+  const { findings, warnings } = evaluateReadiness(state);
   const codes = (problems: typeof findings) =>
     problems.filter(({ code }) => OF_DIFFERENCES.test(code)).map(({ member, code }) => `${member} ${code}`);
-  return { ls: codes(problemListOf(state, [], NOTHING_BESIDE).listed), fails: codes(findings), warns: codes(warnings) };
+  return {
+    ls: codes(buildProblemList(state, [], NO_PROBLEM_CONTEXT).listed),
+    fails: codes(findings),
+    warns: codes(warnings),
+  };
 }
 const NOTHING = { ls: [], fails: [], warns: [] };
 
@@ -89,7 +93,9 @@ describe("a difference", () => {
     const cluster = compared({ db2: ABROAD, db3: having({ work_mem: "8MB" }) });
     const problem = ["db2 members-differ"];
     expect(said(cluster)).toEqual({ ls: problem, fails: problem, warns: ["db3 members-differ-slightly"] });
-    expect(readinessOf(cluster.state).findings.at(-1)?.detail).toContain("timezone: 'Asia/Tokyo' on db2, 'UTC' on db1");
+    expect(evaluateReadiness(cluster.state).findings.at(-1)?.detail).toContain(
+      "timezone: 'Asia/Tokyo' on db2, 'UTC' on db1",
+    );
     answer(cluster);
     expect(said(cluster)).toEqual(NOTHING);
   });
@@ -105,10 +111,10 @@ describe("a difference", () => {
   test("from `rex config` is a problem although all members are alike, unless it is allowed", () => {
     const cluster = compared();
     const troubles = [{ code: "config-overridden", detail: "work_mem", names: ["work_mem"] }];
-    for (const host of MEMBERS) say(cluster, host, { server: { health: { ...NOTHING_SAID, troubles } } });
+    for (const host of MEMBERS) say(cluster, host, { server: { health: { ...UNKNOWN_HEALTH, troubles } } });
     live(cluster, 50);
     const listed = () =>
-      problemListOf(cluster.state, [], NOTHING_BESIDE).listed.filter(({ code }) => code === "config-overridden");
+      buildProblemList(cluster.state, [], NO_PROBLEM_CONTEXT).listed.filter(({ code }) => code === "config-overridden");
     expect(listed().map(({ member }) => member)).toEqual(MEMBERS);
     expect(listed()[0]?.remedy).toContain("`ALTER SYSTEM RESET work_mem`");
     allow(cluster, "work_mem");
@@ -126,7 +132,7 @@ describe("a difference", () => {
   test("is none while the setting awaits a restart, or the agents hash with different keys", () => {
     const cluster = compared({ db2: ABROAD, db3: { ...ABROAD, key: "another" } });
     const troubles = [{ code: "restart-pending", detail: "TimeZone", names: ["TimeZone"] }];
-    say(cluster, "db1", { server: { health: { ...NOTHING_SAID, troubles } } });
+    say(cluster, "db1", { server: { health: { ...UNKNOWN_HEALTH, troubles } } });
     answer(cluster, { db2: ABROAD, db3: { ...ABROAD, key: "another" } });
     expect(said(cluster)).toEqual(NOTHING);
   });
@@ -140,7 +146,7 @@ describe("a difference", () => {
   test("is sought anew for `validate`, which waits for that", () => {
     const cluster = compared();
     const pending = () =>
-      readinessOf(cluster.state).checks.filter(({ host, ageMs }) => host === "db2" && ageMs === null);
+      evaluateReadiness(cluster.state).checks.filter(({ host, ageMs }) => host === "db2" && ageMs === null);
     send(cluster, { kind: "job", request: { kind: "check", gapMs: 0 }, by: "anna" });
     expect(pending()).toMatchObject([{ isPending: true }]);
     answer(cluster, { db2: ABROAD });
@@ -204,7 +210,7 @@ describe("a switch", () => {
     const servers = { db1: having({ skip_name_resolve: "OFF" }), db2: having({ skip_name_resolve: "ON" }) };
     const awaiting = (host: string) => (cluster: Cluster) => {
       const troubles = [{ code: "restart-pending", detail: "skip_name_resolve", names: ["skip_name_resolve"] }];
-      say(cluster, host, { server: { health: { ...NOTHING_SAID, troubles } } });
+      say(cluster, host, { server: { health: { ...UNKNOWN_HEALTH, troubles } } });
       toDb2(cluster);
     };
     expect(switched(servers, awaiting("db1"))).toMatchObject({ to: "db2", named: ["skip_name_resolve"] });

@@ -1,15 +1,15 @@
 /** What follows a full disk: the next start, and the report of lost writes. Spec: FENCE-10, LOSS-1 */
 import { expect, test } from "vitest";
-import { livingPrimary } from "#shared/core/cluster/datasources.ts";
-import { problemsOf } from "#shared/core/cluster/problems.ts";
-import { NOTHING_SAID } from "#shared/domain/messages.ts";
+import { activePrimary } from "#shared/core/cluster/datasources.ts";
+import { listProblems } from "#shared/core/cluster/problems.ts";
+import { UNKNOWN_HEALTH } from "#shared/domain/messages.ts";
 import { ask, type Cluster, runningCluster } from "./builders.ts";
 import { endOf, listen } from "./listening.ts";
 import { failing, further, killServer, live, liveUntil, say, serverOf } from "./living.ts";
 import { round, synchronous } from "./synchronous.ts";
 
-const FULL = { ...NOTHING_SAID, wasDiskFull: true, troubles: [{ code: "disk-full", detail: "/var/lib/mysql" }] };
-const FREED = { ...NOTHING_SAID, wasDiskFull: true };
+const FULL = { ...UNKNOWN_HEALTH, wasDiskFull: true, troubles: [{ code: "disk-full", detail: "/var/lib/mysql" }] };
+const FREED = { ...UNKNOWN_HEALTH, wasDiskFull: true };
 
 test("a server that did not start on a full disk is started as soon as there is room", () => {
   const cluster = runningCluster();
@@ -37,10 +37,10 @@ function lossAfterFailover({ isInFiles }: { isInFiles: boolean }) {
   say(cluster, "db1", { server: { position: ahead, health: FULL } });
   killServer(cluster, "db1");
   say(cluster, "db1", { server: { isWhole: false } });
-  liveUntil(cluster, () => (livingPrimary(cluster.state) ?? "db1") !== "db1");
+  liveUntil(cluster, () => (activePrimary(cluster.state) ?? "db1") !== "db1");
   say(cluster, "db1", { server: { position: isInFiles ? ahead : position, isWhole: true } });
   live(cluster, 1_000);
-  return problemsOf(cluster.state).find(({ code }) => code === "writes-lost");
+  return listProblems(cluster.state).find(({ code }) => code === "writes-lost");
 }
 
 test("a commit that waited for disk space is lost only if it has reached the log", () => {
@@ -58,7 +58,7 @@ test.each(["db1", "db2"])("a recovery of db2 waits while %s may sleep after a fu
   ask(cluster, { kind: "datasource-recover", member: "db2" });
   live(cluster, 35_000, fault);
   expect(endOf(told, "datasource-recover")).toBe("running");
-  say(cluster, sleeper, { server: { health: NOTHING_SAID } });
+  say(cluster, sleeper, { server: { health: UNKNOWN_HEALTH } });
   live(cluster, 31_000, fault);
   expect(endOf(told, "datasource-recover")).toBe("does-not-stream");
 });
@@ -69,6 +69,6 @@ test("replicas that get nothing do not hide that the primary waits for its disk"
   for (const host of ["db2", "db3", "db4"]) say(cluster, host, { server: { receiver: { state: "none" } } });
   say(cluster, "db1", { server: { health: { ...FREED, commitWaitMs: 3_000 } } });
   live(cluster, 200, { obey: () => ({}) });
-  const codes = problemsOf(cluster.state).map(({ code }) => code);
+  const codes = listProblems(cluster.state).map(({ code }) => code);
   expect(codes.slice(0, 2)).toEqual(["commits-wait", "commit-stalled"]);
 });

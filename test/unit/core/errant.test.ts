@@ -1,9 +1,9 @@
 /** What the coordinator tells a MariaDB replica that has diverged, and says of its errant transactions. Spec: RECOVER-1 */
 import { expect, test } from "vitest";
-import { divergenceOf } from "#shared/core/cluster/errant.ts";
-import { problemsOf } from "#shared/core/cluster/problems.ts";
+import { buildDivergence } from "#shared/core/cluster/errant.ts";
+import { listProblems } from "#shared/core/cluster/problems.ts";
 import type { Errant } from "#shared/domain/errant.ts";
-import { type MemberServerReport, NOTHING_SAID } from "#shared/domain/messages.ts";
+import { type MemberServerReport, UNKNOWN_HEALTH } from "#shared/domain/messages.ts";
 import { ask, type Cluster, MEMBERS, runningCluster, setDurable } from "./builders.ts";
 import { killServer, live, say, serverOf } from "./living.ts";
 
@@ -19,7 +19,7 @@ function withErrant(errant: Errant | undefined, more: Partial<MemberServerReport
   const cluster = runningCluster();
   for (const host of MEMBERS) say(cluster, host, { protocol: 3, server: { engine: "mariadb" } });
   const { position } = serverOf(cluster, "db2");
-  const health = { ...NOTHING_SAID, errant, troubles: [{ code: "replay-failed", detail: "1950 out of order" }] };
+  const health = { ...UNKNOWN_HEALTH, errant, troubles: [{ code: "replay-failed", detail: "1950 out of order" }] };
   say(cluster, "db2", {
     server: { position: position && { ...position, own: "0-2-11" }, receiver: { state: "none" }, health, ...more },
   });
@@ -29,7 +29,7 @@ function withErrant(errant: Errant | undefined, more: Partial<MemberServerReport
 
 const divergence = ({ state }: Cluster, host: string, protocol = 3) => {
   const poll = state.live.hosts[host]?.poll;
-  return poll && divergenceOf(state, { ...poll, protocol })?.diverged;
+  return poll && buildDivergence(state, { ...poll, protocol })?.diverged;
 };
 
 test("only a diverged member hears of it, and only if its protocol knows that", () => {
@@ -44,7 +44,7 @@ test.each([{ wroteOutsideReign: true }, { isDamaged: true }])("a member with %j 
 
 test("nor is one that needs a binary log which the primary has purged", () => {
   const cluster = withErrant(FLUSHED, { applied: 10 });
-  say(cluster, "db1", { server: { health: { ...NOTHING_SAID, logStart: "0/B" } } });
+  say(cluster, "db1", { server: { health: { ...UNKNOWN_HEALTH, logStart: "0/B" } } });
   live(cluster, 2_000);
   expect(divergence(cluster, "db2")?.mayRepair).toBe(false);
 });
@@ -60,22 +60,22 @@ test.each([
   setDurable(cluster, { settings: { ...cluster.state.durable.settings, autoRebuild: true } });
   live(cluster, 2_000);
   expect(cluster.state.durable.plan).toMatchObject({ member: "db2", step: { kind: "verifying" } });
-  say(cluster, "db2", { server: { health: { ...NOTHING_SAID, errant } } });
+  say(cluster, "db2", { server: { health: { ...UNKNOWN_HEALTH, errant } } });
   live(cluster, 4_000);
   expect(cluster.state.durable.plan?.step).not.toEqual({ kind: "verifying", isRebuilt: false });
   expect([cluster.state.durable.members["db2"]?.lostWrites]).toMatchObject([lostWrites]);
 });
 
 test("no problem of a member that can be repaired asks for a copy", () => {
-  const remedies = (errant: Errant) => problemsOf(withErrant(errant).state).map(({ remedy }) => remedy);
+  const remedies = (errant: Errant) => listProblems(withErrant(errant).state).map(({ remedy }) => remedy);
   expect(remedies(FLUSHED).join()).not.toMatch(/provision|rebuild/);
   expect(remedies({ ...FLUSHED, isHarmless: false }).join()).toMatch(/needs a clone.*rebuilds its server/);
 });
 
 test("a member that lacks rows of a MEMORY table is promised no repair, and is told what works", () => {
   const troubles = [{ code: "replay-failed", detail: "1032 Can't find record", names: ["app.cache"] }];
-  const { state } = withErrant(FLUSHED, { health: { ...NOTHING_SAID, errant: FLUSHED, troubles } });
-  expect(problemsOf(state)).toMatchObject([
+  const { state } = withErrant(FLUSHED, { health: { ...UNKNOWN_HEALTH, errant: FLUSHED, troubles } });
+  expect(listProblems(state)).toMatchObject([
     {
       remedy: expect.stringContaining("`ALTER TABLE app.cache ENGINE=InnoDB` on db1"),
       commands: ["datasource db2 provision"],
@@ -95,7 +95,7 @@ test("a write on a replica is reported while there is no primary, too", () => {
     server: { position: position && { ...position, own: "0-2-11" }, receiver: { state: "none" } },
   });
   live(cluster, 2_000);
-  expect(problemsOf(cluster.state).filter(({ code }) => code === "diverged")).toMatchObject([
+  expect(listProblems(cluster.state).filter(({ code }) => code === "diverged")).toMatchObject([
     { member: "db2", detail: expect.stringContaining("cannot take over"), commands: [] },
   ]);
 });

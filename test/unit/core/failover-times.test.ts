@@ -1,6 +1,6 @@
 /** How many failovers there were and how long their steps took, as monitoring shows it. */
 import { expect, test } from "vitest";
-import { livingPrimary } from "#shared/core/cluster/datasources.ts";
+import { activePrimary } from "#shared/core/cluster/datasources.ts";
 import type { StepTimes } from "#shared/domain/failover-times.ts";
 import { MEDIUM_SETTINGS } from "#shared/domain/timing.ts";
 import { ask, type Cluster, epochOf, runningCluster } from "./builders.ts";
@@ -16,7 +16,7 @@ function sumOf({ ending, waiting, electing, promoting }: StepTimes): number {
 
 /** Lives until somebody reigns in this epoch, and returns the steps of the failover that led there. */
 function untilReign(cluster: Cluster, epoch: number, silent: string[] = []): StepTimes {
-  liveUntil(cluster, () => epochOf(cluster) === epoch && livingPrimary(cluster.state) !== null, { silent });
+  liveUntil(cluster, () => epochOf(cluster) === epoch && activePrimary(cluster.state) !== null, { silent });
   const { last, current } = timesOf(cluster);
   if (!last) throw new Error("no failover was completed");
   expect(current).toBeNull();
@@ -83,8 +83,8 @@ test("a switch is no failover, and the sums outlive the coordinator", () => {
   live(cluster, 2_000);
   restartCoordinator(cluster);
   live(cluster, 2_000);
-  const target = ["db2", "db3", "db4"].find((member) => member !== livingPrimary(cluster.state)) ?? "";
+  const target = ["db2", "db3", "db4"].find((member) => member !== activePrimary(cluster.state)) ?? "";
   ask(cluster, { kind: "switch", to: target });
-  liveUntil(cluster, () => livingPrimary(cluster.state) === target);
+  liveUntil(cluster, () => activePrimary(cluster.state) === target);
   expect(timesOf(cluster)).toEqual(before);
 });

@@ -1,12 +1,12 @@
 /** A MariaDB dataservice whose members all have a second GTID domain, and so no position. */
 import { describe, expect, test } from "vitest";
-import { problemsOf } from "#shared/core/cluster/problems.ts";
-import { NOTHING_SAID } from "#shared/domain/messages.ts";
+import { listProblems } from "#shared/core/cluster/problems.ts";
+import { UNKNOWN_HEALTH } from "#shared/domain/messages.ts";
 import { ask, type Cluster, phaseOf, REPLICAS, runningCluster } from "./builders.ts";
 import { killServer, live, say } from "./living.ts";
 import { synchronous } from "./synchronous.ts";
 
-const health = { ...NOTHING_SAID, troubles: [{ code: "several-domains", detail: "it has GTID domains 0 and 7" }] };
+const health = { ...UNKNOWN_HEALTH, troubles: [{ code: "several-domains", detail: "it has GTID domains 0 and 7" }] };
 
 function write(cluster: Cluster): Cluster {
   live(cluster, 2_000);
@@ -21,7 +21,7 @@ describe.each([
 ])("%s", (_, make) => {
   test("it is the primary's problem, and a refused switch names it", () => {
     const cluster = write(make());
-    expect(problemsOf(cluster.state).filter(({ code }) => code === "several-domains")).toMatchObject([
+    expect(listProblems(cluster.state).filter(({ code }) => code === "several-domains")).toMatchObject([
       { member: "db1" },
     ]);
     expect(JSON.stringify(ask(cluster, { kind: "switch", to: null }))).toContain("several GTID domains");
@@ -36,7 +36,7 @@ describe.each([
     ] as const) {
       live(cluster, ms, { obey: () => ({}) });
       expect(phaseOf(cluster).kind).toBe(kind);
-      const [problem] = problemsOf(cluster.state);
+      const [problem] = listProblems(cluster.state);
       expect(problem?.detail).toContain("cannot take over with several GTID domains");
       expect(problem?.remedy).toContain("only on those that have the most");
     }
@@ -46,7 +46,7 @@ describe.each([
 test("a switch passes over a replica with a domain of its own, and is refused if it names that one", () => {
   const cluster = runningCluster();
   const trouble = { code: "gtid-domain-id", detail: "gtid_domain_id is 2", remedy: "Set it to 0." };
-  say(cluster, "db2", { server: { health: { ...NOTHING_SAID, troubles: [trouble] } } });
+  say(cluster, "db2", { server: { health: { ...UNKNOWN_HEALTH, troubles: [trouble] } } });
   live(cluster, 2_000);
   expect(JSON.stringify(ask(cluster, { kind: "switch", to: "db2" }).answer)).toContain("is 2. Set it to 0.");
   ask(cluster, { kind: "switch", to: null });

@@ -7,7 +7,7 @@ import {
   checkReplicating,
   checkServer,
   type CoordinatorView,
-  logLag,
+  computeLogLag,
 } from "#shared/core/member/health-checks.ts";
 import type { ServerView } from "#shared/core/member/state.ts";
 import type { OwnDatasource } from "#shared/domain/messages.ts";
@@ -124,7 +124,7 @@ describe("readers may come", () => {
 
   test("up to a lag, in bytes of the primary's log", () => {
     const ahead = heard({ primaryEnd: "0/3000400" });
-    expect(logLag(replica().state, ahead.datasource)).toBe(1_024);
+    expect(computeLogLag(replica().state, ahead.datasource)).toBe(1_024);
     expect(codeOf(replica(), ahead, 1_024)).toBe("ok");
     expect(codeOf(replica(), ahead, 1_023)).toBe("lagging");
     // What it has received itself and not applied counts without the coordinator, too.

@@ -8,11 +8,11 @@ import {
   recordCheck,
   requestChecks,
 } from "#shared/core/cluster/jobs/checks.ts";
-import { NOTHING_BESIDE, problemListOf } from "#shared/core/cluster/problem-list.ts";
-import { readinessOf } from "#shared/core/cluster/readiness.ts";
+import { NO_PROBLEM_CONTEXT, buildProblemList } from "#shared/core/cluster/problem-list.ts";
+import { evaluateReadiness } from "#shared/core/cluster/readiness.ts";
 import type { ClusterState } from "#shared/core/cluster/state.ts";
 import { CHECK_TIMEOUT_MS, type CheckResult, type HostChecks } from "#shared/domain/host-check.ts";
-import { newRun } from "#shared/domain/jobs.ts";
+import { newJobRun } from "#shared/domain/jobs.ts";
 import type { Poll } from "#shared/domain/messages.ts";
 import { withCode } from "#shared/protocol/released-checks.ts";
 import { ask, clocksAt, MEMBERS, ROUTER, runningCluster } from "./builders.ts";
@@ -82,7 +82,8 @@ class Checked {
 
   report(results: Record<string, CheckResult[]> = {}): void {
     for (const [host, { running }] of Object.entries(this.checks)) {
-      if (running) this.step((ctx) => recordCheck(ctx, host, { ...newRun(running.id), results: results[host] ?? [] }));
+      if (running)
+        this.step((ctx) => recordCheck(ctx, host, { ...newJobRun(running.id), results: results[host] ?? [] }));
     }
   }
 
@@ -94,7 +95,7 @@ class Checked {
   }
 
   get readiness() {
-    return readinessOf(this.state);
+    return evaluateReadiness(this.state);
   }
 
   change(host: string, change: (poll: Poll) => Poll): void {
@@ -158,7 +159,7 @@ describe("a check", () => {
     liveUntil(it.cluster, () => it.cluster.state.durable.operation !== null);
     it.request();
     expect(it.poll()).toEqual([]);
-    it.step((ctx) => recordCheck(ctx, "db3", { ...newRun(id), results: [] }));
+    it.step((ctx) => recordCheck(ctx, "db3", { ...newJobRun(id), results: [] }));
     expect(it.checks["db3"]?.last).toBeNull();
     expect(it.readiness.checks.filter(({ isPending }) => isPending)).toEqual([]);
     expect(it.readiness.warnings.at(-1)?.detail).toContain("no check runs during a failover");
@@ -237,7 +238,7 @@ describe("readiness", () => {
   // Spec: PROBLEM-5
   test("and the second check in a row that times out is a problem, until one reports", () => {
     const it = new Checked();
-    const listed = () => problemListOf(it.state, [], NOTHING_BESIDE).listed;
+    const listed = () => buildProblemList(it.state, [], NO_PROBLEM_CONTEXT).listed;
     for (const expected of [[], [{ code: "check-timed-out" }]]) {
       it.request();
       it.poll();

@@ -2,7 +2,7 @@
 import { describe, expect, test } from "vitest";
 import type { HostChange } from "#shared/domain/host-change.ts";
 import { step } from "#shared/core/cluster/step.ts";
-import { problemsOf } from "#shared/core/cluster/problems.ts";
+import { listProblems } from "#shared/core/cluster/problems.ts";
 import type { ClusterStep } from "#shared/core/cluster/state.ts";
 import { ask, createdCluster, healthyPoll, runningCluster, setDurable, type Cluster } from "./builders.ts";
 import { killServer, live, liveUntil, restartCoordinator, say } from "./living.ts";
@@ -35,7 +35,7 @@ describe("a member that is added", () => {
     expect(change(cluster, ADD_DB5)).toEqual(DONE);
     live(cluster, 60_000);
     expect(cluster.state.durable.members["db5"]).toMatchObject({ state: "offline", role: "replica" });
-    expect(problemsOf(cluster.state)).toMatchObject([
+    expect(listProblems(cluster.state)).toMatchObject([
       { member: "db5", remedy: expect.stringContaining("agent setup") },
     ]);
   });

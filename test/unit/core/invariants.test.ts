@@ -5,7 +5,7 @@
 import { readFileSync } from "node:fs";
 import { describe, expect, test } from "vitest";
 import { assertClusterInvariants } from "#shared/core/cluster/invariants.ts";
-import { voucherOf } from "#shared/core/cluster/voucher.ts";
+import { buildVoucher } from "#shared/core/cluster/voucher.ts";
 import type { ClusterState, DurableState, LeaseRecord, OperationRecord, Plan } from "#shared/core/cluster/state.ts";
 import { assertMemberInvariants } from "#shared/core/member/invariants.ts";
 import type { MemberDurable, MemberPhase, MemberState } from "#shared/core/member/state.ts";
@@ -136,7 +136,7 @@ const clusterViolations: Record<string, Pair<ClusterState>> = {
   }),
   "a restored coordinator starts no epoch and commands nobody": changed({
     commands: { db3: { ...follow, op, epoch } },
-    restoration: { kind: "reporting", ownVersion: 1, known: voucherOf(sound.durable) },
+    restoration: { kind: "reporting", ownVersion: 1, known: buildVoucher(sound.durable) },
   }),
   "a host with two agents is not heard": changed({
     identities: { ...sound.durable.identities, db2: { ...db2, isForked: true } },

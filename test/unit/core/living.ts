@@ -2,9 +2,9 @@
  * A dataservice that lives: its agents poll, obey at once and report what came of it, its replicas receive what their
  * source holds, and its connector holds when it is told to. A test says what goes wrong.
  */
-import { freshLive } from "#shared/core/cluster/state.ts";
+import { newLiveState } from "#shared/core/cluster/state.ts";
 import type { Command, CommandResult, MemberServerReport, Poll } from "#shared/domain/messages.ts";
-import { lsnBytes, type Lsn, type Position } from "#shared/domain/position.ts";
+import { parseLsn, type Lsn, type Position } from "#shared/domain/position.ts";
 import { IN_RECOVERY, pass, poll, ROUTER, send, STOPPED, WRITABLE, type Cluster, type PollPatch } from "./builders.ts";
 
 const TURN_MS = 50;
@@ -35,7 +35,7 @@ export function liveUntil(cluster: Cluster, isSo: () => boolean, fault: Fault = 
 
 /** The coordinator's process is another one: what it had only in memory is gone. */
 export function restartCoordinator(cluster: Cluster): void {
-  cluster.state = { ...cluster.state, live: freshLive(cluster.state.live.generation + 1, cluster.atMs) };
+  cluster.state = { ...cluster.state, live: newLiveState(cluster.state.live.generation + 1, cluster.atMs) };
   cluster.atMs = 0;
 }
 
@@ -102,7 +102,7 @@ function replicate(cluster: Cluster): void {
     const { state, upstream } = server.receiver;
     if (upstream === null || server.report.state !== "running") continue;
     const { report, position } = serverOf(cluster, upstream);
-    const applied = position && Number(lsnBytes(position.lsn));
+    const applied = position && Number(parseLsn(position.lsn));
     const now = report.state === "running" ? "streaming" : "ended";
     if (state === "ended" && now === "ended") continue;
     say(cluster, host, { server: { position, applied, receiver: { state: now, upstream } } });
@@ -199,6 +199,6 @@ function promoted(position: Position | null, timeline: number): Position | null 
 
 /** An LSN so many bytes on. */
 export function further(lsn: Lsn, bytes: number): Lsn {
-  const sum = lsnBytes(lsn) + BigInt(bytes);
+  const sum = parseLsn(lsn) + BigInt(bytes);
   return `${(sum >> 32n).toString(16).toUpperCase()}/${(sum & 0xffffffffn).toString(16).toUpperCase()}`;
 }

@@ -1,20 +1,20 @@
 /** A loss of writes stands until it is acknowledged, by whichever way it came about. Spec: LOSS-1 */
 import { describe, expect, test } from "vitest";
 import { newContext } from "#shared/core/cluster/context.ts";
-import { noteRebuilt } from "#shared/core/cluster/operations/lost-writes.ts";
-import { livingPrimary } from "#shared/core/cluster/datasources.ts";
-import { problemsOf } from "#shared/core/cluster/problems.ts";
-import { readinessOf } from "#shared/core/cluster/readiness.ts";
+import { recordRebuildReport } from "#shared/core/cluster/operations/lost-writes.ts";
+import { activePrimary } from "#shared/core/cluster/datasources.ts";
+import { listProblems } from "#shared/core/cluster/problems.ts";
+import { evaluateReadiness } from "#shared/core/cluster/readiness.ts";
 import { step } from "#shared/core/cluster/step.ts";
 import { NO_COMMIT } from "#shared/domain/loss.ts";
-import { NOTHING_SAID, type ProblemReport } from "#shared/domain/messages.ts";
+import { UNKNOWN_HEALTH, type ProblemReport } from "#shared/domain/messages.ts";
 import { ask, type Cluster, MEMBERS, poll, releasedPatch, runningCluster } from "./builders.ts";
 import { further, killServer, live, liveUntil, restartCoordinator, say, serverOf } from "./living.ts";
 import { endStreams, round, synchronous } from "./synchronous.ts";
 
 const DEAD = { silent: ["db1"] };
-const lossOf = ({ state }: Cluster) => problemsOf(state).find(({ code }) => code === "writes-lost");
-const isReplaced = (cluster: Cluster) => () => (livingPrimary(cluster.state) ?? "db1") !== "db1";
+const lossOf = ({ state }: Cluster) => listProblems(state).find(({ code }) => code === "writes-lost");
+const isReplaced = (cluster: Cluster) => () => (activePrimary(cluster.state) ?? "db1") !== "db1";
 const acknowledge = (cluster: Cluster, member = "db1") => ask(cluster, { kind: "datasource-acknowledge", member });
 
 function writeUnsent(cluster: Cluster): void {
@@ -57,10 +57,10 @@ test("a loss that the host shows outlasts `recover` and a restart of the coordin
   restartCoordinator(cluster);
   live(cluster, 3_000);
   expect(lossOf(cluster)?.facts).toMatchObject({ losses: [expect.stringMatching(/^4096 bytes/)], isRebuilt: true });
-  expect(readinessOf(cluster.state).findings).not.toContainEqual(lossOf(cluster));
-  expect(readinessOf(cluster.state).warnings).toContainEqual(lossOf(cluster));
+  expect(evaluateReadiness(cluster.state).findings).not.toContainEqual(lossOf(cluster));
+  expect(evaluateReadiness(cluster.state).warnings).toContainEqual(lossOf(cluster));
   acknowledge(cluster);
-  expect(problemsOf(cluster.state)).toEqual([]);
+  expect(listProblems(cluster.state)).toEqual([]);
 });
 
 test.each([true, false])("a loss ends if the host shows that its transactions changed no data: %s", (isHarmless) => {
@@ -72,7 +72,7 @@ test.each([true, false])("a loss ends if the host shows that its transactions ch
   const loss = lossOf(cluster);
   expect(loss?.severity).toBe("critical");
   const errant = { count: 1, gtids: "", listed: [], unread: 0, isHarmless };
-  say(cluster, "db1", { server: { health: { ...NOTHING_SAID, errant } } });
+  say(cluster, "db1", { server: { health: { ...UNKNOWN_HEALTH, errant } } });
   live(cluster, 3_000);
   expect(lossOf(cluster)).toEqual(isHarmless ? undefined : loss);
 });
@@ -131,9 +131,9 @@ describe("a log that may lack commits", () => {
 
   function reporting(...troubles: ProblemReport[]): Cluster {
     const cluster = runningCluster();
-    say(cluster, "db1", { server: { health: { ...NOTHING_SAID, troubles } } });
+    say(cluster, "db1", { server: { health: { ...UNKNOWN_HEALTH, troubles } } });
     live(cluster, 2_000);
-    say(cluster, "db1", { server: { health: NOTHING_SAID } });
+    say(cluster, "db1", { server: { health: UNKNOWN_HEALTH } });
     return cluster;
   }
 
@@ -172,6 +172,6 @@ test.each([NO_COMMIT, "1 commit"])("a rebuild that finds (%s) decides whether a 
   ask(cluster, { kind: "datasource-recover", member: "db1" });
   liveUntil(cluster, () => cluster.state.durable.plan?.step.kind === "rebuilding");
   const ctx = newContext(cluster.state);
-  noteRebuilt(ctx, "db1", `pg_rewind; the WAL beyond 0/3000000 (${found}) is kept in /kept`);
+  recordRebuildReport(ctx, "db1", `pg_rewind; the WAL beyond 0/3000000 (${found}) is kept in /kept`);
   expect(ctx.durable.members["db1"]?.lostWrites?.length).toBe(found === NO_COMMIT ? undefined : 1);
 });

@@ -15,7 +15,7 @@ import {
 } from "#shared/core/member/state.ts";
 import type { Clocks } from "#shared/domain/clocks.ts";
 import type { Policy } from "#shared/domain/datasource.ts";
-import { NOTHING_SAID, type Command, type Reply, type ServerReport, type Upstream } from "#shared/domain/messages.ts";
+import { UNKNOWN_HEALTH, type Command, type Reply, type ServerReport, type Upstream } from "#shared/domain/messages.ts";
 import { clocksAt, IN_RECOVERY, position, STOPPED, SYSTEM_ID, WRITABLE } from "./builders.ts";
 
 export const TTL_MS = 5_000;
@@ -42,7 +42,7 @@ export function viewOf(report: ServerReport): ServerView {
     receiver: { streaming: false, configured: null },
     shutdownLsn: null,
     tail: null,
-    health: NOTHING_SAID,
+    health: UNKNOWN_HEALTH,
   };
 }
 

@@ -1,11 +1,11 @@
 /** What a member does not do, though it was told to or could: each of these was once looked for by a planted fault. */
 import { describe, expect, test } from "vitest";
-import { pollOf, receiverOf } from "#shared/core/member/poll.ts";
-import { whyNotReplace } from "#shared/core/member/rebuild.ts";
+import { buildMemberPoll, getReceiver } from "#shared/core/member/poll.ts";
+import { findReplaceBlocker } from "#shared/core/member/rebuild.ts";
 import { begin } from "#shared/core/member/step.ts";
 import type { MemberStep } from "#shared/core/member/state.ts";
-import { isSynced } from "#shared/core/member/sync.ts";
-import { MAX_TOLD, type ServerReport, type SyncSet } from "#shared/domain/messages.ts";
+import { usesNewestSyncSet } from "#shared/core/member/sync.ts";
+import { MAX_RESULT_TEXT, type ServerReport, type SyncSet } from "#shared/domain/messages.ts";
 import { zPoll } from "#shared/protocol/wire.ts";
 import { clocksAt, IN_RECOVERY, STOPPED, WRITABLE } from "./builders.ts";
 import {
@@ -55,7 +55,8 @@ describe("a server that somebody has promoted by hand", () => {
   // Spec: FENCE-7
   test("has written outside any reign, until it is rebuilt or opened by its coordinator", () => {
     const member = memberPhases["closed-idle"]();
-    const told = () => pollOf(member.state, { seq: 1, clocks: clocksAt(0), connector: null, peer: null }).server;
+    const told = () =>
+      buildMemberPoll(member.state, { seq: 1, clocks: clocksAt(0), connector: null, peer: null }).server;
     expect(told()).toMatchObject({ wroteOutsideReign: false });
     give(member, observed(member, WRITABLE));
     expect(member.state.phase).toMatchObject({ kind: "fencing", cause: "unexpectedly-writable" });
@@ -102,16 +103,16 @@ describe("a freeze", () => {
     const command = commandOf(member, "freeze");
     give(member, ordered(member, command));
     expect(member.state.durable.frozenOp).toBe(command.op);
-    expect(receiverOf(member.state)).toEqual({ state: "none" });
+    expect(getReceiver(member.state)).toEqual({ state: "none" });
     give(member, finished(member, true));
-    expect(receiverOf(member.state)).toEqual({ state: "frozen", op: command.op });
+    expect(getReceiver(member.state)).toEqual({ state: "frozen", op: command.op });
   });
 
   test("that has failed is not", () => {
     const member = memberPhases["closed-idle"]();
     give(member, ordered(member, commandOf(member, "freeze")));
     give(member, finished(member, false));
-    expect(receiverOf(member.state)).toEqual({ state: "none" });
+    expect(getReceiver(member.state)).toEqual({ state: "none" });
   });
 });
 
@@ -126,7 +127,7 @@ test("a member that was rebuilt has no epoch of its own, and another incarnation
 // Spec: RECOVER-2
 describe("a rebuild under way", () => {
   const isReportedDamaged = ({ state }: Pick<Member, "state">) =>
-    pollOf(state, { seq: 1, clocks: clocksAt(0), connector: null, peer: null }).server?.isDamaged;
+    buildMemberPoll(state, { seq: 1, clocks: clocksAt(0), connector: null, peer: null }).server?.isDamaged;
   const startedAgain = ({ state }: Member) => begin(state.durable, liveOf(IN_RECOVERY), clocksAt(900));
 
   test("leaves the data as good as before while a copy is made beside them: an agent that starts again relies on them", () => {
@@ -139,9 +140,9 @@ describe("a rebuild under way", () => {
     const member = memberPhases["closed-rebuilding"]();
     const { phase } = member.state;
     const taskId = phase.kind === "closed" ? (phase.running?.id ?? 0) : 0;
-    expect(whyNotReplace(member.state, taskId)).toContain("store");
+    expect(findReplaceBlocker(member.state, taskId)).toContain("store");
     expect(give(member, { kind: "replacing", clocks: clocksAt(0), taskId })).toMatchObject({ fsync: true });
-    expect(whyNotReplace(member.state, taskId)).toBeNull();
+    expect(findReplaceBlocker(member.state, taskId)).toBeNull();
     expect(isReportedDamaged(startedAgain(member))).toBe(true);
     give(member, finished(member, true));
     expect(isReportedDamaged(member)).toBe(false);
@@ -150,7 +151,7 @@ describe("a rebuild under way", () => {
   test("may replace nothing once it is over", () => {
     const member = memberPhases.fencing();
     give(member, { kind: "replacing", clocks: clocksAt(0), taskId: 1 });
-    expect(whyNotReplace(member.state, 1)).toContain("fenced");
+    expect(findReplaceBlocker(member.state, 1)).toContain("fenced");
     expect(member.state.durable.isDamaged).toBe(false);
   });
 });
@@ -175,9 +176,9 @@ describe("a sync set", () => {
   test("is said to be in force when the server uses it, not when it was told", () => {
     const { member, taskId } = told(2);
     expect(member.state.durable.syncSet.version).toBe(2);
-    expect(isSynced(member.state)).toBe(false);
+    expect(usesNewestSyncSet(member.state)).toBe(false);
     endOf(member, taskId);
-    expect(isSynced(member.state)).toBe(true);
+    expect(usesNewestSyncSet(member.state)).toBe(true);
   });
 
   // Spec: SYNC-2
@@ -186,7 +187,7 @@ describe("a sync set", () => {
     endOf(member, taskId);
     expect(tasksIn(give(member, replyWith(member, { sync: setOf(1) })))).toEqual([]);
     expect(member.state.durable.syncSet).toEqual(setOf(2));
-    expect(isSynced(member.state)).toBe(true);
+    expect(usesNewestSyncSet(member.state)).toBe(true);
   });
 
   test("founds a replica whose server was down when it was told, as soon as that runs", () => {
@@ -241,8 +242,8 @@ test("what a program says at length is cut to what a poll may carry, beginning a
     finished(member, false, { code: "clone-failed", detail: `clone_command: ${"97% ".repeat(2_000)}the end` }),
   );
   const { detail = "" } = lastResult(member) ?? {};
-  expect(detail).toHaveLength(MAX_TOLD.detail);
+  expect(detail).toHaveLength(MAX_RESULT_TEXT.detail);
   expect(detail).toMatch(/^clone_command: .* \.\.\. .*the end$/);
-  const poll = pollOf(member.state, { seq: 1, clocks: clocksAt(0), connector: null, peer: null });
+  const poll = buildMemberPoll(member.state, { seq: 1, clocks: clocksAt(0), connector: null, peer: null });
   expect(zPoll.safeParse(structuredClone(poll)).error?.issues ?? []).toEqual([]);
 });

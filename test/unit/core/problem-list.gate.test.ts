@@ -2,13 +2,13 @@
 import { describe, expect, test, vi } from "vitest";
 import { newContext } from "#shared/core/cluster/context.ts";
 import { CHECK_SETTLE_MS, CHECKS, RECHECK_EVERY_MS, recordCheck } from "#shared/core/cluster/jobs/checks.ts";
-import { type Beside, problemListOf } from "#shared/core/cluster/problem-list.ts";
+import { type ProblemContext, buildProblemList } from "#shared/core/cluster/problem-list.ts";
 import { NONE_RAISED, reviewProblems } from "#shared/core/cluster/problems/raised.ts";
-import { readinessOf } from "#shared/core/cluster/readiness.ts";
+import { evaluateReadiness } from "#shared/core/cluster/readiness.ts";
 import type { ClusterState } from "#shared/core/cluster/state.ts";
-import { statusOf } from "#shared/core/cluster/status.ts";
+import { buildStatus } from "#shared/core/cluster/status.ts";
 import type { CheckResult, HostChecks } from "#shared/domain/host-check.ts";
-import { newRun } from "#shared/domain/jobs.ts";
+import { newJobRun } from "#shared/domain/jobs.ts";
 import { ask, REPLICAS, runningCluster, setDurable } from "./builders.ts";
 import { killServer, live, say } from "./living.ts";
 
@@ -24,7 +24,7 @@ const HBA: CheckResult = {
 };
 
 /** A dataservice with what its coordinator keeps beside it. */
-class Watched implements Beside {
+class Watched implements ProblemContext {
   readonly cluster = runningCluster();
   checks: HostChecks = {};
   raised = NONE_RAISED;
@@ -52,7 +52,7 @@ class Watched implements Beside {
   }
 
   get listed(): string[] {
-    return statusOf(this.state, "mon1", [], this).problems.map(({ code, severity }) => `${code} ${severity}`);
+    return buildStatus(this.state, "mon1", [], this).problems.map(({ code, severity }) => `${code} ${severity}`);
   }
 
   /** The list after that time. `validate` has named each of its problems meanwhile. */
@@ -62,11 +62,11 @@ class Watched implements Beside {
       live(this.cluster, 1_000, { silent: this.silent });
       this.#check();
       const { state } = this;
-      const { listed, found, unlisted } = problemListOf(state, [], this);
+      const { listed, found, unlisted } = buildProblemList(state, [], this);
       const { raised, events } = reviewProblems(this.raised, state, found, unlisted);
       this.raised = raised;
       this.story.push(...events.map(({ kind, code }) => `${kind.slice("problem-".length)} ${code}`));
-      const { findings, warnings } = readinessOf(state);
+      const { findings, warnings } = evaluateReadiness(state);
       const named = new Set([...findings, ...warnings].map(({ code }) => code));
       for (const { code } of listed) {
         if (!named.has(code)) throw new Error(`validate does not name ${code}`);
@@ -80,7 +80,7 @@ class Watched implements Beside {
     const ctx = newContext(this.state);
     for (const [host, { poll }] of Object.entries(ctx.live.hosts)) {
       const id = CHECKS.order(ctx, poll);
-      if (id !== undefined) recordCheck(ctx, host, { ...newRun(id), results: this.results[host] ?? [] });
+      if (id !== undefined) recordCheck(ctx, host, { ...newJobRun(id), results: this.results[host] ?? [] });
     }
     this.checks = ctx.live.checks;
   }
@@ -118,7 +118,7 @@ describe("that nobody could take over", () => {
     it.allowPrimary(false, REPLICAS.slice(1));
     it.silent = ["db2"];
     expect(it.after(60_000)).toEqual(["manager-stopped warning"]);
-    expect(readinessOf(it.state).code).toBe("no-candidate");
+    expect(evaluateReadiness(it.state).code).toBe("no-candidate");
   });
 
   test("is a warning when an operator has taken the last candidate out, and does not end when that fails too", () => {
@@ -170,7 +170,7 @@ describe("the check of a host", () => {
     const it = new Watched();
     it.results = { db1: [HBA], db2: [{ ...HBA, level: "warning" }] };
     it.after(CHECK_SETTLE_MS + 10_000);
-    expect(readinessOf(it.state).ready).toBe(false);
+    expect(evaluateReadiness(it.state).ready).toBe(false);
     it.results["db1"] = [];
     it.after(CHECK_SETTLE_MS + 10_000);
     expect([[...it.seen], it.story]).toEqual([[], []]);
@@ -195,5 +195,5 @@ test("a primary whose server is dead is not OK in MAINTENANCE", () => {
   it.after(3_000);
   killServer(it.cluster, "db1");
   expect(it.after(3_000)).toEqual(["not-automatic critical"]);
-  expect(statusOf(it.state, "mon1").datasources[0]).toMatchObject({ state: "online", status: "diminished" });
+  expect(buildStatus(it.state, "mon1").datasources[0]).toMatchObject({ state: "online", status: "diminished" });
 });

@@ -1,12 +1,12 @@
 /** What operators are told under `ls`: what is wrong, the most pressing first, and what to type. */
 import { describe, expect, test } from "vitest";
 import type { StateReason } from "#shared/domain/datasource.ts";
-import { type MemberServerReport, NOTHING_SAID, type ServerHealth } from "#shared/domain/messages.ts";
-import { problemsOf } from "#shared/core/cluster/problems.ts";
+import { type MemberServerReport, UNKNOWN_HEALTH, type ServerHealth } from "#shared/domain/messages.ts";
+import { listProblems } from "#shared/core/cluster/problems.ts";
 import type { FailedRecovery } from "#shared/core/cluster/problems/member.ts";
 import type { AbortCode } from "#shared/core/cluster/events.ts";
-import { readinessOf } from "#shared/core/cluster/readiness.ts";
-import { statusOf } from "#shared/core/cluster/status.ts";
+import { evaluateReadiness } from "#shared/core/cluster/readiness.ts";
+import { buildStatus } from "#shared/core/cluster/status.ts";
 import { withNames } from "#shared/core/cluster/engines.ts";
 import {
   ask,
@@ -35,18 +35,18 @@ function healthy(): Cluster {
 }
 
 function told({ state }: Cluster, failures: FailedRecovery[] = []): string[] {
-  return problemsOf(state, failures).map(({ member, code }) => (member === null ? code : `${member} ${code}`));
+  return listProblems(state, failures).map(({ member, code }) => (member === null ? code : `${member} ${code}`));
 }
 
 function first(cluster: Cluster): { detail: string; remedy: string } {
-  const [problem] = problemsOf(cluster.state);
+  const [problem] = listProblems(cluster.state);
   if (!problem) throw new Error("nothing is wrong");
   return problem;
 }
 
 /** The agent of a host finds something about its server. */
 function find(cluster: Cluster, host: string, health: Partial<ServerHealth>): void {
-  say(cluster, host, { server: { health: { ...NOTHING_SAID, ...health } } });
+  say(cluster, host, { server: { health: { ...UNKNOWN_HEALTH, ...health } } });
   live(cluster, 100);
 }
 
@@ -60,7 +60,7 @@ function setReason(cluster: Cluster, name: string, state: "failed" | "shunned", 
 
 // Spec: STATE-6
 test("nothing is told where all is well", () => {
-  expect(problemsOf(healthy().state)).toEqual([]);
+  expect(listProblems(healthy().state)).toEqual([]);
 });
 
 test("before the bootstrap it is said whose agents are waited for", () => {
@@ -125,7 +125,10 @@ describe("of a primary", () => {
 
   test("whose replicas have several GTID domains is not said to wait for them while they stream", () => {
     const cluster = healthy();
-    const health = { ...NOTHING_SAID, troubles: [{ code: "several-domains", detail: "it has GTID domains 0 and 5" }] };
+    const health = {
+      ...UNKNOWN_HEALTH,
+      troubles: [{ code: "several-domains", detail: "it has GTID domains 0 and 5" }],
+    };
     const toldWith = (receiver: MemberServerReport["receiver"]) => {
       poll(cluster, "db2", { server: { position: null, health, receiver } });
       setDurable(cluster, { durability: "sync", syncTold: { db1: { version: 1, k: 1, members: ["db2"] } } });
@@ -231,7 +234,7 @@ describe("of a member", () => {
     ask(cluster, { kind: "datasource-shun", member: "db3" });
     killServer(cluster, "db3");
     live(cluster, 2_000);
-    expect(problemsOf(cluster.state)).toMatchObject([{ code: "manually-shunned", facts: { server: "stopped" } }]);
+    expect(listProblems(cluster.state)).toMatchObject([{ code: "manually-shunned", facts: { server: "stopped" } }]);
   });
 
   test("it is told why its last recovery failed, until something else has happened to it", () => {
@@ -241,7 +244,7 @@ describe("of a member", () => {
     const failure = { member: "db3", code: "rebuild-refused", detail: "rebuild-not-allowed" } as const;
     expect(told(cluster, [{ ...failure, endedWallMs: sinceWallMs }])).toEqual(["db3 diverged", "db3 recovery-failed"]);
     const remedyFor = (agentCode?: string) =>
-      problemsOf(cluster.state, [{ ...failure, agentCode, endedWallMs: sinceWallMs }]).at(-1)?.remedy;
+      listProblems(cluster.state, [{ ...failure, agentCode, endedWallMs: sinceWallMs }]).at(-1)?.remedy;
     expect(remedyFor("rebuild-not-allowed")).toContain("/etc/interrex/agent.toml on db3");
     expect(remedyFor()).toBe("");
     expect(told(cluster, [{ ...failure, endedWallMs: sinceWallMs - 1 }])).toEqual(["db3 diverged"]);
@@ -258,10 +261,10 @@ describe("of a member", () => {
     cluster.state = { ...cluster.state, live: { ...cluster.state.live, hosts: Object.fromEntries(hosts) } };
     expect(first(cluster).remedy).toContain('has rebuild = "clone".');
     expect(first(cluster).remedy).not.toContain("rewind");
-    const full = { ...NOTHING_SAID, troubles: [{ code: "disk-full", detail: "/var/lib/mysql" }] };
+    const full = { ...UNKNOWN_HEALTH, troubles: [{ code: "disk-full", detail: "/var/lib/mysql" }] };
     say(cluster, "db2", { server: { engine: "mariadb", health: full } });
     live(cluster, 100);
-    const said = problemsOf(cluster.state).find(({ code }) => code === "disk-full");
+    const said = listProblems(cluster.state).find(({ code }) => code === "disk-full");
     expect(said?.remedy).toContain("PURGE BINARY LOGS");
   });
 
@@ -272,7 +275,7 @@ describe("of a member", () => {
       { code: "constructor", detail: "of a later version" },
     ];
     find(cluster, "db2", { troubles });
-    expect(problemsOf(cluster.state)).toMatchObject([
+    expect(listProblems(cluster.state)).toMatchObject([
       {
         member: "db2",
         code: "login-refused",
@@ -334,7 +337,9 @@ test.each([false, true])("a silent router is named until it reports (never heard
   const { [ROUTER]: _, ...hosts } = cluster.state.live.hosts;
   if (isNew) cluster.state = { ...cluster.state, live: { ...cluster.state.live, hosts } };
   live(cluster, 12_000, { silent: [ROUTER] });
-  expect(problemsOf(cluster.state)).toMatchObject([{ code: "router-missing", commands: [`router remove ${ROUTER}`] }]);
+  expect(listProblems(cluster.state)).toMatchObject([
+    { code: "router-missing", commands: [`router remove ${ROUTER}`] },
+  ]);
   send(cluster, { kind: "poll", poll: nextPoll(cluster, ROUTER) });
   expect(told(cluster)).toEqual([]);
 });
@@ -376,14 +381,14 @@ test("a primary that is read-only in MAINTENANCE is critical", () => {
   live(cluster, 2_000);
   say(cluster, "db1", { server: { report: { state: "running", inRecovery: false, writable: false } } });
   live(cluster, 2_000);
-  expect(problemsOf(cluster.state)).toMatchObject([{ code: "primary-not-writable", severity: "critical" }]);
+  expect(listProblems(cluster.state)).toMatchObject([{ code: "primary-not-writable", severity: "critical" }]);
 });
 
 test("while no member is heard, none is shown as ONLINE", () => {
   const cluster = healthy();
   pass(cluster, 60_000);
   send(cluster, { kind: "tick" });
-  const { datasources } = statusOf(cluster.state, "mon1");
+  const { datasources } = buildStatus(cluster.state, "mon1");
   expect(datasources.filter(({ state, isUnknown }) => state === "online" && !isUnknown)).toEqual([]);
   expect(told(cluster)).toEqual(["no-member-heard"]);
 });
@@ -401,10 +406,10 @@ test("a replica that receives and does not apply is listed after a minute, and `
         talk(cluster, host, { server: { position: ahead, ...own } });
       }
     }
-    return problemsOf(cluster.state);
+    return listProblems(cluster.state);
   };
   expect(behindAfter(50)).toEqual([]);
   const problems = behindAfter(20);
   expect(problems).toMatchObject([{ code: "replica-behind", member: "db3", severity: "warning" }]);
-  expect(readinessOf(cluster.state).warnings).toEqual(expect.arrayContaining(problems));
+  expect(evaluateReadiness(cluster.state).warnings).toEqual(expect.arrayContaining(problems));
 });

@@ -4,7 +4,7 @@ import { describe, expect, test } from "vitest";
 import type { LogEvent } from "#shared/core/cluster/events.ts";
 import { nextDeadline, step as clusterStep } from "#shared/core/cluster/step.ts";
 import {
-  freshLive,
+  newLiveState,
   type ClusterEvent,
   type ClusterState,
   type ClusterStep,
@@ -12,9 +12,9 @@ import {
   type OperatorRequest,
   type SyncPolicy,
 } from "#shared/core/cluster/state.ts";
-import { pollOf } from "#shared/core/member/poll.ts";
+import { buildMemberPoll } from "#shared/core/member/poll.ts";
 import { nextDeadlineMs, step as memberStep } from "#shared/core/member/step.ts";
-import { remainingMs } from "#shared/core/member/lease.ts";
+import { leaseRemainingMs } from "#shared/core/member/lease.ts";
 import type { MemberEvent, MemberState } from "#shared/core/member/state.ts";
 import type { Clocks } from "#shared/domain/clocks.ts";
 import type { Policy } from "#shared/domain/datasource.ts";
@@ -160,7 +160,7 @@ function perform(cluster: Cluster, { kind, ...rest }: Act): ClusterStep | null {
     case "tick":
       return send(cluster, { kind: "tick" });
     case "reborn":
-      cluster.state = { ...cluster.state, live: freshLive(cluster.state.live.generation + 1, cluster.atMs) };
+      cluster.state = { ...cluster.state, live: newLiveState(cluster.state.live.generation + 1, cluster.atMs) };
       cluster.atMs = 0;
       return null;
     case "ask":
@@ -521,7 +521,7 @@ describe("a member's machine", () => {
           "the lease runs":
             lease !== null &&
             (durable.policy === "maintenance" ||
-              remainingMs(lease, live.bootId, clocks) > 0 ||
+              leaseRemainingMs(lease, live.bootId, clocks) > 0 ||
               nextDeadlineMs({ phase, durable, live }, clocks) === 0),
         };
       }),
@@ -546,7 +546,7 @@ describe("a member's machine", () => {
       memberAlways((_, { clocks }, { state }) => {
         const { phase } = state;
         const isShut = phase.kind === "open" && phase.sessionBlock !== null;
-        const said = pollOf(state, { seq: 1, clocks, connector: null, peer: null }).server;
+        const said = buildMemberPoll(state, { seq: 1, clocks, connector: null, peer: null }).server;
         return {
           "it says so": said?.door === (isShut ? "shut" : "open"),
           "it opens by itself": !isShut || nextDeadlineMs(state, clocks) !== null,

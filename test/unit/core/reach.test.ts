@@ -1,9 +1,9 @@
 /** Members that others cannot connect to: what operators are told, who is elected, and when a switch begins and succeeds. */
 import { describe, expect, test } from "vitest";
-import { problemsOf } from "#shared/core/cluster/problems.ts";
+import { listProblems } from "#shared/core/cluster/problems.ts";
 import { reachOrdersFor } from "#shared/core/cluster/reach.ts";
-import { readinessOf } from "#shared/core/cluster/readiness.ts";
-import { NOTHING_SAID } from "#shared/domain/messages.ts";
+import { evaluateReadiness } from "#shared/core/cluster/readiness.ts";
+import { UNKNOWN_HEALTH } from "#shared/domain/messages.ts";
 import { MEDIUM_SETTINGS } from "#shared/domain/timing.ts";
 import {
   ask,
@@ -60,7 +60,7 @@ function probed(reaches: Reaches, cluster = runningCluster()): Cluster {
   return cluster;
 }
 
-const codesOf = ({ state }: Cluster) => problemsOf(state).map(({ member, code }) => `${member} ${code}`);
+const codesOf = ({ state }: Cluster) => listProblems(state).map(({ member, code }) => `${member} ${code}`);
 
 // Spec: REACH-1
 describe("a replica's address", () => {
@@ -72,10 +72,10 @@ describe("a replica's address", () => {
   test("that nobody reaches is one problem, and `validate` names another successor", () => {
     const cluster = probed(allBut("db2"));
     expect(codesOf(cluster)).toEqual(["db2 unreachable"]);
-    expect(readinessOf(cluster.state)).toMatchObject({ successor: "db3" });
+    expect(evaluateReadiness(cluster.state)).toMatchObject({ successor: "db3" });
     probe(cluster, allBut());
     expect(codesOf(cluster)).toEqual([]);
-    expect(readinessOf(cluster.state)).toMatchObject({ successor: "db2" });
+    expect(evaluateReadiness(cluster.state)).toMatchObject({ successor: "db2" });
   });
 
   test("is no problem if one member reaches it", () => {
@@ -86,7 +86,7 @@ describe("a replica's address", () => {
     const cluster = runningCluster();
     live(cluster, 2_000);
     probe(cluster, allBut("db2"), { isUnresolved: true });
-    const [problem] = problemsOf(cluster.state);
+    const [problem] = listProblems(cluster.state);
     expect(problem?.detail).toMatch(/: db1, db3 and db4 cannot resolve that name\.$/);
     expect(problem?.remedy).toMatch(/^Repair the name service/);
     expect(problem?.remedy).not.toContain("firewall");
@@ -116,7 +116,7 @@ describe("a candidate that nobody reaches", () => {
   test("wins if nobody reaches the others either, as it was forecast", () => {
     const cluster = probed(allBut(...REPLICAS));
     const detail = "If db1 fails now, db2 takes over, although no other member can connect to its server.";
-    expect(readinessOf(cluster.state)).toMatchObject({ ready: false, successor: "db2", detail });
+    expect(evaluateReadiness(cluster.state)).toMatchObject({ ready: false, successor: "db2", detail });
     expect(elect(cluster).winner).toBe("db2");
   });
 
@@ -207,7 +207,7 @@ describe("with `sync_site remote`, a primary that the other site does not reach"
     { forMs = stallMs, cutOff = WEST, cluster = remotelySynchronous(), wasReached = true } = {},
   ): string[] {
     const told = listen(cluster);
-    const health = { ...NOTHING_SAID, ...(wasReached && { upstreamWaitMs: stallMs }) };
+    const health = { ...UNKNOWN_HEALTH, ...(wasReached && { upstreamWaitMs: stallMs }) };
     for (const host of cutOff) say(cluster, host, { server: { receiver: { state: "none" }, health } });
     probe(cluster, reaches, { forMs, fault: { obey: () => ({}) } });
     const causes = reasonsOf(told, "primary-fencing").map(({ cause }) => cause);

@@ -1,6 +1,6 @@
 /** A replica's own word to connectors that hear no coordinator: when it may be read from. */
 import { describe, expect, test } from "vitest";
-import { readableUnder } from "#shared/core/member/health-checks.ts";
+import { findReadableEndpoint } from "#shared/core/member/health-checks.ts";
 import { give, memberPhases, ordered, commandOf, finished, viewOf, type Member } from "./member-events.ts";
 import { clocksAt, IN_RECOVERY, STOPPED, WRITABLE } from "./builders.ts";
 import type { ServerView } from "#shared/core/member/state.ts";
@@ -16,7 +16,7 @@ function replica(patch: Partial<ServerView> = {}): Member {
 }
 
 function wordOf({ state }: Member, patch: { primary?: string; epoch?: number; maxLatencyMs?: number } = {}) {
-  return readableUnder(state, { primary: "db2", epoch: state.durable.epochSeen, maxLatencyMs: 40, ...patch });
+  return findReadableEndpoint(state, { primary: "db2", epoch: state.durable.epochSeen, maxLatencyMs: 40, ...patch });
 }
 
 // Spec: READ-2

@@ -2,8 +2,8 @@
 import { describe, expect, test } from "vitest";
 import { changeHosts } from "#shared/core/cluster/hosts.ts";
 import { newContext } from "#shared/core/cluster/context.ts";
-import { readinessOf, type ReadinessView } from "#shared/core/cluster/readiness.ts";
-import { NOTHING_SAID } from "#shared/domain/messages.ts";
+import { evaluateReadiness, type ReadinessView } from "#shared/core/cluster/readiness.ts";
+import { UNKNOWN_HEALTH } from "#shared/domain/messages.ts";
 import {
   ask,
   clocksAt,
@@ -30,7 +30,7 @@ function readiness({ state, atMs }: Cluster, aheadMs = 0): ReadinessView {
   const seen = structuredClone(state.live);
   const shiftMs = clocksAt(atMs).wallMs + aheadMs - seen.wallMs;
   for (const dated of [seen, ...Object.values(seen.hosts).flatMap(({ issued }) => issued)]) dated.wallMs += shiftMs;
-  return readinessOf({ ...state, live: seen });
+  return evaluateReadiness({ ...state, live: seen });
 }
 
 function configure(cluster: Cluster, name: string, to: { priority?: number; neverPrimary?: boolean }): void {
@@ -179,7 +179,7 @@ describe("a risk", () => {
   test("is a replica with much to apply; a paused one is a problem already", () => {
     const cluster = healthy();
     const late = (troubles: { code: string; detail: string }[]) =>
-      nextPoll(cluster, "db2", { server: { applied: 1, health: { ...NOTHING_SAID, troubles } } });
+      nextPoll(cluster, "db2", { server: { applied: 1, health: { ...UNKNOWN_HEALTH, troubles } } });
     send(cluster, { kind: "poll", poll: late([]) });
     expect(readiness(cluster).findings).toMatchObject([{ code: "replay-late", member: "db2" }]);
     pass(cluster, 10);

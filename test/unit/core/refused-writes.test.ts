@@ -1,14 +1,14 @@
 /** A primary that runs and refuses writes is an outage, and no reason for a failover. */
 import { expect, test } from "vitest";
-import { readinessOf } from "#shared/core/cluster/readiness.ts";
+import { evaluateReadiness } from "#shared/core/cluster/readiness.ts";
 import { writeRefusal } from "#shared/core/cluster/refused-writes.ts";
-import { NOTHING_SAID } from "#shared/domain/messages.ts";
+import { UNKNOWN_HEALTH } from "#shared/domain/messages.ts";
 import { type Cluster, runningCluster } from "./builders.ts";
 import { live, say } from "./living.ts";
 
 function reporting(code: string, names: string[]): Cluster {
   const cluster = runningCluster();
-  say(cluster, "db1", { server: { health: { ...NOTHING_SAID, troubles: [{ code, detail: "", names }] } } });
+  say(cluster, "db1", { server: { health: { ...UNKNOWN_HEALTH, troubles: [{ code, detail: "", names }] } } });
   live(cluster, 30_000);
   return cluster;
 }
@@ -23,7 +23,7 @@ test.each([
   const { state } = reporting(code, names);
   expect(state.durable.phase).toMatchObject({ kind: "reigning", primary: "db1" });
   expect(writeRefusal(state, "db1")).toMatchObject({ code, isTotal });
-  expect(readinessOf(state).findings[0]).toMatchObject({ code, severity: "critical" });
+  expect(evaluateReadiness(state).findings[0]).toMatchObject({ code, severity: "critical" });
 });
 
 test.each([
@@ -32,6 +32,6 @@ test.each([
 ])("%s %s is only a warning", (code, names) => {
   const { state } = reporting(code, names);
   expect(writeRefusal(state, "db1")).toBeNull();
-  const { findings, warnings } = readinessOf(state);
+  const { findings, warnings } = evaluateReadiness(state);
   expect([...findings, ...warnings]).toContainEqual(expect.objectContaining({ code, severity: "warning" }));
 });

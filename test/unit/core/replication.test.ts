@@ -1,7 +1,7 @@
 /** Which replicas replay what the primary writes: who is slow, who is broken, and how old the data is that is read there. */
 import { describe, expect, test } from "vitest";
 import { dataAgeMs } from "#shared/core/cluster/replication.ts";
-import { NOTHING_SAID } from "#shared/domain/messages.ts";
+import { UNKNOWN_HEALTH } from "#shared/domain/messages.ts";
 import { MEDIUM_SETTINGS } from "#shared/domain/timing.ts";
 import {
   ask,
@@ -29,7 +29,7 @@ const SECONDS_SILENT = silentMs / 1_000;
 const REFUSED: PollPatch = {
   server: {
     report: { state: "unresponsive" },
-    health: { ...NOTHING_SAID, troubles: [{ code: "login-refused", detail: "" }] },
+    health: { ...UNKNOWN_HEALTH, troubles: [{ code: "login-refused", detail: "" }] },
   },
 };
 
@@ -55,7 +55,7 @@ describe("a replica is FAILED(not-replicating)", () => {
     writing.seconds(3);
     const { server } = stuckAt(writing.ago(0));
     for (let second = 0; second < 2 * SECONDS_SILENT; second += 1) {
-      const health = { ...NOTHING_SAID, streamOffset: offsetAt(second) };
+      const health = { ...UNKNOWN_HEALTH, streamOffset: offsetAt(second) };
       writing.seconds(1, () => ({ db3: { server: { ...server, health } } }));
     }
     expect(writing.stateOf("db3")).toBe(state);

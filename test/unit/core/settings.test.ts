@@ -4,7 +4,7 @@ import { step } from "#shared/core/cluster/step.ts";
 import type { SettingsChange } from "#shared/domain/settings-change.ts";
 import type { ClusterStep } from "#shared/core/cluster/state.ts";
 import { checkSettings, expiryWaitMs, findConflicts } from "#shared/domain/settings.ts";
-import { TIMING_NAMES, timingOf, TIMINGS, MEDIUM_SETTINGS } from "#shared/domain/timing.ts";
+import { TIMING_NAMES, findTimingName, TIMINGS, MEDIUM_SETTINGS } from "#shared/domain/timing.ts";
 import { ask, nextPoll, pass, poll, runningCluster, type Cluster } from "./builders.ts";
 import { live, liveUntil, restartCoordinator, say } from "./living.ts";
 
@@ -125,7 +125,7 @@ describe("timings", () => {
   test.each(TIMING_NAMES)("%s contradicts no setting, and is recognised", (name) => {
     const settings = { ...MEDIUM_SETTINGS, ...TIMINGS[name] };
     expect([...checkSettings(settings), ...findConflicts(settings)]).toEqual([]);
-    expect([timingOf(settings), timingOf({ ...settings, marginMs: 777 })]).toEqual([name, null]);
+    expect([findTimingName(settings), findTimingName({ ...settings, marginMs: 777 })]).toEqual([name, null]);
   });
 
   test("a short lease is extended with every poll at rest, whatever interval is set", () => {

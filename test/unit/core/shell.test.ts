@@ -1,7 +1,7 @@
 /** The order in which an agent does things, whatever its machine decides: the machine here says what each test wants it to. */
 import { describe, expect, test } from "vitest";
 import type { MemberEffect, MemberEvent, MemberState, MemberStep, Task } from "#shared/core/member/state.ts";
-import type { Outcome } from "#shared/core/shell/ports.ts";
+import type { TaskOutcome } from "#shared/core/shell/ports.ts";
 import { AgentShell } from "#shared/core/shell/shell.ts";
 import type { Reply } from "#shared/domain/messages.ts";
 import { clocksAt, IN_RECOVERY } from "./builders.ts";
@@ -10,7 +10,7 @@ import { closedDurable, liveOf, memberPhases, viewOf } from "./member-events.ts"
 const SEEN = { epoch: 2, op: 5 };
 const FREEZE: Task = { id: 7, kind: "freeze", deadlineMs: 1_000 };
 const PROMOTE: Task = { id: 7, kind: "promote", timeline: 4, needsFirewall: true, deadlineMs: 1_000 };
-const OK: Outcome = { ok: true };
+const OK: TaskOutcome = { ok: true };
 /** All of a reply that is not the machine's alone. */
 const REPLY = { nextPollMs: 1_000, call: [] as string[] } as Reply;
 
@@ -28,8 +28,8 @@ class Host {
   readonly told: string[] = [];
   readonly timers: { ms: number; ring: () => void }[] = [];
   readonly observations: (() => void)[] = [];
-  readonly firewalls: ((outcome: Outcome) => void)[] = [];
-  readonly tasks: { mayOpen: (answer: (may: Outcome) => void) => void; end: (outcome: Outcome) => void }[] = [];
+  readonly firewalls: ((outcome: TaskOutcome) => void)[] = [];
+  readonly tasks: { mayOpen: (answer: (may: TaskOutcome) => void) => void; end: (outcome: TaskOutcome) => void }[] = [];
   readonly polls: ((reply: Reply | null) => void)[] = [];
   readonly late: ((reply: Reply) => void)[] = [];
   nowMs = 0;
@@ -65,14 +65,14 @@ class Host {
           return () => void this.timers.splice(this.timers.indexOf(timer), this.timers.includes(timer) ? 1 : 0);
         },
         soon: (then) => then(),
-        keep: () => (this.told.push(this.hasRoom ? "kept" : "not kept"), this.hasRoom),
-        guard: () => void this.told.push("guardian"),
+        store: () => (this.told.push(this.hasRoom ? "kept" : "not kept"), this.hasRoom),
+        reportToGuardian: () => void this.told.push("guardian"),
         hasServer: true,
         observe: (then) => void this.observations.push(() => then(viewOf(IN_RECOVERY))),
         run: (task, { mayOpen }, end) => (this.told.push(task.kind), this.tasks.push({ mayOpen, end })),
         cancelCopy: () => void this.told.push("cancel-copy"),
         setFirewall: (_, then) => (this.told.push("firewall"), this.firewalls.push(then)),
-        aboutHost: () => ({ connector: null, peer: null }),
+        describeHost: () => ({ connector: null, peer: null }),
         poll: (_, __, then, onLate) => (this.told.push("poll"), this.polls.push(then), this.late.push(onLate)),
         letsClientsThrough: () => false,
         nudge: () => {},
@@ -88,7 +88,7 @@ class Host {
 
   /** Hands in something that means nothing by itself. */
   tick(): void {
-    this.shell.lookAtTheTime();
+    this.shell.checkDeadlines();
   }
 }
 
@@ -188,7 +188,7 @@ describe("an opening that rests on a lease firewall", () => {
   function open(...later: Made[]) {
     const host = new Host(onTick(opening, ...later));
     host.tick();
-    const answers: Outcome[] = [];
+    const answers: TaskOutcome[] = [];
     host.tasks[0]?.mayOpen((may) => answers.push(may));
     for (const _ of later) host.tick();
     return { host, answers };

@@ -1,10 +1,10 @@
 /** Replicas are not blamed for a primary that may have died. Spec: STATE-6 */
 import { expect, test } from "vitest";
-import { problemsOf } from "#shared/core/cluster/problems.ts";
+import { listProblems } from "#shared/core/cluster/problems.ts";
 import { type Cluster, pass } from "./builders.ts";
 import { endStreams, round, synchronous, talk } from "./synchronous.ts";
 
-const codesOf = ({ state }: Cluster) => problemsOf(state).map(({ code }) => code);
+const codesOf = ({ state }: Cluster) => listProblems(state).map(({ code }) => code);
 
 test("replicas that have lost their streams are blamed only when the primary has been heard since", () => {
   const cluster = synchronous({});

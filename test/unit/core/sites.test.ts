@@ -1,9 +1,9 @@
 import { describe, expect, test } from "vitest";
-import { livingPrimary } from "#shared/core/cluster/datasources.ts";
-import { readinessOf } from "#shared/core/cluster/readiness.ts";
+import { activePrimary } from "#shared/core/cluster/datasources.ts";
+import { evaluateReadiness } from "#shared/core/cluster/readiness.ts";
 import type { ClusterStep, SyncPolicy } from "#shared/core/cluster/state.ts";
 import { step } from "#shared/core/cluster/step.ts";
-import { statusOf } from "#shared/core/cluster/status.ts";
+import { buildStatus } from "#shared/core/cluster/status.ts";
 import type { Settings } from "#shared/domain/settings.ts";
 import { ask, type Cluster, MEMBERS, phaseOf, poll, position, ROUTER, runningCluster, send } from "./builders.ts";
 import { listen } from "./listening.ts";
@@ -35,8 +35,8 @@ function inSites(change: Partial<Settings> = {}, sync?: Partial<SyncPolicy>): Cl
 const NO_EAST = { silent: EAST };
 const REMOTE = { syncSite: "remote" };
 const TO_WEST = { kind: "failover", to: null, site: "west" } as const;
-const primaryOf = ({ state }: Cluster) => livingPrimary(state);
-const problemsOf = ({ state }: Cluster) => statusOf(state, "").problems.map(({ code }) => code);
+const primaryOf = ({ state }: Cluster) => activePrimary(state);
+const problemsOf = ({ state }: Cluster) => buildStatus(state, "").problems.map(({ code }) => code);
 const acknowledgers = (cluster: Cluster) => setsOf(cluster).map(({ members }) => members);
 const saidBy = ({ answer }: ClusterStep) =>
   answer.kind === "refused" ? `${answer.refusal.code}: ${answer.refusal.detail}` : answer.kind;
@@ -53,7 +53,7 @@ describe("the primary stays in its site", () => {
       const cluster = inSites();
       setSite(cluster, "west", ["db2"]);
       setSite(cluster, "east", ["db4"]);
-      expect(readinessOf(cluster.state).members.map(({ code, verdict }) => code || verdict)).toEqual([
+      expect(evaluateReadiness(cluster.state).members.map(({ code, verdict }) => code || verdict)).toEqual([
         "primary",
         "other-site",
         "other-site",
@@ -69,7 +69,7 @@ describe("the primary stays in its site", () => {
     const cluster = inSites();
     run(cluster, 20_000, { silent: WEST });
     run(cluster, 12_000, NO_EAST);
-    expect(statusOf(cluster.state, "").problems[0]).toMatchObject({
+    expect(buildStatus(cluster.state, "").problems[0]).toMatchObject({
       code: "primary-silent",
       commands: ["failover to site west --force"],
     });
@@ -81,7 +81,7 @@ describe("the primary stays in its site", () => {
   test("when that is lost, and continues when a member of it returns", () => {
     const cluster = inSites();
     run(cluster, 12_000, NO_EAST);
-    expect(statusOf(cluster.state, "").problems[0]).toMatchObject({
+    expect(buildStatus(cluster.state, "").problems[0]).toMatchObject({
       code: "no-candidate-in-site",
       commands: ["failover to site west"],
     });
@@ -111,7 +111,7 @@ describe("the primary stays in its site", () => {
     expect(saidBy(ask(cluster, { kind: "switch", to: null, site: "north" }))).toContain("east and west");
     ask(cluster, { kind: "switch", to: null, site: "west" });
     run(cluster, 3_000);
-    expect(statusOf(cluster.state, "").sites?.[1]).toEqual({
+    expect(buildStatus(cluster.state, "").sites?.[1]).toEqual({
       name: "west",
       isActive: true,
       members: WEST,
@@ -122,9 +122,9 @@ describe("the primary stays in its site", () => {
   test("and hosts without a site are near to all", () => {
     const cluster = runningCluster();
     expect(saidBy(setSite(cluster, "east", ["db1", "db9"]))).toMatch(/^unknown-member/);
-    expect(statusOf(cluster.state, "")).not.toHaveProperty("sites");
+    expect(buildStatus(cluster.state, "")).not.toHaveProperty("sites");
     setSite(cluster, "east", ["db1"]);
-    expect(readinessOf(cluster.state)).toMatchObject({
+    expect(evaluateReadiness(cluster.state)).toMatchObject({
       successor: "db2",
       findings: expect.arrayContaining([expect.objectContaining({ code: "site-missing" })]),
     });
@@ -189,7 +189,7 @@ describe("a failover to another site", () => {
     ask(cluster, { kind: "set-policy", policy });
     run(cluster, 1_000);
     run(cluster, 12_000, NO_EAST);
-    expect(statusOf(cluster.state, "").problems[0]?.commands).toEqual(["failover to site west"]);
+    expect(buildStatus(cluster.state, "").problems[0]?.commands).toEqual(["failover to site west"]);
   });
 
   test("cannot be had by another label, and says if commits will wait", () => {
@@ -345,7 +345,7 @@ test.each<[Partial<Settings>, number, string | null, string[], string[]]>([
   [{}, 1, null, ["sync-in-one-site"], []],
   [{ syncSite: "local" }, 1, null, [], ["sync-in-one-site"]],
 ])("validate with %j, sync %d and the coordinator in %j", (settings, k, site, ...expected) => {
-  const { findings, warnings } = readinessOf(inSites(settings, k > 0 ? { k } : undefined).state, [], site);
+  const { findings, warnings } = evaluateReadiness(inSites(settings, k > 0 ? { k } : undefined).state, [], site);
   expect(
     [findings, warnings].map((list) => list.map(({ code }) => code).filter((code) => code.includes("site"))),
   ).toEqual(expected);

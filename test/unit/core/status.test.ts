@@ -1,11 +1,11 @@
 /** The picture of a dataservice for people and scripts. */
 import { expect, test } from "vitest";
-import { statusOf } from "#shared/core/cluster/status.ts";
+import { buildStatus } from "#shared/core/cluster/status.ts";
 import { createdCluster, poll } from "./builders.ts";
 
 test("a member whose agent was not heard is shown with the engine of the others", () => {
   const cluster = createdCluster();
   poll(cluster, "db2", { server: { engine: "mariadb" } });
-  const engines = statusOf(cluster.state, "rome").datasources.map(({ dataserver }) => dataserver.engine);
+  const engines = buildStatus(cluster.state, "rome").datasources.map(({ dataserver }) => dataserver.engine);
   expect(new Set(engines)).toEqual(new Set(["mariadb"]));
 });

@@ -1,8 +1,8 @@
 /** A primary that has transactions which it never logged, as after the load of a dump. Spec: CHOOSE-6 */
 import { describe, expect, test } from "vitest";
-import { outlookOf } from "#shared/core/cluster/outlook.ts";
-import { problemsOf } from "#shared/core/cluster/problems.ts";
-import { NOTHING_SAID } from "#shared/domain/messages.ts";
+import { computeOutlook } from "#shared/core/cluster/outlook.ts";
+import { listProblems } from "#shared/core/cluster/problems.ts";
+import { UNKNOWN_HEALTH } from "#shared/domain/messages.ts";
 import { ask, type Cluster, phaseOf, REPLICAS, runningCluster } from "./builders.ts";
 import { listen, reasonsOf } from "./listening.ts";
 import { killServer, live, say } from "./living.ts";
@@ -12,14 +12,14 @@ const UNLOGGED = 5;
 
 function load(cluster: Cluster): Cluster {
   live(cluster, 2_000);
-  for (const host of REPLICAS) say(cluster, host, { server: { health: { ...NOTHING_SAID, unlogged: UNLOGGED } } });
+  for (const host of REPLICAS) say(cluster, host, { server: { health: { ...UNKNOWN_HEALTH, unlogged: UNLOGGED } } });
   live(cluster, 2_000);
   return cluster;
 }
 
 test("the remedy lifts the durability meanwhile if `provision` would be refused for it", () => {
   const cluster = load(synchronous());
-  const commandsOf = () => problemsOf(cluster.state).find(({ code }) => code === "unlogged-transactions")?.commands;
+  const commandsOf = () => listProblems(cluster.state).find(({ code }) => code === "unlogged-transactions")?.commands;
   expect(commandsOf()).toEqual(["datasource db2 provision"]);
   live(cluster, 30_000, { silent: REPLICAS.filter((name) => name !== "db2") });
   expect(commandsOf()).toEqual(["set durability async", "datasource db2 provision", "set durability sync 1"]);
@@ -31,10 +31,10 @@ describe.each([
 ])("%s", (_, make) => {
   test("it is one problem", () => {
     const { state } = load(make());
-    expect(problemsOf(state).filter(({ code }) => code === "unlogged-transactions")).toMatchObject([
+    expect(listProblems(state).filter(({ code }) => code === "unlogged-transactions")).toMatchObject([
       { member: "db1", facts: { count: UNLOGGED, lacking: REPLICAS } },
     ]);
-    expect(outlookOf(state, []).detail).toContain("lacks transactions that db1 has not logged");
+    expect(computeOutlook(state, []).detail).toContain("lacks transactions that db1 has not logged");
   });
 
   test("a switch is refused", () => {
@@ -50,7 +50,7 @@ describe.each([
     const staysDown = { obey: (host: string) => (host === "db1" ? {} : undefined) };
     live(cluster, 5_000, staysDown);
     expect(phaseOf(cluster)).toMatchObject({ kind: "vacant", code: "loss-exceeds-limit" });
-    expect(problemsOf(cluster.state)[0]?.detail).toContain("lacks transactions that db1 has not logged");
+    expect(listProblems(cluster.state)[0]?.detail).toContain("lacks transactions that db1 has not logged");
     ask(cluster, { kind: "failover", to: null });
     live(cluster, 5_000, staysDown);
     expect(phaseOf(cluster)).toMatchObject({ kind: "reigning", epoch: 2 });

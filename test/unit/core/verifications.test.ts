@@ -1,11 +1,11 @@
 /** Spec: VERIFY-1, VERIFY-2 */
 import { expect, test } from "vitest";
-import { lastGood, listOf } from "#shared/core/cluster/jobs/records.ts";
+import { lastGoodJob, listJobs } from "#shared/core/cluster/jobs/records.ts";
 import { backupSummary, backupWarnings } from "#shared/core/cluster/problems/backups.ts";
-import { productionOf } from "#shared/core/cluster/production.ts";
+import { evaluateProduction } from "#shared/core/cluster/production.ts";
 import type { RecoveryWindow } from "#shared/domain/archive.ts";
 import { step } from "#shared/core/cluster/step.ts";
-import { type JobRecord, type JobRequest, type JobRun, type ListedKind, newRun } from "#shared/domain/jobs.ts";
+import { type JobRecord, type JobRequest, type JobRun, type ListedJobKind, newJobRun } from "#shared/domain/jobs.ts";
 import { ask, type Cluster, MEMBERS, poll, runningCluster, send } from "./builders.ts";
 import { killServer, live, restartCoordinator, say } from "./living.ts";
 
@@ -26,23 +26,23 @@ function request(cluster: Cluster, asked: JobRequest): string {
   return answer.kind === "refused" ? answer.refusal.detail : "";
 }
 
-const begin = (cluster: Cluster, job: ListedKind, member: string | null = null) =>
+const begin = (cluster: Cluster, job: ListedJobKind, member: string | null = null) =>
   request(cluster, { kind: "begin", job, member });
 
-function orderFor(cluster: Cluster, host: string, job: ListedKind): string | undefined {
+function orderFor(cluster: Cluster, host: string, job: ListedJobKind): string | undefined {
   const { answer } = poll(cluster, host);
   return answer.kind === "reply" ? answer.reply.jobs?.[job] : undefined;
 }
 
 /** The agent reports the end of the job under way. */
-function end(cluster: Cluster, job: ListedKind, label: string, code = ""): void {
-  const host = listOf(cluster.state, job)[0]!.member;
-  const run: JobRun = { ...newRun(orderFor(cluster, host, job)!), state: code ? "failed" : "done", label, code };
+function end(cluster: Cluster, job: ListedJobKind, label: string, code = ""): void {
+  const host = listJobs(cluster.state, job)[0]!.member;
+  const run: JobRun = { ...newJobRun(orderFor(cluster, host, job)!), state: code ? "failed" : "done", label, code };
   say(cluster, host, { jobs: { ...cluster.polls[host]?.jobs, [job]: run } });
   live(cluster, 100);
 }
 
-function carryOut(cluster: Cluster, job: ListedKind, label: string, code = ""): void {
+function carryOut(cluster: Cluster, job: ListedJobKind, label: string, code = ""): void {
   expect(begin(cluster, job)).toBe("");
   live(cluster, 1_000);
   end(cluster, job, label, code);
@@ -67,8 +67,8 @@ function schedule(cluster: Cluster, verifyBackupEveryMs: number): void {
 }
 
 const listed = ({ state }: Cluster) =>
-  listOf(state, "verify").map((each) => `${each.member} ${each.code || each.state}`);
-const good = ({ state }: Cluster) => lastGood(state, "backup")?.label;
+  listJobs(state, "verify").map((each) => `${each.member} ${each.code || each.state}`);
+const good = ({ state }: Cluster) => lastGoodJob(state, "backup")?.label;
 const warnings = ({ state }: Cluster) =>
   backupWarnings(state).flatMap(({ code }) => (code.startsWith("verification") ? code : []));
 
@@ -79,7 +79,7 @@ test("a replica proves a restore, and a restarted coordinator knows when, of wha
   const { proved } = backupSummary(cluster.state)!.backups.verification!;
   expect(proved).toMatchObject({ label: "/srv/a/first", member: "db2", tookMs: 1_050 });
   restartCoordinator(cluster);
-  expect(lastGood(cluster.state, "backup")?.verified).toBe("passed");
+  expect(lastGoodJob(cluster.state, "backup")?.verified).toBe("passed");
   expect(listed(cluster)).toEqual(["db2 done"]);
 });
 
@@ -93,7 +93,7 @@ test("a verified backup is not enough for production while the archive has no wi
     const archive = windows && { windows, failing: null, gap: null, ageMs: 0, epoch: cluster.state.durable.epoch };
     say(cluster, "db1", { backup: { ...cluster.polls["db1"]!.backup!, archive } });
     live(cluster, 100);
-    const items = productionOf(cluster.state, { isSelfHosted: false, webhooks: [], backup: null });
+    const items = evaluateProduction(cluster.state, { isSelfHosted: false, webhooks: [], backup: null });
     return items.find(({ topic }) => topic === "backups")?.lacks;
   };
   expect(lackWith()).toBe("no-archive");

@@ -1,7 +1,7 @@
 /** What the coordinator makes of a member's findings in PostgreSQL's WAL archive. */
 import { expect, test } from "vitest";
-import { problemsOf } from "#shared/core/cluster/problems.ts";
-import { NOTHING_SAID } from "#shared/domain/messages.ts";
+import { listProblems } from "#shared/core/cluster/problems.ts";
+import { UNKNOWN_HEALTH } from "#shared/domain/messages.ts";
 import { TIMELINE_LEEWAY } from "#shared/domain/reign.ts";
 import { runningCluster } from "./builders.ts";
 import { killServer, live, liveUntil, say } from "./living.ts";
@@ -12,7 +12,7 @@ test.each([
   { archivedTimeline: 1_000_000, above: 1 + TIMELINE_LEEWAY },
 ])("a successor's timeline is above $above if any member has found $archivedTimeline in the archive", (found) => {
   const cluster = runningCluster();
-  say(cluster, "db3", { server: { health: { ...NOTHING_SAID, archivedTimeline: found.archivedTimeline } } });
+  say(cluster, "db3", { server: { health: { ...UNKNOWN_HEALTH, archivedTimeline: found.archivedTimeline } } });
   live(cluster, 1_000);
   killServer(cluster, "db1");
   liveUntil(cluster, () => cluster.state.durable.epoch === 2);
@@ -22,12 +22,12 @@ test.each([
 test("a gap that samples have shown is a problem until a good backup begins after it was found", () => {
   const cluster = runningCluster();
   const troubles = [{ code: "archive-lacks-wal", detail: "000000010000000000000007", names: ["5000"] }];
-  say(cluster, "db1", { server: { health: { ...NOTHING_SAID, troubles } } });
+  say(cluster, "db1", { server: { health: { ...UNKNOWN_HEALTH, troubles } } });
   live(cluster, 1_000);
   const isListedAfter = (state: "done" | "failed", startedWallMs: number) => {
     const backups = { due: {}, records: [{ id: 1, member: "db1", state, startedWallMs, code: "", detail: "" }] };
     const durable = { ...cluster.state.durable, backups } as typeof cluster.state.durable;
-    return problemsOf({ ...cluster.state, durable }, []).some(({ code }) => code === "archive-lacks-wal");
+    return listProblems({ ...cluster.state, durable }, []).some(({ code }) => code === "archive-lacks-wal");
   };
   expect([isListedAfter("done", 4_000), isListedAfter("failed", 6_000), isListedAfter("done", 6_000)]).toEqual([
     true,

@@ -1,13 +1,13 @@
 /** A watched dataservice, and its adoption. Spec: TRIAL-1, TRIAL-2, TRIAL-3, TRIAL-4, TRIAL-5 */
 import { describe, expect, test } from "vitest";
 import { assertReplyInvariants } from "#shared/core/cluster/invariants.ts";
-import { measuresOf } from "#shared/core/cluster/measures.ts";
-import { readinessOf } from "#shared/core/cluster/readiness.ts";
-import { type ClusterStep, freshLive, type OperatorRequest, type ReplyBody } from "#shared/core/cluster/state.ts";
-import { statusOf } from "#shared/core/cluster/status.ts";
+import { computeMeasures } from "#shared/core/cluster/measures.ts";
+import { evaluateReadiness } from "#shared/core/cluster/readiness.ts";
+import { type ClusterStep, newLiveState, type OperatorRequest, type ReplyBody } from "#shared/core/cluster/state.ts";
+import { buildStatus } from "#shared/core/cluster/status.ts";
 import { OPERATOR_COMMANDS } from "#shared/domain/commands.ts";
-import { type MemberServerReport, NOTHING_SAID } from "#shared/domain/messages.ts";
-import { lossText, type OtherManager, type WatchEvent } from "#shared/domain/watch.ts";
+import { type MemberServerReport, UNKNOWN_HEALTH } from "#shared/domain/messages.ts";
+import { describeWatchedLoss, type OtherManager, type WatchEvent } from "#shared/domain/watch.ts";
 import { zStatus } from "#shared/protocol/api.ts";
 import {
   ask,
@@ -66,7 +66,7 @@ function watchedCluster(primary = "db1", host: Host = {}): Cluster {
 }
 
 const ENDED = { server: { receiver: { state: "ended", upstream: null } } } as const;
-const statusNow = ({ state }: Cluster) => zStatus.parse(statusOf(state, "c"));
+const statusNow = ({ state }: Cluster) => zStatus.parse(buildStatus(state, "c"));
 const codes = (cluster: Cluster) => statusNow(cluster).problems?.map(({ code }) => code);
 const refusalOf = ({ answer }: ClusterStep) => (answer.kind === "refused" ? answer.refusal.code : answer.kind);
 const repliesOf = (steps: ClusterStep[]): ReplyBody[] =>
@@ -155,8 +155,8 @@ describe("while it is watched", () => {
       "primary online null",
       "replica online db3",
     ]);
-    expect(measuresOf(cluster.state).lags["db1"]).toEqual({ bytes: 256 });
-    const { ready, successor, findings } = readinessOf(cluster.state);
+    expect(computeMeasures(cluster.state).lags["db1"]).toEqual({ bytes: 256 });
+    const { ready, successor, findings } = evaluateReadiness(cluster.state);
     // The clocks of these hosts are far from the coordinator's.
     const found = new Set(findings.map(({ code }) => code));
     expect([ready, successor, found]).toEqual([false, "db1", new Set(["clock-differs", "other-manager"])]);
@@ -201,7 +201,7 @@ describe("a loss of the primary", () => {
     steps.push(poll(cluster, "db2", ENDED), poll(cluster, "db4", ENDED), ...passWithout(cluster, 20_000, []));
     expect(codes(cluster)).toEqual(["watched-no-primary", "watched-server-down"]);
     steps.push(poll(cluster, "db2", watching(null)));
-    expect(lossesOf(steps).map(lossText)).toEqual([
+    expect(lossesOf(steps).map(describeWatchedLoss)).toEqual([
       "The server of the primary db1 was found stopped at 1970-01-01 00:00:05 UTC. Interrex would have chosen db3, and could have begun its promotion after 0.2 s. It only watches, and does nothing.",
       "The server of the primary db1 was found stopped at 1970-01-01 00:00:05 UTC. db2 was seen as the new primary after 20.2 s. Interrex would have chosen db3, and could have begun its promotion after 0.2 s.",
     ]);
@@ -223,16 +223,16 @@ describe("a loss of the primary", () => {
     const steps = [poll(cluster, "db1", { server: { report: STOPPED, shutdownLsn: "0/3000000" } })];
     steps.push(...REPLICAS.map((name) => poll(cluster, name, ENDED)), ...passWithout(cluster, 2_000, []));
     steps.push(poll(cluster, "db4", watching(null)));
-    expect(lossesOf(steps).map(lossText)).toEqual([
+    expect(lossesOf(steps).map(describeWatchedLoss)).toEqual([
       "The server of the primary db1 was shut down cleanly at 1970-01-01 00:00:05 UTC, as in a planned switchover or restart. db4 was seen as the new primary after 2.0 s.",
     ]);
   });
 
   test("a stop that ends without a shutdown checkpoint is a failure, although it began like a planned one", () => {
     const cluster = watchedCluster();
-    const health = { ...NOTHING_SAID, troubles: [{ code: "server-stopping", detail: "" }] };
+    const health = { ...UNKNOWN_HEALTH, troubles: [{ code: "server-stopping", detail: "" }] };
     poll(cluster, "db1", { server: { report: { state: "starting" }, health } });
-    const steps = [poll(cluster, "db1", { server: { report: STOPPED, health: NOTHING_SAID } })];
+    const steps = [poll(cluster, "db1", { server: { report: STOPPED, health: UNKNOWN_HEALTH } })];
     steps.push(...REPLICAS.map((name) => poll(cluster, name, ENDED)));
     expect(lossesOf(steps)).toMatchObject([{ kind: "watched-loss", how: "stopped", wouldChoose: "db2" }]);
   });
@@ -255,7 +255,7 @@ describe("a loss of the primary", () => {
     const steps = [send(cluster, { kind: "tick" })];
     expect(codes(cluster)).toEqual(["no-member-heard"]);
     steps.push(...passWithout(cluster, 1_000, ["db1"]), ...passWithout(cluster, 2_000, []));
-    cluster.state = { ...cluster.state, live: { ...freshLive(2, cluster.atMs), originAt: cluster.atMs } };
+    cluster.state = { ...cluster.state, live: { ...newLiveState(2, cluster.atMs), originAt: cluster.atMs } };
     steps.push(...passWithout(cluster, 1_000, ["db1"]), ...passWithout(cluster, 2_000, []));
     expect([lossesOf(steps), codes(cluster)]).toEqual([[], []]);
   });

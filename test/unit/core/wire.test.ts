@@ -1,6 +1,6 @@
 /** Whatever a member has been through, its next poll is of the protocol: a poll that is not would be refused whole. */
 import { describe, expect, test } from "vitest";
-import { pollOf } from "#shared/core/member/poll.ts";
+import { buildMemberPoll } from "#shared/core/member/poll.ts";
 import { zPoll } from "#shared/protocol/wire.ts";
 import { clocksAt } from "./builders.ts";
 import { memberEvents, memberPhases, type MemberEventKind, type MemberPhaseKind } from "./member-events.ts";
@@ -13,7 +13,12 @@ describe.each(Object.keys(memberPhases) as MemberPhaseKind[])("a member that was
       const member = memberPhases[phase]();
       memberEvents[order](member);
       memberEvents[event](member);
-      const sent = pollOf(member.state, { seq: 1_000, clocks: clocksAt(member.atMs), connector: null, peer: null });
+      const sent = buildMemberPoll(member.state, {
+        seq: 1_000,
+        clocks: clocksAt(member.atMs),
+        connector: null,
+        peer: null,
+      });
       const { error } = zPoll.safeParse(sent);
       expect([event, error?.issues ?? []]).toEqual([event, []]);
     }

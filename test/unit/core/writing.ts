@@ -1,5 +1,5 @@
 /** A primary that writes, and replicas that have come as far as a test says. */
-import { lsnOf } from "#shared/domain/position.ts";
+import { formatLsn } from "#shared/domain/position.ts";
 import { MEDIUM_SETTINGS } from "#shared/domain/timing.ts";
 import { pass, poll, position, REPLICAS, runningCluster, type PollPatch } from "./builders.ts";
 import { routeOf } from "./listening.ts";
@@ -52,16 +52,16 @@ export class Writing {
 
 /** A log that reaches to `received` and is applied up to `applied`. */
 export function at(received: number, applied = received, { server, ...head }: PollPatch = {}): PollPatch {
-  return { ...head, server: { position: position(lsnOf(BigInt(received))), applied, ...server } };
+  return { ...head, server: { position: position(formatLsn(BigInt(received))), applied, ...server } };
 }
 
 /** What a replica says that gets no further than `lsn`. */
 export function stuckAt(lsn: number, { server, ...head }: PollPatch = {}): PollPatch {
-  return { ...head, server: { position: position(lsnOf(BigInt(lsn))), applied: lsn, ...server } };
+  return { ...head, server: { position: position(formatLsn(BigInt(lsn))), applied: lsn, ...server } };
 }
 
 /** What an agent says of a primary whose log begins at `lsn`. */
 export function begins(lsn: number): PollPatch {
-  const health = { troubles: [], commitWaitMs: null, logStart: lsnOf(BigInt(lsn)), paddingBytes: 0 };
+  const health = { troubles: [], commitWaitMs: null, logStart: formatLsn(BigInt(lsn)), paddingBytes: 0 };
   return { server: { health } };
 }

@@ -1,6 +1,6 @@
 /** What `rex config` accepts. Spec: CONFIG-1 */
 import { expect, test } from "vitest";
-import { type ConfigEdit, edited } from "#shared/domain/config-rules.ts";
+import { type ConfigEdit, applyConfigEdit } from "#shared/domain/config-rules.ts";
 import type { EngineName } from "#shared/domain/position.ts";
 import { NO_CONFIG } from "#shared/domain/server-config.ts";
 
@@ -18,7 +18,7 @@ test.each<[EngineName, string, string, Record<string, string>]>([
   ["mysql", "require_secure_transport", "ON", { require_secure_transport: "ON" }],
   ["mysql", "skip-name-resolve", "ON", { skip_name_resolve: "ON" }],
 ])("%s takes %s = %s", (engine, name, value, settings) => {
-  expect(edited(engine, NO_CONFIG, { settings: { [name]: value } })).toEqual({ settings, hba: [] });
+  expect(applyConfigEdit(engine, NO_CONFIG, { settings: { [name]: value } })).toEqual({ settings, hba: [] });
 });
 
 const MANY = Object.fromEntries(Array.from({ length: 20 }, (_, n) => [`app.s${n}`, "x".repeat(2_000)]));
@@ -43,5 +43,5 @@ test.each<[EngineName, ConfigEdit, string]>([
   ["mysql", { settings: { loose_log_bin: "0" } }, "depends on loose_log_bin"],
   ["mysql", { settings: { "read-only": "0" } }, "is set by the agent"],
 ])("%s refuses %j", (engine, edit, why) => {
-  expect(edited(engine, NO_CONFIG, edit)).toEqual(expect.stringContaining(why));
+  expect(applyConfigEdit(engine, NO_CONFIG, edit)).toEqual(expect.stringContaining(why));
 });

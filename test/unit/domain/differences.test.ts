@@ -1,7 +1,7 @@
 /** Which differences between two servers matter, and which logins a list of rules turns away. Spec: ALIKE-2 */
 import { expect, test } from "vitest";
-import { differencesOf, NO_LOCALE } from "#shared/domain/differences.ts";
-import { type LoginRule, turnedAway } from "#shared/domain/login-rules.ts";
+import { compareProfiles, NO_LOCALE } from "#shared/domain/differences.ts";
+import { type LoginRule, findRejectedLogins } from "#shared/domain/login-rules.ts";
 import type { EngineName } from "#shared/domain/position.ts";
 import type { ServerProfile } from "#shared/domain/server-profile.ts";
 
@@ -37,13 +37,13 @@ test.each([
   ["host all bob all reject; host shop all all md5", "host shop all all md5", false],
   ["host all all all md5; host shop app all trust", "host all all all md5", false],
 ])("what '%s' admits, '%s' turns away: %s", (before, after, isSo) => {
-  expect(turnedAway(rulesOf(before), rulesOf(after), true).length > 0).toBe(isSo);
+  expect(findRejectedLogins(rulesOf(before), rulesOf(after), true).length > 0).toBe(isSo);
 });
 
 const EMPTY: ServerProfile = { version: "1", key: "k", values: {}, chosen: [], needed: [], rules: [] };
 
 function effects(engine: EngineName, primary: Partial<ServerProfile>, member: Partial<ServerProfile>): string {
-  const found = differencesOf({ engine, primary: { ...EMPTY, ...primary }, member: { ...EMPTY, ...member } });
+  const found = compareProfiles({ engine, primary: { ...EMPTY, ...primary }, member: { ...EMPTY, ...member } });
   return found.map(({ effect }) => effect).join();
 }
 

@@ -1,6 +1,6 @@
 /** What dataservices and hosts may be called. Spec: HOSTS-2 */
 import { expect, test } from "vitest";
-import { isKnownToFirstAgents, isName } from "#shared/domain/names.ts";
+import { isProtocol1Name, isValidName } from "#shared/domain/names.ts";
 
 const LONGEST = `db1.${"a".repeat(59)}`;
 
@@ -19,5 +19,5 @@ test.each([
   ["db_1", false, false],
   ["", false, false],
 ])("%s", (name, isValid, isFirst) => {
-  expect([isName(name), isValid && isKnownToFirstAgents(name)]).toEqual([isValid, isFirst]);
+  expect([isValidName(name), isValid && isProtocol1Name(name)]).toEqual([isValid, isFirst]);
 });

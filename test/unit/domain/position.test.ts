@@ -5,8 +5,8 @@ import {
   coversPosition,
   furtherPosition,
   hasReached,
-  isNear,
-  lsnBytes,
+  isNearlyCaughtUp,
+  parseLsn,
   lsnDistance,
   positionNumber,
   recordsEnd,
@@ -159,14 +159,14 @@ describe("forked timelines", () => {
 
 describe("an LSN", () => {
   test("is two hexadecimal halves", () => {
-    expect(lsnBytes("1/2")).toBe(0x1_0000_0002n);
-    expect(lsnBytes("FFFFFFFF/FFFFFFFF")).toBe(0xffff_ffff_ffff_ffffn);
+    expect(parseLsn("1/2")).toBe(0x1_0000_0002n);
+    expect(parseLsn("FFFFFFFF/FFFFFFFF")).toBe(0xffff_ffff_ffff_ffffn);
     expect(lsnDistance("0/10", "0/F")).toBe(1n);
     expect(positionNumber(at(1, "0/3000060"))).toBe(50_331_744);
   });
 
   test.each(["", "0", "0/", "/0", "0/3000060/1", "0/123456789", "x/1", " 0/1"])("is not %j", (text) => {
-    expect(() => lsnBytes(text)).toThrow("not an LSN");
+    expect(() => parseLsn(text)).toThrow("not an LSN");
   });
 });
 
@@ -201,9 +201,9 @@ describe("a log that is counted in transactions", () => {
   });
 
   test("is near when a thousand transactions are missing, and not a million", () => {
-    expect(isNear(log(5_000), 4_000)).toBe(true);
-    expect(isNear(log(5_000), 3_999)).toBe(false);
-    expect(isNear(at(1, "0/3000000"), Number(lsnBytes("0/3000000")) - 1_048_576)).toBe(true);
+    expect(isNearlyCaughtUp(log(5_000), 4_000)).toBe(true);
+    expect(isNearlyCaughtUp(log(5_000), 3_999)).toBe(false);
+    expect(isNearlyCaughtUp(at(1, "0/3000000"), Number(parseLsn("0/3000000")) - 1_048_576)).toBe(true);
   });
 
   test("has diverged when somebody wrote on the replica, and has lost nothing by that", () => {

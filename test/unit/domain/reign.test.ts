@@ -2,13 +2,13 @@
 import { describe, expect, test } from "vitest";
 import type { Position } from "#shared/domain/position.ts";
 import {
-  ancestry,
+  listAncestry,
   exactFork,
   lastOpenedEpoch,
   nextTimeline,
-  onLineage,
+  belongsToLineage,
   TIMELINE_LEEWAY,
-  unseenEpochs,
+  listUnopenedEpochs,
   type Reign,
 } from "#shared/domain/reign.ts";
 
@@ -39,24 +39,24 @@ describe("two promotions from one position", () => {
   const position = at(2, "0/3000100", AFTER);
 
   test("the one that reigns is on the line", () => {
-    expect(onLineage(reigns, 3, { ownEpoch: 3, position })).toBe(true);
+    expect(belongsToLineage(reigns, 3, { ownEpoch: 3, position })).toBe(true);
   });
   test("the other one is not, though its position looks the same", () => {
-    expect(onLineage(reigns, 3, { ownEpoch: 2, position })).toBe(false);
+    expect(belongsToLineage(reigns, 3, { ownEpoch: 2, position })).toBe(false);
   });
   test("a replica that never opened is told by its timeline", () => {
-    expect(onLineage(reigns, 3, { ownEpoch: 0, position })).toBe(false);
-    expect(onLineage(reigns, 3, { ownEpoch: 0, position: at(3, "0/3000100", AFTER) })).toBe(true);
-    expect(onLineage(reigns, 3, { ownEpoch: 0, position: at(1, "0/3000000") })).toBe(true);
-    expect(onLineage(reigns, 3, { ownEpoch: 0, position: at(1, "0/3000001") })).toBe(false);
+    expect(belongsToLineage(reigns, 3, { ownEpoch: 0, position })).toBe(false);
+    expect(belongsToLineage(reigns, 3, { ownEpoch: 0, position: at(3, "0/3000100", AFTER) })).toBe(true);
+    expect(belongsToLineage(reigns, 3, { ownEpoch: 0, position: at(1, "0/3000000") })).toBe(true);
+    expect(belongsToLineage(reigns, 3, { ownEpoch: 0, position: at(1, "0/3000001") })).toBe(false);
   });
 });
 
 test("a replica that somebody wrote on is on no line but its own", () => {
   const reigns = [reign(1, "db1", 0, null), reign(2, "db2", 1, FORK)];
   const position: Position = { ...at(2, "0/3000100", AFTER), engine: "mariadb", own: "0-3-9" };
-  expect(onLineage(reigns, 2, { ownEpoch: 0, position })).toBe(false);
-  expect(onLineage(reigns, 2, { ownEpoch: 2, position })).toBe(true);
+  expect(belongsToLineage(reigns, 2, { ownEpoch: 0, position })).toBe(false);
+  expect(belongsToLineage(reigns, 2, { ownEpoch: 2, position })).toBe(true);
 });
 
 describe("a former primary", () => {
@@ -68,16 +68,16 @@ describe("a former primary", () => {
     ["wrote past the fork", at(1, "0/3000001"), false],
     ["has followed its successor since", at(2, "0/3000100", AFTER), true],
   ])("that %s", (_, position, expected) => {
-    expect(onLineage(reigns, 2, { ownEpoch: 1, position })).toBe(expected);
+    expect(belongsToLineage(reigns, 2, { ownEpoch: 1, position })).toBe(expected);
   });
 
   test("of an epoch that nobody remembers is on no line", () => {
-    expect(onLineage(reigns, 2, { ownEpoch: 7, position: FORK })).toBe(false);
+    expect(belongsToLineage(reigns, 2, { ownEpoch: 7, position: FORK })).toBe(false);
   });
   test("whose successor was adopted has no fork to be measured against", () => {
-    expect(onLineage([reign(1, "db1", 0, null), reign(2, "db2", 1, null)], 2, { ownEpoch: 1, position: FORK })).toBe(
-      true,
-    );
+    expect(
+      belongsToLineage([reign(1, "db1", 0, null), reign(2, "db2", 1, null)], 2, { ownEpoch: 1, position: FORK }),
+    ).toBe(true);
   });
 });
 
@@ -87,30 +87,30 @@ describe("a server that somebody opened by hand", () => {
   const own = { ownEpoch: 0 };
 
   test("has left the line when it wrote", () => {
-    expect(onLineage(founded, 1, { ...own, position: at(2, "0/3000001", AFTER) })).toBe(false);
+    expect(belongsToLineage(founded, 1, { ...own, position: at(2, "0/3000001", AFTER) })).toBe(false);
     const position = at(3, "0/4000001", [...AFTER, [2, "0/4000000"]]);
-    expect(onLineage(second, 2, { ...own, position })).toBe(false);
+    expect(belongsToLineage(second, 2, { ...own, position })).toBe(false);
   });
   test("is on the line when it wrote nothing there", () => {
-    expect(onLineage(founded, 1, { ...own, position: at(2, "0/3000000", AFTER) })).toBe(true);
+    expect(belongsToLineage(founded, 1, { ...own, position: at(2, "0/3000000", AFTER) })).toBe(true);
     const position = at(3, "0/4000000", [...AFTER, [2, "0/4000000"]]);
-    expect(onLineage(second, 2, { ...own, position })).toBe(true);
+    expect(belongsToLineage(second, 2, { ...own, position })).toBe(true);
     // It had left before the newest reign began.
-    expect(onLineage(second, 2, { ...own, position: at(3, "0/2000000", [[1, "0/2000000"]]) })).toBe(true);
+    expect(belongsToLineage(second, 2, { ...own, position: at(3, "0/2000000", [[1, "0/2000000"]]) })).toBe(true);
   });
   test("is the line where it is the last primary's own", () => {
-    expect(onLineage(founded, 1, { ownEpoch: 1, position: at(2, "0/3000001", AFTER) })).toBe(true);
+    expect(belongsToLineage(founded, 1, { ownEpoch: 1, position: at(2, "0/3000001", AFTER) })).toBe(true);
   });
   test("has not left it where the primary went the same way, and has where that went another", () => {
     const position = at(2, "0/3000100", AFTER);
-    expect(onLineage(founded, 1, { ...own, position }, at(2, "0/3000200", AFTER))).toBe(true);
-    expect(onLineage(second, 2, { ...own, position }, at(2, "0/3000200", AFTER))).toBe(true);
-    expect(onLineage(second, 2, { ...own, position }, at(2, "0/3000200", [[1, "0/2FFFF00"]]))).toBe(false);
+    expect(belongsToLineage(founded, 1, { ...own, position }, at(2, "0/3000200", AFTER))).toBe(true);
+    expect(belongsToLineage(second, 2, { ...own, position }, at(2, "0/3000200", AFTER))).toBe(true);
+    expect(belongsToLineage(second, 2, { ...own, position }, at(2, "0/3000200", [[1, "0/2FFFF00"]]))).toBe(false);
   });
   test("follows a later reign that nobody saw open", () => {
     const unseen = [...second, reign(3, "db3", 2, at(2, "0/4000000", AFTER), false)];
     const position = at(3, "0/4000100", [...AFTER, [2, "0/4000000"]]);
-    expect(onLineage(unseen, 2, { ...own, position })).toBe(true);
+    expect(belongsToLineage(unseen, 2, { ...own, position })).toBe(true);
   });
 });
 
@@ -120,14 +120,16 @@ describe("a member that was to reign and never opened", () => {
 
   test("is judged by its log: it holds nothing of that epoch", () => {
     const member = { ownEpoch: 2, position: FORK, isWhole: true };
-    expect(onLineage(reigns, 3, member)).toBe(true);
-    expect(onLineage(reigns, 3, { ...member, position: at(1, "0/3000001") })).toBe(false);
+    expect(belongsToLineage(reigns, 3, member)).toBe(true);
+    expect(belongsToLineage(reigns, 3, { ...member, position: at(1, "0/3000001") })).toBe(false);
   });
   test("may hold something of it where its log was not read to the end", () => {
-    expect(onLineage(reigns, 3, { ownEpoch: 2, position: FORK, isWhole: false })).toBe(false);
+    expect(belongsToLineage(reigns, 3, { ownEpoch: 2, position: FORK, isWhole: false })).toBe(false);
   });
   test("has written when its log is of that epoch's timeline", () => {
-    expect(onLineage(reigns, 3, { ownEpoch: 2, position: at(2, "0/3000100", AFTER), isWhole: true })).toBe(false);
+    expect(belongsToLineage(reigns, 3, { ownEpoch: 2, position: at(2, "0/3000100", AFTER), isWhole: true })).toBe(
+      false,
+    );
   });
 });
 
@@ -157,15 +159,15 @@ describe("ancestry", () => {
   const reigns = [reign(1, "db1", 0, null), reign(2, "db2", 1, FORK), reign(3, "db3", 1, FORK)];
 
   test("runs back to the bootstrap and leaves out whoever was passed over", () => {
-    expect(ancestry(reigns, 3).map(({ epoch }) => epoch)).toEqual([3, 1]);
+    expect(listAncestry(reigns, 3).map(({ epoch }) => epoch)).toEqual([3, 1]);
   });
   test("of no epoch is empty", () => {
-    expect(ancestry(reigns, 0)).toEqual([]);
+    expect(listAncestry(reigns, 0)).toEqual([]);
   });
   test("ends at a gap and at a circle", () => {
-    expect(ancestry([reign(3, "db3", 2, FORK)], 3).map(({ epoch }) => epoch)).toEqual([3]);
+    expect(listAncestry([reign(3, "db3", 2, FORK)], 3).map(({ epoch }) => epoch)).toEqual([3]);
     const circle = [reign(1, "db1", 2, null), reign(2, "db2", 1, FORK)];
-    expect(ancestry(circle, 2).map(({ epoch }) => epoch)).toEqual([2, 1]);
+    expect(listAncestry(circle, 2).map(({ epoch }) => epoch)).toEqual([2, 1]);
   });
 });
 
@@ -174,17 +176,17 @@ describe("epochs in which somebody may have opened unseen", () => {
 
   test("are those since the last opened one, newest first", () => {
     const reigns = [founded, reign(2, "db2", 1, FORK, false), reign(3, "db2", 2, FORK, false)];
-    expect(unseenEpochs(reigns, 3)).toEqual([3, 2]);
+    expect(listUnopenedEpochs(reigns, 3)).toEqual([3, 2]);
   });
   test("are none where the newest was seen open", () => {
-    expect(unseenEpochs([founded, reign(2, "db2", 1, FORK)], 2)).toEqual([]);
+    expect(listUnopenedEpochs([founded, reign(2, "db2", 1, FORK)], 2)).toEqual([]);
   });
   test("are only those of the line itself", () => {
     const reigns = [founded, reign(2, "db2", 1, FORK, false), reign(3, "db3", 1, FORK, false)];
-    expect(unseenEpochs(reigns, 3)).toEqual([3]);
+    expect(listUnopenedEpochs(reigns, 3)).toEqual([3]);
   });
   test("reach back to a bootstrap that nobody saw open", () => {
-    expect(unseenEpochs([reign(1, "db1", 0, null, false)], 1)).toEqual([1]);
+    expect(listUnopenedEpochs([reign(1, "db1", 0, null, false)], 1)).toEqual([1]);
   });
 });
 
@@ -194,7 +196,7 @@ describe("the exact fork", () => {
     expect(exactFork(at(1, "0/3000000"), primary)).toEqual(at(1, "0/2FFFFA0"));
     const follower = at(2, "0/3000080", [[1, "0/2FFFFA0"]]);
     const reigns = [reign(1, "db1", 0, null), reign(2, "db2", 1, exactFork(at(1, "0/3000000"), primary))];
-    expect(onLineage(reigns, 2, { ownEpoch: 1, position: follower })).toBe(true);
+    expect(belongsToLineage(reigns, 2, { ownEpoch: 1, position: follower })).toBe(true);
   });
   test("stays as reported while that history is not known", () => {
     expect(exactFork(FORK, at(2, "0/3000100"))).toEqual(FORK);

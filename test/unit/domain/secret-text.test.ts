@@ -1,25 +1,23 @@
 /** Secrets that must not stand in a text for people. */
 import { expect, it } from "vitest";
-import { withoutPasswords, withoutSecrets } from "#shared/domain/secret-text.ts";
+import { redactPasswords, redactSecrets } from "#shared/domain/secret-text.ts";
 
 const tokenOf = (dataservice: string): string => `rex_operator_${dataservice}_0123456789ab_${"4eac".repeat(16)}`;
 
 it.each(["alpha", "shop-1", "shop.example.com"])("the token of %s is removed, and the text around it stays", (name) => {
   const token = tokenOf(name);
-  expect(withoutSecrets(`token: "${token}" is refused`)).toBe('token: "rex_operator_..." is refused');
-  expect(withoutSecrets(`give another than ${token}, or ${token}.`)).toBe(
+  expect(redactSecrets(`token: "${token}" is refused`)).toBe('token: "rex_operator_..." is refused');
+  expect(redactSecrets(`give another than ${token}, or ${token}.`)).toBe(
     "give another than rex_operator_..., or rex_operator_....",
   );
 });
 
 it("a token is removed whose dataservice was mistyped", () => {
-  expect(withoutSecrets(tokenOf("shop..example.com"))).toBe("rex_operator_...");
+  expect(redactSecrets(tokenOf("shop..example.com"))).toBe("rex_operator_...");
 });
 
 it("so are the administrator's token and the secrets of webhooks", () => {
-  expect(withoutSecrets(`${"0123abcd".repeat(6)} and whsec_${btoa("a secret of a webhook")}`)).toBe(
-    "... and whsec_...",
-  );
+  expect(redactSecrets(`${"0123abcd".repeat(6)} and whsec_${btoa("a secret of a webhook")}`)).toBe("... and whsec_...");
 });
 
 it.each([
@@ -36,11 +34,11 @@ it.each([
   "Authorization: Bearer X",
   "https://me:X@store/a",
 ])("a tool's `%s` is masked", (line) => {
-  expect(withoutPasswords(line.replace("X", "s3@cr/et"))).toBe(line.replace("X", "***"));
+  expect(redactPasswords(line.replace("X", "s3@cr/et"))).toBe(line.replace("X", "***"));
 });
 
 it("a quoted password is masked whole", () => {
-  expect(withoutPasswords(`-p'a b' IDENTIFIED BY 'c d' password: "e f" g`)).toBe(
+  expect(redactPasswords(`-p'a b' IDENTIFIED BY 'c d' password: "e f" g`)).toBe(
     "-p*** IDENTIFIED BY *** password: *** g",
   );
 });
@@ -51,5 +49,5 @@ it.each([
   "pg_basebackup -h db1 -p 5432 --no-password --progress",
   "fe_sendauth: no password supplied",
 ])("a tool's `%s` is left", (line) => {
-  expect(withoutPasswords(line)).toBe(line);
+  expect(redactPasswords(line)).toBe(line);
 });

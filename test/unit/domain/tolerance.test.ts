@@ -1,8 +1,8 @@
 /** Which timing is advised, and what `set timing` changes. Spec: SETTING-5, SETTING-6 */
 import { expect, test } from "vitest";
 import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
-import { changeToTiming, MEDIUM_SETTINGS, TIMINGS } from "#shared/domain/timing.ts";
-import { DAY_MS, type HostSilences, toleranceOf } from "#shared/domain/tolerance.ts";
+import { computeTimingChange, MEDIUM_SETTINGS, TIMINGS } from "#shared/domain/timing.ts";
+import { DAY_MS, type HostSilences, evaluateTolerance } from "#shared/domain/tolerance.ts";
 
 function member(days: number, ms: number): HostSilences {
   return { host: "db2", isMember: true, observedMs: days * DAY_MS, silences: ms > 0 ? [{ ms, endedWallMs: 0 }] : [] };
@@ -21,11 +21,14 @@ test.each([
 ] as const)("%s, %s, after %i days with %i ms: %s", (timing, durability, days, ms, affordable, offered) => {
   const router = { ...member(0, 25_000), host: "app1", isMember: false };
   const commands = offered.map((name) => `set timing ${name}`);
-  expect(toleranceOf(TIMINGS[timing], durability, [member(days, ms), router])).toMatchObject({ affordable, commands });
+  expect(evaluateTolerance(TIMINGS[timing], durability, [member(days, ms), router])).toMatchObject({
+    affordable,
+    commands,
+  });
 });
 
 test("the sentences name the host, the time, the period and the price", () => {
-  expect(toleranceOf(TIMINGS.medium, "async", [member(12, 4_200)])).toMatchObject({
+  expect(evaluateTolerance(TIMINGS.medium, "async", [member(12, 4_200)])).toMatchObject({
     detail:
       "The timing is medium: it tolerates a silence of 1.3 s. In the last 12 days, restarts and outages aside, the longest was 4.2 s, of db2 at 1970-01-01 00:00:00 UTC: 2.9 s too long.",
     remedy:
@@ -34,7 +37,7 @@ test("the sentences name the host, the time, the period and the price", () => {
 });
 
 test("`set timing default` makes an old dataservice like a new one, and lowers no other timeout", () => {
-  expect({ ...MEDIUM_SETTINGS, ...changeToTiming("default", MEDIUM_SETTINGS) }).toEqual(DEFAULT_SETTINGS);
-  expect(changeToTiming("default", { ...MEDIUM_SETTINGS, promoteMs: 60_000 })).not.toHaveProperty("promoteMs");
-  expect(changeToTiming("medium", MEDIUM_SETTINGS)).toEqual(TIMINGS.medium);
+  expect({ ...MEDIUM_SETTINGS, ...computeTimingChange("default", MEDIUM_SETTINGS) }).toEqual(DEFAULT_SETTINGS);
+  expect(computeTimingChange("default", { ...MEDIUM_SETTINGS, promoteMs: 60_000 })).not.toHaveProperty("promoteMs");
+  expect(computeTimingChange("medium", MEDIUM_SETTINGS)).toEqual(TIMINGS.medium);
 });

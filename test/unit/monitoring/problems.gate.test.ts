@@ -4,24 +4,24 @@ import { globSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
-import { measuresOf } from "#shared/core/cluster/measures.ts";
+import { computeMeasures } from "#shared/core/cluster/measures.ts";
 import { NONE_RAISED, type ProblemEvent, reviewProblems } from "#shared/core/cluster/problems/raised.ts";
-import { readinessOf } from "#shared/core/cluster/readiness.ts";
-import { statusOf } from "#shared/core/cluster/status.ts";
-import { type Problem, problemOf, type Row } from "#shared/domain/problems/declare.ts";
+import { evaluateReadiness } from "#shared/core/cluster/readiness.ts";
+import { buildStatus } from "#shared/core/cluster/status.ts";
+import { type Problem, buildProblem, type ProblemRow } from "#shared/domain/problems/declare.ts";
 import { type Status, zStatus } from "#shared/protocol/api.ts";
-import { renderBeside, renderReadiness } from "../../../cli/render/problems.ts";
+import { renderStatusNotes, renderReadiness } from "../../../cli/render/problems.ts";
 import { Problems } from "../../../worker/web/views/problems.tsx";
-import { verdictOf } from "../../../worker/web/verdict.ts";
+import { computeWriteVerdict } from "../../../worker/web/verdict.ts";
 import { METRICS } from "../../../worker/http/metrics.ts";
-import { eventLine } from "../../../worker/object/events.ts";
-import { compose } from "../../../worker/webhooks/templates.ts";
+import { toEventLine } from "../../../worker/object/events.ts";
+import { composeDelivery } from "../../../worker/webhooks/templates.ts";
 import type { StoredWebhook } from "../../../worker/webhooks/webhook-table.ts";
 import { runningCluster } from "../core/builders.ts";
 import { live } from "../core/living.ts";
 import { ROOT } from "../../support/runner/suites.ts";
 
-const isTable = (value: unknown): value is Record<string, Row> =>
+const isTable = (value: unknown): value is Record<string, ProblemRow> =>
   value instanceof Object && Object.values(value).some((row) => row instanceof Object && "example" in row);
 
 const modules = await Promise.all(
@@ -29,13 +29,13 @@ const modules = await Promise.all(
 );
 const ALL: Problem[] = modules
   .flatMap((module) => Object.values(module).filter(isTable))
-  .flatMap((table) => Object.entries(table).map(([code, { example }]) => problemOf(table, code, example as never)));
+  .flatMap((table) => Object.entries(table).map(([code, { example }]) => buildProblem(table, code, example as never)));
 
 const cluster = runningCluster();
 live(cluster, 20_000);
 const { state } = cluster;
 
-const statusWith = (problem: Problem): Status => zStatus.parse({ ...statusOf(state, "mon1"), problems: [problem] });
+const statusWith = (problem: Problem): Status => zStatus.parse({ ...buildStatus(state, "mon1"), problems: [problem] });
 
 /** The events while a problem lasts for a minute, and for a minute after that. */
 function eventsOf(problem: Problem): ProblemEvent[] {
@@ -51,7 +51,7 @@ function eventsOf(problem: Problem): ProblemEvent[] {
 function bodiesOf(events: ProblemEvent[], template: StoredWebhook["template"]): Record<string, unknown>[] {
   const webhook = { id: "1", template, events: null, routingKey: "key", outage: null } as StoredWebhook;
   return events.flatMap((event, id) => {
-    const { body, outage } = compose(webhook, { id, event, dataservice: "alpha", wallMs: 0 });
+    const { body, outage } = composeDelivery(webhook, { id, event, dataservice: "alpha", wallMs: 0 });
     webhook.outage = outage;
     return body === null ? [] : (JSON.parse(body) as Record<string, unknown>);
   });
@@ -59,9 +59,9 @@ function bodiesOf(events: ProblemEvent[], template: StoredWebhook["template"]): 
 
 function seriesOf(problem: Problem, dataservice: string): string[] {
   const webhooks = { pending: 0, dead: 0, oldestPendingWallMs: null };
-  const measured = { status: statusWith(problem), measures: measuresOf(state), webhooks };
-  return METRICS.filter(({ name }) => name.startsWith("interrex_problem")).flatMap(({ name, samplesOf }) =>
-    samplesOf({ dataservice, measured }).map(({ labels = {} }) => {
+  const measured = { status: statusWith(problem), measures: computeMeasures(state), webhooks };
+  return METRICS.filter(({ name }) => name.startsWith("interrex_problem")).flatMap(({ name, readSamples }) =>
+    readSamples({ dataservice, measured }).map(({ labels = {} }) => {
       const pairs = Object.entries(labels).map(([key, value]) => `${key}="${value}"`);
       return `${name}{${pairs.join()}}`;
     }),
@@ -81,10 +81,10 @@ test("the tables are found", () => {
 test.each(ALL)("$code is shown, measured, raised once and resolved once", (problem) => {
   const { code, member, severity, detail } = problem;
   const status = statusWith(problem);
-  expect(renderBeside(status, Infinity)).toContain(detail);
-  expect(renderReadiness({ ...readinessOf(state), findings: [problem] }, Infinity)).toContain(detail);
-  expect(textOf(Problems({ status, ask: null }))).toContain(severity + detail);
-  expect(verdictOf(status).tone === "good").toBe(severity !== "critical" || code === "writes-lost");
+  expect(renderStatusNotes(status, Infinity)).toContain(detail);
+  expect(renderReadiness({ ...evaluateReadiness(state), findings: [problem] }, Infinity)).toContain(detail);
+  expect(textOf(Problems({ status, onAction: null }))).toContain(severity + detail);
+  expect(computeWriteVerdict(status).tone === "good").toBe(severity !== "critical" || code === "writes-lost");
   const labels = `dataservice="alpha",code="${code}",member="${member ?? ""}"`;
   expect(seriesOf(problem, "alpha")).toEqual([
     `interrex_problem{${labels}}`,
@@ -97,7 +97,7 @@ test.each(ALL)("$code is shown, measured, raised once and resolved once", (probl
     { type: "problem-raised", data },
     { type: "problem-resolved", data },
   ]);
-  for (const event of events) expect(eventLine({ id: 1, wallMs: 0, event }).text).toContain(detail);
+  for (const event of events) expect(toEventLine({ id: 1, wallMs: 0, event }).text).toContain(detail);
   const chat = bodiesOf(events, "slack").map(({ text }) => String(text).split(" ")[0]?.toLowerCase());
   expect(chat).toEqual(severity === "info" ? [] : [severity, "resolved"]);
   const pages = bodiesOf(events, "pagerduty");

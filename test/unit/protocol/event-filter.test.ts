@@ -1,6 +1,6 @@
 import { expect, test } from "vitest";
 import type { EventLine } from "#shared/protocol/api.ts";
-import { type EventFilter, passes } from "#shared/protocol/event-filter.ts";
+import { type EventFilter, matchesEventFilter } from "#shared/protocol/event-filter.ts";
 
 const EVENTS: EventLine[] = [
   { kind: "candidate-chosen", topic: "primary", data: { member: "db1" } },
@@ -21,5 +21,5 @@ test.each<[EventFilter, number[]]>([
   [{ by: "anna b" }, [5]],
   [{ by: "anna" }, []],
 ])("%j lets the events %j pass", (filter, ids) => {
-  expect(EVENTS.filter((event) => passes(event, filter)).map(({ id }) => id)).toEqual(ids);
+  expect(EVENTS.filter((event) => matchesEventFilter(event, filter)).map(({ id }) => id)).toEqual(ids);
 });

@@ -37,7 +37,7 @@ class GrowingLog implements EventLog {
     this.events.push(event((this.events.at(-1)?.id ?? 0) + 1));
   };
 
-  isPassing = (error: unknown) => error instanceof Broken;
+  isTransient = (error: unknown) => error instanceof Broken;
 }
 
 async function follow(log: EventLog, after: number, count: number): Promise<number[]> {

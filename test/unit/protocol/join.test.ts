@@ -1,7 +1,7 @@
 /** Join lines, as people paste them. */
 import { expect, test } from "vitest";
-import { withoutSecrets } from "#shared/domain/secret-text.ts";
-import { joinLine, parseJoin, type Join } from "#shared/protocol/join.ts";
+import { redactSecrets } from "#shared/domain/secret-text.ts";
+import { formatJoinLine, parseJoin, type Join } from "#shared/protocol/join.ts";
 
 const JOIN: Join = {
   coordinator: "https://[fd00::1]:8787/interrex",
@@ -10,7 +10,7 @@ const JOIN: Join = {
   host: "db1.example.com",
   token: `rex_agent_alpha_0123456789ab_${"c".repeat(64)}`,
 };
-const LINE = joinLine(JOIN);
+const LINE = formatJoinLine(JOIN);
 
 test.each([LINE, `db1  ${LINE}\r\n`, `\uFEFF"${LINE}",`, `${LINE}\n${LINE}\n`])(
   "is found in pasted text %#",
@@ -21,9 +21,9 @@ test.each([LINE, `db1  ${LINE}\r\n`, `\uFEFF"${LINE}",`, `${LINE}\n${LINE}\n`])(
 
 test("is one word, needs no fingerprint, and is masked like a token", () => {
   const plain = { ...JOIN, coordinator: "http://10.0.0.1:8787", fingerprint: null };
-  expect(parseJoin(joinLine(plain))).toEqual(plain);
+  expect(parseJoin(formatJoinLine(plain))).toEqual(plain);
   expect(LINE).toMatch(/^rex_join_[\w-]+$/);
-  expect(withoutSecrets(`got ${LINE} here`)).toBe("got rex_join_... here");
+  expect(redactSecrets(`got ${LINE} here`)).toBe("got rex_join_... here");
 });
 
 test("is refused wherever it is cut off, wrapped or changed", () => {
@@ -38,9 +38,9 @@ test("is refused wherever it is cut off, wrapped or changed", () => {
 test.each([
   ["", "there is no join line"],
   [JOIN.token, "this is a token"],
-  [`db1 ${LINE}\ndb2 ${joinLine({ ...JOIN, host: "db2" })}`, "there are 2 join lines"],
-  [joinLine({ ...JOIN, host: "../db1" }), "not made by `rex`"],
-  [joinLine({ ...JOIN, coordinator: "http://10.0.0.1" }), "not made by `rex`"],
+  [`db1 ${LINE}\ndb2 ${formatJoinLine({ ...JOIN, host: "db2" })}`, "there are 2 join lines"],
+  [formatJoinLine({ ...JOIN, host: "../db1" }), "not made by `rex`"],
+  [formatJoinLine({ ...JOIN, coordinator: "http://10.0.0.1" }), "not made by `rex`"],
 ])("other text is refused with its reason %#", (text, why) => {
   expect(parseJoin(text)).toEqual({ refusal: expect.stringContaining(why) });
 });

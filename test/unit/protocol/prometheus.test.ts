@@ -1,12 +1,12 @@
 /** Prometheus' text format. Whether Prometheus reads it: test/servers/interfaces/monitoring.shard.test.ts. */
 import { expect, test } from "vitest";
-import { type Metric, oneOf, renderMetrics } from "#shared/protocol/prometheus.ts";
+import { type Metric, buildEnumSamples, renderMetrics } from "#shared/protocol/prometheus.ts";
 
 const SIZE: Metric<{ of: string; size: number | null }> = {
   name: "size_bytes",
   type: "gauge",
   help: "How large it is.\nIn \\ bytes.",
-  samplesOf: ({ of, size }) => [{ labels: { of }, value: size }],
+  readSamples: ({ of, size }) => [{ labels: { of }, value: size }],
 };
 
 test("every metric comes once, with the samples of all, and without those that are not known", () => {
@@ -32,7 +32,7 @@ test("a label holds any text as text", () => {
 });
 
 test("a state is one of several", () => {
-  expect(oneOf("state", ["up", "down"], "down", { host: "db1" })).toEqual([
+  expect(buildEnumSamples("state", ["up", "down"], "down", { host: "db1" })).toEqual([
     { labels: { host: "db1", state: "up" }, value: 0 },
     { labels: { host: "db1", state: "down" }, value: 1 },
   ]);

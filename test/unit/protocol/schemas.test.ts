@@ -2,7 +2,7 @@ import { describe, expect, it, test } from "vitest";
 import { z } from "zod";
 import { zCreate, zOperatorCommand, zStatus } from "#shared/protocol/api.ts";
 import { zCommand, zPoll, zReply } from "#shared/protocol/wire.ts";
-import { NOTHING_SAID, type Command, type Poll, type Reply, type Upstream } from "#shared/domain/messages.ts";
+import { UNKNOWN_HEALTH, type Command, type Poll, type Reply, type Upstream } from "#shared/domain/messages.ts";
 
 /** One value for every shape that the types allow at each place of a poll. */
 const CLOCKS = { monoMs: 1.5, bootMs: 2, wallMs: 3 };
@@ -201,7 +201,7 @@ describe("a poll", () => {
     const { health: _, wroteOutsideReign, ...server } = POLL.server as NonNullable<Poll["server"]>;
     expect(wroteOutsideReign).toBe(true);
     const heard = zPoll.parse({ ...POLL, protocol: 1, server }).server;
-    expect(heard).toMatchObject({ health: NOTHING_SAID, wroteOutsideReign: false });
+    expect(heard).toMatchObject({ health: UNKNOWN_HEALTH, wroteOutsideReign: false });
   });
 
   it.each([

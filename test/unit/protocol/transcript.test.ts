@@ -1,6 +1,6 @@
 import { describe, expect, it } from "vitest";
 import type { LogEvent, RecoverFailure, SwitchFailure } from "#shared/core/cluster/events.ts";
-import { transcriptOf, type TranscriptEvent, type TranscriptContext } from "#shared/protocol/transcript.ts";
+import { renderTranscript, type TranscriptEvent, type TranscriptContext } from "#shared/protocol/transcript.ts";
 
 /** The compiler refuses this when a reason that transcripts word has another shape in the machine. */
 type TellableReason = Extract<LogEvent, { kind: TranscriptEvent["kind"] }>;
@@ -19,7 +19,7 @@ const UNTOLD: Record<Exclude<Extract<LogEvent, { op: number }>["kind"], Transcri
 };
 
 function told(events: LogEvent[], given: Partial<TranscriptContext> = {}): string[] {
-  return transcriptOf(events, { dataservice: "alpha", coordinator: "rome", operation: "failover", ...given });
+  return renderTranscript(events, { dataservice: "alpha", coordinator: "rome", operation: "failover", ...given });
 }
 
 function evaluated(op: number, member: string, progress: number, latencyMs: number): LogEvent {
@@ -83,7 +83,7 @@ function recovered(op: number, member: string, primary: string): LogEvent[] {
 describe("a transcript", () => {
   it("words the machine's own reasons, and all that belong to an operation", () => {
     expect([sameReasons, allReasons]).toEqual([true, true]);
-    for (const kind of Object.keys(UNTOLD)) expect(transcriptOf([{ kind }], CONTEXT)).toEqual([]);
+    for (const kind of Object.keys(UNTOLD)) expect(renderTranscript([{ kind }], CONTEXT)).toEqual([]);
   });
 
   it("grows at its end only, so that a reader may follow it", () => {
@@ -99,7 +99,7 @@ describe("a transcript", () => {
   });
 
   it("leaves to the event log what it has no words for", () => {
-    expect(transcriptOf([{ kind: "coordinator-started" }, { kind: "toString" }], CONTEXT)).toEqual([]);
+    expect(renderTranscript([{ kind: "coordinator-started" }, { kind: "toString" }], CONTEXT)).toEqual([]);
   });
 });
 

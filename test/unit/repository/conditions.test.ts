@@ -6,7 +6,7 @@ import { MARIADB_CONDITIONS } from "../../../agent/engine/mariadb/conditions.ts"
 import { MYSQL_CONDITIONS } from "../../../agent/engine/mysql/conditions.ts";
 import { POSTGRES_CONDITIONS } from "../../../agent/engine/postgres/conditions.ts";
 
-type Rows = readonly Omit<Condition<never, never>, "judge">[];
+type Rows = readonly Omit<Condition<never, never>, "evaluate">[];
 
 /** By the heading below which the table stands. */
 const TABLES: Record<string, { everyProbe: Rows; periodic: Rows }> = {

@@ -2,7 +2,7 @@
 import { globSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect, test } from "vitest";
-import { type Block, operatorsBlocks, ROOT } from "../../support/harness/hosts/page.ts";
+import { type Block, listOperatorBlocks, ROOT } from "../../support/harness/hosts/page.ts";
 
 /** The tests that follow a page section by section. */
 const FOLLOWED: Record<string, string> = {
@@ -21,7 +21,7 @@ const FOLLOWED: Record<string, string> = {
   "operate/virtual-ip.md": "system/hosts/keepalived.shard.test.ts",
 };
 
-const BLOCKS = operatorsBlocks();
+const BLOCKS = listOperatorBlocks();
 const HOST_TESTS = sourceOf("system/hosts/**/*.ts");
 
 function sourceOf(pattern: string): string {

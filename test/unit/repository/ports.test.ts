@@ -1,6 +1,6 @@
 /** The ports that tests give to their servers. */
 import { expect, test } from "vitest";
-import { LOWEST } from "../../support/harness/ports.ts";
+import { LOWEST_PORT } from "../../support/harness/ports.ts";
 
 /** Opens no connection: `fetch` refuses a port before it calls the dispatcher. */
 async function isBlocked(port: number): Promise<boolean> {
@@ -16,6 +16,6 @@ async function isBlocked(port: number): Promise<boolean> {
 test("fetch accepts every port that a server can be given", { timeout: 120_000 }, async () => {
   expect(await isBlocked(10_080)).toBe(true);
   const blocked = [];
-  for (let port = LOWEST; port <= 65_535; port += 1) if (await isBlocked(port)) blocked.push(port);
+  for (let port = LOWEST_PORT; port <= 65_535; port += 1) if (await isBlocked(port)) blocked.push(port);
   expect(blocked).toEqual([]);
 });

@@ -5,20 +5,25 @@ import { expect, test } from "vitest";
 import type * as z from "zod";
 import { type CommandRow, OPERATOR_CHANGES, OPERATOR_COMMANDS, POSTCONDITIONS } from "#shared/domain/commands.ts";
 import { formatSeconds } from "#shared/domain/durations.ts";
-import { BOOTSTRAP_PROBLEMS, COORDINATOR_PROBLEMS, FORECASTS, RISKS } from "#shared/domain/problems/dataservice.ts";
-import { problemOf, type Row } from "#shared/domain/problems/declare.ts";
-import { MEMBER_PROBLEMS, REFUSALS, STATES } from "#shared/domain/problems/members.ts";
-import { OUTAGES, PRIMARY_PROBLEMS } from "#shared/domain/problems/primary.ts";
+import {
+  BOOTSTRAP_PROBLEMS,
+  COORDINATOR_PROBLEMS,
+  FAILOVER_FORECASTS,
+  FAILOVER_RISKS,
+} from "#shared/domain/problems/dataservice.ts";
+import { buildProblem, type ProblemRow } from "#shared/domain/problems/declare.ts";
+import { MEMBER_PROBLEMS, REFUSAL_PROBLEMS, STATE_PROBLEMS } from "#shared/domain/problems/members.ts";
+import { OUTAGE_PROBLEMS, PRIMARY_PROBLEMS } from "#shared/domain/problems/primary.ts";
 import { ERRANT_PROBLEMS, SERVER_PROBLEMS, UNLOGGED_PROBLEMS } from "#shared/domain/problems/servers.ts";
 import { CONFIG_PROBLEMS } from "#shared/domain/problems/config.ts";
 import { STREAM_PROBLEMS } from "#shared/domain/problems/streams.ts";
-import { SETTINGS, typedName } from "#shared/domain/settings.ts";
-import { lostHostMs, type Timing, TIMING_NAMES, TIMINGS, toleranceMs } from "#shared/domain/timing.ts";
+import { SETTINGS, toSettingName } from "#shared/domain/settings.ts";
+import { lostHostWaitMs, type Timing, TIMING_NAMES, TIMINGS, toleranceMs } from "#shared/domain/timing.ts";
 import type { DatasourceStatus } from "#shared/protocol/api.ts";
 import { ERRORS } from "#shared/protocol/errors.ts";
 import { TOPICS } from "#shared/protocol/event-filter.ts";
 import { TABLES, zConfig } from "../../../agent/config/keys.ts";
-import { type CommandSpec, usageOf } from "../../../cli/commands/command.ts";
+import { type CommandSpec, formatUsage } from "../../../cli/commands/command.ts";
 import { COMMANDS } from "../../../cli/commands/table.ts";
 import { renderCommandHelp } from "../../../cli/render/help.ts";
 import { reasonText } from "../../../cli/render/reason.ts";
@@ -26,7 +31,7 @@ import { pagesBeside } from "../../../packaging/manual.ts";
 import { EVENTS } from "../../../worker/object/events.ts";
 import { ROOT } from "../../support/runner/suites.ts";
 import { BACKUP_WARNINGS, SITE_PROBLEMS } from "#shared/domain/problems/disasters.ts";
-import { DIFFERENCES } from "#shared/domain/problems/differences.ts";
+import { DIFFERENCE_PROBLEMS } from "#shared/domain/problems/differences.ts";
 import { ADOPTION_PROBLEMS, WATCH_PROBLEMS } from "#shared/domain/problems/watch.ts";
 
 const code = (text: string): string => `\`${text}\``;
@@ -36,9 +41,9 @@ function table(head: string[], rows: string[][]): string {
   return [line(head), `|${"---|".repeat(head.length)}`, ...rows.map(line)].join("\n");
 }
 
-function problems(rows: Record<string, Row>, nameOf = code): string {
+function problems(rows: Record<string, ProblemRow>, nameOf = code): string {
   const lines = Object.entries(rows).map(([name, { note, example, severity: rule }]) => {
-    const { severity, detail, remedy } = problemOf(rows, name, example as never);
+    const { severity, detail, remedy } = buildProblem(rows, name, example as never);
     return [nameOf(name), typeof rule === "string" ? severity : `${severity} here`, `${detail} ${remedy}`.trim(), note];
   });
   return table(["code", "severity", "what it says, for example", "note"], lines);
@@ -68,7 +73,7 @@ const FOR_RECOVERY = new Set(["datasource", "replicator", "site", "backup", "bac
 function commands(specs: CommandSpec[]): string {
   const sections = specs.map(
     (spec) =>
-      `## ${spec.name}\n\n\`\`\`\n${renderCommandHelp(spec).replace(`usage: ${usageOf(spec)}`, usageOf(spec))}\`\`\``,
+      `## ${spec.name}\n\n\`\`\`\n${renderCommandHelp(spec).replace(`usage: ${formatUsage(spec)}`, formatUsage(spec))}\`\`\``,
   );
   return sections.join("\n\n");
 }
@@ -103,7 +108,7 @@ function settings(names: string[]): string {
     Object.entries(SETTINGS)
       .filter(([key]) => names.includes(key))
       .map(([key, row]) => [
-        code(typedName(key)),
+        code(toSettingName(key)),
         row.type,
         JSON.stringify(row.default),
         String(row.min ?? ""),
@@ -136,7 +141,7 @@ const PARTS: Record<string, () => string> = {
       Object.entries(TIMINGS).map(([name, timing]) => [
         code(name),
         byDurability(toleranceMs, timing),
-        byDurability(lostHostMs, timing),
+        byDurability(lostHostWaitMs, timing),
         formatSeconds(timing.ttlMs),
       ]),
     ),
@@ -144,7 +149,7 @@ const PARTS: Record<string, () => string> = {
     table(
       ["setting", ...TIMING_NAMES.map(code)],
       TIMING_SETTINGS.map((key) =>
-        [code(typedName(key))].concat(TIMING_NAMES.map((name) => String(TIMINGS[name][key as keyof Timing]))),
+        [code(toSettingName(key))].concat(TIMING_NAMES.map((name) => String(TIMINGS[name][key as keyof Timing]))),
       ),
     ),
   settings: () =>
@@ -159,19 +164,19 @@ const PARTS: Record<string, () => string> = {
         TABLES[name] ? `${text}\n\n## [${name}]\n\n${description}\n\n${keys(TABLES[name])}` : text,
       keys(zConfig),
     ),
-  outages: () => problems(OUTAGES),
+  outages: () => problems(OUTAGE_PROBLEMS),
   primary: () => problems(PRIMARY_PROBLEMS),
   coordinator: () => problems(COORDINATOR_PROBLEMS),
-  states: () => problems(STATES, stateOnScreen),
+  states: () => problems(STATE_PROBLEMS, stateOnScreen),
   members: () => problems({ ...MEMBER_PROBLEMS, ...CONFIG_PROBLEMS }),
   streams: () => problems(STREAM_PROBLEMS),
-  refusals: () => problems(REFUSALS),
+  refusals: () => problems(REFUSAL_PROBLEMS),
   servers: () => problems({ ...SERVER_PROBLEMS, ...ERRANT_PROBLEMS, ...UNLOGGED_PROBLEMS }),
   watched: () => problems(WATCH_PROBLEMS),
   adoption: () => problems(ADOPTION_PROBLEMS),
   bootstrap: () => problems(BOOTSTRAP_PROBLEMS),
-  forecasts: () => problems(FORECASTS),
-  risks: () => problems({ ...RISKS, ...DIFFERENCES }),
+  forecasts: () => problems(FAILOVER_FORECASTS),
+  risks: () => problems({ ...FAILOVER_RISKS, ...DIFFERENCE_PROBLEMS }),
   sites: () => problems(SITE_PROBLEMS),
   backups: () => problems(BACKUP_WARNINGS),
   events: () => {

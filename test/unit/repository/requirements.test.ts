@@ -3,7 +3,14 @@ import { readFileSync } from "node:fs";
 import { expect, test } from "vitest";
 import { withCode } from "#shared/protocol/released-checks.ts";
 import { HOST_REQUIREMENTS } from "../../../agent/tools/check/check.ts";
-import { ANSWERS, EMPTY, FIRST, type OwnChecks, PROGRAM, RUNNING } from "../../../agent/engine/binlog/check.ts";
+import {
+  SERVER_RESPONDS,
+  EMPTY_DATA_DIRECTORY,
+  PREREQUISITES,
+  type EngineChecks,
+  PROGRAM_VERSION,
+  RUNNING_SERVER_REQUIREMENTS,
+} from "../../../agent/engine/binlog/check.ts";
 import { limitRows } from "../../../agent/engine/binlog/limits.ts";
 import { BACKUP_PROGRAM } from "../../../agent/backup/mariadb/driver.ts";
 import { MARIADB_CHECKS } from "../../../agent/engine/mariadb/check.ts";
@@ -11,23 +18,29 @@ import { CLONE_LOADED } from "../../../agent/backup/mysql/driver.ts";
 import { MYSQL_CHECKS } from "../../../agent/engine/mysql/check.ts";
 import { MARIADB_CONDITIONS } from "../../../agent/engine/mariadb/conditions.ts";
 import { MYSQL_CONDITIONS } from "../../../agent/engine/mysql/conditions.ts";
-import { PGBACKREST } from "../../../agent/backup/postgres/check.ts";
+import { PGBACKREST_REQUIREMENTS } from "../../../agent/backup/postgres/check.ts";
 import { POSTGRES_REQUIREMENTS } from "../../../agent/engine/postgres/check/check.ts";
 import { POSTGRES_CONDITIONS } from "../../../agent/engine/postgres/conditions.ts";
 import { AT_SETUP } from "../../../agent/tools/setup/postgres/requirements.ts";
-import { type Declared, failing, judge, lineOf, well } from "../../../agent/engine/requirements.ts";
+import {
+  type RequirementInfo,
+  failing,
+  evaluateRequirements,
+  toEngineCheck,
+  passing,
+} from "../../../agent/engine/requirements.ts";
 
-type Rows = readonly Declared[];
+type Rows = readonly RequirementInfo[];
 
 function watched({ everyProbe, periodic }: Record<"everyProbe" | "periodic", Rows>): Record<string, Rows> {
   return { "The conditions, which the agent also watches": [...everyProbe, ...periodic] };
 }
 
-function checked(engine: "mariadb" | "mysql", { empty, running }: OwnChecks): Record<string, Rows> {
+function checked(engine: "mariadb" | "mysql", { empty, running }: EngineChecks): Record<string, Rows> {
   return {
-    "The running server": [ANSWERS, ...FIRST, ...running, ...RUNNING],
+    "The running server": [SERVER_RESPONDS, ...PREREQUISITES, ...running, ...RUNNING_SERVER_REQUIREMENTS],
     "Its variables": limitRows(engine),
-    "A host without data": [EMPTY, PROGRAM, ...empty],
+    "A host without data": [EMPTY_DATA_DIRECTORY, PROGRAM_VERSION, ...empty],
   };
 }
 
@@ -37,7 +50,7 @@ const TABLES: Record<string, Record<string, Rows>> = {
   PostgreSQL: {
     ...POSTGRES_REQUIREMENTS,
     ...watched(POSTGRES_CONDITIONS),
-    pgBackRest: PGBACKREST,
+    pgBackRest: PGBACKREST_REQUIREMENTS,
     "Setup, where the check cannot judge yet": AT_SETUP,
   },
   MariaDB: { ...checked("mariadb", MARIADB_CHECKS), ...watched(MARIADB_CONDITIONS), Backups: [BACKUP_PROGRAM] },
@@ -47,7 +60,7 @@ const GROUPS = Object.values(TABLES).flatMap((table) => Object.values(table));
 const REFERENCE = new URL("../../../docs/reference/", import.meta.url).pathname;
 const NOTES = { meets: " Setup arranges it.", stops: " Setup refuses to go on without it." };
 
-function rowOf({ code, line = code, must, setup }: Declared): string {
+function rowOf({ code, line = code, must, setup }: RequirementInfo): string {
   const name = line === code || line === "*" ? "" : `\`${line}\``;
   return `| \`${code}\` | ${name} | ${must.replace(/^[a-z](?=[a-z]* )/, (first) => first.toUpperCase()).replace(/\.?$/, ".")}${setup ? NOTES[setup] : ""} |\n`;
 }
@@ -73,7 +86,7 @@ test("a code stands for one row of its group", () => {
 });
 
 test.each(["fail", "warning"] as const)("a %s repeats the same problems as that of a released agent", (level) => {
-  const lines = GROUPS.flat().map((row) => lineOf(row, { level, found: "", subject: "db2" }));
+  const lines = GROUPS.flat().map((row) => toEngineCheck(row, { level, found: "", subject: "db2" }));
   const known = lines.filter(({ name }) => withCode({ name, level }).sameAs.length > 0);
   expect(known.length).toBeGreaterThan(5);
   expect(known).toMatchObject(known.map(({ name }) => withCode({ name, level })));
@@ -83,9 +96,9 @@ test("a row that cannot be judged says so, and the others count", async () => {
   const rows = [
     { code: "broken", must: "", judge: () => Promise.reject(new Error("no answer")) },
     { code: "absent", must: "", judge: () => [] },
-    { code: "each", line: "slot *", must: "", judge: () => ({ ...well("kept"), subject: "$&" }) },
+    { code: "each", line: "slot *", must: "", judge: () => ({ ...passing("kept"), subject: "$&" }) },
   ];
-  expect(await judge(rows, null, failing)).toEqual([
+  expect(await evaluateRequirements(rows, null, failing)).toEqual([
     { code: "broken", name: "broken", ok: false, level: "fail", found: "could not be checked: no answer" },
     { code: "each", name: "slot $&", subject: "$&", ok: true, level: "ok", found: "kept" },
   ]);

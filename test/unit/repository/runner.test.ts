@@ -2,15 +2,15 @@
 import { mkdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { describe, expect, onTestFinished, test } from "vitest";
-import { addWitness } from "../../support/harness/evidence.ts";
+import { addEvidenceSource } from "../../support/harness/evidence.ts";
 import { makeTempdir } from "../../support/harness/tempdir.ts";
 import { notYet, until } from "../../support/harness/until.ts";
-import { type Job, JOB_PATTERNS, queueOf } from "../../support/runner/jobs.ts";
+import { type Job, JOB_PATTERNS, buildQueue } from "../../support/runner/jobs.ts";
 import { Journal } from "../../support/runner/journal.ts";
 import { runInLanes } from "../../support/runner/lanes.ts";
-import { shardNamed, SHARDS, shardsOf } from "../../support/runner/shards.ts";
-import { filesOf, forRoot, LIVE, ROOT, suites } from "../../support/runner/suites.ts";
-import { failureOf, summaryOf } from "../../support/runner/summary.ts";
+import { shardNamed, SHARDS, buildShards } from "../../support/runner/shards.ts";
+import { matchTestFiles, forRoot, LIVE, ROOT, suites } from "../../support/runner/suites.ts";
+import { failedOutcome, buildSummary } from "../../support/runner/summary.ts";
 import { RECORDED_SECONDS } from "../../support/runner/times.ts";
 
 const { short, gate, rest, all } = suites();
@@ -18,20 +18,20 @@ const { short, gate, rest, all } = suites();
 describe("the suites", () => {
   test("hold every test file, and only what needs root runs twice", () => {
     expect([...short, ...gate, ...rest].toSorted()).toEqual(
-      [...filesOf(["test/**/*.test.ts"]), ...forRoot()].toSorted(),
+      [...matchTestFiles(["test/**/*.test.ts"]), ...forRoot()].toSorted(),
     );
     expect(forRoot()).toContain("test/unit/agent/state/lock.test.ts");
   });
 
   test("name no file that is gone", () => {
     const files = new Set(all);
-    expect([...LIVE, ...JOB_PATTERNS].filter((pattern) => filesOf([pattern]).length === 0)).toEqual([]);
+    expect([...LIVE, ...JOB_PATTERNS].filter((pattern) => matchTestFiles([pattern]).length === 0)).toEqual([]);
     expect(Object.keys(RECORDED_SECONDS).filter((file) => !files.has(file))).toEqual([]);
   });
 });
 
 describe("the shards", () => {
-  const shards = shardsOf(rest, SHARDS);
+  const shards = buildShards(rest, SHARDS);
 
   test("hold each remaining file once, and take at most half an hour", () => {
     expect(shards.flatMap(({ files }) => files).toSorted()).toEqual(rest);
@@ -39,13 +39,13 @@ describe("the shards", () => {
   });
 
   test("take about equally long when they are dealt anew", () => {
-    const minutes = shardsOf(rest, SHARDS, []).map(({ seconds }) => seconds / 60);
+    const minutes = buildShards(rest, SHARDS, []).map(({ seconds }) => seconds / 60);
     expect(Math.max(...minutes) - Math.min(...minutes)).toBeLessThan(2);
   });
 
   test("keep their files when another comes or goes", () => {
-    const recorded = shardsOf(rest.slice(1), 3).map(({ files }) => files.toSorted());
-    const now = shardsOf(rest, 3, recorded).map(({ files }) => files.filter((file) => file !== rest[0]).toSorted());
+    const recorded = buildShards(rest.slice(1), 3).map(({ files }) => files.toSorted());
+    const now = buildShards(rest, 3, recorded).map(({ files }) => files.filter((file) => file !== rest[0]).toSorted());
     expect(now).toEqual(recorded);
   });
 
@@ -59,7 +59,7 @@ describe("the shards", () => {
 });
 
 describe("the queue", () => {
-  const queue = queueOf(all);
+  const queue = buildQueue(all);
 
   test.each([1, 2, 4])("runs each file once in %i lanes, and keeps apart what must be", async (lanes) => {
     const running = new Set<Job>();
@@ -87,8 +87,12 @@ test("the journal keeps the files that passed whole, until they run again", () =
   onTestFinished(() => rmSync(directory, { recursive: true }));
   const journal = () => new Journal(join(directory, "passed.json"));
   const passed = (file: string) => ({ file, ms: 1, passed: 1, failures: [], skipped: [] });
-  journal().record([passed("a.test.ts"), failureOf("b.test.ts", "no"), { ...passed("c.test.ts"), skipped: ["one"] }]);
-  journal().record([passed("d.test.ts"), failureOf("vitest", "an unhandled error")]);
+  journal().record([
+    passed("a.test.ts"),
+    failedOutcome("b.test.ts", "no"),
+    { ...passed("c.test.ts"), skipped: ["one"] },
+  ]);
+  journal().record([passed("d.test.ts"), failedOutcome("vitest", "an unhandled error")]);
   journal().record([passed("e.test.ts")]);
   expect(journal().passed).toEqual([passed("a.test.ts"), passed("e.test.ts")]);
   journal().forget(["a.test.ts"]);
@@ -101,7 +105,7 @@ describe("a run", () => {
   const plain = { isChosen: false, isCi: false, lacking: ["install it"], leftToRoot: [] };
 
   test("ends with the slowest files, what was skipped, how to get it, and the sums", () => {
-    expect(summaryOf([passed, skipped], plain)).toEqual({
+    expect(buildSummary([passed, skipped], plain)).toEqual({
       isGreen: true,
       lines: [
         "the slowest files:",
@@ -115,11 +119,11 @@ describe("a run", () => {
   });
 
   test("fails with a failure, without a test, and in CI with a skip", () => {
-    const { lines, isGreen } = summaryOf([passed, failureOf("c.test.ts", "it was not run")], plain);
+    const { lines, isGreen } = buildSummary([passed, failedOutcome("c.test.ts", "it was not run")], plain);
     expect([isGreen, ...lines.slice(-2)]).toEqual([false, "failed: c.test.ts: it was not run", "2 passed, 1 failed"]);
-    expect(summaryOf([], plain).isGreen).toBe(false);
-    expect(summaryOf([skipped], { ...plain, isCi: true }).isGreen).toBe(false);
-    expect(summaryOf([skipped], { ...plain, isCi: true, leftToRoot: [skipped.file] }).isGreen).toBe(true);
+    expect(buildSummary([], plain).isGreen).toBe(false);
+    expect(buildSummary([skipped], { ...plain, isCi: true }).isGreen).toBe(false);
+    expect(buildSummary([skipped], { ...plain, isCi: true, leftToRoot: [skipped.file] }).isGreen).toBe(true);
   });
 });
 
@@ -128,8 +132,8 @@ test("a wait that runs out fails with events and logs", async () => {
   onTestFinished(() => rmSync(directory, { recursive: true }));
   mkdirSync(join(directory, "db1"));
   writeFileSync(join(directory, "db1", "agent.log"), "lease lost\n");
-  onTestFinished(addWitness("events", () => Promise.resolve("primary-lost")));
-  onTestFinished(addWitness("other events", () => Promise.reject(new Error("no answer"))));
+  onTestFinished(addEvidenceSource("events", () => Promise.resolve("primary-lost")));
+  onTestFinished(addEvidenceSource("other events", () => Promise.reject(new Error("no answer"))));
   const wait = until("a primary", { deadlineMs: 1, everyMs: 1, isExact: true }, () => notYet("there is none"));
   await expect(wait).rejects.toThrow(
     [

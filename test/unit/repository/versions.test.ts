@@ -9,9 +9,9 @@ import { afterEach, beforeEach, describe, expect, test } from "vitest";
 import { ENGINES } from "#shared/domain/engines.ts";
 import { USER_AGENT } from "#shared/domain/version.ts";
 import packageJson from "../../../package.json" with { type: "json" };
-import { majorOfCluster, mustBeSupported } from "../../../agent/engine/postgres/server/version.ts";
-import { TRIED } from "../../../agent/engine/versions.ts";
-import { allPostgres, BIN_VARIABLE, findPostgres, namedPostgres } from "../../support/harness/binaries.ts";
+import { readMajorVersion, assertSupportedVersion } from "../../../agent/engine/postgres/server/version.ts";
+import { TESTED_VERSIONS } from "../../../agent/engine/versions.ts";
+import { allPostgres, POSTGRES_VARIABLE, findPostgres, namedPostgres } from "../../support/harness/binaries.ts";
 import { BINLOG_VERSIONS } from "../../tools/server-versions/binlog.ts";
 import {
   outcomeOfFile,
@@ -32,7 +32,7 @@ beforeEach(() => {
 afterEach(() => rmSync(directory, { recursive: true }));
 
 function named(value: string | undefined) {
-  return namedPostgres(value === undefined ? {} : { [BIN_VARIABLE]: value });
+  return namedPostgres(value === undefined ? {} : { [POSTGRES_VARIABLE]: value });
 }
 
 /** A directory with programs that tell this version. */
@@ -52,7 +52,7 @@ test("requests name the version of the package", () => {
 
 test("the manual has the list of tried versions; `npm run docs` rewrites it", async () => {
   const page = new URL("../../../docs/reference/versions.md", import.meta.url).pathname;
-  const rows = TRIED.map(({ engine, series, release, from, suites, isPrerelease }) => {
+  const rows = TESTED_VERSIONS.map(({ engine, series, release, from, suites, isPrerelease }) => {
     const files = isPrerelease
       ? ON_PRERELEASE
       : BINLOG_VERSIONS.find(({ name }) => name === `${engine}-${series}`)?.files;
@@ -68,7 +68,7 @@ describe("the PostgreSQL that the environment names", () => {
   test("is the only one that runs", () => {
     expect([named(undefined), named("")]).toEqual([null, null]);
     const found = allPostgres({
-      [BIN_VARIABLE]: binaries("13.23"),
+      [POSTGRES_VARIABLE]: binaries("13.23"),
       PATH: binaries("17.1", PROGRAMS, join(directory, "b")),
     });
     expect(found.map(({ major }) => major)).toEqual([13]);
@@ -91,7 +91,7 @@ describe("the PostgreSQL that the environment names", () => {
     ["programs that say no version", () => binaries(""), "tells no version"],
   ])("is refused with a remedy: %s", (_, path, remedy) => {
     const value = path();
-    expect(() => named(value)).toThrow(`${BIN_VARIABLE} = "${value}": `);
+    expect(() => named(value)).toThrow(`${POSTGRES_VARIABLE} = "${value}": `);
     expect(() => named(value)).toThrow(remedy);
   });
 });
@@ -113,18 +113,18 @@ describe("a data directory", () => {
   ])("of version %s is not touched, and the refusal says: %s", (version, reason) => {
     writeFileSync(join(directory, "PG_VERSION"), `${version}\n`);
     const refusal = { code: "unsupported-version", message: expect.stringContaining(reason) };
-    expect(() => mustBeSupported(directory)).toThrow(expect.objectContaining(refusal) as Error);
+    expect(() => assertSupportedVersion(directory)).toThrow(expect.objectContaining(refusal) as Error);
   });
 
   test.each(["13", "18"])("of version %s is", (version) => {
     writeFileSync(join(directory, "PG_VERSION"), `${version}\n`);
-    expect(majorOfCluster(directory)).toBe(Number(version));
-    expect(() => mustBeSupported(directory)).not.toThrow();
+    expect(readMajorVersion(directory)).toBe(Number(version));
+    expect(() => assertSupportedVersion(directory)).not.toThrow();
   });
 
   test("that does not say its version is left to the server to judge", () => {
-    expect(majorOfCluster(directory)).toBeNull();
-    expect(() => mustBeSupported(directory)).not.toThrow();
+    expect(readMajorVersion(directory)).toBeNull();
+    expect(() => assertSupportedVersion(directory)).not.toThrow();
   });
 });
 

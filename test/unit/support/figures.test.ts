@@ -2,7 +2,7 @@
 import { expect, test } from "vitest";
 import {
   byServer,
-  cutsSince,
+  countErrorsSince,
   dualWrites,
   errorsOpened,
   longestGapMs,
@@ -53,7 +53,7 @@ test("a connection counts by when it was opened", () => {
 });
 
 test("a cut counts by when it came", () => {
-  expect(cutsSince(errors, 102)).toBe(2);
+  expect(countErrorsSince(errors, 102)).toBe(2);
 });
 
 test("a late write of a passed-over server is seen by its port and timeline too", () => {

@@ -1,12 +1,12 @@
 /** What the page reads from a token's text. */
 import { expect, it } from "vitest";
-import { accessOf } from "../../../worker/web/access.ts";
+import { parseAccess } from "../../../worker/web/access.ts";
 
 it.each(["alpha", "shop-1", "shop.example.com"])("a token of %s opens that dataservice", (dataservice) => {
   const token = `rex_viewer_${dataservice}_0123456789ab_${"4eac".repeat(16)}`;
-  expect(accessOf(token)).toEqual({ token, kind: "viewer", dataservice });
+  expect(parseAccess(token)).toEqual({ token, kind: "viewer", dataservice });
 });
 
 it("every other text can only be the administrator's token", () => {
-  expect(accessOf("0123abcd")).toEqual({ token: "0123abcd", kind: "administrator", dataservice: null });
+  expect(parseAccess("0123abcd")).toEqual({ token: "0123abcd", kind: "administrator", dataservice: null });
 });

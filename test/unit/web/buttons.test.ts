@@ -2,12 +2,19 @@
 import { describe, expect, it } from "vitest";
 import { acceptedCommands } from "#shared/core/cluster/accepted-commands.ts";
 import type { ClusterState, OperatorRequest } from "#shared/core/cluster/state.ts";
-import { statusOf } from "#shared/core/cluster/status.ts";
+import { buildStatus } from "#shared/core/cluster/status.ts";
 import { step } from "#shared/core/cluster/step.ts";
-import { commandRow } from "#shared/domain/commands.ts";
+import { findCommandRow } from "#shared/domain/commands.ts";
 import { type Status, zOperatorCommand, zStatus } from "#shared/protocol/api.ts";
-import { stateOf } from "../../../worker/web/format.ts";
-import { cancelOrder, memberOrders, type Order, orderOf, POLICIES, serviceOrders } from "../../../worker/web/orders.ts";
+import { describeMemberState } from "../../../worker/web/format.ts";
+import {
+  buildCancelAction,
+  listMemberActions,
+  type PageAction,
+  findAction,
+  POLICIES,
+  listServiceActions,
+} from "../../../worker/web/orders.ts";
 import { ask, type Cluster, REPLICAS, runningCluster } from "../core/builders.ts";
 import { killServer, live, liveUntil } from "../core/living.ts";
 import { phases } from "../core/tables/cluster-events.ts";
@@ -17,22 +24,22 @@ import { runSeed } from "../../sim/simulator/run.ts";
 import { WORLDS } from "../../sim/simulator/worlds.ts";
 
 function shown(state: ClusterState): Status {
-  return zStatus.parse({ ...statusOf(state, "mon1"), accepts: acceptedCommands(state) });
+  return zStatus.parse({ ...buildStatus(state, "mon1"), accepts: acceptedCommands(state) });
 }
 
-function buttons(status: Status): Order[] {
+function buttons(status: Status): PageAction[] {
   const named = (status.problems ?? []).flatMap(({ commands = [] }) => commands);
   return [
-    ...[...named, ...POLICIES.map((policy) => `set policy ${policy}`)].map((words) => orderOf(words, status)),
-    ...status.datasources.flatMap(({ member }) => memberOrders(member, status)),
-    ...serviceOrders(status),
-    cancelOrder(status),
+    ...[...named, ...POLICIES.map((policy) => `set policy ${policy}`)].map((words) => findAction(words, status)),
+    ...status.datasources.flatMap(({ member }) => listMemberActions(member, status)),
+    ...listServiceActions(status),
+    buildCancelAction(status),
   ].filter((order) => order !== null);
 }
 
-function toRequest(order: Order): OperatorRequest {
+function toRequest(order: PageAction): OperatorRequest {
   const { command: kind, ...fields } = zOperatorCommand.parse(order.command);
-  return { kind, ...(commandRow(kind)?.takes.includes("to") && { to: null }), ...fields } as OperatorRequest;
+  return { kind, ...(findCommandRow(kind)?.takes.includes("to") && { to: null }), ...fields } as OperatorRequest;
 }
 
 /** The buttons whose command is refused or fails at once, each with its code. */
@@ -41,10 +48,11 @@ function brokenButtons(state: ClusterState, status = shown(state)): string[] {
   return buttons(status).flatMap((order) => {
     const event = { kind: "command", command: toRequest(order), by: "anna", force: false, ...time } as const;
     const { answer, effects } = step(state, event);
-    if (answer.kind !== "accepted") return `${order.words}: ${answer.kind === "refused" ? answer.refusal.code : ""}`;
+    if (answer.kind !== "accepted")
+      return `${order.commandLine}: ${answer.kind === "refused" ? answer.refusal.code : ""}`;
     const records = effects.flatMap((effect) => (effect.kind === "operation" ? effect.record : []));
-    const failed = records.find(({ op, code }) => op === answer.op && code !== "" && order.words !== "cancel");
-    return failed ? `${order.words}: ${failed.code}` : [];
+    const failed = records.find(({ op, code }) => op === answer.op && code !== "" && order.commandLine !== "cancel");
+    return failed ? `${order.commandLine}: ${failed.code}` : [];
   });
 }
 
@@ -90,7 +98,7 @@ describe("when the primary's server has died in MAINTENANCE", () => {
 
   it("that member is not shown as ONLINE", () => {
     const status = shown(deadPrimary().state);
-    expect(status.datasources.map((each) => stateOf(each, status).word)).toEqual([
+    expect(status.datasources.map((each) => describeMemberState(each, status).word)).toEqual([
       "STOPPED",
       "ONLINE",
       "ONLINE",

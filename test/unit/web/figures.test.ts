@@ -2,12 +2,12 @@
 import { expect, it } from "vitest";
 import type { EngineName, Position } from "#shared/domain/position.ts";
 import type { DatasourceStatus } from "#shared/protocol/api.ts";
-import { figuresOf, stateOf } from "../../../worker/web/format.ts";
+import { listMemberFigures, describeMemberState } from "../../../worker/web/format.ts";
 import { datasource, status } from "../cli/statuses.ts";
 
 function figures(given: Partial<DatasourceStatus>): Record<string, string> {
   const member = datasource("db1", given);
-  return Object.fromEntries(figuresOf(member, status({ datasources: [member] })));
+  return Object.fromEntries(listMemberFigures(member, status({ datasources: [member] })));
 }
 
 const at = (engine: EngineName): Position => ({ engine, systemId: "1", timeline: 1, lsn: "0/3000060", history: [] });
@@ -45,6 +45,6 @@ it.each<[string, Partial<DatasourceStatus>]>([
   ["FAILED", { state: "failed", manager: { state: "stopped" } }],
 ])("a member is shown as %s by what is observed", (word, given) => {
   const member = datasource("db1", given);
-  expect(stateOf(member, status({ datasources: [member] })).word).toBe(word);
+  expect(describeMemberState(member, status({ datasources: [member] })).word).toBe(word);
   expect("In this state for" in figures(given)).toBe(word === "ONLINE" || word === "FAILED");
 });

@@ -2,7 +2,7 @@
 import { afterEach, beforeEach, expect, it, vi } from "vitest";
 import type { EventLine } from "#shared/protocol/api.ts";
 import { createApi } from "../../../worker/web/api.ts";
-import { EMPTY, Live, type Snapshot } from "../../../worker/web/live.ts";
+import { EMPTY_SNAPSHOT, LiveDataservice, type Snapshot } from "../../../worker/web/live.ts";
 import { RECOVERED } from "../cli/statuses.ts";
 
 const event = (id: number): EventLine => ({ id, wallMs: id, kind: "policy-changed", data: {} });
@@ -36,10 +36,10 @@ afterEach(() => {
   vi.unstubAllGlobals();
 });
 
-function open(): { live: Live; shown: () => Snapshot; refused: string[] } {
-  let picture = EMPTY;
+function open(): { live: LiveDataservice; shown: () => Snapshot; refused: string[] } {
+  let picture = EMPTY_SNAPSHOT;
   const refused: string[] = [];
-  const live = new Live(
+  const live = new LiveDataservice(
     { api: createApi("token"), service: "alpha" },
     { changed: (next) => (picture = next), refused: (reason) => refused.push(reason) },
   );
@@ -56,7 +56,7 @@ it("shows each event once, across the times in which nobody looks", async () => 
   live.start();
   await vi.advanceTimersByTimeAsync(3_000);
   live.stop();
-  expect(shown()).toMatchObject({ status: { dataservice: "alpha" }, trouble: null });
+  expect(shown()).toMatchObject({ status: { dataservice: "alpha" }, errorText: null });
   expect(shown().events.map(({ id }) => id)).toEqual([1, 2, 3]);
 });
 
@@ -76,7 +76,7 @@ it("shows nothing that arrives after the visitor has left", async () => {
   live.stop();
   await vi.advanceTimersByTimeAsync(3_000);
   expect(asked).not.toEqual([]);
-  expect(shown()).toBe(EMPTY);
+  expect(shown()).toBe(EMPTY_SNAPSHOT);
 });
 
 it("keeps what it shows while the coordinator cannot answer, and gives up a token that is refused", async () => {
@@ -84,7 +84,7 @@ it("keeps what it shows while the coordinator cannot answer, and gives up a toke
   await vi.advanceTimersByTimeAsync(3_000);
   refusal = Response.json({ code: "coordinator-unavailable", detail: "try again", retryable: true }, { status: 503 });
   await vi.advanceTimersByTimeAsync(3_000);
-  expect(shown()).toMatchObject({ status: { dataservice: "alpha" }, trouble: "try again" });
+  expect(shown()).toMatchObject({ status: { dataservice: "alpha" }, errorText: "try again" });
   expect(refused).toEqual([]);
   refusal = Response.json({ code: "unauthorized", detail: "it was revoked", retryable: false }, { status: 401 });
   await vi.advanceTimersByTimeAsync(3_000);

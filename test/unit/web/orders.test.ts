@@ -1,12 +1,12 @@
 /** What the page offers: each command as the console types it, and none that forces anything. */
 import { describe, expect, it } from "vitest";
-import { problemOf } from "#shared/domain/problems/declare.ts";
+import { buildProblem } from "#shared/domain/problems/declare.ts";
 import { MEMBER_PROBLEMS } from "#shared/domain/problems/members.ts";
 import { zOperatorCommand, type Status } from "#shared/protocol/api.ts";
 import type { IncidentLine } from "#shared/protocol/incidents.ts";
 import { lossLines } from "../../../worker/web/losses.ts";
-import { memberOrders, orderOf, serviceOrders } from "../../../worker/web/orders.ts";
-import { summarize, verdictOf } from "../../../worker/web/verdict.ts";
+import { listMemberActions, findAction, listServiceActions } from "../../../worker/web/orders.ts";
+import { summarize, computeWriteVerdict } from "../../../worker/web/verdict.ts";
 import { datasource, FAILOVER_ABORTED, router, status } from "../cli/statuses.ts";
 
 const HEALTHY = status({
@@ -19,31 +19,31 @@ const SHUNNED = status({
     datasource("db3", { state: "offline" }),
   ],
 });
-const words = (orders: { words: string }[]) => orders.map((order) => order.words);
+const words = (orders: { commandLine: string }[]) => orders.map((order) => order.commandLine);
 
 describe("the page offers", () => {
   it("for a healthy dataservice to move the primary, and to take replicas out", () => {
-    expect(words(serviceOrders(HEALTHY))).toEqual(["switch"]);
-    expect(words(memberOrders("db1", HEALTHY))).toEqual([]);
-    expect(words(memberOrders("db2", HEALTHY))).toEqual(["switch to db2", "datasource db2 shun"]);
+    expect(words(listServiceActions(HEALTHY))).toEqual(["switch"]);
+    expect(words(listMemberActions("db1", HEALTHY))).toEqual([]);
+    expect(words(listMemberActions("db2", HEALTHY))).toEqual(["switch to db2", "datasource db2 shun"]);
   });
 
   it("to bring back who is out", () => {
-    expect(words(memberOrders("db2", SHUNNED))).toEqual(["datasource db2 recover", "datasource db2 welcome"]);
-    expect(words(memberOrders("db3", SHUNNED))).toEqual(["datasource db3 online", "datasource db3 shun"]);
-    expect(words(serviceOrders(SHUNNED))).toEqual(["switch", "recover"]);
+    expect(words(listMemberActions("db2", SHUNNED))).toEqual(["datasource db2 recover", "datasource db2 welcome"]);
+    expect(words(listMemberActions("db3", SHUNNED))).toEqual(["datasource db3 online", "datasource db3 shun"]);
+    expect(words(listServiceActions(SHUNNED))).toEqual(["switch", "recover"]);
   });
 
   it("a failover where there is no primary", () => {
-    expect(words(serviceOrders(FAILOVER_ABORTED))).toEqual(["failover", "recover"]);
+    expect(words(listServiceActions(FAILOVER_ABORTED))).toEqual(["failover", "recover"]);
   });
 
   it("commands that the coordinator knows, each with what it will do", () => {
     const typed = ["switch", "switch to db2", "failover", "failover to db2", "recover", "set policy manual"];
     const verbs = ["recover", "online", "shun", "welcome"].map((verb) => `datasource db2 ${verb}`);
     for (const each of [...typed, ...verbs]) {
-      const order = orderOf(each, HEALTHY);
-      expect(order?.words).toBe(each);
+      const order = findAction(each, HEALTHY);
+      expect(order?.commandLine).toBe(each);
       expect(order?.effects.join(" ")).toMatch(/\w/);
       const command = zOperatorCommand.parse(order?.command);
       expect("force" in command && command.force).toBe(false);
@@ -61,7 +61,7 @@ describe("the page offers", () => {
     "restored",
     "",
   ])("no button for `%s`", (text) => {
-    expect(orderOf(text, HEALTHY)).toBeNull();
+    expect(findAction(text, HEALTHY)).toBeNull();
   });
 });
 
@@ -82,7 +82,7 @@ describe("the first line of the page", () => {
     ["bad", "Nobody can write", { primary: null, problems: [problem("no-candidate")] }],
     ["busy", "alpha has not started yet", { founded: false, primary: null }],
   ])("is %s: %s", (tone, headline, given) => {
-    expect(verdictOf({ ...HEALTHY, ...given })).toEqual({ tone, headline });
+    expect(computeWriteVerdict({ ...HEALTHY, ...given })).toEqual({ tone, headline });
   });
 });
 
@@ -93,7 +93,7 @@ it("the question before a switch names the sessions that this switch would cut",
     { ...cut, count: 5, target: "db3" },
   ];
   const kept = { ...HEALTHY, routers: [{ ...router("app1", 1, 7), keepsSessions: true, wouldCut }] };
-  const cutBy = (typed: string) => orderOf(typed, kept)?.effects.filter((effect) => effect.includes("would cut"));
+  const cutBy = (typed: string) => findAction(typed, kept)?.effects.filter((effect) => effect.includes("would cut"));
   expect(cutBy("switch to db2")).toEqual([
     "A switch would cut 2 sessions through app1: they hold locks (locks). Release them.",
   ]);
@@ -104,7 +104,7 @@ describe("what was lost", () => {
   const { example } = MEMBER_PROBLEMS["writes-lost"];
   const withLoss = (facts: object): Status => ({
     ...HEALTHY,
-    problems: [problemOf(MEMBER_PROBLEMS, "writes-lost", { ...example, ...facts } as never)],
+    problems: [buildProblem(MEMBER_PROBLEMS, "writes-lost", { ...example, ...facts } as never)],
   });
   const incident = (verdict: string, toWallMs: number | null) => ({ toWallMs, loss: { verdict } }) as IncidentLine;
 

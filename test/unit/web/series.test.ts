@@ -1,7 +1,7 @@
 /** What the charts draw. */
 import { describe, expect, it } from "vitest";
 import type { Sample } from "#shared/protocol/api.ts";
-import { logGrowth, successionTimes } from "../../../worker/web/series.ts";
+import { logGrowth, findPrimaryChanges } from "../../../worker/web/series.ts";
 
 const sample = (seconds: number, logBytes: number | null, primary: string | null = "db1"): Sample => ({
   wallMs: seconds * 1_000,
@@ -27,5 +27,5 @@ describe("the growth of the log", () => {
 
 it("marks when another member is the primary, and not when the same one is back", () => {
   const primaries = [null, "db1", null, "db1", null, "db2", "db2", "db1"];
-  expect(successionTimes(primaries.map((primary, index) => sample(index, 0, primary)))).toEqual([5_000, 7_000]);
+  expect(findPrimaryChanges(primaries.map((primary, index) => sample(index, 0, primary)))).toEqual([5_000, 7_000]);
 });

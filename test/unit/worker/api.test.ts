@@ -4,11 +4,11 @@ import { reset, runInDurableObject } from "cloudflare:test";
 import { describe, expect, vi } from "vitest";
 import { zCreated, zEvents, zOperation, zStatus, type OperationStatus, type Status } from "#shared/protocol/api.ts";
 import { ERRORS, type ErrorCode } from "#shared/protocol/errors.ts";
-import { REPLY_SIGNATURE_HEADER, signedPartOf } from "#shared/protocol/reply-signature.ts";
+import { REPLY_SIGNATURE_HEADER, buildSignedReplyText } from "#shared/protocol/reply-signature.ts";
 import { PROTOCOL_VERSION } from "#shared/domain/version.ts";
 import { zReply } from "#shared/protocol/wire.ts";
 import { newToken, type TokenKind } from "../../../worker/auth/token.ts";
-import { macsOf } from "../../../worker/auth/mac.ts";
+import { createMacs } from "../../../worker/auth/mac.ts";
 import { it } from "./fixtures.ts";
 import { endStream, ScriptedMember } from "./members.ts";
 import { Store } from "../../../worker/object/store.ts";
@@ -40,7 +40,7 @@ function withoutEvents(tables: Record<string, unknown[]>): Record<string, unknow
 
 /** A token of a kind that no creation mints. */
 async function mint(kind: TokenKind, dataservice = "alpha"): Promise<string> {
-  const { text, token } = newToken(macsOf(env.SECRET), kind, dataservice);
+  const { text, token } = newToken(createMacs(env.SECRET), kind, dataservice);
   await runInDurableObject(stub(), (_, { storage }) => new Store(storage.sql).tokens.add(token, NOBODY, 0));
   return text;
 }
@@ -202,7 +202,7 @@ describe("routes", () => {
     const keys = Object.values(service.members).map((member) => member.reply?.peerKey);
     expect(keys[0]).toMatch(/^[0-9a-f]{64}$/);
     expect(new Set(keys).size).toBe(1);
-    expect(macsOf(env.SECRET).peerKey("beta")).not.toBe(keys[0]);
+    expect(createMacs(env.SECRET).peerKey("beta")).not.toBe(keys[0]);
     expect(JSON.stringify(await stored())).not.toContain(keys[0]);
   });
 
@@ -211,7 +211,7 @@ describe("routes", () => {
     const { db2 } = (await foundedService()).members;
     const body = JSON.stringify({ ...db2.poll, seq: db2.poll.seq + 1 });
     const response = await ask(`${ALPHA}/poll`, { token: db2.token, body });
-    const due = createHmac("sha256", db2.token).update(signedPartOf(body, await response.text()));
+    const due = createHmac("sha256", db2.token).update(buildSignedReplyText(body, await response.text()));
     expect(response.headers.get(REPLY_SIGNATURE_HEADER)).toBe(due.digest("base64url"));
     const older = JSON.stringify({ ...db2.poll, seq: db2.poll.seq });
     const refused = await ask(`${ALPHA}/poll`, { token: db2.token, body: older });
@@ -241,8 +241,8 @@ describe("routes", () => {
 });
 
 describe("tokens", () => {
-  const macs = macsOf(env.SECRET);
-  const forged = newToken(macsOf("another secret, not ours"), "agent", "alpha").text;
+  const macs = createMacs(env.SECRET);
+  const forged = newToken(createMacs("another secret, not ours"), "agent", "alpha").text;
   const genuine = newToken(macs, "agent", "alpha").text;
 
   // Spec: ID-1
@@ -526,8 +526,11 @@ it("refuses everything with a remedy while a secret is missing", async () => {
 
 it("grants a lease whose version and end are authenticated by keys that storage does not hold", async ({ service }) => {
   const { reply } = service.members.db1;
-  expect(macsOf(env.SECRET).vouched("alpha", reply?.mac ?? "")).toMatchObject({ version: reply?.version, epoch: 1 });
-  expect(macsOf(env.SECRET).vouched("beta", reply?.mac ?? "")).toBeNull();
-  expect(macsOf("another").vouched("alpha", reply?.mac ?? "")).toBeNull();
+  expect(createMacs(env.SECRET).verifyVoucher("alpha", reply?.mac ?? "")).toMatchObject({
+    version: reply?.version,
+    epoch: 1,
+  });
+  expect(createMacs(env.SECRET).verifyVoucher("beta", reply?.mac ?? "")).toBeNull();
+  expect(createMacs("another").verifyVoucher("alpha", reply?.mac ?? "")).toBeNull();
   expect(JSON.stringify(await stored())).not.toContain(reply?.mac);
 });

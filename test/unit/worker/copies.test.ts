@@ -3,7 +3,7 @@ import { evictDurableObject, runDurableObjectAlarm, runInDurableObject } from "c
 import { env } from "cloudflare:workers";
 import { describe, expect, vi } from "vitest";
 import { type Copy, DECIDING_HEADER, MAX_COPY_BYTES, zCopy } from "#shared/protocol/copies.ts";
-import { copyIn } from "../../../worker/object/copy-text.ts";
+import { parseCopy } from "../../../worker/object/copy-text.ts";
 import worker from "../../../worker/index.ts";
 import { it } from "./fixtures.ts";
 import {
@@ -305,7 +305,7 @@ describe("a copy", () => {
     const copy = await give();
     for (const text of [JSON.stringify(copy), JSON.stringify(copy, null, 1)])
       for (const size of [1, 7, 100, 1_000_000])
-        expect(await copyIn(inPieces(text, size), "alpha")).toEqual({ ok: true, value: copy });
+        expect(await parseCopy(inPieces(text, size), "alpha")).toEqual({ ok: true, value: copy });
   });
 
   it("is refused if it is cut off, too deep, of another shape or of another name", async () => {
@@ -315,7 +315,7 @@ describe("a copy", () => {
     const bad = ["", "[", "[]", "]", "[".repeat(10_000), text.slice(0, -1), text.slice(0, -9), `${text}[]`];
     bad.push(text.replace('"rows":[[', '"rows":[[{},'), JSON.stringify({ ...copy, dataservice: "beta" }));
     for (const each of bad)
-      expect(await copyIn(inPieces(each, 100), "alpha")).toMatchObject({ code: "invalid-request" });
+      expect(await parseCopy(inPieces(each, 100), "alpha")).toMatchObject({ code: "invalid-request" });
   });
 
   it("is not given if no coordinator would take it", async () => {

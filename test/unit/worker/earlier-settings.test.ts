@@ -1,12 +1,12 @@
 /** A script that creates a dataservice and changes its settings runs as with version 0.4.0. Spec: SETTING-1 */
 import { expect, test } from "vitest";
 import { settingsAfter } from "#shared/core/cluster/settings.ts";
-import { changeToTiming } from "#shared/domain/timing.ts";
+import { computeTimingChange } from "#shared/domain/timing.ts";
 import { zCreate } from "#shared/protocol/api.ts";
 import {
   refuseCreation,
   refuseSettingsChange,
-  settingsOf,
+  buildInitialSettings,
   withRoomForMargin,
 } from "../../../worker/object/creation.ts";
 import { fc } from "../../tools/fuzz/property.ts";
@@ -79,9 +79,9 @@ test("every `create` and `set` that version 0.4.0 accepts is accepted", () => {
     fc.pre(isValid(old));
     const create = zCreate.parse({ ...CREATE, settings: given });
     expect(refuseCreation(create)).toBeNull();
-    let settings = settingsOf(create);
+    let settings = buildInitialSettings(create);
     for (const set of sets) {
-      const [was, is] = typeof set === "string" ? [TIMINGS[set], changeToTiming(set, settings)] : [set, set];
+      const [was, is] = typeof set === "string" ? [TIMINGS[set], computeTimingChange(set, settings)] : [set, set];
       const [before, after] = [faultyKeys(old), { ...old, ...was }];
       if (faultyKeys(after).some((key) => key in was || !before.includes(key))) continue;
       const change = withRoomForMargin(settings, is);

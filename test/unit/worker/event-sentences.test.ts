@@ -1,6 +1,6 @@
 /** Events that released coordinators have stored read as sentences. */
 import { expect, test } from "vitest";
-import { eventLine, type LoggedEvent } from "../../../worker/object/events.ts";
+import { toEventLine, type LoggedEvent } from "../../../worker/object/events.ts";
 import { it } from "./fixtures.ts";
 import { ask, round, send } from "./service.ts";
 
@@ -14,7 +14,7 @@ test("every recorded event has a whole sentence", () => {
     dataservices.flatMap(({ events }) => events),
   );
   const texts = recorded.map(
-    ({ kind, data }) => eventLine({ id: 1, wallMs: 1, event: { kind, ...data } as LoggedEvent }).text,
+    ({ kind, data }) => toEventLine({ id: 1, wallMs: 1, event: { kind, ...data } as LoggedEvent }).text,
   );
   expect(texts.length).toBeGreaterThan(100);
   expect(texts.filter((text = "") => !text.endsWith(".") || /undefined|null|NaN|\[object/.test(text))).toEqual([]);
@@ -25,7 +25,7 @@ test.each([
   [{ isUnacknowledged: true }, false],
 ] as const)("a successor that lacks log with %o alarms: %s", (more, isAlarm) => {
   const event = { kind: "possible-loss", op: 3, member: "db2", bytes: 96, ...more } as const;
-  expect(eventLine({ id: 1, wallMs: 1, event }).text?.includes("may be lost")).toBe(isAlarm);
+  expect(toEventLine({ id: 1, wallMs: 1, event }).text?.includes("may be lost")).toBe(isAlarm);
 });
 
 it("a primary that loses its lease in the bootstrap is not said to have stopped", async ({ unfounded }) => {

@@ -1,6 +1,6 @@
 /** Deliveries that reach nobody, as the operator reads of them. */
 import { expect, inject, test } from "vitest";
-import { send } from "../../../worker/webhooks/delivery.ts";
+import { sendWebhook } from "../../../worker/webhooks/delivery.ts";
 
 /** No name service is asked for it: a part of a name has 63 characters at most. */
 const NO_NAME = `${"x".repeat(64)}.example`;
@@ -8,7 +8,7 @@ const SECRET = `whsec_${btoa("a secret of the tests alone")}`;
 
 async function deliver(url: string, { allowInsecure = true } = {}): Promise<string | undefined> {
   const letter = { id: "msg_1", url, secret: SECRET, body: "{}" };
-  const failed = await send(letter, { wallMs: Date.now(), allowInsecure, signal: new AbortController().signal });
+  const failed = await sendWebhook(letter, { wallMs: Date.now(), allowInsecure, signal: new AbortController().signal });
   return failed?.error;
 }
 

@@ -2,9 +2,9 @@
 import { evictDurableObject } from "cloudflare:test";
 import { expect } from "vitest";
 import { zIncident, zIncidents } from "#shared/protocol/incidents.ts";
-import { NOTHING_SAID } from "#shared/domain/messages.ts";
-import { lsnBytes, lsnOf } from "#shared/domain/position.ts";
-import { availabilityText } from "#shared/protocol/incident-text.ts";
+import { UNKNOWN_HEALTH } from "#shared/domain/messages.ts";
+import { parseLsn, formatLsn } from "#shared/domain/position.ts";
+import { formatAvailability } from "#shared/protocol/incident-text.ts";
 import { it } from "./fixtures.ts";
 import type { Send } from "./members.ts";
 import {
@@ -30,7 +30,8 @@ const report = async (id: number) => zIncident.parse(await (await ask(`${ALPHA}/
 async function write(service: Service, seconds: number): Promise<void> {
   for (let second = 0; second < seconds; second += 1) {
     for (const { server } of Object.values(service.members))
-      if (server.position) server.position = { ...server.position, lsn: lsnOf(lsnBytes(server.position.lsn) + 64n) };
+      if (server.position)
+        server.position = { ...server.position, lsn: formatLsn(parseLsn(server.position.lsn) + 64n) };
     await rest(service, 1);
   }
 }
@@ -136,7 +137,9 @@ it("a busy log that stands still is an incident only during a disturbance, and u
   expect(all.incidents).toMatchObject([{ kind: "interruption", isAtMost: true, loss: { verdict: "none" } }]);
   expect(Math.abs(all.incidents[0]!.fromWallMs - stoppedMs)).toBeLessThan(1_000);
   expect(Math.abs(all.incidents[0]!.toWallMs! - resumedMs)).toBeLessThan(1_000);
-  expect(availabilityText(all)).toMatch(/at least [\d.]+ %\. Without writes: up to [\d.]+ s unplanned, 0\.0 s planned/);
+  expect(formatAvailability(all)).toMatch(
+    /at least [\d.]+ %\. Without writes: up to [\d.]+ s unplanned, 0\.0 s planned/,
+  );
 });
 
 it("a late poll is no incident if the applications often pause for as long", async ({ service }) => {
@@ -182,14 +185,14 @@ it("a primary that refuses all writes is an incident for as long as it does", as
   await rest(service, 2);
   const { server } = service.members.db1;
   const troubles = [{ code: "wraparound", detail: "database app", names: ["transaction"] }];
-  server.health = { ...NOTHING_SAID, troubles };
+  server.health = { ...UNKNOWN_HEALTH, troubles };
   await write(service, 6);
   expect(await report(1)).toMatchObject({
     toWallMs: null,
     cause: { code: "writes-refused" },
     evidence: [expect.stringMatching(/wraparound/)],
   });
-  server.health = NOTHING_SAID;
+  server.health = UNKNOWN_HEALTH;
   await rest(service, 1);
   expect((await list()).incidents).toMatchObject([{ kind: "interruption", toWallMs: expect.any(Number) }]);
 });
@@ -210,7 +213,7 @@ it("a doubt is withdrawn although its member has an earlier loss", async ({ serv
 
 it("a failover to a replica with replication filters does not say that nothing was lost", async ({ service }) => {
   const troubles = [{ code: "replication-filters", detail: "replicate_ignore_table" }];
-  for (const { server } of [service.members.db2, service.members.db3]) server.health = { ...NOTHING_SAID, troubles };
+  for (const { server } of [service.members.db2, service.members.db3]) server.health = { ...UNKNOWN_HEALTH, troubles };
   await rest(service, 2);
   killPrimary(service);
   await roundsUntil(service, () => isWhole(2, ["db1"]));

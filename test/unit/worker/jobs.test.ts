@@ -1,6 +1,6 @@
 /** Jobs through the API, with agents of this protocol version and of the one before. Spec: JOB-1 */
 import { describe, expect } from "vitest";
-import { newRun } from "#shared/domain/jobs.ts";
+import { newJobRun } from "#shared/domain/jobs.ts";
 import { zBackups } from "#shared/protocol/backups.ts";
 import { zReadiness } from "#shared/protocol/readiness.ts";
 import { it } from "./fixtures.ts";
@@ -23,14 +23,14 @@ describe.for([3, 4])("an agent of protocol %i", (protocol) => {
     const [given, unknown] = protocol === 3 ? [{ check, backup }, jobs] : [jobs, check ?? backup];
     expect([given, unknown]).toEqual([{ check: expect.any(String), backup: expect.any(String) }, undefined]);
 
-    const made = { ...newRun(given!.backup!), state: "done", label: "first" } as const;
+    const made = { ...newJobRun(given!.backup!), state: "done", label: "first" } as const;
     const report = () =>
       ask(`${ALPHA}/hosts/db2/check`, {
         method: "PUT",
         token: db2.token,
         body: { id: given!.check, results: released },
       });
-    const checked = { ...newRun(given!.check!), state: "done", results } as const;
+    const checked = { ...newJobRun(given!.check!), state: "done", results } as const;
     db2.poll = {
       ...db2.poll,
       ...(protocol === 3 ? { backup: { ...TOOL, run: made } } : { jobs: { backup: made, check: checked } }),

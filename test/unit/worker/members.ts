@@ -3,7 +3,7 @@
  * under test is real; the servers exist only in what these members report.
  */
 import {
-  NOTHING_SAID,
+  UNKNOWN_HEALTH,
   type Command,
   type CommandResult,
   type MemberServerReport,
@@ -52,7 +52,7 @@ export class ScriptedMember {
       isDamaged: false,
       sync: null,
       wroteOutsideReign: false,
-      health: NOTHING_SAID,
+      health: UNKNOWN_HEALTH,
     };
     this.poll = firstPoll(name, this.server);
   }

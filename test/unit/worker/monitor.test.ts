@@ -1,7 +1,7 @@
 /** The token that reads all dataservices. Spec: TOKEN-1 */
 import { expect } from "vitest";
-import { macsOf } from "../../../worker/auth/mac.ts";
-import { callerOf, monitorToken } from "../../../worker/auth/token.ts";
+import { createMacs } from "../../../worker/auth/mac.ts";
+import { identifyCaller, monitorToken } from "../../../worker/auth/token.ts";
 import { it } from "./fixtures.ts";
 import { ask, CREATE, refusedWith, send } from "./service.ts";
 import { ALPHA, subscribe, WEBHOOKS } from "./subscriber.ts";
@@ -32,8 +32,8 @@ it("lists, reads and scrapes, and can neither change anything nor get a secret",
 });
 
 it("ends with the administrator's token", () => {
-  const macs = macsOf("secret");
+  const macs = createMacs("secret");
   const header = `Bearer ${monitorToken(macs, "old")}`;
-  expect(callerOf(header, ["new", "old"], macs)).toEqual({ kind: "monitor" });
-  expect(callerOf(header, ["new"], macs)).toBeNull();
+  expect(identifyCaller(header, ["new", "old"], macs)).toEqual({ kind: "monitor" });
+  expect(identifyCaller(header, ["new"], macs)).toBeNull();
 });

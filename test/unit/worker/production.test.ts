@@ -1,6 +1,6 @@
 /** What a dataservice lacks for production. Spec: VALIDATE-3 */
 import { expect } from "vitest";
-import { allCommands } from "#shared/domain/production.ts";
+import { mergeProductionCommands } from "#shared/domain/production.ts";
 import { zProduction } from "#shared/protocol/production.ts";
 import { it } from "./fixtures.ts";
 import { ask, foundedService } from "./service.ts";
@@ -11,7 +11,7 @@ const lacks = async (topic: string) => (await items()).find((item) => item.topic
 
 it("a new dataservice lacks much, its settings are one command, and the primary is set up last", async () => {
   await foundedService();
-  const lines = allCommands(await items()).map(({ host, line }) => `${host}: ${line}`);
+  const lines = mergeProductionCommands(await items()).map(({ host, line }) => `${host}: ${line}`);
   expect(lines[0]).toBe("null: rex set durability sync 1 auto_rebuild true verify_backup_every 7d");
   expect(lines.filter((line) => line.includes("--backups")).map((line) => line.slice(0, 3))).toEqual([
     "db2",

@@ -5,7 +5,7 @@ import { MEDIUM_SETTINGS } from "#shared/domain/timing.ts";
 import { zReply } from "#shared/protocol/wire.ts";
 import { isSetUp, migrate, MIGRATIONS, type Migration } from "../../../worker/object/migrations.ts";
 import { EVENTS_KEPT, OPERATIONS_KEPT, Store } from "../../../worker/object/store.ts";
-import { upgraded } from "../../../worker/object/upgrade.ts";
+import { upgradeState } from "../../../worker/object/upgrade.ts";
 import { it } from "./fixtures.ts";
 import {
   ask,
@@ -279,12 +279,12 @@ describe("a state that an earlier version stored", () => {
     const fence = { kind: "fence", id: "2-1", op: 2, epoch: 1, deadlineMs: 1_500 };
     const old = (phase: unknown) =>
       ({ settings: {}, members: {}, identities: {}, phase, commands: { db1: fence } }) as never;
-    expect(upgraded(old(vacant))).toMatchObject({
+    expect(upgradeState(old(vacant))).toMatchObject({
       phase: { ...vacant, cause: "retry", welcomed: null },
       commands: { db1: { ...fence, patienceMs: 0 } },
       settings: MEDIUM_SETTINGS,
     });
-    const whole = upgraded(old(collecting));
+    const whole = upgradeState(old(collecting));
     expect(whole.phase).toEqual({
       ...collecting,
       inquiry: { kind: "clear" },
@@ -292,7 +292,7 @@ describe("a state that an earlier version stored", () => {
       isForced: false,
       mayLose: false,
     });
-    expect(upgraded(whole)).toEqual(whole);
+    expect(upgradeState(whole)).toEqual(whole);
   });
 
   // Spec: SWITCH-8
@@ -308,11 +308,11 @@ describe("a state that an earlier version stored", () => {
         commands: { db1: shut },
         ...patch,
       }) as never;
-    expect(upgraded(old({ plan })).commands).toEqual({ db1: { ...shut, heir: "db2" } });
-    expect(upgraded(old({ plan: { ...plan, op: 8 } })).commands).toEqual({});
-    expect(upgraded(old({})).commands).toEqual({});
+    expect(upgradeState(old({ plan })).commands).toEqual({ db1: { ...shut, heir: "db2" } });
+    expect(upgradeState(old({ plan: { ...plan, op: 8 } })).commands).toEqual({});
+    expect(upgradeState(old({})).commands).toEqual({});
     const told = { db1: { ...shut, heir: "db3" } };
-    expect(upgraded(old({ plan, commands: told })).commands).toEqual(told);
+    expect(upgradeState(old({ plan, commands: told })).commands).toEqual(told);
   });
 
   // Spec: SWITCH-8

@@ -4,7 +4,7 @@ import type { Created, Events } from "#shared/protocol/api.ts";
 import { zHostView } from "#shared/protocol/hosts.ts";
 import { zReadiness } from "#shared/protocol/readiness.ts";
 import { zReply } from "#shared/protocol/wire.ts";
-import { newsOf } from "../../../worker/webhooks/news.ts";
+import { buildNotification } from "../../../worker/webhooks/news.ts";
 import { it } from "./fixtures.ts";
 import { ScriptedMember } from "./members.ts";
 import { ask, CREATE, operations, refusedWith, round, roundsUntil, type Service, status } from "./service.ts";
@@ -96,7 +96,7 @@ it("a move of the primary is an event, and the new one is adopted", async () => 
 
 it("a loss is a message that pages nobody", () => {
   const loss = { member: "db1", how: "stopped", seenWallMs: 0, couldActWallMs: 300, wouldChoose: "db2", whyNobody: "" };
-  const [news] = newsOf({ id: 1, event: { kind: "watched-loss", ...loss }, dataservice: "alpha" }, null);
+  const [news] = buildNotification({ id: 1, event: { kind: "watched-loss", ...loss }, dataservice: "alpha" }, null);
   expect(news).toEqual({ text: expect.stringContaining("Interrex would have chosen db2"), incident: null });
 });
 

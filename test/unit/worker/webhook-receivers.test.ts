@@ -3,9 +3,9 @@ import { runDurableObjectAlarm, runInDurableObject } from "cloudflare:test";
 import { describe, expect, test } from "vitest";
 import { zWebhook, zWebhooks } from "#shared/protocol/api.ts";
 import { retryAfterMs } from "../../../worker/webhooks/delivery.ts";
-import { newsOf, type Outage } from "../../../worker/webhooks/news.ts";
+import { buildNotification, type Outage } from "../../../worker/webhooks/news.ts";
 import { ORDERED_TRIES } from "../../../worker/webhooks/outbox.ts";
-import { compose, templateOf } from "../../../worker/webhooks/templates.ts";
+import { composeDelivery, inferTemplate } from "../../../worker/webhooks/templates.ts";
 import type { StoredWebhook } from "../../../worker/webhooks/webhook-table.ts";
 import { it } from "./fixtures.ts";
 import {
@@ -82,7 +82,7 @@ test.each(["slack", "teams"] as const)("%s gets no escape sequences of a tool's 
     detail,
     remedy: "",
   };
-  const { body } = compose(webhook, { id: 1, event, dataservice: "alpha", wallMs: 0 });
+  const { body } = composeDelivery(webhook, { id: 1, event, dataservice: "alpha", wallMs: 0 });
   expect(body).toContain("Warning in alpha: pgbackrest: ERROR [082] : no archive.");
 });
 
@@ -237,19 +237,19 @@ describe("PagerDuty", () => {
 });
 
 test("the address and the key show which template is meant", () => {
-  expect(templateOf({ url: "https://hooks.slack.com/services/T/B/X" })).toBe("slack");
-  expect(templateOf({ url: "https://events.eu.pagerduty.com/v2/enqueue" })).toBe("pagerduty");
-  expect(templateOf({ url: "https://pager.example.com/", routingKey: "key" })).toBe("pagerduty");
-  expect(templateOf({ url: "https://hooks.slack.com/triggers/T/1/x" })).toBe("standard");
-  expect(templateOf({ url: "https://example.com/hooks.slack.com" })).toBe("standard");
-  expect(templateOf({ url: "https://chat.example.com/hooks/1", template: "slack" })).toBe("slack");
+  expect(inferTemplate({ url: "https://hooks.slack.com/services/T/B/X" })).toBe("slack");
+  expect(inferTemplate({ url: "https://events.eu.pagerduty.com/v2/enqueue" })).toBe("pagerduty");
+  expect(inferTemplate({ url: "https://pager.example.com/", routingKey: "key" })).toBe("pagerduty");
+  expect(inferTemplate({ url: "https://hooks.slack.com/triggers/T/1/x" })).toBe("standard");
+  expect(inferTemplate({ url: "https://example.com/hooks.slack.com" })).toBe("standard");
+  expect(inferTemplate({ url: "https://chat.example.com/hooks/1", template: "slack" })).toBe("slack");
 });
 
 describe("an outage", () => {
   const story = (...events: { kind: string }[]): (string | null)[] => {
     let outage: Outage | null = null;
     return events.map((event, id) => {
-      const [news, next] = newsOf({ id, event, dataservice: "alpha" }, outage);
+      const [news, next] = buildNotification({ id, event, dataservice: "alpha" }, outage);
       outage = next;
       return news && `${news.incident?.key.replace("outage/", "") ?? "-"} ${news.text}`;
     });

@@ -1,5 +1,5 @@
 /** `/v1/dataservices/{s}/backups` and `/verifications`: lists recent jobs, starts a job, and cancels it. */
-import { JOB_NOUNS, LISTED_KINDS, type ListedKind } from "#shared/domain/jobs.ts";
+import { JOB_NOUNS, LISTED_JOB_KINDS, type ListedJobKind } from "#shared/domain/jobs.ts";
 import {
   type Backup,
   type BackupList,
@@ -12,10 +12,10 @@ import {
 import { createRoute, type OpenAPIHono, type z } from "@hono/zod-openapi";
 import type { App } from "../env.ts";
 import { coordinator, makeChange } from "../objects.ts";
-import { valueOf } from "../problems.ts";
-import { body, json, refused, SECURITY, WAITS_FOR_HOSTS, zPath, zRepeatable } from "./parts.ts";
+import { unwrap } from "../problems.ts";
+import { body, json, errorResponses, SECURITY, WAITS_FOR_HOSTS, zPath, zIdempotencyHeader } from "./parts.ts";
 
-const DESCRIBED = {
+const JOB_DOCS = {
   backup: {
     name: "Backup",
     zList: zBackups,
@@ -31,14 +31,14 @@ const DESCRIBED = {
     begin:
       "It restores the backup into a scratch directory, replays the archive, and reads every table. No operation waits for it.",
   },
-} satisfies Record<ListedKind, object>;
+} satisfies Record<ListedJobKind, object>;
 
 export function serveBackups(app: OpenAPIHono<App>): void {
-  for (const job of LISTED_KINDS) serveJobs(app, job);
+  for (const job of LISTED_JOB_KINDS) serveJobs(app, job);
 }
 
-function routesOf(job: ListedKind) {
-  const { name, zList, deed, ...descriptions } = DESCRIBED[job];
+function buildJobRoutes(job: ListedJobKind) {
+  const { name, zList, deed, ...descriptions } = JOB_DOCS[job];
   const path = `/v1/dataservices/{s}/${JOB_LISTS[job]}`;
   const list = createRoute({
     operationId: `list${name}s`,
@@ -50,7 +50,7 @@ function routesOf(job: ListedKind) {
     request: { params: zPath },
     responses: {
       200: json<z.ZodType<Partial<BackupList> & { verifications?: Backup[] }>>(zList, "Newest first"),
-      ...refused,
+      ...errorResponses,
     },
   });
   const begin = createRoute({
@@ -60,8 +60,8 @@ function routesOf(job: ListedKind) {
     summary: `Have a member ${deed}`,
     description: descriptions.begin,
     security: SECURITY,
-    request: { headers: zRepeatable, params: zPath, body: body(zBackupSpec) },
-    responses: { 202: json(zBackup, "Begun: the list shows its progress"), ...refused },
+    request: { headers: zIdempotencyHeader, params: zPath, body: body(zBackupSpec) },
+    responses: { 202: json(zBackup, "Begun: the list shows its progress"), ...errorResponses },
   });
   const cancel = createRoute({
     operationId: `cancel${name}`,
@@ -70,34 +70,34 @@ function routesOf(job: ListedKind) {
     summary: `Cancel the ${JOB_NOUNS[job]} under way`,
     description: WAITS_FOR_HOSTS,
     security: SECURITY,
-    request: { headers: zRepeatable, params: zPath },
+    request: { headers: zIdempotencyHeader, params: zPath },
     responses: {
       202: json(zBackup, "Cancelled; `done` if it was complete before its agent heard of that"),
-      ...refused,
+      ...errorResponses,
     },
   });
   return { list, begin, cancel };
 }
 
-function serveJobs(app: OpenAPIHono<App>, job: ListedKind): void {
-  const { list, begin, cancel } = routesOf(job);
+function serveJobs(app: OpenAPIHono<App>, job: ListedJobKind): void {
+  const { list, begin, cancel } = buildJobRoutes(job);
 
   app.openapi(list, async (c) => {
     const { s } = c.req.valid("param");
-    const { jobs, ...more } = valueOf(await coordinator(c, s).jobs(c.var.caller, job));
-    return c.json({ [JOB_LISTS[job]]: jobs, ...more }, 200);
+    const { jobs, ...rest } = unwrap(await coordinator(c, s).jobs(c.var.caller, job));
+    return c.json({ [JOB_LISTS[job]]: jobs, ...rest }, 200);
   });
 
   app.openapi(begin, async (c) => {
     const { s } = c.req.valid("param");
     const request = { kind: "begin", job, member: c.req.valid("json").member ?? null } as const;
-    return c.json(valueOf(await makeChange(c, coordinator(c, s), "requestJob", c.var.caller, request)), 202);
+    return c.json(unwrap(await makeChange(c, coordinator(c, s), "requestJob", c.var.caller, request)), 202);
   });
 
   app.openapi(cancel, async (c) => {
     const { s } = c.req.valid("param");
     const object = coordinator(c, s);
-    const cancelled = valueOf(await makeChange(c, object, "requestJob", c.var.caller, { kind: "cancel", job }));
+    const cancelled = unwrap(await makeChange(c, object, "requestJob", c.var.caller, { kind: "cancel", job }));
     const listed = await object.jobs(c.var.caller, job);
     return c.json((listed.ok && listed.value.jobs.find(({ id }) => id === cancelled.id)) || cancelled, 202);
   });

@@ -4,8 +4,8 @@ import { zAuthorityCertificate, zCertificate, zCertificateRequest } from "#share
 import { zName } from "#shared/protocol/wire.ts";
 import type { App } from "../env.ts";
 import { coordinator } from "../objects.ts";
-import { valueOf } from "../problems.ts";
-import { body, json, refused, SECURITY, zPath } from "./parts.ts";
+import { unwrap } from "../problems.ts";
+import { body, json, errorResponses, SECURITY, zPath } from "./parts.ts";
 
 const showAuthority = createRoute({
   operationId: "showAuthority",
@@ -15,7 +15,7 @@ const showAuthority = createRoute({
   description: "Clients verify connectors that end TLS with it. It changes only with the coordinator's secret.",
   security: SECURITY,
   request: { params: zPath },
-  responses: { 200: json(zAuthorityCertificate, "For `sslrootcert` and `--ssl-ca`"), ...refused },
+  responses: { 200: json(zAuthorityCertificate, "For `sslrootcert` and `--ssl-ca`"), ...errorResponses },
 });
 
 const issueCertificate = createRoute({
@@ -29,18 +29,18 @@ const issueCertificate = createRoute({
     params: zPath.extend({ host: zName.describe("the host that the token belongs to") }),
     body: body(zCertificateRequest),
   },
-  responses: { 200: json(zCertificate, "Signed by the dataservice's CA"), ...refused },
+  responses: { 200: json(zCertificate, "Signed by the dataservice's CA"), ...errorResponses },
 });
 
 export function serveCertificates(app: OpenAPIHono<App>): void {
   app.openapi(showAuthority, async (c) => {
     const { s } = c.req.valid("param");
-    return c.json(valueOf(await coordinator(c, s).authority(c.var.caller)), 200);
+    return c.json(unwrap(await coordinator(c, s).authority(c.var.caller)), 200);
   });
 
   app.openapi(issueCertificate, async (c) => {
     const { s, host } = c.req.valid("param");
-    const certificate = valueOf(await coordinator(c, s).certify(c.var.caller, host, c.req.valid("json")));
+    const certificate = unwrap(await coordinator(c, s).certify(c.var.caller, host, c.req.valid("json")));
     return c.json({ certificate }, 200);
   });
 }

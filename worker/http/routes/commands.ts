@@ -12,8 +12,8 @@ import {
 import type { App } from "../env.ts";
 import { refuseInput } from "../invalid-input.ts";
 import { CONFIRMATION_WAIT_MS, coordinator, makeChange } from "../objects.ts";
-import { HttpProblem, valueOf } from "../problems.ts";
-import { body, json, refused, SECURITY, zPath, zRepeatable } from "./parts.ts";
+import { HttpProblem, unwrap } from "../problems.ts";
+import { body, json, errorResponses, SECURITY, zPath, zIdempotencyHeader } from "./parts.ts";
 import { OPERATOR_COMMANDS } from "#shared/domain/commands.ts";
 
 const commandDataservice = createRoute({
@@ -22,8 +22,8 @@ const commandDataservice = createRoute({
   path: "/v1/dataservices/{s}/commands",
   summary: "Ask for an operation",
   security: SECURITY,
-  request: { headers: zRepeatable, params: zPath, body: body(zOperatorCommand) },
-  responses: { 202: json(zAccepted, "Accepted: follow the operation"), ...refused },
+  request: { headers: zIdempotencyHeader, params: zPath, body: body(zOperatorCommand) },
+  responses: { 202: json(zAccepted, "Accepted: follow the operation"), ...errorResponses },
 });
 
 const changePolicy = createRoute({
@@ -33,8 +33,8 @@ const changePolicy = createRoute({
   summary: "Set the policy",
   description: "The same as the command `set-policy`.",
   security: SECURITY,
-  request: { headers: zRepeatable, params: zPath, body: body(zPolicyChange) },
-  responses: { 202: json(zAccepted, "Accepted: follow the operation"), ...refused },
+  request: { headers: zIdempotencyHeader, params: zPath, body: body(zPolicyChange) },
+  responses: { 202: json(zAccepted, "Accepted: follow the operation"), ...errorResponses },
 });
 
 const changeDurability = createRoute({
@@ -45,24 +45,27 @@ const changeDurability = createRoute({
   description:
     "The same as the command `set-durability`. `durability` in the picture of the dataservice says what is promised (`mode`) and what it is on its way to (`goal`).",
   security: SECURITY,
-  request: { headers: zRepeatable, params: zPath, body: body(zDurabilityChange) },
-  responses: { 202: json(zAccepted, "Accepted: follow the operation"), ...refused },
+  request: { headers: zIdempotencyHeader, params: zPath, body: body(zDurabilityChange) },
+  responses: { 202: json(zAccepted, "Accepted: follow the operation"), ...errorResponses },
 });
 
 export function serveCommands(app: OpenAPIHono<App>): void {
   app.openapi(
     commandDataservice,
-    async (c) => c.json({ operation: await give(c, c.req.valid("param").s, c.req.valid("json")) }, 202),
-    (result, c) => refuseInput(result, c, unknownCommand),
+    async (c) => c.json({ operation: await submitCommand(c, c.req.valid("param").s, c.req.valid("json")) }, 202),
+    (result, c) => refuseInput(result, c, refuseUnknownCommand),
   );
 
   app.openapi(changePolicy, async (c) => {
-    const operation = await give(c, c.req.valid("param").s, { command: "set-policy", ...c.req.valid("json") });
+    const operation = await submitCommand(c, c.req.valid("param").s, { command: "set-policy", ...c.req.valid("json") });
     return c.json({ operation }, 202);
   });
 
   app.openapi(changeDurability, async (c) => {
-    const operation = await give(c, c.req.valid("param").s, { command: "set-durability", ...c.req.valid("json") });
+    const operation = await submitCommand(c, c.req.valid("param").s, {
+      command: "set-durability",
+      ...c.req.valid("json"),
+    });
     return c.json({ operation }, 202);
   });
 }
@@ -71,16 +74,16 @@ export function serveCommands(app: OpenAPIHono<App>): void {
  * Submits a command. If it needs only the hosts' next polls to finish, the response waits for them, so that programs
  * need not follow the operation. Spec: COMMAND-2
  */
-async function give(c: Context<App>, dataservice: string, command: OperatorCommand): Promise<OperationStatus> {
+async function submitCommand(c: Context<App>, dataservice: string, command: OperatorCommand): Promise<OperationStatus> {
   const stub = coordinator(c, dataservice);
-  const operation = valueOf(await makeChange(c, stub, "command", c.var.caller, command));
+  const operation = unwrap(await makeChange(c, stub, "command", c.var.caller, command));
   if (operation.state !== "running" || !operation.unconfirmed) return operation;
-  const later = await stub.awaitOperation(c.var.caller, operation.op, CONFIRMATION_WAIT_MS);
-  return later.ok ? later.value : operation;
+  const updated = await stub.awaitOperation(c.var.caller, operation.op, CONFIRMATION_WAIT_MS);
+  return updated.ok ? updated.value : operation;
 }
 
 /** Returns the refusal for a command that does not exist, or null if the body is invalid for another reason. */
-function unknownCommand(input: unknown): HttpProblem | null {
+function refuseUnknownCommand(input: unknown): HttpProblem | null {
   const command = typeof input === "object" && input !== null && "command" in input ? input.command : undefined;
   const known = Object.keys(OPERATOR_COMMANDS);
   if (typeof command !== "string" || known.includes(command)) return null;

@@ -3,8 +3,8 @@ import { createRoute, type OpenAPIHono } from "@hono/zod-openapi";
 import { zConfig } from "#shared/protocol/config.ts";
 import type { App } from "../env.ts";
 import { coordinator } from "../objects.ts";
-import { valueOf } from "../problems.ts";
-import { json, refused, SECURITY, zPath } from "./parts.ts";
+import { unwrap } from "../problems.ts";
+import { json, errorResponses, SECURITY, zPath } from "./parts.ts";
 
 const showConfig = createRoute({
   operationId: "showConfig",
@@ -14,12 +14,12 @@ const showConfig = createRoute({
   description: "The commands `config` and `config-undo` change it. Values that can hold a secret are `***`.",
   security: SECURITY,
   request: { params: zPath },
-  responses: { 200: json(zConfig, "The version in force, and what each member holds"), ...refused },
+  responses: { 200: json(zConfig, "The version in force, and what each member holds"), ...errorResponses },
 });
 
 export function serveConfig(app: OpenAPIHono<App>): void {
   app.openapi(showConfig, async (c) => {
-    const config = valueOf(await coordinator(c, c.req.valid("param").s).config(c.var.caller));
+    const config = unwrap(await coordinator(c, c.req.valid("param").s).config(c.var.caller));
     return c.json(config, 200);
   });
 }

@@ -7,17 +7,17 @@ import { zLocation } from "#shared/protocol/api.ts";
 import { zCopy, zPairing, zSecrets, zSide } from "#shared/protocol/copies.ts";
 import type { App } from "../env.ts";
 import { coordinator, registry } from "../objects.ts";
-import { valueOf } from "../problems.ts";
-import { body, json, refused, SECURITY, zPath } from "./parts.ts";
-import { authorityOf } from "../own-secrets.ts";
+import { unwrap } from "../problems.ts";
+import { body, json, errorResponses, SECURITY, zPath } from "./parts.ts";
+import { getOwnAuthority } from "../own-secrets.ts";
 
-const ADMINISTRATOR = "Needs the administrator's token.";
+const NEEDS_ADMIN = "Needs the administrator's token.";
 
 /**
  * The first request that names a dataservice fixes the region of its Durable Object, even if that request stores
  * nothing.
  */
-const zPlaced = z.object({
+const zLocationQuery = z.object({
   location: zLocation
     .optional()
     .describe("on Cloudflare: as at a creation. It counts only in the first request that names this dataservice"),
@@ -28,9 +28,9 @@ const showSecrets = createRoute({
   method: "get",
   path: "/v1/secrets",
   summary: "The coordinator's secret and CA, for a backup",
-  description: ADMINISTRATOR,
+  description: NEEDS_ADMIN,
   security: SECURITY,
-  responses: { 200: json(zSecrets, "Keep them like a password"), ...refused },
+  responses: { 200: json(zSecrets, "Keep them like a password"), ...errorResponses },
 });
 
 const giveCopy = createRoute({
@@ -38,7 +38,7 @@ const giveCopy = createRoute({
   method: "get",
   path: "/v1/copies/{s}",
   summary: "All that is stored of a dataservice, at one moment",
-  description: ADMINISTRATOR,
+  description: NEEDS_ADMIN,
   security: SECURITY,
   request: {
     params: zPath,
@@ -47,7 +47,7 @@ const giveCopy = createRoute({
       waitMs: z.coerce.number().int().min(0).max(30_000).default(0).describe("how long to wait for a change"),
     }),
   },
-  responses: { 200: json(zCopy, "Without tables if nothing has changed"), ...refused },
+  responses: { 200: json(zCopy, "Without tables if nothing has changed"), ...errorResponses },
 });
 
 const takeCopy = createRoute({
@@ -55,10 +55,10 @@ const takeCopy = createRoute({
   method: "put",
   path: "/v1/copies/{s}",
   summary: "Store a copy of a dataservice",
-  description: `${ADMINISTRATOR} With \`follow\` this coordinator decides nothing. With \`restore\` it takes over, and with \`replace\` also in place of a dataservice that is in use here.`,
+  description: `${NEEDS_ADMIN} With \`follow\` this coordinator decides nothing. With \`restore\` it takes over, and with \`replace\` also in place of a dataservice that is in use here.`,
   security: SECURITY,
-  request: { params: zPath, query: zPlaced.extend({ to: z.enum(["follow", "restore", "replace"]) }) },
-  responses: { 200: json(zSide, "Stored"), ...refused },
+  request: { params: zPath, query: zLocationQuery.extend({ to: z.enum(["follow", "restore", "replace"]) }) },
+  responses: { 200: json(zSide, "Stored"), ...errorResponses },
 });
 
 const noteBackup = createRoute({
@@ -66,10 +66,10 @@ const noteBackup = createRoute({
   method: "post",
   path: "/v1/copies/{s}/backups",
   summary: "Record that a copy was saved as a backup",
-  description: `${ADMINISTRATOR} \`validate --production\` asks for one.`,
+  description: `${NEEDS_ADMIN} \`validate --production\` asks for one.`,
   security: SECURITY,
   request: { params: zPath },
-  responses: { 200: json(z.object({}), "It is in the event log"), ...refused },
+  responses: { 200: json(z.object({}), "It is in the event log"), ...errorResponses },
 });
 
 const showSide = createRoute({
@@ -77,10 +77,10 @@ const showSide = createRoute({
   method: "get",
   path: "/v1/copies/{s}/pair",
   summary: "This coordinator's role in a pair",
-  description: ADMINISTRATOR,
+  description: NEEDS_ADMIN,
   security: SECURITY,
-  request: { params: zPath, query: zPlaced },
-  responses: { 200: json(zSide, "Its role"), ...refused },
+  request: { params: zPath, query: zLocationQuery },
+  responses: { 200: json(zSide, "Its role"), ...errorResponses },
 });
 
 const tellSide = createRoute({
@@ -88,20 +88,20 @@ const tellSide = createRoute({
   method: "put",
   path: "/v1/copies/{s}/pair",
   summary: "Tell this coordinator of the other one",
-  description: `${ADMINISTRATOR} It stops deciding if the other has taken over.`,
+  description: `${NEEDS_ADMIN} It stops deciding if the other has taken over.`,
   security: SECURITY,
   request: { params: zPath, body: body(zPairing) },
-  responses: { 200: json(zSide, "Its role after that"), ...refused },
+  responses: { 200: json(zSide, "Its role after that"), ...errorResponses },
 });
 
 export function serveCopies(app: OpenAPIHono<App>): void {
   app.openapi(showSecrets, (c) =>
-    c.json({ secret: c.env.SECRET, authority: authorityOf(c.env) }, 200, { "Cache-Control": "no-store" }),
+    c.json({ secret: c.env.SECRET, authority: getOwnAuthority(c.env) }, 200, { "Cache-Control": "no-store" }),
   );
 
   app.openapi(giveCopy, async (c) => {
     const { since, waitMs } = c.req.valid("query");
-    const text = valueOf(await coordinator(c, c.req.valid("param").s).giveCopy(c.var.caller, since, waitMs));
+    const text = unwrap(await coordinator(c, c.req.valid("param").s).giveCopy(c.var.caller, since, waitMs));
     return c.body(text, 200, { "Content-Type": "application/json", "Cache-Control": "no-store" }) as never;
   });
 
@@ -110,22 +110,22 @@ export function serveCopies(app: OpenAPIHono<App>): void {
   app.openAPIRegistry.registerPath({ ...takeCopy, request: { ...takeCopy.request, body: body(zCopy) } });
   app.openapi({ ...takeCopy, hide: true }, async (c) => {
     const [{ s }, { to, location }] = [c.req.valid("param"), c.req.valid("query")];
-    const side = valueOf(await coordinator(c, s, location).takeCopy(s, c.req.raw.body, to));
+    const side = unwrap(await coordinator(c, s, location).takeCopy(s, c.req.raw.body, to));
     await registry(c).add(s);
     return c.json(side, 200);
   });
 
   app.openapi(noteBackup, async (c) => {
-    valueOf(await coordinator(c, c.req.valid("param").s).noteBackup(c.var.caller));
+    unwrap(await coordinator(c, c.req.valid("param").s).noteBackup(c.var.caller));
     return c.json({}, 200);
   });
 
   app.openapi(showSide, async (c) => {
     const object = coordinator(c, c.req.valid("param").s, c.req.valid("query").location);
-    return c.json(valueOf(await object.side(c.var.caller, null)), 200);
+    return c.json(unwrap(await object.side(c.var.caller, null)), 200);
   });
 
   app.openapi(tellSide, async (c) =>
-    c.json(valueOf(await coordinator(c, c.req.valid("param").s).side(c.var.caller, c.req.valid("json"))), 200),
+    c.json(unwrap(await coordinator(c, c.req.valid("param").s).side(c.var.caller, c.req.valid("json"))), 200),
   );
 }

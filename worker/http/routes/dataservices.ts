@@ -7,9 +7,9 @@ import { refuseCreation } from "../../object/creation.ts";
 import type { Deletion } from "../../object/registry.ts";
 import type { App } from "../env.ts";
 import { coordinator, makeChange, registry } from "../objects.ts";
-import { statusFor } from "../older-consoles.ts";
-import { HttpProblem, valueOf } from "../problems.ts";
-import { body, json, refused, SECURITY, zPath, zRepeatable } from "./parts.ts";
+import { adaptStatusToConsole } from "../older-consoles.ts";
+import { HttpProblem, unwrap } from "../problems.ts";
+import { body, json, errorResponses, SECURITY, zPath, zIdempotencyHeader } from "./parts.ts";
 
 const createDataservice = createRoute({
   operationId: "createDataservice",
@@ -18,8 +18,8 @@ const createDataservice = createRoute({
   summary: "Create a dataservice",
   description: "Names its members and the first primary. Answers one token for each agent: they are shown this once.",
   security: SECURITY,
-  request: { headers: zRepeatable, body: body(zCreate) },
-  responses: { 201: json(zCreated, "Created"), ...refused },
+  request: { headers: zIdempotencyHeader, body: body(zCreate) },
+  responses: { 201: json(zCreated, "Created"), ...errorResponses },
 });
 
 const listDataservices = createRoute({
@@ -34,7 +34,7 @@ const listDataservices = createRoute({
       checks: z.enum(["true", "false"]).optional().describe("the temporary ones of `rex coordinator check` instead"),
     }),
   },
-  responses: { 200: json(zDataservices, "By name"), ...refused },
+  responses: { 200: json(zDataservices, "By name"), ...errorResponses },
 });
 
 const showDataservice = createRoute({
@@ -49,7 +49,7 @@ const showDataservice = createRoute({
       accepts: z.enum(["true", "false"]).optional().describe("also list the commands that would work now"),
     }),
   },
-  responses: { 200: json(zStatus, "What `ls` shows"), ...refused },
+  responses: { 200: json(zStatus, "What `ls` shows"), ...errorResponses },
 });
 
 const deleteDataservice = createRoute({
@@ -67,7 +67,7 @@ const deleteDataservice = createRoute({
       force: z.enum(["true", "false"]).default("false").describe("also while there is a primary"),
     }),
   },
-  responses: { 200: json(zDataservices.shape.deleted.element, "Deleted"), ...refused },
+  responses: { 200: json(zDataservices.shape.deleted.element, "Deleted"), ...errorResponses },
 });
 
 export function serveDataservices(app: OpenAPIHono<App>): void {
@@ -76,10 +76,10 @@ export function serveDataservices(app: OpenAPIHono<App>): void {
     const refusal = refuseCreation(create);
     if (refusal) throw new HttpProblem(refusal.code, refusal.detail);
     await registry(c).add(create.name);
-    const created = valueOf(await makeChange(c, coordinator(c, create.name, create.location), "create", create));
+    const created = unwrap(await makeChange(c, coordinator(c, create.name, create.location), "create", create));
     // The name is added again, because the concurrent deletion of an earlier dataservice may have removed it. A failure
     // is only logged, because this response holds the only copy of the tokens and must not be lost.
-    await registry(c).add(create.name).catch(logUnlisted);
+    await registry(c).add(create.name).catch(logRegistrationFailure);
     return c.json(created, 201);
   });
 
@@ -90,8 +90,8 @@ export function serveDataservices(app: OpenAPIHono<App>): void {
   app.openapi(showDataservice, async (c) => {
     const { s } = c.req.valid("param");
     const withAccepts = c.req.valid("query").accepts === "true";
-    const status = valueOf(await coordinator(c, s).status(c.var.caller, { withAccepts }));
-    return c.json(statusFor(c, status), 200);
+    const status = unwrap(await coordinator(c, s).status(c.var.caller, { withAccepts }));
+    return c.json(adaptStatusToConsole(c, status), 200);
   });
 
   app.openapi(deleteDataservice, async (c) => {
@@ -101,23 +101,23 @@ export function serveDataservices(app: OpenAPIHono<App>): void {
       const detail = `confirm: '${confirm ?? ""}' is not '${s}': a deletion cannot be undone, so name it twice: ?confirm=${s}`;
       throw new HttpProblem("confirmation-missing", detail);
     }
-    const answer = await coordinator(c, s).remove(c.var.caller, force === "true");
-    if (answer.ok) await unlist(c, s, answer.value);
+    const result = await coordinator(c, s).remove(c.var.caller, force === "true");
+    if (result.ok) await unregister(c, s, result.value);
     // The name may still be listed, because the creation or an earlier deletion was interrupted.
-    else if (answer.code === "unknown-dataservice" && c.var.caller.kind === "admin") await unlist(c, s, null);
-    return c.json(valueOf(answer), 200);
+    else if (result.code === "unknown-dataservice" && c.var.caller.kind === "admin") await unregister(c, s, null);
+    return c.json(unwrap(result), 200);
   });
 }
 
 /**
  * Removes a name from the registry, and adds it back if somebody has created a new dataservice of that name meanwhile.
  */
-async function unlist(c: Context<App>, name: string, deletion: Deletion | null): Promise<void> {
+async function unregister(c: Context<App>, name: string, deletion: Deletion | null): Promise<void> {
   await registry(c).remove(name, deletion);
   const found = await coordinator(c, name).hosts(c.var.caller);
   if (found.ok) await registry(c).add(name);
 }
 
-function logUnlisted(error: unknown): void {
+function logRegistrationFailure(error: unknown): void {
   console.error(JSON.stringify({ message: "a new dataservice may not be listed", error: String(error) }));
 }

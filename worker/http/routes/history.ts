@@ -1,14 +1,14 @@
 /** The routes for a dataservice's history: its operations, events and samples. */
 import { createRoute, z, type OpenAPIHono } from "@hono/zod-openapi";
 import { zEvents, zOperation, zOperations, zSamples } from "#shared/protocol/api.ts";
-import { eventLine } from "../../object/events.ts";
+import { toEventLine } from "../../object/events.ts";
 import type { App } from "../env.ts";
 import { coordinator } from "../objects.ts";
-import { valueOf } from "../problems.ts";
-import { json, refused, SECURITY, zNumber, zPage, zPath } from "./parts.ts";
+import { unwrap } from "../problems.ts";
+import { json, errorResponses, SECURITY, zNumber, zPage, zPath } from "./parts.ts";
 
 /** Proxies time out on requests that take much longer than this. */
-const LONGEST_WAIT_MS = 30_000;
+const MAX_WAIT_MS = 30_000;
 
 const listOperations = createRoute({
   operationId: "listOperations",
@@ -17,7 +17,7 @@ const listOperations = createRoute({
   summary: "The newest operations, newest first",
   security: SECURITY,
   request: { params: zPath, query: zPage(100) },
-  responses: { 200: json(zOperations, "Operations"), ...refused },
+  responses: { 200: json(zOperations, "Operations"), ...errorResponses },
 });
 
 const showOperation = createRoute({
@@ -33,12 +33,12 @@ const showOperation = createRoute({
         .number()
         .int()
         .min(0)
-        .max(LONGEST_WAIT_MS)
+        .max(MAX_WAIT_MS)
         .optional()
         .describe("answer when the operation has ended, or after so many milliseconds"),
     }),
   },
-  responses: { 200: json(zOperation, "The operation"), ...refused },
+  responses: { 200: json(zOperation, "The operation"), ...errorResponses },
 });
 
 const listEvents = createRoute({
@@ -59,7 +59,7 @@ const listEvents = createRoute({
         .describe("only events with a greater id; the same as `cursor`"),
     }),
   },
-  responses: { 200: json(zEvents, "Events, and the newest id there is"), ...refused },
+  responses: { 200: json(zEvents, "Events, and the newest id there is"), ...errorResponses },
 });
 
 const listSamples = createRoute({
@@ -74,13 +74,13 @@ const listSamples = createRoute({
     params: zPath,
     query: z.object({ range: z.enum(["hour", "week"]).default("hour").describe("how far back") }),
   },
-  responses: { 200: json(zSamples, "Oldest first"), ...refused },
+  responses: { 200: json(zSamples, "Oldest first"), ...errorResponses },
 });
 
 export function serveHistory(app: OpenAPIHono<App>): void {
   app.openapi(listOperations, async (c) => {
     const { s } = c.req.valid("param");
-    const operations = valueOf(await coordinator(c, s).operations(c.var.caller, c.req.valid("query")));
+    const operations = unwrap(await coordinator(c, s).operations(c.var.caller, c.req.valid("query")));
     return c.json(operations, 200);
   });
 
@@ -88,21 +88,21 @@ export function serveHistory(app: OpenAPIHono<App>): void {
     const { s, op } = c.req.valid("param");
     const { waitMs } = c.req.valid("query");
     const [object, { caller }] = [coordinator(c, s), c.var];
-    const answer = await (waitMs ? object.awaitOperation(caller, op, waitMs) : object.operation(caller, op));
-    return c.json(valueOf(answer), 200);
+    const result = await (waitMs ? object.awaitOperation(caller, op, waitMs) : object.operation(caller, op));
+    return c.json(unwrap(result), 200);
   });
 
   app.openapi(listEvents, async (c) => {
     const { s } = c.req.valid("param");
     const { cursor, after, limit } = c.req.valid("query");
-    const { events, last } = valueOf(await coordinator(c, s).events(c.var.caller, cursor ?? after, limit));
-    const reached = events.at(-1)?.id ?? last;
-    return c.json({ events: events.map(eventLine), last, next: reached < last ? reached : null }, 200);
+    const { events, last } = unwrap(await coordinator(c, s).events(c.var.caller, cursor ?? after, limit));
+    const lastReturnedId = events.at(-1)?.id ?? last;
+    return c.json({ events: events.map(toEventLine), last, next: lastReturnedId < last ? lastReturnedId : null }, 200);
   });
 
   app.openapi(listSamples, async (c) => {
     const { s } = c.req.valid("param");
-    const samples = valueOf(await coordinator(c, s).samples(c.var.caller, c.req.valid("query").range));
+    const samples = unwrap(await coordinator(c, s).samples(c.var.caller, c.req.valid("query").range));
     return c.json({ samples }, 200);
   });
 }
@@ -124,7 +124,7 @@ const streamEvents = createRoute({
   },
   responses: {
     200: { description: "The events", content: { "text/event-stream": { schema: z.string() } } },
-    ...refused,
+    ...errorResponses,
   },
 });
 
@@ -132,7 +132,7 @@ export function serveEventStream(app: OpenAPIHono<App>): void {
   app.openapi(streamEvents, async (c) => {
     const { s } = c.req.valid("param");
     const after = c.req.valid("header")["last-event-id"] ?? c.req.valid("query").after;
-    const events = valueOf(await coordinator(c, s).eventStream(c.var.caller, after));
+    const events = unwrap(await coordinator(c, s).eventStream(c.var.caller, after));
     return c.body(events, 200, {
       "Content-Type": "text/event-stream",
       "Cache-Control": "no-store",

@@ -15,8 +15,8 @@ import {
 import { zName } from "#shared/protocol/wire.ts";
 import type { App } from "../env.ts";
 import { coordinator, makeChange } from "../objects.ts";
-import { HttpProblem, valueOf } from "../problems.ts";
-import { body, json, refused, SECURITY, WAITS_FOR_HOSTS, zPath, zRepeatable } from "./parts.ts";
+import { HttpProblem, unwrap } from "../problems.ts";
+import { body, json, errorResponses, SECURITY, WAITS_FOR_HOSTS, zPath, zIdempotencyHeader } from "./parts.ts";
 
 const members = "/v1/dataservices/{s}/members";
 const routers = "/v1/dataservices/{s}/routers";
@@ -30,7 +30,7 @@ const listHosts = createRoute({
   summary: "The hosts of a dataservice, and how its members are configured",
   security: SECURITY,
   request: { params: zPath },
-  responses: { 200: json(zHosts, "By name"), ...refused },
+  responses: { 200: json(zHosts, "By name"), ...errorResponses },
 });
 
 const addMember = createRoute({
@@ -41,8 +41,8 @@ const addMember = createRoute({
   description:
     "Answers the token of its agent, this once. The member becomes ONLINE when its server replicates from the primary.",
   security: SECURITY,
-  request: { headers: zRepeatable, params: zPath, body: body(zMemberToAdd) },
-  responses: { 201: json(zHostAdded, "Added"), ...refused },
+  request: { headers: zIdempotencyHeader, params: zPath, body: body(zMemberToAdd) },
+  responses: { 201: json(zHostAdded, "Added"), ...errorResponses },
 });
 
 const changeMember = createRoute({
@@ -51,8 +51,8 @@ const changeMember = createRoute({
   path: `${members}/{m}`,
   summary: "Change how a member is configured",
   security: SECURITY,
-  request: { headers: zRepeatable, params: zPathWithMember, body: body(zMemberChange) },
-  responses: { 200: json(zMemberConfiguration, "Changed"), ...refused },
+  request: { headers: zIdempotencyHeader, params: zPathWithMember, body: body(zMemberChange) },
+  responses: { 200: json(zMemberConfiguration, "Changed"), ...errorResponses },
 });
 
 const removeMember = createRoute({
@@ -63,13 +63,13 @@ const removeMember = createRoute({
   description: `Its agent's tokens are revoked. Its server is not touched, and stays read-only. ${WAITS_FOR_HOSTS}`,
   security: SECURITY,
   request: {
-    headers: zRepeatable,
+    headers: zIdempotencyHeader,
     params: zPathWithMember,
     query: z.object({
       force: z.enum(["true", "false"]).default("false").describe("also a former primary that may still accept writes"),
     }),
   },
-  responses: { 200: json(zHostRemoved, "Removed"), ...refused },
+  responses: { 200: json(zHostRemoved, "Removed"), ...errorResponses },
 });
 
 const replaceMember = createRoute({
@@ -79,8 +79,8 @@ const replaceMember = createRoute({
   summary: "Give the name of a member or router to a new host",
   description: `Revokes the tokens of the old host, and answers that of the new one, this once. ${WAITS_FOR_HOSTS}`,
   security: SECURITY,
-  request: { headers: zRepeatable, params: zPathWithMember, body: body(zReplacement) },
-  responses: { 201: json(zHostAdded, "Replaced"), ...refused },
+  request: { headers: zIdempotencyHeader, params: zPathWithMember, body: body(zReplacement) },
+  responses: { 201: json(zHostAdded, "Replaced"), ...errorResponses },
 });
 
 const addRouter = createRoute({
@@ -90,8 +90,8 @@ const addRouter = createRoute({
   summary: "Add a host that carries only a connector",
   description: "Answers the token of its agent, this once.",
   security: SECURITY,
-  request: { headers: zRepeatable, params: zPath, body: body(zRouterToAdd) },
-  responses: { 201: json(zHostAdded, "Added"), ...refused },
+  request: { headers: zIdempotencyHeader, params: zPath, body: body(zRouterToAdd) },
+  responses: { 201: json(zHostAdded, "Added"), ...errorResponses },
 });
 
 const orderConnector = createRoute({
@@ -101,8 +101,8 @@ const orderConnector = createRoute({
   summary: "Take a host's connector offline, or put it online again",
   description: `\`drain\` refuses new clients, and \`offline\` also ends open sessions. ${WAITS_FOR_HOSTS}`,
   security: SECURITY,
-  request: { headers: zRepeatable, params: zPathWithRouter, body: body(zConnectorOrder) },
-  responses: { 200: json(zConnectorOrder, "Ordered"), ...refused },
+  request: { headers: zIdempotencyHeader, params: zPathWithRouter, body: body(zConnectorOrder) },
+  responses: { 200: json(zConnectorOrder, "Ordered"), ...errorResponses },
 });
 
 const removeRouter = createRoute({
@@ -111,8 +111,8 @@ const removeRouter = createRoute({
   path: `${routers}/{r}`,
   summary: "Remove a router host",
   security: SECURITY,
-  request: { headers: zRepeatable, params: zPathWithRouter },
-  responses: { 200: json(zHostRemoved, "Removed"), ...refused },
+  request: { headers: zIdempotencyHeader, params: zPathWithRouter },
+  responses: { 200: json(zHostRemoved, "Removed"), ...errorResponses },
 });
 
 const changeSite = createRoute({
@@ -122,8 +122,8 @@ const changeSite = createRoute({
   summary: "Put hosts into a site",
   description: `\`sites\` in the status of the dataservice shows all. ${WAITS_FOR_HOSTS}`,
   security: SECURITY,
-  request: { headers: zRepeatable, params: zPath, body: body(zSiteChange) },
-  responses: { 200: json(zSiteChange, "Changed"), ...refused },
+  request: { headers: zIdempotencyHeader, params: zPath, body: body(zSiteChange) },
+  responses: { 200: json(zSiteChange, "Changed"), ...errorResponses },
 });
 
 const announceRestart = createRoute({
@@ -135,7 +135,7 @@ const announceRestart = createRoute({
     "Needs the token of that host's agent. If the host has the primary, its running agent gets a lease of 30 s with its next poll, and is not suspected for that long.",
   security: SECURITY,
   request: { params: zPath.extend({ host: zName.describe("the host that the token belongs to") }) },
-  responses: { 202: json(z.object({}), "Noted"), ...refused },
+  responses: { 202: json(z.object({}), "Noted"), ...errorResponses },
 });
 
 const announceJoining = createRoute({
@@ -146,49 +146,49 @@ const announceJoining = createRoute({
   description: "Needs the token of that host's agent. If that is a join line's, it stays valid for at least 30 min.",
   security: SECURITY,
   request: announceRestart.request,
-  responses: { 200: json(z.object({}), "Noted"), ...refused },
+  responses: { 200: json(z.object({}), "Noted"), ...errorResponses },
 });
 
 export function serveHosts(app: OpenAPIHono<App>): void {
   app.openapi(announceJoining, async (c) => {
     const { s, host } = c.req.valid("param");
-    valueOf(await coordinator(c, s).announceJoining(c.var.caller, host));
+    unwrap(await coordinator(c, s).announceJoining(c.var.caller, host));
     return c.json({}, 200);
   });
 
   app.openapi(announceRestart, async (c) => {
     const { s, host } = c.req.valid("param");
-    valueOf(await coordinator(c, s).announceRestart(c.var.caller, host));
+    unwrap(await coordinator(c, s).announceRestart(c.var.caller, host));
     return c.json({}, 202);
   });
 
   app.openapi(changeSite, async (c) => {
     const { s } = c.req.valid("param");
-    const given = c.req.valid("json");
-    valueOf(await makeChange(c, coordinator(c, s), "changeHosts", c.var.caller, { kind: "set-site", ...given }));
-    return c.json(given, 200);
+    const input = c.req.valid("json");
+    unwrap(await makeChange(c, coordinator(c, s), "changeHosts", c.var.caller, { kind: "set-site", ...input }));
+    return c.json(input, 200);
   });
 
   app.openapi(listHosts, async (c) => {
     const { s } = c.req.valid("param");
-    const hosts = valueOf(await coordinator(c, s).hosts(c.var.caller));
+    const hosts = unwrap(await coordinator(c, s).hosts(c.var.caller));
     return c.json(hosts, 200);
   });
 
   app.openapi(addMember, async (c) => {
     const { s } = c.req.valid("param");
-    const { name: host, ...given } = c.req.valid("json");
-    const change = { kind: "add-member", name: host, ...given } as const;
-    const token = valueOf(await makeChange(c, coordinator(c, s), "changeHosts", c.var.caller, change));
-    return c.json({ host, token: tokenIn(token) }, 201);
+    const { name: host, ...input } = c.req.valid("json");
+    const change = { kind: "add-member", name: host, ...input } as const;
+    const token = unwrap(await makeChange(c, coordinator(c, s), "changeHosts", c.var.caller, change));
+    return c.json({ host, token: requireToken(token) }, 201);
   });
 
   app.openapi(changeMember, async (c) => {
     const { s, m: name } = c.req.valid("param");
     const object = coordinator(c, s);
     const change = { kind: "set-member", name, ...c.req.valid("json") } as const;
-    valueOf(await makeChange(c, object, "changeHosts", c.var.caller, change));
-    const hosts = valueOf(await object.hosts(c.var.caller));
+    unwrap(await makeChange(c, object, "changeHosts", c.var.caller, change));
+    const hosts = unwrap(await object.hosts(c.var.caller));
     const changed = hosts.members.find((member) => member.name === name);
     if (!changed) throw new HttpProblem("unknown-member", `'${name}' was removed meanwhile`);
     return c.json(changed, 200);
@@ -197,44 +197,42 @@ export function serveHosts(app: OpenAPIHono<App>): void {
   app.openapi(removeMember, async (c) => {
     const { s, m: name } = c.req.valid("param");
     const force = c.req.valid("query").force === "true";
-    valueOf(
-      await makeChange(c, coordinator(c, s), "changeHosts", c.var.caller, { kind: "remove-member", name, force }),
-    );
+    unwrap(await makeChange(c, coordinator(c, s), "changeHosts", c.var.caller, { kind: "remove-member", name, force }));
     return c.json({ removed: name }, 200);
   });
 
   app.openapi(replaceMember, async (c) => {
     const { s, m: host } = c.req.valid("param");
     const change = { kind: "replace-member", name: host, force: c.req.valid("json").force } as const;
-    const token = valueOf(await makeChange(c, coordinator(c, s), "changeHosts", c.var.caller, change));
-    return c.json({ host, token: tokenIn(token) }, 201);
+    const token = unwrap(await makeChange(c, coordinator(c, s), "changeHosts", c.var.caller, change));
+    return c.json({ host, token: requireToken(token) }, 201);
   });
 
   app.openapi(addRouter, async (c) => {
     const { s } = c.req.valid("param");
     const { name: host, site } = c.req.valid("json");
-    const token = valueOf(
+    const token = unwrap(
       await makeChange(c, coordinator(c, s), "changeHosts", c.var.caller, { kind: "add-router", name: host, site }),
     );
-    return c.json({ host, token: tokenIn(token) }, 201);
+    return c.json({ host, token: requireToken(token) }, 201);
   });
 
   app.openapi(orderConnector, async (c) => {
     const { s, r: name } = c.req.valid("param");
     const { order } = c.req.valid("json");
     const change = { kind: "order-connector", name, order } as const;
-    valueOf(await makeChange(c, coordinator(c, s), "changeHosts", c.var.caller, change));
+    unwrap(await makeChange(c, coordinator(c, s), "changeHosts", c.var.caller, change));
     return c.json({ order }, 200);
   });
 
   app.openapi(removeRouter, async (c) => {
     const { s, r: name } = c.req.valid("param");
-    valueOf(await makeChange(c, coordinator(c, s), "changeHosts", c.var.caller, { kind: "remove-router", name }));
+    unwrap(await makeChange(c, coordinator(c, s), "changeHosts", c.var.caller, { kind: "remove-router", name }));
     return c.json({ removed: name }, 200);
   });
 }
 
-function tokenIn(token: string | null): string {
+function requireToken(token: string | null): string {
   if (token === null)
     throw new HttpProblem("internal", "a host was added without a token: make one with `token create`");
   return token;

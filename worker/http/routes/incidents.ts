@@ -3,8 +3,8 @@ import { createRoute, z, type OpenAPIHono } from "@hono/zod-openapi";
 import { zIncident, zIncidents } from "#shared/protocol/incidents.ts";
 import type { App } from "../env.ts";
 import { coordinator } from "../objects.ts";
-import { HttpProblem, valueOf } from "../problems.ts";
-import { json, refused, SECURITY, zNumber, zPath } from "./parts.ts";
+import { HttpProblem, unwrap } from "../problems.ts";
+import { json, errorResponses, SECURITY, zNumber, zPath } from "./parts.ts";
 
 const listIncidents = createRoute({
   operationId: "listIncidents",
@@ -13,7 +13,7 @@ const listIncidents = createRoute({
   summary: "The times without writes, and the availability over 30 days",
   security: SECURITY,
   request: { params: zPath },
-  responses: { 200: json(zIncidents, "The newest thousand"), ...refused },
+  responses: { 200: json(zIncidents, "The newest thousand"), ...errorResponses },
 });
 
 const showIncident = createRoute({
@@ -23,7 +23,7 @@ const showIncident = createRoute({
   summary: "The report of one incident",
   security: SECURITY,
   request: { params: zPath.extend({ n: zNumber }) },
-  responses: { 200: json(zIncident, "As far as it is known now"), ...refused },
+  responses: { 200: json(zIncident, "As far as it is known now"), ...errorResponses },
 });
 
 const showLastIncident = createRoute({
@@ -33,19 +33,22 @@ const showLastIncident = createRoute({
   summary: "The report of the newest incident",
   security: SECURITY,
   request: { params: zPath },
-  responses: { 200: json(z.strictObject({ incident: zIncident.nullable() }), "Null if there is none"), ...refused },
+  responses: {
+    200: json(z.strictObject({ incident: zIncident.nullable() }), "Null if there is none"),
+    ...errorResponses,
+  },
 });
 
 export function serveIncidents(app: OpenAPIHono<App>): void {
   app.openapi(showLastIncident, async (c) =>
-    c.json({ incident: valueOf(await coordinator(c, c.req.valid("param").s).incident(c.var.caller)) }, 200),
+    c.json({ incident: unwrap(await coordinator(c, c.req.valid("param").s).incident(c.var.caller)) }, 200),
   );
   app.openapi(listIncidents, async (c) =>
-    c.json(valueOf(await coordinator(c, c.req.valid("param").s).incidents(c.var.caller)), 200),
+    c.json(unwrap(await coordinator(c, c.req.valid("param").s).incidents(c.var.caller)), 200),
   );
   app.openapi(showIncident, async (c) => {
     const { s, n } = c.req.valid("param");
-    const incident = valueOf(await coordinator(c, s).incident(c.var.caller, n));
+    const incident = unwrap(await coordinator(c, s).incident(c.var.caller, n));
     if (!incident) throw new HttpProblem("not-found", `there is no incident ${n}: \`incidents\` lists them`);
     return c.json(incident, 200);
   });

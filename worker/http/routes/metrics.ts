@@ -4,13 +4,13 @@ import type { Context } from "hono";
 import { PROMETHEUS_TYPE, renderMetrics } from "#shared/protocol/prometheus.ts";
 import { zName } from "#shared/protocol/wire.ts";
 import { PROTOCOL_VERSION } from "#shared/domain/version.ts";
-import type { Answer } from "../../answer.ts";
-import { identified } from "../authenticate.ts";
-import { type App, missingSecret } from "../env.ts";
+import type { RpcResult } from "../../answer.ts";
+import { authenticateAnyScope } from "../authenticate.ts";
+import { type App, findSecretProblem } from "../env.ts";
 import { type MeasuredDataservice, METRICS } from "../metrics.ts";
 import { coordinator, registry } from "../objects.ts";
-import { HttpProblem, valueOf } from "../problems.ts";
-import { refused, SECURITY, json } from "./parts.ts";
+import { HttpProblem, unwrap } from "../problems.ts";
+import { errorResponses, SECURITY, json } from "./parts.ts";
 
 /** Prometheus' default scrape timeout. Prometheus sends the actual value in a request header. */
 const SCRAPE_TIMEOUT_S = 10;
@@ -25,12 +25,12 @@ const showMetrics = createRoute({
   request: { query: z.object({ dataservice: zName.optional().describe("of this dataservice alone") }) },
   responses: {
     200: { description: "Prometheus' text format", content: { "text/plain": { schema: z.string() } } },
-    ...refused,
+    ...errorResponses,
   },
 });
 
 export function serveMetrics(app: OpenAPIHono<App>): void {
-  app.use("/metrics", identified);
+  app.use("/metrics", authenticateAnyScope);
   app.openapi(showMetrics, async (c) => {
     const { dataservice } = c.req.valid("query");
     const measured = await measure(c, dataservice);
@@ -38,29 +38,29 @@ export function serveMetrics(app: OpenAPIHono<App>): void {
   });
 }
 
-async function measure(c: Context<App>, asked: string | undefined): Promise<MeasuredDataservice[]> {
+async function measure(c: Context<App>, requested: string | undefined): Promise<MeasuredDataservice[]> {
   const { caller } = c.var;
-  const only = caller.kind === "token" ? caller.token.dataservice : asked;
-  if (asked !== undefined && only !== asked) {
-    throw new HttpProblem("forbidden", `dataservice: this token belongs to '${only}', not to '${asked}'`);
+  const only = caller.kind === "token" ? caller.token.dataservice : requested;
+  if (requested !== undefined && only !== requested) {
+    throw new HttpProblem("forbidden", `dataservice: this token belongs to '${only}', not to '${requested}'`);
   }
   if (only !== undefined) {
-    const answer = await coordinator(c, only).measure(caller);
-    return isOfAnother(answer) ? [] : [{ dataservice: only, measured: valueOf(answer) }];
+    const result = await coordinator(c, only).measure(caller);
+    return isServedElsewhere(result) ? [] : [{ dataservice: only, measured: unwrap(result) }];
   }
   const { dataservices } = await registry(c).list();
   // The objects get half of the scrape timeout, so that the response arrives in time even if one of them hangs.
   const timeoutMs = (1_000 * (Number(c.req.header("X-Prometheus-Scrape-Timeout-Seconds")) || SCRAPE_TIMEOUT_S)) / 2;
   const all = dataservices.map(async ({ name }): Promise<MeasuredDataservice[]> => {
     try {
-      const answer = await within<Answer<MeasuredDataservice["measured"]>>(
+      const result = await withTimeout<RpcResult<MeasuredDataservice["measured"]>>(
         coordinator(c, name).measure(caller),
         timeoutMs,
       );
       // A name can be listed without a dataservice, if its creation or deletion was interrupted.
-      if (!answer.ok && answer.code === "unknown-dataservice") return [];
-      if (isOfAnother(answer)) return [];
-      return [{ dataservice: name, measured: answer.ok ? answer.value : null }];
+      if (!result.ok && result.code === "unknown-dataservice") return [];
+      if (isServedElsewhere(result)) return [];
+      return [{ dataservice: name, measured: result.ok ? result.value : null }];
     } catch (error) {
       // One failing object must not hide the metrics of the other dataservices.
       console.error(JSON.stringify({ message: "no metrics", dataservice: name, error: String(error) }));
@@ -70,7 +70,7 @@ async function measure(c: Context<App>, asked: string | undefined): Promise<Meas
   return (await Promise.all(all)).flat();
 }
 
-function within<T>(work: Promise<T>, timeoutMs: number): Promise<T> {
+function withTimeout<T>(work: Promise<T>, timeoutMs: number): Promise<T> {
   return new Promise((resolve, reject) => {
     const timer = setTimeout(() => reject(new Error(`no answer within ${timeoutMs} ms`)), timeoutMs);
     void work.then(resolve, reject).finally(() => clearTimeout(timer));
@@ -81,8 +81,8 @@ function within<T>(work: Promise<T>, timeoutMs: number): Promise<T> {
  * Whether the refusal points to another coordinator. Both coordinators of a pair are scraped, and only the deciding one
  * reports the dataservice.
  */
-function isOfAnother(answer: Answer<unknown>): boolean {
-  return !answer.ok && answer.coordinator !== undefined;
+function isServedElsewhere(result: RpcResult<unknown>): boolean {
+  return !result.ok && result.coordinator !== undefined;
 }
 
 const showHealth = createRoute({
@@ -90,13 +90,16 @@ const showHealth = createRoute({
   method: "get",
   path: "/healthz",
   summary: "Whether this coordinator answers",
-  responses: { 200: json(z.strictObject({ status: z.literal("ok"), protocol: z.int() }), "It does"), ...refused },
+  responses: {
+    200: json(z.strictObject({ status: z.literal("ok"), protocol: z.int() }), "It does"),
+    ...errorResponses,
+  },
 });
 
 export function serveHealth(app: OpenAPIHono<App>): void {
   app.openapi(showHealth, (c) => {
-    const missing = missingSecret(c.env);
-    if (missing !== null) throw new HttpProblem("coordinator-unavailable", missing);
+    const problem = findSecretProblem(c.env);
+    if (problem !== null) throw new HttpProblem("coordinator-unavailable", problem);
     return c.json({ status: "ok" as const, protocol: PROTOCOL_VERSION }, 200);
   });
 }

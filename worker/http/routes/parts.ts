@@ -29,14 +29,14 @@ export const zPathWithId = zPath.extend({
 export const zNumber = z.coerce.number().int().min(1).max(Number.MAX_SAFE_INTEGER);
 
 /** The query parameters of a paginated list. */
-export const zPage = (longest: number) =>
+export const zPage = (maxLimit: number) =>
   z.object({
     cursor: zNumber.optional().describe("`next` of the page before"),
-    limit: z.coerce.number().int().min(1).max(longest).default(100),
+    limit: z.coerce.number().int().min(1).max(maxLimit).default(100),
   });
 
 /** The `Idempotency-Key` header, which requests that change something accept. */
-export const zRepeatable = z.object({
+export const zIdempotencyHeader = z.object({
   "idempotency-key": z
     .string()
     .regex(/^[\x21-\x7e]{1,255}$/, { error: "must be 1 to 255 visible characters of ASCII" })
@@ -56,6 +56,6 @@ export const body = <T extends z.ZodType>(schema: T) => ({
   required: true,
   content: { "application/json": { schema } },
 });
-export const refused = {
+export const errorResponses = {
   default: { description: "Refused", content: { "application/problem+json": { schema: zProblem } } },
 };

@@ -3,8 +3,8 @@ import { createRoute, type OpenAPIHono } from "@hono/zod-openapi";
 import { zProduction } from "#shared/protocol/production.ts";
 import type { App } from "../env.ts";
 import { coordinator } from "../objects.ts";
-import { valueOf } from "../problems.ts";
-import { json, refused, SECURITY, zPath } from "./parts.ts";
+import { unwrap } from "../problems.ts";
+import { json, errorResponses, SECURITY, zPath } from "./parts.ts";
 
 const showProduction = createRoute({
   operationId: "showProduction",
@@ -15,11 +15,11 @@ const showProduction = createRoute({
     "Durability, rebuilds, kept sessions, proved backups, alerts, a standby, and a backup of the coordinator.",
   security: SECURITY,
   request: { params: zPath },
-  responses: { 200: json(zProduction, "What `validate --production` adds"), ...refused },
+  responses: { 200: json(zProduction, "What `validate --production` adds"), ...errorResponses },
 });
 
 export function serveProduction(app: OpenAPIHono<App>): void {
   app.openapi(showProduction, async (c) =>
-    c.json({ items: valueOf(await coordinator(c, c.req.valid("param").s).production(c.var.caller)) }, 200),
+    c.json({ items: unwrap(await coordinator(c, c.req.valid("param").s).production(c.var.caller)) }, 200),
   );
 }

@@ -1,13 +1,13 @@
 /** `/v1/dataservices/{s}/readiness`, and the host checks on which readiness is based. */
 import { createRoute, z, type OpenAPIHono } from "@hono/zod-openapi";
-import { newRun } from "#shared/domain/jobs.ts";
+import { newJobRun } from "#shared/domain/jobs.ts";
 import { withCode } from "#shared/protocol/released-checks.ts";
 import { zCheckReport, zReadiness } from "#shared/protocol/readiness.ts";
 import { zName } from "#shared/protocol/wire.ts";
 import type { App } from "../env.ts";
 import { coordinator } from "../objects.ts";
-import { valueOf } from "../problems.ts";
-import { body, json, refused, SECURITY, zPath } from "./parts.ts";
+import { unwrap } from "../problems.ts";
+import { body, json, errorResponses, SECURITY, zPath } from "./parts.ts";
 
 const showReadiness = createRoute({
   operationId: "showReadiness",
@@ -17,7 +17,7 @@ const showReadiness = createRoute({
   description: "What would stop or hurt it, who would take over, and why each of the other members would not.",
   security: SECURITY,
   request: { params: zPath },
-  responses: { 200: json(zReadiness, "What `validate` and `why` show"), ...refused },
+  responses: { 200: json(zReadiness, "What `validate` and `why` show"), ...errorResponses },
 });
 
 const requestChecks = createRoute({
@@ -29,7 +29,7 @@ const requestChecks = createRoute({
     "Each agent runs what `rex agent --check` does. Its results are in `readiness` when `isPending` is false there. Changes nothing, so a viewer may ask.",
   security: SECURITY,
   request: { params: zPath },
-  responses: { 202: json(z.object({}), "The agents are asked with their next poll"), ...refused },
+  responses: { 202: json(z.object({}), "The agents are asked with their next poll"), ...errorResponses },
 });
 
 const reportCheck = createRoute({
@@ -44,26 +44,29 @@ const reportCheck = createRoute({
     params: zPath.extend({ host: zName.describe("the host that the token belongs to") }),
     body: body(zCheckReport),
   },
-  responses: { 200: json(z.object({ isTaken: z.boolean() }), "Not taken if it was cancelled, or is late"), ...refused },
+  responses: {
+    200: json(z.object({ isTaken: z.boolean() }), "Not taken if it was cancelled, or is late"),
+    ...errorResponses,
+  },
 });
 
 export function serveReadiness(app: OpenAPIHono<App>): void {
   app.openapi(showReadiness, async (c) => {
     const { s } = c.req.valid("param");
-    return c.json(valueOf(await coordinator(c, s).readiness(c.var.caller)), 200);
+    return c.json(unwrap(await coordinator(c, s).readiness(c.var.caller)), 200);
   });
 
   app.openapi(requestChecks, async (c) => {
     const { s } = c.req.valid("param");
-    valueOf(await coordinator(c, s).requestChecks(c.var.caller));
+    unwrap(await coordinator(c, s).requestChecks(c.var.caller));
     return c.json({}, 202);
   });
 
   app.openapi(reportCheck, async (c) => {
     const { s, host } = c.req.valid("param");
     const { id, results } = c.req.valid("json");
-    const run = { ...newRun(id), state: "done", results: results.map(withCode) } as const;
-    const isTaken = valueOf(await coordinator(c, s).reportCheck(c.var.caller, host, run));
+    const run = { ...newJobRun(id), state: "done", results: results.map(withCode) } as const;
+    const isTaken = unwrap(await coordinator(c, s).reportCheck(c.var.caller, host, run));
     return c.json({ isTaken }, 200);
   });
 }

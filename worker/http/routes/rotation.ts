@@ -4,8 +4,8 @@ import { zOwnSecrets, zOwnSecretsChange, zRotation, zRotationRequest } from "#sh
 import type { App } from "../env.ts";
 import { coordinator } from "../objects.ts";
 import { changeOwnSecrets } from "../own-secrets.ts";
-import { valueOf } from "../problems.ts";
-import { body, json, refused, SECURITY, zPath } from "./parts.ts";
+import { unwrap } from "../problems.ts";
+import { body, json, errorResponses, SECURITY, zPath } from "./parts.ts";
 
 const path = "/v1/dataservices/{s}/rotation";
 
@@ -16,7 +16,7 @@ const showRotation = createRoute({
   summary: "How far a rotation of secrets is, and whom it waits for",
   security: SECURITY,
   request: { params: zPath },
-  responses: { 200: json(zRotation, "Without any secret"), ...refused },
+  responses: { 200: json(zRotation, "Without any secret"), ...errorResponses },
 });
 
 const beginRotation = createRoute({
@@ -28,7 +28,7 @@ const beginRotation = createRoute({
     "Every host that has a valid token gets the new ones, so revoke the tokens of a stolen host first. The rotation continues automatically. One that is asked for meanwhile follows it.",
   security: SECURITY,
   request: { params: zPath, body: body(zRotationRequest) },
-  responses: { 202: json(zRotation, "Begun"), ...refused },
+  responses: { 202: json(zRotation, "Begun"), ...errorResponses },
 });
 
 const changeSecrets = createRoute({
@@ -39,16 +39,16 @@ const changeSecrets = createRoute({
   description: "Needs the administrator's token. `rex rotate` makes these changes in an order that locks nobody out.",
   security: SECURITY,
   request: { body: body(zOwnSecretsChange) },
-  responses: { 200: json(zOwnSecrets, "Stored, and in force"), ...refused },
+  responses: { 200: json(zOwnSecrets, "Stored, and in force"), ...errorResponses },
 });
 
 export function serveRotation(app: OpenAPIHono<App>): void {
   app.openapi(showRotation, async (c) =>
-    c.json(valueOf(await coordinator(c, c.req.valid("param").s).rotation(c.var.caller, null)), 200),
+    c.json(unwrap(await coordinator(c, c.req.valid("param").s).rotation(c.var.caller, null)), 200),
   );
 
   app.openapi(beginRotation, async (c) =>
-    c.json(valueOf(await coordinator(c, c.req.valid("param").s).rotation(c.var.caller, c.req.valid("json"))), 202),
+    c.json(unwrap(await coordinator(c, c.req.valid("param").s).rotation(c.var.caller, c.req.valid("json"))), 202),
   );
 
   app.openapi(changeSecrets, async (c) => c.json(await changeOwnSecrets(c.env, c.req.valid("json")), 200));

@@ -7,8 +7,8 @@ import { zSettingsChange, zSettingsInForce } from "#shared/protocol/api.ts";
 import { zTolerance } from "#shared/protocol/tolerance.ts";
 import type { App } from "../env.ts";
 import { coordinator, makeChange } from "../objects.ts";
-import { valueOf } from "../problems.ts";
-import { body, json, refused, SECURITY, WAITS_FOR_HOSTS, zPath, zRepeatable } from "./parts.ts";
+import { unwrap } from "../problems.ts";
+import { body, json, errorResponses, SECURITY, WAITS_FOR_HOSTS, zPath, zIdempotencyHeader } from "./parts.ts";
 
 const path = "/v1/dataservices/{s}/settings";
 
@@ -19,7 +19,7 @@ const showSettings = createRoute({
   summary: "The settings in force",
   security: SECURITY,
   request: { params: zPath },
-  responses: { 200: json(zSettingsInForce, "All of them"), ...refused },
+  responses: { 200: json(zSettingsInForce, "All of them"), ...errorResponses },
 });
 
 const changeSettings = createRoute({
@@ -29,8 +29,8 @@ const changeSettings = createRoute({
   summary: "Change settings while the dataservice lives",
   description: `What is left out stays as it is. Settings by which leases and operations are timed cannot be changed while an operation is under way. ${WAITS_FOR_HOSTS}`,
   security: SECURITY,
-  request: { headers: zRepeatable, params: zPath, body: body(zSettingsChange) },
-  responses: { 200: json(zSettingsInForce, "All that is in force now"), ...refused },
+  request: { headers: zIdempotencyHeader, params: zPath, body: body(zSettingsChange) },
+  responses: { 200: json(zSettingsInForce, "All that is in force now"), ...errorResponses },
 });
 
 const showTolerance = createRoute({
@@ -41,25 +41,25 @@ const showTolerance = createRoute({
   description: "Of the last 30 days. Restarts of an agent, reboots and outages of more than 30 s are left out.",
   security: SECURITY,
   request: { params: zPath },
-  responses: { 200: json(zTolerance, "What `settings` and `validate` say of the timing"), ...refused },
+  responses: { 200: json(zTolerance, "What `settings` and `validate` say of the timing"), ...errorResponses },
 });
 
 export function serveSettings(app: OpenAPIHono<App>): void {
   app.openapi(showTolerance, async (c) => {
     const { s } = c.req.valid("param");
-    return c.json(valueOf(await coordinator(c, s).tolerance(c.var.caller)), 200);
+    return c.json(unwrap(await coordinator(c, s).tolerance(c.var.caller)), 200);
   });
 
   app.openapi(showSettings, async (c) => {
     const { s } = c.req.valid("param");
-    const settings = valueOf(await coordinator(c, s).settings(c.var.caller));
+    const settings = unwrap(await coordinator(c, s).settings(c.var.caller));
     return c.json(settings, 200);
   });
 
   app.openapi(changeSettings, async (c) => {
     const { s } = c.req.valid("param");
     const change = c.req.valid("json");
-    const settings = valueOf(await makeChange(c, coordinator(c, s), "changeSettings", c.var.caller, change));
+    const settings = unwrap(await makeChange(c, coordinator(c, s), "changeSettings", c.var.caller, change));
     return c.json(settings, 200);
   });
 }

@@ -14,9 +14,19 @@ import { refuseWebhook } from "../../webhooks/manage-webhooks.ts";
 import { allowsInsecureWebhooks } from "../../webhooks/url.ts";
 import type { App } from "../env.ts";
 import { coordinator, makeChange } from "../objects.ts";
-import { webhookFor } from "../older-consoles.ts";
-import { HttpProblem, valueOf } from "../problems.ts";
-import { body, json, refused, SECURITY, zNumber, zPage, zPath, zPathWithId, zRepeatable } from "./parts.ts";
+import { adaptWebhookToConsole } from "../older-consoles.ts";
+import { HttpProblem, unwrap } from "../problems.ts";
+import {
+  body,
+  json,
+  errorResponses,
+  SECURITY,
+  zNumber,
+  zPage,
+  zPath,
+  zPathWithId,
+  zIdempotencyHeader,
+} from "./parts.ts";
 
 const createWebhook = createRoute({
   operationId: "createWebhook",
@@ -26,8 +36,8 @@ const createWebhook = createRoute({
   description:
     "By the Standard Webhooks specification, or as messages that Slack or PagerDuty understand. The secret is shown this once. Each event is delivered at least once, and in order unless its receiver fails for more than an hour: repetitions carry the same `webhook-id`.",
   security: SECURITY,
-  request: { headers: zRepeatable, params: zPath, body: body(zWebhookSpec) },
-  responses: { 201: json(zWebhookCreated, "Its creation is the first event that it is told"), ...refused },
+  request: { headers: zIdempotencyHeader, params: zPath, body: body(zWebhookSpec) },
+  responses: { 201: json(zWebhookCreated, "Its creation is the first event that it is told"), ...errorResponses },
 });
 
 const listWebhooks = createRoute({
@@ -37,7 +47,7 @@ const listWebhooks = createRoute({
   summary: "The webhooks, oldest first",
   security: SECURITY,
   request: { params: zPath },
-  responses: { 200: json(zWebhooks, "Without their secrets"), ...refused },
+  responses: { 200: json(zWebhooks, "Without their secrets"), ...errorResponses },
 });
 
 const deleteWebhook = createRoute({
@@ -46,8 +56,8 @@ const deleteWebhook = createRoute({
   path: "/v1/dataservices/{s}/webhooks/{id}",
   summary: "Delete a webhook and what is pending for it",
   security: SECURITY,
-  request: { headers: zRepeatable, params: zPathWithId },
-  responses: { 200: json(zWebhook, "Deleted"), ...refused },
+  request: { headers: zIdempotencyHeader, params: zPathWithId },
+  responses: { 200: json(zWebhook, "Deleted"), ...errorResponses },
 });
 
 const enableWebhook = createRoute({
@@ -57,8 +67,8 @@ const enableWebhook = createRoute({
   summary: "Enable a webhook that its receiver has disabled",
   description: "A receiver that answers with 410 disables its webhook. What was given up stays so until it is retried.",
   security: SECURITY,
-  request: { headers: zRepeatable, params: zPathWithId },
-  responses: { 200: json(zWebhook, "It gets events again"), ...refused },
+  request: { headers: zIdempotencyHeader, params: zPathWithId },
+  responses: { 200: json(zWebhook, "It gets events again"), ...errorResponses },
 });
 
 const listDeliveries = createRoute({
@@ -73,7 +83,7 @@ const listDeliveries = createRoute({
       state: zDelivery.shape.state.optional().describe("only these; without it there is one page of each"),
     }),
   },
-  responses: { 200: json(zDeliveries, "Up to `limit` of each"), ...refused },
+  responses: { 200: json(zDeliveries, "Up to `limit` of each"), ...errorResponses },
 });
 
 const retryDelivery = createRoute({
@@ -82,8 +92,8 @@ const retryDelivery = createRoute({
   path: "/v1/dataservices/{s}/webhooks/{id}/deliveries/{n}/retry",
   summary: "Send a dead delivery again",
   security: SECURITY,
-  request: { headers: zRepeatable, params: zPathWithId.extend({ n: zNumber }) },
-  responses: { 202: json(zDelivery, "Pending again"), ...refused },
+  request: { headers: zIdempotencyHeader, params: zPathWithId.extend({ n: zNumber }) },
+  responses: { 202: json(zDelivery, "Pending again"), ...errorResponses },
 });
 
 const retryDeliveries = createRoute({
@@ -92,8 +102,8 @@ const retryDeliveries = createRoute({
   path: "/v1/dataservices/{s}/webhooks/{id}/retry",
   summary: "Send all dead deliveries again",
   security: SECURITY,
-  request: { headers: zRepeatable, params: zPathWithId },
-  responses: { 202: json(zRetried, "How many are pending again"), ...refused },
+  request: { headers: zIdempotencyHeader, params: zPathWithId },
+  responses: { 202: json(zRetried, "How many are pending again"), ...errorResponses },
 });
 
 export function serveWebhooks(app: OpenAPIHono<App>): void {
@@ -102,43 +112,43 @@ export function serveWebhooks(app: OpenAPIHono<App>): void {
     const spec = c.req.valid("json");
     const refusal = refuseWebhook(spec, { allowInsecure: allowsInsecureWebhooks(c.env), kinds: EVENT_KINDS });
     if (refusal) throw new HttpProblem(refusal.code, refusal.detail);
-    const created = valueOf(await makeChange(c, coordinator(c, s), "createWebhook", c.var.caller, spec));
-    return c.json(webhookFor(c, created), 201);
+    const created = unwrap(await makeChange(c, coordinator(c, s), "createWebhook", c.var.caller, spec));
+    return c.json(adaptWebhookToConsole(c, created), 201);
   });
 
   app.openapi(listWebhooks, async (c) => {
     const { s } = c.req.valid("param");
-    const webhooks = valueOf(await coordinator(c, s).webhooks(c.var.caller));
-    return c.json({ webhooks: webhooks.map((each) => webhookFor(c, each)) }, 200);
+    const webhooks = unwrap(await coordinator(c, s).webhooks(c.var.caller));
+    return c.json({ webhooks: webhooks.map((each) => adaptWebhookToConsole(c, each)) }, 200);
   });
 
   app.openapi(deleteWebhook, async (c) => {
     const { s, id } = c.req.valid("param");
-    const deleted = valueOf(await makeChange(c, coordinator(c, s), "deleteWebhook", c.var.caller, id));
-    return c.json(webhookFor(c, deleted), 200);
+    const deleted = unwrap(await makeChange(c, coordinator(c, s), "deleteWebhook", c.var.caller, id));
+    return c.json(adaptWebhookToConsole(c, deleted), 200);
   });
 
   app.openapi(enableWebhook, async (c) => {
     const { s, id } = c.req.valid("param");
-    const enabled = valueOf(await makeChange(c, coordinator(c, s), "enableWebhook", c.var.caller, id));
-    return c.json(webhookFor(c, enabled), 200);
+    const enabled = unwrap(await makeChange(c, coordinator(c, s), "enableWebhook", c.var.caller, id));
+    return c.json(adaptWebhookToConsole(c, enabled), 200);
   });
 
   app.openapi(listDeliveries, async (c) => {
     const { s, id } = c.req.valid("param");
-    const deliveries = valueOf(await coordinator(c, s).deliveries(c.var.caller, id, c.req.valid("query")));
+    const deliveries = unwrap(await coordinator(c, s).deliveries(c.var.caller, id, c.req.valid("query")));
     return c.json(deliveries, 200);
   });
 
   app.openapi(retryDelivery, async (c) => {
     const { s, id, n } = c.req.valid("param");
-    const delivery = valueOf(await makeChange(c, coordinator(c, s), "retryDelivery", c.var.caller, id, n));
+    const delivery = unwrap(await makeChange(c, coordinator(c, s), "retryDelivery", c.var.caller, id, n));
     return c.json(delivery, 202);
   });
 
   app.openapi(retryDeliveries, async (c) => {
     const { s, id } = c.req.valid("param");
-    const retried = valueOf(await makeChange(c, coordinator(c, s), "retryDeliveries", c.var.caller, id));
+    const retried = unwrap(await makeChange(c, coordinator(c, s), "retryDeliveries", c.var.caller, id));
     return c.json(retried, 202);
   });
 }

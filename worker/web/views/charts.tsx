@@ -4,21 +4,21 @@ import uPlot from "uplot";
 import { formatDurationInAnyUnit } from "#shared/domain/durations.ts";
 import type { LogUnit } from "#shared/domain/position.ts";
 import type { Sample, Samples } from "#shared/protocol/api.ts";
-import { bytes, clock, timeOfDay } from "../format.ts";
-import { type Source, useResource } from "../resource.ts";
-import { logGrowth, successionTimes, withGaps } from "../series.ts";
+import { formatBytes, formatClock, timeOfDay } from "../format.ts";
+import { type ResourceSource, useResource } from "../resource.ts";
+import { logGrowth, findPrimaryChanges, withGaps } from "../series.ts";
 
 const HEIGHT_PX = 170;
 const AXIS_PX = 62;
-const TIMES_PX = 28;
+const TIME_AXIS_PX = 28;
 const COLOURS = 5;
 /** A chart covers at least this range, so that the ticks of its axes have distinct labels. */
-const SHORTEST_SECONDS = 60;
-const LOWEST_TOP = 10;
+const MIN_X_RANGE_SECONDS = 60;
+const MIN_Y_RANGE = 10;
 const DAY_MS = 86_400_000;
 const RANGES = { Hour: 0, Day: DAY_MS, Week: 7 * DAY_MS };
 /** The interval between two stored samples of the week. */
-const STORED_MS = 300_000;
+const WEEK_SAMPLE_INTERVAL_MS = 300_000;
 const DAY_AND_TIME = { weekday: "short", hour: "2-digit", minute: "2-digit", timeZone: "UTC" } as const;
 
 interface Line {
@@ -30,7 +30,7 @@ interface Line {
 }
 
 interface ChartsProps {
-  source: Source;
+  source: ResourceSource;
   hour: Sample[];
   members: string[];
   /** The unit in which log positions are counted. */
@@ -39,10 +39,14 @@ interface ChartsProps {
 
 export function Charts({ source, hour, members, unit }: ChartsProps) {
   const [rangeMs, setRangeMs] = useState(RANGES.Hour);
-  const week = useResource<Samples>({ ...source, eventId: 0 }, rangeMs > 0 ? "samples?range=week" : null, STORED_MS);
+  const week = useResource<Samples>(
+    { ...source, eventId: 0 },
+    rangeMs > 0 ? "samples?range=week" : null,
+    WEEK_SAMPLE_INTERVAL_MS,
+  );
   const nowMs = hour.at(-1)?.wallMs ?? 0;
   const stored = week.value?.samples.filter(({ wallMs }) => nowMs - rangeMs < wallMs && wallMs < nowMs) ?? [];
-  const gapMs = rangeMs > 0 ? 3 * STORED_MS : undefined;
+  const gapMs = rangeMs > 0 ? 3 * WEEK_SAMPLE_INTERVAL_MS : undefined;
   const samples = withGaps(stored.length > 0 ? [...stored, ...hour.slice(-1)] : hour, gapMs);
   const latencies = members
     .map((name, index) => ({
@@ -53,7 +57,7 @@ export function Charts({ source, hour, members, unit }: ChartsProps) {
     .filter(({ values }) => values.some((value) => value !== null));
   const growth = [{ name: "written", colour: 0, values: logGrowth(samples, gapMs) }];
   const seconds = samples.map(({ wallMs }) => wallMs / 1_000);
-  const marks = successionTimes(samples).map((wallMs) => wallMs / 1_000);
+  const marks = findPrimaryChanges(samples).map((wallMs) => wallMs / 1_000);
   return (
     <div class="charts">
       <div class="choice" role="group" aria-label="Range of the charts">
@@ -67,11 +71,11 @@ export function Charts({ source, hour, members, unit }: ChartsProps) {
             {name}
           </button>
         ))}
-        {samples[0] ? <span class="soft">Data since {clock(samples[0].wallMs)}</span> : null}
-        <span class="trouble">{week.trouble}</span>
+        {samples[0] ? <span class="soft">Data since {formatClock(samples[0].wallMs)}</span> : null}
+        <span class="trouble">{week.errorText}</span>
       </div>
       <Chart title="Lag of the replicas" lines={latencies} seconds={seconds} marks={marks} format={lagText} />
-      <Chart title="Writes" lines={growth} seconds={seconds} marks={marks} format={speedIn(unit)} />
+      <Chart title="Writes" lines={growth} seconds={seconds} marks={marks} format={createRateFormatter(unit)} />
     </div>
   );
 }
@@ -81,8 +85,8 @@ function lagText(ms: number): string {
   return ms < 60_000 ? formatDurationInAnyUnit(ms) : `${Math.round(ms / 1_000)} s`;
 }
 
-function speedIn(unit: LogUnit): (perSecond: number) => string {
-  return (perSecond) => (unit === "bytes" ? `${bytes(perSecond)}/s` : `${Math.round(perSecond)} tx/s`);
+function createRateFormatter(unit: LogUnit): (perSecond: number) => string {
+  return (perSecond) => (unit === "bytes" ? `${formatBytes(perSecond)}/s` : `${Math.round(perSecond)} tx/s`);
 }
 
 interface ChartProps {
@@ -95,7 +99,7 @@ interface ChartProps {
 }
 
 function Chart({ title, lines, seconds, marks, format }: ChartProps) {
-  const place = useRef<HTMLDivElement>(null);
+  const container = useRef<HTMLDivElement>(null);
   const chart = useRef<uPlot | null>(null);
   const marked = useRef<number[]>(marks);
   marked.current = marks;
@@ -103,12 +107,12 @@ function Chart({ title, lines, seconds, marks, format }: ChartProps) {
   const [pointed, setPointed] = useState<number | null>(null);
   const names = lines.map(({ name }) => name).join(" ");
   useEffect(() => {
-    const element = place.current;
+    const element = container.current;
     if (!element) return;
     const draw = (): void => {
       chart.current?.destroy();
-      const options = optionsOf(element, { lines, format, marks: () => marked.current, point: setPointed });
-      chart.current = new uPlot(options, dataOf(seconds, lines), element);
+      const options = buildPlotOptions(element, { lines, format, marks: () => marked.current, point: setPointed });
+      chart.current = new uPlot(options, toPlotData(seconds, lines), element);
     };
     draw();
     const resized = new ResizeObserver(() => chart.current?.setSize({ width: element.clientWidth, height: HEIGHT_PX }));
@@ -122,13 +126,13 @@ function Chart({ title, lines, seconds, marks, format }: ChartProps) {
       chart.current = null;
     };
   }, [names]);
-  useEffect(() => chart.current?.setData(dataOf(seconds, lines)), [seconds.length, seconds.at(-1), names]);
+  useEffect(() => chart.current?.setData(toPlotData(seconds, lines)), [seconds.length, seconds.at(-1), names]);
   const shownSeconds = pointed === null ? undefined : seconds[pointed];
   return (
     <section aria-label={title}>
       <header class="row">
         <h2>{title}</h2>
-        <span class="soft">{shownSeconds === undefined ? "now" : clock(shownSeconds * 1_000)}</span>
+        <span class="soft">{shownSeconds === undefined ? "now" : formatClock(shownSeconds * 1_000)}</span>
       </header>
       <div class="card">
         <ul class="legend">
@@ -142,22 +146,22 @@ function Chart({ title, lines, seconds, marks, format }: ChartProps) {
             );
           })}
         </ul>
-        <div ref={place} aria-hidden="true" />
+        <div ref={container} aria-hidden="true" />
       </div>
     </section>
   );
 }
 
-function dataOf(seconds: number[], lines: Line[]): uPlot.AlignedData {
+function toPlotData(seconds: number[], lines: Line[]): uPlot.AlignedData {
   return [seconds, ...lines.map(({ values }) => values)];
 }
 
-interface Drawn extends Pick<ChartProps, "lines" | "format"> {
+interface PlotInput extends Pick<ChartProps, "lines" | "format"> {
   marks: () => number[];
   point: (sample: number | null) => void;
 }
 
-function optionsOf(element: HTMLElement, { lines, format, marks, point }: Drawn): uPlot.Options {
+function buildPlotOptions(element: HTMLElement, { lines, format, marks, point }: PlotInput): uPlot.Options {
   const style = getComputedStyle(element);
   const colour = (name: string) => style.getPropertyValue(name).trim();
   const axis = {
@@ -174,16 +178,16 @@ function optionsOf(element: HTMLElement, { lines, format, marks, point }: Drawn)
     legend: { show: false },
     cursor: { y: false, sync: { key: "time" }, drag: { x: false, y: false } },
     scales: {
-      x: { range: (_, min, max) => [Math.min(min, max - SHORTEST_SECONDS), max] },
-      y: { range: (_, __, max) => [0, Math.max(LOWEST_TOP, max * 1.1)] },
+      x: { range: (_, min, max) => [Math.min(min, max - MIN_X_RANGE_SECONDS), max] },
+      y: { range: (_, __, max) => [0, Math.max(MIN_Y_RANGE, max * 1.1)] },
     },
     axes: [
       {
         ...axis,
-        size: TIMES_PX,
+        size: TIME_AXIS_PX,
         grid: { show: false },
         space: 70,
-        values: (_, ticks, __, ___, step) => ticks.map(timeOf(step)),
+        values: (_, ticks, __, ___, step) => ticks.map(createTimeFormatter(step)),
       },
       { ...axis, size: AXIS_PX, space: 36, values: (_, ticks) => ticks.map(format) },
     ],
@@ -199,7 +203,7 @@ function optionsOf(element: HTMLElement, { lines, format, marks, point }: Drawn)
 }
 
 /** `14:05`; with seconds where the ticks are close, and with the day where they are far apart. */
-function timeOf(stepSeconds: number): (seconds: number) => string {
+function createTimeFormatter(stepSeconds: number): (seconds: number) => string {
   if (stepSeconds >= 12 * 3_600) return (seconds) => new Date(seconds * 1_000).toLocaleString("en-GB", DAY_AND_TIME);
   const length = stepSeconds < 60 ? "HH:MM:SS".length : "HH:MM".length;
   return (seconds) => timeOfDay(seconds * 1_000).slice(0, length);

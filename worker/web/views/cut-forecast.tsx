@@ -1,10 +1,10 @@
 /** The sessions that a switch would cut. They are not a problem of the dataservice, so they have their own section. */
-import { forecastSentences } from "#shared/domain/cut-forecast.ts";
+import { describeCutForecast } from "#shared/domain/cut-forecast.ts";
 import type { Status } from "#shared/protocol/api.ts";
 import { Remedy } from "./problems.tsx";
 
 export function CutForecast({ status }: { status: Status }) {
-  const sentences = forecastSentences(status.routers);
+  const sentences = describeCutForecast(status.routers);
   if (sentences.length === 0) return null;
   return (
     <section aria-labelledby="cut-forecast">

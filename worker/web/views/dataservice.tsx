@@ -1,11 +1,11 @@
 /** The page of one dataservice: its state, and the commands that are possible. */
 import { useLayoutEffect, useRef, useState } from "hono/jsx/dom";
-import { unitOf } from "#shared/domain/position.ts";
+import { getLogUnit } from "#shared/domain/position.ts";
 import type { Incident } from "#shared/protocol/incidents.ts";
 import type { Api } from "../api.ts";
-import { EMPTY, Live, type Snapshot } from "../live.ts";
+import { EMPTY_SNAPSHOT, LiveDataservice, type Snapshot } from "../live.ts";
 import { lossLines } from "../losses.ts";
-import { isStillOffered, type Order } from "../orders.ts";
+import { isStillOffered, type PageAction } from "../orders.ts";
 import { useResource } from "../resource.ts";
 import { Charts } from "./charts.tsx";
 import { Commands } from "./commands.tsx";
@@ -26,17 +26,17 @@ interface DataserviceProps {
   api: Api;
   service: string;
   /** The segments of the URL fragment after the dataservice's name: a view, and a number. */
-  place: string[];
+  route: string[];
   mayCommand: boolean;
   signOut: (reason: string) => void;
 }
 
-export function Dataservice({ api, service, place, mayCommand, signOut }: DataserviceProps) {
-  const [snapshot, setSnapshot] = useState<Snapshot>(EMPTY);
-  const [order, setOrder] = useState<Order | null>(null);
-  const live = useRef<Live | null>(null);
+export function Dataservice({ api, service, route, mayCommand, signOut }: DataserviceProps) {
+  const [snapshot, setSnapshot] = useState<Snapshot>(EMPTY_SNAPSHOT);
+  const [action, setAction] = useState<PageAction | null>(null);
+  const live = useRef<LiveDataservice | null>(null);
   useLayoutEffect(() => {
-    const current = new Live({ api, service }, { changed: setSnapshot, refused: signOut });
+    const current = new LiveDataservice({ api, service }, { changed: setSnapshot, refused: signOut });
     live.current = current;
     const follow = (): void => (document.hidden ? current.stop() : current.start());
     follow();
@@ -47,28 +47,28 @@ export function Dataservice({ api, service, place, mayCommand, signOut }: Datase
     };
   }, [api, service]);
 
-  const { status, events, hasOlder, samples, trouble } = snapshot;
+  const { status, events, hasOlder, samples, errorText } = snapshot;
   const source = { api, service, eventId: events.at(-1)?.id ?? 0 };
-  const [chosen = "Status", View] = VIEWS.find(([name]) => name.toLowerCase() === place[0]) ?? [];
-  const answer = useResource<{ incident: Incident | null }>(source, View ? null : "last-incident", 2_000);
-  const last = answer.value?.incident ?? null;
+  const [chosen = "Status", View] = VIEWS.find(([name]) => name.toLowerCase() === route[0]) ?? [];
+  const resource = useResource<{ incident: Incident | null }>(source, View ? null : "last-incident", 2_000);
+  const last = resource.value?.incident ?? null;
   if (!status) {
     return (
       <p role="status" class="soft">
-        {trouble ?? "Asking the coordinator…"}
+        {errorText ?? "Asking the coordinator…"}
       </p>
     );
   }
   // Operators choose a command from what the page shows, so commands are offered only if that is current and comes from
   // the active coordinator.
-  const ask = mayCommand && trouble === null && !status.coordinator.standing ? setOrder : null;
-  const isOutdated = ask === null || (order !== null && !isStillOffered(order, status));
+  const onAction = mayCommand && errorText === null && !status.coordinator.standing ? setAction : null;
+  const isOutdated = onAction === null || (action !== null && !isStillOffered(action, status));
   const members = status.datasources.map(({ member }) => member).toSorted();
   const engine = status.datasources.find(({ position }) => position !== null)?.position?.engine ?? "postgres";
   return (
     <>
       <Headline snapshot={snapshot} status={status} />
-      <OtherCoordinator status={status} isLost={trouble !== null} />
+      <OtherCoordinator status={status} isLost={errorText !== null} />
       <nav aria-label="Views">
         {["Status", ...VIEWS.map(([name]) => name)].map((name) => (
           <a key={name} href={`#${service}/${name.toLowerCase()}`} aria-current={name === chosen ? "page" : "false"}>
@@ -79,7 +79,7 @@ export function Dataservice({ api, service, place, mayCommand, signOut }: Datase
       {View ? (
         <div key={chosen} class="view">
           <CriticalLink status={status} />
-          <View source={source} id={Number(place[1])} />
+          <View source={source} id={Number(route[1])} />
         </div>
       ) : (
         <div key={chosen} class="view">
@@ -88,14 +88,14 @@ export function Dataservice({ api, service, place, mayCommand, signOut }: Datase
               {text}
             </a>
           ))}
-          <Operation status={status} ask={ask} />
-          <Problems status={status} ask={ask} />
+          <Operation status={status} onAction={onAction} />
+          <Problems status={status} onAction={onAction} />
           <LastIncident source={source} last={last} />
           <Facts status={status} />
-          <Topology status={status} ask={ask} />
+          <Topology status={status} onAction={onAction} />
           <CutForecast status={status} />
-          {ask && !status.watch ? <Commands status={status} ask={ask} /> : null}
-          <Charts source={source} hour={samples} members={members} unit={unitOf(engine)} />
+          {onAction && !status.watch ? <Commands status={status} onAction={onAction} /> : null}
+          <Charts source={source} hour={samples} members={members} unit={getLogUnit(engine)} />
           <Events
             events={events}
             members={members}
@@ -103,14 +103,14 @@ export function Dataservice({ api, service, place, mayCommand, signOut }: Datase
           />
         </div>
       )}
-      {order ? (
+      {action ? (
         <Confirmation
-          key={order.words}
-          order={order}
+          key={action.commandLine}
+          action={action}
           isOutdated={isOutdated}
           api={api}
           service={service}
-          close={() => setOrder(null)}
+          close={() => setAction(null)}
         />
       ) : null}
     </>

@@ -1,9 +1,9 @@
 /** The event log, with filters. */
 import { useMemo, useState } from "hono/jsx/dom";
 import type { EventLine } from "#shared/protocol/api.ts";
-import { type EventFilter, passes, personOf, type Topic } from "#shared/protocol/event-filter.ts";
-import { particularsOf } from "../../../cli/render/events.ts";
-import { exactClock } from "../format.ts";
+import { type EventFilter, matchesEventFilter, formatRequester, type Topic } from "#shared/protocol/event-filter.ts";
+import { formatEventData } from "../../../cli/render/events.ts";
+import { formatExactClock } from "../format.ts";
 import { Sentence } from "./problems.tsx";
 
 /** This many lines are shown at first, and added by each "Show more". */
@@ -44,11 +44,15 @@ export function Events({ events, members, loadOlder }: EventsProps) {
       withoutInternal: !isDetailed,
     };
     const wanted = text.trim().toLowerCase();
-    const hasText = (event: EventLine) => `${event.text} ${rawOf(event)}`.toLowerCase().includes(wanted);
-    return events.filter((event) => passes(event, filter) && (wanted === "" || hasText(event))).toReversed();
+    const hasText = (event: EventLine) => `${event.text} ${formatRawEvent(event)}`.toLowerCase().includes(wanted);
+    return events
+      .filter((event) => matchesEventFilter(event, filter) && (wanted === "" || hasText(event)))
+      .toReversed();
   }, [events, topic, member, age, by, isDetailed, text]);
-  const askers = events.flatMap(({ data }) => (typeof data["by"] === "string" ? [data["by"]] : []));
-  const people = Object.fromEntries(askers.map((asker) => [asker.split(":").at(-1), personOf(asker)]));
+  const requesters = events.flatMap(({ data }) => (typeof data["by"] === "string" ? [data["by"]] : []));
+  const people = Object.fromEntries(
+    requesters.map((requester) => [requester.split(":").at(-1), formatRequester(requester)]),
+  );
   return (
     <section aria-labelledby="events">
       <h2 id="events">Events</h2>
@@ -81,11 +85,11 @@ export function Events({ events, members, loadOlder }: EventsProps) {
           {found.slice(0, lines).map((event) => (
             <li key={event.id}>
               <time dateTime={new Date(event.wallMs).toISOString()} title={new Date(event.wallMs).toISOString()}>
-                {exactClock(event.wallMs)}
+                {formatExactClock(event.wallMs)}
               </time>
               <p>
                 <Sentence text={event.text ?? ""} />
-                {isDetailed || event.text === undefined ? <span>{rawOf(event)}</span> : null}
+                {isDetailed || event.text === undefined ? <span>{formatRawEvent(event)}</span> : null}
               </p>
             </li>
           ))}
@@ -104,8 +108,8 @@ export function Events({ events, members, loadOlder }: EventsProps) {
   );
 }
 
-function rawOf(event: EventLine): string {
-  return [event.kind, ...particularsOf(event)].join(" ");
+function formatRawEvent(event: EventLine): string {
+  return [event.kind, ...formatEventData(event)].join(" ");
 }
 
 interface ChoiceProps {

@@ -3,21 +3,23 @@
  * tab's title and icon.
  */
 import type { VerificationSummary } from "#shared/domain/backup.ts";
-import { type ArchiveSummary, windowText } from "#shared/domain/archive.ts";
+import { type ArchiveSummary, formatRecoveryWindow } from "#shared/domain/archive.ts";
 import { useEffect } from "hono/jsx/dom";
 import { formatDurationInAnyUnit } from "#shared/domain/durations.ts";
 import type { Status } from "#shared/protocol/api.ts";
 import type { Snapshot } from "../live.ts";
-import { verdictOf, type Verdict } from "../verdict.ts";
+import { computeWriteVerdict, type WriteVerdict } from "../verdict.ts";
 import { Icon } from "./icon.tsx";
-import { watchText } from "#shared/protocol/watch.ts";
+import { formatWatchNotice } from "#shared/protocol/watch.ts";
 
-export function Headline({ snapshot: { trouble, heardWallMs }, status }: { snapshot: Snapshot; status: Status }) {
-  const isOld = trouble !== null && heardWallMs !== null;
-  const { tone, headline }: Verdict = isOld ? { tone: "busy", headline: trouble } : verdictOf(status);
+export function Headline({ snapshot: { errorText, receivedWallMs }, status }: { snapshot: Snapshot; status: Status }) {
+  const isStale = errorText !== null && receivedWallMs !== null;
+  const { tone, headline }: WriteVerdict = isStale
+    ? { tone: "busy", headline: errorText }
+    : computeWriteVerdict(status);
   useEffect(() => {
     document.title = `${headline} · ${status.dataservice}`;
-    document.querySelector("link[rel=icon]")?.setAttribute("href", iconOf(tone));
+    document.querySelector("link[rel=icon]")?.setAttribute("href", buildFaviconUrl(tone));
   }, [headline, tone, status.dataservice]);
   return (
     <div class={`verdict ${tone}`}>
@@ -25,10 +27,10 @@ export function Headline({ snapshot: { trouble, heardWallMs }, status }: { snaps
       <p role="status" class="headline">
         {headline}
       </p>
-      {status.watch && !isOld ? <p>{watchText(status).replaceAll("`", "\u0022")}</p> : null}
-      {isOld ? (
+      {status.watch && !isStale ? <p>{formatWatchNotice(status).replaceAll("`", "\u0022")}</p> : null}
+      {isStale ? (
         <p>
-          What you see is {formatDurationInAnyUnit(Math.max(0, Date.now() - heardWallMs))} old. A healthy primary
+          What you see is {formatDurationInAnyUnit(Math.max(0, Date.now() - receivedWallMs))} old. A healthy primary
           continues writing meanwhile.
         </p>
       ) : null}
@@ -39,7 +41,7 @@ export function Headline({ snapshot: { trouble, heardWallMs }, status }: { snaps
 export function Facts({ status }: { status: Status }) {
   return (
     <dl class="facts">
-      {factsOf(status).map(([name, value]) => (
+      {listFacts(status).map(([name, value]) => (
         <div key={name}>
           <dt>{name}</dt>
           <dd>{value}</dd>
@@ -49,18 +51,19 @@ export function Facts({ status }: { status: Status }) {
   );
 }
 
-const POLICY_WORDS: Record<Status["policy"], string> = {
+const POLICY_TEXTS: Record<Status["policy"], string> = {
   automatic: "automatic",
   manual: "manual: no automatic failover",
   maintenance: "maintenance: no automatic failover, and nothing is restarted",
 };
 
-const DOUBT_WORDS = { broken: "not synchronous as promised", unseen: "set to synchronous, but not confirmed now" };
+const DOUBT_TEXTS = { broken: "not synchronous as promised", unseen: "set to synchronous, but not confirmed now" };
 
-function recoverable({ windows, isCurrent, ageMs }: ArchiveSummary): string {
+function describeRecoverable({ windows, isCurrent, ageMs }: ArchiveSummary): string {
   const newest = windows.at(-1);
   return (
-    (newest ? windowText(newest) : "no moment") + (isCurrent ? "" : `, as seen ${formatDurationInAnyUnit(ageMs)} ago`)
+    (newest ? formatRecoveryWindow(newest) : "no moment") +
+    (isCurrent ? "" : `, as seen ${formatDurationInAnyUnit(ageMs)} ago`)
   );
 }
 
@@ -76,16 +79,16 @@ function backupAge(ageMs: number | null): string {
   return ageMs === null ? "none" : `${formatDurationInAnyUnit(ageMs)} old`;
 }
 
-function factsOf({ policy, durability, epoch, coordinator, sites = [], backups, watch }: Status): [string, string][] {
+function listFacts({ policy, durability, epoch, coordinator, sites = [], backups, watch }: Status): [string, string][] {
   if (watch) return [["Coordinator", coordinator.standing ?? coordinator.state]];
   const { mode, k, members, doubt } = durability;
-  const synchronous = doubt ? DOUBT_WORDS[doubt.kind] : `synchronous: ${k} of ${members.join(", ")}`;
+  const synchronous = doubt ? DOUBT_TEXTS[doubt.kind] : `synchronous: ${k} of ${members.join(", ")}`;
   return [
-    ["Policy", POLICY_WORDS[policy]],
+    ["Policy", POLICY_TEXTS[policy]],
     ["Replication", mode === "async" ? "asynchronous" : synchronous],
     ...sites.filter(({ isActive }) => isActive).map(({ name }): [string, string] => ["Active site", name]),
     ...(backups ? [["Last good backup", backupAge(backups.ageMs)] as [string, string]] : []),
-    ...(backups?.archive ? [["Recoverable", recoverable(backups.archive)] as [string, string]] : []),
+    ...(backups?.archive ? [["Recoverable", describeRecoverable(backups.archive)] as [string, string]] : []),
     ...(backups?.verification ? [["Restore proved", provedText(backups.verification)] as [string, string]] : []),
     ["Epoch", String(epoch)],
     ["Coordinator", coordinator.standing ?? coordinator.state],
@@ -93,9 +96,9 @@ function factsOf({ policy, durability, epoch, coordinator, sites = [], backups, 
   ];
 }
 
-const COLOURS: Record<Verdict["tone"], string> = { good: "#12794a", busy: "#b87503", bad: "#c9302c" };
+const COLOURS: Record<WriteVerdict["tone"], string> = { good: "#12794a", busy: "#b87503", bad: "#c9302c" };
 
-function iconOf(tone: Verdict["tone"]): string {
+function buildFaviconUrl(tone: WriteVerdict["tone"]): string {
   const picture = `<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 20 20"><circle cx="10" cy="10" r="9" fill="${COLOURS[tone]}"/></svg>`;
   return `data:image/svg+xml,${encodeURIComponent(picture)}`;
 }

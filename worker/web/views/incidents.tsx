@@ -1,26 +1,26 @@
 /** The views of incidents, which are periods without writes. The coordinator provides their texts. */
-import { utcDateAndTime } from "#shared/domain/utc.ts";
+import { formatUtcDateTime } from "#shared/domain/utc.ts";
 import {
-  availabilityText,
-  LOSS_WORDS,
-  outageText,
-  sectionsOf,
-  stepTime,
-  titleOf,
+  formatAvailability,
+  LOSS_LABELS,
+  formatOutage,
+  buildIncidentSections,
+  formatStepTime,
+  formatIncidentTitle,
 } from "#shared/protocol/incident-text.ts";
 import type { Incident, IncidentLine, Incidents as Listed } from "#shared/protocol/incidents.ts";
-import { clock } from "../format.ts";
-import type { Source } from "../resource.ts";
+import { formatClock } from "../format.ts";
+import type { ResourceSource } from "../resource.ts";
 import { Panel, Table } from "./panel.tsx";
 import { Sentence } from "./problems.tsx";
 
-export function LastIncident({ source, last }: { source: Source; last: IncidentLine | null }) {
+export function LastIncident({ source, last }: { source: ResourceSource; last: IncidentLine | null }) {
   if (!last) return null;
   return (
     <section aria-label="The last incident" class="card">
       <p class="summary">
-        <a href={`#${source.service}/incidents/${last.id}`}>The last incident</a>: {titleOf(last)}. No writes for{" "}
-        <b>{outageText(last)}</b>, from {utcDateAndTime(last.fromWallMs)} UTC.
+        <a href={`#${source.service}/incidents/${last.id}`}>The last incident</a>: {formatIncidentTitle(last)}. No
+        writes for <b>{formatOutage(last)}</b>, from {formatUtcDateTime(last.fromWallMs)} UTC.
       </p>
       <p class="soft">
         {last.cause.text}. <Sentence text={last.loss.text} />
@@ -29,29 +29,29 @@ export function LastIncident({ source, last }: { source: Source; last: IncidentL
   );
 }
 
-export function Incidents({ source, id }: { source: Source; id: number }) {
+export function Incidents({ source, id }: { source: ResourceSource; id: number }) {
   const row = (each: IncidentLine) => ({
     key: each.id,
     cells: [
       <a href={`#${source.service}/incidents/${each.id}`}>
-        {each.id}: {titleOf(each)}
+        {each.id}: {formatIncidentTitle(each)}
       </a>,
-      outageText(each),
-      <b class={each.loss.verdict === "none" ? "" : "trouble"}>{LOSS_WORDS[each.loss.verdict]}</b>,
-      clock(each.fromWallMs),
+      formatOutage(each),
+      <b class={each.loss.verdict === "none" ? "" : "trouble"}>{LOSS_LABELS[each.loss.verdict]}</b>,
+      formatClock(each.fromWallMs),
       each.cause.text,
     ],
   });
   const list = (all: Listed) => (
     <>
-      <p>{availabilityText(all)}</p>
+      <p>{formatAvailability(all)}</p>
       <Table heads={["Incident", "No writes", "Lost", "Began", "Cause"]} rows={all.incidents.map(row)} />
     </>
   );
   return (
     <>
       {id > 0 ? (
-        <Panel key={id} title={`Incident ${id}`} source={source} path={`incidents/${id}`} show={report} />
+        <Panel key={id} title={`Incident ${id}`} source={source} path={`incidents/${id}`} show={renderReport} />
       ) : null}
       <Panel key="all" title="Times without writes" source={source} path="incidents" show={list} />
     </>
@@ -59,16 +59,17 @@ export function Incidents({ source, id }: { source: Source; id: number }) {
 }
 
 /** Renders an incident's report. In the timeline, each step's bar lasts until the next step. */
-function report(incident: Incident) {
+function renderReport(incident: Incident) {
   const { timeline, durationMs, fromWallMs, isAtMost } = incident;
   const percent = (ms: number): string => `${(ms / Math.max(1, durationMs)) * 100}%`;
   return (
     <>
       <p class="summary">
-        No writes for <b>{outageText(incident)}</b>, from {utcDateAndTime(fromWallMs)} UTC: {titleOf(incident)}.
+        No writes for <b>{formatOutage(incident)}</b>, from {formatUtcDateTime(fromWallMs)} UTC:{" "}
+        {formatIncidentTitle(incident)}.
       </p>
       <dl class="report">
-        {sectionsOf(incident).map(([title, lines]) => (
+        {buildIncidentSections(incident).map(([title, lines]) => (
           <div key={title}>
             <dt>{title}</dt>
             <dd>
@@ -84,7 +85,7 @@ function report(incident: Incident) {
       <ol class="steps">
         {timeline.map(({ atMs, text }, index) => (
           <li key={index}>
-            <span class="at">{stepTime(incident, atMs)}</span>
+            <span class="at">{formatStepTime(incident, atMs)}</span>
             <span>{text}</span>
             <span class="track" aria-hidden="true">
               <span

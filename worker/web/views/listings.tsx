@@ -5,42 +5,49 @@ import type { OperationStatus } from "#shared/protocol/api.ts";
 import type { Backup, BackupList } from "#shared/protocol/backups.ts";
 import type { Config } from "#shared/protocol/config.ts";
 import type { Differences } from "#shared/protocol/differences.ts";
-import { personOf } from "#shared/protocol/event-filter.ts";
+import { formatRequester } from "#shared/protocol/event-filter.ts";
 import { renderArchive } from "../../../cli/render/archive.ts";
 import { CONFIG_STATES } from "../../../cli/render/config.ts";
-import { EFFECT_TEXTS, labelOf } from "../../../cli/render/differences.ts";
-import { renderWarnings, sizeOf } from "../../../cli/render/jobs.ts";
+import { EFFECT_TEXTS, labelDifference } from "../../../cli/render/differences.ts";
+import { renderWarnings, formatJobSize } from "../../../cli/render/jobs.ts";
 import { shellLine } from "../../../cli/render/production.ts";
-import { clock } from "../format.ts";
-import type { Source } from "../resource.ts";
+import { formatClock } from "../format.ts";
+import type { ResourceSource } from "../resource.ts";
 import { Panel, type Row, Table } from "./panel.tsx";
 import { Remedy, Sentence } from "./problems.tsx";
 
 const NOTHING_SET =
   "Nothing is set: each server uses only its host's own files. `rex help config` shows how to change that.";
 
-const shown = (text: string, otherwise = "") => (text.trim() ? <pre>{text.trim()}</pre> : <Remedy text={otherwise} />);
+const preformatted = (text: string, otherwise = "") =>
+  text.trim() ? <pre>{text.trim()}</pre> : <Remedy text={otherwise} />;
 
-const marked = (text: string, isBad: boolean) => <span class={isBad ? "trouble" : ""}>{text}</span>;
-const result = (state: string, code = "") => marked(code ? `${state}: ${code}` : state, state === "failed");
-const took = ({ startedWallMs, endedWallMs }: Backup | OperationStatus): string =>
+const highlight = (text: string, isBad: boolean) => <span class={isBad ? "trouble" : ""}>{text}</span>;
+const resultCell = (state: string, code = "") => highlight(code ? `${state}: ${code}` : state, state === "failed");
+const formatElapsed = ({ startedWallMs, endedWallMs }: Backup | OperationStatus): string =>
   endedWallMs === null ? "" : formatDurationInAnyUnit(endedWallMs - startedWallMs);
 
 const JOB_HEADS = ["Began", "Member", "State", "Took"];
 
 function jobRow(job: Backup, ...more: Row["cells"]): Row {
   const { id, startedWallMs, member, state, code, label, detail } = job;
-  const about = <div>{[label, shown(`${detail}\n${renderWarnings(job)}`)]}</div>;
-  return { key: id, cells: [clock(startedWallMs), member, result(state, code), took(job), ...more, about] };
+  const about = <div>{[label, preformatted(`${detail}\n${renderWarnings(job)}`)]}</div>;
+  return {
+    key: id,
+    cells: [formatClock(startedWallMs), member, resultCell(state, code), formatElapsed(job), ...more, about],
+  };
 }
 
-const backupRow = (backup: Backup): Row => jobRow(backup, sizeOf(backup), result(backup.verified ?? "none"));
+const backupRow = (backup: Backup): Row => jobRow(backup, formatJobSize(backup), resultCell(backup.verified ?? "none"));
 
 function backupList({ backups, archive }: BackupList) {
   if (backups.length === 0 && !archive) return <Remedy text="There is no backup yet: `rex backup` takes one." />;
   return (
     <>
-      {shown(archive ? renderArchive(archive) : "", "No agent reports an archive, so no recoverable time is known.")}
+      {preformatted(
+        archive ? renderArchive(archive) : "",
+        "No agent reports an archive, so no recoverable time is known.",
+      )}
       <Table heads={[...JOB_HEADS, "Size", "Verification", "Backup"]} rows={backups.map(backupRow)} />
     </>
   );
@@ -53,7 +60,7 @@ const verificationList = ({ verifications }: { verifications: Backup[] }) =>
     <Table heads={[...JOB_HEADS, "Backup"]} rows={verifications.map((each) => jobRow(each))} />
   );
 
-export function Backups({ source }: { source: Source }) {
+export function Backups({ source }: { source: ResourceSource }) {
   return (
     <>
       <Panel title="Backups and recoverable times" source={source} path="backups" show={backupList} />
@@ -65,17 +72,17 @@ export function Backups({ source }: { source: Source }) {
 function configTables({ number, wallMs, settings, hba, change, members }: Config) {
   const values = Object.entries(settings).map(([key, value]) => ({ key, cells: [key, <code>{value || "''"}</code>] }));
   const rules = hba.map((line, key) => ({ key, cells: [<code>{line}</code>] }));
-  const held = members.map(({ name, number: version, state, detail }) => {
+  const memberRows = members.map(({ name, number: version, state, detail }) => {
     const text = [CONFIG_STATES[state], detail].filter(Boolean).join(": ") || "up to date";
     return { key: name, cells: [name, String(version ?? "unknown"), <Sentence text={text} />] };
   });
   return (
     <>
-      <Remedy text={wallMs === null ? NOTHING_SET : `Version ${number}, of ${clock(wallMs)}.`} />
+      <Remedy text={wallMs === null ? NOTHING_SET : `Version ${number}, of ${formatClock(wallMs)}.`} />
       <Remedy text={change ? `Operation ${change.op} (version ${change.number}) waits for ${change.waitsFor}.` : ""} />
       <Table heads={["Setting", "Value"]} rows={values} />
       <Table heads={["pg_hba.conf"]} rows={rules} />
-      <Table heads={["Member", "Version", "State"]} rows={held} />
+      <Table heads={["Member", "Version", "State"]} rows={memberRows} />
     </>
   );
 }
@@ -90,8 +97,8 @@ function differenceTable({ primary, members, allowed }: Differences) {
   const rows = members.flatMap((each) =>
     (each.differences ?? []).map((difference) => {
       const { name, effect, onPrimary, onMember } = difference;
-      const label = labelOf(each, difference);
-      const verdict = marked(label + EFFECT_TEXTS[effect], label === "FAIL");
+      const label = labelDifference(each, difference);
+      const verdict = highlight(label + EFFECT_TEXTS[effect], label === "FAIL");
       return {
         key: `${each.member} ${name}`,
         cells: [`${each.member}: ${name}`, verdict, value(onPrimary), value(onMember)],
@@ -107,7 +114,7 @@ function differenceTable({ primary, members, allowed }: Differences) {
   );
 }
 
-export function Configuration({ source }: { source: Source }) {
+export function Configuration({ source }: { source: ResourceSource }) {
   return (
     <>
       <Panel title="Set for all members" source={source} path="config" show={configTables} />
@@ -121,7 +128,7 @@ const productionRow = ({ topic, lacks, detail, commands }: ProductionItem): Row 
   cells: [
     topic,
     <span class={lacks === null ? "state online" : "state warn"}>{lacks === null ? "ok" : "lacking"}</span>,
-    <div>{[<Sentence text={detail} />, shown(commands.map(shellLine).join("\n"))]}</div>,
+    <div>{[<Sentence text={detail} />, preformatted(commands.map(shellLine).join("\n"))]}</div>,
   ],
 });
 
@@ -129,7 +136,7 @@ const productionTable = ({ items }: { items: ProductionItem[] }) => (
   <Table heads={["Topic", "State", "Finding"]} rows={items.map(productionRow)} />
 );
 
-export function Production({ source }: { source: Source }) {
+export function Production({ source }: { source: ResourceSource }) {
   return <Panel title="Readiness for production" source={source} path="production" show={productionTable} />;
 }
 
@@ -138,13 +145,20 @@ function operationRow(operation: OperationStatus): Row {
   const steps = transcript.length > 0 && (
     <details>
       <summary>Transcript</summary>
-      {shown(transcript.join("\n"))}
+      {preformatted(transcript.join("\n"))}
     </details>
   );
-  const asker = by === undefined ? requestedBy : personOf(by);
+  const requester = by === undefined ? requestedBy : formatRequester(by);
   return {
     key: op,
-    cells: [`${op}: ${command}`, result(state, code), clock(startedWallMs), took(operation), asker, steps],
+    cells: [
+      `${op}: ${command}`,
+      resultCell(state, code),
+      formatClock(startedWallMs),
+      formatElapsed(operation),
+      requester,
+      steps,
+    ],
   };
 }
 
@@ -152,6 +166,6 @@ const operationList = ({ operations }: { operations: OperationStatus[] }) => (
   <Table heads={["Operation", "Result", "Began", "Took", "By", "Details"]} rows={operations.map(operationRow)} />
 );
 
-export function Operations({ source }: { source: Source }) {
+export function Operations({ source }: { source: ResourceSource }) {
   return <Panel title="The newest operations" source={source} path="operations" show={operationList} />;
 }

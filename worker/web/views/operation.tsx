@@ -1,19 +1,19 @@
 /** The running operation: what it waits for, and the button that cancels it. */
 import type { Status } from "#shared/protocol/api.ts";
 import { describeOperation } from "#shared/protocol/running-operation.ts";
-import { cancelOrder, type Order } from "../orders.ts";
+import { buildCancelAction, type PageAction } from "../orders.ts";
 
 interface OperationProps {
   status: Status;
   /** Null for a visitor who may not send commands. */
-  ask: ((order: Order) => void) | null;
+  onAction: ((action: PageAction) => void) | null;
 }
 
-export function Operation({ status, ask }: OperationProps) {
+export function Operation({ status, onAction }: OperationProps) {
   // An operation that an inactive coordinator has stored may have ended long ago.
   if (status.operation === null || status.coordinator.standing) return null;
   const { sentence, sessions } = describeOperation(status.operation);
-  const order = cancelOrder(status);
+  const action = buildCancelAction(status);
   return (
     <section aria-labelledby="operation">
       <h2 id="operation">Under way</h2>
@@ -26,9 +26,9 @@ export function Operation({ status, ask }: OperationProps) {
             </p>
           ))}
         </div>
-        {ask && order ? (
-          <button type="button" onClick={() => ask(order)}>
-            {order.label}
+        {onAction && action ? (
+          <button type="button" onClick={() => onAction(action)}>
+            {action.label}
           </button>
         ) : null}
       </div>

@@ -3,8 +3,8 @@ import { useLayoutEffect, useState } from "hono/jsx/dom";
 import { formatDurationInAnyUnit } from "#shared/domain/durations.ts";
 import { ENGINES } from "#shared/domain/engines.ts";
 import type { Status } from "#shared/protocol/api.ts";
-import { messageOf, type Api } from "../api.ts";
-import { stateOf } from "../format.ts";
+import { describeApiError, type Api } from "../api.ts";
+import { describeMemberState } from "../format.ts";
 import { summarize } from "../verdict.ts";
 import { Icon } from "./icon.tsx";
 import { OtherCoordinator } from "./other-coordinator.tsx";
@@ -14,28 +14,28 @@ import { Sentence } from "./problems.tsx";
 const REFRESH_MS = 5_000;
 const DRAW_EVERY_MS = 300;
 /** Concurrent requests are limited, because a burst would delay the agents' polls. */
-const AT_ONCE = 4;
+const MAX_CONCURRENT = 4;
 
 /** The last status, and why there is no newer one. The status is kept after an error, because it names the standby. */
-interface Answer {
+interface StatusResult {
   status?: Status;
-  trouble?: string;
+  errorText?: string;
 }
 
 export function Overview({ api, names }: { api: Api; names: string[] }) {
-  const answers = useAnswers(api, names);
+  const results = useStatuses(api, names);
   const rows = names
     .map((name) => {
-      const { status, trouble } = answers.get(name) ?? {};
-      const { tone, headline, urgency } = summarize(status, trouble);
+      const { status, errorText } = results.get(name) ?? {};
+      const { tone, headline, urgency } = summarize(status, errorText);
       const cells = [
         <span>
           <Icon tone={tone} /> <a href={`#${name}`}>{name}</a>
         </span>,
-        ...(status && !trouble ? figuresOf(status) : ["", "", "", "", ""]),
+        ...(status && !errorText ? buildFigureCells(status) : ["", "", "", "", ""]),
         <div class={tone === "bad" ? "trouble" : ""}>
           <Sentence text={headline} />
-          {status && <OtherCoordinator status={status} isLost={trouble !== undefined} />}
+          {status && <OtherCoordinator status={status} isLost={errorText !== undefined} />}
         </div>,
       ];
       return { key: name, cells, urgency };
@@ -51,30 +51,33 @@ export function Overview({ api, names }: { api: Api; names: string[] }) {
   );
 }
 
-function useAnswers(api: Api, names: string[]): ReadonlyMap<string, Answer> {
-  const [shown, setShown] = useState(new Map<string, Answer>());
+function useStatuses(api: Api, names: string[]): ReadonlyMap<string, StatusResult> {
+  const [shown, setShown] = useState(new Map<string, StatusResult>());
   useLayoutEffect(() => {
     document.title = "Dataservices · Interrex";
-    const answers = new Map<string, Answer>();
+    const results = new Map<string, StatusResult>();
     const waiting = new Set<string>();
-    let [running, hasNews] = [0, false];
+    let [running, hasChanged] = [0, false];
     const work = async (): Promise<void> => {
       running += 1;
       for (const name of waiting) {
         waiting.delete(name);
-        const answer = await api.status(name).catch(messageOf);
-        answers.set(name, typeof answer === "string" ? { ...answers.get(name), trouble: answer } : { status: answer });
-        hasNews = true;
+        const result = await api.status(name).catch(describeApiError);
+        results.set(
+          name,
+          typeof result === "string" ? { ...results.get(name), errorText: result } : { status: result },
+        );
+        hasChanged = true;
       }
       running -= 1;
     };
     const refresh = (): void => {
       if (!document.hidden) for (const name of names) waiting.add(name);
-      for (let free = AT_ONCE - running; free > 0; free -= 1) void work();
+      for (let free = MAX_CONCURRENT - running; free > 0; free -= 1) void work();
     };
     const draw = (): void => {
-      if (hasNews) setShown(new Map(answers));
-      hasNews = false;
+      if (hasChanged) setShown(new Map(results));
+      hasChanged = false;
     };
     refresh();
     const timers = [setInterval(refresh, REFRESH_MS), setInterval(draw, DRAW_EVERY_MS)];
@@ -86,10 +89,10 @@ function useAnswers(api: Api, names: string[]): ReadonlyMap<string, Answer> {
   return shown;
 }
 
-function figuresOf(status: Status): string[] {
+function buildFigureCells(status: Status): string[] {
   const { datasources, primary, backups } = status;
   const engine = datasources.find(({ position }) => position !== null)?.position?.engine;
-  const online = datasources.filter((each) => stateOf(each, status).word === "ONLINE");
+  const online = datasources.filter((each) => describeMemberState(each, status).word === "ONLINE");
   const lags = online.flatMap(({ role, latencyMs }) => (role === "replica" ? (latencyMs ?? []) : []));
   return [
     engine ? ENGINES[engine].title : "",

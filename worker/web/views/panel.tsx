@@ -1,22 +1,22 @@
 /** A titled section of a view that loads its own resource, and a table to put in it. */
 import type { Child } from "hono/jsx";
-import { type Source, useResource } from "../resource.ts";
+import { type ResourceSource, useResource } from "../resource.ts";
 
 interface PanelProps<T> {
   title: string;
-  source: Source;
+  source: ResourceSource;
   path: string;
   show: (value: T) => Child;
 }
 
 export function Panel<T>({ title, source, path, show }: PanelProps<T>) {
-  const { value, trouble } = useResource<T>(source, path);
+  const { value, errorText } = useResource<T>(source, path);
   return (
     <section aria-label={title}>
       <h2>{title}</h2>
       <div class="card panel">
-        <p class="trouble">{trouble}</p>
-        {value === undefined ? <p class="soft">{trouble ? "" : "Asking the coordinator…"}</p> : show(value)}
+        <p class="trouble">{errorText}</p>
+        {value === undefined ? <p class="soft">{errorText ? "" : "Asking the coordinator…"}</p> : show(value)}
       </div>
     </section>
   );

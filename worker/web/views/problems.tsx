@@ -2,7 +2,7 @@
 import { SEVERITIES } from "#shared/domain/problems/declare.ts";
 import type { Status } from "#shared/protocol/api.ts";
 import type { ProblemLine } from "../losses.ts";
-import { orderOf, type Order } from "../orders.ts";
+import { findAction, type PageAction } from "../orders.ts";
 import { OrderButtons } from "./commands.tsx";
 
 const AMOUNT = /(\b\d+ (?:byte|commit|(?:errant )?transaction)s?\b)/;
@@ -10,10 +10,10 @@ const AMOUNT = /(\b\d+ (?:byte|commit|(?:errant )?transaction)s?\b)/;
 interface ProblemsProps {
   status: Status;
   /** Null for a visitor who may not send commands. */
-  ask: ((order: Order) => void) | null;
+  onAction: ((action: PageAction) => void) | null;
 }
 
-export function Problems({ status, ask }: ProblemsProps) {
+export function Problems({ status, onAction }: ProblemsProps) {
   const problems = (status.problems ?? []).toSorted((a, b) => rank(a) - rank(b));
   if (problems.length === 0) return null;
   return (
@@ -22,14 +22,14 @@ export function Problems({ status, ask }: ProblemsProps) {
       <ol class="card problems">
         {problems.map((problem) => {
           const { code, member, remedy, commands = [] } = problem;
-          const orders = commands.flatMap((command) => orderOf(command, status) ?? []);
+          const actions = commands.flatMap((command) => findAction(command, status) ?? []);
           return (
             <li key={`${code} ${member}`}>
               <div>
                 {describe(problem)}
                 <Remedy text={remedy} />
               </div>
-              {ask ? <OrderButtons orders={orders} ask={ask} class="main" /> : null}
+              {onAction ? <OrderButtons orders={actions} onAction={onAction} class="main" /> : null}
             </li>
           );
         })}

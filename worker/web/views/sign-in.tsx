@@ -1,7 +1,7 @@
 /** The form in which the visitor enters a token. */
 import { useState } from "hono/jsx/dom";
-import { accessOf, type Access } from "../access.ts";
-import { createApi, messageOf, Refused } from "../api.ts";
+import { parseAccess, type Access } from "../access.ts";
+import { createApi, describeApiError, Refused } from "../api.ts";
 
 interface SignInProps {
   /** Why the visitor was signed out, or null on the first visit. */
@@ -10,28 +10,30 @@ interface SignInProps {
 }
 
 export function SignIn({ reason, signIn }: SignInProps) {
-  const [trouble, setTrouble] = useState<string | null>(reason);
-  const [isAsking, setAsking] = useState(false);
+  const [errorText, setErrorText] = useState<string | null>(reason);
+  const [isSigningIn, setSigningIn] = useState(false);
 
   const submit = async (event: Event): Promise<void> => {
     event.preventDefault();
     const field = new FormData(event.target as HTMLFormElement).get("token");
     const token = typeof field === "string" ? field.trim() : "";
-    if (token === "") return setTrouble("Paste a token first.");
+    if (token === "") return setErrorText("Paste a token first.");
     if (!/^[\x21-\x7e]+$/.test(token))
-      return setTrouble("A token has no spaces and no special characters: copy it once more.");
-    const access = accessOf(token);
+      return setErrorText("A token has no spaces and no special characters: copy it once more.");
+    const access = parseAccess(token);
     if (access.kind === "agent")
-      return setTrouble("This is the token of a host's agent. Use one of an operator or a viewer.");
-    setAsking(true);
+      return setErrorText("This is the token of a host's agent. Use one of an operator or a viewer.");
+    setSigningIn(true);
     try {
       const api = createApi(token);
       await (access.dataservice === null ? api.dataservices() : api.status(access.dataservice));
       signIn(access);
     } catch (error) {
       const isUnknown = error instanceof Refused && error.code === "unauthorized";
-      setTrouble(isUnknown ? "This coordinator does not know that token. Copy it once more." : messageOf(error));
-      setAsking(false);
+      setErrorText(
+        isUnknown ? "This coordinator does not know that token. Copy it once more." : describeApiError(error),
+      );
+      setSigningIn(false);
     }
   };
 
@@ -48,13 +50,13 @@ export function SignIn({ reason, signIn }: SignInProps) {
           autocomplete="current-password"
           autofocus
           aria-describedby="token-help"
-          aria-invalid={String(trouble !== null)}
+          aria-invalid={String(errorText !== null)}
         />
         <p class="trouble" role="alert">
-          {trouble}
+          {errorText}
         </p>
-        <button class="main" type="submit" disabled={isAsking}>
-          {isAsking ? "Signing in…" : "Sign in"}
+        <button class="main" type="submit" disabled={isSigningIn}>
+          {isSigningIn ? "Signing in…" : "Sign in"}
         </button>
         <p id="token-help" class="soft">
           It is kept until you close this tab. <code>rex token create viewer</code> makes a token that may only look,

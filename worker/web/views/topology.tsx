@@ -1,16 +1,16 @@
 /** The diagram of the data flow: connectors lead to the primary, and the other members replicate from it. */
 import type { DatasourceStatus, Status } from "#shared/protocol/api.ts";
-import { figuresOf, reasonOf, stateOf } from "../format.ts";
-import { memberOrders, type Order } from "../orders.ts";
+import { listMemberFigures, describeReason, describeMemberState } from "../format.ts";
+import { listMemberActions, type PageAction } from "../orders.ts";
 import { OrderButtons } from "./commands.tsx";
 
 interface TopologyProps {
   status: Status;
   /** Null for a visitor who may not send commands. */
-  ask: ((order: Order) => void) | null;
+  onAction: ((action: PageAction) => void) | null;
 }
 
-export function Topology({ status, ask }: TopologyProps) {
+export function Topology({ status, onAction }: TopologyProps) {
   const { datasources, routers, primary } = status;
   const top = datasources.find(({ member }) => member === primary);
   const others = datasources.filter((each) => each !== top);
@@ -21,7 +21,7 @@ export function Topology({ status, ask }: TopologyProps) {
         {routers.length === 0 ? null : <Connectors status={status} />}
         <div class="leader">
           {top ? (
-            <Member datasource={top} status={status} ask={ask} />
+            <Member datasource={top} status={status} onAction={onAction} />
           ) : (
             <p class={`card nobody ${status.operation ? "busy" : ""}`}>
               {status.operation
@@ -35,7 +35,7 @@ export function Topology({ status, ask }: TopologyProps) {
         <ul class="followers">
           {others.map((datasource) => (
             <li key={datasource.member} class={top && isReplicating(datasource) ? "" : "cut"}>
-              <Member datasource={datasource} status={status} ask={ask} />
+              <Member datasource={datasource} status={status} onAction={onAction} />
             </li>
           ))}
         </ul>
@@ -44,10 +44,10 @@ export function Topology({ status, ask }: TopologyProps) {
   );
 }
 
-const CONNECTOR_WORDS = { online: "online", offline: "not reporting", "on-hold": "lets clients wait" };
+const CONNECTOR_STATE_TEXTS = { online: "online", offline: "not reporting", "on-hold": "lets clients wait" };
 
 /** Returns a suffix such as ` in east`, or an empty string if the host has no site. */
-function inSite({ sites }: Status, host: string): string {
+function siteSuffix({ sites }: Status, host: string): string {
   const site = sites?.find(({ members, routers }) => members.includes(host) || routers.includes(host));
   return site ? ` in ${site.name}` : "";
 }
@@ -59,8 +59,8 @@ function Connectors({ status }: { status: Status }) {
       <ul>
         {status.routers.map(({ name, host, state, active }) => (
           <li key={name}>
-            <b>{host + inSite(status, host)}</b>
-            <span class={`state ${state}`}>{CONNECTOR_WORDS[state]}</span>
+            <b>{host + siteSuffix(status, host)}</b>
+            <span class={`state ${state}`}>{CONNECTOR_STATE_TEXTS[state]}</span>
             <span class="soft">{counted(active, "session")}</span>
           </li>
         ))}
@@ -69,31 +69,31 @@ function Connectors({ status }: { status: Status }) {
   );
 }
 
-function Member({ datasource, status, ask }: TopologyProps & { datasource: DatasourceStatus }) {
+function Member({ datasource, status, onAction }: TopologyProps & { datasource: DatasourceStatus }) {
   const { member } = datasource;
-  const reason = reasonOf(datasource);
+  const reason = describeReason(datasource);
   if (datasource.isUnknown) return <UnknownMember member={member} />;
-  const { word, tone } = stateOf(datasource, status);
-  const orders = ask ? memberOrders(member, status) : [];
+  const { word, tone } = describeMemberState(datasource, status);
+  const actions = onAction ? listMemberActions(member, status) : [];
   return (
     <article
       class={`card member ${member === status.primary && word === "ONLINE" ? "primary" : ""}`}
       aria-label={member}
     >
       <header>
-        <h3>{member + inSite(status, member)}</h3>
+        <h3>{member + siteSuffix(status, member)}</h3>
         <span class={`state ${tone}`}>{word}</span>
-        <p class="soft">{[roleOf(datasource, status), ...(reason === null ? [] : [reason])].join(": ")}</p>
+        <p class="soft">{[describeRole(datasource, status), ...(reason === null ? [] : [reason])].join(": ")}</p>
       </header>
       <dl>
-        {figuresOf(datasource, status).map(([name, value]) => (
+        {listMemberFigures(datasource, status).map(([name, value]) => (
           <div key={name} class={name === "Address" ? "whole-row" : undefined}>
             <dt>{name}</dt>
             <dd>{value}</dd>
           </div>
         ))}
       </dl>
-      {ask ? <OrderButtons orders={orders} ask={ask} /> : null}
+      {onAction ? <OrderButtons orders={actions} onAction={onAction} /> : null}
     </article>
   );
 }
@@ -110,7 +110,7 @@ function UnknownMember({ member }: { member: string }) {
   );
 }
 
-function roleOf({ member, role, replicator, writable }: DatasourceStatus, { primary, watch }: Status): string {
+function describeRole({ member, role, replicator, writable }: DatasourceStatus, { primary, watch }: Status): string {
   if (member === primary) return "Primary";
   if (watch && writable) return "Accepts writes";
   if (role === "primary") return primary === null ? "Last primary" : "Former primary";

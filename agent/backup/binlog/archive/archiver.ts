@@ -5,21 +5,21 @@
 import { access, constants, readdir } from "node:fs/promises";
 import { basename } from "node:path";
 import type { RecoveryWindow } from "#shared/domain/archive.ts";
-import { logFiles } from "../../../engine/binlog/log/files.ts";
-import { Copier, type Source, type Want } from "./copier.ts";
-import { digestOf, type LogFormat, type Point } from "./format.ts";
-import type { Base, History, Hole } from "./history.ts";
+import { listLogFiles } from "../../../engine/binlog/log/files.ts";
+import { Copier, type BinlogSource, type WantedRange } from "./copier.ts";
+import { shortDigest, type LogFormat, type HistoryPoint } from "./format.ts";
+import type { BackupPosition, History, Hole } from "./history.ts";
 import { EncryptedLog, LogFile } from "./log-file.ts";
 import { type Segment, UNKNOWN_DIGEST } from "./names.ts";
-import { baseOf } from "./recovery.ts";
+import { toBackupPosition } from "./recovery.ts";
 import { Scrub } from "./scrub.ts";
-import { Store } from "./store.ts";
+import { ArchiveStore } from "./store.ts";
 
 /**
  * How long a replica waits for the primary to fill a hole, and how long a member waits before it retries a hole that it
  * could not fill.
  */
-const HOLE_MS = { patience: 10_000, again: 300_000 };
+const HOLE_MS = { waitForPrimary: 10_000, retry: 300_000 };
 
 export interface KnownBackup {
   path: string;
@@ -29,11 +29,11 @@ export interface KnownBackup {
 }
 
 /** The input of one round: what the agent knows about its server. */
-export interface Round {
+export interface ArchiveRound {
   systemId: string;
   log: { index: string; dataDirectory: string; unlogged: string } | null;
   /** The server's timeline, and the position at which that began. */
-  timeline: Point | null;
+  timeline: HistoryPoint | null;
   role:
     /** `currentWallMs` is a time before this round at which the server was the primary and was logging all writes. */
     | { kind: "primary"; currentWallMs: number | null }
@@ -47,7 +47,7 @@ export interface Round {
   backups: KnownBackup[];
 }
 
-interface Survey {
+interface ArchiveCoverage {
   windows: RecoveryWindow[];
   /** Why no backup can be recovered up to the end of the archive, or null if one can. */
   gap: string | null;
@@ -58,7 +58,7 @@ export interface RoundResult {
    * The state of the archive, or null if it could not be read. `backupNames` is a digest that changes when a backup is
    * added or deleted.
    */
-  seen: (Survey & { backupNames: string }) | null;
+  seen: (ArchiveCoverage & { backupNames: string }) | null;
   failure: string | null;
   /** Whether there is more to copy, so that the next round should start at once. */
   hasMore: boolean;
@@ -80,10 +80,10 @@ export interface ArchiverOptions {
 export class Archiver {
   readonly systemId: string;
   readonly #backupDirectory: string;
-  readonly #store: Store;
+  readonly #store: ArchiveStore;
   readonly #scrub: Scrub;
-  readonly #tip: Copier;
-  readonly #filler: Copier;
+  readonly #appender: Copier;
+  readonly #holeFiller: Copier;
   /** The position at which the archive ends, and since when it has ended there. */
   #end = { position: -1, sinceMs: 0 };
   /** When this member next tries to fill each hole. */
@@ -92,17 +92,17 @@ export class Archiver {
   constructor(options: ArchiverOptions) {
     this.systemId = options.systemId;
     this.#backupDirectory = options.backupDirectory;
-    this.#store = new Store(options.backupDirectory, { ...options, unlogged: "" });
+    this.#store = new ArchiveStore(options.backupDirectory, { ...options, unlogged: "" });
     this.#scrub = new Scrub(this.#store);
-    this.#tip = new Copier(this.#store, options);
-    this.#filler = new Copier(this.#store, options);
+    this.#appender = new Copier(this.#store, options);
+    this.#holeFiller = new Copier(this.#store, options);
   }
 
   /** Runs one round. It never rejects: a step that fails is reported in `failure`, and the other steps still run. */
-  async round(round: Round): Promise<RoundResult> {
+  async round(round: ArchiveRound): Promise<RoundResult> {
     const result: RoundResult = { seen: null, failure: null, hasMore: false, isCurrent: false, warnings: [] };
     const attempt = (work: () => Promise<unknown>): Promise<unknown> =>
-      work().catch((error: unknown) => (result.failure ??= this.#sentenceOf(error)));
+      work().catch((error: unknown) => (result.failure ??= this.#describeError(error)));
     await attempt(async () => {
       await this.#store.create();
       await access(this.#store.path, constants.W_OK);
@@ -111,109 +111,116 @@ export class Archiver {
         await attempt(async () => (result.warnings = await this.#scrub.round(segments)));
         if (result.warnings.length > 0) segments = await this.#list(round);
       }
-      await attempt(() => this.#extend(round, segments, result));
+      await attempt(() => this.#append(round, segments, result));
       const names = (await readdir(this.#backupDirectory)).filter((name) => !name.startsWith("."));
-      const bases = this.#basesOf(round, names);
+      const bases = this.#listBackupPositions(round, names);
       let history = await this.#store.history(round.role.kind === "primary" ? await this.#list(round) : segments);
       await attempt(async () => {
-        if (!(await this.#fill(round, history, history.holes(bases)))) return;
+        if (!(await this.#fillHole(round, history, history.holes(bases)))) return;
         result.hasMore = true;
         history = await this.#store.history(await this.#list(round));
       });
-      result.seen = { ...surveyOf(history, bases), backupNames: digestOf(names.join("/")) };
+      result.seen = { ...computeCoverage(history, bases), backupNames: shortDigest(names.join("/")) };
     });
     return result;
   }
 
   async close(): Promise<void> {
-    await Promise.all([this.#tip.close(), this.#filler.close()]);
+    await Promise.all([this.#appender.close(), this.#holeFiller.close()]);
   }
 
   /**
    * Lists the archived files. A member that is about to discard its log also checks their sizes, because it cannot wait
    * for the primary to detect a truncated file.
    */
-  async #list({ role }: Round): Promise<Segment[]> {
-    const segments = await (role.kind === "other" && role.isUrgent ? this.#store.listBySizes(0) : this.#store.list());
-    for (const copier of [this.#tip, this.#filler]) await copier.notice(segments);
+  async #list({ role }: ArchiveRound): Promise<Segment[]> {
+    const segments = await (role.kind === "other" && role.isUrgent
+      ? this.#store.listCheckingSizes(0)
+      : this.#store.list());
+    for (const copier of [this.#appender, this.#holeFiller]) await copier.checkListing(segments);
     return segments;
   }
 
   /** Appends new transactions to the end of the server's own timeline. */
-  async #extend(round: Round, segments: readonly Segment[], result: RoundResult): Promise<void> {
+  async #append(round: ArchiveRound, segments: readonly Segment[], result: RoundResult): Promise<void> {
     const { role, timeline: own } = round;
     if (own === null || round.log === null) return;
     const { timeline } = own;
     const newest = segments.reduce((highest, segment) => Math.max(highest, segment.timeline), 0);
-    const sound = segments.filter(({ isDamaged }) => !isDamaged);
-    const end = sound.reduce<Segment | null>(
-      (far, each) => (each.timeline === timeline && each.last >= (far?.last ?? 0) ? each : far),
+    const intact = segments.filter(({ isDamaged }) => !isDamaged);
+    const end = intact.reduce<Segment | null>(
+      (furthest, each) => (each.timeline === timeline && each.last >= (furthest?.last ?? 0) ? each : furthest),
       null,
     );
     const after = end?.last ?? own.position;
     const timelineAt = () => timeline;
     if (role.kind === "other") {
-      const isPresent = timeline === newest || (timeline > newest && role.isStreaming);
-      const isOwn = this.#tip.state?.position === after;
+      const isCurrentTimeline = timeline === newest || (timeline > newest && role.isStreaming);
+      const isOwn = this.#appender.state?.position === after;
       if (this.#end.position !== after) this.#end = { position: after, sinceMs: performance.now() };
       // A replica appends only if it wrote the current end, is in a hurry, or the archive has stalled. If members
       // alternated, each turn would create a new file.
-      const isLeft = isOwn || role.isUrgent || performance.now() - this.#end.sinceMs >= HOLE_MS.patience;
-      if (!isPresent || !isLeft || segments.length === 0) return this.#tip.close();
+      const mayAppend = isOwn || role.isUrgent || performance.now() - this.#end.sinceMs >= HOLE_MS.waitForPrimary;
+      if (!isCurrentTimeline || !mayAppend || segments.length === 0) return this.#appender.close();
       if (role.trustedTo <= after) return;
-      const want = { after, last: role.trustedTo, timelineAt, digest: end?.lastDigest ?? UNKNOWN_DIGEST };
-      result.hasMore = (await this.#tip.copy(await this.#sourceOf(round), want)) === "more";
+      const wanted = { after, last: role.trustedTo, timelineAt, digest: end?.lastDigest ?? UNKNOWN_DIGEST };
+      result.hasMore = (await this.#appender.copy(await this.#buildSource(round), wanted)) === "more";
       return;
     }
-    const foreign = "move it away, or give each dataservice a system identifier of its own";
+    const remedy = "move it away, or give each dataservice a system identifier of its own";
     if (newest > timeline)
-      throw new Error(`${this.#store.path} has timeline ${newest}, and this primary only ${timeline}: ${foreign}`);
-    const source = await this.#sourceOf(round);
+      throw new Error(`${this.#store.path} has timeline ${newest}, and this primary only ${timeline}: ${remedy}`);
+    const source = await this.#buildSource(round);
     // A new archive starts with the server's newest log file. Older transactions that backups need are filled in later,
     // like any other hole.
-    const from = sound.length > 0 ? after : Math.max(after, await newestBegin(source));
-    const outcome = await this.#tip.copy(source, { after: from, last: Infinity, timelineAt, digest: null });
+    const from = intact.length > 0 ? after : Math.max(after, await readNewestFileStart(source));
+    const outcome = await this.#appender.copy(source, { after: from, last: Infinity, timelineAt, digest: null });
     result.hasMore = outcome === "more";
-    const { state } = this.#tip;
+    const { state } = this.#appender;
     if (outcome !== "end" || state?.timeline !== timeline) return;
     if (state.position < from)
       throw new Error(
-        `${this.#store.path} has ${from} transactions, and this primary only ${state.position}: ${foreign}`,
+        `${this.#store.path} has ${from} transactions, and this primary only ${state.position}: ${remedy}`,
       );
-    if (role.currentWallMs !== null) await this.#tip.confirm(role.currentWallMs);
+    if (role.currentWallMs !== null) await this.#appender.confirm(role.currentWallMs);
     result.isCurrent = true;
   }
 
   /** Copies transactions into at most one hole, and returns whether it wrote anything. */
-  async #fill(round: Round, history: History, holes: readonly Hole[]): Promise<boolean> {
+  async #fillHole(round: ArchiveRound, history: History, holes: readonly Hole[]): Promise<boolean> {
     const { role } = round;
     const nowMs = performance.now();
     const known = this.#holes;
-    const keyOf = ({ after, last }: Hole) => `${after} ${last}`;
+    const holeKey = ({ after, last }: Hole) => `${after} ${last}`;
     this.#holes = new Map(
       holes.map((hole) => {
-        const isOwn = role.kind === "primary" || this.#filler.state?.position === hole.after;
-        const first = { dueMs: nowMs + (isOwn ? 0 : HOLE_MS.patience), wasTried: false };
-        return [keyOf(hole), known.get(keyOf(hole)) ?? first];
+        const isOwn = role.kind === "primary" || this.#holeFiller.state?.position === hole.after;
+        const first = { dueMs: nowMs + (isOwn ? 0 : HOLE_MS.waitForPrimary), wasTried: false };
+        return [holeKey(hole), known.get(holeKey(hole)) ?? first];
       }),
     );
     const [trustedTo, isUrgent] = role.kind === "other" ? [role.trustedTo, role.isUrgent] : [Infinity, false];
     for (const hole of round.log === null ? [] : holes) {
-      const turn = this.#holes.get(keyOf(hole));
-      if (!turn || trustedTo <= hole.after || (turn.dueMs > nowMs && (turn.wasTried || !isUrgent))) continue;
-      const want: Want = { ...hole, last: Math.min(hole.last, trustedTo), timelineAt: (at) => history.timelineAt(at) };
-      const written = this.#filler.writes;
-      await this.#filler.copy(await this.#sourceOf(round), want);
-      if (this.#filler.writes > written) return true;
-      Object.assign(turn, { dueMs: nowMs + HOLE_MS.again, wasTried: true });
+      const schedule = this.#holes.get(holeKey(hole));
+      if (!schedule || trustedTo <= hole.after || (schedule.dueMs > nowMs && (schedule.wasTried || !isUrgent)))
+        continue;
+      const wanted: WantedRange = {
+        ...hole,
+        last: Math.min(hole.last, trustedTo),
+        timelineAt: (at) => history.timelineAt(at),
+      };
+      const written = this.#holeFiller.writes;
+      await this.#holeFiller.copy(await this.#buildSource(round), wanted);
+      if (this.#holeFiller.writes > written) return true;
+      Object.assign(schedule, { dueMs: nowMs + HOLE_MS.retry, wasTried: true });
     }
-    await this.#filler.close();
+    await this.#holeFiller.close();
     return false;
   }
 
-  async #sourceOf({ log, role, timeline }: Round): Promise<Source> {
+  async #buildSource({ log, role, timeline }: ArchiveRound): Promise<BinlogSource> {
     return {
-      files: log === null ? [] : await logFiles(log.index, log.dataDirectory),
+      files: log === null ? [] : await listLogFiles(log.index, log.dataDirectory),
       reading: { ...this.#store.reading, unlogged: log?.unlogged ?? "" },
       reign: role.kind === "primary" ? (timeline?.timeline ?? null) : null,
     };
@@ -222,15 +229,15 @@ export class Archiver {
   /**
    * Returns the positions of the backups that still exist. Retention may have deleted one since the agent listed them.
    */
-  #basesOf({ backups }: Round, names: readonly string[]): Dated[] {
+  #listBackupPositions({ backups }: ArchiveRound, names: readonly string[]): DatedBackupPosition[] {
     return backups
       .filter(({ path }) => names.includes(basename(path)))
       .map(({ gtids, wallMs }) =>
-        Object.assign(baseOf(this.#store.reading.format.parse(gtids, this.systemId)), { wallMs }),
+        Object.assign(toBackupPosition(this.#store.reading.format.parse(gtids, this.systemId)), { wallMs }),
       );
   }
 
-  #sentenceOf(error: unknown): string {
+  #describeError(error: unknown): string {
     if (error instanceof EncryptedLog)
       return "the binary log is encrypted, and is not archived: turn its encryption off, or set server.backup_archive = false";
     const { code, message, path } = error as NodeJS.ErrnoException;
@@ -238,12 +245,12 @@ export class Archiver {
   }
 }
 
-type Dated = Base & { wallMs: number };
+type DatedBackupPosition = BackupPosition & { wallMs: number };
 
 /** Computes the recovery windows, and the gap if there is one. `bases` must be sorted oldest first. */
-function surveyOf(history: History, bases: readonly Dated[]): Survey {
-  const windows = history.stretches.flatMap((stretch) => {
-    const first = bases.find((base) => history.stretchOf(base) === stretch);
+function computeCoverage(history: History, bases: readonly DatedBackupPosition[]): ArchiveCoverage {
+  const windows = history.runs.flatMap((stretch) => {
+    const first = bases.find((base) => history.findRunAfter(base) === stretch);
     return first && first.wallMs <= stretch.completeToWallMs
       ? [{ fromWallMs: first.wallMs, toWallMs: stretch.completeToWallMs }]
       : [];
@@ -252,7 +259,7 @@ function surveyOf(history: History, bases: readonly Dated[]): Survey {
   return { windows, gap: gaps.includes(null) ? null : (gaps.at(-1) ?? null) };
 }
 
-async function newestBegin({ files, reading }: Source): Promise<number> {
+async function readNewestFileStart({ files, reading }: BinlogSource): Promise<number> {
   const file = await LogFile.open(files.at(-1) ?? "", reading);
   await file.close();
   return file.head.state.position;

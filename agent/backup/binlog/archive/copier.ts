@@ -2,17 +2,17 @@
 import { randomBytes } from "node:crypto";
 import { stat } from "node:fs/promises";
 import type { GtidState } from "./format.ts";
-import { fits } from "./history.ts";
-import { extend, LogFile, type Range, type Reading, type Transaction } from "./log-file.ts";
-import { AHEAD_MS, type Segment, UNKNOWN_DIGEST } from "./names.ts";
-import { Damaged, isMissing, type Store } from "./store.ts";
+import { digestsMatch } from "./history.ts";
+import { appendRange, LogFile, type ByteRange, type LogReadOptions, type Transaction } from "./log-file.ts";
+import { MAX_AHEAD_MS, type Segment, UNKNOWN_DIGEST } from "./names.ts";
+import { Damaged, isMissing, type ArchiveStore } from "./store.ts";
 
 /** A file is closed when it holds this much of the log, or when it has been written for this long. */
 const FILE_BYTES = 128 * 1_048_576;
 const FILE_MS = 86_400_000;
 
 /** The transactions to copy: the positions greater than `after`, up to and including `last`. */
-export interface Want {
+export interface WantedRange {
   after: number;
   last: number;
   timelineAt: (position: number) => number;
@@ -27,12 +27,12 @@ export interface Want {
  * `more`: an archived file is complete, and the next call continues. `end`: the end of the log was reached. `stopped`:
  * the log has no more of the wanted transactions.
  */
-export type Outcome = "more" | "end" | "stopped";
+export type CopyOutcome = "more" | "end" | "stopped";
 
-export interface Source {
+export interface BinlogSource {
   /** The files of the server's log, oldest first. */
   files: string[];
-  reading: Reading;
+  reading: LogReadOptions;
   /** The timeline that this server is writing as the primary, or null if it is not the primary. */
   reign: number | null;
 }
@@ -41,7 +41,7 @@ export interface Source {
 interface Batch {
   /** The header of a new file, or null if the transactions are appended to the open file. */
   head: Buffer | null;
-  ranges: Range[];
+  ranges: ByteRange[];
   bytes: number;
   next: Omit<Segment, "bytes" | "crc">;
 }
@@ -54,15 +54,15 @@ interface Cursor {
 export class Copier {
   /** The number of writes to the archive so far. */
   writes = 0;
-  readonly #store: Store;
+  readonly #store: ArchiveStore;
   readonly #options: { host: string; isCompressed: boolean; fileBytes?: number | undefined };
   #cursor: Cursor | null = null;
   /** The archived file that ends at the cursor. Only the process that has made a file appends to it. */
-  #open: { segment: Segment; plainBytes: number; sinceMs: number } | null = null;
+  #openSegment: { segment: Segment; plainBytes: number; sinceMs: number } | null = null;
   /** The batch is kept after a failed write, so that the log is not read again and again while the disk is full. */
   #batch: Batch | null = null;
 
-  constructor(store: Store, options: { host: string; isCompressed: boolean; fileBytes?: number | undefined }) {
+  constructor(store: ArchiveStore, options: { host: string; isCompressed: boolean; fileBytes?: number | undefined }) {
     this.#store = store;
     this.#options = options;
   }
@@ -72,7 +72,7 @@ export class Copier {
     return this.#cursor?.state ?? null;
   }
 
-  async copy(source: Source, want: Want): Promise<Outcome> {
+  async copy(source: BinlogSource, want: WantedRange): Promise<CopyOutcome> {
     if (this.#batch && this.#batch.next.last >= want.after) {
       await this.#write();
       return "more";
@@ -81,16 +81,16 @@ export class Copier {
     await this.#seek(source, want);
     while (this.#cursor) {
       const { file, state } = this.#cursor;
-      const decide = this.#decider(this.#cursor, source, want);
-      const end = await file.scan(decide.take);
+      const collector = this.#createCollector(this.#cursor, source, want);
+      const end = await file.scan(collector.take);
       const batch = this.#batch;
       if (batch) batch.next.lastDigest = state.digest();
       await this.#write();
-      if (end === "declined") return decide.outcome();
+      if (end === "declined") return collector.outcome();
       const later = source.files.slice(source.files.indexOf(file.path) + 1);
-      if (later.length > 0) await this.#enter(later, source.reading);
+      if (later.length > 0) await this.#openFirstReadable(later, source.reading);
       else if (end === "end") return "end";
-      else throw new Error(`${file.path} is damaged behind byte ${file.place}: run FLUSH BINARY LOGS on this server`);
+      else throw new Error(`${file.path} is damaged behind byte ${file.offset}: run FLUSH BINARY LOGS on this server`);
       if (batch) return "more";
     }
     return "stopped";
@@ -101,16 +101,16 @@ export class Copier {
    */
   async confirm(currentWallMs: number): Promise<void> {
     if (this.#cursor === null) return;
-    if (this.#open) {
-      const { segment } = this.#open;
-      this.#open.segment = await this.#store.rename(segment, { currentWallMs }).catch((error: unknown) => {
-        this.#open = null;
+    if (this.#openSegment) {
+      const { segment } = this.#openSegment;
+      this.#openSegment.segment = await this.#store.rename(segment, { currentWallMs }).catch((error: unknown) => {
+        this.#openSegment = null;
         throw error;
       });
       return;
     }
     const { state } = this.#cursor;
-    this.#begin(this.#cursor, state, state.digest()).next.currentWallMs = currentWallMs;
+    this.#startNewFile(this.#cursor, state, state.digest()).next.currentWallMs = currentWallMs;
     await this.#write();
   }
 
@@ -118,23 +118,23 @@ export class Copier {
    * Must be called with each new listing of the archive. It stops appending to a file that was deleted or found
    * damaged.
    */
-  async notice(segments: readonly Segment[]): Promise<void> {
-    const id = this.#open?.segment.id;
+  async checkListing(segments: readonly Segment[]): Promise<void> {
+    const id = this.#openSegment?.segment.id;
     if (id !== undefined && !segments.some((segment) => segment.id === id && !segment.isDamaged)) await this.close();
   }
 
   async close(): Promise<void> {
     const file = this.#cursor?.file;
-    [this.#cursor, this.#open, this.#batch] = [null, null, null];
+    [this.#cursor, this.#openSegment, this.#batch] = [null, null, null];
     await file?.close();
   }
 
-  #decider(cursor: Cursor, { reign }: Source, want: Want) {
+  #createCollector(cursor: Cursor, { reign }: BinlogSource, want: WantedRange) {
     const { state } = cursor;
     const limit = this.#options.fileBytes ?? FILE_BYTES;
-    let outcome: Outcome = "stopped";
-    const decline = (why: Outcome): false => {
-      outcome = why;
+    let outcome: CopyOutcome = "stopped";
+    const decline = (reason: CopyOutcome): false => {
+      outcome = reason;
       return false;
     };
     const take = (transaction: Transaction): boolean => {
@@ -142,7 +142,7 @@ export class Copier {
       const wanted = want.timelineAt(next.position);
       const isEarlier = state.position < want.after && next.position <= want.after;
       if (!this.#batch && (isEarlier || (want.digest === null && next.timeline < wanted))) {
-        this.#open = null;
+        this.#openSegment = null;
         state.add(transaction.gtid);
         return true;
       }
@@ -155,19 +155,20 @@ export class Copier {
       if (this.#batch && (isNewFile || this.#batch.bytes >= limit)) return decline("more");
       if (!this.#batch) {
         const digest = isJump ? UNKNOWN_DIGEST : state.digest();
-        const joins = want.digest === null || after < want.after || (after === want.after && fits(digest, want.digest));
-        if (!joins) return decline("stopped");
-        const open = this.#open;
+        const continuesArchive =
+          want.digest === null || after < want.after || (after === want.after && digestsMatch(digest, want.digest));
+        if (!continuesArchive) return decline("stopped");
+        const open = this.#openSegment;
         if (open && !isNewFile && open.plainBytes < limit && performance.now() - open.sinceMs < FILE_MS)
           this.#batch = { head: null, ranges: [], bytes: open.plainBytes, next: { ...open.segment } };
-        else this.#begin(cursor, { timeline: next.timeline, position: after }, digest);
+        else this.#startNewFile(cursor, { timeline: next.timeline, position: after }, digest);
       }
       const batch = this.#batch as Batch;
-      extend(batch.ranges, transaction);
+      appendRange(batch.ranges, transaction);
       batch.bytes += transaction.to - transaction.from;
       batch.next.last = next.position;
       const nowMs = Date.now();
-      if (transaction.wallMs <= nowMs + AHEAD_MS)
+      if (transaction.wallMs <= nowMs + MAX_AHEAD_MS)
         batch.next.newestWallMs = Math.max(batch.next.newestWallMs, Math.floor(Math.min(transaction.wallMs, nowMs)));
       state.add(transaction.gtid);
       return true;
@@ -175,7 +176,11 @@ export class Copier {
     return { take, outcome: () => outcome };
   }
 
-  #begin({ file, state }: Cursor, { timeline, position }: { timeline: number; position: number }, digest: string) {
+  #startNewFile(
+    { file, state }: Cursor,
+    { timeline, position }: { timeline: number; position: number },
+    digest: string,
+  ) {
     const next = {
       id: randomBytes(4).toString("hex"),
       timeline,
@@ -188,8 +193,8 @@ export class Copier {
       isCompressed: this.#options.isCompressed,
       isDamaged: false,
     };
-    this.#open = null;
-    this.#batch = { head: file.headFor(state), ranges: [], bytes: 0, next };
+    this.#openSegment = null;
+    this.#batch = { head: file.buildHeader(state), ranges: [], bytes: 0, next };
     return this.#batch;
   }
 
@@ -201,13 +206,18 @@ export class Copier {
       yield* file.read(batch.ranges);
     };
     try {
-      const before = this.#open?.segment ?? { partial: `.partial-${this.#options.host}` };
+      const before = this.#openSegment?.segment ?? { partial: `.partial-${this.#options.host}` };
       const segment = await this.#store.write(before, plain(), batch.next);
-      this.#open = { segment, plainBytes: batch.bytes, sinceMs: this.#open?.sinceMs ?? performance.now() };
+      this.#openSegment = {
+        segment,
+        plainBytes: batch.bytes,
+        sinceMs: this.#openSegment?.sinceMs ?? performance.now(),
+      };
       this.#batch = null;
       this.writes += 1;
     } catch (error) {
-      if (error instanceof Damaged && this.#open) await this.#store.rename(this.#open.segment, { isDamaged: true });
+      if (error instanceof Damaged && this.#openSegment)
+        await this.#store.rename(this.#openSegment.segment, { isDamaged: true });
       if (error instanceof Damaged || isMissing(error) || !(await this.#isInLog(file))) await this.close();
       throw error;
     }
@@ -217,7 +227,7 @@ export class Copier {
    * Moves the cursor to or before `want.after`, or else to the beginning of the log. The cursor becomes null if the log
    * cannot continue the archive there.
    */
-  async #seek({ files, reading }: Source, want: Want): Promise<void> {
+  async #seek({ files, reading }: BinlogSource, want: WantedRange): Promise<void> {
     const cursor = this.#cursor;
     const isValid =
       cursor !== null &&
@@ -225,28 +235,28 @@ export class Copier {
       (await this.#isInLog(cursor.file)) &&
       cursor.state.covers(reading.format.parse(reading.unlogged, reading.systemId));
     if (isValid && cursor.state.position === want.after) return;
-    const index = await fileBefore(files, want.after, reading);
+    const index = await findFileBefore(files, want.after, reading);
     if (isValid && cursor.state.position < want.after && files.indexOf(cursor.file.path) >= index) return;
     await this.close();
     if (files.length === 0) return;
-    await this.#enter(files.slice(index), reading);
+    await this.#openFirstReadable(files.slice(index), reading);
     if (want.digest !== null && (this.state?.position ?? 0) > want.after) await this.close();
   }
 
   /** Moves the cursor to the first of these files that can be opened. Rejects if none can. */
-  async #enter([path = "", ...later]: string[], reading: Reading): Promise<void> {
+  async #openFirstReadable([path = "", ...later]: string[], reading: LogReadOptions): Promise<void> {
     let file: LogFile;
     try {
       file = await LogFile.open(path, reading);
     } catch (error) {
       if (later.length === 0) throw error;
-      return this.#enter(later, reading);
+      return this.#openFirstReadable(later, reading);
     }
-    const [before, begins] = [this.#cursor, file.head.state];
-    const isContinued = before !== null && before.state.covers(begins) && begins.covers(before.state);
+    const [before, startState] = [this.#cursor, file.head.state];
+    const isContinued = before !== null && before.state.covers(startState) && startState.covers(before.state);
     // The events of another log file may have another format, so they go into a new archived file.
-    this.#open = null;
-    this.#cursor = { file, state: isContinued ? before.state : begins };
+    this.#openSegment = null;
+    this.#cursor = { file, state: isContinued ? before.state : startState };
     await before?.file.close();
   }
 
@@ -256,7 +266,7 @@ export class Copier {
    */
   async #isInLog(file: LogFile): Promise<boolean> {
     return stat(file.path).then(
-      (found) => file.isNamed(found),
+      (found) => file.isSameFile(found),
       () => false,
     );
   }
@@ -266,14 +276,14 @@ export class Copier {
  * Returns the index of the last file that begins before `position`, or 0 if there is none. Unreadable files are
  * skipped.
  */
-async function fileBefore(files: readonly string[], position: number, reading: Reading): Promise<number> {
-  const beginOf = async (path = ""): Promise<number | null> => {
+async function findFileBefore(files: readonly string[], position: number, reading: LogReadOptions): Promise<number> {
+  const readStartPosition = async (path = ""): Promise<number | null> => {
     const file = await LogFile.open(path, reading).catch(() => null);
     await file?.close();
     return file?.head.state.position ?? null;
   };
-  if (((await beginOf(files[0])) ?? -1) >= position) return 0;
+  if (((await readStartPosition(files[0])) ?? -1) >= position) return 0;
   for (let index = files.length - 1; index > 0; index -= 1)
-    if (((await beginOf(files[index])) ?? Infinity) < position) return index;
+    if (((await readStartPosition(files[index])) ?? Infinity) < position) return index;
   return 0;
 }

@@ -3,7 +3,7 @@
  * `../../mysql/archive.ts` implement them.
  */
 import { createHash } from "node:crypto";
-import type { Event } from "../../../engine/binlog/log/events.ts";
+import type { BinlogEvent } from "../../../engine/binlog/log/events.ts";
 
 /** `source` is the domain and server id on MariaDB, and the UUID and tag on MySQL. */
 export interface Gtid {
@@ -12,23 +12,23 @@ export interface Gtid {
 }
 
 /** A point in a dataservice's history. The position is MariaDB's sequence number, or MySQL's count of GTIDs. */
-export interface Point {
+export interface HistoryPoint {
   timeline: number;
   position: number;
 }
 
 /** The GTIDs of all transactions up to some point in a binary log. */
-export interface GtidState extends Point {
+export interface GtidState extends HistoryPoint {
   /** False for a MariaDB backup whose GTID position does not identify a reign. */
   readonly isTimelineKnown: boolean;
   /** Where the timelines before this one end, oldest first. */
-  history: () => Point[];
+  history: () => HistoryPoint[];
   /** A short hash that distinguishes this state from another one at the same position. */
   digest: () => string;
   /** Formats the GTIDs as the server prints them. */
   text: () => string;
   /** Returns the point that `add` would move to, without changing the state. */
-  after: (gtid: Gtid) => Point;
+  after: (gtid: Gtid) => HistoryPoint;
   add: (gtid: Gtid) => void;
   covers: (other: GtidState) => boolean;
   /**
@@ -43,19 +43,19 @@ export interface GtidState extends Point {
 }
 
 /** What the GTID event at the start of a transaction says about it. */
-export interface Begin {
+export interface TransactionStart {
   gtid: Gtid;
   wallMs: number;
   /**
    * On MariaDB, `wallMs` is when the last statement began. This returns that statement's duration, if the transaction's
    * last event records it.
    */
-  tookMs?: (last: Event) => number;
+  tookMs?: (last: BinlogEvent) => number;
   /**
    * Whether `event` is the transaction's last event. `bytes` is the transaction's size so far. For a large event, only
    * its beginning is passed.
    */
-  endsWith: (event: Event, bytes: number, hasChecksums: boolean) => boolean;
+  endsWith: (event: BinlogEvent, bytes: number, hasChecksums: boolean) => boolean;
 }
 
 export interface LogFormat {
@@ -66,10 +66,10 @@ export interface LogFormat {
   /** Parses GTIDs as the server prints them, and throws on any other text. */
   parse: (text: string, systemId: string) => GtidState;
   /** Parses the GTID event that starts a transaction. Returns null for any other event. */
-  beginOf: (event: Event) => Begin | null;
-  textOf: (gtid: Gtid) => string;
+  parseTransactionStart: (event: BinlogEvent) => TransactionStart | null;
+  formatGtid: (gtid: Gtid) => string;
 }
 
-export function digestOf(text: string): string {
+export function shortDigest(text: string): string {
   return createHash("sha256").update(text).digest("hex").slice(0, 8);
 }

@@ -3,23 +3,23 @@
  * begins a timeline in the archive, so the highest timeline is the current one. Its files record where the earlier
  * timelines ended. Transactions of an earlier timeline beyond that end were lost in a failover. Spec: BINLOG-2
  */
-import type { Point } from "./format.ts";
+import type { HistoryPoint } from "./format.ts";
 import { type Segment, UNKNOWN_DIGEST } from "./names.ts";
 
 /**
  * The current timeline and its ancestors, oldest first, each with the position at which it ended. The last one ends at
  * Infinity.
  */
-export type Line = readonly Point[];
+export type Lineage = readonly HistoryPoint[];
 
 /** The timeline and the timeline history that an archived file's header records. */
-export interface Past {
+export interface SegmentHistory {
   timeline: number;
-  history: Point[];
+  history: HistoryPoint[];
 }
 
 /** The part of an archived file that no failover has lost. */
-export interface Piece {
+export interface SurvivingPiece {
   segment: Segment;
   last: number;
   /** Every commit before this time is in this piece, or in an earlier one. */
@@ -27,17 +27,17 @@ export interface Piece {
 }
 
 /** A contiguous part of the history, with no transaction missing. */
-export interface Stretch {
+export interface ContiguousRun {
   after: number;
   afterDigest: string;
   last: number;
   lastDigest: string;
   completeToWallMs: number;
-  pieces: Piece[];
+  pieces: SurvivingPiece[];
 }
 
 /** The position of a backup in the history. */
-export interface Base {
+export interface BackupPosition {
   timeline: number | null;
   position: number;
   digest: string;
@@ -53,122 +53,125 @@ export interface Hole {
 /**
  * Traces the current timeline back through its ancestors. `readHistory` returns null for a file that cannot be read.
  */
-export async function lineOf(
+export async function traceLineage(
   segments: readonly Segment[],
-  pastOf: (segment: Segment) => Promise<Past | null>,
-): Promise<Line> {
+  readHistory: (segment: Segment) => Promise<SegmentHistory | null>,
+): Promise<Lineage> {
   const sorted = segments.toSorted((a, b) => a.timeline - b.timeline || a.after - b.after);
-  const line: Point[] = [];
-  let earlier: Point[] = [];
-  let end: Point | undefined = sorted.slice(-1).map(({ timeline }) => ({ timeline, position: Infinity }))[0];
+  const lineage: HistoryPoint[] = [];
+  let earlier: HistoryPoint[] = [];
+  let end: HistoryPoint | undefined = sorted.slice(-1).map(({ timeline }) => ({ timeline, position: Infinity }))[0];
   while (end) {
-    const { timeline, position }: Point = end;
-    line.unshift(end);
-    const own = sorted.filter((segment) => segment.timeline === timeline);
-    const told = await endsBefore(own, pastOf);
+    const { timeline, position }: HistoryPoint = end;
+    lineage.unshift(end);
+    const timelineSegments = sorted.filter((segment) => segment.timeline === timeline);
+    const recordedEnds = await readEarlierEnds(timelineSegments, readHistory);
     const previous = sorted.findLast((segment) => segment.timeline < timeline);
-    if (told) earlier = told;
-    else if (earlier.length === 0 && previous && own[0])
-      earlier = [{ timeline: previous.timeline, position: own[0].after }];
+    if (recordedEnds) earlier = recordedEnds;
+    else if (earlier.length === 0 && previous && timelineSegments[0])
+      earlier = [{ timeline: previous.timeline, position: timelineSegments[0].after }];
     earlier = earlier.filter((each) => each.timeline < timeline);
     const before = earlier.pop();
     end = before && { timeline: before.timeline, position: Math.min(before.position, position) };
   }
-  return line;
+  return lineage;
 }
 
 /**
  * Returns where the timelines before these files ended. It uses the timeline's first readable file, because MariaDB's
  * later GTID states can be ambiguous about where timeline 1 ended.
  */
-async function endsBefore(own: readonly Segment[], pastOf: (one: Segment) => Promise<Past | null>) {
-  for (const segment of own) {
-    const past = await pastOf(segment);
-    if (past === null) continue;
-    const left = past.timeline < segment.timeline ? [{ timeline: past.timeline, position: segment.after }] : [];
-    return [...past.history, ...left];
+async function readEarlierEnds(
+  timelineSegments: readonly Segment[],
+  readHistory: (one: Segment) => Promise<SegmentHistory | null>,
+) {
+  for (const segment of timelineSegments) {
+    const header = await readHistory(segment);
+    if (header === null) continue;
+    const left = header.timeline < segment.timeline ? [{ timeline: header.timeline, position: segment.after }] : [];
+    return [...header.history, ...left];
   }
   return null;
 }
 
-export function fits(digest: string, other: string): boolean {
+export function digestsMatch(digest: string, other: string): boolean {
   return digest === other || digest === UNKNOWN_DIGEST || other === UNKNOWN_DIGEST;
 }
 
 export class History {
-  readonly line: Line;
+  readonly lineage: Lineage;
   /** Oldest first. */
-  readonly stretches: Stretch[] = [];
+  readonly runs: ContiguousRun[] = [];
   /** The furthest position that is known to have survived, counting damaged files too. */
-  readonly reach: number;
+  readonly furthestPosition: number;
 
-  constructor(segments: readonly Segment[], line: Line) {
-    this.line = line;
-    const ends = new Map(line.map(({ timeline, position }) => [timeline, position]));
-    let reach = line.at(-2)?.position ?? 0;
-    for (const segment of segments.toSorted(inOrder)) {
+  constructor(segments: readonly Segment[], lineage: Lineage) {
+    this.lineage = lineage;
+    const ends = new Map(lineage.map(({ timeline, position }) => [timeline, position]));
+    let furthestPosition = lineage.at(-2)?.position ?? 0;
+    for (const segment of segments.toSorted(compareSegments)) {
       const end = ends.get(segment.timeline) ?? -1;
       if (segment.last > end && segment.after >= end) continue;
-      reach = Math.max(reach, Math.min(segment.last, end));
+      furthestPosition = Math.max(furthestPosition, Math.min(segment.last, end));
       if (!segment.isDamaged) this.#add(segment, end);
     }
-    this.reach = reach;
+    this.furthestPosition = furthestPosition;
   }
 
   /** The timeline on which a position lies. */
   timelineAt(position: number): number {
-    return this.line.find((end) => position <= end.position)?.timeline ?? 0;
+    return this.lineage.find((end) => position <= end.position)?.timeline ?? 0;
   }
 
   /**
    * Whether a backup contains no transaction that a failover has lost. It is false for a backup of a timeline that is
    * not archived yet.
    */
-  isOnLine({ timeline, position }: Base): boolean {
-    return timeline === null || this.line.some((end) => end.timeline === timeline && position <= end.position);
+  isInLineage({ timeline, position }: BackupPosition): boolean {
+    return timeline === null || this.lineage.some((end) => end.timeline === timeline && position <= end.position);
   }
 
   /** Finds the contiguous run that continues a backup. */
-  stretchOf(base: Base): Stretch | undefined {
-    if (!this.isOnLine(base)) return undefined;
-    return this.stretches.find(({ after, afterDigest, last }) =>
-      base.position === after ? fits(base.digest, afterDigest) : after < base.position && base.position <= last,
+  findRunAfter(base: BackupPosition): ContiguousRun | undefined {
+    if (!this.isInLineage(base)) return undefined;
+    return this.runs.find(({ after, afterDigest, last }) =>
+      base.position === after ? digestsMatch(base.digest, afterDigest) : after < base.position && base.position <= last,
     );
   }
 
   /** Explains why a recovery from this backup cannot reach the end of the archive. Returns null if it can. */
-  gapAfter(base: Base): string | null {
+  gapAfter(base: BackupPosition): string | null {
     if (this.endsBefore(base))
       return `the archive ends before the backup, which was made at transaction ${base.position}`;
-    if (!this.isOnLine(base)) return "the backup holds transactions that a later failover has lost";
-    const stretch = this.stretchOf(base);
-    const from = stretch?.last ?? base.position;
-    const next = this.stretches.find((each) => each !== stretch && each.after >= from);
-    if (stretch && !next && from >= this.reach) return null;
-    const to = next?.after ?? this.reach;
+    if (!this.isInLineage(base)) return "the backup holds transactions that a later failover has lost";
+    const run = this.findRunAfter(base);
+    const from = run?.last ?? base.position;
+    const next = this.runs.find((each) => each !== run && each.after >= from);
+    if (run && !next && from >= this.furthestPosition) return null;
+    const to = next?.after ?? this.furthestPosition;
     if (to === from) return `the archived log does not continue the GTIDs at transaction ${from}`;
     return `the archive lacks ${to === from + 1 ? `transaction ${to}` : `transactions ${from + 1} to ${to}`}`;
   }
 
   /** Lists the ranges that are missing between two runs, or between a backup and the next run, newest first. */
-  holes(bases: readonly Base[]): Hole[] {
+  holes(bases: readonly BackupPosition[]): Hole[] {
     const starts = [
-      ...this.stretches.map(({ last, lastDigest }) => ({ after: last, digest: lastDigest })),
-      ...bases.filter((base) => this.isOnLine(base)).map(({ position, digest }) => ({ after: position, digest })),
+      ...this.runs.map(({ last, lastDigest }) => ({ after: last, digest: lastDigest })),
+      ...bases.filter((base) => this.isInLineage(base)).map(({ position, digest }) => ({ after: position, digest })),
     ];
     return starts
-      .filter((start) => !this.stretches.some(({ after, last }) => after <= start.after && start.after < last))
+      .filter((start) => !this.runs.some(({ after, last }) => after <= start.after && start.after < last))
       .flatMap((start) => {
-        const next = this.stretches.find(({ after }) => after > start.after);
+        const next = this.runs.find(({ after }) => after > start.after);
         return next ? [{ ...start, last: next.after }] : [];
       })
       .toSorted((a, b) => b.after - a.after);
   }
 
   /** Whether the archive ends before the backup's position. */
-  endsBefore(base: Base): boolean {
-    if (this.line.length === 0 || (base.timeline ?? 0) > (this.line.at(-1)?.timeline ?? 0)) return true;
-    return this.isOnLine(base) && base.position > this.reach;
+  endsBefore(base: BackupPosition): boolean {
+    if (this.lineage.length === 0 || (base.timeline ?? 0) > (this.lineage.at(-1)?.timeline ?? 0)) return true;
+    return this.isInLineage(base) && base.position > this.furthestPosition;
   }
 
   #add(segment: Segment, end: number): void {
@@ -178,18 +181,18 @@ export class History {
     // Only the current timeline's confirmation time counts. An old primary may have confirmed its log before it learned
     // that it had been replaced.
     const currentWallMs = end === Infinity ? segment.currentWallMs : 0;
-    let stretch =
-      this.stretches.findLast((each) => each.last === after && fits(each.lastDigest, afterDigest)) ??
-      this.stretches.findLast((each) => each.last > after);
-    if (!stretch) {
-      stretch = { after, afterDigest, last: after, lastDigest: afterDigest, completeToWallMs: 0, pieces: [] };
-      this.stretches.push(stretch);
+    let run =
+      this.runs.findLast((each) => each.last === after && digestsMatch(each.lastDigest, afterDigest)) ??
+      this.runs.findLast((each) => each.last > after);
+    if (!run) {
+      run = { after, afterDigest, last: after, lastDigest: afterDigest, completeToWallMs: 0, pieces: [] };
+      this.runs.push(run);
     }
-    if (!isCut) stretch.completeToWallMs = Math.max(stretch.completeToWallMs, segment.newestWallMs, currentWallMs);
+    if (!isCut) run.completeToWallMs = Math.max(run.completeToWallMs, segment.newestWallMs, currentWallMs);
     // On MariaDB, a transaction in a second GTID domain changes the digest but not the position.
-    if (last > stretch.last || (after === stretch.last && lastDigest !== afterDigest)) {
-      stretch.pieces.push({ segment, last, completeToWallMs: stretch.completeToWallMs });
-      Object.assign(stretch, { last, lastDigest });
+    if (last > run.last || (after === run.last && lastDigest !== afterDigest)) {
+      run.pieces.push({ segment, last, completeToWallMs: run.completeToWallMs });
+      Object.assign(run, { last, lastDigest });
     }
   }
 }
@@ -198,7 +201,7 @@ export class History {
  * Sorts files by their start. Among files with the same start, those that do not advance the position come first, and
  * then the longest.
  */
-function inOrder(a: Segment, b: Segment): number {
-  const isLong = ({ after, last }: Segment) => Number(last > after);
-  return a.after - b.after || isLong(a) - isLong(b) || b.last - a.last || a.newestWallMs - b.newestWallMs;
+function compareSegments(a: Segment, b: Segment): number {
+  const advances = ({ after, last }: Segment) => Number(last > after);
+  return a.after - b.after || advances(a) - advances(b) || b.last - a.last || a.newestWallMs - b.newestWallMs;
 }

@@ -28,7 +28,7 @@ export interface Segment {
 /**
  * A session can set any timestamp for its transactions. A timestamp that is further than this in the future is ignored.
  */
-export const AHEAD_MS = 5_000;
+export const MAX_AHEAD_MS = 5_000;
 
 /** This digest matches any other. */
 export const UNKNOWN_DIGEST = "00000000";
@@ -39,7 +39,7 @@ const NAME = new RegExp(
   String.raw`^(\d+)-(\d+)-(\d+)-${TIME}-${TIME}-${HEX}${HEX}-(\d+)-${HEX}-${HEX}\.binlog(\.zst)?(\.damaged)?$`,
 );
 
-export function nameOf(segment: Segment): string {
+export function formatSegmentName(segment: Segment): string {
   const fields = [
     String(segment.timeline).padStart(6, "0"),
     ...[segment.after, segment.last].map((position) => String(position).padStart(13, "0")),
@@ -53,7 +53,7 @@ export function nameOf(segment: Segment): string {
 }
 
 /** Returns null if the name is not that of an archived file. */
-export function segmentOf(name: string): Segment | null {
+export function parseSegmentName(name: string): Segment | null {
   const match = NAME.exec(name);
   if (!match) return null;
   const [, timeline, after, last, newest = "", current = "", afterDigest = "", lastDigest = "", ...rest] = match;
@@ -65,16 +65,18 @@ export function segmentOf(name: string): Segment | null {
     last: Number(last),
     afterDigest,
     lastDigest,
-    newestWallMs: wallMsOf(newest),
-    currentWallMs: wallMsOf(current),
+    newestWallMs: parseTimestamp(newest),
+    currentWallMs: parseTimestamp(current),
     bytes: Number(bytes),
     crc: Number.parseInt(crc, 16),
     isCompressed: zst !== undefined,
     isDamaged: damaged !== undefined,
   };
-  return Number.isNaN(segment.newestWallMs + segment.currentWallMs) || nameOf(segment) !== name ? null : segment;
+  return Number.isNaN(segment.newestWallMs + segment.currentWallMs) || formatSegmentName(segment) !== name
+    ? null
+    : segment;
 }
 
-function wallMsOf(text: string): number {
+function parseTimestamp(text: string): number {
   return Date.parse(text.replace(/^(.{4})(..)(..)T(..)(..)(..)/, "$1-$2-$3T$4:$5:$6."));
 }

@@ -5,9 +5,9 @@ import { PassThrough } from "node:stream";
 import { fileURLToPath } from "node:url";
 import { commandAs, type RunAs } from "../../../os/account.ts";
 import { Deadline } from "../../../os/deadline.ts";
-import { lastOutput, run } from "../../../os/programs.ts";
-import type { Round, RoundResult } from "./archiver.ts";
-import type { ArchivedFile, Fetched, Fetching, Pruned, Replay, Start } from "./recovery.ts";
+import { formatLastOutput, run } from "../../../os/programs.ts";
+import type { ArchiveRound, RoundResult } from "./archiver.ts";
+import type { ArchivedFile, FetchResult, FetchOptions, PruneResult, ReplayPlan, ReplayStart } from "./recovery.ts";
 
 const IS_SOURCE = import.meta.url.endsWith(".ts");
 const PROGRAM = fileURLToPath(new URL(IS_SOURCE ? "../../archive-main.ts" : "../agent/archive.cjs", import.meta.url));
@@ -15,89 +15,91 @@ const PROGRAM = fileURLToPath(new URL(IS_SOURCE ? "../../archive-main.ts" : "../
 const LOADER =
   IS_SOURCE && !process.features.typescript ? ["--import", createRequire(import.meta.url).resolve("tsx")] : [];
 
-export interface ArchivePlace {
+export interface ArchiveLocation {
   engine: "mariadb" | "mysql";
   backupDirectory: string;
   runAs: RunAs | null;
 }
 
-export type Request =
-  | { kind: "round"; round: Round; host: string; isCompressed: boolean }
-  | { kind: "plan"; start: Start }
-  | { kind: "fetch"; file: ArchivedFile; how: Fetching }
-  | { kind: "prune"; kept: Start[] };
+export type ArchiveRequest =
+  | { kind: "round"; round: ArchiveRound; host: string; isCompressed: boolean }
+  | { kind: "plan"; start: ReplayStart }
+  | { kind: "fetch"; file: ArchivedFile; how: FetchOptions }
+  | { kind: "prune"; kept: ReplayStart[] };
 
-export interface Answers {
+export interface ArchiveResults {
   round: RoundResult;
-  plan: Replay;
-  fetch: Fetched;
-  prune: Pruned;
+  plan: ReplayPlan;
+  fetch: FetchResult;
+  prune: PruneResult;
 }
 
 /** An empty reply is a heartbeat: the request is still making progress. */
-export interface Reply {
+export interface ArchiveReply {
   answer?: unknown;
   error?: string;
 }
 
 export class ArchiveProcess {
   /** When the process was last sent a request, or wrote a line. */
-  heardMs = performance.now();
+  lastActivityMs = performance.now();
   hasEnded = false;
   readonly #stdin = new PassThrough();
-  readonly #ending = new AbortController();
-  readonly #ended: Promise<Reply>;
-  #onReply: (reply: Reply) => void = () => {};
+  readonly #abort = new AbortController();
+  readonly #ended: Promise<ArchiveReply>;
+  #onReply: (reply: ArchiveReply) => void = () => {};
 
-  constructor(place: ArchivePlace, signal?: AbortSignal) {
+  constructor(location: ArchiveLocation, signal?: AbortSignal) {
     const stdout = new PassThrough();
     createInterface({ input: stdout }).on("line", (line) => {
-      this.heardMs = performance.now();
-      if (line !== "{}") this.#onReply(replyOf(line));
+      this.lastActivityMs = performance.now();
+      if (line !== "{}") this.#onReply(parseReply(line));
     });
-    this.#stdin.write(`${JSON.stringify(place)}\n`);
-    const end = () => this.#ending.abort();
+    this.#stdin.write(`${JSON.stringify(location)}\n`);
+    const end = () => this.#abort.abort();
     signal?.addEventListener("abort", end, { once: true });
     // The process switches to the server's account only after it has started, because that account may not be able to
     // read the program.
     const args = ["--max-semi-space-size=2", ...LOADER, PROGRAM];
     this.#ended = run({
-      command: () => commandAs(null, { path: process.execPath, args, usual: {}, given: {}, own: {} }),
+      command: () => commandAs(null, { path: process.execPath, args, defaultEnv: {}, fileEnv: {}, forcedEnv: {} }),
       workingDirectory: "/",
       stdin: this.#stdin,
       stdout,
-      signal: this.#ending.signal,
+      signal: this.#abort.signal,
       deadline: new Deadline(Number.POSITIVE_INFINITY),
-    }).then((how) => {
+    }).then((result) => {
       signal?.removeEventListener("abort", end);
       this.hasEnded = true;
-      const reply = { error: `the process that works in ${place.backupDirectory} has ended: ${lastOutput(how)}` };
+      const reply = {
+        error: `the process that works in ${location.backupDirectory} has ended: ${formatLastOutput(result)}`,
+      };
       this.#onReply(reply);
       return reply;
     });
   }
 
   /** Sends a request and waits for its result. Only one request may be in flight at a time. */
-  async ask<R extends Request>(request: R): Promise<Answers[R["kind"]]> {
-    this.heardMs = performance.now();
+  async request<R extends ArchiveRequest>(request: R): Promise<ArchiveResults[R["kind"]]> {
+    this.lastActivityMs = performance.now();
     this.#stdin.write(`${JSON.stringify(request)}\n`);
     const { answer, error } = await (this.hasEnded
       ? this.#ended
-      : new Promise<Reply>((resolve) => (this.#onReply = resolve)));
+      : new Promise<ArchiveReply>((resolve) => (this.#onReply = resolve)));
     if (error !== undefined) throw new Error(error);
-    return answer as Answers[R["kind"]];
+    return answer as ArchiveResults[R["kind"]];
   }
 
   async close(): Promise<void> {
-    this.#ending.abort();
+    this.#abort.abort();
     await this.#ended;
   }
 }
 
 /** A process that is killed may leave half a line. */
-function replyOf(line: string): Reply {
+function parseReply(line: string): ArchiveReply {
   try {
-    return JSON.parse(line) as Reply;
+    return JSON.parse(line) as ArchiveReply;
   } catch {
     return { error: "the archive's process was interrupted" };
   }

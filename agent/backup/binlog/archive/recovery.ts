@@ -3,16 +3,16 @@
  */
 import { readdir, rm, writeFile } from "node:fs/promises";
 import type { GtidState, LogFormat } from "./format.ts";
-import type { Base, History, Piece } from "./history.ts";
-import { extend, LogFile, type Range, type Transaction } from "./log-file.ts";
-import { AHEAD_MS, nameOf, type Segment, segmentOf } from "./names.ts";
-import { archiveIn, Damaged, isMissing, Store } from "./store.ts";
+import type { BackupPosition, History, SurvivingPiece } from "./history.ts";
+import { appendRange, LogFile, type ByteRange, type Transaction } from "./log-file.ts";
+import { MAX_AHEAD_MS, formatSegmentName, type Segment, parseSegmentName } from "./names.ts";
+import { archiveDirectory, Damaged, isMissing, ArchiveStore } from "./store.ts";
 
-export function baseOf(state: GtidState): Base {
+export function toBackupPosition(state: GtidState): BackupPosition {
   return { timeline: state.isTimelineKnown ? state.timeline : null, position: state.position, digest: state.digest() };
 }
 
-export class Recovery {
+export class ArchiveRecovery {
   readonly #backupDirectory: string;
   readonly #format: LogFormat;
 
@@ -21,12 +21,12 @@ export class Recovery {
     this.#format = format;
   }
 
-  async plan(start: Start): Promise<Replay> {
-    const path = archiveIn(this.#backupDirectory);
-    const present = await this.#dataservices();
-    if (start.systemId === null && present.length > 1)
+  async plan(start: ReplayStart): Promise<ReplayPlan> {
+    const path = archiveDirectory(this.#backupDirectory);
+    const systemIds = await this.#listSystemIds();
+    if (start.systemId === null && systemIds.length > 1)
       throw new Error(`${path} holds the archives of several dataservices, and the backup does not name its own`);
-    const systemId = present.find((id) => id === (start.systemId ?? id));
+    const systemId = systemIds.find((id) => id === (start.systemId ?? id));
     if (systemId === undefined)
       return {
         systemId: null,
@@ -35,40 +35,40 @@ export class Recovery {
         completeToWallMs: null,
         gap: `${path} holds no archive of this dataservice`,
       };
-    const store = this.#storeOf(systemId);
+    const store = this.#createStore(systemId);
     const state = this.#format.parse(start.gtids, systemId);
-    const base = baseOf(state);
-    const segments = await store.listBySizes(base.position);
+    const base = toBackupPosition(state);
+    const segments = await store.listCheckingSizes(base.position);
     const history = await store.history(segments);
-    const files = (await piecesFor(state, history, store)).map(({ segment, last, completeToWallMs }) => ({
-      name: nameOf(segment),
+    const files = (await listNeededPieces(state, history, store)).map(({ segment, last, completeToWallMs }) => ({
+      name: formatSegmentName(segment),
       bytes: segment.bytes,
       completeToWallMs,
       systemId,
       last,
     }));
-    const completeToWallMs = history.stretchOf(base)?.completeToWallMs ?? null;
+    const completeToWallMs = history.findRunAfter(base)?.completeToWallMs ?? null;
     return { systemId, files, completeToWallMs, gap: history.gapAfter(base), endsBefore: history.endsBefore(base) };
   }
 
-  async fetch(archived: ArchivedFile, how: Fetching): Promise<Fetched> {
-    const store = this.#storeOf(archived.systemId);
-    const segment = segmentOf(archived.name);
+  async fetch(archived: ArchivedFile, options: FetchOptions): Promise<FetchResult> {
+    const store = this.#createStore(archived.systemId);
+    const segment = parseSegmentName(archived.name);
     if (segment === null) throw new Error(`${archived.name} is no file of an archive`);
-    const whole = `${how.into}.whole`;
+    const uncutPath = `${options.into}.whole`;
     let file: LogFile | undefined;
     try {
-      await writeFile(whole, store.content(segment), { mode: 0o600 });
-      file = await LogFile.open(whole, store.reading);
-      return await this.#cut(file, { ...archived, segment }, how);
+      await writeFile(uncutPath, store.content(segment), { mode: 0o600 });
+      file = await LogFile.open(uncutPath, store.reading);
+      return await this.#extractTransactions(file, { ...archived, segment }, options);
     } catch (error) {
-      await rm(how.into, { force: true });
+      await rm(options.into, { force: true });
       const { message } = error as Error;
-      const path = store.pathOf(segment);
+      const path = store.segmentPath(segment);
       throw new Error(`${path}${error instanceof Damaged ? " is damaged" : ""}: ${message}`, { cause: error });
     } finally {
       await file?.close();
-      await rm(whole, { force: true });
+      await rm(uncutPath, { force: true });
     }
   }
 
@@ -76,19 +76,19 @@ export class Recovery {
    * Deletes the files that no kept backup needs. A backup with an unknown system id keeps the files that it would need
    * in every dataservice's archive.
    */
-  async prune(kept: readonly Start[]): Promise<Pruned> {
+  async prune(kept: readonly ReplayStart[]): Promise<PruneResult> {
     const pruned = { files: 0, bytes: 0 };
-    const present = await this.#dataservices();
-    for (const id of present) {
+    const systemIds = await this.#listSystemIds();
+    for (const id of systemIds) {
       const own = kept.filter(({ systemId }) => (systemId ?? id) === id);
-      if (own.length === 0 || (present.length > 1 && own.every(({ systemId }) => systemId === null))) continue;
-      const store = this.#storeOf(id);
+      if (own.length === 0 || (systemIds.length > 1 && own.every(({ systemId }) => systemId === null))) continue;
+      const store = this.#createStore(id);
       const segments = await store.list();
       const history = await store.history(segments);
       let needed = Infinity;
       for (const { gtids } of own) {
         const state = this.#format.parse(gtids, id);
-        const [first] = await piecesFor(state, history, store);
+        const [first] = await listNeededPieces(state, history, store);
         needed = Math.min(needed, state.position, first?.last ?? Infinity);
       }
       // The oldest files are deleted first, so that an interruption leaves no hole.
@@ -101,35 +101,35 @@ export class Recovery {
     return pruned;
   }
 
-  async #cut(
+  async #extractTransactions(
     file: LogFile,
     archived: ArchivedFile & { segment: Segment },
-    { gtids, into, untilWallMs = Infinity }: Fetching,
-  ): Promise<Fetched> {
-    const held = this.#format.parse(gtids, archived.systemId);
+    { gtids, into, untilWallMs = Infinity }: FetchOptions,
+  ): Promise<FetchResult> {
+    const applied = this.#format.parse(gtids, archived.systemId);
     const { state } = file.head;
-    if (!held.covers(state)) throw new Error(`it does not continue the GTIDs ${gtids}, but ${state.text()}`);
-    const fetched: Omit<Fetched, "gtids"> = { count: 0, last: null, next: null, isReached: false };
-    const ranges: Range[] = [];
+    if (!applied.covers(state)) throw new Error(`it does not continue the GTIDs ${gtids}, but ${state.text()}`);
+    const fetched: Omit<FetchResult, "gtids"> = { count: 0, last: null, next: null, isReached: false };
+    const ranges: ByteRange[] = [];
     let head: Buffer | undefined;
     const end = await file.scan((transaction) => {
       const { gtid } = transaction;
       if (state.after(gtid).position > archived.last) return false;
-      if (!held.has(gtid, state)) {
+      if (!applied.has(gtid, state)) {
         const wallMs =
-          timeOf(transaction, archived.segment) ??
+          computeCommitTime(transaction, archived.segment) ??
           fetched.last?.wallMs ??
           Math.min(archived.segment.newestWallMs, untilWallMs - 1);
-        const named = { gtid: this.#format.textOf(gtid), wallMs };
+        const summary = { gtid: this.#format.formatGtid(gtid), wallMs };
         if (wallMs >= untilWallMs) {
-          Object.assign(fetched, { next: named, isReached: true });
+          Object.assign(fetched, { next: summary, isReached: true });
           return false;
         }
-        head ??= file.headFor(state);
-        extend(ranges, transaction);
-        held.add(gtid);
+        head ??= file.buildHeader(state);
+        appendRange(ranges, transaction);
+        applied.add(gtid);
         fetched.count += 1;
-        fetched.last = named;
+        fetched.last = summary;
       }
       state.add(gtid);
       return true;
@@ -137,19 +137,24 @@ export class Recovery {
     if (end === "damaged" || (end === "end" && state.position < archived.last))
       throw new Damaged(`it ends at transaction ${state.position}, before ${archived.last}`);
     const content = async function* (): AsyncGenerator<Buffer> {
-      yield head ?? file.headFor(state);
+      yield head ?? file.buildHeader(state);
       yield* file.read(ranges);
     };
     await writeFile(into, content(), { mode: 0o600 });
-    return { ...fetched, gtids: held.text() };
+    return { ...fetched, gtids: applied.text() };
   }
 
-  #storeOf(systemId: string): Store {
-    return new Store(this.#backupDirectory, { format: this.#format, systemId, unlogged: "", onProgress: () => {} });
+  #createStore(systemId: string): ArchiveStore {
+    return new ArchiveStore(this.#backupDirectory, {
+      format: this.#format,
+      systemId,
+      unlogged: "",
+      onProgress: () => {},
+    });
   }
 
-  async #dataservices(): Promise<string[]> {
-    const path = archiveIn(this.#backupDirectory);
+  async #listSystemIds(): Promise<string[]> {
+    const path = archiveDirectory(this.#backupDirectory);
     const names = await readdir(path).catch((error: unknown) => (isMissing(error) ? [] : Promise.reject(error)));
     return names.filter((name) => /^\d+$/.test(name));
   }
@@ -159,21 +164,21 @@ export class Recovery {
  * Returns a transaction's commit time, or null if its timestamp was in the future when it was archived. The statement's
  * duration is added only within the file's confirmation time, which only the primary that wrote the transactions sets.
  */
-function timeOf({ wallMs, tookMs }: Transaction, { newestWallMs, currentWallMs }: Segment): number | null {
-  if (wallMs > newestWallMs + AHEAD_MS) return null;
-  return wallMs + tookMs <= currentWallMs + AHEAD_MS ? wallMs + Math.max(0, tookMs) : wallMs;
+function computeCommitTime({ wallMs, tookMs }: Transaction, { newestWallMs, currentWallMs }: Segment): number | null {
+  if (wallMs > newestWallMs + MAX_AHEAD_MS) return null;
+  return wallMs + tookMs <= currentWallMs + MAX_AHEAD_MS ? wallMs + Math.max(0, tookMs) : wallMs;
 }
 
 /**
  * Lists the pieces that a backup needs. Errant transactions count towards a MySQL replica's position, so its backup may
  * need files from before that position.
  */
-async function piecesFor(state: GtidState, history: History, store: Store): Promise<Piece[]> {
-  const pieces = history.stretchOf(baseOf(state))?.pieces ?? [];
+async function listNeededPieces(state: GtidState, history: History, store: ArchiveStore): Promise<SurvivingPiece[]> {
+  const pieces = history.findRunAfter(toBackupPosition(state))?.pieces ?? [];
   let first = pieces.findIndex(({ last }) => last >= state.position);
   if (first < 0) return [];
   for (; first > 0; first -= 1) {
-    const before = await store.stateBefore((pieces[first] as Piece).segment);
+    const before = await store.readStateBefore((pieces[first] as SurvivingPiece).segment);
     if (before === null || state.covers(before)) break;
   }
   return pieces.slice(first);
@@ -190,18 +195,18 @@ export interface ArchivedFile {
   last: number;
 }
 
-export interface Fetched {
+export interface FetchResult {
   /** The server's GTIDs once the fetched transactions are applied. */
   gtids: string;
   count: number;
   last: { gtid: string; wallMs: number } | null;
   /** The first transaction that was left out because of `untilWallMs`. */
-  next: Fetched["last"];
+  next: FetchResult["last"];
   /** Whether the fetch stopped at `untilWallMs`. */
   isReached: boolean;
 }
 
-export interface Fetching {
+export interface FetchOptions {
   /** The GTIDs that the server has already. */
   gtids: string;
   into: string;
@@ -209,12 +214,12 @@ export interface Fetching {
   untilWallMs?: number | undefined;
 }
 
-export interface Pruned {
+export interface PruneResult {
   files: number;
   bytes: number;
 }
 
-export interface Replay {
+export interface ReplayPlan {
   /** The system id of the archived dataservice, or null if there is no archive. */
   systemId: string | null;
   /** The files with the surviving history after the backup, in order, up to the first gap. */
@@ -228,7 +233,7 @@ export interface Replay {
 }
 
 /** The position of a backup, from which a replay starts. */
-export interface Start {
+export interface ReplayStart {
   /** `gtid_executed`, or MariaDB's `gtid_binlog_pos`. */
   gtids: string;
   /** Null if the backup does not record it. The archive must then hold only one dataservice. */

@@ -4,52 +4,52 @@
  */
 import { truncate } from "node:fs/promises";
 import type { Segment } from "./names.ts";
-import { Damaged, type Store } from "./store.ts";
+import { Damaged, type ArchiveStore } from "./store.ts";
 
 /** Each round checks the sizes of this many files, and reads this many bytes on average. */
-const FILES_A_ROUND = 1_000;
-const BYTES_A_ROUND = 2 * 1_048_576;
+const FILES_PER_ROUND = 1_000;
+const BYTES_PER_ROUND = 2 * 1_048_576;
 /** How long to wait before reading a file again, depending on whether it has grown. */
-const AGAIN_MS = { unchanged: 86_400_000, grown: 20_000 };
+const REREAD_AFTER_MS = { unchanged: 86_400_000, grown: 20_000 };
 /** Data that a killed agent appended but never published is truncated after this long. */
 const ABANDONED_MS = 600_000;
 
-interface Seen {
+interface ScrubRecord {
   bytes: number;
   mtimeMs: number;
   read: { atMs: number; bytes: number } | null;
 }
 
 export class Scrub {
-  readonly #store: Store;
-  readonly #seen = new Map<string, Seen>();
+  readonly #store: ArchiveStore;
+  readonly #seen = new Map<string, ScrubRecord>();
   #next = 0;
-  #credit = 0;
+  #byteBudget = 0;
 
-  constructor(store: Store) {
+  constructor(store: ArchiveStore) {
     this.#store = store;
   }
 
   /** Checks some of the files, and returns a warning for each damaged one. */
   async round(segments: readonly Segment[]): Promise<string[]> {
-    const sound = segments.filter(({ isDamaged }) => !isDamaged).toSorted((a, b) => b.last - a.last);
-    const ids = new Set(sound.map(({ id }) => id));
+    const intact = segments.filter(({ isDamaged }) => !isDamaged).toSorted((a, b) => b.last - a.last);
+    const ids = new Set(intact.map(({ id }) => id));
     for (const id of this.#seen.keys()) if (!ids.has(id)) this.#seen.delete(id);
-    if (this.#next >= sound.length) this.#next = 0;
+    if (this.#next >= intact.length) this.#next = 0;
     const toRead = new Set<Segment>();
-    for (const segment of sound.slice(this.#next, (this.#next += FILES_A_ROUND)))
+    for (const segment of intact.slice(this.#next, (this.#next += FILES_PER_ROUND)))
       if (await this.#isSuspect(segment)) toRead.add(segment);
-    this.#credit = Math.min(this.#credit, 0) + BYTES_A_ROUND;
-    for (const segment of sound
+    this.#byteBudget = Math.min(this.#byteBudget, 0) + BYTES_PER_ROUND;
+    for (const segment of intact
       .filter((each) => this.#isDue(each))
-      .toSorted((a, b) => this.#readAt(a) - this.#readAt(b))) {
-      if (this.#credit <= 0) break;
-      this.#credit -= segment.bytes;
+      .toSorted((a, b) => this.#lastReadMs(a) - this.#lastReadMs(b))) {
+      if (this.#byteBudget <= 0) break;
+      this.#byteBudget -= segment.bytes;
       toRead.add(segment);
     }
-    const found: string[] = [];
-    for (const segment of toRead) found.push(...(await this.#read(segment)));
-    return found;
+    const warnings: string[] = [];
+    for (const segment of toRead) warnings.push(...(await this.#verify(segment)));
+    return warnings;
   }
 
   async #isSuspect(segment: Segment): Promise<boolean> {
@@ -60,21 +60,23 @@ export class Scrub {
     this.#seen.set(segment.id, { bytes: segment.bytes, mtimeMs: stat.mtimeMs, read: seen?.read ?? null });
     if (stat.size <= segment.bytes)
       return stat.size < segment.bytes || (seen?.bytes === segment.bytes && seen.mtimeMs !== stat.mtimeMs);
-    if (Date.now() - stat.mtimeMs > ABANDONED_MS) await truncate(this.#store.pathOf(segment), segment.bytes);
+    if (Date.now() - stat.mtimeMs > ABANDONED_MS) await truncate(this.#store.segmentPath(segment), segment.bytes);
     return false;
   }
 
   #isDue({ id, bytes }: Segment): boolean {
     const read = this.#seen.get(id)?.read;
     if (read === undefined) return false;
-    return read === null || performance.now() - read.atMs > AGAIN_MS[read.bytes === bytes ? "unchanged" : "grown"];
+    return (
+      read === null || performance.now() - read.atMs > REREAD_AFTER_MS[read.bytes === bytes ? "unchanged" : "grown"]
+    );
   }
 
-  #readAt({ id }: Segment): number {
+  #lastReadMs({ id }: Segment): number {
     return this.#seen.get(id)?.read?.atMs ?? 0;
   }
 
-  async #read(segment: Segment): Promise<string[]> {
+  async #verify(segment: Segment): Promise<string[]> {
     const seen = this.#seen.get(segment.id);
     if (seen) seen.read = { atMs: performance.now(), bytes: segment.bytes };
     try {
@@ -85,7 +87,7 @@ export class Scrub {
       if ((await this.#store.stat(segment)) === null) return [];
       if (!(error instanceof Damaged)) throw error;
       const damaged = await this.#store.rename(segment, { isDamaged: true });
-      return [`${this.#store.pathOf(damaged)} is damaged: ${error.message}`];
+      return [`${this.#store.segmentPath(damaged)} is damaged: ${error.message}`];
     }
   }
 }

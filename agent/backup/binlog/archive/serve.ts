@@ -7,42 +7,42 @@ import { createInterface } from "node:readline";
 import type { RunAs } from "../../../os/account.ts";
 import { Archiver } from "./archiver.ts";
 import type { LogFormat } from "./format.ts";
-import type { ArchivePlace, Reply, Request } from "./process.ts";
-import { Recovery } from "./recovery.ts";
+import type { ArchiveLocation, ArchiveReply, ArchiveRequest } from "./process.ts";
+import { ArchiveRecovery } from "./recovery.ts";
 
 const PROGRESS_EVERY_MS = 1_000;
 /** This gives the process a lower priority than the server, and a higher one than a backup. */
 const NICENESS = 5;
 
-export async function serve(formats: Record<ArchivePlace["engine"], LogFormat>): Promise<void> {
+export async function serve(formats: Record<ArchiveLocation["engine"], LogFormat>): Promise<void> {
   // The process kills itself, because a normal exit would wait for threads that hang on the storage.
   const lines = createInterface({ input: process.stdin }).once("close", () => process.kill(process.pid, "SIGKILL"));
-  let answer: ((request: Request) => Promise<unknown>) | undefined;
+  let handle: ((request: ArchiveRequest) => Promise<unknown>) | undefined;
   for await (const line of lines) {
-    if (answer) {
-      const request = JSON.parse(line) as Request;
-      say(
-        await answer(request).then(
+    if (handle) {
+      const request = JSON.parse(line) as ArchiveRequest;
+      sendReply(
+        await handle(request).then(
           (value) => ({ answer: value }),
           (error: Error) => ({ error: error.message }),
         ),
       );
       continue;
     }
-    const place = JSON.parse(line) as ArchivePlace;
-    become(place.runAs);
-    answer = answering(place.backupDirectory, formats[place.engine]);
+    const location = JSON.parse(line) as ArchiveLocation;
+    dropPrivileges(location.runAs);
+    handle = createHandler(location.backupDirectory, formats[location.engine]);
   }
 }
 
-function answering(backupDirectory: string, format: LogFormat): (request: Request) => Promise<unknown> {
-  const recovery = new Recovery(backupDirectory, format);
+function createHandler(backupDirectory: string, format: LogFormat): (request: ArchiveRequest) => Promise<unknown> {
+  const recovery = new ArchiveRecovery(backupDirectory, format);
   let archiver: Archiver | undefined;
-  let saidMs = 0;
+  let lastHeartbeatMs = 0;
   const onProgress = (): void => {
-    if (performance.now() - saidMs < PROGRESS_EVERY_MS) return;
-    saidMs = performance.now();
-    say({});
+    if (performance.now() - lastHeartbeatMs < PROGRESS_EVERY_MS) return;
+    lastHeartbeatMs = performance.now();
+    sendReply({});
   };
   return async (request) => {
     if (request.kind === "plan") return recovery.plan(request.start);
@@ -57,19 +57,19 @@ function answering(backupDirectory: string, format: LogFormat): (request: Reques
   };
 }
 
-function say(reply: Reply): void {
+function sendReply(reply: ArchiveReply): void {
   process.stdout.write(`${JSON.stringify(reply)}\n`);
 }
 
-function become(runAs: RunAs | null): void {
+function dropPrivileges(runAs: RunAs | null): void {
   try {
     setPriority(NICENESS);
   } catch {
     // The priority is already lower, and raising it is not permitted.
   }
   if (runAs === null || runAs.uid === process.getuid?.()) return;
-  const own = process as typeof process & { initgroups: (user: string | number, group: number) => void };
-  own.initgroups(runAs.name ?? runAs.uid, runAs.gid);
-  own.setgid?.(runAs.gid);
-  own.setuid?.(runAs.uid);
+  const posix = process as typeof process & { initgroups: (user: string | number, group: number) => void };
+  posix.initgroups(runAs.name ?? runAs.uid, runAs.gid);
+  posix.setgid?.(runAs.gid);
+  posix.setuid?.(runAs.uid);
 }

@@ -8,13 +8,13 @@ import { PassThrough, Readable } from "node:stream";
 import { syncDirectory } from "#shared/io/write-file.ts";
 import { commandAs } from "../../../os/account.ts";
 import { Deadline } from "../../../os/deadline.ts";
-import { lowBytesOf } from "../../../os/disks.ts";
-import { lastOutput, run } from "../../../os/programs.ts";
+import { computeLowSpaceLimit } from "../../../os/disks.ts";
+import { formatLastOutput, run } from "../../../os/programs.ts";
 import { crc32 } from "../../../engine/binlog/log/events.ts";
 import type { GtidState } from "./format.ts";
-import { History, lineOf, type Past } from "./history.ts";
-import { CHUNK_BYTES, headOf, type Reading } from "./log-file.ts";
-import { nameOf, type Segment, segmentOf } from "./names.ts";
+import { History, traceLineage, type SegmentHistory } from "./history.ts";
+import { CHUNK_BYTES, parseLogHeader, type LogReadOptions } from "./log-file.ts";
+import { formatSegmentName, type Segment, parseSegmentName } from "./names.ts";
 
 /** A growing file is renamed every few seconds, so opening it may take several attempts. */
 const OPEN_ATTEMPTS = 5;
@@ -26,23 +26,23 @@ export function isMissing(error: unknown): boolean {
   return (error as NodeJS.ErrnoException).code === "ENOENT";
 }
 
-export function archiveIn(backupDirectory: string): string {
+export function archiveDirectory(backupDirectory: string): string {
   return join(backupDirectory, "archive");
 }
 
-export class Store {
+export class ArchiveStore {
   readonly path: string;
-  readonly reading: Reading;
+  readonly reading: LogReadOptions;
   #parsed = new Map<string, Segment | null>();
-  readonly #pasts = new Map<string, Past>();
+  readonly #histories = new Map<string, SegmentHistory>();
 
-  constructor(backupDirectory: string, reading: Reading) {
-    this.path = join(archiveIn(backupDirectory), reading.systemId);
+  constructor(backupDirectory: string, reading: LogReadOptions) {
+    this.path = join(archiveDirectory(backupDirectory), reading.systemId);
     this.reading = { ...reading, unlogged: "" };
   }
 
-  pathOf(segment: Segment): string {
-    return join(this.path, nameOf(segment));
+  segmentPath(segment: Segment): string {
+    return join(this.path, formatSegmentName(segment));
   }
 
   /**
@@ -64,7 +64,7 @@ export class Store {
   async list(): Promise<Segment[]> {
     const names = new Set([...(await readdir(this.path)), ...(await readdir(this.path))]);
     const known = this.#parsed;
-    this.#parsed = new Map([...names].map((name) => [name, known.get(name) ?? segmentOf(name)]));
+    this.#parsed = new Map([...names].map((name) => [name, known.get(name) ?? parseSegmentName(name)]));
     const newest = new Map<string, Segment>();
     for (const segment of this.#parsed.values()) {
       if (segment === null) continue;
@@ -77,11 +77,11 @@ export class Store {
   }
 
   async history(segments: readonly Segment[]): Promise<History> {
-    return new History(segments, await lineOf(segments, (segment) => this.#pastOf(segment)));
+    return new History(segments, await traceLineage(segments, (segment) => this.#readHistory(segment)));
   }
 
   /** Reads the GTIDs that precede a file from its header. Returns null if the header is damaged. */
-  async stateBefore(segment: Segment): Promise<GtidState | null> {
+  async readStateBefore(segment: Segment): Promise<GtidState | null> {
     let start = Buffer.alloc(0);
     try {
       for await (const chunk of this.content(segment, { isChecked: false })) {
@@ -92,7 +92,7 @@ export class Store {
       if (!(error instanceof Damaged)) throw error;
     }
     try {
-      return headOf(start, this.reading).state;
+      return parseLogHeader(start, this.reading).state;
     } catch {
       return null;
     }
@@ -133,10 +133,10 @@ export class Store {
     next: Omit<Segment, "bytes" | "crc">,
   ): Promise<Segment> {
     const isNew = "partial" in before;
-    const path = isNew ? join(this.path, before.partial) : this.pathOf(before);
+    const path = isNew ? join(this.path, before.partial) : this.segmentPath(before);
     const segment = { ...next, ...(isNew ? { bytes: 0, crc: 0 } : { bytes: before.bytes, crc: before.crc }) };
     const keptBytes = segment.bytes;
-    await this.#assertRoom();
+    await this.#assertFreeSpace();
     const file = await open(path, isNew ? "w" : "r+", 0o600);
     try {
       if ((await file.stat()).size < keptBytes) throw new Damaged("it has become shorter");
@@ -153,27 +153,27 @@ export class Store {
     } finally {
       await file.close();
     }
-    await rename(path, this.pathOf(segment));
+    await rename(path, this.segmentPath(segment));
     syncDirectory(this.path);
     return segment;
   }
 
   async rename(segment: Segment, change: Partial<Segment>): Promise<Segment> {
     const next = { ...segment, ...change };
-    await rename(this.pathOf(segment), this.pathOf(next));
+    await rename(this.segmentPath(segment), this.segmentPath(next));
     return next;
   }
 
   /** Returns null if the file has been renamed or deleted since it was listed. */
   async stat(segment: Segment): Promise<{ size: number; mtimeMs: number } | null> {
-    return stat(this.pathOf(segment)).catch((error: unknown) => (isMissing(error) ? null : Promise.reject(error)));
+    return stat(this.segmentPath(segment)).catch((error: unknown) => (isMissing(error) ? null : Promise.reject(error)));
   }
 
   /**
    * Like `list`, but checks the size of each file that reaches position `from`. A truncated file counts as damaged even
    * if its name does not say so yet.
    */
-  async listBySizes(from: number): Promise<Segment[]> {
+  async listCheckingSizes(from: number): Promise<Segment[]> {
     const segments: Segment[] = [];
     for (const segment of await this.list()) {
       const size = segment.last < from ? null : (await this.stat(segment))?.size;
@@ -184,22 +184,22 @@ export class Store {
   }
 
   remove(segment: Segment): Promise<void> {
-    return rm(this.pathOf(segment), { force: true });
+    return rm(this.segmentPath(segment), { force: true });
   }
 
   /** Refuses to fill the disk, which may also hold the server's data. */
-  async #assertRoom(): Promise<void> {
+  async #assertFreeSpace(): Promise<void> {
     const { bavail, blocks, bsize } = await statfs(this.path);
-    if (blocks === 0 || bavail * bsize >= lowBytesOf(blocks * bsize)) return;
+    if (blocks === 0 || bavail * bsize >= computeLowSpaceLimit(blocks * bsize)) return;
     throw new Error(`the disk of ${this.path} is nearly full: make room, or set server.backup_retention_ms`);
   }
 
-  async #pastOf(segment: Segment): Promise<Past | null> {
-    if (!this.#pasts.has(segment.id)) {
-      const state = await this.stateBefore(segment);
-      if (state) this.#pasts.set(segment.id, { timeline: state.timeline, history: state.history() });
+  async #readHistory(segment: Segment): Promise<SegmentHistory | null> {
+    if (!this.#histories.has(segment.id)) {
+      const state = await this.readStateBefore(segment);
+      if (state) this.#histories.set(segment.id, { timeline: state.timeline, history: state.history() });
     }
-    return this.#pasts.get(segment.id) ?? null;
+    return this.#histories.get(segment.id) ?? null;
   }
 
   /**
@@ -210,7 +210,7 @@ export class Store {
     let named = segment;
     for (let attempt = 1; ; attempt += 1)
       try {
-        return await open(this.pathOf(named), "r");
+        return await open(this.segmentPath(named), "r");
       } catch (error) {
         if (!isMissing(error) || attempt === OPEN_ATTEMPTS) throw error;
         named = (await this.list()).find(({ id, after }) => id === segment.id && after === segment.after) ?? named;
@@ -223,19 +223,20 @@ export class Store {
  * as well.
  */
 async function* zstd(args: string[], input: AsyncIterable<Buffer>): AsyncGenerator<Buffer> {
-  const ending = new AbortController();
+  const abort = new AbortController();
   const [stdin, stdout] = [Readable.from(input, { objectMode: false }), new PassThrough()];
   let failure: unknown;
   stdin.on("error", (error) => {
     failure = error;
-    ending.abort();
+    abort.abort();
   });
   const ended = run({
-    command: () => commandAs(null, { path: "zstd", args: ["-cq", ...args], usual: {}, given: {}, own: {} }),
+    command: () =>
+      commandAs(null, { path: "zstd", args: ["-cq", ...args], defaultEnv: {}, fileEnv: {}, forcedEnv: {} }),
     workingDirectory: "/",
     stdin,
     stdout,
-    signal: ending.signal,
+    signal: abort.signal,
     // No timeout is needed here, because the agent notices when the archive process makes no progress.
     deadline: new Deadline(Number.POSITIVE_INFINITY),
   }).finally(() => stdout.end());
@@ -244,9 +245,9 @@ async function* zstd(args: string[], input: AsyncIterable<Buffer>): AsyncGenerat
     const end = await ended;
     if (failure !== undefined) throw failure as Error;
     if (end.how.startsWith("could not be started")) throw new Error(`zstd ${end.how}: install the package zstd`);
-    if (!end.ok) throw new (args.includes("-d") ? Damaged : Error)(`zstd: ${lastOutput(end)}`);
+    if (!end.ok) throw new (args.includes("-d") ? Damaged : Error)(`zstd: ${formatLastOutput(end)}`);
   } finally {
-    ending.abort();
+    abort.abort();
     stdin.destroy();
   }
 }

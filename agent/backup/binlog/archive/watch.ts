@@ -3,13 +3,13 @@
  * server waits for archiving, except a rebuild that is about to discard the binary log. Spec: BINLOG-1, BINLOG-3
  */
 import type { ArchiveReport } from "#shared/domain/archive.ts";
-import { lsnBytes, type Position, positionNumber } from "#shared/domain/position.ts";
+import { parseLsn, type Position, positionNumber } from "#shared/domain/position.ts";
 import { Deadline } from "../../../os/deadline.ts";
 import { repeat, until } from "../../../os/wait.ts";
 import type { ArchiveHost, ArchiveWatcher } from "../../driver.ts";
 import type { BinlogOptions } from "../../../engine/binlog/options.ts";
 import { readMetadata } from "../../../engine/binlog/server/metadata.ts";
-import type { KnownBackup, Round, RoundResult } from "./archiver.ts";
+import type { KnownBackup, ArchiveRound, RoundResult } from "./archiver.ts";
 import { ArchiveProcess } from "./process.ts";
 import type { Job } from "../../../os/job.ts";
 import type { ArchivingMember } from "../../messages.ts";
@@ -31,10 +31,10 @@ const GAP_MS = 10_000;
 const LIST_TIMEOUT_MS = 60_000;
 const HAND_OVER = { everyMs: 100, timeoutMs: 30_000 };
 
-type Server = Pick<BinlogOptions, "dataDirectory" | "runAs" | "applicationName">;
+type ArchivedServer = Pick<BinlogOptions, "dataDirectory" | "runAs" | "applicationName">;
 
 /** The backups in `backup_directory`. */
-interface StoredIn {
+interface BackupStorage {
   path: string;
   isCompressed: boolean;
   /** Oldest first. */
@@ -44,11 +44,11 @@ interface StoredIn {
 }
 
 export class ArchiveWatch implements ArchiveWatcher {
-  readonly #server: Server;
+  readonly #server: ArchivedServer;
   readonly #host: ArchiveHost;
-  readonly #stored: StoredIn;
+  readonly #storage: BackupStorage;
   #process: ArchiveProcess | null = null;
-  #isAsking = false;
+  #isRequestPending = false;
   /** The start time of the last round that left nothing to copy, or failed. */
   #settledMs = 0;
   #isUrgent = false;
@@ -68,16 +68,16 @@ export class ArchiveWatch implements ArchiveWatcher {
    */
   #reign: { epoch: number; position: Position } | null = null;
 
-  constructor(server: Server, host: ArchiveHost, stored: StoredIn) {
+  constructor(server: ArchivedServer, host: ArchiveHost, storage: BackupStorage) {
     this.#server = server;
     this.#host = host;
-    this.#stored = stored;
+    this.#storage = storage;
     void repeat({ everyMs: ROUND_EVERY_MS }, () => until({ everyMs: 0 }, () => this.#round()));
   }
 
   get report(): ArchiveReport | undefined {
     const nowMs = performance.now();
-    const failing = this.#failingNow(nowMs);
+    const failing = this.#currentFailure(nowMs);
     const seen = this.#seen;
     if (!seen && !failing) return undefined;
     return {
@@ -93,20 +93,23 @@ export class ArchiveWatch implements ArchiveWatcher {
    * data directory is kept anyway.
    */
   async handOver(): Promise<void> {
-    const askedMs = performance.now();
-    const patience = { ...HAND_OVER, deadline: new Deadline(HAND_OVER.timeoutMs) };
+    const startedMs = performance.now();
+    const pollOptions = { ...HAND_OVER, deadline: new Deadline(HAND_OVER.timeoutMs) };
     this.#isUrgent = true;
-    await until(patience, () => this.#settledMs > askedMs || this.#failingNow(performance.now()));
+    await until(pollOptions, () => this.#settledMs > startedMs || this.#currentFailure(performance.now()));
     this.#isUrgent = false;
   }
 
-  #failingNow(nowMs: number): { sinceMs: number; detail: string } | null {
-    const heardMs = this.#isAsking ? (this.#process?.heardMs ?? nowMs) : nowMs;
+  #currentFailure(nowMs: number): { sinceMs: number; detail: string } | null {
+    const lastActivityMs = this.#isRequestPending ? (this.#process?.lastActivityMs ?? nowMs) : nowMs;
     const sinceMs = this.#failing?.sinceMs ?? Infinity;
-    if (nowMs - heardMs >= SILENT_MS)
-      return { sinceMs: Math.min(sinceMs, heardMs), detail: `${this.#stored.path} does not answer: check its storage` };
+    if (nowMs - lastActivityMs >= SILENT_MS)
+      return {
+        sinceMs: Math.min(sinceMs, lastActivityMs),
+        detail: `${this.#storage.path} does not answer: check its storage`,
+      };
     if (this.#failing || nowMs - this.#currentMs < BEHIND_MS) return this.#failing;
-    const detail = `the archive does not reach the end of the binary log: see whether its server has a problem, and how fast ${this.#stored.path} is`;
+    const detail = `the archive does not reach the end of the binary log: see whether its server has a problem, and how fast ${this.#storage.path} is`;
     return { sinceMs: this.#currentMs, detail };
   }
 
@@ -114,7 +117,7 @@ export class ArchiveWatch implements ArchiveWatcher {
   async #round(): Promise<boolean> {
     const beganMs = performance.now();
     const member = this.#host.member();
-    const round = member && this.#roundOf(member);
+    const round = member && this.#buildRound(member);
     if (round?.role.kind !== "primary") this.#currentMs = beganMs;
     const engine = member?.live.view.engine;
     if (!round || engine === undefined || engine === "postgres") {
@@ -122,61 +125,67 @@ export class ArchiveWatch implements ArchiveWatcher {
       return true;
     }
     const { runAs, applicationName: host } = this.#server;
-    const { path: backupDirectory, isCompressed } = this.#stored;
+    const { path: backupDirectory, isCompressed } = this.#storage;
     if (this.#process?.hasEnded !== false) this.#process = new ArchiveProcess({ engine, backupDirectory, runAs });
     const backups = this.#backups;
-    this.#isAsking = true;
-    const result = await this.#process.ask({ kind: "round", round, host, isCompressed }).catch((error: Error) => error);
-    this.#isAsking = false;
+    this.#isRequestPending = true;
+    const result = await this.#process
+      .request({ kind: "round", round, host, isCompressed })
+      .catch((error: Error) => error);
+    this.#isRequestPending = false;
     const isFailed = result instanceof Error;
-    this.#noteFailure((isFailed ? result.message : result.failure) ?? this.#listFailure, beganMs);
+    this.#recordFailure((isFailed ? result.message : result.failure) ?? this.#listFailure, beganMs);
     const hasMore = !isFailed && result.hasMore;
     if (!hasMore) this.#settledMs = beganMs;
     if (isFailed) return true;
     for (const warning of result.warnings)
       this.#host.log.warn(`${warning}. A member that has its transactions replaces it`);
     if (result.isCurrent) this.#currentMs = beganMs;
-    if (result.seen?.backupNames === backups.names) this.#noteSeen(result.seen, backups, beganMs);
-    else if (result.seen && !this.#isListing) void this.#list(result.seen.backupNames);
+    if (result.seen?.backupNames === backups.names) this.#recordCoverage(result.seen, backups, beganMs);
+    else if (result.seen && !this.#isListing) void this.#listBackups(result.seen.backupNames);
     return !hasMore;
   }
 
-  #noteSeen(seen: NonNullable<RoundResult["seen"]>, backups: { known: unknown[]; count: number }, atMs: number): void {
+  #recordCoverage(
+    seen: NonNullable<RoundResult["seen"]>,
+    backups: { known: unknown[]; count: number },
+    atMs: number,
+  ): void {
     const isUnusable = backups.count > 0 && backups.known.length === 0;
     const gap = isUnusable ? "no backup says at which GTIDs of this dataservice it was made" : seen.gap;
     this.#seen = { ...seen, gap, atMs, gapSinceMs: this.#seen?.gap === gap ? this.#seen.gapSinceMs : atMs };
   }
 
-  #noteFailure(detail: string | null, atMs: number): void {
+  #recordFailure(detail: string | null, atMs: number): void {
     if (detail !== null && this.#failing === null) this.#host.log.warn({ detail }, "the binary log cannot be archived");
     if (detail === null && this.#failing !== null) this.#host.log.info("the binary log is archived again");
     this.#failing = detail === null ? null : { sinceMs: this.#failing?.sinceMs ?? atMs, detail };
   }
 
-  async #list(names: string): Promise<void> {
+  async #listBackups(names: string): Promise<void> {
     this.#isListing = true;
     const systemId = this.#host.member()?.durable.systemId;
     try {
       const signal = AbortSignal.timeout(LIST_TIMEOUT_MS);
-      const all = await this.#stored.list(this.#host.job(signal));
+      const all = await this.#storage.list(this.#host.job(signal));
       const known = all.flatMap(({ path, gtids, systemId: own, consistentWallMs: wallMs }) =>
         gtids !== null && (own ?? systemId) === systemId ? [{ path, gtids, wallMs }] : [],
       );
       [this.#backups, this.#listFailure] = [{ names, known, count: all.length }, null];
     } catch (error) {
-      this.#listFailure = `the backups in ${this.#stored.path} cannot be listed: ${(error as Error).message}`;
+      this.#listFailure = `the backups in ${this.#storage.path} cannot be listed: ${(error as Error).message}`;
     }
     this.#isListing = false;
   }
 
   /** Builds the input of a round. Returns null until the server belongs to a dataservice. */
-  #roundOf(member: ArchivingMember): Round | null {
+  #buildRound(member: ArchivingMember): ArchiveRound | null {
     const { durable, phase, live } = member;
     const { systemId } = durable;
     if (!durable.founded || systemId === null || !/^\d+$/.test(systemId)) return null;
     const { dataDirectory } = this.#server;
-    const { logIndex: index, purged: unlogged, systemId: stored } = readMetadata(dataDirectory);
-    const isUsable = index !== null && stored === systemId && !durable.isDamaged;
+    const { logIndex: index, purged: unlogged, systemId: storage } = readMetadata(dataDirectory);
+    const isUsable = index !== null && storage === systemId && !durable.isDamaged;
     const common = {
       systemId,
       log: isUsable ? { index, dataDirectory, unlogged } : null,
@@ -184,18 +193,18 @@ export class ArchiveWatch implements ArchiveWatcher {
     };
     const { position, report, receiver } = live.view;
     if (phase.kind !== "open") {
-      const trustedTo = this.#trustedTo(member);
+      const trustedTo = this.#updateTrustedPosition(member);
       const role = { kind: "other", trustedTo, isStreaming: receiver.streaming, isUrgent: this.#isUrgent } as const;
-      return { ...common, timeline: position && beginOf(position), role };
+      return { ...common, timeline: position && getTimelineStart(position), role };
     }
     this.#applied = [];
     if (position) this.#reign = { epoch: phase.epoch, position };
     const currentWallMs = position !== null && report.state === "running" ? Date.now() : null;
-    const timeline = this.#reign?.epoch === phase.epoch ? beginOf(this.#reign.position) : null;
+    const timeline = this.#reign?.epoch === phase.epoch ? getTimelineStart(this.#reign.position) : null;
     return { ...common, timeline, role: { kind: "primary", currentWallMs } };
   }
 
-  #trustedTo({ durable: { incarnation, wroteOutsideReign }, live: { view } }: ArchivingMember): number {
+  #updateTrustedPosition({ durable: { incarnation, wroteOutsideReign }, live: { view } }: ArchivingMember): number {
     if (view.position === null || view.position.own !== undefined || wroteOutsideReign) {
       this.#applied = [];
       return 0;
@@ -212,6 +221,6 @@ export class ArchiveWatch implements ArchiveWatcher {
   }
 }
 
-function beginOf({ timeline, history }: Position): NonNullable<Round["timeline"]> {
-  return { timeline, position: Number(lsnBytes(history.at(-1)?.endLsn ?? "0/0")) };
+function getTimelineStart({ timeline, history }: Position): NonNullable<ArchiveRound["timeline"]> {
+  return { timeline, position: Number(parseLsn(history.at(-1)?.endLsn ?? "0/0")) };
 }

@@ -1,8 +1,14 @@
 /** Checks a recovered server for damage by reading every table, one at a time. */
 import { stat } from "node:fs/promises";
 import { runScript } from "../../../os/job.ts";
-import type { Checked } from "../../recovery/driver.ts";
-import { identifier, isServerRefusal, quoted, type Row, textOf } from "../../../engine/binlog/connection/connection.ts";
+import type { TableCheckResult } from "../../recovery/driver.ts";
+import {
+  quoteIdentifier,
+  isServerError,
+  quoteString,
+  type Row,
+  columnText,
+} from "../../../engine/binlog/connection/connection.ts";
 import { type RecoveryServer, ServerCrash } from "./server.ts";
 
 /**
@@ -18,28 +24,28 @@ const MAX_INLINE_BYTES = { plain: "@@innodb_page_size / 3", compressed: "400" };
 /** An upper bound on the size of a numeric or temporal value, and on any column's length prefix. */
 const COLUMN_BYTES = 34;
 /** The recovered server does not load the storage engines that keep their rows elsewhere. */
-const ELSEWHERE = /Unknown storage engine '(?:FEDERATED|SPIDER|CONNECT|SPHINX|S3)'/i;
+const REMOTE_ENGINE_ERROR = /Unknown storage engine '(?:FEDERATED|SPIDER|CONNECT|SPHINX|S3)'/i;
 
 const DATABASES_SQL = `SELECT schema_name AS name FROM information_schema.schemata
   WHERE schema_name NOT IN ('information_schema', 'performance_schema') ORDER BY 1`;
 
 /** Spec: BACKUP-6 */
-export async function checkTables(server: RecoveryServer): Promise<Checked> {
+export async function checkTables(server: RecoveryServer): Promise<TableCheckResult> {
   const { job, onProgress } = server.work;
-  const databases = (await server.ask(DATABASES_SQL)).map(({ name }) => textOf(name));
-  const checked: Checked = { databases: databases.length, tables: 0, damaged: [] };
+  const databases = (await server.query(DATABASES_SQL)).map(({ name }) => columnText(name));
+  const checked: TableCheckResult = { databases: databases.length, tables: 0, damaged: [] };
   let crashes = 0;
   for (const database of databases) {
-    for (const { table, isWide } of await tablesIn(server, database)) {
+    for (const { table, isWide } of await listTables(server, database)) {
       const name = `${database}.${table}`;
       onProgress({ step: "checking", detail: name });
       checked.tables += 1;
       try {
-        const detail = await damageOf(server, `${identifier(database)}.${identifier(table)}`, isWide);
-        if (ELSEWHERE.test(detail)) job.warn(`${name} was not checked: its rows are not in this server`);
+        const detail = await findDamage(server, `${quoteIdentifier(database)}.${quoteIdentifier(table)}`, isWide);
+        if (REMOTE_ENGINE_ERROR.test(detail)) job.warn(`${name} was not checked: its rows are not in this server`);
         else if (detail !== "") checked.damaged.push({ name, detail });
       } catch (error) {
-        if (!(error instanceof ServerCrash) && !isServerRefusal(error)) throw error;
+        if (!(error instanceof ServerCrash) && !isServerError(error)) throw error;
         checked.damaged.push({ name, detail: (error as Error).message });
         if (!(error instanceof ServerCrash)) continue;
         crashes += 1;
@@ -60,41 +66,41 @@ export async function checkTables(server: RecoveryServer): Promise<Checked> {
   return checked;
 }
 
-async function tablesIn(server: RecoveryServer, database: string): Promise<{ table: string; isWide: boolean }[]> {
-  const tables = await server.ask(`SHOW FULL TABLES FROM ${identifier(database)}`);
-  const where = `table_schema = ${quoted(database)}`;
-  const widths = await server.ask(
+async function listTables(server: RecoveryServer, database: string): Promise<{ table: string; isWide: boolean }[]> {
+  const tables = await server.query(`SHOW FULL TABLES FROM ${quoteIdentifier(database)}`);
+  const where = `table_schema = ${quoteString(database)}`;
+  const widths = await server.query(
     `SELECT MIN(table_name) AS name, SUM(${COLUMN_BYTES} +
         COALESCE(character_octet_length, IF(numeric_precision IS NULL AND data_type NOT REGEXP 'date|time|year', 1e9, 0))) AS bytes
       FROM information_schema.columns WHERE ${where} GROUP BY CAST(table_name AS BINARY)`,
   );
-  const limits = await server.ask(
+  const limits = await server.query(
     `SELECT table_name AS name,
         IF(row_format IN ('Dynamic', 'Compact', 'Redundant'), ${MAX_INLINE_BYTES.plain}, ${MAX_INLINE_BYTES.compressed}) AS bytes
       FROM information_schema.tables WHERE ${where}`,
   );
-  const byName = (rows: Row[]) => new Map(rows.map(({ name, bytes }) => [textOf(name), Number(bytes)]));
-  const [widthOf, limitOf] = [byName(widths), byName(limits)];
+  const byName = (rows: Row[]) => new Map(rows.map(({ name, bytes }) => [columnText(name), Number(bytes)]));
+  const [widthByTable, limitByTable] = [byName(widths), byName(limits)];
   return tables
-    .map((row) => Object.values(row).map(textOf))
+    .map((row) => Object.values(row).map(columnText))
     .filter(([, type]) => type !== "VIEW")
-    .map(([table = ""]) => ({ table, isWide: (widthOf.get(table) ?? Infinity) > (limitOf.get(table) ?? 0) }));
+    .map(([table = ""]) => ({ table, isWide: (widthByTable.get(table) ?? Infinity) > (limitByTable.get(table) ?? 0) }));
 }
 
 /** Describes the damage to a table. Returns an empty string if there is none. */
-async function damageOf(server: RecoveryServer, table: string, isWide: boolean): Promise<string> {
-  const lines = await server.ask(`CHECK TABLE ${table}`);
-  const isFault = (line: Row) =>
-    /^error$/i.test(textOf(line["Msg_type"])) || (line["Msg_type"] === "status" && line["Msg_text"] !== "OK");
-  if (lines.some(isFault)) return textsOf(lines, "Msg_text");
+async function findDamage(server: RecoveryServer, table: string, isWide: boolean): Promise<string> {
+  const lines = await server.query(`CHECK TABLE ${table}`);
+  const isError = (line: Row) =>
+    /^error$/i.test(columnText(line["Msg_type"])) || (line["Msg_type"] === "status" && line["Msg_text"] !== "OK");
+  if (lines.some(isError)) return joinMessages(lines, "Msg_text");
   // InnoDB's CHECK TABLE does not read overflow pages, and some engines do not support it. Those tables are read with
   // CHECKSUM TABLE.
   if (!isWide && lines.some((line) => line["Msg_type"] === "status")) return "";
-  const { logFile } = server.work.place;
+  const { logFile } = server.work.paths;
   const loggedBytes = (await stat(logFile)).size;
-  const [sum] = await server.ask(`CHECKSUM TABLE ${table} EXTENDED`);
-  const errors = (await server.ask("SHOW WARNINGS")).filter(({ Level }) => Level === "Error");
-  if (errors.length > 0) return textsOf(errors, "Message");
+  const [sum] = await server.query(`CHECKSUM TABLE ${table} EXTENDED`);
+  const errors = (await server.query("SHOW WARNINGS")).filter(({ Level }) => Level === "Error");
+  if (errors.length > 0) return joinMessages(errors, "Message");
   if (sum?.["Checksum"] === null) return "its rows cannot be read";
   if ((await stat(logFile)).size === loggedBytes) return "";
   // MariaDB truncates a value at a damaged page, and reports this only in its error log.
@@ -102,6 +108,6 @@ async function damageOf(server: RecoveryServer, table: string, isWide: boolean):
   return (await runScript(server.work.job, script, [logFile, String(loggedBytes + 1)])).trim();
 }
 
-function textsOf(rows: readonly Row[], column: string): string {
-  return [...new Set(rows.map((row) => textOf(row[column])))].slice(0, 3).join("; ");
+function joinMessages(rows: readonly Row[], column: string): string {
+  return [...new Set(rows.map((row) => columnText(row[column])))].slice(0, 3).join("; ");
 }

@@ -20,7 +20,7 @@ export interface RecoveryDialect {
    * Prepares an unpacked backup for starting a server. Returns the options that the server needs, and the backup's
    * GTIDs if its files record them.
    */
-  prepare: (work: RecoveryWork, software: Software) => Promise<{ options: Option[]; gtids: string | null }>;
+  prepare: (work: RecoveryWork, software: ServerInstallation) => Promise<{ options: Option[]; gtids: string | null }>;
   /** The name of the system variable that holds the applied GTIDs. */
   position: string;
   isSame: (gtids: string, others: string) => boolean;
@@ -36,7 +36,7 @@ export interface RecoveryDialect {
 }
 
 /** The server software that is installed on this host, and its options. */
-export interface Software {
+export interface ServerInstallation {
   binDirectory: string;
   version: string;
   /** The data directory of the host's own server. Relative paths in its options are resolved against it. */

@@ -5,60 +5,64 @@
 import { existsSync } from "node:fs";
 import { join } from "node:path";
 import { RecoveryFailure, type RecoverySource } from "../../recovery/driver.ts";
-import { optionsIn, PROGRAM_DIRECTORIES, USUAL_DATA_DIRECTORY } from "../../../engine/binlog/server/defaults.ts";
-import type { RecoveryDialect, Software } from "./dialect.ts";
+import {
+  parsePrintedOptions,
+  PROGRAM_DIRECTORIES,
+  DEFAULT_DATA_DIRECTORY,
+} from "../../../engine/binlog/server/defaults.ts";
+import type { RecoveryDialect, ServerInstallation } from "./dialect.ts";
 import type { Job } from "../../../os/job.ts";
-import { type Option, neededOf } from "../../../engine/binlog/server/needed-options.ts";
+import { type Option, selectNeededOptions } from "../../../engine/binlog/server/needed-options.ts";
 
 const GROUP_SUFFIX = "-recovery";
-export const OWN_GROUP = `[mysqld${GROUP_SUFFIX}]`;
-export const DO_WITHOUT = `to do without a table, write replicate-ignore-table = DATABASE.TABLE into the group ${OWN_GROUP} of the option file`;
+export const RECOVERY_GROUP = `[mysqld${GROUP_SUFFIX}]`;
+export const IGNORE_TABLE_HINT = `to do without a table, write replicate-ignore-table = DATABASE.TABLE into the group ${RECOVERY_GROUP} of the option file`;
 
 /**
  * Finds the installed server and reads its options. `recorded` are the options in the backup's manifest. Fails with
  * `not-installed` or `invalid-configuration`.
  */
-export async function findSoftware(
+export async function findInstallation(
   dialect: RecoveryDialect,
   source: RecoverySource,
   job: Job,
   recorded: readonly string[],
-): Promise<Software> {
+): Promise<ServerInstallation> {
   const { server } = dialect.programs;
-  const places = source.binDirectory === undefined ? PROGRAM_DIRECTORIES : [source.binDirectory];
-  const binDirectory = places.find((place) => existsSync(join(place, server)));
+  const directories = source.binDirectory === undefined ? PROGRAM_DIRECTORIES : [source.binDirectory];
+  const binDirectory = directories.find((directory) => existsSync(join(directory, server)));
   if (binDirectory === undefined)
     throw new RecoveryFailure(
       "not-installed",
-      `${server} is not in ${places.join(", ")}`,
+      `${server} is not in ${directories.join(", ")}`,
       "install the server, or name its directory with --bin-directory",
     );
   const program = join(binDirectory, server);
   const optionFile = source.serverConfig ?? source.member?.config_file;
   const file = optionFile === undefined ? [] : [`--defaults-file=${optionFile}`];
   const read = (...more: string[]) =>
-    job.run([program, ...file, ...more, "--print-defaults"]).then(optionsIn, (error: Error) => {
+    job.run([program, ...file, ...more, "--print-defaults"]).then(parsePrintedOptions, (error: Error) => {
       job.signal.throwIfAborted();
       throw new RecoveryFailure("invalid-configuration", error.message, "name the option file with --server-config");
     });
-  const [own, withGroup, said] = await Promise.all([
+  const [own, withGroup, versionOutput] = await Promise.all([
     read(),
     read(`--defaults-group-suffix=${GROUP_SUFFIX}`),
     job.run([program, "--no-defaults", "--version"]),
   ]);
-  const homeDirectory = source.member?.data_directory ?? new Map(own).get("datadir") ?? USUAL_DATA_DIRECTORY;
+  const homeDirectory = source.member?.data_directory ?? new Map(own).get("datadir") ?? DEFAULT_DATA_DIRECTORY;
   const persisted = Object.entries(source.member ? (dialect.persisted?.(homeDirectory) ?? {}) : {});
-  const hosts = [...own, ...persisted.map(([name, value]): Option => [name.replaceAll("_", "-"), value])];
+  const hostOptions = [...own, ...persisted.map(([name, value]): Option => [name.replaceAll("_", "-"), value])];
   return {
     binDirectory,
-    version: /Ver (\S+)/.exec(said)?.[1] ?? "",
+    version: /Ver (\S+)/.exec(versionOutput)?.[1] ?? "",
     homeDirectory,
-    needed: neededOf(optionsIn(recorded.join("\n")), hosts, homeDirectory),
-    overrides: added(withGroup, own),
+    needed: selectNeededOptions(parsePrintedOptions(recorded.join("\n")), hostOptions, homeDirectory),
+    overrides: subtractOptions(withGroup, own),
   };
 }
 
-function added(all: readonly Option[], known: readonly Option[]): Option[] {
+function subtractOptions(all: readonly Option[], known: readonly Option[]): Option[] {
   const rest = [...all];
   for (const [name, value] of known) {
     const at = rest.findIndex((option) => option[0] === name && option[1] === value);
@@ -75,7 +79,7 @@ export function loose(options: readonly Option[]): Option[] {
   return options.map(([name, value]) => [`loose-${name}`, value]);
 }
 
-export function groupOf(name: string, options: readonly Option[]): string {
+export function formatOptionGroup(name: string, options: readonly Option[]): string {
   const escaped = (value: string) => value.replaceAll(/["\\]/g, String.raw`\$&`).replaceAll("\n", String.raw`\n`);
   return `[${name}]\n${options.map(([option, value]) => `${option} = "${escaped(value)}"\n`).join("")}`;
 }

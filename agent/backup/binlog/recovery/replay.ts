@@ -3,24 +3,24 @@
  * needs no client program, keeps the GTIDs, and has no limit on the size of a transaction.
  */
 import { basename, join } from "node:path";
-import { type LastTransaction, momentText } from "#shared/domain/recovery.ts";
+import { type LastTransaction, formatRecoveryTime } from "#shared/domain/recovery.ts";
 import { runScript } from "../../../os/job.ts";
 import { until } from "../../../os/wait.ts";
 import { RecoveryFailure } from "../../recovery/driver.ts";
 import type { Archive } from "../archive/read.ts";
-import { quoted, type Row, textOf } from "../../../engine/binlog/connection/connection.ts";
+import { quoteString, type Row, columnText } from "../../../engine/binlog/connection/connection.ts";
 import type { EmptiedTable } from "../../../engine/binlog/rebuild/tables.ts";
 import { replicaStatus } from "../../../engine/binlog/replication/status.ts";
-import { DO_WITHOUT } from "./options.ts";
+import { IGNORE_TABLE_HINT } from "./options.ts";
 import type { RecoveryServer } from "./server.ts";
-import { relaxStatement } from "./strict-mode.ts";
-import type { ArchivedFile, Fetched } from "../archive/recovery.ts";
+import { clearStrictMode } from "./strict-mode.ts";
+import type { ArchivedFile, FetchResult } from "../archive/recovery.ts";
 
 const POLL_EVERY_MS = 20;
 const KEY_NOT_FOUND = 1_032;
 const OPTION_IGNORED = 1_618;
 
-export interface Course {
+export interface ReplayOptions {
   archive: Archive;
   files: readonly ArchivedFile[];
   /** The server's position before the replay. */
@@ -34,33 +34,33 @@ export interface Course {
 /** Fails with `ended-early` unless the server reaches the last transaction that was to be applied. Spec: BACKUP-6 */
 export async function replay(
   server: RecoveryServer,
-  { archive, files, gtids: start, untilWallMs, emptied }: Course,
+  { archive, files, gtids: start, untilWallMs, emptied }: ReplayOptions,
 ): Promise<{ gtids: string; last: LastTransaction | null }> {
   const applier = new Applier(server, emptied);
   const totalBytes = files.reduce((sum, file) => sum + file.bytes, 0);
   let [gtids, bytes] = [start, 0];
-  let last: Fetched["last"] = null;
-  const fetch = (index: number): Promise<Fetched> | null => {
+  let last: FetchResult["last"] = null;
+  const fetch = (index: number): Promise<FetchResult> | null => {
     const file = files[index];
     if (!file) return null;
-    const fetching = archive.fetch(file, { gtids, into: applier.next, ...(untilWallMs && { untilWallMs }) });
-    const told = fetching.catch((error: Error) => {
+    const fetching = archive.fetch(file, { gtids, into: applier.nextFile, ...(untilWallMs && { untilWallMs }) });
+    const result = fetching.catch((error: Error) => {
       server.work.job.signal.throwIfAborted();
-      throw new RecoveryFailure("ended-early", error.message, earlierThan(last));
+      throw new RecoveryFailure("ended-early", error.message, suggestEarlierTime(last));
     });
     // The promise is awaited only after the previous file is applied. Until then, a rejection must not count as
     // unhandled.
-    told.catch(() => {});
-    return told;
+    result.catch(() => {});
+    return result;
   };
-  for (let index = 0, coming = fetch(0); coming; index += 1) {
-    const fetched: Fetched = await coming;
-    const detail = last ? `up to ${momentText(last.wallMs)}` : "";
+  for (let index = 0, pending = fetch(0); pending; index += 1) {
+    const fetched: FetchResult = await pending;
+    const detail = last ? `up to ${formatRecoveryTime(last.wallMs)}` : "";
     server.work.onProgress({ step: "replaying", detail, bytes, totalBytes });
     if (fetched.count > 0) await applier.begin();
     gtids = fetched.gtids;
-    coming = fetched.isReached ? null : fetch(index + 1);
-    if (fetched.count > 0) await applier.untilAt(gtids, earlierThan(last));
+    pending = fetched.isReached ? null : fetch(index + 1);
+    if (fetched.count > 0) await applier.waitUntilApplied(gtids, suggestEarlierTime(last));
     last = fetched.last ?? last;
     bytes += files[index]?.bytes ?? 0;
   }
@@ -68,21 +68,23 @@ export async function replay(
   return { gtids, last: last && { id: last.gtid, committedWallMs: last.wallMs } };
 }
 
-function earlierThan(last: Fetched["last"]): string {
-  return last ? `times up to ${momentText(last.wallMs)} can be recovered` : "choose an earlier time, or another backup";
+function suggestEarlierTime(last: FetchResult["last"]): string {
+  return last
+    ? `times up to ${formatRecoveryTime(last.wallMs)} can be recovered`
+    : "choose an earlier time, or another backup";
 }
 
 class Applier {
   /** The path at which the next file must be written. */
-  readonly next: string;
+  readonly nextFile: string;
   readonly #server: RecoveryServer;
-  readonly #emptied: Course["emptied"];
+  readonly #emptied: ReplayOptions["emptied"];
   readonly #ignored: string[] = [];
 
-  constructor(server: RecoveryServer, emptied: Course["emptied"]) {
+  constructor(server: RecoveryServer, emptied: ReplayOptions["emptied"]) {
     this.#server = server;
     this.#emptied = emptied;
-    this.next = join(server.files.relay, "next");
+    this.nextFile = join(server.files.relay, "next");
   }
 
   /**
@@ -91,78 +93,78 @@ class Applier {
    */
   async begin(): Promise<void> {
     const server = this.#server;
-    await server.ask("STOP REPLICA");
-    await server.ask("FLUSH LOCAL RELAY LOGS");
+    await server.query("STOP REPLICA");
+    await server.query("FLUSH LOCAL RELAY LOGS");
     const script = 'used=$(tail -n 2 "$1" | head -n 1) && mv -T "$2" "$used" && echo "$used"';
-    const used = await runScript(server.work.job, script, [join(server.files.relay, "relay.index"), this.next]);
-    await server.ask(server.dialect.applyFrom(quoted(basename(used.trim()))));
-    await server.ask("START REPLICA SQL_THREAD");
+    const used = await runScript(server.work.job, script, [join(server.files.relay, "relay.index"), this.nextFile]);
+    await server.query(server.dialect.applyFrom(quoteString(basename(used.trim()))));
+    await server.query("START REPLICA SQL_THREAD");
   }
 
-  async untilAt(gtids: string, remedy: string): Promise<void> {
+  async waitUntilApplied(gtids: string, remedy: string): Promise<void> {
     const server = this.#server;
     const { signal } = server.work.job;
     const end = await until({ everyMs: POLL_EVERY_MS, signal }, async () => {
-      const status = (await replicaStatus((sql) => server.ask(sql))) ?? {};
-      if (status["Slave_SQL_Running"] !== "Yes") return !(await this.#resumes(status)) && status;
-      return textOf(status["Slave_SQL_Running_State"]).includes("has read all relay log") && status;
+      const status = (await replicaStatus((sql) => server.query(sql))) ?? {};
+      if (status["Slave_SQL_Running"] !== "Yes") return !(await this.#tryResume(status)) && status;
+      return columnText(status["Slave_SQL_Running_State"]).includes("has read all relay log") && status;
     });
     const position = await server.position();
-    const error = textOf(end?.["Last_SQL_Error"]);
+    const error = columnText(end?.["Last_SQL_Error"]);
     if (error === "" && server.dialect.isSame(position, gtids)) return;
-    const found = `the replay has stopped at ${oneLine(position)}, before ${oneLine(gtids)}`;
-    if (error === "") throw new RecoveryFailure("ended-early", found, remedy);
-    throw new RecoveryFailure("ended-early", `${found} (${withoutQuery(error)})`, `${remedy}; ${DO_WITHOUT}`);
+    const problem = `the replay has stopped at ${formatGtids(position)}, before ${formatGtids(gtids)}`;
+    if (error === "") throw new RecoveryFailure("ended-early", problem, remedy);
+    throw new RecoveryFailure("ended-early", `${problem} (${withoutQuery(error)})`, `${remedy}; ${IGNORE_TABLE_HINT}`);
   }
 
   async end(): Promise<void> {
-    await this.#server.ask("STOP REPLICA");
-    await this.#server.ask("RESET REPLICA ALL");
-    await this.#server.work.job.run(["rm", "-f", this.next]);
+    await this.#server.query("STOP REPLICA");
+    await this.#server.query("RESET REPLICA ALL");
+    await this.#server.work.job.run(["rm", "-f", this.nextFile]);
   }
 
   /** Restarts a stopped applier if the recovery itself caused its error. Returns whether it did. */
-  async #resumes(status: Row): Promise<boolean> {
+  async #tryResume(status: Row): Promise<boolean> {
     const server = this.#server;
     const code = Number(status["Last_SQL_Errno"]);
-    const relayLog = join(server.files.relay, basename(textOf(status["Relay_Log_File"])));
-    const isMended =
+    const relayLog = join(server.files.relay, basename(columnText(status["Relay_Log_File"])));
+    const isFixed =
       code === OPTION_IGNORED
-        ? await relaxStatement(server.work.job, relayLog, Number(status["Relay_Log_Pos"]))
-        : code === KEY_NOT_FOUND && (await this.#skipsEmptyTable(status));
-    if (isMended) await server.ask("START REPLICA SQL_THREAD");
-    return isMended;
+        ? await clearStrictMode(server.work.job, relayLog, Number(status["Relay_Log_Pos"]))
+        : code === KEY_NOT_FOUND && (await this.#tryIgnoreEmptiedTable(status));
+    if (isFixed) await server.query("START REPLICA SQL_THREAD");
+    return isFixed;
   }
 
   /**
    * Makes the applier ignore a table whose rows the backup does not contain, and returns whether it did. Changes to
    * such rows cannot be applied, and that must not prevent the recovery of all other tables.
    */
-  async #skipsEmptyTable(status: Row): Promise<boolean> {
+  async #tryIgnoreEmptiedTable(status: Row): Promise<boolean> {
     const server = this.#server;
-    const table = / event on table (.+?); /s.exec(textOf(status["Last_SQL_Error"]))?.[1];
+    const table = / event on table (.+?); /s.exec(columnText(status["Last_SQL_Error"]))?.[1];
     if (!table || this.#ignored.includes(table)) return false;
     // The table may have been created or renamed since the backup, so its engine is checked as well as its name. A
     // table that was converted to another engine is still missing its rows.
     const engines = ["MEMORY", ...new Set(this.#emptied.map(({ engine }) => engine))];
-    const [found] = await server.ask(
+    const [found] = await server.query(
       `SELECT 1 FROM information_schema.tables
-        WHERE engine IN (${engines.map((engine) => quoted(engine)).join()})
-          AND CAST(CONCAT(table_schema, '.', table_name) AS BINARY) = CAST(${quoted(table)} AS BINARY)`,
+        WHERE engine IN (${engines.map((engine) => quoteString(engine)).join()})
+          AND CAST(CONCAT(table_schema, '.', table_name) AS BINARY) = CAST(${quoteString(table)} AS BINARY)`,
     );
     if (!found && !this.#emptied.some(({ name }) => name === table)) return false;
     if (this.#ignored.length === 0)
-      this.#ignored.push(...textOf(status["Replicate_Ignore_Table"]).split(",").filter(Boolean));
+      this.#ignored.push(...columnText(status["Replicate_Ignore_Table"]).split(",").filter(Boolean));
     this.#ignored.push(table);
     server.work.job.warn(
-      `the backup has no rows of ${table}, so its changes after ${oneLine(await server.position())} are left out, DDL too`,
+      `the backup has no rows of ${table}, so its changes after ${formatGtids(await server.position())} are left out, DDL too`,
     );
-    await server.ask(server.dialect.ignore(this.#ignored));
+    await server.query(server.dialect.ignore(this.#ignored));
     return true;
   }
 }
 
-export function oneLine(gtids: string): string {
+export function formatGtids(gtids: string): string {
   return gtids.replaceAll(/\s/g, "") || "no GTID";
 }
 

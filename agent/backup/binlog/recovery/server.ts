@@ -2,13 +2,13 @@
 import { randomBytes } from "node:crypto";
 import { join } from "node:path";
 import { runScript, writePrivately } from "../../../os/job.ts";
-import { Deadline, within } from "../../../os/deadline.ts";
-import { processSeen } from "../../../os/processes.ts";
+import { Deadline, withTimeout } from "../../../os/deadline.ts";
+import { tryFindServerProcess } from "../../../os/processes.ts";
 import { until } from "../../../os/wait.ts";
 import { RecoveryFailure, type RecoveryWork } from "../../recovery/driver.ts";
-import { isServerRefusal, type Row, ServerConnection, textOf } from "../../../engine/binlog/connection/connection.ts";
-import type { RecoveryDialect, Software } from "./dialect.ts";
-import { groupOf, loose, OWN_GROUP } from "./options.ts";
+import { isServerError, type Row, ServerConnection, columnText } from "../../../engine/binlog/connection/connection.ts";
+import type { RecoveryDialect, ServerInstallation } from "./dialect.ts";
+import { formatOptionGroup, loose, RECOVERY_GROUP } from "./options.ts";
 import type { Option } from "../../../engine/binlog/server/needed-options.ts";
 
 const ACCOUNT_NAME = "interrex_recovery";
@@ -27,7 +27,7 @@ const CRASH_TIMEOUT_MS = 300_000;
  * Queries have practically no timeout, because checking one table may take hours. The caller enforces its deadline
  * through the job's signal.
  */
-const ENDLESS_MS = 2_000_000_000;
+const NO_TIMEOUT_MS = 2_000_000_000;
 /** A server id that no member writes with, because a replica skips events that carry its own id. */
 const SERVER_ID = 0xdf_ff_ff_ff;
 
@@ -35,14 +35,14 @@ const SERVER_ID = 0xdf_ff_ff_ff;
  * The options during the replay. The recovery starts over after a crash of the host, so it needs no durability until it
  * is finished.
  */
-const WHILE_WORKING = [
+const REPLAY_OPTIONS = [
   "--innodb-flush-log-at-trx-commit=0",
   "--innodb-doublewrite=0",
   // Otherwise a replayed CREATE TABLE would write to its DATA DIRECTORY, where a member has the same table.
   "--sql-mode=NO_DIR_IN_CREATE",
 ];
 
-export interface Sizes {
+export interface ServerSizes {
   poolBytes: number;
   redoBytes: number;
 }
@@ -58,8 +58,8 @@ export class RecoveryServer {
   readonly #password = `aA1-${randomBytes(24).toString("hex")}`;
   #end: Promise<string> = Promise.resolve("");
 
-  constructor(dialect: RecoveryDialect, work: RecoveryWork, software: Software) {
-    const { directory, socketDirectory } = work.place;
+  constructor(dialect: RecoveryDialect, work: RecoveryWork, software: ServerInstallation) {
+    const { directory, socketDirectory } = work.paths;
     this.dialect = dialect;
     this.work = work;
     this.files = {
@@ -77,11 +77,11 @@ export class RecoveryServer {
     work.job.signal.addEventListener("abort", () => this.close(), { once: true });
   }
 
-  async configure(needed: readonly Option[], sizes: Sizes, overrides: readonly Option[]): Promise<void> {
+  async configure(needed: readonly Option[], sizes: ServerSizes, overrides: readonly Option[]): Promise<void> {
     const { dialect, files } = this;
-    const { job, place } = this.work;
+    const { job, paths } = this.work;
     const own = Object.entries({
-      datadir: place.dataDirectory,
+      datadir: paths.dataDirectory,
       socket: files.socket,
       "pid-file": files.pid,
       tmpdir: files.temporary,
@@ -108,71 +108,71 @@ export class RecoveryServer {
       `GRANT ALL ON *.* TO ${ACCOUNT} WITH GRANT OPTION`,
     ];
     await job.run(["mkdir", "-m", "700", files.temporary, files.relay]);
-    await writePrivately(job, files.options, `${groupOf("mysqld", options)}skip-log-bin\n`);
-    await writePrivately(job, files.client, groupOf("client", [...login, ...dialect.clientOptions]));
+    await writePrivately(job, files.options, `${formatOptionGroup("mysqld", options)}skip-log-bin\n`);
+    await writePrivately(job, files.client, formatOptionGroup("client", [...login, ...dialect.clientOptions]));
     await writePrivately(job, files.account, `${account.join(";\n")};\n`);
   }
 
   /** Starts the server, or restarts it after a crash. The server is killed when this process ends. */
   async start(): Promise<void> {
     let hasEnded = false;
-    this.#end = this.work.runServer([...this.command, ...WHILE_WORKING, `--init-file=${this.files.account}`]);
+    this.#end = this.work.runServer([...this.command, ...REPLAY_OPTIONS, `--init-file=${this.files.account}`]);
     void this.#end.then(() => (hasEnded = true));
-    await this.#untilAnswering(() => hasEnded);
+    await this.#waitUntilReady(() => hasEnded);
   }
 
   /**
    * Shuts the server down cleanly, which flushes everything to disk, and restarts it so that it outlives this process.
    */
-  async leave(): Promise<void> {
-    await this.ask("SHUTDOWN").catch((error: unknown) => {
+  async restartDetached(): Promise<void> {
+    await this.query("SHUTDOWN").catch((error: unknown) => {
       if (!(error instanceof ServerCrash)) throw error;
     });
     this.close();
     if (!(await this.#end).startsWith("exit status 0")) throw new ServerCrash(await this.#lastErrors());
     await this.work.job.run(["rm", this.files.account]);
-    await this.work.leaveServer(this.command);
+    await this.work.startDetachedServer(this.command);
     const launch = new Deadline(LAUNCH_TIMEOUT_MS);
-    await this.#untilAnswering(() => launch.isOver && processSeen(this.work.place.dataDirectory) === null);
+    await this.#waitUntilReady(() => launch.isExpired && tryFindServerProcess(this.work.paths.dataDirectory) === null);
   }
 
   /** Rejects with the server's error, or with ServerCrash. */
-  async ask(sql: string): Promise<Row[]> {
+  async query(sql: string): Promise<Row[]> {
     const { signal } = this.work.job;
     signal.throwIfAborted();
     try {
-      return await this.#connection.ask(sql, ENDLESS_MS);
+      return await this.#connection.query(sql, NO_TIMEOUT_MS);
     } catch (error) {
       signal.throwIfAborted();
-      if (isServerRefusal(error)) throw error;
-      await within(this.#end, CRASH_TIMEOUT_MS, "the end of a server that has closed its session");
+      if (isServerError(error)) throw error;
+      await withTimeout(this.#end, CRASH_TIMEOUT_MS, "the end of a server that has closed its session");
       throw new ServerCrash(await this.#lastErrors());
     }
   }
 
-  async value(expression: string): Promise<string> {
-    return textOf((await this.ask(`SELECT CAST(${expression} AS CHAR) AS value`))[0]?.["value"]);
+  async queryValue(expression: string): Promise<string> {
+    return columnText((await this.query(`SELECT CAST(${expression} AS CHAR) AS value`))[0]?.["value"]);
   }
 
   position(): Promise<string> {
-    return this.value(`@@global.${this.dialect.position}`);
+    return this.queryValue(`@@global.${this.dialect.position}`);
   }
 
   close(): void {
     this.#connection.discard();
   }
 
-  async #untilAnswering(hasEnded: () => boolean): Promise<void> {
+  async #waitUntilReady(hasEnded: () => boolean): Promise<void> {
     const { signal } = this.work.job;
     await until({ everyMs: POLL_EVERY_MS, signal }, async () => {
       if (hasEnded() && !signal.aborted) {
-        const remedy = `if it lacks an option or a key, name an option file of the dataservice with --server-config, or add the option to the group ${OWN_GROUP}. Otherwise try an older backup`;
+        const remedy = `if it lacks an option or a key, name an option file of the dataservice with --server-config, or add the option to the group ${RECOVERY_GROUP}. Otherwise try an older backup`;
         throw new RecoveryFailure("tool-failed", `the server does not start: ${await this.#lastErrors()}`, remedy);
       }
       return this.#connection.connect().then(
         () => true,
         (error: unknown) => {
-          if (isServerRefusal(error)) throw error;
+          if (isServerError(error)) throw error;
         },
       );
     });
@@ -186,7 +186,7 @@ export class RecoveryServer {
   async #lastErrors(): Promise<string> {
     const script = String.raw`tail -n 300 "$1" | tac | sed '/ready for connections/q' | tac |
       grep -E '\[ERROR\]|got signal' | grep -v Aborting | sed 's/^[^[]*\[ERROR\] *//' | awk '!seen[$0]++' | head -n 4 | cut -c -300`;
-    const lines = (await runScript(this.work.job, script, [this.work.place.logFile])).trim();
+    const lines = (await runScript(this.work.job, script, [this.work.paths.logFile])).trim();
     return lines.replaceAll("\n", " | ") || this.#end;
   }
 }

@@ -5,7 +5,7 @@
  */
 import { open } from "node:fs/promises";
 import { runScript, type Job } from "../../../os/job.ts";
-import { CHECKSUM_BYTES, crc32, Events, HEADER_BYTES, QUERY } from "../../../engine/binlog/log/events.ts";
+import { CHECKSUM_BYTES, crc32, BinlogEventReader, HEADER_BYTES, QUERY } from "../../../engine/binlog/log/events.ts";
 
 const QUERY_COMPRESSED = 165;
 /**
@@ -21,16 +21,16 @@ const STRICT = 0b11 << 21;
  * Clears strict mode in the first statement at or after `position` in a relay log. Returns false if that statement was
  * not in strict mode.
  */
-export async function relaxStatement(job: Job, path: string, position: number): Promise<boolean> {
+export async function clearStrictMode(job: Job, path: string, position: number): Promise<boolean> {
   const file = await open(path, "r");
   try {
-    const events = new Events(file);
-    await events.description();
+    const events = new BinlogEventReader(file);
+    await events.readFormatDescription();
     let at = position;
-    let event = await events.at(at);
+    let event = await events.readAt(at);
     while (event && event.type !== QUERY && event.type !== QUERY_COMPRESSED) {
       at += event.bytes.length;
-      event = await events.at(at);
+      event = await events.readAt(at);
     }
     const bytes = event?.bytes;
     if (bytes?.[MODE_AT - 1] !== MODE_CODE || (bytes.readInt32LE(MODE_AT) & STRICT) === 0) return false;

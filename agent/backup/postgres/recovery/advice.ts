@@ -1,12 +1,12 @@
 /** Builds the shell commands that a finished recovery suggests to the operator. */
 import { join } from "node:path";
-import type { Advice } from "#shared/domain/recovery.ts";
+import type { RestoreAdvice } from "#shared/domain/recovery.ts";
 import { writePrivately } from "../../../os/job.ts";
-import { shellWord } from "../../../os/shell-words.ts";
+import { shellQuote } from "../../../os/shell-words.ts";
 import type { RecoverySource } from "../../recovery/driver.ts";
 import { renderConninfo } from "../../../engine/postgres/connection/conninfo-params.ts";
 import { PRIVATE_FILES } from "./prepare.ts";
-import { type Login, PORT, type PrivateServer } from "./server.ts";
+import { type RecoveryLogin, RECOVERY_PORT, type PostgresRecoveryServer } from "./server.ts";
 
 /**
  * For the table and each of its partitions and children, returns a `--table` option for pg_dump, or the reason why a
@@ -37,18 +37,19 @@ END { for (n = 1; n <= NR; n++) {
  * Also writes the script that dumps a table. The server's account can modify that script, so the suggested command does
  * not run it as root.
  */
-export async function adviceFor(
-  server: PrivateServer,
-  { user, database }: Login,
+export async function buildPostgresAdvice(
+  server: PostgresRecoveryServer,
+  { user, database }: RecoveryLogin,
   { runAs, member }: RecoverySource,
-): Promise<Advice> {
-  const { directory, dataDirectory, socketDirectory, logFile } = server.work.place;
-  const line = (...words: string[]) => words.map(shellWord).join(" ");
-  const client = (name: string) => line(server.program(name), "-h", socketDirectory, "-p", String(PORT), "-U", user);
+): Promise<RestoreAdvice> {
+  const { directory, dataDirectory, socketDirectory, logFile } = server.work.paths;
+  const shellLine = (...args: string[]) => args.map(shellQuote).join(" ");
+  const client = (name: string) =>
+    shellLine(server.program(name), "-h", socketDirectory, "-p", String(RECOVERY_PORT), "-U", user);
   const account = runAs ? ["runuser", "-u", runAs.name ?? String(runAs.uid), "--"] : [];
-  const control = (...words: string[]) => line(...account, server.program("pg_ctl"), "-D", dataDirectory, ...words);
-  const [script, dump] = [join(directory, "dump-table"), shellWord(join(directory, "table.dump"))];
-  const list = shellWord(join(directory, "table.list"));
+  const control = (...args: string[]) => shellLine(...account, server.program("pg_ctl"), "-D", dataDirectory, ...args);
+  const [script, dump] = [join(directory, "dump-table"), shellQuote(join(directory, "table.dump"))];
+  const list = shellQuote(join(directory, "table.list"));
   const query = `${client("psql")} -XAtq -v ON_ERROR_STOP=1 -v name="$2"`;
   const live = { ...(member && { host: member.socket_directory }), port: String(member?.port ?? 5432), user };
   const text = `# sh dump-table DATABASE TABLE: writes table.dump with all rows of the table, or fails.
@@ -63,20 +64,20 @@ IFS='\n'
 ${client("pg_dump")} --strict-names $tables -Fc -f ${dump}
 partition=$(echo "SELECT relispartition FROM pg_class WHERE oid = :'name'::regclass" | ${query})
 [ "$partition" = t ] || exit 0
-entries=$(${line(server.program("pg_restore"))} --list ${dump})
+entries=$(${shellLine(server.program("pg_restore"))} --list ${dump})
 printf '%s\\n' "$entries" | LC_ALL=C awk '${ATTACH_LATE_AWK}' >${list}
 printf '%s\\n' ${list}
 `;
   await writePrivately(server.work.job, script, text);
   return {
-    connect: [`${client("psql")} -d ${shellWord(database)}`],
+    connect: [`${client("psql")} -d ${shellQuote(database)}`],
     copyTable: [
-      `DATABASE=${shellWord(database)} TABLE=public.orders LIVE=${shellWord(renderConninfo(new Map(Object.entries(live))))}`,
-      `TABLE_LIST=$(${line(...account, "sh", script)} "$DATABASE" "$TABLE") &&`,
-      `  PGDATABASE="$DATABASE" ${line(...account, server.program("pg_restore"))} --single-transaction \${TABLE_LIST:+"-L$TABLE_LIST"} -d "$LIVE" <${dump}`,
+      `DATABASE=${shellQuote(database)} TABLE=public.orders LIVE=${shellQuote(renderConninfo(new Map(Object.entries(live))))}`,
+      `TABLE_LIST=$(${shellLine(...account, "sh", script)} "$DATABASE" "$TABLE") &&`,
+      `  PGDATABASE="$DATABASE" ${shellLine(...account, server.program("pg_restore"))} --single-transaction \${TABLE_LIST:+"-L$TABLE_LIST"} -d "$LIVE" <${dump}`,
     ],
     stop: [control("stop")],
     start: [control("-l", logFile, "start")],
-    newDataservice: [control("stop"), line("rm", ...PRIVATE_FILES.map((name) => join(dataDirectory, name)))],
+    newDataservice: [control("stop"), shellLine("rm", ...PRIVATE_FILES.map((name) => join(dataDirectory, name)))],
   };
 }

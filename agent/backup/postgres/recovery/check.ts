@@ -1,11 +1,11 @@
 /** Reads every table and index of a recovered server, with amcheck's functions and those of pg_prewarm. */
 import * as z from "zod";
-import { type Checked, RecoveryFailure } from "../../recovery/driver.ts";
-import type { Login, PrivateServer } from "./server.ts";
+import { type TableCheckResult, RecoveryFailure } from "../../recovery/driver.ts";
+import type { RecoveryLogin, PostgresRecoveryServer } from "./server.ts";
 
 const MAX_DAMAGED = 100;
 const EXTENSIONS = ["amcheck", "pg_prewarm"];
-const READING = "interrex is reading ";
+const READING_LOG_PREFIX = "interrex is reading ";
 
 /**
  * Reads every relation. amcheck follows TOAST pointers, and a row constructor decompresses the values. amcheck reads
@@ -25,7 +25,7 @@ BEGIN
       AND coalesce(i.indisvalid AND i.indisready, true)
     ORDER BY c.relkind = 'i', c.oid
   LOOP
-    RAISE LOG '${READING}%', r.owner;
+    RAISE LOG '${READING_LOG_PREFIX}%', r.owner;
     fault := NULL;
     BEGIN
       IF r.amname = 'heap' AND to_regproc('interrex_check.verify_heapam') IS NOT NULL THEN
@@ -62,15 +62,18 @@ const RESULT = `SELECT json_build_object('tables', (SELECT count(*) FROM pg_temp
 
 const zResult = z.object({ tables: z.number(), damaged: z.array(z.object({ name: z.string(), detail: z.string() })) });
 
-export async function checkAll(server: PrivateServer, login: Login): Promise<Checked> {
+export async function checkAllDatabases(
+  server: PostgresRecoveryServer,
+  login: RecoveryLogin,
+): Promise<TableCheckResult> {
   const { job, onProgress } = server.work;
-  const list = async (query: string, as = login) =>
-    z.array(z.string()).parse(JSON.parse(await server.ask(as, `SELECT to_json(ARRAY(${query}))`)));
+  const list = async (query: string, databaseLogin = login) =>
+    z.array(z.string()).parse(JSON.parse(await server.query(databaseLogin, `SELECT to_json(ARRAY(${query}))`)));
   const available = await list("SELECT name FROM pg_available_extensions");
   const extensions = EXTENSIONS.filter((name) => available.includes(name));
   if (extensions.length < EXTENSIONS.length)
     job.warn(`indexes were not checked: install PostgreSQL's contrib package, which has ${EXTENSIONS.join(" and ")}`);
-  if ((await server.control())("Data page checksum version") === "0")
+  if ((await server.readControlData())("Data page checksum version") === "0")
     job.warn("the cluster has no data checksums, so a changed value goes unnoticed: `pg_checksums --enable` adds them");
   const prepare = [
     "CREATE SCHEMA interrex_check",
@@ -81,25 +84,27 @@ export async function checkAll(server: PrivateServer, login: Login): Promise<Che
     "CREATE TEMP TABLE seen (name text, is_users boolean, fault text)",
   ];
   const databases = await list("SELECT datname FROM pg_database WHERE datallowconn AND datconnlimit <> -2 ORDER BY 1");
-  const checked: Checked = { databases: databases.length, tables: 0, damaged: [] };
+  const checked: TableCheckResult = { databases: databases.length, tables: 0, damaged: [] };
   for (const [index, database] of databases.entries()) {
     onProgress({ step: "checking", detail: `database ${database}, ${index + 1} of ${databases.length}` });
-    const as = { ...login, database };
-    const add = (name: string, detail: string) =>
+    const databaseLogin = { ...login, database };
+    const addDamage = (name: string, detail: string) =>
       checked.damaged.push({ name: `${name} in database ${database}`, detail });
     try {
       // Prepared transactions are rolled back first, because they hold locks.
       const prepared =
         "SELECT format('ROLLBACK PREPARED %L', gid) FROM pg_prepared_xacts WHERE database = current_database()";
       const { tables, damaged } = zResult.parse(
-        JSON.parse(await server.ask(as, ...(await list(prepared, as)), ...prepare, READ_ALL, RESULT)),
+        JSON.parse(
+          await server.query(databaseLogin, ...(await list(prepared, databaseLogin)), ...prepare, READ_ALL, RESULT),
+        ),
       );
       checked.tables += tables;
-      for (const { name, detail } of damaged) add(name, detail);
+      for (const { name, detail } of damaged) addDamage(name, detail);
     } catch (error) {
       job.signal.throwIfAborted();
       const { message } = error as Error;
-      const crash = /was terminated by signal (\d+).*/.exec(await server.logged("was terminated by signal"));
+      const crash = /was terminated by signal (\d+).*/.exec(await server.searchLog("was terminated by signal"));
       if (crash?.[1] === "9" || message.includes(" 53200: "))
         throw new RecoveryFailure(
           "no-memory",
@@ -107,8 +112,8 @@ export async function checkAll(server: PrivateServer, login: Login): Promise<Che
           "free some, or use another host",
         );
       if (!crash && !/ (?:XX00[012]|58P01): |invalid page|could not (?:read|open)/.test(message)) throw error;
-      const table = (await server.logged(`LOG: +${READING}`)).split(READING)[1]?.trim();
-      add(crash && table ? table : "the system catalogs", crash ? `the server ${crash[0]}` : message);
+      const table = (await server.searchLog(`LOG: +${READING_LOG_PREFIX}`)).split(READING_LOG_PREFIX)[1]?.trim();
+      addDamage(crash && table ? table : "the system catalogs", crash ? `the server ${crash[0]}` : message);
       if (crash) break;
     }
   }

@@ -3,7 +3,7 @@
  * is found only during the replay.
  */
 import { basename, join } from "node:path";
-import { momentText } from "#shared/domain/recovery.ts";
+import { formatRecoveryTime } from "#shared/domain/recovery.ts";
 import { BackupDirectory, runRestoreCommand, type StoredBackup } from "../../directory.ts";
 import {
   type RecoveryDriver,
@@ -15,8 +15,8 @@ import {
 import { KEPT_RESTORE_COMMAND } from "../../../engine/postgres/files/configuration.ts";
 import { operatorSetting } from "../../../engine/postgres/files/operator-arguments.ts";
 import { WAL_BYTES } from "./pgbackrest.ts";
-import { archiveNow, lastOfPrimary } from "./primary.ts";
-import { memoryFor, recoverCopy } from "./recovered.ts";
+import { archiveNow, archiveLastPrimarySegment } from "./primary.ts";
+import { estimateMemory, recoverCopy } from "./recovered.ts";
 import { findPrograms } from "./server.ts";
 import type { Job } from "../../../os/job.ts";
 
@@ -25,20 +25,21 @@ export const planWithCommand: RecoveryDriver = async (source, job, request) => {
   const { target, timeline, isScratch } = request;
   const directory = backupDirectory === undefined ? null : new BackupDirectory(backupDirectory, "");
   if (!directory && (script === undefined || request.backup !== undefined)) {
-    const found =
+    const problem =
       script === undefined ? "this host cannot restore its backups" : "backup_restore_command takes no --backup";
     throw new RecoveryFailure(
       "invalid-configuration",
-      found,
+      problem,
       "set server.backup_directory, or server.backup_restore_command",
     );
   }
-  const backup = directory && (await choose(directory, job, request));
+  const backup = directory && (await chooseBackup(directory, job, request));
   if (backup) directory.hold(job, backup);
   if (target !== "latest") await archiveNow(source, job, request);
-  const primarySegment = target === "latest" ? await lastOfPrimary(source, job, request) : null;
-  const routeOf = (settings: ReadonlyMap<string, string>) => {
-    const command = source.restoreCommand ?? commandOfMember(source) ?? commandIn((name) => settings.get(name));
+  const primarySegment = target === "latest" ? await archiveLastPrimarySegment(source, job, request) : null;
+  const planRoute = (settings: ReadonlyMap<string, string>) => {
+    const command =
+      source.restoreCommand ?? readMemberRestoreCommand(source) ?? findRestoreCommand((name) => settings.get(name));
     if (command === undefined && !isScratch) {
       const remedy = "give --restore-command; `--restore-command false --to latest` recovers the backup alone";
       throw new RecoveryFailure("invalid-configuration", "no restore_command says where the archived WAL is", remedy);
@@ -46,8 +47,8 @@ export const planWithCommand: RecoveryDriver = async (source, job, request) => {
     if (command === undefined) job.warn("there is no restore_command, so only the backup itself was recovered");
     return { target, command: command ?? "false", timeline, lastSegment: null, primarySegment };
   };
-  const copyFor = async (work: RecoveryWork) => {
-    const { dataDirectory } = work.place;
+  const restoreCopy = async (work: RecoveryWork) => {
+    const { dataDirectory } = work.paths;
     const variables = { PATH: [binDirectory, process.env["PATH"] ?? "/usr/bin:/bin"].filter(Boolean).join(":") };
     if (backup) await directory.unpack(work.job, backup, dataDirectory, { script, variables, isScratch });
     else
@@ -65,13 +66,13 @@ export const planWithCommand: RecoveryDriver = async (source, job, request) => {
       bytes: backup?.bytes ?? null,
     },
     diskBytes: (backup?.bytes ?? 0) + WAL_BYTES,
-    memoryBytes: memoryFor(isScratch),
-    recover: (work) => recoverCopy(source, work, { copy: () => copyFor(work), routeOf }),
-    ...(backup && { markProved: (by: Job) => directory.markProved(by, backup) }),
+    memoryBytes: estimateMemory(isScratch),
+    recover: (work) => recoverCopy(source, work, { copy: () => restoreCopy(work), planRoute }),
+    ...(backup && { markVerified: (markJob: Job) => directory.markVerified(markJob, backup) }),
   };
 };
 
-async function choose(
+async function chooseBackup(
   directory: BackupDirectory,
   job: Job,
   { target, backup: label }: RecoveryRequest,
@@ -96,17 +97,17 @@ async function choose(
   throw new RecoveryFailure(
     "not-recoverable",
     "no backup has ended before that time",
-    `give one after ${momentText(oldest.consistentWallMs)}`,
+    `give one after ${formatRecoveryTime(oldest.consistentWallMs)}`,
   );
 }
 
-function commandOfMember({ member }: RecoverySource): string | undefined {
+function readMemberRestoreCommand({ member }: RecoverySource): string | undefined {
   if (!member) return undefined;
   const server = { dataDirectory: member.data_directory, configFile: member.config_file ?? null };
-  return commandIn((name) => operatorSetting(server, name));
+  return findRestoreCommand((name) => operatorSetting(server, name));
 }
 
 /** Finds the `restore_command`. A freeze empties that setting, and keeps its value in another one. */
-function commandIn(valueOf: (name: string) => string | null | undefined): string | undefined {
-  return valueOf("restore_command") || valueOf(KEPT_RESTORE_COMMAND) || undefined;
+function findRestoreCommand(getSetting: (name: string) => string | null | undefined): string | undefined {
+  return getSetting("restore_command") || getSetting(KEPT_RESTORE_COMMAND) || undefined;
 }

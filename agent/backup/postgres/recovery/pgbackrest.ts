@@ -2,32 +2,32 @@
 import { readdir } from "node:fs/promises";
 import { join } from "node:path";
 import type { RecoveryWindow } from "#shared/domain/archive.ts";
-import { momentText } from "#shared/domain/recovery.ts";
+import { formatRecoveryTime } from "#shared/domain/recovery.ts";
 import { runScript, type Job } from "../../../os/job.ts";
-import { shellWord } from "../../../os/shell-words.ts";
+import { shellQuote } from "../../../os/shell-words.ts";
 import {
   type RecoveryDriver,
   RecoveryFailure,
   type RecoveryRequest,
   type RecoverySource,
 } from "../../recovery/driver.ts";
-import type { Counted } from "../last-commit.ts";
-import { type Reach, type Reaches, reachesOf } from "../reach.ts";
+import type { CountedRecords } from "../last-commit.ts";
+import { type BackupReach, type ArchiveReach, computeArchiveReach } from "../reach.ts";
 import {
-  type Info,
+  type PgbackrestInfo,
   isSameCluster,
-  programOf,
+  pgbackrestCommand,
   readInfo,
-  type Repository,
+  type PgbackrestStanza,
   restoreStored,
-  type StoredBackup,
+  type PgbackrestBackup,
   usableBackups,
 } from "../repository.ts";
-import { WORKSHOP } from "./fetch.ts";
+import { REPLAY_DIRECTORY } from "./fetch.ts";
 import { TABLESPACES } from "./prepare.ts";
-import { archiveNow, lastOfPrimary } from "./primary.ts";
-import { memoryFor, recoverCopy } from "./recovered.ts";
-import { ARCHIVE_NOW } from "./replay.ts";
+import { archiveNow, archiveLastPrimarySegment } from "./primary.ts";
+import { estimateMemory, recoverCopy } from "./recovered.ts";
+import { ARCHIVE_NOW_HINT } from "./replay.ts";
 import { findPrograms } from "./server.ts";
 
 /**
@@ -45,9 +45,9 @@ export const planWithPgbackrest: RecoveryDriver = async (source, job, request) =
   await runScript(job, "command -v pgbackrest", []).catch(() => {
     throw new RecoveryFailure("not-installed", "pgbackrest is not installed", "install the package of that name");
   });
-  const primarySegment = target === "latest" ? await lastOfPrimary(source, job, request) : null;
-  const ownTimeline = await timelineOf(source);
-  const find = () => choose(job, repository, request, ownTimeline);
+  const primarySegment = target === "latest" ? await archiveLastPrimarySegment(source, job, request) : null;
+  const ownTimeline = await readMemberTimeline(source);
+  const find = () => chooseBackup(job, repository, request, ownTimeline);
   const { reach, timeline } = await find().catch(async (error: unknown) => {
     if (!(error instanceof NotArchivedYet)) throw error;
     const outcome = await archiveNow(source, job, request);
@@ -60,34 +60,43 @@ export const planWithPgbackrest: RecoveryDriver = async (source, job, request) =
   return {
     backup: { label: backup.label, consistentWallMs: backup.stopWallMs, bytes: backup.sizeBytes },
     diskBytes: backup.sizeBytes + WAL_BYTES,
-    memoryBytes: memoryFor(request.isScratch),
+    memoryBytes: estimateMemory(request.isScratch),
     recover: async (work) => {
-      const { directory, dataDirectory } = work.place;
+      const { directory, dataDirectory } = work.paths;
       // The recovery uses its own spool and lock paths. A restore empties the spool, and an asynchronous archive-get
       // shares it, and by default it would be the member's.
-      const apart = ["spool", "lock"].map((name) => `--${name}-path=${join(directory, WORKSHOP, name)}`);
-      const words = [
+      const privatePathArgs = ["spool", "lock"].map(
+        (name) => `--${name}-path=${join(directory, REPLAY_DIRECTORY, name)}`,
+      );
+      const args = [
         "--type=none",
         `--tablespace-map-all=${join(directory, TABLESPACES)}`,
         "--log-level-file=off",
-        ...apart,
+        ...privatePathArgs,
       ];
       const copy = async () => {
-        await restoreStored(work.job, repository, { backup, directory: dataDirectory, words }).catch((error: Error) => {
-          if (!BAD_FILE.test(error.message)) throw error;
-          throw new RecoveryFailure(
-            "damaged",
-            `backup ${backup.label} has a damaged file (${error.message})`,
-            "make a new backup, or name an older one by --backup",
-          );
-        });
+        await restoreStored(work.job, repository, { backup, directory: dataDirectory, words: args }).catch(
+          (error: Error) => {
+            if (!BAD_FILE.test(error.message)) throw error;
+            throw new RecoveryFailure(
+              "damaged",
+              `backup ${backup.label} has a damaged file (${error.message})`,
+              "make a new backup, or name an older one by --backup",
+            );
+          },
+        );
         return programs;
       };
-      const get = [...programOf(repository), `--pg1-path=${dataDirectory}`, "--reset-pg1-host", "--no-archive-async"];
-      const command = `${get.map(shellWord).join(" ").replaceAll("%", "%%")} --log-level-console=warn archive-get %f %p`;
+      const get = [
+        ...pgbackrestCommand(repository),
+        `--pg1-path=${dataDirectory}`,
+        "--reset-pg1-host",
+        "--no-archive-async",
+      ];
+      const command = `${get.map(shellQuote).join(" ").replaceAll("%", "%%")} --log-level-console=warn archive-get %f %p`;
       return recoverCopy(source, work, {
         copy,
-        routeOf: () => ({ target, command, timeline, lastSegment, primarySegment }),
+        planRoute: () => ({ target, command, timeline, lastSegment, primarySegment }),
       });
     },
   };
@@ -97,7 +106,7 @@ export const planWithPgbackrest: RecoveryDriver = async (source, job, request) =
  * Reads the member's timeline from the names of its WAL segments. History files are not used, because a replica also
  * keeps those that it has only seen in the archive.
  */
-async function timelineOf({ member }: RecoverySource): Promise<number | undefined> {
+async function readMemberTimeline({ member }: RecoverySource): Promise<number | undefined> {
   const names = member ? await readdir(join(member.data_directory, "pg_wal")).catch(() => []) : [];
   const last = names
     .filter((name) => /^[0-9A-F]{24}$/.test(name))
@@ -108,51 +117,53 @@ async function timelineOf({ member }: RecoverySource): Promise<number | undefine
 
 class NotArchivedYet extends RecoveryFailure {}
 
-async function choose(
+async function chooseBackup(
   job: Job,
-  repository: Repository,
+  repository: PgbackrestStanza,
   request: RecoveryRequest,
   ownTimeline: number | undefined,
-): Promise<{ reach: Reach; timeline: number }> {
+): Promise<{ reach: BackupReach; timeline: number }> {
   const { target, backup: label, timeline } = request;
   const info = await readInfo(job, repository).catch((error: Error) => {
     throw new RecoveryFailure("invalid-configuration", error.message, "check pgBackRest's configuration, and --stanza");
   });
-  const backups = candidates(job, info, repository, request);
-  const survey = (counted: Counted) =>
-    reachesOf(job, repository, { info, backups, timeline, ownTimeline, counted }).catch((error: Error) => {
+  const backups = listCandidates(job, info, repository, request);
+  const computeReach = (counted: CountedRecords) =>
+    computeArchiveReach(job, repository, { info, backups, timeline, ownTimeline, counted }).catch((error: Error) => {
       if (/: install \w+, which|\| install \w+, which/.test(error.message))
         throw new RecoveryFailure("not-installed", error.message, "");
       throw error;
     });
-  const found = await survey("ends");
-  if (found.doubt !== null)
-    throw new RecoveryFailure("not-recoverable", found.doubt, "name the dataservice's timeline with --timeline");
-  const isWanted = ({ backup }: Reach) => (label ?? backup.label) === backup.label;
-  if (target === "latest") return { reach: toTheEnd(job, found, backups, request), timeline: found.timeline };
-  const leads = (reach: Reach) =>
+  const archiveReach = await computeReach("ends");
+  if (archiveReach.doubt !== null)
+    throw new RecoveryFailure("not-recoverable", archiveReach.doubt, "name the dataservice's timeline with --timeline");
+  const isWanted = ({ backup }: BackupReach) => (label ?? backup.label) === backup.label;
+  if (target === "latest")
+    return { reach: chooseForLatest(job, archiveReach, backups, request), timeline: archiveReach.timeline };
+  const reachesTarget = (reach: BackupReach) =>
     isWanted(reach) && isSpan(reach.window) && reach.window.fromWallMs <= target && target <= reach.window.toWallMs;
   // On an idle server, a checkpoint or a restore point shows that the archive is complete up to the target.
-  const reach = found.reaches.findLast(leads) ?? (await survey("any")).reaches.findLast(leads);
-  if (reach) return { reach, timeline: found.timeline };
-  const before = found.reaches.findLast((each) => isWanted(each) && each.backup.stopWallMs < target);
-  const unreached = `${momentText(target)} cannot be recovered`;
+  const reach =
+    archiveReach.reaches.findLast(reachesTarget) ?? (await computeReach("any")).reaches.findLast(reachesTarget);
+  if (reach) return { reach, timeline: archiveReach.timeline };
+  const before = archiveReach.reaches.findLast((each) => isWanted(each) && each.backup.stopWallMs < target);
+  const unreached = `${formatRecoveryTime(target)} cannot be recovered`;
   if (!before)
     throw new RecoveryFailure(
       "not-recoverable",
       `${unreached}: no usable backup has ended before it`,
-      windowsText(found),
+      describeWindows(archiveReach),
     );
   if (before.missing !== null)
     throw new RecoveryFailure(
       "not-recoverable",
       `${unreached}: the archive lacks ${before.missing}`,
-      windowsText(found),
+      describeWindows(archiveReach),
     );
   throw new NotArchivedYet(
     "not-recoverable",
     `${unreached}: the archive ends before it, with ${before.lastSegment}`,
-    `${windowsText(found)}. \`--to latest\` takes all that is archived. To have the rest archived, ${ARCHIVE_NOW}`,
+    `${describeWindows(archiveReach)}. \`--to latest\` takes all that is archived. To have the rest archived, ${ARCHIVE_NOW_HINT}`,
   );
 }
 
@@ -160,12 +171,12 @@ async function choose(
  * Lists the candidate backups, which are all of one cluster. A time before a major upgrade needs the backups of the old
  * cluster.
  */
-function candidates(
+function listCandidates(
   job: Job,
-  info: Info,
-  { stanza }: Repository,
+  info: PgbackrestInfo,
+  { stanza }: PgbackrestStanza,
   { target, backup: label }: RecoveryRequest,
-): StoredBackup[] {
+): PgbackrestBackup[] {
   const faults = info.repos.flatMap(({ repo, fault }) => (fault === null ? [] : [`repo${repo}: ${fault}`]));
   for (const fault of faults) job.warn(`pgBackRest cannot use ${fault}`);
   const named = info.backups.find((backup) => backup.label === label);
@@ -193,33 +204,36 @@ function candidates(
   );
 }
 
-function toTheEnd(
+function chooseForLatest(
   job: Job,
-  found: Reaches,
-  backups: StoredBackup[],
+  archiveReach: ArchiveReach,
+  backups: PgbackrestBackup[],
   { backup: label, onBackup }: RecoveryRequest,
-): Reach {
-  const reach = found.reaches.findLast(({ backup }) => (label ?? backup.label) === backup.label);
+): BackupReach {
+  const reach = archiveReach.reaches.findLast(({ backup }) => (label ?? backup.label) === backup.label);
   const newest = backups.findLast((backup) => (label ?? backup.label) === backup.label);
-  const refuse = (backup: StoredBackup | undefined, why: string) => {
+  const refuse = (backup: PgbackrestBackup | undefined, why: string) => {
     if (backup) onBackup?.(backup.label);
     return new RecoveryFailure(
       "not-recoverable",
       `the end of the archive cannot be recovered: ${why}`,
-      windowsText(found),
+      describeWindows(archiveReach),
     );
   };
   if (!reach) throw refuse(newest, `the archive lacks WAL that backup ${newest?.label} needs`);
   if (reach.missing !== null)
     throw refuse(reach.backup, `after backup ${reach.backup.label} it lacks ${reach.missing}, and then continues`);
   // A later backup proves that the archive should have its WAL, unless a failover has abandoned that backup's timeline.
-  const isBeyond = ({ wal }: StoredBackup) =>
-    wal !== null && Number.parseInt(wal.stop.slice(0, 8), 16) === found.timeline && wal.stop > reach.lastSegment;
-  const witness = backups.findLast(isBeyond);
-  if (witness)
-    throw refuse(witness, `it ends with ${reach.lastSegment}, and backup ${witness.label} needs ${witness.wal?.stop}`);
+  const isBeyond = ({ wal }: PgbackrestBackup) =>
+    wal !== null && Number.parseInt(wal.stop.slice(0, 8), 16) === archiveReach.timeline && wal.stop > reach.lastSegment;
+  const laterBackup = backups.findLast(isBeyond);
+  if (laterBackup)
+    throw refuse(
+      laterBackup,
+      `it ends with ${reach.lastSegment}, and backup ${laterBackup.label} needs ${laterBackup.wal?.stop}`,
+    );
   if (newest && newest.label !== reach.backup.label)
-    job.warn(`backup ${newest.label} was passed over: its WAL is not that of timeline ${found.timeline}`);
+    job.warn(`backup ${newest.label} was passed over: its WAL is not that of timeline ${archiveReach.timeline}`);
   return reach;
 }
 
@@ -227,8 +241,8 @@ function isSpan({ fromWallMs, toWallMs }: RecoveryWindow): boolean {
   return fromWallMs !== toWallMs || fromWallMs % 1_000 !== 0;
 }
 
-function windowsText({ windows }: Reaches): string {
+function describeWindows({ windows }: ArchiveReach): string {
   const spans = windows.filter(isSpan).slice(-MAX_NAMED_WINDOWS);
   if (spans.length === 0) return "no span of time can be recovered from this archive";
-  return `give a time ${spans.map(({ fromWallMs, toWallMs }) => `from ${momentText(fromWallMs)} to ${momentText(toWallMs)}`).join(", or ")}`;
+  return `give a time ${spans.map(({ fromWallMs, toWallMs }) => `from ${formatRecoveryTime(fromWallMs)} to ${formatRecoveryTime(toWallMs)}`).join(", or ")}`;
 }

@@ -8,16 +8,16 @@ import { runScript, writePrivately } from "../../../os/job.ts";
 import type { ServerConfig } from "../../../config/config.ts";
 import { RecoveryFailure, type RecoverySource } from "../../recovery/driver.ts";
 import { renderSettings, SETTINGS_FILE } from "../../../engine/postgres/files/configuration.ts";
-import { packagedCluster } from "../../../engine/postgres/files/packaging.ts";
-import { settingsFiles } from "../../../engine/postgres/files/setting-files.ts";
-import { PORT, type PrivateServer } from "./server.ts";
+import { findPackagedCluster } from "../../../engine/postgres/files/packaging.ts";
+import { readSettingsFiles } from "../../../engine/postgres/files/setting-files.ts";
+import { RECOVERY_PORT, type PostgresRecoveryServer } from "./server.ts";
 
 /** These files in the data directory isolate the server. Without them it is an ordinary server. */
 export const PRIVATE_FILES = ["private.conf", "private_hba.conf"] as const;
 export const TABLESPACES = "tablespaces";
 
 /** The settings that are carried over. Names with a dot belong to extensions. */
-const CARRIED =
+const CARRIED_SETTINGS =
   /^(?:shared_preload_libraries|dynamic_library_path|extension_control_path|timezone|datestyle|default_text_search_config|(?!interrex\.).*\..*)$/;
 /** The settings that the control file records, with their names in the output of `pg_controldata`. */
 const IN_CONTROL_FILE = {
@@ -37,7 +37,7 @@ const MIN_PREPARED_TRANSACTIONS = 100;
  * Detaches the data directory from the original server. If a link leads out of the directory or a tablespace is
  * missing, it prints that and stops.
  */
-const SEPARATE = String.raw`set -e; top=$(pwd -P); chmod 700 data; mkdir -p original ${TABLESPACES}; cd data
+const ISOLATE_SCRIPT = String.raw`set -e; top=$(pwd -P); chmod 700 data; mkdir -p original ${TABLESPACES}; cd data
   for part in pg_wal pg_tblspc/*; do
     if test -L "$part"; then
       case $(readlink -e "$part") in "$top"/*) ;; *) echo "$part leads to $(readlink "$part")"; exit ;; esac
@@ -54,8 +54,8 @@ const SEPARATE = String.raw`set -e; top=$(pwd -P); chmod 700 data; mkdir -p orig
   mkdir -p pg_wal/archive_status; : >recovery.signal; : >${SETTINGS_FILE}
   test -e pg_hba.conf || echo 'local all all peer' >pg_hba.conf; test -e pg_ident.conf || : >pg_ident.conf`;
 
-function configFileOf({ config_file: named, data_directory: data }: ServerConfig): string {
-  return named ?? packagedCluster(data)?.configFile ?? join(data, "postgresql.conf");
+function findConfigFile({ config_file: named, data_directory: data }: ServerConfig): string {
+  return named ?? findPackagedCluster(data)?.configFile ?? join(data, "postgresql.conf");
 }
 
 /**
@@ -64,34 +64,37 @@ function configFileOf({ config_file: named, data_directory: data }: ServerConfig
  */
 export function originalSettings({ serverConfig, member }: RecoverySource, dataDirectory: string): Map<string, string> {
   const own = join(dataDirectory, "postgresql.conf");
-  const main = member && !existsSync(own) ? configFileOf(member) : own;
+  const main = member && !existsSync(own) ? findConfigFile(member) : own;
   const files = [main, join(dataDirectory, SETTINGS_FILE), ...(serverConfig === undefined ? [] : [serverConfig])];
-  const settings = files.flatMap((file) => settingsFiles(file)).flatMap((file) => file.settings);
+  const settings = files.flatMap((file) => readSettingsFiles(file)).flatMap((file) => file.settings);
   return new Map(settings.map(({ name, value }) => [name, value]));
 }
 
-export async function separate({ work: { job, place } }: PrivateServer): Promise<void> {
-  const wrong = (await runScript(job, `cd "$1" || exit; ${SEPARATE}`, [place.directory])).trim();
-  if (wrong === "") return;
+export async function isolateDataDirectory({ work: { job, paths } }: PostgresRecoveryServer): Promise<void> {
+  const problem = (await runScript(job, `cd "$1" || exit; ${ISOLATE_SCRIPT}`, [paths.directory])).trim();
+  if (problem === "") return;
   const remedy =
     "backup_restore_command must put all of the backup, with its tablespaces, into $INTERREX_TARGET_DIRECTORY";
-  throw new RecoveryFailure("invalid-configuration", `in the restored backup ${wrong}`, remedy);
+  throw new RecoveryFailure("invalid-configuration", `in the restored backup ${problem}`, remedy);
 }
 
-export async function configure(server: PrivateServer, original: ReadonlyMap<string, string>): Promise<void> {
-  const { job, place, isScratch } = server.work;
-  const control = await server.control();
+export async function writeRecoveryConfig(
+  server: PostgresRecoveryServer,
+  original: ReadonlyMap<string, string>,
+): Promise<void> {
+  const { job, paths, isScratch } = server.work;
+  const control = await server.readControlData();
   const limits = Object.fromEntries(
     Object.entries(IN_CONTROL_FILE).map(([name, key]) => [name, control(`${key} setting`)]),
   );
   const [settingsFile, rulesFile] = PRIVATE_FILES;
-  const carried = Object.fromEntries([...original].filter(([name]) => CARRIED.test(name)));
-  const own = {
+  const carried = Object.fromEntries([...original].filter(([name]) => CARRIED_SETTINGS.test(name)));
+  const privateSettings = {
     listen_addresses: "",
-    port: String(PORT),
-    unix_socket_directories: place.socketDirectory,
+    port: String(RECOVERY_PORT),
+    unix_socket_directories: paths.socketDirectory,
     unix_socket_permissions: "0700",
-    hba_file: join(place.dataDirectory, rulesFile),
+    hba_file: join(paths.dataDirectory, rulesFile),
     archive_mode: "off",
     max_wal_senders: "0",
     // No workers are allowed, because subscriptions and the schedulers of extensions run as background workers.
@@ -118,20 +121,20 @@ export async function configure(server: PrivateServer, original: ReadonlyMap<str
   };
   await writePrivately(
     job,
-    join(place.dataDirectory, rulesFile),
+    join(paths.dataDirectory, rulesFile),
     "# Only the directory's owner and root reach the socket.\nlocal all all trust\n",
   );
   await writePrivately(
     job,
-    join(place.dataDirectory, settingsFile),
-    textOf("These keep a recovered server to itself.", own),
+    join(paths.dataDirectory, settingsFile),
+    renderConfigFile("These keep a recovered server to itself.", privateSettings),
   );
   const title = "Written by `rex backup restore`. The backup's own files are in ../original.";
-  const ordinary = textOf(title, { ...limits, ...carried, include_if_exists: settingsFile });
-  await writePrivately(job, join(place.dataDirectory, "postgresql.conf"), ordinary);
+  const ordinary = renderConfigFile(title, { ...limits, ...carried, include_if_exists: settingsFile });
+  await writePrivately(job, join(paths.dataDirectory, "postgresql.conf"), ordinary);
 }
 
-function textOf(title: string, settings: Record<string, string>): string {
+function renderConfigFile(title: string, settings: Record<string, string>): string {
   const text = renderSettings(Object.entries(settings).map(([name, value]) => ({ name, value })));
   return text.replace(/^(?:#.*\n)+/, `# ${title}\n`);
 }

@@ -14,7 +14,7 @@ const ARCHIVE_TIMEOUT_MS = 60_000;
  * For the target `latest`, returns the segment with the last commit of this host's primary, which the replay must
  * reach. Returns null if that is unknown.
  */
-export async function lastOfPrimary(
+export async function archiveLastPrimarySegment(
   source: RecoverySource,
   job: Job,
   request: RecoveryRequest,
@@ -40,7 +40,7 @@ export async function archiveNow(
   { target, isScratch }: RecoveryRequest,
 ): Promise<{ file: string; isArchived: boolean } | null> {
   if (!member || isScratch) return null;
-  const ask = async (...statements: string[]): Promise<string> => {
+  const query = async (...statements: string[]): Promise<string> => {
     const commands = statements.flatMap((text) => ["-c", text]);
     const output = await job.run([join(member.bin_directory, "psql"), "-XAtqw", "-v", "ON_ERROR_STOP=1", ...commands], {
       PGHOST: member.socket_directory,
@@ -53,15 +53,15 @@ export async function archiveNow(
     });
     return output.trim().split("\n").at(-1) ?? "";
   };
-  const isPrimary = "SELECT NOT pg_is_in_recovery() AND current_setting('archive_mode') <> 'off'";
-  if ((await ask(isPrimary).catch(() => "")) !== "t") return null;
+  const isPrimarySql = "SELECT NOT pg_is_in_recovery() AND current_setting('archive_mode') <> 'off'";
+  if ((await query(isPrimarySql).catch(() => "")) !== "t") return null;
   // A replay to a time stops at the first commit after that time, so one is made.
   const commit = target === "latest" ? [] : ["SELECT pg_current_xact_id()"];
-  const file = await ask(...commit, "SELECT pg_walfile_name(pg_switch_wal() - 1)").catch(() => "");
+  const file = await query(...commit, "SELECT pg_walfile_name(pg_switch_wal() - 1)").catch(() => "");
   if (!/^\w{24}$/.test(file)) return null;
-  const isWaiting = `SELECT EXISTS (SELECT FROM pg_ls_archive_statusdir() WHERE name LIKE '%.ready' AND name <= '${file}.ready')`;
-  const patience = { everyMs: 200, deadline: new Deadline(ARCHIVE_TIMEOUT_MS), signal: job.signal };
-  if (await until(patience, async () => (await ask(isWaiting).catch(() => "")) === "f"))
+  const isWaitingSql = `SELECT EXISTS (SELECT FROM pg_ls_archive_statusdir() WHERE name LIKE '%.ready' AND name <= '${file}.ready')`;
+  const pollOptions = { everyMs: 200, deadline: new Deadline(ARCHIVE_TIMEOUT_MS), signal: job.signal };
+  if (await until(pollOptions, async () => (await query(isWaitingSql).catch(() => "")) === "f"))
     return { file, isArchived: true };
   job.signal.throwIfAborted();
   job.warn(

@@ -2,16 +2,16 @@
 import { join } from "node:path";
 import * as z from "zod";
 import { runScript } from "../../../os/job.ts";
-import type { Recovered, RecoverySource, RecoveryWork } from "../../recovery/driver.ts";
-import { adviceFor } from "./advice.ts";
-import { checkAll } from "./check.ts";
-import { WORKSHOP } from "./fetch.ts";
-import { originalSettings, separate, TABLESPACES } from "./prepare.ts";
-import { Replay, type Route } from "./replay.ts";
-import { PORT, PrivateServer, type Programs } from "./server.ts";
+import type { RecoveredServer, RecoverySource, RecoveryWork } from "../../recovery/driver.ts";
+import { buildPostgresAdvice } from "./advice.ts";
+import { checkAllDatabases } from "./check.ts";
+import { REPLAY_DIRECTORY } from "./fetch.ts";
+import { originalSettings, isolateDataDirectory, TABLESPACES } from "./prepare.ts";
+import { WalReplay, type ReplayRoute } from "./replay.ts";
+import { RECOVERY_PORT, PostgresRecoveryServer, type PostgresPrograms } from "./server.ts";
 
 /** The memory for the server's shared buffers, plus the same amount for its processes. */
-export function memoryFor(isScratch: boolean): number {
+export function estimateMemory(isScratch: boolean): number {
   return (isScratch ? 128 : 256) * 1_024 * 1_024;
 }
 
@@ -23,26 +23,30 @@ const zFacts = z.object({
   invalid: z.array(z.string()),
 });
 
-interface Copying {
+interface RestoreSteps {
   /** Restores the backup into the empty data directory. */
-  copy: () => Promise<Programs>;
+  copy: () => Promise<PostgresPrograms>;
   /** Plans the replay, given the settings of the server that was backed up. */
-  routeOf: (settings: ReadonlyMap<string, string>) => Route;
+  planRoute: (settings: ReadonlyMap<string, string>) => ReplayRoute;
 }
 
-export async function recoverCopy(source: RecoverySource, work: RecoveryWork, copying: Copying): Promise<Recovered> {
-  const { server, lastTransaction, facts } = await replayUndamaged(source, work, copying);
+export async function recoverCopy(
+  source: RecoverySource,
+  work: RecoveryWork,
+  steps: RestoreSteps,
+): Promise<RecoveredServer> {
+  const { server, lastTransaction, facts } = await replayUndamaged(source, work, steps);
   const { subscriptions, prepared, invalid, ...login } = facts;
   return {
     lastTransaction,
     check: async () => {
       const ended = await server.start();
       if (ended !== null) throw new Error(`the recovered server does not start: ${ended}`);
-      return checkAll(server, login);
+      return checkAllDatabases(server, login);
     },
     keep: async () => {
-      await server.leave();
-      if ((await server.ask(login, "SELECT pg_is_in_recovery()")).trim() !== "f")
+      await server.startDetached();
+      if ((await server.query(login, "SELECT pg_is_in_recovery()")).trim() !== "f")
         throw new Error("the server is still in recovery");
       if (subscriptions > 0)
         work.job.warn(
@@ -55,8 +59,8 @@ export async function recoverCopy(source: RecoverySource, work: RecoveryWork, co
       if (prepared > 0)
         work.job.warn(`prepared transactions are open (${prepared}), and hold their locks: see pg_prepared_xacts`);
       return {
-        socket: join(work.place.socketDirectory, `.s.PGSQL.${PORT}`),
-        advice: await adviceFor(server, login, source),
+        socket: join(work.paths.socketDirectory, `.s.PGSQL.${RECOVERY_PORT}`),
+        advice: await buildPostgresAdvice(server, login, source),
       };
     },
   };
@@ -67,38 +71,41 @@ export async function recoverCopy(source: RecoverySource, work: RecoveryWork, co
  * time stops at the first commit after that time, but DROP DATABASE marks the database as invalid and deletes its files
  * before it commits. That cannot be undone, so the second replay stops before the drop.
  */
-async function replayUndamaged(source: RecoverySource, work: RecoveryWork, copying: Copying) {
-  const first = await replayCopy(source, work, copying, null);
+async function replayUndamaged(source: RecoverySource, work: RecoveryWork, steps: RestoreSteps) {
+  const first = await replayCopy(source, work, steps, null);
   const { beginLsn, hasDeleted } = first.unfinishedDrop;
   if (beginLsn === null || !(hasDeleted || first.facts.invalid.length > 0)) return first;
   work.onProgress({ step: "copying", detail: "again, to stop before a DROP DATABASE" });
-  const script = `cd "$1" && rm -rf original ${TABLESPACES} ${WORKSHOP} && find data -mindepth 1 -delete`;
-  await runScript(work.job, script, [work.place.directory]);
-  return replayCopy(source, work, copying, beginLsn);
+  const script = `cd "$1" && rm -rf original ${TABLESPACES} ${REPLAY_DIRECTORY} && find data -mindepth 1 -delete`;
+  await runScript(work.job, script, [work.paths.directory]);
+  return replayCopy(source, work, steps, beginLsn);
 }
 
 async function replayCopy(
   source: RecoverySource,
   work: RecoveryWork,
-  { copy, routeOf }: Copying,
+  { copy, planRoute }: RestoreSteps,
   beforeLsn: string | null,
 ) {
-  const server = new PrivateServer(work, await copy());
-  const settings = originalSettings(source, work.place.dataDirectory);
-  const route = routeOf(settings);
-  await separate(server);
+  const server = new PostgresRecoveryServer(work, await copy());
+  const settings = originalSettings(source, work.paths.dataDirectory);
+  const route = planRoute(settings);
+  await isolateDataDirectory(server);
   work.onProgress({ step: "replaying", detail: "" });
-  const control = await server.control();
+  const control = await server.readControlData();
   const geometry = {
     segmentBytes: Number(control("Bytes per WAL segment")),
     pageBytes: Number(control("WAL block size")),
   };
-  const end = await new Replay(server, route, geometry).run(settings, beforeLsn);
-  return { server, ...end, facts: await disconnect(server, source.user ?? "postgres") };
+  const end = await new WalReplay(server, route, geometry).run(settings, beforeLsn);
+  return { server, ...end, facts: await inspectAndDisconnect(server, source.user ?? "postgres") };
 }
 
 /** Disables subscriptions permanently. It also finds a superuser, whose name may be unknown on a spare host. */
-async function disconnect(server: PrivateServer, preferred: string): Promise<z.infer<typeof zFacts>> {
+async function inspectAndDisconnect(
+  server: PostgresRecoveryServer,
+  preferred: string,
+): Promise<z.infer<typeof zFacts>> {
   const facts = `json_build_object(
     'user', (SELECT rolname FROM pg_authid WHERE rolsuper AND rolcanlogin
       ORDER BY encode(convert_to(rolname::text, 'UTF8'), 'hex') = '${Buffer.from(preferred).toString("hex")}' DESC, oid LIMIT 1),
@@ -106,7 +113,7 @@ async function disconnect(server: PrivateServer, preferred: string): Promise<z.i
       ORDER BY datname = 'postgres' DESC, oid LIMIT 1),
     'subscriptions', (SELECT count(*) FROM pg_subscription WHERE subenabled), 'prepared', (SELECT count(*) FROM pg_prepared_xacts),
     'invalid', ARRAY(SELECT datname FROM pg_database WHERE datconnlimit = -2))`;
-  const output = await server.alone([
+  const output = await server.runSingleUser([
     `SELECT encode(convert_to(${facts.replaceAll("\n", " ")}::text, 'UTF8'), 'hex') AS facts`,
     "UPDATE pg_subscription SET subenabled = false WHERE subenabled",
     ...(server.work.isScratch

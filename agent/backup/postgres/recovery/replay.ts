@@ -3,24 +3,30 @@
  * cannot read as the end of the archive, and opens for writes.
  */
 import { join } from "node:path";
-import { lsnBytes, lsnOf, type TimelineEnd } from "#shared/domain/position.ts";
-import { type LastTransaction, momentText, type RecoveryTarget } from "#shared/domain/recovery.ts";
+import { parseLsn, formatLsn, type TimelineEnd } from "#shared/domain/position.ts";
+import { type LastTransaction, formatRecoveryTime, type RecoveryTarget } from "#shared/domain/recovery.ts";
 import { runScript } from "../../../os/job.ts";
 import { RecoveryFailure } from "../../recovery/driver.ts";
-import { lastCommitIn } from "../last-commit.ts";
-import { fileOn, type Line, numberAt, numberOf, passes } from "../../../engine/postgres/archive/line.ts";
+import { readLastCommitTime } from "../last-commit.ts";
+import {
+  segmentFileOnLineage,
+  type Lineage,
+  segmentNumberAt,
+  parseSegmentNumber,
+  passesThrough,
+} from "../../../engine/postgres/archive/line.ts";
 import { historyFile, parseHistory } from "../../../engine/postgres/wal/history.ts";
-import { type Asked, Fetcher } from "./fetch.ts";
-import { configure } from "./prepare.ts";
-import type { PrivateServer } from "./server.ts";
-import { type Geometry, NewTablespaces } from "./tablespaces.ts";
+import { type WalRequest, WalFetcher } from "./fetch.ts";
+import { writeRecoveryConfig } from "./prepare.ts";
+import type { PostgresRecoveryServer } from "./server.ts";
+import { type WalGeometry, TablespaceRedirector } from "./tablespaces.ts";
 
-export const ARCHIVE_NOW = 'on the primary type psql -c "SELECT pg_current_xact_id()" -c "SELECT pg_switch_wal()"';
+export const ARCHIVE_NOW_HINT = 'on the primary type psql -c "SELECT pg_current_xact_id()" -c "SELECT pg_switch_wal()"';
 /**
  * An archive that cannot be listed is probed for more segments at these distances after its apparent end: 1 to 32, then
  * 25% further each time.
  */
-const PROBED = Array.from({ length: 80 }, (_, index) =>
+const PROBE_DISTANCES = Array.from({ length: 80 }, (_, index) =>
   index < 32 ? index + 1 : Math.floor(32 * 1.25 ** (index - 31)),
 );
 /** How many of the last segments are searched for a transaction or a time. */
@@ -35,7 +41,7 @@ const TAIL = String.raw`/^rmgr: Transaction .* desc: COMMIT/ { kept = substr($0,
   END { print kept }`;
 
 /** What the last records of a replay show. */
-interface Tail {
+interface ReplayEnd {
   lastTransaction: LastTransaction | null;
   /**
    * A DROP DATABASE that began after the last commit. VACUUM updates pg_database in the same way, so `beginLsn` alone
@@ -44,7 +50,7 @@ interface Tail {
   unfinishedDrop: { beginLsn: string | null; hasDeleted: boolean };
 }
 
-export interface Route {
+export interface ReplayRoute {
   target: RecoveryTarget;
   /** A command with the syntax of `restore_command`. */
   command: string;
@@ -55,19 +61,19 @@ export interface Route {
   primarySegment: string | null;
 }
 
-export class Replay {
-  readonly #server: PrivateServer;
-  readonly #route: Route;
-  readonly #geometry: Geometry;
-  readonly #fetcher: Fetcher;
-  readonly #tablespaces: NewTablespaces;
+export class WalReplay {
+  readonly #server: PostgresRecoveryServer;
+  readonly #route: ReplayRoute;
+  readonly #geometry: WalGeometry;
+  readonly #fetcher: WalFetcher;
+  readonly #tablespaces: TablespaceRedirector;
 
-  constructor(server: PrivateServer, route: Route, geometry: Geometry) {
+  constructor(server: PostgresRecoveryServer, route: ReplayRoute, geometry: WalGeometry) {
     this.#server = server;
     this.#route = route;
     this.#geometry = geometry;
-    this.#fetcher = new Fetcher(server);
-    this.#tablespaces = new NewTablespaces(server, this.#fetcher, geometry);
+    this.#fetcher = new WalFetcher(server);
+    this.#tablespaces = new TablespaceRedirector(server, this.#fetcher, geometry);
   }
 
   /**
@@ -75,12 +81,12 @@ export class Replay {
    * backed up. If `beforeLsn` is set, the replay stops before that record, which an earlier replay found between its
    * last commit and the target.
    */
-  async run(settings: Map<string, string>, beforeLsn: string | null): Promise<Tail> {
+  async run(settings: Map<string, string>, beforeLsn: string | null): Promise<ReplayEnd> {
     const { target, command, lastSegment } = this.#route;
     await this.#fetcher.install(command, this.#geometry.segmentBytes);
-    if (lastSegment !== null) await this.#fetcher.endAt(this.#numberOf(lastSegment));
-    const stop = stopAt(target, beforeLsn);
-    const hasStopped = stop !== null && (await this.#open(stop, settings));
+    if (lastSegment !== null) await this.#fetcher.endAt(this.#segmentNumber(lastSegment));
+    const stop = recoveryTargetSetting(target, beforeLsn);
+    const hasStopped = stop !== null && (await this.#replayUntil(stop, settings));
     if (!hasStopped) {
       if (beforeLsn !== null)
         throw new RecoveryFailure(
@@ -88,24 +94,24 @@ export class Replay {
           `the second replay has ended before ${beforeLsn}`,
           "check the archive's storage",
         );
-      if (target !== "latest") await this.#assertQuietUntil(target);
-      await this.#open(null, settings);
+      if (target !== "latest") await this.#assertWalReaches(target);
+      await this.#replayUntil(null, settings);
     }
     await this.#server.stop();
-    const end = await this.#end();
-    const asked = await this.#fetcher.asked();
-    const line = await this.#line(asked, end);
-    if (!passes(line, { timeline: end.timeline, lsn: end.endLsn })) {
-      const found = `the replay has continued on timeline ${end.timeline} beyond where timeline ${line.timeline} left it`;
+    const end = await this.#readBranchPoint();
+    const requests = await this.#fetcher.readRequests();
+    const line = await this.#readTargetLine(requests, end);
+    if (!passesThrough(line, { timeline: end.timeline, lsn: end.endLsn })) {
+      const problem = `the replay has continued on timeline ${end.timeline} beyond where timeline ${line.timeline} left it`;
       throw new RecoveryFailure(
         "ended-early",
-        found,
+        problem,
         `archive the first segment of timeline ${line.timeline}, or give --timeline`,
       );
     }
-    if (!hasStopped) await this.#assertWhole(asked, line, end);
-    const tail = await this.#tail(asked, end);
-    await this.#tablespaces.settle();
+    if (!hasStopped) await this.#assertComplete(requests, line, end);
+    const tail = await this.#readLastRecords(requests, end);
+    await this.#tablespaces.finalizeLinks();
     await this.#fetcher.remove();
     return tail;
   }
@@ -114,7 +120,7 @@ export class Replay {
    * Runs the server until it has finished recovery. Returns false if the archive ended before the recovery target in
    * `stop`.
    */
-  async #open(stop: Record<string, string> | null, settings: Map<string, string>): Promise<boolean> {
+  async #replayUntil(stop: Record<string, string> | null, settings: Map<string, string>): Promise<boolean> {
     const { job, onProgress } = this.#server.work;
     const { timeline = "latest", lastSegment } = this.#route;
     const recovery = {
@@ -129,25 +135,26 @@ export class Replay {
     const onLine = (line: string): void => {
       const file = /^(?:archive|own) (\w{24})$/.exec(line)?.[1];
       if (file === undefined) return;
-      const left = lastSegment === null ? "" : `, at most ${this.#numberOf(lastSegment) - this.#numberOf(file)} more`;
+      const left =
+        lastSegment === null ? "" : `, at most ${this.#segmentNumber(lastSegment) - this.#segmentNumber(file)} more`;
       onProgress({ step: "replaying", detail: `WAL segment ${file}${left}` });
     };
     for (;;) {
-      await configure(this.#server, settings);
+      await writeRecoveryConfig(this.#server, settings);
       const ended = await this.#server.start(recovery, { file: this.#fetcher.journal, onLine });
       if (ended === null) return true;
       if (await this.#tablespaces.redirect()) continue;
-      const fatal = (await this.#server.logged("FATAL: |PANIC: ")).replace(/^.*?(?:FATAL|PANIC): +/, "").trim();
+      const fatal = (await this.#server.searchLog("FATAL: |PANIC: ")).replace(/^.*?(?:FATAL|PANIC): +/, "").trim();
       if (stop && fatal.startsWith("recovery ended before configured recovery target")) return false;
       const library = /^could not (?:access file|load library) "([^"]+)"/.exec(fatal)?.[1];
-      if (library === undefined || !dropLibrary(settings, library)) throw await this.#failureOf(fatal, ended);
+      if (library === undefined || !dropLibrary(settings, library)) throw await this.#classifyFailure(fatal, ended);
       job.warn(
         `the server runs without a library of shared_preload_libraries (${fatal}): install it if its data is needed`,
       );
     }
   }
 
-  async #failureOf(fatal: string, ended: string): Promise<Error> {
+  async #classifyFailure(fatal: string, ended: string): Promise<Error> {
     if (fatal.startsWith("requested recovery stop point is before"))
       return new RecoveryFailure(
         "no-backup",
@@ -162,70 +169,78 @@ export class Replay {
       );
     if (!/WAL ends before|checkpoint record|has wrong size|not in this server's history|not a child/.test(fatal))
       return new Error(`the server has ended during the replay: ${fatal} (${ended})`);
-    const missing = (await this.#fetcher.asked()).findLast(({ outcome }) => outcome === "missing");
-    const found = `the replay has failed: ${fatal}${missing ? ` (the last segment that was not found is ${missing.file})` : ""}`;
-    return new RecoveryFailure("ended-early", found, "repair the archive, or begin with another backup by --backup");
+    const missing = (await this.#fetcher.readRequests()).findLast(({ outcome }) => outcome === "missing");
+    const problem = `the replay has failed: ${fatal}${missing ? ` (the last segment that was not found is ${missing.file})` : ""}`;
+    return new RecoveryFailure("ended-early", problem, "repair the archive, or begin with another backup by --backup");
   }
 
   /**
    * Called if no commit at or after the target was found. Throws unless other WAL records show that the archive reaches
    * the target.
    */
-  async #assertQuietUntil(target: number): Promise<void> {
-    const { dataDirectory } = this.#server.work.place;
-    const asked = await this.#fetcher.asked();
-    const files = this.#replayed(asked);
+  async #assertWalReaches(target: number): Promise<void> {
+    const { dataDirectory } = this.#server.work.paths;
+    const requests = await this.#fetcher.readRequests();
+    const files = this.#listReplayed(requests);
     let newestMs = 0;
     for (const file of files) {
       const path = join(dataDirectory, "pg_wal", file);
       for (const counted of ["any", "ends"] as const)
-        newestMs = Math.max(newestMs, (await lastCommitIn(path, this.#numberOf(file), counted).catch(() => 0)) ?? 0);
-      if (newestMs >= target) return this.#fetcher.endAt(this.#numberOf(files[0] ?? ""));
+        newestMs = Math.max(
+          newestMs,
+          (await readLastCommitTime(path, this.#segmentNumber(file), counted).catch(() => 0)) ?? 0,
+        );
+      if (newestMs >= target) return this.#fetcher.endAt(this.#segmentNumber(files[0] ?? ""));
     }
-    const next = asked.findLast(({ outcome }) => outcome === "missing")?.file;
+    const next = requests.findLast(({ outcome }) => outcome === "missing")?.file;
     throw new RecoveryFailure(
       "ended-early",
-      `the replay has ended ${newestMs === 0 ? "" : `at ${momentText(newestMs)}, `}before ${momentText(target)}${next ? `: ${next} was not found` : ""}`,
-      `give an earlier time; or, if that WAL is only not archived yet, ${ARCHIVE_NOW}`,
+      `the replay has ended ${newestMs === 0 ? "" : `at ${formatRecoveryTime(newestMs)}, `}before ${formatRecoveryTime(target)}${next ? `: ${next} was not found` : ""}`,
+      `give an earlier time; or, if that WAL is only not archived yet, ${ARCHIVE_NOW_HINT}`,
     );
   }
 
   /** Verifies that a replay that ran out of WAL has really reached the end of the archive. */
-  async #assertWhole(asked: Asked[], line: Line, end: TimelineEnd): Promise<void> {
+  async #assertComplete(requests: WalRequest[], line: Lineage, end: TimelineEnd): Promise<void> {
     const { lastSegment, primarySegment, target } = this.#route;
-    const early = (found: string) =>
+    const endedEarly = (problem: string) =>
       new RecoveryFailure(
         "ended-early",
-        `the replay has ended at ${end.endLsn}: ${found}`,
+        `the replay has ended at ${end.endLsn}: ${problem}`,
         "repair the archive, or give an earlier time",
       );
-    const [last = ""] = this.#replayed(asked);
-    const next = this.#numberOf(last) + 1;
+    const [last = ""] = this.#listReplayed(requests);
+    const next = this.#segmentNumber(last) + 1;
     // An archived segment is full, or ends with a WAL switch. A server that has read all of it therefore requests the
     // next one.
-    const isArchived = asked.some(({ outcome, file }) => outcome === "archive" && file === last);
-    if (isArchived && !asked.some(({ file }) => this.#numberOf(file) === next)) throw early(`${last} is damaged`);
+    const isArchived = requests.some(({ outcome, file }) => outcome === "archive" && file === last);
+    if (isArchived && !requests.some(({ file }) => this.#segmentNumber(file) === next))
+      throw endedEarly(`${last} is damaged`);
     if (target !== "latest") return;
-    if (primarySegment !== null && next <= this.#numberOf(primarySegment))
-      throw early(
-        `${fileOn(line, next)} cannot be fetched, although this host's server has archived up to ${primarySegment}`,
+    if (primarySegment !== null && next <= this.#segmentNumber(primarySegment))
+      throw endedEarly(
+        `${segmentFileOnLineage(line, next)} cannot be fetched, although this host's server has archived up to ${primarySegment}`,
       );
     if (lastSegment !== null) {
-      if (next <= this.#numberOf(lastSegment)) throw early(`${fileOn(line, next)} cannot be fetched`);
+      if (next <= this.#segmentNumber(lastSegment))
+        throw endedEarly(`${segmentFileOnLineage(line, next)} cannot be fetched`);
       return;
     }
-    const isBeforeFork = line.history.some(({ endLsn }) => numberAt(endLsn, line) > next);
-    const later = PROBED.map((distance) => fileOn(line, next + distance));
-    const behind = isBeforeFork ? `timeline ${line.timeline}` : await this.#fetcher.firstOf(later);
+    const isBeforeFork = line.history.some(({ endLsn }) => segmentNumberAt(endLsn, line) > next);
+    const later = PROBE_DISTANCES.map((distance) => segmentFileOnLineage(line, next + distance));
+    const laterWal = isBeforeFork ? `timeline ${line.timeline}` : await this.#fetcher.findFirstArchived(later);
     // The missing segment is requested once more, because a running server may have archived it since.
-    if (behind !== null && (isBeforeFork || (await this.#fetcher.firstOf([fileOn(line, next)])) === null))
-      throw early(`the archive lacks ${fileOn(line, next)}, and continues with ${behind}`);
+    if (
+      laterWal !== null &&
+      (isBeforeFork || (await this.#fetcher.findFirstArchived([segmentFileOnLineage(line, next)])) === null)
+    )
+      throw endedEarly(`the archive lacks ${segmentFileOnLineage(line, next)}, and continues with ${laterWal}`);
   }
 
   /** Reads the point at which the server's new timeline branched off from the archived WAL. */
-  async #end(): Promise<TimelineEnd> {
-    const control = await this.#server.control();
-    const end = (await this.#historyOf(Number(control("Latest checkpoint's TimeLineID")))).at(-1);
+  async #readBranchPoint(): Promise<TimelineEnd> {
+    const control = await this.#server.readControlData();
+    const end = (await this.#readHistory(Number(control("Latest checkpoint's TimeLineID")))).at(-1);
     if (!end) throw new Error("the recovered server has no timeline of its own");
     return end;
   }
@@ -234,36 +249,36 @@ export class Replay {
    * Returns the timeline that the server was meant to follow. If none was specified, the server follows the newest one
    * that it finds.
    */
-  async #line(asked: Asked[], end: TimelineEnd): Promise<Line> {
-    const found = asked.filter(({ file }) => file.endsWith(".history")).map(({ file }) => Number.parseInt(file, 16));
+  async #readTargetLine(requests: WalRequest[], end: TimelineEnd): Promise<Lineage> {
+    const found = requests.filter(({ file }) => file.endsWith(".history")).map(({ file }) => Number.parseInt(file, 16));
     const timeline = this.#route.timeline ?? Math.max(end.timeline, ...found);
-    return { timeline, history: await this.#historyOf(timeline), segmentBytes: this.#geometry.segmentBytes };
+    return { timeline, history: await this.#readHistory(timeline), segmentBytes: this.#geometry.segmentBytes };
   }
 
-  async #historyOf(timeline: number): Promise<TimelineEnd[]> {
-    const { job, place } = this.#server.work;
-    const path = join(place.dataDirectory, "pg_wal", historyFile(timeline));
+  async #readHistory(timeline: number): Promise<TimelineEnd[]> {
+    const { job, paths } = this.#server.work;
+    const path = join(paths.dataDirectory, "pg_wal", historyFile(timeline));
     return parseHistory(await runScript(job, 'test ! -f "$1" || cat "$1"', [path]));
   }
 
-  async #tail(asked: Asked[], end: TimelineEnd): Promise<Tail> {
-    const { job, place } = this.#server.work;
+  async #readLastRecords(requests: WalRequest[], end: TimelineEnd): Promise<ReplayEnd> {
+    const { job, paths } = this.#server.work;
     const { segmentBytes } = this.#geometry;
     const script = `"$@" 2>/dev/null | awk "$TAIL"`;
-    const unfinishedDrop: Tail["unfinishedDrop"] = { beginLsn: null, hasDeleted: false };
-    const dump = [this.#server.program("pg_waldump"), "-p", join(place.dataDirectory, "pg_wal")];
-    for (const file of this.#replayed(asked)) {
-      const start = this.#numberOf(file) * segmentBytes;
+    const unfinishedDrop: ReplayEnd["unfinishedDrop"] = { beginLsn: null, hasDeleted: false };
+    const dump = [this.#server.program("pg_waldump"), "-p", join(paths.dataDirectory, "pg_wal")];
+    for (const file of this.#listReplayed(requests)) {
+      const start = this.#segmentNumber(file) * segmentBytes;
       // A record may end in the next segment.
-      const stop = Math.min(start + 2 * segmentBytes, Number(lsnBytes(end.endLsn)));
+      const stop = Math.min(start + 2 * segmentBytes, Number(parseLsn(end.endLsn)));
       if (stop <= start) continue;
       const range = [
         "-t",
         String(Number.parseInt(file.slice(0, 8), 16)),
         "-s",
-        lsnOf(BigInt(start)),
+        formatLsn(BigInt(start)),
         "-e",
-        lsnOf(BigInt(stop)),
+        formatLsn(BigInt(stop)),
       ];
       const records = await runScript(job, script, [...dump, ...range], { TZ: "UTC0", TAIL });
       unfinishedDrop.beginLsn =
@@ -272,51 +287,53 @@ export class Replay {
       const [, own, prepared, day, time = ""] = COMMIT.exec(records) ?? [];
       if (own === undefined) continue;
       return {
-        lastTransaction: { id: prepared ?? own, committedWallMs: wallMsOf(`${day} ${time}+00`) },
+        lastTransaction: { id: prepared ?? own, committedWallMs: parseTimestamp(`${day} ${time}+00`) },
         unfinishedDrop,
       };
     }
-    const logged = /log time (.*)/.exec(await this.#server.logged("last completed transaction was at log time"))?.[1];
+    const logged = /log time (.*)/.exec(
+      await this.#server.searchLog("last completed transaction was at log time"),
+    )?.[1];
     return {
-      lastTransaction: logged === undefined ? null : { id: null, committedWallMs: wallMsOf(logged) },
+      lastTransaction: logged === undefined ? null : { id: null, committedWallMs: parseTimestamp(logged) },
       unfinishedDrop,
     };
   }
 
   /** Lists the last segments that the server received, newest first. */
-  #replayed(asked: Asked[]): string[] {
-    const files = asked
+  #listReplayed(requests: WalRequest[]): string[] {
+    const files = requests
       .filter(({ outcome, file }) => outcome !== "missing" && !file.includes("."))
       .map(({ file }) => file);
-    const byNumber = new Map(files.toSorted().map((file) => [this.#numberOf(file), file]));
+    const byNumber = new Map(files.toSorted().map((file) => [this.#segmentNumber(file), file]));
     return [...byNumber]
       .toSorted(([a], [b]) => b - a)
       .slice(0, SEARCHED_SEGMENTS)
       .map(([, file]) => file);
   }
 
-  #numberOf(file: string): number {
-    return numberOf(file, this.#geometry);
+  #segmentNumber(file: string): number {
+    return parseSegmentNumber(file, this.#geometry);
   }
 }
 
 /** Returns the recovery target setting, or null to replay to the end of the archive. */
-function stopAt(target: RecoveryTarget, beforeLsn: string | null): Record<string, string> | null {
+function recoveryTargetSetting(target: RecoveryTarget, beforeLsn: string | null): Record<string, string> | null {
   if (beforeLsn !== null) return { recovery_target_lsn: beforeLsn };
-  return target === "latest" ? null : { recovery_target_time: momentText(target).replace(" UTC", "+00") };
+  return target === "latest" ? null : { recovery_target_time: formatRecoveryTime(target).replace(" UTC", "+00") };
 }
 
 /** Removes a library from `shared_preload_libraries`. Returns false if it was not listed. */
 function dropLibrary(settings: Map<string, string>, library: string): boolean {
-  const nameOf = (text: string) => text.trim().replaceAll(/^.*\/|"|\.so"?$/g, "");
+  const libraryName = (text: string) => text.trim().replaceAll(/^.*\/|"|\.so"?$/g, "");
   const before = (settings.get("shared_preload_libraries") ?? "").split(",");
-  const after = before.filter((each) => nameOf(each) !== nameOf(library));
+  const after = before.filter((each) => libraryName(each) !== libraryName(library));
   settings.set("shared_preload_libraries", after.join(","));
   return after.length < before.length;
 }
 
 /** Parses a timestamp such as `2026-03-14 09:26:53.042117+01`. */
-function wallMsOf(text: string): number {
+function parseTimestamp(text: string): number {
   const [, day, time, fraction = "0", hours, minutes = ":00"] =
     /^(\S+) ([\d:]+)(\.\d+)?([+-]\d\d)(:\d\d)?/.exec(text) ?? [];
   return Date.parse(`${day}T${time}${hours}${minutes}`) + Number(fraction) * 1_000;

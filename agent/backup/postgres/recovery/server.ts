@@ -9,30 +9,30 @@ import { until } from "../../../os/wait.ts";
 import { RecoveryFailure, type RecoveryWork } from "../../recovery/driver.ts";
 import { OLDEST_MAJOR } from "../../../engine/postgres/server/version.ts";
 
-export const PORT = 5432;
+export const RECOVERY_PORT = 5432;
 const PROGRAMS = ["postgres", "pg_ctl", "pg_controldata", "pg_waldump", "psql"];
 /** A checkpoint of a large server on a slow disk shows no progress for a long time. */
 const STALL_TIMEOUT_MS = 3_600_000;
 const POLL_EVERY_MS = 200;
 
-export interface Programs {
+export interface PostgresPrograms {
   directory: string;
   major: number;
 }
 
-export interface Login {
+export interface RecoveryLogin {
   user: string;
   database: string;
 }
 
 /** Finds the programs of the backup's major version, which after an upgrade differs from the member's. */
-export async function findPrograms(job: Job, major: number, named: string | undefined): Promise<Programs> {
+export async function findPrograms(job: Job, major: number, named: string | undefined): Promise<PostgresPrograms> {
   if (!(major >= OLDEST_MAJOR)) {
-    const found = `the backup is of PostgreSQL ${major}, and Interrex needs ${OLDEST_MAJOR} or newer`;
-    throw new RecoveryFailure("not-installed", found, "restore it by its own tool");
+    const problem = `the backup is of PostgreSQL ${major}, and Interrex needs ${OLDEST_MAJOR} or newer`;
+    throw new RecoveryFailure("not-installed", problem, "restore it by its own tool");
   }
   const packaged = [`/usr/lib/postgresql/${major}/bin`, `/usr/pgsql-${major}/bin`, "/usr/local/pgsql/bin"];
-  const places = [...(named === undefined ? [] : [named]), ...packaged, ...(process.env["PATH"] ?? "").split(":")];
+  const directories = [...(named === undefined ? [] : [named]), ...packaged, ...(process.env["PATH"] ?? "").split(":")];
   const script = `for place; do
       (cd "$place" && ls ${PROGRAMS.join(" ")} && ./postgres -V | grep ') ${major}[^0-9]') >/dev/null 2>&1 || continue
       printf %s "$place"; break
@@ -40,20 +40,20 @@ export async function findPrograms(job: Job, major: number, named: string | unde
   const directory = await runScript(
     job,
     script,
-    places.filter((place) => place.startsWith("/")),
+    directories.filter((candidate) => candidate.startsWith("/")),
   );
   if (directory !== "") return { directory, major };
-  const found = `the backup needs PostgreSQL ${major} with ${PROGRAMS.join(", ")}`;
-  throw new RecoveryFailure("not-installed", found, "install it, or give --bin-directory");
+  const problem = `the backup needs PostgreSQL ${major} with ${PROGRAMS.join(", ")}`;
+  throw new RecoveryFailure("not-installed", problem, "install it, or give --bin-directory");
 }
 
-export class PrivateServer {
+export class PostgresRecoveryServer {
   readonly work: RecoveryWork;
   readonly major: number;
   readonly #programs: string;
   #ended: Promise<string> = Promise.resolve("");
 
-  constructor(work: RecoveryWork, { directory, major }: Programs) {
+  constructor(work: RecoveryWork, { directory, major }: PostgresPrograms) {
     this.work = work;
     this.major = major;
     this.#programs = directory;
@@ -64,8 +64,8 @@ export class PrivateServer {
   }
 
   /** Runs `pg_controldata`, and returns a function that looks up a value by its name. */
-  async control(): Promise<(name: string) => string> {
-    const text = await this.work.job.run([this.program("pg_controldata"), "-D", this.work.place.dataDirectory]);
+  async readControlData(): Promise<(name: string) => string> {
+    const text = await this.work.job.run([this.program("pg_controldata"), "-D", this.work.paths.dataDirectory]);
     const lines = text.split("\n");
     return (name) => {
       const line = lines.find((each) => each.startsWith(`${name}:`));
@@ -82,37 +82,37 @@ export class PrivateServer {
     settings: Record<string, string> = {},
     watched?: { file: string; onLine: (line: string) => void },
   ): Promise<string | null> {
-    const words = Object.entries(settings).flatMap(([name, value]) => ["-c", `${name}=${value}`]);
-    const gone = new AbortController();
-    this.#ended = this.work.runServer([...this.#words, ...words]).finally(() => gone.abort());
-    return (await this.#untilReady(gone.signal, STALL_TIMEOUT_MS, watched)) ? null : this.#ended;
+    const args = Object.entries(settings).flatMap(([name, value]) => ["-c", `${name}=${value}`]);
+    const exited = new AbortController();
+    this.#ended = this.work.runServer([...this.#command, ...args]).finally(() => exited.abort());
+    return (await this.#waitUntilReady(exited.signal, STALL_TIMEOUT_MS, watched)) ? null : this.#ended;
   }
 
   /** Starts the server so that it outlives this process. */
-  async leave(): Promise<void> {
-    await this.work.leaveServer(this.#words);
-    await this.#untilReady(this.work.job.signal, 120_000);
+  async startDetached(): Promise<void> {
+    await this.work.startDetachedServer(this.#command);
+    await this.#waitUntilReady(this.work.job.signal, 120_000);
   }
 
   async stop(): Promise<void> {
-    const { job, place } = this.work;
+    const { job, paths } = this.work;
     const seconds = String(STALL_TIMEOUT_MS / 1_000);
-    await job.run([this.program("pg_ctl"), "-D", place.dataDirectory, "-m", "fast", "-t", seconds, "stop"]);
+    await job.run([this.program("pg_ctl"), "-D", paths.dataDirectory, "-m", "fast", "-t", seconds, "stop"]);
     await this.#ended;
   }
 
   /** Returns the last lines of the server's log that match an extended regular expression. */
-  logged(pattern: string, count = 1): Promise<string> {
-    const { job, place } = this.work;
-    return runScript(job, 'grep -aE "$2" "$1" | tail -n "$3"', [place.logFile, pattern, String(count)]);
+  searchLog(pattern: string, count = 1): Promise<string> {
+    const { job, paths } = this.work;
+    return runScript(job, 'grep -aE "$2" "$1" | tail -n "$3"', [paths.logFile, pattern, String(count)]);
   }
 
   /**
    * Runs statements in single-user mode, which needs a stopped server and no login. Each statement must be on one line.
    */
-  alone(statements: string[]): Promise<string> {
-    const words = [this.program("postgres"), "--single", "-D", this.work.place.dataDirectory, "-c", "exit_on_error=on"];
-    return runScript(this.work.job, `printf '%s\\n' "$SQL" | "$@"`, [...words, "template0"], {
+  runSingleUser(statements: string[]): Promise<string> {
+    const args = [this.program("postgres"), "--single", "-D", this.work.paths.dataDirectory, "-c", "exit_on_error=on"];
+    return runScript(this.work.job, `printf '%s\\n' "$SQL" | "$@"`, [...args, "template0"], {
       SQL: statements.join("\n"),
     });
   }
@@ -121,7 +121,7 @@ export class PrivateServer {
    * Runs statements with psql, and returns their output. It overrides the role and database settings that could cancel
    * them or change their meaning.
    */
-  ask({ user, database }: Login, ...statements: string[]): Promise<string> {
+  query({ user, database }: RecoveryLogin, ...statements: string[]): Promise<string> {
     const settings = [
       "role=none",
       "search_path=pg_catalog",
@@ -143,8 +143,8 @@ export class PrivateServer {
     return this.work.job.run(
       [this.program("psql"), "-XAtqw", "-v", "ON_ERROR_STOP=1", "-v", "VERBOSITY=verbose", ...commands],
       {
-        PGHOST: this.work.place.socketDirectory,
-        PGPORT: String(PORT),
+        PGHOST: this.work.paths.socketDirectory,
+        PGPORT: String(RECOVERY_PORT),
         PGUSER: user,
         PGDATABASE: database,
         PGCLIENTENCODING: "UTF8",
@@ -153,33 +153,33 @@ export class PrivateServer {
     );
   }
 
-  get #words(): [string, ...string[]] {
-    return [this.program("postgres"), "-D", this.work.place.dataDirectory];
+  get #command(): [string, ...string[]] {
+    return [this.program("postgres"), "-D", this.work.paths.dataDirectory];
   }
 
-  async #untilReady(
-    gone: AbortSignal,
+  async #waitUntilReady(
+    exited: AbortSignal,
     timeoutMs: number,
-    watched?: Parameters<PrivateServer["start"]>[1],
+    watched?: Parameters<PostgresRecoveryServer["start"]>[1],
   ): Promise<boolean> {
-    const { job, place } = this.work;
+    const { job, paths } = this.work;
     const deadline = new Deadline(timeoutMs);
     const script = 'echo "$(sed -n 8p "$1/postmaster.pid")"; tail -n 1 "$2"; true';
-    let before = "";
-    const signal = AbortSignal.any([job.signal, gone]);
+    let previousLine = "";
+    const signal = AbortSignal.any([job.signal, exited]);
     const isReady = await until({ everyMs: POLL_EVERY_MS, deadline, signal }, async () => {
-      const told = await runScript(job, script, [place.dataDirectory, watched?.file ?? "/dev/null"]);
-      const [status = "", line = ""] = told.split("\n");
-      if (line !== before) {
-        before = line;
-        deadline.beginAgain();
+      const output = await runScript(job, script, [paths.dataDirectory, watched?.file ?? "/dev/null"]);
+      const [status = "", line = ""] = output.split("\n");
+      if (line !== previousLine) {
+        previousLine = line;
+        deadline.restart();
         watched?.onLine(line);
       }
       return status.trim() === "ready";
     });
     job.signal.throwIfAborted();
-    if (isReady ?? gone.aborted) return isReady ?? false;
-    const last = (await this.logged(".")).trim();
+    if (isReady ?? exited.aborted) return isReady ?? false;
+    const last = (await this.searchLog(".")).trim();
     throw new RecoveryFailure(
       "not-in-time",
       `the server makes no progress (${last})`,

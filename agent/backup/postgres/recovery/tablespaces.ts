@@ -5,13 +5,13 @@
  * record with the name of a symbolic link that is short enough to fit any record.
  */
 import { join } from "node:path";
-import { lsnBytes } from "#shared/domain/position.ts";
+import { parseLsn } from "#shared/domain/position.ts";
 import { runScript } from "../../../os/job.ts";
-import { numberOf } from "../../../engine/postgres/archive/line.ts";
+import { parseSegmentNumber } from "../../../engine/postgres/archive/line.ts";
 import { crc32c } from "../../../engine/postgres/files/crc32c.ts";
-import type { Fetcher } from "./fetch.ts";
+import type { WalFetcher } from "./fetch.ts";
 import { TABLESPACES } from "./prepare.ts";
-import type { PrivateServer } from "./server.ts";
+import type { PostgresRecoveryServer } from "./server.ts";
 
 const CREATED = /len \(rec\/tot\): *\d+\/ *(\d+),.*? lsn: ([0-9A-F]+\/[0-9A-F]+),.*? desc: CREATE (\d+) "\//g;
 const HEADER_BYTES = 24;
@@ -37,18 +37,18 @@ const UNLINK = `set -e; cd "$1/data"; shift; for name; do
     rm "$name" "pg_tblspc/$name"
   done`;
 
-export interface Geometry {
+export interface WalGeometry {
   segmentBytes: number;
   pageBytes: number;
 }
 
-export class NewTablespaces {
-  readonly #server: PrivateServer;
-  readonly #fetcher: Fetcher;
-  readonly #geometry: Geometry;
+export class TablespaceRedirector {
+  readonly #server: PostgresRecoveryServer;
+  readonly #fetcher: WalFetcher;
+  readonly #geometry: WalGeometry;
   readonly #names = new Map<string, string>();
 
-  constructor(server: PrivateServer, fetcher: Fetcher, geometry: Geometry) {
+  constructor(server: PostgresRecoveryServer, fetcher: WalFetcher, geometry: WalGeometry) {
     this.#server = server;
     this.#fetcher = fetcher;
     this.#geometry = geometry;
@@ -59,7 +59,7 @@ export class NewTablespaces {
    * returns true. The replay can then continue.
    */
   async redirect(): Promise<boolean> {
-    const { job, place } = this.#server.work;
+    const { job, paths } = this.#server.work;
     const withheld = await this.#fetcher.takeWithheld();
     if (!withheld) return false;
     const records = new Map(
@@ -69,43 +69,43 @@ export class NewTablespaces {
     for (const [lsn, { length, oid }] of records) {
       const known = this.#names.get(oid);
       const name = known ?? (FIRST_NAME + this.#names.size).toString(36);
-      if (known === undefined) await runScript(job, LINK, [place.directory, oid, name]);
+      if (known === undefined) await runScript(job, LINK, [paths.directory, oid, name]);
       this.#names.set(oid, name);
-      await this.#rewrite(this.#placesOf(Number(lsnBytes(lsn)), Number(length), withheld.files), name);
+      await this.#rewrite(this.#locateFragments(Number(parseLsn(lsn)), Number(length), withheld.files), name);
     }
     return true;
   }
 
   /** Makes the links in `pg_tblspc` point directly to their directories. The server must be stopped. */
-  async settle(): Promise<void> {
-    const { job, place } = this.#server.work;
-    if (this.#names.size > 0) await runScript(job, UNLINK, [place.directory, ...this.#names.values()]);
+  async finalizeLinks(): Promise<void> {
+    const { job, paths } = this.#server.work;
+    if (this.#names.size > 0) await runScript(job, UNLINK, [paths.directory, ...this.#names.values()]);
   }
 
   /** Locates the fragments of a record, which page headers may split. */
-  #placesOf(begin: number, length: number, files: string[]): { path: string; offset: number; bytes: number }[] {
+  #locateFragments(begin: number, length: number, files: string[]): { path: string; offset: number; bytes: number }[] {
     const { segmentBytes, pageBytes } = this.#geometry;
-    const places = [];
+    const fragments = [];
     for (let [at, left] = [begin, length]; left > 0;) {
       if (at % pageBytes === 0) at += at % segmentBytes === 0 ? PAGE_HEADER_BYTES.first : PAGE_HEADER_BYTES.other;
       const bytes = Math.min(left, pageBytes - (at % pageBytes));
       const number = Math.floor(at / segmentBytes);
-      const file = files.find((each) => numberOf(each, this.#geometry) === number) ?? "";
-      places.push({ path: join(this.#fetcher.directory, file), offset: at % segmentBytes, bytes });
+      const file = files.find((each) => parseSegmentNumber(each, this.#geometry) === number) ?? "";
+      fragments.push({ path: join(this.#fetcher.directory, file), offset: at % segmentBytes, bytes });
       [at, left] = [at + bytes, left - bytes];
     }
-    return places;
+    return fragments;
   }
 
-  async #rewrite(places: { path: string; offset: number; bytes: number }[], name: string): Promise<void> {
+  async #rewrite(fragments: { path: string; offset: number; bytes: number }[], name: string): Promise<void> {
     const { job } = this.#server.work;
     const parts: Buffer[] = [];
-    for (const { path, offset, bytes } of places) {
+    for (const { path, offset, bytes } of fragments) {
       const hex = await job.run(["od", "-An", "-v", "-tx1", `-j${offset}`, `-N${bytes}`, path]);
       parts.push(Buffer.from(hex.replaceAll(/\s/g, ""), "hex"));
     }
     let record = withPath(Buffer.concat(parts), name);
-    for (const { path, offset, bytes } of places) {
+    for (const { path, offset, bytes } of fragments) {
       const script = 'echo "$1" | base64 -d | dd of="$2" bs=1 seek="$3" conv=notrunc status=none';
       await runScript(job, script, [record.subarray(0, bytes).toString("base64"), path, String(offset)]);
       record = record.subarray(bytes);

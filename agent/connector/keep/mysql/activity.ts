@@ -4,21 +4,21 @@
  * exactly one request.
  */
 import type { CutReason } from "#shared/domain/kept-sessions.ts";
-import { type Head, PacketRelay, type Verdict } from "../../protocol/mysql-packets.ts";
-import { Answer, ANSWER_HEAD_BYTES, STATUS } from "./answer.ts";
-import { withoutProof } from "./handshake.ts";
+import { type PacketHead, PacketRelay, type PacketAction } from "../../protocol/mysql-packets.ts";
+import { ResponseTracker, RESPONSE_HEAD_BYTES, STATUS } from "./answer.ts";
+import { forceAuthSwitch } from "./handshake.ts";
 import type { Kills } from "./kills.ts";
-import { COM, type Dialect } from "./packets.ts";
-import { type Preparation, Statements } from "./statements.ts";
-import { effectsOf } from "./texts.ts";
-import { Trail } from "./trail.ts";
-import type { Request } from "./losses.ts";
+import { COM, type ProtocolDialect } from "./packets.ts";
+import { type PrepareRequest, PreparedStatements } from "./statements.ts";
+import { findEffects } from "./texts.ts";
+import { SessionHistory } from "./trail.ts";
+import type { SqlRequest } from "./losses.ts";
 
 /** Only this much of a longer request is inspected. Spec: KEEP-5 */
 const REQUEST_HEAD_BYTES = 1_048_576;
 
-export interface ActivityOptions {
-  dialect: Dialect;
+export interface MysqlActivityOptions {
+  dialect: ProtocolDialect;
   kills: Kills;
   wakeClient: () => void;
   /** Ends the session, and tells the client why. */
@@ -26,18 +26,22 @@ export interface ActivityOptions {
 }
 
 /** Spec: KEEP-2 */
-export class Activity {
-  readonly statements: Statements;
+export class MysqlActivity {
+  readonly statements: PreparedStatements;
   /** The payload of the latest successful COM_SET_OPTION, which is sent again after a move. */
   option: Buffer | null = null;
-  readonly trail: Trail;
+  readonly history: SessionHistory;
   /** The latest statement ended with an ERR packet. That has no status flags, so a transaction may be open. */
   hasFailed = false;
-  readonly #options: ActivityOptions;
-  readonly #up = new PacketRelay(REQUEST_HEAD_BYTES, (head) => this.#fromClient(head));
-  readonly #down = new PacketRelay(ANSWER_HEAD_BYTES, (head) => this.#fromServer(head));
-  #open: { answer: Answer; ended: (answer: Answer) => void; preparation?: Preparation } | null = null;
-  #staysFor: CutReason | null = null;
+  readonly #options: MysqlActivityOptions;
+  readonly #requests = new PacketRelay(REQUEST_HEAD_BYTES, (head) => this.#fromClient(head));
+  readonly #responses = new PacketRelay(RESPONSE_HEAD_BYTES, (head) => this.#fromServer(head));
+  #openRequest: {
+    response: ResponseTracker;
+    onEnd: (response: ResponseTracker) => void;
+    preparation?: PrepareRequest;
+  } | null = null;
+  #stayReason: CutReason | null = null;
   #isCut = false;
   #hasMoved = false;
   #isReplica = false;
@@ -47,10 +51,10 @@ export class Activity {
   #awaitsTransaction = false;
   #awaitsFoundRows = false;
 
-  constructor(options: ActivityOptions) {
+  constructor(options: MysqlActivityOptions) {
     this.#options = options;
-    this.statements = new Statements(options.dialect);
-    this.trail = new Trail(options.dialect.isMariadb);
+    this.statements = new PreparedStatements(options.dialect);
+    this.history = new SessionHistory(options.dialect.isMariadb);
   }
 
   get isIdle(): boolean {
@@ -59,10 +63,10 @@ export class Activity {
       !isMidway &&
       !this.#options.kills.hasEnded &&
       !this.#isCut &&
-      !this.#open &&
+      !this.#openRequest &&
       !this.#isReplica &&
-      this.#up.isAtBorder &&
-      this.#down.isAtBorder
+      this.#requests.isAtPacketBoundary &&
+      this.#responses.isAtPacketBoundary
     );
   }
 
@@ -72,28 +76,29 @@ export class Activity {
    */
   get mayInterrupt(): boolean {
     const isOver = this.#wasInterrupted || this.#options.kills.hasEnded;
-    return !isOver && !this.#open && !this.#isReplica && this.#down.isAtBorder;
+    return !isOver && !this.#openRequest && !this.#isReplica && this.#responses.isAtPacketBoundary;
   }
 
   get isHolding(): boolean {
-    return this.#up.isHolding;
+    return this.#requests.isHolding;
   }
 
   /** Why the session cannot move, as far as its traffic shows. Spec: KEEP-3 */
-  get obstacle(): CutReason | null {
-    return this.#staysFor ?? this.trail.obstacle ?? this.statements.obstacle(this.trail.context);
+  get blocker(): CutReason | null {
+    return this.#stayReason ?? this.history.blocker ?? this.statements.findBlocker(this.history.context);
   }
 
   toServer(chunk: Buffer): Buffer {
-    const passed = this.#options.kills.toServer(this.#up.pass(chunk));
-    this.trail.tally.bytes += passed.length;
+    const passed = this.#options.kills.toServer(this.#requests.pass(chunk));
+    this.history.tally.bytes += passed.length;
     return passed;
   }
 
   toClient(chunk: Buffer): Buffer {
-    const passed = this.#down.pass(this.#options.kills.fromServer(chunk));
+    const passed = this.#responses.pass(this.#options.kills.fromServer(chunk));
     // Wake the client only after these bytes have been forwarded. Otherwise the session could look idle too early.
-    if (this.#up.isHolding && (!this.#open || this.#isSendingFile)) queueMicrotask(this.#options.wakeClient);
+    if (this.#requests.isHolding && (!this.#openRequest || this.#isSendingFile))
+      queueMicrotask(this.#options.wakeClient);
     return passed;
   }
 
@@ -101,54 +106,54 @@ export class Activity {
     [this.#hasMoved, this.hasFailed] = [true, false];
   }
 
-  #fromServer(head: Head): Verdict {
+  #fromServer(head: PacketHead): PacketAction {
     const { payload, length } = head;
     const { kills } = this.#options;
     if (kills.hasEnded) return "drop";
-    const open = this.#open;
+    const open = this.#openRequest;
     if (!open) {
       this.#wasInterrupted = true;
-      this.#staysFor ??= "not-supported";
+      this.#stayReason ??= "not-supported";
       return "pass";
     }
-    const { answer, preparation } = open;
-    const part = answer.take(payload, length);
+    const { response, preparation } = open;
+    const part = response.feed(payload, length);
     if (part === "file") this.#isSendingFile = true;
     if (part === "prepared" && preparation) this.statements.add(preparation, payload);
-    const verdict = kills.packet(head, answer, part);
-    if (!answer.isOver) return verdict;
-    this.#open = null;
-    if (answer.status !== null) this.#isInTransaction = (answer.status & STATUS.inTransaction) !== 0;
-    if (answer.status !== null || answer.error !== null) this.hasFailed = answer.error !== null;
+    const verdict = kills.packet(head, response, part);
+    if (!response.isOver) return verdict;
+    this.#openRequest = null;
+    if (response.status !== null) this.#isInTransaction = (response.status & STATUS.inTransaction) !== 0;
+    if (response.status !== null || response.error !== null) this.hasFailed = response.error !== null;
     if (this.#isInTransaction) this.#awaitsTransaction = false;
-    open.ended(answer);
+    open.onEnd(response);
     return verdict;
   }
 
-  #fromClient(head: Head): Verdict {
+  #fromClient(head: PacketHead): PacketAction {
     if (this.#isCut) return "drop";
     if (this.#isSendingFile) {
       this.#isSendingFile = head.length > 0;
       return "pass";
     }
     if (this.#isReplica) return "pass";
-    if (head.sequence === 0) return this.#open ? "hold" : this.#led(head);
+    if (head.sequence === 0) return this.#openRequest ? "hold" : this.#translateCommand(head);
     // Only the exchange after COM_CHANGE_USER has client packets with a sequence id other than 0.
-    this.#staysFor ??= "not-supported";
+    this.#stayReason ??= "not-supported";
     return "pass";
   }
 
   /** Lets `Kills` hold or rewrite the command before it is tracked. Spec: SIGNAL-1 */
-  #led(head: Head): Verdict {
+  #translateCommand(head: PacketHead): PacketAction {
     const payload = this.#options.kills.command(head);
     if (payload === "hold") return payload;
-    this.trail.tally.selects += this.#options.kills.takeSelects();
+    this.history.tally.selects += this.#options.kills.takeSelects();
     if (payload === "pass") return this.#command(head);
     const verdict = this.#command({ ...head, payload, length: payload.length });
     return verdict === "pass" ? payload : verdict;
   }
 
-  #command(head: Head): Verdict {
+  #command(head: PacketHead): PacketAction {
     const { payload } = head;
     switch (payload[0] ?? -1) {
       case COM.query:
@@ -162,21 +167,21 @@ export class Activity {
       case COM.close:
       case COM.resetStatement:
       case COM.fetch:
-        return this.#aboutStatement(payload);
+        return this.#statementCommand(payload);
       case COM.initDb:
-        this.trail.change("database", payload.toString("latin1"));
-        return this.#expect(payload, ({ error }) => error !== null && this.trail.change("database", null));
+        this.history.change("database", payload.toString("latin1"));
+        return this.#expectResponse(payload, ({ error }) => error !== null && this.history.change("database", null));
       case COM.setOption: {
         const option = Buffer.from(payload.subarray(0, 3));
-        return this.#expect(payload, ({ error }) => error === null && (this.option = option));
+        return this.#expectResponse(payload, ({ error }) => error === null && (this.option = option));
       }
       case COM.resetConnection:
-        return this.#expect(payload, ({ error }) => error === null && this.#reset());
+        return this.#expectResponse(payload, ({ error }) => error === null && this.#reset());
       case COM.changeUser:
-        this.#staysFor = "not-supported";
+        this.#stayReason = "not-supported";
         this.#reset();
-        this.#expect(payload);
-        return this.#hasMoved && head.length < REQUEST_HEAD_BYTES ? withoutProof(payload) : "pass";
+        this.#expectResponse(payload);
+        return this.#hasMoved && head.length < REQUEST_HEAD_BYTES ? forceAuthSwitch(payload) : "pass";
       case COM.binlogDump:
       case COM.binlogDumpGtid:
         this.#isReplica = true;
@@ -186,74 +191,74 @@ export class Activity {
       case COM.ping:
       case COM.statistics:
       case COM.fieldList:
-        return this.#expect(payload);
+        return this.#expectResponse(payload);
       default:
-        this.#staysFor = "not-supported";
-        return this.#expect(payload);
+        this.#stayReason = "not-supported";
+        return this.#expectResponse(payload);
     }
   }
 
-  #expect(request: Buffer, ended: (answer: Answer) => void = () => {}): "pass" {
-    this.#open = { answer: new Answer(request, this.#options.dialect), ended };
+  #expectResponse(request: Buffer, onEnd: (response: ResponseTracker) => void = () => {}): "pass" {
+    this.#openRequest = { response: new ResponseTracker(request, this.#options.dialect), onEnd };
     return "pass";
   }
 
-  #query({ payload, length }: Head): Verdict {
+  #query({ payload, length }: PacketHead): PacketAction {
     const { dialect } = this.#options;
     // With CLIENT_QUERY_ATTRIBUTES, parameter_count and parameter_set_count come before the SQL text.
     const start = dialect.hasAttributes ? 3 : 1;
     const text = payload.toString("latin1", start);
     const isAligned = !dialect.hasAttributes || payload[1] === 0;
     const isWhole = length === payload.length;
-    const [effects, counted] = [effectsOf(text, isAligned), isAligned ? this.trail.tally.countedAs(text) : null];
-    const request = { effects, counted, text, isWhole: isWhole && isAligned, isPrepared: false };
+    const [effects, counted] = [findEffects(text, isAligned), isAligned ? this.history.tally.countedAs(text) : null];
+    const request = { effects, counted, text, isComplete: isWhole && isAligned, isPrepared: false };
     if (!this.#begin(request)) return "drop";
-    this.#expect(payload, (answer) => {
-      this.#end(request, answer);
+    this.#expectResponse(payload, (response) => {
+      this.#end(request, response);
       // The statements beyond the inspected part may have changed any state.
-      if (!isWhole && answer.results > 1) this.#staysFor ??= "too-large";
+      if (!isWhole && response.results > 1) this.#stayReason ??= "too-large";
     });
     return "pass";
   }
 
-  #prepare({ payload, length }: Head): Verdict {
+  #prepare({ payload, length }: PacketHead): PacketAction {
     const request = length === payload.length ? Buffer.from(payload) : null;
     const text = payload.toString("latin1", 1);
-    const { tally, context } = this.trail;
-    const preparation = { request, effects: effectsOf(text, true), counted: tally.countedAs(text), context };
-    this.statements.preparing();
-    this.#open = { answer: new Answer(payload, this.#options.dialect), ended: () => {}, preparation };
+    const { tally, context } = this.history;
+    const preparation = { request, effects: findEffects(text, true), counted: tally.countedAs(text), context };
+    this.statements.beginPrepare();
+    this.#openRequest = { response: new ResponseTracker(payload, this.#options.dialect), onEnd: () => {}, preparation };
     return "pass";
   }
 
-  #execute(head: Head): Verdict {
-    const statement = this.statements.address(head.payload);
-    if (!statement) return this.#expect(head.payload);
+  #execute(head: PacketHead): PacketAction {
+    const statement = this.statements.translateId(head.payload);
+    if (!statement) return this.#expectResponse(head.payload);
     const { effects, counted, request: prepared } = statement;
-    const text = this.trail.losses.isEmpty ? "" : (prepared?.toString("latin1", 1) ?? "");
-    const request = { effects, counted, text, isWhole: prepared !== null, isPrepared: true };
+    const text = this.history.losses.isEmpty ? "" : (prepared?.toString("latin1", 1) ?? "");
+    const request = { effects, counted, text, isComplete: prepared !== null, isPrepared: true };
     // MySQL may prepare the statement again at its first execution on this server, and would then use other settings
     // than the previous server did.
-    const isLate = statement.types !== null && !statement.serverHasTypes && statement.context !== this.trail.context;
-    const verdict = this.statements.typed(statement, head);
-    const isInDoubt = statement.history !== null && (isLate || statement.history.mayDiffer);
-    if (!this.#begin(request, isInDoubt ? "the types of earlier parameters" : null)) return "drop";
-    this.#expect(head.payload, (answer) => {
-      statement.hasCursor = answer.hasOpenedCursor;
+    const isLate = statement.types !== null && !statement.serverHasTypes && statement.context !== this.history.context;
+    const verdict = this.statements.ensureTypes(statement, head);
+    const typesMayDiffer = statement.typeHistory !== null && (isLate || statement.typeHistory.mayDiffer);
+    if (!this.#begin(request, typesMayDiffer ? "the types of earlier parameters" : null)) return "drop";
+    this.#expectResponse(head.payload, (response) => {
+      statement.hasCursor = response.hasOpenedCursor;
       // After an error, the server may reuse the data from COM_STMT_SEND_LONG_DATA, or refuse every execution until
       // COM_STMT_RESET.
-      if (answer.error === null) statement.hasLongData = false;
-      this.#end(request, answer);
+      if (response.error === null) statement.hasLongData = false;
+      this.#end(request, response);
     });
     return verdict;
   }
 
-  #aboutStatement(payload: Buffer): Verdict {
+  #statementCommand(payload: Buffer): PacketAction {
     const [command] = payload;
-    const statement = this.statements.address(payload);
+    const statement = this.statements.translateId(payload);
     if (statement && command === COM.longData) statement.hasLongData = true;
     if (command === COM.longData || command === COM.close) return "pass";
-    return this.#expect(payload, ({ status, error }) => {
+    return this.#expectResponse(payload, ({ status, error }) => {
       if (!statement || error !== null) return;
       if (command === COM.resetStatement) [statement.hasLongData, statement.hasCursor] = [false, false];
       else if (((status ?? 0) & STATUS.lastRowSent) !== 0) statement.hasCursor = false;
@@ -261,29 +266,29 @@ export class Activity {
   }
 
   /** Cuts the session and returns false if the request may read state that was lost in a move. Spec: KEEP-3 */
-  #begin(request: Request, missed: string | null = null): boolean {
-    const lost = missed ?? this.trail.losses.readBy(request, this.trail.variables);
+  #begin(request: SqlRequest, knownLoss: string | null = null): boolean {
+    const lost = knownLoss ?? this.history.losses.findReadBy(request, this.history.variables);
     if (lost !== null) {
       this.#isCut = true;
       this.#options.cut(`the statement may depend on ${lost}, which the connector could not keep in a switch`);
       return false;
     }
-    this.trail.begin(request);
+    this.history.begin(request);
     this.#awaitsFoundRows = request.effects.countsRows;
     return true;
   }
 
-  #end(request: Request, answer: Answer): void {
+  #end(request: SqlRequest, response: ResponseTracker): void {
     const { endsTransaction, setsNextTransaction } = request.effects;
-    this.trail.end(request, answer);
-    if (answer.results === 0) return;
+    this.history.end(request, response);
+    if (response.results === 0) return;
     if (endsTransaction) this.#awaitsTransaction = false;
     if (setsNextTransaction && !this.#isInTransaction) this.#awaitsTransaction = true;
   }
 
   #reset(): void {
     this.statements.clear();
-    this.trail.reset();
+    this.history.reset();
     [this.#awaitsTransaction, this.#awaitsFoundRows] = [false, false];
   }
 }

@@ -1,23 +1,23 @@
 /** Tracks the packets of the server's response to one command, to find where the response ends. */
 import { ERROR_PACKET, FULL_PAYLOAD } from "../../protocol/mysql-packets.ts";
-import { COM, type Dialect, EOF, intAt, lengthAt, OK } from "./packets.ts";
+import { COM, type ProtocolDialect, EOF, readInt, readLengthEncoded, OK } from "./packets.ts";
 
 export const STATUS = { inTransaction: 0x01, moreResults: 0x08, cursorExists: 0x40, lastRowSent: 0x80 } as const;
 /** Every field that is read from a response packet lies within this many bytes. */
-export const ANSWER_HEAD_BYTES = 32;
+export const RESPONSE_HEAD_BYTES = 32;
 const LOCAL_FILE = 0xfb;
 /** MariaDB sends progress reports as ERR packets with this error code. */
 const PROGRESS = 0xff_ff;
 
-type Phase = "result" | "columns" | "rows" | "prepared" | "definitions" | "text" | "login" | "over";
+type ResponsePhase = "result" | "columns" | "rows" | "prepared" | "definitions" | "text" | "login" | "over";
 
 /**
  * The kind of a response packet. `file` is a LOCAL INFILE request, and `prepared` is a COM_STMT_PREPARE_OK with the new
  * statement's id.
  */
-export type Part = "column" | "row" | "file" | "prepared" | "other";
+export type ResponsePart = "column" | "row" | "file" | "prepared" | "other";
 
-const FIRST_PHASE = new Map<number, Phase>([
+const FIRST_PHASE = new Map<number, ResponsePhase>([
   [COM.fieldList, "rows"],
   [COM.fetch, "rows"],
   [COM.prepare, "prepared"],
@@ -25,7 +25,7 @@ const FIRST_PHASE = new Map<number, Phase>([
   [COM.changeUser, "login"],
 ]);
 
-export class Answer {
+export class ResponseTracker {
   /** The status flags of the latest OK or EOF packet, or null if there was none. */
   status: number | null = null;
   /** The error code, if the response ended with an ERR packet. */
@@ -33,15 +33,15 @@ export class Answer {
   results = 0;
   readonly #hasEof: boolean;
   readonly #wantsCursor: boolean;
-  #phase: Phase;
+  #phase: ResponsePhase;
   /**
    * The number of column or parameter definitions, with the EOF packets of a prepare response, that are still to come.
    */
-  #left = 0;
+  #remaining = 0;
 
-  constructor(request: Buffer, { hasEof }: Dialect) {
+  constructor(request: Buffer, { hasEof }: ProtocolDialect) {
     this.#hasEof = hasEof;
-    this.#wantsCursor = request[0] === COM.execute && (intAt(request, 5, 1) & 0x07) !== 0;
+    this.#wantsCursor = request[0] === COM.execute && (readInt(request, 5, 1) & 0x07) !== 0;
     this.#phase = FIRST_PHASE.get(request[0] ?? 0) ?? "result";
   }
 
@@ -54,11 +54,11 @@ export class Answer {
   }
 
   /** Processes the next packet. `payload` may be only its beginning, and `length` is its full length. */
-  take(payload: Buffer, length: number): Part {
+  feed(payload: Buffer, length: number): ResponsePart {
     const [kind] = payload;
     const isEnd = kind === EOF && length < FULL_PAYLOAD;
     if (kind === ERROR_PACKET) {
-      const code = intAt(payload, 1, 2);
+      const code = readInt(payload, 1, 2);
       if (code !== PROGRESS) [this.error, this.#phase] = [code, "over"];
       return "other";
     }
@@ -66,7 +66,7 @@ export class Answer {
       case "result":
         if (kind === LOCAL_FILE) return "file";
         if (kind === OK || isEnd) this.#endResult(payload);
-        else [this.#left, this.#phase] = [lengthAt(payload, 0).value, "columns"];
+        else [this.#remaining, this.#phase] = [readLengthEncoded(payload, 0).value, "columns"];
         return "other";
       case "columns":
         return this.#column(payload);
@@ -75,12 +75,12 @@ export class Answer {
         this.#endResult(payload);
         return "other";
       case "prepared":
-        for (const count of [intAt(payload, 5, 2), intAt(payload, 7, 2)])
-          this.#left += count + Number(count > 0 && this.#hasEof);
-        this.#phase = this.#left > 0 ? "definitions" : "over";
+        for (const count of [readInt(payload, 5, 2), readInt(payload, 7, 2)])
+          this.#remaining += count + Number(count > 0 && this.#hasEof);
+        this.#phase = this.#remaining > 0 ? "definitions" : "over";
         return "prepared";
       case "definitions":
-        if (--this.#left === 0) this.#phase = "over";
+        if (--this.#remaining === 0) this.#phase = "over";
         return "other";
       case "login":
         if (kind === OK) this.#endResult(payload);
@@ -92,12 +92,12 @@ export class Answer {
     }
   }
 
-  #column(payload: Buffer): Part {
-    if (this.#left > 0) {
-      if (--this.#left === 0 && !this.#hasEof) this.#phase = "rows";
+  #column(payload: Buffer): ResponsePart {
+    if (this.#remaining > 0) {
+      if (--this.#remaining === 0 && !this.#hasEof) this.#phase = "rows";
       return "column";
     }
-    this.status = intAt(payload, 3, 2);
+    this.status = readInt(payload, 3, 2);
     this.#phase = this.hasOpenedCursor ? "over" : "rows";
     return "other";
   }
@@ -105,8 +105,9 @@ export class Answer {
   #endResult(payload: Buffer): void {
     // In an OK packet, affected_rows and last_insert_id come before the status flags. In an EOF packet, the warning
     // count does.
-    const at = payload[0] === EOF && this.#hasEof ? 3 : lengthAt(payload, lengthAt(payload, 1).end).end;
-    this.status = intAt(payload, at, 2);
+    const offset =
+      payload[0] === EOF && this.#hasEof ? 3 : readLengthEncoded(payload, readLengthEncoded(payload, 1).end).end;
+    this.status = readInt(payload, offset, 2);
     this.results += 1;
     this.#phase = (this.status & STATUS.moreResults) === 0 ? "over" : "result";
   }

@@ -7,13 +7,13 @@
  * at the cost of one comparison.
  */
 import { ByteQueue, NOTHING } from "../../bytes.ts";
-import { ERROR_PACKET, errorPacket, HEADER_BYTES, packetOf } from "../../protocol/mysql-packets.ts";
+import { ERROR_PACKET, errorPacket, HEADER_BYTES, buildPacket } from "../../protocol/mysql-packets.ts";
 import type { ReadOnlyFilter, SessionEnds } from "../../protocol/wire-protocol.ts";
-import type { Asking } from "./asking.ts";
-import { CACHING_SHA2, NATIVE, SHA256 } from "./handshake.ts";
-import { MAX_LOGIN_BYTES, type Method, methodIn, tellPassword, WANTS_PASSWORD } from "./login.ts";
-import { COM, endOfText, EOF, OK, type Stream, Wire } from "./packets.ts";
-import { withVoucher } from "./stored-hashes.ts";
+import type { PasswordPrompter } from "./asking.ts";
+import { CACHING_SHA2, NATIVE_PASSWORD, SHA256 } from "./handshake.ts";
+import { MAX_LOGIN_BYTES, type AuthMethod, parseAuthSwitch, sendPassword, PERFORM_FULL_AUTH } from "./login.ts";
+import { COM, findStringEnd, EOF, OK, type ByteStream, PacketStream } from "./packets.ts";
+import { withCertificateProof } from "./stored-hashes.ts";
 
 /** ER_HANDSHAKE_ERROR */
 const BAD_HANDSHAKE = { code: 1_043, sqlState: "08S01", text: "the connector could not pass the change of user on" };
@@ -23,82 +23,87 @@ export interface ChangeOfUserOptions {
   inner: ReadOnlyFilter | null;
   ends: SessionEnds;
   /** Writes directly to the client, for packets that are not triggered by data from the server. */
-  say: (bytes: Buffer) => void;
+  writeToClient: (bytes: Buffer) => void;
   isEncrypted: { client: boolean; server: boolean };
-  asking: Asking;
+  prompter: PasswordPrompter;
   /**
    * MariaDB only: returns the connector's own certificate proof, if it has one for this user. `nonce` is null if the
    * server has not sent a new one.
    */
-  voucherFor: ((user: Buffer, nonce: Buffer | null) => Buffer | undefined) | null;
+  certificateProofFor: ((user: Buffer, nonce: Buffer | null) => Buffer | undefined) | null;
 }
 
 export class ChangeOfUser implements ReadOnlyFilter {
   readonly #options: ChangeOfUserOptions;
   /** Set from the COM_CHANGE_USER until the server's OK or ERR packet. */
-  #change: { user: Buffer; method: Method | null } | null = null;
+  #change: { user: Buffer; method: AuthMethod | null } | null = null;
   /** Set while the connector translates the password exchange. */
-  #diverted: { client: Diverted; server: Diverted } | null = null;
+  #intercepted: { client: InterceptedStream; server: InterceptedStream } | null = null;
   /** The latest nonce of mysql_native_password. Clients remember it. */
   #nonce: Buffer | null = null;
-  #own: Buffer = NOTHING;
+  #pendingForServer: Buffer = NOTHING;
 
   constructor(options: ChangeOfUserOptions) {
     this.#options = options;
   }
 
-  readonly isHolding = (): boolean => this.#diverted?.client.isFull ?? this.#options.inner?.isHolding?.() ?? false;
+  readonly isHolding = (): boolean => this.#intercepted?.client.isFull ?? this.#options.inner?.isHolding?.() ?? false;
 
   readonly toServer = (chunk: Buffer): Buffer => {
     let passed = chunk;
-    if (this.#diverted) {
-      this.#diverted.client.push(chunk);
+    if (this.#intercepted) {
+      this.#intercepted.client.push(chunk);
       passed = NOTHING;
     } else if (chunk[3] === 0 && chunk[HEADER_BYTES] === COM.changeUser && isOnePacket(chunk)) {
-      const user = Buffer.from(chunk.subarray(HEADER_BYTES + 1, endOfText(chunk, HEADER_BYTES + 1) - 1));
+      const user = Buffer.from(chunk.subarray(HEADER_BYTES + 1, findStringEnd(chunk, HEADER_BYTES + 1) - 1));
       this.#change = { user, method: null };
     } else if (chunk[3] === 0) this.#change = null;
-    if (this.#own.length > 0) [passed, this.#own] = [Buffer.concat([this.#own, passed]), NOTHING];
+    if (this.#pendingForServer.length > 0)
+      [passed, this.#pendingForServer] = [Buffer.concat([this.#pendingForServer, passed]), NOTHING];
     return this.#options.inner?.toServer(passed) ?? passed;
   };
 
   readonly toClient = (bytes: Buffer): Buffer => {
     const chunk = this.#options.inner?.toClient?.(bytes) ?? bytes;
-    if (this.#diverted) {
-      this.#diverted.server.push(chunk);
+    if (this.#intercepted) {
+      this.#intercepted.server.push(chunk);
       return NOTHING;
     }
     const change = this.#change;
     if (!change || !isOnePacket(chunk)) return chunk;
-    const [sequence, said] = [chunk.readUInt8(3), chunk.subarray(HEADER_BYTES)];
-    const { isEncrypted, voucherFor } = this.#options;
-    if (said[0] === OK || said[0] === ERROR_PACKET) this.#change = null;
-    if (said[0] === OK && voucherFor)
-      return packetOf(sequence, withVoucher(said, voucherFor(change.user, this.#nonce)));
-    if (said[0] === EOF) change.method = methodIn(Buffer.from(said));
+    const [sequence, payload] = [chunk.readUInt8(3), chunk.subarray(HEADER_BYTES)];
+    const { isEncrypted, certificateProofFor } = this.#options;
+    if (payload[0] === OK || payload[0] === ERROR_PACKET) this.#change = null;
+    if (payload[0] === OK && certificateProofFor)
+      return buildPacket(sequence, withCertificateProof(payload, certificateProofFor(change.user, this.#nonce)));
+    if (payload[0] === EOF) change.method = parseAuthSwitch(Buffer.from(payload));
     const { method } = change;
-    if (method?.plugin === NATIVE) this.#nonce = method.nonce;
-    const wantsPassword = method?.plugin === SHA256 || (method?.plugin === CACHING_SHA2 && said.equals(WANTS_PASSWORD));
+    if (method?.plugin === NATIVE_PASSWORD) this.#nonce = method.nonce;
+    const wantsPassword =
+      method?.plugin === SHA256 || (method?.plugin === CACHING_SHA2 && payload.equals(PERFORM_FULL_AUTH));
     if (wantsPassword && isEncrypted.client !== isEncrypted.server) void this.#translate(method, sequence + 1);
     return chunk;
   };
 
-  async #translate(method: Method, sequence: number): Promise<void> {
-    const { ends, say, isEncrypted, asking } = this.#options;
+  async #translate(method: AuthMethod, sequence: number): Promise<void> {
+    const { ends, writeToClient, isEncrypted, prompter } = this.#options;
     const send = (bytes: Buffer): void => {
-      this.#own = Buffer.concat([this.#own, bytes]);
+      this.#pendingForServer = Buffer.concat([this.#pendingForServer, bytes]);
       ends.wakeClient();
     };
-    const diverted = { client: new Diverted(isEncrypted.client, say), server: new Diverted(isEncrypted.server, send) };
-    const [client, server] = [new Wire(diverted.client), new Wire(diverted.server)];
-    [this.#change, this.#diverted, client.sequence, server.sequence] = [null, diverted, sequence, sequence];
+    const intercepted = {
+      client: new InterceptedStream(isEncrypted.client, writeToClient),
+      server: new InterceptedStream(isEncrypted.server, send),
+    };
+    const [client, server] = [new PacketStream(intercepted.client), new PacketStream(intercepted.server)];
+    [this.#change, this.#intercepted, client.sequence, server.sequence] = [null, intercepted, sequence, sequence];
     try {
-      const told = await asking.readPassword(client, method);
-      await ("password" in told ? tellPassword(server, method, told.password) : server.write(told.sealed));
-      const verdict = await server.read(MAX_LOGIN_BYTES);
-      await client.write(verdict[0] === OK && this.#options.voucherFor ? withVoucher(verdict) : verdict);
-      this.#diverted = null;
-      send(diverted.client.rest());
+      const received = await prompter.readPassword(client, method);
+      await ("password" in received ? sendPassword(server, method, received.password) : server.write(received.sealed));
+      const result = await server.read(MAX_LOGIN_BYTES);
+      await client.write(result[0] === OK && this.#options.certificateProofFor ? withCertificateProof(result) : result);
+      this.#intercepted = null;
+      send(intercepted.client.rest());
     } catch {
       ends.refuse(errorPacket(client.sequence, BAD_HANDSHAKE));
     }
@@ -110,7 +115,7 @@ function isOnePacket(chunk: Buffer): boolean {
 }
 
 /** Buffers one side of the session while the connector intercepts its packets. */
-class Diverted implements Stream {
+class InterceptedStream implements ByteStream {
   readonly isEncrypted: boolean;
   readonly #send: (bytes: Buffer) => void;
   readonly #bytes = new ByteQueue();

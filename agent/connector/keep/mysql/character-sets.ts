@@ -3,7 +3,7 @@
  * and only SET NAMES sets them. The results' collation appears in column definitions, and on MariaDB parameters get the
  * client's collation. Spec: KEEP-1
  */
-import { asBytes, assignment, OWN_VARIABLE, type Questions, quoted, type Row } from "./questions.ts";
+import { asBytes, assignment, OWN_VARIABLE, type MysqlQueries, quoteIdentifier, type Row } from "./questions.ts";
 
 /** SET NAMES rejects these character sets, so they always have their default collation. */
 const NOT_FOR_CLIENTS = /^(?:ucs2|utf16|utf16le|utf32)$/;
@@ -11,7 +11,7 @@ const NOT_FOR_CLIENTS = /^(?:ucs2|utf16|utf16le|utf32)$/;
  * The parameter block of a COM_STMT_EXECUTE: an empty NULL bitmap, new_params_bind_flag, the type
  * MYSQL_TYPE_VAR_STRING, and the value "a".
  */
-const ONE_TEXT = [0, 1, 0xfd, 0, 1, 0x61];
+const ONE_STRING_PARAMETER = [0, 1, 0xfd, 0, 1, 0x61];
 
 export interface CharacterSets {
   client: string;
@@ -24,41 +24,46 @@ export interface CharacterSets {
  * Returns the assignments that restore both variables. `collation_connection` must be assigned after them. This
  * function changes that setting in the session.
  */
-export async function askCharacterSets(questions: Questions, sets: CharacterSets): Promise<string[]> {
+export async function queryCharacterSets(queries: MysqlQueries, sets: CharacterSets): Promise<string[]> {
   const { client, results, resultsCollationId } = sets;
-  const [ofClient, ofResults] = [
+  const [clientAssignment, resultsAssignment] = [
     assignment("character_set_client", client),
     assignment("character_set_results", results),
   ];
-  const [, named] = await questions.ask(
+  const [, collationResult] = await queries.query(
     "the reading of a collation",
     results === null || NOT_FOR_CLIENTS.test(results)
       ? []
       : [`SET collation_connection = ${resultsCollationId}`, `SELECT ${asBytes("@@collation_connection")} LIMIT 1`],
   );
-  const resultsCollation = named?.rows[0]?.[0];
-  const [collation, usual] = questions.dialect.isMariadb ? await askClientCollation(questions) : [];
+  const resultsCollation = collationResult?.rows[0]?.[0];
+  const [collation, defaultCollation] = queries.dialect.isMariadb ? await queryClientCollation(queries) : [];
   // Each variable has the collation of the latest SET NAMES, or its default collation if it was assigned directly since
   // then. A column definition may report an older collation instead of a UCA 14 one, so only a difference from the
   // default counts.
-  if (collation && collation !== usual)
-    return [namesOf(client, collation), ...(results === client && resultsCollation !== usual ? [] : [ofResults])];
-  return results && resultsCollation ? [namesOf(results, resultsCollation), ofClient] : [ofClient, ofResults];
+  if (collation && collation !== defaultCollation)
+    return [
+      buildSetNames(client, collation),
+      ...(results === client && resultsCollation !== defaultCollation ? [] : [resultsAssignment]),
+    ];
+  return results && resultsCollation
+    ? [buildSetNames(results, resultsCollation), clientAssignment]
+    : [clientAssignment, resultsAssignment];
 }
 
-function namesOf(characterSet: string, collation: string): string {
-  return `NAMES ${characterSet} COLLATE ${quoted(collation)}`;
+function buildSetNames(characterSet: string, collation: string): string {
+  return `NAMES ${characterSet} COLLATE ${quoteIdentifier(collation)}`;
 }
 
 /**
  * Returns the client's collation and the default collation of its character set. The row is empty if no statement can
  * be prepared.
  */
-async function askClientCollation(questions: Questions): Promise<Row> {
+async function queryClientCollation(queries: MysqlQueries): Promise<Row> {
   // With `character_set_connection` equal to the client's, the parameter is not converted and keeps its collation.
   const sql = `SET @${OWN_VARIABLE} = ?`;
   const read = `SELECT ${asBytes(`COLLATION(@${OWN_VARIABLE})`)}, ${asBytes("@@collation_connection")} LIMIT 1`;
-  await questions.ask("SET", ["SET character_set_connection = @@character_set_client"]);
-  const [, reply] = await questions.attemptPrepared(sql, [read], ONE_TEXT);
-  return reply?.rows[0] ?? [];
+  await queries.query("SET", ["SET character_set_connection = @@character_set_client"]);
+  const [, result] = await queries.tryPreparedQuery(sql, [read], ONE_STRING_PARAMETER);
+  return result?.rows[0] ?? [];
 }

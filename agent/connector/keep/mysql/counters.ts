@@ -1,6 +1,6 @@
 /** Uses SHOW SESSION STATUS to detect session state that the server cannot list. Spec: KEEP-3 */
 import type { CutReason } from "#shared/domain/kept-sessions.ts";
-import { type Questions, valuesIn } from "./questions.ts";
+import { type MysqlQueries, toValueMap } from "./questions.ts";
 
 const NO_SUCH_TABLE = 1_146;
 
@@ -8,7 +8,7 @@ const NO_SUCH_TABLE = 1_146;
  * The counters of statements that leave state behind. A counter shows that the session once ran such a statement, not
  * that the state still exists.
  */
-const TRACES: Record<string, CutReason> = {
+const STATEFUL_COUNTERS: Record<string, CutReason> = {
   Com_create_temporary_table: "temporary-objects",
   Com_create_sequence: "temporary-objects",
   Com_ha_open: "cursors",
@@ -19,19 +19,19 @@ const TRACES: Record<string, CutReason> = {
   Com_set_resource_group: "hidden-state",
 };
 /** These statements can set user variables that their SQL text does not name. */
-const INDIRECT = ["Com_call_procedure", "Com_execute_sql", "Com_execute_immediate", "Com_get_diagnostics"];
+const INDIRECT_COUNTERS = ["Com_call_procedure", "Com_execute_sql", "Com_execute_immediate", "Com_get_diagnostics"];
 const COUNTERS = [
-  ...Object.keys(TRACES),
-  ...INDIRECT,
+  ...Object.keys(STATEFUL_COUNTERS),
+  ...INDIRECT_COUNTERS,
   ..."create_table lock_tables prepare_sql dealloc_sql set_option select do stmt_reprepare"
     .split(" ")
     .map((name) => `Com_${name}`),
   "Bytes_received",
 ];
-const SHOW = `SHOW SESSION STATUS WHERE variable_name IN ('${COUNTERS.join("', '")}')`;
+const SHOW_COUNTERS_SQL = `SHOW SESSION STATUS WHERE variable_name IN ('${COUNTERS.join("', '")}')`;
 
-export interface Counters {
-  obstacle: CutReason | null;
+export interface CounterFindings {
+  blocker: CutReason | null;
   /** A SET may have run that the connector has not seen, in a stored program or through EXECUTE. */
   hasUnseenSet: boolean;
   /** Any statement that can set a user variable may have run unseen. */
@@ -40,36 +40,36 @@ export interface Counters {
 }
 
 /** `setsAtLogin` is the number of SET statements in `init_connect`. */
-export async function askCounters(questions: Questions, setsAtLogin: number): Promise<Counters> {
-  const { tally } = questions;
-  const counters = valuesIn((await questions.ask("SHOW STATUS", [SHOW]))[0]);
+export async function queryCounters(queries: MysqlQueries, setsAtLogin: number): Promise<CounterFindings> {
+  const { tally } = queries;
+  const counters = toValueMap((await queries.query("SHOW STATUS", [SHOW_COUNTERS_SQL]))[0]);
   if (!counters.has("Com_lock_tables")) throw new Error("the server does not show the session's counters");
   const count = (name: string): number => Number(counters.get(name) ?? 0);
   // Any session can reset all counters with FLUSH STATUS, including Bytes_received. If that is lower than what the
   // connector has sent, the other counters cannot be trusted.
   if (count("Bytes_received") < tally.bytes)
-    return { obstacle: "hidden-state", hasUnseenSet: true, hasUnseenStatement: true, hasPreparedAgain: true };
+    return { blocker: "hidden-state", hasUnseenSet: true, hasUnseenStatement: true, hasPreparedAgain: true };
   const hasUnseenSet = count("Com_set_option") > tally.sets + setsAtLogin;
   // The server counts a statement twice if it prepares it again after DDL.
   const hasUnseenSelect = count("Com_select") + count("Com_do") > tally.selects + count("Com_stmt_reprepare");
   return {
-    obstacle: await obstacleIn(questions, count),
+    blocker: await findBlocker(queries, count),
     hasUnseenSet,
-    hasUnseenStatement: hasUnseenSet || hasUnseenSelect || INDIRECT.some((name) => count(name) > 0),
+    hasUnseenStatement: hasUnseenSet || hasUnseenSelect || INDIRECT_COUNTERS.some((name) => count(name) > 0),
     hasPreparedAgain: count("Com_stmt_reprepare") > 0,
   };
 }
 
-async function obstacleIn(questions: Questions, count: (name: string) => number): Promise<CutReason | null> {
-  const { tally, dialect } = questions;
-  const trace = Object.entries(TRACES).find(([name]) => count(name) > 0);
-  if (trace) return trace[1];
+async function findBlocker(queries: MysqlQueries, count: (name: string) => number): Promise<CutReason | null> {
+  const { tally, dialect } = queries;
+  const stateful = Object.entries(STATEFUL_COUNTERS).find(([name]) => count(name) > 0);
+  if (stateful) return stateful[1];
   // MySQL counts temporary and permanent tables in the same counter.
   if (!dialect.isMariadb && count("Com_create_table") > tally.tables) return "temporary-objects";
   if (count("Com_prepare_sql") > Math.max(0, count("Com_dealloc_sql") - tally.unknownStatements))
     return "not-supported";
   if (count("Com_lock_tables") === 0) return null;
   // Under LOCK TABLES, the server reports that a table is not locked before it checks whether the table exists.
-  const [probe] = await questions.attempt(["SELECT 1 FROM interrex_no_such_table"]);
+  const [probe] = await queries.tryQuery(["SELECT 1 FROM interrex_no_such_table"]);
   return probe?.error?.code === NO_SUCH_TABLE ? null : "locks";
 }

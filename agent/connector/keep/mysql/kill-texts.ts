@@ -21,24 +21,24 @@ const NOT_CODE =
 const STATEMENT = /^\s*kill\b\s*(?:(?:hard|soft)\b\s*)?(?:(query)\b|connection\b)?\s*/i;
 const NUMBER = /^(\(\s*)?(?:(['"]?)(\d{1,10})\2|\?)(\s*\))?$/;
 
-export function killsIn(text: string): { kills: Kill[]; isAlone: boolean } {
+export function parseKills(text: string): { kills: Kill[]; isAlone: boolean } {
   // Offsets are preserved: comments become spaces, and semicolons inside quotes become commas.
   const code = text.replaceAll(NOT_CODE, (found) =>
     /^['"`]/.test(found) ? found.replaceAll(";", ",") : " ".repeat(found.length),
   );
   const statements = code.split(";");
   const kills: Kill[] = [];
-  let at = 0;
+  let offset = 0;
   for (const statement of statements) {
-    const [words, query] = STATEMENT.exec(statement) ?? [];
-    if (words !== undefined) {
-      const [operand, start] = [statement.slice(words.length).trimEnd(), at + words.length];
+    const [keywords, query] = STATEMENT.exec(statement) ?? [];
+    if (keywords !== undefined) {
+      const [operand, start] = [statement.slice(keywords.length).trimEnd(), offset + keywords.length];
       const number = NUMBER.exec(operand);
       const id = number?.[3] === undefined ? "?" : Number(number[3]);
       const named: Kill["named"] = number && { id, start, end: start + operand.length };
-      kills.push({ isQuery: query !== undefined, named, condition: conditionOf(operand) });
+      kills.push({ isQuery: query !== undefined, named, condition: buildProcesslistCondition(operand) });
     }
-    at += statement.length + 1;
+    offset += statement.length + 1;
   }
   return { kills, isAlone: statements.filter((statement) => statement.trim() !== "").length === 1 };
 }
@@ -47,7 +47,7 @@ export function killsIn(text: string): { kills: Kill[]; isAlone: boolean } {
  * Accepts only operands without side effects, because they are evaluated twice: in the connector's lookup and in the
  * `KILL`.
  */
-function conditionOf(operand: string): string | null {
+function buildProcesslistCondition(operand: string): string | null {
   if (/^(?:\d{1,10}\s*\+\s*0|@\w{1,64})$/.test(operand)) return `id = ${operand}`;
   const [, queryId] = /^id\s+(\d{1,20})$/i.exec(operand) ?? [];
   if (queryId !== undefined) return `query_id = ${queryId}`;
@@ -59,16 +59,16 @@ function conditionOf(operand: string): string | null {
  * Classifies a statement by what it can commit. Outside a transaction, a `read` commits only what a stored function has
  * written. Inside one, `read` and `write` commit nothing.
  */
-export type Kind = "read" | "write" | "call" | "rollback" | "other";
+export type StatementKind = "read" | "write" | "call" | "rollback" | "other";
 
 const FIRST_WORD = /^(?:[\s(]|\/\*(?!M?!)(?:[^*]|\*(?!\/))*\*\/){0,200}([a-z]+)/i;
-const KINDS = new Map<string, Kind>([
+const KINDS = new Map<string, StatementKind>([
   ...["select", "with", "show", "do", "explain"].map((word) => [word, "read"] as const),
   ...["insert", "update", "delete", "replace", "load"].map((word) => [word, "write"] as const),
   ["call", "call"],
   ["rollback", "rollback"],
 ]);
 
-export function kindOf(text: string): Kind {
+export function classifyStatement(text: string): StatementKind {
   return KINDS.get(FIRST_WORD.exec(text)?.[1]?.toLowerCase() ?? "") ?? "other";
 }

@@ -1,33 +1,34 @@
 /** The credentials with which a MariaDB or MySQL session logs in at its next server. Spec: TLS-3 */
 import type { Held } from "../held-secrets.ts";
-import type { Secret } from "./handshake.ts";
+import type { LoginSecret } from "./handshake.ts";
 
-export interface Credentials {
+export interface SessionCredentials {
   /** Whether `password_file` is the only source of the password. */
-  needsLine: boolean;
+  needsPasswordFile: boolean;
   /** Chooses the secret to log in with. The argument is the account's current password in `password_file`. */
-  secretBy: (line: string | undefined) => Secret | null;
+  chooseSecret: (filePassword: string | undefined) => LoginSecret | null;
   /** Call this when the session ends. */
   release: () => void;
 }
 
-export const FROM_FILE: Credentials = {
-  needsLine: true,
-  secretBy: (line) => (line === undefined ? null : { password: Buffer.from(line) }),
+export const FILE_CREDENTIALS: SessionCredentials = {
+  needsPasswordFile: true,
+  chooseSecret: (filePassword) => (filePassword === undefined ? null : { password: Buffer.from(filePassword) }),
   release: () => {},
 };
 
-export interface Learned {
-  secret: Secret;
+export interface LearnedSecret {
+  secret: LoginSecret;
   /** The account's password in `password_file` when the secret was learned. */
-  line: string | undefined;
+  filePassword: string | undefined;
 }
 
-export function learnedCredentials(held: Held<Learned>): Credentials {
+export function learnedCredentials(held: Held<LearnedSecret>): SessionCredentials {
   return {
-    needsLine: false,
+    needsPasswordFile: false,
     // If the file's password has changed since the secret was learned, the file is newer and wins.
-    secretBy: (line) => (line === held.line ? null : FROM_FILE.secretBy(line)) ?? held.secret,
+    chooseSecret: (filePassword) =>
+      (filePassword === held.filePassword ? null : FILE_CREDENTIALS.chooseSecret(filePassword)) ?? held.secret,
     release: held.release,
   };
 }

@@ -2,10 +2,10 @@
  * Tracks the values that a move lost because no statement can set them in another session. A request that may read one
  * ends the session instead of getting a wrong result. Spec: KEEP-3
  */
-import { codeOf } from "./sql-text.ts";
+import { stripCommentsAndStrings } from "./sql-text.ts";
 import type { StoredCode } from "./stored-code.ts";
-import type { Outcome, Counted } from "./tally.ts";
-import type { Effects } from "./texts.ts";
+import type { StatementOutcome, CounterKind } from "./tally.ts";
+import type { SqlEffects } from "./texts.ts";
 
 /** For each value, a pattern for the SQL that reads it. */
 const READERS = {
@@ -22,7 +22,7 @@ const READERS = {
 export type Loss = keyof typeof READERS;
 
 /** These values describe the server's own work. Stored programs whose source is hidden are assumed not to read them. */
-const OF_THE_SERVER = new Set<Loss>(["@@last_gtid", "the profiles"]);
+const SERVER_DIAGNOSTICS = new Set<Loss>(["@@last_gtid", "the profiles"]);
 /**
  * ER_WRONG_ARGUMENTS and ER_UNKNOWN_STMT_HANDLER. MySQL adds these errors to the diagnostics of the previous statement
  * instead of replacing them.
@@ -48,26 +48,26 @@ export class Losses {
   add(loss: Loss, code: StoredCode): void {
     const isVariable = loss === "a user variable";
     // A function is the only stored program that can set a variable without a statement that the server counts.
-    const suspectsHidden = isVariable ? code.hasHiddenFunction : !OF_THE_SERVER.has(loss);
-    const words = [((loss === "a package's variables" && code.packages) || READERS[loss]).source];
-    if (suspectsHidden || !isVariable) words.push(DYNAMIC);
-    this.#readers.set(loss, code.waysTo(new RegExp(words.join("|"), "i"), suspectsHidden));
+    const suspectsHidden = isVariable ? code.hasHiddenFunction : !SERVER_DIAGNOSTICS.has(loss);
+    const patterns = [((loss === "a package's variables" && code.packages) || READERS[loss]).source];
+    if (suspectsHidden || !isVariable) patterns.push(DYNAMIC);
+    this.#readers.set(loss, code.extendWithCallers(new RegExp(patterns.join("|"), "i"), suspectsHidden));
   }
 
   /**
    * Returns a lost value that the request may read, or null. `known` holds the user variables that were moved or have
    * been set since.
    */
-  readBy({ text, isWhole, effects: { variables } }: Request, known: ReadonlySet<string> | null): Loss | null {
+  findReadBy({ text, isComplete, effects: { variables } }: SqlRequest, known: ReadonlySet<string> | null): Loss | null {
     if (this.isEmpty) return null;
     for (const [loss, readers] of this.#readers)
-      if (readers.test(text) && (!isWhole || readers.test(codeOf(text)))) return loss;
+      if (readers.test(text) && (!isComplete || readers.test(stripCommentsAndStrings(text)))) return loss;
     const isUnknown = variables.some(({ name, isAssigned }) => !isAssigned && known?.has(name) === false);
     return isUnknown && this.#readers.has("a user variable") ? "a user variable" : null;
   }
 
   /** Forgets the losses that a finished statement has overwritten with its own values. */
-  overwrite(text: string, { error }: Outcome): void {
+  overwrite(text: string, { error }: StatementOutcome): void {
     if (this.isEmpty || BEFORE_EXECUTION.has(error ?? 0)) return;
     this.#readers.delete("ROW_COUNT()");
     if (error === null && SELECT.test(text)) this.#readers.delete("FOUND_ROWS()");
@@ -79,12 +79,12 @@ export class Losses {
   }
 }
 
-export interface Request {
-  effects: Effects;
-  counted: Counted;
+export interface SqlRequest {
+  effects: SqlEffects;
+  counted: CounterKind;
   /** The SQL text. For a prepared statement it is filled in only while there are losses. */
   text: string;
   /** False if `text` is truncated, or is preceded by query attributes. */
-  isWhole: boolean;
+  isComplete: boolean;
   isPrepared: boolean;
 }

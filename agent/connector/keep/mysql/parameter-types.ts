@@ -3,7 +3,7 @@
  * derived, it prepares the statement again and keeps the new types for later executions. The next server derives the
  * same types only if the client always sends the same ones. Spec: KEEP-3
  */
-import { intAt, lengthAt } from "./packets.ts";
+import { readInt, readLengthEncoded } from "./packets.ts";
 
 const NULL_TYPE = 6;
 /** The columns and warnings of a SELECT reveal a parameter's type even when its value is NULL. */
@@ -29,18 +29,18 @@ export class ParameterTypes {
    * Records the types of one COM_STMT_EXECUTE. Each type is followed by a name if `hasNames` is set. `nulls` is the
    * NULL bitmap.
    */
-  note(count: number, types: Buffer, hasNames: boolean, nulls: Buffer): void {
+  record(count: number, types: Buffer, hasNames: boolean, nulls: Buffer): void {
     for (let [index, at] = [0, 0]; index < count && at < types.length; index += 1) {
-      const isNull = types[at] === NULL_TYPE || (intAt(nulls, index >> 3, 1) & (1 << (index % 8))) !== 0;
-      const type = isNull ? NULL_TYPE : intAt(types, at, 2);
+      const isNull = types[at] === NULL_TYPE || (readInt(nulls, index >> 3, 1) & (1 << (index % 8))) !== 0;
+      const type = isNull ? NULL_TYPE : readInt(types, at, 2);
       if (!isNull || this.#countsNull) this.#haveVaried ||= (this.#first[index] ??= type) !== type;
-      const name = hasNames ? lengthAt(types, at + 2) : { value: 0, end: at + 2 };
+      const name = hasNames ? readLengthEncoded(types, at + 2) : { value: 0, end: at + 2 };
       at = name.end + name.value;
     }
   }
 
   /** Called when the session leaves a server that has prepared any of its statements again (Com_stmt_reprepare). */
-  lose(): void {
+  markLost(): void {
     this.#areLost ||= this.#first.length > 0;
   }
 }

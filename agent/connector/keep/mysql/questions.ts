@@ -1,7 +1,15 @@
 /** Runs the connector's own queries inside a MariaDB or MySQL session. */
-import { packetOf } from "../../protocol/mysql-packets.ts";
-import { Answer } from "./answer.ts";
-import { COM, type Dialect, failureIn, intAt, lengthAt, queryOf, type Wire } from "./packets.ts";
+import { buildPacket } from "../../protocol/mysql-packets.ts";
+import { ResponseTracker } from "./answer.ts";
+import {
+  COM,
+  type ProtocolDialect,
+  errPacketToError,
+  readInt,
+  readLengthEncoded,
+  buildComQuery,
+  type PacketStream,
+} from "./packets.ts";
 import { Tally } from "./tally.ts";
 import { CannotMove } from "../errors.ts";
 
@@ -13,7 +21,7 @@ const NULL = 0xfb;
 
 export type Row = (string | null)[];
 
-export interface Reply {
+export interface MysqlQueryResult {
   columns: Buffer[];
   rows: Row[];
   status: number;
@@ -22,13 +30,13 @@ export interface Reply {
   error: { code: number; payload: Buffer } | null;
 }
 
-export class Questions {
-  readonly dialect: Dialect;
-  readonly #server: Wire;
+export class MysqlQueries {
+  readonly dialect: ProtocolDialect;
+  readonly #server: PacketStream;
   readonly #session: { readonly tally: Tally };
   #bytesLeft = MAX_STATE_BYTES;
 
-  constructor(server: Wire, dialect: Dialect, session = { tally: new Tally(dialect.isMariadb) }) {
+  constructor(server: PacketStream, dialect: ProtocolDialect, session = { tally: new Tally(dialect.isMariadb) }) {
     this.#server = server;
     this.dialect = dialect;
     this.#session = session;
@@ -48,101 +56,105 @@ export class Questions {
    * Pipelines the requests and returns their results, including errors. A buffer is a command payload, and a string is
    * SQL that is sent as UTF-8.
    */
-  async attempt(requests: (Buffer | string)[]): Promise<Reply[]> {
+  async tryQuery(requests: (Buffer | string)[]): Promise<MysqlQueryResult[]> {
     const commands = requests.map((request) =>
-      typeof request === "string" ? queryOf(this.dialect, Buffer.from(request)) : request,
+      typeof request === "string" ? buildComQuery(this.dialect, Buffer.from(request)) : request,
     );
     await this.#send(commands);
-    const replies: Reply[] = [];
+    const results: MysqlQueryResult[] = [];
     for (const [index, command] of commands.entries()) {
-      const [request, reply] = [requests[index], await this.#reply(command)];
-      if (typeof request === "string") this.#count(request, reply);
-      replies.push(reply);
+      const [request, result] = [requests[index], await this.#readResult(command)];
+      if (typeof request === "string") this.#count(request, result);
+      results.push(result);
     }
-    return replies;
+    return results;
   }
 
   /** Prepares each text and returns the server's responses. The statements are closed again. */
-  async tryToPrepare(texts: string[]): Promise<Reply[]> {
-    const replies = await this.attempt(texts.map((text) => preparationOf(text)));
-    await this.#send(replies.filter(({ error }) => !error).map((reply) => aboutStatement(COM.close, reply)));
-    return replies;
+  async tryToPrepare(texts: string[]): Promise<MysqlQueryResult[]> {
+    const results = await this.tryQuery(texts.map((text) => buildStmtPrepare(text)));
+    await this.#send(results.filter(({ error }) => !error).map((result) => buildStmtCommand(COM.close, result)));
+    return results;
   }
 
   /**
    * Executes `text` as a prepared statement, followed by the `further` requests. `parameters` is the parameter block of
    * the COM_STMT_EXECUTE.
    */
-  async attemptPrepared(text: string, further: (Buffer | string)[], parameters: number[] = []): Promise<Reply[]> {
-    const [prepared] = await this.attempt([preparationOf(text)]);
+  async tryPreparedQuery(
+    text: string,
+    further: (Buffer | string)[],
+    parameters: number[] = [],
+  ): Promise<MysqlQueryResult[]> {
+    const [prepared] = await this.tryQuery([buildStmtPrepare(text)]);
     if (!prepared || prepared.error) return prepared ? [prepared] : [];
     // The flags (no cursor) and an iteration_count of 1.
-    const replies = await this.attempt([
-      aboutStatement(COM.execute, prepared, 0, 1, 0, 0, 0, ...parameters),
+    const results = await this.tryQuery([
+      buildStmtCommand(COM.execute, prepared, 0, 1, 0, 0, 0, ...parameters),
       ...further,
     ]);
-    if (replies[0]) this.#count(text, replies[0]);
-    await this.#send([aboutStatement(COM.close, prepared)]);
-    return replies;
+    if (results[0]) this.#count(text, results[0]);
+    await this.#send([buildStmtCommand(COM.close, prepared)]);
+    return results;
   }
 
   /** Like `tryQuery`, but rejects if any request fails. `description` names the requests in the error message. */
-  async ask(about: string, requests: (Buffer | string)[]): Promise<Reply[]> {
-    const replies = await this.attempt(requests);
-    for (const { error } of replies) if (error) throw failureIn(error.payload, about);
-    return replies;
+  async query(description: string, requests: (Buffer | string)[]): Promise<MysqlQueryResult[]> {
+    const results = await this.tryQuery(requests);
+    for (const { error } of results) if (error) throw errPacketToError(error.payload, description);
+    return results;
   }
 
-  async rows(about: string, sql: string): Promise<Row[]> {
-    return (await this.ask(about, [sql]))[0]?.rows ?? [];
+  async rows(description: string, sql: string): Promise<Row[]> {
+    return (await this.query(description, [sql]))[0]?.rows ?? [];
   }
 
   async #send(commands: Buffer[]): Promise<void> {
-    const bytes = Buffer.concat(commands.map((command) => packetOf(0, command)));
+    const bytes = Buffer.concat(commands.map((command) => buildPacket(0, command)));
     this.tally.bytes += bytes.length;
     if (bytes.length > 0) await this.#server.channel.write(bytes);
   }
 
-  #count(text: string, { error }: Reply): void {
+  #count(text: string, { error }: MysqlQueryResult): void {
     this.tally.add(this.tally.countedAs(text), { error: error?.code ?? null, results: Number(!error) });
   }
 
-  async #reply(command: Buffer): Promise<Reply> {
-    const answer = new Answer(command, this.dialect);
-    const reply: Reply = { columns: [], rows: [], status: 0, statementId: 0, error: null };
-    while (!answer.isOver) {
+  async #readResult(command: Buffer): Promise<MysqlQueryResult> {
+    const response = new ResponseTracker(command, this.dialect);
+    const result: MysqlQueryResult = { columns: [], rows: [], status: 0, statementId: 0, error: null };
+    while (!response.isOver) {
       const payload = await this.#server.read(MAX_STATE_BYTES);
       this.#bytesLeft -= payload.length;
       if (this.#bytesLeft < 0) throw new CannotMove("too-large");
-      const part = answer.take(payload, payload.length);
-      if (part === "column") reply.columns.push(payload);
-      if (part === "row") reply.rows.push(cellsIn(payload));
-      if (part === "prepared") reply.statementId = intAt(payload, 1, 4);
-      if (answer.error !== null) reply.error = { code: answer.error, payload };
+      const part = response.feed(payload, payload.length);
+      if (part === "column") result.columns.push(payload);
+      if (part === "row") result.rows.push(parseTextRow(payload));
+      if (part === "prepared") result.statementId = readInt(payload, 1, 4);
+      if (response.error !== null) result.error = { code: response.error, payload };
     }
-    return { ...reply, status: answer.status ?? 0 };
+    return { ...result, status: response.status ?? 0 };
   }
 }
 
-function preparationOf(text: string): Buffer {
+function buildStmtPrepare(text: string): Buffer {
   return Buffer.concat([Buffer.of(COM.prepare), Buffer.from(text)]);
 }
 
-function aboutStatement(command: number, { statementId }: Reply, ...more: number[]): Buffer {
+function buildStmtCommand(command: number, { statementId }: MysqlQueryResult, ...more: number[]): Buffer {
   const payload = Buffer.of(command, 0, 0, 0, 0, ...more);
   payload.writeUInt32LE(statementId, 1);
   return payload;
 }
 
 /** Converts a result with a name column and a value column into a map. */
-export function valuesIn(reply: Reply | undefined): Map<string, string | null> {
-  return new Map(reply?.rows.map(([name, value]) => [name ?? "", value ?? null]));
+export function toValueMap(result: MysqlQueryResult | undefined): Map<string, string | null> {
+  return new Map(result?.rows.map(([name, value]) => [name ?? "", value ?? null]));
 }
 
-function cellsIn(payload: Buffer): Row {
+function parseTextRow(payload: Buffer): Row {
   const cells: Row = [];
   for (let at = 0; at < payload.length;) {
-    const { value, end } = lengthAt(payload, at);
+    const { value, end } = readLengthEncoded(payload, at);
     const isNull = payload[at] === NULL;
     at = isNull ? end : end + value;
     cells.push(isNull ? null : payload.toString("utf8", end, at));
@@ -150,7 +162,7 @@ function cellsIn(payload: Buffer): Row {
   return cells;
 }
 
-export function quoted(name: string): string {
+export function quoteIdentifier(name: string): string {
   return `\`${name.replaceAll("`", "``")}\``;
 }
 

@@ -7,7 +7,7 @@ const BEFORE_ASSIGNMENT = /(?:\bset|,|\bdiagnostics|\bcondition \d+) ?$/i;
 const LOOK_BEHIND = 256;
 export const MAX_USER_VARIABLES = 1_000;
 
-export interface Mention {
+export interface VariableMention {
   /** The variable's name in lower case. */
   name: string;
   /** Whether the first use in the text appears to assign a value. */
@@ -19,12 +19,12 @@ export interface Mention {
  * depends on `sql_mode`, so a text that has one is returned in both interpretations. `quotes` lists the characters that
  * delimit strings.
  */
-export function codeOf(text: string, quotes = "'"): string {
-  const readings = text.includes("\\") ? [true, false] : [false];
-  return readings.map((hasEscapes) => read(text, quotes, hasEscapes)).join("\n");
+export function stripCommentsAndStrings(text: string, quotes = "'"): string {
+  const interpretations = text.includes("\\") ? [true, false] : [false];
+  return interpretations.map((hasEscapes) => strip(text, quotes, hasEscapes)).join("\n");
 }
 
-function read(text: string, quotes: string, hasEscapes: boolean): string {
+function strip(text: string, quotes: string, hasEscapes: boolean): string {
   let code = "";
   let at = 0;
   for (;;) {
@@ -51,7 +51,7 @@ function read(text: string, quotes: string, hasEscapes: boolean): string {
 }
 
 /** Copies a substring. In V8 a substring keeps the whole original string in memory, and a copy does not. */
-export function detached(part: string): string {
+export function copyString(part: string): string {
   return Buffer.from(part).toString();
 }
 
@@ -67,19 +67,19 @@ function endOfQuoted(text: string, from: number, quote: string, hasEscapes: bool
  * Lists each user variable that the text names once. Stops after `MAX_USER_VARIABLES` + 1, so that the caller can
  * detect the overflow.
  */
-export function variablesIn(text: string): Mention[] {
+export function findUserVariables(text: string): VariableMention[] {
   if (!text.includes("@")) return [];
-  const code = codeOf(text, "'\"");
+  const code = stripCommentsAndStrings(text, "'\"");
   // CALL can assign to its arguments, and LOAD DATA to the variables in its field list.
   const assignsAll = /^ ?(?:call|load)\b/i.test(code);
-  const mentions = new Map<string, Mention>();
-  for (const { 0: whole, 1: quoted, 2: bare = "", index } of code.matchAll(VARIABLE)) {
-    const name = (quoted?.replaceAll(whole.slice(-1).repeat(2), whole.slice(-1)) ?? bare).toLowerCase();
+  const mentions = new Map<string, VariableMention>();
+  for (const { 0: matched, 1: quoted, 2: bare = "", index } of code.matchAll(VARIABLE)) {
+    const name = (quoted?.replaceAll(matched.slice(-1).repeat(2), matched.slice(-1)) ?? bare).toLowerCase();
     if (mentions.has(name)) continue;
     const before = code.slice(Math.max(0, index - LOOK_BEHIND), index);
-    const after = code.slice(index + whole.length, index + whole.length + 3).trimStart();
+    const after = code.slice(index + matched.length, index + matched.length + 3).trimStart();
     const isSet = after.startsWith(":=") || (after.startsWith("=") && BEFORE_ASSIGNMENT.test(before));
-    mentions.set(name, { name: detached(name), isAssigned: assignsAll || isSet || ASSIGNED_AFTER.test(before) });
+    mentions.set(name, { name: copyString(name), isAssigned: assignsAll || isSet || ASSIGNED_AFTER.test(before) });
     if (mentions.size > MAX_USER_VARIABLES) break;
   }
   return [...mentions.values()];

@@ -4,27 +4,33 @@
  */
 import { randomBytes } from "node:crypto";
 import type { CutReason } from "#shared/domain/kept-sessions.ts";
-import type { Activity } from "./activity.ts";
+import type { MysqlActivity } from "./activity.ts";
 import { STATUS } from "./answer.ts";
-import { Catalogs } from "./catalogs.ts";
-import { askCharacterSets } from "./character-sets.ts";
-import { askCounters, type Counters } from "./counters.ts";
-import { DIAGNOSTICS, type Diagnostics, diagnosticsOf, NOTE_DIAGNOSTICS, restoreDiagnostics } from "./diagnostics.ts";
+import { MysqlCatalogs } from "./catalogs.ts";
+import { queryCharacterSets } from "./character-sets.ts";
+import { queryCounters, type CounterFindings } from "./counters.ts";
+import {
+  DIAGNOSTICS_COLUMNS,
+  type Diagnostics,
+  parseDiagnostics,
+  CAPTURE_DIAGNOSTICS_SQL,
+  restoreDiagnostics,
+} from "./diagnostics.ts";
 import type { Loss } from "./losses.ts";
-import { COM, type Dialect, intAt, type Wire } from "./packets.ts";
-import { areAlike, askPrivileges, type Privileges } from "./privileges.ts";
-import { asBytes, assignment, OWN_VARIABLE, Questions, quoted } from "./questions.ts";
-import { codeOf } from "./sql-text.ts";
-import type { Statement } from "./statements.ts";
+import { COM, type ProtocolDialect, readInt, type PacketStream } from "./packets.ts";
+import { haveSamePrivileges, probePrivileges, type PrivilegeProbes } from "./privileges.ts";
+import { asBytes, assignment, OWN_VARIABLE, MysqlQueries, quoteIdentifier } from "./questions.ts";
+import { stripCommentsAndStrings } from "./sql-text.ts";
+import type { MysqlPreparedStatement } from "./statements.ts";
 import type { StoredCode } from "./stored-code.ts";
 import { FIXED_AT_PREPARATION, NEXT_TRANSACTION, SEED } from "./texts.ts";
-import { askUserVariables, listUserVariables, unlisted } from "./user-variables.ts";
-import { PLAIN, restoreSystemVariables, type SystemVariables, VariableReader } from "./variables.ts";
+import { queryUserVariables, listUserVariables, unlistedVariablesError } from "./user-variables.ts";
+import { NEUTRAL_SETTINGS, restoreSystemVariables, type SystemVariables, VariableReader } from "./variables.ts";
 import { CannotMove } from "../errors.ts";
 
 const AUTOCOMMIT = 0x02;
-const BENDING = Object.keys(PLAIN);
-const MAKE_PLAIN = `SET ${Object.entries(PLAIN)
+const OVERRIDDEN_SETTINGS = Object.keys(NEUTRAL_SETTINGS);
+const SET_NEUTRAL_SQL = `SET ${Object.entries(NEUTRAL_SETTINGS)
   .map(([name, value]) => assignment(name, value))
   .join()}`;
 const IDENTITY = "DATABASE(), CURRENT_ROLE(), CURRENT_USER()";
@@ -35,10 +41,10 @@ const ON_MARIADB = {
   more: ", @@last_gtid, @@rand_seed1, @@rand_seed2",
 };
 
-export interface SessionState {
+export interface MysqlSessionState {
   /** DATABASE(), CURRENT_ROLE() and CURRENT_USER(). */
   identity: (string | null)[];
-  privileges: Privileges;
+  privileges: PrivilegeProbes;
   system: SystemVariables;
   userVariables: string[];
   /**
@@ -51,110 +57,116 @@ export interface SessionState {
   code: StoredCode;
 }
 
-interface Followed {
-  dialect: Dialect;
-  activity: Activity;
+interface SessionContext {
+  dialect: ProtocolDialect;
+  activity: MysqlActivity;
 }
 
 /** The values that must be read before the connector's own queries change them. */
-interface Untouched {
+interface OriginalValues {
   diagnostics: Diagnostics;
   timestamp: string | null;
   /** The assignment that restores `collation_connection`. */
   collation: string;
   /** The assignments that undo `SET_NEUTRAL_SQL`. */
-  bent: string[];
+  undoAssignments: string[];
 }
 
 /** Each connector has one instance. */
-export class States {
+export class MysqlStateTransfer {
   readonly #variables = new VariableReader();
-  readonly catalogs = new Catalogs();
+  readonly catalogs = new MysqlCatalogs();
 
   /** Uses a session without a client to fill the caches that all saves of its account share. */
-  async readCatalog(server: Wire, dialect: Dialect): Promise<void> {
-    const questions = new Questions(server, dialect);
-    const [, who] = await questions.ask("SET", [MAKE_PLAIN, `SELECT ${IDENTITY}`]);
-    await this.catalogs.get(questions, who?.rows[0] ?? []);
-    await this.#variables.read(questions);
+  async readCatalog(server: PacketStream, dialect: ProtocolDialect): Promise<void> {
+    const queries = new MysqlQueries(server, dialect);
+    const [, identityResult] = await queries.query("SET", [SET_NEUTRAL_SQL, `SELECT ${IDENTITY}`]);
+    await this.catalogs.get(queries, identityResult?.rows[0] ?? []);
+    await this.#variables.read(queries);
   }
 
   /**
    * Returns the state of an idle session, or the reason why it must stay on its server. Throws if the session cannot
    * move and the queries have already changed it.
    */
-  async ask(server: Wire, { dialect, activity }: Followed): Promise<SessionState | CutReason> {
-    const { trail } = activity;
-    const questions = new Questions(server, dialect, trail);
+  async save(server: PacketStream, { dialect, activity }: SessionContext): Promise<MysqlSessionState | CutReason> {
+    const { history } = activity;
+    const queries = new MysqlQueries(server, dialect, history);
     // An ERR packet has no status flags, and the failed statement may have begun a transaction. SHOW WARNINGS returns
     // the flags without clearing the diagnostics.
-    const [shown] = await questions.ask("SHOW WARNINGS", activity.hasFailed ? ["SHOW WARNINGS LIMIT 0"] : []);
+    const [shown] = await queries.query("SHOW WARNINGS", activity.hasFailed ? ["SHOW WARNINGS LIMIT 0"] : []);
     if (shown && (shown.status & STATUS.inTransaction) !== 0) return "busy";
-    const untouched = await askUntouched(questions);
-    const [, who] = await questions.ask("SET", [MAKE_PLAIN, `SELECT @@global.init_connect, ${IDENTITY}`]);
-    const [atLogin, ...identity] = who?.rows[0] ?? [];
-    const setsAtLogin = trail.wasReset ? 0 : (codeOf(atLogin ?? "").match(/(?:^|;) ?set\b/gi)?.length ?? 0);
-    const counters = await askCounters(questions, setsAtLogin);
-    const code = await this.catalogs.get(questions, identity);
+    const original = await queryOriginalValues(queries);
+    const [, identityResult] = await queries.query("SET", [
+      SET_NEUTRAL_SQL,
+      `SELECT @@global.init_connect, ${IDENTITY}`,
+    ]);
+    const [initConnect, ...identity] = identityResult?.rows[0] ?? [];
+    const setsAtLogin = history.wasReset
+      ? 0
+      : (stripCommentsAndStrings(initConnect ?? "").match(/(?:^|;) ?set\b/gi)?.length ?? 0);
+    const counters = await queryCounters(queries, setsAtLogin);
+    const code = await this.catalogs.get(queries, identity);
     // The connector's queries may have consumed an unseen SET TRANSACTION, so the session cannot continue on this
     // server either.
     if (counters.hasUnseenSet && mayHaveSetUnreadable(activity, code, dialect))
-      throw new CannotMove(counters.obstacle ?? "hidden-state");
-    const staysFor = counters.obstacle;
-    if (staysFor === null) return this.#read(questions, activity, { untouched, identity, counters, code });
-    await endQuestions(questions, [...untouched.bent, `@${OWN_VARIABLE} = NULL`]);
-    const losses = await restoreDiagnostics(questions, untouched.diagnostics);
-    if (trail.hasTraced || counters.hasUnseenSet) losses.push("the profiles");
-    for (const loss of losses) trail.losses.add(loss, code);
-    return staysFor;
+      throw new CannotMove(counters.blocker ?? "hidden-state");
+    const stayReason = counters.blocker;
+    if (stayReason === null) return this.#read(queries, activity, { original, identity, counters, code });
+    await finishQueries(queries, [...original.undoAssignments, `@${OWN_VARIABLE} = NULL`]);
+    const losses = await restoreDiagnostics(queries, original.diagnostics);
+    if (history.hasTraced || counters.hasUnseenSet) losses.push("the profiles");
+    for (const loss of losses) history.losses.add(loss, code);
+    return stayReason;
   }
 
   async #read(
-    questions: Questions,
-    { trail, statements }: Activity,
-    known: { untouched: Untouched; counters: Counters } & Pick<SessionState, "identity" | "code">,
-  ): Promise<SessionState> {
-    const { untouched, identity, counters, code } = known;
-    const system = await this.#variables.read(questions);
-    const listed = await listUserVariables(questions);
-    const names = listed ?? (trail.variables && [...new Set([...trail.variables, ...code.assignedVariables])]);
+    queries: MysqlQueries,
+    { history, statements }: MysqlActivity,
+    known: { original: OriginalValues; counters: CounterFindings } & Pick<MysqlSessionState, "identity" | "code">,
+  ): Promise<MysqlSessionState> {
+    const { original, identity, counters, code } = known;
+    const system = await this.#variables.read(queries);
+    const listed = await listUserVariables(queries);
+    const names = listed ?? (history.variables && [...new Set([...history.variables, ...code.assignedVariables])]);
     // Names with non-ASCII characters cannot be trusted, because their bytes depend on the character set of the
     // statement that used them.
     if (!names || (!listed && (counters.hasUnseenStatement || names.some((name) => /[^ -~]/.test(name)))))
-      throw unlisted(questions);
-    if (!listed) trail.variables = new Set(names);
-    const assignments = await askUserVariables(questions, names);
+      throw unlistedVariablesError(queries);
+    if (!listed) history.variables = new Set(names);
+    const assignments = await queryUserVariables(queries, names);
     // A numeric variable takes the connection's collation, which becomes visible when the variable is set to NULL.
-    const userVariables = assignments.length === 0 ? [] : [`SET ${untouched.collation}`, ...assignments, MAKE_PLAIN];
-    const privileges = await askPrivileges(questions, identity[0] ?? null);
-    const { last, losses } = await askLast(questions, untouched, code);
-    if (counters.hasPreparedAgain) for (const { history } of statements.all) history?.lose();
+    const userVariables =
+      assignments.length === 0 ? [] : [`SET ${original.collation}`, ...assignments, SET_NEUTRAL_SQL];
+    const privileges = await probePrivileges(queries, identity[0] ?? null);
+    const { last, losses } = await queryRemainingState(queries, original, code);
+    if (counters.hasPreparedAgain) for (const { typeHistory } of statements.all) typeHistory?.markLost();
     if (!listed) losses.push("a user variable");
-    if (trail.hasTraced || counters.hasUnseenSet) losses.push("the profiles");
-    return { identity, privileges, system, userVariables, last, diagnostics: untouched.diagnostics, losses, code };
+    if (history.hasTraced || counters.hasUnseenSet) losses.push("the profiles");
+    return { identity, privileges, system, userVariables, last, diagnostics: original.diagnostics, losses, code };
   }
 
   /** Restores the state in a new session. None of the client's statements is executed. */
-  async restore(server: Wire, { dialect, activity }: Followed, state: SessionState): Promise<void> {
-    const { trail } = activity;
-    const questions = new Questions(server, dialect, trail);
+  async restore(server: PacketStream, { dialect, activity }: SessionContext, state: MysqlSessionState): Promise<void> {
+    const { history } = activity;
+    const queries = new MysqlQueries(server, dialect, history);
     // The client's own COM_RESET_CONNECTION undid `init_connect`, so undo it here too.
-    if (trail.wasReset) await questions.ask("the reset", [Buffer.of(COM.resetConnection)]);
-    trail.restart();
-    await restoreIdentity(questions, state);
-    await questions.ask("a user variable", state.userVariables);
-    await restoreSystemVariables(questions, this.#variables, state.system);
-    await endQuestions(questions, state.last);
-    if (activity.option) await questions.ask("the option for multiple statements", [activity.option]);
-    await prepareAgain(questions, activity.statements.all);
+    if (history.wasReset) await queries.query("the reset", [Buffer.of(COM.resetConnection)]);
+    history.restart();
+    await restoreIdentity(queries, state);
+    await queries.query("a user variable", state.userVariables);
+    await restoreSystemVariables(queries, this.#variables, state.system);
+    await finishQueries(queries, state.last);
+    if (activity.option) await queries.query("the option for multiple statements", [activity.option]);
+    await prepareAgain(queries, activity.statements.all);
     // MariaDB changes a user variable's character set when it prepares an assignment to it, so the variables are set
     // again.
     if (activity.statements.all.some(({ request }) => request?.includes("@"))) {
-      await questions.ask("a user variable", [MAKE_PLAIN, ...state.userVariables]);
-      await endQuestions(questions, state.last);
+      await queries.query("a user variable", [SET_NEUTRAL_SQL, ...state.userVariables]);
+      await finishQueries(queries, state.last);
     }
-    for (const loss of [...state.losses, ...(await restoreDiagnostics(questions, state.diagnostics))])
-      trail.losses.add(loss, state.code);
+    for (const loss of [...state.losses, ...(await restoreDiagnostics(queries, state.diagnostics))])
+      history.losses.add(loss, state.code);
   }
 }
 
@@ -162,94 +174,112 @@ export class States {
  * Runs the final assignments. Without autocommit, the connector's queries may have begun a transaction, which is rolled
  * back.
  */
-async function endQuestions(questions: Questions, assignments: string[]): Promise<void> {
-  const [reply] = await questions.ask("SET", [`SET ${assignments.join()}`]);
-  if (((reply?.status ?? 0) & AUTOCOMMIT) === 0) await questions.ask("ROLLBACK", ["ROLLBACK AND NO CHAIN NO RELEASE"]);
+async function finishQueries(queries: MysqlQueries, assignments: string[]): Promise<void> {
+  const [result] = await queries.query("SET", [`SET ${assignments.join()}`]);
+  if (((result?.status ?? 0) & AUTOCOMMIT) === 0) await queries.query("ROLLBACK", ["ROLLBACK AND NO CHAIN NO RELEASE"]);
 }
 
-async function askUntouched(questions: Questions): Promise<Untouched> {
+async function queryOriginalValues(queries: MysqlQueries): Promise<OriginalValues> {
   const mark = randomBytes(6).readUIntLE(0, 6).toString();
-  const asked = [mark, "@@timestamp", ...BENDING.map((name) => `@@session.${name}`), ...DIAGNOSTICS];
-  const sql = `SELECT ${asked.map((each) => asBytes(each)).join(", ")}, 'a' LIMIT 1`;
-  const [, reply] = await questions.ask("the reading of settings", [NOTE_DIAGNOSTICS, sql]);
-  const [echo, timestamp = null, ...values] = reply?.rows[0] ?? [];
-  const text = reply?.columns.at(-1);
-  if (echo !== mark || !text || ((reply?.status ?? 0) & STATUS.inTransaction) !== 0)
+  const expressions = [
+    mark,
+    "@@timestamp",
+    ...OVERRIDDEN_SETTINGS.map((name) => `@@session.${name}`),
+    ...DIAGNOSTICS_COLUMNS,
+  ];
+  const sql = `SELECT ${expressions.map((each) => asBytes(each)).join(", ")}, 'a' LIMIT 1`;
+  const [, result] = await queries.query("the reading of settings", [CAPTURE_DIAGNOSTICS_SQL, sql]);
+  const [echo, timestamp = null, ...values] = result?.rows[0] ?? [];
+  const text = result?.columns.at(-1);
+  if (echo !== mark || !text || ((result?.status ?? 0) & STATUS.inTransaction) !== 0)
     throw new Error("the session was not idle");
-  const was = new Map(BENDING.map((name, index) => [name, values[index] ?? null]));
-  const bent = await askCharacterSets(questions, {
-    client: was.get("character_set_client") ?? "",
-    results: was.get("character_set_results") ?? null,
-    resultsCollationId: intAt(text, text.length - 12, 2),
+  const saved = new Map(OVERRIDDEN_SETTINGS.map((name, index) => [name, values[index] ?? null]));
+  const undoAssignments = await queryCharacterSets(queries, {
+    client: saved.get("character_set_client") ?? "",
+    results: saved.get("character_set_results") ?? null,
+    resultsCollationId: readInt(text, text.length - 12, 2),
   });
-  for (const [name, value] of was) if (!name.startsWith("character_set_")) bent.push(assignment(name, value));
-  const collation = assignment("collation_connection", was.get("collation_connection") ?? null);
-  return { diagnostics: diagnosticsOf(values.slice(BENDING.length)), timestamp, collation, bent };
+  for (const [name, value] of saved)
+    if (!name.startsWith("character_set_")) undoAssignments.push(assignment(name, value));
+  const collation = assignment("collation_connection", saved.get("collation_connection") ?? null);
+  return {
+    diagnostics: parseDiagnostics(values.slice(OVERRIDDEN_SETTINGS.length)),
+    timestamp,
+    collation,
+    undoAssignments,
+  };
 }
 
 /** Whether a SET that the connector has not seen may have changed state that no query can read. */
-function mayHaveSetUnreadable({ trail, statements }: Activity, code: StoredCode, { isMariadb }: Dialect): boolean {
+function mayHaveSetUnreadable(
+  { history, statements }: MysqlActivity,
+  code: StoredCode,
+  { isMariadb }: ProtocolDialect,
+): boolean {
   const unreadable = [
     NEXT_TRANSACTION,
     /\bexecute\b/i,
     ...(isMariadb ? [] : [SEED]),
     ...(statements.all.length > 0 ? [FIXED_AT_PREPARATION] : []),
   ];
-  return trail.hasRunDynamic || unreadable.some((words) => code.mayHold(words));
+  return history.hasRunDynamic || unreadable.some((pattern) => code.mayContain(pattern));
 }
 
 /**
  * Reads the remaining state. The only way to detect named locks is RELEASE_ALL_LOCKS(), which is acceptable because a
  * session that holds one cannot move anyway.
  */
-async function askLast(
-  questions: Questions,
-  { bent, timestamp }: Untouched,
+async function queryRemainingState(
+  queries: MysqlQueries,
+  { undoAssignments, timestamp }: OriginalValues,
   code: StoredCode,
-): Promise<Pick<SessionState, "last" | "losses">> {
-  const { isDisguised, more } = questions.dialect.isMariadb ? ON_MARIADB : { isDisguised: IS_DISGUISED, more: "" };
+): Promise<Pick<MysqlSessionState, "last" | "losses">> {
+  const { isDisguised, more } = queries.dialect.isMariadb ? ON_MARIADB : { isDisguised: IS_DISGUISED, more: "" };
   // With `sql_auto_is_null`, `WHERE id IS NULL` finds the most recently inserted row.
-  const isOdd = `${isDisguised} OR @@sql_auto_is_null AND @@last_insert_id <> 0`;
-  const sql = `SELECT RELEASE_ALL_LOCKS(), ${isOdd}, CONVERT(@@timestamp USING ascii), @@last_insert_id${more}`;
-  const [[locks, odd, later, insertId = null, gtid, ...seeds] = []] = await questions.rows("RELEASE_ALL_LOCKS()", sql);
+  const hasHiddenState = `${isDisguised} OR @@sql_auto_is_null AND @@last_insert_id <> 0`;
+  const sql = `SELECT RELEASE_ALL_LOCKS(), ${hasHiddenState}, CONVERT(@@timestamp USING ascii), @@last_insert_id${more}`;
+  const [[locks, hiddenState, laterTimestamp, insertId = null, gtid, ...seeds] = []] = await queries.rows(
+    "RELEASE_ALL_LOCKS()",
+    sql,
+  );
   if (locks !== "0") throw new CannotMove("locks");
-  if (odd !== "0") throw new CannotMove("hidden-state");
-  const last = [...bent, assignment("last_insert_id", insertId)];
+  if (hiddenState !== "0") throw new CannotMove("hidden-state");
+  const last = [...undoAssignments, assignment("last_insert_id", insertId)];
   last.push(...seeds.map((seed, index) => assignment(`rand_seed${index + 1}`, seed)));
-  if (later === timestamp) last.push(assignment("timestamp", timestamp));
+  if (laterTimestamp === timestamp) last.push(assignment("timestamp", timestamp));
   const losses: Loss[] = gtid ? ["@@last_gtid"] : [];
-  if (await hasLastValue(questions, code)) losses.push("LASTVAL()");
+  if (await hasLastValue(queries, code)) losses.push("LASTVAL()");
   if (code.packages) losses.push("a package's variables");
   return { last, losses };
 }
 
-async function hasLastValue(questions: Questions, { sequences }: StoredCode): Promise<boolean> {
+async function hasLastValue(queries: MysqlQueries, { sequences }: StoredCode): Promise<boolean> {
   if (sequences.length === 0) return false;
-  const [reply] = await questions.attempt([`SELECT COALESCE(${sequences.map((name) => `LASTVAL(${name})`).join()})`]);
-  return reply?.rows[0]?.[0] !== null;
+  const [result] = await queries.tryQuery([`SELECT COALESCE(${sequences.map((name) => `LASTVAL(${name})`).join()})`]);
+  return result?.rows[0]?.[0] !== null;
 }
 
-async function restoreIdentity(questions: Questions, { identity, privileges }: SessionState): Promise<void> {
+async function restoreIdentity(queries: MysqlQueries, { identity, privileges }: MysqlSessionState): Promise<void> {
   const [database = null, role = null] = identity;
-  const roles = role !== null && questions.dialect.isMariadb ? quoted(role) : (role ?? "NONE");
+  const roles = role !== null && queries.dialect.isMariadb ? quoteIdentifier(role) : (role ?? "NONE");
   const use = database === null ? [] : [Buffer.concat([Buffer.of(COM.initDb), Buffer.from(database)])];
   // The role is set first, because it may grant the privileges that the rest needs.
-  const requests = [MAKE_PLAIN, `SET ROLE ${roles}`, ...use, `SELECT ${IDENTITY}`];
-  const now = (await questions.ask("the choice of the role or the database", requests)).at(-1)?.rows[0];
+  const requests = [SET_NEUTRAL_SQL, `SET ROLE ${roles}`, ...use, `SELECT ${IDENTITY}`];
+  const now = (await queries.query("the choice of the role or the database", requests)).at(-1)?.rows[0];
   if (identity.some((value, index) => value !== now?.[index]))
     throw new Error("a new login is of another account, or has other roles");
-  if (!areAlike(privileges, await askPrivileges(questions, database)))
+  if (!haveSamePrivileges(privileges, await probePrivileges(queries, database)))
     throw new Error("a new login has other privileges: they were granted or revoked while the session was open");
 }
 
-async function prepareAgain(questions: Questions, statements: Statement[]): Promise<void> {
+async function prepareAgain(queries: MysqlQueries, statements: MysqlPreparedStatement[]): Promise<void> {
   const requests = statements.map(({ request }) => {
     if (!request) throw new CannotMove("too-large");
     return request;
   });
-  const replies = await questions.ask("the preparation of a statement", requests);
+  const results = await queries.query("the preparation of a statement", requests);
   for (const [index, statement] of statements.entries()) {
-    statement.serverId = replies[index]?.statementId ?? 0;
+    statement.serverId = results[index]?.statementId ?? 0;
     statement.serverHasTypes = false;
   }
 }

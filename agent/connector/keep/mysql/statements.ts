@@ -3,26 +3,26 @@
  * which stay valid after a move. Spec: KEEP-1
  */
 import type { CutReason } from "#shared/domain/kept-sessions.ts";
-import { FULL_PAYLOAD, type Head } from "../../protocol/mysql-packets.ts";
-import { COM, type Dialect, intAt, lengthAt } from "./packets.ts";
+import { FULL_PAYLOAD, type PacketHead } from "../../protocol/mysql-packets.ts";
+import { COM, type ProtocolDialect, readInt, readLengthEncoded } from "./packets.ts";
 import { ParameterTypes } from "./parameter-types.ts";
-import type { Counted } from "./tally.ts";
-import type { Effects } from "./texts.ts";
+import type { CounterKind } from "./tally.ts";
+import type { SqlEffects } from "./texts.ts";
 
 /** The limit for the texts and parameter types of all statements of a session together. */
 const MAX_BYTES = 8_388_608;
 /** In MariaDB, this statement id means the most recently prepared statement. */
-const LATEST = 0xff_ff_ff_ff;
+const LAST_PREPARED_ID = 0xff_ff_ff_ff;
 /** No server gives a statement this id. */
-const UNKNOWN = 0;
+const UNKNOWN_ID = 0;
 const HAS_PARAMETER_COUNT = 0x08;
 const BULK_HAS_TYPES = 0x80;
 
-export interface Statement {
+export interface MysqlPreparedStatement {
   /** The payload of the COM_STMT_PREPARE, or null if it is too long to keep. */
   request: Buffer | null;
-  effects: Effects;
-  counted: Counted;
+  effects: SqlEffects;
+  counted: CounterKind;
   /**
    * The value of `SessionHistory.context` at the prepare, which identifies the database and the settings that the
    * statement was parsed under.
@@ -34,33 +34,33 @@ export interface Statement {
   types: { count: number; bytes: Buffer } | null;
   serverHasTypes: boolean;
   /** Null on MariaDB, which does not derive parameter types. */
-  history: ParameterTypes | null;
+  typeHistory: ParameterTypes | null;
   hasLongData: boolean;
   hasCursor: boolean;
 }
 
-export type Preparation = Pick<Statement, "request" | "effects" | "counted" | "context">;
+export type PrepareRequest = Pick<MysqlPreparedStatement, "request" | "effects" | "counted" | "context">;
 
 /** The number of statements is limited only by the server's `max_prepared_stmt_count`. */
-export class Statements {
-  readonly #dialect: Dialect;
-  readonly #byId = new Map<number, Statement>();
+export class PreparedStatements {
+  readonly #dialect: ProtocolDialect;
+  readonly #byId = new Map<number, MysqlPreparedStatement>();
   #lastId = 0;
   /** It is `UNKNOWN_ID` after a failed COM_STMT_PREPARE. */
-  #latestId = UNKNOWN;
+  #latestId = UNKNOWN_ID;
   #bytes = 0;
 
-  constructor(dialect: Dialect) {
+  constructor(dialect: ProtocolDialect) {
     this.#dialect = dialect;
   }
 
   /** All statements, in the order in which they were prepared. */
-  get all(): Statement[] {
+  get all(): MysqlPreparedStatement[] {
     return [...this.#byId.values()];
   }
 
   /** Returns why the statements cannot be prepared again in this context, or null if they can. Spec: KEEP-3 */
-  obstacle(context: number): CutReason | null {
+  findBlocker(context: number): CutReason | null {
     const { all } = this;
     if (all.some(({ hasCursor }) => hasCursor)) return "cursors";
     if (all.some(({ hasLongData }) => hasLongData)) return "busy";
@@ -70,24 +70,30 @@ export class Statements {
     return hasTypes || all.some((statement) => statement.context !== context) ? "stale-statements" : null;
   }
 
-  preparing(): void {
-    this.#latestId = UNKNOWN;
+  beginPrepare(): void {
+    this.#latestId = UNKNOWN_ID;
   }
 
   /**
    * Registers a statement from its COM_STMT_PREPARE_OK, and overwrites statement_id in that packet with the id for the
    * client.
    */
-  add(preparation: Preparation, prepared: Buffer): void {
+  add(preparation: PrepareRequest, prepared: Buffer): void {
     if (prepared.length < 9) return;
-    const parameters = intAt(prepared, 7, 2);
+    const parameters = readInt(prepared, 7, 2);
     const fresh = { types: null, serverHasTypes: false, hasLongData: false, hasCursor: false };
     const hasHistory = !this.#dialect.isMariadb && parameters > 0;
-    const history = hasHistory ? new ParameterTypes(preparation.request?.toString("latin1", 1) ?? "") : null;
-    const statement: Statement = { ...preparation, ...fresh, history, serverId: intAt(prepared, 1, 4), parameters };
-    if (this.#bytes + sizeOf(statement) > MAX_BYTES) statement.request = null;
-    this.#bytes += sizeOf(statement);
-    do this.#lastId = (this.#lastId % (LATEST - 1)) + 1;
+    const typeHistory = hasHistory ? new ParameterTypes(preparation.request?.toString("latin1", 1) ?? "") : null;
+    const statement: MysqlPreparedStatement = {
+      ...preparation,
+      ...fresh,
+      typeHistory,
+      serverId: readInt(prepared, 1, 4),
+      parameters,
+    };
+    if (this.#bytes + countBytes(statement) > MAX_BYTES) statement.request = null;
+    this.#bytes += countBytes(statement);
+    do this.#lastId = (this.#lastId % (LAST_PREPARED_ID - 1)) + 1;
     while (this.#byId.has(this.#lastId));
     this.#latestId = this.#lastId;
     this.#byId.set(this.#lastId, statement);
@@ -100,15 +106,15 @@ export class Statements {
   }
 
   /** Overwrites statement_id in a COM_STMT_* payload with the current server's id, and returns the statement. */
-  address(payload: Buffer): Statement | undefined {
+  translateId(payload: Buffer): MysqlPreparedStatement | undefined {
     if (payload.length < 5) return undefined;
-    const named = intAt(payload, 1, 4);
-    const id = named === LATEST && this.#dialect.isMariadb ? this.#latestId : named;
+    const clientId = readInt(payload, 1, 4);
+    const id = clientId === LAST_PREPARED_ID && this.#dialect.isMariadb ? this.#latestId : clientId;
     const statement = this.#byId.get(id);
-    payload.writeUInt32LE(statement?.serverId ?? UNKNOWN, 1);
+    payload.writeUInt32LE(statement?.serverId ?? UNKNOWN_ID, 1);
     if (statement && payload[0] === COM.close) {
       this.#byId.delete(id);
-      this.#bytes -= sizeOf(statement);
+      this.#bytes -= countBytes(statement);
     }
     return statement;
   }
@@ -117,27 +123,36 @@ export class Statements {
    * Records the parameter types of a COM_STMT_EXECUTE. If the client omits them and this server has not seen them,
    * returns the payload with the types inserted.
    */
-  typed(statement: Statement, head: Head): Buffer | "pass" {
-    const layout = this.#layoutOf(statement, head.payload);
+  ensureTypes(statement: MysqlPreparedStatement, head: PacketHead): Buffer | "pass" {
+    const layout = this.#computeLayout(statement, head.payload);
     const verdict = this.#withTypes(statement, head, layout);
     const { count, flagAt, hasNames } = layout;
-    const { history, types, parameters } = statement;
-    if (history && types)
-      history.note(parameters, types.bytes, hasNames, head.payload.subarray(flagAt - Math.ceil(count / 8), flagAt));
+    const { typeHistory, types, parameters } = statement;
+    if (typeHistory && types)
+      typeHistory.record(
+        parameters,
+        types.bytes,
+        hasNames,
+        head.payload.subarray(flagAt - Math.ceil(count / 8), flagAt),
+      );
     return verdict;
   }
 
-  #withTypes(statement: Statement, { payload, length }: Head, layout: Layout): Buffer | "pass" {
+  #withTypes(
+    statement: MysqlPreparedStatement,
+    { payload, length }: PacketHead,
+    layout: ExecuteLayout,
+  ): Buffer | "pass" {
     const { count, flagAt, flag, typesAt, hasNames } = layout;
     if (count === 0 || typesAt > payload.length) return "pass";
-    if ((intAt(payload, flagAt, 1) & flag) !== 0) {
+    if ((readInt(payload, flagAt, 1) & flag) !== 0) {
       const end = hasNames ? endOfNamedTypes(payload, typesAt, count) : typesAt + 2 * count;
-      this.#bytes -= sizeOf(statement);
+      this.#bytes -= countBytes(statement);
       statement.types = { count, bytes: Buffer.from(payload.subarray(typesAt, end)) };
       statement.serverHasTypes = true;
-      if (end > payload.length || this.#bytes + sizeOf(statement) > MAX_BYTES)
+      if (end > payload.length || this.#bytes + countBytes(statement) > MAX_BYTES)
         [statement.request, statement.types] = [null, null];
-      this.#bytes += sizeOf(statement);
+      this.#bytes += countBytes(statement);
       return "pass";
     }
     const { types } = statement;
@@ -145,20 +160,20 @@ export class Statements {
     if (types.count !== count || length + types.bytes.length >= FULL_PAYLOAD) {
       // The types cannot be inserted. An unknown statement id makes the server refuse the command instead of guessing
       // what the values are.
-      payload.writeUInt32LE(UNKNOWN, 1);
+      payload.writeUInt32LE(UNKNOWN_ID, 1);
       return "pass";
     }
     statement.serverHasTypes = true;
-    payload.writeUInt8(intAt(payload, flagAt, 1) | flag, flagAt);
+    payload.writeUInt8(readInt(payload, flagAt, 1) | flag, flagAt);
     return Buffer.concat([payload.subarray(0, typesAt), types.bytes, payload.subarray(typesAt)]);
   }
 
-  #layoutOf({ parameters }: Statement, payload: Buffer): Layout {
+  #computeLayout({ parameters }: MysqlPreparedStatement, payload: Buffer): ExecuteLayout {
     if (payload[0] === COM.bulkExecute)
       return { count: parameters, flagAt: 5, flag: BULK_HAS_TYPES, typesAt: 7, hasNames: false };
     const hasNames = this.#dialect.hasAttributes;
-    const isCounted = hasNames && (parameters > 0 || (intAt(payload, 5, 1) & HAS_PARAMETER_COUNT) !== 0);
-    const { value: count, end } = isCounted ? lengthAt(payload, 10) : { value: parameters, end: 10 };
+    const isCounted = hasNames && (parameters > 0 || (readInt(payload, 5, 1) & HAS_PARAMETER_COUNT) !== 0);
+    const { value: count, end } = isCounted ? readLengthEncoded(payload, 10) : { value: parameters, end: 10 };
     // The NULL bitmap, with one bit per parameter, comes before new_params_bind_flag.
     const flagAt = end + Math.ceil(count / 8);
     return { count, flagAt, flag: 1, typesAt: flagAt + 1, hasNames };
@@ -166,7 +181,7 @@ export class Statements {
 }
 
 /** The offsets in an execute command of the flag that says whether types are sent, and of the types themselves. */
-interface Layout {
+interface ExecuteLayout {
   count: number;
   flagAt: number;
   flag: number;
@@ -177,12 +192,12 @@ interface Layout {
 function endOfNamedTypes(payload: Buffer, from: number, count: number): number {
   let at = from;
   for (let left = count; left > 0 && at <= payload.length; left -= 1) {
-    const { value, end } = lengthAt(payload, at + 2);
+    const { value, end } = readLengthEncoded(payload, at + 2);
     at = end + value;
   }
   return at;
 }
 
-function sizeOf({ request, types }: Statement): number {
+function countBytes({ request, types }: MysqlPreparedStatement): number {
   return (request?.length ?? 0) + (types?.bytes.length ?? 0);
 }

@@ -2,7 +2,7 @@
  * Counts what was sent to a session's current server. A comparison with the server's status counters reveals statements
  * that the connector has not seen. Spec: KEEP-3
  */
-import { codeOf } from "./sql-text.ts";
+import { stripCommentsAndStrings } from "./sql-text.ts";
 
 /** This is long enough for the comments that frameworks put before a statement. */
 const HEAD_LENGTH = 1_024;
@@ -22,9 +22,9 @@ const AFTER_PARSING = new Set([
 ]);
 const UNKNOWN_STATEMENT = 1_243;
 
-export type Counted = "select" | "set" | null;
+export type CounterKind = "select" | "set" | null;
 
-export interface Outcome {
+export interface StatementOutcome {
   error: number | null;
   results: number;
 }
@@ -48,14 +48,14 @@ export class Tally {
   }
 
   /** Returns the counter under which the server counts the first statement of the text. */
-  countedAs(text: string): Counted {
+  countedAs(text: string): CounterKind {
     if (PLAIN_SELECT.test(text)) return "select";
     if (NOT_COUNTED.test(text)) return null;
     const head = text.slice(0, HEAD_LENGTH);
-    return FOR_LATER_VERSIONS.test(head) ? null : this.#kindOf(codeOf(head));
+    return FOR_LATER_VERSIONS.test(head) ? null : this.#classify(stripCommentsAndStrings(head));
   }
 
-  add(counted: Counted, { error, results }: Outcome): void {
+  add(counted: CounterKind, { error, results }: StatementOutcome): void {
     if (error === UNKNOWN_STATEMENT) this.unknownStatements += 1;
     if (results === 0 && !AFTER_PARSING.has(error ?? 0)) return;
     if (counted === "select") this.selects += 1;
@@ -68,11 +68,11 @@ export class Tally {
    */
   addFurther(text: string, results: number): void {
     if (/\\|\bcall\b/i.test(text) || FOR_LATER_VERSIONS.test(text)) return;
-    for (const code of codeOf(text, "'\"`").split(";").slice(1, results))
-      this.add(this.#kindOf(code), { error: null, results });
+    for (const code of stripCommentsAndStrings(text, "'\"`").split(";").slice(1, results))
+      this.add(this.#classify(code), { error: null, results });
   }
 
-  #kindOf(code: string): Counted {
+  #classify(code: string): CounterKind {
     if (SELECT.test(code)) return "select";
     return SET.test(code) || (this.#isMariadb && SET_ROLE.test(code)) ? "set" : null;
   }

@@ -3,11 +3,11 @@
  * Spec: KEEP-5
  */
 import type { CutReason } from "#shared/domain/kept-sessions.ts";
-import { codeOf, detached, type Mention, variablesIn } from "./sql-text.ts";
+import { stripCommentsAndStrings, copyString, type VariableMention, findUserVariables } from "./sql-text.ts";
 
-export interface Effects {
+export interface SqlEffects {
   /** The text may contain USE. */
-  uses: boolean;
+  changesDatabase: boolean;
   /** The settings in `FIXED_AT_PREPARATION` that the text may change. */
   settings: string[];
   /** The text may set characteristics for the next transaction only, as SET TRANSACTION does. */
@@ -26,16 +26,16 @@ export interface Effects {
    */
   isDynamic: boolean;
   /** Set if the text certainly begins with a statement after which the session cannot move. */
-  leaves: CutReason | null;
+  blocker: CutReason | null;
   /** The text certainly begins with CREATE TABLE for a permanent table. */
   createsTable: boolean;
   /** The text is certainly a COMMIT or ROLLBACK of the whole transaction. */
   endsTransaction: boolean;
   /** The user variables that the text names. */
-  variables: Mention[];
+  variables: VariableMention[];
 }
 
-const WORDS = /(?<![a-z_])(?:use|set|flush|sql_calc_found_rows|execute|end)\b/gi;
+const KEYWORDS = /(?<![a-z_])(?:use|set|flush|sql_calc_found_rows|execute|end)\b/gi;
 /**
  * Matches what can precede a statement: the start of the text, a semicolon, the end of a comment, or the opening of a
  * versioned comment.
@@ -59,31 +59,31 @@ export const FIXED_AT_PREPARATION = new RegExp(
  * In case of doubt, an effect is reported. `isAligned` is false if other bytes, such as query attributes, precede the
  * statement.
  */
-export function effectsOf(text: string, isAligned: boolean): Effects {
-  const found = wordsIn(text);
+export function findEffects(text: string, isAligned: boolean): SqlEffects {
+  const found = findKeywords(text);
   const has = (word: string): boolean => found.has(word) || (!isAligned && text.toLowerCase().includes(word));
-  const sets = has("set") ? (isAligned ? codeOf(text) : text) : "";
+  const sets = has("set") ? (isAligned ? stripCommentsAndStrings(text) : text) : "";
   return {
-    uses: has("use"),
-    settings: sets === "" ? [] : settingsIn(sets),
+    changesDatabase: has("use"),
+    settings: sets === "" ? [] : findSettings(sets),
     setsNextTransaction: NEXT_TRANSACTION.test(sets),
     seeds: SEED.test(sets),
     traces: /profiling|optimizer_trace/i.test(sets),
     countsRows: has("sql_calc_found_rows"),
     flushes: has("flush"),
     isDynamic: has("execute") || (has("end") && text.includes(";")),
-    leaves: leftBy(text),
+    blocker: findBlocker(text),
     createsTable: /^\s{0,64}create\s{1,64}table\s/i.test(text),
     endsTransaction: /^\s{0,64}(?:commit|rollback)[\s;]{0,64}$/i.test(text),
-    variables: variablesIn(text),
+    variables: findUserVariables(text),
   };
 }
 
-function wordsIn(text: string): Set<string> {
+function findKeywords(text: string): Set<string> {
   const found = new Set<string>();
   const hasLineComment = text.includes("--") || text.includes("#");
-  WORDS.lastIndex = 0;
-  for (let match = WORDS.exec(text); match; match = WORDS.exec(text)) {
+  KEYWORDS.lastIndex = 0;
+  for (let match = KEYWORDS.exec(text); match; match = KEYWORDS.exec(text)) {
     const word = match[0].toLowerCase();
     const before = text.slice(Math.max(0, match.index - LOOK_BEHIND), match.index);
     const trimmed = before.trimEnd();
@@ -93,12 +93,12 @@ function wordsIn(text: string): Set<string> {
   return found;
 }
 
-function settingsIn(code: string): string[] {
+function findSettings(code: string): string[] {
   const names = [...code.matchAll(FIXED_AT_PREPARATION)].map(([name, charset]) => (charset ? "names" : name));
-  return [...new Set(names.map((name) => detached(name.toLowerCase())))];
+  return [...new Set(names.map((name) => copyString(name.toLowerCase())))];
 }
 
-function leftBy(text: string): CutReason | null {
+function findBlocker(text: string): CutReason | null {
   if (/^\s{0,64}create\s{1,64}temporary\s/i.test(text)) return "temporary-objects";
   return /^\s{0,64}handler\s/i.test(text) ? "cursors" : null;
 }

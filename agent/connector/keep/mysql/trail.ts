@@ -3,13 +3,13 @@
  * responses show. Spec: KEEP-3
  */
 import type { CutReason } from "#shared/domain/kept-sessions.ts";
-import { Losses, type Request } from "./losses.ts";
+import { Losses, type SqlRequest } from "./losses.ts";
 import { MAX_USER_VARIABLES } from "./sql-text.ts";
-import { type Outcome, Tally } from "./tally.ts";
+import { type StatementOutcome, Tally } from "./tally.ts";
 
 const MAX_REMEMBERED_TEXT = 1_024;
 
-export class Trail {
+export class SessionHistory {
   readonly losses: Losses;
   /** The counts since the login at the current server, or since the session was last reset. */
   tally: Tally;
@@ -17,7 +17,7 @@ export class Trail {
   context = 0;
   /** The user variables that the session's statements have named, or null if some may be unknown. */
   variables: Set<string> | null = new Set();
-  obstacle: CutReason | null = null;
+  blocker: CutReason | null = null;
   hasRunDynamic = false;
   hasTraced = false;
   wasReset = false;
@@ -34,26 +34,26 @@ export class Trail {
     this.losses = new Losses(isMariadb);
   }
 
-  begin({ effects, text, isWhole, isPrepared }: Request): void {
-    for (const what of [...effects.settings, ...(effects.uses ? ["database"] : [])])
-      this.change(what, isPrepared || !isWhole ? null : text);
-    if (effects.flushes) this.obstacle ??= "locks";
-    if (effects.seeds && !this.#isMariadb) this.obstacle ??= "hidden-state";
+  begin({ effects, text, isComplete, isPrepared }: SqlRequest): void {
+    for (const setting of [...effects.settings, ...(effects.changesDatabase ? ["database"] : [])])
+      this.change(setting, isPrepared || !isComplete ? null : text);
+    if (effects.flushes) this.blocker ??= "locks";
+    if (effects.seeds && !this.#isMariadb) this.blocker ??= "hidden-state";
     this.hasRunDynamic ||= effects.isDynamic;
     this.hasTraced ||= effects.traces;
     for (const { name } of effects.variables) this.variables?.add(name);
-    if (!isWhole || (this.variables?.size ?? 0) > MAX_USER_VARIABLES) this.variables = null;
+    if (!isComplete || (this.variables?.size ?? 0) > MAX_USER_VARIABLES) this.variables = null;
   }
 
-  end(request: Request, outcome: Outcome): void {
+  end(request: SqlRequest, outcome: StatementOutcome): void {
     const { effects, counted, text } = request;
     this.tally.add(counted, outcome);
     if (outcome.results > 1 && !effects.isDynamic) this.tally.addFurther(text, outcome.results);
     this.losses.overwrite(text, outcome);
     // A change that has failed may succeed when it is repeated, so the repetition must count.
-    if (outcome.error !== null && (effects.uses || effects.settings.length > 0)) this.#changes.clear();
+    if (outcome.error !== null && (effects.changesDatabase || effects.settings.length > 0)) this.#changes.clear();
     if (outcome.results === 0) return;
-    this.obstacle ??= effects.leaves;
+    this.blocker ??= effects.blocker;
     if (effects.createsTable) this.tally.tables += 1;
   }
 
@@ -61,11 +61,11 @@ export class Trail {
    * Records a change of a setting or of the database. `text` is the request, or null if repeating it may have a
    * different effect.
    */
-  change(what: string, text: string | null): void {
-    if (text !== this.#changes.get(what)) this.context += 1;
+  change(setting: string, text: string | null): void {
+    if (text !== this.#changes.get(setting)) this.context += 1;
     // Do not remember a text with a user variable, which may have another value next time.
-    if (text === null || text.length > MAX_REMEMBERED_TEXT || /(?<!@)@(?!@)/.test(text)) this.#changes.delete(what);
-    else this.#changes.set(what, text);
+    if (text === null || text.length > MAX_REMEMBERED_TEXT || /(?<!@)@(?!@)/.test(text)) this.#changes.delete(setting);
+    else this.#changes.set(setting, text);
   }
 
   /** Called when the server's counters start again from zero. */
@@ -81,6 +81,6 @@ export class Trail {
     this.#changes.clear();
     // Profiles survive the reset, but the counters that would reveal them do not.
     this.hasTraced = true;
-    [this.variables, this.obstacle, this.wasReset] = [new Set(), null, true];
+    [this.variables, this.blocker, this.wasReset] = [new Set(), null, true];
   }
 }

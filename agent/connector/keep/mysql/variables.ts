@@ -1,13 +1,13 @@
 /** Reads a session's system variables, and restores them in another session. Spec: KEEP-1 */
-import { SharedAnswers } from "../shared-answers.ts";
-import { failureIn } from "./packets.ts";
-import { literal, type Questions, quoted, valuesIn } from "./questions.ts";
+import { SharedQueryCache } from "../shared-answers.ts";
+import { errPacketToError } from "./packets.ts";
+import { literal, type MysqlQueries, quoteIdentifier, toValueMap } from "./questions.ts";
 
 /**
  * The settings that would distort the connector's queries or their results, with the values that the connector sets
  * temporarily. `sql_big_selects` is included because setting `max_join_size` changes it.
  */
-export const PLAIN = {
+export const NEUTRAL_SETTINGS = {
   character_set_client: "utf8mb4",
   character_set_results: "utf8mb4",
   collation_connection: "utf8mb4_general_ci",
@@ -20,18 +20,18 @@ export const PLAIN = {
 const NOT_COPIED =
   /^(?:timestamp|server_id|pseudo_thread_id|rand_seed\d|identity|last_insert_id|(?:warning|error)_count|last_gtid|gtid_seq_no|in_transaction|statement_id)$/;
 /** Logging and replication settings belong to each server. They are copied only if the session has changed them. */
-const OF_THE_SERVER = /^(?:gtid|binlog|wsrep|log|sql_log)_/;
+const SERVER_SPECIFIC = /^(?:gtid|binlog|wsrep|log|sql_log)_/;
 /** These follow the current database, not the server's global value. */
-const OF_THE_DATABASE = /^(?:character_set|collation)_database$/;
+const DATABASE_SPECIFIC = /^(?:character_set|collation)_database$/;
 
-const IS_GLOBAL = 1_238;
+const ER_INCORRECT_GLOBAL_LOCAL_VAR = 1_238;
 /**
  * How long results are cached. It takes longer than this to replace a server by one with other variables, and to switch
  * to it and back.
  */
-const SHARED_FOR_MS = 20_000;
+const CACHE_TTL_MS = 20_000;
 /** Setting one variable may change another, so one round is not always enough. */
-const ROUNDS = 2;
+const MAX_ROUNDS = 2;
 
 export interface SystemVariables {
   session: ReadonlyMap<string, string | null>;
@@ -41,7 +41,7 @@ export interface SystemVariables {
   needed: Map<string, string[]>;
 }
 
-interface Scope {
+interface SessionScope {
   /** The variables that have session scope. */
   names: string[];
   digestQuery: string;
@@ -52,53 +52,58 @@ interface Scope {
  * session is queried for a digest of its variables, and only the first session with a given digest for the full list.
  */
 export class VariableReader {
-  readonly #scopes = new SharedAnswers<Scope>(SHARED_FOR_MS);
-  readonly #lists = new SharedAnswers<SystemVariables>(SHARED_FOR_MS);
+  readonly #scopes = new SharedQueryCache<SessionScope>(CACHE_TTL_MS);
+  readonly #lists = new SharedQueryCache<SystemVariables>(CACHE_TTL_MS);
   /**
    * Whether a variable is global-only, by server version and name. Probing all variables again would take most of a
    * busy client's pause.
    */
   readonly #isGlobal = new Map<string, boolean>();
 
-  async read(questions: Questions): Promise<SystemVariables> {
-    const { member } = questions;
-    const { names, digestQuery } = await this.#scopes.get(member, () => askScope(questions, this.#isGlobal));
-    const [reply] = await questions.attempt([digestQuery]);
-    const digest = reply?.rows[0]?.[0];
+  async read(queries: MysqlQueries): Promise<SystemVariables> {
+    const { member } = queries;
+    const { names, digestQuery } = await this.#scopes.get(member, () => querySessionScope(queries, this.#isGlobal));
+    const [result] = await queries.tryQuery([digestQuery]);
+    const digest = result?.rows[0]?.[0];
     // The digest query fails if the account lacks the privilege to read one of the variables.
-    if (!digest) return listVariables(questions, names);
-    return this.#lists.get(`${member} ${digest}`, () => listVariables(questions, names));
+    if (!digest) return listVariables(queries, names);
+    return this.#lists.get(`${member} ${digest}`, () => listVariables(queries, names));
   }
 }
 
-const SHOW = ["SHOW SESSION VARIABLES", "SHOW GLOBAL VARIABLES"];
+const SHOW_VARIABLES_SQL = ["SHOW SESSION VARIABLES", "SHOW GLOBAL VARIABLES"];
 
 /** No list of the variables with session scope exists on both engines, so each variable is probed. */
-async function askScope(questions: Questions, isGlobal: Map<string, boolean>): Promise<Scope> {
-  const [session, global] = (await questions.ask("SHOW VARIABLES", SHOW)).map((reply) => valuesIn(reply));
-  const all = [...(session?.keys() ?? [])].filter((name) => !NOT_COPIED.test(name) && !(name in PLAIN));
-  const keyOf = (name: string): string => `${global?.get("version")} ${name}`;
-  const untried = all.filter((name) => !isGlobal.has(keyOf(name)));
-  const replies = await questions.tryToPrepare(untried.map((name) => `DO @@session.${quoted(name)}`));
+async function querySessionScope(queries: MysqlQueries, isGlobal: Map<string, boolean>): Promise<SessionScope> {
+  const [session, global] = (await queries.query("SHOW VARIABLES", SHOW_VARIABLES_SQL)).map((result) =>
+    toValueMap(result),
+  );
+  const all = [...(session?.keys() ?? [])].filter((name) => !NOT_COPIED.test(name) && !(name in NEUTRAL_SETTINGS));
+  const cacheKey = (name: string): string => `${global?.get("version")} ${name}`;
+  const untried = all.filter((name) => !isGlobal.has(cacheKey(name)));
+  const results = await queries.tryToPrepare(untried.map((name) => `DO @@session.${quoteIdentifier(name)}`));
   for (const [index, name] of untried.entries()) {
-    const code = replies[index]?.error?.code;
+    const code = results[index]?.error?.code;
     // Other errors may depend on the account, so they are not cached.
-    if (code === undefined || code === IS_GLOBAL) isGlobal.set(keyOf(name), code === IS_GLOBAL);
+    if (code === undefined || code === ER_INCORRECT_GLOBAL_LOCAL_VAR)
+      isGlobal.set(cacheKey(name), code === ER_INCORRECT_GLOBAL_LOCAL_VAR);
   }
-  const names = all.filter((name) => isGlobal.get(keyOf(name)) !== true);
+  const names = all.filter((name) => isGlobal.get(cacheKey(name)) !== true);
   const values = [
-    ...names.map((name) => `@@session.${quoted(name)}`),
+    ...names.map((name) => `@@session.${quoteIdentifier(name)}`),
     // `gtid_owned` is left out, because its global value changes all the time.
-    ...names.filter((name) => global?.has(name) && name !== "gtid_owned").map((name) => `@@global.${quoted(name)}`),
+    ...names
+      .filter((name) => global?.has(name) && name !== "gtid_owned")
+      .map((name) => `@@global.${quoteIdentifier(name)}`),
   ];
   const digestQuery = `SELECT SHA2(CONCAT(_binary ' ', ${values.map((value) => `QUOTE(${value})`).join(",")}), 256) AS d`;
   return { names, digestQuery };
 }
 
-async function listVariables(questions: Questions, names: string[]): Promise<SystemVariables> {
-  const [all, global] = (await questions.ask("SHOW VARIABLES", SHOW)).map((reply) => valuesIn(reply));
+async function listVariables(queries: MysqlQueries, names: string[]): Promise<SystemVariables> {
+  const [all, global] = (await queries.query("SHOW VARIABLES", SHOW_VARIABLES_SQL)).map((result) => toValueMap(result));
   const session = new Map(names.map((name) => [name, all?.get(name) ?? null]));
-  const isOwn = (name: string): boolean => OF_THE_DATABASE.test(name) || session.get(name) !== global?.get(name);
+  const isOwn = (name: string): boolean => DATABASE_SPECIFIC.test(name) || session.get(name) !== global?.get(name);
   return { session, own: new Set(names.filter((name) => isOwn(name))), needed: new Map() };
 }
 
@@ -107,32 +112,32 @@ async function listVariables(questions: Questions, names: string[]): Promise<Sys
  * old server's default.
  */
 export async function restoreSystemVariables(
-  questions: Questions,
+  queries: MysqlQueries,
   reader: VariableReader,
-  was: SystemVariables,
+  saved: SystemVariables,
 ): Promise<void> {
   const defaults = new Set<string>();
   // Reusing the statements of an earlier session saves each session of a pool one read. A statement that fails here
   // shows up as a difference below.
-  await questions.attempt(was.needed.get(questions.member) ?? []);
+  await queries.tryQuery(saved.needed.get(queries.member) ?? []);
   for (let round = 0; ; round += 1) {
-    const now = await reader.read(questions);
+    const current = await reader.read(queries);
     const matters = (name: string): boolean =>
-      was.own.has(name) || (!defaults.has(name) && (now.own.has(name) || !OF_THE_SERVER.test(name)));
+      saved.own.has(name) || (!defaults.has(name) && (current.own.has(name) || !SERVER_SPECIFIC.test(name)));
     // In alphabetical order, each collation is set after its character set, as it must be.
-    const differing = [...was.session]
-      .filter(([name, value]) => value !== now.session.get(name) && matters(name))
+    const differing = [...saved.session]
+      .filter(([name, value]) => value !== current.session.get(name) && matters(name))
       .toSorted(([one], [other]) => (one < other ? -1 : 1));
     if (!differing[0]) return;
-    if (round === ROUNDS) throw new Error(`the next server does not take the session's ${differing[0][0]}`);
-    const statements = differing.map(([name, value]) => `SET @@session.${quoted(name)} = ${literal(value)}`);
-    if (!was.needed.has(questions.member)) was.needed.set(questions.member, statements);
-    const replies = await questions.attempt(statements);
+    if (round === MAX_ROUNDS) throw new Error(`the next server does not take the session's ${differing[0][0]}`);
+    const statements = differing.map(([name, value]) => `SET @@session.${quoteIdentifier(name)} = ${literal(value)}`);
+    if (!saved.needed.has(queries.member)) saved.needed.set(queries.member, statements);
+    const results = await queries.tryQuery(statements);
     for (const [index, [name]] of differing.entries()) {
-      const error = replies[index]?.error;
-      if (error && was.own.has(name)) throw failureIn(error.payload, `SET ${name}`);
+      const error = results[index]?.error;
+      if (error && saved.own.has(name)) throw errPacketToError(error.payload, `SET ${name}`);
       // Accept the new server's default. Another version may also round the value or add to it.
-      if (error || (round > 0 && !was.own.has(name))) defaults.add(name);
+      if (error || (round > 0 && !saved.own.has(name))) defaults.add(name);
     }
   }
 }

@@ -7,23 +7,31 @@ import type { CutReason } from "#shared/domain/kept-sessions.ts";
 import type { Channel } from "../channel.ts";
 import { HeldSecrets } from "../held-secrets.ts";
 import type { KeepingOptions } from "../keeper.ts";
-import { type Credential, logIn, note, prove, type Welcome } from "./login.ts";
-import { errorIn, int32, message, type Message, readMessage } from "./messages.ts";
-import { LineVerdicts, type Typed } from "./passwords.ts";
-import { ASK, askIn, MAX_LOGIN_BYTES, mechanismsIn, readAnswer, refusal, ServerRefused } from "./requests.ts";
+import { type Credential, logIn, recordBackendInfo, authenticate, type BackendInfo } from "./login.ts";
+import { parseErrorResponse, int32, message, type Message, readMessage } from "./messages.ts";
+import { FilePasswordChecks, type AcceptedPassword } from "./passwords.ts";
+import {
+  AUTH_CODE,
+  readAuthCode,
+  MAX_LOGIN_BYTES,
+  parseSaslMechanisms,
+  readAuthResponse,
+  refusal,
+  ServerRefused,
+} from "./requests.ts";
 import {
   beginScram,
-  type Challenge,
+  type ScramChallenge,
   challengeClient,
-  deniesOffer,
+  looksLikeDowngrade,
   deriveKeys,
   offerScram,
   recoverKeys,
   SCRAM,
   type ScramKeys,
 } from "./scram.ts";
-import { type Manner, type Startup, Startups } from "./startup.ts";
-import { BeginAgain } from "../errors.ts";
+import { type ConnectOptions, type Startup, StartupNegotiator } from "./startup.ts";
+import { RestartLogin } from "../errors.ts";
 
 const INVALID_AUTHORIZATION = "28000";
 /**
@@ -37,46 +45,46 @@ const CERTIFICATE_HINT =
   'TLS ends in the connector, which cannot pass a client certificate on. Use a connector with client_tls = "passthrough".';
 
 /** A session that has logged in, and whose login the connector can repeat. */
-export interface Admitted {
+export interface AdmittedPostgresClient {
   startup: Startup;
-  welcome: Welcome;
+  backendInfo: BackendInfo;
   /** Whether `password_file` is the only source of the password for the next login. */
-  needsLine: boolean;
-  logInAgain: (server: Channel) => Promise<Welcome>;
+  needsPasswordFile: boolean;
+  logInAgain: (server: Channel) => Promise<BackendInfo>;
   /** Releases the session's hold on the password in memory. */
   release: () => void;
 }
 
 /** What earlier server connections have shown during this client's login. */
-interface Progress extends Manner {
+interface LoginProgress extends ConnectOptions {
   trials: number;
   /** The client has been sent AuthenticationSASL, and its SASLInitialResponse is waiting unread in the channel. */
   hasAnswered?: true;
 }
 
 /** A login in which the server has responded to the StartupMessage, normally with an authentication request. */
-interface Asked {
+interface AuthContext {
   client: Channel;
   server: Channel;
   startup: Startup;
-  progress: Progress;
+  progress: LoginProgress;
   request: Message;
   /** Messages that the server sent before `request`, and that have not been forwarded to the client yet. */
   before: Buffer[];
 }
 
 /** Each connector has one instance. */
-export class Admissions {
-  readonly startups = new Startups();
+export class PostgresAdmission {
+  readonly startups = new StartupNegotiator();
   readonly #options: Pick<KeepingOptions, "passwordFor" | "onOutdated">;
-  readonly #progress = new WeakMap<Socket, Progress>();
-  readonly #typed = new HeldSecrets<Typed>();
-  readonly #verdicts = new LineVerdicts();
+  readonly #progress = new WeakMap<Socket, LoginProgress>();
+  readonly #clientPasswords = new HeldSecrets<AcceptedPassword>();
+  readonly #filePasswordChecks = new FilePasswordChecks();
   /**
    * The passwords from `password_file` with which sessions have moved. The buffers are reused, because derived SCRAM
    * keys are cached by buffer identity.
    */
-  readonly #lines = new Map<string, Buffer>();
+  readonly #filePasswords = new Map<string, Buffer>();
 
   constructor(options: Pick<KeepingOptions, "passwordFor" | "onOutdated">) {
     this.#options = options;
@@ -85,124 +93,139 @@ export class Admissions {
   /**
    * Runs the login. If it resolves with a reason, the session cannot be kept and all further bytes pass uninspected.
    */
-  async admit(client: Channel, server: Channel): Promise<Admitted | CutReason> {
+  async admit(client: Channel, server: Channel): Promise<AdmittedPostgresClient | CutReason> {
     const progress = this.#progress.get(client.link.raw) ?? { isPlain: false, isTrial: false, trials: 0 };
-    const startup = await this.startups.pass({ client, server }, progress);
+    const startup = await this.startups.forwardStartup({ client, server }, progress);
     if (!startup) return "client-tls";
     try {
-      const asked = { client, server, startup, progress, ...(await readRequest(server)) };
-      if (mayTryPlain(asked)) this.#beginAgain(asked, { isPlain: true });
-      if (progress.isTrial) await this.#tryLine(asked);
-      return await this.#authenticate(asked);
+      const auth = { client, server, startup, progress, ...(await readAuthRequest(server)) };
+      if (mayTryPlain(auth)) this.#restartLogin(auth, { isPlain: true });
+      if (progress.isTrial) await this.#testFilePassword(auth);
+      return await this.#authenticate(auth);
     } catch (error) {
       if (!(error instanceof ServerRefused)) throw error;
-      await client.write(explained(error.body, client));
+      await client.write(addCertificateHint(error.body, client));
       return "not-supported";
     }
   }
 
-  #beginAgain({ client, startup, progress }: Asked, changes: Partial<Progress>): never {
+  #restartLogin({ client, startup, progress }: AuthContext, changes: Partial<LoginProgress>): never {
     this.#progress.set(client.link.raw, { ...progress, ...changes });
     client.unread(startup.packet);
-    throw new BeginAgain();
+    throw new RestartLogin();
   }
 
   /**
    * Uses this server connection only to test the password in `password_file`, and then restarts the login. No client
    * ever gets this connection.
    */
-  async #tryLine(asked: Asked): Promise<never> {
-    const { server, startup, request } = asked;
+  async #testFilePassword(auth: AuthContext): Promise<never> {
+    const { server, startup, request } = auth;
     if (request.type === "E") throw new ServerRefused(request.body);
-    const [line, mechanisms] = [this.#lineFor(startup, server), mechanismsIn(request)];
-    if (line !== undefined && mechanisms.includes(SCRAM)) {
-      const isOutdated = await this.#verdicts.try(server, await beginScram(server, mechanisms), line);
+    const [filePassword, mechanisms] = [this.#readFilePassword(startup, server), parseSaslMechanisms(request)];
+    if (filePassword !== undefined && mechanisms.includes(SCRAM)) {
+      const isOutdated = await this.#filePasswordChecks.test(
+        server,
+        await beginScram(server, mechanisms),
+        filePassword,
+      );
       if (isOutdated) this.#options.onOutdated?.(startup);
     }
-    return this.#beginAgain(asked, { isTrial: false });
+    return this.#restartLogin(auth, { isTrial: false });
   }
 
-  async #authenticate(asked: Asked): Promise<Admitted | CutReason> {
-    const { client, server, startup, request } = asked;
-    const [method, isScram] = [askIn(request), mechanismsIn(request).includes(SCRAM)];
-    const wantsPassword = isScram || method === ASK.md5 || method === ASK.cleartext;
-    const line = wantsPassword ? this.#lineFor(startup, server) : undefined;
+  async #authenticate(auth: AuthContext): Promise<AdmittedPostgresClient | CutReason> {
+    const { client, server, startup, request } = auth;
+    const [method, isScram] = [readAuthCode(request), parseSaslMechanisms(request).includes(SCRAM)];
+    const wantsPassword = isScram || method === AUTH_CODE.md5 || method === AUTH_CODE.cleartext;
+    const filePassword = wantsPassword ? this.#readFilePassword(startup, server) : undefined;
     const canMove = !startup.isReplication && !server.isFallback;
     const mayAsk = client.endsTls && (client.isEncrypted || client.isLocal);
     // SCRAM cannot be relayed between two TLS connections: channel binding would make the server treat it as an attack.
     const mustComplete = isScram && client.isEncrypted;
     const isRelayed = !wantsPassword || !mayAsk || (!canMove && !mustComplete);
     let password: Credential | null = null;
-    if (asked.progress.hasAnswered && !isScram && request.type !== "E") throw cannotRelay();
-    if (isRelayed && isScram) await this.#relayScram(asked, line);
-    else if (isRelayed || (line !== undefined && method === ASK.md5)) server.unread(whole(request));
-    else if (isScram) password = await this.#completeScram(asked, line);
+    if (auth.progress.hasAnswered && !isScram && request.type !== "E") throw cannotRelay();
+    if (isRelayed && isScram) await this.#relayScram(auth, filePassword);
+    else if (isRelayed || (filePassword !== undefined && method === AUTH_CODE.md5)) server.unread(reencode(request));
+    else if (isScram) password = await this.#completeScram(auth, filePassword);
     else {
-      const text = await askPassword(asked);
-      const md5 = method === ASK.md5 ? MD5_HASH.exec(text.toString("latin1"))?.[1] : undefined;
+      const text = await requestCleartextPassword(auth);
+      const md5 = method === AUTH_CODE.md5 ? MD5_HASH.exec(text.toString("latin1"))?.[1] : undefined;
       password = md5 === undefined ? text : { md5 };
-      await prove(server, request, { user: startup.user, password });
+      await authenticate(server, request, { user: startup.user, password });
     }
-    await tellBefore(asked);
-    const welcome = await relay(client, server);
-    if (!welcome || !canMove) return "not-supported";
-    if (wantsPassword && line === undefined && !password) return "no-password";
+    await forwardEarlyMessages(auth);
+    const backendInfo = await relayRestOfLogin(client, server);
+    if (!backendInfo || !canMove) return "not-supported";
+    if (wantsPassword && filePassword === undefined && !password) return "no-password";
     // A pooler's hash is stored under its own key. It must not replace the password of other sessions, which stays
     // valid when the salt or method changes.
     const account = `${startup.user}\0${startup.database}\0${Buffer.isBuffer(password) ? "password" : "hash"}`;
-    const typed = password && this.#typed.hold(account, { password, line });
+    const clientPassword = password && this.#clientPasswords.hold(account, { password, filePassword });
     // The client may have insisted on SCRAM so that a rogue server cannot learn the password. Later logins must then
     // use SCRAM too.
-    const session = { startup, typed, isPlain: asked.progress.isPlain, isScramOnly: isScram && !typed };
-    const logInAgain = (next: Channel): Promise<Welcome> => this.#logInAgain(next, session);
-    return { startup, welcome, needsLine: wantsPassword && !typed, logInAgain, release: () => typed?.release() };
+    const session = {
+      startup,
+      clientPassword,
+      isPlain: auth.progress.isPlain,
+      isScramOnly: isScram && !clientPassword,
+    };
+    const logInAgain = (next: Channel): Promise<BackendInfo> => this.#logInAgain(next, session);
+    return {
+      startup,
+      backendInfo,
+      needsPasswordFile: wantsPassword && !clientPassword,
+      logInAgain,
+      release: () => clientPassword?.release(),
+    };
   }
 
   /**
    * Forwards the SASLInitialResponse of a client without TLS. An encrypted server would reject some, such as Npgsql's,
    * because of their channel binding flag. The connector then uses `password_file`, or connects again without TLS.
    */
-  async #relayScram(asked: Asked, line: string | undefined): Promise<void> {
-    const { client, server, request, progress } = asked;
-    await tellBefore(asked);
+  async #relayScram(auth: AuthContext, filePassword: string | undefined): Promise<void> {
+    const { client, server, request, progress } = auth;
+    await forwardEarlyMessages(auth);
     if (!progress.hasAnswered) await offerScram(client);
-    const [answer, mechanisms] = [await readMessage(client, MAX_LOGIN_BYTES), mechanismsIn(request)];
-    if (!server.isEncrypted || !deniesOffer(answer.body, mechanisms)) return server.write(whole(answer));
-    client.unread(whole(answer));
+    const [response, mechanisms] = [await readMessage(client, MAX_LOGIN_BYTES), parseSaslMechanisms(request)];
+    if (!server.isEncrypted || !looksLikeDowngrade(response.body, mechanisms)) return server.write(reencode(response));
+    client.unread(reencode(response));
     progress.hasAnswered = true;
-    if (line !== undefined) {
+    if (filePassword !== undefined) {
       const challenge = await beginScram(server, mechanisms);
-      const keys = await this.#keysOf(asked, challenge, line);
+      const keys = await this.#findFileKeys(auth, challenge, filePassword);
       if (keys) return useKeys(client, challenge, keys);
     }
     if (!server.prefersTls) throw cannotRelay();
-    return this.#beginAgain(asked, { isPlain: true });
+    return this.#restartLogin(auth, { isPlain: true });
   }
 
   /**
    * Completes SCRAM on both sides with the password from `password_file`, and resolves with null. If the file has none
    * or it is outdated, asks the client for its password and resolves with that.
    */
-  async #completeScram(asked: Asked, line: string | undefined): Promise<Credential | null> {
-    const { client, server, request } = asked;
-    const begin = () => beginScram(server, mechanismsIn(request));
-    let challenge: Challenge | undefined;
-    if (line !== undefined) {
+  async #completeScram(auth: AuthContext, filePassword: string | undefined): Promise<Credential | null> {
+    const { client, server, request } = auth;
+    const begin = () => beginScram(server, parseSaslMechanisms(request));
+    let challenge: ScramChallenge | undefined;
+    if (filePassword !== undefined) {
       challenge = await begin();
-      const keys = await this.#keysOf(asked, challenge, line);
+      const keys = await this.#findFileKeys(auth, challenge, filePassword);
       if (keys) {
-        await tellBefore(asked);
+        await forwardEarlyMessages(auth);
         await offerScram(client);
         await useKeys(client, challenge, keys);
         return null;
       }
     }
-    const password = await askPassword(asked);
+    const password = await requestCleartextPassword(auth);
     const recovered = await recoverKeys(client, password);
     challenge ??= await begin();
-    await challenge.answer(recovered?.keys ?? (await deriveKeys(password, challenge, server)));
+    await challenge.respond(recovered?.keys ?? (await deriveKeys(password, challenge, server)));
     if (!recovered) return password;
-    await client.write(recovered.last);
+    await client.write(recovered.finalMessage);
     return { scram: recovered.keys };
   }
 
@@ -210,35 +233,39 @@ export class Admissions {
    * Returns the SCRAM keys for the file's password, or null if it is outdated. If that is not known yet, restarts the
    * login with a trial connection.
    */
-  async #keysOf(asked: Asked, challenge: Challenge, line: string): Promise<ScramKeys | null> {
-    const { trials } = asked.progress;
-    const keys = await this.#verdicts.of(challenge, line);
-    if (keys === undefined && trials < MAX_TRIALS) this.#beginAgain(asked, { isTrial: true, trials: trials + 1 });
+  async #findFileKeys(auth: AuthContext, challenge: ScramChallenge, filePassword: string): Promise<ScramKeys | null> {
+    const { trials } = auth.progress;
+    const keys = await this.#filePasswordChecks.getKeys(challenge, filePassword);
+    if (keys === undefined && trials < MAX_TRIALS) this.#restartLogin(auth, { isTrial: true, trials: trials + 1 });
     return keys ?? null;
   }
 
   async #logInAgain(
     server: Channel,
-    session: { startup: Startup; typed: Typed | null; isPlain: boolean; isScramOnly: boolean },
-  ): Promise<Welcome> {
-    const { startup, typed, isPlain, isScramOnly } = session;
-    const line = this.#lineFor(startup, server);
-    const isLineNewer = line !== undefined && line !== typed?.line;
-    if (isLineNewer && !this.#lines.has(line)) this.#lines.set(line, Buffer.from(line));
+    session: { startup: Startup; clientPassword: AcceptedPassword | null; isPlain: boolean; isScramOnly: boolean },
+  ): Promise<BackendInfo> {
+    const { startup, clientPassword, isPlain, isScramOnly } = session;
+    const filePassword = this.#readFilePassword(startup, server);
+    const isFileNewer = filePassword !== undefined && filePassword !== clientPassword?.filePassword;
+    if (isFileNewer && !this.#filePasswords.has(filePassword))
+      this.#filePasswords.set(filePassword, Buffer.from(filePassword));
     if (!isPlain) await this.startups.negotiateTls(server);
-    return logIn(server, startup, { password: isLineNewer ? this.#lines.get(line) : typed?.password, isScramOnly });
+    return logIn(server, startup, {
+      password: isFileNewer ? this.#filePasswords.get(filePassword) : clientPassword?.password,
+      isScramOnly,
+    });
   }
 
-  #lineFor({ user, database }: Startup, server: Channel): string | undefined {
+  #readFilePassword({ user, database }: Startup, server: Channel): string | undefined {
     return this.#options.passwordFor({ user, database }, server);
   }
 }
 
 /** Completes SCRAM on both sides. The client must already have been sent AuthenticationSASL. */
-async function useKeys(client: Channel, challenge: Challenge, keys: ScramKeys): Promise<void> {
+async function useKeys(client: Channel, challenge: ScramChallenge, keys: ScramKeys): Promise<void> {
   const last = await challengeClient(client, challenge, keys);
   // If the client's proof is wrong, a wrong proof is sent on, so that the server refuses the login and logs it.
-  await challenge.answer(last && keys);
+  await challenge.respond(last && keys);
   if (last) await client.write(last);
 }
 
@@ -254,28 +281,28 @@ function cannotRelay(): Error {
  * Whether to retry without TLS, as libpq does with `sslmode=prefer`: `pg_hba.conf` may have other rules for unencrypted
  * connections.
  */
-function mayTryPlain({ client, server, request }: Asked): boolean {
-  const isRejected = request.type === "E" && errorIn(request.body).sqlState === INVALID_AUTHORIZATION;
+function mayTryPlain({ client, server, request }: AuthContext): boolean {
+  const isRejected = request.type === "E" && parseErrorResponse(request.body).sqlState === INVALID_AUTHORIZATION;
   return isRejected && server.prefersTls && server.isEncrypted && !client.isEncrypted;
 }
 
 /** Reads the authentication request, which NegotiateProtocolVersion and NoticeResponse messages may precede. */
-async function readRequest(server: Channel): Promise<Pick<Asked, "request" | "before">> {
+async function readAuthRequest(server: Channel): Promise<Pick<AuthContext, "request" | "before">> {
   for (const before: Buffer[] = []; ;) {
-    const said = await readMessage(server, MAX_LOGIN_BYTES);
-    if (said.type !== "v" && said.type !== "N") return { request: said, before };
-    before.push(whole(said));
+    const received = await readMessage(server, MAX_LOGIN_BYTES);
+    if (received.type !== "v" && received.type !== "N") return { request: received, before };
+    before.push(reencode(received));
   }
 }
 
-async function tellBefore({ client, before, progress }: Asked): Promise<void> {
+async function forwardEarlyMessages({ client, before, progress }: AuthContext): Promise<void> {
   if (before.length > 0 && !progress.hasAnswered) await client.write(Buffer.concat(before.splice(0)));
 }
 
-async function askPassword(asked: Asked): Promise<Buffer> {
-  await tellBefore(asked);
-  await asked.client.write(message("R", int32(ASK.cleartext)));
-  const body = await readAnswer(asked.client);
+async function requestCleartextPassword(auth: AuthContext): Promise<Buffer> {
+  await forwardEarlyMessages(auth);
+  await auth.client.write(message("R", int32(AUTH_CODE.cleartext)));
+  const body = await readAuthResponse(auth.client);
   if (body.length === 0 || body.indexOf(0) !== body.length - 1) throw refusal("invalid password packet size", "08P01");
   return Buffer.from(body.subarray(0, -1));
 }
@@ -284,18 +311,18 @@ async function askPassword(asked: Asked): Promise<Buffer> {
  * Relays the rest of a login up to ReadyForQuery. Resolves with null as soon as the server uses a method that the
  * connector could not repeat.
  */
-async function relay(client: Channel, server: Channel): Promise<Welcome | null> {
-  const welcome: Welcome = { key: null, parameters: [] };
+async function relayRestOfLogin(client: Channel, server: Channel): Promise<BackendInfo | null> {
+  const backendInfo: BackendInfo = { key: null, parameters: [] };
   for (;;) {
-    const said = await readMessage(server, MAX_LOGIN_BYTES);
-    if (said.type === "E") throw new ServerRefused(said.body);
-    const method = askIn(said);
-    await client.write(whole(said));
-    if (said.type === "Z") return welcome;
-    note(welcome, said);
-    if (method === null || method === ASK.ok || method === ASK.saslFinal) continue;
-    if (method !== ASK.cleartext && method !== ASK.md5 && method !== ASK.saslContinue) return null;
-    await server.write(whole(await readMessage(client, MAX_LOGIN_BYTES)));
+    const received = await readMessage(server, MAX_LOGIN_BYTES);
+    if (received.type === "E") throw new ServerRefused(received.body);
+    const method = readAuthCode(received);
+    await client.write(reencode(received));
+    if (received.type === "Z") return backendInfo;
+    recordBackendInfo(backendInfo, received);
+    if (method === null || method === AUTH_CODE.ok || method === AUTH_CODE.saslFinal) continue;
+    if (method !== AUTH_CODE.cleartext && method !== AUTH_CODE.md5 && method !== AUTH_CODE.saslContinue) return null;
+    await server.write(reencode(await readMessage(client, MAX_LOGIN_BYTES)));
   }
 }
 
@@ -303,12 +330,12 @@ async function relay(client: Channel, server: Channel): Promise<Welcome | null> 
  * Rebuilds the server's ErrorResponse. It adds a hint if the server demands a client certificate, which the client may
  * well have sent to the connector.
  */
-function explained(body: Buffer, client: Channel): Buffer {
-  const { sqlState, text } = errorIn(body);
+function addCertificateHint(body: Buffer, client: Channel): Buffer {
+  const { sqlState, text } = parseErrorResponse(body);
   const needsHint = client.isEncrypted && sqlState === INVALID_AUTHORIZATION && /[cz]ertifi/i.test(text);
   return needsHint ? message("E", body.subarray(0, -1), `H${CERTIFICATE_HINT}\0\0`) : message("E", body);
 }
 
-function whole({ type, body }: Message): Buffer {
+function reencode({ type, body }: Message): Buffer {
   return message(type, body);
 }

@@ -2,18 +2,18 @@
  * Reads from the system catalogs what a database's functions, views, policies and other objects may do to a session
  * that uses them. Spec: KEEP-3
  */
-import { asBytes, type Questions, statement } from "./questions.ts";
+import { asBytes, type PostgresQueries, statement } from "./questions.ts";
 import {
   HAS_DATE,
-  HAS_MOMENT,
-  hidesState,
-  HIDING_FUNCTIONS,
-  mentionsIn,
-  quotedNamesIn,
-  type Sign,
-  signOf,
+  HAS_RELATIVE_TIME,
+  leavesHiddenState,
+  STATEFUL_FUNCTIONS,
+  findSettingMentions,
+  findQuotedNames,
+  type SessionEffect,
+  classifyMention,
 } from "./texts.ts";
-import type { Words } from "./words.ts";
+import type { WordFilter } from "./words.ts";
 import { CannotMove } from "../errors.ts";
 
 const MAX_CATALOG_BYTES = 33_554_432;
@@ -22,33 +22,33 @@ const MAX_CATALOG_NAMES = 10_000;
 const MAX_DEPTH = 16;
 const FRESH_FOR_MS = 1_000;
 /** The empty name has no words, so it matches every session. */
-const EVERYONE = "";
+const MATCHES_ALL = "";
 
 /** `dates` means that the server keeps statements of the object prepared that have a date literal. */
-type Effect = Sign | "dates";
+type CatalogEffect = SessionEffect | "dates";
 /**
  * For these effects, the objects that lead to them are traced. For the others it is enough to know that some object has
  * them.
  */
-const TRACED = new Set<Effect>(["set-unknown", "set-local-unknown", "hidden", "set-parsing", "dates"]);
+const TRACED = new Set<CatalogEffect>(["set-unknown", "set-local-unknown", "hidden", "set-parsing", "dates"]);
 
 export class Catalog {
   /** The names of the custom settings that any object sets or reads. */
   readonly names = new Set<string>();
   /** For each effect, the names of the objects through which a statement can cause it. */
-  readonly ways = new Map<Effect, string[]>();
+  readonly entryPoints = new Map<CatalogEffect, string[]>();
 
   /** Whether a session that has sent these words may have run something with this effect. */
-  reaches(words: Words, effect: Effect): boolean {
-    return this.ways.get(effect)?.some((name) => words.mayHave(name)) ?? false;
+  reaches(words: WordFilter, effect: CatalogEffect): boolean {
+    return this.entryPoints.get(effect)?.some((name) => words.mayHave(name)) ?? false;
   }
 }
 
 /** Overrides the session's settings for the catalog queries. The overrides end with the transaction. */
-const PLAIN = statement(`SELECT pg_catalog.set_config('search_path', 'pg_catalog, pg_temp', true),
+const USE_NEUTRAL_SETTINGS = statement(`SELECT pg_catalog.set_config('search_path', 'pg_catalog, pg_temp', true),
   pg_catalog.set_config('statement_timeout', '0', true), pg_catalog.set_config('jit', 'off', true)`);
 
-const versionsIn = (table: string): string => `(SELECT (count(*), sum(xmin::text::int8))::text FROM ${table})`;
+const buildVersionQuery = (table: string): string => `(SELECT (count(*), sum(xmin::text::int8))::text FROM ${table})`;
 const OWN_OBJECTS = ["proc", "rewrite", "policy", "attrdef", "constraint", "trigger"];
 /** Computes a value that changes whenever anything that is read below changes, and is far cheaper to query. */
 const STAMP_SQL = `SELECT concat(${[
@@ -58,20 +58,20 @@ const STAMP_SQL = `SELECT concat(${[
   "pg_event_trigger",
   "pg_db_role_setting",
 ]
-  .map(versionsIn)
+  .map(buildVersionQuery)
   .join()}, (SELECT oid FROM pg_database WHERE datname = current_database()))`;
 
 /**
  * Matches a call of `setseed`, `current_setting` or `set_config` in a stored expression tree, by the function's OID.
  */
 const CALLS = "':funcid (1599|2077|2078|3294) '";
-const asSets = (list: string): string =>
+const toSetStatements = (list: string): string =>
   `(SELECT string_agg(format('; set local "%s"', split_part(one, '=', 1)), '') FROM unnest(${list}) one)`;
 /** Returns each object's id, language and source. `$1` is a pattern for all sources that may matter. */
-const TEXTS_SQL = `
+const SOURCES_SQL = `
   SELECT tableoid || ':' || oid, language, ${asBytes("source")} FROM (
     SELECT p.tableoid, p.oid, lanname::text, CASE WHEN prosrc = '' THEN pg_get_functiondef(p.oid)
-        ELSE concat(proname, '(); ', pg_get_expr(proargdefaults, 0), '; ', prosrc, ${asSets("proconfig")}) END
+        ELSE concat(proname, '(); ', pg_get_expr(proargdefaults, 0), '; ', prosrc, ${toSetStatements("proconfig")}) END
       FROM pg_proc p JOIN pg_language l ON l.oid = prolang WHERE p.oid >= 16384
     UNION ALL SELECT tableoid, oid, '', pg_get_ruledef(oid) FROM pg_rewrite
       WHERE oid >= 16384 AND concat(ev_qual, ev_action) ~ ${CALLS}
@@ -82,12 +82,12 @@ const TEXTS_SQL = `
     UNION ALL SELECT tableoid, oid, '', typdefault FROM pg_type WHERE oid >= 16384 AND typdefault IS NOT NULL
     UNION ALL SELECT tableoid, oid, 'trigger', pg_get_triggerdef(oid) FROM pg_trigger
       WHERE position('.' IN tgargs) > 0 OR tgqual::text ~ ${CALLS}
-    UNION ALL SELECT tableoid, 0, 'defaults', ${asSets("setconfig")} FROM pg_db_role_setting
+    UNION ALL SELECT tableoid, 0, 'defaults', ${toSetStatements("setconfig")} FROM pg_db_role_setting
     OFFSET 0
   ) AS objects (tableoid, oid, language, source)
   WHERE language NOT IN ('', 'sql', 'plpgsql', 'c', 'internal') OR source ~* $1`;
 const MAY_MATTER = [
-  String.raw`set_config|current_setting|${HIDING_FUNCTIONS}|\mload\M`,
+  String.raw`set_config|current_setting|${STATEFUL_FUNCTIONS}|\mload\M`,
   String.raw`\m(set|reset|show)\M\s*((session|local)\M\s*)?([^\s=]*\s?[.%'$&]|/\*|--|"?(seed|time|date|interval|standard|lc_))`,
   String.raw`'(now|today|tomorrow|yesterday)'|\d\d[-/.]\d\d?[-/.]\d`,
 ].join("|");
@@ -96,7 +96,7 @@ const MAY_MATTER = [
  * Returns the names of all objects that lead to the objects in `$1`, or to functions whose source has one of the words
  * in `$2`.
  */
-const WAYS_SQL = `
+const ENTRY_POINTS_SQL = `
   WITH RECURSIVE reached (class, id) AS (
     SELECT split_part(one, ':', 1)::oid, split_part(one, ':', 2)::oid FROM unnest(string_to_array($1, ' ')) one
     UNION SELECT tableoid, oid FROM pg_proc WHERE oid >= 16384 AND $2 <> '' AND EXISTS (
@@ -113,15 +113,15 @@ const WAYS_SQL = `
     SELECT proname FROM pg_proc WHERE class = tableoid AND oid = id
     UNION ALL SELECT relname FROM pg_class WHERE class = tableoid AND oid = id
     UNION ALL SELECT typname FROM pg_type WHERE class = tableoid AND oid = id
-    UNION ALL SELECT '${EVERYONE}' WHERE class IN ('pg_operator'::regclass, 'pg_cast'::regclass, 'pg_event_trigger'::regclass)
+    UNION ALL SELECT '${MATCHES_ALL}' WHERE class IN ('pg_operator'::regclass, 'pg_cast'::regclass, 'pg_event_trigger'::regclass)
   ) AS names (name)`;
 
-async function readCatalog(questions: Questions): Promise<Catalog> {
+async function readCatalog(queries: PostgresQueries): Promise<Catalog> {
   const catalog = new Catalog();
-  const [, rows = []] = await questions.results(PLAIN, statement(TEXTS_SQL, MAY_MATTER));
-  const objects = new Map<Effect, string[]>();
+  const [, rows = []] = await queries.queryRows(USE_NEUTRAL_SETTINGS, statement(SOURCES_SQL, MAY_MATTER));
+  const objects = new Map<CatalogEffect, string[]>();
   for (const [object = "", language = "", text = ""] of rows) {
-    const { names, effects } = findingsIn(text, language);
+    const { names, effects } = analyzeSource(text, language);
     for (const name of names) catalog.names.add(name);
     for (const effect of effects) {
       if (!objects.has(effect)) objects.set(effect, []);
@@ -130,21 +130,22 @@ async function readCatalog(questions: Questions): Promise<Catalog> {
   }
   if (catalog.names.size > MAX_CATALOG_NAMES) throw new CannotMove("too-large");
   for (const [effect, found] of objects)
-    catalog.ways.set(effect, TRACED.has(effect) ? await waysTo(questions, found) : [EVERYONE]);
+    catalog.entryPoints.set(effect, TRACED.has(effect) ? await findEntryPoints(queries, found) : [MATCHES_ALL]);
   return catalog;
 }
 
-function findingsIn(text: string, language: string): { names: string[]; effects: Set<Effect> } {
-  const mentions = mentionsIn(text);
+function analyzeSource(text: string, language: string): { names: string[]; effects: Set<CatalogEffect> } {
+  const mentions = findSettingMentions(text);
   const names = mentions.flatMap(({ name }) => (typeof name === "string" && name.includes(".") ? name : []));
   if (language === "defaults") return { names, effects: new Set() };
   if (language === "trigger" || mentions.some(({ name }) => typeof name !== "string"))
-    names.push(...quotedNamesIn(text));
-  const effects = new Set<Effect>(mentions.flatMap((mention) => signOf(mention) ?? []));
+    names.push(...findQuotedNames(text));
+  const effects = new Set<CatalogEffect>(mentions.flatMap((mention) => classifyMention(mention) ?? []));
   const hasGlobals = language.startsWith("plpython")
     ? /\b(?:[GS]D|global)\b/.test(text)
     : /^pl(?!pgsql$)/.test(language);
-  if (hasGlobals || hidesState(text) || (language === "plpgsql" && HAS_MOMENT.test(text))) effects.add("hidden");
+  if (hasGlobals || leavesHiddenState(text) || (language === "plpgsql" && HAS_RELATIVE_TIME.test(text)))
+    effects.add("hidden");
   if (language === "plpgsql" && HAS_DATE.test(text)) effects.add("dates");
   return { names, effects };
 }
@@ -153,21 +154,24 @@ function findingsIn(text: string, language: string): { names: string[]; effects:
  * Lists the names through which a statement can reach these objects. `pg_depend` does not cover function bodies, so
  * those are searched for the names, level by level.
  */
-async function waysTo(questions: Questions, objects: string[]): Promise<string[]> {
+async function findEntryPoints(queries: PostgresQueries, objects: string[]): Promise<string[]> {
   const names = new Set<string>();
   for (let depth = 0, words = ""; depth < MAX_DEPTH; depth += 1) {
-    const [, rows = []] = await questions.results(PLAIN, statement(WAYS_SQL, objects.join(" "), words));
+    const [, rows = []] = await queries.queryRows(
+      USE_NEUTRAL_SETTINGS,
+      statement(ENTRY_POINTS_SQL, objects.join(" "), words),
+    );
     const added = rows.map(([name = ""]) => name).filter((name) => !names.has(name));
     if (added.length === 0) return [...names];
     for (const name of added) names.add(name);
     const longestWords = added.map((name) => name.split(/\W/).reduce((a, b) => (b.length > a.length ? b : a)));
-    if (longestWords.includes(EVERYONE)) break;
+    if (longestWords.includes(MATCHES_ALL)) break;
     words = longestWords.join(" ").toLowerCase();
   }
-  return [EVERYONE];
+  return [MATCHES_ALL];
 }
 
-interface Reading {
+interface CatalogRead {
   beganMs: number;
   /** Null while the read is in progress. */
   endedMs: number | null;
@@ -175,14 +179,14 @@ interface Reading {
 }
 
 /** Caches each database's catalog, so that one session reads it for all sessions that move at the same time. */
-export class Catalogs {
-  readonly #latest = new Map<string, Reading>();
+export class PostgresCatalogs {
+  readonly #latest = new Map<string, CatalogRead>();
 
   /**
    * Returns the catalog as of some time after `sinceMs`, by `performance.now()`. It then covers everything that a
    * session idle since that time has used.
    */
-  async get(database: string, questions: Questions, sinceMs: number): Promise<Catalog> {
+  async get(database: string, queries: PostgresQueries, sinceMs: number): Promise<Catalog> {
     for (;;) {
       const latest = this.#latest.get(database);
       const isFresh = latest && performance.now() - (latest.endedMs ?? Infinity) < FRESH_FOR_MS;
@@ -191,16 +195,16 @@ export class Catalogs {
       if (known && isFresh && latest.beganMs > sinceMs) return known.catalog;
       if (this.#latest.get(database) !== latest) continue;
       const beganMs = performance.now();
-      const reading: Reading = { beganMs, endedMs: null, result: refreshed(questions, known) };
-      this.#latest.set(database, reading);
-      return (await reading.result.finally(() => (reading.endedMs = performance.now()))).catalog;
+      const read: CatalogRead = { beganMs, endedMs: null, result: refreshCatalog(queries, known) };
+      this.#latest.set(database, read);
+      return (await read.result.finally(() => (read.endedMs = performance.now()))).catalog;
     }
   }
 }
 
-async function refreshed(session: Questions, known?: Awaited<Reading["result"]>): Reading["result"] {
-  const questions = session.beside(MAX_CATALOG_BYTES);
-  const [, rows] = await questions.results(PLAIN, statement(STAMP_SQL));
+async function refreshCatalog(session: PostgresQueries, known?: Awaited<CatalogRead["result"]>): CatalogRead["result"] {
+  const queries = session.withLimit(MAX_CATALOG_BYTES);
+  const [, rows] = await queries.queryRows(USE_NEUTRAL_SETTINGS, statement(STAMP_SQL));
   const stamp = rows?.[0]?.[0] ?? "";
-  return stamp === known?.stamp ? known : { stamp, catalog: await readCatalog(questions) };
+  return stamp === known?.stamp ? known : { stamp, catalog: await readCatalog(queries) };
 }

@@ -7,19 +7,19 @@ import { UNKNOWN_OUTCOME } from "../cancels.ts";
 import type { Channel } from "../channel.ts";
 import {
   type Account,
-  FAREWELL_HINT,
+  RECONNECT_HINT,
   type Keeper,
   type KeepingOptions,
   type KeepingProtocol,
   type KeptEnds,
-  type Saved,
+  type SaveResult,
 } from "../keeper.ts";
-import { type Place, SessionIds } from "../session-ids.ts";
-import { Activity } from "./activity.ts";
-import { Admissions, type Admitted } from "./admission.ts";
+import { type SessionLocation, SessionIds } from "../session-ids.ts";
+import { PostgresActivity } from "./activity.ts";
+import { PostgresAdmission, type AdmittedPostgresClient } from "./admission.ts";
 import { CommitGuard } from "./commit-guard.ts";
-import { int32, message, textAt } from "./messages.ts";
-import { type SessionState, States } from "./state.ts";
+import { int32, message, readCString } from "./messages.ts";
+import { type PostgresSessionState, PostgresStateTransfer } from "./state.ts";
 
 const ADMIN_SHUTDOWN = "57P01";
 /** The length and the request code of a CancelRequest. The process id and the secret key follow. */
@@ -30,33 +30,33 @@ const MAY_BE_LOST = {
   hint: "This statement was not executed. Connect again, and list the setting in keep_settings of the connector.",
 };
 
-interface Shared extends KeepingOptions {
-  admissions: Admissions;
+interface SharedPostgresState extends KeepingOptions {
+  admissions: PostgresAdmission;
   ids: SessionIds;
-  states: States;
+  states: PostgresStateTransfer;
 }
 
 export function postgresKeeping(options: KeepingOptions): KeepingProtocol {
-  const admissions = new Admissions(options);
-  const shared: Shared = {
+  const admissions = new PostgresAdmission(options);
+  const shared: SharedPostgresState = {
     ...options,
     admissions,
     ids: new SessionIds(),
-    states: new States(options.settings),
+    states: new PostgresStateTransfer(options.settings),
   };
-  const seatOf = (request: Buffer) => shared.ids.withCancelKey(request.subarray(CANCEL_HEAD_BYTES));
+  const findIdEntry = (request: Buffer) => shared.ids.findByCancelKey(request.subarray(CANCEL_HEAD_BYTES));
   return {
     ids: shared.ids,
-    takes: (early) => {
+    handlesLogin: (early) => {
       const { kind } = readFirstPacket(early);
       return kind === "incomplete" ? null : kind !== "tls-hello" && kind !== "cancel";
     },
     receive: (client) => admissions.startups.receive(client, null),
     encrypt: (server) => admissions.startups.negotiateTls(server),
     keeper: (ends) => new PostgresKeeper(shared, ends),
-    noteCancel: (request) => seatOf(request)?.cancels.add(),
-    cancelFor: (request) => {
-      const key = Buffer.from(seatOf(request)?.cancelKeys?.current ?? "", "hex");
+    recordCancel: (request) => findIdEntry(request)?.cancels.add(),
+    translateCancel: (request) => {
+      const key = Buffer.from(findIdEntry(request)?.cancelKeys?.current ?? "", "hex");
       if (key.length === 0) return request;
       return Buffer.concat([int32(CANCEL_HEAD_BYTES + key.length), request.subarray(4, CANCEL_HEAD_BYTES), key]);
     },
@@ -64,53 +64,53 @@ export function postgresKeeping(options: KeepingOptions): KeepingProtocol {
 }
 
 /** `key` is the body of BackendKeyData, which begins with the process id. */
-function placeOf(server: Channel, key: Buffer | null): Place {
+function locateSession(server: Channel, key: Buffer | null): SessionLocation {
   return { member: server.target.member, id: key && key.length >= 4 ? key.readInt32BE(0) : 0 };
 }
 
 class PostgresKeeper implements Keeper {
-  readonly #shared: Shared;
+  readonly #shared: SharedPostgresState;
   readonly #ends: KeptEnds;
-  readonly #activity: Activity;
-  #admitted: Admitted | null = null;
+  readonly #activity: PostgresActivity;
+  #admitted: AdmittedPostgresClient | null = null;
   #isClosed = false;
   #guard: CommitGuard | null = null;
-  #state: SessionState | null = null;
+  #state: PostgresSessionState | null = null;
 
-  constructor(shared: Shared, ends: KeptEnds) {
+  constructor(shared: SharedPostgresState, ends: KeptEnds) {
     this.#shared = shared;
     this.#ends = ends;
-    this.#activity = new Activity(shared.states.commonNames);
+    this.#activity = new PostgresActivity(shared.states.commonNames);
   }
 
   async login(client: Channel, server: Channel): Promise<CutReason | null> {
     const admitted = await this.#shared.admissions.admit(client, server);
     if (typeof admitted === "string") return admitted;
     if (this.#isClosed) admitted.release();
-    const { welcome } = admitted;
+    const { backendInfo } = admitted;
     this.#admitted = admitted;
-    if (!this.#isClosed) this.#takeSeat(server, admitted.startup, welcome.key);
-    for (const body of welcome.parameters) this.#activity.report(body);
-    this.#activity.traces.startedWith(admitted.startup.packet);
+    if (!this.#isClosed) this.#registerIds(server, admitted.startup, backendInfo.key);
+    for (const body of backendInfo.parameters) this.#activity.recordParameterStatus(body);
+    this.#activity.traces.recordStartup(admitted.startup.packet);
     return null;
   }
 
-  #takeSeat(server: Channel, { user }: Account, key: Buffer | null): void {
+  #registerIds(server: Channel, { user }: Account, key: Buffer | null): void {
     const { ids } = this.#shared;
-    const at = placeOf(server, key);
+    const at = locateSession(server, key);
     const cancelKeys = key ? { shown: key.toString("hex"), current: key.toString("hex") } : undefined;
-    const seat = ids.add({ shownId: at.id, user, isReader: this.#ends.isReader === true, at, cancelKeys });
-    this.#guard = new CommitGuard({ ids, seat, ends: this.#ends });
+    const idEntry = ids.add({ shownId: at.id, user, isReader: this.#ends.isReader === true, at, cancelKeys });
+    this.#guard = new CommitGuard({ ids, idEntry, ends: this.#ends });
   }
 
   readonly toServer = (chunk: Buffer): Buffer => {
     const activity = this.#activity;
-    if (activity.traces.isInDoubt) return NOTHING;
+    if (activity.traces.readsLostSetting) return NOTHING;
     const passed = this.#guard?.toServer(chunk) ?? chunk;
     activity.fromClient(passed);
-    if (!activity.traces.isInDoubt) return passed;
+    if (!activity.traces.readsLostSetting) return passed;
     this.#ends.onCutLater?.("unknown-settings", "it reads a custom setting that it may have lost: see keep_settings");
-    this.#ends.refuse(activity.isBetweenAnswers ? encodeRefusal(MAY_BE_LOST, ADMIN_SHUTDOWN) : NOTHING);
+    this.#ends.refuse(activity.isBetweenResponses ? encodeRefusal(MAY_BE_LOST, ADMIN_SHUTDOWN) : NOTHING);
     return NOTHING;
   };
 
@@ -123,12 +123,12 @@ class PostgresKeeper implements Keeper {
     return this.#activity.isIdle && this.#guard?.isEmpty === true;
   }
 
-  get obstacle(): CutReason | null {
-    return this.#shared.states.obstacleOf(this.#activity.traces);
+  get blocker(): CutReason | null {
+    return this.#shared.states.findBlocker(this.#activity.traces);
   }
 
-  get filedAccount(): Account | null {
-    return this.#admitted?.needsLine ? this.#admitted.startup : null;
+  get passwordFileAccount(): Account | null {
+    return this.#admitted?.needsPasswordFile ? this.#admitted.startup : null;
   }
 
   get catalogKey(): string | null {
@@ -142,41 +142,41 @@ class PostgresKeeper implements Keeper {
     await server.write(message("X"));
   }
 
-  async save(server: Channel): Promise<Saved> {
-    const [activity, staysFor] = [this.#activity, this.obstacle];
-    if (staysFor !== null) return { staysFor, toClient: NOTHING };
+  async save(server: Channel): Promise<SaveResult> {
+    const [activity, stayReason] = [this.#activity, this.blocker];
+    if (stayReason !== null) return { stayReason, toClient: NOTHING };
     const database = this.#admitted?.startup.database ?? "";
-    const { state, unasked } = await this.#shared.states.take(server, { database, activity });
-    const toClient = Buffer.concat(unasked.map(({ type, body }) => message(type, body)));
-    if (typeof state === "string") return { staysFor: state, toClient };
+    const { state, asyncMessages } = await this.#shared.states.save(server, { database, activity });
+    const toClient = Buffer.concat(asyncMessages.map(({ type, body }) => message(type, body)));
+    if (typeof state === "string") return { stayReason: state, toClient };
     this.#state = state;
     await server.write(message("X"));
-    if (this.#guard) this.#shared.ids.move(this.#guard.seat, null);
-    return { staysFor: null, toClient };
+    if (this.#guard) this.#shared.ids.move(this.#guard.idEntry, null);
+    return { stayReason: null, toClient };
   }
 
   async restore(server: Channel): Promise<Buffer> {
     const [admitted, state, activity] = [this.#admitted, this.#state, this.#activity];
     if (!admitted || !state) throw new Error("no session was saved");
     const { key, parameters } = await admitted.logInAgain(server);
-    const bodies = [...parameters, ...(await this.#shared.states.give(server, state, activity))];
+    const bodies = [...parameters, ...(await this.#shared.states.restore(server, state, activity))];
     this.#state = null;
-    const keys = this.#guard?.seat.cancelKeys;
+    const keys = this.#guard?.idEntry.cancelKeys;
     if (keys && key) keys.current = key.toString("hex");
-    if (this.#guard) this.#shared.ids.move(this.#guard.seat, placeOf(server, key));
-    const latest = new Map(bodies.map((body) => [textAt(body, 0), body]));
+    if (this.#guard) this.#shared.ids.move(this.#guard.idEntry, locateSession(server, key));
+    const latest = new Map(bodies.map((body) => [readCString(body, 0), body]));
     const changed = [...latest].filter(([name, body]) => activity.reported.get(name) !== body.toString("latin1"));
-    for (const [, body] of changed) activity.report(body);
+    for (const [, body] of changed) activity.recordParameterStatus(body);
     return Buffer.concat(changed.map(([, body]) => message("S", body)));
   }
 
-  farewell(text: string, hint = FAREWELL_HINT): Buffer {
+  buildCutError(text: string, hint = RECONNECT_HINT): Buffer {
     return encodeRefusal({ message: `terminating connection: ${text}`, hint }, ADMIN_SHUTDOWN);
   }
 
-  parting(text: string): Buffer | null {
+  buildMidstreamError(text: string): Buffer | null {
     if (!this.#guard?.mayInterrupt) return null;
-    return this.farewell(text, this.#guard.isAwaited ? UNKNOWN_OUTCOME : FAREWELL_HINT);
+    return this.buildCutError(text, this.#guard.isAwaited ? UNKNOWN_OUTCOME : RECONNECT_HINT);
   }
 
   close(): void {

@@ -3,7 +3,7 @@
  * lost an earlier value, which should reappear when the SET is undone. So the session may read such a setting only
  * while a SET is certainly in effect. Spec: KEEP-3
  */
-import type { Mention } from "./texts.ts";
+import type { SettingMention } from "./texts.ts";
 
 const RESETS = /\b(?:reset|discard)\b/i;
 const SETS_DEFAULT = /\b(?:default|null)\b/i;
@@ -16,48 +16,48 @@ const MAY_BE_LOCAL = /set_config(?![^;]{0,4096}\bfalse\b)/i;
 export class LateNames {
   readonly #all = new Set<string>();
   /** The settings whose SET has committed. */
-  readonly #settled = new Set<string>();
+  readonly #committed = new Set<string>();
   /** The settings that were set in the open transaction, and whether each change outlasts it. */
-  readonly #open = new Map<string, boolean>();
+  readonly #uncommitted = new Map<string, boolean>();
   /** How long a SET in the current request stays in effect. */
-  #holdsFor: "nothing" | "transaction" | "session" = "transaction";
+  #setScope: "nothing" | "transaction" | "session" = "transaction";
 
   has(name: string): boolean {
     return this.#all.has(name);
   }
 
   isInDoubt(name: string): boolean {
-    return this.#all.has(name) && !this.#settled.has(name) && !this.#open.has(name);
+    return this.#all.has(name) && !this.#committed.has(name) && !this.#uncommitted.has(name);
   }
 
   /** Call this before the settings that an SQL text mentions are recorded. */
-  beginText(text: string, mentions: Mention[]): void {
+  beginText(text: string, mentions: SettingMention[]): void {
     const sets = mentions.some(({ use }) => use === "set" || use === "set-local");
     if (!sets && this.#all.size === 0) return;
     const resets = RESETS.test(text) || (sets && SETS_DEFAULT.test(text));
     const undoes = resets || ROLLS_BACK.test(text);
-    if (resets) this.#settled.clear();
+    if (resets) this.#committed.clear();
     if (undoes) this.rolledBack();
-    this.#holdsFor = undoes || IS_UNSURE.test(text) ? "nothing" : MAY_BE_LOCAL.test(text) ? "transaction" : "session";
+    this.#setScope = undoes || IS_UNSURE.test(text) ? "nothing" : MAY_BE_LOCAL.test(text) ? "transaction" : "session";
   }
 
   /** Call this before the settings whose names are parameters of a Bind are recorded. */
   beginBind(): void {
-    this.#holdsFor = "transaction";
+    this.#setScope = "transaction";
   }
 
   set(name: string, isLocal: boolean): void {
     this.#all.add(name);
-    if (this.#holdsFor !== "nothing") this.#open.set(name, !isLocal && this.#holdsFor === "session");
+    if (this.#setScope !== "nothing") this.#uncommitted.set(name, !isLocal && this.#setScope === "session");
   }
 
   rolledBack(): void {
-    this.#open.clear();
+    this.#uncommitted.clear();
   }
 
   transactionEnded(): void {
-    if (this.#open.size === 0) return;
-    for (const [name, lasts] of this.#open) if (lasts) this.#settled.add(name);
-    this.#open.clear();
+    if (this.#uncommitted.size === 0) return;
+    for (const [name, lasts] of this.#uncommitted) if (lasts) this.#committed.add(name);
+    this.#uncommitted.clear();
   }
 }

@@ -1,8 +1,8 @@
 /** Logs in to PostgreSQL with a password that the connector knows. */
 import { createHash } from "node:crypto";
 import type { Channel } from "../channel.ts";
-import { errorIn, message, type Message, readMessage } from "./messages.ts";
-import { ASK, askIn, MAX_LOGIN_BYTES, mechanismsIn, ServerRefused } from "./requests.ts";
+import { parseErrorResponse, message, type Message, readMessage } from "./messages.ts";
+import { AUTH_CODE, readAuthCode, MAX_LOGIN_BYTES, parseSaslMechanisms, ServerRefused } from "./requests.ts";
 import { beginScram, deriveKeys, SCRAM, type ScramKeys } from "./scram.ts";
 import type { Startup } from "./startup.ts";
 import { CannotMove, ServerUnavailable } from "../errors.ts";
@@ -11,16 +11,16 @@ import { CannotMove, ServerUnavailable } from "../errors.ts";
 export type Credential = Buffer | { md5: string } | { scram: ScramKeys };
 
 /** What the server sends between AuthenticationOk and the first ReadyForQuery. */
-export interface Welcome {
+export interface BackendInfo {
   /** The body of BackendKeyData, which a CancelRequest needs. */
   key: Buffer | null;
   /** The bodies of the ParameterStatus messages. */
   parameters: Buffer[];
 }
 
-export function note(welcome: Welcome, { type, body }: Message): void {
-  if (type === "K") welcome.key = Buffer.from(body);
-  if (type === "S") welcome.parameters.push(body);
+export function recordBackendInfo(backendInfo: BackendInfo, { type, body }: Message): void {
+  if (type === "K") backendInfo.key = Buffer.from(body);
+  if (type === "S") backendInfo.parameters.push(body);
 }
 
 /**
@@ -31,19 +31,20 @@ export async function logIn(
   server: Channel,
   { packet, user }: Startup,
   { password, isScramOnly = false }: { password: Credential | undefined; isScramOnly?: boolean },
-): Promise<Welcome> {
+): Promise<BackendInfo> {
   await server.write(packet);
-  const welcome: Welcome = { key: null, parameters: [] };
+  const backendInfo: BackendInfo = { key: null, parameters: [] };
   for (;;) {
-    const said = await readMessage(server, MAX_LOGIN_BYTES);
-    if (said.type === "Z") return welcome;
-    if (said.type === "E") throw failureIn(said.body);
-    note(welcome, said);
-    if (said.type !== "R" || askIn(said) === ASK.ok) continue;
+    const received = await readMessage(server, MAX_LOGIN_BYTES);
+    if (received.type === "Z") return backendInfo;
+    if (received.type === "E") throw errorResponseToError(received.body);
+    recordBackendInfo(backendInfo, received);
+    if (received.type !== "R" || readAuthCode(received) === AUTH_CODE.ok) continue;
     if (password === undefined) throw new CannotMove("no-password");
-    if (isScramOnly && askIn(said) !== ASK.sasl) throw new Error("the server asks for a weaker method than SCRAM");
-    await prove(server, said, { user, password }).catch((error: unknown) => {
-      throw error instanceof ServerRefused ? failureIn(error.body) : error;
+    if (isScramOnly && readAuthCode(received) !== AUTH_CODE.sasl)
+      throw new Error("the server asks for a weaker method than SCRAM");
+    await authenticate(server, received, { user, password }).catch((error: unknown) => {
+      throw error instanceof ServerRefused ? errorResponseToError(error.body) : error;
     });
   }
 }
@@ -52,21 +53,21 @@ export async function logIn(
  * Responds to an authentication request. Throws `ServerRefused`, or leaves the server's AuthenticationOk or
  * ErrorResponse unread.
  */
-export async function prove(
+export async function authenticate(
   server: Channel,
-  asked: Message,
+  request: Message,
   { user, password }: { user: string; password: Credential },
 ): Promise<void> {
-  const [method, mechanisms] = [askIn(asked), mechanismsIn(asked)];
-  if (method === ASK.cleartext && Buffer.isBuffer(password)) return server.write(message("p", password, "\0"));
-  if (method === ASK.md5 && !("scram" in password)) {
+  const [method, mechanisms] = [readAuthCode(request), parseSaslMechanisms(request)];
+  if (method === AUTH_CODE.cleartext && Buffer.isBuffer(password)) return server.write(message("p", password, "\0"));
+  if (method === AUTH_CODE.md5 && !("scram" in password)) {
     const hash = "md5" in password ? password.md5 : md5(password, user);
-    return server.write(message("p", `md5${md5(hash, asked.body.subarray(4))}\0`));
+    return server.write(message("p", `md5${md5(hash, request.body.subarray(4))}\0`));
   }
   if (!mechanisms.includes(SCRAM) || "md5" in password)
     throw new Error(`the server asks for authentication method ${method}`);
   const challenge = await beginScram(server, mechanisms);
-  return challenge.answer("scram" in password ? password.scram : await deriveKeys(password, challenge, server));
+  return challenge.respond("scram" in password ? password.scram : await deriveKeys(password, challenge, server));
 }
 
 function md5(...parts: (Buffer | string)[]): string {
@@ -76,8 +77,8 @@ function md5(...parts: (Buffer | string)[]): string {
 }
 
 /** Converts the body of an ErrorResponse into an error to throw. */
-export function failureIn(body: Buffer): Error {
-  const { sqlState, text } = errorIn(body);
+export function errorResponseToError(body: Buffer): Error {
+  const { sqlState, text } = parseErrorResponse(body);
   if (/^57P0[123]$/.test(sqlState)) return new ServerUnavailable(`not now (${sqlState})`, sqlState !== "57P01");
   // The messages of other error classes are left out, because they can quote a statement or the value of a setting.
   return new Error(/^(?:28|3D|53)/.test(sqlState) ? `${text} (${sqlState})` : `the server answered ${sqlState}`);

@@ -33,7 +33,7 @@ export function int16(value: number): Buffer {
 }
 
 /** Reads the NUL-terminated string that starts at `at`. Without a terminator, it extends to the end of the body. */
-export function textAt(body: Buffer, at: number): string {
+export function readCString(body: Buffer, at: number): string {
   const end = body.indexOf(0, at);
   return body.toString("latin1", at, end < 0 ? body.length : end);
 }
@@ -43,18 +43,18 @@ export async function readMessage(channel: Channel, maxBytes: number): Promise<M
   const length = header.readUInt32BE(1);
   if (length < 4) throw new Error("a message has no valid length");
   if (length > maxBytes) throw new CannotMove("too-large", `a message is longer than ${maxBytes} bytes`);
-  const whole = await channel.read(1 + length);
-  return { type: whole.toString("latin1", 0, 1), body: whole.subarray(HEADER_BYTES) };
+  const frame = await channel.read(1 + length);
+  return { type: frame.toString("latin1", 0, 1), body: frame.subarray(HEADER_BYTES) };
 }
 
 /** Returns the SQLSTATE (C) and message (M) fields of an ErrorResponse. */
-export function errorIn(body: Buffer): { sqlState: string; text: string } {
+export function parseErrorResponse(body: Buffer): { sqlState: string; text: string } {
   const fields = body.toString("utf8").split("\0");
   const field = (code: string): string => fields.find((each) => each.startsWith(code))?.slice(1) ?? "";
   return { sqlState: field("C"), text: field("M") };
 }
 
-export interface Watcher {
+export interface MessageWatcher {
   /** Called when a message begins. Returns whether its body is wanted. */
   begins: (type: string) => boolean;
   /** Called with a wanted body, or with a part of a long one. The buffer is reused after the call. */
@@ -63,30 +63,30 @@ export interface Watcher {
 
 /** Finds the message boundaries in one direction of a session, without holding any bytes back. Spec: KEEP-5 */
 export class MessageScanner {
-  readonly #watcher: Watcher;
+  readonly #watcher: MessageWatcher;
   readonly #header = Buffer.alloc(HEADER_BYTES);
   #headerBytes = 0;
   #type = "";
   /** The bytes of the current body that are still to come. */
-  #left = 0;
+  #remaining = 0;
   /** The buffer that collects the body, or null if the body is not wanted. */
   #part: Buffer | null = null;
   #filled = 0;
   #isFirstPart = true;
-  #isLost = false;
+  #isOutOfSync = false;
 
-  constructor(watcher: Watcher) {
+  constructor(watcher: MessageWatcher) {
     this.#watcher = watcher;
   }
 
   /** Whether the bytes so far end at a message boundary. After an invalid length, this stays false for good. */
   get isAtBorder(): boolean {
-    return this.#headerBytes === 0 && this.#left === 0 && !this.#isLost;
+    return this.#headerBytes === 0 && this.#remaining === 0 && !this.#isOutOfSync;
   }
 
   scan(chunk: Buffer): void {
-    for (let at = 0; at < chunk.length && !this.#isLost;)
-      at = this.#left > 0 ? this.#continueBody(chunk, at) : this.#readHeader(chunk, at);
+    for (let at = 0; at < chunk.length && !this.#isOutOfSync;)
+      at = this.#remaining > 0 ? this.#continueBody(chunk, at) : this.#readHeader(chunk, at);
   }
 
   #readHeader(chunk: Buffer, from: number): number {
@@ -96,28 +96,28 @@ export class MessageScanner {
     this.#headerBytes = 0;
     this.#type = String.fromCodePoint(this.#header[0] ?? 0);
     const length = this.#header.readInt32BE(1) - 4;
-    this.#isLost = length < 0;
-    if (this.#isLost) return at;
+    this.#isOutOfSync = length < 0;
+    if (this.#isOutOfSync) return at;
     const isWanted = this.#watcher.begins(this.#type);
     if (at + length <= chunk.length && length <= MAX_PART_BYTES) {
       if (isWanted) this.#watcher.body(this.#type, chunk.subarray(at, at + length), "whole");
       return at + length;
     }
     this.#part = isWanted ? Buffer.allocUnsafe(Math.min(length, MAX_PART_BYTES)) : null;
-    [this.#left, this.#filled, this.#isFirstPart] = [length, 0, true];
+    [this.#remaining, this.#filled, this.#isFirstPart] = [length, 0, true];
     return at;
   }
 
   #continueBody(chunk: Buffer, at: number): number {
     const part = this.#part;
-    const bytes = Math.min(this.#left, chunk.length - at, part ? part.length - this.#filled : Infinity);
-    this.#left -= bytes;
+    const bytes = Math.min(this.#remaining, chunk.length - at, part ? part.length - this.#filled : Infinity);
+    this.#remaining -= bytes;
     if (!part) return at + bytes;
     this.#filled += chunk.copy(part, this.#filled, at, at + bytes);
-    if (this.#left > 0 && this.#filled < part.length) return at + bytes;
-    const position = this.#isFirstPart ? (this.#left === 0 ? "whole" : "first") : "later";
+    if (this.#remaining > 0 && this.#filled < part.length) return at + bytes;
+    const position = this.#isFirstPart ? (this.#remaining === 0 ? "whole" : "first") : "later";
     this.#watcher.body(this.#type, part.subarray(0, this.#filled), position);
-    if (this.#left === 0) this.#part = null;
+    if (this.#remaining === 0) this.#part = null;
     else this.#filled = part.copy(part, 0, part.length - OVERLAP_BYTES);
     this.#isFirstPart = false;
     return at + bytes;

@@ -4,7 +4,7 @@
  * would otherwise return rows that the client does not expect. So it is prepared there in a transaction that is rolled
  * back, while temporary views with one extra column shadow its tables. Spec: KEEP-1
  */
-import { type Answer, type Questions, statement } from "./questions.ts";
+import { type BatchResult, type PostgresQueries, statement } from "./questions.ts";
 
 const EXTRA_COLUMN = "interrex_outdated";
 
@@ -30,8 +30,8 @@ const VIEWS_SQL = `
  * Whether a Describe failed with "cached plan must not change result type". Drivers also recognize this error by its
  * routine field.
  */
-export function isOutdated(answer: Answer | undefined): boolean {
-  const fields = answer?.error?.toString("latin1").split("\0") ?? [];
+export function isOutdated(result: BatchResult | undefined): boolean {
+  const fields = result?.error?.toString("latin1").split("\0") ?? [];
   return fields.includes("C0A000") && fields.includes("RRevalidateCachedQuery");
 }
 
@@ -39,23 +39,23 @@ export function isOutdated(answer: Answer | undefined): boolean {
  * Returns the statements that create views to shadow the tables among `words`. The list is empty if that is not
  * possible.
  */
-export async function viewsFor(questions: Questions, words: string[]): Promise<string[]> {
-  const [rows = []] = await questions.results(statement(VIEWS_SQL, words.join("\n")));
+export async function buildShadowViews(queries: PostgresQueries, words: string[]): Promise<string[]> {
+  const [rows = []] = await queries.queryRows(statement(VIEWS_SQL, words.join("\n")));
   return rows.flat();
 }
 
 /** Prepares the statements against the views. Returns whether each then fails as it did on the old server. */
 export async function prepareOutdated(
-  questions: Questions,
+  queries: PostgresQueries,
   views: string[],
   statements: { prepare: Buffer; describe: Buffer }[],
 ): Promise<boolean> {
-  const [, ...answers] = await questions.ask(
+  const [, ...results] = await queries.runBatches(
     ["BEGIN READ WRITE", ...views].map((sql) => statement(sql)),
     ...statements.map(({ prepare, describe }) => [prepare, describe]),
     [statement("ROLLBACK")],
     ...statements.map(({ describe }) => [describe]),
   );
-  const [hidden, after] = [answers.slice(0, statements.length), answers.slice(statements.length + 1)];
-  return hidden.every(({ description }) => description.includes(EXTRA_COLUMN)) && after.every(isOutdated);
+  const [shadowed, after] = [results.slice(0, statements.length), results.slice(statements.length + 1)];
+  return shadowed.every(({ description }) => description.includes(EXTRA_COLUMN)) && after.every(isOutdated);
 }

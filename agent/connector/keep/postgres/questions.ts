@@ -1,21 +1,21 @@
 /** Runs the connector's own queries inside a PostgreSQL session. */
 import { randomUUID } from "node:crypto";
 import type { Channel } from "../channel.ts";
-import { failureIn } from "./login.ts";
-import { errorIn, int16, int32, message, type Message, readMessage } from "./messages.ts";
+import { errorResponseToError } from "./login.ts";
+import { parseErrorResponse, int16, int32, message, type Message, readMessage } from "./messages.ts";
 import { CannotMove } from "../errors.ts";
 
 /** The limit for the texts of all prepared statements and the values of all settings together. */
 const MAX_STATE_BYTES = 8_388_608;
 /** The connector's queries use a named statement, because the client may still need the unnamed one. */
-export const OWN = "interrex_keep_sessions";
+export const OWN_STATEMENT_NAME = "interrex_keep_sessions";
 /** A `statement` that fails stays prepared until this Close message or the next `statement`. */
-export const CLOSE = message("C", `S${OWN}\0`);
+export const CLOSE_OWN_STATEMENT = message("C", `S${OWN_STATEMENT_NAME}\0`);
 const SYNC = message("S");
 const BINARY = Buffer.concat([int16(1), int16(1)]);
 
 /** The server's response to the messages up to one Sync. */
-export interface Answer {
+export interface BatchResult {
   rows: string[][];
   /** For each statement, the index in `rows` after its last row. */
   ends: number[];
@@ -26,66 +26,66 @@ export interface Answer {
   isIdle: boolean;
 }
 
-export class Questions {
+export class PostgresQueries {
   /** The asynchronous messages that the server has sent: NotificationResponse and ParameterStatus. */
-  readonly unasked: Message[];
+  readonly asyncMessages: Message[];
   readonly #server: Channel;
   readonly #maxBytes: number;
   #bytesLeft: number;
 
-  constructor(server: Channel, maxBytes = MAX_STATE_BYTES, unasked: Message[] = []) {
+  constructor(server: Channel, maxBytes = MAX_STATE_BYTES, asyncMessages: Message[] = []) {
     this.#server = server;
     this.#maxBytes = this.#bytesLeft = maxBytes;
-    this.unasked = unasked;
+    this.asyncMessages = asyncMessages;
   }
 
   /**
    * Returns an instance for the same session with its own size limit, for results that are not part of the session's
    * state.
    */
-  beside(maxBytes: number): Questions {
-    return new Questions(this.#server, maxBytes, this.unasked);
+  withLimit(maxBytes: number): PostgresQueries {
+    return new PostgresQueries(this.#server, maxBytes, this.asyncMessages);
   }
 
   /**
    * Pipelines the batches, each followed by a Sync. Each batch is one transaction. Rejects if the server ends the
    * session.
    */
-  async ask(...batches: Buffer[][]): Promise<Answer[]> {
+  async runBatches(...batches: Buffer[][]): Promise<BatchResult[]> {
     await this.#server.write(Buffer.concat(batches.flatMap((batch) => batch.concat(SYNC))));
-    const answers: Answer[] = [];
-    while (answers.length < batches.length) answers.push(await this.#answer());
-    return answers;
+    const results: BatchResult[] = [];
+    while (results.length < batches.length) results.push(await this.#readBatchResult());
+    return results;
   }
 
   /**
    * Returns the rows of each statement. A random marker is selected first, and the call rejects unless it comes back,
    * so a response to the client can never be mistaken for these results.
    */
-  async results(...statements: Buffer[]): Promise<string[][][]> {
+  async queryRows(...statements: Buffer[]): Promise<string[][][]> {
     const mark = randomUUID();
-    const [answer] = await this.ask([statement(`SELECT '${mark}'::pg_catalog.text`), ...statements]);
-    if (answer?.error) throw failureIn(answer.error);
-    const [first, ...results] =
-      answer?.ends.map((end, index) => answer.rows.slice(answer.ends[index - 1] ?? 0, end)) ?? [];
-    if (!answer?.isIdle || first?.[0]?.[0] !== mark) throw new Error("the session was not idle");
-    return results;
+    const [result] = await this.runBatches([statement(`SELECT '${mark}'::pg_catalog.text`), ...statements]);
+    if (result?.error) throw errorResponseToError(result.error);
+    const [first, ...rowSets] =
+      result?.ends.map((end, index) => result.rows.slice(result.ends[index - 1] ?? 0, end)) ?? [];
+    if (!result?.isIdle || first?.[0]?.[0] !== mark) throw new Error("the session was not idle");
+    return rowSets;
   }
 
-  async #answer(): Promise<Answer> {
-    const answer: Answer = { rows: [], ends: [], description: "", error: null, isIdle: false };
+  async #readBatchResult(): Promise<BatchResult> {
+    const result: BatchResult = { rows: [], ends: [], description: "", error: null, isIdle: false };
     for (;;) {
-      const said = await readMessage(this.#server, this.#maxBytes);
-      const { type, body } = said;
+      const received = await readMessage(this.#server, this.#maxBytes);
+      const { type, body } = received;
       if ("DASTt".includes(type)) this.#bytesLeft -= body.length;
       if (this.#bytesLeft < 0) throw new CannotMove("too-large");
-      if (type === "Z") return { ...answer, isIdle: body.toString("latin1") === "I" };
-      if (type === "D") answer.rows.push(cellsIn(body));
-      if (type === "C") answer.ends.push(answer.rows.length);
-      if (type === "t" || type === "T") answer.description += body.toString("latin1");
-      if (type === "A" || type === "S") this.unasked.push(said);
-      if (type === "E" && errorIn(body).sqlState.startsWith("57P")) throw failureIn(body);
-      if (type === "E") answer.error = body;
+      if (type === "Z") return { ...result, isIdle: body.toString("latin1") === "I" };
+      if (type === "D") result.rows.push(parseDataRow(body));
+      if (type === "C") result.ends.push(result.rows.length);
+      if (type === "t" || type === "T") result.description += body.toString("latin1");
+      if (type === "A" || type === "S") this.asyncMessages.push(received);
+      if (type === "E" && parseErrorResponse(body).sqlState.startsWith("57P")) throw errorResponseToError(body);
+      if (type === "E") result.error = body;
     }
   }
 }
@@ -97,11 +97,11 @@ export class Questions {
 export function statement(sql: string, ...values: string[]): Buffer {
   const bound = values.flatMap((value) => [int32(value.length), value]);
   return Buffer.concat([
-    CLOSE,
-    message("P", `${OWN}\0${sql}\0`, int16(0)),
-    message("B", `\0${OWN}\0`, BINARY, int16(values.length), ...bound, BINARY),
+    CLOSE_OWN_STATEMENT,
+    message("P", `${OWN_STATEMENT_NAME}\0${sql}\0`, int16(0)),
+    message("B", `\0${OWN_STATEMENT_NAME}\0`, BINARY, int16(values.length), ...bound, BINARY),
     message("E", "\0", int32(0)),
-    CLOSE,
+    CLOSE_OWN_STATEMENT,
   ]);
 }
 
@@ -116,7 +116,7 @@ export function asText(bytes: string): string {
 }
 
 /** Parses a DataRow. NULL is returned as an empty string. */
-function cellsIn(row: Buffer): string[] {
+function parseDataRow(row: Buffer): string[] {
   const cells: string[] = [];
   for (let at = 2; at < row.length;) {
     const end = at + 4 + Math.max(0, row.readInt32BE(at));

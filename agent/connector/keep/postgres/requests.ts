@@ -6,7 +6,7 @@ import { LoginRefused } from "../errors.ts";
 
 /** The server's own limit for a password or token. */
 export const MAX_LOGIN_BYTES = 65_536;
-export const ASK = { ok: 0, cleartext: 3, md5: 5, sasl: 10, saslContinue: 11, saslFinal: 12 } as const;
+export const AUTH_CODE = { ok: 0, cleartext: 3, md5: 5, sasl: 10, saslContinue: 11, saslFinal: 12 } as const;
 
 /** The server has sent an ErrorResponse. */
 export class ServerRefused extends Error {
@@ -27,27 +27,27 @@ export function refusal(text: string, sqlState = "28000", hint = "This error com
 }
 
 /** Returns the code of an Authentication message, or null for a message of another type. */
-export function askIn({ type, body }: Message): number | null {
+export function readAuthCode({ type, body }: Message): number | null {
   return type === "R" && body.length >= 4 ? body.readUInt32BE(0) : null;
 }
 
-export function mechanismsIn(said: Message): string[] {
-  return askIn(said) === ASK.sasl ? said.body.toString("latin1", 4).split("\0") : [];
+export function parseSaslMechanisms(received: Message): string[] {
+  return readAuthCode(received) === AUTH_CODE.sasl ? received.body.toString("latin1", 4).split("\0") : [];
 }
 
 /**
  * Reads the server's next message, which must be the expected authentication request, and returns its data. Throws
  * `ServerRefused`.
  */
-export async function readAsk(server: Channel, expected: number): Promise<string> {
-  const said = await readMessage(server, MAX_LOGIN_BYTES);
-  if (said.type === "E") throw new ServerRefused(said.body);
-  if (askIn(said) !== expected) throw new Error("the server has broken the authentication off");
-  return said.body.toString("latin1", 4);
+export async function readAuthData(server: Channel, expected: number): Promise<string> {
+  const received = await readMessage(server, MAX_LOGIN_BYTES);
+  if (received.type === "E") throw new ServerRefused(received.body);
+  if (readAuthCode(received) !== expected) throw new Error("the server has broken the authentication off");
+  return received.body.toString("latin1", 4);
 }
 
 /** Reads the body of the client's PasswordMessage, SASLInitialResponse or SASLResponse. */
-export async function readAnswer(client: Channel): Promise<Buffer> {
+export async function readAuthResponse(client: Channel): Promise<Buffer> {
   const { type, body } = await readMessage(client, MAX_LOGIN_BYTES);
   if (type !== "p") throw refusal("expected a password response", "08P01");
   return body;

@@ -8,13 +8,13 @@ import { promisify } from "node:util";
 import signatures from "pg/lib/crypto/cert-signatures.js";
 import { NOTHING } from "../../bytes.ts";
 import { type Channel, ChannelClosed } from "../channel.ts";
-import { int32, message, textAt } from "./messages.ts";
-import { ASK, readAnswer, readAsk, refusal } from "./requests.ts";
+import { int32, message, readCString } from "./messages.ts";
+import { AUTH_CODE, readAuthResponse, readAuthData, refusal } from "./requests.ts";
 import { saslprep } from "./saslprep.ts";
 
 export const SCRAM = "SCRAM-SHA-256";
 const SCRAM_PLUS = "SCRAM-SHA-256-PLUS";
-const BOUND = "p=tls-server-end-point,,";
+const GS2_HEADER_WITH_BINDING = "p=tls-server-end-point,,";
 const KEY_BYTES = 32;
 /** A SCRAM secret as `pg_authid` stores it: iterations, salt, StoredKey and ServerKey. */
 const SECRET = /^SCRAM-SHA-256\$([1-9]\d{0,9}):([\w+/=]+)\$([\w+/]{43}=):([\w+/]{43}=)$/;
@@ -23,7 +23,7 @@ const MAX_ITERATIONS = 1_000_000;
 /** The DER-encoded OIDs of Ed25519 and Ed448. Their signatures define no hash for channel binding. */
 const EDWARDS = ["06032b6570", "06032b6571"].map((hex) => Buffer.from(hex, "hex"));
 
-export interface Salting {
+export interface SaltParameters {
   /** The salt in base64. */
   salt: string;
   iterations: number;
@@ -41,13 +41,17 @@ export interface ScramKeys {
 let deriving: Promise<unknown> = Promise.resolve();
 
 /** Derived keys are cached, because all sessions of an account move with the same password and salt. */
-const derived = new WeakMap<Buffer, Salting & { keys: ScramKeys }>();
+const derived = new WeakMap<Buffer, SaltParameters & { keys: ScramKeys }>();
 
 /**
  * `server` is the connection that sent the salt. Nothing is computed if it has closed while this waited in the queue.
  * Spec: TLS-4
  */
-export async function deriveKeys(password: Buffer, { salt, iterations }: Salting, server: Channel): Promise<ScramKeys> {
+export async function deriveKeys(
+  password: Buffer,
+  { salt, iterations }: SaltParameters,
+  server: Channel,
+): Promise<ScramKeys> {
   const known = (): ScramKeys | null => {
     const last = derived.get(password);
     return last?.salt === salt && last.iterations === iterations ? last.keys : null;
@@ -68,38 +72,40 @@ export async function deriveKeys(password: Buffer, { salt, iterations }: Salting
 }
 
 /** An exchange in which the server has sent its server-first-message and waits for the client's proof. */
-export interface Challenge extends Salting {
+export interface ScramChallenge extends SaltParameters {
   /**
    * Sends the proof, and resolves when the server has accepted it and proved that it knows the password. Null sends a
    * wrong proof on purpose.
    */
-  answer: (keys: ScramKeys | null) => Promise<void>;
+  respond: (keys: ScramKeys | null) => Promise<void>;
 }
 
 /** Starts SCRAM with a server, with channel binding if the server offers it. Throws `ServerRefused`. */
-export async function beginScram(server: Channel, mechanisms: string[]): Promise<Challenge> {
+export async function beginScram(server: Channel, mechanisms: string[]): Promise<ScramChallenge> {
   const { stream } = server.link;
   const mayBind = stream instanceof TLSSocket && mechanisms.includes(SCRAM_PLUS);
-  const binding = mayBind ? bindingOf(stream.getPeerX509Certificate()) : null;
-  const [header, own] = [binding ? BOUND : "n,,", newNonce()];
-  const first = `n=,r=${own}`;
+  const binding = mayBind ? computeChannelBinding(stream.getPeerX509Certificate()) : null;
+  const [header, clientNonce] = [binding ? GS2_HEADER_WITH_BINDING : "n,,", newNonce()];
+  const first = `n=,r=${clientNonce}`;
   await server.write(
     message("p", `${binding ? SCRAM_PLUS : SCRAM}\0`, int32(header.length + first.length), header, first),
   );
-  const challenge = await readAsk(server, ASK.saslContinue);
+  const challenge = await readAuthData(server, AUTH_CODE.saslContinue);
   const [, nonce = "", salt = "", count] = /^r=([^,]+),s=([\w+/=]+),i=([1-9]\d*)$/.exec(challenge) ?? [];
-  if (!nonce.startsWith(own) || nonce === own) throw new Error("the server's SCRAM message is not valid");
+  if (!nonce.startsWith(clientNonce) || nonce === clientNonce)
+    throw new Error("the server's SCRAM message is not valid");
   const iterations = Number(count);
   if (iterations > MAX_ITERATIONS) throw new Error(`the server asks for more than ${MAX_ITERATIONS} SCRAM iterations`);
-  const final = `c=${channelOf(header, binding)},r=${nonce}`;
-  const signed = `${first},${challenge},${final}`;
-  const answer = async (keys: ScramKeys | null): Promise<void> => {
-    const proof = keys ? proofOf(keys, signed) : randomBytes(KEY_BYTES);
+  const final = `c=${encodeChannelBinding(header, binding)},r=${nonce}`;
+  const authMessage = `${first},${challenge},${final}`;
+  const respond = async (keys: ScramKeys | null): Promise<void> => {
+    const proof = keys ? computeClientProof(keys, authMessage) : randomBytes(KEY_BYTES);
     await server.write(message("p", `${final},p=${proof.toString("base64")}`));
-    const signature = await readAsk(server, ASK.saslFinal);
-    if (!keys || signature !== signatureOf(keys, signed)) throw new Error("the server does not know the password");
+    const signature = await readAuthData(server, AUTH_CODE.saslFinal);
+    if (!keys || signature !== computeServerSignature(keys, authMessage))
+      throw new Error("the server does not know the password");
   };
-  return { salt, iterations, answer };
+  return { salt, iterations, respond };
 }
 
 /**
@@ -107,8 +113,8 @@ export async function beginScram(server: Channel, mechanisms: string[]): Promise
  * otherwise.
  */
 export function offerScram(client: Channel): Promise<void> {
-  const bound = bindingOf(client.link.certificate) ? `${SCRAM_PLUS}\0` : "";
-  return client.write(message("R", int32(ASK.sasl), bound, `${SCRAM}\0\0`));
+  const bound = computeChannelBinding(client.link.certificate) ? `${SCRAM_PLUS}\0` : "";
+  return client.write(message("R", int32(AUTH_CODE.sasl), bound, `${SCRAM}\0\0`));
 }
 
 /**
@@ -116,7 +122,7 @@ export function offerScram(client: Channel): Promise<void> {
  * "y" says that the client was not offered channel binding. The client's proof covers the flag, so the connector cannot
  * change it.
  */
-export function deniesOffer(initial: Buffer, mechanisms: string[]): boolean {
+export function looksLikeDowngrade(initial: Buffer, mechanisms: string[]): boolean {
   return mechanisms.includes(SCRAM_PLUS) && initial.toString("latin1", SCRAM.length + 5).startsWith("y,");
 }
 
@@ -125,10 +131,14 @@ export function deniesOffer(initial: Buffer, mechanisms: string[]): boolean {
  * AuthenticationSASLFinal to send once the server has accepted the login, or with null if the proof is wrong. Throws
  * `LoginRefused`.
  */
-export async function challengeClient(client: Channel, salting: Salting, keys: ScramKeys): Promise<Buffer | null> {
-  const { proof, signed } = await readProof(client, salting);
-  if (!timingSafeEqual(proof, proofOf(keys, signed))) return null;
-  return message("R", int32(ASK.saslFinal), signatureOf(keys, signed));
+export async function challengeClient(
+  client: Channel,
+  salting: SaltParameters,
+  keys: ScramKeys,
+): Promise<Buffer | null> {
+  const { proof, authMessage } = await readProof(client, salting);
+  if (!timingSafeEqual(proof, computeClientProof(keys, authMessage))) return null;
+  return message("R", int32(AUTH_CODE.saslFinal), computeServerSignature(keys, authMessage));
 }
 
 /**
@@ -139,42 +149,42 @@ export async function challengeClient(client: Channel, salting: Salting, keys: S
 export async function recoverKeys(
   client: Channel,
   password: Buffer,
-): Promise<{ keys: ScramKeys; last: Buffer } | null> {
+): Promise<{ keys: ScramKeys; finalMessage: Buffer } | null> {
   const [, count, salt = "", storedKey = "", serverKey = ""] = SECRET.exec(password.toString("latin1")) ?? [];
   if (count === undefined) return null;
   await offerScram(client);
-  const { proof, signed } = await readProof(client, { salt, iterations: Number(count) });
-  const signature = hmac(Buffer.from(storedKey, "base64"), signed);
+  const { proof, authMessage } = await readProof(client, { salt, iterations: Number(count) });
+  const signature = hmac(Buffer.from(storedKey, "base64"), authMessage);
   const keys = { client: xor(proof, signature), server: Buffer.from(serverKey, "base64") };
-  return { keys, last: message("R", int32(ASK.saslFinal), signatureOf(keys, signed)) };
+  return { keys, finalMessage: message("R", int32(AUTH_CODE.saslFinal), computeServerSignature(keys, authMessage)) };
 }
 
-async function readProof(client: Channel, salting: Salting): Promise<{ proof: Buffer; signed: string }> {
-  const offered = bindingOf(client.link.certificate);
-  const initial = await readAnswer(client);
-  const mechanism = textAt(initial, 0);
+async function readProof(client: Channel, salting: SaltParameters): Promise<{ proof: Buffer; authMessage: string }> {
+  const offered = computeChannelBinding(client.link.certificate);
+  const initial = await readAuthResponse(client);
+  const mechanism = readCString(initial, 0);
   const text = initial.toString("latin1", mechanism.length + 5);
-  const [, header, first, own] = /^([^,]+,,)(n=[^,]*,r=([!-+\--~]+)(?:,.*)?)$/s.exec(text) ?? [];
+  const [, header, first, clientNonce] = /^([^,]+,,)(n=[^,]*,r=([!-+\--~]+)(?:,.*)?)$/s.exec(text) ?? [];
   const binding = mechanism === SCRAM_PLUS ? offered : null;
-  const isWhole = header !== undefined && initial.readUInt32BE(mechanism.length + 1) === text.length;
-  if (!isWhole || (mechanism !== SCRAM && !binding)) throw refusal("malformed SCRAM message", "08P01");
+  const isComplete = header !== undefined && initial.readUInt32BE(mechanism.length + 1) === text.length;
+  if (!isComplete || (mechanism !== SCRAM && !binding)) throw refusal("malformed SCRAM message", "08P01");
   // The GS2 flag "y" says that the client supports channel binding but was not offered it. If the connector did offer
   // it, somebody has removed the offer.
-  const headers = binding ? [BOUND] : offered ? ["n,,"] : ["n,,", "y,,"];
+  const headers = binding ? [GS2_HEADER_WITH_BINDING] : offered ? ["n,,"] : ["n,,", "y,,"];
   if (!headers.includes(header)) throw refusal("SCRAM channel binding negotiation error");
-  const nonce = `${own}${newNonce()}`;
+  const nonce = `${clientNonce}${newNonce()}`;
   const challenge = `r=${nonce},s=${salting.salt},i=${salting.iterations}`;
-  await client.write(message("R", int32(ASK.saslContinue), challenge));
-  const last = (await readAnswer(client)).toString("latin1");
+  await client.write(message("R", int32(AUTH_CODE.saslContinue), challenge));
+  const last = (await readAuthResponse(client)).toString("latin1");
   const [, final, channel, repeated, proof = ""] =
     /^(c=([^,]*),r=([^,]*)(?:,.*)?),p=([\d+/A-Za-z]{43}=)$/s.exec(last) ?? [];
   if (repeated !== nonce) throw refusal("malformed SCRAM message", "08P01");
-  if (channel !== channelOf(header, binding)) throw refusal("SCRAM channel binding check failed");
-  return { proof: Buffer.from(proof, "base64"), signed: `${first},${challenge},${final}` };
+  if (channel !== encodeChannelBinding(header, binding)) throw refusal("SCRAM channel binding check failed");
+  return { proof: Buffer.from(proof, "base64"), authMessage: `${first},${challenge},${final}` };
 }
 
 /** Returns the channel binding data for `tls-server-end-point` (RFC 5929), or null if the certificate has none. */
-function bindingOf(certificate: X509Certificate | undefined): Buffer | null {
+function computeChannelBinding(certificate: X509Certificate | undefined): Buffer | null {
   if (!certificate || EDWARDS.some((identifier) => certificate.raw.includes(identifier))) return null;
   try {
     const hash = signatures.signatureAlgorithmHashFromCertificate(certificate.raw);
@@ -186,20 +196,20 @@ function bindingOf(certificate: X509Certificate | undefined): Buffer | null {
   }
 }
 
-function channelOf(header: string, binding: Buffer | null): string {
+function encodeChannelBinding(header: string, binding: Buffer | null): string {
   return Buffer.concat([Buffer.from(header), binding ?? NOTHING]).toString("base64");
 }
 
-function proofOf({ client }: ScramKeys, signed: string): Buffer {
-  return xor(client, hmac(createHash("sha256").update(client).digest(), signed));
+function computeClientProof({ client }: ScramKeys, authMessage: string): Buffer {
+  return xor(client, hmac(createHash("sha256").update(client).digest(), authMessage));
 }
 
 function xor(one: Buffer, other: Buffer): Buffer {
   return Buffer.from(one.map((byte, index) => byte ^ other.readUInt8(index)));
 }
 
-function signatureOf({ server }: ScramKeys, signed: string): string {
-  return `v=${hmac(server, signed).toString("base64")}`;
+function computeServerSignature({ server }: ScramKeys, authMessage: string): string {
+  return `v=${hmac(server, authMessage).toString("base64")}`;
 }
 
 function hmac(key: Buffer, text: string): Buffer {

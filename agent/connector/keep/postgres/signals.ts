@@ -2,9 +2,9 @@
  * Translates the process ids in a session's calls of `pg_cancel_backend` and `pg_terminate_backend`, so that they reach
  * the intended session after a move. Spec: SIGNAL-1
  */
-import { type Landing, landLater } from "../cancels.ts";
-import { ambiguous, type Seat, type SessionIds } from "../session-ids.ts";
-import { HEADER_BYTES, message, textAt } from "./messages.ts";
+import { type CancelDone, completeCancelLater } from "../cancels.ts";
+import { formatAmbiguousIdError, type SessionIdEntry, type SessionIds } from "../session-ids.ts";
+import { HEADER_BYTES, message, readCString } from "./messages.ts";
 
 const MAX_STATEMENTS = 128;
 const CALL = new RegExp(
@@ -17,7 +17,7 @@ const NOT_CODE = new RegExp(String.raw`${COMMENT_OR_STRING}|(?<![\w$])\$([a-z_]\
 const NOT_CODE_OF_DO = new RegExp(COMMENT_OR_STRING, "gi");
 
 /** Replaces comments and strings with spaces. The body of a DO is kept, because it is executed. */
-function codeOf(text: string): string {
+function blankCommentsAndStrings(text: string): string {
   const blank = (found: string): string => (found.startsWith('"') ? found : " ".repeat(found.length));
   const code = text.replaceAll(NOT_CODE, blank);
   // Ignore calls in CREATE and PREPARE. They run later, when the id may mean another session.
@@ -29,7 +29,7 @@ function codeOf(text: string): string {
  * Returns the value of a Bind's parameter `number` if it is an integer, or else null. `at` is the offset of the count
  * of format codes.
  */
-function parameterIn(bind: Buffer, at: number, number: number): number | null {
+function readIntegerParameter(bind: Buffer, at: number, number: number): number | null {
   if (at + 2 > bind.length || number < 1) return null;
   const formats = bind.readUInt16BE(at);
   let start = at + 2 + 2 * formats + 2;
@@ -47,13 +47,13 @@ function parameterIn(bind: Buffer, at: number, number: number): number | null {
  * Builds an SQL expression that evaluates to `id`. It fails with `text` if `id` is null, or if the server has a backend
  * with the `named` id. Only the server knows all its backends, so the check runs there.
  */
-function checked(named: string, id: number | null, text: string): string {
+function buildCheckedArgument(named: string, id: number | null, text: string): string {
   const fails = `pg_catalog.count(*) ${id === null ? ">=" : ">"} 0`;
   const value = `CASE WHEN ${fails} THEN '${text}' ELSE '${id ?? 0}' END`;
   return `(SELECT (${value})::pg_catalog.int4 FROM pg_catalog.pg_stat_get_activity(${named}))`;
 }
 
-interface Statement {
+interface SignalStatement {
   text: string;
   /** The rest of the Parse message, which holds the parameter types. */
   types: Buffer;
@@ -63,38 +63,38 @@ interface Statement {
 
 export class Signals {
   readonly #ids: SessionIds;
-  readonly #seat: Seat;
+  readonly #idEntry: SessionIdEntry;
   /** The prepared statements that may call one of the two functions, by name. */
-  readonly #statements = new Map<string, Statement>();
+  readonly #statements = new Map<string, SignalStatement>();
   /** The cancels sent by this session that the server has not answered yet. */
-  #landings: { batch: number; land: Landing }[] = [];
+  #pendingCancels: { batch: number; done: CancelDone }[] = [];
 
-  constructor(ids: SessionIds, seat: Seat) {
+  constructor(ids: SessionIds, idEntry: SessionIdEntry) {
     this.#ids = ids;
-    this.#seat = seat;
+    this.#idEntry = idEntry;
   }
 
   get hasStatements(): boolean {
     return this.#statements.size > 0;
   }
 
-  get isUnderWay(): boolean {
-    return this.#landings.length > 0;
+  get isInFlight(): boolean {
+    return this.#pendingCancels.length > 0;
   }
 
   /**
    * Returns the replacement for a Query message that names one of the functions, if it needs one. `batch` is the number
    * of ReadyForQuery messages that precede its own.
    */
-  query(whole: Buffer, batch: number): Buffer | undefined {
-    const text = textAt(whole, HEADER_BYTES);
-    const led = this.#lead(text, batch, () => null);
-    return led === text ? undefined : message("Q", `${led}\0`);
+  query(frame: Buffer, batch: number): Buffer | undefined {
+    const text = readCString(frame, HEADER_BYTES);
+    const translated = this.#translateIds(text, batch, () => null);
+    return translated === text ? undefined : message("Q", `${translated}\0`);
   }
 
-  parse(whole: Buffer, mayCall: boolean): void {
+  parse(frame: Buffer, mayCall: boolean): void {
     if (!mayCall && !this.hasStatements) return;
-    const name = textAt(whole, HEADER_BYTES);
+    const name = readCString(frame, HEADER_BYTES);
     this.#statements.delete(name);
     if (!mayCall) return;
     if (this.#statements.size >= MAX_STATEMENTS) {
@@ -102,8 +102,8 @@ export class Signals {
       if (oldest === undefined) return;
       this.#statements.delete(oldest);
     }
-    const text = textAt(whole, HEADER_BYTES + name.length + 1);
-    const types = Buffer.from(whole.subarray(HEADER_BYTES + name.length + text.length + 2));
+    const text = readCString(frame, HEADER_BYTES + name.length + 1);
+    const types = Buffer.from(frame.subarray(HEADER_BYTES + name.length + text.length + 2));
     this.#statements.set(name, { text, types, isChanged: false });
   }
 
@@ -116,46 +116,52 @@ export class Signals {
    * Ids are translated at each Bind, because their meaning may have changed since the Parse. Returns a Close and a
    * Parse to send before the Bind, if the statement must be rewritten.
    */
-  bind(whole: Buffer, batch: number): Buffer | undefined {
-    const nameAt = HEADER_BYTES + textAt(whole, HEADER_BYTES).length + 1;
-    const name = textAt(whole, nameAt);
+  bind(frame: Buffer, batch: number): Buffer | undefined {
+    const nameAt = HEADER_BYTES + readCString(frame, HEADER_BYTES).length + 1;
+    const name = readCString(frame, nameAt);
     const statement = this.#statements.get(name);
     if (!statement) return undefined;
-    const led = this.#lead(statement.text, batch, (number) => parameterIn(whole, nameAt + name.length + 1, number));
+    const translated = this.#translateIds(statement.text, batch, (number) =>
+      readIntegerParameter(frame, nameAt + name.length + 1, number),
+    );
     // The flag is never cleared, because after an error the server skips the messages that would restore the original
     // text.
-    statement.isChanged ||= led !== statement.text;
+    statement.isChanged ||= translated !== statement.text;
     if (!statement.isChanged) return undefined;
-    return Buffer.concat([message("C", `S${name}\0`), message("P", `${name}\0${led}\0`, statement.types)]);
+    return Buffer.concat([message("C", `S${name}\0`), message("P", `${name}\0${translated}\0`, statement.types)]);
   }
 
   /** Completes the cancels up to this batch. `wasDenied` means that the batch failed with insufficient_privilege. */
   answered(batch: number, wasDenied: boolean): void {
-    const over = this.#landings.filter((each) => each.batch <= batch);
-    this.#landings = this.#landings.slice(over.length);
-    for (const { land } of over) land(wasDenied && over.length === 1);
+    const completed = this.#pendingCancels.filter((each) => each.batch <= batch);
+    this.#pendingCancels = this.#pendingCancels.slice(completed.length);
+    for (const { done } of completed) done(wasDenied && completed.length === 1);
   }
 
   close(): void {
-    for (const { land } of this.#landings.splice(0)) landLater(land);
+    for (const { done } of this.#pendingCancels.splice(0)) completeCancelLater(done);
   }
 
-  #lead(text: string, batch: number, parameter: (number: number) => number | null): string {
-    const code = codeOf(text);
+  #translateIds(text: string, batch: number, parameter: (number: number) => number | null): string {
+    const code = blankCommentsAndStrings(text);
     const cancelled = new Set<number | null>();
-    let [led, from] = ["", 0];
+    let [translated, from] = ["", 0];
     for (const { 1: kind = "", 2: argument = "", 4: word, 5: plusZero, index, indices } of text.matchAll(CALL)) {
       if (code[index] !== text[index]) continue;
       const named = word === undefined ? null : word.startsWith("$") ? parameter(Number(word.slice(1))) : Number(word);
       let id = named;
       if (named !== null && plusZero === undefined) {
-        const meaning = this.#ids.resolve(named, this.#seat);
-        id = meaning.kind === "session" ? meaning.id : null;
+        const resolution = this.#ids.resolve(named, this.#idEntry);
+        id = resolution.kind === "session" ? resolution.id : null;
         if (id !== named) {
           const [start = 0, end = 0] = indices?.[2] ?? [];
-          led +=
+          translated +=
             text.slice(from, start) +
-            checked(argument, id, meaning.kind === "refused" ? meaning.text : ambiguous(named));
+            buildCheckedArgument(
+              argument,
+              id,
+              resolution.kind === "refused" ? resolution.text : formatAmbiguousIdError(named),
+            );
           from = end;
         }
         if (id === null) continue;
@@ -164,10 +170,10 @@ export class Signals {
       if (kind.toLowerCase() === "cancel") cancelled.add(id);
     }
     for (const id of cancelled) {
-      const land = this.#ids.cancel(id, this.#seat);
+      const done = this.#ids.cancel(id, this.#idEntry);
       // An expression may have cancelled other sessions before it was denied, so it never counts as failed.
-      this.#landings.push({ batch, land: id === null ? () => land() : land });
+      this.#pendingCancels.push({ batch, done: id === null ? () => done() : done });
     }
-    return led + text.slice(from);
+    return translated + text.slice(from);
   }
 }

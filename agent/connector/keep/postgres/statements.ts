@@ -2,20 +2,26 @@
  * Prepares a session's statements again on another server, provided that they mean the same there. Spec: KEEP-1, KEEP-3
  */
 import type { CutReason } from "#shared/domain/kept-sessions.ts";
-import type { Unnamed } from "./activity.ts";
-import { failureIn } from "./login.ts";
-import { errorIn, int16, int32, message, textAt } from "./messages.ts";
-import { isOutdated, prepareOutdated, viewsFor } from "./outdated.ts";
-import { type Answer, CLOSE, OWN, type Questions, statement } from "./questions.ts";
-import { codeIn, dependsOnParsing, hasUnstableLiteral } from "./texts.ts";
-import type { Parsing, Traces } from "./traces.ts";
+import type { UnnamedStatement } from "./activity.ts";
+import { errorResponseToError } from "./login.ts";
+import { parseErrorResponse, int16, int32, message, readCString } from "./messages.ts";
+import { isOutdated, prepareOutdated, buildShadowViews } from "./outdated.ts";
+import {
+  type BatchResult,
+  CLOSE_OWN_STATEMENT,
+  OWN_STATEMENT_NAME,
+  type PostgresQueries,
+  statement,
+} from "./questions.ts";
+import { stripNonCode, dependsOnParsing, hasUnstableLiteral } from "./texts.ts";
+import type { ParseConditions, SessionTraces } from "./traces.ts";
 import { CannotMove } from "../errors.ts";
 
-export const ASK_STATEMENTS = statement(`
+export const STATEMENTS_QUERY = statement(`
   SELECT name, statement, pg_catalog.array_to_string(parameter_types::pg_catalog.oid[], ' '), from_sql::pg_catalog.text
-  FROM pg_catalog.pg_prepared_statement() WHERE name <> '${OWN}' ORDER BY from_sql DESC`);
+  FROM pg_catalog.pg_prepared_statement() WHERE name <> '${OWN_STATEMENT_NAME}' ORDER BY from_sql DESC`);
 
-interface Statement {
+interface PostgresPreparedStatement {
   name: string;
   text: string;
   /** The type OIDs of the parameters. */
@@ -28,18 +34,18 @@ interface Statement {
   plan: string | null;
 }
 
-export interface Statements {
-  named: Statement[];
+export interface SavedStatements {
+  named: PostgresPreparedStatement[];
   /**
    * The statements whose tables now have other columns, and the views that recreate this condition on the next server.
    */
-  outdated?: { statements: Statement[]; views: string[] };
+  outdated?: { statements: PostgresPreparedStatement[]; views: string[] };
   unnamed: { parse: Buffer; description: string } | null;
 }
 
-export interface Past {
-  traces: Traces;
-  unnamed: Unnamed | null;
+export interface StatementHistory {
+  traces: SessionTraces;
+  unnamed: UnnamedStatement | null;
   /**
    * Whether the session may have changed a setting that affects the parsing of literals for only a part of a request.
    */
@@ -59,64 +65,71 @@ const IS_INVALID = /^(?:0A|22|26|3[4F]|42)/;
  * `STATEMENTS_QUERY`.
  */
 export async function checkStatements(
-  questions: Questions,
+  queries: PostgresQueries,
   rows: string[][],
-  past: Past,
-): Promise<Statements | CutReason> {
-  const all = rows.map(([name = "", text = "", types = "", fromSql]): Statement => {
+  history: StatementHistory,
+): Promise<SavedStatements | CutReason> {
+  const all = rows.map(([name = "", text = "", types = "", fromSql]): PostgresPreparedStatement => {
     const oids = types.split(" ").filter(Boolean).map(Number);
     return { name, text, types: oids, isFromSql: fromSql === "true", description: "", plan: null };
   });
-  if (all.some(({ text, isFromSql }) => isFromSql && !IS_ONE_PREPARE.test(codeIn(text)))) return "not-supported";
-  if (all.some(({ text }) => readsOtherwise(text, past.traces.parsingOf(text), past))) return "stale-statements";
-  if (all.length === 0 && !past.unnamed) return { named: [], unnamed: null };
+  if (all.some(({ text, isFromSql }) => isFromSql && !IS_ONE_PREPARE.test(stripNonCode(text)))) return "not-supported";
+  if (all.some(({ text }) => mayParseDifferently(text, history.traces.getParseConditions(text), history)))
+    return "stale-statements";
+  if (all.length === 0 && !history.unnamed) return { named: [], unnamed: null };
 
-  const lastText = past.unnamed ? textAt(past.unnamed.parse, 1) : "";
-  const words = new Set([lastText, ...all.map(({ text }) => text)].flatMap((text) => identifiersIn(text, past)));
-  const [last, found, ...described] = await questions.ask(
-    past.unnamed ? [describe("")] : [],
+  const unnamedText = history.unnamed ? readCString(history.unnamed.parse, 1) : "";
+  const words = new Set(
+    [unnamedText, ...all.map(({ text }) => text)].flatMap((text) => listIdentifiers(text, history)),
+  );
+  const [unnamedResult, found, ...described] = await queries.runBatches(
+    history.unnamed ? [describe("")] : [],
     [statement(AMBIGUOUS_SQL, [...words].join("\n"))],
     ...all.map(({ name }) => [describe(name)]),
   );
-  if (found?.error) throw failureIn(found.error);
-  if (described.some((answer) => isInvalid(answer) && !isOutdated(answer))) return "stale-statements";
+  if (found?.error) throw errorResponseToError(found.error);
+  if (described.some((result) => isInvalid(result) && !isOutdated(result))) return "stale-statements";
   const [named, statements] = [
     all.filter((_, at) => !isOutdated(described[at])),
     all.filter((_, at) => isOutdated(described[at])),
   ];
-  const hidden = statements.flatMap(({ text }) => identifiersIn(text, past));
-  const outdated = { statements, views: statements.length === 0 ? [] : await viewsFor(questions, hidden) };
+  const hidden = statements.flatMap(({ text }) => listIdentifiers(text, history));
+  const outdated = { statements, views: statements.length === 0 ? [] : await buildShadowViews(queries, hidden) };
   if (statements.length > 0 && outdated.views.length === 0) return "stale-statements";
   const ambiguous = new Set(found?.rows.flat());
   const isAmbiguous = (text: string): boolean =>
-    ambiguous.size > 0 && identifiersIn(text, past).some((word) => ambiguous.has(word));
+    ambiguous.size > 0 && listIdentifiers(text, history).some((word) => ambiguous.has(word));
   for (const [index, each] of all.entries()) each.description = described[index]?.description ?? "";
   const doubtful = named.filter(({ text }) => isAmbiguous(text));
-  const plans = doubtful.length === 0 ? [] : await questions.ask(...doubtful.map(explain), [CLOSE]);
+  const plans = doubtful.length === 0 ? [] : await queries.runBatches(...doubtful.map(explain), [CLOSE_OWN_STATEMENT]);
   if (plans.some(isInvalid)) return "stale-statements";
-  for (const [index, each] of doubtful.entries()) each.plan = planIn(plans[index]);
+  for (const [index, each] of doubtful.entries()) each.plan = formatPlan(plans[index]);
 
-  if (!past.unnamed || !last || isInvalid(last)) return { named, outdated, unnamed: null };
-  const isRecoded = past.unnamed.changes !== past.traces.changes && /[\u0080-\u00ff]/.test(lastText);
-  if (!isRecoded && !isAmbiguous(lastText) && !readsOtherwise(lastText, past.unnamed, past))
-    return { named, outdated, unnamed: { parse: past.unnamed.parse, description: last.description } };
+  if (!history.unnamed || !unnamedResult || isInvalid(unnamedResult)) return { named, outdated, unnamed: null };
+  const isRecoded = history.unnamed.changes !== history.traces.changes && /[\u0080-\u00ff]/.test(unnamedText);
+  if (!isRecoded && !isAmbiguous(unnamedText) && !mayParseDifferently(unnamedText, history.unnamed, history))
+    return { named, outdated, unnamed: { parse: history.unnamed.parse, description: unnamedResult.description } };
   // Most sessions have a leftover unnamed statement that they never use again, so one that has run is dropped. A
   // session that does use it gets an error.
-  return past.unnamed.hasRun ? { named, outdated, unnamed: null } : "stale-statements";
+  return history.unnamed.hasRun ? { named, outdated, unnamed: null } : "stale-statements";
 }
 
 /** Whether a literal might get another value if the text were parsed now. */
-function readsOtherwise(text: string, { changes, isMidway }: Parsing, { traces, setsParsing }: Past): boolean {
+function mayParseDifferently(
+  text: string,
+  { changes, isMidway }: ParseConditions,
+  { traces, setsParsing }: StatementHistory,
+): boolean {
   const mayHaveChanged = changes !== traces.changes || (isMidway && setsParsing);
   return hasUnstableLiteral(text) || (mayHaveChanged && dependsOnParsing(text));
 }
 
-function isInvalid({ error }: Answer): boolean {
-  if (error && !IS_INVALID.test(errorIn(error).sqlState)) throw failureIn(error);
+function isInvalid({ error }: BatchResult): boolean {
+  if (error && !IS_INVALID.test(parseErrorResponse(error).sqlState)) throw errorResponseToError(error);
   return error !== null;
 }
 
-function prepare({ name, text, types, isFromSql }: Statement): Buffer {
+function prepare({ name, text, types, isFromSql }: PostgresPreparedStatement): Buffer {
   return isFromSql ? statement(text) : message("P", `${name}\0${text}\0`, int16(types.length), ...types.map(int32));
 }
 
@@ -139,7 +152,7 @@ const AMBIGUOUS_SQL = `
   GROUP BY name, class HAVING pg_catalog.count(*) > 1 AND pg_catalog.bool_or(id >= 16384 AND NOT EXISTS (
     SELECT FROM pg_catalog.pg_depend WHERE classid = class AND objid = id AND deptype = 'e'))`;
 
-function identifiersIn(text: string, { traces }: Past): string[] {
+function listIdentifiers(text: string, { traces }: StatementHistory): string[] {
   const plain = text.match(/[a-z_\u0080-\u00ff][\w$\u0080-\u00ff]*/gi) ?? [];
   const folded = plain.map((word) => word.replaceAll(/[A-Z]+/g, (letters) => letters.toLowerCase()));
   const quoted = [...text.matchAll(/"([^"\n]{1,63})"/g)].map(([, name = ""]) => name);
@@ -148,7 +161,7 @@ function identifiersIn(text: string, { traces }: Past): string[] {
 }
 
 /** Builds an EXPLAIN VERBOSE, whose output names each object with its schema. The statement is not executed. */
-function explain({ name, types }: Statement): Buffer[] {
+function explain({ name, types }: PostgresPreparedStatement): Buffer[] {
   const values = types.length === 0 ? "" : `(${types.map(() => "NULL").join()})`;
   return [
     statement(`SELECT pg_catalog.set_config('plan_cache_mode', 'force_generic_plan', true),
@@ -157,29 +170,32 @@ function explain({ name, types }: Statement): Buffer[] {
   ];
 }
 
-function planIn(answer: Answer | undefined): string {
-  return answer?.rows.join("\n") ?? "";
+function formatPlan(result: BatchResult | undefined): string {
+  return result?.rows.join("\n") ?? "";
 }
 
 /** Prepares the statements without executing any. Returns whether the unnamed statement was restored. */
-export async function prepareAgain(questions: Questions, { named, outdated, unnamed }: Statements): Promise<boolean> {
+export async function prepareAgain(
+  queries: PostgresQueries,
+  { named, outdated, unnamed }: SavedStatements,
+): Promise<boolean> {
   if (outdated && outdated.statements.length > 0) {
     const requests = outdated.statements.map((each) => ({ prepare: prepare(each), describe: describe(each.name) }));
-    if (!(await prepareOutdated(questions, outdated.views, requests))) throw new CannotMove("stale-statements");
+    if (!(await prepareOutdated(queries, outdated.views, requests))) throw new CannotMove("stale-statements");
   }
   if (named.length === 0 && !unnamed) return false;
   const doubtful = named.filter(({ plan }) => plan !== null);
-  const [last, ...answers] = await questions.ask(
+  const [unnamedResult, ...results] = await queries.runBatches(
     unnamed ? [message("P", unnamed.parse), describe("")] : [],
     ...named.map((each) => [prepare(each), describe(each.name)]),
     ...doubtful.map(explain),
   );
   const isSame =
-    !answers.some(isInvalid) &&
-    named.every(({ description }, index) => answers[index]?.description === description) &&
-    doubtful.every(({ plan }, index) => planIn(answers[named.length + index]) === plan);
+    !results.some(isInvalid) &&
+    named.every(({ description }, index) => results[index]?.description === description) &&
+    doubtful.every(({ plan }, index) => formatPlan(results[named.length + index]) === plan);
   if (!isSame) throw new CannotMove("stale-statements");
-  if (!unnamed || last?.description === unnamed.description) return unnamed !== null;
-  await questions.ask([message("C", "S\0")]);
+  if (!unnamed || unnamedResult?.description === unnamed.description) return unnamed !== null;
+  await queries.runBatches([message("C", "S\0")]);
   return false;
 }

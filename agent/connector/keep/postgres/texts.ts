@@ -8,10 +8,10 @@
  * `peek` is `current_setting(name, true)`. It is the only way to read a setting that does not fail if the setting was
  * lost.
  */
-export type Use = "set" | "set-local" | "read" | "peek";
+export type SettingUse = "set" | "set-local" | "read" | "peek";
 
-export interface Mention {
-  use: Use;
+export interface SettingMention {
+  use: SettingUse;
   /**
    * The setting's name in lower case, or the number of the parameter that holds the name, or null if the name is
    * computed.
@@ -20,8 +20,8 @@ export interface Mention {
 }
 
 /** What running an SQL text may do to a session. */
-export type Sign =
-  | `${Use}-unknown`
+export type SessionEffect =
+  | `${SettingUse}-unknown`
   /** The text leaves state that no query can read. */
   | "hidden"
   /** The text changes a setting that affects the parsing of literals. */
@@ -31,8 +31,8 @@ export type Sign =
  * The server sends a ParameterStatus for each change of these settings, unless the change is undone before the next
  * ReadyForQuery.
  */
-export const REPORTED_PARSING = ["datestyle", "timezone", "intervalstyle", "standard_conforming_strings"];
-const PARSING = [...REPORTED_PARSING, "lc_monetary"];
+export const REPORTED_PARSING_SETTINGS = ["datestyle", "timezone", "intervalstyle", "standard_conforming_strings"];
+const PARSING_SETTINGS = [...REPORTED_PARSING_SETTINGS, "lc_monetary"];
 
 const LETTER = String.raw`[\w$\u0080-\u00ff]`;
 const PART = `"?${LETTER}{1,63}(?!${LETTER})"?`;
@@ -40,7 +40,7 @@ const GAP = String.raw`(?:\s|/\*[^*]{0,200}\*/|--[^\n]{0,200}\n){0,200}(?!\s)`;
 const NAME = String.raw`[\w$.\u0080-\u00ff-]{1,255}`;
 const IS_NAME = new RegExp(`^${NAME}$`);
 const DOTTED = String.raw`${PART}(?:\s?\.\s?${PART}){1,8}`;
-const NOTABLE = String.raw`"?(?:seed(?="?\s{0,20}(?:=|to\b))|time\s{1,20}zone|${PARSING.join("|")})\b`;
+const NOTABLE = String.raw`"?(?:seed(?="?\s{0,20}(?:=|to\b))|time\s{1,20}zone|${PARSING_SETTINGS.join("|")})\b`;
 /** Matches a name that is continued by `||` or `format()`, or that has Unicode escapes. */
 const UNFINISHED = String.raw`[\w."]{0,255}(?:%|(?:'{1,4}|\$\w{0,63}\$)\s{0,200}(?:\|\||,))|u&"`;
 const MENTIONS = new RegExp(
@@ -58,22 +58,23 @@ const MAX_CALLS = 256;
  * Lists the settings that a text names: all names with a dot, and the few others that matter. The session is later
  * queried to see which of them exist.
  */
-export function mentionsIn(text: string): Mention[] {
-  const mentions: Mention[] = [];
+export function findSettingMentions(text: string): SettingMention[] {
+  const mentions: SettingMention[] = [];
   let calls = 0;
   MENTIONS.lastIndex = 0;
   for (let match = MENTIONS.exec(text); match; match = MENTIONS.exec(text)) {
     const [, verb, scope, unfinished, dotted, notable, called] = match;
     if (called !== undefined) {
       calls += 1;
-      mentions.push(callAt(text, MENTIONS.lastIndex, { isSet: /^s/i.test(called), isRead: calls <= MAX_CALLS }));
+      mentions.push(analyzeCall(text, MENTIONS.lastIndex, { isSet: /^s/i.test(called), isRead: calls <= MAX_CALLS }));
       continue;
     }
     const use = /^show/i.test(verb ?? "") ? "read" : /^l/i.test(scope ?? "") ? "set-local" : "set";
     const before = text.slice(Math.max(0, match.index - 200), match.index);
-    if (dotted !== undefined) mentions.push({ use, name: nameOf(dotted.replaceAll(/["\s]/g, "")) });
+    if (dotted !== undefined) mentions.push({ use, name: normalizeSettingName(dotted.replaceAll(/["\s]/g, "")) });
     else if (/\b(?:update|alter)\b[^;]*$/i.test(before)) continue;
-    else if (notable !== undefined) mentions.push({ use, name: nameOf(notable.replaceAll(/["\s]/g, "")) });
+    else if (notable !== undefined)
+      mentions.push({ use, name: normalizeSettingName(notable.replaceAll(/["\s]/g, "")) });
     else if (unfinished?.endsWith('&"') || BEGINS_DYNAMIC_SQL.test(before)) mentions.push({ use, name: null });
   }
   return mentions;
@@ -86,15 +87,15 @@ const BEGINS_DYNAMIC_SQL = /(?:\bexecute|:=|\b(?:format|concat)\s?\()[\s(]*(?:e?
  * Analyzes a call of `set_config` or `current_setting`. `at` is the offset after the opening parenthesis. Unless the
  * call is read to its end (`isRead`), the worse case is assumed.
  */
-function callAt(text: string, at: number, { isSet, isRead }: { isSet: boolean; isRead: boolean }): Mention {
+function analyzeCall(text: string, at: number, { isSet, isRead }: { isSet: boolean; isRead: boolean }): SettingMention {
   FIRST_ARGUMENT.lastIndex = at;
   const found = FIRST_ARGUMENT.exec(text);
   const match = found && endsArgument(found[0]) ? found : null;
   const written = match?.[2] ?? match?.[4];
-  const name = written === undefined ? (match ? Number(match[5]) : null) : nameOf(written);
-  const given = isRead ? argumentsIn(text.slice(at, at + MAX_CALL_BYTES)) : null;
-  if (isSet) return { use: /^\s*'*t(?:rue)?'*(?:::\w+)?\s*$/i.test(given?.[2] ?? "") ? "set-local" : "set", name };
-  return { use: given && /^\s*false\s*$/i.test(given[1] ?? "false") ? "read" : "peek", name };
+  const name = written === undefined ? (match ? Number(match[5]) : null) : normalizeSettingName(written);
+  const args = isRead ? splitArguments(text.slice(at, at + MAX_CALL_BYTES)) : null;
+  if (isSet) return { use: /^\s*'*t(?:rue)?'*(?:::\w+)?\s*$/i.test(args?.[2] ?? "") ? "set-local" : "set", name };
+  return { use: args && /^\s*false\s*$/i.test(args[1] ?? "false") ? "read" : "peek", name };
 }
 
 /** Whether the match covers the whole first argument, which is not the case in `('app.') || key`. */
@@ -104,7 +105,7 @@ function endsArgument(text: string): boolean {
 }
 
 /** Splits the arguments of a call. Returns null if the call does not end in this text. */
-function argumentsIn(text: string): string[] | null {
+function splitArguments(text: string): string[] | null {
   const found: string[] = [];
   let [depth, from] = [0, 0];
   for (const { 0: token, index } of text.matchAll(/'[^']*'|[(),[\]]/g)) {
@@ -121,28 +122,28 @@ function argumentsIn(text: string): string[] | null {
 /**
  * Folds a setting's name to lower case, as the server does to compare names. Returns null if it is not a valid name.
  */
-export function nameOf(text: string): string | null {
+export function normalizeSettingName(text: string): string | null {
   return IS_NAME.test(text) ? text.replaceAll(/[A-Z]/g, (letter) => letter.toLowerCase()) : null;
 }
 
 /** Lists the strings that look like names of custom settings. A computed name is often one of them. */
-export function quotedNamesIn(text: string): string[] {
+export function findQuotedNames(text: string): string[] {
   return (text.match(/(?<=')[a-z_][\w$]{0,63}(?:\.[\w$]{1,63}){1,8}(?=')/gi) ?? []).map((name) => name.toLowerCase());
 }
 
-export function signOf({ use, name }: Mention): Sign | null {
+export function classifyMention({ use, name }: SettingMention): SessionEffect | null {
   if (typeof name !== "string") return `${use}-unknown`;
   if (use === "read" || use === "peek") return null;
-  return name === "seed" ? "hidden" : PARSING.includes(name) ? "set-parsing" : null;
+  return name === "seed" ? "hidden" : PARSING_SETTINGS.includes(name) ? "set-parsing" : null;
 }
 
 /** Lists the numbers in a text. It is used on texts that set a library's setting. */
-export function numbersIn(text: string): number[] {
+export function findNumbers(text: string): number[] {
   return (text.match(/(?<![\w$.])\.?\d[\d.]{0,64}(?:e[+-]?\d{1,3})?/gi) ?? []).map(Number);
 }
 
 /** The functions that leave state in the backend process. */
-export const HIDING_FUNCTIONS = [
+export const STATEFUL_FUNCTIONS = [
   "setseed",
   "dblink_connect(?:_u)?",
   "pg_replication_origin_session_setup",
@@ -152,8 +153,8 @@ export const HIDING_FUNCTIONS = [
   "pgv_(?:set|insert)[a-z_]{0,20}",
 ].join("|");
 
-const HIDES = new RegExp(
-  String.raw`\b(?:(?:${HIDING_FUNCTIONS})"?${GAP}\(|load(?<=(?:^|[;'$/\n]|\b(?:begin|then|else|loop))\s{0,200}load)(?=[\s/-])${GAP}(?:e?'{1,8}[\w$/%]|\$\w{0,63}\$)|language\s{1,20}["']?pl(?:perl|python|tcl|v8|js|lua|r\b))`,
+const LEAVES_HIDDEN_STATE = new RegExp(
+  String.raw`\b(?:(?:${STATEFUL_FUNCTIONS})"?${GAP}\(|load(?<=(?:^|[;'$/\n]|\b(?:begin|then|else|loop))\s{0,200}load)(?=[\s/-])${GAP}(?:e?'{1,8}[\w$/%]|\$\w{0,63}\$)|language\s{1,20}["']?pl(?:perl|python|tcl|v8|js|lua|r\b))`,
   "i",
 );
 
@@ -161,8 +162,8 @@ const HIDES = new RegExp(
  * Whether the text calls one of `STATEFUL_FUNCTIONS`, loads a library, or has code for an interpreter that has global
  * variables.
  */
-export function hidesState(text: string): boolean {
-  return HIDES.test(text);
+export function leavesHiddenState(text: string): boolean {
+  return LEAVES_HIDDEN_STATE.test(text);
 }
 
 /**
@@ -173,14 +174,14 @@ const DATA =
   /\be'[^'\\]*(?:(?:\\[^]|'')[^'\\]*)*'|'[^']*'|--[^\n\r]*|\/\*[^*/]*\*\/|("[^"]*"|(?:["']|\be'|\/\*|\$[^\s$]{0,63}\$|\b(?:do(?!\s+(?:update|nothing)\b)|function|procedure)\b)[^]*)/gi;
 
 /** Removes the comments and strings that are certainly not executed. `standard_conforming_strings` must be on. */
-export function codeIn(text: string): string {
+export function stripNonCode(text: string): string {
   return text.replace(DATA, "$1 ");
 }
 
-const MOMENT = String.raw`(?:now|today|tomorrow|yesterday)\b`;
-const CHANGES_UNSEEN = new RegExp(
+const RELATIVE_TIME = String.raw`(?:now|today|tomorrow|yesterday)\b`;
+const UNSTABLE_LITERAL = new RegExp(
   [
-    String.raw`(?:'|\$[a-z_]{0,63}\$)[^'a-z]{0,30}${MOMENT}[^'(]{0,30}['$]`,
+    String.raw`(?:'|\$[a-z_]{0,63}\$)[^'a-z]{0,30}${RELATIVE_TIME}[^'(]{0,30}['$]`,
     // A comparison with NULL depends on `transform_null_equals`. Assignments are excluded.
     String.raw`=(?<![<>!:]=|(?:\bset|,)\s{0,200}[a-z_"][\w."]{0,130}\s{0,20}=)[\s(]{0,20}null\b|\bnull[\s)]{0,20}=`,
     // These literals depend on `array_nulls`, `timezone_abbreviations` and `lc_monetary`.
@@ -193,7 +194,7 @@ const CHANGES_UNSEEN = new RegExp(
 
 /** Whether a literal's value depends on when it was parsed, or on a setting whose changes the server does not report. */
 export function hasUnstableLiteral(text: string): boolean {
-  return CHANGES_UNSEEN.test(text);
+  return UNSTABLE_LITERAL.test(text);
 }
 
 /** Whether the text may have a date, a time, an interval or a backslash in a literal. */
@@ -207,4 +208,7 @@ export function dependsOnParsing(text: string): boolean {
  * obvious cases count.
  */
 export const HAS_DATE = /['$]\d{2,4}[-/.]\d\d?[-/.]\d/;
-export const HAS_MOMENT = new RegExp(`'${MOMENT}'::(?:date|time)|(?:date|timestamp(?:tz)?|zone) '${MOMENT}'`, "i");
+export const HAS_RELATIVE_TIME = new RegExp(
+  `'${RELATIVE_TIME}'::(?:date|time)|(?:date|timestamp(?:tz)?|zone) '${RELATIVE_TIME}'`,
+  "i",
+);

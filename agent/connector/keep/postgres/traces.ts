@@ -3,17 +3,17 @@ import { isAscii, isUtf8 } from "node:buffer";
 import { createHash } from "node:crypto";
 import { LateNames } from "./late-names.ts";
 import {
-  codeIn,
+  stripNonCode,
   dependsOnParsing,
-  hidesState,
-  type Mention,
-  mentionsIn,
-  numbersIn,
-  quotedNamesIn,
-  type Sign,
-  signOf,
+  leavesHiddenState,
+  type SettingMention,
+  findSettingMentions,
+  findNumbers,
+  findQuotedNames,
+  type SessionEffect,
+  classifyMention,
 } from "./texts.ts";
-import { Words } from "./words.ts";
+import { WordFilter } from "./words.ts";
 
 /**
  * A session does not move if it has more custom settings than this, or more statements that take a setting's name as a
@@ -26,43 +26,43 @@ const MAX_PARSINGS = 4_096;
 const [SET_CONFIG_OID, SETSEED_OID, FIRST_USER_OID] = [2_078, 1_599, 16_384];
 
 /** The conditions under which a statement was parsed. */
-export interface Parsing {
+export interface ParseConditions {
   /** How often the settings that affect the parsing of literals had changed by then. */
   changes: number;
   /** Something had run since the last ReadyForQuery, so the server may not have reported a change yet. */
   isMidway: boolean;
 }
 
-export class Traces {
+export class SessionTraces {
   /** The names of custom settings, which no catalog lists. */
   readonly names = new Set<string>();
-  readonly signs = new Set<Sign>();
-  readonly words = new Words();
+  readonly effects = new Set<SessionEffect>();
+  readonly words = new WordFilter();
   readonly late = new LateNames();
   /**
    * The words sent up to the last change of a setting that affects the parsing of literals. It is null before the first
    * change.
    */
-  wordsAtChange: Words | null = null;
+  wordsAtChange: WordFilter | null = null;
   changes = 0;
   isTooLarge = false;
   /** Whether `client_encoding` and `server_encoding` are both UTF8. */
   isUnicode = true;
   hasStandardStrings = true;
   /** The names of the settings that were queried at the session's last move. It is null before the first move. */
-  asked: ReadonlySet<string> | null = null;
+  queriedNames: ReadonlySet<string> | null = null;
   /** The session has moved after it set transaction-local settings with computed names. */
   mayLackLocals = false;
   /**
    * The session is about to call `current_setting(name, true)` for a setting that a move may have lost, which would
    * return NULL instead of failing.
    */
-  isInDoubt = false;
+  readsLostSetting = false;
   readonly #common: Set<string>;
   /** The latest numbers that appeared in statements that set a setting with a dot in its name. */
   #numbers: number[] = [];
   /** By digest of the SQL text, the conditions of its earliest Parse, because a later one may have failed. */
-  readonly #parsings = new Map<number, Parsing>();
+  readonly #parsings = new Map<number, ParseConditions>();
 
   /**
    * `common` holds the names that any session has used recently. The sessions of one application read the same settings
@@ -76,43 +76,43 @@ export class Traces {
    * Inspects an SQL text from the client, or a later part of a long one. If it `hasParameters`, returns the mentions
    * whose names are parameters.
    */
-  read(text: string, { hasParameters, isLater }: { hasParameters: boolean; isLater: boolean }): Mention[] {
-    this.words.add(isLater || !this.hasStandardStrings ? text : codeIn(text));
-    if (hidesState(text)) this.signs.add("hidden");
-    const mentions = mentionsIn(text);
-    if (this.asked !== null) this.late.beginText(text, mentions);
+  inspectSql(text: string, { hasParameters, isLater }: { hasParameters: boolean; isLater: boolean }): SettingMention[] {
+    this.words.add(isLater || !this.hasStandardStrings ? text : stripNonCode(text));
+    if (leavesHiddenState(text)) this.effects.add("hidden");
+    const mentions = findSettingMentions(text);
+    if (this.queriedNames !== null) this.late.beginText(text, mentions);
     const setsDotted = mentions.some(
       ({ use, name }) => use === "set" && typeof name === "string" && name.includes("."),
     );
     if (setsDotted || /set_limit/i.test(text))
-      this.#numbers = [...new Set([...this.#numbers, ...numbersIn(text)])].slice(-MAX_NUMBERS);
+      this.#numbers = [...new Set([...this.#numbers, ...findNumbers(text)])].slice(-MAX_NUMBERS);
     if (mentions.length === 0) return mentions;
-    const isBound = ({ name }: Mention): boolean => hasParameters && typeof name === "number";
+    const isBound = ({ name }: SettingMention): boolean => hasParameters && typeof name === "number";
     const written = mentions.filter((mention) => !isBound(mention));
-    for (const mention of written) this.note(mention);
+    for (const mention of written) this.recordMention(mention);
     const computed = written.filter(({ name }) => typeof name !== "string");
     const use = computed.some((mention) => mention.use === "peek") ? "peek" : "read";
-    if (computed.length > 0) for (const name of quotedNamesIn(text)) this.note({ use, name });
+    if (computed.length > 0) for (const name of findQuotedNames(text)) this.recordMention({ use, name });
     return mentions.filter(isBound);
   }
 
-  note({ use, name }: Mention): void {
+  recordMention({ use, name }: SettingMention): void {
     const bytes = Buffer.from(typeof name === "string" ? name : "", "latin1");
     const isLegible = isAscii(bytes) || (this.isUnicode && isUtf8(bytes));
-    const sign = signOf({ use, name: isLegible ? name : null });
-    if (sign !== null) this.signs.add(sign);
-    if (sign === "peek-unknown" && this.mayLackLocals) this.isInDoubt = true;
-    if (name === "lc_monetary" && sign !== null) this.parsingChanged();
+    const effect = classifyMention({ use, name: isLegible ? name : null });
+    if (effect !== null) this.effects.add(effect);
+    if (effect === "peek-unknown" && this.mayLackLocals) this.readsLostSetting = true;
+    if (name === "lc_monetary" && effect !== null) this.parsingChanged();
     if (typeof name !== "string" || !isLegible || !name.includes(".")) return;
     // Store a copy, because a substring keeps the whole original string in memory.
     const copy = bytes.toString("latin1");
     const isSet = use === "set" || use === "set-local";
     if (isSet && this.late.has(name)) this.late.set(copy, use === "set-local");
-    this.isInDoubt ||= !isSet && this.late.isInDoubt(name);
+    this.readsLostSetting ||= !isSet && this.late.isInDoubt(name);
     if (this.names.has(name)) return;
     if (isAscii(bytes)) this.#share(copy);
-    const mayBeLost = this.asked !== null && !this.asked.has(name);
-    if (mayBeLost && use === "peek") this.isInDoubt = true;
+    const mayBeLost = this.queriedNames !== null && !this.queriedNames.has(name);
+    if (mayBeLost && use === "peek") this.readsLostSetting = true;
     if (mayBeLost && use === "read") return;
     if (this.names.size >= MAX_NAMES) return void (this.isTooLarge = true);
     this.names.add(copy);
@@ -124,31 +124,31 @@ export class Traces {
    * the session wrote no longer number that rounds to it.
    */
   isExact({ shown, isDefault }: { shown: number; isDefault: boolean }): boolean {
-    const alike = this.#numbers.filter((number) => Math.abs(number - shown) <= Math.abs(shown) * 1e-5);
-    return alike.every((number) => number === shown) && (isDefault || alike.length > 0);
+    const close = this.#numbers.filter((number) => Math.abs(number - shown) <= Math.abs(shown) * 1e-5);
+    return close.every((number) => number === shown) && (isDefault || close.length > 0);
   }
 
   /** Records the custom settings in the StartupMessage, where they can be parameters or part of `options`. */
-  startedWith(packet: Buffer): void {
+  recordStartup(packet: Buffer): void {
     const names = packet.toString("latin1").match(/[a-z_][\w$]{0,63}(?:\.[\w$]{1,63}){1,8}/gi) ?? [];
     for (const name of names.slice(0, MAX_NAMES / 2)) this.names.add(name.toLowerCase());
   }
 
   /** Records a FunctionCall message of the fast-path interface. */
-  called(oid: number): void {
-    if (oid === SET_CONFIG_OID) this.signs.add("set-unknown").add("set-parsing");
-    if (oid === SETSEED_OID) this.signs.add("hidden");
+  recordFunctionCall(oid: number): void {
+    if (oid === SET_CONFIG_OID) this.effects.add("set-unknown").add("set-parsing");
+    if (oid === SETSEED_OID) this.effects.add("hidden");
     if (oid >= FIRST_USER_OID) this.words.addAll();
   }
 
   parsingChanged(): void {
     this.changes += 1;
-    this.wordsAtChange = new Words(this.words);
+    this.wordsAtChange = new WordFilter(this.words);
   }
 
-  prepares(text: string, isMidway: boolean): void {
+  recordPrepare(text: string, isMidway: boolean): void {
     if (this.#parsings.size >= MAX_PARSINGS || !dependsOnParsing(text)) return;
-    const key = digestOf(text);
+    const key = hashSql(text);
     const earliest = this.#parsings.get(key) ?? { changes: this.changes, isMidway };
     this.#parsings.set(key, { changes: earliest.changes, isMidway: isMidway || earliest.isMidway });
   }
@@ -156,8 +156,8 @@ export class Traces {
   /**
    * For a statement that the connector has not seen, such as one that a function prepared, the worst case is assumed.
    */
-  parsingOf(text: string): Parsing {
-    return (this.#parsings.size < MAX_PARSINGS && this.#parsings.get(digestOf(text))) || { changes: 0, isMidway: true };
+  getParseConditions(text: string): ParseConditions {
+    return (this.#parsings.size < MAX_PARSINGS && this.#parsings.get(hashSql(text))) || { changes: 0, isMidway: true };
   }
 
   #share(name: string): void {
@@ -168,6 +168,6 @@ export class Traces {
   }
 }
 
-function digestOf(text: string): number {
+function hashSql(text: string): number {
   return createHash("sha256").update(text, "latin1").digest().readUIntBE(0, 6);
 }

@@ -11,10 +11,10 @@ const FOLDED = Uint8Array.from({ length: 256 }, (_, code) => {
   return /\w/.test(character) ? character.toLowerCase().charCodeAt(0) : 0;
 });
 
-export class Words {
+export class WordFilter {
   readonly #bits: Uint8Array;
 
-  constructor(from?: Words) {
+  constructor(from?: WordFilter) {
     this.#bits = from ? from.#bits.slice() : new Uint8Array(BITS / 8);
   }
 
@@ -35,13 +35,13 @@ export class Words {
   }
 }
 
-function eachBit(text: string, take: (byte: number, mask: number) => unknown): void {
+function eachBit(text: string, visit: (byte: number, mask: number) => unknown): void {
   for (let at = 0, hash = FNV_BASIS; at <= text.length; at += 1) {
     const code = at < text.length ? (FOLDED[text.charCodeAt(at)] ?? 0) : 0;
     if (code !== 0) hash = Math.imul(hash ^ code, FNV_PRIME);
     else if (hash !== FNV_BASIS) {
-      take((hash >>> 3) & 0xfff, 1 << (hash & 7));
-      take((hash >>> 20) & 0xfff, 1 << ((hash >>> 17) & 7));
+      visit((hash >>> 3) & 0xfff, 1 << (hash & 7));
+      visit((hash >>> 20) & 0xfff, 1 << ((hash >>> 17) & 7));
       hash = FNV_BASIS;
     }
   }

@@ -2,11 +2,11 @@
 import type { ProblemReport } from "#shared/domain/messages.ts";
 import { Deadline } from "../../../os/deadline.ts";
 import { problemReport } from "../../engine.ts";
-import { followerIdOf } from "../replication/server-id.ts";
-import { type Row, textOf, type Ask } from "../connection/connection.ts";
+import { replicaServerId } from "../replication/server-id.ts";
+import { type Row, columnText, type QueryFn } from "../connection/connection.ts";
 import { isAcknowledgerSql } from "../replication/acknowledgers.ts";
-import { readStatus, readVariables, type SemiSync } from "../replication/semi-sync.ts";
-import type { Look } from "./table.ts";
+import { readSemiSyncStatus, readSemiSyncVariables, type SemiSyncDialect } from "../replication/semi-sync.ts";
+import type { ProbeSample } from "./table.ts";
 import { until } from "../../../os/wait.ts";
 import { awakeMs } from "../../../os/standstill.ts";
 
@@ -17,58 +17,61 @@ const CONFIRM = { times: 3, everyMs: 700 };
  * Reads the variables only if the agent has set up semi-synchronous replication (`isSet`), and the status only on a
  * primary whose commits wait.
  */
-export async function lookAtSemiSync(
-  ask: Ask,
+export async function readSemiSyncState(
+  query: QueryFn,
   { isSet, isReadOnly }: { isSet: boolean; isReadOnly: boolean },
-): Promise<Pick<Look, "syncVariables" | "semiSync">> {
-  const syncVariables = isSet ? await readVariables(ask) : {};
+): Promise<Pick<ProbeSample, "syncVariables" | "semiSync">> {
+  const syncVariables = isSet ? await readSemiSyncVariables(query) : {};
   const isWaiting = !isReadOnly && syncVariables.enabled?.value === "1";
-  return { syncVariables, semiSync: isWaiting ? await readStatus(ask) : null };
+  return { syncVariables, semiSync: isWaiting ? await readSemiSyncStatus(query) : null };
 }
 
 /**
  * Reports a server on which semi-synchronous replication is enabled although the agent did not enable it.
  * Spec: FOUND-10
  */
-export async function ownSemiSyncTrouble(ask: Ask): Promise<ProblemReport | null> {
-  const { enabled, wait_for_slave_count: count } = await readVariables(ask);
+export async function findUnmanagedSemiSync(query: QueryFn): Promise<ProblemReport | null> {
+  const { enabled, wait_for_slave_count: count } = await readSemiSyncVariables(query);
   if (enabled?.value !== "1") return null;
   return problemReport("own-semi-sync", `${enabled.name} is 1`, [enabled.name, count?.value ?? "1"]);
 }
 
-const OWN_SEMI_SYNC_EVERY_MS = 5_000;
+const UNMANAGED_CHECK_EVERY_MS = 5_000;
 
 /**
  * Checks at the first probe, because a bootstrap may rely on that probe. While nothing is found it checks rarely,
  * because `SHOW STATUS` is expensive on MySQL.
  */
-export class OwnSemiSync {
+export class UnmanagedSemiSyncWatch {
   #pause = new Deadline(0);
 
-  async troubles(ask: Ask): Promise<ProblemReport[]> {
-    if (!this.#pause.isOver) return [];
-    const trouble = await ownSemiSyncTrouble(ask);
-    if (trouble === null) this.#pause = new Deadline(OWN_SEMI_SYNC_EVERY_MS);
-    return trouble === null ? [] : [trouble];
+  async findProblems(query: QueryFn): Promise<ProblemReport[]> {
+    if (!this.#pause.isExpired) return [];
+    const problem = await findUnmanagedSemiSync(query);
+    if (problem === null) this.#pause = new Deadline(UNMANAGED_CHECK_EVERY_MS);
+    return problem === null ? [] : [problem];
   }
 }
 
 /** Measures for how many milliseconds fewer semi-synchronous replicas have been connected than a commit needs. */
-export class TooFew {
+export class ReplicaShortageTimer {
   #sinceMs: number | null = null;
 
-  after(look: Pick<Look, "syncVariables" | "semiSync">): number {
-    this.#sinceMs = lacksReplicas(look) ? (this.#sinceMs ?? awakeMs()) : null;
+  update(state: Pick<ProbeSample, "syncVariables" | "semiSync">): number {
+    this.#sinceMs = hasTooFewReplicas(state) ? (this.#sinceMs ?? awakeMs()) : null;
     return this.#sinceMs === null ? 0 : awakeMs() - this.#sinceMs;
   }
 }
 
-export function lacksReplicas({ syncVariables, semiSync }: Pick<Look, "syncVariables" | "semiSync">): boolean {
+export function hasTooFewReplicas({
+  syncVariables,
+  semiSync,
+}: Pick<ProbeSample, "syncVariables" | "semiSync">): boolean {
   return Number(semiSync?.["clients"]) < Number(syncVariables.wait_for_slave_count?.value ?? 1);
 }
 
 /** Counts the commits that have ended without an acknowledgement, until a later one is acknowledged. */
-export class Unacknowledged {
+export class UnacknowledgedCommits {
   #last: { yes: number; no: number } | null = null;
   #count = 0;
   #excused = 0;
@@ -78,9 +81,9 @@ export class Unacknowledged {
     this.#excused += 1;
   }
 
-  after(status: Look["semiSync"]): number {
+  update(status: ProbeSample["semiSync"]): number {
     if (status === null) {
-      this.forget();
+      this.reset();
       return 0;
     }
     const now = { yes: Number(status["yes_tx"]), no: Number(status["no_tx"]) };
@@ -91,12 +94,12 @@ export class Unacknowledged {
       const excused = Math.min(this.#excused, now.no - last.no);
       this.#excused -= excused;
       this.#count += now.no - last.no - excused;
-    } else if (now.yes > last.yes) this.forget();
+    } else if (now.yes > last.yes) this.reset();
     this.#last = now;
     return this.#count;
   }
 
-  forget(): void {
+  reset(): void {
     this.#last = null;
     this.#count = 0;
     this.#excused = 0;
@@ -111,26 +114,32 @@ export class Unacknowledged {
  * server id that its agent sets at run time. A server restored from a member's backup may have the account, but not the
  * server id. Spec: SYNC-1
  */
-export async function strangersOf(ask: Ask, replicationUser: string, { replicas }: SemiSync): Promise<string[] | null> {
+export async function findForeignReplicas(
+  query: QueryFn,
+  replicationUser: string,
+  { replicasSql }: SemiSyncDialect,
+): Promise<string[] | null> {
   let others: Row[] = [];
   const areKnown = await until(CONFIRM, async () => {
-    const hosts = await ask(replicas);
-    const [row] = await ask(
+    const hosts = await query(replicasSql);
+    const [row] = await query(
       `SELECT COUNT(DISTINCT user) AS accounts FROM information_schema.processlist
        WHERE command LIKE 'Binlog Dump%' AND ${isAcknowledgerSql("user", replicationUser)}`,
     );
-    const clients = Number((await readStatus(ask))["clients"] ?? 0);
-    others = hosts.filter((host) => !isOfMember(serverIdOf(host)));
+    const clients = Number((await readSemiSyncStatus(query))["clients"] ?? 0);
+    others = hosts.filter((host) => !isMemberServerId(readServerId(host)));
     return clients <= Math.min(Number(row?.["accounts"]), hosts.length - others.length);
   });
   if (areKnown) return null;
-  return others.map((host) => `${textOf(host["Host"])}:${String(host["Port"])} with server_id ${serverIdOf(host)}`);
+  return others.map(
+    (host) => `${columnText(host["Host"])}:${String(host["Port"])} with server_id ${readServerId(host)}`,
+  );
 }
 
-function serverIdOf(host: Row): number {
+function readServerId(host: Row): number {
   return Number(host["Server_id"] ?? host["Server_Id"]);
 }
 
-function isOfMember(serverId: number): boolean {
-  return followerIdOf(serverId, "") === serverId;
+function isMemberServerId(serverId: number): boolean {
+  return replicaServerId(serverId, "") === serverId;
 }

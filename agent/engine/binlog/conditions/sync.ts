@@ -2,90 +2,100 @@
  * The conditions of synchronous durability, on MariaDB and MySQL.
  * Spec: WATCH-1
  */
-import type { Orders } from "../../conditions.ts";
-import type { Row, Ask } from "../connection/connection.ts";
-import { ask, type Control, isReadOnly, mustBeReadOnly } from "../control.ts";
+import type { DesiredState } from "../../conditions.ts";
+import type { Row, QueryFn } from "../connection/connection.ts";
+import { runQuery, type Control, isReadOnly, assertReadOnly } from "../control.ts";
 import { ownAcknowledger } from "../replication/acknowledgers.ts";
 import { ALREADY_PRIMARY } from "../replication/receiver.ts";
-import { readStatus, type SemiSync, setVariables, type Variable, waitingFor } from "../replication/semi-sync.ts";
+import {
+  readSemiSyncStatus,
+  type SemiSyncDialect,
+  setSemiSyncVariables,
+  type SemiSyncVariable,
+  semiSyncValuesFor,
+} from "../replication/semi-sync.ts";
 import { replicaStatus } from "../replication/status.ts";
-import { install, waitForReplicas } from "../replication/sync.ts";
+import { installSemiSync, enableSemiSync } from "../replication/sync.ts";
 import { updateMetadata } from "../server/metadata.ts";
-import type { Look, Often, Seldom, Survey } from "./table.ts";
+import type { ProbeSample, ProbeCondition, PeriodicCondition, PeriodicSample } from "./table.ts";
 
 /** Returns whether a replica has applied its whole relay log. */
 type HasApplied = (control: Control, replica: Row) => Promise<boolean>;
 
 export function syncConditions(
-  semiSync: SemiSync,
+  semiSync: SemiSyncDialect,
   hasApplied: HasApplied,
-): { everyProbe: Often[]; periodic: Seldom[] } {
+): { everyProbe: ProbeCondition[]; periodic: PeriodicCondition[] } {
   return {
     everyProbe: [commitsWait(semiSync), ENOUGH_ACKNOWLEDGE, ALL_ACKNOWLEDGED, replicaNeverWaits(semiSync)],
-    periodic: [onlyMembers(semiSync), acknowledgesAsTold(semiSync, hasApplied), relayLogSynced(semiSync)],
+    periodic: [onlyMembers(semiSync), acknowledgesAsAssigned(semiSync, hasApplied), relayLogSynced(semiSync)],
   };
 }
 
-function awaitedIn({ sync }: Orders): number {
+function requiredAcks({ sync }: DesiredState): number {
   return sync?.k ?? 0;
 }
 
-function isSyncPrimary(orders: Orders): boolean {
-  return orders.role === "primary" && awaitedIn(orders) > 0;
+function isSyncPrimary(desired: DesiredState): boolean {
+  return desired.role === "primary" && requiredAcks(desired) > 0;
 }
 
 /** Lists the settings that let a commit return without waiting for `k` replicas. */
-function shortcutsIn({ syncVariables, semiSync: status }: Look, semiSync: SemiSync, k: number): string[] {
+function findSyncBypasses(
+  { syncVariables, semiSync: status }: ProbeSample,
+  semiSync: SemiSyncDialect,
+  k: number,
+): string[] {
   if (!syncVariables.enabled) return ["semi-synchronous replication is not set up"];
-  const changed = Object.entries(waitingFor(k, semiSync)).flatMap(([key, wanted]) => {
-    const found = syncVariables[key as Variable];
+  const changed = Object.entries(semiSyncValuesFor(k, semiSync)).flatMap(([key, wanted]) => {
+    const found = syncVariables[key as SemiSyncVariable];
     return found?.value === wanted ? [] : [`${found?.name} is ${found?.value}`];
   });
-  return status?.["status"] === "OFF" ? [...changed, `Rpl_semi_sync_${semiSync.words.source}_status is OFF`] : changed;
+  return status?.["status"] === "OFF" ? [...changed, `Rpl_semi_sync_${semiSync.terms.source}_status is OFF`] : changed;
 }
 
-async function waitAgain(control: Control, semiSync: SemiSync, k: number): Promise<void> {
+async function restoreSemiSync(control: Control, semiSync: SemiSyncDialect, k: number): Promise<void> {
   if (await isReadOnly(control)) return;
-  const say: Ask = (sql) => ask(control, sql);
+  const query: QueryFn = (sql) => runQuery(control, sql);
   updateMetadata(control.options.dataDirectory, { awaited: k });
-  await install({ ...control, semiSync });
-  await waitForReplicas(say, semiSync, k);
+  await installSemiSync({ ...control, semiSync });
+  await enableSemiSync(query, semiSync, k);
   // After a timeout the server falls back to asynchronous replication until a replica has caught up. Disabling and
   // enabling ends that at once. No commit is waiting in this state, so none is released.
-  if ((await readStatus(say))["status"] !== "OFF") return;
-  await setVariables(say, { enabled: "0" });
-  await waitForReplicas(say, semiSync, k);
+  if ((await readSemiSyncStatus(query))["status"] !== "OFF") return;
+  await setSemiSyncVariables(query, { enabled: "0" });
+  await enableSemiSync(query, semiSync, k);
 }
 
-function commitsWait(semiSync: SemiSync): Often {
-  const { source, replica } = semiSync.words;
+function commitsWait(semiSync: SemiSyncDialect): ProbeCondition {
+  const { source, replica } = semiSync.terms;
   const count = semiSync.haveCommitsEnded ? `, \`_wait_for_${replica}_count\`` : "";
   return {
     code: "semi-sync-changed",
     guarantees: ["G2"],
     must: `Commits on a synchronous primary wait: \`rpl_semi_sync_${source}_enabled\`, \`_timeout\`${count}, \`_wait_no_${replica}\` and \`_wait_point\` are the agent's, and the status is \`ON\`.`,
-    judge: (look, orders) => {
-      const found = isSyncPrimary(orders) ? shortcutsIn(look, semiSync, awaitedIn(orders)) : [];
+    evaluate: (look, desired) => {
+      const found = isSyncPrimary(desired) ? findSyncBypasses(look, semiSync, requiredAcks(desired)) : [];
       const remedy = "Stop what changes these variables: the agent sets them itself.";
       return found.length === 0 ? null : { found: `commits may not wait for a replica: ${found.join(", ")}`, remedy };
     },
-    restore: ({ run }, _, orders) => run((control) => waitAgain(control, semiSync, awaitedIn(orders))),
+    restore: ({ run }, _, desired) => run((control) => restoreSemiSync(control, semiSync, requiredAcks(desired))),
     isRestoredInMaintenance: true,
   };
 }
 
 /** Replicas need up to this long to connect to a new primary, or to change their accounts. */
-const TOO_FEW_MS = 5_000;
+const SHORTAGE_GRACE_MS = 5_000;
 
 /** The agent checks this, because the coordinator sees which replicas stream, but not which of them acknowledge. */
-const ENOUGH_ACKNOWLEDGE: Often = {
+const ENOUGH_ACKNOWLEDGE: ProbeCondition = {
   code: "commits-wait",
   guarantees: [],
   must: "As many replicas acknowledge as commits wait for.",
-  judge: ({ semiSync, tooFewMs }, orders) =>
-    isSyncPrimary(orders) && tooFewMs >= TOO_FEW_MS
+  evaluate: ({ semiSync, tooFewMs }, desired) =>
+    isSyncPrimary(desired) && tooFewMs >= SHORTAGE_GRACE_MS
       ? {
-          found: `each commit waits for ${awaitedIn(orders)} of its replicas, and ${semiSync?.["clients"]} acknowledge`,
+          found: `each commit waits for ${requiredAcks(desired)} of its replicas, and ${semiSync?.["clients"]} acknowledge`,
           remedy:
             "Run `rex agent --check` on the replicas: their agents must be able to log in here. To let writers continue unprotected, run `set durability async`.",
         }
@@ -96,31 +106,32 @@ const ENOUGH_ACKNOWLEDGE: Often = {
  * After `KILL QUERY` on a waiting commit, its client sees a success. A later acknowledgement covers all earlier
  * commits, so an empty transaction repairs that.
  */
-const ALL_ACKNOWLEDGED: Often = {
+const ALL_ACKNOWLEDGED: ProbeCondition = {
   code: "unacknowledged-commits",
   guarantees: ["G2"],
   must: "No commit has ended without an acknowledgement, as after `KILL QUERY`, since the last one that was acknowledged.",
-  judge: ({ unacknowledged }, orders) =>
-    unacknowledged === 0 || !isSyncPrimary(orders)
+  evaluate: ({ unacknowledged }, desired) =>
+    unacknowledged === 0 || !isSyncPrimary(desired)
       ? null
       : {
           found: `${unacknowledged === 1 ? "1 commit" : `${unacknowledged} commits`} ended without a replica's acknowledgement, and clients may have been told success`,
           remedy: "Let a replica catch up. Do not use KILL QUERY on a commit that waits, nor a driver's query timeout.",
         },
-  restore: async ({ wake }, { semiSync }, orders) => {
+  restore: async ({ wake }, { semiSync }, desired) => {
     // With too few replicas, or behind waiting commits, the empty transaction would only be one more commit that waits.
-    if (Number(semiSync?.["clients"]) >= awaitedIn(orders) && Number(semiSync?.["wait_sessions"]) === 0) await wake();
+    if (Number(semiSync?.["clients"]) >= requiredAcks(desired) && Number(semiSync?.["wait_sessions"]) === 0)
+      await wake();
   },
   isRestoredInMaintenance: true,
 };
 
-function replicaNeverWaits({ words }: SemiSync): Often {
+function replicaNeverWaits({ terms }: SemiSyncDialect): ProbeCondition {
   return {
     code: "replica-waits",
     guarantees: [],
-    must: `On a replica of a synchronous dataservice \`rpl_semi_sync_${words.source}_enabled\` is 0.`,
-    judge: ({ syncVariables: { enabled } }, orders) =>
-      orders.role === "replica" && awaitedIn(orders) > 0 && enabled?.value === "1"
+    must: `On a replica of a synchronous dataservice \`rpl_semi_sync_${terms.source}_enabled\` is 0.`,
+    evaluate: ({ syncVariables: { enabled } }, desired) =>
+      desired.role === "replica" && requiredAcks(desired) > 0 && enabled?.value === "1"
         ? {
             found: `${enabled.name} is 1, so what it applies waits for replicas of its own`,
             remedy: `Run \`SET GLOBAL ${enabled.name} = 0\` there.`,
@@ -128,82 +139,86 @@ function replicaNeverWaits({ words }: SemiSync): Often {
         : null,
     restore: ({ run }) =>
       run(async (control) => {
-        await mustBeReadOnly(control, ALREADY_PRIMARY);
-        await setVariables((sql) => ask(control, sql), { enabled: "0" });
+        await assertReadOnly(control, ALREADY_PRIMARY);
+        await setSemiSyncVariables((sql) => runQuery(control, sql), { enabled: "0" });
       }),
   };
 }
 
 /** Formats the statements that set a variable which takes effect only when the I/O thread restarts. */
-function withNewStream({ words }: SemiSync, name: string, value: number): string {
-  const replica = words.replica.toUpperCase();
+function formatSetWithRestart({ terms }: SemiSyncDialect, name: string, value: number): string {
+  const replica = terms.replica.toUpperCase();
   return `\`STOP ${replica} IO_THREAD; SET GLOBAL ${name} = ${value}; START ${replica} IO_THREAD\``;
 }
 
-function acknowledgingOf({ words }: SemiSync): string {
-  return `rpl_semi_sync_${words.replica}_enabled`;
+function replicaEnabledVariable({ terms }: SemiSyncDialect): string {
+  return `rpl_semi_sync_${terms.replica}_enabled`;
 }
 
-function onlyMembers(semiSync: SemiSync): Seldom {
+function onlyMembers(semiSync: SemiSyncDialect): PeriodicCondition {
   return {
     code: "foreign-acknowledger",
     guarantees: ["G2"],
     must: "Only members of the sync set acknowledge commits: no other replica, and no copy of a member.",
-    judge: ({ strangers }, orders) =>
-      strangers === null || !isSyncPrimary(orders)
+    evaluate: ({ strangers }, desired) =>
+      strangers === null || !isSyncPrimary(desired)
         ? null
         : {
             found: `a replica that is not in the sync set acknowledges commits${strangers.length === 0 ? "" : ` (replicas that are no members: ${strangers.join(", ")})`}`,
-            remedy: `On that replica run ${withNewStream(semiSync, acknowledgingOf(semiSync), 0)}.`,
+            remedy: `On that replica run ${formatSetWithRestart(semiSync, replicaEnabledVariable(semiSync), 0)}.`,
           },
   };
 }
 
 /** Whether a replica of a synchronous dataservice streams with its own account. Returns null for any other server. */
-function isAcknowledger({ replica, options }: Survey, orders: Orders, { longestUser }: SemiSync): boolean | null {
-  if (awaitedIn(orders) === 0 || orders.upstream === null) return null;
+function isAcknowledger(
+  { replica, options }: PeriodicSample,
+  desired: DesiredState,
+  { maxUserLength }: SemiSyncDialect,
+): boolean | null {
+  if (requiredAcks(desired) === 0 || desired.upstream === null) return null;
   if (replica === undefined || replica["Slave_IO_Running"] === "No") return null;
-  return replica["Master_User"] === ownAcknowledger(options, longestUser);
+  return replica["Master_User"] === ownAcknowledger(options, maxUserLength);
 }
 
-function acknowledgesAsTold(semiSync: SemiSync, hasApplied: HasApplied): Seldom {
+function acknowledgesAsAssigned(semiSync: SemiSyncDialect, hasApplied: HasApplied): PeriodicCondition {
   return {
     code: "acknowledgements-changed",
     guarantees: ["G2"],
-    must: `A replica has \`${acknowledgingOf(semiSync)}\` = 1 exactly while it streams with its own account.`,
-    judge: (survey, orders) => {
-      const { name = acknowledgingOf(semiSync), value } = survey.syncVariables.slave_enabled ?? {};
-      const [isWanted, isOn] = [isAcknowledger(survey, orders, semiSync), value === "1"];
+    must: `A replica has \`${replicaEnabledVariable(semiSync)}\` = 1 exactly while it streams with its own account.`,
+    evaluate: (survey, desired) => {
+      const { name = replicaEnabledVariable(semiSync), value } = survey.syncVariables.slave_enabled ?? {};
+      const [isWanted, isOn] = [isAcknowledger(survey, desired, semiSync), value === "1"];
       if (isWanted === null || isWanted === isOn) return null;
-      const remedy = `Run ${withNewStream(semiSync, name, isOn ? 0 : 1)} there.`;
+      const remedy = `Run ${formatSetWithRestart(semiSync, name, isOn ? 0 : 1)} there.`;
       return isOn
         ? { found: `${name} is 1, though it is not in the sync set`, remedy }
         : { found: `${name} is 0, though it is in the sync set`, remedy, breaks: [] };
     },
-    restore: ({ run, follow }, _, orders) =>
+    restore: ({ run, follow }, _, desired) =>
       run(async (control) => {
         // Restarting the stream waits until the relay log is applied, and a failover must not queue behind that wait.
-        const replica = await replicaStatus((sql) => ask(control, sql));
+        const replica = await replicaStatus((sql) => runQuery(control, sql));
         if (replica?.["Slave_SQL_Running"] !== "Yes" || !(await hasApplied(control, replica)))
           throw new Error("it has yet to apply its relay log");
-        updateMetadata(control.options.dataDirectory, { awaited: awaitedIn(orders) });
-        if (orders.upstream !== null) await follow(control, orders.upstream);
+        updateMetadata(control.options.dataDirectory, { awaited: requiredAcks(desired) });
+        if (desired.upstream !== null) await follow(control, desired.upstream);
       }),
   };
 }
 
-function relayLogSynced(semiSync: SemiSync): Seldom {
+function relayLogSynced(semiSync: SemiSyncDialect): PeriodicCondition {
   return {
     code: "relay-log-unsynced",
     guarantees: ["G2"],
     must: "A replica that acknowledges has `sync_relay_log` = 1.",
-    judge: (survey, orders) =>
-      isAcknowledger(survey, orders, semiSync) === true && Number(survey.settings["sync_relay_log"]) !== 1
+    evaluate: (survey, desired) =>
+      isAcknowledger(survey, desired, semiSync) === true && Number(survey.settings["sync_relay_log"]) !== 1
         ? {
             found: `sync_relay_log is ${String(survey.settings["sync_relay_log"])}, so it acknowledges what is not on its disk`,
             remedy: "Run `SET GLOBAL sync_relay_log = 1` there.",
           }
         : null,
-    restore: ({ run }) => run(async (control) => void (await ask(control, "SET GLOBAL sync_relay_log = 1"))),
+    restore: ({ run }) => run(async (control) => void (await runQuery(control, "SET GLOBAL sync_relay_log = 1"))),
   };
 }

@@ -7,18 +7,18 @@ import type { Condition, ConditionTable } from "../../conditions.ts";
 import { hasValue, type Row } from "../connection/connection.ts";
 import type { Control } from "../control.ts";
 import type { BinlogOptions } from "../options.ts";
-import { type BinlogEngine, settingsOf } from "../settings.ts";
-import { filtersIn } from "../replication/filters.ts";
-import type { Status, Variables } from "../replication/semi-sync.ts";
+import { type BinlogEngine, listRequiredSettings } from "../settings.ts";
+import { listFilters } from "../replication/filters.ts";
+import type { SemiSyncStatus, SemiSyncVariables } from "../replication/semi-sync.ts";
 
 /** The state that every probe reads. */
-export interface Look {
+export interface ProbeSample {
   /** The columns of `Dialect.columns`. */
   settings: Row;
   /** Empty unless the dataservice is synchronous. */
-  syncVariables: Variables;
+  syncVariables: SemiSyncVariables;
   /** The semi-synchronous status variables; null unless commits are set to wait. */
-  semiSync: Status | null;
+  semiSync: SemiSyncStatus | null;
   /** For how long fewer semi-synchronous replicas have been connected than a commit needs. */
   tooFewMs: number;
   /** How many commits have ended without an acknowledgement, and are not known to be on a replica yet. */
@@ -26,10 +26,10 @@ export interface Look {
 }
 
 /** The state that is read only every few seconds. */
-export interface Survey {
+export interface PeriodicSample {
   /** The values of the global variables that `ConditionSet.variables` names. */
   settings: Row;
-  syncVariables: Variables;
+  syncVariables: SemiSyncVariables;
   /** The row of `SHOW REPLICA STATUS`; undefined if the server has no upstream. */
   replica: Row | undefined;
   /** `binlog_do_db` and `binlog_ignore_db`. */
@@ -41,7 +41,7 @@ export interface Survey {
   options: BinlogOptions;
 }
 
-export interface Means {
+export interface RestoreActions {
   /** Runs `work` as a task of the engine. Rejects if it fails. */
   run: (work: (control: Control) => Promise<void>) => Promise<void>;
   /** Restarts a replica's stream, with the account that the upstream provides for it. */
@@ -50,10 +50,10 @@ export interface Means {
   wake: () => Promise<void>;
 }
 
-export type Often = Condition<Look, Means>;
-export type Seldom = Condition<Survey, Means>;
+export type ProbeCondition = Condition<ProbeSample, RestoreActions>;
+export type PeriodicCondition = Condition<PeriodicSample, RestoreActions>;
 
-export interface Table extends ConditionTable<Look, Survey, Means> {
+export interface ConditionSet extends ConditionTable<ProbeSample, PeriodicSample, RestoreActions> {
   /** The global variables that the `periodic` conditions need. */
   variables: readonly string[];
 }
@@ -62,14 +62,14 @@ export interface Table extends ConditionTable<Look, Survey, Means> {
  * Turns the settings of `settings.ts` that protect a guarantee into conditions. Also returns the variables that these
  * and the synchronous conditions need.
  */
-export function watchedSettings(engine: BinlogEngine): { rows: Seldom[]; variables: string[] } {
-  const watched = settingsOf(engine).filter(({ guarantees }) => guarantees);
-  const rows = watched.map(({ name, wanted, harm, guarantees = [], remedy }): Seldom => ({
+export function watchedSettings(engine: BinlogEngine): { rows: PeriodicCondition[]; variables: string[] } {
+  const watched = listRequiredSettings(engine).filter(({ guarantees }) => guarantees);
+  const rows = watched.map(({ name, wanted, harm, guarantees = [], remedy }): PeriodicCondition => ({
     code: name.replaceAll("_", "-"),
     line: name,
     guarantees,
     must: `\`${name}\` is ${wanted}. Otherwise ${harm}.`,
-    judge: ({ settings }) =>
+    evaluate: ({ settings }) =>
       hasValue(settings[name], wanted)
         ? null
         : {
@@ -80,11 +80,11 @@ export function watchedSettings(engine: BinlogEngine): { rows: Seldom[]; variabl
   return { rows, variables: [...watched.map(({ name }) => name), "sync_relay_log"] };
 }
 
-export const LOG_ON_DISK: Seldom = {
+export const LOG_ON_DISK: PeriodicCondition = {
   code: "log-in-memory",
   guarantees: ["G2", "G5"],
   must: "The binary log and the relay log are not located on a tmpfs.",
-  judge: ({ volatile }) =>
+  evaluate: ({ volatile }) =>
     volatile.length === 0
       ? null
       : {
@@ -94,13 +94,13 @@ export const LOG_ON_DISK: Seldom = {
 };
 
 /** Positions do not show what a filter has left out, so members with different data would count as equal. */
-export const NO_FILTERS: Seldom = {
+export const NO_FILTERS: PeriodicCondition = {
   code: "replication-filters",
   line: "replication filters",
   guarantees: ["G2", "G5"],
   must: "No filter leaves anything out of the binary log, or out of what a replica applies.",
-  judge: ({ settings, replica, logFilters }) => {
-    const all = filtersIn({ ...logFilters, ...settings, ...replica });
+  evaluate: ({ settings, replica, logFilters }) => {
+    const all = listFilters({ ...logFilters, ...settings, ...replica });
     if (all.length === 0) return null;
     return {
       found: `a failover loses what its filters leave out (${[...new Set(all)].join(", ")})`,

@@ -4,9 +4,9 @@
  */
 import { canHoldSecret } from "#shared/domain/host-settings.ts";
 import type { ConfigContent } from "#shared/domain/server-config.ts";
-import { BLOCK_TITLE, FILE_HEAD } from "../../config/configurer.ts";
-import { optionIn } from "../connection/option-file.ts";
-import { OwnOptions } from "./own-options.ts";
+import { BLOCK_TITLE, MANAGED_FILE_HEADER } from "../../config/configurer.ts";
+import { parseOptionLine } from "../connection/option-file.ts";
+import { ManagedOptionFile } from "./own-options.ts";
 import type { Change } from "../../../os/file-changes.ts";
 
 /** The name starts with `zzz`, because the server reads the files of a directory in alphabetical order. */
@@ -16,40 +16,40 @@ const PLAIN_FILE = "zzz-settings.cnf";
 export type Option = readonly [name: string, value: string];
 
 /** Variables whose option has another name. */
-const OPTIONS = new Map([
+const OPTION_BY_VARIABLE = new Map([
   ["time_zone", "default_time_zone"],
   ["tx_isolation", "transaction_isolation"],
 ]);
 
-export function optionOf(name: string): string {
-  return OPTIONS.get(name) ?? name;
+export function toOptionName(name: string): string {
+  return OPTION_BY_VARIABLE.get(name) ?? name;
 }
 
 /** Returns the name under which `variables` contains the setting, or undefined if it does not. */
-export function variableIn(variables: ReadonlyMap<string, string>, name: string): string | undefined {
+export function findVariableName(variables: ReadonlyMap<string, string>, name: string): string | undefined {
   const names = [
     name,
-    optionOf(name),
-    ...[...OPTIONS].flatMap(([variable, option]) => (option === name ? variable : [])),
+    toOptionName(name),
+    ...[...OPTION_BY_VARIABLE].flatMap(([variable, option]) => (option === name ? variable : [])),
   ];
   return names.find((each) => variables.has(each));
 }
 
-export function optionsOf({ settings }: ConfigContent): Option[] {
-  return Object.entries(settings).map(([name, value]) => [optionOf(name), value]);
+export function settingsToOptions({ settings }: ConfigContent): Option[] {
+  return Object.entries(settings).map(([name, value]) => [toOptionName(name), value]);
 }
 
-export function lineOf([name, value]: Option): string {
+export function formatOptionLine([name, value]: Option): string {
   return `${name} = "${value.replaceAll(/["\\]/g, String.raw`\$&`).replaceAll("\n", String.raw`\n`)}"`;
 }
 
-export function managedFile(configFile: string | null, host = { root: "" }): OwnOptions {
-  return new OwnOptions(host, configFile, MANAGED_OPTIONS);
+export function managedFile(configFile: string | null, host = { root: "" }): ManagedOptionFile {
+  return new ManagedOptionFile(host, configFile, MANAGED_OPTIONS);
 }
 
 /** Reads the settings of `rex config`, keyed by option name. */
 export function readManaged(configFile: string | null): ConfigContent {
-  const options = managedFile(configFile).settings.map(optionIn);
+  const options = managedFile(configFile).settings.map(parseOptionLine);
   return { settings: Object.fromEntries(options.map(([name, value]) => [name, value ?? "1"])), hba: [] };
 }
 
@@ -59,12 +59,12 @@ export function readManaged(configFile: string | null): ConfigContent {
  */
 export function managedChanges(configFile: string | null, content: ConfigContent, group: number): Change[] {
   const file = managedFile(configFile);
-  const lines = optionsOf(content).map(lineOf);
+  const lines = settingsToOptions(content).map(formatOptionLine);
   if (lines.length === 0) return file.delete();
   // The list for MySQL applies to MariaDB as well.
   const hasSecret = Object.keys(content.settings).some((name) => canHoldSecret("mysql", name));
   return file.put(
-    [FILE_HEAD, "[mysqld]", ...lines],
+    [MANAGED_FILE_HEADER, "[mysqld]", ...lines],
     { what: `write ${file.path}`, details: [] },
     hasSecret ? group : undefined,
   );

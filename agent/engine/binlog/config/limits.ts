@@ -4,13 +4,13 @@
 import { changedNames, type ConfigTask } from "../../config/configurer.ts";
 import { assertFitsMemory } from "../../config/scratch.ts";
 import { Refusal } from "../../refusal.ts";
-import { quoted, type Row, type ServerConnection } from "../connection/connection.ts";
-import { optionOf } from "./files.ts";
-import { ANSWER_MS, isRounded, isSameValue, numberOf } from "./values.ts";
+import { quoteString, type Row, type ServerConnection } from "../connection/connection.ts";
+import { toOptionName } from "./files.ts";
+import { QUERY_TIMEOUT_MS, isRounded, isSameValue, parseNumericValue } from "./values.ts";
 
-const MEMORY = /_buffer(?:_pool)?_size$|^(?:query_cache|tmp_table|max_heap_table|binlog_cache)_size$/;
+const MEMORY_VARIABLES = /_buffer(?:_pool)?_size$|^(?:query_cache|tmp_table|max_heap_table|binlog_cache)_size$/;
 /** The minimum of each variable, in its own unit. The value 0 is always allowed. */
-const LEAST = new Map(
+const MINIMUMS = new Map(
   Object.entries({
     max_execution_time: 1_000,
     wait_timeout: 5,
@@ -29,38 +29,40 @@ const SPARE_CONNECTIONS = 10;
 const CLIENTS = "FROM information_schema.processlist WHERE user NOT IN ('system user', 'event_scheduler')";
 
 /** Returns the harm that the value would do, or false if it is harmless. */
-type Judge = (value: string, askOne: (sql: string) => Promise<Row>) => Promise<string | false>;
+type HarmCheck = (value: string, queryOne: (sql: string) => Promise<Row>) => Promise<string | false>;
 
-const isWithoutTransactions: Judge = async (value) =>
+const checkTransactional: HarmCheck = async (value) =>
   /^(?:(?:mrg_)?myisam|aria|memory|heap|csv|archive|blackhole)$/i.test(value) &&
   "after a crash its tables would differ from the binary log";
 
-const JUDGES = new Map(
-  Object.entries<Judge>({
-    default_storage_engine: isWithoutTransactions,
-    enforce_storage_engine: isWithoutTransactions,
-    async max_connections(value, askOne) {
-      const { n } = await askOne(`SELECT COUNT(*) AS n ${CLIENTS}`);
+const HARM_CHECKS = new Map(
+  Object.entries<HarmCheck>({
+    default_storage_engine: checkTransactional,
+    enforce_storage_engine: checkTransactional,
+    async max_connections(value, queryOne) {
+      const { n } = await queryOne(`SELECT COUNT(*) AS n ${CLIENTS}`);
       return (
         Number(value) < Number(n) + SPARE_CONNECTIONS &&
         `the server has ${Number(n)} sessions, and needs ${SPARE_CONNECTIONS} to spare`
       );
     },
-    async max_user_connections(value, askOne) {
-      const { n } = await askOne(`SELECT COUNT(*) AS n ${CLIENTS} GROUP BY user ORDER BY 1 DESC LIMIT 1`);
+    async max_user_connections(value, queryOne) {
+      const { n } = await queryOne(`SELECT COUNT(*) AS n ${CLIENTS} GROUP BY user ORDER BY 1 DESC LIMIT 1`);
       const isTooFew = Number(value) > 0 && Number(value) < Number(n) + SPARE_CONNECTIONS;
       return isTooFew && `an account has ${Number(n)} sessions, and needs ${SPARE_CONNECTIONS} to spare`;
     },
-    async default_time_zone(value, askOne) {
-      const { at } = await askOne(`SELECT CONVERT_TZ(NOW(), '+00:00', ${quoted(value)}) AS at`);
+    async default_time_zone(value, queryOne) {
+      const { at } = await queryOne(`SELECT CONVERT_TZ(NOW(), '+00:00', ${quoteString(value)}) AS at`);
       return (
         at === null &&
         "the server does not know that time zone, and would not start. Load the time zone tables, or give an offset such as +01:00"
       );
     },
-    async skip_name_resolve(value, askOne) {
+    async skip_name_resolve(value, queryOne) {
       const named = "host REGEXP '[g-z]' AND host NOT IN ('localhost', @@hostname)";
-      const { account } = await askOne(`SELECT MIN(CONCAT(user, '@', host)) AS account FROM mysql.user WHERE ${named}`);
+      const { account } = await queryOne(
+        `SELECT MIN(CONCAT(user, '@', host)) AS account FROM mysql.user WHERE ${named}`,
+      );
       return isSameValue(value, "1") && typeof account === "string" && `the account ${account} could not log in`;
     },
   }),
@@ -75,15 +77,19 @@ export async function assertFitsServer(
   for (const name of changedNames(task)) {
     const [typed, value] = [task.content.settings[name], wanted.get(name)];
     if (typed === undefined || typeof value !== "string") continue;
-    const amount = numberOf(value);
-    if (MEMORY.test(name)) assertFitsMemory(name, amount);
-    if (numberOf(typed) !== amount && !Number.isNaN(numberOf(typed) + amount) && !isRounded(typed, value))
+    const amount = parseNumericValue(value);
+    if (MEMORY_VARIABLES.test(name)) assertFitsMemory(name, amount);
+    if (
+      parseNumericValue(typed) !== amount &&
+      !Number.isNaN(parseNumericValue(typed) + amount) &&
+      !isRounded(typed, value)
+    )
       throw new Refusal("invalid-setting", `${name} = ${typed} is out of range: the server would take ${value}`);
-    const least = LEAST.get(name) ?? 0;
+    const minimum = MINIMUMS.get(name) ?? 0;
     const harm =
-      amount > 0 && amount < least
-        ? `less than ${least} would interrupt normal work or replication`
-        : await JUDGES.get(optionOf(name))?.(value, (sql) => connection.askOne(sql, ANSWER_MS));
+      amount > 0 && amount < minimum
+        ? `less than ${minimum} would interrupt normal work or replication`
+        : await HARM_CHECKS.get(toOptionName(name))?.(value, (sql) => connection.queryOne(sql, QUERY_TIMEOUT_MS));
     if (harm) throw new Refusal("harmful-value", `${name} = ${typed}: ${harm}`);
   }
 }

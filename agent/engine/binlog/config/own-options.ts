@@ -4,13 +4,13 @@
  */
 import { existsSync, statSync } from "node:fs";
 import { dirname, join } from "node:path";
-import { blockIn, deleteBlock, dissolveBlock, putBlock } from "../../../os/file-blocks.ts";
-import { deleteFile, readIfExistsForSetup, writeFile, type Change, on } from "../../../os/file-changes.ts";
+import { getBlockLines, deleteBlock, dissolveBlock, putBlock } from "../../../os/file-blocks.ts";
+import { deleteFile, readIfExistsForSetup, writeFile, type Change, hostPath } from "../../../os/file-changes.ts";
 
 /** In order of precedence: the file that the server reads last comes first. */
 const OPTION_FILES = ["/etc/mysql/my.cnf", "/etc/my.cnf"] as const;
 
-export class OwnOptions {
+export class ManagedOptionFile {
   /** The file that contains the options, or will contain them. */
   readonly path: string;
   readonly #isBlock: boolean;
@@ -19,18 +19,18 @@ export class OwnOptions {
 
   /** `configFile` is the server's `--defaults-file`, or null if it reads the default files. */
   constructor(host: { root: string }, configFile: string | null, { file, title }: { file: string; title: string }) {
-    const files = configFile === null ? OPTION_FILES.filter((each) => existsSync(on(host, each))) : [configFile];
-    const [directory] = files.flatMap((each) => lastDirectoryOf(host, each) ?? []);
-    this.#main = on(host, files[0] ?? OPTION_FILES[1]);
+    const files = configFile === null ? OPTION_FILES.filter((each) => existsSync(hostPath(host, each))) : [configFile];
+    const [directory] = files.flatMap((each) => findLastIncludeDir(host, each) ?? []);
+    this.#main = hostPath(host, files[0] ?? OPTION_FILES[1]);
     this.#isBlock = directory === undefined;
     this.#title = title;
-    this.path = directory === undefined ? this.#main : on(host, join(directory, file));
+    this.path = directory === undefined ? this.#main : hostPath(host, join(directory, file));
   }
 
   /** The `name = value` lines that are currently written. */
   get settings(): string[] {
     const text = readIfExistsForSetup(this.path) ?? "";
-    return (this.#isBlock ? blockIn(text, this.#title) : text.split("\n")).filter((line) => line.includes(" = "));
+    return (this.#isBlock ? getBlockLines(text, this.#title) : text.split("\n")).filter((line) => line.includes(" = "));
   }
 
   /**
@@ -52,7 +52,9 @@ export class OwnOptions {
    */
   dissolve(name: string): Change[] {
     const text = this.#isBlock ? null : readIfExistsForSetup(this.path);
-    const lines = blockIn(readIfExistsForSetup(this.#main) ?? "", this.#title).filter((line) => /^[^#]/.test(line));
+    const lines = getBlockLines(readIfExistsForSetup(this.#main) ?? "", this.#title).filter((line) =>
+      /^[^#]/.test(line),
+    );
     if (text === null) return dissolveBlock(this.#main, this.#title, lines);
     const path = join(dirname(this.path), name);
     const content = (readIfExistsForSetup(path) ?? "") + text.replaceAll(/^#.*\n/gm, "");
@@ -82,7 +84,9 @@ function readableBy(gid: number): { mode: number; owner?: { uid: number; gid: nu
   return process.getuid?.() === 0 ? { mode: 0o640, owner: { uid: 0, gid } } : { mode: 0o600 };
 }
 
-function lastDirectoryOf(host: { root: string }, file: string): string | undefined {
-  const found = [...(readIfExistsForSetup(on(host, file)) ?? "").matchAll(/^\s*!includedir\s+(\S+)/gm)].at(-1)?.[1];
+function findLastIncludeDir(host: { root: string }, file: string): string | undefined {
+  const found = [...(readIfExistsForSetup(hostPath(host, file)) ?? "").matchAll(/^\s*!includedir\s+(\S+)/gm)].at(
+    -1,
+  )?.[1];
   return found === "." ? dirname(file) : found?.replace(/(?<=.)\/+$/, "");
 }

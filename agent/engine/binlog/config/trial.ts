@@ -7,19 +7,26 @@ import { existsSync } from "node:fs";
 import { dirname, join } from "node:path";
 import type { TaskCode } from "#shared/domain/task-codes.ts";
 import { createConnection } from "mysql2/promise";
-import { within } from "../../../os/deadline.ts";
+import { withTimeout } from "../../../os/deadline.ts";
 import type { Scratch } from "../../config/scratch.ts";
 import { Refusal } from "../../refusal.ts";
 import {
-  codeOf,
+  getErrorCode,
   type ConnectionTarget,
-  identifier,
-  isServerRefusal,
+  quoteIdentifier,
+  isServerError,
   ServerConnection,
 } from "../connection/connection.ts";
 import { limitChecks } from "../limits.ts";
 import type { Option } from "./files.ts";
-import { ANSWER_MS, optionFile, programOf, type Server, type Values, variablesAt } from "./values.ts";
+import {
+  QUERY_TIMEOUT_MS,
+  formatOptionFile,
+  serverProgramPath,
+  type ConfiguredServer,
+  type VariableValues,
+  readGlobalVariables,
+} from "./values.ts";
 
 /** ER_INCORRECT_GLOBAL_LOCAL_VAR */
 export const READ_ONLY_VARIABLE = 1_238;
@@ -28,7 +35,7 @@ export const READ_ONLY_VARIABLE = 1_238;
  * Overrides that keep the scratch server small. The server still validates the values that its option file has for
  * them.
  */
-export const SMALL = {
+export const SMALL_SERVER_OPTIONS = {
   innodb_buffer_pool_size: "32M",
   innodb_buffer_pool_size_max: "32M",
   innodb_buffer_pool_instances: "1",
@@ -47,14 +54,14 @@ export const SMALL = {
 };
 
 /** Generating these keys takes seconds, and connections over a Unix socket do not need them. */
-const NO_KEYS = [
+const KEY_GENERATION_OPTIONS = [
   "auto_generate_certs",
   "sha256_password_auto_generate_rsa_keys",
   "caching_sha2_password_auto_generate_rsa_keys",
 ];
 
 /** A typical workload of an application, run with the session defaults that the new settings give. */
-const SESSION_SQL = [
+const WORKLOAD_SQL = [
   "CREATE TABLE tried (id INT PRIMARY KEY, at DATETIME, note VARCHAR(100))",
   `INSERT INTO tried VALUES ${Array.from({ length: 200 }, (_, id) => `(${id}, NOW(), REPEAT('x', 100))`).join()}`,
   "UPDATE tried SET note = at WHERE id < 100",
@@ -62,18 +69,18 @@ const SESSION_SQL = [
   "SELECT a.note, COUNT(*) FROM tried a JOIN tried b ON a.id = b.id GROUP BY a.note ORDER BY 2",
 ];
 
-export interface Tried {
-  variables: Values;
+export interface TrialResult {
+  variables: VariableValues;
   /** Whether the variable can be set while the server runs. */
   isDynamic: (name: string) => Promise<boolean>;
 }
 
-interface Candidate {
+interface TrialSetup {
   /** The options that say where the server finds its plugins, messages and character sets. */
   parts: Option[];
   options: Option[];
   /** The options that the server's executable knows. */
-  known: Values;
+  known: VariableValues;
   /** The logins of the real server. */
   own: ConnectionTarget;
   replicator: ConnectionTarget;
@@ -81,26 +88,26 @@ interface Candidate {
 
 /** Throws the Refusal `does-not-start`, `login-fails`, `session-fails`, `harmful-value` or `trial-failed`. */
 export async function withTrial<T>(
-  server: Server,
+  server: ConfiguredServer,
   scratch: Scratch,
-  candidate: Candidate,
-  use: (tried: Tried) => Promise<T>,
+  setup: TrialSetup,
+  use: (tried: TrialResult) => Promise<T>,
 ): Promise<T> {
   const { home } = scratch;
   const socketPath = join(home, "s");
-  const small = [...Object.entries(SMALL), ...NO_KEYS.map((name) => [name, "0"])].map(
+  const small = [...Object.entries(SMALL_SERVER_OPTIONS), ...KEY_GENERATION_OPTIONS.map((name) => [name, "0"])].map(
     ([name, value]) => `--loose_${name}=${value}`,
   );
-  const place = [`--datadir=${join(home, "data")}`, `--tmpdir=${home}`, ...small];
-  const parts = candidate.parts
+  const directoryArgs = [`--datadir=${join(home, "data")}`, `--tmpdir=${home}`, ...small];
+  const parts = setup.parts
     .filter(([name]) => !name.startsWith("plugin-load"))
     .map(([name, value]) => `--${name}=${value}`);
-  const made = await scratch.run(initialiser(server, [...parts, ...place]));
-  if (!made.ok) throw scratch.failure("trial-failed", "no scratch server could be made", made);
-  const life = scratch.run([
-    programOf(server),
-    `--defaults-file=${scratch.write("server.cnf", optionFile([...candidate.parts, ...candidate.options], candidate.known))}`,
-    ...place,
+  const initialised = await scratch.run(buildInitCommand(server, [...parts, ...directoryArgs]));
+  if (!initialised.ok) throw scratch.failure("trial-failed", "no scratch server could be made", initialised);
+  const exited = scratch.run([
+    serverProgramPath(server),
+    `--defaults-file=${scratch.write("server.cnf", formatOptionFile([...setup.parts, ...setup.options], setup.known))}`,
+    ...directoryArgs,
     ...server.dialect.program.args,
     ...["read-only=0", "loose-super-read-only=0", "log-bin=binlog", "server-id=1", "skip-networking"].map(
       (each) => `--${each}`,
@@ -110,20 +117,20 @@ export async function withTrial<T>(
   const own = { at: { socketPath }, user: "root", password: () => "" };
   const connection = new ServerConnection(own);
   try {
-    await scratch.untilAnswering(life, () =>
-      connection.ask("SELECT 1", ANSWER_MS).then(
+    await scratch.waitUntilReady(exited, () =>
+      connection.query("SELECT 1", QUERY_TIMEOUT_MS).then(
         () => true,
-        (error: Error) => (isServerRefusal(error) ? failure("login-fails", "the agent cannot log in")(error) : false),
+        (error: Error) => (isServerError(error) ? refuseWith("login-fails", "the agent cannot log in")(error) : false),
       ),
     );
-    const variables = await variablesAt(connection);
-    await assertWithinLimits(own, candidate);
+    const variables = await readGlobalVariables(connection);
+    await assertWithinLimits(own, setup);
     await workAsApplication(connection, socketPath);
     await streamAsReplica(own);
     const isDynamic = (name: string) =>
-      connection.ask(`SET GLOBAL ${variableSql(name)} = @@global.${variableSql(name)}`, ANSWER_MS).then(
+      connection.query(`SET GLOBAL ${variableSql(name)} = @@global.${variableSql(name)}`, QUERY_TIMEOUT_MS).then(
         () => true,
-        (error: unknown) => codeOf(error) !== READ_ONLY_VARIABLE,
+        (error: unknown) => getErrorCode(error) !== READ_ONLY_VARIABLE,
       );
     return await use({ variables, isDynamic });
   } finally {
@@ -132,21 +139,21 @@ export async function withTrial<T>(
 }
 
 export function variableSql(name: string): string {
-  return name.split(".").map(identifier).join(".");
+  return name.split(".").map(quoteIdentifier).join(".");
 }
 
-function initialiser(server: Server, options: string[]): string[] {
+function buildInitCommand(server: ConfiguredServer, options: string[]): string[] {
   if (server.dialect.engine === "mysql")
-    return [programOf(server), "--no-defaults", ...options, "--skip-log-bin", "--initialize-insecure"];
+    return [serverProgramPath(server), "--no-defaults", ...options, "--skip-log-bin", "--initialize-insecure"];
   const base = dirname(server.options.binDirectory);
   const script = ["bin", "scripts"]
     .map((each) => join(base, each, "mariadb-install-db"))
     .find((path) => existsSync(path));
-  const how = ["--auth-root-authentication-method=normal", "--skip-test-db", "--skip-name-resolve"];
-  return [script ?? "mariadb-install-db", "--no-defaults", `--basedir=${base}`, ...options, ...how];
+  const installArgs = ["--auth-root-authentication-method=normal", "--skip-test-db", "--skip-name-resolve"];
+  return [script ?? "mariadb-install-db", "--no-defaults", `--basedir=${base}`, ...options, ...installArgs];
 }
 
-function failure(code: TaskCode, what: string): (error: Error) => never {
+function refuseWith(code: TaskCode, what: string): (error: Error) => never {
   return (error) => {
     throw new Refusal(code, `with it ${what}: ${error.message}`);
   };
@@ -156,12 +163,12 @@ function failure(code: TaskCode, what: string): (error: Error) => never {
  * Runs the variable checks of `rex agent --check` on the scratch server. Checks that the real server already fails are
  * ignored.
  */
-async function assertWithinLimits(scratch: ConnectionTarget, { own, replicator }: Candidate): Promise<void> {
-  const known = new Set([
+async function assertWithinLimits(scratch: ConnectionTarget, { own, replicator }: TrialSetup): Promise<void> {
+  const ignored = new Set([
     "skip_networking",
     ...(await limitChecks({ own, replicator })).flatMap(({ name, ok }) => (ok ? [] : name)),
   ]);
-  const broken = (await limitChecks({ own: scratch, replicator })).find(({ name, ok }) => !ok && !known.has(name));
+  const broken = (await limitChecks({ own: scratch, replicator })).find(({ name, ok }) => !ok && !ignored.has(name));
   if (broken) throw new Refusal("harmful-value", `${broken.name}: ${broken.found}`);
 }
 
@@ -174,14 +181,14 @@ async function workAsApplication(administrator: ServerConnection, socketPath: st
     "GRANT ALL ON tried.* TO tried@localhost",
   ];
   for (const sql of account)
-    await administrator.ask(sql, ANSWER_MS).catch(failure("session-fails", "no account can be made"));
-  const login = { socketPath, user: "tried", password, database: "tried", connectTimeout: ANSWER_MS };
-  const session = await createConnection(login).catch(failure("login-fails", "an application cannot log in"));
+    await administrator.query(sql, QUERY_TIMEOUT_MS).catch(refuseWith("session-fails", "no account can be made"));
+  const login = { socketPath, user: "tried", password, database: "tried", connectTimeout: QUERY_TIMEOUT_MS };
+  const session = await createConnection(login).catch(refuseWith("login-fails", "an application cannot log in"));
   session.on("error", () => {});
   try {
-    for (const sql of SESSION_SQL)
-      await within(session.query(sql), ANSWER_MS, "the server").catch(
-        failure("session-fails", "an application cannot work"),
+    for (const sql of WORKLOAD_SQL)
+      await withTimeout(session.query(sql), QUERY_TIMEOUT_MS, "the server").catch(
+        refuseWith("session-fails", "an application cannot work"),
       );
   } finally {
     session.destroy();
@@ -191,12 +198,12 @@ async function workAsApplication(administrator: ServerConnection, socketPath: st
 async function streamAsReplica(target: ConnectionTarget): Promise<void> {
   const connection = new ServerConnection(target);
   try {
-    await connection.ask(
+    await connection.query(
       "SET @master_binlog_checksum = @@global.binlog_checksum, @source_binlog_checksum = @@global.binlog_checksum",
     );
-    await connection.requestLog({ file: "binlog.000001", position: 4, serverId: 2 }, ANSWER_MS);
+    await connection.requestBinlog({ file: "binlog.000001", position: 4, serverId: 2 }, QUERY_TIMEOUT_MS);
   } catch (error) {
-    failure("session-fails", "a replica cannot stream")(error as Error);
+    refuseWith("session-fails", "a replica cannot stream")(error as Error);
   } finally {
     connection.discard();
   }

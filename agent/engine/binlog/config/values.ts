@@ -11,46 +11,46 @@ import { Scratch } from "../../config/scratch.ts";
 import type { ServerConnection } from "../connection/connection.ts";
 import type { Dialect } from "../dialect.ts";
 import type { BinlogOptions } from "../options.ts";
-import { plain, serverOptions } from "../probe/pending-settings.ts";
-import { lineOf, type Option, optionOf, optionsOf } from "./files.ts";
-import { neededOf } from "../server/needed-options.ts";
+import { normaliseValue, serverOptions } from "../probe/pending-settings.ts";
+import { formatOptionLine, type Option, toOptionName, settingsToOptions } from "./files.ts";
+import { selectNeededOptions } from "../server/needed-options.ts";
 
-export const ANSWER_MS = 10_000;
+export const QUERY_TIMEOUT_MS = 10_000;
 
-export type Values = ReadonlyMap<string, string>;
+export type VariableValues = ReadonlyMap<string, string>;
 
-export interface Server {
+export interface ConfiguredServer {
   options: BinlogOptions;
   dialect: Dialect;
 }
 
-export async function variablesAt(connection: ServerConnection): Promise<Values> {
-  const rows = await connection.ask("SHOW GLOBAL VARIABLES", ANSWER_MS);
+export async function readGlobalVariables(connection: ServerConnection): Promise<VariableValues> {
+  const rows = await connection.query("SHOW GLOBAL VARIABLES", QUERY_TIMEOUT_MS);
   return new Map(rows.map((row) => [String(row["Variable_name"]).toLowerCase(), String(row["Value"])]));
 }
 
 export function withScratch<T>(
-  { options }: Server,
+  { options }: ConfiguredServer,
   { signal }: ConfigTask,
   use: (scratch: Scratch) => Promise<T>,
 ): Promise<T> {
-  const commandOf = (path: string, args: string[]) =>
-    commandAs(options.runAs, { path, args, usual: {}, given: {}, own: {} });
-  return Scratch.with({ ...options, commandOf }, signal, use);
+  const buildCommand = (path: string, args: string[]) =>
+    commandAs(options.runAs, { path, args, defaultEnv: {}, fileEnv: {}, forcedEnv: {} });
+  return Scratch.with({ ...options, buildCommand }, signal, use);
 }
 
-export function programOf({ options, dialect }: Server): string {
+export function serverProgramPath({ options, dialect }: ConfiguredServer): string {
   return join(options.binDirectory, dialect.program.name);
 }
 
 /** Splits the host's options into those that the server reads before the options of `rex config`, and those after. */
-export function hostsOptions(
-  { options, dialect }: Server,
-  { held }: Pick<ConfigTask, "held">,
+export function splitHostOptions(
+  { options, dialect }: ConfiguredServer,
+  { previous }: Pick<ConfigTask, "previous">,
   version: string,
 ): Record<"before" | "after", Option[]> {
   const all = serverOptions({ ...options, engine: dialect.engine, version });
-  const own = optionsOf(held);
+  const own = settingsToOptions(previous);
   const at = all.findLastIndex((_, from) =>
     own.every(([name, value], index) => all[from + index]?.join() === `${name},${value}`),
   );
@@ -64,21 +64,22 @@ export function hostsOptions(
  */
 const NOT_FOR_SCRATCH =
   /encrypt|time_zone$|storage_engine$|^(?:skip|disable)_(?!name_resolve)|^(?:log_bin|user|innodb_ft_\w+_table)$/;
-const PLACES = /^(?:basedir|plugin-dir|plugin-maturity|plugin-load-add|lc-messages-dir|character-sets-dir)$/;
+const INSTALLATION_OPTIONS =
+  /^(?:basedir|plugin-dir|plugin-maturity|plugin-load-add|lc-messages-dir|character-sets-dir)$/;
 
 /** Selects the options that locate the server's installation, and the plugins that touch nothing outside the server. */
-export function partsOf({ options }: Server, lines: readonly Option[]): Option[] {
+export function selectInstallationOptions({ options }: ConfiguredServer, lines: readonly Option[]): Option[] {
   const dashed = lines.map(([name, value]): Option => [name.replaceAll("_", "-"), value]);
-  return neededOf([], dashed, options.dataDirectory).filter(
-    ([name, value]) => PLACES.test(name) && !(name === "plugin-load-add" && /key|clone/.test(value)),
+  return selectNeededOptions([], dashed, options.dataDirectory).filter(
+    ([name, value]) => INSTALLATION_OPTIONS.test(name) && !(name === "plugin-load-add" && /key|clone/.test(value)),
   );
 }
 
 /**
  * Selects the options that refer to nothing of the real server, such as its files, and also those listed in `names`.
  */
-export function harmlessOf(
-  { dialect: { engine } }: Server,
+export function selectHarmlessOptions(
+  { dialect: { engine } }: ConfiguredServer,
   lines: readonly Option[],
   names: readonly string[] = [],
 ): Option[] {
@@ -93,8 +94,8 @@ export function harmlessOf(
  * Formats an option file. An option that is not `known` may belong to a plugin that is installed only on the real
  * server, so it gets the prefix `loose_`. Known options do not, because MariaDB would then ignore an invalid value too.
  */
-export function optionFile(lines: readonly Option[], known: Values): string {
-  const texts = lines.map(([name, value]) => lineOf([known.has(name) ? name : `loose_${name}`, value]));
+export function formatOptionFile(lines: readonly Option[], known: VariableValues): string {
+  const texts = lines.map(([name, value]) => formatOptionLine([known.has(name) ? name : `loose_${name}`, value]));
   return ["[mysqld]", ...texts, ""].join("\n");
 }
 
@@ -102,15 +103,15 @@ export function optionFile(lines: readonly Option[], known: Values): string {
  * Runs the server's executable with `--verbose --help` on these options. It prints the value of each option that it
  * knows, in bytes, capped to its limits, and with aliases resolved. Throws the Refusal `invalid-setting`.
  */
-export async function startValues(
-  server: Server,
+export async function readStartupValues(
+  server: ConfiguredServer,
   scratch: Scratch,
   lines: readonly Option[],
-  known: Values = new Map(),
-): Promise<Values> {
-  const file = scratch.write("help.cnf", optionFile(lines, known));
+  known: VariableValues = new Map(),
+): Promise<VariableValues> {
+  const file = scratch.write("help.cnf", formatOptionFile(lines, known));
   const end = await scratch.run([
-    programOf(server),
+    serverProgramPath(server),
     `--defaults-file=${file}`,
     `--datadir=${scratch.home}`,
     "--verbose",
@@ -131,43 +132,46 @@ const UNRELIABLE = /^(?:character_set_server|collation_server|innodb_io_capacity
 /**
  * Computes the value that each of the task's settings would have after a restart. Null stands for the server's default.
  */
-export async function wantedValues(
-  server: Server,
+export async function computeWantedValues(
+  server: ConfiguredServer,
   scratch: Scratch,
   task: ConfigTask,
   lines: readonly Option[],
-): Promise<{ wanted: Map<string, string | null>; known: Values }> {
-  const names = task.names.map(optionOf);
-  const parts = partsOf(server, lines);
-  const options = [...parts, ...harmlessOf(server, lines, names)];
-  const known = await startValues(server, scratch, options, await startValues(server, scratch, parts));
-  const writtenOf = (name: string) => lines.findLast(([each]) => each === name)?.[1] ?? null;
-  const valueOf = (name: string): string | null => {
-    const [written, printed] = [writtenOf(name), known.get(name)];
+): Promise<{ wanted: Map<string, string | null>; known: VariableValues }> {
+  const names = task.names.map(toOptionName);
+  const parts = selectInstallationOptions(server, lines);
+  const options = [...parts, ...selectHarmlessOptions(server, lines, names)];
+  const known = await readStartupValues(server, scratch, options, await readStartupValues(server, scratch, parts));
+  const findWritten = (name: string) => lines.findLast(([each]) => each === name)?.[1] ?? null;
+  const computeValue = (name: string): string | null => {
+    const [written, printed] = [findWritten(name), known.get(name)];
     // For these two, MariaDB's DEFAULT is the value with which the server was started, so an explicit value is needed.
     if (name === "default_time_zone") return written ?? "SYSTEM";
-    if (name === "character_set_server" && (written ?? writtenOf("collation_server")) === null) return printed ?? null;
+    if (name === "character_set_server" && (written ?? findWritten("collation_server")) === null)
+      return printed ?? null;
     // The written value is used where the printed one is wrong. A printed path, for example, would point into the
     // scratch directory.
     if (printed === undefined || UNRELIABLE.test(name) || whyRisky(server.dialect.engine, name, printed) !== null)
       return written;
     return printed === "(No default value)" ? written : printed;
   };
-  return { wanted: new Map(task.names.map((name) => [name, valueOf(optionOf(name))])), known };
+  return { wanted: new Map(task.names.map((name) => [name, computeValue(toOptionName(name))])), known };
 }
 
 /** Compares two values regardless of their spelling, their unit, and the order of a list. */
 export function isSameValue(a: string, b: string): boolean {
-  const [one, other] = [a, b].map((value) => plain(value).replace(/^utf8(?=_|$)/, "utf8mb3"));
+  const [one, other] = [a, b].map((value) => normaliseValue(value).replace(/^utf8(?=_|$)/, "utf8mb3"));
   return one === other;
 }
 
 /** Parses a number with an optional unit such as `M`. Returns NaN for anything else. */
-export function numberOf(value: string): number {
-  return /^-?\d/.test(value) ? Number(plain(value)) : Number.NaN;
+export function parseNumericValue(value: string): number {
+  return /^-?\d/.test(value) ? Number(normaliseValue(value)) : Number.NaN;
 }
 
 /** Whether `actual` can be the result of rounding `wanted` to a block size. */
 export function isRounded(wanted: string, actual: string): boolean {
-  return numberOf(wanted) > 1_024 && Math.abs(numberOf(actual) / numberOf(wanted) - 1) < 0.25;
+  return (
+    parseNumericValue(wanted) > 1_024 && Math.abs(parseNumericValue(actual) / parseNumericValue(wanted) - 1) < 0.25
+  );
 }

@@ -3,8 +3,8 @@ import { once } from "node:events";
 import type { Duplex } from "node:stream";
 import type { PeerCertificate, TLSSocket } from "node:tls";
 import { createConnection, type Connection } from "mysql2";
-import { within } from "../../../os/deadline.ts";
-import { clientTls, strangerAt, type TlsOptions } from "./tls.ts";
+import { withTimeout } from "../../../os/deadline.ts";
+import { clientTls, checkIpCertificate, type TlsOptions } from "./tls.ts";
 
 export type Row = Record<string, unknown>;
 
@@ -51,7 +51,7 @@ export class ServerConnection {
    * The reject functions of the statements in flight. The client library may never settle a statement whose connection
    * was destroyed.
    */
-  readonly #waiting = new Set<(error: Error) => void>();
+  readonly #inFlight = new Set<(error: Error) => void>();
 
   /** `onLost` is called when the server closes an open connection. */
   constructor(target: ConnectionTarget, onLost: () => void = () => {}) {
@@ -87,30 +87,30 @@ export class ServerConnection {
    * Rejects with the server's error, or on a timeout. After any error that is not the server's, the connection is
    * closed.
    */
-  async ask(sql: string, ms = TIMEOUT_MS): Promise<Row[]> {
+  async query(sql: string, ms = TIMEOUT_MS): Promise<Row[]> {
     const opening = this.#open();
-    let giveUp!: (error: Error) => void;
-    const answer = new Promise<Row[]>((resolve, reject) => {
-      giveUp = reject;
+    let abandon!: (error: Error) => void;
+    const result = new Promise<Row[]>((resolve, reject) => {
+      abandon = reject;
       // A statement that was abandoned while the connection was still opening must not be sent.
       const send = (connection: Connection) =>
-        this.#opening === opening ? query(connection, sql) : Promise.reject(givenUp());
+        this.#opening === opening ? sendQuery(connection, sql) : Promise.reject(abandonedError());
       opening.then(send).then(resolve, reject);
     });
-    this.#waiting.add(giveUp);
+    this.#inFlight.add(abandon);
     try {
-      return await within(answer, ms, "the server");
+      return await withTimeout(result, ms, "the server");
     } catch (error) {
       // A newer connection may have been opened meanwhile, and must stay open.
-      if (!isServerRefusal(error) && this.#opening === opening) this.discard();
+      if (!isServerError(error) && this.#opening === opening) this.discard();
       throw error;
     } finally {
-      this.#waiting.delete(giveUp);
+      this.#inFlight.delete(abandon);
     }
   }
 
-  async askOne(sql: string, ms?: number): Promise<Row> {
-    const [row] = await this.ask(sql, ms);
+  async queryOne(sql: string, ms?: number): Promise<Row> {
+    const [row] = await this.query(sql, ms);
     if (!row) throw new Error(`no row came back for ${sql}`);
     return row;
   }
@@ -119,7 +119,7 @@ export class ServerConnection {
    * Requests the binary log with COM_BINLOG_DUMP, as a replica does, and waits for the first event. The connection is
    * unusable afterwards. The server ends the stream at the end of the log, unless `staysOpen` is set.
    */
-  async requestLog(
+  async requestBinlog(
     from: { file: string; position: number; serverId: number; staysOpen?: boolean },
     ms: number,
   ): Promise<void> {
@@ -134,22 +134,22 @@ export class ServerConnection {
     packet.writeUInt32LE(from.serverId, 11);
     stream.removeAllListeners("data").write(packet);
     const ended = Promise.race([once(stream, "data"), once(stream.resume(), "end")]);
-    const [answer] = (await within(ended, ms, "the binary log")) as [Buffer?];
-    if (answer?.[4] === ERR_PACKET) throw new Error(answer.subarray(13).toString());
+    const [response] = (await withTimeout(ended, ms, "the binary log")) as [Buffer?];
+    if (response?.[4] === ERR_PACKET) throw new Error(response.subarray(13).toString());
   }
 
   /** Closes the connection, whatever its state. Statements in flight are rejected. */
   discard(): void {
-    for (const giveUp of this.#waiting) giveUp(givenUp());
+    for (const abandon of this.#inFlight) abandon(abandonedError());
     const connection = this.#connection;
     const opening = this.#opening;
-    this.#forget();
+    this.#reset();
     connection?.destroy();
     // A connection that is still opening is destroyed as soon as it is open.
     if (connection === null) opening?.then((late) => late.destroy()).catch(() => {});
   }
 
-  #forget(): void {
+  #reset(): void {
     this.#connection = null;
     this.#opening = null;
     this.#id = null;
@@ -161,11 +161,11 @@ export class ServerConnection {
   }
 
   #connect(): Promise<Connection> {
-    const { at, user, password, otherPassword, tls: tlsOf, takesKey = false } = this.#target;
-    const logIn = (secret: () => string) =>
+    const { at, user, password, otherPassword, tls: getTls, takesKey = false } = this.#target;
+    const logIn = (getPassword: () => string) =>
       new Promise<Connection>((resolve, reject) => {
-        const tried = secret();
-        const tls = "host" in at ? (tlsOf?.() ?? null) : null;
+        const tried = getPassword();
+        const tls = "host" in at ? (getTls?.() ?? null) : null;
         const ssl = tls !== null && "host" in at ? { ssl: clientTls(tls, at.host) } : {};
         const connection = createConnection({
           ...at,
@@ -173,11 +173,11 @@ export class ServerConnection {
           user,
           password: tried,
           allowPublicKeyRetrieval: takesKey,
-          ...FOR_ALL,
+          ...CLIENT_OPTIONS,
         });
         const lost = () => {
           if (this.#connection !== connection) return;
-          this.#forget();
+          this.#reset();
           this.#onLost();
         };
         connection.on("error", lost);
@@ -192,21 +192,22 @@ export class ServerConnection {
           this.#logins += 1;
           resolve(connection);
         };
-        connection.connect((refusal) => {
+        connection.connect((loginError) => {
           const error =
-            refusal ?? (tls !== null && "host" in at ? strangerAt(tls, at.host, certificateOf(connection)) : null);
+            loginError ??
+            (tls !== null && "host" in at ? checkIpCertificate(tls, at.host, getPeerCertificate(connection)) : null);
           if (error) return ready(error);
           if (this.#opening === opening) this.#id = connection.threadId;
           connection.query(SESSION_SQL, ready);
         });
       });
     const opening: Promise<Connection> = logIn(password).catch((error: unknown) => {
-      const other = codeOf(error) === ACCESS_DENIED ? (otherPassword?.() ?? "") : "";
+      const other = getErrorCode(error) === ACCESS_DENIED ? (otherPassword?.() ?? "") : "";
       if (other === "" || other === password()) throw error;
       return logIn(() => other);
     });
     opening.catch(() => {
-      if (this.#opening === opening) this.#forget();
+      if (this.#opening === opening) this.#reset();
     });
     return opening;
   }
@@ -225,17 +226,17 @@ export async function withConnection<T>(
   }
 }
 
-function givenUp(): Error {
+function abandonedError(): Error {
   return new Error("the connection was given up");
 }
 
 /** Returns the server's certificate. The connection must use TLS. */
-function certificateOf(connection: Connection): PeerCertificate {
+function getPeerCertificate(connection: Connection): PeerCertificate {
   return (connection as unknown as { stream: TLSSocket }).stream.getPeerCertificate();
 }
 
 /** Client options for every connection. Big numbers and dates are returned as strings, so that no precision is lost. */
-const FOR_ALL = {
+const CLIENT_OPTIONS = {
   // With TCP keepalive, an idle connection to an unreachable host ends after 11 s.
   keepAliveInitialDelay: 1_000,
   supportBigNumbers: true,
@@ -246,7 +247,7 @@ const FOR_ALL = {
   disableEval: true,
 };
 
-function query(connection: Connection, sql: string): Promise<Row[]> {
+function sendQuery(connection: Connection, sql: string): Promise<Row[]> {
   return new Promise((resolve, reject) => {
     connection.query(sql, (error, rows) => {
       if (error) reject(error);
@@ -256,34 +257,34 @@ function query(connection: Connection, sql: string): Promise<Row[]> {
 }
 
 /** Returns the server's error number, or else the system's error code, or else 0. */
-export function codeOf(error: unknown): number | string {
+export function getErrorCode(error: unknown): number | string {
   const { errno, code } = error as { errno?: number; code?: string };
   return errno !== undefined && errno > 0 ? errno : (code ?? 0);
 }
 
 /** Whether the server itself returned this error. Any other error comes from the connection. */
-export function isServerRefusal(error: unknown): boolean {
+export function isServerError(error: unknown): boolean {
   const { errno, sqlState } = error as { errno?: number; sqlState?: string };
   return errno !== undefined && errno > 0 && sqlState !== undefined;
 }
 
 /** Quotes a string literal. This is only correct in sessions with the agent's `sql_mode`. */
-export function quoted(text: string): string {
+export function quoteString(text: string): string {
   return `'${text.replaceAll("\\", "\\\\").replaceAll("'", "''")}'`;
 }
 
-export function identifier(name: string): string {
+export function quoteIdentifier(name: string): string {
   return `\`${name.replaceAll("`", "``")}\``;
 }
 
 /** Whether a server variable has the value `wanted`. "0" and "1" also match `OFF` and `ON`. */
 export function hasValue(value: unknown, wanted: string): boolean {
-  const isSwitch = /^[01]$/.test(wanted) && /^(?:on|off)$/i.test(textOf(value));
-  return isSwitch ? isEnabled(value) === (wanted === "1") : String(value) === wanted;
+  const isBoolean = /^[01]$/.test(wanted) && /^(?:on|off)$/i.test(columnText(value));
+  return isBoolean ? isEnabled(value) === (wanted === "1") : String(value) === wanted;
 }
 
 /** Returns a column's value if it is a string, and otherwise, as for NULL, the empty string. */
-export function textOf(value: unknown): string {
+export function columnText(value: unknown): string {
   return typeof value === "string" ? value : "";
 }
 
@@ -292,7 +293,7 @@ export function textOf(value: unknown): string {
  * an enumeration in both, and every value except `OFF` refuses writes.
  */
 export function isEnabled(value: unknown): boolean {
-  return typeof value === "number" ? value !== 0 : !/^(?:0|off|)$/i.test(textOf(value));
+  return typeof value === "number" ? value !== 0 : !/^(?:0|off|)$/i.test(columnText(value));
 }
 
 // The agent sets these variables in each of its sessions, so that server defaults, account limits and `init_connect` do
@@ -300,7 +301,7 @@ export function isEnabled(value: unknown): boolean {
 
 const UNLIMITED = "18446744073709551615";
 
-const BOTH = {
+const COMMON_SESSION_VARIABLES = {
   // Other modes change what quotes and backslashes mean, or how the server quotes names.
   sql_mode: "'TRADITIONAL'",
   sql_quote_show_create: 1,
@@ -329,7 +330,7 @@ const BOTH = {
   lock_wait_timeout: 86_400,
 };
 
-const MARIADB = {
+const MARIADB_SESSION_VARIABLES = {
   // With old password hashes, a replica could not log in to an account that the agent has created.
   old_passwords: 0,
   tx_isolation: "'REPEATABLE-READ'",
@@ -342,7 +343,7 @@ const MARIADB = {
   tmp_disk_table_size: UNLIMITED,
 };
 
-const MYSQL = {
+const MYSQL_SESSION_VARIABLES = {
   transaction_isolation: "'REPEATABLE-READ'",
   transaction_read_only: 0,
   max_execution_time: 0,
@@ -350,7 +351,7 @@ const MYSQL = {
   print_identified_with_as_hex: 1,
 };
 
-function assignments(settings: Readonly<Record<string, string | number>>): string {
+function formatAssignments(settings: Readonly<Record<string, string | number>>): string {
   return Object.entries(settings)
     .map(([name, value]) => `, SESSION ${name} = ${value}`)
     .join("");
@@ -360,6 +361,6 @@ function assignments(settings: Readonly<Record<string, string | number>>): strin
  * The first statement of every session. One statement serves both engines, so it costs a single round trip: only
  * MariaDB 10.3 and later executes the first versioned comment, and only MySQL 8.0 and later the second. Spec: LOGIN-1
  */
-export const SESSION_SQL = `SET NAMES utf8mb4 COLLATE utf8mb4_unicode_ci${assignments(BOTH)} /*M!100300 ${assignments(MARIADB)} */ /*!80000 ${assignments(MYSQL)} */`;
+export const SESSION_SQL = `SET NAMES utf8mb4 COLLATE utf8mb4_unicode_ci${formatAssignments(COMMON_SESSION_VARIABLES)} /*M!100300 ${formatAssignments(MARIADB_SESSION_VARIABLES)} */ /*!80000 ${formatAssignments(MYSQL_SESSION_VARIABLES)} */`;
 
-export type Ask = (sql: string) => Promise<Row[]>;
+export type QueryFn = (sql: string) => Promise<Row[]>;

@@ -9,26 +9,26 @@ import { readFileSync, readdirSync } from "node:fs";
 import { join } from "node:path";
 
 /** Returns the empty string if the account has no password. */
-export function passwordOf(file: string | null, account: string): string {
-  return optionsOf(file, account).get("password") ?? "";
+export function readPassword(file: string | null, account: string): string {
+  return readAccountOptions(file, account).get("password") ?? "";
 }
 
 /**
  * Returns an account's options, with dashes in their names. An option without a value counts as "1". The file is read
  * at each call, so that a changed password needs no restart.
  */
-export function optionsOf(file: string | null, account: string): Map<string, string> {
+export function readAccountOptions(file: string | null, account: string): Map<string, string> {
   // Only the agent reads this file, so it can be more lenient than the servers' tools: it accepts CR as a line end, and
   // `PASSWORD` in capitals.
   const text = file === null ? "" : readFileSync(file, "utf8");
-  const options = groupIn(text.includes("\n") ? text : text.replaceAll("\r", "\n"), account, 0);
-  const plainName = (name: string) =>
+  const options = parseGroup(text.includes("\n") ? text : text.replaceAll("\r", "\n"), account, 0);
+  const normaliseName = (name: string) =>
     name
       .trim()
       .toLowerCase()
       .replaceAll("_", "-")
       .replace(/^loose-/, "");
-  return new Map(options.map(([name, value]) => [plainName(name), value ?? "1"]));
+  return new Map(options.map(([name, value]) => [normaliseName(name), value ?? "1"]));
 }
 
 /**
@@ -36,7 +36,7 @@ export function optionsOf(file: string | null, account: string): Map<string, str
  * one with `password = se#cret`, must keep working, so this is tried when the server rejects the result of
  * `readPassword`.
  */
-export function literalPasswordOf(file: string | null, account: string): string {
+export function readLiteralPassword(file: string | null, account: string): string {
   let [group, password] = ["", ""];
   for (const line of file === null ? [] : readFileSync(file, "utf8").split("\n")) {
     group = /^\[(.+)\]$/.exec(line.trim())?.[1] ?? group;
@@ -63,10 +63,10 @@ export type Option = [name: string, value: string | null];
  * be read.
  */
 export function readGroup(file: string, group: string | readonly string[], depth = 0): Option[] {
-  return groupIn(readFileSync(file, "utf8"), group, depth);
+  return parseGroup(readFileSync(file, "utf8"), group, depth);
 }
 
-function groupIn(text: string, group: string | readonly string[], depth: number): Option[] {
+function parseGroup(text: string, group: string | readonly string[], depth: number): Option[] {
   const names = new Set<unknown>([group].flat().map((name) => name.toLowerCase()));
   const options: Option[] = [];
   let isInGroup = false;
@@ -75,7 +75,7 @@ function groupIn(text: string, group: string | readonly string[], depth: number)
   for (const line of lines.map(trimmed)) {
     if (line.startsWith("!")) options.push(...(depth < MAX_INCLUDE_DEPTH ? readIncluded(line, group, depth + 1) : []));
     else if (line.startsWith("[")) isInGroup = names.has(/^\[(.*?)\s*]/.exec(line)?.[1]?.toLowerCase());
-    else if (isInGroup && /^[^#;]/.test(line)) options.push(optionIn(line));
+    else if (isInGroup && /^[^#;]/.test(line)) options.push(parseOptionLine(line));
   }
   return options;
 }
@@ -88,11 +88,11 @@ function readIncluded(line: string, group: string | readonly string[], depth: nu
     readdirSync(path)
       .filter((name) => name.endsWith(".cnf"))
       .toSorted();
-  const files = isDirectory ? orNone(inDirectory).map((name) => join(path, name)) : [path];
-  return files.flatMap((file) => orNone(() => readGroup(file, group, depth)));
+  const files = isDirectory ? orEmpty(inDirectory).map((name) => join(path, name)) : [path];
+  return files.flatMap((file) => orEmpty(() => readGroup(file, group, depth)));
 }
 
-function orNone<T>(read: () => T[]): T[] {
+function orEmpty<T>(read: () => T[]): T[] {
   try {
     return read();
   } catch {
@@ -100,12 +100,15 @@ function orNone<T>(read: () => T[]): T[] {
   }
 }
 
-export function optionIn(line: string): Option {
+export function parseOptionLine(line: string): Option {
   const text = BEFORE_COMMENT.exec(line)?.[0] ?? "";
   const at = text.indexOf("=");
   if (at === -1) return [trimmed(text), null];
   const value = unquoted(trimmed(text.slice(at + 1)));
-  return [trimmed(text.slice(0, at)), value.replaceAll(/\\([bnrst"'\\])/g, (_, one: string) => ESCAPES[one] ?? one)];
+  return [
+    trimmed(text.slice(0, at)),
+    value.replaceAll(/\\([bnrst"'\\])/g, (_, character: string) => ESCAPES[character] ?? character),
+  ];
 }
 
 export function unquoted(value: string): string {

@@ -1,9 +1,9 @@
 /** How the agent logs in to its own server, and to those of the other members. */
 import type { Endpoint } from "#shared/domain/messages.ts";
-import { type BinlogOptions, socketPathOf } from "../options.ts";
+import { type BinlogOptions, getSocketPath } from "../options.ts";
 import type { ConnectionTarget } from "./connection.ts";
-import { literalPasswordOf, optionsOf, passwordOf } from "./option-file.ts";
-import { tlsIn } from "./tls.ts";
+import { readLiteralPassword, readAccountOptions, readPassword } from "./option-file.ts";
+import { selectTlsOptions } from "./tls.ts";
 
 export function localTarget(
   options: Pick<BinlogOptions, "user" | "passwordFile" | "socketDirectory" | "socketName">,
@@ -11,10 +11,10 @@ export function localTarget(
 ): ConnectionTarget {
   const { user, passwordFile } = options;
   return {
-    at: { socketPath: socketPathOf(options) },
+    at: { socketPath: getSocketPath(options) },
     user,
-    password: () => passwordOf(passwordFile, user),
-    otherPassword: () => literalPasswordOf(passwordFile, user),
+    password: () => readPassword(passwordFile, user),
+    otherPassword: () => readLiteralPassword(passwordFile, user),
     takesKey,
   };
 }
@@ -28,9 +28,9 @@ export function remoteTarget(
   return {
     at: { host, port },
     user,
-    password: () => passwordOf(passwordFile, replicationUser),
-    otherPassword: () => literalPasswordOf(passwordFile, replicationUser),
-    tls: () => tlsIn(optionsOf(passwordFile, replicationUser)),
+    password: () => readPassword(passwordFile, replicationUser),
+    otherPassword: () => readLiteralPassword(passwordFile, replicationUser),
+    tls: () => selectTlsOptions(readAccountOptions(passwordFile, replicationUser)),
     takesKey,
   };
 }

@@ -11,16 +11,16 @@ import type { SslOptions } from "mysql2";
 export type TlsOptions = ReadonlyMap<string, string>;
 
 /** Returns null if the account has no TLS options. */
-export function tlsIn(options: ReadonlyMap<string, string>): TlsOptions | null {
-  const words = [...options].filter(([name]) => name === "ssl" || name.startsWith("ssl-"));
-  return words.length === 0 ? null : new Map(words);
+export function selectTlsOptions(options: ReadonlyMap<string, string>): TlsOptions | null {
+  const tlsOptions = [...options].filter(([name]) => name === "ssl" || name.startsWith("ssl-"));
+  return tlsOptions.length === 0 ? null : new Map(tlsOptions);
 }
 
-export const VERIFY = "ssl-verify-server-cert";
+export const VERIFY_SERVER_CERT = "ssl-verify-server-cert";
 
 /** Whether the server's certificate must match the host that was called. */
-export function verifies(tls: TlsOptions): boolean {
-  return /^(?:1|on|true)$/i.test(tls.get(VERIFY) ?? "0");
+export function verifiesServerCert(tls: TlsOptions): boolean {
+  return /^(?:1|on|true)$/i.test(tls.get(VERIFY_SERVER_CERT) ?? "0");
 }
 
 /**
@@ -28,18 +28,18 @@ export function verifies(tls: TlsOptions): boolean {
  * be read.
  */
 export function clientTls(tls: TlsOptions, host: string): SslOptions {
-  const contentOf = (option: string) => {
+  const readOptionFile = (option: string) => {
     const path = tls.get(option);
     return path === undefined ? undefined : readFileSync(path, "utf8");
   };
-  const [ca, cert, key] = ["ssl-ca", "ssl-cert", "ssl-key"].map(contentOf);
+  const [ca, cert, key] = ["ssl-ca", "ssl-cert", "ssl-key"].map(readOptionFile);
   return {
     ...(ca !== undefined && { ca }),
     ...(cert !== undefined && { cert }),
     ...(key !== undefined && { key }),
     // As in MariaDB's own clients, a certificate is not verified if no CA is configured.
     rejectUnauthorized: ca !== undefined,
-    verifyIdentity: verifies(tls) && isIP(host) === 0,
+    verifyIdentity: verifiesServerCert(tls) && isIP(host) === 0,
   };
 }
 
@@ -50,6 +50,8 @@ export function clientTls(tls: TlsOptions, host: string): SslOptions {
  * Without a CA the name in a certificate proves nothing. MariaDB 11.4 and later generates a certificate that names no
  * host, and replicas verify it through their password.
  */
-export function strangerAt(tls: TlsOptions, host: string, certificate: PeerCertificate): Error | undefined {
-  return verifies(tls) && tls.has("ssl-ca") && isIP(host) > 0 ? checkServerIdentity(host, certificate) : undefined;
+export function checkIpCertificate(tls: TlsOptions, host: string, certificate: PeerCertificate): Error | undefined {
+  return verifiesServerCert(tls) && tls.has("ssl-ca") && isIP(host) > 0
+    ? checkServerIdentity(host, certificate)
+    : undefined;
 }

@@ -7,18 +7,18 @@ import {
   type ConnectionTarget,
   isEnabled,
   type Row,
-  textOf,
+  columnText,
   withConnection,
-  type Ask,
+  type QueryFn,
 } from "../connection/connection.ts";
 import type { Control } from "../control.ts";
-import { Events } from "../log/events.ts";
-import { logFiles } from "../log/files.ts";
+import { BinlogEventReader } from "../log/events.ts";
+import { listLogFiles } from "../log/files.ts";
 import { readMetadata } from "../server/metadata.ts";
-import { cut, describe } from "./statements.ts";
+import { truncateText, describeTransaction } from "./statements.ts";
 
 /** How an engine compares the GTIDs of two servers. */
-export interface Gtids {
+export interface GtidDialect {
   /** The global variable that holds all of the server's GTIDs. */
   variable: string;
   /**
@@ -27,16 +27,16 @@ export interface Gtids {
    */
   ofPrimary: { columns: string; read: (row: Row) => string };
   /** Reads the value of `variable` for a stopped server, from its newest binary log file. */
-  ofFile: (file: string, dataDirectory: string) => Promise<string>;
+  readFromFile: (file: string, dataDirectory: string) => Promise<string>;
   /** Returns null if the primary has all of the GTIDs in `own`. */
-  compare: (own: string, primary: string, dataDirectory: string) => Difference | null;
+  compare: (own: string, primary: string, dataDirectory: string) => GtidDifference | null;
   /** Whether a server with the GTIDs `now` still has those of `earlier`. Omitted if `compare` can tell. */
   hasKept?: (now: string, earlier: string) => boolean;
   /** Whether a running server may have a local write that `compare` does not find. Omitted if `compare` finds all. */
-  mayHideWrite?: (ask: Ask, primary: string) => Promise<boolean>;
+  mayHideWrite?: (query: QueryFn, primary: string) => Promise<boolean>;
 }
 
-interface Located {
+interface LocatedTransaction {
   gtid: string;
   from: number;
   to: number;
@@ -44,44 +44,44 @@ interface Located {
   mayOpenReign: boolean;
 }
 
-export interface Difference {
+export interface GtidDifference {
   gtids: string;
   /** A lower bound on the number of errant transactions. */
   count: number;
   /** Returns a number that grows with each errant transaction before `file`, or 0 if there is none. */
   before: (file: string) => Promise<number>;
-  walk: (file: string, onErrant: (one: Located) => void) => Promise<unknown>;
+  walk: (file: string, onErrant: (transaction: LocatedTransaction) => void) => Promise<unknown>;
   /** The command line that prints the errant transactions, without the file names. */
   reader: string;
   /**
    * Called on a stopped and locked replica. Returns why the errant GTIDs cannot be removed although they are harmless,
    * or null.
    */
-  obstacle: (control: Control) => Promise<string | null>;
+  findBlocker: (control: Control) => Promise<string | null>;
   /** Deletes the binary log and all GTIDs. Changes nothing if the server refuses. */
   reset: (control: Control) => Promise<unknown>;
   /** Restores the server's GTIDs without the errant ones, and releases the lock. */
   restore: (control: Control) => Promise<unknown>;
 }
 
-export interface Comparing {
-  gtids: Gtids;
+export interface GtidComparison {
+  gtids: GtidDialect;
   dataDirectory: string;
   /** Queries the local server; null if it is stopped. */
-  ask: Ask | null;
+  query: QueryFn | null;
   primary: ConnectionTarget;
 }
 
-export interface Found {
+export interface ErrantSearchResult {
   errant: Errant;
-  difference: Difference;
+  difference: GtidDifference;
   /** The binary log files that contain the errant transactions, oldest first. */
   files: string[];
   /** The timestamps of the transactions that were read, oldest first. */
   wallMs: number[];
 }
 
-const ANSWER_MS = 5_000;
+const QUERY_TIMEOUT_MS = 5_000;
 /** At most this many errant transactions are read. */
 const MAX_READ = 10_000;
 
@@ -92,44 +92,44 @@ const MAX_READ = 10_000;
 export async function compareWithPrimary({
   gtids,
   dataDirectory,
-  ask,
+  query,
   primary,
-}: Comparing): Promise<Difference | null> {
-  const own = ask
-    ? textOf((await ask(`SELECT @@global.${gtids.variable} AS gtids`))[0]?.["gtids"])
-    : await gtids.ofFile((await filesOf(dataDirectory)).at(-1) ?? "", dataDirectory);
-  return gtids.compare(own, await gtidsOfPrimary({ gtids, primary }), dataDirectory);
+}: GtidComparison): Promise<GtidDifference | null> {
+  const own = query
+    ? columnText((await query(`SELECT @@global.${gtids.variable} AS gtids`))[0]?.["gtids"])
+    : await gtids.readFromFile((await listBinlogFiles(dataDirectory)).at(-1) ?? "", dataDirectory);
+  return gtids.compare(own, await readPrimaryGtids({ gtids, primary }), dataDirectory);
 }
 
-async function gtidsOfPrimary({ gtids, primary }: Pick<Comparing, "gtids" | "primary">): Promise<string> {
+async function readPrimaryGtids({ gtids, primary }: Pick<GtidComparison, "gtids" | "primary">): Promise<string> {
   const sql = `SELECT ${gtids.ofPrimary.columns}, @@global.read_only AS read_only`;
-  const row = await withConnection(primary, (connection) => connection.askOne(sql, ANSWER_MS));
+  const row = await withConnection(primary, (connection) => connection.queryOne(sql, QUERY_TIMEOUT_MS));
   if (isEnabled(row["read_only"])) throw new Error("the server to compare with is no primary");
   return gtids.ofPrimary.read(row);
 }
 
 /** The result of a search. `none` means that the binary log certainly holds no local write. */
-export type Finding = Errant | "none" | "unknown";
+export type ErrantFinding = Errant | "none" | "unknown";
 
 /** Rejects as `compareWithPrimary` does. Spec: FENCE-7 */
-export async function findOwnWrites(comparing: Comparing): Promise<Finding> {
-  const { gtids, ask } = comparing;
-  const found = await findErrant(comparing);
+export async function findOwnWrites(comparison: GtidComparison): Promise<ErrantFinding> {
+  const { gtids, query } = comparison;
+  const found = await findErrant(comparison);
   if (found !== null) return found.errant;
-  return ask === null || (await gtids.mayHideWrite?.(ask, await gtidsOfPrimary(comparing))) ? "unknown" : "none";
+  return query === null || (await gtids.mayHideWrite?.(query, await readPrimaryGtids(comparison))) ? "unknown" : "none";
 }
 
 /** Returns null if there are no errant transactions. Rejects as `compareWithPrimary` does. Spec: RECOVER-1 */
-export async function findErrant(comparing: Comparing): Promise<Found | null> {
-  const difference = await compareWithPrimary(comparing);
+export async function findErrant(comparison: GtidComparison): Promise<ErrantSearchResult | null> {
+  const difference = await compareWithPrimary(comparison);
   if (difference === null) return null;
-  const { inFiles, seen, isWhole } = await readLog(difference, comparing.dataDirectory);
+  const { inFiles, seen, isWhole } = await readErrantTransactions(difference, comparison.dataDirectory);
   const read = inFiles.flatMap(({ transactions }) => transactions);
   const count = Math.max(difference.count, isWhole ? seen : seen + 1);
   const listed = read.toSorted((a, b) => Number(a.isHarmless) - Number(b.isHarmless)).slice(0, MAX_ERRANT.listed);
   const errant = {
     count,
-    gtids: cut(difference.gtids, MAX_ERRANT.gtids),
+    gtids: truncateText(difference.gtids, MAX_ERRANT.gtids),
     listed: listed.map(({ gtid, statement }) => ({ gtid, statement })),
     unread: count - read.length,
     isHarmless: read.length === count && read.every(({ isHarmless }) => isHarmless),
@@ -141,21 +141,22 @@ export async function findErrant(comparing: Comparing): Promise<Found | null> {
   return { errant, difference, files: inFiles.map(({ file }) => file), wallMs };
 }
 
-type Read = ErrantTransaction & { isHarmless: boolean; wallMs: number };
+type ReadTransaction = ErrantTransaction & { isHarmless: boolean; wallMs: number };
 
 /**
  * Reads the errant transactions, from the newest file backwards. `isWhole` says whether it reached a point before all
  * of them.
  */
-async function readLog(difference: Difference, dataDirectory: string) {
-  const inFiles: { file: string; transactions: Read[] }[] = [];
+async function readErrantTransactions(difference: GtidDifference, dataDirectory: string) {
+  const inFiles: { file: string; transactions: ReadTransaction[] }[] = [];
   let [seen, behind] = [0, Infinity];
   try {
-    for (const file of (await filesOf(dataDirectory)).toReversed()) {
+    for (const file of (await listBinlogFiles(dataDirectory)).toReversed()) {
       const before = await difference.before(file);
-      const places: Located[] = [];
-      if (before !== behind) await difference.walk(file, (one) => (seen += 1) <= MAX_READ && places.push(one));
-      if (places.length > 0) inFiles.unshift({ file, transactions: await readAll(file, places) });
+      const locations: LocatedTransaction[] = [];
+      if (before !== behind)
+        await difference.walk(file, (transaction) => (seen += 1) <= MAX_READ && locations.push(transaction));
+      if (locations.length > 0) inFiles.unshift({ file, transactions: await readTransactions(file, locations) });
       behind = before;
       if (behind === 0) break;
     }
@@ -166,16 +167,16 @@ async function readLog(difference: Difference, dataDirectory: string) {
   return { inFiles, seen, isWhole: behind === 0 };
 }
 
-async function readAll(path: string, places: readonly Located[]): Promise<Read[]> {
+async function readTransactions(path: string, locations: readonly LocatedTransaction[]): Promise<ReadTransaction[]> {
   const file = await open(path, "r");
   try {
-    const events = new Events(file);
-    await events.description();
-    const read: Read[] = [];
-    for (const place of places) {
+    const events = new BinlogEventReader(file);
+    await events.readFormatDescription();
+    const read: ReadTransaction[] = [];
+    for (const location of locations) {
       // The first four bytes of an event are its timestamp.
-      const wallMs = ((await events.at(place.from))?.bytes.readUInt32LE(0) ?? 0) * 1_000;
-      read.push({ gtid: place.gtid, wallMs, ...(await describe(events, place)) });
+      const wallMs = ((await events.readAt(location.from))?.bytes.readUInt32LE(0) ?? 0) * 1_000;
+      read.push({ gtid: location.gtid, wallMs, ...(await describeTransaction(events, location)) });
     }
     return read;
   } finally {
@@ -183,8 +184,8 @@ async function readAll(path: string, places: readonly Located[]): Promise<Read[]
   }
 }
 
-async function filesOf(dataDirectory: string): Promise<string[]> {
+async function listBinlogFiles(dataDirectory: string): Promise<string[]> {
   const { logIndex } = readMetadata(dataDirectory);
   if (logIndex === null) throw new Error("it is not known where the binary log of this server is");
-  return logFiles(logIndex, dataDirectory);
+  return listLogFiles(logIndex, dataDirectory);
 }

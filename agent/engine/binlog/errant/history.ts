@@ -8,15 +8,15 @@
 import type { ProblemReport } from "#shared/domain/messages.ts";
 import { problemReport } from "../../engine.ts";
 import { Refusal } from "../../refusal.ts";
-import { textOf } from "../connection/connection.ts";
-import { ask, type Control } from "../control.ts";
+import { columnText } from "../connection/connection.ts";
+import { runQuery, type Control } from "../control.ts";
 import { type Metadata, readMetadata, updateMetadata } from "../server/metadata.ts";
-import type { Gtids } from "./find.ts";
-import { cut } from "./statements.ts";
+import type { GtidDialect } from "./find.ts";
+import { truncateText } from "./statements.ts";
 
 const MAX_SHOWN = 150;
 
-export interface Sighting {
+export interface GtidSnapshot {
   gtids: string;
   /** The value of `Probe.life`, which changes when the server may have restarted. */
   life: number;
@@ -27,20 +27,20 @@ export interface Sighting {
 }
 
 export class LogHistory {
-  readonly #gtids: Gtids;
+  readonly #gtids: GtidDialect;
   readonly #dataDirectory: string;
-  #seen: Sighting | null = null;
-  #trouble: ProblemReport | null = null;
+  #seen: GtidSnapshot | null = null;
+  #problem: ProblemReport | null = null;
   #wroteUnlogged = false;
 
-  constructor(gtids: Gtids, dataDirectory: string) {
+  constructor(gtids: GtidDialect, dataDirectory: string) {
     this.#gtids = gtids;
     this.#dataDirectory = dataDirectory;
   }
 
   /** The problems as of the last successful probe. */
-  get troubles(): ProblemReport[] {
-    return this.#trouble ? [this.#trouble] : [];
+  get problems(): ProblemReport[] {
+    return this.#problem ? [this.#problem] : [];
   }
 
   /**
@@ -48,24 +48,24 @@ export class LogHistory {
    */
   get isUnbroken(): boolean {
     const { hasLogGap, wroteUnlogged } = readMetadata(this.#dataDirectory);
-    return this.#trouble === null && !this.#wroteUnlogged && !wroteUnlogged && !hasLogGap;
+    return this.#problem === null && !this.#wroteUnlogged && !wroteUnlogged && !hasLogGap;
   }
 
   /**
    * Records the GTIDs that a probe has seen. The metadata file is written only once for each start of the server,
    * because a hanging disk would block the agent.
    */
-  note(sighting: Sighting): void {
-    const had = this.#forgottenIn(sighting);
-    this.#trouble = had === null ? null : resetReport(had, sighting.gtids);
-    if (had !== null) return this.#store({ hadGtids: had });
-    if (!sighting.isLasting || sighting.gtids === "") return;
-    if (this.#seen?.life !== sighting.life) this.#store({ hadGtids: sighting.gtids });
-    this.#seen = sighting;
+  record(snapshot: GtidSnapshot): void {
+    const earlier = this.#findLostGtids(snapshot);
+    this.#problem = earlier === null ? null : resetReport(earlier, snapshot.gtids);
+    if (earlier !== null) return this.#store({ hadGtids: earlier });
+    if (!snapshot.isLasting || snapshot.gtids === "") return;
+    if (this.#seen?.life !== snapshot.life) this.#store({ hadGtids: snapshot.gtids });
+    this.#seen = snapshot;
   }
 
   /** Records that the server accepts writes and does not log all of them. */
-  noteUnlogged(): void {
+  recordUnloggedWrites(): void {
     this.#wroteUnlogged = true;
     this.#store({ wroteUnlogged: true });
   }
@@ -75,24 +75,26 @@ export class LogHistory {
    * and apply them a second time.
    */
   async assertNotReset(control: Control, life: number): Promise<void> {
-    const [row] = await ask(control, `SELECT @@global.${this.#gtids.variable} AS gtids`);
-    const gtids = textOf(row?.["gtids"]);
-    const had = this.#forgottenIn({ gtids, life });
-    if (had !== null) throw new Refusal("log-reset", `its binary log was reset: ${resetReport(had, gtids).detail}`);
+    const [row] = await runQuery(control, `SELECT @@global.${this.#gtids.variable} AS gtids`);
+    const gtids = columnText(row?.["gtids"]);
+    const earlier = this.#findLostGtids({ gtids, life });
+    if (earlier !== null)
+      throw new Refusal("log-reset", `its binary log was reset: ${resetReport(earlier, gtids).detail}`);
   }
 
   /** Accepts the binary log as it is from now on, because the server was rebuilt, or begins a reign. */
   forget(): void {
-    [this.#seen, this.#trouble, this.#wroteUnlogged] = [null, null, false];
+    [this.#seen, this.#problem, this.#wroteUnlogged] = [null, null, false];
     this.#store({ hadGtids: "", wroteUnlogged: false });
   }
 
   /** Returns the GTIDs that the server once had, if some of them are missing now, and otherwise null. */
-  #forgottenIn({ gtids, life }: Pick<Sighting, "gtids" | "life">): string | null {
-    const had = this.#seen?.life === life ? this.#seen.gtids : readMetadata(this.#dataDirectory).hadGtids;
-    if (had === "") return null;
-    const isKept = this.#gtids.hasKept?.(gtids, had) ?? this.#gtids.compare(had, gtids, this.#dataDirectory) === null;
-    return isKept ? null : had;
+  #findLostGtids({ gtids, life }: Pick<GtidSnapshot, "gtids" | "life">): string | null {
+    const earlier = this.#seen?.life === life ? this.#seen.gtids : readMetadata(this.#dataDirectory).hadGtids;
+    if (earlier === "") return null;
+    const isKept =
+      this.#gtids.hasKept?.(gtids, earlier) ?? this.#gtids.compare(earlier, gtids, this.#dataDirectory) === null;
+    return isKept ? null : earlier;
   }
 
   #store(change: Partial<Metadata>): void {
@@ -104,7 +106,7 @@ export class LogHistory {
   }
 }
 
-function resetReport(had: string, has: string): ProblemReport {
-  const show = (gtids: string): string => cut(gtids.replaceAll("\n", ""), MAX_SHOWN) || "none";
-  return problemReport("log-reset", `it had ${show(had)}, and has ${show(has)}`);
+function resetReport(earlier: string, current: string): ProblemReport {
+  const show = (gtids: string): string => truncateText(gtids.replaceAll("\n", ""), MAX_SHOWN) || "none";
+  return problemReport("log-reset", `it had ${show(earlier)}, and has ${show(current)}`);
 }

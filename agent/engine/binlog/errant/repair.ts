@@ -3,18 +3,18 @@
  * Neither engine can remove single GTIDs, so the binary log is reset, as after a copy. The primary is only read.
  */
 import { join } from "node:path";
-import { errantText } from "#shared/domain/errant.ts";
+import { formatErrant } from "#shared/domain/errant.ts";
 import { makeDirectory } from "#shared/io/write-file.ts";
-import { STUCK } from "../../exchange.ts";
+import { CLONE_STUCK } from "../../exchange.ts";
 import { assertOk, Refusal } from "../../refusal.ts";
-import { isServerRefusal } from "../connection/connection.ts";
-import { ask, type Control, mustBeReadOnly } from "../control.ts";
-import { keepFiles } from "../rebuild/outside.ts";
-import { FAILED, momentNow, type Rebuilding } from "../rebuild/rebuild.ts";
+import { isServerError } from "../connection/connection.ts";
+import { runQuery, type Control, assertReadOnly } from "../control.ts";
+import { saveLogFiles } from "../rebuild/outside.ts";
+import { CLONE_FAILED, directoryTimestamp, type RebuildContext } from "../rebuild/rebuild.ts";
 import { ALREADY_PRIMARY } from "../replication/receiver.ts";
 import { replicaStatus } from "../replication/status.ts";
 import { readMetadata, updateMetadata } from "../server/metadata.ts";
-import { type Comparing, compareWithPrimary, type Found } from "./find.ts";
+import { type GtidComparison, compareWithPrimary, type ErrantSearchResult } from "./find.ts";
 
 const LOCK_TIMEOUT_S = 20;
 
@@ -22,55 +22,68 @@ const LOCK_TIMEOUT_S = 20;
  * Returns a description of the repair, or null if the server needs a copy. The server keeps running. After
  * `clone-failed` and `called-off` its GTIDs are unchanged. After `clone-stuck` it has none. Spec: RECOVER-1, RECOVER-2
  */
-export async function repair(control: Rebuilding, comparing: Comparing, found: Found): Promise<string | null> {
+export async function repair(
+  control: RebuildContext,
+  comparison: GtidComparison,
+  found: ErrantSearchResult,
+): Promise<string | null> {
   const keepDirectory = (control.options.provision ?? control.allowed)?.keepDirectory;
   if (!found.errant.isHarmless || keepDirectory === undefined) return null;
-  const before = await replicaStatus((sql) => ask(control, sql));
-  return resetGtids(control, comparing, { found, keepDirectory }).catch(async (error: unknown) => {
+  const before = await replicaStatus((sql) => runQuery(control, sql));
+  return resetGtids(control, comparison, { found, keepDirectory }).catch(async (error: unknown) => {
     // Replication is restarted after a failure, because a MySQL replica streams in spite of its errant transactions,
     // and commits may be waiting for it.
     const wasStreaming = before?.["Slave_IO_Running"] === "Yes" && before["Slave_SQL_Running"] === "Yes";
     if (wasStreaming && readMetadata(control.options.dataDirectory).upstream !== null && !control.signal.aborted)
-      await ask(control, "START REPLICA").catch(() => {});
+      await runQuery(control, "START REPLICA").catch(() => {});
     throw error;
   });
 }
 
 function resetGtids(
-  control: Rebuilding,
-  comparing: Comparing,
-  { found, keepDirectory }: { found: Found; keepDirectory: string },
+  control: RebuildContext,
+  comparison: GtidComparison,
+  { found, keepDirectory }: { found: ErrantSearchResult; keepDirectory: string },
 ): Promise<string | null> {
-  return control.apart(async (connection) => {
+  return control.withExtraConnection(async (connection) => {
     const locked: Control = { ...control, connection };
-    await lock(locked);
-    const difference = await compareWithPrimary(comparing);
+    await stopAndLock(locked);
+    const difference = await compareWithPrimary(comparison);
     if (difference?.gtids !== found.difference.gtids)
-      throw new Refusal(FAILED, "it has written further transactions meanwhile: stop what writes there, and try again");
-    const obstacle = await difference.obstacle(locked);
+      throw new Refusal(
+        CLONE_FAILED,
+        "it has written further transactions meanwhile: stop what writes there, and try again",
+      );
+    const obstacle = await difference.findBlocker(locked);
     if (obstacle !== null) {
       control.options.log.warn({ obstacle }, "its errant transactions changed no data, and it still needs a copy");
       return null;
     }
-    const kept = join(keepDirectory, momentNow());
+    const savedLogDirectory = join(keepDirectory, directoryTimestamp());
     try {
-      await control.saving?.enter(kept);
-      makeDirectory(kept);
-      await keepFiles(found.files, kept);
+      await control.saving?.register(savedLogDirectory);
+      makeDirectory(savedLogDirectory);
+      await saveLogFiles(found.files, savedLogDirectory);
     } catch (error) {
       const remedy = "make that directory writable and give it room, or change server.keep_directory";
-      throw new Refusal(FAILED, `its binary log cannot be saved in ${keepDirectory} (${String(error)}): ${remedy}`);
+      throw new Refusal(
+        CLONE_FAILED,
+        `its binary log cannot be saved in ${keepDirectory} (${String(error)}): ${remedy}`,
+      );
     }
     await assertOk(control.mayReplace());
-    if (!connection.isUp) throw new Refusal(FAILED, "the session that held its read lock was terminated: try again");
+    if (!connection.isUp)
+      throw new Refusal(CLONE_FAILED, "the session that held its read lock was terminated: try again");
     updateMetadata(control.options.dataDirectory, { upstream: null });
     await difference.reset(locked).catch((error: unknown) => {
-      throw isServerRefusal(error) ? new Refusal(FAILED, `its GTIDs were not reset: ${String(error)}`) : stuck(error);
+      throw isServerError(error)
+        ? new Refusal(CLONE_FAILED, `its GTIDs were not reset: ${String(error)}`)
+        : gtidsLostError(error);
     });
     await difference.restore(locked).catch((error: unknown) => {
-      throw stuck(error);
+      throw gtidsLostError(error);
     });
-    return `a reset of its GTIDs, without a copy, because no data was changed by its ${errantText(found.errant)}. Their binary log is kept in ${kept}`;
+    return `a reset of its GTIDs, without a copy, because no data was changed by its ${formatErrant(found.errant)}. Their binary log is kept in ${savedLogDirectory}`;
   });
 }
 
@@ -78,15 +91,18 @@ function resetGtids(
  * Stops replication and takes the global read lock. Until the session ends nobody can commit, not even an
  * administrator.
  */
-async function lock(control: Control): Promise<void> {
-  await mustBeReadOnly(control, ALREADY_PRIMARY);
-  await ask(control, "STOP REPLICA");
-  await ask(control, `SET SESSION lock_wait_timeout = ${LOCK_TIMEOUT_S}`);
-  await ask(control, "FLUSH TABLES WITH READ LOCK").catch((error: unknown) => {
-    throw new Refusal(FAILED, `it cannot be locked (${String(error)}): end the long queries there, and try again`);
+async function stopAndLock(control: Control): Promise<void> {
+  await assertReadOnly(control, ALREADY_PRIMARY);
+  await runQuery(control, "STOP REPLICA");
+  await runQuery(control, `SET SESSION lock_wait_timeout = ${LOCK_TIMEOUT_S}`);
+  await runQuery(control, "FLUSH TABLES WITH READ LOCK").catch((error: unknown) => {
+    throw new Refusal(
+      CLONE_FAILED,
+      `it cannot be locked (${String(error)}): end the long queries there, and try again`,
+    );
   });
 }
 
-function stuck(error: unknown): Refusal {
-  return new Refusal(STUCK, `its data is unchanged, but its GTIDs are lost (${String(error)}): provision it`);
+function gtidsLostError(error: unknown): Refusal {
+  return new Refusal(CLONE_STUCK, `its data is unchanged, but its GTIDs are lost (${String(error)}): provision it`);
 }

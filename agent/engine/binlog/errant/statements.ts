@@ -1,6 +1,13 @@
 /** Describes what a transaction in a binary log did, without revealing passwords or row values. */
 import { MAX_ERRANT } from "#shared/domain/errant.ts";
-import { type Event, type Events, HEADER_BYTES, QUERY, statementOf, XID } from "../log/events.ts";
+import {
+  type BinlogEvent,
+  type BinlogEventReader,
+  HEADER_BYTES,
+  QUERY,
+  parseQueryStatement,
+  XID,
+} from "../log/events.ts";
 
 const NAME = "(?:[\\w$]+|`[^`]+`)";
 const TABLE = `${NAME}(?:\\s*\\.\\s*${NAME})?`;
@@ -30,17 +37,18 @@ export function changesNoData(statement: string): boolean {
  * Matches the keywords and identifiers at the start of a statement, up to the first value or keyword that introduces
  * one.
  */
-const BEGINNING = /^(?:(?!(?:VALUES?|SELECT|WHERE|IDENTIFIED|DEFAULT)\b)(?:[a-z_][\w$]*(?![\w$'"])|`[^`]*`|[\s.,]))*/i;
+const BEFORE_FIRST_VALUE =
+  /^(?:(?!(?:VALUES?|SELECT|WHERE|IDENTIFIED|DEFAULT)\b)(?:[a-z_][\w$]*(?![\w$'"])|`[^`]*`|[\s.,]))*/i;
 
 export function withoutValues(statement: string): string {
   const text = statement.trim().replace(/^(?:\/\*[^]*?\*\/\s*)+/, "");
-  const [beginning = ""] = BEGINNING.exec(text) ?? [];
+  const [beginning = ""] = BEFORE_FIRST_VALUE.exec(text) ?? [];
   return `${beginning.trim().replaceAll(/\s+/g, " ")}${beginning.length < text.length ? " ..." : ""}`.trim();
 }
 
 const TABLE_MAP = 19;
 /** The types of row events: MariaDB's plain and compressed ones, and MySQL's. */
-const ROWS = { INSERT: [23, 30, 166, 169], UPDATE: [24, 31, 39, 167, 170], DELETE: [25, 32, 168, 171] };
+const ROW_EVENT_TYPES = { INSERT: [23, 30, 166, 169], UPDATE: [24, 31, 39, 167, 170], DELETE: [25, 32, 168, 171] };
 /** MySQL's compressed transaction, and MariaDB's compressed statement. */
 const COMPRESSED = new Set([40, 165]);
 /**
@@ -54,7 +62,7 @@ const MAX_EVENTS = 200;
 /** A longer statement counts as one that changes data. */
 const MAX_STATEMENT = 65_536;
 
-export interface Described {
+export interface TransactionSummary {
   statement: string;
   isHarmless: boolean;
 }
@@ -62,52 +70,52 @@ export interface Described {
 /**
  * `from` is the offset of the transaction's GTID event. Any event that is not known to be harmless counts as a change.
  */
-export async function describe(
-  events: Events,
+export async function describeTransaction(
+  events: BinlogEventReader,
   { from, to, mayOpenReign = false }: { from: number; to: number; mayOpenReign?: boolean },
-): Promise<Described> {
+): Promise<TransactionSummary> {
   const tables = new Map<number, string>();
-  const said = new Set<string>();
+  const summaries = new Set<string>();
   let isHarmless = true;
-  let place = from;
-  for (let index = 0; place < to && index < MAX_EVENTS; index += 1) {
-    const event = await events.at(place);
+  let offset = from;
+  for (let index = 0; offset < to && index < MAX_EVENTS; index += 1) {
+    const event = await events.readAt(offset);
     if (event === null) break;
-    place += event.bytes.length;
+    offset += event.bytes.length;
     if (index === 0 || event.type === XID) continue;
     if (event.type === QUERY) {
-      const statement = statementOf(event.bytes, events.hasChecksums);
+      const statement = parseQueryStatement(event.bytes, events.hasChecksums);
       if (/^(?:BEGIN|COMMIT)$/.test(statement)) continue;
       isHarmless &&= statement.length <= MAX_STATEMENT && changesNoData(statement);
-      said.add(withoutValues(statement.slice(0, MAX_STATEMENT)));
+      summaries.add(withoutValues(statement.slice(0, MAX_STATEMENT)));
       continue;
     }
-    if (event.type === TABLE_MAP) tables.set(tableIdOf(event), tableOf(event));
-    isHarmless &&= mayOpenReign && isPartOfOpening(event, tables);
-    if (COMPRESSED.has(event.type)) said.add("compressed");
-    const verb = Object.entries(ROWS).find(([, types]) => types.includes(event.type))?.[0];
-    if (verb !== undefined) said.add(`${verb} ${tables.get(tableIdOf(event)) ?? "?"}`);
+    if (event.type === TABLE_MAP) tables.set(readTableId(event), readTableName(event));
+    isHarmless &&= mayOpenReign && isPromotionEvent(event, tables);
+    if (COMPRESSED.has(event.type)) summaries.add("compressed");
+    const verb = Object.entries(ROW_EVENT_TYPES).find(([, types]) => types.includes(event.type))?.[0];
+    if (verb !== undefined) summaries.add(`${verb} ${tables.get(readTableId(event)) ?? "?"}`);
   }
-  isHarmless &&= place === to;
-  const statement = [...said].join("; ") || (isHarmless ? "empty" : "unknown events");
-  return { statement: cut(statement, MAX_ERRANT.statement), isHarmless };
+  isHarmless &&= offset === to;
+  const statement = [...summaries].join("; ") || (isHarmless ? "empty" : "unknown events");
+  return { statement: truncateText(statement, MAX_ERRANT.statement), isHarmless };
 }
 
 /**
  * A promotion updates the row of `interrex.service`. That is harmless, because the next promotion overwrites the row,
  * and this member then applies that update.
  */
-function isPartOfOpening(event: Event, tables: ReadonlyMap<number, string>): boolean {
+function isPromotionEvent(event: BinlogEvent, tables: ReadonlyMap<number, string>): boolean {
   if (STATEMENT_TEXT.has(event.type)) return true;
-  const isUpdate = event.type === TABLE_MAP || ROWS.UPDATE.includes(event.type);
-  return isUpdate && tables.get(tableIdOf(event)) === "interrex.service";
+  const isUpdate = event.type === TABLE_MAP || ROW_EVENT_TYPES.UPDATE.includes(event.type);
+  return isUpdate && tables.get(readTableId(event)) === "interrex.service";
 }
 
-export function cut(text: string, length: number): string {
+export function truncateText(text: string, length: number): string {
   return text.length <= length ? text : `${text.slice(0, length - 4)} ...`;
 }
 
-function tableIdOf({ bytes }: Event): number {
+function readTableId({ bytes }: BinlogEvent): number {
   return bytes.readUIntLE(HEADER_BYTES, TABLE_ID_BYTES);
 }
 
@@ -115,7 +123,7 @@ function tableIdOf({ bytes }: Event): number {
  * Parses a Table_map event. After the table id and two bytes of flags come the database name and the table name, each
  * with a length byte before it and a zero byte after it.
  */
-function tableOf({ bytes }: Event): string {
+function readTableName({ bytes }: BinlogEvent): string {
   const database = HEADER_BYTES + TABLE_ID_BYTES + 2;
   const table = database + bytes.readUInt8(database) + 2;
   return [database, table].map((at) => bytes.toString("utf8", at + 1, at + 1 + bytes.readUInt8(at))).join(".");

@@ -5,17 +5,17 @@
 import type { Endpoint } from "#shared/domain/messages.ts";
 import { Deadline } from "../../../os/deadline.ts";
 import type { Observation } from "../../engine.ts";
-import type { Finding } from "./find.ts";
+import type { ErrantFinding } from "./find.ts";
 
 /** The pause between two searches is this, plus twice the duration of the last search. */
 const PAUSE_MS = 2_000;
 
-type Search = (primary: Endpoint, isRunning: boolean) => Promise<Finding>;
+type Search = (primary: Endpoint, isRunning: boolean) => Promise<ErrantFinding>;
 
 export class ErrantWatch {
   readonly #search: Search;
   /** The last result. `stamp` identifies the primary and the local log position for which it is valid. */
-  #known: { stamp: string; finding: Finding } | null = null;
+  #cached: { stamp: string; finding: ErrantFinding } | null = null;
   #pause = new Deadline(0);
 
   constructor(search: Search) {
@@ -23,30 +23,30 @@ export class ErrantWatch {
   }
 
   /** `isUnbroken` returns whether the binary log contains everything that the server has written. */
-  after(observation: Observation, primary: Endpoint | undefined, isUnbroken: () => boolean): Observation {
+  annotate(observation: Observation, primary: Endpoint | undefined, isUnbroken: () => boolean): Observation {
     const { position, report, health } = observation;
     if (primary === undefined || position === null) {
-      this.#known = null;
+      this.#cached = null;
       return observation;
     }
     // A MySQL replica with errant transactions keeps replicating, so its `own` position is used if there is one.
     const stamp = JSON.stringify([primary, position.own ?? [position.timeline, position.lsn]]);
     const isRunning = report.state === "running";
-    const isCurrent = this.#known?.stamp === stamp;
-    const finding = this.#known?.finding ?? "unknown";
-    if (this.#pause.isOver && (!isCurrent || (finding === "unknown" && isRunning)))
-      void this.#renew(stamp, primary, isRunning);
+    const isCurrent = this.#cached?.stamp === stamp;
+    const finding = this.#cached?.finding ?? "unknown";
+    if (this.#pause.isExpired && (!isCurrent || (finding === "unknown" && isRunning)))
+      void this.#refresh(stamp, primary, isRunning);
     if (finding === "none" && isCurrent && isUnbroken()) return { ...observation, hasNoOwnWrite: true };
     if (typeof finding === "string") return observation;
     // An outdated result is never reported as harmless, because newer transactions may have changed data.
     return { ...observation, health: { ...health, errant: isCurrent ? finding : { ...finding, isHarmless: false } } };
   }
 
-  async #renew(stamp: string, primary: Endpoint, isRunning: boolean): Promise<void> {
+  async #refresh(stamp: string, primary: Endpoint, isRunning: boolean): Promise<void> {
     const beganMs = performance.now();
     this.#pause = new Deadline(Infinity);
     try {
-      this.#known = { stamp, finding: await this.#search(primary, isRunning) };
+      this.#cached = { stamp, finding: await this.#search(primary, isRunning) };
     } catch {
       // The search is repeated after the pause.
     }

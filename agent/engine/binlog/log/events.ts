@@ -40,22 +40,22 @@ export async function isInUse(path: string): Promise<boolean> {
   }
 }
 
-export interface Event {
+export interface BinlogEvent {
   type: number;
   server: number;
   flags: number;
   bytes: Buffer;
 }
 
-export function eventOf(bytes: Buffer): Event {
+export function parseEvent(bytes: Buffer): BinlogEvent {
   return { type: bytes.readUInt8(4), server: bytes.readUInt32LE(5), flags: bytes.readUInt16LE(FLAGS_AT), bytes };
 }
 
 /** Reads events through a buffered window of the file, because there are many and most are small. */
-export class Events {
+export class BinlogEventReader {
   readonly #file: FileHandle;
   #window = Buffer.alloc(0);
-  #begins = 0;
+  #windowStart = 0;
   hasChecksums = false;
 
   constructor(file: FileHandle) {
@@ -63,68 +63,68 @@ export class Events {
   }
 
   /** Reads the format description event, which comes first. Throws if the file is encrypted or is not a binary log. */
-  async description(): Promise<Event> {
+  async readFormatDescription(): Promise<BinlogEvent> {
     await this.#load(0, MAGIC_BYTES);
     if (this.#window[0] === ENCRYPTED) throw new Error("the binary log is encrypted");
-    const first = await this.at(MAGIC_BYTES);
+    const first = await this.readAt(MAGIC_BYTES);
     if (first?.type !== FORMAT_DESCRIPTION) throw new Error("it does not begin as a binary log does");
     this.hasChecksums = describesChecksums(first);
     return first;
   }
 
   /** Returns the event at `offset`, or null if it is truncated or damaged. */
-  async at(place: number): Promise<Event | null> {
-    if (this.#lengthAt(place) === null) await this.#load(place, HEADER_BYTES);
-    const length = this.#lengthAt(place);
-    if (length !== null && this.#part(place, length) === null) await this.#load(place, length);
-    return this.loaded(place);
+  async readAt(offset: number): Promise<BinlogEvent | null> {
+    if (this.#lengthAt(offset) === null) await this.#load(offset, HEADER_BYTES);
+    const length = this.#lengthAt(offset);
+    if (length !== null && this.#slice(offset, length) === null) await this.#load(offset, length);
+    return this.readBuffered(offset);
   }
 
   /**
    * The synchronous form of `readAt`, because an `await` costs more than parsing an event. It also returns null if the
    * event is not in the window.
    */
-  loaded(place: number): Event | null {
-    const length = this.#lengthAt(place);
-    const bytes = length === null || length < HEADER_BYTES ? null : this.#part(place, length);
+  readBuffered(offset: number): BinlogEvent | null {
+    const length = this.#lengthAt(offset);
+    const bytes = length === null || length < HEADER_BYTES ? null : this.#slice(offset, length);
     if (bytes === null) return null;
-    const event = eventOf(bytes);
-    return this.hasChecksums && event.type !== FORMAT_DESCRIPTION && !isSound(bytes) ? null : event;
+    const event = parseEvent(bytes);
+    return this.hasChecksums && event.type !== FORMAT_DESCRIPTION && !hasValidChecksum(bytes) ? null : event;
   }
 
-  #lengthAt(place: number): number | null {
-    return this.#part(place, HEADER_BYTES)?.readUInt32LE(LENGTH_AT) ?? null;
+  #lengthAt(offset: number): number | null {
+    return this.#slice(offset, HEADER_BYTES)?.readUInt32LE(LENGTH_AT) ?? null;
   }
 
-  #part(place: number, length: number): Buffer | null {
-    const start = place - this.#begins;
+  #slice(offset: number, length: number): Buffer | null {
+    const start = offset - this.#windowStart;
     return start >= 0 && start + length <= this.#window.length ? this.#window.subarray(start, start + length) : null;
   }
 
-  async #load(place: number, length: number): Promise<void> {
+  async #load(offset: number, length: number): Promise<void> {
     // A damaged length field can have any value, and Node aborts on a read of 2 GiB.
-    if (length > CHUNK_BYTES && (length > MAX_READ_BYTES || place + length > (await this.#file.stat()).size)) return;
+    if (length > CHUNK_BYTES && (length > MAX_READ_BYTES || offset + length > (await this.#file.stat()).size)) return;
     const buffer = Buffer.allocUnsafe(Math.max(CHUNK_BYTES, length));
-    const { bytesRead } = await this.#file.read({ buffer, position: place });
+    const { bytesRead } = await this.#file.read({ buffer, position: offset });
     this.#window = buffer.subarray(0, bytesRead);
-    this.#begins = place;
+    this.#windowStart = offset;
   }
 }
 
 /** In a format description event, the byte before the checksum says whether the other events have checksums. */
-export function describesChecksums({ bytes }: Event): boolean {
+export function describesChecksums({ bytes }: BinlogEvent): boolean {
   return bytes.readUInt8(bytes.length - CHECKSUM_BYTES - 1) === 1;
 }
 
 /** Returns the SQL text of a query event. */
-export function statementOf(bytes: Buffer, hasChecksums: boolean): string {
+export function parseQueryStatement(bytes: Buffer, hasChecksums: boolean): string {
   const database = bytes.readUInt8(HEADER_BYTES + 8);
   const variables = bytes.readUInt16LE(HEADER_BYTES + 11);
   const from = HEADER_BYTES + 13 + variables + database + 1;
   return bytes.toString("utf8", from, bytes.length - (hasChecksums ? CHECKSUM_BYTES : 0));
 }
 
-export function isSound(bytes: Buffer): boolean {
+export function hasValidChecksum(bytes: Buffer): boolean {
   const end = bytes.length - CHECKSUM_BYTES;
   return crc32(bytes.subarray(0, end)) === bytes.readUInt32LE(end);
 }

@@ -8,22 +8,22 @@ import { isInUse } from "./events.ts";
  * Returns the absolute paths of a log's files, oldest first. Relative names, including that of the index, are relative
  * to the data directory. Throws if the index cannot be read.
  */
-export async function logFiles(index: string, dataDirectory: string): Promise<string[]> {
+export async function listLogFiles(index: string, dataDirectory: string): Promise<string[]> {
   const indexPath = resolve(dataDirectory, index);
   const lines = (await readFile(indexPath, "utf8")).split("\n").filter((line) => line !== "");
   // If the log was moved together with its index, the index still has the old names, and the server looks for the files
   // where `log_bin` points.
-  const beside = (line: string): string => join(dirname(indexPath), basename(line));
+  const nextToIndex = (line: string): string => join(dirname(indexPath), basename(line));
   const newestRelative = lines.findLast((line) => !isAbsolute(line));
-  const isBeside = newestRelative !== undefined && existsSync(beside(newestRelative));
-  return lines.map((line) => (isBeside && !isAbsolute(line) ? beside(line) : resolve(dataDirectory, line)));
+  const isNextToIndex = newestRelative !== undefined && existsSync(nextToIndex(newestRelative));
+  return lines.map((line) => (isNextToIndex && !isAbsolute(line) ? nextToIndex(line) : resolve(dataDirectory, line)));
 }
 
 /**
  * Returns a string that distinguishes a file from a later one with the same name, as after RESET MASTER. Throws the
  * system's error.
  */
-export async function identityOf(path: string): Promise<string> {
+export async function readFileIdentity(path: string): Promise<string> {
   const { ino, birthtimeMs } = await stat(path);
   return `${path} ${ino} ${birthtimeMs}`;
 }
@@ -36,7 +36,7 @@ export class LogStart {
   readonly #numberBefore: (file: string, dataDirectory: string) => Promise<number>;
   /** The identity of the oldest file; empty if there is none. */
   #oldest = "";
-  #after = 0;
+  #purgedUpTo = 0;
 
   /** `numberBefore` reads from a log file the last sequence number that precedes it. */
   constructor(numberBefore: (file: string, dataDirectory: string) => Promise<number>) {
@@ -45,19 +45,19 @@ export class LogStart {
 
   /** Throws when the log cannot be read. */
   async find(index: string, dataDirectory: string): Promise<number> {
-    const [path] = await logFiles(index, dataDirectory);
-    const oldest = path === undefined ? "" : await identityOf(path);
+    const [path] = await listLogFiles(index, dataDirectory);
+    const oldest = path === undefined ? "" : await readFileIdentity(path);
     if (oldest !== this.#oldest) {
-      this.#after = path === undefined ? 0 : await this.#numberBefore(path, dataDirectory);
+      this.#purgedUpTo = path === undefined ? 0 : await this.#numberBefore(path, dataDirectory);
       this.#oldest = oldest;
     }
-    return this.#after;
+    return this.#purgedUpTo;
   }
 }
 
 /** Whether the newest file is closed, which means that the server is rotating the log or has stopped writing it. */
 export async function isLogClosed(index: string, dataDirectory: string): Promise<boolean> {
-  const newest = (await logFiles(index, dataDirectory)).at(-1);
+  const newest = (await listLogFiles(index, dataDirectory)).at(-1);
   return newest === undefined || !(await isInUse(newest));
 }
 
@@ -70,7 +70,7 @@ export interface LogEnd {
 
 /** Returns the path, size and modification time of the newest file, or null if there is none. */
 export async function readLogEnd(index: string, dataDirectory: string): Promise<LogEnd | null> {
-  const path = (await logFiles(index, dataDirectory)).at(-1);
+  const path = (await listLogFiles(index, dataDirectory)).at(-1);
   if (path === undefined) return null;
   const { size, mtimeMs, dev } = await stat(path);
   return { path, size, mtimeMs, dev };
@@ -80,7 +80,7 @@ export async function readLogEnd(index: string, dataDirectory: string): Promise<
  * Returns a cache key from the newest file's size and modification time. What was read from the log stays valid until
  * the key changes.
  */
-export async function stateOfLog(index: string, dataDirectory: string): Promise<string> {
+export async function readLogFingerprint(index: string, dataDirectory: string): Promise<string> {
   const end = await readLogEnd(index, dataDirectory);
   return end === null ? "" : JSON.stringify(end);
 }

@@ -3,29 +3,29 @@
  * after a given sequence number.
  */
 import { open } from "node:fs/promises";
-import type { Place, Numbered } from "./newest-file.ts";
+import type { LogBookmark, NumberedTransaction } from "./newest-file.ts";
 
 /**
  * Scans a log file, from its start or from a bookmark. Returns where its header ends (`beginsAt`) and, if the whole
  * file was scanned, the last sequence number before the file (`before`).
  */
-export type Walk = (
+export type LogWalker = (
   file: string,
-  onTransaction: (one: Numbered) => void,
-  from: Place | null,
+  onTransaction: (transaction: NumberedTransaction) => void,
+  from: LogBookmark | null,
 ) => Promise<{ before: number; beginsAt: number }>;
 
 /** A byte range of a file. */
-interface Part {
+interface FileRange {
   file: string;
   from: number;
   to: number;
 }
 
 export class LogTail {
-  readonly #parts: readonly Part[];
+  readonly #parts: readonly FileRange[];
 
-  private constructor(parts: readonly Part[]) {
+  private constructor(parts: readonly FileRange[]) {
     this.#parts = parts;
   }
 
@@ -33,25 +33,30 @@ export class LogTail {
    * Finds the transactions after the sequence number `after`, in however many files they span. None of them lies before
    * the bookmark `known`. Throws if the log cannot be read.
    */
-  static async find(files: readonly string[], after: number, walk: Walk, known: Place | null): Promise<LogTail> {
-    const parts: Part[] = [];
-    let headTo = 0;
+  static async find(
+    files: readonly string[],
+    after: number,
+    walk: LogWalker,
+    known: LogBookmark | null,
+  ): Promise<LogTail> {
+    const parts: FileRange[] = [];
+    let headerEnd = 0;
     for (const file of files.toReversed()) {
-      const found: Part[] = [];
+      const found: FileRange[] = [];
       const start = known?.file === file ? known : null;
-      const note = ({ sequence, from, to }: Numbered) => {
+      const collect = ({ sequence, from, to }: NumberedTransaction) => {
         if (sequence <= after) return;
         const last = found.at(-1);
         if (last?.to === from) last.to = to;
         else found.push({ file, from, to });
       };
-      const { before, beginsAt } = await walk(file, note, start);
+      const { before, beginsAt } = await walk(file, collect, start);
       parts.unshift(...found);
-      headTo ||= beginsAt;
+      headerEnd ||= beginsAt;
       if (start !== null || before <= after) break;
     }
     const [first] = parts;
-    return new LogTail(first ? [{ file: first.file, from: 0, to: headTo }, ...parts] : []);
+    return new LogTail(first ? [{ file: first.file, from: 0, to: headerEnd }, ...parts] : []);
   }
 
   /** Reads `bytes` bytes of the tail from `offset`, or fewer at its end. */

@@ -2,17 +2,17 @@
  * Detects whether a long commit is making progress. InnoDB updates FULLTEXT indexes during the commit, which can take
  * minutes. A background thread does much of that work, so the CPU time of all threads counts. Spec: FENCE-2
  */
-import { processSeen } from "../../../os/processes.ts";
+import { tryFindServerProcess } from "../../../os/processes.ts";
 import { isComputing } from "../../../os/threads.ts";
 import { type ConnectionTarget, ServerConnection } from "../connection/connection.ts";
-import { bytesWrittenTo, MIB } from "../../../os/disks.ts";
+import { readDeviceWrittenBytes, MIB } from "../../../os/disks.ts";
 import { type LogEnd, readLogEnd } from "../log/files.ts";
 
-const QUERY_MS = 5_000;
+const QUERY_TIMEOUT_MS = 5_000;
 /** A commit that waits for the binary log or the redo log is in another state. */
 const IN_INNODB_SQL = "SELECT 1 FROM information_schema.innodb_trx WHERE trx_operation_state = 'committing' LIMIT 1";
 
-export class CommitWork {
+export class CommitProgress {
   readonly flush: LogFlush;
   readonly #dataDirectory: string;
   /** A separate connection, because the probe's may be blocked: on MariaDB, SHOW STATUS waits for such a commit. */
@@ -26,18 +26,18 @@ export class CommitWork {
   }
 
   /** Returns false while another check is running. Never rejects. */
-  async isAtWork(): Promise<boolean> {
+  async isProgressing(): Promise<boolean> {
     if (this.#isChecking) return false;
     this.#isChecking = true;
-    const isSo = (await this.flush.hasAdvanced()) || (await this.#isInnodbAtWork());
+    const hasProgress = (await this.flush.hasAdvanced()) || (await this.#isInnodbBusy());
     this.#isChecking = false;
-    return isSo;
+    return hasProgress;
   }
 
-  async #isInnodbAtWork(): Promise<boolean> {
-    const rows = await this.#connection.ask(IN_INNODB_SQL, QUERY_MS).catch(() => []);
+  async #isInnodbBusy(): Promise<boolean> {
+    const rows = await this.#connection.query(IN_INNODB_SQL, QUERY_TIMEOUT_MS).catch(() => []);
     this.close();
-    const pid = rows.length > 0 ? processSeen(this.#dataDirectory) : null;
+    const pid = rows.length > 0 ? tryFindServerProcess(this.#dataDirectory) : null;
     return pid !== null && isComputing(pid);
   }
 
@@ -81,7 +81,7 @@ class LogFlush {
   async hasAdvanced(): Promise<boolean> {
     const flush = this.#flush;
     const end = this.#last && (await readLogEnd(this.#last.index, this.#dataDirectory).catch(() => null));
-    const writtenBytes = end && bytesWrittenTo(end.dev);
+    const writtenBytes = end && readDeviceWrittenBytes(end.dev);
     if (!flush || !end || writtenBytes === null) return false;
     flush.writtenBytes ??= writtenBytes;
     if (writtenBytes - flush.writtenBytes < MIB) return false;

@@ -5,7 +5,7 @@
 import type { ProblemReport } from "#shared/domain/messages.ts";
 import { Deadline } from "../../../os/deadline.ts";
 import { problemReport } from "../../engine.ts";
-import { type Row, textOf, type Ask } from "../connection/connection.ts";
+import { type Row, columnText, type QueryFn } from "../connection/connection.ts";
 
 const CHECK_EVERY_MS = 5_000;
 /** Shorter waits are normal during a backup. */
@@ -21,17 +21,17 @@ const SLOW_SQL = `
 
 export class GlobalLockWatch {
   #next = new Deadline(CHECK_EVERY_MS);
-  #troubles: ProblemReport[] = [];
+  #problems: ProblemReport[] = [];
 
-  async troubles(ask: Ask): Promise<ProblemReport[]> {
-    if (!this.#next.isOver) return this.#troubles;
+  async findProblems(query: QueryFn): Promise<ProblemReport[]> {
+    if (!this.#next.isExpired) return this.#problems;
     this.#next = new Deadline(CHECK_EVERY_MS);
-    this.#troubles = troublesIn(await ask(SLOW_SQL).catch(() => []));
-    return this.#troubles;
+    this.#problems = findLockProblems(await query(SLOW_SQL).catch(() => []));
+    return this.#problems;
   }
 }
 
-function troublesIn(rows: Row[]): ProblemReport[] {
+function findLockProblems(rows: Row[]): ProblemReport[] {
   const locker = rows.find(({ locks }) => Number(locks) === 1);
   const clients = rows.filter(({ locks }) => Number(locks) !== 1);
   const waiting = clients.filter(({ waits }) => Number(waits) === 1);
@@ -41,13 +41,13 @@ function troublesIn(rows: Row[]): ProblemReport[] {
     locker && clients.find(({ waits, seconds }) => Number(waits) !== 1 && Number(seconds) >= Number(locker["seconds"]));
   const found = [
     waiting.length === 1 ? "1 session waits" : `${waiting.length} sessions wait`,
-    ...(locker ? [`${nameOf(locker)} has requested the lock`] : []),
-    ...(oldest ? [`the oldest query ahead of it is that of ${nameOf(oldest)}`] : []),
+    ...(locker ? [`${formatSession(locker)} has requested the lock`] : []),
+    ...(oldest ? [`the oldest query ahead of it is that of ${formatSession(oldest)}`] : []),
   ];
   const culprit = oldest ?? locker;
   return [problemReport("global-lock", found.join("; "), culprit ? [String(culprit["id"])] : [])];
 }
 
-function nameOf({ id, user, host }: Row): string {
-  return `session ${String(id)} (${textOf(user)}@${textOf(host)})`;
+function formatSession({ id, user, host }: Row): string {
+  return `session ${String(id)} (${columnText(user)}@${columnText(host)})`;
 }

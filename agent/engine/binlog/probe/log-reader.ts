@@ -9,10 +9,10 @@ import { type ConnectionTarget, type Row } from "../connection/connection.ts";
 import type { Metadata } from "../server/metadata.ts";
 
 /** How to log in to another member's server. */
-export type Remote = (server: Endpoint) => ConnectionTarget;
+export type RemoteTargetFactory = (server: Endpoint) => ConnectionTarget;
 
 /** The results of one probe's queries. */
-export interface Answers {
+export interface ProbeFacts {
   /** The value of `Probe.life`, which changes when the server may have restarted. */
   life: number;
   /** The columns of `LogReader.columns`. */
@@ -24,8 +24,8 @@ export interface Answers {
   dataDirectory: string;
   relayIndex: string | null;
   /** The agent's metadata, read after the queries. */
-  kept: Metadata;
-  ask: (sql: string) => Promise<Row[]>;
+  metadata: Metadata;
+  query: (sql: string) => Promise<Row[]>;
 }
 
 export interface LogView {
@@ -55,8 +55,8 @@ export interface LogReader {
   /** The columns that this reader needs in the probe's SELECT. */
   columns: string;
   /** The newest file of the binary log. */
-  newest: Pick<NewestFile<unknown>, "readAhead" | "isSoonRead" | "placeBefore">;
-  look: (answers: Answers) => Promise<LogView>;
+  newest: Pick<NewestFile<unknown>, "readAhead" | "isQuickToRead" | "findBookmarkBefore">;
+  readRunning: (probed: ProbeFacts) => Promise<LogView>;
   /**
    * Reads the position from a dead server's files. `isClosed` says whether it shut down cleanly. Rejects if the log
    * cannot be read.

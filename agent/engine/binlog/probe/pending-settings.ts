@@ -8,27 +8,27 @@
 import { createHash } from "node:crypto";
 import { statSync } from "node:fs";
 import { join } from "node:path";
-import { variableOf } from "#shared/domain/host-settings.ts";
+import { toVariableName } from "#shared/domain/host-settings.ts";
 import type { ProblemReport } from "#shared/domain/messages.ts";
 import { readIfExists } from "#shared/io/read-file.ts";
 import { Deadline } from "../../../os/deadline.ts";
 import { writeDurably } from "../../../os/files.ts";
 import { problemReport } from "../../engine.ts";
-import { codeOf, isServerRefusal, UNKNOWN_VARIABLE, type Ask } from "../connection/connection.ts";
+import { getErrorCode, isServerError, UNKNOWN_VARIABLE, type QueryFn } from "../connection/connection.ts";
 import type { Dialect } from "../dialect.ts";
-import { type BinlogOptions, socketPathOf } from "../options.ts";
-import { isList, optionsInFiles, seriesOf } from "../server/option-files.ts";
+import { type BinlogOptions, getSocketPath } from "../options.ts";
+import { isList, readServerOptionFiles, parseReleaseSeries } from "../server/option-files.ts";
 
-const LOOK_EVERY_MS = 3_000;
+const CHECK_EVERY_MS = 3_000;
 const FILE = "server-options.json";
 /** The agent passes these options at each start, in addition to `Program.args`. */
-const PLACE = ["datadir", "socket", "pid_file", "port"];
+const LOCATION_OPTIONS = ["datadir", "socket", "pid_file", "port"];
 const MAX_NAMED = 8;
 
 /** Values by variable name. */
 type Settings = Record<string, string>;
 
-interface Start {
+interface StartSnapshot {
   /** The modification time of the server's Unix socket, which distinguishes one start from the next. */
   atMs: number;
   /** A digest of each value, because some are passwords. */
@@ -38,7 +38,7 @@ interface Start {
 export class PendingSettings {
   readonly #options: BinlogOptions;
   readonly #dialect: Dialect;
-  #start: Start | null = null;
+  #start: StartSnapshot | null = null;
   #seenAtMs = 0;
   #names: string[] = [];
   #next = new Deadline(0);
@@ -52,15 +52,15 @@ export class PendingSettings {
    * Reports the settings that need a restart. Call it only while the server responds. Never rejects: if the files or
    * the server cannot be read, the previous result is returned.
    */
-  async look(ask: Ask, version: string): Promise<ProblemReport | null> {
+  async check(query: QueryFn, version: string): Promise<ProblemReport | null> {
     const { stateDirectory } = this.#options;
     if (stateDirectory === undefined) return null;
     try {
-      const atMs = statSync(socketPathOf(this.#options)).mtimeMs;
+      const atMs = statSync(getSocketPath(this.#options)).mtimeMs;
       const isRestarted = atMs !== this.#seenAtMs;
       this.#seenAtMs = atMs;
       if (isRestarted) this.#names = [];
-      if (isRestarted || this.#next.isOver) await this.#compare(ask, version, join(stateDirectory, FILE));
+      if (isRestarted || this.#next.isExpired) await this.#compare(query, version, join(stateDirectory, FILE));
     } catch {
       // The probe reports an unresponsive server, and `--check` reports unreadable files.
     }
@@ -77,7 +77,7 @@ export class PendingSettings {
    * be read.
    */
   changedAmong(names: readonly string[], version: string): string[] {
-    const digests = digestsOf(this.#read(version));
+    const digests = computeDigests(this.#read(version));
     return names.filter((name) => this.#start?.digests[name] !== digests[name]);
   }
 
@@ -85,10 +85,10 @@ export class PendingSettings {
    * Records that the running server now has the files' values for `names`. For a removed line, no comparison could show
    * that.
    */
-  noteInForce(names: readonly string[], version: string): void {
+  recordInForce(names: readonly string[], version: string): void {
     const { stateDirectory } = this.#options;
     if (this.#start === null || stateDirectory === undefined) return;
-    const digests = digestsOf(this.#read(version));
+    const digests = computeDigests(this.#read(version));
     for (const name of names) {
       if (digests[name] === undefined) delete this.#start.digests[name];
       else this.#start.digests[name] = digests[name];
@@ -97,11 +97,11 @@ export class PendingSettings {
     writeDurably(join(stateDirectory, FILE), JSON.stringify(this.#start));
   }
 
-  async #compare(ask: Ask, version: string, file: string): Promise<void> {
-    this.#next = new Deadline(LOOK_EVERY_MS);
+  async #compare(query: QueryFn, version: string, file: string): Promise<void> {
+    this.#next = new Deadline(CHECK_EVERY_MS);
     const atMs = this.#seenAtMs;
     const settings = this.#read(version);
-    const digests = digestsOf(settings);
+    const digests = computeDigests(settings);
     this.#start ??= readStart(file);
     if (this.#start?.atMs !== atMs) {
       this.#start = { atMs, digests };
@@ -114,7 +114,7 @@ export class PendingSettings {
     const names: string[] = [];
     for (const name of changed.toSorted()) {
       if (names.length === MAX_NAMED) break;
-      const isSettled = (await isInForce(ask, name, settings[name])) ?? this.#isLoose(name, version);
+      const isSettled = (await isInForce(query, name, settings[name])) ?? this.#isLoose(name, version);
       if (!isSettled) names.push(name);
     }
     this.#names = names;
@@ -125,8 +125,8 @@ export class PendingSettings {
    * options, are exceptions: they take effect without being variables.
    */
   #isLoose(name: string, version: string): boolean {
-    return optionsInFiles(this.#dialect.engine, seriesOf(version), this.#options.configFile).every(
-      ([option]) => variableOf(option) !== name || /^loose[-_](?!plugin|skip|enable|disable)/i.test(option),
+    return readServerOptionFiles(this.#dialect.engine, parseReleaseSeries(version), this.#options.configFile).every(
+      ([option]) => toVariableName(option) !== name || /^loose[-_](?!plugin|skip|enable|disable)/i.test(option),
     );
   }
 
@@ -143,9 +143,9 @@ export class PendingSettings {
 
   /** Whether the agent's command line overrides the option, so that a restart would not change it. */
   #isOverridden(name: string): boolean {
-    const own = this.#dialect.program.args.map((word) => variableOf(/^--([^=]*)/.exec(word)?.[1] ?? ""));
+    const own = this.#dialect.program.args.map((arg) => toVariableName(/^--([^=]*)/.exec(arg)?.[1] ?? ""));
     const isSame = (other: string) => other.replace("slave", "replica") === name.replace("slave", "replica");
-    return name !== "plugin_load_add" && [...PLACE, ...own].some(isSame);
+    return name !== "plugin_load_add" && [...LOCATION_OPTIONS, ...own].some(isSame);
   }
 }
 
@@ -159,18 +159,21 @@ export function serverOptions(server: {
   configFile: string | null;
 }): [name: string, value: string][] {
   const { engine, version, configFile } = server;
-  return optionsInFiles(engine, seriesOf(version), configFile).map(([name, value]) => [variableOf(name), value ?? "1"]);
+  return readServerOptionFiles(engine, parseReleaseSeries(version), configFile).map(([name, value]) => [
+    toVariableName(name),
+    value ?? "1",
+  ]);
 }
 
-function digestsOf(settings: Settings): Settings {
-  const digestOf = (value: string) => createHash("sha256").update(plain(value)).digest("hex");
-  return Object.fromEntries(Object.entries(settings).map(([name, value]) => [name, digestOf(value)]));
+function computeDigests(settings: Settings): Settings {
+  const hashValue = (value: string) => createHash("sha256").update(normaliseValue(value)).digest("hex");
+  return Object.fromEntries(Object.entries(settings).map(([name, value]) => [name, hashValue(value)]));
 }
 
 /** Returns null if no start was recorded, or the file is damaged. */
-function readStart(file: string): Start | null {
+function readStart(file: string): StartSnapshot | null {
   try {
-    return JSON.parse(readIfExists(file) ?? "null") as Start | null;
+    return JSON.parse(readIfExists(file) ?? "null") as StartSnapshot | null;
   } catch {
     return null;
   }
@@ -180,26 +183,26 @@ function readStart(file: string): Start | null {
  * Whether the running server already has the value, as after `SET GLOBAL`. For a removed line that is unknown, and the
  * result is false. Returns null if the server has no such variable.
  */
-async function isInForce(ask: Ask, name: string, value: string | undefined): Promise<boolean | null> {
+async function isInForce(query: QueryFn, name: string, value: string | undefined): Promise<boolean | null> {
   if (value === undefined || !/^\w+(?:\.\w+)?$/.test(name)) return false;
   try {
-    const [row] = await ask(`SELECT CAST(@@global.${name} AS CHAR) AS value`);
-    return plain(typeof row?.["value"] === "string" ? row["value"] : "") === plain(value);
+    const [row] = await query(`SELECT CAST(@@global.${name} AS CHAR) AS value`);
+    return normaliseValue(typeof row?.["value"] === "string" ? row["value"] : "") === normaliseValue(value);
   } catch (error) {
-    if (isServerRefusal(error)) return codeOf(error) === UNKNOWN_VARIABLE ? null : false;
+    if (isServerError(error)) return getErrorCode(error) === UNKNOWN_VARIABLE ? null : false;
     throw error;
   }
 }
 
-const SWITCHES = new Map(Object.entries({ on: "1", true: "1", off: "0", false: "0" }));
+const BOOLEANS = new Map(Object.entries({ on: "1", true: "1", off: "0", false: "0" }));
 
 /**
  * Normalises a value, so that `64M` equals `67108864`, `ON` equals `1`, `0.5` equals `0.500000`, and the order of a
  * list does not matter.
  */
-export function plain(value: string): string {
-  const words = value.toLowerCase();
-  const [, number, unit = ""] = /^(\d+(?:\.\d+)?)([kmgt]?)$/.exec(words) ?? [];
+export function normaliseValue(value: string): string {
+  const lowerCase = value.toLowerCase();
+  const [, number, unit = ""] = /^(\d+(?:\.\d+)?)([kmgt]?)$/.exec(lowerCase) ?? [];
   if (number !== undefined) return String(Number(number) * 1_024 ** ["", "k", "m", "g", "t"].indexOf(unit));
-  return SWITCHES.get(words) ?? words.split(",").toSorted().join();
+  return BOOLEANS.get(lowerCase) ?? lowerCase.split(",").toSorted().join();
 }

@@ -1,7 +1,7 @@
 /** Reports why a replica has stopped applying its relay log. */
 import type { ProblemReport } from "#shared/domain/messages.ts";
 import { problemReport } from "../../engine.ts";
-import { type Ask, isServerRefusal, quoted, type Row, textOf } from "../connection/connection.ts";
+import { type QueryFn, isServerError, quoteString, type Row, columnText } from "../connection/connection.ts";
 
 /**
  * MySQL's replica status only says that one of the parallel workers has failed. This query finds the worker's error.
@@ -13,22 +13,22 @@ const WORKER_SQL = `SELECT last_error_message AS message FROM performance_schema
  * If a row is missing from a MEMORY table, the report's `names` contains that table, because a clone would not have its
  * rows either.
  */
-export async function replayFailure(ask: Ask, replica: Row | undefined): Promise<ProblemReport[]> {
+export async function findReplayFailure(query: QueryFn, replica: Row | undefined): Promise<ProblemReport[]> {
   const code = Number(replica?.["Last_SQL_Errno"] ?? 0);
   if (code === 0) return [];
-  const askIfAllowed = (sql: string): Promise<Row[]> =>
-    ask(sql).catch((error: unknown) => (isServerRefusal(error) ? [] : Promise.reject(error as Error)));
-  const general = textOf(replica?.["Last_SQL_Error"]);
-  const [worker] = general.startsWith("Coordinator stopped") ? await askIfAllowed(WORKER_SQL) : [];
+  const queryIfAllowed = (sql: string): Promise<Row[]> =>
+    query(sql).catch((error: unknown) => (isServerError(error) ? [] : Promise.reject(error as Error)));
+  const general = columnText(replica?.["Last_SQL_Error"]);
+  const [worker] = general.startsWith("Coordinator stopped") ? await queryIfAllowed(WORKER_SQL) : [];
   // The failed statement is removed from the message, because it can contain a password. It remains in the server's
   // error log.
-  const message = (textOf(worker?.["message"]) || general).replace(/ Query: '[^]*$/, "");
+  const message = (columnText(worker?.["message"]) || general).replace(/ Query: '[^]*$/, "");
   const [, database, table = ""] = / on table ([^.]+)\.(.+?); Can't find record/.exec(message) ?? [];
   const inMemory =
     database === undefined
       ? []
-      : await askIfAllowed(`SELECT 1 FROM information_schema.tables
-          WHERE table_schema = ${quoted(database)} AND table_name = ${quoted(table)} AND engine = 'MEMORY'`);
+      : await queryIfAllowed(`SELECT 1 FROM information_schema.tables
+          WHERE table_schema = ${quoteString(database)} AND table_name = ${quoteString(table)} AND engine = 'MEMORY'`);
   const names = inMemory.length > 0 ? [`${database}.${table}`] : undefined;
   return [problemReport("replay-failed", `${code} ${message}`, names)];
 }

@@ -26,9 +26,9 @@ export function watchListener({ at, user, password, takesKey = false }: Connecti
         const login = { user, password: password(), allowPublicKeyRetrieval: takesKey };
         const connection = createConnection({ ...at, ...login, stream, connectTimeout: 0, disableEval: true });
         connection.on("error", () => stream.destroy());
-        connection.connect((refusal) => {
+        connection.connect((loginError) => {
           onEnd();
-          if (refusal) stream.destroy();
+          if (loginError) stream.destroy();
           else connection.end();
         });
       } catch {
@@ -59,7 +59,7 @@ export class CommitWatch {
    * Records a primary's committing statements, and the state of its newest log file. Returns the longest wait in
    * milliseconds, or null if no commit has been waiting.
    */
-  committing(statements: readonly string[], log: string): number | null {
+  recordCommitting(statements: readonly string[], log: string): number | null {
     this.#isPrimary = true;
     this.#silentSince = null;
     const nowMs = awakeMs();
@@ -74,7 +74,7 @@ export class CommitWatch {
    * Restarts all timers, because one commit was seen to make progress. The other commits, and the probe, may be queued
    * behind it.
    */
-  progress(): void {
+  recordProgress(): void {
     this.#silentSince = null;
     for (const statement of this.#since.keys()) this.#since.set(statement, awakeMs());
   }
@@ -83,7 +83,7 @@ export class CommitWatch {
    * Records that the server did not respond, and returns for how many milliseconds; null if it is not a primary. The
    * clients of such a primary are blocked too.
    */
-  silent(): number | null {
+  recordNoResponse(): number | null {
     if (!this.#isPrimary) return null;
     this.#silentSince ??= awakeMs();
     return Math.round(awakeMs() - this.#silentSince);
@@ -112,7 +112,7 @@ export class StoppedApplier {
    * Both threads are also stopped after a start, so the report begins only while the I/O thread runs. It continues when
    * an election then stops the I/O thread. Spec: CHOOSE-4
    */
-  troubles(replica: Row | undefined, isAtRest: boolean): ProblemReport[] {
+  findProblems(replica: Row | undefined, isAtRest: boolean): ProblemReport[] {
     if (replica?.["Slave_SQL_Running"] !== "No" || Number(replica["Last_SQL_Errno"]) !== 0) this.#isStopped = false;
     else if (isAtRest && replica["Slave_IO_Running"] !== "No") this.#isStopped = true;
     return this.#isStopped ? [problemReport("replay-paused", "its SQL thread is stopped")] : [];

@@ -31,7 +31,7 @@ const PUT_ASIDE = `set -e; cd "$1"; for link in */*.isl */*.M[YA][DI]; do
   done`;
 
 /** Returns the directory in which a rebuild keeps these tables for the copy in `fresh`. */
-export function tablesOf(fresh: string): string {
+export function linkedTablesDirectory(fresh: string): string {
   return fresh.replace(/\.clone-(\w+)$/, ".tables-$1");
 }
 

@@ -3,10 +3,10 @@ import { existsSync, realpathSync, statSync, constants } from "node:fs";
 import { rm, chown, copyFile, link, readFile, stat, statfs, writeFile } from "node:fs/promises";
 import { dirname, join, resolve, basename, relative } from "node:path";
 import { makeDirectory } from "#shared/io/write-file.ts";
-import { mountsOf } from "../../../os/mounts.ts";
-import { type Requirement, warning, well } from "../../requirements.ts";
+import { readMounts } from "../../../os/mounts.ts";
+import { type Requirement, warning, passing } from "../../requirements.ts";
 import type { BinlogOptions } from "../options.ts";
-import { logFiles } from "../log/files.ts";
+import { listLogFiles } from "../log/files.ts";
 import { readMetadata } from "../server/metadata.ts";
 
 // A copy replaces the data directory and nothing else. A server that keeps some data files elsewhere would therefore
@@ -32,7 +32,10 @@ const SYSTEM_TABLESPACE = "innodb-data-file-path";
  * Returns why replacing the data directory would not replace all of the server's data, with a remedy, or null if it
  * would. Spec: PROVISION-1
  */
-export function filesOutside(options: BinlogOptions, defaults: Defaults): { found: string; remedy: string } | null {
+export function findExternalDataFiles(
+  options: BinlogOptions,
+  defaults: Defaults,
+): { found: string; remedy: string } | null {
   const data = options.dataDirectory;
   if (isMountPoint(data)) {
     return {
@@ -41,7 +44,7 @@ export function filesOutside(options: BinlogOptions, defaults: Defaults): { foun
         "stop the server, move all that is in it but lost+found into a directory below it, and name that one in datadir and in server.data_directory",
     };
   }
-  const named = optionsOutside(defaults, options.dataDirectory);
+  const named = listExternalPathOptions(defaults, options.dataDirectory);
   if (named.length === 0) return null;
   return {
     found: `a copy replaces the data directory alone, and the server has data files elsewhere (${named.join(", ")})`,
@@ -54,7 +57,7 @@ function isMountPoint(directory: string): boolean {
   if (!existsSync(directory)) return false;
   if (statSync(directory).dev !== statSync(dirname(directory)).dev) return true;
   const path = realpathSync(directory);
-  return mountsOf("self").some(({ mountPoint }) => mountPoint === path);
+  return readMounts("self").some(({ mountPoint }) => mountPoint === path);
 }
 
 /**
@@ -65,22 +68,22 @@ export const DATA_FILES: Requirement<{ options: BinlogOptions; defaults: Default
   code: "data-files",
   line: "data files",
   must: "A copy can replace all data files: they are in the data directory, which is no mount point.",
-  judge: ({ options, defaults }) => {
-    const outside = filesOutside(options, defaults);
-    if (outside === null) return options.rebuild === null ? [] : well("a copy replaces them all");
+  evaluate: ({ options, defaults }) => {
+    const outside = findExternalDataFiles(options, defaults);
+    if (outside === null) return options.rebuild === null ? [] : passing("a copy replaces them all");
     return warning(`provision and rebuilds are refused, because ${outside.found}`, outside.remedy);
   },
 };
 
 /** The options that put data files elsewhere, as `name = value`. */
-export function optionsOutside(defaults: Defaults, dataDirectory: string): string[] {
-  const isAt = (path: string, place: string) =>
-    realPathOf(resolve(dataDirectory, path)) === realPathOf(join(dataDirectory, place));
+export function listExternalPathOptions(defaults: Defaults, dataDirectory: string): string[] {
+  const isAt = (path: string, expected: string) =>
+    resolveRealPath(resolve(dataDirectory, path)) === resolveRealPath(join(dataDirectory, expected));
   const isOutside = ([name, value]: [string, string]) => {
-    if (isShortFor(name, SYSTEM_TABLESPACE))
+    if (isAbbreviation(name, SYSTEM_TABLESPACE))
       return value.split(";").some((file) => !isAt(dirname(file.split(":")[0] ?? ""), "."));
     return Object.entries(DIRECTORIES).some(
-      ([option, place]) => isShortFor(name, option) && value !== "" && !isAt(value, place),
+      ([option, expected]) => isAbbreviation(name, option) && value !== "" && !isAt(value, expected),
     );
   };
   return [...defaults].filter(isOutside).map(([name, value]) => `${name.replaceAll("-", "_")} = ${value}`);
@@ -90,18 +93,18 @@ export function optionsOutside(defaults: Defaults, dataDirectory: string): strin
  * MariaDB accepts any unambiguous prefix of an option's name. Prefixes of fewer than three words are other options, or
  * ambiguous.
  */
-function isShortFor(name: string, option: string): boolean {
+function isAbbreviation(name: string, option: string): boolean {
   return name === option || (option.startsWith(name) && name.split("-").length > 2);
 }
 
-function realPathOf(path: string): string {
+function resolveRealPath(path: string): string {
   return existsSync(path) ? realpathSync(path) : path;
 }
 
 // Some servers keep their binary log outside the data directory, as Debian's option file suggests. The rebuilt server
 // uses the same location, so the old log is saved and removed first.
 
-export class LogOutside {
+export class ExternalBinlog {
   readonly #index: string;
   readonly #listed: string;
   readonly #files: string[];
@@ -118,17 +121,17 @@ export class LogOutside {
    * Saves the binary log in the new directory `kept`. Returns null if the log is inside the data directory, and so is
    * saved with it.
    */
-  static async keep(dataDirectory: string, kept: string): Promise<LogOutside | null> {
+  static async save(dataDirectory: string, kept: string): Promise<ExternalBinlog | null> {
     const { logIndex: index } = readMetadata(dataDirectory);
     if (index === null) return null;
-    const files = (await logFiles(index, dataDirectory)).filter((file) =>
+    const files = (await listLogFiles(index, dataDirectory)).filter((file) =>
       relative(dataDirectory, file).startsWith(".."),
     );
     if (files.length === 0) return null;
     makeDirectory(kept);
-    const log = new LogOutside({ index, listed: await readFile(index, "utf8"), files }, kept);
+    const log = new ExternalBinlog({ index, listed: await readFile(index, "utf8"), files }, kept);
     try {
-      await keepFiles(files, kept);
+      await saveLogFiles(files, kept);
     } catch (error) {
       await rm(kept, { recursive: true, force: true });
       throw error;
@@ -147,10 +150,10 @@ export class LogOutside {
   }
 
   /** Restores the log to its original location, so that the old server can start again. */
-  async putBack(): Promise<void> {
+  async restore(): Promise<void> {
     for (const file of this.#files) {
       await rm(file, { force: true });
-      await transfer(join(this.#kept, basename(file)), file);
+      await linkOrCopy(join(this.#kept, basename(file)), file);
     }
     await writeFile(this.#index, this.#listed);
     await rm(this.#kept, { recursive: true, force: true });
@@ -158,7 +161,7 @@ export class LogOutside {
 }
 
 /** Links or copies binary log files into the directory `kept`. Throws if there is not enough space. */
-export async function keepFiles(files: readonly string[], kept: string): Promise<void> {
+export async function saveLogFiles(files: readonly string[], kept: string): Promise<void> {
   const { dev } = await stat(kept);
   const elsewhere = (await Promise.all(files.map((file) => stat(file)))).filter((file) => file.dev !== dev);
   const bytes = elsewhere.reduce((sum, { size }) => sum + size, 0);
@@ -167,11 +170,11 @@ export async function keepFiles(files: readonly string[], kept: string): Promise
     const gigabytes = (bytes / 1e9).toFixed(1);
     throw new Error(`the old binary log needs ${gigabytes} GB in ${dirname(kept)}, and there is less room`);
   }
-  for (const file of files) await transfer(file, join(kept, basename(file)));
+  for (const file of files) await linkOrCopy(file, join(kept, basename(file)));
 }
 
 /** Creates a hard link if both paths are on one file system, and otherwise copies the file. */
-async function transfer(from: string, to: string): Promise<void> {
+async function linkOrCopy(from: string, to: string): Promise<void> {
   try {
     await link(from, to);
   } catch {

@@ -7,46 +7,52 @@ import { rename, rm } from "node:fs/promises";
 import { basename, dirname, join, relative } from "node:path";
 import type { Endpoint } from "#shared/domain/messages.ts";
 import type { CopyProgress } from "#shared/domain/copy-progress.ts";
-import { commitTimesText } from "#shared/domain/commit-times.ts";
-import { errantText } from "#shared/domain/errant.ts";
+import { formatCommitTimes } from "#shared/domain/commit-times.ts";
+import { formatErrant } from "#shared/domain/errant.ts";
 import { readIfExists } from "#shared/io/read-file.ts";
 import { syncDirectory } from "#shared/io/write-file.ts";
-import { jobOf } from "../../../os/job.ts";
+import { makeJob } from "../../../os/job.ts";
 import { lockData } from "../../../os/lock.ts";
-import { sizeOf, writeDurably } from "../../../os/files.ts";
+import { measureDirectory, writeDurably } from "../../../os/files.ts";
 import { serverProcesses } from "../../../os/processes.ts";
 import { assertNotCancelled, assertOk, Refusal } from "../../refusal.ts";
-import type { Copying, EngineOutcome } from "../../engine.ts";
-import { orStuck, STUCK } from "../../exchange.ts";
+import type { CopyOptions, EngineOutcome } from "../../engine.ts";
+import { rollBackOrStuck, CLONE_STUCK } from "../../exchange.ts";
 import type { FenceLimits } from "../server/stop.ts";
 import { type ConnectionTarget, type ServerConnection, withConnection } from "../connection/connection.ts";
-import { ask, type Control, isReadOnly } from "../control.ts";
-import type { Found } from "../errant/find.ts";
+import { runQuery, type Control, isReadOnly } from "../control.ts";
+import type { ErrantSearchResult } from "../errant/find.ts";
 import type { RebuildOptions } from "../options.ts";
 import { readDefaults } from "../server/defaults.ts";
 import { isWithoutTables, readMetadata } from "../server/metadata.ts";
 import { type Program, startServer } from "../server/start.ts";
-import { withRoomWatch } from "../../copy-watch.ts";
+import { withDiskSpaceWatch } from "../../copy-watch.ts";
 import { withSourceWatch } from "./source-watch.ts";
 import { carryOwnConfiguration } from "./own-configuration.ts";
-import { putTablesAside, tablesOf } from "./linked-tables.ts";
-import { filesOutside, LogOutside } from "./outside.ts";
-import { emptiedTables, TABLES_TIMEOUT_MS, volatileText, whyNotWhole, whyUnreadable } from "./tables.ts";
+import { putTablesAside, linkedTablesDirectory } from "./linked-tables.ts";
+import { findExternalDataFiles, ExternalBinlog } from "./outside.ts";
+import {
+  findEmptiedTables,
+  TABLES_TIMEOUT_MS,
+  formatVolatileWarning,
+  whyCopyIncomplete,
+  whyUnreadable,
+} from "./tables.ts";
 import { labelLike } from "../../../os/selinux.ts";
 import { repeat } from "../../../os/wait.ts";
 import type { BinlogEngine } from "../settings.ts";
 
-export const FAILED = "clone-failed";
-const OWN_CODES = new Set([FAILED, STUCK, "called-off"]);
+export const CLONE_FAILED = "clone-failed";
+const REBUILD_ERROR_CODES = new Set([CLONE_FAILED, CLONE_STUCK, "called-off"]);
 /** How long the server's stop may go without progress: until SIGKILL, and in total. */
-const STOP = { fastMs: 20_000, deadlineMs: 30_000 };
+const STOP_LIMITS = { fastMs: 20_000, deadlineMs: 30_000 };
 /**
  * This file marks a copy that has not passed its test start yet. It contains the path of the data directory that the
  * copy has replaced.
  */
-const UNTRIED = "interrex.untried";
+const UNTESTED_MARKER = "interrex.untried";
 
-export interface Rebuilding extends Control, Copying {
+export interface RebuildContext extends Control, CopyOptions {
   upstream: Endpoint;
   allowed: RebuildOptions | null;
   /** The login for queries to the upstream. */
@@ -54,7 +60,7 @@ export interface Rebuilding extends Control, Copying {
   /** The suffix in the old directory's new name. */
   oldAs: "diverged" | "replaced";
   /** The server's errant transactions, if they are known. */
-  found?: Found | null;
+  found?: ErrantSearchResult | null;
   /** Stops the server that runs in the data directory. */
   stopServer: (limits: FenceLimits) => Promise<EngineOutcome>;
   /** The login for additional sessions on the local server. */
@@ -72,22 +78,22 @@ export interface Copier {
   permission: string;
   program: Program;
   /** Copies the upstream into the empty directory `fresh`. The result says where the new data directory is. */
-  copy: (control: Rebuilding, fresh: string) => Promise<Copy>;
+  copy: (control: RebuildContext, fresh: string) => Promise<Copy>;
   /** Stops a copy that is still running after its agent has exited. */
-  endForsakenCopy?: (control: Rebuilding) => Promise<void>;
+  stopOrphanedCopy?: (control: RebuildContext) => Promise<void>;
   /** Turns the backup that was restored to `fresh` into a data directory. */
-  takeRestored: (control: Rebuilding, fresh: string) => Promise<Copy>;
+  takeRestored: (control: RebuildContext, fresh: string) => Promise<Copy>;
   /** Rejects unless the primary's binary log continues where the running server's data ends. */
-  assertCanFollow: (control: Rebuilding, primary: ServerConnection) => Promise<void>;
+  assertCanFollow: (control: RebuildContext, primary: ServerConnection) => Promise<void>;
 }
 
 export interface Copy {
   directory: string;
   /** Called once the server runs on the copy, to set the position at which its log begins. */
-  complete: (control: Rebuilding) => Promise<void>;
+  complete: (control: RebuildContext) => Promise<void>;
 }
 
-interface Places {
+interface RebuildPaths {
   data: string;
   /**
    * `fresh` is the directory in which the copy is made, and `copy` is the new data directory, which may be inside it.
@@ -102,82 +108,88 @@ interface Places {
  * `rebuild-not-allowed`, `clone-failed` and `called-off` the old directory is in its place, though the server may be
  * stopped. After `clone-stuck` it could not be put back.
  */
-export async function rebuild(control: Rebuilding, copier: Copier): Promise<string> {
+export async function rebuild(control: RebuildContext, copier: Copier): Promise<string> {
   const { options } = control;
   const allowed = (control.oldAs === "replaced" ? options.provision : null) ?? control.allowed;
   if (allowed === null) {
     const why = "rebuilds are disabled on this host";
     throw new Refusal("rebuild-not-allowed", `${why}: set ${copier.permission}`);
   }
-  const moment = momentNow();
+  const timestamp = directoryTimestamp();
   const data = options.dataDirectory;
-  const fresh = `${data}.clone-${moment}`;
-  const places = { data, fresh, copy: fresh, old: `${data}.${control.oldAs}-${moment}` };
+  const fresh = `${data}.clone-${timestamp}`;
+  const paths = { data, fresh, copy: fresh, old: `${data}.${control.oldAs}-${timestamp}` };
   const isNew = isWithoutData(data);
-  const earlier = readIfExists(join(data, UNTRIED));
-  let how = allowed.command === "" ? copier.name : "clone_command";
+  const earlier = readIfExists(join(data, UNTESTED_MARKER));
+  let method = allowed.command === "" ? copier.name : "clone_command";
   try {
-    const elsewhere = filesOutside(options, await readDefaults(options, control.deadline, copier.program.name));
-    if (elsewhere !== null) throw new Refusal(FAILED, `${elsewhere.found}: ${elsewhere.remedy}`);
+    const elsewhere = findExternalDataFiles(
+      options,
+      await readDefaults(options, control.deadline, copier.program.name),
+    );
+    if (elsewhere !== null) throw new Refusal(CLONE_FAILED, `${elsewhere.found}: ${elsewhere.remedy}`);
     // A server left over from an interrupted test start has no clients, and may be in the middle of starting or
     // stopping.
-    if (earlier !== null) await stop(control);
+    if (earlier !== null) await stopForRebuild(control);
     if (serverProcesses(data).length > 0 && !(await isReadOnly(control)))
-      throw new Refusal(FAILED, "the server accepts writes: fence it first");
-    if (!control.restore) await askSource(control);
+      throw new Refusal(CLONE_FAILED, "the server accepts writes: fence it first");
+    if (!control.restore) await assertSourceCopyable(control);
     // Clean up the copies that killed agents have left behind.
-    await copier.endForsakenCopy?.(control);
-    for (const forsaken of beside(data, "clone")) await removeCopy(forsaken);
-    await control.saving?.makeRoom(data);
-    for (const path of [places.old, join(allowed.keepDirectory, moment)]) await control.saving?.enter(path);
-    for (const path of [fresh, tablesOf(fresh)]) makeLike(path, data);
-    if (control.restore) how = `the backup ${await control.restore({ directory: fresh }, control)}`;
+    await copier.stopOrphanedCopy?.(control);
+    for (const orphan of listSiblingDirectories(data, "clone")) await removeCopy(orphan);
+    await control.saving?.ensureSpace(data);
+    for (const path of [paths.old, join(allowed.keepDirectory, timestamp)]) await control.saving?.register(path);
+    for (const path of [fresh, linkedTablesDirectory(fresh)]) createDirectoryLike(path, data);
+    if (control.restore) method = `the backup ${await control.restore({ directory: fresh }, control)}`;
     const { directory, complete } = await (control.restore
       ? takeRestored(control, copier, fresh)
-      : withRoomWatch({ ...control, allowed }, dirname(data), (task) =>
+      : withDiskSpaceWatch({ ...control, allowed }, dirname(data), (task) =>
           withSourceWatch(task, (watched) => copier.copy(watched, fresh)),
         ));
-    places.copy = directory;
+    paths.copy = directory;
     assertNotCancelled(control);
     await carryOwnConfiguration(control, directory);
-    writeDurably(join(directory, UNTRIED), earlier ?? (isNew ? "" : places.old));
-    await stop(control);
-    const outside = await LogOutside.keep(data, join(allowed.keepDirectory, moment));
+    writeDurably(join(directory, UNTESTED_MARKER), earlier ?? (isNew ? "" : paths.old));
+    await stopForRebuild(control);
+    const outside = await ExternalBinlog.save(data, join(allowed.keepDirectory, timestamp));
     await assertOk(control.mayReplace());
-    await exchange(places);
-    await tryOut(control, places, { copier, complete, outside });
+    await swapDirectories(paths);
+    await testCopy(control, paths, { copier, complete, outside });
   } catch (error) {
-    if (!(error instanceof Refusal && error.code === STUCK)) await removeCopy(fresh);
-    if (error instanceof Refusal && OWN_CODES.has(error.code)) throw error;
+    if (!(error instanceof Refusal && error.code === CLONE_STUCK)) await removeCopy(fresh);
+    if (error instanceof Refusal && REBUILD_ERROR_CODES.has(error.code)) throw error;
     // A fence also terminates the session in which MySQL clones, so this error may really be a cancellation.
     assertNotCancelled(control);
-    throw new Refusal(FAILED, error instanceof Error ? error.message : String(error));
+    throw new Refusal(CLONE_FAILED, error instanceof Error ? error.message : String(error));
   }
-  await rm(join(data, UNTRIED), { force: true });
-  if (places.copy !== fresh) await rm(fresh, { recursive: true, force: true });
+  await rm(join(data, UNTESTED_MARKER), { force: true });
+  if (paths.copy !== fresh) await rm(fresh, { recursive: true, force: true });
   const signal = AbortSignal.timeout(TABLES_TIMEOUT_MS);
-  await putTablesAside(jobOf(options.runAs, signal, { warn: control.warn }), places.old, data);
-  for (const path of beside(data, "tables"))
-    await jobOf(null, signal).run(["find", path, "-type", "d", "-empty", "-delete"]).catch(String);
+  await putTablesAside(makeJob(options.runAs, signal, { warn: control.warn }), paths.old, data);
+  for (const path of listSiblingDirectories(data, "tables"))
+    await makeJob(null, signal).run(["find", path, "-type", "d", "-empty", "-delete"]).catch(String);
   if (isNew) {
-    await rm(places.old, { recursive: true, force: true });
-    return how;
+    await rm(paths.old, { recursive: true, force: true });
+    return method;
   }
-  if (earlier) return `${how}; the data directory before it is ${earlier}, and an interrupted copy is in ${places.old}`;
-  const done = `${how}; the data directory before it is ${places.old}`;
-  return control.found ? `${done}. ${whereErrant(control.found, places, join(allowed.keepDirectory, moment))}` : done;
+  if (earlier)
+    return `${method}; the data directory before it is ${earlier}, and an interrupted copy is in ${paths.old}`;
+  const done = `${method}; the data directory before it is ${paths.old}`;
+  return control.found
+    ? `${done}. ${describeErrantLocation(control.found, paths, join(allowed.keepDirectory, timestamp))}`
+    : done;
 }
 
 /**
  * Avoids making a copy that `assertCopyComplete` would refuse. The replication account may not list tables, so the
  * source's agent is asked instead.
  */
-async function askSource({ fetchCopy, signal, deadline }: Rebuilding): Promise<void> {
-  const obstacles: string[] = [];
+async function assertSourceCopyable({ fetchCopy, signal, deadline }: RebuildContext): Promise<void> {
+  const blockers: string[] = [];
   // If the source does not respond, the copy itself is checked later.
-  await fetchCopy?.({ into: null, signal, onObstacle: (why) => obstacles.push(why) }).catch(() => {});
-  if (obstacles.length > 0) throw new Refusal(FAILED, obstacles.join());
-  deadline.beginAgain();
+  await fetchCopy?.({ into: null, signal, onBlocker: (why) => blockers.push(why) }).catch(() => {});
+  if (blockers.length > 0) throw new Refusal(CLONE_FAILED, blockers.join());
+  deadline.restart();
 }
 
 /** Whether MySQL's clone plugin created the directory, and no server has started in it since. */
@@ -189,17 +201,17 @@ function isFreshClone(directory: string): boolean {
  * Checks that the copy has the rows of all tables. It queries the server that runs on the copy, which also has the
  * tables that were created while the copy was made. Spec: PROVISION-3
  */
-async function assertWhole(control: Rebuilding, engine: BinlogEngine, isClone: boolean): Promise<void> {
-  const askCopy = async (sql: string) => {
+async function assertCopyComplete(control: RebuildContext, engine: BinlogEngine, isClone: boolean): Promise<void> {
+  const queryCopy = async (sql: string) => {
     assertNotCancelled(control);
-    return control.connection.ask(sql, TABLES_TIMEOUT_MS).finally(() => control.deadline.beginAgain());
+    return control.connection.query(sql, TABLES_TIMEOUT_MS).finally(() => control.deadline.restart());
   };
-  const emptied = await emptiedTables(askCopy, engine, isClone);
-  const why = whyNotWhole(emptied) ?? (await whyUnreadable(askCopy));
+  const emptied = await findEmptiedTables(queryCopy, engine, isClone);
+  const why = whyCopyIncomplete(emptied) ?? (await whyUnreadable(queryCopy));
   assertNotCancelled(control);
   if (why !== null)
-    throw new Refusal(FAILED, control.restore ? `${why}. Then make a new backup, or use \`provision\`` : why);
-  const volatile = volatileText(emptied);
+    throw new Refusal(CLONE_FAILED, control.restore ? `${why}. Then make a new backup, or use \`provision\`` : why);
+  const volatile = formatVolatileWarning(emptied);
   if (volatile !== null) control.warn?.(volatile);
 }
 
@@ -207,31 +219,37 @@ async function assertWhole(control: Rebuilding, engine: BinlogEngine, isClone: b
  * Prepares a restored backup. Only a running server can say which dataservice the backup belongs to, so `complete`
  * checks that. On a host that had no data, the coordinator checks it. Spec: BACKUP-3
  */
-async function takeRestored(control: Rebuilding, copier: Copier, fresh: string): Promise<Copy> {
+async function takeRestored(control: RebuildContext, copier: Copier, fresh: string): Promise<Copy> {
   if (isWithoutTables(fresh))
-    throw new Refusal(FAILED, "the restored backup is no data directory: have server.backup_restore_command unpack it");
+    throw new Refusal(
+      CLONE_FAILED,
+      "the restored backup is no data directory: have server.backup_restore_command unpack it",
+    );
   const { systemId } = readMetadata(control.options.dataDirectory);
   const copy = await copier.takeRestored(control, fresh);
-  const complete = async (running: Rebuilding): Promise<void> => {
-    const [row] = await ask(running, "SELECT id FROM interrex.service");
+  const complete = async (running: RebuildContext): Promise<void> => {
+    const [row] = await runQuery(running, "SELECT id FROM interrex.service");
     const found = String(row?.["id"]);
     if (systemId !== null && found !== systemId) {
       const remedy = "keep the backups of each dataservice apart";
-      throw new Refusal(FAILED, `the backup has the system identifier ${found}, the server ${systemId}: ${remedy}`);
+      throw new Refusal(
+        CLONE_FAILED,
+        `the backup has the system identifier ${found}, the server ${systemId}: ${remedy}`,
+      );
     }
     await copy.complete(running);
     try {
       await withConnection(running.upstreamTarget, (primary) => copier.assertCanFollow(running, primary));
     } catch (error) {
       const why = `the backup cannot catch up with the primary (${(error as Error).message})`;
-      throw new Refusal(FAILED, `${why}: make a new backup, or use \`provision\``);
+      throw new Refusal(CLONE_FAILED, `${why}: make a new backup, or use \`provision\``);
     }
   };
   return { ...copy, complete };
 }
 
 /** Returns the current time in a form that suits directory names. */
-export function momentNow(): string {
+export function directoryTimestamp(): string {
   return new Date().toISOString().replaceAll(/[-:.]/g, "");
 }
 
@@ -239,7 +257,11 @@ export function momentNow(): string {
  * Describes where the errant transactions are now, and how to read them. `outside` is where a binary log was saved that
  * was not inside `old`.
  */
-function whereErrant({ errant, files, difference, wallMs }: Found, { data, old }: Places, outside: string): string {
+function describeErrantLocation(
+  { errant, files, difference, wallMs }: ErrantSearchResult,
+  { data, old }: RebuildPaths,
+  outside: string,
+): string {
   const kept = files.map((file) =>
     relative(data, file).startsWith("..") ? join(outside, basename(file)) : join(old, relative(data, file)),
   );
@@ -250,8 +272,8 @@ function whereErrant({ errant, files, difference, wallMs }: Found, { data, old }
   const [first, last] = [wallMs[0], wallMs.at(-1)];
   const which = errant.unread > 0 ? "Those that were read" : "They";
   const when =
-    first === undefined || last === undefined ? "" : ` ${which} were written ${commitTimesText(first, last)}.`;
-  return `It had ${errantText(errant)}.${when} ${reading}`;
+    first === undefined || last === undefined ? "" : ` ${which} were written ${formatCommitTimes(first, last)}.`;
+  return `It had ${formatErrant(errant)}.${when} ${reading}`;
 }
 
 /** Whether a data directory is empty, apart from the agent's own files. */
@@ -260,37 +282,38 @@ function isWithoutData(data: string): boolean {
 }
 
 /** Lists the directories of one kind that rebuilds have created next to the data directory. */
-function beside(data: string, kind: "clone" | "tables"): string[] {
+function listSiblingDirectories(data: string, kind: "clone" | "tables"): string[] {
   const names = readdirSync(dirname(data)).filter((name) => name.startsWith(`${basename(data)}.${kind}-`));
   return names.map((name) => join(dirname(data), name));
 }
 
 async function removeCopy(fresh: string): Promise<void> {
-  for (const path of [tablesOf(fresh), fresh]) await rm(path, { recursive: true, force: true, maxRetries: 5 });
+  for (const path of [linkedTablesDirectory(fresh), fresh])
+    await rm(path, { recursive: true, force: true, maxRetries: 5 });
 }
 
 /** Creates an empty directory with the owner, mode and SELinux label of `model`. */
-function makeLike(path: string, model: string): void {
+function createDirectoryLike(path: string, model: string): void {
   const { uid, gid, mode } = statSync(model);
   mkdirSync(path, { mode: mode & 0o777 });
   if (process.getuid?.() === 0) chownSync(path, uid, gid);
   labelLike(path, model);
 }
 
-export async function stop({ stopServer, deadline }: Rebuilding): Promise<void> {
-  const outcome = await stopServer({ ...STOP, onProgress: () => deadline.beginAgain() });
-  if (!outcome.ok) throw new Refusal(FAILED, `the server does not end: ${outcome.detail}`);
+export async function stopForRebuild({ stopServer, deadline }: RebuildContext): Promise<void> {
+  const outcome = await stopServer({ ...STOP_LIMITS, onProgress: () => deadline.restart() });
+  if (!outcome.ok) throw new Refusal(CLONE_FAILED, `the server does not end: ${outcome.detail}`);
 }
 
 /** After a crash between the two renames there is no data directory: `undoExchange` then puts the old one back. */
-async function exchange({ data, copy, old }: Places): Promise<void> {
+async function swapDirectories({ data, copy, old }: RebuildPaths): Promise<void> {
   // The new directory is locked before the rename, so that another agent never finds the data directory unlocked.
-  if (!lockData(copy)) throw new Refusal(FAILED, `another agent uses ${copy}: stop that agent`);
+  if (!lockData(copy)) throw new Refusal(CLONE_FAILED, `another agent uses ${copy}: stop that agent`);
   await rename(data, old);
   try {
     await rename(copy, data);
   } catch (error) {
-    await orStuck({ data, old }, () => rename(old, data));
+    await rollBackOrStuck({ data, old }, () => rename(old, data));
     throw error;
   } finally {
     syncDirectory(dirname(data));
@@ -301,36 +324,36 @@ async function exchange({ data, copy, old }: Places): Promise<void> {
  * Starts the server on the copy as a test, and clears its replication settings. If that fails, the old directory is put
  * back.
  */
-async function tryOut(
-  control: Rebuilding,
-  places: Places,
-  { copier, complete, outside }: Pick<Copy, "complete"> & { copier: Copier; outside: LogOutside | null },
+async function testCopy(
+  control: RebuildContext,
+  paths: RebuildPaths,
+  { copier, complete, outside }: Pick<Copy, "complete"> & { copier: Copier; outside: ExternalBinlog | null },
 ): Promise<void> {
   try {
     await outside?.clear();
-    const isClone = isFreshClone(places.data);
+    const isClone = isFreshClone(paths.data);
     await startServer(control, copier.program).catch((error: Error) => {
       // When a master key is missing, this is the only hint in MySQL's last log lines.
       if (!control.restore || !error.message.includes("Data Dictionary initialization failed")) {
         const hasExited = error instanceof Refusal && error.code === "exited";
-        throw hasExited ? new Refusal(FAILED, `the server does not start in the copy: ${error.message}`) : error;
+        throw hasExited ? new Refusal(CLONE_FAILED, `the server does not start in the copy: ${error.message}`) : error;
       }
       const remedy =
         "a backup with encrypted data needs the keyring of the member that made it, and `provision` does not";
-      throw new Refusal(FAILED, `the server does not start in the backup (${error.message}): ${remedy}`);
+      throw new Refusal(CLONE_FAILED, `the server does not start in the backup (${error.message}): ${remedy}`);
     });
-    if (!(await isReadOnly(control))) throw new Refusal(FAILED, "the server accepts writes after the clone");
-    await ask(control, "RESET REPLICA ALL");
-    await assertWhole(control, copier.engine, isClone);
+    if (!(await isReadOnly(control))) throw new Refusal(CLONE_FAILED, "the server accepts writes after the clone");
+    await runQuery(control, "RESET REPLICA ALL");
+    await assertCopyComplete(control, copier.engine, isClone);
     await complete(control);
-    await stop(control);
+    await stopForRebuild(control);
   } catch (error) {
-    await orStuck(places, async () => {
-      await stop(control);
-      await rename(places.data, places.copy);
-      await rename(places.old, places.data);
-      await outside?.putBack();
-      syncDirectory(dirname(places.data));
+    await rollBackOrStuck(paths, async () => {
+      await stopForRebuild(control);
+      await rename(paths.data, paths.copy);
+      await rename(paths.old, paths.data);
+      await outside?.restore();
+      syncDirectory(dirname(paths.data));
     });
     throw error;
   }
@@ -344,7 +367,7 @@ export function watchGrowth(directory: string, onGrowth: (progress: CopyProgress
   let copiedBytes = 0;
   const ending = new AbortController();
   void repeat({ everyMs: POLL_EVERY_MS, signal: ending.signal }, async (before) => {
-    const bytes = before > 0 ? await sizeOf(directory) : 0;
+    const bytes = before > 0 ? await measureDirectory(directory) : 0;
     if (ending.signal.aborted || bytes <= copiedBytes) return;
     copiedBytes = bytes;
     onGrowth({ copiedBytes, totalBytes: null, forMs: performance.now() - beganMs });

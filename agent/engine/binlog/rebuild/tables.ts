@@ -1,5 +1,5 @@
 /** Finds the tables whose rows a copy of a server does not contain. Spec: PROVISION-3 */
-import { codeOf, identifier, isServerRefusal, textOf, type Ask } from "../connection/connection.ts";
+import { getErrorCode, quoteIdentifier, isServerError, columnText, type QueryFn } from "../connection/connection.ts";
 import type { BinlogEngine } from "../settings.ts";
 
 /** In a table's comment, this marker allows a copy to omit the rows. The comment is part of every copy and backup. */
@@ -8,9 +8,9 @@ export const MAY_BE_EMPTY = "interrex: may be empty";
 export const TABLES_TIMEOUT_MS = 300_000;
 
 /** The storage engines whose rows are in files that `mariadb-backup` copies. */
-const IN_FILES = ["InnoDB", "Aria", "MyISAM", "CSV", "ARCHIVE", "ROCKSDB"];
+const FILE_BASED_ENGINES = ["InnoDB", "Aria", "MyISAM", "CSV", "ARCHIVE", "ROCKSDB"];
 /** The storage engines that store no rows on this server. */
-export const WITHOUT_ROWS = ["BLACKHOLE", "FEDERATED", "SPIDER", "SPHINX", "OQGRAPH", "S3", "PERFORMANCE_SCHEMA"];
+export const ROWLESS_ENGINES = ["BLACKHOLE", "FEDERATED", "SPIDER", "SPHINX", "OQGRAPH", "S3", "PERFORMANCE_SCHEMA"];
 /** After a clone, tables of these engines cannot even be opened, so the marker in their comment does not help. */
 const BROKEN_BY_CLONE = new Set(["ARCHIVE", "MRG_MYISAM"]);
 
@@ -19,7 +19,7 @@ const MAX_NAMED = 10;
 const NOT_ALLOWED = 1_142;
 
 /** The explicit LIMIT overrides the server's `sql_select_limit`. */
-function tablesWhere(condition: string): string {
+function listTablesSql(condition: string): string {
   return `SELECT table_schema AS db, table_name AS name, engine AS engine, table_comment AS comment
     FROM information_schema.tables
     WHERE table_type NOT IN ('VIEW', 'SYSTEM VIEW', 'TEMPORARY')
@@ -28,7 +28,7 @@ function tablesWhere(condition: string): string {
     ORDER BY 1, 2 LIMIT 10000000`;
 }
 
-export function isOf(engines: readonly string[]): string {
+export function hasEngineSql(engines: readonly string[]): string {
   return `UPPER(engine) IN (${engines.map((name) => `'${name.toUpperCase()}'`).join()})`;
 }
 
@@ -47,64 +47,68 @@ export interface EmptiedTable {
  * Lists the tables whose rows the copy tool omits. A source and its copy give the same result. No table is opened,
  * because a server logs a local write when it first opens a MEMORY table.
  */
-export async function emptiedTables(ask: Ask, engine: BinlogEngine, isClone: boolean): Promise<EmptiedTable[]> {
-  const copied = engine === "mysql" && isClone ? ["InnoDB"] : [...IN_FILES, "MRG_MYISAM"];
-  return (await ask(tablesWhere(`NOT ${isOf([...copied, ...WITHOUT_ROWS])}`))).map((row) => {
-    const table = { name: `${textOf(row["db"])}.${textOf(row["name"])}`, engine: textOf(row["engine"]) };
+export async function findEmptiedTables(
+  query: QueryFn,
+  engine: BinlogEngine,
+  isClone: boolean,
+): Promise<EmptiedTable[]> {
+  const copied = engine === "mysql" && isClone ? ["InnoDB"] : [...FILE_BASED_ENGINES, "MRG_MYISAM"];
+  return (await query(listTablesSql(`NOT ${hasEngineSql([...copied, ...ROWLESS_ENGINES])}`))).map((row) => {
+    const table = { name: `${columnText(row["db"])}.${columnText(row["name"])}`, engine: columnText(row["engine"]) };
     const kind = table.engine.toUpperCase();
-    const isAllowed = textOf(row["comment"]).toLowerCase().includes(MAY_BE_EMPTY) && !BROKEN_BY_CLONE.has(kind);
+    const isAllowed = columnText(row["comment"]).toLowerCase().includes(MAY_BE_EMPTY) && !BROKEN_BY_CLONE.has(kind);
     return Object.assign(table, { rows: isAllowed ? "allowed" : kind === "MEMORY" ? "volatile" : "lost" } as const);
   });
 }
 
 /** Lists the tables of one category, each as `db.table (ENGINE)`. */
-export function tablesWith(rows: EmptiedTable["rows"], tables: readonly EmptiedTable[]): string[] {
+export function formatTablesWith(rows: EmptiedTable["rows"], tables: readonly EmptiedTable[]): string[] {
   return tables.filter((table) => table.rows === rows).map(({ name, engine }) => `${name} (${engine})`);
 }
 
 /** Returns a warning about MEMORY tables, or null if there are none. */
-export function volatileText(tables: readonly EmptiedTable[]): string | null {
-  const names = tablesWith("volatile", tables);
+export function formatVolatileWarning(tables: readonly EmptiedTable[]): string | null {
+  const names = formatTablesWith("volatile", tables);
   if (names.length === 0) return null;
-  return `no backup or copy has the rows of ${named(names)}: a MEMORY table is empty after any restart`;
+  return `no backup or copy has the rows of ${formatNameList(names)}: a MEMORY table is empty after any restart`;
 }
 
 /**
  * Returns why a copy of a server with these tables would be incomplete, with the remedy, or null if it would be
  * complete.
  */
-export function whyNotWhole(tables: readonly EmptiedTable[]): string | null {
-  const names = tablesWith("lost", tables);
+export function whyCopyIncomplete(tables: readonly EmptiedTable[]): string | null {
+  const names = formatTablesWith("lost", tables);
   const remedy = `on the primary run ALTER TABLE ... ENGINE=InnoDB for each, or ALTER TABLE ... COMMENT '${MAY_BE_EMPTY}' if its rows may be lost`;
-  return names.length === 0 ? null : `a copy lacks the rows of ${named(names)}: ${remedy}`;
+  return names.length === 0 ? null : `a copy lacks the rows of ${formatNameList(names)}: ${remedy}`;
 }
 
 /**
  * Reads a row from each table, and names the tables that are missing a file, an encryption key or their engine's
  * plugin. Returns null if all are readable.
  */
-export async function whyUnreadable(ask: Ask, ignored: readonly string[] = []): Promise<string | null> {
+export async function whyUnreadable(query: QueryFn, ignored: readonly string[] = []): Promise<string | null> {
   const unreadable: string[] = [];
-  for (const row of await ask(tablesWhere(`engine IS NULL OR ${isOf(IN_FILES)}`))) {
-    const parts = [textOf(row["db"]), textOf(row["name"])];
+  for (const row of await query(listTablesSql(`engine IS NULL OR ${hasEngineSql(FILE_BASED_ENGINES)}`))) {
+    const parts = [columnText(row["db"]), columnText(row["name"])];
     if (ignored.includes(parts.join("."))) continue;
     try {
-      await ask(`SELECT 1 FROM ${parts.map(identifier).join(".")} LIMIT 1`);
+      await query(`SELECT 1 FROM ${parts.map(quoteIdentifier).join(".")} LIMIT 1`);
     } catch (error) {
       const found = `${parts.join(".")} (${(error as Error).message})`;
       // The connection was lost, perhaps because reading this table crashed the server.
-      if (!isServerRefusal(error)) throw new Error(`the copy's server did not read ${found}`, { cause: error });
-      if (codeOf(error) === NOT_ALLOWED) continue;
+      if (!isServerError(error)) throw new Error(`the copy's server did not read ${found}`, { cause: error });
+      if (getErrorCode(error) === NOT_ALLOWED) continue;
       unreadable.push(unreadable.length === 0 ? found : parts.join("."));
     }
   }
   if (unreadable.length === 0) return null;
   const remedy =
     "give this host the source's encryption keys and plugins, or repair or drop these tables on the primary";
-  return `this host cannot read ${named(unreadable)} in the copy: ${remedy}`;
+  return `this host cannot read ${formatNameList(unreadable)} in the copy: ${remedy}`;
 }
 
-export function named(names: readonly string[]): string {
+export function formatNameList(names: readonly string[]): string {
   const more = names.length > MAX_NAMED ? ` and ${names.length - MAX_NAMED} more` : "";
   return names.slice(0, MAX_NAMED).join(", ") + more;
 }
@@ -113,7 +117,7 @@ export function named(names: readonly string[]): string {
  * Decodes a file's path to its table: `./shop/order@0020lines#P#p0.ibd` becomes `shop.order lines`. Any other path is
  * returned unchanged.
  */
-export function tableOfFile(path: string): string {
+export function decodeTableName(path: string): string {
   const [, db, name] = /([^/]*[^/.])\/([^/#.]+)(?:#[^/.]*)?\.\w+$/.exec(path) ?? [];
   if (db === undefined || name === undefined) return path;
   return `${db}.${name}`.replaceAll(/@([0-9a-f]{4})/g, (_, hex: string) =>

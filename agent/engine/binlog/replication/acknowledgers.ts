@@ -6,13 +6,13 @@
  * exactly as long as the member is in its sync set. All other replicas stream with the common replication account, and
  * acknowledge nothing. Spec: SYNC-1
  */
-import { streamNameOf } from "#shared/domain/successor.ts";
+import { buildStreamName } from "#shared/domain/successor.ts";
 import { Refusal } from "../../refusal.ts";
-import { codeOf, quoted, textOf } from "../connection/connection.ts";
-import { ask, type Control } from "../control.ts";
+import { getErrorCode, quoteString, columnText } from "../connection/connection.ts";
+import { runQuery, type Control } from "../control.ts";
 import { crc32 } from "../log/events.ts";
 import type { BinlogOptions } from "../options.ts";
-import type { SemiSync } from "./semi-sync.ts";
+import type { SemiSyncDialect } from "./semi-sync.ts";
 
 const NO_SUCH_USER = new Set<unknown>([1_133, 1_141, 1_269, 1_396]);
 
@@ -20,8 +20,8 @@ const NO_SUCH_USER = new Set<unknown>([1_133, 1_141, 1_269, 1_396]);
  * Returns the account with which a member streams when it acknowledges. A name that would be too long is shortened, and
  * ends in a checksum.
  */
-export function acknowledgerOf(replicationUser: string, member: string, longest = Infinity): string {
-  const prefix = prefixOf(replicationUser);
+export function acknowledgerAccountName(replicationUser: string, member: string, longest = Infinity): string {
+  const prefix = accountPrefix(replicationUser);
   if (prefix.length + member.length <= longest) return `${prefix}${member}`;
   const sum = `~${crc32(Buffer.from(member)).toString(36)}`;
   return `${prefix}${member.slice(0, Math.max(0, longest - prefix.length - sum.length))}${sum}`;
@@ -32,25 +32,25 @@ export function ownAcknowledger(
   { replicationUser, applicationName, streamTag }: BinlogOptions,
   longest: number,
 ): string {
-  return acknowledgerOf(replicationUser, streamNameOf(applicationName, streamTag), longest);
+  return acknowledgerAccountName(replicationUser, buildStreamName(applicationName, streamTag), longest);
 }
 
 /**
  * Maps a member's own account to the common replication account, and returns any other account unchanged. `accounts`
  * lists all accounts that may replicate.
  */
-export function commonAccountOf(account: string, accounts: readonly string[]): string {
-  return accounts.find((common) => account.startsWith(prefixOf(common))) ?? account;
+export function findCommonAccount(account: string, accounts: readonly string[]): string {
+  return accounts.find((common) => account.startsWith(accountPrefix(common))) ?? account;
 }
 
-function prefixOf(replicationUser: string): string {
+function accountPrefix(replicationUser: string): string {
   return `${replicationUser}.`;
 }
 
 /** Returns an SQL condition that is true if the user name in `column` is a member's own account. */
 export function isAcknowledgerSql(column: string, replicationUser: string): string {
-  const prefix = prefixOf(replicationUser);
-  return `LEFT(${column}, ${prefix.length}) = ${quoted(prefix)}`;
+  const prefix = accountPrefix(replicationUser);
+  return `LEFT(${column}, ${prefix.length}) = ${quoteString(prefix)}`;
 }
 
 /** An account, as it appears in `mysql.user`. */
@@ -59,89 +59,91 @@ interface Account {
   host: string;
 }
 
-export interface Accounts extends Control {
-  semiSync: SemiSync;
+export interface AccountContext extends Control {
+  semiSync: SemiSyncDialect;
   /** Called before an account is changed. */
   onChange?: () => void;
 }
 
-export function namesOf({ options, semiSync }: Accounts, members: readonly string[]): string[] {
-  return members.map((member) => acknowledgerOf(options.replicationUser, member, semiSync.longestUser));
+export function memberAccountNames({ options, semiSync }: AccountContext, members: readonly string[]): string[] {
+  return members.map((member) => acknowledgerAccountName(options.replicationUser, member, semiSync.maxUserLength));
 }
 
 /** Creates or updates the account of each of these members, with the password and all options of the common account. */
-export async function admit(accounts: Accounts, members: readonly string[]): Promise<void> {
-  const { replicationUser } = accounts.options;
-  const common = (await accountsOf(accounts)).filter(({ user }) => user === replicationUser);
+export async function createMemberAccounts(context: AccountContext, members: readonly string[]): Promise<void> {
+  const { replicationUser } = context.options;
+  const common = (await listReplicationAccounts(context)).filter(({ user }) => user === replicationUser);
   const statements: string[] = [];
   for (const { host } of common) {
-    const model = await definitionOf(accounts, { user: replicationUser, host });
-    for (const user of namesOf(accounts, members)) {
-      const wanted = model.replace(nameIn(replicationUser), () => nameIn(user));
+    const model = await showCreateUser(context, { user: replicationUser, host });
+    for (const user of memberAccountNames(context, members)) {
+      const wanted = model.replace(formatUserPart(replicationUser), () => formatUserPart(user));
       // If the name was not substituted, the statement would replace the common account and drop its privileges.
       if (wanted === model)
         throw new Refusal("account-not-copied", `${replicationUser}: give replicas an account with a plain name`);
-      if ((await definitionOf(accounts, { user, host })) === wanted) continue;
-      statements.push(...accounts.semiSync.creation(quotedName({ user, host }), wanted));
+      if ((await showCreateUser(context, { user, host })) === wanted) continue;
+      statements.push(...context.semiSync.buildCreateStatements(quotedName({ user, host }), wanted));
     }
   }
-  await unlogged(accounts, statements);
+  await runUnlogged(context, statements);
 }
 
 /** Copies the current password of the common account to all existing member accounts. */
-export async function admitAgain(accounts: Accounts): Promise<void> {
-  const { length } = prefixOf(accounts.options.replicationUser);
-  await admit(accounts, [...new Set((await admitted(accounts)).map((name) => name.slice(length)))]);
+export async function refreshMemberAccounts(context: AccountContext): Promise<void> {
+  const { length } = accountPrefix(context.options.replicationUser);
+  await createMemberAccounts(context, [
+    ...new Set((await listMemberAccounts(context)).map((name) => name.slice(length))),
+  ]);
 }
 
 /** Lists the member accounts that exist on the server. */
-export async function admitted(accounts: Accounts): Promise<string[]> {
-  return (await accountsOf(accounts))
+export async function listMemberAccounts(context: AccountContext): Promise<string[]> {
+  return (await listReplicationAccounts(context))
     .map(({ user }) => user)
-    .filter((user) => user !== accounts.options.replicationUser);
+    .filter((user) => user !== context.options.replicationUser);
 }
 
 /** Drops the accounts of all other members, and terminates their streams. Resolves when no such stream is left. */
-export async function dismissOthers(accounts: Accounts, members: readonly string[]): Promise<void> {
-  const named = new Set([accounts.options.replicationUser, ...namesOf(accounts, members)]);
-  const others = (await accountsOf(accounts)).filter(({ user }) => !named.has(user));
+export async function dropOtherAccounts(context: AccountContext, members: readonly string[]): Promise<void> {
+  const named = new Set([context.options.replicationUser, ...memberAccountNames(context, members)]);
+  const others = (await listReplicationAccounts(context)).filter(({ user }) => !named.has(user));
   const statements = others.map((account) => `DROP USER IF EXISTS ${quotedName(account)}`);
-  await unlogged(accounts, statements);
-  while ((await endStreams(accounts, named)) > 0);
+  await runUnlogged(context, statements);
+  while ((await terminateAcknowledgerStreams(context, named)) > 0);
 }
 
 /** Terminates the streams of member accounts, except those of the `spared` accounts. Returns how many it found. */
-export async function endStreams(control: Control, spared: ReadonlySet<string>): Promise<number> {
-  const streams = (await streamsOf(control)).filter(({ user }) => !spared.has(user));
-  for (const { id } of streams) await ask(control, `KILL CONNECTION ${id}`).catch(() => {});
+export async function terminateAcknowledgerStreams(control: Control, spared: ReadonlySet<string>): Promise<number> {
+  const streams = (await listAcknowledgerStreams(control)).filter(({ user }) => !spared.has(user));
+  for (const { id } of streams) await runQuery(control, `KILL CONNECTION ${id}`).catch(() => {});
   return streams.length;
 }
 
 /** Lists the sessions of the replicas that may acknowledge. */
-export async function streamsOf(control: Control): Promise<{ id: number; user: string }[]> {
-  const rows = await ask(
+export async function listAcknowledgerStreams(control: Control): Promise<{ id: number; user: string }[]> {
+  const rows = await runQuery(
     control,
     `SELECT id AS id, user AS user FROM information_schema.processlist WHERE ${isAcknowledgerSql("user", control.options.replicationUser)}`,
   );
-  return rows.map((row) => ({ id: Number(row["id"]), user: textOf(row["user"]) }));
+  return rows.map((row) => ({ id: Number(row["id"]), user: columnText(row["user"]) }));
 }
 
-async function accountsOf(control: Control): Promise<Account[]> {
+async function listReplicationAccounts(control: Control): Promise<Account[]> {
   const { replicationUser } = control.options;
-  const rows = await ask(
+  const rows = await runQuery(
     control,
-    `SELECT user AS user, host AS host FROM mysql.user WHERE user = ${quoted(replicationUser)} OR ${isAcknowledgerSql("user", replicationUser)}`,
+    `SELECT user AS user, host AS host FROM mysql.user WHERE user = ${quoteString(replicationUser)} OR ${isAcknowledgerSql("user", replicationUser)}`,
   );
-  return rows.map((row) => ({ user: textOf(row["user"]), host: textOf(row["host"]) }));
+  return rows.map((row) => ({ user: columnText(row["user"]), host: columnText(row["host"]) }));
 }
 
 /** Returns the account's CREATE USER statement, or the empty string if the account does not exist. */
-async function definitionOf(control: Control, account: Account): Promise<string> {
+async function showCreateUser(control: Control, account: Account): Promise<string> {
   try {
-    const [row = {}] = await ask(control, `SHOW CREATE USER ${quotedName(account)}`);
-    return textOf(Object.values(row)[0]);
+    const [row = {}] = await runQuery(control, `SHOW CREATE USER ${quotedName(account)}`);
+    return columnText(Object.values(row)[0]);
   } catch (error) {
-    if (NO_SUCH_USER.has(codeOf(error))) return "";
+    if (NO_SUCH_USER.has(getErrorCode(error))) return "";
     throw error;
   }
 }
@@ -150,29 +152,29 @@ async function definitionOf(control: Control, account: Account): Promise<string>
  * Runs the statements with `sql_log_bin = 0`, because each server has its own set of member accounts. Fails with
  * `session-lost`.
  */
-async function unlogged(accounts: Accounts, statements: readonly string[]): Promise<void> {
+async function runUnlogged(context: AccountContext, statements: readonly string[]): Promise<void> {
   if (statements.length === 0) return;
-  const { connection, semiSync } = accounts;
-  accounts.onChange?.();
-  await semiSync.unlocked(accounts, async () => {
-    await ask(accounts, "SET SESSION sql_log_bin = 0");
+  const { connection, semiSync } = context;
+  context.onChange?.();
+  await semiSync.withAccountsWritable(context, async () => {
+    await runQuery(context, "SET SESSION sql_log_bin = 0");
     const session = connection.id;
     try {
       for (const sql of statements) {
         // A lost connection would be reopened with binary logging enabled again.
         if (session === null || connection.id !== session) throw new Refusal("session-lost", "accounts are unchanged");
-        await ask(accounts, sql);
+        await runQuery(context, sql);
       }
     } finally {
-      if (connection.id === session) await ask(accounts, "SET SESSION sql_log_bin = 1");
+      if (connection.id === session) await runQuery(context, "SET SESSION sql_log_bin = 1");
     }
   });
 }
 
-function nameIn(user: string): string {
+function formatUserPart(user: string): string {
   return `\`${user}\`@`;
 }
 
 function quotedName({ user, host }: Account): string {
-  return `${quoted(user)}@${quoted(host)}`;
+  return `${quoteString(user)}@${quoteString(host)}`;
 }

@@ -6,8 +6,8 @@
  * Spec: REBUILD-7
  */
 import { Deadline } from "../../../os/deadline.ts";
-import { ask, type Control } from "../control.ts";
-import type { SemiSync } from "./semi-sync.ts";
+import { runQuery, type Control } from "../control.ts";
+import type { SemiSyncDialect } from "./semi-sync.ts";
 
 const CHECK_EVERY_MS = 2_000;
 /** A blocked copy still sends keepalives, so fewer bytes than this do not count as progress. */
@@ -16,11 +16,11 @@ const MIN_PROGRESS_BYTES = 16_384;
 const MIN_FREE_CONNECTIONS = 5;
 
 export class BlockedCopy {
-  readonly #semiSync: SemiSync;
+  readonly #semiSync: SemiSyncDialect;
   readonly #pause = new Deadline(CHECK_EVERY_MS);
   #sentBytes: number | null = null;
 
-  constructor(semiSync: SemiSync) {
+  constructor(semiSync: SemiSyncDialect) {
     this.#semiSync = semiSync;
   }
 
@@ -28,20 +28,20 @@ export class BlockedCopy {
   isCheckDue(isStarved: boolean): boolean {
     if (!isStarved) {
       this.#sentBytes = null;
-      this.#pause.beginAgain();
+      this.#pause.restart();
     }
-    if (!this.#pause.isOver) return false;
-    this.#pause.beginAgain();
+    if (!this.#pause.isExpired) return false;
+    this.#pause.restart();
     return true;
   }
 
   async check(control: Control, onUnacknowledged: () => void): Promise<void> {
     const before = this.#sentBytes;
-    const rows = await ask(control, this.#semiSync.copies);
+    const rows = await runQuery(control, this.#semiSync.copiesSql);
     const sent = rows.length === 0 ? null : rows.reduce((sum, row) => sum + Number(row["sent"]), 0);
     this.#sentBytes = sent;
     const isBlocked = sent !== null && before !== null && Math.abs(sent - before) < MIN_PROGRESS_BYTES;
-    if (!isBlocked && !(await isFull(control))) return;
+    if (!isBlocked && !(await isOutOfConnections(control))) return;
     const sessions = await this.#semiSync.abandonCommits(control, onUnacknowledged);
     control.options.log.warn(
       { sessions },
@@ -50,8 +50,8 @@ export class BlockedCopy {
   }
 }
 
-async function isFull(control: Control): Promise<boolean> {
-  const [row] = await ask(
+async function isOutOfConnections(control: Control): Promise<boolean> {
+  const [row] = await runQuery(
     control,
     "SELECT @@global.max_connections AS most, COUNT(*) AS used FROM information_schema.processlist",
   );

@@ -8,15 +8,15 @@
 import type { Endpoint } from "#shared/domain/messages.ts";
 import { Deadline } from "../../../os/deadline.ts";
 import type { ServerConnection } from "../connection/connection.ts";
-import { endClients, type Sessions } from "../server/sessions.ts";
-import { isStarved, readStatus } from "./semi-sync.ts";
+import { killClientSessions, type SessionContext } from "../server/sessions.ts";
+import { isStarved, readSemiSyncStatus } from "./semi-sync.ts";
 
 /** The pause before the first check, and between checks. Most backups release their lock sooner. */
 const CHECK_EVERY_MS = 3_000;
-const STEP_MS = 5_000;
+const QUERY_TIMEOUT_MS = 5_000;
 
-export interface BlockedFollowOptions extends Omit<Sessions, "connection"> {
-  apart: <T>(use: (connection: ServerConnection) => Promise<T>) => Promise<T>;
+export interface BlockedFollowOptions extends Omit<SessionContext, "connection"> {
+  withExtraConnection: <T>(use: (connection: ServerConnection) => Promise<T>) => Promise<T>;
   connectionTo: (upstream: Endpoint) => ServerConnection;
 }
 
@@ -41,17 +41,17 @@ export class BlockedFollow {
    */
   async check(k: number): Promise<boolean> {
     const upstream = this.#upstream;
-    if (upstream === null || k === 0 || !this.#pause.isOver) return false;
+    if (upstream === null || k === 0 || !this.#pause.isExpired) return false;
     this.#pause = new Deadline(Infinity);
     try {
-      if (!(await this.#isAwaitedBy(upstream, k))) return false;
-      return await this.#options.apart(async (connection) => {
-        const waiting = await connection.ask(
+      if (!(await this.#isPrimaryStarved(upstream, k))) return false;
+      return await this.#options.withExtraConnection(async (connection) => {
+        const waiting = await connection.query(
           "SELECT id FROM information_schema.processlist WHERE state LIKE 'Waiting for % lock'",
-          STEP_MS,
+          QUERY_TIMEOUT_MS,
         );
         if (waiting.length === 0 || this.#upstream === null) return false;
-        await endClients({ ...this.#options, connection }, STEP_MS);
+        await killClientSessions({ ...this.#options, connection }, QUERY_TIMEOUT_MS);
         return true;
       });
     } finally {
@@ -59,10 +59,10 @@ export class BlockedFollow {
     }
   }
 
-  async #isAwaitedBy(upstream: Endpoint, k: number): Promise<boolean> {
+  async #isPrimaryStarved(upstream: Endpoint, k: number): Promise<boolean> {
     const connection = this.#options.connectionTo(upstream);
     try {
-      return isStarved(await readStatus((sql) => connection.ask(sql, STEP_MS)), k);
+      return isStarved(await readSemiSyncStatus((sql) => connection.query(sql, QUERY_TIMEOUT_MS)), k);
     } finally {
       connection.discard();
     }

@@ -9,7 +9,7 @@
  */
 import { Deadline } from "../../../os/deadline.ts";
 import type { ServerConnection } from "../connection/connection.ts";
-import { isStarved, readStatus, type SemiSync } from "./semi-sync.ts";
+import { isStarved, readSemiSyncStatus, type SemiSyncDialect } from "./semi-sync.ts";
 import { pause, until } from "../../../os/wait.ts";
 
 /** How long a new primary waits for its replicas before it allows account management statements. */
@@ -17,10 +17,10 @@ const HOLD_MS = 10_000;
 const HOLD_POLL_MS = 20;
 /** A login must stay blocked for this long, because statements that wait for no replica also hold the lock briefly. */
 const CONFIRM_MS = 500;
-const STEP_MS = 5_000;
+const QUERY_TIMEOUT_MS = 5_000;
 
 export interface BlockedLoginsOptions {
-  semiSync: SemiSync;
+  semiSync: SemiSyncDialect;
   connection: () => ServerConnection;
   /** Called for each waiting commit that the server will count as unacknowledged. */
   onUnacknowledged: () => void;
@@ -30,7 +30,7 @@ export class BlockedLogins {
   readonly #options: BlockedLoginsOptions;
   #holder: ServerConnection | null = null;
   /** Spare sessions, one for each replica that a commit waits for. */
-  #ready: ServerConnection[] = [];
+  #spares: ServerConnection[] = [];
   #isChecking = false;
 
   constructor(options: BlockedLoginsOptions) {
@@ -38,7 +38,7 @@ export class BlockedLogins {
   }
 
   get sessions(): (number | null)[] {
-    return [...this.#ready, ...(this.#holder ? [this.#holder] : [])].map(({ id }) => id);
+    return [...this.#spares, ...(this.#holder ? [this.#holder] : [])].map(({ id }) => id);
   }
 
   /**
@@ -50,12 +50,12 @@ export class BlockedLogins {
     const holder = this.#options.connection();
     this.#holder = holder;
     try {
-      await Promise.all([holder.ask("LOCK TABLES mysql.user READ", ms), this.keepReady(k)]);
+      await Promise.all([holder.query("LOCK TABLES mysql.user READ", ms), this.keepReady(k)]);
     } catch (error) {
       this.release();
       throw error;
     }
-    void this.#untilAcknowledged(holder, k);
+    void this.#releaseWhenReplicasConnect(holder, k);
   }
 
   release(): void {
@@ -67,10 +67,10 @@ export class BlockedLogins {
    * Keeps `k` spare sessions open. Call it after each probe, so that a terminated session is replaced. Never rejects.
    */
   async keepReady(k: number): Promise<void> {
-    if (this.#options.semiSync.blockedLogins === null) return;
-    for (const spare of this.#ready.splice(k)) spare.discard();
-    while (this.#ready.length < k) this.#ready.push(this.#options.connection());
-    await Promise.allSettled(this.#ready.map((connection) => connection.connect()));
+    if (this.#options.semiSync.blockedLoginsSql === null) return;
+    for (const spare of this.#spares.splice(k)) spare.discard();
+    while (this.#spares.length < k) this.#spares.push(this.#options.connection());
+    await Promise.allSettled(this.#spares.map((connection) => connection.connect()));
   }
 
   /**
@@ -78,27 +78,31 @@ export class BlockedLogins {
    * many sessions were terminated.
    */
   async check(): Promise<number> {
-    const [first] = this.#ready;
+    const [first] = this.#spares;
     const { semiSync, onUnacknowledged } = this.#options;
-    const { blockedLogins } = semiSync;
-    if (this.#isChecking || blockedLogins === null || !first?.isUp) return 0;
+    const { blockedLoginsSql } = semiSync;
+    if (this.#isChecking || blockedLoginsSql === null || !first?.isUp) return 0;
     this.#isChecking = true;
     try {
-      const blocked = async () => (await first.ask(blockedLogins, STEP_MS)).map(({ id }) => String(id));
-      const before = await blocked();
+      const listBlocked = async () =>
+        (await first.query(blockedLoginsSql, QUERY_TIMEOUT_MS)).map(({ id }) => String(id));
+      const before = await listBlocked();
       if (before.length === 0) return 0;
       await pause(CONFIRM_MS);
-      if (!(await blocked()).some((id) => before.includes(id))) return 0;
-      const status = await readStatus((sql) => first.ask(sql, STEP_MS));
-      if (!isStarved(status, this.#ready.length)) return 0;
-      const used = this.#ready.splice(0);
+      if (!(await listBlocked()).some((id) => before.includes(id))) return 0;
+      const status = await readSemiSyncStatus((sql) => first.query(sql, QUERY_TIMEOUT_MS));
+      if (!isStarved(status, this.#spares.length)) return 0;
+      const used = this.#spares.splice(0);
       // The logins of the new spare sessions queue for the lock now, and so get it before the next statement that takes
       // it.
       void this.keepReady(used.length);
       const spares = [...used];
-      const apart = <T>(use: (connection: ServerConnection) => Promise<T>) => use(spares.pop() ?? first);
+      const withExtraConnection = <T>(use: (connection: ServerConnection) => Promise<T>) => use(spares.pop() ?? first);
       return await semiSync
-        .abandonCommits({ connection: first, deadline: new Deadline(STEP_MS), apart }, onUnacknowledged)
+        .abandonCommits(
+          { connection: first, deadline: new Deadline(QUERY_TIMEOUT_MS), withExtraConnection },
+          onUnacknowledged,
+        )
         .finally(() => used.forEach((connection) => connection.discard()));
     } finally {
       this.#isChecking = false;
@@ -110,10 +114,11 @@ export class BlockedLogins {
     void this.keepReady(0);
   }
 
-  async #untilAcknowledged(holder: ServerConnection, k: number): Promise<void> {
-    const patience = new Deadline(HOLD_MS);
-    const clients = async () => Number((await readStatus((sql) => holder.ask(sql, STEP_MS)))["clients"]);
-    const isOver = async () => !holder.isUp || patience.isOver || (await clients()) >= k;
+  async #releaseWhenReplicasConnect(holder: ServerConnection, k: number): Promise<void> {
+    const timeout = new Deadline(HOLD_MS);
+    const clients = async () =>
+      Number((await readSemiSyncStatus((sql) => holder.query(sql, QUERY_TIMEOUT_MS)))["clients"]);
+    const isOver = async () => !holder.isUp || timeout.isExpired || (await clients()) >= k;
     // After an error the lock is released together with its session.
     await until({ everyMs: HOLD_POLL_MS }, isOver).catch(() => {});
     holder.discard();

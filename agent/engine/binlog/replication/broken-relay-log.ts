@@ -4,9 +4,9 @@
  * delete files to free space.
  */
 import { Refusal } from "../../refusal.ts";
-import { codeOf, isEnabled, type Row, textOf, withConnection } from "../connection/connection.ts";
-import { ask, type Control } from "../control.ts";
-import type { Comparing } from "../errant/find.ts";
+import { getErrorCode, isEnabled, type Row, columnText, withConnection } from "../connection/connection.ts";
+import { runQuery, type Control } from "../control.ts";
+import type { GtidComparison } from "../errant/find.ts";
 import { updateMetadata } from "../server/metadata.ts";
 import { forChannel, replicaStatus } from "./status.ts";
 
@@ -14,12 +14,12 @@ import { forChannel, replicaStatus } from "./status.ts";
  * The errors of a server that cannot load its applier or connection metadata, or cannot find the relay log that the
  * metadata names.
  */
-const NOT_LOADED = new Set<unknown>([1_201, 1_371, 1_373, 1_380, 1_871, 1_872, "ENOENT"]);
+const RELAY_LOG_LOAD_ERRORS = new Set<unknown>([1_201, 1_371, 1_373, 1_380, 1_871, 1_872, "ENOENT"]);
 /** The errors of an applier that cannot read an event, on MariaDB and on MySQL. */
-const NOT_READ = new Set([1_594, 13_121]);
+const RELAY_LOG_READ_ERRORS = new Set([1_594, 13_121]);
 
 export function isRelayLogUnreadable(replica: Row | undefined): boolean {
-  return NOT_READ.has(Number(replica?.["Last_SQL_Errno"]));
+  return RELAY_LOG_READ_ERRORS.has(Number(replica?.["Last_SQL_Errno"]));
 }
 
 /**
@@ -30,22 +30,22 @@ export function isRelayLogUnreadable(replica: Row | undefined): boolean {
  */
 export async function withUsableRelayLog(
   control: Control,
-  { acknowledges, ...comparing }: Comparing & { acknowledges: boolean },
+  { acknowledges, ...comparison }: GtidComparison & { acknowledges: boolean },
   follow: () => Promise<void>,
 ): Promise<void> {
   // This is checked first, because MariaDB would continue with the first readable file, and skip the content of the
   // others.
-  if (isRelayLogUnreadable(await replicaStatus((sql) => ask(control, sql)))) {
+  if (isRelayLogUnreadable(await replicaStatus((sql) => runQuery(control, sql)))) {
     if (acknowledges) throw new Refusal("not-applied", "its relay log is unreadable, and holds acknowledged commits");
-    if (!(await discard(control, comparing)))
+    if (!(await discardRelayLog(control, comparison)))
       throw new Refusal("not-applied", "its relay log is unreadable, and no open primary can send it again");
   }
   try {
     await follow();
   } catch (error) {
-    const isUnreadable = error instanceof Refusal && NOT_READ.has(Number.parseInt(error.message));
-    const mayDiscard = NOT_LOADED.has(codeOf(error)) || (isUnreadable && !acknowledges);
-    if (!mayDiscard || !(await discard(control, comparing))) throw error;
+    const isUnreadable = error instanceof Refusal && RELAY_LOG_READ_ERRORS.has(Number.parseInt(error.message));
+    const mayDiscard = RELAY_LOG_LOAD_ERRORS.has(getErrorCode(error)) || (isUnreadable && !acknowledges);
+    if (!mayDiscard || !(await discardRelayLog(control, comparison))) throw error;
     await follow();
   }
 }
@@ -55,18 +55,20 @@ export async function withUsableRelayLog(
  * Otherwise the relay log may be the last copy of acknowledged commits, so this changes nothing and returns false.
  * Spec: CHOOSE-8
  */
-async function discard(control: Control, { gtids, primary, dataDirectory }: Comparing): Promise<boolean> {
-  const status = await replicaStatus((sql) => ask(control, sql));
+async function discardRelayLog(control: Control, { gtids, primary, dataDirectory }: GtidComparison): Promise<boolean> {
+  const status = await replicaStatus((sql) => runQuery(control, sql));
   const sql = `SELECT ${gtids.ofPrimary.columns}, @@global.read_only AS read_only`;
-  const row = await withConnection(primary, (each) => each.askOne(sql, control.deadline.remainingMs)).catch(() => null);
+  const row = await withConnection(primary, (each) => each.queryOne(sql, control.deadline.remainingMs)).catch(
+    () => null,
+  );
   if (row === null || isEnabled(row["read_only"])) return false;
-  const received = textOf(status?.["Retrieved_Gtid_Set"] ?? status?.["Gtid_IO_Pos"]);
+  const received = columnText(status?.["Retrieved_Gtid_Set"] ?? status?.["Gtid_IO_Pos"]);
   if (gtids.compare(received, gtids.ofPrimary.read(row), dataDirectory) !== null) return false;
   // RESET REPLICA clears the replica's delay, so the delay is stored, and set again when the replica follows.
   const endedDelayS = Number(status?.["SQL_Delay"] ?? 0);
   if (endedDelayS > 0) updateMetadata(dataDirectory, { endedDelayS });
-  await ask(control, "STOP REPLICA");
-  await ask(control, `RESET REPLICA ${status && "Channel_Name" in status ? forChannel(status) : ""}`);
+  await runQuery(control, "STOP REPLICA");
+  await runQuery(control, `RESET REPLICA ${status && "Channel_Name" in status ? forChannel(status) : ""}`);
   control.options.log.warn({}, "the relay log was unusable, and is fetched again");
   return true;
 }

@@ -3,17 +3,17 @@
  * applies its relay log without the delay. The delay is restored when it follows again.
  */
 import { assertNotCancelled } from "../../refusal.ts";
-import { ask, type Control } from "../control.ts";
+import { runQuery, type Control } from "../control.ts";
 import { updateMetadata, readMetadata } from "../server/metadata.ts";
-import { connectInTime } from "../server/sessions.ts";
+import { connectMakingRoom } from "../server/sessions.ts";
 import { replicaStatus } from "./status.ts";
-import { meanwhile } from "../../../os/wait.ts";
+import { pollWhilePending } from "../../../os/wait.ts";
 
 /**
  * STOP REPLICA waits for the statement that is being applied. By default, the coordinator cancels the task before this
  * timeout.
  */
-const LONGEST_STOP_MS = 2 * 3_600_000;
+const STOP_TIMEOUT_MS = 2 * 3_600_000;
 const POLL_EVERY_MS = 20;
 
 /**
@@ -22,17 +22,17 @@ const POLL_EVERY_MS = 20;
  * discard the relay log. Spec: CHOOSE-8
  */
 export async function stopIfDelayed(control: Control, onProgress: () => Promise<void>): Promise<boolean> {
-  const endedDelayS = await delayOf(control);
+  const endedDelayS = await readReplicaDelay(control);
   if (endedDelayS === 0) return false;
   updateMetadata(control.options.dataDirectory, { endedDelayS });
-  await control.apart(async (connection) => {
-    await connectInTime(control, connection);
-    await meanwhile(connection.ask("STOP REPLICA", LONGEST_STOP_MS), POLL_EVERY_MS, () => {
+  await control.withExtraConnection(async (connection) => {
+    await connectMakingRoom(control, connection);
+    await pollWhilePending(connection.query("STOP REPLICA", STOP_TIMEOUT_MS), POLL_EVERY_MS, () => {
       assertNotCancelled(control);
       return onProgress();
     });
   });
-  control.deadline.beginAgain();
+  control.deadline.restart();
   return true;
 }
 
@@ -44,11 +44,11 @@ export async function restoreDelay(control: Control, statement: string, end = ""
   const { dataDirectory } = control.options;
   const { endedDelayS } = readMetadata(dataDirectory);
   if (endedDelayS === 0) return;
-  if ((await delayOf(control)) === 0) await ask(control, `${statement} ${endedDelayS} ${end}`);
+  if ((await readReplicaDelay(control)) === 0) await runQuery(control, `${statement} ${endedDelayS} ${end}`);
   updateMetadata(dataDirectory, { endedDelayS: 0 });
 }
 
-export async function delayOf(control: Control): Promise<number> {
-  const status = await replicaStatus((sql) => ask(control, sql));
+export async function readReplicaDelay(control: Control): Promise<number> {
+  const status = await replicaStatus((sql) => runQuery(control, sql));
   return Number(status?.["SQL_Delay"] ?? 0);
 }

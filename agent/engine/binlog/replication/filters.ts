@@ -9,15 +9,15 @@ import type { ProblemReport } from "#shared/domain/messages.ts";
 import { readIfExists } from "#shared/io/read-file.ts";
 import { writeDurably } from "../../../os/files.ts";
 import { problemReport } from "../../engine.ts";
-import { type Row, textOf } from "../connection/connection.ts";
+import { type Row, columnText } from "../connection/connection.ts";
 
-const MARK = "interrex.filtered";
+const MARKER_FILE = "interrex.filtered";
 
 /** The filters among a server's variables or status columns, as `name = value`. */
-export function filtersIn(row: Row): string[] {
+export function listFilters(row: Row): string[] {
   return Object.entries(row).flatMap(([name, value]) =>
-    /^(?:replicate_|binlog_(?:do|ignore)_db)/i.test(name) && !["", "REPLICATE"].includes(textOf(value))
-      ? [`${name.toLowerCase()} = ${textOf(value)}`]
+    /^(?:replicate_|binlog_(?:do|ignore)_db)/i.test(name) && !["", "REPLICATE"].includes(columnText(value))
+      ? [`${name.toLowerCase()} = ${columnText(value)}`]
       : [],
   );
 }
@@ -25,11 +25,11 @@ export function filtersIn(row: Row): string[] {
 /** Marks a replica that applies with a filter, and reports one that is marked and has no filter any more. */
 export function watchFilters(dataDirectory: string, replica: Row | undefined): ProblemReport[] {
   if (replica === undefined) return [];
-  const [path, filters] = [join(dataDirectory, MARK), filtersIn(replica)];
+  const [path, filters] = [join(dataDirectory, MARKER_FILE), listFilters(replica)];
   try {
-    const past = readIfExists(path);
-    if (filters.length === 0) return past === null ? [] : [problemReport("was-filtered", past)];
-    if (past === null && replica["Slave_SQL_Running"] === "Yes") writeDurably(path, filters.join(", "));
+    const pastFilters = readIfExists(path);
+    if (filters.length === 0) return pastFilters === null ? [] : [problemReport("was-filtered", pastFilters)];
+    if (pastFilters === null && replica["Slave_SQL_Running"] === "Yes") writeDurably(path, filters.join(", "));
   } catch {
     // A full disk must not make the server look unresponsive. The next probe tries again.
   }
@@ -38,5 +38,5 @@ export function watchFilters(dataDirectory: string, replica: Row | undefined): P
 
 /** Removes the marker, because the data of a primary is complete by definition. */
 export function forgetFilters(dataDirectory: string): void {
-  rmSync(join(dataDirectory, MARK), { force: true });
+  rmSync(join(dataDirectory, MARKER_FILE), { force: true });
 }

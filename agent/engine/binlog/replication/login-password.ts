@@ -3,22 +3,22 @@ import { createHash } from "node:crypto";
 import type { Endpoint } from "#shared/domain/messages.ts";
 import { readIfExists } from "#shared/io/read-file.ts";
 import { serverProcesses } from "../../../os/processes.ts";
-import { blockIn, putBlock } from "../../../os/file-blocks.ts";
+import { getBlockLines, putBlock } from "../../../os/file-blocks.ts";
 import type { Engine } from "../../engine.ts";
-import { LOGIN } from "../../configuration.ts";
+import { DEFAULT_REPLICATION_USER } from "../../configuration.ts";
 import { LOGIN_BLOCK, type ReplicationLogin } from "../../replication-login.ts";
 import {
   type ConnectionTarget,
   isEnabled,
-  quoted,
+  quoteString,
   type Row,
-  textOf,
+  columnText,
   withConnection,
 } from "../connection/connection.ts";
-import { optionsOf, passwordOf } from "../connection/option-file.ts";
-import { tlsIn } from "../connection/tls.ts";
+import { readAccountOptions, readPassword } from "../connection/option-file.ts";
+import { selectTlsOptions } from "../connection/tls.ts";
 import type { BinlogOptions } from "../options.ts";
-import { endSession } from "../server/sessions.ts";
+import { killSession } from "../server/sessions.ts";
 import { isAcknowledgerSql } from "./acknowledgers.ts";
 import { tryLogins } from "./login.ts";
 import { localTarget } from "../connection/targets.ts";
@@ -31,11 +31,11 @@ const CATCH_UP_S = 1;
  * A suffix with every character class that `validate_password` requires. With it, the password must still fit the 32
  * characters that a replica accepts.
  */
-const ALL_KINDS = "Aa1_";
+const POLICY_SUFFIX = "Aa1_";
 const MAX_PASSWORD_CHARS = 32;
 
-export function mysqlPassword(given: string): string {
-  return given.slice(0, MAX_PASSWORD_CHARS - ALL_KINDS.length) + ALL_KINDS;
+export function mysqlPassword(password: string): string {
+  return password.slice(0, MAX_PASSWORD_CHARS - POLICY_SUFFIX.length) + POLICY_SUFFIX;
 }
 
 /**
@@ -49,83 +49,92 @@ export function nativeHash(password: string): string {
 
 export function binlogLogin(options: BinlogOptions, engine: Engine, isMysql: boolean): ReplicationLogin {
   const { dataDirectory, user, passwordFile } = options;
-  const asUsed = isMysql ? mysqlPassword : (given: string) => given;
+  const toServerPassword = isMysql ? mysqlPassword : (password: string) => password;
   const own = localTarget(options, isMysql);
-  const ask = (sql: string) => withConnection(own, (connection) => connection.ask(sql, TIMEOUT_MS));
-  const accounts = () =>
-    ask(
-      `SELECT host AS host, ${isMysql ? "''" : "authentication_string"} AS hash FROM mysql.user WHERE user = '${LOGIN}'`,
+  const query = (sql: string) => withConnection(own, (connection) => connection.query(sql, TIMEOUT_MS));
+  const listAccounts = () =>
+    query(
+      `SELECT host AS host, ${isMysql ? "''" : "authentication_string"} AS hash FROM mysql.user WHERE user = '${DEFAULT_REPLICATION_USER}'`,
     );
-  const isAccepted = async (target: Pick<ConnectionTarget, "at" | "tls">, given: string) => {
+  const isAccepted = async (target: Pick<ConnectionTarget, "at" | "tls">, password: string) => {
     const { trial } = await tryLogins(
-      [{ ...target, user: LOGIN, password: () => asUsed(given), takesKey: isMysql }],
+      [{ ...target, user: DEFAULT_REPLICATION_USER, password: () => toServerPassword(password), takesKey: isMysql }],
       TIMEOUT_MS,
     );
     return trial === "unknown" ? null : trial === "accepted";
   };
-  const hasHash = (found: readonly Row[], given: string) =>
-    found.every(({ hash }) => textOf(hash) === nativeHash(given));
-  const alteration = (found: readonly Row[], given: string) => {
-    const identified = isMysql ? `BY ${quoted(asUsed(given))}` : `BY PASSWORD '${nativeHash(given)}'`;
-    return `ALTER USER ${found.map(({ host }) => `${LOGIN}@${quoted(textOf(host))} IDENTIFIED ${identified}`).join(", ")}`;
+  const hasHash = (found: readonly Row[], password: string) =>
+    found.every(({ hash }) => columnText(hash) === nativeHash(password));
+  const buildAlterUser = (found: readonly Row[], password: string) => {
+    const identified = isMysql
+      ? `BY ${quoteString(toServerPassword(password))}`
+      : `BY PASSWORD '${nativeHash(password)}'`;
+    return `ALTER USER ${found.map(({ host }) => `${DEFAULT_REPLICATION_USER}@${quoteString(columnText(host))} IDENTIFIED ${identified}`).join(", ")}`;
   };
-  const remoteTls = () => tlsIn(optionsOf(passwordFile, LOGIN));
+  const remoteTls = () => selectTlsOptions(readAccountOptions(passwordFile, DEFAULT_REPLICATION_USER));
   // Applies a password change again on a replica that has lost it. MariaDB logs an account change before its grant
   // tables are durable, and does not redo the change after a crash.
-  const repair = async (primary: Endpoint, given: string) => {
+  const repair = async (primary: Endpoint, password: string) => {
     const { logged } = await withConnection(
-      { at: primary, tls: remoteTls, user: LOGIN, password: () => given, takesKey: false },
-      (connection) => connection.askOne("SELECT @@global.gtid_binlog_pos AS logged", TIMEOUT_MS),
+      { at: primary, tls: remoteTls, user: DEFAULT_REPLICATION_USER, password: () => password, takesKey: false },
+      (connection) => connection.queryOne("SELECT @@global.gtid_binlog_pos AS logged", TIMEOUT_MS),
     );
-    const [row] = await ask(`SELECT MASTER_GTID_WAIT(${quoted(textOf(logged))}, ${CATCH_UP_S}) = 0 AS has_all`);
-    const found = await accounts();
-    if (!isEnabled(row?.["has_all"]) || hasHash(found, given)) return false;
-    await ask(`SET STATEMENT sql_log_bin = 0 FOR ${alteration(found, given)}`);
+    const [row] = await query(
+      `SELECT MASTER_GTID_WAIT(${quoteString(columnText(logged))}, ${CATCH_UP_S}) = 0 AS has_all`,
+    );
+    const found = await listAccounts();
+    if (!isEnabled(row?.["has_all"]) || hasHash(found, password)) return false;
+    await query(`SET STATEMENT sql_log_bin = 0 FOR ${buildAlterUser(found, password)}`);
     return true;
   };
   return {
     ...(!isMysql && { repair }),
-    isFromSetup: () => passwordFile !== null && blockIn(readIfExists(passwordFile) ?? "", LOGIN_BLOCK).length > 0,
-    isStored: (given) => passwordOf(passwordFile, LOGIN) === asUsed(given),
-    store: async (given) => {
+    isFromSetup: () => passwordFile !== null && getBlockLines(readIfExists(passwordFile) ?? "", LOGIN_BLOCK).length > 0,
+    isStored: (password) => readPassword(passwordFile, DEFAULT_REPLICATION_USER) === toServerPassword(password),
+    store: async (password) => {
       const block = {
         title: LOGIN_BLOCK,
-        lines: [`[${LOGIN}]`, `password = ${asUsed(given)}`],
+        lines: [`[${DEFAULT_REPLICATION_USER}]`, `password = ${toServerPassword(password)}`],
         place: "last",
       } as const;
       for (const change of putBlock(passwordFile ?? "", block)) await change.apply();
-      if (passwordOf(passwordFile, LOGIN) !== asUsed(given))
-        throw new Error(`${passwordFile} has another line for [${LOGIN}] below setup's: remove that`);
+      if (readPassword(passwordFile, DEFAULT_REPLICATION_USER) !== toServerPassword(password))
+        throw new Error(
+          `${passwordFile} has another line for [${DEFAULT_REPLICATION_USER}] below setup's: remove that`,
+        );
     },
-    isAcceptedAt: (server, given) => isAccepted({ at: server, tls: remoteTls }, given),
-    look: async (given) => {
+    isAcceptedAt: (server, password) => isAccepted({ at: server, tls: remoteTls }, password),
+    inspect: async (password) => {
       if (serverProcesses(dataDirectory).length === 0) return null;
-      const [[row], found] = [await ask("SELECT @@global.read_only AS value"), await accounts()];
+      const [[row], found] = [await query("SELECT @@global.read_only AS value"), await listAccounts()];
       const isWritable = !isEnabled(row?.["value"]);
-      if (found.length === 0 || user === LOGIN) return { isWritable, hasPassword: null };
-      if (!isMysql) return { isWritable, hasPassword: hasHash(found, given) };
-      const hasPassword = await isAccepted({ at: own.at }, given);
-      if (hasPassword === null) throw new Error(`the server does not let ${LOGIN} try its password`);
+      if (found.length === 0 || user === DEFAULT_REPLICATION_USER) return { isWritable, hasPassword: null };
+      if (!isMysql) return { isWritable, hasPassword: hasHash(found, password) };
+      const hasPassword = await isAccepted({ at: own.at }, password);
+      if (hasPassword === null) throw new Error(`the server does not let ${DEFAULT_REPLICATION_USER} try its password`);
       return { isWritable, hasPassword };
     },
-    change: async (given) => {
-      const sql = alteration(await accounts(), given);
+    change: async (password) => {
+      const sql = buildAlterUser(await listAccounts(), password);
       await withConnection(own, async (connection) => {
-        const { value } = await connection.askOne("SELECT @@global.read_only AS value", TIMEOUT_MS);
+        const { value } = await connection.queryOne("SELECT @@global.read_only AS value", TIMEOUT_MS);
         // A server that was restarted meanwhile is a replica, and must not write to its binary log.
-        if (!isEnabled(value) && connection.id !== null) await connection.ask(sql, TIMEOUT_MS);
+        if (!isEnabled(value) && connection.id !== null) await connection.query(sql, TIMEOUT_MS);
       });
     },
-    passOn: async () => {
+    updateDerivedAccounts: async () => {
       const outcome = await engine.copyAccounts?.();
       if (outcome?.ok === false) throw new Error(outcome.detail);
     },
     sessions: async () => {
-      const rows = await ask(
-        `SELECT id AS id, command AS command FROM information_schema.processlist WHERE user = '${LOGIN}' OR ${isAcknowledgerSql("user", LOGIN)}`,
+      const rows = await query(
+        `SELECT id AS id, command AS command FROM information_schema.processlist WHERE user = '${DEFAULT_REPLICATION_USER}' OR ${isAcknowledgerSql("user", DEFAULT_REPLICATION_USER)}`,
       );
-      return rows.map(({ id, command }) => ({ id: Number(id), isStream: textOf(command).startsWith("Binlog Dump") }));
+      return rows.map(({ id, command }) => ({
+        id: Number(id),
+        isStream: columnText(command).startsWith("Binlog Dump"),
+      }));
     },
-    terminate: (id) => withConnection(own, (connection) => endSession({ connection }, id, TIMEOUT_MS)),
+    terminate: (id) => withConnection(own, (connection) => killSession({ connection }, id, TIMEOUT_MS)),
   };
 }

@@ -2,17 +2,17 @@
  * Chooses the account and password with which a replica logs in to its upstream. A working login is never replaced by
  * an untested one.
  */
-import { within } from "../../../os/deadline.ts";
+import { withTimeout } from "../../../os/deadline.ts";
 import {
-  codeOf,
+  getErrorCode,
   type ConnectionTarget,
   isEnabled,
-  isServerRefusal,
+  isServerError,
   type Row,
   ServerConnection,
-  textOf,
+  columnText,
 } from "../connection/connection.ts";
-import { commonAccountOf } from "./acknowledgers.ts";
+import { findCommonAccount } from "./acknowledgers.ts";
 
 /** This is short, because a failover may be waiting for the test login. */
 const LOGIN_TIMEOUT_MS = 1_000;
@@ -44,10 +44,10 @@ export async function tryLogins(
 async function tryLogin(target: ConnectionTarget, timeoutMs: number): Promise<Login> {
   const connection = new ServerConnection(target);
   try {
-    await within(connection.connect(), timeoutMs, "the upstream");
+    await withTimeout(connection.connect(), timeoutMs, "the upstream");
     return { user: target.user, password: connection.password, trial: "accepted" };
   } catch (error) {
-    const trial = LOGIN_REFUSED.has(codeOf(error)) ? "refused" : "unknown";
+    const trial = LOGIN_REFUSED.has(getErrorCode(error)) ? "refused" : "unknown";
     return { user: target.user, password: target.password(), trial };
   } finally {
     connection.discard();
@@ -63,35 +63,35 @@ export function isLoginRefused(status: Row): boolean {
  * Chooses the credentials that replace a replica's current ones. A null password means that the replica keeps its
  * password. Spec: LOGIN-2
  */
-export function credentialsFor(login: Login, status: Row | undefined): { user: string; password: string | null } {
-  const user = textOf(status?.["Master_User"]);
+export function chooseCredentials(login: Login, status: Row | undefined): { user: string; password: string | null } {
+  const user = columnText(status?.["Master_User"]);
   if (status === undefined || user === "" || login.trial === "accepted") return login;
   if (login.trial === "unknown" && isLoginRefused(status)) return login;
   // The replica keeps its password, which a member's own account shares with the common one. It falls back to the
   // common account, because only a member that acknowledges may use its own.
-  return { user: commonAccountOf(user, [login.user]), password: null };
+  return { user: findCommonAccount(user, [login.user]), password: null };
 }
 
-export interface Answer {
+export interface UpstreamStatus {
   value: "writable" | "read-only" | "no-answer";
   /** The error that occurred instead of a result, for display. */
   detail?: string;
 }
 
 /** The SQLSTATE of a server that is shutting down. */
-const ENDING = /^08S01$/;
+const SHUTDOWN_SQLSTATE = /^08S01$/;
 
 /**
  * Queries whether the upstream is writable, and closes the connection. Never rejects. A server that refuses the agent
  * is alive and may accept writes from others, so it counts as `writable`. Spec: UPSTREAM-1
  */
-export async function askUpstream(connection: ServerConnection, deadlineMs: number): Promise<Answer> {
+export async function queryUpstreamStatus(connection: ServerConnection, deadlineMs: number): Promise<UpstreamStatus> {
   try {
-    const row = await connection.askOne("SELECT @@global.read_only AS value", deadlineMs);
+    const row = await connection.queryOne("SELECT @@global.read_only AS value", deadlineMs);
     return { value: isEnabled(row["value"]) ? "read-only" : "writable" };
   } catch (error) {
     const detail = error instanceof Error ? error.message : String(error);
-    const refuses = isServerRefusal(error) && !ENDING.test((error as { sqlState?: string }).sqlState ?? "");
+    const refuses = isServerError(error) && !SHUTDOWN_SQLSTATE.test((error as { sqlState?: string }).sqlState ?? "");
     // A server that presents a certificate, even a wrong one, is alive. So is a server that demands another way of
     // logging in.
     const isAlive = refuses || /certificate|does not support secure connection|authentication/i.test(detail);

@@ -2,47 +2,47 @@
  * Reads and sets the variables and the status of semi-synchronous replication under either naming scheme, and declares
  * what differs between the engines.
  */
-import { codeOf, type Row, textOf, UNKNOWN_VARIABLE, type Ask } from "../connection/connection.ts";
+import { getErrorCode, type Row, columnText, UNKNOWN_VARIABLE, type QueryFn } from "../connection/connection.ts";
 import type { Control } from "../control.ts";
 
-export interface SemiSync {
+export interface SemiSyncDialect {
   /** The wait point: whether a commit waits before or after it becomes visible to other sessions. */
   point: "AFTER_SYNC" | "AFTER_COMMIT";
   /** The engine's terms for the two sides, as they appear in variable names and statements. */
-  words: { source: string; replica: string };
+  terms: { source: string; replica: string };
   /** The maximum length of a user name. */
-  longestUser: number;
+  maxUserLength: number;
   /** A query for the `Server_id`, `Host` and `Port` of a primary's replicas. */
-  replicas: string;
+  replicasSql: string;
   /**
    * Installs the missing plugins. Returns true if the source's plugin was missing, because streams that are already
    * running will then not acknowledge.
    */
   install: (control: Control) => Promise<boolean>;
   /** Runs `work`, which changes accounts, in a way that also succeeds on a read-only replica. */
-  unlocked: (control: Control, work: () => Promise<void>) => Promise<void>;
+  withAccountsWritable: (control: Control, work: () => Promise<void>) => Promise<void>;
   /**
    * Returns the statements that replace `account` with one that may replicate. `definition` is a `CREATE USER`
    * statement.
    */
-  creation: (account: string, definition: string) => string[];
+  buildCreateStatements: (account: string, definition: string) => string[];
   /**
    * Followed by the name of a table that does not exist, this is a statement that changes nothing but is still logged.
    */
   noOperation: string;
   /** A query for the sessions of copies that may be waiting for commits, with the bytes that each has `sent`. */
-  copies: string;
+  copiesSql: string;
   /**
    * A query for the `id` of each login that waits for a commit. Null for an engine whose commits hold no lock that a
    * login needs.
    */
-  blockedLogins: string | null;
+  blockedLoginsSql: string | null;
   /**
    * Ends the wait of all commits in progress, without reporting success to their clients. Returns how many sessions
    * were terminated.
    */
   abandonCommits: (
-    control: Pick<Control, "connection" | "deadline" | "apart">,
+    control: Pick<Control, "connection" | "deadline" | "withExtraConnection">,
     onUnacknowledged: () => void,
   ) => Promise<number>;
   /**
@@ -53,7 +53,7 @@ export interface SemiSync {
 }
 
 /** The variables under MariaDB's names, without `rpl_semi_sync_` and `master_`. */
-export type Variable =
+export type SemiSyncVariable =
   | "enabled"
   | "timeout"
   | "wait_point"
@@ -62,20 +62,20 @@ export type Variable =
   | "slave_enabled";
 
 /** A variable that the server does not have is absent. Booleans are "0" or "1". */
-export type Variables = Partial<Record<Variable, { name: string; value: string }>>;
+export type SemiSyncVariables = Partial<Record<SemiSyncVariable, { name: string; value: string }>>;
 
 /**
  * MySQL has two pairs of plugins, one with `master` and `slave` in its names, the other with `source` and `replica`.
  * SHOW STATUS tells which are installed. SHOW VARIABLES would too, but it blocks during an account change, which may
  * itself be waiting for a replica.
  */
-export async function readVariables(ask: Ask): Promise<Variables> {
-  const [row = {}] = (await askAsBefore(ask)) ?? (await askAfterStatus(ask));
+export async function readSemiSyncVariables(query: QueryFn): Promise<SemiSyncVariables> {
+  const [row = {}] = (await runCachedQuery(query)) ?? (await discoverAndQuery(query));
   const entries = Object.entries(row).map(([name, found]) => {
     const value = String(found).replace(/^ON$/, "1").replace(/^OFF$/, "0");
-    return [keyOf(name), { name, value }];
+    return [toVariableKey(name), { name, value }];
   });
-  return Object.fromEntries(entries) as Variables;
+  return Object.fromEntries(entries) as SemiSyncVariables;
 }
 
 /**
@@ -84,24 +84,24 @@ export async function readVariables(ask: Ask): Promise<Variables> {
  */
 let bothSidesSql: string | null = null;
 
-async function askAsBefore(ask: Ask): Promise<Row[] | null> {
+async function runCachedQuery(query: QueryFn): Promise<Row[] | null> {
   try {
-    return bothSidesSql === null ? null : await ask(bothSidesSql);
+    return bothSidesSql === null ? null : await query(bothSidesSql);
   } catch (error) {
-    if (codeOf(error) !== UNKNOWN_VARIABLE) throw error;
+    if (getErrorCode(error) !== UNKNOWN_VARIABLE) throw error;
     bothSidesSql = null;
     return null;
   }
 }
 
-async function askAfterStatus(ask: Ask): Promise<Row[]> {
-  const sides = (await ask("SHOW GLOBAL STATUS LIKE 'Rpl\\_semi\\_sync\\_%\\_status'")).map(
-    (row) => textOf(row["Variable_name"]).toLowerCase().split("_")[3] ?? "",
+async function discoverAndQuery(query: QueryFn): Promise<Row[]> {
+  const sides = (await query("SHOW GLOBAL STATUS LIKE 'Rpl\\_semi\\_sync\\_%\\_status'")).map(
+    (row) => columnText(row["Variable_name"]).toLowerCase().split("_")[3] ?? "",
   );
   const columns = sides.flatMap((side) => COLUMNS[side] ?? []);
   const sql = `SELECT ${columns.join(", ")}`;
   if (columns.length === 2) bothSidesSql = sql;
-  return columns.length === 0 ? [] : ask(sql);
+  return columns.length === 0 ? [] : query(sql);
 }
 
 function column(name: string): string {
@@ -122,11 +122,14 @@ const COLUMNS: Readonly<Record<string, string>> = {
 };
 
 /** Sets the variables that exist and differ, in the order of `wanted`. Returns the previous values. */
-export async function setVariables(ask: Ask, wanted: Partial<Record<Variable, string>>): Promise<Variables> {
-  const found = await readVariables(ask);
+export async function setSemiSyncVariables(
+  query: QueryFn,
+  wanted: Partial<Record<SemiSyncVariable, string>>,
+): Promise<SemiSyncVariables> {
+  const found = await readSemiSyncVariables(query);
   for (const [key, value] of Object.entries(wanted)) {
-    const variable = found[key as Variable];
-    if (variable && variable.value !== value) await ask(`SET GLOBAL ${variable.name} = ${value}`);
+    const variable = found[key as SemiSyncVariable];
+    if (variable && variable.value !== value) await query(`SET GLOBAL ${variable.name} = ${value}`);
   }
   return found;
 }
@@ -135,7 +138,10 @@ export async function setVariables(ask: Ask, wanted: Partial<Record<Variable, st
 const ENDLESS_MS = 315_360_000_000;
 
 /** Returns the values with which every commit waits until `k` replicas have it. */
-export function waitingFor(k: number, { point, haveCommitsEnded }: SemiSync): Partial<Record<Variable, string>> {
+export function semiSyncValuesFor(
+  k: number,
+  { point, haveCommitsEnded }: SemiSyncDialect,
+): Partial<Record<SemiSyncVariable, string>> {
   return {
     wait_point: point,
     timeout: String(ENDLESS_MS),
@@ -146,18 +152,20 @@ export function waitingFor(k: number, { point, haveCommitsEnded }: SemiSync): Pa
 }
 
 /** The status variables of the primary's side, such as `status`, `clients` and `wait_sessions`. */
-export type Status = Readonly<Record<string, string>>;
+export type SemiSyncStatus = Readonly<Record<string, string>>;
 
-export async function readStatus(ask: Ask): Promise<Status> {
-  const rows = await ask("SHOW GLOBAL STATUS LIKE 'Rpl_semi_sync%'");
-  return Object.fromEntries(rows.map((row) => [keyOf(textOf(row["Variable_name"])), textOf(row["Value"])]));
+export async function readSemiSyncStatus(query: QueryFn): Promise<SemiSyncStatus> {
+  const rows = await query("SHOW GLOBAL STATUS LIKE 'Rpl_semi_sync%'");
+  return Object.fromEntries(
+    rows.map((row) => [toVariableKey(columnText(row["Variable_name"])), columnText(row["Value"])]),
+  );
 }
 
 /** Whether commits wait, and fewer than `k` replicas are connected. */
-export function isStarved(status: Status, k: number): boolean {
+export function isStarved(status: SemiSyncStatus, k: number): boolean {
   return Number(status["wait_sessions"]) > 0 && Number(status["clients"]) < k;
 }
 
-function keyOf(name: string): string {
+function toVariableKey(name: string): string {
   return name.replace(/^rpl_semi_sync_(?:master_|source_)?/i, "").replace("replica", "slave");
 }

@@ -1,17 +1,17 @@
 /** The server ids that MariaDB members use as primary and as replica. */
 import { crc32 } from "../log/events.ts";
-import type { Ask } from "../connection/connection.ts";
+import type { QueryFn } from "../connection/connection.ts";
 
 /** The range of the ids that primaries write under. No member's configured `server_id` may be in it. */
 const FIRST_REIGN_ID = 0x4900_0000;
 const REIGN_IDS = 0x100_0000;
 
 /** The server id under which the primary of a timeline writes. */
-export function serverIdOf(timeline: number): number {
+export function primaryServerId(timeline: number): number {
   return FIRST_REIGN_ID + (timeline % REIGN_IDS);
 }
 
-const FIRST_FOLLOWER_ID = FIRST_REIGN_ID + REIGN_IDS;
+const FIRST_REPLICA_ID = FIRST_REIGN_ID + REIGN_IDS;
 
 /**
  * Returns the server id that `member` uses as a replica. `server` is its configured id.
@@ -21,15 +21,15 @@ const FIRST_FOLLOWER_ID = FIRST_REIGN_ID + REIGN_IDS;
  * because a primary ends the older of two streams with the same id, and packages often configure the same id
  * everywhere.
  */
-export function followerIdOf(server: number, member: string): number {
-  return server >= FIRST_FOLLOWER_ID && server < FIRST_FOLLOWER_ID + REIGN_IDS
+export function replicaServerId(server: number, member: string): number {
+  return server >= FIRST_REPLICA_ID && server < FIRST_REPLICA_ID + REIGN_IDS
     ? server
-    : FIRST_FOLLOWER_ID + (crc32(Buffer.from(`${server} ${member}`)) % REIGN_IDS);
+    : FIRST_REPLICA_ID + (crc32(Buffer.from(`${server} ${member}`)) % REIGN_IDS);
 }
 
-export async function setFollowerId(ask: Ask, member: string): Promise<void> {
-  const [row] = await ask("SELECT @@global.server_id AS id");
-  await ask(`SET GLOBAL server_id = ${followerIdOf(Number(row?.["id"]), member)}`);
+export async function setReplicaServerId(query: QueryFn, member: string): Promise<void> {
+  const [row] = await query("SELECT @@global.server_id AS id");
+  await query(`SET GLOBAL server_id = ${replicaServerId(Number(row?.["id"]), member)}`);
 }
 
 /**
@@ -39,17 +39,17 @@ export async function setFollowerId(ask: Ask, member: string): Promise<void> {
 const FIRST_MARKER_ID = 0xe000_0000;
 
 /** The server id of the one transaction that can mark the beginning of a timeline. */
-export function markerIdOf(timeline: number): number {
+export function markerServerId(timeline: number): number {
   return FIRST_MARKER_ID + (timeline % REIGN_IDS);
 }
 
 /** Returns the timeline whose marker has this server id, or null for any other id. */
-export function markedBy(server: number): number | null {
-  return reignOf(server - FIRST_MARKER_ID + FIRST_REIGN_ID);
+export function decodeMarkerTimeline(server: number): number | null {
+  return decodePrimaryTimeline(server - FIRST_MARKER_ID + FIRST_REIGN_ID);
 }
 
 /** Returns the timeline whose primary writes under this server id, or null for any other id. */
-export function reignOf(server: number): number | null {
+export function decodePrimaryTimeline(server: number): number | null {
   const timeline = server - FIRST_REIGN_ID;
   return timeline > 0 && timeline < REIGN_IDS ? timeline : null;
 }

@@ -4,36 +4,36 @@
  */
 import { closeSync, fsyncSync, openSync } from "node:fs";
 import type { LogPoint } from "#shared/domain/messages.ts";
-import { lsnBytes, type Position } from "#shared/domain/position.ts";
+import { parseLsn, type Position } from "#shared/domain/position.ts";
 import { writeAll } from "#shared/io/write-file.ts";
 import type { TailRange } from "../../engine.ts";
 import { assertNotCancelled, Refusal } from "../../refusal.ts";
-import { logFiles } from "../log/files.ts";
-import { ask, type Control, mustBeReadOnly } from "../control.ts";
-import { whileApplying } from "../server/sessions.ts";
+import { listLogFiles } from "../log/files.ts";
+import { runQuery, type Control, assertReadOnly } from "../control.ts";
+import { createApplyProgressCallback } from "../server/sessions.ts";
 import { findRelayIndex, replicaStatus } from "./status.ts";
 
 /** How many bytes are requested at a time. */
 const PIECE_BYTES = 4 * 1_024 * 1_024;
 /** A longer tail is refused, because fetching it would take too long. */
-const LONGEST_TAIL_BYTES = 256 * 1_024 * 1_024;
+const MAX_TAIL_BYTES = 256 * 1_024 * 1_024;
 /** The offset of the first event, after the four magic bytes of a log file. */
 const FIRST_EVENT = 4;
 
 /** Where an event of the relay log begins. */
-export interface RelayPlace {
+export interface RelayLogPosition {
   file: string;
   position: number;
 }
 
 /** The engine's operations for applying a relay log. */
-export interface Receiving {
+export interface RelayLogApplier {
   /** Applies all that was received, without the replica's delay. `onProgress` is called meanwhile. */
   applyAtOnce: (control: Control, onProgress: () => Promise<void>) => Promise<void>;
   /** Stops a replica that is receiving nothing, and has applied all complete transactions. */
   stop: (control: Control) => Promise<void>;
   /** Starts applying the relay log at the given position, without the replica's delay. */
-  applyFrom: (control: Control, place: RelayPlace) => Promise<void>;
+  applyFrom: (control: Control, position: RelayLogPosition) => Promise<void>;
   /** Waits until everything up to the sequence number `end` is applied. */
   untilApplied: (control: Control, end: number, onProgress: () => Promise<void>) => Promise<void>;
   /** The statement that rotates the relay log. */
@@ -41,7 +41,7 @@ export interface Receiving {
 }
 
 export interface Tail {
-  receiving: Receiving;
+  receiving: RelayLogApplier;
   /** How far the replica's own log reaches. */
   own: Position | null;
   until: LogPoint;
@@ -55,25 +55,25 @@ export interface Tail {
  * `another-timeline`, `not-following`, `tail-too-long`, `tail-not-had`, `not-applied`, `not-in-time`. Spec: CHOOSE-10
  */
 export async function takeTail(control: Control, { receiving, own, until, fetch }: Tail): Promise<number> {
-  await mustBeReadOnly(control, "the server is a primary");
+  await assertReadOnly(control, "the server is a primary");
   if (own?.timeline !== until.timeline) {
     throw new Refusal("another-timeline", `the tail is of timeline ${until.timeline}: follow that one first`);
   }
-  if (lsnBytes(own.lsn) >= lsnBytes(until.lsn)) return 0;
-  if (!(await replicaStatus((sql) => ask(control, sql))))
+  if (parseLsn(own.lsn) >= parseLsn(until.lsn)) return 0;
+  if (!(await replicaStatus((sql) => runQuery(control, sql))))
     throw new Refusal("not-following", "the replica never had an upstream");
-  await ask(control, "STOP REPLICA IO_THREAD");
+  await runQuery(control, "STOP REPLICA IO_THREAD");
   const tail = await fetchAll(control, { own, until, fetch });
-  const onProgress = whileApplying(control);
+  const onProgress = createApplyProgressCallback(control);
   await receiving.applyAtOnce(control, onProgress);
   // A newer command may tell the replica to follow a primary that does not have the tail.
   assertNotCancelled(control);
   await receiving.stop(control);
-  const file = await usedRelayLog(control, receiving);
+  const file = await rotateAndGetPreviousFile(control, receiving);
   replaceContent(file, tail);
   await receiving.applyFrom(control, { file, position: FIRST_EVENT });
-  await receiving.untilApplied(control, Number(lsnBytes(until.lsn)), onProgress);
-  await ask(control, "STOP REPLICA SQL_THREAD");
+  await receiving.untilApplied(control, Number(parseLsn(until.lsn)), onProgress);
+  await runQuery(control, "STOP REPLICA SQL_THREAD");
   return tail.length;
 }
 
@@ -82,7 +82,7 @@ async function fetchAll(
   { own, until, fetch }: Pick<Tail, "until" | "fetch"> & { own: Position },
 ): Promise<Buffer> {
   const pieces: Buffer[] = [];
-  for (let offset = 0; offset < LONGEST_TAIL_BYTES;) {
+  for (let offset = 0; offset < MAX_TAIL_BYTES;) {
     const range = { timeline: until.timeline, from: own.lsn, bytes: PIECE_BYTES, offset };
     const piece = await fetch({ ...range, withinMs: control.deadline.remainingMs }).catch((error: unknown) => {
       throw new Refusal("tail-not-had", error instanceof Error ? error.message : String(error));
@@ -94,15 +94,15 @@ async function fetchAll(
       return Buffer.concat(pieces);
     }
   }
-  throw new Refusal("tail-too-long", `more than ${LONGEST_TAIL_BYTES} bytes are too many`);
+  throw new Refusal("tail-too-long", `more than ${MAX_TAIL_BYTES} bytes are too many`);
 }
 
 /** Rotates the relay log, and returns the previous file. That file is fully applied, so it can be overwritten. */
-async function usedRelayLog(control: Control, { rotate }: Receiving): Promise<string> {
-  await ask(control, rotate);
-  const replica = await replicaStatus((sql) => ask(control, sql));
+async function rotateAndGetPreviousFile(control: Control, { rotate }: RelayLogApplier): Promise<string> {
+  await runQuery(control, rotate);
+  const replica = await replicaStatus((sql) => runQuery(control, sql));
   const index = await findRelayIndex(control, replica);
-  const file = index === null ? undefined : (await logFiles(index, control.options.dataDirectory)).at(-2);
+  const file = index === null ? undefined : (await listLogFiles(index, control.options.dataDirectory)).at(-2);
   if (file === undefined) throw new Refusal("tail-not-had", "the replica has no relay log to take it in");
   return file;
 }

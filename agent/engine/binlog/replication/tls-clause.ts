@@ -1,9 +1,9 @@
 /** The TLS options with which a replica logs in to its primary. */
-import { textOf, type Row, quoted } from "../connection/connection.ts";
-import { VERIFY, type TlsOptions, verifies } from "../connection/tls.ts";
+import { columnText, type Row, quoteString } from "../connection/connection.ts";
+import { VERIFY_SERVER_CERT, type TlsOptions, verifiesServerCert } from "../connection/tls.ts";
 
 /** Each client option, with its keyword in `CHANGE MASTER` and its column in `SHOW SLAVE STATUS`. */
-const PLACES = [
+const TLS_OPTION_NAMES = [
   ["ssl-ca", "master_ssl_ca", "Master_SSL_CA_File"],
   ["ssl-capath", "master_ssl_capath", "Master_SSL_CA_Path"],
   ["ssl-cert", "master_ssl_cert", "Master_SSL_Cert"],
@@ -19,16 +19,16 @@ const PLACES = [
  */
 export function tlsClause(tls: TlsOptions | null): string {
   if (tls === null) return "";
-  const places = PLACES.map(([option, word]) => `${word}=${quoted(tls.get(option) ?? "")}`);
-  return [", master_ssl=1", `master_ssl_verify_server_cert=${verifies(tls) ? 1 : 0}`, ...places].join(", ");
+  const options = TLS_OPTION_NAMES.map(([option, keyword]) => `${keyword}=${quoteString(tls.get(option) ?? "")}`);
+  return [", master_ssl=1", `master_ssl_verify_server_cert=${verifiesServerCert(tls) ? 1 : 0}`, ...options].join(", ");
 }
 
 /** Returns the TLS options that a replica currently uses, or null if it does not use TLS. */
-export function tlsOfReplica(slave: Row | undefined): TlsOptions | null {
-  if (slave?.["Master_SSL_Allowed"] !== "Yes") return null;
-  const places = PLACES.map(([option, , column]) => [option, textOf(slave[column])] as const);
-  const verify = [VERIFY, slave["Master_SSL_Verify_Server_Cert"] === "Yes" ? "1" : ""] as const;
-  return new Map([["ssl", "1"] as const, ...places, verify].filter(([, value]) => value !== ""));
+export function parseReplicaTls(replica: Row | undefined): TlsOptions | null {
+  if (replica?.["Master_SSL_Allowed"] !== "Yes") return null;
+  const options = TLS_OPTION_NAMES.map(([option, , column]) => [option, columnText(replica[column])] as const);
+  const verify = [VERIFY_SERVER_CERT, replica["Master_SSL_Verify_Server_Cert"] === "Yes" ? "1" : ""] as const;
+  return new Map([["ssl", "1"] as const, ...options, verify].filter(([, value]) => value !== ""));
 }
 
 /**
@@ -36,10 +36,10 @@ export function tlsOfReplica(slave: Row | undefined): TlsOptions | null {
  * replica. From 11.4 on, MariaDB defaults to TLS and verifies the server through the password. From 9.5 on, MySQL
  * defaults to TLS without verification.
  */
-export function linesOfReplica(slave: Row | undefined, version: string): string[] {
-  const tls = [...(tlsOfReplica(slave) ?? [])];
-  const [since, usual] = version.includes("MariaDB") ? ["11.4", ["ssl", VERIFY]] : ["9.5", ["ssl"]];
+export function formatReplicaTlsLines(replica: Row | undefined, version: string): string[] {
+  const tls = [...(parseReplicaTls(replica) ?? [])];
+  const [since, defaults] = version.includes("MariaDB") ? ["11.4", ["ssl", VERIFY_SERVER_CERT]] : ["9.5", ["ssl"]];
   const isByDefault = version.localeCompare(since, "en", { numeric: true }) >= 0;
-  if (isByDefault && tls.every(([option]) => usual.includes(option))) return [];
+  if (isByDefault && tls.every(([option]) => defaults.includes(option))) return [];
   return tls.map(([option, value]) => `${option} = ${value}`);
 }

@@ -4,9 +4,9 @@
  */
 import { Deadline } from "../../../os/deadline.ts";
 import { until } from "../../../os/wait.ts";
-import type { Task } from "../../driver.ts";
+import type { TaskContext } from "../../driver.ts";
 import { readMetadata, updateMetadata } from "./metadata.ts";
-import type { Ask } from "../connection/connection.ts";
+import type { QueryFn } from "../connection/connection.ts";
 
 /** Crash recovery of this few dirty pages is faster than waiting for the page cleaner. */
 const FEW_PAGES = 1_000;
@@ -31,25 +31,25 @@ export class BufferPool {
    * Dumps the list of cached pages, then flushes until few pages are dirty, or the task's deadline has passed.
    * Spec: SWITCH-11
    */
-  async flush(ask: Ask, { deadline, signal }: Task): Promise<void> {
-    await ask("SET GLOBAL innodb_buffer_pool_dump_now = ON");
-    let fewest = await dirtyPages(ask);
+  async flush(query: QueryFn, { deadline, signal }: TaskContext): Promise<void> {
+    await query("SET GLOBAL innodb_buffer_pool_dump_now = ON");
+    let fewest = await countDirtyPages(query);
     if (fewest <= FEW_PAGES) return;
     this.#flushes += 1;
     try {
-      const dirtyLimits = readMetadata(this.#dataDirectory).dirtyLimits ?? (await readLimits(ask));
+      const dirtyLimits = readMetadata(this.#dataDirectory).dirtyLimits ?? (await readLimits(query));
       updateMetadata(this.#dataDirectory, { dirtyLimits });
-      for (const name of LIMITS.toReversed()) await ask(`SET GLOBAL ${name} = 0`);
+      for (const name of LIMITS.toReversed()) await query(`SET GLOBAL ${name} = 0`);
       const progress = new Deadline(PROGRESS_MS);
       await until({ everyMs: POLL_EVERY_MS, deadline, signal }, async () => {
-        const pages = await dirtyPages(ask);
-        if (pages < fewest) progress.beginAgain();
+        const pages = await countDirtyPages(query);
+        if (pages < fewest) progress.restart();
         fewest = Math.min(fewest, pages);
-        return pages <= FEW_PAGES || progress.isOver;
+        return pages <= FEW_PAGES || progress.isExpired;
       });
     } finally {
       this.#flushes -= 1;
-      await this.restoreLimits(ask);
+      await this.restoreLimits(query);
     }
   }
 
@@ -57,24 +57,24 @@ export class BufferPool {
    * Restores the limits that `flush` lowered, even if the agent exited during the flush. A value that somebody has set
    * since is kept.
    */
-  async restoreLimits(ask: Ask): Promise<void> {
+  async restoreLimits(query: QueryFn): Promise<void> {
     const { dirtyLimits } = readMetadata(this.#dataDirectory);
     if (!dirtyLimits || this.#flushes > 0) return;
-    const present = await readLimits(ask);
+    const current = await readLimits(query);
     for (const name of LIMITS)
-      if (Number(present[name]) === 0) await ask(`SET GLOBAL ${name} = ${Number(dirtyLimits[name])}`);
+      if (Number(current[name]) === 0) await query(`SET GLOBAL ${name} = ${Number(dirtyLimits[name])}`);
     if (this.#flushes === 0) updateMetadata(this.#dataDirectory, { dirtyLimits: undefined });
   }
 }
 
 /** Returns the limits in the format of `SHOW VARIABLES`. */
-async function readLimits(ask: Ask): Promise<Record<string, string>> {
-  const [row = {}] = await ask(`SELECT ${LIMITS.map((name) => `@@global.${name} AS ${name}`).join()}`);
+async function readLimits(query: QueryFn): Promise<Record<string, string>> {
+  const [row = {}] = await query(`SELECT ${LIMITS.map((name) => `@@global.${name} AS ${name}`).join()}`);
   return Object.fromEntries(LIMITS.map((name) => [name, Number(row[name]).toFixed(6)]));
 }
 
-async function dirtyPages(ask: Ask): Promise<number> {
-  const [row] = await ask(
+async function countDirtyPages(query: QueryFn): Promise<number> {
+  const [row] = await query(
     "SELECT SUM(modified_database_pages) AS pages FROM information_schema.innodb_buffer_pool_stats",
   );
   return Number(row?.["pages"] ?? 0);

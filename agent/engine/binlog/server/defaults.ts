@@ -3,13 +3,13 @@ import { join } from "node:path";
 import type { Deadline } from "../../../os/deadline.ts";
 import { commandAs } from "../../../os/account.ts";
 import { Refusal } from "../../refusal.ts";
-import { lastOutput, run } from "../../../os/programs.ts";
+import { formatLastOutput, run } from "../../../os/programs.ts";
 import type { BinlogOptions } from "../options.ts";
 import { loggingSettings } from "../settings.ts";
 
 /** Where packages install the server's executable, and its data. */
 export const PROGRAM_DIRECTORIES = ["/usr/sbin", "/usr/libexec", "/usr/bin"];
-export const USUAL_DATA_DIRECTORY = "/var/lib/mysql";
+export const DEFAULT_DATA_DIRECTORY = "/var/lib/mysql";
 
 /** Returns all options, with dashes in their names. The last occurrence of an option wins. Fails with `no-defaults`. */
 export async function readDefaults(
@@ -20,27 +20,28 @@ export async function readDefaults(
   const { configFile, binDirectory, runAs } = options;
   const args = [...(configFile === null ? [] : [`--defaults-file=${configFile}`]), "--print-defaults"];
   const end = await run({
-    command: () => commandAs(runAs, { path: join(binDirectory, program), args, usual: {}, given: {}, own: {} }),
+    command: () =>
+      commandAs(runAs, { path: join(binDirectory, program), args, defaultEnv: {}, fileEnv: {}, forcedEnv: {} }),
     // A process that runs in the data directory would be mistaken for the server.
     workingDirectory: "/",
     deadline,
   });
-  if (!end.ok) throw new Refusal("no-defaults", `${program} --print-defaults: ${lastOutput(end)}`);
+  if (!end.ok) throw new Refusal("no-defaults", `${program} --print-defaults: ${formatLastOutput(end)}`);
   return parseDefaults(end.output);
 }
 
 export function parseDefaults(output: string): Map<string, string> {
-  return new Map(optionsIn(output));
+  return new Map(parsePrintedOptions(output));
 }
 
 /**
  * Parses the output of `--print-defaults`, keeping order and repetitions. The options are on one line, separated by
  * spaces, and a value can contain spaces too.
  */
-export function optionsIn(output: string): [name: string, value: string][] {
-  const words = output.split(/\s+(?=--)|\s*\n/).filter((word) => word.startsWith("--"));
-  return words.map((word) => {
-    const [, name = "", value = "1"] = /^--([^\s=]*)(?:=(.*))?/.exec(word.trimEnd()) ?? [];
+export function parsePrintedOptions(output: string): [name: string, value: string][] {
+  const args = output.split(/\s+(?=--)|\s*\n/).filter((arg) => arg.startsWith("--"));
+  return args.map((arg) => {
+    const [, name = "", value = "1"] = /^--([^\s=]*)(?:=(.*))?/.exec(arg.trimEnd()) ?? [];
     return [name.replaceAll("_", "-").replace(/^loose-/, ""), value];
   });
 }
@@ -54,7 +55,7 @@ export function startsReadOnly(defaults: ReadonlyMap<string, string>): boolean {
  * Returns why these options would keep a server from logging what it replicates, with the remedy, or null if they are
  * fine.
  */
-export function logsNothing(defaults: ReadonlyMap<string, string>): { found: string; remedy: string } | null {
+export function findLoggingProblem(defaults: ReadonlyMap<string, string>): { found: string; remedy: string } | null {
   const needed = loggingSettings("mariadb");
   const isWritten = (name: string, value = defaults.get(name.replaceAll("_", "-"))) =>
     name === "log_bin" ? value !== undefined && !isOn(defaults.get("skip-log-bin")) : isOn(value);

@@ -2,17 +2,23 @@
  * Turns the primary into a replica during a switch, without stopping it. Each step only removes a way to write, so the
  * server can safely be stopped after any of them. Spec: PROOF-8
  */
-import { meanwhile, pause } from "../../../os/wait.ts";
+import { pollWhilePending, pause } from "../../../os/wait.ts";
 import { assertNotCancelled, Refusal, waitFor } from "../../refusal.ts";
-import type { ServerConnection, Ask } from "../connection/connection.ts";
-import { ask, type Control, patienceOf } from "../control.ts";
+import type { ServerConnection, QueryFn } from "../connection/connection.ts";
+import { runQuery, type Control, taskPollOptions } from "../control.ts";
 import type { Dialect } from "../dialect.ts";
-import { streamsOf } from "../replication/acknowledgers.ts";
-import { connectionsOf, isRunning } from "../replication/named-connections.ts";
-import { readVariables } from "../replication/semi-sync.ts";
-import { setFollowerId } from "../replication/server-id.ts";
-import { stopEvents } from "./events.ts";
-import { AWAITING_REPLICA_SQL, clientSessions, endClients, endSession, sessionsOf } from "./sessions.ts";
+import { listAcknowledgerStreams } from "../replication/acknowledgers.ts";
+import { readReplicationConnections, isConnectionRunning } from "../replication/named-connections.ts";
+import { readSemiSyncVariables } from "../replication/semi-sync.ts";
+import { setReplicaServerId } from "../replication/server-id.ts";
+import { stopEventScheduler } from "./events.ts";
+import {
+  AWAITING_REPLICA_SQL,
+  listClientSessions,
+  killClientSessions,
+  killSession,
+  createSessionContext,
+} from "./sessions.ts";
 
 /** How often client sessions are terminated while they may keep the server from becoming read-only. */
 const TERMINATE_EVERY_MS = 20;
@@ -21,7 +27,7 @@ const WAKE_EVERY_MS = 5;
 const LOCK_MS = 5_000;
 /** How long the other replicas get to disconnect, before a privileged writer could send them an errant transaction. */
 const REPLICAS_LEAVE_MS = 1_000;
-const STEP_MS = 1_000;
+const QUERY_TIMEOUT_MS = 1_000;
 
 const AWAITING_LOCK_SQL = "SELECT id AS id FROM information_schema.processlist WHERE state = 'Waiting for backup lock'";
 
@@ -29,18 +35,20 @@ const AWAITING_LOCK_SQL = "SELECT id AS id FROM information_schema.processlist W
  * Returns why the server must be stopped instead of demoted, as far as that is known while clients still write, or null
  * if no reason is known.
  */
-export async function foreseenObstacle(say: Ask, dialect: Dialect): Promise<string | null> {
-  const [account] = (await dialect.demotion.privilegedClients?.(say)) ?? [];
+export async function predictDemotionBlocker(query: QueryFn, dialect: Dialect): Promise<string | null> {
+  const [account] = (await dialect.demotion.privilegedClients?.(query)) ?? [];
   return account === undefined
-    ? obstacle(say, dialect)
+    ? findDemotionBlocker(query, dialect)
     : `the account ${account} is in use, and can write on a replica: keep its direct clients away from this server`;
 }
 
 /** Finds anything that could change the data without a new client transaction. */
-async function obstacle(say: Ask, { engine }: Dialect): Promise<string | null> {
-  if ((await say("XA RECOVER")).length > 0) return "it has prepared XA transactions";
-  const { steered, named } = await connectionsOf(say, engine);
-  return [...named, ...(steered ? [steered] : [])].some(isRunning) ? "it replicates from another server" : null;
+async function findDemotionBlocker(query: QueryFn, { engine }: Dialect): Promise<string | null> {
+  if ((await query("XA RECOVER")).length > 0) return "it has prepared XA transactions";
+  const { managed, named } = await readReplicationConnections(query, engine);
+  return [...named, ...(managed ? [managed] : [])].some(isConnectionRunning)
+    ? "it replicates from another server"
+    : null;
 }
 
 export class Demotion {
@@ -71,22 +79,22 @@ export class Demotion {
   }
 
   /** Resolves when the binary log is final. After a rejection the caller must `abandon`, and stop the server. */
-  async carryOut(control: Control): Promise<void> {
-    const say: Ask = (sql) => ask(control, sql);
+  async run(control: Control): Promise<void> {
+    const query: QueryFn = (sql) => runQuery(control, sql);
     await this.#holder.connect();
     const { session } = this;
-    await stopEvents(control);
+    await stopEventScheduler(control);
     await this.#raiseBarrier(control);
-    const found = await obstacle(say, this.#dialect);
-    if (found !== null) throw new Refusal("writable", found);
+    const blocker = await findDemotionBlocker(query, this.#dialect);
+    if (blocker !== null) throw new Refusal("writable", blocker);
     // This comes before the sessions are terminated: a session keeps the server id that it began with, and nothing more
     // may be logged under the reign's id.
-    await setFollowerId(say, control.options.applicationName);
-    await endPresentSessions(control);
+    await setReplicaServerId(query, control.options.applicationName);
+    await terminateCurrentSessions(control);
     // Disabling semi-synchronous replication, which comes next, would report success to the clients of waiting commits.
-    if ((await say(AWAITING_REPLICA_SQL)).length > 0) throw new Refusal("writable", "a commit waits for a replica");
+    if ((await query(AWAITING_REPLICA_SQL)).length > 0) throw new Refusal("writable", "a commit waits for a replica");
     this.#isLogFinal = true;
-    await this.#endSemiSync(control, session);
+    await this.#disableSemiSync(control, session);
     this.#assertSession(session);
     if (this.#dialect.demotion.holdsLock) this.#unlocked = this.#holdLock();
     else this.#holder.discard();
@@ -113,8 +121,8 @@ export class Demotion {
     const { deadline } = control;
     for (const sql of this.#dialect.demotion.barrier) {
       assertNotCancelled(control);
-      await meanwhile(this.#holder.ask(sql, deadline.remainingMs), TERMINATE_EVERY_MS, () =>
-        endClients(sessionsOf(control, control.connection), deadline.remainingMs),
+      await pollWhilePending(this.#holder.query(sql, deadline.remainingMs), TERMINATE_EVERY_MS, () =>
+        killClientSessions(createSessionContext(control, control.connection), deadline.remainingMs),
       );
     }
   }
@@ -123,19 +131,19 @@ export class Demotion {
    * Disables semi-synchronous replication. That waits for the ACK receiver thread, which sleeps for a second unless one
    * of its streams ends, so streams are terminated to wake it. Replicas reconnect at once.
    */
-  async #endSemiSync(control: Control, session: number | null): Promise<void> {
+  async #disableSemiSync(control: Control, session: number | null): Promise<void> {
     const { deadline } = control;
-    const { enabled } = await readVariables((sql) => ask(control, sql));
+    const { enabled } = await readSemiSyncVariables((sql) => runQuery(control, sql));
     if (enabled?.value !== "1") return;
-    const streams = await streamsOf(control);
+    const streams = await listAcknowledgerStreams(control);
     this.#assertSession(session);
-    await meanwhile(
+    await pollWhilePending(
       // A timeout here would close the session and release its lock, so the caller's timeout must expire first.
-      this.#holder.ask(`SET GLOBAL ${enabled.name} = 0`, deadline.remainingMs + LOCK_MS),
+      this.#holder.query(`SET GLOBAL ${enabled.name} = 0`, deadline.remainingMs + LOCK_MS),
       WAKE_EVERY_MS,
       async () => {
         const stream = streams.pop();
-        if (stream) await endSession(control, stream.id, deadline.remainingMs);
+        if (stream) await killSession(control, stream.id, deadline.remainingMs);
       },
     );
   }
@@ -150,11 +158,11 @@ export class Demotion {
       this.#unlock = resolve;
       setTimeout(resolve, LOCK_MS).unref();
     });
-    const waiting = async () => (connection.isUp ? connection.ask(AWAITING_LOCK_SQL, STEP_MS) : []);
+    const listWaiting = async () => (connection.isUp ? connection.query(AWAITING_LOCK_SQL, QUERY_TIMEOUT_MS) : []);
     try {
-      if ((await waiting()).length === 0) return;
+      if ((await listWaiting()).length === 0) return;
       await pause(REPLICAS_LEAVE_MS);
-      for (const { id } of await waiting()) await endSession({ connection }, Number(id), STEP_MS);
+      for (const { id } of await listWaiting()) await killSession({ connection }, Number(id), QUERY_TIMEOUT_MS);
     } catch {
       // The lock was released together with its session.
     } finally {
@@ -167,13 +175,13 @@ export class Demotion {
  * Terminates the current client sessions, and waits until they are gone. Clients that connect meanwhile already find a
  * replica, and may stay.
  */
-async function endPresentSessions(control: Control): Promise<void> {
+async function terminateCurrentSessions(control: Control): Promise<void> {
   const { connection, deadline } = control;
-  const sessions = sessionsOf(control, connection);
-  const list = () => clientSessions(sessions, { ms: deadline.remainingMs, asksTransactions: false });
-  const present = new Set((await list()).map(({ id }) => id));
-  if (present.size === 0) return;
-  for (const id of present) await endSession(sessions, id, deadline.remainingMs);
-  const areGone = async () => !(await list()).some(({ id }) => present.has(id));
-  await waitFor("the end of the clients' sessions", patienceOf(control), areGone);
+  const sessions = createSessionContext(control, connection);
+  const list = () => listClientSessions(sessions, { ms: deadline.remainingMs, includesTransactions: false });
+  const current = new Set((await list()).map(({ id }) => id));
+  if (current.size === 0) return;
+  for (const id of current) await killSession(sessions, id, deadline.remainingMs);
+  const areGone = async () => !(await list()).some(({ id }) => current.has(id));
+  await waitFor("the end of the clients' sessions", taskPollOptions(control), areGone);
 }

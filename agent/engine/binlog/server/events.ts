@@ -9,17 +9,17 @@
 import type { ProblemReport } from "#shared/domain/messages.ts";
 import { Deadline } from "../../../os/deadline.ts";
 import {
-  codeOf,
-  identifier,
+  getErrorCode,
+  quoteIdentifier,
   isEnabled,
-  isServerRefusal,
-  quoted,
+  isServerError,
+  quoteString,
   type Row,
   SESSION_SQL,
-  textOf,
-  type Ask,
+  columnText,
+  type QueryFn,
 } from "../connection/connection.ts";
-import { ask, type Control } from "../control.ts";
+import { runQuery, type Control } from "../control.ts";
 import type { Dialect } from "../dialect.ts";
 import type { BinlogOptions } from "../options.ts";
 import { problemReport } from "../../engine.ts";
@@ -54,9 +54,9 @@ const TABLE_SQL = `CREATE TABLE IF NOT EXISTS interrex.events (db VARCHAR(64) NO
 const COLUMNS = ["db", "name", "altered", "status", "scheduler"];
 
 /** Stops the event scheduler on a replica. It may be running if an operator started the server. */
-export async function stopEvents(control: Control): Promise<void> {
-  const [row] = await ask(control, "SELECT @@global.event_scheduler AS value");
-  if (row?.["value"] === "ON") await ask(control, "SET GLOBAL event_scheduler = OFF");
+export async function stopEventScheduler(control: Control): Promise<void> {
+  const [row] = await runQuery(control, "SELECT @@global.event_scheduler AS value");
+  if (row?.["value"] === "ON") await runQuery(control, "SET GLOBAL event_scheduler = OFF");
 }
 
 /**
@@ -74,25 +74,25 @@ export async function schedulerSetting(options: BinlogOptions, dialect: Dialect)
 }
 
 export class ScheduledEvents {
-  readonly #apart: Control["apart"];
+  readonly #withExtraConnection: Control["withExtraConnection"];
   readonly #onFailure: (error: unknown) => void;
   #pause = new Deadline(0);
   /**
    * A fingerprint of the events when they were last restored and recorded. It starts as the empty list, so nothing is
    * written on a server without events.
    */
-  #settled = "[]";
+  #syncedFingerprint = "[]";
   /** The events that do not run because it is not known whether they should. */
   #undecided: string[] = [];
   #work: Promise<void> = Promise.resolve();
   #jobs = 0;
 
-  constructor(apart: Control["apart"], onFailure: (error: unknown) => void) {
-    this.#apart = apart;
+  constructor(withExtraConnection: Control["withExtraConnection"], onFailure: (error: unknown) => void) {
+    this.#withExtraConnection = withExtraConnection;
     this.#onFailure = onFailure;
   }
 
-  get troubles(): ProblemReport[] {
+  get problems(): ProblemReport[] {
     const { length } = this.#undecided;
     if (length === 0) return [];
     const named = this.#undecided.slice(0, MAX_NAMED).join(", ");
@@ -104,46 +104,47 @@ export class ScheduledEvents {
    * Call this at each probe of a writable server while no task runs. `probeQuery` runs statements that never block.
    * `mayWrite` says whether the agent may write to this server.
    */
-  watch(look: Ask, isOurs: boolean): void {
-    if (this.#jobs > 0 || !this.#pause.isOver) return;
+  watch(probeQuery: QueryFn, mayWrite: boolean): void {
+    if (this.#jobs > 0 || !this.#pause.isExpired) return;
     this.#pause = new Deadline(POLL_EVERY_MS);
     void this.#queue(async () => {
-      const events = await look(EVENTS_SQL).catch(() => null);
+      const events = await probeQuery(EVENTS_SQL).catch(() => null);
       if (events === null) return;
-      if (!isOurs) this.#undecided = undecidedOf(events);
-      else if (stampOf(events) !== this.#settled) await this.#onPrimary((say) => this.#settle(say));
+      if (!mayWrite) this.#undecided = listUndecided(events);
+      else if (computeFingerprint(events) !== this.#syncedFingerprint)
+        await this.#onPrimary((query) => this.#synchronise(query));
     });
   }
 
   /** Updates `interrex.events` before a switch. Never rejects. */
   record(): Promise<void> {
-    return this.#queue(() => this.#onPrimary((say) => this.#settle(say)));
+    return this.#queue(() => this.#onPrimary((query) => this.#synchronise(query)));
   }
 
   /** Makes a new primary run the events that the old one ran. Never rejects. */
   resume(setting: () => Promise<SchedulerSetting>): Promise<void> {
-    this.#settled = "[]";
+    this.#syncedFingerprint = "[]";
     this.#undecided = [];
     this.#pause = new Deadline(0);
     return this.#queue(async () => {
       const { configured, byDefault } = await setting();
-      await this.#onPrimary(async (say) => {
-        const record = await recordOf(say);
-        const events = await this.#restore(say, await say(EVENTS_SQL), record);
-        this.#undecided = undecidedOf(events);
+      await this.#onPrimary(async (query) => {
+        const record = await readRecordedEvents(query);
+        const events = await this.#restore(query, await query(EVENTS_SQL), record);
+        this.#undecided = listUndecided(events);
         const ran = record[0] && record[0]["scheduler"] === "ON";
-        if (configured ?? ran ?? byDefault) await say("SET GLOBAL event_scheduler = ON");
+        if (configured ?? ran ?? byDefault) await query("SET GLOBAL event_scheduler = ON");
       });
     });
   }
 
   /** Runs `use` only on a writable server. A lost session is not reopened, because a restarted server is a replica. */
-  #onPrimary(use: (say: Ask) => Promise<void>): Promise<void> {
-    return this.#apart(async (connection) => {
-      if (isEnabled((await connection.askOne("SELECT @@global.read_only AS value"))["value"])) return;
+  #onPrimary(use: (query: QueryFn) => Promise<void>): Promise<void> {
+    return this.#withExtraConnection(async (connection) => {
+      if (isEnabled((await connection.queryOne("SELECT @@global.read_only AS value"))["value"])) return;
       await use(async (sql) => {
         if (!connection.isUp) throw new Error("the session was terminated");
-        return connection.ask(sql, WRITE_MS);
+        return connection.query(sql, WRITE_MS);
       });
     });
   }
@@ -157,28 +158,28 @@ export class ScheduledEvents {
     return this.#work;
   }
 
-  async #settle(say: Ask): Promise<void> {
-    let events = await say(EVENTS_SQL);
-    if (stampOf(events) === this.#settled) return;
-    const record = await recordOf(say);
-    events = await this.#restore(say, events, record);
+  async #synchronise(query: QueryFn): Promise<void> {
+    let events = await query(EVENTS_SQL);
+    if (computeFingerprint(events) === this.#syncedFingerprint) return;
+    const record = await readRecordedEvents(query);
+    events = await this.#restore(query, events, record);
     // An event that was altered in the current second could be altered again without getting a new timestamp, so that
     // second is waited out.
-    if (events.some(isFresh)) events = await pause(SECOND_MS).then(() => say(EVENTS_SQL));
-    this.#undecided = undecidedOf(events);
+    if (events.some(isFresh)) events = await pause(SECOND_MS).then(() => query(EVENTS_SQL));
+    this.#undecided = listUndecided(events);
     const known = events.filter((event) => !isFresh(event) && !isUndecided(event));
-    if (valuesOf(known).toSorted().join() !== valuesOf(record).toSorted().join()) {
-      if (record.length === 0) await say(TABLE_SQL);
-      await say("START TRANSACTION");
-      await say("DELETE FROM interrex.events");
-      if (known.length > 0) await say(`INSERT INTO interrex.events VALUES ${valuesOf(known).join()}`);
-      await say("COMMIT");
+    if (formatRows(known).toSorted().join() !== formatRows(record).toSorted().join()) {
+      if (record.length === 0) await query(TABLE_SQL);
+      await query("START TRANSACTION");
+      await query("DELETE FROM interrex.events");
+      if (known.length > 0) await query(`INSERT INTO interrex.events VALUES ${formatRows(known).join()}`);
+      await query("COMMIT");
     }
-    this.#settled = events.some(isFresh) ? "" : stampOf(events);
+    this.#syncedFingerprint = events.some(isFresh) ? "" : computeFingerprint(events);
   }
 
   /** Gives the events their recorded status, and returns them as they are afterwards. */
-  async #restore(say: Ask, events: Row[], record: readonly Row[]): Promise<Row[]> {
+  async #restore(query: QueryFn, events: Row[], record: readonly Row[]): Promise<Row[]> {
     const changes = events.flatMap((event) => {
       const row = record.find((each) => ["db", "name", "altered"].every((key) => each[key] === event[key]));
       // An event can be enabled here although it was disabled on the primary: a copy has its source's status, and the
@@ -192,20 +193,20 @@ export class ScheduledEvents {
     const altered = new Set<string>();
     for (const { event, verb } of changes) {
       try {
-        await alter(say, event, verb);
-        altered.add(keyOf(event));
+        await alterEvent(query, event, verb);
+        altered.add(formatKey(event));
       } catch (error) {
-        if (!isServerRefusal(error)) throw error;
+        if (!isServerError(error)) throw error;
         this.#onFailure(error);
       }
     }
-    const after = await say(EVENTS_SQL);
+    const after = await query(EVENTS_SQL);
     // ALTER EVENT has created new versions. Their rows are updated at once, because the next primary would have no
     // valid row if this one failed now.
-    for (const event of after.filter((each) => altered.has(keyOf(each)))) {
-      const [time, status] = ["altered", "status"].map((column) => quoted(textOf(event[column])));
-      await say(
-        `UPDATE interrex.events SET altered = ${time} WHERE (db, name) = ${keyOf(event)} AND status = ${status}`,
+    for (const event of after.filter((each) => altered.has(formatKey(each)))) {
+      const [time, status] = ["altered", "status"].map((column) => quoteString(columnText(event[column])));
+      await query(
+        `UPDATE interrex.events SET altered = ${time} WHERE (db, name) = ${formatKey(event)} AND status = ${status}`,
       );
     }
     return after;
@@ -216,40 +217,40 @@ export class ScheduledEvents {
  * Enables or disables an event. The definer, `sql_mode` and character sets are given explicitly, because `ALTER EVENT`
  * would replace them with those of the session.
  */
-async function alter(say: Ask, event: Row, verb: string): Promise<void> {
-  const [mode, client, collation] = ["mode", "client", "collation"].map((key) => quoted(textOf(event[key])));
-  const [, user = "", host = ""] = /^([^]*)@([^@]*)$/.exec(textOf(event["definer"])) ?? [];
+async function alterEvent(query: QueryFn, event: Row, verb: string): Promise<void> {
+  const [mode, client, collation] = ["mode", "client", "collation"].map((key) => quoteString(columnText(event[key])));
+  const [, user = "", host = ""] = /^([^]*)@([^@]*)$/.exec(columnText(event["definer"])) ?? [];
   // A MariaDB role has no host part.
-  const definer = host === "" ? nameOf(user) : `${nameOf(user)}@${nameOf(host)}`;
-  await say(`SET SESSION sql_mode = ${mode}, character_set_client = ${client}, collation_connection = ${collation}`);
+  const definer = host === "" ? quoteName(user) : `${quoteName(user)}@${quoteName(host)}`;
+  await query(`SET SESSION sql_mode = ${mode}, character_set_client = ${client}, collation_connection = ${collation}`);
   try {
-    await say(`ALTER DEFINER = ${definer} EVENT ${nameOf(event["db"])}.${nameOf(event["name"])} ${verb}`);
+    await query(`ALTER DEFINER = ${definer} EVENT ${quoteName(event["db"])}.${quoteName(event["name"])} ${verb}`);
   } finally {
-    await say(SESSION_SQL);
+    await query(SESSION_SQL);
   }
 }
 
-function recordOf(say: Ask): Promise<Row[]> {
-  return say(`SELECT ${COLUMNS.join()} FROM interrex.events`).catch((error: unknown) => {
-    if (NO_RECORD.has(codeOf(error))) return [];
+function readRecordedEvents(query: QueryFn): Promise<Row[]> {
+  return query(`SELECT ${COLUMNS.join()} FROM interrex.events`).catch((error: unknown) => {
+    if (NO_RECORD.has(getErrorCode(error))) return [];
     throw error;
   });
 }
 
-function keyOf({ db, name }: Row): string {
-  return `(${quoted(textOf(db))}, ${quoted(textOf(name))})`;
+function formatKey({ db, name }: Row): string {
+  return `(${quoteString(columnText(db))}, ${quoteString(columnText(name))})`;
 }
 
-function nameOf(name: unknown): string {
-  return identifier(textOf(name));
+function quoteName(name: unknown): string {
+  return quoteIdentifier(columnText(name));
 }
 
-function valuesOf(events: readonly Row[]): string[] {
-  return events.map((event) => `(${COLUMNS.map((column) => quoted(textOf(event[column]))).join()})`);
+function formatRows(events: readonly Row[]): string[] {
+  return events.map((event) => `(${COLUMNS.map((column) => quoteString(columnText(event[column]))).join()})`);
 }
 
-function stampOf(events: readonly Row[]): string {
-  return JSON.stringify(valuesOf(events));
+function computeFingerprint(events: readonly Row[]): string {
+  return JSON.stringify(formatRows(events));
 }
 
 function isFresh(event: Row): boolean {
@@ -260,6 +261,6 @@ function isUndecided({ status }: Row): boolean {
   return status !== "ENABLED" && status !== "DISABLED";
 }
 
-function undecidedOf(events: readonly Row[]): string[] {
-  return events.filter(isUndecided).map(({ db, name }) => `${textOf(db)}.${textOf(name)}`);
+function listUndecided(events: readonly Row[]): string[] {
+  return events.filter(isUndecided).map(({ db, name }) => `${columnText(db)}.${columnText(name)}`);
 }

@@ -53,7 +53,7 @@ export interface Metadata {
 }
 
 const FILE = "interrex.json";
-const NOTHING: Metadata = {
+const EMPTY_METADATA: Metadata = {
   systemId: null,
   upstream: null,
   awaited: 0,
@@ -74,17 +74,17 @@ const inMemory = new Map<string, Metadata>();
 
 /** From now on this process neither reads nor writes the file, because somebody else manages the data directory. */
 export function keepMetadataInMemory(dataDirectory: string): void {
-  inMemory.set(dataDirectory, NOTHING);
+  inMemory.set(dataDirectory, EMPTY_METADATA);
 }
 
 /** An unreadable file counts as missing. The coordinator then says whom to follow. */
 export function readMetadata(dataDirectory: string): Metadata {
-  const kept = inMemory.get(dataDirectory);
-  if (kept) return kept;
+  const cached = inMemory.get(dataDirectory);
+  if (cached) return cached;
   try {
-    return { ...NOTHING, ...(JSON.parse(readIfExists(join(dataDirectory, FILE)) ?? "{}") as Partial<Metadata>) };
+    return { ...EMPTY_METADATA, ...(JSON.parse(readIfExists(join(dataDirectory, FILE)) ?? "{}") as Partial<Metadata>) };
   } catch {
-    return NOTHING;
+    return EMPTY_METADATA;
   }
 }
 

@@ -8,11 +8,12 @@ export type Option = readonly [name: string, value: string];
  * These options were fixed when the data directory was initialised, so the backup's values take precedence over the
  * host's.
  */
-const FORMAT = /^(?:lower-case-table-names|aria-block-size|innodb-(?:page-size|data-file-path|undo-tablespaces))$/;
+const FORMAT_OPTIONS =
+  /^(?:lower-case-table-names|aria-block-size|innodb-(?:page-size|data-file-path|undo-tablespaces))$/;
 
 /** None of these options makes the server write outside its directories, or listen on a port. */
 const NEEDED = [
-  FORMAT,
+  FORMAT_OPTIONS,
   /^(?:basedir|plugin-(?:dir|maturity|load|load-add)|early-plugin-load|lc-messages-dir|character-sets-dir|thread-stack)$/,
   // Encryption keys.
   /^(?:keyring|file-key-management|hashicorp-key-management|aws-key-management)-/,
@@ -28,29 +29,33 @@ const NEEDED = [
 const KEY_FILE = /^(?:file-key-management-filename|keyring-(?:encrypted-)?file-data)$/;
 
 /** Plugins that connect to other hosts, or write a log. */
-const OUTWARD =
+const EXTERNAL_PLUGINS =
   /semisync|group_replication|wsrep|audit|errlog|handlersocket|feedback|spider|federated|sphinx|ha_connect|ha_s3/;
 
 /**
  * Merges the options of a backup and of the host. The host determines where programs and keys are, and the backup
  * determines the data's format.
  */
-export function neededOf(backups: readonly Option[], hosts: readonly Option[], homeDirectory: string): Option[] {
-  const all = [...backups, ...hosts, ...backups.filter(([name]) => FORMAT.test(name))].filter(([name]) =>
-    NEEDED.some((pattern) => pattern.test(name)),
+export function selectNeededOptions(
+  backupOptions: readonly Option[],
+  hostOptions: readonly Option[],
+  homeDirectory: string,
+): Option[] {
+  const all = [...backupOptions, ...hostOptions, ...backupOptions.filter(([name]) => FORMAT_OPTIONS.test(name))].filter(
+    ([name]) => NEEDED.some((pattern) => pattern.test(name)),
   );
   const isLoad = ([name]: Option) => name.startsWith("plugin-load");
   const plugins = all.filter(isLoad).flatMap(([, list]) => list.split(";"));
   // Each library is loaded only once, because the server refuses a plugin that is named twice.
   const byLibrary = new Map(plugins.map((plugin) => [basename(plugin.replace(/.*=/, ""), ".so"), plugin]));
-  const inPlace = ([name, value]: Option): Option => {
+  const relocate = ([name, value]: Option): Option => {
     if (name === "innodb-data-file-path") return [name, value.replaceAll(/[^;:]*\//g, "")];
     return [name, KEY_FILE.test(name) ? resolve(homeDirectory, value) : value];
   };
   return [
-    ...[...new Map(all.filter((option) => !isLoad(option)))].map(inPlace),
+    ...[...new Map(all.filter((option) => !isLoad(option)))].map(relocate),
     ...[...byLibrary]
-      .filter(([library]) => library !== "" && !OUTWARD.test(library))
+      .filter(([library]) => library !== "" && !EXTERNAL_PLUGINS.test(library))
       .map(([, plugin]): Option => ["plugin-load-add", plugin]),
   ];
 }

@@ -2,11 +2,11 @@
 import { existsSync } from "node:fs";
 import { readGroup, type Option } from "../connection/option-file.ts";
 
-const USUAL_FILES = ["/etc/my.cnf", "/etc/mysql/my.cnf"];
+const DEFAULT_FILES = ["/etc/my.cnf", "/etc/mysql/my.cnf"];
 const GROUPS = { mariadb: ["mariadb", "mariadbd", "client-server", "galera"], mysql: [] };
 
 /** Returns the release series, such as `11.8` for `11.8.3-MariaDB`. */
-export function seriesOf(version: string): string {
+export function parseReleaseSeries(version: string): string {
   return version.split(".").slice(0, 2).join(".");
 }
 
@@ -14,9 +14,13 @@ export function seriesOf(version: string): string {
  * Returns the options in order, with repetitions. `configFile` is the server's `--defaults-file`, or null if it reads
  * the default files.
  */
-export function optionsInFiles(engine: keyof typeof GROUPS, series: string, configFile: string | null): Option[] {
+export function readServerOptionFiles(
+  engine: keyof typeof GROUPS,
+  series: string,
+  configFile: string | null,
+): Option[] {
   const groups = ["mysqld", "server", ...GROUPS[engine]].flatMap((group) => [group, `${group}-${series}`]);
-  const files = configFile === null ? USUAL_FILES.filter((path) => existsSync(path)) : [configFile];
+  const files = configFile === null ? DEFAULT_FILES.filter((path) => existsSync(path)) : [configFile];
   return files.flatMap((path) => readGroup(path, groups));
 }
 
@@ -31,7 +35,7 @@ export function isList(variable: string): boolean {
  * Splits off the options that come from `lines`. These belong to a file that is read late, so the last occurrence of
  * each name is taken.
  */
-export function withoutOptions(all: readonly Option[], lines: readonly string[]): [others: Option[], these: Option[]] {
+export function splitOffOptions(all: readonly Option[], lines: readonly string[]): [others: Option[], these: Option[]] {
   const [others, these] = [[...all], [] as Option[]];
   for (const line of lines) {
     const at = others.findLastIndex(([name]) => name === line.split("=")[0]?.trim());

@@ -2,12 +2,18 @@
  * The session block of a switch. While it lasts, client sessions are terminated, and replication continues. It is a
  * polling loop in the agent, and leaves no state in the server.
  */
-import { blockResultValue } from "#shared/domain/session-block.ts";
-import { reportOf, type Transaction } from "#shared/domain/transactions.ts";
-import { Deadline, within } from "../../../os/deadline.ts";
+import { encodeBlockResult } from "#shared/domain/session-block.ts";
+import { buildTransactionsReport, type Transaction } from "#shared/domain/transactions.ts";
+import { Deadline, withTimeout } from "../../../os/deadline.ts";
 import type { BlockTask, EngineOutcome } from "../../engine.ts";
-import { codeOf, isServerRefusal, TOO_MANY_CONNECTIONS } from "../connection/connection.ts";
-import { clientSessions, endSession, type Session, type Sessions, TRANSACTIONS_EVERY_MS } from "./sessions.ts";
+import { getErrorCode, isServerError, TOO_MANY_CONNECTIONS } from "../connection/connection.ts";
+import {
+  listClientSessions,
+  killSession,
+  type ClientSession,
+  type SessionContext,
+  TRANSACTIONS_EVERY_MS,
+} from "./sessions.ts";
 import { listTransactions } from "./transactions.ts";
 import { repeat, until } from "../../../os/wait.ts";
 
@@ -17,7 +23,7 @@ const KEEP_EMPTY_EVERY_MS = 10;
 
 const CANCELLED: EngineOutcome = { ok: false, code: "called-off", detail: "a newer request came" };
 
-interface Block {
+interface BlockState {
   drain: Deadline;
   deadline: Deadline;
   isCancelled: () => boolean;
@@ -29,7 +35,7 @@ interface Block {
   /** Open transactions are not queried again before this deadline. */
   transactions: Deadline;
   /** The sessions at the last poll that included their transactions. */
-  listed: readonly Session[];
+  listed: readonly ClientSession[];
   /** The sessions that are terminated as soon as they are between statements. */
   leaving: Set<number>;
   /** Whether the drain period is longer than the block, so that no transaction may be terminated. */
@@ -37,16 +43,16 @@ interface Block {
 }
 
 export class SessionBlock {
-  readonly #sessions: Sessions;
+  readonly #sessions: SessionContext;
   readonly #isServerGone: () => boolean;
   /** Grows with every request to begin or end a block. Only the newest request counts. */
   #request = 0;
   #loop: Promise<unknown> = Promise.resolve();
   /** The latest block that has terminated all sessions. */
-  #reached: Block | null = null;
+  #reached: BlockState | null = null;
 
   /** `sessions.connection` is used for the session block alone. */
-  constructor(sessions: Sessions, isServerGone: () => boolean) {
+  constructor(sessions: SessionContext, isServerGone: () => boolean) {
     this.#sessions = sessions;
     this.#isServerGone = isServerGone;
   }
@@ -61,27 +67,30 @@ export class SessionBlock {
     const request = this.#request;
     const isCancelled = () => this.#request !== request;
     const [drain, deadline] = [new Deadline(drainMs), new Deadline(deadlineMs)];
-    await within(this.#loop, deadline.remainingMs, "the last look").catch(() => {});
+    await withTimeout(this.#loop, deadline.remainingMs, "the last look").catch(() => {});
     const seen = { ended: new Set<number>(), known: null, listed: [], leaving: new Set<number>() };
     const sparesAll = drainMs > deadlineMs;
-    const block: Block = { drain, deadline, isCancelled, transactions: new Deadline(0), sparesAll, ...seen };
-    const emptying = this.#empty(block);
-    this.#loop = emptying;
-    const outcome = await emptying;
+    const block: BlockState = { drain, deadline, isCancelled, transactions: new Deadline(0), sparesAll, ...seen };
+    const draining = this.#drainSessions(block);
+    this.#loop = draining;
+    const outcome = await draining;
     if (isCancelled()) return CANCELLED;
     if (outcome.ok) [this.#reached, this.#loop] = [block, this.#keepEmpty(block).catch(() => {})];
     else this.#sessions.connection.discard();
-    return { ...outcome, ...reportOf((block.overdue ?? []).filter(({ session }) => block.ended.has(session))) };
+    return {
+      ...outcome,
+      ...buildTransactionsReport((block.overdue ?? []).filter(({ session }) => block.ended.has(session))),
+    };
   }
 
   get isInForce(): boolean {
-    return this.#reached !== null && !this.#reached.deadline.isOver && !this.#reached.isCancelled();
+    return this.#reached !== null && !this.#reached.deadline.isExpired && !this.#reached.isCancelled();
   }
 
   /** Once this resolves, no more sessions are terminated. */
   async end(deadlineMs: number): Promise<void> {
     this.#request += 1;
-    await within(this.#loop, deadlineMs, "the last look").catch(() => {});
+    await withTimeout(this.#loop, deadlineMs, "the last look").catch(() => {});
     this.#sessions.connection.discard();
   }
 
@@ -91,22 +100,22 @@ export class SessionBlock {
     this.#sessions.connection.discard();
   }
 
-  #empty(block: Block): Promise<EngineOutcome> {
+  #drainSessions(block: BlockState): Promise<EngineOutcome> {
     let left = 0;
-    let emptyLooks = 0;
+    let emptyPolls = 0;
     return until<EngineOutcome>({ everyMs: POLL_EVERY_MS }, async () => {
       // This server does not know what its replicas have received, so the coordinator asks the successor itself.
-      if (emptyLooks === 2)
-        return { ok: true, value: blockResultValue({ ended: block.ended.size, hasSuccessorAll: false }) };
+      if (emptyPolls === 2)
+        return { ok: true, value: encodeBlockResult({ ended: block.ended.size, hasSuccessorAll: false }) };
       if (block.isCancelled()) return CANCELLED;
-      if (block.deadline.isOver) return { ok: false, code: "sessions-left", detail: `${left} are still there` };
+      if (block.deadline.isExpired) return { ok: false, code: "sessions-left", detail: `${left} are still there` };
       try {
-        left = await this.#look(block);
-        emptyLooks = left === 0 ? emptyLooks + 1 : 0;
+        left = await this.#poll(block);
+        emptyPolls = left === 0 ? emptyPolls + 1 : 0;
       } catch (error) {
         if (this.#isServerGone()) return { ok: false, code: "stopped", detail: "the server has ended" };
         // "Too many connections" is retried, because the server has room again as soon as a client leaves.
-        if (isServerRefusal(error) && codeOf(error) !== TOO_MANY_CONNECTIONS) {
+        if (isServerError(error) && getErrorCode(error) !== TOO_MANY_CONNECTIONS) {
           return { ok: false, code: "refused-by-server", detail: error instanceof Error ? error.message : "" };
         }
       }
@@ -114,31 +123,31 @@ export class SessionBlock {
     });
   }
 
-  async #keepEmpty(block: Block): Promise<void> {
-    const asLongAs = () => !block.deadline.isOver && !block.isCancelled() && !this.#isServerGone();
-    await repeat({ everyMs: KEEP_EMPTY_EVERY_MS, asLongAs }, () => this.#look(block).catch(() => {}));
+  async #keepEmpty(block: BlockState): Promise<void> {
+    const asLongAs = () => !block.deadline.isExpired && !block.isCancelled() && !this.#isServerGone();
+    await repeat({ everyMs: KEEP_EMPTY_EVERY_MS, asLongAs }, () => this.#poll(block).catch(() => {}));
     if (!block.isCancelled()) this.#sessions.connection.discard();
   }
 
   /** Terminates the sessions that are due, and returns how many of the original sessions it found. */
-  async #look(block: Block): Promise<number> {
-    const asksTransactions = block.transactions.isOver;
-    if (asksTransactions) block.transactions = new Deadline(TRANSACTIONS_EVERY_MS);
+  async #poll(block: BlockState): Promise<number> {
+    const includesTransactions = block.transactions.isExpired;
+    if (includesTransactions) block.transactions = new Deadline(TRANSACTIONS_EVERY_MS);
     const ms = block.deadline.remainingMs;
-    const isDrained = block.drain.isOver;
+    const isDrained = block.drain.isExpired;
     if (isDrained) block.overdue ??= await listTransactions(this.#sessions, ms);
-    const found = await clientSessions(this.#sessions, { ms, asksTransactions });
+    const found = await listClientSessions(this.#sessions, { ms, includesTransactions });
     const known = block.known ?? new Set(found.map(({ id }) => id));
     block.known = known;
-    if (asksTransactions) {
-      block.leaving = leavingAmong(found, block.sparesAll ? [] : block.listed);
+    if (includesTransactions) {
+      block.leaving = selectLeavingSessions(found, block.sparesAll ? [] : block.listed);
       block.listed = found;
     } else if (block.sparesAll) block.leaving.clear();
-    const isDue = ({ id, isExecuting }: Session) =>
+    const isDue = ({ id, isExecuting }: ClientSession) =>
       !known.has(id) || (block.leaving.has(id) && !isExecuting) || isDrained;
     for (const { id } of found.filter(isDue)) {
       if (block.isCancelled()) break;
-      await endSession(this.#sessions, id, block.deadline.remainingMs);
+      await killSession(this.#sessions, id, block.deadline.remainingMs);
       block.ended.add(id);
     }
     return found.filter(({ id }) => known.has(id)).length;
@@ -150,9 +159,12 @@ export class SessionBlock {
  * one than in `before`. A busy client is rarely idle at the moment when transactions are queried. Any transaction that
  * it has begun since is newer than the block, and is rolled back. Spec: SWITCH-10
  */
-export function leavingAmong(sessions: readonly Session[], before: readonly Session[]): Set<number> {
+export function selectLeavingSessions(
+  sessions: readonly ClientSession[],
+  before: readonly ClientSession[],
+): Set<number> {
   const open = new Map(before.map(({ id, transaction }) => [id, transaction]));
-  const hasEnded = ({ id, transaction }: Session): boolean =>
+  const hasEnded = ({ id, transaction }: ClientSession): boolean =>
     transaction === null || (transaction !== "" && !!open.get(id) && transaction !== open.get(id));
   return new Set(sessions.filter(hasEnded).map(({ id }) => id));
 }

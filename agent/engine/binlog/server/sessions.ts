@@ -2,28 +2,28 @@
 import type { Transaction } from "#shared/domain/transactions.ts";
 import {
   type ServerConnection,
-  codeOf,
-  quoted,
+  getErrorCode,
+  quoteString,
   type Row,
-  textOf,
+  columnText,
   TOO_MANY_CONNECTIONS,
 } from "../connection/connection.ts";
 import { isAcknowledgerSql } from "../replication/acknowledgers.ts";
 import { Deadline } from "../../../os/deadline.ts";
 import { Refusal, waitFor } from "../../refusal.ts";
-import { type Control, patienceOf } from "../control.ts";
+import { type Control, taskPollOptions } from "../control.ts";
 
 /** ER_NO_SUCH_THREAD: the session has already ended. */
 const NO_SUCH_THREAD = 1_094;
 
-export interface Sessions {
+export interface SessionContext {
   connection: ServerConnection;
   /** The account of replicas, and of the agents that watch this server. */
   replicationUser: string;
-  own: () => number[];
+  ownSessionIds: () => number[];
 }
 
-export interface Session {
+export interface ClientSession {
   id: number;
   isExecuting: boolean;
   /**
@@ -34,15 +34,15 @@ export interface Session {
 }
 
 /** The process list commands of threads that are not clients. */
-const OTHERS = "('Binlog Dump', 'Binlog Dump GTID', 'Daemon', 'Slave_IO', 'Slave_SQL', 'Slave_worker')";
+const NON_CLIENT_COMMANDS = "('Binlog Dump', 'Binlog Dump GTID', 'Daemon', 'Slave_IO', 'Slave_SQL', 'Slave_worker')";
 const COLUMNS = "p.id AS id, p.command IN ('Query', 'Execute') AS executes";
-const PLAIN = `SELECT ${COLUMNS} FROM information_schema.processlist p`;
-const WITH_TRANSACTIONS = `
+const SESSIONS_SQL = `SELECT ${COLUMNS} FROM information_schema.processlist p`;
+const SESSIONS_WITH_TRANSACTIONS_SQL = `
   SELECT ${COLUMNS}, t.trx_id AS trx, t.trx_rows_modified > 0 AS writes, p.state LIKE 'Waiting for semi-sync ACK%' AS commits
   FROM information_schema.processlist p LEFT JOIN information_schema.innodb_trx t ON t.trx_mysql_thread_id = p.id`;
 
 /** The columns that identify the session in row `p` of the process list. */
-export const DESCRIPTION =
+export const SESSION_COLUMNS =
   "p.id AS id, p.user AS user, COALESCE(p.db, '') AS db, p.host AS host, p.command = 'Sleep' AS idle";
 
 export const AWAITING_REPLICA_SQL =
@@ -55,7 +55,7 @@ export const TRANSACTIONS_EVERY_MS = 110;
 
 /** Returns an SQL condition that is true if row `p` of the process list is a client session. */
 export function isClientSql(replicationUser: string): string {
-  return `p.command NOT IN ${OTHERS} AND p.user NOT IN ('system user', 'event_scheduler', ${quoted(replicationUser)})
+  return `p.command NOT IN ${NON_CLIENT_COMMANDS} AND p.user NOT IN ('system user', 'event_scheduler', ${quoteString(replicationUser)})
     AND NOT ${isAcknowledgerSql("p.user", replicationUser)} AND p.id <> CONNECTION_ID()`;
 }
 
@@ -63,19 +63,19 @@ export function isClientSql(replicationUser: string): string {
  * Lists all client sessions, including those that have connected but not yet logged in. Set `includesTransactions` at
  * most once every TRANSACTIONS_EVERY_MS.
  */
-export async function clientSessions(
-  { connection, replicationUser, own }: Sessions,
-  { ms, asksTransactions }: { ms: number; asksTransactions: boolean },
-): Promise<Session[]> {
-  const rows = await connection.ask(
-    `${asksTransactions ? WITH_TRANSACTIONS : PLAIN} WHERE ${isClientSql(replicationUser)}`,
+export async function listClientSessions(
+  { connection, replicationUser, ownSessionIds }: SessionContext,
+  { ms, includesTransactions }: { ms: number; includesTransactions: boolean },
+): Promise<ClientSession[]> {
+  const rows = await connection.query(
+    `${includesTransactions ? SESSIONS_WITH_TRANSACTIONS_SQL : SESSIONS_SQL} WHERE ${isClientSql(replicationUser)}`,
     ms,
   );
-  const spared = new Set(own());
-  return rows.map(sessionOf).filter(({ id }) => !spared.has(id));
+  const spared = new Set(ownSessionIds());
+  return rows.map(parseSession).filter(({ id }) => !spared.has(id));
 }
 
-function sessionOf({ id, executes, trx = null, writes, commits }: Row): Session {
+function parseSession({ id, executes, trx = null, writes, commits }: Row): ClientSession {
   const isOpen = trx !== null && Number(commits) !== 1;
   const transaction = Number(writes) === 1 ? String(trx) : "";
   return { id: Number(id), isExecuting: Number(executes) === 1, transaction: isOpen ? transaction : null };
@@ -85,18 +85,22 @@ function sessionOf({ id, executes, trx = null, writes, commits }: Row): Session 
  * Terminates a session. `KILL QUERY` is never used, because a commit that waits for a replica would then be reported as
  * successful.
  */
-export async function endSession({ connection }: Pick<Sessions, "connection">, id: number, ms: number): Promise<void> {
+export async function killSession(
+  { connection }: Pick<SessionContext, "connection">,
+  id: number,
+  ms: number,
+): Promise<void> {
   try {
-    await connection.ask(`KILL CONNECTION ${id}`, ms);
+    await connection.query(`KILL CONNECTION ${id}`, ms);
   } catch (error) {
-    if (codeOf(error) !== NO_SUCH_THREAD) throw error;
+    if (getErrorCode(error) !== NO_SUCH_THREAD) throw error;
   }
 }
 
 /** Terminates all client sessions, without waiting until they are gone. */
-export async function endClients(sessions: Sessions, ms: number): Promise<void> {
-  for (const { id } of await clientSessions(sessions, { ms, asksTransactions: false }))
-    await endSession(sessions, id, ms);
+export async function killClientSessions(sessions: SessionContext, ms: number): Promise<void> {
+  for (const { id } of await listClientSessions(sessions, { ms, includesTransactions: false }))
+    await killSession(sessions, id, ms);
 }
 
 /**
@@ -110,32 +114,32 @@ const READERS_TIMEOUT_MS = 100;
  * deadline, because a single transaction can take minutes, and would start over after a restart. It also terminates
  * client sessions repeatedly, because readers reconnect. Spec: CHOOSE-8
  */
-export function whileApplying(control: Control, connection = control.connection): () => Promise<void> {
+export function createApplyProgressCallback(control: Control, connection = control.connection): () => Promise<void> {
   const { deadline } = control;
-  const sessions = sessionsOf(control, connection);
-  const patience = new Deadline(READERS_TIMEOUT_MS);
+  const sessions = createSessionContext(control, connection);
+  const readersTimeout = new Deadline(READERS_TIMEOUT_MS);
   return async () => {
-    deadline.beginAgain();
-    if (!patience.isOver) return;
-    await endClients(sessions, deadline.remainingMs);
-    patience.beginAgain();
+    deadline.restart();
+    if (!readersTimeout.isExpired) return;
+    await killClientSessions(sessions, deadline.remainingMs);
+    readersTimeout.restart();
   };
 }
 
 /** Connects `opener`, and terminates all client sessions that began before it. Fails with `not-in-time`. */
-export async function endOlderSessions(control: Control, opener: ServerConnection): Promise<void> {
+export async function killOlderSessions(control: Control, opener: ServerConnection): Promise<void> {
   const { deadline } = control;
-  await connectInTime(control, opener);
+  await connectMakingRoom(control, opener);
   const first = opener.id ?? 0;
-  const sessions = sessionsOf(control, opener);
+  const sessions = createSessionContext(control, opener);
   for (;;) {
-    const older = (await clientSessions(sessions, { ms: deadline.remainingMs, asksTransactions: false })).filter(
-      ({ id }) => id < first,
-    );
+    const older = (
+      await listClientSessions(sessions, { ms: deadline.remainingMs, includesTransactions: false })
+    ).filter(({ id }) => id < first);
     if (older.length === 0) return;
-    await noteTerminated(control, opener, older);
-    for (const { id } of older) await endSession(sessions, id, deadline.remainingMs);
-    if (deadline.isOver) throw new Refusal("not-in-time", "sessions of readers did not end in time");
+    await recordTerminated(control, opener, older);
+    for (const { id } of older) await killSession(sessions, id, deadline.remainingMs);
+    if (deadline.isExpired) throw new Refusal("not-in-time", "sessions of readers did not end in time");
   }
 }
 
@@ -143,15 +147,15 @@ export async function endOlderSessions(control: Control, opener: ServerConnectio
  * Records the details of sessions that are about to be terminated, while they still exist. Errors are ignored, because
  * this must not fail a promotion.
  */
-async function noteTerminated(
+async function recordTerminated(
   { terminated, deadline }: Control,
   opener: ServerConnection,
-  sessions: Session[],
+  sessions: ClientSession[],
 ): Promise<void> {
   const ids = sessions.map(({ id }) => id).filter((id) => !terminated?.some(({ session }) => session === id));
   if (!terminated || ids.length === 0) return;
-  const sql = `SELECT ${DESCRIPTION}, p.time AS age FROM information_schema.processlist p WHERE p.id IN (${ids.join()})`;
-  terminated.push(...(await opener.ask(sql, deadline.remainingMs).catch(() => [])).map(describeSession));
+  const sql = `SELECT ${SESSION_COLUMNS}, p.time AS age FROM information_schema.processlist p WHERE p.id IN (${ids.join()})`;
+  terminated.push(...(await opener.query(sql, deadline.remainingMs).catch(() => [])).map(describeSession));
 }
 
 /**
@@ -161,9 +165,9 @@ async function noteTerminated(
 export function describeSession(row: Row): Transaction {
   return {
     session: Number(row["id"]),
-    user: textOf(row["user"]),
-    database: textOf(row["db"]),
-    client: textOf(row["host"]),
+    user: columnText(row["user"]),
+    database: columnText(row["db"]),
+    client: columnText(row["host"]),
     ageMs: Math.max(0, Number(row["age"]) - 1) * 1_000,
     isIdle: Number(row["idle"]) === 1,
   };
@@ -173,23 +177,26 @@ export function describeSession(row: Row): Transaction {
  * Connects `opener`. If readers have used up all connections, it terminates them, as their sessions are about to end
  * anyway.
  */
-export async function connectInTime(control: Control, opener: ServerConnection): Promise<void> {
+export async function connectMakingRoom(control: Control, opener: ServerConnection): Promise<void> {
   const { deadline, connection } = control;
-  const sessions = sessionsOf(control, connection);
-  await waitFor("room for a session", patienceOf(control), async () => {
+  const sessions = createSessionContext(control, connection);
+  await waitFor("room for a session", taskPollOptions(control), async () => {
     try {
       await opener.connect();
       return true;
     } catch (error) {
-      if (codeOf(error) !== TOO_MANY_CONNECTIONS || deadline.isOver) throw error;
-      await endClients(sessions, deadline.remainingMs);
+      if (getErrorCode(error) !== TOO_MANY_CONNECTIONS || deadline.isExpired) throw error;
+      await killClientSessions(sessions, deadline.remainingMs);
       return false;
     }
   });
 }
 
-export function sessionsOf({ options, own }: Control, connection: ServerConnection): Sessions {
-  return { connection, replicationUser: options.replicationUser, own };
+export function createSessionContext(
+  { options, ownSessionIds }: Control,
+  connection: ServerConnection,
+): SessionContext {
+  return { connection, replicationUser: options.replicationUser, ownSessionIds };
 }
 
 // Blocks commits on a synchronous primary whose binary log has stopped. Only logged commits wait for replicas, so the
@@ -198,17 +205,17 @@ export function sessionsOf({ options, own }: Control, connection: ServerConnecti
 // The server is neither stopped nor made read-only. It alone has the commits that it confirmed before the agent
 // noticed, and a failover would lose them. Spec: SYNC-3
 
-const STEP_MS = 30_000;
+const LOCK_TIMEOUT_MS = 30_000;
 
 export class CommitLock {
   readonly #holder: ServerConnection;
-  readonly #sessions: Sessions;
+  readonly #sessions: SessionContext;
   #isBusy = false;
   /** The session that last acquired the lock. */
   #heldBy: number | null = null;
 
   /** The lock lasts as long as the session of `holder`. Neither connection may be used for anything else. */
-  constructor(holder: ServerConnection, sessions: Sessions) {
+  constructor(holder: ServerConnection, sessions: SessionContext) {
     this.#holder = holder;
     this.#sessions = sessions;
   }
@@ -226,19 +233,19 @@ export class CommitLock {
     if (this.#isBusy) return;
     this.#isBusy = true;
     try {
-      await this.#holder.ask("SELECT 1", STEP_MS);
+      await this.#holder.query("SELECT 1", LOCK_TIMEOUT_MS);
       const { id } = this.#holder;
       if (id === null || id === this.#heldBy) return;
       // Clients are terminated at the same time, because the lock waits for running statements, and those would be
       // confirmed.
       await Promise.all([
-        this.#holder.ask("FLUSH TABLES WITH READ LOCK", STEP_MS),
-        endClients(this.#sessions, STEP_MS),
+        this.#holder.query("FLUSH TABLES WITH READ LOCK", LOCK_TIMEOUT_MS),
+        killClientSessions(this.#sessions, LOCK_TIMEOUT_MS),
       ]);
       this.#heldBy = id;
       // InnoDB relies on the binary log to complete its last commits after a crash. Without a binary log the server
       // would not start, so the redo log is flushed.
-      await this.#holder.ask("FLUSH LOCAL ENGINE LOGS", STEP_MS);
+      await this.#holder.query("FLUSH LOCAL ENGINE LOGS", LOCK_TIMEOUT_MS);
     } finally {
       this.#sessions.connection.discard();
       this.#isBusy = false;

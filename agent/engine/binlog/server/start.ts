@@ -1,23 +1,23 @@
 /** Starts the server, read-only, as a process that outlives the agent. */
-import type { Task } from "../../driver.ts";
+import type { TaskContext } from "../../driver.ts";
 import { chownSync, closeSync, fstatSync, mkdirSync, openSync, readSync } from "node:fs";
 import { extname, join, resolve } from "node:path";
 import { Deadline } from "../../../os/deadline.ts";
 import { commandAs } from "../../../os/account.ts";
 import { DiskProgress } from "../../../os/disks.ts";
-import { processSeen, serverProcesses } from "../../../os/processes.ts";
+import { tryFindServerProcess, serverProcesses } from "../../../os/processes.ts";
 import { assertNotCancelled, Refusal } from "../../refusal.ts";
-import { listeningSocketsOf } from "../../../os/sockets.ts";
-import { isServerRefusal, type ServerConnection } from "../connection/connection.ts";
-import { type BinlogOptions, socketPathOf } from "../options.ts";
+import { listListeningSockets } from "../../../os/sockets.ts";
+import { isServerError, type ServerConnection } from "../connection/connection.ts";
+import { type BinlogOptions, getSocketPath } from "../options.ts";
 import { readDefaults } from "./defaults.ts";
 import { until } from "../../../os/wait.ts";
-import { outputOf, startProcess } from "../../../os/programs.ts";
+import { runForOutput, startProcess } from "../../../os/programs.ts";
 
 const POLL_EVERY_MS = 10;
 const LOG_TAIL_BYTES = 4_000;
 const DEFAULTS_MS = 2_000;
-const TOLD_LINES = 3;
+const REPORTED_LINES = 3;
 const ROW_EVENT_OPTION = "binlog-row-event-max-size";
 /** The default of both engines is 8 kB. */
 const ROW_EVENT_BYTES = 262_144;
@@ -32,11 +32,11 @@ export interface Program {
   beforeStart?: (dataDirectory: string) => void;
 }
 
-export function argumentsOf(settings: Readonly<Record<string, string>>): string[] {
+export function formatArguments(settings: Readonly<Record<string, string>>): string[] {
   return Object.entries(settings).map(([name, value]) => `--${name}=${value}`);
 }
 
-export interface StartContext extends Task {
+export interface StartContext extends TaskContext {
   options: BinlogOptions;
   connection: ServerConnection;
   /** Called when the server's process exits, even long after the start. */
@@ -50,9 +50,12 @@ export interface StartContext extends Task {
 export async function startServer(context: StartContext, program: Program): Promise<void> {
   const { options, deadline, signal } = context;
   const isGone = () => serverProcesses(options.dataDirectory).length === 0;
-  const awaitRunning = () => untilAnswering(context, () => (isGone() ? "the server's process ended" : null));
+  const awaitRunning = () => waitUntilResponding(context, () => (isGone() ? "the server's process ended" : null));
   if (!isGone()) return awaitRunning();
-  const named = [...((await program.moreArgs?.(options, deadline)) ?? []), ...(await rowEventSize(options, program))];
+  const extraArgs = [
+    ...((await program.moreArgs?.(options, deadline)) ?? []),
+    ...(await rowEventSize(options, program)),
+  ];
   // There must be no `await` between here and the spawn. A fence in that gap would find no process, and the server
   // would then start in spite of it.
   if (!isGone()) return awaitRunning();
@@ -61,20 +64,20 @@ export async function startServer(context: StartContext, program: Program): Prom
   const log = openSync(options.isJournal === true ? "/dev/null" : options.logFile, "a+", 0o600);
   try {
     const beforeBytes = fstatSync(log).size;
-    const child = spawnServer(options, { ...program, args: [...program.args, ...named] }, log);
-    const life: { end: string | null } = { end: null };
+    const child = spawnServer(options, { ...program, args: [...program.args, ...extraArgs] }, log);
+    const childState: { end: string | null } = { end: null };
     const ended = (how: string) => {
-      life.end = how;
+      childState.end = how;
       context.onExit();
     };
     child.once("exit", (status, name) => ended(name ?? `exit status ${status}`));
     child.once("error", (error) => ended(error.message));
     child.unref();
-    await untilAnswering(context, () => life.end).catch(async (error: unknown) => {
-      if (life.end === null) throw error;
-      const said = options.isJournal === true ? await lastLinesOf(child.pid) : lastLines(log, beforeBytes);
-      const why = said.includes("[ERROR]") ? said : (await lastLinesElsewhere(options, program)) || said;
-      throw new Refusal("exited", `${life.end}: ${why}`);
+    await waitUntilResponding(context, () => childState.end).catch(async (error: unknown) => {
+      if (childState.end === null) throw error;
+      const output = options.isJournal === true ? await readJournalErrors(child.pid) : readLastErrors(log, beforeBytes);
+      const detail = output.includes("[ERROR]") ? output : (await readErrorLogFile(options, program)) || output;
+      throw new Refusal("exited", `${childState.end}: ${detail}`);
     });
   } finally {
     closeSync(log);
@@ -102,14 +105,14 @@ function spawnServer(options: BinlogOptions, program: Program, log: number) {
       // The server requires `--defaults-file` to be the first argument.
       ...(configFile === null ? [] : [`--defaults-file=${configFile}`]),
       `--datadir=${dataDirectory}`,
-      `--socket=${socketPathOf(options)}`,
+      `--socket=${getSocketPath(options)}`,
       `--pid-file=${join(socketDirectory, "mysqld.pid")}`,
       `--port=${port}`,
       ...program.args,
     ],
-    usual: {},
-    given: {},
-    own: {},
+    defaultEnv: {},
+    fileEnv: {},
+    forcedEnv: {},
   });
   const { env } = command;
   // `systemd-cat` connects the output to the journal and then executes the server, so the process id stays the same.
@@ -126,42 +129,42 @@ function makeSocketDirectory({ socketDirectory, runAs }: BinlogOptions): void {
 }
 
 /** Waits until the server responds. Its socket appears only after it has read its own log. */
-async function untilAnswering(
+async function waitUntilResponding(
   { options, connection, deadline, signal }: StartContext,
   ended: () => string | null,
 ): Promise<void> {
   // A server that listens has finished recovery. If it then does not respond, its disk activity for other clients does
   // not count as progress.
   const recovery = new DiskProgress(() => {
-    const pid = processSeen(options.dataDirectory);
-    return pid === null || listeningSocketsOf(pid).length > 0 ? [] : [pid];
+    const pid = tryFindServerProcess(options.dataDirectory);
+    return pid === null || listListeningSockets(pid).length > 0 ? [] : [pid];
   });
   await until({ everyMs: POLL_EVERY_MS }, async () => {
     const end = ended();
     if (end !== null) throw new Refusal("exited", end);
     assertNotCancelled({ signal });
     try {
-      await connection.ask("SELECT 1", deadline.remainingMs);
+      await connection.query("SELECT 1", deadline.remainingMs);
       return true;
     } catch (error) {
-      if (recovery.hasAdvanced()) deadline.beginAgain();
-      if (deadline.isOver) throw new Refusal("not-ready", `the server does not answer: ${(error as Error).message}`);
+      if (recovery.hasAdvanced()) deadline.restart();
+      if (deadline.isExpired) throw new Refusal("not-ready", `the server does not answer: ${(error as Error).message}`);
       // The server has started, but refuses the agent's login.
-      if (isServerRefusal(error)) throw error;
+      if (isServerError(error)) throw error;
       return false;
     }
   });
-  deadline.beginAgain();
+  deadline.restart();
 }
 
 /** Returns the last errors from the server's `log_error` file, or "" if there is no such file. */
-async function lastLinesElsewhere(options: BinlogOptions, program: Program): Promise<string> {
+async function readErrorLogFile(options: BinlogOptions, program: Program): Promise<string> {
   try {
-    const named = (await readDefaults(options, new Deadline(DEFAULTS_MS), program.name)).get("log-error") ?? "";
-    const path = resolve(options.dataDirectory, extname(named) === "" ? `${named}.err` : named);
+    const configured = (await readDefaults(options, new Deadline(DEFAULTS_MS), program.name)).get("log-error") ?? "";
+    const path = resolve(options.dataDirectory, extname(configured) === "" ? `${configured}.err` : configured);
     const log = openSync(path, "r");
     try {
-      return `${lastLines(log, 0)} (${path})`;
+      return `${readLastErrors(log, 0)} (${path})`;
     } finally {
       closeSync(log);
     }
@@ -171,27 +174,27 @@ async function lastLinesElsewhere(options: BinlogOptions, program: Program): Pro
 }
 
 /** The server's last errors before it ended, or its last lines where it logged no error. */
-function lastLines(log: number, fromByte: number): string {
+function readLastErrors(log: number, fromByte: number): string {
   const sizeBytes = fstatSync(log).size;
   const startByte = Math.max(fromByte, sizeBytes - LOG_TAIL_BYTES);
   const buffer = Buffer.alloc(sizeBytes - startByte);
   readSync(log, buffer, 0, buffer.length, startByte);
-  return complaintsIn(buffer.toString("utf8"));
+  return selectErrorLines(buffer.toString("utf8"));
 }
 
 /** Like `readLastErrors`, but from the journal. Returns "" if the journal cannot be read. */
-async function lastLinesOf(pid: number | undefined): Promise<string> {
-  const journalctl = (...args: string[]) => outputOf({ file: "journalctl", args }, { timeoutMs: DEFAULTS_MS });
+async function readJournalErrors(pid: number | undefined): Promise<string> {
+  const journalctl = (...args: string[]) => runForOutput({ file: "journalctl", args }, { timeoutMs: DEFAULTS_MS });
   try {
     await journalctl("--sync");
-    return complaintsIn(await journalctl("--boot", "--lines=40", "--output=cat", `_PID=${pid}`));
+    return selectErrorLines(await journalctl("--boot", "--lines=40", "--output=cat", `_PID=${pid}`));
   } catch {
     return "";
   }
 }
 
-function complaintsIn(text: string): string {
+function selectErrorLines(text: string): string {
   const lines = text.trim().split("\n");
-  const complaints = lines.filter((line) => line.includes("[ERROR]"));
-  return (complaints.length > 0 ? complaints : lines).slice(-TOLD_LINES).join(" | ");
+  const errors = lines.filter((line) => line.includes("[ERROR]"));
+  return (errors.length > 0 ? errors : lines).slice(-REPORTED_LINES).join(" | ");
 }

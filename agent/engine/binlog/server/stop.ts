@@ -3,7 +3,7 @@ import { Deadline } from "../../../os/deadline.ts";
 import type { EngineOutcome } from "../../engine.ts";
 import { DiskProgress } from "../../../os/disks.ts";
 import { CannotSeeProcesses, processState, serverProcesses, signal } from "../../../os/processes.ts";
-import { until, type Attempt, type Patience } from "../../../os/wait.ts";
+import { until, type PollAttempt, type PollOptions } from "../../../os/wait.ts";
 
 const POLL_EVERY_MS = 3;
 
@@ -21,28 +21,28 @@ export interface FenceLimits {
 /** Sends SIGTERM, and later SIGKILL. Succeeds only when two scans in a row find no process. Spec: PROOF-2, FENCE-1 */
 export function fenceProcess(dataDirectory: string, limits: FenceLimits): Promise<EngineOutcome> {
   const { fastMs, deadlineMs, onProgress } = limits;
-  const [orderly, deadline] = [new Deadline(fastMs), new Deadline(deadlineMs)];
-  const asked = new Set<number>();
+  const [cleanShutdown, deadline] = [new Deadline(fastMs), new Deadline(deadlineMs)];
+  const signalled = new Set<number>();
   let pids: number[] = [];
   const progress = new DiskProgress(() => pids);
   let emptyScans = 0;
-  return scanning(
+  return pollProcesses(
     () => (pids.length > 0 ? POLL_EVERY_MS : 0),
     () => {
-      if (deadline.isOver) {
+      if (deadline.isExpired) {
         return { ok: false, code: "processes-left", detail: `still there after ${deadlineMs} ms: ${pids.join(", ")}` };
       }
       pids = serverProcesses(dataDirectory);
       emptyScans = pids.length === 0 ? emptyScans + 1 : 0;
-      if (onProgress && !orderly.isOver && progress.hasAdvanced()) {
-        for (const each of [orderly, deadline]) each.beginAgain();
+      if (onProgress && !cleanShutdown.isExpired && progress.hasAdvanced()) {
+        for (const each of [cleanShutdown, deadline]) each.restart();
         onProgress();
       }
       for (const pid of pids) {
         // A suspended process (state T) reacts only to SIGKILL.
-        if (orderly.isOver || processState(pid) === "T") signal(pid, "SIGKILL");
-        else if (!asked.has(pid)) signal(pid, "SIGTERM");
-        asked.add(pid);
+        if (cleanShutdown.isExpired || processState(pid) === "T") signal(pid, "SIGKILL");
+        else if (!signalled.has(pid)) signal(pid, "SIGTERM");
+        signalled.add(pid);
       }
       return emptyScans === 2 ? { ok: true } : null;
     },
@@ -59,23 +59,23 @@ export function awaitOldProcess(
   isReadOnly: () => Promise<boolean>,
 ): Promise<EngineOutcome> {
   let found: string | null = null;
-  return scanning(POLL_EVERY_MS, async () => {
+  return pollProcesses(POLL_EVERY_MS, async () => {
     const pids = serverProcesses(dataDirectory);
-    const who = pids.join(" ");
-    if (found === who) return { ok: true };
+    const pidList = pids.join(" ");
+    if (found === pidList) return { ok: true };
     found = null;
-    if (pids.length === 0) found = who;
+    if (pids.length === 0) found = pidList;
     else if (pids.length === 1) {
       // A server that does not respond is starting or stopping, so polling continues.
-      const answer = await isReadOnly().catch(() => null);
-      if (answer === false) return { ok: false, code: "writable", detail: `process ${who} accepts writes` };
-      if (answer === true) found = who;
+      const readOnly = await isReadOnly().catch(() => null);
+      if (readOnly === false) return { ok: false, code: "writable", detail: `process ${pidList} accepts writes` };
+      if (readOnly === true) found = pidList;
     }
-    return deadline.isOver ? NOT_IN_TIME : null;
+    return deadline.isExpired ? NOT_IN_TIME : null;
   });
 }
 
-function scanning(everyMs: Patience["everyMs"], scan: Attempt<EngineOutcome>): Promise<EngineOutcome> {
+function pollProcesses(everyMs: PollOptions["everyMs"], scan: PollAttempt<EngineOutcome>): Promise<EngineOutcome> {
   return until({ everyMs }, scan).catch((error: unknown) => {
     if (error instanceof CannotSeeProcesses) return { ok: false, code: "cannot-see-processes", detail: error.message };
     throw error;

@@ -2,22 +2,22 @@
 import type { Transaction } from "#shared/domain/transactions.ts";
 import type { Deadline } from "../../../os/deadline.ts";
 import type { OpenTransactions } from "../../driver.ts";
-import { lacksReplicas, lookAtSemiSync } from "../conditions/semi-sync.ts";
-import type { Ask } from "../connection/connection.ts";
+import { hasTooFewReplicas, readSemiSyncState } from "../conditions/semi-sync.ts";
+import type { QueryFn } from "../connection/connection.ts";
 import {
   AWAITING_REPLICA_SQL,
   describeSession,
-  DESCRIPTION,
-  endSession,
+  SESSION_COLUMNS,
+  killSession,
   isClientSql,
-  type Sessions,
+  type SessionContext,
   TRANSACTIONS_EVERY_MS,
 } from "./sessions.ts";
 import { pause } from "../../../os/wait.ts";
 
 /** `trx_started` is in the host's local time, whatever the session's time zone is. */
 const LIST_SQL = `
-  SELECT ${DESCRIPTION},
+  SELECT ${SESSION_COLUMNS},
     GREATEST(p.time, COALESCE(TIMESTAMPDIFF(SECOND, t.trx_started, CONVERT_TZ(UTC_TIMESTAMP(), '+00:00', 'SYSTEM')), 0)) AS age
   FROM information_schema.processlist p LEFT JOIN information_schema.innodb_trx t ON t.trx_mysql_thread_id = p.id
   WHERE (p.command IN ('Query', 'Execute', 'Killed') OR t.trx_id IS NOT NULL)`;
@@ -26,9 +26,9 @@ const LIST_SQL = `
 const COMMITTING_SQL = `${AWAITING_REPLICA_SQL} OR state IN ('Commit', 'waiting for handler commit')`;
 
 /** Call this at most once every TRANSACTIONS_EVERY_MS. */
-export async function listTransactions(sessions: Sessions, ms: number): Promise<Transaction[]> {
-  const rows = await sessions.connection.ask(`${LIST_SQL} AND ${isClientSql(sessions.replicationUser)}`, ms);
-  const spared = new Set(sessions.own());
+export async function listTransactions(sessions: SessionContext, ms: number): Promise<Transaction[]> {
+  const rows = await sessions.connection.query(`${LIST_SQL} AND ${isClientSql(sessions.replicationUser)}`, ms);
+  const spared = new Set(sessions.ownSessionIds());
   return rows.map(describeSession).filter(({ session }) => !spared.has(session));
 }
 
@@ -37,27 +37,27 @@ export async function listTransactions(sessions: Sessions, ms: number): Promise<
  * transactions refreshed.
  */
 export async function withTransactions<T>(
-  sessions: Sessions,
+  sessions: SessionContext,
   deadline: Deadline,
   use: (open: OpenTransactions) => Promise<T>,
 ): Promise<T> {
-  let renewed = Promise.resolve();
+  let refreshed = Promise.resolve();
   const result = await use({
     list: async () => {
-      await renewed;
+      await refreshed;
       const found = await listTransactions(sessions, deadline.remainingMs);
-      renewed = pause(TRANSACTIONS_EVERY_MS);
+      refreshed = pause(TRANSACTIONS_EVERY_MS);
       return found;
     },
     committing: async () => {
-      const ask: Ask = (sql) => sessions.connection.ask(sql, deadline.remainingMs);
-      const found = (await ask(COMMITTING_SQL)).map(({ id }) => Number(id));
+      const query: QueryFn = (sql) => sessions.connection.query(sql, deadline.remainingMs);
+      const found = (await query(COMMITTING_SQL)).map(({ id }) => Number(id));
       if (found.length === 0) return found;
       // With too few replicas these commits might wait forever, so they are not reported as committing.
-      return lacksReplicas(await lookAtSemiSync(ask, { isSet: true, isReadOnly: false })) ? [] : found;
+      return hasTooFewReplicas(await readSemiSyncState(query, { isSet: true, isReadOnly: false })) ? [] : found;
     },
-    terminate: (session) => endSession(sessions, session, deadline.remainingMs),
+    terminate: (session) => killSession(sessions, session, deadline.remainingMs),
   });
-  await renewed;
+  await refreshed;
   return result;
 }

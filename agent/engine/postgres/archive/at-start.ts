@@ -9,23 +9,28 @@ import { join } from "node:path";
 import { readIfExists } from "#shared/io/read-file.ts";
 import type { ServerConnection } from "../connection/connection.ts";
 import { Deadline } from "../../../os/deadline.ts";
-import { waitsAtTheEnd } from "../wal/end-of-log.ts";
-import { recoveringProcesses } from "../host/recovery-progress.ts";
-import { endLeftRestoring, isArchiveShut, markShut, openArchive } from "./restore-command.ts";
+import { isWaitingForWal } from "../wal/end-of-log.ts";
+import { listRecoveryProcesses } from "../host/recovery-progress.ts";
+import {
+  killOrphanedRestoreCommands,
+  isArchiveBlocked,
+  markArchiveBlocked,
+  unblockArchive,
+} from "./restore-command.ts";
 import { until } from "../../../os/wait.ts";
 
 /** A startup process that stays on one segment for this long is waiting for WAL that is not on its disk. */
-const STANDSTILL_MS = 3_000;
+const STALL_TIMEOUT_MS = 3_000;
 const POLL_EVERY_MS = 20;
 /** After this time the archive is unblocked, even if the server has not replayed all of its local WAL yet. */
-const OWN_LOG_TIMEOUT_MS = 1_000;
+const LOCAL_WAL_TIMEOUT_MS = 1_000;
 
 export class ArchiveAtStart {
   readonly #dataDirectory: string;
-  #isOurs = false;
-  #doing = "";
+  #hasBlocked = false;
+  #activity = "";
   #sinceMs = 0;
-  #lookedMs = 0;
+  #checkedAtMs = 0;
 
   constructor(dataDirectory: string) {
     this.#dataDirectory = dataDirectory;
@@ -35,49 +40,49 @@ export class ArchiveAtStart {
    * Blocks the archive, if the server has one. If a freeze or a promotion has already blocked it, it stays blocked
    * until the server is told to follow a primary.
    */
-  shut(settings: string[]): void {
+  block(settings: string[]): void {
     if (!settings.some((setting) => setting.startsWith("restore_command="))) return;
-    endLeftRestoring(this.#dataDirectory);
-    if (isArchiveShut(this.#dataDirectory) || lacksFirstSegment(this.#dataDirectory)) return;
-    markShut(this.#dataDirectory);
-    this.#isOurs = true;
+    killOrphanedRestoreCommands(this.#dataDirectory);
+    if (isArchiveBlocked(this.#dataDirectory) || isFirstSegmentMissing(this.#dataDirectory)) return;
+    markArchiveBlocked(this.#dataDirectory);
+    this.#hasBlocked = true;
     this.#sinceMs = performance.now();
   }
 
   /**
    * Call this repeatedly until the server is ready. It unblocks the archive if the startup process makes no progress.
    */
-  look(): void {
-    if (!this.#isOurs || performance.now() - this.#lookedMs < POLL_EVERY_MS) return;
-    this.#lookedMs = performance.now();
+  checkProgress(): void {
+    if (!this.#hasBlocked || performance.now() - this.#checkedAtMs < POLL_EVERY_MS) return;
+    this.#checkedAtMs = performance.now();
     // Only the startup process shows progress: a WAL receiver whose request is refused restarts again and again.
     const startup =
-      recoveringProcesses(this.#dataDirectory).find(({ title }) => /\bstartup\b/.test(title))?.title ?? "";
-    const doing = /\b[0-9A-F]{24}\b/.exec(startup)?.[0] ?? startup;
-    if (doing !== this.#doing) [this.#doing, this.#sinceMs] = [doing, this.#lookedMs];
-    if (this.#lookedMs - this.#sinceMs >= STANDSTILL_MS) this.open();
+      listRecoveryProcesses(this.#dataDirectory).find(({ title }) => /\bstartup\b/.test(title))?.title ?? "";
+    const activity = /\b[0-9A-F]{24}\b/.exec(startup)?.[0] ?? startup;
+    if (activity !== this.#activity) [this.#activity, this.#sinceMs] = [activity, this.#checkedAtMs];
+    if (this.#checkedAtMs - this.#sinceMs >= STALL_TIMEOUT_MS) this.unblock();
   }
 
   /**
    * Call this once the server is ready. It waits until the server has replayed its local WAL, then unblocks the
    * archive.
    */
-  async untilRead(connection: ServerConnection, deadline: Deadline): Promise<void> {
-    if (!this.#isOurs) return;
-    const patience = new Deadline(Math.min(OWN_LOG_TIMEOUT_MS, deadline.remainingMs));
+  async unblockAfterLocalReplay(connection: ServerConnection, deadline: Deadline): Promise<void> {
+    if (!this.#hasBlocked) return;
+    const timeout = new Deadline(Math.min(LOCAL_WAL_TIMEOUT_MS, deadline.remainingMs));
     const sql = "SELECT wait_event FROM pg_stat_activity WHERE backend_type = 'startup'";
     const isOver = async () =>
-      patience.isOver ||
-      waitsAtTheEnd(String((await connection.askWithin(sql, patience.remainingMs))[0]?.["wait_event"]));
+      timeout.isExpired ||
+      isWaitingForWal(String((await connection.queryWithin(sql, timeout.remainingMs))[0]?.["wait_event"]));
     // If the server does not respond, the archive is unblocked without further waiting.
     await until({ everyMs: POLL_EVERY_MS }, isOver).catch(() => {});
-    this.open();
+    this.unblock();
   }
 
   /** Unblocks the archive, but only if this object blocked it. */
-  open(): void {
-    if (this.#isOurs) openArchive(this.#dataDirectory);
-    this.#isOurs = false;
+  unblock(): void {
+    if (this.#hasBlocked) unblockArchive(this.#dataDirectory);
+    this.#hasBlocked = false;
   }
 }
 
@@ -85,7 +90,7 @@ export class ArchiveAtStart {
  * Whether the segment at which `backup_label` starts is missing from `pg_wal`. A restored backup may contain no WAL,
  * and then needs the archive from the start.
  */
-function lacksFirstSegment(dataDirectory: string): boolean {
+function isFirstSegmentMissing(dataDirectory: string): boolean {
   const label = readIfExists(join(dataDirectory, "backup_label")) ?? "";
   const segment = /^START WAL LOCATION: .*\(file (\w+)\)/.exec(label)?.[1];
   return segment !== undefined && !existsSync(join(dataDirectory, "pg_wal", segment));

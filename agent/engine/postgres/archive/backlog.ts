@@ -5,43 +5,43 @@
 import { readdir, stat } from "node:fs/promises";
 import { join } from "node:path";
 import type { ProblemReport } from "#shared/domain/messages.ts";
-import { utcSecond } from "#shared/domain/utc.ts";
+import { formatUtcIso } from "#shared/domain/utc.ts";
 import { problemReport } from "../../engine.ts";
 
-const LOOK_EVERY_MS = 5_000;
+const CHECK_EVERY_MS = 5_000;
 /** Short enough that the problem is reported within a minute. */
 const STUCK_MS = 45_000;
 const READY = ".ready";
 
 export class ArchiveBacklog {
   readonly #directory: string;
-  #nextLookMs = 0;
+  #nextCheckMs = 0;
   /** The file that the archiver must copy next, when it became the next one, and whether other files wait behind it. */
   #next: { file: string; reachedWallMs: number; isBacklog?: boolean } | null = null;
-  #trouble: ProblemReport | null = null;
+  #problem: ProblemReport | null = null;
 
   constructor(dataDirectory: string) {
     this.#directory = join(dataDirectory, "pg_wal", "archive_status");
   }
 
   /** Returns the result of the last check, and starts a new check in the background if one is due. */
-  trouble(isArchiving: boolean): ProblemReport | null {
-    if (!isArchiving) return (this.#next = this.#trouble = null);
-    if (performance.now() >= this.#nextLookMs) {
-      this.#nextLookMs = Infinity;
-      void this.#look()
+  getProblem(isArchiving: boolean): ProblemReport | null {
+    if (!isArchiving) return (this.#next = this.#problem = null);
+    if (performance.now() >= this.#nextCheckMs) {
+      this.#nextCheckMs = Infinity;
+      void this.#check()
         // The check fails if the file was archived in the meantime.
-        .catch(() => (this.#trouble = null))
-        .finally(() => (this.#nextLookMs = performance.now() + LOOK_EVERY_MS));
+        .catch(() => (this.#problem = null))
+        .finally(() => (this.#nextCheckMs = performance.now() + CHECK_EVERY_MS));
     }
-    return this.#trouble;
+    return this.#problem;
   }
 
-  async #look(): Promise<void> {
+  async #check(): Promise<void> {
     const ready = (await readdir(this.#directory)).filter((name) => name.endsWith(READY)).toSorted();
     const [file] = ready;
     if (file === undefined) {
-      this.#next = this.#trouble = null;
+      this.#next = this.#problem = null;
       return;
     }
     const { mtimeMs } = await stat(join(this.#directory, file));
@@ -50,8 +50,8 @@ export class ArchiveBacklog {
     if (this.#next?.file !== file) this.#next = { file, reachedWallMs: this.#next?.isBacklog ? Date.now() : 0 };
     this.#next.isBacklog = ready.length > 1;
     const sinceWallMs = Math.max(mtimeMs, this.#next.reachedWallMs);
-    const since = utcSecond(sinceWallMs);
+    const since = formatUtcIso(sinceWallMs);
     const detail = `${file.slice(0, -READY.length)} has been waiting since ${since}`;
-    this.#trouble = Date.now() - sinceWallMs < STUCK_MS ? null : problemReport("archive-failing", detail);
+    this.#problem = Date.now() - sinceWallMs < STUCK_MS ? null : problemReport("archive-failing", detail);
   }
 }

@@ -13,17 +13,17 @@ import { operatorRestoreCommand, operatorValues } from "../files/operator-argume
 import { Deadline } from "../../../os/deadline.ts";
 import type { PostgresOptions } from "../options.ts";
 import { runProgram } from "../host/programs.ts";
-import { copyUnrecycled, headOf, withFile } from "./segment-file.ts";
-import { lastOutput, type ProgramEnd } from "../../../os/programs.ts";
+import { copyUnrecycled, readValidSegmentHeader, withFile } from "./segment-file.ts";
+import { formatLastOutput, type ProgramResult } from "../../../os/programs.ts";
 import { until } from "../../../os/wait.ts";
 import { isAlive } from "../../../os/processes.ts";
 
 const BUFFER_BYTES = 256 * 1_024;
-const FILE_MS = 60_000;
+const FILE_TIMEOUT_MS = 60_000;
 /** A file in the archive that has not changed for this long is no longer being copied. */
 const STEADY_MS = 1_000;
 /** Base backups skip names that start with `pgsql_tmp`. */
-const WORKPLACE = "pgsql_tmp.interrex.archive-";
+const WORK_DIRECTORY_PREFIX = "pgsql_tmp.interrex.archive-";
 /**
  * A `restore_command` may delete all segments older than `%r`. This is the lowest possible segment name, so nothing is
  * deleted.
@@ -35,7 +35,7 @@ const ON = /^(?:on|true|yes|1)$/i;
  * How the archived file of the same name compares with the local file. A `piece` is shorter than the local file, as
  * after a crash during the copy. If the local file is gone, nothing can be compared, and the result is `same`.
  */
-export type Stored = "same" | "piece" | "different" | "absent";
+export type ArchivedState = "same" | "piece" | "different" | "absent";
 
 /** Access to the WAL archive. `path` is the path of a local file whose base name is also its name in the archive. */
 export interface Archive {
@@ -48,7 +48,7 @@ export interface Archive {
   has: ((file: string) => Promise<boolean>) | null;
   /** Reads the file into memory, so use it only for small files. */
   fetch: ((file: string) => Promise<Buffer | null>) | null;
-  find: ((path: string) => Promise<Stored>) | null;
+  find: ((path: string) => Promise<ArchivedState>) | null;
 }
 
 /**
@@ -56,7 +56,7 @@ export interface Archive {
  * `archive_library`, which only the server can run. The settings are read from the configuration files, because a fence
  * or a start would mistake `postgres -C` for a server process.
  */
-export function archiveOf(options: PostgresOptions, signal?: AbortSignal): Archive | null {
+export function getArchive(options: PostgresOptions, signal?: AbortSignal): Archive | null {
   const names = ["archive_mode", "archive_command", "archive_library", "restore_command", KEPT_RESTORE_COMMAND];
   const values = operatorValues(options, names);
   const [mode = "", command, library, own, kept] = names.map(
@@ -66,38 +66,39 @@ export function archiveOf(options: PostgresOptions, signal?: AbortSignal): Archi
   const restore = own || kept;
   const { dataDirectory } = options;
   const store = (path: string) =>
-    inWorkplace(dataDirectory, async (place) => {
+    withWorkspace(dataDirectory, async (workspace) => {
       const file = basename(path);
-      const [copy, statuses] = [join(place.directory, file), join(place.directory, "archive_status")];
+      const [copy, statuses] = [join(workspace.directory, file), join(workspace.directory, "archive_status")];
       await copyUnrecycled(path, copy);
-      if (/^[0-9A-F]{24}$/.test(file) && !(await headOf(copy)))
+      if (/^[0-9A-F]{24}$/.test(file) && !(await readValidSegmentHeader(copy)))
         return `${path} does not hold the WAL that its name says`;
       await mkdir(statuses, { mode: 0o700 });
       await writeFile(join(statuses, `${file}.ready`), "");
-      await giveToServer(dataDirectory, [copy, statuses]);
-      const ended = await runCommand(options, command, { ...place, signal }, { "%f": file });
-      return ended.ok ? null : lastOutput(ended);
+      await chownToServer(dataDirectory, [copy, statuses]);
+      const result = await runCommand(options, command, { ...workspace, signal }, { "%f": file });
+      return result.ok ? null : formatLastOutput(result);
     });
   if (!restore) return { store, has: null, fetch: null, find: null };
   const withFetched = <T>(file: string, use: (path: string) => Promise<T>) =>
-    inWorkplace(dataDirectory, async (place) => {
-      const { ok } = await runCommand(options, restore, { ...place, signal }, { "%f": file, ...KEEP_ALL });
+    withWorkspace(dataDirectory, async (workspace) => {
+      const { ok } = await runCommand(options, restore, { ...workspace, signal }, { "%f": file, ...KEEP_ALL });
       signal?.throwIfAborted();
-      place.ending.throwIfAborted();
-      return ok ? unlessMissing(use(join(place.directory, file))) : null;
+      workspace.ending.throwIfAborted();
+      return ok ? unlessMissing(use(join(workspace.directory, file))) : null;
     });
   const has = async (file: string) => (await withFetched(file, (path) => stat(path))) !== null;
   const fetch = (file: string) => withFetched(file, (path) => readFile(path));
-  const find = (path: string): Promise<Stored> => {
-    const deadline = new Deadline(FILE_MS);
-    let before: string | null = null;
-    return until<Stored>({ everyMs: STEADY_MS, ref: false }, async () => {
-      const stored = await withFetched(basename(path), contentOf);
+  const find = (path: string): Promise<ArchivedState> => {
+    const deadline = new Deadline(FILE_TIMEOUT_MS);
+    let previousDigest: string | null = null;
+    return until<ArchivedState>({ everyMs: STEADY_MS, ref: false }, async () => {
+      const stored = await withFetched(basename(path), hashFile);
       if (stored === null) return "absent";
-      const here = (await unlessMissing(contentOf(path))) ?? stored;
-      if (stored.digest === here.digest) return "same";
-      if (stored.digest === before || deadline.isOver) return stored.bytes < here.bytes ? "piece" : "different";
-      before = stored.digest;
+      const local = (await unlessMissing(hashFile(path))) ?? stored;
+      if (stored.digest === local.digest) return "same";
+      if (stored.digest === previousDigest || deadline.isExpired)
+        return stored.bytes < local.bytes ? "piece" : "different";
+      previousDigest = stored.digest;
       return null;
     });
   };
@@ -109,11 +110,11 @@ export function archiveOf(options: PostgresOptions, signal?: AbortSignal): Archi
  * Returns null if there is no command. Unlike `getArchive`, this works inside `withoutArchiveCommands`, so the caller
  * must wait for each result.
  */
-export function archiveLookup(options: PostgresOptions, ending: AbortSignal): Archive["has"] {
+export function createArchiveLookup(options: PostgresOptions, ending: AbortSignal): Archive["has"] {
   const restore = operatorRestoreCommand(options);
   if (restore === "") return null;
   return (file) =>
-    inTemporaryDirectory(options.dataDirectory, async (directory) => {
+    withTemporaryDirectory(options.dataDirectory, async (directory) => {
       const { ok } = await runCommand(options, restore, { directory, ending }, { "%f": file, ...KEEP_ALL });
       return ok && existsSync(join(directory, file));
     });
@@ -122,35 +123,38 @@ export function archiveLookup(options: PostgresOptions, ending: AbortSignal): Ar
 async function runCommand(
   options: PostgresOptions,
   text: string,
-  { directory, ending, signal }: Workplace & { signal?: AbortSignal | undefined },
+  { directory, ending, signal }: Workspace & { signal?: AbortSignal | undefined },
   given: { "%f": string },
-): Promise<ProgramEnd> {
-  const words: Record<string, string> = { "%p": join(basename(directory), given["%f"]), "%%": "%", ...given };
-  await giveToServer(options.dataDirectory, [directory]);
+): Promise<ProgramResult> {
+  const placeholders: Record<string, string> = { "%p": join(basename(directory), given["%f"]), "%%": "%", ...given };
+  await chownToServer(options.dataDirectory, [directory]);
   signal?.throwIfAborted();
   return runProgram({
     path: "/bin/sh",
-    args: ["-c", text.replaceAll(/%[pfr%]/g, (placeholder) => words[placeholder] ?? placeholder)],
+    args: ["-c", text.replaceAll(/%[pfr%]/g, (placeholder) => placeholders[placeholder] ?? placeholder)],
     owner: options,
     workingDirectory: options.dataDirectory,
     // pgBackRest's asynchronous spool belongs to the server, and records a dropped segment as archived.
     environment: { PGBACKREST_ARCHIVE_ASYNC: "n" },
     signal: signal ? AbortSignal.any([signal, ending]) : ending,
-    deadline: new Deadline(FILE_MS),
+    deadline: new Deadline(FILE_TIMEOUT_MS),
   });
 }
 
-interface Workplace {
+interface Workspace {
   directory: string;
   ending: AbortSignal;
 }
 
 /** The running commands of each data directory, and the controller that aborts them. */
-const uses = new Map<string, { ending: AbortController; running: Set<Promise<unknown>> }>();
+const activeCommands = new Map<string, { ending: AbortController; running: Set<Promise<unknown>> }>();
 
-function usesOf(dataDirectory: string) {
-  const found = uses.get(dataDirectory) ?? { ending: new AbortController(), running: new Set<Promise<unknown>>() };
-  uses.set(dataDirectory, found);
+function getActiveCommands(dataDirectory: string) {
+  const found = activeCommands.get(dataDirectory) ?? {
+    ending: new AbortController(),
+    running: new Set<Promise<unknown>>(),
+  };
+  activeCommands.set(dataDirectory, found);
   return found;
 }
 
@@ -158,27 +162,27 @@ function usesOf(dataDirectory: string) {
  * Aborts all archive commands, and starts no new ones until `work` has settled. pg_rewind fails if a file vanishes
  * while it runs.
  */
-export async function withoutCommands<T>(dataDirectory: string, work: () => Promise<T>): Promise<T> {
-  const { ending, running } = usesOf(dataDirectory);
+export async function withoutArchiveCommands<T>(dataDirectory: string, work: () => Promise<T>): Promise<T> {
+  const { ending, running } = getActiveCommands(dataDirectory);
   ending.abort(new Error("the data directory is being replaced"));
   try {
     await Promise.allSettled(running);
     return await work();
   } finally {
-    uses.delete(dataDirectory);
+    activeCommands.delete(dataDirectory);
   }
 }
 
-async function inWorkplace<T>(dataDirectory: string, use: (place: Workplace) => Promise<T>): Promise<T> {
-  const { ending, running } = usesOf(dataDirectory);
+async function withWorkspace<T>(dataDirectory: string, use: (workspace: Workspace) => Promise<T>): Promise<T> {
+  const { ending, running } = getActiveCommands(dataDirectory);
   ending.signal.throwIfAborted();
-  const done = inTemporaryDirectory(dataDirectory, (directory) => use({ directory, ending: ending.signal }));
+  const done = withTemporaryDirectory(dataDirectory, (directory) => use({ directory, ending: ending.signal }));
   running.add(done);
   return done.finally(() => running.delete(done));
 }
 
-async function inTemporaryDirectory<T>(dataDirectory: string, use: (directory: string) => Promise<T>): Promise<T> {
-  const directory = await mkdtemp(join(dataDirectory, `${WORKPLACE}${process.pid}-`));
+async function withTemporaryDirectory<T>(dataDirectory: string, use: (directory: string) => Promise<T>): Promise<T> {
+  const directory = await mkdtemp(join(dataDirectory, `${WORK_DIRECTORY_PREFIX}${process.pid}-`));
   try {
     return await use(directory);
   } finally {
@@ -190,15 +194,15 @@ async function inTemporaryDirectory<T>(dataDirectory: string, use: (directory: s
  * Removes the temporary directories that killed processes left behind. Those of live processes stay, because the backup
  * process creates such directories too.
  */
-export async function removeWorkplaces(dataDirectory: string): Promise<void> {
-  const left = (await readdir(dataDirectory)).filter((name) => name.startsWith(WORKPLACE));
-  for (const name of left) {
+export async function removeStaleWorkDirectories(dataDirectory: string): Promise<void> {
+  const directories = (await readdir(dataDirectory)).filter((name) => name.startsWith(WORK_DIRECTORY_PREFIX));
+  for (const name of directories) {
     const owner = Number(/-(\d+)-/.exec(name)?.[1]);
     if (!owner || !isAlive(owner)) await rm(join(dataDirectory, name), { recursive: true, force: true });
   }
 }
 
-async function giveToServer(dataDirectory: string, paths: string[]): Promise<void> {
+async function chownToServer(dataDirectory: string, paths: string[]): Promise<void> {
   if (process.getuid?.() !== 0) return;
   const { uid, gid } = await stat(dataDirectory);
   for (const path of paths) await lchown(path, uid, gid);
@@ -207,7 +211,7 @@ async function giveToServer(dataDirectory: string, paths: string[]): Promise<voi
 /**
  * Hashes the file through one small buffer, because a segment can be 1 GB and the agent would not release that memory.
  */
-function contentOf(path: string): Promise<{ bytes: number; digest: string }> {
+function hashFile(path: string): Promise<{ bytes: number; digest: string }> {
   return withFile(path, async (file) => {
     const [hash, buffer] = [createHash("sha256"), Buffer.allocUnsafe(BUFFER_BYTES)];
     for (let bytes = 0; ;) {

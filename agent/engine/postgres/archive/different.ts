@@ -14,7 +14,7 @@ const PREFIX = "interrex.unarchived.";
  * A crash leaves only one truncated file. A full archive disk truncates every segment, and archiving must then wait for
  * free space instead of skipping them all.
  */
-const MAX_LEFT_OUT = 3;
+const MAX_SKIPPED = 3;
 
 /**
  * Looks the file up in the archive, and resolves a name conflict. A truncated file is replaced if the operator's
@@ -22,7 +22,7 @@ const MAX_LEFT_OUT = 3;
  * for the operator, because the server deletes a segment that counts as archived. Until then it is `in-the-way`.
  * Spec: SLOT-2
  */
-export async function findOrLeaveOut(
+export async function findOrSkipConflict(
   options: PostgresOptions,
   archive: Archive,
   path: string,
@@ -32,16 +32,16 @@ export async function findOrLeaveOut(
   if (stored === "piece" && (await archive.store(path)) === null && (await archive.find?.(path)) === "same")
     return "dealt-with";
   const file = basename(path);
-  const found = `the archive has another file than this server under the name ${file}`;
+  const conflict = `the archive has another file than this server under the name ${file}`;
   try {
     const copy = await keepCopy(options, path);
     const remedy = `replace it with ${copy} and delete that copy, or take a new base backup`;
-    options.log.warn({ file }, `${found}, and a restore may end there: ${remedy}`);
+    options.log.warn({ file }, `${conflict}, and a restore may end there: ${remedy}`);
     return "dealt-with";
   } catch (error) {
     options.log.warn(
       { file, error: String(error) },
-      `${found}, and archiving waits: check the archive's free space, and delete that file`,
+      `${conflict}, and archiving waits: check the archive's free space, and delete that file`,
     );
     return "in-the-way";
   }
@@ -49,7 +49,7 @@ export async function findOrLeaveOut(
 
 /** Archives a file unless its name is already taken. Returns an error message, or null on success. */
 export async function storeOnce(options: PostgresOptions, archive: Archive, path: string): Promise<string | null> {
-  const stored = await findOrLeaveOut(options, archive, path);
+  const stored = await findOrSkipConflict(options, archive, path);
   if (stored === "in-the-way") return "the archive has another file under this name";
   return stored === "absent" ? archive.store(path) : null;
 }
@@ -67,7 +67,7 @@ export async function storeEach(
   for (const file of files) {
     const said = await store(file);
     if (said !== null) failures.push({ file, said });
-    if (failures.length > (find ? 0 : MAX_LEFT_OUT)) break;
+    if (failures.length > (find ? 0 : MAX_SKIPPED)) break;
   }
   return failures[0] ?? null;
 }
@@ -79,7 +79,7 @@ async function keepCopy(
 ): Promise<string> {
   const copy = join(stateDirectory, PREFIX + basename(path));
   const kept = readdirSync(stateDirectory).filter((name) => name.startsWith(PREFIX));
-  if (kept.length >= MAX_LEFT_OUT && !existsSync(copy))
+  if (kept.length >= MAX_SKIPPED && !existsSync(copy))
     throw new Error(`${kept.length} segments in ${stateDirectory} were left out already`);
   await copyDurably(path, copy);
   return copy;

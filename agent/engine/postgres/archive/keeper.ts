@@ -8,17 +8,22 @@ import { until } from "../../../os/wait.ts";
 import { type Observation, problemReport } from "../../engine.ts";
 import { readControlFile } from "../files/control-file.ts";
 import type { PostgresOptions } from "../options.ts";
-import { segmentBytesOf } from "../wal/extent.ts";
+import { readSegmentBytes } from "../wal/extent.ts";
 import { archiveReservedTimelines, newestTimeline, TimelineHistories } from "../wal/history.ts";
-import { type Archive, archiveOf, removeWorkplaces } from "./command.ts";
-import { isOn, type Line, numberAt, numberOf } from "./line.ts";
-import { archiveWhatIsLeft, isArchivingWhatIsLeft, leaveArchiving, type Survives } from "./ready.ts";
+import { type Archive, getArchive, removeStaleWorkDirectories } from "./command.ts";
+import { isOnLineage, type Lineage, segmentNumberAt, parseSegmentNumber } from "./line.ts";
+import {
+  archiveLeftoverWal,
+  isArchivingLeftoverWal,
+  stopArchivingLeftoverWal,
+  type SurvivingWalFilter,
+} from "./ready.ts";
 import { ArchiveSamples } from "./samples.ts";
-import { drainSpool, spooled } from "./spool.ts";
-import { inLog, markDone, readyFiles, wakeArchiver } from "./status.ts";
+import { drainSpool, listSpooled } from "./spool.ts";
+import { walPath, markDone, listReadyFiles, wakeArchiver } from "./status.ts";
 import { ArchivedTimelines } from "./timelines.ts";
 
-const LOOK_EVERY_MS = 15_000;
+const CHECK_EVERY_MS = 15_000;
 /** The first check after a promotion or a start waits this long, so that it does not compete with clients. */
 const SETTLE_MS = 2_000;
 const HISTORY_EVERY_MS = 200;
@@ -29,14 +34,14 @@ export class ArchiveKeeper {
   readonly #closing = new AbortController();
   readonly #timelines = new ArchivedTimelines();
   readonly #samples = new ArchiveSamples();
-  #nextLookMs = 0;
-  #isLooking = false;
-  #standing = "";
+  #nextCheckMs = 0;
+  #isChecking = false;
+  #roleAndTimeline = "";
   /** The file that the primary's archiver had to copy next at the last check. */
-  #next: string | undefined;
-  #spoolFault: string | null = null;
+  #nextReadyFile: string | undefined;
+  #spoolError: string | null = null;
   /** A timeline higher than this primary's that a check found in the archive during this reign. */
-  #foreign: number | null = null;
+  #foreignTimeline: number | null = null;
 
   /**
    * `isDamaged` returns whether an unfinished pg_rewind has left the data directory inconsistent, perhaps with a
@@ -51,24 +56,26 @@ export class ArchiveKeeper {
    * Returns the archive's known problems, and starts a check in the background if one is due. Never blocks or throws.
    * `mayCheck` is true if the server is a member and no task is running.
    */
-  after(seen: Observation, mayLook: boolean): { troubles: ProblemReport[]; archivedTimeline: number } {
-    const standing = `${roleOf(seen)} ${seen.position?.timeline}`;
-    if (standing !== this.#standing) [this.#nextLookMs, this.#foreign] = [performance.now() + SETTLE_MS, null];
-    this.#standing = standing;
-    if (mayLook && !this.#isLooking && performance.now() >= this.#nextLookMs) {
-      this.#isLooking = true;
-      this.#nextLookMs = performance.now() + LOOK_EVERY_MS;
-      this.#look(seen)
+  update(observation: Observation, mayCheck: boolean): { troubles: ProblemReport[]; archivedTimeline: number } {
+    const roleAndTimeline = `${getRole(observation)} ${observation.position?.timeline}`;
+    if (roleAndTimeline !== this.#roleAndTimeline)
+      [this.#nextCheckMs, this.#foreignTimeline] = [performance.now() + SETTLE_MS, null];
+    this.#roleAndTimeline = roleAndTimeline;
+    if (mayCheck && !this.#isChecking && performance.now() >= this.#nextCheckMs) {
+      this.#isChecking = true;
+      this.#nextCheckMs = performance.now() + CHECK_EVERY_MS;
+      this.#check(observation)
         .catch((error: unknown) =>
           this.#options.log.debug({ error: String(error) }, "the check of the WAL archive failed"),
         )
-        .finally(() => (this.#isLooking = false));
+        .finally(() => (this.#isChecking = false));
     }
     const troubles: ProblemReport[] = [];
-    if (this.#spoolFault !== null) troubles.push(problemReport("archive-failing", this.#spoolFault));
-    if (this.#foreign !== null) troubles.push(problemReport("archive-foreign-timeline", String(this.#foreign)));
-    const { trouble } = this.#samples;
-    if (trouble && roleOf(seen) === "primary") troubles.push(trouble);
+    if (this.#spoolError !== null) troubles.push(problemReport("archive-failing", this.#spoolError));
+    if (this.#foreignTimeline !== null)
+      troubles.push(problemReport("archive-foreign-timeline", String(this.#foreignTimeline)));
+    const { problem } = this.#samples;
+    if (problem && getRole(observation) === "primary") troubles.push(problem);
     return { troubles, archivedTimeline: this.#timelines.highest };
   }
 
@@ -76,17 +83,17 @@ export class ArchiveKeeper {
    * Archives the history files after a promotion. A restore cannot reach the new timeline until the history files of
    * all lower numbers are archived. Never rejects.
    */
-  async promoted(fence: AbortSignal): Promise<void> {
+  async afterPromotion(fence: AbortSignal): Promise<void> {
     const { dataDirectory, log } = this.#options;
     const signal = AbortSignal.any([fence, this.#closing.signal]);
     try {
-      const archive = archiveOf(this.#options, signal);
+      const archive = getArchive(this.#options, signal);
       // Without a `restore_command` the archive cannot be queried, so all reserved timelines are archived.
       if (!archive?.fetch) return archiveReservedTimelines(dataDirectory);
       const timeline = newestTimeline(dataDirectory);
-      const line = { timeline, history: new TimelineHistories(dataDirectory).before(timeline) };
-      const patience = { everyMs: HISTORY_EVERY_MS, deadline: new Deadline(LOOK_EVERY_MS), signal, ref: false };
-      await until(patience, () => this.#timelines.complete(archive, dataDirectory, line));
+      const lineage = { timeline, history: new TimelineHistories(dataDirectory).ancestors(timeline) };
+      const pollOptions = { everyMs: HISTORY_EVERY_MS, deadline: new Deadline(CHECK_EVERY_MS), signal, ref: false };
+      await until(pollOptions, () => this.#timelines.archiveMissingHistories(archive, dataDirectory, lineage));
     } catch (error) {
       log.debug({ error: String(error) }, "the timeline histories are left to the next look");
     }
@@ -94,73 +101,76 @@ export class ArchiveKeeper {
 
   close(): void {
     this.#closing.abort();
-    leaveArchiving(this.#options.dataDirectory);
+    stopArchivingLeftoverWal(this.#options.dataDirectory);
   }
 
-  async #look(seen: Observation): Promise<void> {
+  async #check(observation: Observation): Promise<void> {
     const options = this.#options;
     const { dataDirectory } = options;
     const { signal } = this.#closing;
-    const [role, standing] = [roleOf(seen), this.#standing];
+    const [role, roleAndTimeline] = [getRole(observation), this.#roleAndTimeline];
     // An operator may be working in the data directory of a stopped server, so it is left alone unless WAL waits to be
     // archived.
-    if (role === "down" && readyFiles(dataDirectory).length === 0) return;
+    if (role === "down" && listReadyFiles(dataDirectory).length === 0) return;
     if (role === "down" && this.#isDamaged()) return;
-    const archive = archiveOf(options, signal);
-    if (!archive) return void (this.#spoolFault = null);
-    const timeline = (seen.position ?? readControlFile(dataDirectory)?.checkpoint)?.timeline;
-    const segmentBytes = timeline && segmentBytesOf(dataDirectory, timeline);
+    const archive = getArchive(options, signal);
+    if (!archive) return void (this.#spoolError = null);
+    const timeline = (observation.position ?? readControlFile(dataDirectory)?.checkpoint)?.timeline;
+    const segmentBytes = timeline && readSegmentBytes(dataDirectory, timeline);
     if (!timeline || !segmentBytes) return;
-    await removeWorkplaces(dataDirectory);
-    await this.#timelines.look(archive, timeline);
-    if (standing !== this.#standing) return;
+    await removeStaleWorkDirectories(dataDirectory);
+    await this.#timelines.probe(archive, timeline);
+    if (roleAndTimeline !== this.#roleAndTimeline) return;
     const { later } = this.#timelines;
     // A standby that is not streaming may have diverged, so its own position cannot be trusted. The history of the
     // later timeline in the archive shows where it forked.
-    const position = role === "primary" || role === "streaming" ? seen.position : null;
+    const position = role === "primary" || role === "streaming" ? observation.position : null;
     const surviving = position ?? later;
     if (!surviving) return;
     const survives = beforeLastFork({ timeline: surviving.timeline, history: surviving.history, segmentBytes });
     if (position && role === "primary") {
-      this.#foreign = later?.timeline ?? null;
-      await this.#timelines.complete(archive, dataDirectory, position);
-      await this.#unblock(archive);
+      this.#foreignTimeline = later?.timeline ?? null;
+      await this.#timelines.archiveMissingHistories(archive, dataDirectory, position);
+      await this.#unblockArchiver(archive);
       if (archive.has && options.isArchiveListed !== true)
-        await this.#samples.look(archive.has, dataDirectory, { ...position, segmentBytes });
-    } else if (!isArchivingWhatIsLeft(dataDirectory) && readyFiles(dataDirectory).some(survives)) {
-      archiveWhatIsLeft({ options, signal }, survives);
+        await this.#samples.check(archive.has, dataDirectory, { ...position, segmentBytes });
+    } else if (!isArchivingLeftoverWal(dataDirectory) && listReadyFiles(dataDirectory).some(survives)) {
+      archiveLeftoverWal({ options, signal }, survives);
     }
     // A server that is not past the spooled timelines yet, such as a restored one, cannot tell which segments belong to
     // the surviving history.
-    if (position && spooled(options).every((file) => Number.parseInt(file.slice(0, 8), 16) < timeline))
-      this.#spoolFault = await drainSpool(options, archive, { systemId: position.systemId, survives });
+    if (position && listSpooled(options).every((file) => Number.parseInt(file.slice(0, 8), 16) < timeline))
+      this.#spoolError = await drainSpool(options, archive, { systemId: position.systemId, survives });
   }
 
   /**
    * If the archiver is stuck, marks as done the files that another member has already archived. A command that never
    * overwrites a file would fail for them forever.
    */
-  async #unblock({ find }: Archive): Promise<void> {
+  async #unblockArchiver({ find }: Archive): Promise<void> {
     const { dataDirectory } = this.#options;
-    const ready = readyFiles(dataDirectory);
-    const isStuck = ready[0] === this.#next;
-    this.#next = ready[0];
+    const ready = listReadyFiles(dataDirectory);
+    const isStuck = ready[0] === this.#nextReadyFile;
+    this.#nextReadyFile = ready[0];
     for (const file of isStuck ? ready : []) {
-      if ((await find?.(inLog(dataDirectory, file))) !== "same") return;
+      if ((await find?.(walPath(dataDirectory, file))) !== "same") return;
       markDone(dataDirectory, file);
       wakeArchiver(dataDirectory);
     }
   }
 }
 
-function roleOf({ report, receiver }: Observation): "primary" | "streaming" | "apart" | "down" {
+function getRole({ report, receiver }: Observation): "primary" | "streaming" | "apart" | "down" {
   if (report.state !== "running") return "down";
   if (!report.inRecovery) return "primary";
   return receiver.streaming ? "streaming" : "apart";
 }
 
 /** Selects the segments before the last timeline fork. The primary's own archiver handles the later ones. */
-function beforeLastFork(line: Line): Survives {
-  const fork = line.history.at(-1);
-  return (file) => fork !== undefined && isOn(line, file) && numberOf(file, line) < numberAt(fork.endLsn, line);
+function beforeLastFork(lineage: Lineage): SurvivingWalFilter {
+  const fork = lineage.history.at(-1);
+  return (file) =>
+    fork !== undefined &&
+    isOnLineage(lineage, file) &&
+    parseSegmentNumber(file, lineage) < segmentNumberAt(fork.endLsn, lineage);
 }

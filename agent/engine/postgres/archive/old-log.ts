@@ -15,7 +15,7 @@ export type GapCloser = (fork: LogPoint, progress: { signal: AbortSignal; onStor
 
 const closers = new Map<string, GapCloser>();
 
-export function closeGapsBy(dataDirectory: string, closer: GapCloser): void {
+export function registerGapCloser(dataDirectory: string, closer: GapCloser): void {
   closers.set(dataDirectory, closer);
 }
 
@@ -30,22 +30,22 @@ export async function closeGapsBefore(
   const closer = closers.get(options.dataDirectory);
   const fork = closer && (await findFork());
   if (!fork || signal.aborted) return;
-  const late = new AbortController();
-  const slow = setTimeout(() => late.abort(), STEP_TIMEOUT_MS);
-  const ending = AbortSignal.any([signal, late.signal]);
+  const timeout = new AbortController();
+  const timer = setTimeout(() => timeout.abort(), STEP_TIMEOUT_MS);
+  const abortSignal = AbortSignal.any([signal, timeout.signal]);
   const onStored = (): void => {
-    slow.refresh();
-    deadline.beginAgain();
+    timer.refresh();
+    deadline.restart();
   };
-  const closed = closer(fork, { signal: ending, onStored }).catch((error: unknown) =>
+  const closed = closer(fork, { signal: abortSignal, onStored }).catch((error: unknown) =>
     options.log.warn(
       { error: String(error) },
       "it is not known whether the archive lacks WAL that the rebuild removes",
     ),
   );
-  await Promise.race([closed, once(ending, "abort")]);
+  await Promise.race([closed, once(abortSignal, "abort")]);
   // The gap closer's temporary files must be gone before pg_rewind lists the directory.
   await Promise.race([closed, pause(STEP_TIMEOUT_MS, { signal, ref: false })]);
-  clearTimeout(slow);
-  deadline.beginAgain();
+  clearTimeout(timer);
+  deadline.restart();
 }

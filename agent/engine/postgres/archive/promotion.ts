@@ -2,13 +2,13 @@
 import { readdirSync } from "node:fs";
 import { join } from "node:path";
 import type { LogPoint } from "#shared/domain/messages.ts";
-import { lsnBytes } from "#shared/domain/position.ts";
+import { parseLsn } from "#shared/domain/position.ts";
 import { writeConfiguration } from "../files/configuration.ts";
 import { Refusal, waitFor } from "../../refusal.ts";
-import { askOne, patienceOf, type Control } from "../connection/control.ts";
+import { queryOne, getPollOptions, type Control } from "../connection/control.ts";
 import { Deadline } from "../../../os/deadline.ts";
-import { createEmpty, isInterruptible, shutArchive } from "./restore-command.ts";
-import { segmentBytesOf } from "../wal/extent.ts";
+import { createEmptyFile, isInterruptible, blockArchive } from "./restore-command.ts";
+import { readSegmentBytes } from "../wal/extent.ts";
 
 // A standby that is about to be promoted is kept away from its archive, so that it finishes recovery with its local
 // WAL.
@@ -28,18 +28,18 @@ const COMMAND_TIMEOUT_MS = 2_000;
  * rereads only between two commands; PostgreSQL 13 keeps the old value. `waitForReload` waits until every server
  * process has reloaded the files. Fails with `restore-command-active`. Spec: CHOOSE-8
  */
-export async function leaveArchive(
+export async function stopRestoringFromArchive(
   control: Control,
   command: string,
-  untilReadByAll: () => Promise<void>,
+  waitForReload: () => Promise<void>,
 ): Promise<void> {
   if (command === "") return;
   const { dataDirectory } = control.options;
-  if (isInterruptible(command)) return shutArchive(dataDirectory);
+  if (isInterruptible(command)) return blockArchive(dataDirectory);
   writeConfiguration(dataDirectory, { kind: "frozen" });
-  await untilReadByAll();
-  const { value } = await askOne(control, "SELECT current_setting('restore_command') AS value");
-  if (value === "") await untilBetweenCommands(control);
+  await waitForReload();
+  const { value } = await queryOne(control, "SELECT current_setting('restore_command') AS value");
+  if (value === "") await waitUntilBetweenCommands(control);
 }
 
 const STARTUP_SQL = `
@@ -50,15 +50,15 @@ const STARTUP_SQL = `
  * Waits until no `restore_command` is running. A startup process that replays WAL, or waits for something else, reloads
  * its settings before it uses the archive again.
  */
-async function untilBetweenCommands(control: Control): Promise<void> {
-  const patience = new Deadline(COMMAND_TIMEOUT_MS);
-  const first = await askOne(control, STARTUP_SQL);
-  await waitFor("the end of restore_command", patienceOf(control), async (before) => {
-    const seen = before === 0 ? first : await askOne(control, STARTUP_SQL);
-    const waitsFor = seen["waits_for"];
+async function waitUntilBetweenCommands(control: Control): Promise<void> {
+  const timeout = new Deadline(COMMAND_TIMEOUT_MS);
+  const first = await queryOne(control, STARTUP_SQL);
+  await waitFor("the end of restore_command", getPollOptions(control), async (attempt) => {
+    const row = attempt === 0 ? first : await queryOne(control, STARTUP_SQL);
+    const waitsFor = row["waits_for"];
     if (typeof waitsFor === "string" && waitsFor !== "RestoreCommand") return true;
-    if (seen["replayed"] !== first["replayed"]) return true;
-    if (!patience.isOver) return false;
+    if (row["replayed"] !== first["replayed"]) return true;
+    if (!timeout.isExpired) return false;
     throw new Refusal(
       "restore-command-active",
       "restore_command takes too long: the server's next start leaves it out",
@@ -77,8 +77,8 @@ const SEGMENT = /^[0-9A-F]{8}([0-9A-F]{8})([0-9A-F]{8})$/;
  * Creates the missing `.done` files for the complete segments before `end`, the end of the standby's WAL. Call it only
  * for a standby that is about to be promoted and does not archive during recovery. Spec: SLOT-2
  */
-export function markReceived(dataDirectory: string, end: LogPoint): void {
-  const bytes = segmentBytesOf(dataDirectory, end.timeline);
+export function markReceivedAsArchived(dataDirectory: string, end: LogPoint): void {
+  const bytes = readSegmentBytes(dataDirectory, end.timeline);
   if (bytes === null) return;
   const wal = join(dataDirectory, "pg_wal");
   const statuses = new Set(readdirSync(join(wal, "archive_status")));
@@ -86,7 +86,7 @@ export function markReceived(dataDirectory: string, end: LogPoint): void {
     const [, log = "", part = ""] = SEGMENT.exec(file) ?? [];
     if (log === "" || statuses.has(`${file}.done`) || statuses.has(`${file}.ready`)) continue;
     const segmentEnd = Number.parseInt(log, 16) * 2 ** 32 + (Number.parseInt(part, 16) + 1) * bytes;
-    if (segmentEnd > Number(lsnBytes(end.lsn))) continue;
-    createEmpty(join(wal, "archive_status", `${file}.done`), dataDirectory);
+    if (segmentEnd > Number(parseLsn(end.lsn))) continue;
+    createEmptyFile(join(wal, "archive_status", `${file}.done`), dataDirectory);
   }
 }

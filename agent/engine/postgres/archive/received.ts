@@ -10,34 +10,34 @@
  * find the new timeline's history file, which the server always archives first.
  */
 import { existsSync } from "node:fs";
-import { lsnBytes } from "#shared/domain/position.ts";
-import { archiveOf, type Archive } from "./command.ts";
-import { findOrLeaveOut } from "./different.ts";
+import { parseLsn } from "#shared/domain/position.ts";
+import { getArchive, type Archive } from "./command.ts";
+import { findOrSkipConflict } from "./different.ts";
 import type { Control } from "../connection/control.ts";
 import { Deadline } from "../../../os/deadline.ts";
 import { historyFile, newestTimeline, TimelineHistories } from "../wal/history.ts";
-import { fileOf, segmentBytesOf } from "../wal/extent.ts";
-import { inLog, isReady, markDone, markReady, wakeArchiver } from "./status.ts";
+import { getSegmentFileName, readSegmentBytes } from "../wal/extent.ts";
+import { walPath, isReady, markDone, markReady, wakeArchiver } from "./status.ts";
 import type { ServerConnection } from "../connection/connection.ts";
 import { pause, until } from "../../../os/wait.ts";
 
-const LOOK_MS = 200;
-const LOOK_AGAIN_MS = { first: 1_000, most: 10_000 };
+const POLL_EVERY_MS = 200;
+const RECHECK_MS = { first: 1_000, most: 10_000 };
 /** The search is slow if the archive hangs, and the server retains all its WAL until the search ends. */
-const SEARCH_MS = 600_000;
+const SEARCH_TIMEOUT_MS = 600_000;
 
-type Archiving = Pick<Control, "options" | "signal">;
+type ArchivingContext = Pick<Control, "options" | "signal">;
 
 /**
  * Call this right after a promotion. Resolves once the missing segments are marked `.ready`, and never rejects.
  * Spec: SLOT-2
  */
-export async function archiveReceived(archiving: Archiving): Promise<void> {
+export async function archiveReceived(archiving: ArchivingContext): Promise<void> {
   const { log } = archiving.options;
   const warn = (error: unknown) =>
     log.warn({ error: String(error) }, "it is not known whether the archive has all WAL of the last primary");
   try {
-    const archive = archiveOf(archiving.options);
+    const archive = getArchive(archiving.options);
     if (!archive?.find) return;
     const files = await markMissing(archiving, archive);
     if (files.length > 0) log.info({ files }, "the server archives what the last primary had not");
@@ -51,8 +51,8 @@ export async function archiveReceived(archiving: Archiving): Promise<void> {
 /**
  * Marks the file as done if its name is already taken in the archive, because the server's archiver would fail on it.
  */
-async function unmarkIfStored({ options }: Archiving, archive: Archive, file: string) {
-  const found = await findOrLeaveOut(options, archive, inLog(options.dataDirectory, file));
+async function unmarkIfStored({ options }: ArchivingContext, archive: Archive, file: string) {
+  const found = await findOrSkipConflict(options, archive, walPath(options.dataDirectory, file));
   const stored = found === "in-the-way" ? "absent" : found;
   if (stored !== "absent" && isReady(options.dataDirectory, file)) {
     markDone(options.dataDirectory, file);
@@ -61,26 +61,26 @@ async function unmarkIfStored({ options }: Archiving, archive: Archive, file: st
   return stored;
 }
 
-async function markMissing(archiving: Archiving, archive: Archive): Promise<string[]> {
+async function markMissing(archiving: ArchivingContext, archive: Archive): Promise<string[]> {
   const { dataDirectory } = archiving.options;
   const missing: string[] = [];
-  const deadline = new Deadline(SEARCH_MS);
+  const deadline = new Deadline(SEARCH_TIMEOUT_MS);
   const mark = () => missing.filter((file) => markReady(dataDirectory, file));
-  for (const { file, isHere } of receivedSegments(dataDirectory)) {
+  for (const { file, isHere } of listReceivedSegments(dataDirectory)) {
     if (archiving.signal.aborted) return [];
-    if (deadline.isOver) throw new Error("restore_command has found nothing in time");
+    if (deadline.isExpired) throw new Error("restore_command has found nothing in time");
     const stored = await unmarkIfStored(archiving, archive, file);
     if (stored === "same") return mark();
     if (stored === "absent" && isHere) missing.push(file);
   }
   if (missing.length === 0) return [];
   const history = historyFile(newestTimeline(dataDirectory));
-  const patience = { everyMs: LOOK_MS, deadline, signal: archiving.signal, ref: false };
-  if (!(await until(patience, () => !isReady(dataDirectory, history)))) {
+  const pollOptions = { everyMs: POLL_EVERY_MS, deadline, signal: archiving.signal, ref: false };
+  if (!(await until(pollOptions, () => !isReady(dataDirectory, history)))) {
     if (archiving.signal.aborted) return [];
     throw new Error("the server archives nothing");
   }
-  if ((await archive.find?.(inLog(dataDirectory, history))) === "same") return mark();
+  if ((await archive.find?.(walPath(dataDirectory, history))) === "same") return mark();
   throw new Error("restore_command finds nothing there");
 }
 
@@ -88,17 +88,17 @@ async function markMissing(archiving: Archiving, archive: Archive): Promise<stri
  * Keeps checking whether the marked files are in the archive after all, since an unreachable archive appears to have no
  * files. A command that never overwrites a file would fail forever on such a file, and nothing later would be archived.
  */
-async function unmarkStored(archiving: Archiving, marked: string[], archive: Archive): Promise<void> {
-  const left = () => marked.filter((file) => isReady(archiving.options.dataDirectory, file));
-  const everyMs = (before: number) => Math.min(LOOK_AGAIN_MS.first * 2 ** before, LOOK_AGAIN_MS.most);
-  await until({ everyMs, signal: archiving.signal, ref: false }, async (before) => {
-    for (const file of before > 0 ? left() : [])
+async function unmarkStored(archiving: ArchivingContext, marked: string[], archive: Archive): Promise<void> {
+  const listRemaining = () => marked.filter((file) => isReady(archiving.options.dataDirectory, file));
+  const everyMs = (attempt: number) => Math.min(RECHECK_MS.first * 2 ** attempt, RECHECK_MS.most);
+  await until({ everyMs, signal: archiving.signal, ref: false }, async (attempt) => {
+    for (const file of attempt > 0 ? listRemaining() : [])
       if (!archiving.signal.aborted) await unmarkIfStored(archiving, archive, file);
-    return left().length === 0;
+    return listRemaining().length === 0;
   });
 }
 
-interface Segment {
+interface ReceivedSegment {
   file: string;
   /** Whether the segment is still in `pg_wal`. */
   isHere: boolean;
@@ -108,17 +108,17 @@ interface Segment {
  * Lists the complete segments before the one in which this reign began, newest first. The list ends with the first
  * segment that is no longer in `pg_wal`.
  */
-function receivedSegments(dataDirectory: string): Segment[] {
+function listReceivedSegments(dataDirectory: string): ReceivedSegment[] {
   const timeline = newestTimeline(dataDirectory);
-  const history = new TimelineHistories(dataDirectory).before(timeline);
+  const history = new TimelineHistories(dataDirectory).ancestors(timeline);
   const fork = history.at(-1);
-  const bytes = segmentBytesOf(dataDirectory, timeline);
+  const bytes = readSegmentBytes(dataDirectory, timeline);
   if (!fork || bytes === null) return [];
   const end = { engine: "postgres" as const, systemId: "", timeline, lsn: fork.endLsn, history };
-  const segments: Segment[] = [];
-  for (let number = Math.floor(Number(lsnBytes(fork.endLsn)) / bytes) - 1; number >= 0; number -= 1) {
-    const file = fileOf(end, number, bytes);
-    const isHere = existsSync(inLog(dataDirectory, file));
+  const segments: ReceivedSegment[] = [];
+  for (let number = Math.floor(Number(parseLsn(fork.endLsn)) / bytes) - 1; number >= 0; number -= 1) {
+    const file = getSegmentFileName(end, number, bytes);
+    const isHere = existsSync(walPath(dataDirectory, file));
     segments.push({ file, isHere });
     if (!isHere) break;
   }
@@ -132,8 +132,8 @@ function receivedSegments(dataDirectory: string): Segment[] {
  * How long the promotion waits for the slot. Clients are waiting, but a slot created after the first checkpoint has
  * begun retains none of the old primary's WAL.
  */
-const TIMEOUT_MS = 2_000;
-const HOLD_MS = 5_000;
+const SLOT_WAIT_MS = 2_000;
+const SLOT_QUERY_TIMEOUT_MS = 5_000;
 /** This cannot collide with the name of a member's slot. */
 const SLOT = "log_for_archive";
 
@@ -141,9 +141,9 @@ const SLOT = "log_for_archive";
  * Retains all WAL from the latest restartpoint on, until `connection` is discarded: a temporary slot ends with its
  * session. Never rejects, because a server without a free slot must still be promoted.
  */
-export async function holdLog(connection: ServerConnection): Promise<void> {
+export async function retainWal(connection: ServerConnection): Promise<void> {
   const held = connection
-    .askWithin(`SELECT pg_create_physical_replication_slot('${SLOT}', true, true)`, HOLD_MS)
+    .queryWithin(`SELECT pg_create_physical_replication_slot('${SLOT}', true, true)`, SLOT_QUERY_TIMEOUT_MS)
     .catch(() => {});
-  await Promise.race([held, pause(TIMEOUT_MS, { ref: false })]);
+  await Promise.race([held, pause(SLOT_WAIT_MS, { ref: false })]);
 }

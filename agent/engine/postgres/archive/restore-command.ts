@@ -15,21 +15,21 @@ import { join } from "node:path";
 import type { ProblemReport } from "#shared/domain/messages.ts";
 import { readOrEmpty } from "#shared/io/read-file.ts";
 import { syncDirectory } from "#shared/io/write-file.ts";
-import { handToOwner } from "../../../os/files.ts";
+import { chownToDirectoryOwner } from "../../../os/files.ts";
 import { Deadline } from "../../../os/deadline.ts";
-import { isAlive, signal, parentOf } from "../../../os/processes.ts";
+import { isAlive, signal, readParentPid } from "../../../os/processes.ts";
 import { problemReport } from "../../engine.ts";
-import { recoveringProcesses } from "../host/recovery-progress.ts";
+import { listRecoveryProcesses } from "../host/recovery-progress.ts";
 import { until } from "../../../os/wait.ts";
 
-const SHUT = "interrex.archive-shut";
+const BLOCK_FILE = "interrex.archive-shut";
 /**
  * An environment variable that marks every process that the wrapper starts. It also appears in the wrapper's command
  * line.
  */
-const MARK = "INTERREX_RESTORES";
+const MARKER_VARIABLE = "INTERREX_RESTORES";
 /** The bit for SIGUSR1 in the signal masks of `/proc/PID/status`. */
-const USR1 = 1n << 9n;
+const SIGUSR1_MASK = 1n << 9n;
 const WRAPPER_TIMEOUT_MS = 1_000;
 const POLL_EVERY_MS = 1;
 
@@ -37,67 +37,67 @@ const POLL_EVERY_MS = 1;
  * Wraps `command` for the server of `dataDirectory`. The trap is set first, so a wrapper that cannot catch SIGUSR1 yet
  * will still see the marker file.
  */
-export function interruptible(command: string, dataDirectory: string): string {
+export function wrapRestoreCommand(command: string, dataDirectory: string): string {
   const quoted = `'${command.replaceAll("'", `'\\''`)}'`;
-  return `trap "exit 1" USR1; test ! -e ${SHUT} || exit 1; ${markOf(dataDirectory)} sh -c ${quoted} & wait $!`;
+  return `trap "exit 1" USR1; test ! -e ${BLOCK_FILE} || exit 1; ${buildMarker(dataDirectory)} sh -c ${quoted} & wait $!`;
 }
 
 /** Whether a running server's `restore_command` is this wrapper. */
 export function isInterruptible(command: string): boolean {
-  return command.startsWith("trap ") && command.includes(`${MARK}=`);
+  return command.startsWith("trap ") && command.includes(`${MARKER_VARIABLE}=`);
 }
 
 /**
  * Blocks the archive: from now on the server finds nothing in it, and running commands are killed. This does not sync
  * the directory; a freeze does.
  */
-export async function shutArchive(dataDirectory: string): Promise<void> {
-  markShut(dataDirectory);
-  const wrappers = wrappersFor(dataDirectory);
+export async function blockArchive(dataDirectory: string): Promise<void> {
+  markArchiveBlocked(dataDirectory);
+  const wrappers = findWrapperPids(dataDirectory);
   if (wrappers.length === 0) return;
-  const commands = commandsFor(dataDirectory);
+  const commands = findCommandPids(dataDirectory);
   for (const pid of wrappers) signal(pid, "SIGUSR1");
-  const patience = { everyMs: POLL_EVERY_MS, deadline: new Deadline(WRAPPER_TIMEOUT_MS) };
+  const pollOptions = { everyMs: POLL_EVERY_MS, deadline: new Deadline(WRAPPER_TIMEOUT_MS) };
   // The commands are killed only after the wrappers have exited. A wrapper would otherwise report that its command died
   // from a signal, which terminates the server.
-  if (await until(patience, () => !wrappers.some(isAlive))) endAll(commands);
+  if (await until(pollOptions, () => !wrappers.some(isAlive))) killAll(commands);
 }
 
 /** Blocks the archive of a stopped server, which has no running commands. */
-export function markShut(dataDirectory: string): void {
-  createEmpty(join(dataDirectory, SHUT), dataDirectory);
+export function markArchiveBlocked(dataDirectory: string): void {
+  createEmptyFile(join(dataDirectory, BLOCK_FILE), dataDirectory);
 }
 
 /**
  * Creates an empty file that belongs to the server's account, because pg_rewind fails on a file that it cannot read.
  * Since root changes the owner, it must not follow a symbolic link.
  */
-export function createEmpty(path: string, dataDirectory: string): void {
+export function createEmptyFile(path: string, dataDirectory: string): void {
   const file = openSync(path, constants.O_WRONLY | constants.O_CREAT | constants.O_NOFOLLOW, 0o600);
   try {
-    handToOwner(file, dataDirectory);
+    chownToDirectoryOwner(file, dataDirectory);
   } finally {
     closeSync(file);
   }
 }
 
-export function isArchiveShut(dataDirectory: string): boolean {
-  return existsSync(join(dataDirectory, SHUT));
+export function isArchiveBlocked(dataDirectory: string): boolean {
+  return existsSync(join(dataDirectory, BLOCK_FILE));
 }
 
 /** Lets the server use its archive again. */
-export function openArchive(dataDirectory: string): void {
-  if (!isArchiveShut(dataDirectory)) return;
-  rmSync(join(dataDirectory, SHUT), { force: true });
+export function unblockArchive(dataDirectory: string): void {
+  if (!isArchiveBlocked(dataDirectory)) return;
+  rmSync(join(dataDirectory, BLOCK_FILE), { force: true });
   syncDirectory(dataDirectory);
 }
 
 /** Kills restore commands that a dead server left running, because they would write into `pg_wal`. */
-export function endLeftRestoring(dataDirectory: string): void {
-  endAll([...wrappersFor(dataDirectory), ...commandsFor(dataDirectory)]);
+export function killOrphanedRestoreCommands(dataDirectory: string): void {
+  killAll([...findWrapperPids(dataDirectory), ...findCommandPids(dataDirectory)]);
 }
 
-function endAll(pids: number[]): void {
+function killAll(pids: number[]): void {
   for (const pid of pids) signal(pid, "SIGKILL");
 }
 
@@ -105,46 +105,46 @@ function endAll(pids: number[]): void {
  * Finds the wrappers that can already catch SIGUSR1. The match starts at `sh -c`, because the postmaster's arguments
  * contain the same text.
  */
-function wrappersFor(dataDirectory: string): number[] {
-  const mark = `${markOf(dataDirectory)} sh -c`;
-  return processes().filter((pid) => {
-    const words = fileOf(pid, "cmdline");
-    return /^sh\0-c\0(?:--\0)?trap /.test(words) && words.includes(mark) && catchesUsr1(pid);
+function findWrapperPids(dataDirectory: string): number[] {
+  const marker = `${buildMarker(dataDirectory)} sh -c`;
+  return listPids().filter((pid) => {
+    const commandLine = readProcFile(pid, "cmdline");
+    return /^sh\0-c\0(?:--\0)?trap /.test(commandLine) && commandLine.includes(marker) && catchesUsr1(pid);
   });
 }
 
 /** Finds all processes that the wrappers started, whatever their working directory. */
-function commandsFor(dataDirectory: string): number[] {
-  const mark = markOf(dataDirectory);
-  return processes().filter((pid) => fileOf(pid, "environ").split("\0").includes(mark));
+function findCommandPids(dataDirectory: string): number[] {
+  const marker = buildMarker(dataDirectory);
+  return listPids().filter((pid) => readProcFile(pid, "environ").split("\0").includes(marker));
 }
 
-function processes(): number[] {
+function listPids(): number[] {
   return readdirSync("/proc").map(Number).filter(Number.isInteger);
 }
 
 function catchesUsr1(pid: number): boolean {
-  const caught = /^SigCgt:\s*([0-9a-f]+)$/m.exec(fileOf(pid, "status"))?.[1];
-  return caught !== undefined && (BigInt(`0x${caught}`) & USR1) !== 0n;
+  const caught = /^SigCgt:\s*([0-9a-f]+)$/m.exec(readProcFile(pid, "status"))?.[1];
+  return caught !== undefined && (BigInt(`0x${caught}`) & SIGUSR1_MASK) !== 0n;
 }
 
 /**
  * Reads `/proc/PID/<name>`. Returns an empty string if the process is gone or unreadable, in which case it does not
  * belong to this server.
  */
-function fileOf(pid: number, name: string): string {
+function readProcFile(pid: number, name: string): string {
   return readOrEmpty(`/proc/${pid}/${name}`, "latin1");
 }
 
-function markOf(dataDirectory: string): string {
+function buildMarker(dataDirectory: string): string {
   const { dev, ino } = statSync(dataDirectory);
-  return `${MARK}=${dev}-${ino}`;
+  return `${MARKER_VARIABLE}=${dev}-${ino}`;
 }
 
 // A hanging `restore_command` must be detected. A standby tries its archive before it starts streaming, and waits for
 // the command without a timeout. It then follows no new primary, and logs nothing.
 
-const HANGS_MS = 5_000;
+const HANG_THRESHOLD_MS = 5_000;
 const CHECK_EVERY_MS = 1_000;
 
 /** Reports a `restore_command` that hangs. Spec: CHOOSE-8 */
@@ -159,19 +159,20 @@ export class RestoreWatch {
   }
 
   /** `mayRestore` is true if the server is in recovery, has an archive and is not streaming. Never throws. */
-  after(mayRestore: boolean): ProblemReport | null {
+  check(mayRestore: boolean): ProblemReport | null {
     if (!mayRestore) [this.#nextCheck, this.#command] = [null, null];
     // The first check is delayed, because streaming may have just ended in a failover, and clients are waiting for that
     // to finish.
     else this.#nextCheck ??= new Deadline(CHECK_EVERY_MS);
-    if (this.#nextCheck?.isOver === true) {
-      this.#nextCheck.beginAgain();
-      const pid = runningCommand(this.#dataDirectory);
-      if (pid !== this.#command?.pid) this.#command = pid === null ? null : { pid, timeout: new Deadline(HANGS_MS) };
+    if (this.#nextCheck?.isExpired === true) {
+      this.#nextCheck.restart();
+      const pid = findRunningCommand(this.#dataDirectory);
+      if (pid !== this.#command?.pid)
+        this.#command = pid === null ? null : { pid, timeout: new Deadline(HANG_THRESHOLD_MS) };
     }
-    if (this.#command?.timeout.isOver !== true) return null;
+    if (this.#command?.timeout.isExpired !== true) return null;
     // The message omits the command's text, which may contain a password.
-    const detail = `it waits for its WAL archive, and does not stream meanwhile: restore_command (process ${this.#command.pid}) has been running for more than ${HANGS_MS / 1_000} s.`;
+    const detail = `it waits for its WAL archive, and does not stream meanwhile: restore_command (process ${this.#command.pid}) has been running for more than ${HANG_THRESHOLD_MS / 1_000} s.`;
     const remedy =
       "Restore access to the archive: the replica then continues automatically. Give the command a timeout.";
     return { ...problemReport("restore-command-hangs", detail), remedy };
@@ -182,12 +183,12 @@ export class RestoreWatch {
  * Returns the pid of the startup process's child, or null. Before PostgreSQL 15 there is no wait event for
  * `restore_command`.
  */
-function runningCommand(dataDirectory: string): number | null {
+function findRunningCommand(dataDirectory: string): number | null {
   try {
-    const startup = recoveringProcesses(dataDirectory).find(({ title }) => /\bstartup\b/.test(title));
+    const startup = listRecoveryProcesses(dataDirectory).find(({ title }) => /\bstartup\b/.test(title));
     if (!startup) return null;
     const pids = readdirSync("/proc").map(Number).filter(Number.isInteger);
-    return pids.find((pid) => parentOf(pid) === startup.pid) ?? null;
+    return pids.find((pid) => readParentPid(pid) === startup.pid) ?? null;
   } catch {
     return null;
   }

@@ -9,59 +9,60 @@ import { Deadline } from "../../../os/deadline.ts";
 import { problemReport } from "../../engine.ts";
 import { historyFile } from "../wal/history.ts";
 import type { Archive } from "./command.ts";
-import { fileOn, type Line, numberAt } from "./line.ts";
-import { inLog, lastDue } from "./status.ts";
+import { segmentFileOnLineage, type Lineage, segmentNumberAt } from "./line.ts";
+import { walPath, findLastArchivedSegment } from "./status.ts";
 
 /**
  * How long a segment may be missing before it is reported. After a fork, the old primary may be about to fill the gap.
  * Barman delivers a new segment only after its next run, once a minute.
  */
-const PATIENCE_MS = { fork: 25_000, newest: 90_000 };
+const GRACE_MS = { fork: 25_000, newest: 90_000 };
 const SAMPLE_EVERY_MS = 60_000;
 /**
  * How long a gap is reported. A new base backup makes it harmless, but the agent does not see backups that other tools
  * take. Most sites take one a day.
  */
-const REPORT_MS = 26 * 3_600_000;
+const REPORT_DURATION_MS = 26 * 3_600_000;
 
-type Has = NonNullable<Archive["has"]>;
+type ArchiveLookup = NonNullable<Archive["has"]>;
 
 export class ArchiveSamples {
   #timeline = 0;
   #sampled = "";
   #nextSample = new Deadline(0);
-  #suspect: { file: string; patience: Deadline } | null = null;
+  #suspect: { file: string; grace: Deadline } | null = null;
   #missing: { file: string; wallMs: number } | null = null;
 
-  get trouble(): ProblemReport | null {
-    if (!this.#missing || Date.now() - this.#missing.wallMs > REPORT_MS) return null;
+  get problem(): ProblemReport | null {
+    if (!this.#missing || Date.now() - this.#missing.wallMs > REPORT_DURATION_MS) return null;
     return problemReport("archive-lacks-wal", this.#missing.file, [String(this.#missing.wallMs)]);
   }
 
-  async look(has: Has, dataDirectory: string, line: Line & Pick<Position, "lsn">): Promise<void> {
+  async check(has: ArchiveLookup, dataDirectory: string, lineage: Lineage & Pick<Position, "lsn">): Promise<void> {
     if (this.#missing && (await has(this.#missing.file))) this.#missing = null;
     if (this.#suspect) {
-      const { file, patience } = this.#suspect;
+      const { file, grace } = this.#suspect;
       const isFound = await has(file);
-      if (!isFound && patience.isOver) this.#missing = { file, wallMs: Date.now() };
-      if (isFound || patience.isOver) this.#suspect = null;
-    } else if (this.#timeline !== line.timeline) {
+      if (!isFound && grace.isExpired) this.#missing = { file, wallMs: Date.now() };
+      if (isFound || grace.isExpired) this.#suspect = null;
+    } else if (this.#timeline !== lineage.timeline) {
       // The archive is known to be reachable once it returns the timeline's history file.
-      if (line.timeline > 1 && !(await has(historyFile(line.timeline)))) return this.#sample(has, dataDirectory, line);
-      const file = await lostBeforeFork(has, dataDirectory, line);
-      this.#timeline = line.timeline;
-      if (file !== null) this.#suspect = { file, patience: new Deadline(PATIENCE_MS.fork) };
-    } else await this.#sample(has, dataDirectory, line);
+      if (lineage.timeline > 1 && !(await has(historyFile(lineage.timeline))))
+        return this.#sample(has, dataDirectory, lineage);
+      const file = await findLostBeforeFork(has, dataDirectory, lineage);
+      this.#timeline = lineage.timeline;
+      if (file !== null) this.#suspect = { file, grace: new Deadline(GRACE_MS.fork) };
+    } else await this.#sample(has, dataDirectory, lineage);
   }
 
-  async #sample(has: Has, dataDirectory: string, line: Line & Pick<Position, "lsn">): Promise<void> {
-    const due = lastDue(dataDirectory, line);
-    const file = fileOn(line, Math.max(0, due));
+  async #sample(has: ArchiveLookup, dataDirectory: string, lineage: Lineage & Pick<Position, "lsn">): Promise<void> {
+    const due = findLastArchivedSegment(dataDirectory, lineage);
+    const file = segmentFileOnLineage(lineage, Math.max(0, due));
     // Segments before the fork may date from a time when archiving was off.
-    const isOwn = due >= Math.max(1, numberAt(line.history.at(-1)?.endLsn ?? "0/0", line));
-    if (!isOwn || file === this.#sampled || !this.#nextSample.isOver) return;
+    const isOwn = due >= Math.max(1, segmentNumberAt(lineage.history.at(-1)?.endLsn ?? "0/0", lineage));
+    if (!isOwn || file === this.#sampled || !this.#nextSample.isExpired) return;
     [this.#sampled, this.#nextSample] = [file, new Deadline(SAMPLE_EVERY_MS)];
-    if (!(await has(file))) this.#suspect = { file, patience: new Deadline(PATIENCE_MS.newest) };
+    if (!(await has(file))) this.#suspect = { file, grace: new Deadline(GRACE_MS.newest) };
   }
 }
 
@@ -70,11 +71,11 @@ export class ArchiveSamples {
  * the old primary archived in order, so a gap ends where this server's local WAL begins. If the archive has no earlier
  * segment either, archiving simply started later.
  */
-async function lostBeforeFork(has: Has, dataDirectory: string, line: Line): Promise<string | null> {
-  let last = numberAt(line.history.at(-1)?.endLsn ?? "0/0", line) - 1;
-  while (last > 0 && existsSync(inLog(dataDirectory, fileOn(line, last)))) last -= 1;
-  if (last <= 0 || (await has(fileOn(line, last)))) return null;
+async function findLostBeforeFork(has: ArchiveLookup, dataDirectory: string, lineage: Lineage): Promise<string | null> {
+  let last = segmentNumberAt(lineage.history.at(-1)?.endLsn ?? "0/0", lineage) - 1;
+  while (last > 0 && existsSync(walPath(dataDirectory, segmentFileOnLineage(lineage, last)))) last -= 1;
+  if (last <= 0 || (await has(segmentFileOnLineage(lineage, last)))) return null;
   for (let back = 1; back < last; back = Math.ceil(back * 1.5))
-    if (await has(fileOn(line, last - back))) return fileOn(line, last);
+    if (await has(segmentFileOnLineage(lineage, last - back))) return segmentFileOnLineage(lineage, last);
   return null;
 }

@@ -2,7 +2,13 @@
 import { constants } from "node:fs";
 import { copyFile, type FileHandle, open, stat, rename, rm } from "node:fs/promises";
 import { basename, dirname } from "node:path";
-import { HEAD_BYTES, isWritten, parseHead, parseSegment, type SegmentHead } from "../wal/segments.ts";
+import {
+  SEGMENT_HEADER_BYTES,
+  isWritten,
+  parseSegmentHeader,
+  parseSegment,
+  type SegmentHeader,
+} from "../wal/segments.ts";
 
 /**
  * The server renames a segment before it reuses it, so the copy is valid if the original name still exists afterward.
@@ -27,9 +33,11 @@ export async function copyDurably(path: string, copy: string): Promise<void> {
 }
 
 /** Reads the segment's header. Returns null unless the file contains the WAL that its name indicates. */
-export async function headOf(path: string): Promise<SegmentHead | null> {
-  const { buffer } = await withFile(path, (file) => file.read(Buffer.alloc(HEAD_BYTES), 0, HEAD_BYTES, 0));
-  const head = parseHead(buffer);
+export async function readValidSegmentHeader(path: string): Promise<SegmentHeader | null> {
+  const { buffer } = await withFile(path, (file) =>
+    file.read(Buffer.alloc(SEGMENT_HEADER_BYTES), 0, SEGMENT_HEADER_BYTES, 0),
+  );
+  const head = parseSegmentHeader(buffer);
   const segment = head && parseSegment(basename(path), head.segmentBytes);
   return segment && isWritten(segment, head) ? head : null;
 }

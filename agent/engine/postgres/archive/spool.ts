@@ -6,12 +6,12 @@ import { existsSync, readdirSync } from "node:fs";
 import { mkdir, rm, stat, statfs } from "node:fs/promises";
 import { dirname, join } from "node:path";
 import { syncDirectory } from "#shared/io/write-file.ts";
-import { lowBytesOf } from "../../../os/disks.ts";
+import { computeLowSpaceLimit } from "../../../os/disks.ts";
 import type { PostgresOptions } from "../options.ts";
 import type { Archive } from "./command.ts";
 import { storeEach, storeOnce } from "./different.ts";
-import { headOf, copyDurably } from "./segment-file.ts";
-import { inLog, isReady } from "./status.ts";
+import { readValidSegmentHeader, copyDurably } from "./segment-file.ts";
+import { walPath, isReady } from "./status.ts";
 
 const SEGMENT = /^[0-9A-F]{24}$/;
 
@@ -26,10 +26,11 @@ export async function spool(options: PostgresOptions, files: readonly string[], 
   await mkdir(directory, { recursive: true, mode: 0o700 });
   syncDirectory(dirname(directory));
   for (const file of wanted) {
-    const source = inLog(dataDirectory, file);
+    const source = walPath(dataDirectory, file);
     try {
       const [{ bavail, blocks, bsize }, { size }] = [await statfs(directory), await stat(source)];
-      if (bavail * bsize - size < lowBytesOf(blocks * bsize)) throw new Error(`${directory} has no room for ${file}`);
+      if (bavail * bsize - size < computeLowSpaceLimit(blocks * bsize))
+        throw new Error(`${directory} has no room for ${file}`);
       await copyDurably(source, join(directory, file));
     } catch (error) {
       if (existsSync(source)) throw error;
@@ -39,7 +40,7 @@ export async function spool(options: PostgresOptions, files: readonly string[], 
   options.log.warn({ directory, count: wanted.length }, "WAL that the archive has not taken is kept until it does");
 }
 
-export function spooled({ spoolDirectory: directory }: PostgresOptions): string[] {
+export function listSpooled({ spoolDirectory: directory }: PostgresOptions): string[] {
   const names = directory !== undefined && existsSync(directory) ? readdirSync(directory) : [];
   return names.filter((name) => SEGMENT.test(name)).toSorted();
 }
@@ -53,15 +54,15 @@ export async function drainSpool(
   archive: Archive,
   { systemId, survives }: { systemId: string; survives: (file: string) => boolean },
 ): Promise<string | null> {
-  const pathOf = (file: string) => join(options.spoolDirectory ?? "", file);
+  const spoolPath = (file: string) => join(options.spoolDirectory ?? "", file);
   // An original that is still marked `.ready` is being archived from `pg_wal`.
-  const files = spooled(options).filter((file) => !isReady(options.dataDirectory, file));
+  const files = listSpooled(options).filter((file) => !isReady(options.dataDirectory, file));
   const failure = await storeEach(archive, files, async (file) => {
-    const path = pathOf(file);
-    const isWanted = survives(file) && (await headOf(path))?.systemId === systemId;
-    const fault = isWanted ? await storeOnce(options, archive, path) : null;
-    if (fault === null) await rm(path, { force: true });
-    return fault;
+    const path = spoolPath(file);
+    const isWanted = survives(file) && (await readValidSegmentHeader(path))?.systemId === systemId;
+    const error = isWanted ? await storeOnce(options, archive, path) : null;
+    if (error === null) await rm(path, { force: true });
+    return error;
   });
-  return failure && `${pathOf(failure.file)} waits, and may be deleted if the archive has it (${failure.said})`;
+  return failure && `${spoolPath(failure.file)} waits, and may be deleted if the archive has it (${failure.said})`;
 }

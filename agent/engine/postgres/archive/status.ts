@@ -2,14 +2,14 @@
 import { existsSync, readdirSync, renameSync, rmSync } from "node:fs";
 import { join } from "node:path";
 import { writeDurably } from "../../../os/files.ts";
-import { serverProcesses, signal, titleOf } from "../../../os/processes.ts";
+import { serverProcesses, signal, readProcessTitle } from "../../../os/processes.ts";
 import type { Lsn } from "#shared/domain/position.ts";
-import { isOn, type Line, numberAt, numberOf } from "./line.ts";
+import { isOnLineage, type Lineage, segmentNumberAt, parseSegmentNumber } from "./line.ts";
 
 const READY = ".ready";
 const DONE = ".done";
 
-export function inLog(dataDirectory: string, file: string): string {
+export function walPath(dataDirectory: string, file: string): string {
   return join(dataDirectory, "pg_wal", file);
 }
 
@@ -17,9 +17,9 @@ export function inLog(dataDirectory: string, file: string): string {
  * Lists the files that wait to be archived: timeline history files first, then segments in WAL order. Skips files that
  * the server has removed.
  */
-export function readyFiles(dataDirectory: string): string[] {
-  const names = new Set(readdirSync(inLog(dataDirectory, "")));
-  const files = readdirSync(inLog(dataDirectory, "archive_status"))
+export function listReadyFiles(dataDirectory: string): string[] {
+  const names = new Set(readdirSync(walPath(dataDirectory, "")));
+  const files = readdirSync(walPath(dataDirectory, "archive_status"))
     .filter((name) => name.endsWith(READY))
     .map((name) => name.slice(0, -READY.length))
     .filter((name) => names.has(name));
@@ -28,22 +28,25 @@ export function readyFiles(dataDirectory: string): string[] {
 }
 
 /** Returns the segment number up to which a primary that has written up to `lsn` considers everything archived. */
-export function lastDue(dataDirectory: string, line: Line & { lsn: Lsn }): number {
-  const next = readyFiles(dataDirectory).find((file) => isOn(line, file));
-  return Math.min(numberAt(line.lsn, line), next === undefined ? Infinity : numberOf(next, line)) - 1;
+export function findLastArchivedSegment(dataDirectory: string, lineage: Lineage & { lsn: Lsn }): number {
+  const next = listReadyFiles(dataDirectory).find((file) => isOnLineage(lineage, file));
+  return (
+    Math.min(segmentNumberAt(lineage.lsn, lineage), next === undefined ? Infinity : parseSegmentNumber(next, lineage)) -
+    1
+  );
 }
 
 /** Whether the file waits for the archiver. */
 export function isReady(dataDirectory: string, file: string): boolean {
-  return existsSync(statusOf(dataDirectory, file) + READY);
+  return existsSync(statusPath(dataDirectory, file) + READY);
 }
 
 export function isDone(dataDirectory: string, file: string): boolean {
-  return existsSync(statusOf(dataDirectory, file) + DONE);
+  return existsSync(statusPath(dataDirectory, file) + DONE);
 }
 
 export function markDone(dataDirectory: string, file: string): void {
-  const status = statusOf(dataDirectory, file);
+  const status = statusPath(dataDirectory, file);
   if (existsSync(status + READY)) renameSync(status + READY, status + DONE);
 }
 
@@ -53,8 +56,8 @@ export function markDone(dataDirectory: string, file: string): void {
  * to the agent's account.
  */
 export function markReady(dataDirectory: string, file: string): boolean {
-  const status = statusOf(dataDirectory, file);
-  if (isReady(dataDirectory, file) || !existsSync(inLog(dataDirectory, file))) return false;
+  const status = statusPath(dataDirectory, file);
+  if (isReady(dataDirectory, file) || !existsSync(walPath(dataDirectory, file))) return false;
   rmSync(status + DONE, { force: true });
   writeDurably(status + READY, "");
   return true;
@@ -62,10 +65,12 @@ export function markReady(dataDirectory: string, file: string): boolean {
 
 /** Without this signal, the archiver checks for files only once a minute, or when the server has filled a segment. */
 export function wakeArchiver(dataDirectory: string): void {
-  const archivers = serverProcesses(dataDirectory).filter((pid) => /^postgres: (?:.*: )?archiver\b/.test(titleOf(pid)));
+  const archivers = serverProcesses(dataDirectory).filter((pid) =>
+    /^postgres: (?:.*: )?archiver\b/.test(readProcessTitle(pid)),
+  );
   for (const pid of archivers) signal(pid, "SIGUSR1");
 }
 
-function statusOf(dataDirectory: string, file: string): string {
-  return inLog(dataDirectory, join("archive_status", file));
+function statusPath(dataDirectory: string, file: string): string {
+  return walPath(dataDirectory, join("archive_status", file));
 }

@@ -9,8 +9,8 @@ import type { TimelineEnd } from "#shared/domain/position.ts";
 import { readIfExists } from "#shared/io/read-file.ts";
 import { historyFile, parseHistory } from "../wal/history.ts";
 import type { Archive } from "./command.ts";
-import type { Line } from "./line.ts";
-import { inLog, isDone, isReady, markReady, wakeArchiver } from "./status.ts";
+import type { Lineage } from "./line.ts";
+import { walPath, isDone, isReady, markReady, wakeArchiver } from "./status.ts";
 
 const LAST_REIGNS = 4;
 
@@ -23,7 +23,7 @@ export class ArchivedTimelines {
   #completeBelow = 0;
 
   /** Probes consecutive timeline numbers above `own`, as a server does. Normally that takes one command. */
-  async look({ fetch }: Archive, own: number): Promise<void> {
+  async probe({ fetch }: Archive, own: number): Promise<void> {
     let later: typeof this.later = null;
     for (let timeline = own + 1; timeline <= own + TIMELINE_LEEWAY; timeline += 1) {
       const text = (await fetch?.(historyFile(timeline)))?.toString();
@@ -41,24 +41,24 @@ export class ArchivedTimelines {
    * and pgBackRest would overwrite its history. So nothing is done until the primary's own history file is archived,
    * which shows that the archive is reachable. Returns whether the work is done.
    */
-  async complete(
+  async archiveMissingHistories(
     { fetch }: Archive,
     dataDirectory: string,
-    { timeline: own, history }: Omit<Line, "segmentBytes">,
+    { timeline: own, history }: Omit<Lineage, "segmentBytes">,
   ): Promise<boolean> {
     if (!fetch || this.#completeBelow === own) return true;
     if (isReady(dataDirectory, historyFile(own))) return false;
-    const isAnswering = own > 2 && (await fetch(historyFile(own))) !== null;
+    const isReachable = own > 2 && (await fetch(historyFile(own))) !== null;
     // The last few primaries may have died before they archived their history files.
     const oldest = history.at(-LAST_REIGNS)?.timeline ?? 1;
     for (let timeline = own - 1; timeline > oldest; timeline -= 1) {
       const file = historyFile(timeline);
-      const text = readIfExists(inLog(dataDirectory, file));
+      const text = readIfExists(walPath(dataDirectory, file));
       if (text === null) break;
-      const isLacking = isAnswering
+      const isMissing = isReachable
         ? (await fetch(file)) === null
         : text === "" && timeline > this.highest && !isDone(dataDirectory, file);
-      if (isLacking && markReady(dataDirectory, file)) wakeArchiver(dataDirectory);
+      if (isMissing && markReady(dataDirectory, file)) wakeArchiver(dataDirectory);
     }
     this.#completeBelow = own;
     return true;

@@ -1,44 +1,44 @@
 /** Checks that WAL archiving works, and warns about what the restore of a backup needs. */
 import { existsSync, readdirSync, statSync } from "node:fs";
 import { join } from "node:path";
-import { about, failing, type Requirement, type Verdict, warning, well } from "../../requirements.ts";
+import { withSubject, failing, type Requirement, type CheckFinding, warning, passing } from "../../requirements.ts";
 import { operatorValues } from "../files/operator-arguments.ts";
 import type { PostgresOptions } from "../options.ts";
-import { findsProgram } from "./accounts.ts";
-import type { Server } from "./facts.ts";
-import { settingAtStart } from "./remedies.ts";
+import { canFindProgram } from "./accounts.ts";
+import type { CheckedServer } from "./facts.ts";
+import { setWithRestart } from "./remedies.ts";
 
-const TOOLS: { name: string; pattern: RegExp; files: string[] }[] = [
+const BACKUP_TOOLS: { name: string; pattern: RegExp; files: string[] }[] = [
   { name: "Barman", pattern: /barman/, files: ["/etc/barman.conf"] },
   { name: "WAL-G", pattern: /wal-g/, files: [] },
   { name: "WAL-E", pattern: /wal-e/, files: [] },
 ];
 
 /** With the default segment size of 16 MiB, this is 1 GiB of WAL. */
-const MANY_WAITING = 64;
-const LONG_MS = 60_000;
+const LARGE_BACKLOG_SEGMENTS = 64;
+const ARCHIVER_STALL_MS = 60_000;
 
 /**
  * Reads the archive settings from the configuration files, in the format of `pg_settings`. Returns none if the files
  * cannot be read, which another requirement reports.
  */
-export function archiveSettingsInFiles(options: PostgresOptions): Server["settings"] {
+export function readArchiveSettings(options: PostgresOptions): CheckedServer["settings"] {
   try {
     const written = operatorValues(options, ["archive_mode", "archive_timeout"]);
-    const valueOf = (wanted: string) => written.find(({ name }) => name === wanted)?.value.toLowerCase() ?? "0";
-    const mode = valueOf("archive_mode").replace(/^(?:false|no|0)$/, "off");
-    return { archive_mode: mode, archive_timeout: String(Number.parseFloat(valueOf("archive_timeout"))) };
+    const getValue = (wanted: string) => written.find(({ name }) => name === wanted)?.value.toLowerCase() ?? "0";
+    const mode = getValue("archive_mode").replace(/^(?:false|no|0)$/, "off");
+    return { archive_mode: mode, archive_timeout: String(Number.parseFloat(getValue("archive_timeout"))) };
   } catch {
     return {};
   }
 }
 
-export const ARCHIVE_SETTINGS: Requirement<Pick<Server, "settings" | "options">>[] = [
+export const ARCHIVE_SETTING_REQUIREMENTS: Requirement<Pick<CheckedServer, "settings" | "options">>[] = [
   {
     code: "archive-timeout",
     line: "archive_timeout",
     must: "a server that archives, or is backed up by pgBackRest, has an `archive_timeout`",
-    judge({ settings, options }) {
+    evaluate({ settings, options }) {
       if (settings["archive_timeout"] !== "0" || (settings["archive_mode"] === "off" && !options.isArchiveListed))
         return [];
       const found = "it is off, so the last hours of a quiet server are in no archive";
@@ -49,7 +49,7 @@ export const ARCHIVE_SETTINGS: Requirement<Pick<Server, "settings" | "options">>
     code: "archive-mode",
     line: "archive_mode",
     must: "`archive_mode` is not `always`, unless pgBackRest is the backup tool",
-    judge({ settings, options }) {
+    evaluate({ settings, options }) {
       if (settings["archive_mode"] !== "always" || options.isArchiveListed) return [];
       return warning(
         "it is always: a former primary archives WAL that a failover has given up, and agents close no gap in this archive",
@@ -59,42 +59,44 @@ export const ARCHIVE_SETTINGS: Requirement<Pick<Server, "settings" | "options">>
   },
 ];
 
-export const ARCHIVE: Requirement<Server>[] = [
+export const ARCHIVE_REQUIREMENTS: Requirement<CheckedServer>[] = [
   {
     code: "archiving",
     must: "a server with `archive_mode` has a command for it, which keeps up",
     warningSameAs: ["archive-failing"],
-    judge: judgeArchiver,
+    evaluate: checkArchiver,
   },
   {
     code: "archive-programs",
     line: "program of *",
     must: "the server's account finds the programs of `archive_command` and `restore_command`",
-    async judge({ settings, options }) {
+    async evaluate({ settings, options }) {
       const names = [...(settings["archive_mode"] === "off" ? [] : ["archive_command"]), "restore_command"];
-      const judged = names.map(async (name) => {
+      const results = names.map(async (name) => {
         // This checks only commands that start with a program name, as most do. Other shell syntax is skipped.
         const program = /^\s*([\w./-]+)(?=\s|$)/.exec(settings[name] ?? "")?.[1];
-        if (program === undefined || (await findsProgram(options, program))) return [];
-        return about(
+        if (program === undefined || (await canFindProgram(options, program))) return [];
+        return withSubject(
           name,
           warning(`${program} is not there for the server's account`, `install it, or correct ${name}`),
         );
       });
-      return (await Promise.all(judged)).flat();
+      return (await Promise.all(results)).flat();
     },
   },
   {
     code: "backup-is-standby",
     line: "restoring a backup",
     must: "no backup tool copies `standby.signal`, with which a restored primary stays read-only. pgBackRest does not",
-    judge({ settings, slots, options }) {
+    evaluate({ settings, slots, options }) {
       const traces = [
         settings["archive_command"],
         settings["restore_command"],
         ...slots.map(({ name }) => name),
       ].join();
-      const tool = TOOLS.find(({ pattern, files }) => pattern.test(traces) || files.some((file) => existsSync(file)));
+      const tool = BACKUP_TOOLS.find(
+        ({ pattern, files }) => pattern.test(traces) || files.some((file) => existsSync(file)),
+      );
       if ((!tool && settings["archive_mode"] === "off") || traces.includes("pgbackrest")) return [];
       return warning(
         `${tool ? `${tool.name} seems to be` : "archive_command is"} set up, and base backups hold standby.signal: a restored server stays read-only`,
@@ -104,15 +106,15 @@ export const ARCHIVE: Requirement<Server>[] = [
   },
 ];
 
-function judgeArchiver({ settings, isInRecovery, unarchived, archivedMs, options }: Server): Verdict {
+function checkArchiver({ settings, isInRecovery, unarchived, archivedMs, options }: CheckedServer): CheckFinding {
   const { archive_mode: mode = "off", archive_command: command, archive_library: library } = settings;
-  if (mode === "off") return well("archive_mode is off");
+  if (mode === "off") return passing("archive_mode is off");
   if (!command && !library) {
     const found = `archive_mode is ${mode}, and there is no archive_command: pg_wal grows until its disk is full`;
-    return failing(found, settingAtStart("archive_mode", "off"));
+    return failing(found, setWithRestart("archive_mode", "off"));
   }
   // A standby runs no archiver in this mode. The agent archives any segments that are left over there.
-  if (isInRecovery && mode !== "always") return well(`archive_mode is ${mode}, for when it is the primary`);
+  if (isInRecovery && mode !== "always") return passing(`archive_mode is ${mode}, for when it is the primary`);
   const { count, sinceMs } = waitingSegments(options.dataDirectory);
   const remedy = "see the server's error log for what the command says, and run it by hand as the server's account";
   const cost = "pg_wal grows, and no backup can be restored beyond this point";
@@ -121,9 +123,9 @@ function judgeArchiver({ settings, isInRecovery, unarchived, archivedMs, options
     return warning(`${segment} is not copied, the last of ${failures} failures was at ${since}: ${cost}`, remedy);
   }
   // If the command does not exist, the archiver exits without counting a failure in `pg_stat_archiver`.
-  if (Date.now() - sinceMs > LONG_MS && (archivedMs ?? 0) < sinceMs)
+  if (Date.now() - sinceMs > ARCHIVER_STALL_MS && (archivedMs ?? 0) < sinceMs)
     return warning(`nothing was copied since ${new Date(sinceMs).toISOString()}, and ${count} wait: ${cost}`, remedy);
-  if (count < MANY_WAITING) return well(`archive_mode is ${mode}, and no copy has failed`);
+  if (count < LARGE_BACKLOG_SEGMENTS) return passing(`archive_mode is ${mode}, and no copy has failed`);
   const found = `${count} segments wait to be copied: what a failed server had not copied is missing from a restore`;
   return warning(found, "make archive_command faster, with several copies at a time");
 }

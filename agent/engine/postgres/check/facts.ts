@@ -1,20 +1,20 @@
 /** Queries the running server once for the facts that all checks use. */
-import type { OtherMember, Surroundings } from "../../engine.ts";
-import type { Verdict } from "../../requirements.ts";
+import type { OtherMember, ClusterContext } from "../../engine.ts";
+import type { CheckFinding } from "../../requirements.ts";
 import type { PostgresOptions } from "../options.ts";
-import { codeOf, type ConnectionTarget, type Row, type ServerConnection } from "../connection/connection.ts";
+import { getErrorCode, type ConnectionTarget, type Row, type ServerConnection } from "../connection/connection.ts";
 import { Deadline } from "../../../os/deadline.ts";
-import { FUNCTIONS } from "../rebuild/source.ts";
+import { REWIND_FUNCTIONS } from "../rebuild/source.ts";
 import type { HbaRule } from "./hba.ts";
-import { LACKING_FUNCTIONS_SQL } from "./version.ts";
+import { MISSING_FUNCTIONS_SQL } from "./version.ts";
 
 /** The timeout for a connection or query to another member's server. */
-export const ASK_MS = 2_000;
+export const MEMBER_TIMEOUT_MS = 2_000;
 /** The timeout for all queries together. Starting a backend on a busy host can take seconds. */
-const ALL_MS = 8_000;
+const FACTS_TIMEOUT_MS = 8_000;
 const SIZE_TIMEOUT_MS = 1_000;
 
-export interface Slot {
+export interface SlotFacts {
   name: string;
   isLogical: boolean;
   isActive: boolean;
@@ -28,7 +28,7 @@ export interface Slot {
 
 export interface ServerFacts {
   major: number;
-  lackingFunctions: string[];
+  missingFunctions: string[];
   /** In the base units of `pg_settings`. */
   settings: Readonly<Record<string, string>>;
   /** The `file:line` of each setting that comes from a file. */
@@ -48,7 +48,7 @@ export interface ServerFacts {
   unarchived: { segment: string; failures: number; since: string } | null;
   /** The wall-clock time at which the last segment was archived, or null if none was. */
   archivedMs: number | null;
-  slots: Slot[];
+  slots: SlotFacts[];
   /** The address of each replication client that is connected over TCP, by `application_name`. */
   streams: Record<string, string>;
   /** The size of all databases, or null if the query timed out or failed. */
@@ -60,26 +60,28 @@ export interface ServerFacts {
 }
 
 /** Another member's server that accepted a replication connection from this host. */
-export interface Met extends Pick<OtherMember, "name" | "role">, Pick<ServerFacts, "systemId" | "settings"> {
+export interface ReachedMember extends Pick<OtherMember, "name" | "role">, Pick<ServerFacts, "systemId" | "settings"> {
   /** The target for an ordinary connection to a database, as pg_rewind and the slot synchronization worker make. */
   target: ConnectionTarget;
   /** The result of logging in at `target`. Null if rebuilds use a clone, so that no login was tried. */
-  entry: Pick<ServerFacts, "readers"> | { error: unknown } | null;
+  databaseLogin: Pick<ServerFacts, "readers"> | { error: unknown } | null;
 }
 
-export interface Others {
+export interface OtherServers {
   others: readonly OtherMember[];
   replicationUser: string;
   /** `reached` lists the servers that responded, and `unreached` says why each of the others did not. */
-  answers: Promise<{ met: Met[]; unmet: Verdict[] }>;
+  responses: Promise<{ reached: ReachedMember[]; unreached: CheckFinding[] }>;
 }
 
 /** Everything that the requirements of a running server are evaluated against. */
-export type Server = ServerFacts & Others & { options: PostgresOptions; among: Surroundings | null };
+export type CheckedServer = ServerFacts & OtherServers & { options: PostgresOptions; among: ClusterContext | null };
 
-export const MAY_READ = FUNCTIONS.map((f) => `has_function_privilege(oid, 'pg_catalog.${f}', 'execute')`).join(" AND ");
+export const CAN_READ_FILES_SQL = REWIND_FUNCTIONS.map(
+  (f) => `has_function_privilege(oid, 'pg_catalog.${f}', 'execute')`,
+).join(" AND ");
 /** Lists the roles that a member could replicate as, and whether each may call the functions that pg_rewind needs. */
-export const READERS_SQL = `SELECT json_object_agg(rolname, ${MAY_READ}) AS readers FROM pg_roles WHERE rolcanlogin AND (rolreplication OR rolsuper)`;
+export const READERS_SQL = `SELECT json_object_agg(rolname, ${CAN_READ_FILES_SQL}) AS readers FROM pg_roles WHERE rolcanlogin AND (rolreplication OR rolsuper)`;
 
 /**
  * `pg_settings` shows `pending_restart` even for a setting on the command line. These are left out, because the command
@@ -93,7 +95,7 @@ const SETTINGS_SQL = `
 
 const STATE_SQL = `
   SELECT current_setting('server_version_num')::int / 10000 AS major, pg_is_in_recovery() AS in_recovery,
-    (${LACKING_FUNCTIONS_SQL}) AS lacking,
+    (${MISSING_FUNCTIONS_SQL}) AS lacking,
     (SELECT system_identifier::text FROM pg_control_system()) AS system_id,
     (SELECT rolsuper FROM pg_roles WHERE rolname = current_user) AS is_superuser, (${READERS_SQL}) AS readers,
     (SELECT count(*)::int FROM pg_class WHERE relpersistence = 'u' AND relkind = 'r') AS unlogged,
@@ -123,19 +125,19 @@ const BAD_LINES_SQL = `
 const RULES_SQL = "SELECT to_jsonb(r) AS rule FROM pg_hba_file_rules r";
 
 /** Rejects with the PostgreSQL or socket error if the server does not answer. */
-export async function askFacts(connection: ServerConnection): Promise<ServerFacts> {
-  const deadline = new Deadline(ALL_MS);
-  const ask = (sql: string): Promise<Row[]> => connection.askWithin(sql, deadline.remainingMs);
-  const [state = {}] = await ask(STATE_SQL);
-  const [settings = {}] = await ask(SETTINGS_SQL);
-  const slots = await ask(SLOTS_SQL);
-  const rules = await unlessForbidden(ask(RULES_SQL).then((rows) => rows.map((row) => ruleOf(row))));
-  const badLines = await unlessForbidden(ask(BAD_LINES_SQL) as Promise<NonNullable<ServerFacts["badLines"]>>);
+export async function queryServerFacts(connection: ServerConnection): Promise<ServerFacts> {
+  const deadline = new Deadline(FACTS_TIMEOUT_MS);
+  const query = (sql: string): Promise<Row[]> => connection.queryWithin(sql, deadline.remainingMs);
+  const [state = {}] = await query(STATE_SQL);
+  const [settings = {}] = await query(SETTINGS_SQL);
+  const slots = await query(SLOTS_SQL);
+  const rules = await unlessForbidden(query(RULES_SQL).then((rows) => rows.map((row) => parseHbaRow(row))));
+  const badLines = await unlessForbidden(query(BAD_LINES_SQL) as Promise<NonNullable<ServerFacts["badLines"]>>);
   // This query comes last because it can be slow, and a timeout closes the connection.
-  const [size] = await connection.askWithin(SIZE_SQL, SIZE_TIMEOUT_MS).catch(() => []);
+  const [size] = await connection.queryWithin(SIZE_SQL, SIZE_TIMEOUT_MS).catch(() => []);
   return {
     major: Number(state["major"]),
-    lackingFunctions: (state["lacking"] ?? []) as string[],
+    missingFunctions: (state["lacking"] ?? []) as string[],
     settings: settings["settings"] as Record<string, string>,
     sources: (settings["sources"] ?? {}) as Record<string, string>,
     pendingRestart: settings["pending"] as string[],
@@ -147,14 +149,14 @@ export async function askFacts(connection: ServerConnection): Promise<ServerFact
     unloggedTables: Number(state["unlogged"]),
     unarchived: state["unarchived"] as ServerFacts["unarchived"],
     archivedMs: typeof state["archived_ms"] === "number" ? state["archived_ms"] : null,
-    slots: slots.map(slotOf),
+    slots: slots.map(parseSlotRow),
     streams: state["streams"] as Record<string, string>,
     rules,
     databaseBytes: typeof size?.["bytes"] === "number" ? size["bytes"] : null,
   };
 }
 
-function slotOf({ slot, held }: Row): Slot {
+function parseSlotRow({ slot, held }: Row): SlotFacts {
   const { slot_name, slot_type, active, wal_status, failover } = slot as Record<string, unknown>;
   return {
     name: String(slot_name),
@@ -166,7 +168,7 @@ function slotOf({ slot, held }: Row): Slot {
   };
 }
 
-function ruleOf({ rule }: Row): HbaRule {
+function parseHbaRow({ rule }: Row): HbaRule {
   const { file_name, line_number, type, database, user_name, address, netmask, auth_method, options, error } =
     rule as Record<string, string | string[] | number | null>;
   return {
@@ -185,11 +187,11 @@ function ruleOf({ rule }: Row): HbaRule {
 /**
  * Returns null if the query fails with insufficient_privilege. Another check reports that the role is not a superuser.
  */
-async function unlessForbidden<T>(asked: Promise<T>): Promise<T | null> {
+async function unlessForbidden<T>(query: Promise<T>): Promise<T | null> {
   try {
-    return await asked;
+    return await query;
   } catch (error) {
-    if (codeOf(error) === "42501") return null;
+    if (getErrorCode(error) === "42501") return null;
     throw error;
   }
 }

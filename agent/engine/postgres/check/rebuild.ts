@@ -1,15 +1,23 @@
 /** Checks ahead of time that the configured rebuild method would work. */
 import { existsSync, realpathSync, statfsSync } from "node:fs";
 import { dirname, join } from "node:path";
-import { OTHER_DOWN } from "#shared/domain/host-check.ts";
+import { OTHER_MEMBER_DOWN_CODES } from "#shared/domain/host-check.ts";
 import { Deadline } from "../../../os/deadline.ts";
-import { about, failing, messageOf, type Requirement, type Verdict, warning, well } from "../../requirements.ts";
-import { findFiles } from "../host/access.ts";
+import {
+  withSubject,
+  failing,
+  getErrorMessage,
+  type Requirement,
+  type CheckFinding,
+  warning,
+  passing,
+} from "../../requirements.ts";
+import { findInaccessibleFiles } from "../host/access.ts";
 import type { PostgresOptions } from "../options.ts";
 import { whyNotReplaceable } from "../rebuild/clone.ts";
-import { FUNCTIONS } from "../rebuild/source.ts";
-import type { Server } from "./facts.ts";
-import { refused, setting, settingAtStart } from "./remedies.ts";
+import { REWIND_FUNCTIONS } from "../rebuild/source.ts";
+import type { CheckedServer } from "./facts.ts";
+import { explainLoginError, setWithReload, setWithRestart } from "./remedies.ts";
 
 const MIB = 1_048_576;
 const SEARCH_TIMEOUT_MS = 3_000;
@@ -17,15 +25,15 @@ const SEARCH_TIMEOUT_MS = 3_000;
 /**
  * An unmet prerequisite of pg_rewind is reported even if `rebuild` is not set to "rewind", but then only as a warning.
  */
-function forRewind({ rebuild }: PostgresOptions, verdict: Verdict): Verdict {
+function warnUnlessRewind({ rebuild }: PostgresOptions, verdict: CheckFinding): CheckFinding {
   return rebuild?.kind === "rewind" ? verdict : { ...verdict, level: "warning" };
 }
 
-export const REBUILD: Requirement<Server>[] = [
+export const REBUILD_REQUIREMENTS: Requirement<CheckedServer>[] = [
   {
     code: "rebuild",
     must: "`rebuild` is set, and its programs are installed",
-    judge({ options: { rebuild, binDirectory } }) {
+    evaluate({ options: { rebuild, binDirectory } }) {
       if (!rebuild) {
         return warning(
           "disabled on this host: after a failover, `recover` refuses this server if it has writes that the new primary lacks",
@@ -42,22 +50,25 @@ export const REBUILD: Requirement<Server>[] = [
   {
     code: "rewind",
     must: "the server has data checksums or `wal_log_hints`, and `full_page_writes`",
-    judge({ settings, options }) {
+    evaluate({ settings, options }) {
       if (settings["data_checksums"] !== "on" && settings["wal_log_hints"] !== "on") {
         const found =
           "impossible without data checksums or wal_log_hints: a former primary that has diverged must be cloned";
-        return forRewind(options, failing(found, settingAtStart("wal_log_hints", "on")));
+        return warnUnlessRewind(options, failing(found, setWithRestart("wal_log_hints", "on")));
       }
-      if (settings["full_page_writes"] === "on") return well("the server's settings allow it");
-      return forRewind(options, failing("impossible without full_page_writes", setting("full_page_writes", "on")));
+      if (settings["full_page_writes"] === "on") return passing("the server's settings allow it");
+      return warnUnlessRewind(
+        options,
+        failing("impossible without full_page_writes", setWithReload("full_page_writes", "on")),
+      );
     },
   },
   {
     code: "readable-files",
     line: "files of the data directory",
     must: "the server's account can read every file in the data directory. A copy of this server stops at one that it cannot",
-    async judge({ options }) {
-      const [first, ...more] = await findFiles(options, "unreadable", new Deadline(SEARCH_TIMEOUT_MS));
+    async evaluate({ options }) {
+      const [first, ...more] = await findInaccessibleFiles(options, "unreadable", new Deadline(SEARCH_TIMEOUT_MS));
       if (first === undefined) return [];
       const files = more.length === 0 ? first : `${first} and ${more.length} more`;
       return warning(
@@ -70,13 +81,13 @@ export const REBUILD: Requirement<Server>[] = [
     code: "clone-place",
     line: "place for a clone",
     must: "a clone can take the place of the data directory",
-    judge({ options: { rebuild, dataDirectory } }) {
+    evaluate({ options: { rebuild, dataDirectory } }) {
       if (rebuild?.kind !== "clone") return [];
       try {
         const fault = whyNotReplaceable(dataDirectory);
-        return fault ? failing(fault.found, fault.remedy) : well(`beside ${dataDirectory}`);
+        return fault ? failing(fault.found, fault.remedy) : passing(`beside ${dataDirectory}`);
       } catch (error) {
-        return failing(messageOf(error));
+        return failing(getErrorMessage(error));
       }
     },
   },
@@ -84,46 +95,52 @@ export const REBUILD: Requirement<Server>[] = [
     code: "clone-room",
     line: "room for a clone",
     must: "a clone fits beside the data directory, where it is until it is whole",
-    judge({ databaseBytes, options: { rebuild, dataDirectory } }) {
+    evaluate({ databaseBytes, options: { rebuild, dataDirectory } }) {
       if (rebuild?.kind !== "clone") return [];
-      if (databaseBytes === null) return well("not known: the databases were not counted in time");
+      if (databaseBytes === null) return passing("not known: the databases were not counted in time");
       const { bavail, bsize } = statfsSync(dirname(realpathSync(dataDirectory)));
       const [needed, free] = [databaseBytes, bavail * bsize].map((bytes) => Math.round(bytes / MIB));
       const found = `the databases have ${needed} MiB, and ${free} are free beside them`;
       return bavail * bsize > databaseBytes
-        ? well(found)
+        ? passing(found)
         : warning(found, 'free some space, or set rebuild = "rewind"');
     },
   },
 ];
 
-export const REWIND_SOURCES: Requirement<Server>[] = [
+export const REWIND_SOURCE_REQUIREMENTS: Requirement<CheckedServer>[] = [
   {
     code: "rewinding-from",
     line: "rewinding from *",
     must: "each other member would let `pg_rewind` log in",
-    warningSameAs: OTHER_DOWN,
-    judge: async ({ answers, replicationUser: user, options }) =>
-      (await answers).met.flatMap(({ name: member, target, entry }) => {
-        if (entry === null) return [];
-        if ("readers" in entry) return about(member, well(`role ${user} is let into database ${target.database}`));
-        return about(member, forRewind(options, refused(entry.error, { ...target, member }, options)));
+    warningSameAs: OTHER_MEMBER_DOWN_CODES,
+    evaluate: async ({ responses, replicationUser: user, options }) =>
+      (await responses).reached.flatMap(({ name: member, target, databaseLogin }) => {
+        if (databaseLogin === null) return [];
+        if ("readers" in databaseLogin)
+          return withSubject(member, passing(`role ${user} is let into database ${target.database}`));
+        return withSubject(
+          member,
+          warnUnlessRewind(options, explainLoginError(databaseLogin.error, { ...target, member }, options)),
+        );
       }),
   },
   {
     code: "rewind-rights",
     line: "rights for a rewind",
     must: "the role of replicas may call the functions with which `pg_rewind` reads files",
-    async judge({ answers, readers, replicationUser: user, options }) {
+    async evaluate({ responses, readers, replicationUser: user, options }) {
       if (options.rebuild?.kind === "clone") return [];
-      const told = (await answers).met.flatMap(({ entry }) => (entry && "readers" in entry ? [entry.readers] : []));
+      const reported = (await responses).reached.flatMap(({ databaseLogin }) =>
+        databaseLogin && "readers" in databaseLogin ? [databaseLogin.readers] : [],
+      );
       // Privileges are replicated, so this server's own catalog can be used if no other member accepted the login.
-      const known = new Set((told.length > 0 ? told : [readers]).map((each) => each[user]));
-      if (known.has(true)) return well(`role ${user} may read the primary's files`);
+      const known = new Set((reported.length > 0 ? reported : [readers]).map((each) => each[user]));
+      if (known.has(true)) return passing(`role ${user} may read the primary's files`);
       if (!known.has(false)) return [];
-      const grant = `GRANT EXECUTE ON FUNCTION ${FUNCTIONS.join(", ")} TO "${user.replaceAll('"', '""')}";`;
+      const grant = `GRANT EXECUTE ON FUNCTION ${REWIND_FUNCTIONS.join(", ")} TO "${user.replaceAll('"', '""')}";`;
       const remedy = `on the primary, in ${options.database}: ${grant}`;
-      return forRewind(options, failing(`role ${user} may not read the primary's files`, remedy));
+      return warnUnlessRewind(options, failing(`role ${user} may not read the primary's files`, remedy));
     },
   },
 ];

@@ -3,14 +3,14 @@
  * psql.
  */
 import { join } from "node:path";
-import { failing, messageOf, type Verdict, warning } from "../../requirements.ts";
-import { codeOf } from "../connection/connection.ts";
-import { homeOf, PASSWORDS } from "../connection/upstream-login.ts";
+import { failing, getErrorMessage, type CheckFinding, warning } from "../../requirements.ts";
+import { getErrorCode } from "../connection/connection.ts";
+import { getServerHome, PASSWORDS_FILE } from "../connection/upstream-login.ts";
 import { MEMBER_FILE, SETTINGS_FILE } from "../files/configuration.ts";
 import type { PostgresOptions } from "../options.ts";
-import { withNameService } from "../../reach.ts";
+import { withDnsHint } from "../../reach.ts";
 
-interface Asked {
+interface LoginAttempt {
   member: string;
   host: string;
   port: number;
@@ -21,29 +21,29 @@ interface Asked {
   passwordFile: string | null;
 }
 
-export const RELOAD = "SELECT pg_reload_conf();";
+export const RELOAD_SQL = "SELECT pg_reload_conf();";
 
 /**
  * Turns a failed connection to another member into a finding with a remedy. A rejected login is a failure. An
  * unreachable server is only a warning, because it does not show whether the login would work.
  */
-export function refused(error: unknown, asked: Asked, options: PostgresOptions): Verdict {
-  const { member, host, port, user, database } = asked;
-  const home = homeOf(options.runAs) ?? "~";
+export function explainLoginError(error: unknown, attempt: LoginAttempt, options: PostgresOptions): CheckFinding {
+  const { member, host, port, user, database } = attempt;
+  const home = getServerHome(options.runAs) ?? "~";
   // The remedy must not name the agent's own copy of the password file. Operators should not edit it, and any file of
   // theirs overrides it.
-  const used = asked.passwordFile?.endsWith(PASSWORDS) === true ? null : asked.passwordFile;
+  const used = attempt.passwordFile?.endsWith(PASSWORDS_FILE) === true ? null : attempt.passwordFile;
   const passwordFile = options.passwordFile ?? used;
-  const message = messageOf(error);
+  const message = getErrorMessage(error);
   const refusal = (remedy: string) => failing(message, remedy);
   const role = `CREATE ROLE ${user} LOGIN REPLICATION PASSWORD '...';`;
   const passwordLine = `${host}:${port}:${database}:${user}:PASSWORD`;
-  switch (codeOf(error)) {
+  switch (getErrorCode(error)) {
     case "28000": {
       if (message.includes("does not exist")) return refusal(`on the primary: ${role}`);
-      if (/certificate/i.test(message)) return refusal(whereCertificate(user, home));
-      const own = /\bhost "([^"]+)"/.exec(message)?.[1] ?? "THIS_HOST";
-      return refusal(`add to pg_hba.conf on ${member}: ${hbaLine(database, user, own)}; ${RELOAD}`);
+      if (/certificate/i.test(message)) return refusal(suggestCertificate(user, home));
+      const clientAddress = /\bhost "([^"]+)"/.exec(message)?.[1] ?? "THIS_HOST";
+      return refusal(`add to pg_hba.conf on ${member}: ${formatHbaLine(database, user, clientAddress)}; ${RELOAD_SQL}`);
     }
     case "28P01":
       return refusal(`correct the line ${passwordLine} in ${passwordFile ?? join(home, ".pgpass")}`);
@@ -68,7 +68,7 @@ export function refused(error: unknown, asked: Asked, options: PostgresOptions):
   }
   return warning(
     message,
-    withNameService(host, `see that ${member} runs, and that no firewall keeps this host from port ${port}`),
+    withDnsHint(host, `see that ${member} runs, and that no firewall keeps this host from port ${port}`),
   );
 }
 
@@ -76,22 +76,22 @@ export function refused(error: unknown, asked: Asked, options: PostgresOptions):
  * Tells the operator where to put a client certificate. The first primary has no `primary_conninfo` that could name
  * one, so this suggests the default location, where both libpq and the agent look.
  */
-function whereCertificate(user: string, home: string): string {
+function suggestCertificate(user: string, home: string): string {
   const [certificate, key] = ["postgresql.crt", "postgresql.key"].map((file) => join(home, ".postgresql", file));
   return `put a client certificate for ${user} in ${certificate} and its key in ${key} (mode 600, the server's account), or name them by sslcert and sslkey in a replica's primary_conninfo`;
 }
 
-export function hbaLine(database: string, user: string, address: string): string {
+export function formatHbaLine(database: string, user: string, address: string): string {
   return `host ${database} ${user} ${address}/${address.includes(":") ? 128 : 32} scram-sha-256`;
 }
 
 /** Returns the commands for a setting that takes effect on reload. */
-export function setting(name: string, value: string): string {
-  return `ALTER SYSTEM SET ${name} = '${value}'; ${RELOAD}`;
+export function setWithReload(name: string, value: string): string {
+  return `ALTER SYSTEM SET ${name} = '${value}'; ${RELOAD_SQL}`;
 }
 
 /** Returns the command for a setting that takes effect only on restart. */
-export function settingAtStart(name: string, value: string): string {
+export function setWithRestart(name: string, value: string): string {
   return `ALTER SYSTEM SET ${name} = '${value}'; then restart the server`;
 }
 
@@ -99,7 +99,7 @@ export function settingAtStart(name: string, value: string): string {
  * Tells the operator how to remove a setting. `sources` has the `file:line` of each setting, if known. It matters
  * because ALTER SYSTEM RESET removes only what ALTER SYSTEM has set.
  */
-export function removal(name: string, sources: Readonly<Record<string, string>> | undefined): string {
+export function suggestRemoval(name: string, sources: Readonly<Record<string, string>> | undefined): string {
   if (!sources) return `remove ${name} from the server's configuration files, also from postgresql.auto.conf`;
   const [, file, line] = /^(.*):(\d+)$/.exec(sources[name] ?? "") ?? [];
   if (file === undefined) return "take it off the server's command line";

@@ -1,10 +1,18 @@
 /** The settings of a running server that a failover depends on. */
-import { standbysAwaited } from "#shared/domain/standby-names.ts";
-import { failing, isBelow, type Limit, limitRow, type Requirement, warning, well } from "../../requirements.ts";
+import { parseSyncStandbyCount } from "#shared/domain/standby-names.ts";
+import {
+  failing,
+  isBelow,
+  type SettingLimit,
+  toLimitRequirement,
+  type Requirement,
+  warning,
+  passing,
+} from "../../requirements.ts";
 import { isInterruptible } from "../archive/restore-command.ts";
-import { CUT_WAL, cutsLastWal } from "../server/sender-shutdown.ts";
-import type { Server } from "./facts.ts";
-import { RELOAD, setting, settingAtStart } from "./remedies.ts";
+import { LAST_WAL_WARNING, cutsLastWal } from "../server/sender-shutdown.ts";
+import type { CheckedServer } from "./facts.ts";
+import { RELOAD_SQL, setWithReload, setWithRestart } from "./remedies.ts";
 
 /**
  * Each of two replicas needs one WAL sender for its stream and one for its agent's watch. The local agent's probe needs
@@ -18,40 +26,50 @@ const MIN_TEMP_FILE_KB = 1_024;
 const MIN_SENDER_TIMEOUT_MS = 1_000;
 const FIRST_TO_RELOAD_RESTORE_COMMAND = 14;
 
-function atStart(name: string, wanted: string, isBroken: Limit["isBroken"], harm: string) {
-  return limitRow({ name, wanted, isBroken, harm, isShown: true }, settingAtStart);
+function requireWithRestart(name: string, wanted: string, isBroken: SettingLimit["isBroken"], harm: string) {
+  return toLimitRequirement({ name, wanted, isBroken, harm, isShown: true }, setWithRestart);
 }
 
-function atReload(name: string, wanted: string, isBroken: Limit["isBroken"], harm: string) {
-  return limitRow({ name, wanted, isBroken, harm }, setting);
+function requireWithReload(name: string, wanted: string, isBroken: SettingLimit["isBroken"], harm: string) {
+  return toLimitRequirement({ name, wanted, isBroken, harm }, setWithReload);
 }
 
 /** A login runs in a transaction, whose timer starts before the session's own settings apply. */
-export const TRANSACTION_TIMEOUT = atReload(
+export const TRANSACTION_TIMEOUT = requireWithReload(
   "transaction_timeout",
   "0",
   isBelow(100),
   "the server ends sessions while they log in",
 );
 
-export const SETTINGS: Requirement<Server>[] = [
-  atStart("hot_standby", "on", (value) => value !== "on", "a replica answers neither its agent nor clients"),
-  atStart("wal_level", "replica", (value) => value === "minimal", "no replica can stream from this server"),
-  atStart("max_wal_senders", "10", (value) => Number(value) < MIN_WAL_SENDERS, "replicas and agents are refused"),
-  atReload("full_page_writes", "on", (value) => value === "off", "neither pg_rewind nor a copy of a replica works"),
-  atReload(
+export const SETTING_REQUIREMENTS: Requirement<CheckedServer>[] = [
+  requireWithRestart("hot_standby", "on", (value) => value !== "on", "a replica answers neither its agent nor clients"),
+  requireWithRestart("wal_level", "replica", (value) => value === "minimal", "no replica can stream from this server"),
+  requireWithRestart(
+    "max_wal_senders",
+    "10",
+    (value) => Number(value) < MIN_WAL_SENDERS,
+    "replicas and agents are refused",
+  ),
+  requireWithReload(
+    "full_page_writes",
+    "on",
+    (value) => value === "off",
+    "neither pg_rewind nor a copy of a replica works",
+  ),
+  requireWithReload(
     "wal_receiver_create_temp_slot",
     "off",
     (value, all) => value === "on" && Number(all["max_replication_slots"]) < MIN_SLOTS,
     "a replica does not stream while its primary has no free slot",
   ),
-  atReload(
+  requireWithReload(
     "temp_file_limit",
     "1GB",
     (value) => value !== "-1" && Number(value) < MIN_TEMP_FILE_KB,
     "pg_basebackup cannot copy this server: the backup's manifest is a temporary file",
   ),
-  atReload(
+  requireWithReload(
     "wal_sender_timeout",
     "60s",
     isBelow(MIN_SENDER_TIMEOUT_MS),
@@ -62,21 +80,23 @@ export const SETTINGS: Requirement<Server>[] = [
     code: "wal-sender-shutdown-timeout",
     line: "wal_sender_shutdown_timeout",
     must: "`wal_sender_shutdown_timeout`, from version 19 on, is -1 or at least 10 s",
-    judge: ({ settings: { wal_sender_shutdown_timeout: ms = "-1" } }) =>
-      cutsLastWal(ms) ? warning(`it is ${ms} ms, so ${CUT_WAL}`, setting("wal_sender_shutdown_timeout", "-1")) : [],
+    evaluate: ({ settings: { wal_sender_shutdown_timeout: ms = "-1" } }) =>
+      cutsLastWal(ms)
+        ? warning(`it is ${ms} ms, so ${LAST_WAL_WARNING}`, setWithReload("wal_sender_shutdown_timeout", "-1"))
+        : [],
   },
   {
     code: "server-configuration",
     line: "configuration of the server",
     must: "the configuration files have no error, and no change waits for a restart",
     warningSameAs: ["restart-pending"],
-    judge({ badLines, pendingRestart, settings }) {
-      const [fault] = badLines ?? [];
-      if (fault) {
-        const found = `${fault.location}: ${[fault.name, fault.error].join(" ").trim()}`;
-        return failing(`${found}: the server would not start again`, `correct that line; ${RELOAD}`);
+    evaluate({ badLines, pendingRestart, settings }) {
+      const [badLine] = badLines ?? [];
+      if (badLine) {
+        const found = `${badLine.location}: ${[badLine.name, badLine.error].join(" ").trim()}`;
+        return failing(`${found}: the server would not start again`, `correct that line; ${RELOAD_SQL}`);
       }
-      if (pendingRestart.length === 0) return well(`${settings["config_file"]}`);
+      if (pendingRestart.length === 0) return passing(`${settings["config_file"]}`);
       const found = `${pendingRestart.join(", ")} changed in the configuration files, but not in force: the next restart, perhaps in a failover, applies it`;
       return warning(found, "restart the server when it suits you, or take the change back");
     },
@@ -85,29 +105,29 @@ export const SETTINGS: Requirement<Server>[] = [
     code: "superuser",
     must: "the agent's role is a superuser",
     sameAs: ["question-refused"],
-    judge: ({ isSuperuser, options: { user } }) =>
+    evaluate: ({ isSuperuser, options: { user } }) =>
       isSuperuser
-        ? well(`role ${user}`)
+        ? passing(`role ${user}`)
         : failing(`role ${user}`, `ALTER ROLE "${user}" SUPERUSER; promotion and settings need it`),
   },
   {
     code: "unlogged-tables",
     line: "unlogged tables",
     must: "the agent's database has no unlogged table",
-    judge({ unloggedTables: count }) {
+    evaluate({ unloggedTables: count }) {
       const found = `${count} in this database, emptied by every failover and every start`;
-      return count === 0 ? well("none") : warning(found, "ALTER TABLE ... SET LOGGED, where that would be a loss");
+      return count === 0 ? passing("none") : warning(found, "ALTER TABLE ... SET LOGGED, where that would be a loss");
     },
   },
   {
     code: "max-standby-streaming-delay",
     line: "max_standby_streaming_delay",
     must: "a query on a replica holds back replay for a limited time",
-    judge({ settings: { max_standby_streaming_delay: ms } }) {
+    evaluate({ settings: { max_standby_streaming_delay: ms } }) {
       const found = "-1: one long query on a replica holds back what it replays for as long as it runs";
       return ms === "-1"
-        ? warning(found, setting("max_standby_streaming_delay", "30s"))
-        : well(`${Number(ms) / 1_000} s`);
+        ? warning(found, setWithReload("max_standby_streaming_delay", "30s"))
+        : passing(`${Number(ms) / 1_000} s`);
     },
   },
   {
@@ -115,10 +135,10 @@ export const SETTINGS: Requirement<Server>[] = [
     line: "synchronous_standby_names",
     must: "`synchronous_standby_names` is empty in an asynchronous dataservice",
     // Members stream under their own names, so a commit that waits for any other name would hang forever.
-    judge({ settings: { synchronous_standby_names: value = "" }, among }) {
-      if (value === "") return well("empty: the dataservice says who acknowledges a commit");
-      if (among === null || among.durability === "sync") return well(value);
-      const remedy = `${setting("synchronous_standby_names", "")} For synchronous commits: rex set durability sync ${standbysAwaited(value)}`;
+    evaluate({ settings: { synchronous_standby_names: value = "" }, among }) {
+      if (value === "") return passing("empty: the dataservice says who acknowledges a commit");
+      if (among === null || among.durability === "sync") return passing(value);
+      const remedy = `${setWithReload("synchronous_standby_names", "")} For synchronous commits: rex set durability sync ${parseSyncStandbyCount(value)}`;
       const found = `${value}, but the dataservice is asynchronous: commits wait for these standbys, and a failover may still choose another`;
       if (value.includes("*") || among.others.some(({ name }) => value.includes(name))) return warning(found, remedy);
       return failing(`${value}: no member streams under such a name, and every commit would wait for ever`, remedy);
@@ -130,11 +150,11 @@ export const SETTINGS: Requirement<Server>[] = [
     must: "before version 14, which changes it only at a restart, there is no `restore_command` but the agent's",
     // A replica whose `restore_command` cannot be turned off cannot be frozen. A failover could then be decided only if
     // the primary's server is dead. Spec: FREEZE-2
-    judge({ major, settings: { restore_command: command = "" } }) {
+    evaluate({ major, settings: { restore_command: command = "" } }) {
       if (major >= FIRST_TO_RELOAD_RESTORE_COMMAND) return [];
-      if (command === "") return well("none");
+      if (command === "") return passing("none");
       // The agent's wrapper around the operator's command can stop restoring from the archive without a restart.
-      if (isInterruptible(command)) return well("the agent can interrupt it without a restart");
+      if (isInterruptible(command)) return passing("the agent can interrupt it without a restart");
       const remedy =
         "this version changes it only at a restart, so that the member cannot be frozen: take it out, restart";
       // The command is not printed, because it may contain a secret.

@@ -4,71 +4,73 @@
  */
 import { statfsSync } from "node:fs";
 import { join } from "node:path";
-import { about, failing, type Requirement, type Verdict, warning, well } from "../../requirements.ts";
+import { withSubject, failing, type Requirement, type CheckFinding, warning, passing } from "../../requirements.ts";
 import { CLONE_COMMAND } from "../rebuild/clone-command.ts";
 import { isMemberSlot } from "../replication/slots.ts";
-import type { Server, Slot } from "./facts.ts";
-import { setting, settingAtStart } from "./remedies.ts";
+import type { CheckedServer, SlotFacts } from "./facts.ts";
+import { setWithReload, setWithRestart } from "./remedies.ts";
 import { FIRST_TO_SYNCHRONISE_SLOTS } from "./slot-copies.ts";
 
 const MIB = 1_048_576;
 /** An inactive slot is reported once it retains at least this much WAL. */
-const MUCH_MIB = 256;
+const INACTIVE_SLOT_WARNING_MIB = 256;
 /** This is room for only a few WAL segments. The server stops once it has filled them. */
 const MIN_FREE_MIB = 128;
 
-export const SLOTS: Requirement<Server>[] = [
+export const SLOT_REQUIREMENTS: Requirement<CheckedServer>[] = [
   {
     code: "max-replication-slots",
     line: "max_replication_slots",
     must: "there is a replication slot for each other member, and one for a copy",
     sameAs: ["slot-refused"],
-    judge({ settings, slots, among, options: { memberSlots, cloneCommand = CLONE_COMMAND } }) {
-      const room = Number(settings["max_replication_slots"]);
+    evaluate({ settings, slots, among, options: { memberSlots, cloneCommand = CLONE_COMMAND } }) {
+      const maxSlots = Number(settings["max_replication_slots"]);
       const needed = memberSlots === true ? (among?.others.length ?? 0) : 0;
       const foreign = slots.filter(({ name }) => !isMemberSlot(name)).length;
-      const found = `${room}, of which ${foreign} are in use by others than members`;
-      const remedy = settingAtStart("max_replication_slots", String(foreign + needed + 5));
-      if (room <= foreign && cloneCommand === CLONE_COMMAND)
+      const found = `${maxSlots}, of which ${foreign} are in use by others than members`;
+      const remedy = setWithRestart("max_replication_slots", String(foreign + needed + 5));
+      if (maxSlots <= foreign && cloneCommand === CLONE_COMMAND)
         return failing(`${found}, so pg_basebackup cannot copy this server: it needs a temporary slot`, remedy);
       const harm = `the members need ${needed}: WAL that a replica lacks may be gone when it comes back`;
-      return room >= foreign + needed ? well(found) : warning(`${found}, and ${harm}`, remedy);
+      return maxSlots >= foreign + needed ? passing(found) : warning(`${found}, and ${harm}`, remedy);
     },
   },
   {
     code: "slot-in-use",
     line: "slot *",
-    must: `a slot that is no member's has its WAL, and is in use or keeps less than ${MUCH_MIB} MiB`,
-    judge: ({ slots }) =>
+    must: `a slot that is no member's has its WAL, and is in use or keeps less than ${INACTIVE_SLOT_WARNING_MIB} MiB`,
+    evaluate: ({ slots }) =>
       slots.flatMap(({ name, isActive, heldBytes, walStatus }) => {
         if (isMemberSlot(name)) return [];
         const [drop, held] = [`SELECT pg_drop_replication_slot('${name}');`, Math.round((heldBytes ?? 0) / MIB)];
         if (walStatus === "lost")
-          return about(name, warning("the WAL that it needs is gone: its consumer must start again", drop));
+          return withSubject(name, warning("the WAL that it needs is gone: its consumer must start again", drop));
         const found = `nobody uses it, and it keeps ${held} MiB of WAL on this disk`;
-        return isActive || held < MUCH_MIB ? [] : about(name, warning(found, `if it is no longer needed: ${drop}`));
+        return isActive || held < INACTIVE_SLOT_WARNING_MIB
+          ? []
+          : withSubject(name, warning(found, `if it is no longer needed: ${drop}`));
       }),
   },
   {
     code: "logical-slot",
     line: "logical slot *",
     must: "each logical slot is a failover slot",
-    judge: ({ slots, major }) =>
-      slots.flatMap((slot) => (slot.isLogical ? about(slot.name, judgeLogical(slot, major)) : [])),
+    evaluate: ({ slots, major }) =>
+      slots.flatMap((slot) => (slot.isLogical ? withSubject(slot.name, checkLogicalSlot(slot, major)) : [])),
   },
   {
     code: "room-for-wal",
     line: "room for WAL",
     must: "the disk of `pg_wal` has room for `max_wal_size`",
     sameAs: ["disk-low", "disk-full"],
-    judge({ settings: { max_wal_size: grownMib }, options }) {
+    evaluate({ settings: { max_wal_size: maxWalMib }, options }) {
       const directory = join(options.dataDirectory, "pg_wal");
       const { bavail, bsize } = statfsSync(directory);
       const freeMib = Math.floor((bavail * bsize) / MIB);
       const [found, remedy] = [`${freeMib} MiB are free under ${directory}`, "free some space on that disk"];
       if (freeMib < MIN_FREE_MIB) return failing(`${found}: the server stops when it is full`, remedy);
-      if (freeMib >= Number(grownMib)) return well(found);
-      return warning(`${found}, and max_wal_size lets it grow by ${grownMib}`, remedy);
+      if (freeMib >= Number(maxWalMib)) return passing(found);
+      return warning(`${found}, and max_wal_size lets it grow by ${maxWalMib}`, remedy);
     },
   },
   {
@@ -76,22 +78,24 @@ export const SLOTS: Requirement<Server>[] = [
     line: "WAL for a replica that was away",
     must: "slots or `wal_keep_size` keep the WAL that a replica needs after it was away",
     // If `max_slot_wal_keep_size` sets no limit, the agent drops a member's slot before the disk fills up.
-    judge({ settings: { max_slot_wal_keep_size: slotMib, wal_keep_size: keptMib }, options }) {
+    evaluate({ settings: { max_slot_wal_keep_size: slotMib, wal_keep_size: keptMib }, options }) {
       if (options.memberSlots === true)
-        return well(slotMib === "-1" ? "its slot keeps it while there is room" : `its slot keeps up to ${slotMib} MiB`);
-      if (Number(keptMib) > 0) return well(`wal_keep_size keeps ${keptMib} MiB`);
+        return passing(
+          slotMib === "-1" ? "its slot keeps it while there is room" : `its slot keeps up to ${slotMib} MiB`,
+        );
+      if (Number(keptMib) > 0) return passing(`wal_keep_size keeps ${keptMib} MiB`);
       const found = "nothing keeps it: after minutes without its primary a replica must be rebuilt";
-      return warning(found, `${setting("wal_keep_size", "1GB")} Or member_slots = "on"`);
+      return warning(found, `${setWithReload("wal_keep_size", "1GB")} Or member_slots = "on"`);
     },
   },
 ];
 
-function judgeLogical({ survivesFailover }: Slot, major: number): Verdict {
+function checkLogicalSlot({ survivesFailover }: SlotFacts, major: number): CheckFinding {
   if (major < FIRST_TO_SYNCHRONISE_SLOTS) {
     const found = `it does not survive a failover on PostgreSQL ${major}: the next primary has none`;
     return warning(found, "have its consumer copy its tables again after a failover, or upgrade to 17");
   }
-  if (survivesFailover === true) return well("its replicas are to keep a copy of it");
+  if (survivesFailover === true) return passing("its replicas are to keep a copy of it");
   return warning(
     "PostgreSQL does not copy it to the replicas: the next primary has none",
     "on the subscriber: ALTER SUBSCRIPTION ... DISABLE; ALTER SUBSCRIPTION ... SET (failover = true); ALTER SUBSCRIPTION ... ENABLE",

@@ -3,19 +3,32 @@ import type { ConfigContent } from "#shared/domain/server-config.ts";
 import { retry } from "../../../os/wait.ts";
 import { Deadline } from "../../../os/deadline.ts";
 import { signal } from "../../../os/processes.ts";
-import { changedNames, changesRules, type ConfigTask, type Configurer, type Effect } from "../../config/configurer.ts";
+import {
+  changedNames,
+  changesHbaRules,
+  type ConfigTask,
+  type Configurer,
+  type ConfigEffect,
+} from "../../config/configurer.ts";
 import { Refusal, waitFor } from "../../refusal.ts";
 import { type ConnectionTarget, ServerConnection } from "../connection/connection.ts";
 import { operatorArguments, operatorValues } from "../files/operator-arguments.ts";
-import { requiredSettings } from "../files/control-file.ts";
-import { livingPostmaster } from "../host/postmaster.ts";
+import { readRequiredSettings } from "../files/control-file.ts";
+import { findRunningPostmaster } from "../host/postmaster.ts";
 import type { PostgresOptions } from "../options.ts";
-import { managedChanges, pathsOf, readManaged } from "./files.ts";
+import { managedChanges, findConfigPaths, readManaged } from "./files.ts";
 import { assertWithinLimits } from "./limits.ts";
-import { assertLetIn, loginsAt, rulesAt } from "./logins.ts";
+import { assertNoLockout, queryLogins, queryHbaRules } from "./logins.ts";
 import { assertRulesAllowed, assertSocketStaysClosed } from "./rules.ts";
 import { withTrial } from "./trial.ts";
-import { ANSWER_MS, isAltered, isSameValue, overriddenAmong, type Settings, settingsAt } from "./values.ts";
+import {
+  CONFIG_QUERY_TIMEOUT_MS,
+  isFromAlterSystem,
+  isSameValue,
+  listOverridden,
+  type SettingsSnapshot,
+  querySettings,
+} from "./values.ts";
 
 const POLL_EVERY_MS = 50;
 /** A login may arrive before the reload has taken effect, so it is retried. */
@@ -43,57 +56,60 @@ export class PostgresConfigurer implements Configurer {
       .map(({ name }) => name);
   }
 
-  async judge(task: ConfigTask): Promise<void> {
+  async validate(task: ConfigTask): Promise<void> {
     assertRulesAllowed(task, this.host.configAllow ?? []);
     // This also throws if one of the operator's files has the managed file's name.
     const changes = this.changes(task.content);
-    if (changesRules(task) && changes.length > 0) assertSocketStaysClosed(pathsOf(this.host).hba, task, this.host.user);
+    if (changesHbaRules(task) && changes.length > 0)
+      assertSocketStaysClosed(findConfigPaths(this.host).hba, task, this.host.user);
   }
 
-  try(task: ConfigTask): Promise<Effect> {
+  try(task: ConfigTask): Promise<ConfigEffect> {
     return this.#withSession((connection) =>
       withTrial(this.host, task, async (trial) => {
-        const now = await this.#settings();
-        assertReadable(now, pathsOf(this.host).managed);
+        const now = await this.#readSettings();
+        assertReadable(now, findConfigPaths(this.host).managed);
         await assertWithinLimits(task, { ...this.host, shown: now.shown, connection }, trial);
         const scratch = await trial.start();
-        if (changesRules(task)) {
-          const rules = { before: await rulesAt(connection), after: await rulesAt(scratch) };
-          assertLetIn(await loginsAt(connection, this.host, "all"), rules, task);
+        if (changesHbaRules(task)) {
+          const rules = { before: await queryHbaRules(connection), after: await queryHbaRules(scratch) };
+          assertNoLockout(await queryLogins(connection, this.host, "all"), rules, task);
         }
         const changed = changedNames(task);
         const awaitsRestart: string[] = [];
         for (const name of task.names) {
           const shown = now.shown.get(name);
           if (shown?.context !== "postmaster") continue;
-          if (changed.includes(name) ? (await trial.valueOf(name)) !== shown.setting : this.#isPending(name, task, now))
+          if (
+            changed.includes(name) ? (await trial.readValue(name)) !== shown.setting : this.#isPending(name, task, now)
+          )
             awaitsRestart.push(name);
         }
-        return { awaitsRestart, overridden: this.#overridden(task, now) };
+        return { awaitsRestart, overridden: this.#findOverridden(task, now) };
       }),
     );
   }
 
-  enforce(task: ConfigTask, write: (content?: ConfigContent) => void): Promise<Effect> {
+  enforce(task: ConfigTask, write: (content?: ConfigContent) => void): Promise<ConfigEffect> {
     return this.#withSession(async (connection) => {
       // If the files are already written, as after a rollback, the agent may be able to log in again only after a
       // reload.
       const isWritten = this.changes(task.content).length === 0;
       if (isWritten) await this.#reload(task, "");
-      const before = changesRules(task) && !isWritten ? await rulesAt(connection) : null;
-      const logins = before && (await loginsAt(connection, this.host, "members"));
-      let now = await this.#settings();
-      const withdrawn = withdrawnIn(task, now);
-      if (withdrawn) write({ ...task.held, settings: { ...task.held.settings, ...withdrawn } });
+      const before = changesHbaRules(task) && !isWritten ? await queryHbaRules(connection) : null;
+      const logins = before && (await queryLogins(connection, this.host, "members"));
+      let now = await this.#readSettings();
+      const withdrawn = findWithdrawnSettings(task, now);
+      if (withdrawn) write({ ...task.previous, settings: { ...task.previous.settings, ...withdrawn } });
       if (withdrawn) now = await this.#reload(task, now.loadedAt);
       write();
       // The views read the files from disk, so errors are found before the server reloads them.
-      if (before && logins) assertLetIn(logins, { before, after: await rulesAt(connection) }, task);
-      const { managed } = pathsOf(this.host);
-      assertReadable(await this.#settings(), managed);
+      if (before && logins) assertNoLockout(logins, { before, after: await queryHbaRules(connection) }, task);
+      const { managed } = findConfigPaths(this.host);
+      assertReadable(await this.#readSettings(), managed);
       now = await this.#reload(task, now.loadedAt);
       const awaitsRestart = task.names.filter((name) => this.#isPending(name, task, now));
-      const overridden = this.#overridden(task, now);
+      const overridden = this.#findOverridden(task, now);
       for (const name of Object.keys(task.content.settings)) {
         const line = now.lines.findLast((each) => each.name === name);
         if (line?.applied !== true && !awaitsRestart.includes(name) && !overridden.some((each) => each.name === name))
@@ -114,50 +130,54 @@ export class PostgresConfigurer implements Configurer {
    * Reloads the configuration, and returns the settings that a new session sees once the postmaster has reread the
    * files.
    */
-  async #reload(task: ConfigTask, loadedAt: string): Promise<Settings> {
-    const postmaster = livingPostmaster(this.host.dataDirectory);
+  async #reload(task: ConfigTask, loadedAt: string): Promise<SettingsSnapshot> {
+    const postmaster = findRunningPostmaster(this.host.dataDirectory);
     if (postmaster) signal(postmaster.pid, "SIGHUP");
-    const patience = { everyMs: POLL_EVERY_MS, deadline: new Deadline(ANSWER_MS), signal: task.signal };
-    const look = () =>
+    const pollOptions = {
+      everyMs: POLL_EVERY_MS,
+      deadline: new Deadline(CONFIG_QUERY_TIMEOUT_MS),
+      signal: task.signal,
+    };
+    const readSettings = () =>
       retry(
-        { ...patience, times: LOGIN_ATTEMPTS },
-        () => this.#settings(),
+        { ...pollOptions, times: LOGIN_ATTEMPTS },
+        () => this.#readSettings(),
         () => true,
       ).catch((error: Error) => {
         throw new Refusal("login-fails", `after the reload the agent cannot log in: ${error.message}`);
       });
-    return waitFor("the reload", patience, () => look().then((now) => now.loadedAt !== loadedAt && now));
+    return waitFor("the reload", pollOptions, () => readSettings().then((now) => now.loadedAt !== loadedAt && now));
   }
 
-  #isPending(name: string, { content }: ConfigTask, { shown, lines }: Settings): boolean {
+  #isPending(name: string, { content }: ConfigTask, { shown, lines }: SettingsSnapshot): boolean {
     const row = shown.get(name);
-    if (row?.context !== "postmaster" || this.#given().has(name)) return false;
+    if (row?.context !== "postmaster" || this.#commandLineSettings().has(name)) return false;
     const last = lines.findLast((each) => each.name === name);
     // The agent has raised this setting on the command line, to match the primary's.
-    if (row.source === "command line" && name in (requiredSettings(this.host.dataDirectory) ?? {}))
+    if (row.source === "command line" && name in (readRequiredSettings(this.host.dataDirectory) ?? {}))
       return name in content.settings && !isSameValue(last?.setting ?? "", row.setting, null);
     // The server keeps `pending_restart` set for a line that was added and then removed.
     return row.pending_restart && (last !== undefined || row.source === "configuration file");
   }
 
-  #overridden(task: ConfigTask, { lines, shown }: Settings): Effect["overridden"] {
-    const { managed } = pathsOf(this.host);
-    const own = lines.findLastIndex(({ sourcefile }) => sourcefile === managed);
-    const later = own === -1 ? lines.filter(isAltered) : lines.slice(own + 1);
-    return overriddenAmong(task, later, this.#given(), shown);
+  #findOverridden(task: ConfigTask, { lines, shown }: SettingsSnapshot): ConfigEffect["overridden"] {
+    const { managed } = findConfigPaths(this.host);
+    const managedIndex = lines.findLastIndex(({ sourcefile }) => sourcefile === managed);
+    const later = managedIndex === -1 ? lines.filter(isFromAlterSystem) : lines.slice(managedIndex + 1);
+    return listOverridden(task, later, this.#commandLineSettings(), shown);
   }
 
   /** Returns the settings that the operator has on the server's command line. The agent repeats them at every start. */
-  #given(): Map<string, string> {
-    const settings = operatorArguments(this.host).flatMap((word) => {
-      const [, name, value = ""] = /^([\w.]+)=(.*)$/s.exec(word) ?? [];
+  #commandLineSettings(): Map<string, string> {
+    const settings = operatorArguments(this.host).flatMap((arg) => {
+      const [, name, value = ""] = /^([\w.]+)=(.*)$/s.exec(arg) ?? [];
       return name === undefined ? [] : [[name, value] as const];
     });
     return new Map(settings);
   }
 
-  #settings(): Promise<Settings> {
-    return settingsAt(new ServerConnection({ ...this.#target, options: () => "" }));
+  #readSettings(): Promise<SettingsSnapshot> {
+    return querySettings(new ServerConnection({ ...this.#target, options: () => "" }));
   }
 
   async #withSession<T>(use: (connection: ServerConnection) => Promise<T>): Promise<T> {
@@ -175,10 +195,13 @@ export class PostgresConfigurer implements Configurer {
  * there are none. The server would report them as pending until that restart, unless it reads their running value from
  * a file once.
  */
-function withdrawnIn({ content, held }: ConfigTask, { shown }: Settings): Record<string, string> | null {
+function findWithdrawnSettings(
+  { content, previous }: ConfigTask,
+  { shown }: SettingsSnapshot,
+): Record<string, string> | null {
   const rows = [...shown.values()].filter(
     ({ name, source, pending_restart }) =>
-      pending_restart && source === "default" && name in held.settings && !(name in content.settings),
+      pending_restart && source === "default" && name in previous.settings && !(name in content.settings),
   );
   return rows.length === 0 ? null : Object.fromEntries(rows.map(({ name, setting }) => [name, setting]));
 }
@@ -187,12 +210,12 @@ function withdrawnIn({ content, held }: ConfigTask, { shown }: Settings): Record
  * Throws if the configuration files have errors. A syntax error or an unknown name in any one file keeps the server
  * from applying all of them.
  */
-function assertReadable({ lines, shown }: Settings, managed: string): void {
+function assertReadable({ lines, shown }: SettingsSnapshot, managed: string): void {
   for (const { name, error, sourcefile, sourceline } of lines) {
     if (error === null) continue;
-    const isOwn = sourcefile === managed && name !== null;
+    const isManaged = sourcefile === managed && name !== null;
     const isFatal = !/could not be applied|without restarting/.test(error);
-    if (isOwn && (isFatal || shown.get(name)?.context !== "postmaster"))
+    if (isManaged && (isFatal || shown.get(name)?.context !== "postmaster"))
       throw new Refusal("invalid-setting", `the server refuses ${name}: ${error}`);
     if (isFatal)
       throw new Refusal(

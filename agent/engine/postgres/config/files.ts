@@ -2,8 +2,8 @@
 import { existsSync, statSync } from "node:fs";
 import { dirname, join, resolve } from "node:path";
 import type { ConfigContent } from "#shared/domain/server-config.ts";
-import { blockIn, deleteBlock, dissolveBlock, putBlock } from "../../../os/file-blocks.ts";
-import { BLOCK_TITLE, FILE_HEAD, rulesOf } from "../../config/configurer.ts";
+import { getBlockLines, deleteBlock, dissolveBlock, putBlock } from "../../../os/file-blocks.ts";
+import { BLOCK_TITLE, MANAGED_FILE_HEADER, listHbaRules } from "../../config/configurer.ts";
 import { Refusal } from "../../refusal.ts";
 import { parseSettings, renderSettings, type Setting } from "../files/configuration.ts";
 import { operatorSetting } from "../files/operator-arguments.ts";
@@ -13,31 +13,32 @@ import { type Change, deleteFile, putFile, readIfExistsForSetup } from "../../..
 const MANAGED_FILE = "interrex.conf";
 const INCLUDE = { title: BLOCK_TITLE, lines: [`include_if_exists = '${MANAGED_FILE}'`], place: "last" } as const;
 
-type Server = Pick<PostgresOptions, "dataDirectory" | "configFile">;
+type ConfiguredServer = Pick<PostgresOptions, "dataDirectory" | "configFile">;
 
-export function pathsOf(server: Server): Record<"main" | "managed" | "hba", string> {
-  const pathOf = (name: string, usual: string) => resolve(server.dataDirectory, operatorSetting(server, name) ?? usual);
-  const main = pathOf("config_file", "postgresql.conf");
-  return { main, managed: join(dirname(main), MANAGED_FILE), hba: pathOf("hba_file", "pg_hba.conf") };
+export function findConfigPaths(server: ConfiguredServer): Record<"main" | "managed" | "hba", string> {
+  const resolveSetting = (name: string, defaultName: string) =>
+    resolve(server.dataDirectory, operatorSetting(server, name) ?? defaultName);
+  const main = resolveSetting("config_file", "postgresql.conf");
+  return { main, managed: join(dirname(main), MANAGED_FILE), hba: resolveSetting("hba_file", "pg_hba.conf") };
 }
 
 /**
  * Whether `interrex.conf` is the operator's own file. The agent's file starts with FILE_HEAD, or is included by the
  * agent's block.
  */
-function isOperators({ main, managed }: Record<"main" | "managed", string>): boolean {
+function isOperatorFile({ main, managed }: Record<"main" | "managed", string>): boolean {
   return (
-    readIfExistsForSetup(managed)?.startsWith(FILE_HEAD) === false &&
-    blockIn(readIfExistsForSetup(main) ?? "", BLOCK_TITLE).length === 0
+    readIfExistsForSetup(managed)?.startsWith(MANAGED_FILE_HEADER) === false &&
+    getBlockLines(readIfExistsForSetup(main) ?? "", BLOCK_TITLE).length === 0
   );
 }
 
-export function readManaged(server: Server): ConfigContent {
-  const { main, managed, hba } = pathsOf(server);
-  const text = isOperators({ main, managed }) ? null : readIfExistsForSetup(managed);
+export function readManaged(server: ConfiguredServer): ConfigContent {
+  const { main, managed, hba } = findConfigPaths(server);
+  const text = isOperatorFile({ main, managed }) ? null : readIfExistsForSetup(managed);
   return {
     settings: Object.fromEntries(parseSettings(text ?? "").map(({ name, value }) => [name, value])),
-    hba: blockIn(readIfExistsForSetup(hba) ?? "", BLOCK_TITLE),
+    hba: getBlockLines(readIfExistsForSetup(hba) ?? "", BLOCK_TITLE),
   };
 }
 
@@ -45,14 +46,14 @@ export function readManaged(server: Server): ConfigContent {
  * Lists the file changes that `content` needs. There are none while the data directory that will hold the files is
  * empty. Throws the Refusal `not-written`.
  */
-export function managedChanges(server: Server, content: ConfigContent): Change[] {
-  const { main, managed, hba } = pathsOf(server);
+export function managedChanges(server: ConfiguredServer, content: ConfigContent): Change[] {
+  const { main, managed, hba } = findConfigPaths(server);
   if (!existsSync(main) || !existsSync(hba)) return [];
-  const [lines, rules] = [linesOf(settingsOf(content)), rulesOf(content)];
-  const isForeign = isOperators({ main, managed });
+  const [lines, rules] = [renderSettingLines(listSettings(content)), listHbaRules(content)];
+  const isForeign = isOperatorFile({ main, managed });
   if (isForeign && lines.length > 0)
     throw new Refusal("not-written", `${managed} is a file of yours, and \`rex config\` needs that name: rename it`);
-  const text = [FILE_HEAD, ...lines, ""].join("\n");
+  const text = [MANAGED_FILE_HEADER, ...lines, ""].join("\n");
   const apply = (): void => {
     const { uid, gid, mode } = statSync(main);
     putFile({ path: managed, content: text, mode: mode & 0o666, owner: { uid, gid } });
@@ -72,20 +73,20 @@ export function managedChanges(server: Server, content: ConfigContent): Change[]
  * Used when Interrex is removed. It turns the managed settings and rules into plain lines of the operator's files, in
  * the same order.
  */
-export function leaveManagedAsPlain(server: Server): Change[] {
-  const { main, managed, hba } = pathsOf(server);
+export function leaveManagedAsPlain(server: ConfiguredServer): Change[] {
+  const { main, managed, hba } = findConfigPaths(server);
   return [
-    ...dissolveBlock(main, BLOCK_TITLE, linesOf(settingsOf(readManaged(server)))),
-    ...(readIfExistsForSetup(managed)?.startsWith(FILE_HEAD) ? deleteFile(managed) : []),
+    ...dissolveBlock(main, BLOCK_TITLE, renderSettingLines(listSettings(readManaged(server)))),
+    ...(readIfExistsForSetup(managed)?.startsWith(MANAGED_FILE_HEADER) ? deleteFile(managed) : []),
     ...dissolveBlock(hba, BLOCK_TITLE),
   ];
 }
 
-export function settingsOf({ settings }: ConfigContent): Setting[] {
+export function listSettings({ settings }: ConfigContent): Setting[] {
   return Object.entries(settings).map(([name, value]) => ({ name, value }));
 }
 
-export function linesOf(settings: Setting[]): string[] {
+export function renderSettingLines(settings: Setting[]): string[] {
   return renderSettings(settings)
     .split("\n")
     .filter((line) => /^[^#]/.test(line));

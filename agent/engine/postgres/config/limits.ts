@@ -2,18 +2,18 @@
 import { changedNames, type ConfigTask } from "../../config/configurer.ts";
 import { assertFitsMemory } from "../../config/scratch.ts";
 import { Refusal } from "../../refusal.ts";
-import { CUT_WAL, cutsLastWal } from "../server/sender-shutdown.ts";
+import { LAST_WAL_WARNING, cutsLastWal } from "../server/sender-shutdown.ts";
 import type { Row, ServerConnection } from "../connection/connection.ts";
-import { requiredSettings } from "../files/control-file.ts";
-import type { Trial } from "./trial.ts";
-import { amountOf, ANSWER_MS, type Settings } from "./values.ts";
+import { readRequiredSettings } from "../files/control-file.ts";
+import type { ConfigTrial } from "./trial.ts";
+import { parseAmount, CONFIG_QUERY_TIMEOUT_MS, type SettingsSnapshot } from "./values.ts";
 
 const MEMORY = /^(?:shared_buffers|temp_buffers|wal_buffers|min_dynamic_shared_memory|\w*work_mem)$/;
 /**
  * The minimum for each timeout in milliseconds, unless it is 0. A smaller value is nearly always a number of seconds
  * without its unit.
  */
-const TIMEOUTS = new Map([
+const MIN_TIMEOUTS = new Map([
   ...["statement", "transaction", "idle_session", "idle_in_transaction_session"].map(
     (kind) => [`${kind}_timeout`, 1_000] as const,
   ),
@@ -24,7 +24,7 @@ const TIMEOUTS = new Map([
 const SPARE_CONNECTIONS = 10;
 
 // With `effective_wal_level`, from version 19 on, a primary's logical slots and their copies work with `wal_level = replica`.
-const USE_SQL = `SELECT (SELECT count(*) FROM pg_stat_activity WHERE backend_type = 'client backend')::int AS sessions,
+const USAGE_SQL = `SELECT (SELECT count(*) FROM pg_stat_activity WHERE backend_type = 'client backend')::int AS sessions,
   (SELECT count(*) FROM pg_replication_slots)::int AS slots,
   (SELECT string_agg(slot_name, ', ') FROM pg_replication_slots s WHERE slot_type = 'logical'
     AND (current_setting('effective_wal_level', true) IS NULL OR pg_is_in_recovery() AND to_jsonb(s) ->> 'synced' <> 'true')) AS logical,
@@ -33,22 +33,22 @@ const USE_SQL = `SELECT (SELECT count(*) FROM pg_stat_activity WHERE backend_typ
   EXISTS (SELECT FROM pg_settings WHERE name IN ('archive_command', 'archive_library') AND reset_val <> '') AS has_archiver,
   (SELECT json_agg(spcname) FROM pg_tablespace) AS tablespaces`;
 
-type Judge = (
+type SettingCheck = (
   value: string,
-  use: Row,
-  valueOf: (name: string) => Promise<number>,
+  usage: Row,
+  readValue: (name: string) => Promise<number>,
 ) => Promise<string | false> | string | false;
 
-const roomForSessions: Judge = async (_, { sessions }, valueOf) => {
-  const reserved = (await valueOf("superuser_reserved_connections")) + (await valueOf("reserved_connections"));
-  const room = (await valueOf("max_connections")) - reserved;
+const checkConnectionLimit: SettingCheck = async (_, { sessions }, readValue) => {
+  const reserved = (await readValue("superuser_reserved_connections")) + (await readValue("reserved_connections"));
+  const available = (await readValue("max_connections")) - reserved;
   return (
-    room < Number(sessions) + SPARE_CONNECTIONS &&
-    `it leaves ${room} connections, and the server has ${Number(sessions)} sessions`
+    available < Number(sessions) + SPARE_CONNECTIONS &&
+    `it leaves ${available} connections, and the server has ${Number(sessions)} sessions`
   );
 };
 
-const hasTablespaces: Judge = (value, { tablespaces }) => {
+const checkTablespacesExist: SettingCheck = (value, { tablespaces }) => {
   const names = value.split(",").map((name) => name.trim().replace(/^"(.*)"$/, "$1"));
   const known = new Set((tablespaces as string[]).map((name) => name.toLowerCase()));
   const missing = names.find((name) => name !== "" && !known.has(name.toLowerCase()));
@@ -56,18 +56,18 @@ const hasTablespaces: Judge = (value, { tablespaces }) => {
 };
 
 /** Each check describes the harm that a value would do, or returns false. */
-const JUDGES = new Map(
-  Object.entries<Judge>({
-    max_connections: roomForSessions,
-    superuser_reserved_connections: roomForSessions,
-    reserved_connections: roomForSessions,
+const SETTING_CHECKS = new Map(
+  Object.entries<SettingCheck>({
+    max_connections: checkConnectionLimit,
+    superuser_reserved_connections: checkConnectionLimit,
+    reserved_connections: checkConnectionLimit,
     max_replication_slots: (value, { slots }) =>
       Number(value) < Number(slots) && `the server has ${Number(slots)} slots, and would not start`,
     wal_level: (value, { logical }) =>
       value !== "logical" &&
       typeof logical === "string" &&
       `the server has the logical slots ${logical}, which need the level logical`,
-    wal_sender_shutdown_timeout: (value) => cutsLastWal(value) && `${CUT_WAL}. Give -1, or 10s or more`,
+    wal_sender_shutdown_timeout: (value) => cutsLastWal(value) && `${LAST_WAL_WARNING}. Give -1, or 10s or more`,
     default_transaction_isolation: (value) =>
       value === "serializable" && "a replica then refuses every query. Set it for the roles that write, by ALTER ROLE",
     ssl: (value, { tls }) => value === "off" && tls !== null && "clients or replicas are connected with TLS",
@@ -77,35 +77,35 @@ const JUDGES = new Map(
       value === "off"
         ? is_archiving === true && has_archiver === true && "the server archives its WAL, and its backups need that"
         : has_archiver !== true && "the server has no archive_command, and would keep its WAL until the disk is full",
-    default_tablespace: hasTablespaces,
-    temp_tablespaces: hasTablespaces,
+    default_tablespace: checkTablespacesExist,
+    temp_tablespaces: checkTablespacesExist,
   }),
 );
 
 /** Throws the Refusal `harmful-value` or `limit-not-lowered`. */
 export async function assertWithinLimits(
   task: ConfigTask,
-  server: { dataDirectory: string; shown: Settings["shown"]; connection: ServerConnection },
-  trial: Trial,
+  server: { dataDirectory: string; shown: SettingsSnapshot["shown"]; connection: ServerConnection },
+  trial: ConfigTrial,
 ): Promise<void> {
-  const [use = {}] = await server.connection.askWithin(USE_SQL, ANSWER_MS);
-  use["has_archiver"] ||= ["archive_command", "archive_library"].some((name) => !!task.content.settings[name]);
-  const required = new Map(Object.entries(requiredSettings(server.dataDirectory) ?? {}));
+  const [usage = {}] = await server.connection.queryWithin(USAGE_SQL, CONFIG_QUERY_TIMEOUT_MS);
+  usage["has_archiver"] ||= ["archive_command", "archive_library"].some((name) => !!task.content.settings[name]);
+  const required = new Map(Object.entries(readRequiredSettings(server.dataDirectory) ?? {}));
   for (const name of changedNames(task)) {
-    if (!MEMORY.test(name) && ![TIMEOUTS, JUDGES, required].some((table) => table.has(name))) continue;
-    const value = await trial.valueOf(name);
+    if (!MEMORY.test(name) && ![MIN_TIMEOUTS, SETTING_CHECKS, required].some((table) => table.has(name))) continue;
+    const value = await trial.readValue(name);
     if (value === null) continue;
-    const amount = amountOf(value, server.shown.get(name)?.unit ?? null);
+    const amount = parseAmount(value, server.shown.get(name)?.unit ?? null);
     if (MEMORY.test(name)) assertFitsMemory(name, amount);
     if (amount < (required.get(name) ?? Number.NEGATIVE_INFINITY))
       throw new Refusal(
         "limit-not-lowered",
         `${name} cannot fall from ${required.get(name)} to ${value}: every server starts as a standby, which needs as much as the primary before it had. To lower it, start the primary once in single-user mode: see "Lower a limit" in the manual`,
       );
-    const isShort = name in task.content.settings && amount > 0 && amount < (TIMEOUTS.get(name) ?? 0);
+    const isShort = name in task.content.settings && amount > 0 && amount < (MIN_TIMEOUTS.get(name) ?? 0);
     const harm = isShort
       ? `${amount} ms would interrupt normal work. Give a unit, such as ${amount}s, or set it for one role by ALTER ROLE`
-      : await JUDGES.get(name)?.(value, use, async (other) => Number(await trial.valueOf(other)));
+      : await SETTING_CHECKS.get(name)?.(value, usage, async (other) => Number(await trial.readValue(other)));
     if (harm) throw new Refusal("harmful-value", `${name} = ${task.content.settings[name] ?? value}: ${harm}`);
   }
 }

@@ -1,14 +1,14 @@
 /** Finds the server's current logins that new `pg_hba.conf` rules would reject. Spec: APPLY-4 */
 import { isIP } from "node:net";
 import { networkInterfaces } from "node:os";
-import { type ConfigTask, rulesOf } from "../../config/configurer.ts";
+import { type ConfigTask, listHbaRules } from "../../config/configurer.ts";
 import { Refusal } from "../../refusal.ts";
-import { type Caller, type HbaRule, ruleFor } from "../check/hba.ts";
+import { type HbaClient, type HbaRule, findHbaRule } from "../check/hba.ts";
 import type { ServerConnection } from "../connection/connection.ts";
 import type { PostgresOptions } from "../options.ts";
-import { ANSWER_MS } from "./values.ts";
+import { CONFIG_QUERY_TIMEOUT_MS } from "./values.ts";
 
-export interface Login extends Caller {
+export interface HbaLogin extends HbaClient {
   who: "agent" | "member" | "client";
   /** The roles that the user is a member of, including itself. */
   roles: string[];
@@ -33,23 +33,25 @@ const ROLES_SQL = `WITH RECURSIVE belongs (member, role) AS (
 const OTHERS_SQL = `SELECT current_setting('ssl')::bool AS "hasTls", (SELECT sender_host FROM pg_stat_wal_receiver) AS upstream`;
 
 /** Reads the rules from the file as it is on disk. A line that the server cannot parse has no type. */
-export async function rulesAt(connection: ServerConnection): Promise<HbaRule[]> {
-  return (await connection.askWithin(RULES_SQL, ANSWER_MS)) as unknown as HbaRule[];
+export async function queryHbaRules(connection: ServerConnection): Promise<HbaRule[]> {
+  return (await connection.queryWithin(RULES_SQL, CONFIG_QUERY_TIMEOUT_MS)) as unknown as HbaRule[];
 }
 
 /**
  * Lists the agent's login, those that other members use or will need after a switch, and with `all` also those of
  * connected clients.
  */
-export async function loginsAt(
+export async function queryLogins(
   connection: ServerConnection,
   options: PostgresOptions,
   which: "all" | "members",
-): Promise<Login[]> {
-  const ask = (sql: string) => connection.askWithin(sql, ANSWER_MS);
-  const sessions = (await ask(SESSIONS_SQL)) as unknown as Caller[];
-  const roles = new Map((await ask(ROLES_SQL)).map((row) => [row["name"], row as Pick<Login, "roles" | "hasScram">]));
-  const [others = {}] = await ask(OTHERS_SQL);
+): Promise<HbaLogin[]> {
+  const query = (sql: string) => connection.queryWithin(sql, CONFIG_QUERY_TIMEOUT_MS);
+  const sessions = (await query(SESSIONS_SQL)) as unknown as HbaClient[];
+  const roles = new Map(
+    (await query(ROLES_SQL)).map((row) => [row["name"], row as Pick<HbaLogin, "roles" | "hasScram">]),
+  );
+  const [others = {}] = await query(OTHERS_SQL);
   const { user, database, replicationUser, listenHost } = options;
   const peers = [
     ...sessions.filter((each) => each.database === null && each.user === replicationUser),
@@ -57,45 +59,46 @@ export async function loginsAt(
       .filter((address) => isIP(address) !== 0)
       .map((address) => ({ address, hasTls: others["hasTls"] === true })),
   ];
-  const as = (who: Login["who"], caller: Caller): Login => {
+  const toLogin = (who: HbaLogin["who"], caller: HbaClient): HbaLogin => {
     const role = roles.get(caller.user);
     return { ...caller, who, roles: role?.roles ?? [], hasScram: role?.hasScram ?? false };
   };
   return [
-    as("agent", { address: null, hasTls: false, user, database }),
+    toLogin("agent", { address: null, hasTls: false, user, database }),
     ...peers.flatMap((peer) =>
-      [null, database].map((each) => as("member", { ...peer, user: replicationUser, database: each })),
+      [null, database].map((each) => toLogin("member", { ...peer, user: replicationUser, database: each })),
     ),
-    ...(which === "all" ? sessions.map((session) => as("client", session)) : []),
+    ...(which === "all" ? sessions.map((session) => toLogin("client", session)) : []),
   ];
 }
 
 /** Throws the Refusal `invalid-rule` or `locks-out`. */
-export function assertLetIn(
-  logins: readonly Login[],
+export function assertNoLockout(
+  logins: readonly HbaLogin[],
   rules: Record<"before" | "after", HbaRule[]>,
   task: Pick<ConfigTask, "content">,
 ): void {
   const bad = rules.after.find(({ type, error }) => error !== null && !type);
   if (bad) throw new Refusal("invalid-rule", `line ${bad.location} of the new pg_hba.conf is wrong: ${bad.error}`);
   // With SSL off, the server loads a `hostssl` line but never uses it.
-  const idle =
-    rulesOf(task.content).some((line) => /^\s*hostssl\s/.test(line)) &&
+  const unusedSslRule =
+    listHbaRules(task.content).some((line) => /^\s*hostssl\s/.test(line)) &&
     rules.after.find(({ error }) => error?.includes("SSL"));
-  if (idle && !("ssl" in task.content.settings)) throw new Refusal("invalid-rule", `${idle.error}: turn on ssl first`);
+  if (unusedSslRule && !("ssl" in task.content.settings))
+    throw new Refusal("invalid-rule", `${unusedSslRule.error}: turn on ssl first`);
   for (const login of logins) {
-    const [before = [], after = []] = [rules.before, rules.after].map((each) => candidates(each, login));
-    const from = before.findIndex((rule, index) => textOf(rule) !== textOf(after[index] ?? null));
+    const [before = [], after = []] = [rules.before, rules.after].map((each) => listCandidateRules(each, login));
+    const from = before.findIndex((rule, index) => formatRule(rule) !== formatRule(after[index] ?? null));
     const admitting = before.slice(from).filter((rule): rule is HbaRule => rule !== null && rule.method !== "reject");
     if (from === -1 || admitting.length === 0) continue;
-    const worse = after.slice(from).find((rule) => !admitting.some((former) => admitsAsWell(rule, former, login)));
+    const worse = after.slice(from).find((rule) => !admitting.some((oldRule) => admitsAsWell(rule, oldRule, login)));
     if (worse === undefined) continue;
-    const instead = worse === null ? "no rule would let it in" : `it would meet \`${textOf(worse)}\``;
+    const instead = worse === null ? "no rule would let it in" : `it would meet \`${formatRule(worse)}\``;
     const remedy =
       login.who === "client" ? "keep a rule for it, or end its sessions first" : "put its present rule first";
     throw new Refusal(
       "locks-out",
-      `${describe(login)} logs in by \`${textOf(admitting[0] ?? null)}\`, and ${instead}: ${remedy}`,
+      `${describeLogin(login)} logs in by \`${formatRule(admitting[0] ?? null)}\`, and ${instead}: ${remedy}`,
     );
   }
 }
@@ -103,10 +106,10 @@ export function assertLetIn(
 /**
  * Lists the rules that may match the login, up to the first that certainly does. Null stands for the end of the file.
  */
-function candidates(rules: readonly HbaRule[], login: Login): (HbaRule | null)[] {
+function listCandidateRules(rules: readonly HbaRule[], login: HbaLogin): (HbaRule | null)[] {
   const found: (HbaRule | null)[] = [];
   for (const rule of rules.filter(({ type }) => type)) {
-    const fits = resolved(rule, login).map((each) => ruleFor([each], login));
+    const fits = expandRule(rule, login).map((each) => findHbaRule([each], login));
     if (fits.some((fit) => fit !== null && fit !== "unsure")) return [...found, rule];
     if (fits.includes("unsure")) found.push(rule);
   }
@@ -116,7 +119,7 @@ function candidates(rules: readonly HbaRule[], login: Login): (HbaRule | null)[]
 /**
  * Expands role memberships, `samehost` and `samenet` into plain rules. Host names and patterns are left as they are.
  */
-function resolved(rule: HbaRule, { roles, user, database }: Login): HbaRule[] {
+function expandRule(rule: HbaRule, { roles, user, database }: HbaLogin): HbaRule[] {
   const users = rule.users.flatMap((word) =>
     word.startsWith("+") ? (roles.includes(word.slice(1)) ? user : []) : word,
   );
@@ -128,28 +131,28 @@ function resolved(rule: HbaRule, { roles, user, database }: Login): HbaRule[] {
   return Object.values(networkInterfaces())
     .flatMap((each) => each ?? [])
     .map(({ address, netmask, family }) => {
-      const whole = family === "IPv4" ? "255.255.255.255" : Array.from({ length: 8 }, () => "ffff").join(":");
-      return Object.assign({}, plain, { address, netmask: rule.address === "samenet" ? netmask : whole });
+      const hostMask = family === "IPv4" ? "255.255.255.255" : Array.from({ length: 8 }, () => "ffff").join(":");
+      return Object.assign({}, plain, { address, netmask: rule.address === "samenet" ? netmask : hostMask });
     });
 }
 
 /** Whether `rule` admits every client that `oldRule` did. A client that needed no password may not have one. */
-function admitsAsWell(rule: HbaRule | null, former: HbaRule, { hasScram }: Login): boolean {
-  if (rule === null || !rule.options.every((option) => former.options.includes(option))) return false;
-  if (rule.method === former.method || rule.method === "trust") return true;
+function admitsAsWell(rule: HbaRule | null, oldRule: HbaRule, { hasScram }: HbaLogin): boolean {
+  if (rule === null || !rule.options.every((option) => oldRule.options.includes(option))) return false;
+  if (rule.method === oldRule.method || rule.method === "trust") return true;
   const takesPassword = ({ method }: HbaRule) => /^(?:md5|password|scram-sha-256)$/.test(method);
-  return takesPassword(rule) && takesPassword(former) && (hasScram || rule.method !== "scram-sha-256");
+  return takesPassword(rule) && takesPassword(oldRule) && (hasScram || rule.method !== "scram-sha-256");
 }
 
 /** Formats a rule, with the secrets in its options masked. */
-function textOf(rule: HbaRule | null): string {
+function formatRule(rule: HbaRule | null): string {
   if (rule === null) return "";
   const { type, databases, users, address, netmask, method, options } = rule;
   const more = options.map((option) => option.replace(/((?:passwd|secrets?)=).*/, "$1***"));
   return [type, databases.join(), users.join(), address, netmask, method, ...more].filter(Boolean).join(" ");
 }
 
-function describe({ who, user, database, address }: Login): string {
+function describeLogin({ who, user, database, address }: HbaLogin): string {
   if (who === "agent") return `the agent (${user} in database ${database}, by the Unix socket)`;
   const what = database === null ? "replication" : `database ${database}`;
   return `a ${who} (${user} for ${what}, from ${address ?? "the Unix socket"})`;

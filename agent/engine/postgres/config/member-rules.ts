@@ -7,14 +7,14 @@ import { BlockList, isIP } from "node:net";
 import { dirname, join } from "node:path";
 import type { ServerConfig } from "../../../config/config.ts";
 import { signal } from "../../../os/processes.ts";
-import { blockIn, deleteBlock, putBlock } from "../../../os/file-blocks.ts";
-import { settingIn, settingsFiles } from "../files/setting-files.ts";
-import { livingPostmaster } from "../host/postmaster.ts";
+import { getBlockLines, deleteBlock, putBlock } from "../../../os/file-blocks.ts";
+import { findSettingValue, readSettingsFiles } from "../files/setting-files.ts";
+import { findRunningPostmaster } from "../host/postmaster.ts";
 import { readIfExistsForSetup } from "../../../os/file-changes.ts";
-import { isInner, networkOf } from "../../../os/networks.ts";
+import { isLoopbackAddress, findNetwork } from "../../../os/networks.ts";
 
 /** The titles of the block that setup writes, and of the block that this file writes. */
-export const REPLICAS_RULES = "replicas, and their rewind";
+export const REPLICA_RULES_TITLE = "replicas, and their rewind";
 const TITLE = "members in other networks";
 
 /** Each other member's address; null while it is not known. */
@@ -22,39 +22,39 @@ export type MemberAddresses = ReadonlyMap<string, string | null>;
 
 /** `rules` is the text of `pg_hba.conf`. `ownNetwork` is the network that `samenet` means. */
 export function linesForMembers(rules: string, members: MemberAddresses, ownNetwork: string | null): string[] {
-  const models = blockIn(rules, REPLICAS_RULES)
+  const setupRules = getBlockLines(rules, REPLICA_RULES_TITLE)
     .map((line) => line.split(" "))
-    .filter((words) => words.length === 5);
-  const [type, , user, , method] = models[0] ?? [];
-  if (type === undefined || models.some(([, , , network]) => network === "all")) return [];
+    .filter((fields) => fields.length === 5);
+  const [type, , user, , method] = setupRules[0] ?? [];
+  if (type === undefined || setupRules.some(([, , , network]) => network === "all")) return [];
   const covered = new BlockList();
-  for (const [, , , network] of models) {
+  for (const [, , , network] of setupRules) {
     const [address = "", bits] = (network === "samenet" ? ownNetwork : network)?.split("/") ?? [];
-    if (isIP(address) !== 0 && bits !== undefined) covered.addSubnet(address, Number(bits), familyOf(address));
+    if (isIP(address) !== 0 && bits !== undefined) covered.addSubnet(address, Number(bits), addressFamily(address));
   }
-  const before = blockIn(rules, TITLE);
+  const before = getBlockLines(rules, TITLE);
   return [...members].flatMap(([member, address]) => {
     if (address === null) return before.filter((line) => line.endsWith(` # ${member}`));
-    if (isIP(address) === 0 || isInner(address) || covered.check(address, familyOf(address))) return [];
+    if (isIP(address) === 0 || isLoopbackAddress(address) || covered.check(address, addressFamily(address))) return [];
     const network = `${address}/${isIP(address) === 4 ? 32 : 128}`;
     return ["replication", "postgres"].map((name) => `${type} ${name} ${user} ${network} ${method} # ${member}`);
   });
 }
 
-function familyOf(address: string): "ipv4" | "ipv6" {
+function addressFamily(address: string): "ipv4" | "ipv6" {
   return isIP(address) === 4 ? "ipv4" : "ipv6";
 }
 
 /** Updates the rules and reloads the server. Returns the new lines, or null if nothing changed. */
 export function admitMembers(server: ServerConfig, members: MemberAddresses): string[] | null {
   const settings = server.config_file ?? join(server.data_directory, "postgresql.conf");
-  const path = settingIn(settingsFiles(settings), "hba_file") ?? join(dirname(settings), "pg_hba.conf");
-  const lines = linesForMembers(readIfExistsForSetup(path) ?? "", members, networkOf(server.host));
+  const path = findSettingValue(readSettingsFiles(settings), "hba_file") ?? join(dirname(settings), "pg_hba.conf");
+  const lines = linesForMembers(readIfExistsForSetup(path) ?? "", members, findNetwork(server.host));
   const [change] =
     lines.length > 0 ? putBlock(path, { title: TITLE, lines, place: "first" }) : deleteBlock(path, TITLE);
   if (!change) return null;
   void change.apply();
-  const postmaster = livingPostmaster(server.data_directory);
+  const postmaster = findRunningPostmaster(server.data_directory);
   if (postmaster !== null) signal(postmaster.pid, "SIGHUP");
   return lines;
 }

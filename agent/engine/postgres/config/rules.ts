@@ -1,40 +1,40 @@
 /** Validates the text of the lines that `rex config` is about to write into `pg_hba.conf`. Spec: APPLY-2 */
 import { readFileSync } from "node:fs";
 import { withBlock, withoutBlock } from "../../../os/file-blocks.ts";
-import { BLOCK_TITLE, type ConfigTask, rulesOf } from "../../config/configurer.ts";
+import { BLOCK_TITLE, type ConfigTask, listHbaRules } from "../../config/configurer.ts";
 import { assertConsent } from "../../config/refusals.ts";
 import { Refusal } from "../../refusal.ts";
-import { isOnlyFor } from "../files/socket-rules.ts";
+import { rulesAdmitOnly } from "../files/socket-rules.ts";
 
 const TYPES = /^(?:local|host(?:(?:no)?(?:ssl|gssenc))?)$/;
 /**
  * With these methods, the server or the host's own files decide who may log in. With any other method, the author of
  * the line decides.
  */
-const PROVING = new Set(["scram-sha-256", "md5", "password", "reject", "peer", "cert", "gss"]);
+const SAFE_METHODS = new Set(["scram-sha-256", "md5", "password", "reject", "peer", "cert", "gss"]);
 /** A field without quotes, commas or backslashes, which could hide part of it. */
 const PLAIN = /^[\w.:/-]+$/;
 
 /** Splits a line as the server does: a list continues after a comma, even across spaces. */
-function fieldsOf(line: string): string[] {
+function splitFields(line: string): string[] {
   const code = /^(?:[^#"]|"[^"]*")*/.exec(line)?.[0] ?? "";
   return code.match(/(?:"[^"]*"|,[ \t,]*|[^ \t",])+/g) ?? [];
 }
 
 /** Throws the Refusal `refused` or `not-allowed`. A line that is already in the file is not checked again. */
 export function assertRulesAllowed(
-  { content, held }: Omit<ConfigTask, "signal" | "names">,
+  { content, previous }: Omit<ConfigTask, "signal" | "names">,
   allowed: readonly string[],
 ): void {
   for (const [index, line] of content.hba.entries()) {
-    if (rulesOf({ ...content, hba: [line] }).length === 0 || held.hba.includes(line)) continue;
+    if (listHbaRules({ ...content, hba: [line] }).length === 0 || previous.hba.includes(line)) continue;
     const where = `line ${index + 1} of the rules`;
-    const refuse = (why: string) => new Refusal("refused", `${where} ${why}`);
+    const refuse = (reason: string) => new Refusal("refused", `${where} ${reason}`);
     if (line.includes("# Interrex:"))
       throw refuse("has a comment that would pass for a marker of the agent's: remove it");
     if (/\\\s*$/.test(line)) throw refuse("ends with a backslash: write each rule on one line");
     if (!/^(?:[^#"]|"[^"]*")*(?:#|$)/.test(line)) throw refuse("has a quote that is not closed");
-    const fields = fieldsOf(line);
+    const fields = splitFields(line);
     const [type = "", , , address = ""] = fields;
     if (type.startsWith("include") || fields.some((field) => /(?:^|,)[ \t]*@/.test(field)))
       throw refuse("reads another file of the host: write its content into the rules");
@@ -45,7 +45,7 @@ export function assertRulesAllowed(
       throw refuse(
         "is no rule: write TYPE DATABASE USER ADDRESS METHOD, such as `host app app 10.0.0.0/8 scram-sha-256`",
       );
-    if (PROVING.has(method)) continue;
+    if (SAFE_METHODS.has(method)) continue;
     if (!/^(?:trust|ident|ldap|radius|pam|oauth|bsd|sspi)$/.test(method))
       throw refuse(`has no such method as ${method}`);
     assertConsent(
@@ -74,8 +74,8 @@ export function assertSocketStaysClosed(
   task: Omit<ConfigTask, "signal" | "names">,
   administrator: string,
 ): void {
-  const isClosed = (rules: string[]) => isOnlyFor(withRules(path, rules), administrator);
-  if (!isClosed([]) || isClosed(rulesOf(task.content)) || !isClosed(rulesOf(task.held))) return;
+  const isClosed = (rules: string[]) => rulesAdmitOnly(withRules(path, rules), administrator);
+  if (!isClosed([]) || isClosed(listHbaRules(task.content)) || !isClosed(listHbaRules(task.previous))) return;
   throw new Refusal(
     "refused",
     `a \`local\` rule would let others than ${administrator} use the Unix socket, which the lease firewall cannot close: let them connect by TCP`,

@@ -1,13 +1,13 @@
 /** Reads a PostgreSQL server's settings, and compares them with the values that an operator has typed. */
-import type { Overridden } from "#shared/domain/server-config.ts";
+import type { OverriddenSetting } from "#shared/domain/server-config.ts";
 import type { ConfigTask } from "../../config/configurer.ts";
 import type { ServerConnection } from "../connection/connection.ts";
 import { MEMBER_FILE, SETTINGS_FILE } from "../files/configuration.ts";
 
-export const ANSWER_MS = 10_000;
+export const CONFIG_QUERY_TIMEOUT_MS = 10_000;
 
 /** A row of `pg_settings`. */
-export interface Shown {
+export interface PgSettingsRow {
   name: string;
   setting: string;
   unit: string | null;
@@ -18,7 +18,7 @@ export interface Shown {
 }
 
 /** A row of `pg_file_settings`. `name` is null for a syntax error. */
-export interface Line {
+export interface PgFileSettingsRow {
   name: string | null;
   setting: string | null;
   sourcefile: string | null;
@@ -27,12 +27,12 @@ export interface Line {
   error: string | null;
 }
 
-export interface Settings {
+export interface SettingsSnapshot {
   /** When the configuration files were last loaded, by the session's process or by the postmaster before it. */
   loadedAt: string;
-  shown: Map<string, Shown>;
+  shown: Map<string, PgSettingsRow>;
   /** The lines of the files as they are on disk, in the order in which they are read. */
-  lines: Line[];
+  lines: PgFileSettingsRow[];
 }
 
 /**
@@ -49,12 +49,12 @@ const SETTINGS_SQL = `BEGIN ISOLATION LEVEL READ COMMITTED; SET LOCAL client_enc
  * Reads the settings and closes the connection. The connection must be new, and without the agent's session settings,
  * which would hide the server's.
  */
-export async function settingsAt(connection: ServerConnection): Promise<Settings> {
-  const timer = setTimeout(() => connection.discard(), ANSWER_MS);
+export async function querySettings(connection: ServerConnection): Promise<SettingsSnapshot> {
+  const timer = setTimeout(() => connection.discard(), CONFIG_QUERY_TIMEOUT_MS);
   try {
-    const [row = {}] = await connection.askLast(SETTINGS_SQL);
-    const shown = new Map((row["shown"] as Shown[]).map((each) => [each.name, each]));
-    const lines = (row["lines"] ?? []) as Line[];
+    const [row = {}] = await connection.queryLast(SETTINGS_SQL);
+    const shown = new Map((row["shown"] as PgSettingsRow[]).map((each) => [each.name, each]));
+    const lines = (row["lines"] ?? []) as PgFileSettingsRow[];
     for (const line of lines) line.name &&= line.name.toLowerCase();
     return { loadedAt: String(row["at"]), shown, lines };
   } finally {
@@ -83,46 +83,46 @@ const UNITS = new Map(
  * Parses a value into bytes or milliseconds. `unit`, such as `8kB`, applies to a number without its own unit. Returns
  * NaN if the value is not an amount.
  */
-export function amountOf(value: string, unit: string | null): number {
-  const [, number, own] = /^\s*(-?\d+(?:\.\d*)?(?:e[+-]?\d+)?|0x[\da-f]+)\s*([a-z]*)\s*$/i.exec(value) ?? [];
-  if (own) return Number(number) * (UNITS.get(own) ?? Number.NaN);
-  return Number(number) * (unit === null ? 1 : amountOf(/^\d/.test(unit) ? unit : `1${unit}`, null));
+export function parseAmount(value: string, unit: string | null): number {
+  const [, number, ownUnit] = /^\s*(-?\d+(?:\.\d*)?(?:e[+-]?\d+)?|0x[\da-f]+)\s*([a-z]*)\s*$/i.exec(value) ?? [];
+  if (ownUnit) return Number(number) * (UNITS.get(ownUnit) ?? Number.NaN);
+  return Number(number) * (unit === null ? 1 : parseAmount(/^\d/.test(unit) ? unit : `1${unit}`, null));
 }
 
 export function isSameValue(a: string, b: string, unit: string | null): boolean {
-  const plain = (value: string) =>
+  const normalize = (value: string) =>
     value
       .toLowerCase()
       .replace(/^(?:on|true|yes)$/, "1")
       .replace(/^(?:off|false|no)$/, "0")
       .replaceAll(/\s*,\s*/g, ",");
   // The server rounds a value to its unit.
-  const tolerance = unit === null ? 0 : amountOf("1", unit) / 2;
-  return plain(a) === plain(b) || Math.abs(amountOf(a, unit) - amountOf(b, unit)) <= tolerance;
+  const tolerance = unit === null ? 0 : parseAmount("1", unit) / 2;
+  return normalize(a) === normalize(b) || Math.abs(parseAmount(a, unit) - parseAmount(b, unit)) <= tolerance;
 }
 
 /**
  * Lists the settings of `content` that the server takes from elsewhere, with a different value. `later` are the lines
  * that are read after the managed file.
  */
-export function overriddenAmong(
+export function listOverridden(
   { content }: Pick<ConfigTask, "content">,
-  later: readonly Line[],
-  given: ReadonlyMap<string, string>,
-  shown: Settings["shown"],
-): Overridden[] {
+  later: readonly PgFileSettingsRow[],
+  commandLine: ReadonlyMap<string, string>,
+  shown: SettingsSnapshot["shown"],
+): OverriddenSetting[] {
   return Object.entries(content.settings).flatMap(([name, value]) => {
     const line = later.findLast((each) => each.name === name);
-    const other = given.get(name) ?? line?.setting ?? value;
+    const other = commandLine.get(name) ?? line?.setting ?? value;
     if (isSameValue(other, value, shown.get(name)?.unit ?? null)) return [];
-    if (given.has(name)) return [{ name, by: "the server's command line: start the server once without it" }];
-    const by = isAltered(line)
+    if (commandLine.has(name)) return [{ name, by: "the server's command line: start the server once without it" }];
+    const by = isFromAlterSystem(line)
       ? `ALTER SYSTEM: run ALTER SYSTEM RESET ${name} there`
       : `line ${line?.sourceline} of ${line?.sourcefile}: delete it, or move it above the include of interrex.conf`;
     return [{ name, by }];
   });
 }
 
-export function isAltered(line: Line | undefined): boolean {
+export function isFromAlterSystem(line: PgFileSettingsRow | undefined): boolean {
   return [SETTINGS_FILE, MEMBER_FILE].some((name) => line?.sourcefile?.endsWith(`/${name}`));
 }

@@ -4,10 +4,10 @@
  * have their own limit.
  */
 import { Socket } from "node:net";
-import type { Tls } from "./tls.ts";
+import type { PostgresTls } from "./tls.ts";
 import { startProcess } from "../../../os/programs.ts";
 
-export interface Way {
+export interface LoginMethod {
   tls: boolean;
   replication: "database" | "true" | undefined;
   /** The account that connects to the Unix socket, or null for this process's own. */
@@ -18,14 +18,14 @@ export interface Way {
 export interface ServerAccount {
   uid: number;
   /** Whether the server requires this account instead of the agent's own. */
-  isWanted: boolean;
+  isRequired: boolean;
 }
 
-interface Destination {
+interface LoginTarget {
   host: string;
-  replication?: Way["replication"];
+  replication?: LoginMethod["replication"];
   /** Whether to try with TLS, without it or both, in the order of the attempts. */
-  order: Tls["order"];
+  order: PostgresTls["order"];
   account?: ServerAccount | null;
 }
 
@@ -33,25 +33,25 @@ interface Destination {
 const NOT_AUTHORISED = "28000";
 const TOO_MANY_CONNECTIONS = "53300";
 
-export function firstWay({ replication, order, account = null }: Destination): Way {
-  return { tls: order[0] === "tls", replication, account: account?.isWanted === true ? account : null };
+export function firstLoginMethod({ replication, order, account = null }: LoginTarget): LoginMethod {
+  return { tls: order[0] === "tls", replication, account: account?.isRequired === true ? account : null };
 }
 
 /** Returns the method to try after `error`, or null if no other method can help. Spec: LOGIN-1 */
-export function nextWay(destination: Destination, way: Way, error: unknown): Way | null {
+export function nextLoginMethod(destination: LoginTarget, method: LoginMethod, error: unknown): LoginMethod | null {
   const { code = "" } = error as { code?: string };
   const account = destination.account ?? null;
   const isRefused = code === NOT_AUTHORISED;
   // No server is listening. It may restart with different rules, so forget which account it required.
-  if (account && (code === "ENOENT" || code === "ECONNREFUSED")) account.isWanted = false;
-  const other = destination.order[destination.order.indexOf(way.tls ? "tls" : "plain") + 1];
-  if (other !== undefined && (isRefused || isWithoutTls(error))) return { ...way, tls: other === "tls" };
+  if (account && (code === "ENOENT" || code === "ECONNREFUSED")) account.isRequired = false;
+  const other = destination.order[destination.order.indexOf(method.tls ? "tls" : "plain") + 1];
+  if (other !== undefined && (isRefused || isTlsUnsupported(error))) return { ...method, tls: other === "tls" };
   // This does not check `isRequired`, because another connection may have set it in the meantime.
-  if (account && isRefused && way.account === null) {
-    account.isWanted = true;
-    return { ...way, account };
+  if (account && isRefused && method.account === null) {
+    account.isRequired = true;
+    return { ...method, account };
   }
-  if (code === TOO_MANY_CONNECTIONS && way.replication === undefined) return { ...way, replication: "database" };
+  if (code === TOO_MANY_CONNECTIONS && method.replication === undefined) return { ...method, replication: "database" };
   return null;
 }
 
@@ -60,19 +60,19 @@ export function nextWay(destination: Destination, way: Way, error: unknown): Way
  * connections are in use, or if a `pg_hba.conf` rule matched that attempt and none matched the later one. For example,
  * a rule that requires a certificate never matches an attempt without TLS.
  */
-export function moreTelling(earlier: unknown, later: unknown): unknown {
-  const codeOf = (error: unknown) => (error as { code?: string } | undefined)?.code ?? "";
-  if (codeOf(earlier) === TOO_MANY_CONNECTIONS && /^(28|42|53)/.test(codeOf(later))) return earlier;
-  return codeOf(earlier) === NOT_AUTHORISED && !namesRules(earlier) && namesRules(later) ? earlier : later;
+export function pickClearerError(earlier: unknown, later: unknown): unknown {
+  const getCode = (error: unknown) => (error as { code?: string } | undefined)?.code ?? "";
+  if (getCode(earlier) === TOO_MANY_CONNECTIONS && /^(28|42|53)/.test(getCode(later))) return earlier;
+  return getCode(earlier) === NOT_AUTHORISED && !mentionsHbaFile(earlier) && mentionsHbaFile(later) ? earlier : later;
 }
 
 /** When no rule matches a client, the server's message names `pg_hba.conf`, in every language. */
-function namesRules(error: unknown): boolean {
+function mentionsHbaFile(error: unknown): boolean {
   return error instanceof Error && error.message.includes("pg_hba.conf");
 }
 
 /** Whether the server does not support TLS, or no version of it that the agent supports. */
-function isWithoutTls(error: unknown): boolean {
+function isTlsUnsupported(error: unknown): boolean {
   const { code = "", message = "" } = error as { code?: string; message?: string };
   return /\bSSL\b/.test(message) || /^(EPROTO|ERR_SSL_|ERR_TLS_)/.test(code);
 }
@@ -84,7 +84,7 @@ function isWithoutTls(error: unknown): boolean {
 // refuse to do that. There, a child process started under that account connects, and passes the open socket back.
 
 const CHILD_DEADLINE_MS = 10_000;
-const CHILD = `
+const CHILD_SCRIPT = `
   const socket = require("node:net").connect(process.argv[1]);
   socket.on("connect", () => process.send("connected", socket, () => process.disconnect()));
   socket.on("error", () => process.disconnect());`;
@@ -93,8 +93,8 @@ const CHILD = `
  * Returns a socket for `path` whose `connect` uses the account `uid`, or this process's own account if that is
  * impossible. Spec: LOGIN-1
  */
-export async function socketAs(uid: number, path: string): Promise<Socket> {
-  if (!mayChangeAccount()) return (await handedOver(uid, path)) ?? new Socket();
+export async function createSocketAs(uid: number, path: string): Promise<Socket> {
+  if (!mayChangeAccount()) return (await connectInChildProcess(uid, path)) ?? new Socket();
   const socket = new Socket();
   connectAs(socket, uid);
   return socket;
@@ -136,9 +136,9 @@ function connectAs(socket: Socket, uid: number): void {
  * Returns a socket that a child process has already connected, so its `connect` only emits the event. Returns null if
  * the child failed.
  */
-function handedOver(uid: number, path: string): Promise<Socket | null> {
+function connectInChildProcess(uid: number, path: string): Promise<Socket | null> {
   return new Promise((resolve) => {
-    const command = { file: process.execPath, args: ["-e", CHILD, path], env: {} };
+    const command = { file: process.execPath, args: ["-e", CHILD_SCRIPT, path], env: {} };
     const child = startProcess(command, {
       uid,
       cwd: "/",
@@ -146,13 +146,13 @@ function handedOver(uid: number, path: string): Promise<Socket | null> {
       timeout: CHILD_DEADLINE_MS,
       killSignal: "SIGKILL",
     });
-    child.once("message", (_, handle) => resolve(handle instanceof Socket ? connected(handle) : null));
+    child.once("message", (_, handle) => resolve(handle instanceof Socket ? wrapConnectedSocket(handle) : null));
     child.once("error", () => resolve(null));
     child.once("exit", () => resolve(null));
   });
 }
 
-function connected(socket: Socket): Socket {
+function wrapConnectedSocket(socket: Socket): Socket {
   const connect = (): Socket => {
     process.nextTick(() => socket.emit("connect"));
     return socket;

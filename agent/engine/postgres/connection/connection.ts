@@ -3,11 +3,18 @@ import { Socket } from "node:net";
 import { homedir } from "node:os";
 import { join } from "node:path";
 import { Client, type ClientConfig } from "pg";
-import { within } from "../../../os/deadline.ts";
-import { socketAs, firstWay, moreTelling, nextWay, type ServerAccount, type Way } from "./authentication.ts";
-import { findPassword, whyIgnored, type PasswordQuery } from "../files/password-file.ts";
-import { socketPathOf } from "../options.ts";
-import type { Tls } from "./tls.ts";
+import { withTimeout } from "../../../os/deadline.ts";
+import {
+  createSocketAs,
+  firstLoginMethod,
+  pickClearerError,
+  nextLoginMethod,
+  type ServerAccount,
+  type LoginMethod,
+} from "./authentication.ts";
+import { findPassword, checkPasswordFile, type PasswordQuery } from "../files/password-file.ts";
+import { getSocketPath } from "../options.ts";
+import type { PostgresTls } from "./tls.ts";
 
 export interface ConnectionTarget {
   /** A host name or address, or the directory of a Unix socket. */
@@ -22,7 +29,7 @@ export interface ConnectionTarget {
   /** With `database` the session accepts both SQL and replication commands; with `true`, only replication commands. */
   replication?: "database" | "true";
   /** How TLS is used. If omitted, the connection is unencrypted. */
-  tls?: Tls;
+  tls?: PostgresTls;
   /**
    * The server's account, if this process runs under another one. Peer authentication on the Unix socket may require
    * it.
@@ -34,7 +41,7 @@ export interface ConnectionTarget {
    */
   options?: () => string;
   /** Awaited before the connection is opened. Must not reject. */
-  entry?: () => Promise<void>;
+  beforeConnect?: () => Promise<void>;
 }
 
 export type Row = Record<string, unknown>;
@@ -48,7 +55,7 @@ type Driver = Client & {
   connection: { sendCopyFromChunk: (data: Buffer) => void; endCopyFrom: () => void };
 };
 
-interface Open {
+interface OpenConnection {
   client: Driver;
   socket: Socket;
   /** The names of the prepared statements, by SQL text. */
@@ -59,30 +66,30 @@ interface Open {
  * Returns the code of a system error or SQL error, such as `ECONNREFUSED` or `57P03`, or an empty string if it has
  * none.
  */
-export function codeOf(error: unknown): string {
+export function getErrorCode(error: unknown): string {
   const { code } = (error ?? {}) as { code?: unknown };
   return typeof code === "string" ? code : "";
 }
 
 /** Whether the error is a response from the server (it has an SQLSTATE), rather than a failure to reach it. */
-export function isServerRefusal(error: unknown): boolean {
-  return /^[0-9A-Z]{5}$/.test(codeOf(error)) && /^\d/.test(codeOf(error));
+export function isServerError(error: unknown): boolean {
+  return /^[0-9A-Z]{5}$/.test(getErrorCode(error)) && /^\d/.test(getErrorCode(error));
 }
 
-const NO_TLS: Tls = { order: ["plain"], options: () => ({}) };
+const NO_TLS: PostgresTls = { order: ["plain"], options: () => ({}) };
 
 export class ServerConnection {
   readonly #target: ConnectionTarget;
-  readonly #tls: Tls;
+  readonly #tls: PostgresTls;
   readonly #onLost: () => void;
-  #opening: Promise<Open> | null = null;
-  #current: Open | null = null;
+  #opening: Promise<OpenConnection> | null = null;
+  #current: OpenConnection | null = null;
   #isUp = false;
   /**
    * A token that is replaced whenever the connection ends, so that earlier connection attempts can tell that they are
    * obsolete.
    */
-  #life = {};
+  #generation = {};
   /** The socket of the latest connection attempt, even if that attempt has ended. */
   #socket: Socket | null = null;
 
@@ -94,7 +101,7 @@ export class ServerConnection {
   }
 
   /** Returns a new connection to the same server, with the same login. */
-  another(database = this.#target.database): ServerConnection {
+  clone(database = this.#target.database): ServerConnection {
     return new ServerConnection({ ...this.#target, database });
   }
 
@@ -116,7 +123,7 @@ export class ServerConnection {
    * Whether the server has sent any data since the last connection attempt. An accepted connection proves nothing,
    * because the kernel accepts connections even if the server hangs.
    */
-  get hasSpoken(): boolean {
+  get hasResponded(): boolean {
     return (this.#socket?.bytesRead ?? 0) > 0;
   }
 
@@ -126,19 +133,19 @@ export class ServerConnection {
   }
 
   /** Runs a query without a timeout. This is for the probe, which may hang for as long as the server does. */
-  async ask(sql: string): Promise<Row[]> {
+  async query(sql: string): Promise<Row[]> {
     const { client } = await this.#open();
     return (await client.query<Row>(sql)).rows;
   }
 
   /** Like `query`, but for several statements. Returns the rows of the last one. */
-  async askLast(sql: string): Promise<Row[]> {
+  async queryLast(sql: string): Promise<Row[]> {
     const { client } = await this.#open();
     return [await client.query<Row>(sql)].flat().at(-1)?.rows ?? [];
   }
 
   /** Like `query`, but prepares the statement, so that the server plans a repeated query only once per connection. */
-  async askOften(sql: string): Promise<Row[]> {
+  async queryPrepared(sql: string): Promise<Row[]> {
     const { client, prepared } = await this.#open();
     const name = prepared.get(sql) ?? `interrex_${prepared.size + 1}`;
     if (!prepared.has(sql)) await client.query(`PREPARE ${name} AS ${sql}`);
@@ -147,11 +154,11 @@ export class ServerConnection {
   }
 
   /** Runs a query, and closes the connection if there is no response within `ms`. */
-  async askWithin(sql: string, ms: number): Promise<Row[]> {
+  async queryWithin(sql: string, ms: number): Promise<Row[]> {
     try {
-      return await within(this.ask(sql), ms, "the server");
+      return await withTimeout(this.query(sql), ms, "the server");
     } catch (error) {
-      if (!isServerRefusal(error)) this.discard();
+      if (!isServerError(error)) this.discard();
       throw error;
     }
   }
@@ -160,9 +167,9 @@ export class ServerConnection {
    * Runs one query, then closes the connection. If it stayed open, it could lead to a leftover backend of a server that
    * has exited.
    */
-  async askOnce(sql: string, ms: number): Promise<Row[]> {
+  async queryOnce(sql: string, ms: number): Promise<Row[]> {
     try {
-      return await this.askWithin(sql, ms);
+      return await this.queryWithin(sql, ms);
     } finally {
       this.discard();
     }
@@ -190,16 +197,16 @@ export class ServerConnection {
    * Starts a replication stream, sends the server one message on it, and ends the stream. When this resolves, the
    * server has read the message.
    */
-  async answerStream(sql: string, answer: Buffer, ms: number): Promise<void> {
-    const { client } = await within(this.#open(), ms, "the server");
+  async sendOnStream(sql: string, message: Buffer, ms: number): Promise<void> {
+    const { client } = await withTimeout(this.#open(), ms, "the server");
     const { connection } = client;
-    const give = () => {
-      connection.sendCopyFromChunk(answer);
+    const sendMessage = () => {
+      connection.sendCopyFromChunk(message);
       connection.endCopyFrom();
     };
-    connection.once("replicationStart", give);
+    connection.once("replicationStart", sendMessage);
     try {
-      await within(client.query(sql), ms, "the server");
+      await withTimeout(client.query(sql), ms, "the server");
     } catch (error) {
       this.discard();
       throw error;
@@ -217,50 +224,54 @@ export class ServerConnection {
     this.#current = null;
     this.#opening = null;
     this.#isUp = false;
-    this.#life = {};
+    this.#generation = {};
   }
 
-  #open(): Promise<Open> {
+  #open(): Promise<OpenConnection> {
     this.#opening ??= this.#start();
     return this.#opening;
   }
 
   /** Tries one login method after another, as long as the error suggests that another may work. */
-  async #start(): Promise<Open> {
-    const life = this.#life;
+  async #start(): Promise<OpenConnection> {
+    const generation = this.#generation;
     try {
-      await this.#target.entry?.();
-      let clearest: unknown;
-      const entrance = { ...this.#target, order: this.#tls.order };
-      for (let way: Way | null = firstWay(entrance); way && this.#life === life;) {
+      await this.#target.beforeConnect?.();
+      let clearestError: unknown;
+      const loginTarget = { ...this.#target, order: this.#tls.order };
+      for (let method: LoginMethod | null = firstLoginMethod(loginTarget); method && this.#generation === generation;) {
         try {
-          const open = await this.#connect(way);
-          if (this.#life === life) this.#isUp = true;
+          const open = await this.#connect(method);
+          if (this.#generation === generation) this.#isUp = true;
           return open;
         } catch (error) {
-          clearest = moreTelling(clearest, error);
-          way = nextWay(entrance, way, error);
+          clearestError = pickClearerError(clearestError, error);
+          method = nextLoginMethod(loginTarget, method, error);
         }
       }
-      throw clearest ?? new Error("the connection was abandoned before it was established");
+      throw clearestError ?? new Error("the connection was abandoned before it was established");
     } catch (error) {
-      if (this.#life === life) this.#forget();
+      if (this.#generation === generation) this.#forget();
       throw error;
     }
   }
 
-  async #connect(way: Way): Promise<Open> {
-    const life = this.#life;
-    const socket = await this.#socketFor(way);
-    if (this.#life !== life) {
+  async #connect(method: LoginMethod): Promise<OpenConnection> {
+    const generation = this.#generation;
+    const socket = await this.#createSocket(method);
+    if (this.#generation !== generation) {
       socket.destroy();
       throw new Error("the connection was abandoned before it was established");
     }
-    const open: Open = { socket, client: new Client(this.#config(socket, way)) as Driver, prepared: new Map() };
+    const open: OpenConnection = {
+      socket,
+      client: new Client(this.#buildConfig(socket, method)) as Driver,
+      prepared: new Map(),
+    };
     this.#current = open;
     this.#socket = socket;
-    open.client.on("error", () => this.#lost(open));
-    open.client.on("end", () => this.#lost(open));
+    open.client.on("error", () => this.#handleLost(open));
+    open.client.on("end", () => this.#handleLost(open));
     try {
       await open.client.connect();
       return open;
@@ -270,12 +281,12 @@ export class ServerConnection {
     }
   }
 
-  async #socketFor({ account }: Way): Promise<Socket> {
+  async #createSocket({ account }: LoginMethod): Promise<Socket> {
     const { host: socketDirectory, port } = this.#target;
-    return account ? socketAs(account.uid, socketPathOf({ socketDirectory, port })) : new Socket();
+    return account ? createSocketAs(account.uid, getSocketPath({ socketDirectory, port })) : new Socket();
   }
 
-  #lost(open: Open): void {
+  #handleLost(open: OpenConnection): void {
     // If the connection was never open, the caller that is opening it gets the error.
     if (this.#current !== open || !this.#isUp) return;
     this.#forget();
@@ -283,7 +294,7 @@ export class ServerConnection {
     this.#onLost();
   }
 
-  #config(socket: Socket, { tls, replication }: Way): ClientConfig {
+  #buildConfig(socket: Socket, { tls, replication }: LoginMethod): ClientConfig {
     const { host, port, user, database, password, passwordFile, applicationName, options } = this.#target;
     return {
       host,
@@ -297,8 +308,8 @@ export class ServerConnection {
       stream: () => socket,
       password: () => {
         const query = { host, port, database, user };
-        if (passwordFile !== null) return passwordFrom(passwordFile, query);
-        return password || usualPassword(query);
+        if (passwordFile !== null) return readPassword(passwordFile, query);
+        return password || findDefaultPassword(query);
       },
       ...(replication && { replication }),
       ...(options && { options: options() }),
@@ -310,9 +321,10 @@ export class ServerConnection {
  * Looks for the password where libpq does, for when no password file is configured. Throws an error that includes the
  * remedy if there is none.
  */
-function usualPassword(query: PasswordQuery): string {
+function findDefaultPassword(query: PasswordQuery): string {
   const { PGPASSWORD: given, PGPASSFILE: path = join(homedir(), ".pgpass") } = process.env;
-  const found = given || (whyIgnored(path, process.getuid?.() ?? 0) === null ? findPassword(path, query) : undefined);
+  const found =
+    given || (checkPasswordFile(path, process.getuid?.() ?? 0) === null ? findPassword(path, query) : undefined);
   if (found !== undefined) return found;
   throw new Error(
     `the server wants a password for ${query.user}, and there is none: name a file that has it in server.password_file`,
@@ -323,12 +335,14 @@ function usualPassword(query: PasswordQuery): string {
  * Called when the server requests a password. Throws an error that includes the remedy, because the driver's own error
  * would not name the file.
  */
-function passwordFrom(path: string, query: PasswordQuery): string {
+function readPassword(path: string, query: PasswordQuery): string {
   let found: string | undefined;
   try {
     found = findPassword(path, query);
   } catch (error) {
-    throw new Error(`the server wants a password, and ${path} cannot be read (${codeOf(error)})`, { cause: error });
+    throw new Error(`the server wants a password, and ${path} cannot be read (${getErrorCode(error)})`, {
+      cause: error,
+    });
   }
   if (found === undefined) {
     const { host, port, database, user } = query;

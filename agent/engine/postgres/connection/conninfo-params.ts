@@ -6,26 +6,26 @@
 export type ConninfoParams = Map<string, string>;
 
 export function parseConninfo(conninfo: string): ConninfoParams {
-  return /^postgres(?:ql)?:\/\//.test(conninfo) ? paramsOfUri(conninfo) : paramsOfPairs(conninfo);
+  return /^postgres(?:ql)?:\/\//.test(conninfo) ? parseUri(conninfo) : parseKeywordValuePairs(conninfo);
 }
 
-export function renderConninfo(words: ConninfoParams): string {
-  return [...words].map(([key, value]) => `${key}=${quoteWord(value)}`).join(" ");
+export function renderConninfo(params: ConninfoParams): string {
+  return [...params].map(([key, value]) => `${key}=${quoteValue(value)}`).join(" ");
 }
 
-function paramsOfPairs(conninfo: string): ConninfoParams {
-  const words: ConninfoParams = new Map();
+function parseKeywordValuePairs(conninfo: string): ConninfoParams {
+  const params: ConninfoParams = new Map();
   for (const match of conninfo.matchAll(/(\w+)\s*=\s*(?:'((?:[^'\\]|\\.)*)'|((?:[^\s\\]|\\.)*))/g)) {
-    words.set(match[1] ?? "", (match[2] ?? match[3] ?? "").replaceAll(/\\(.)/g, "$1"));
+    params.set(match[1] ?? "", (match[2] ?? match[3] ?? "").replaceAll(/\\(.)/g, "$1"));
   }
-  return words;
+  return params;
 }
 
-function paramsOfUri(uri: string): ConninfoParams {
+function parseUri(uri: string): ConninfoParams {
   const match = /^\w+:\/\/(?:([^:@/?]*)(?::([^@/?]*))?@)?([^/?]*)(?:\/([^?]*))?(?:\?(.*))?$/.exec(uri);
   if (!match) return new Map();
-  const [, user, password, places = "", database, parameters = ""] = match;
-  const hosts = places.split(",").map((place) => /^(\[[^\]]*\]|[^:]*)(?::(\d*))?$/.exec(place) ?? []);
+  const [, user, password, hostList = "", database, parameters = ""] = match;
+  const hosts = hostList.split(",").map((hostAndPort) => /^(\[[^\]]*\]|[^:]*)(?::(\d*))?$/.exec(hostAndPort) ?? []);
   const given: [string, string | undefined][] = [
     ["user", user],
     ["password", password],
@@ -34,14 +34,14 @@ function paramsOfUri(uri: string): ConninfoParams {
     ["dbname", database],
     ...parameters.split("&").map((pair): [string, string] => {
       const [key = "", ...value] = pair.split("=");
-      return [decoded(key), value.join("=")];
+      return [percentDecode(key), value.join("=")];
     }),
   ];
-  return new Map(given.flatMap(([key, value]) => (key && value ? [[key, decoded(value)]] : [])));
+  return new Map(given.flatMap(([key, value]) => (key && value ? [[key, percentDecode(value)]] : [])));
 }
 
 /** Text that is not valid percent-encoding is returned unchanged. */
-function decoded(text: string): string {
+function percentDecode(text: string): string {
   try {
     return decodeURIComponent(text);
   } catch {
@@ -49,6 +49,6 @@ function decoded(text: string): string {
   }
 }
 
-function quoteWord(value: string): string {
+function quoteValue(value: string): string {
   return /^[\w.:/-]+$/.test(value) ? value : `'${value.replaceAll(/(['\\])/g, "\\$1")}'`;
 }

@@ -44,7 +44,7 @@ const SETTINGS: { name: string; value: string; since?: number }[] = [
  * Spec: LOGIN-1
  */
 export function sessionOptions(major: number | null): string {
-  return optionsOf(SETTINGS, major);
+  return formatOptions(SETTINGS, major);
 }
 
 /**
@@ -61,10 +61,10 @@ export function sessionStatements(): string {
 /** Returns options that only disable the timeouts, for a command that the operator runs. */
 export function withoutTimeouts(major: number | null): string {
   const timeouts = SETTINGS.filter(({ name }) => name.endsWith("_timeout"));
-  return optionsOf(timeouts, major);
+  return formatOptions(timeouts, major);
 }
 
-function optionsOf(settings: typeof SETTINGS, major: number | null): string {
+function formatOptions(settings: typeof SETTINGS, major: number | null): string {
   return settings
     .filter(({ since = 0 }) => since <= (major ?? 0))
     .map(({ name, value }) => `-c ${name}=${value.replaceAll(" ", String.raw`\ `)}`)

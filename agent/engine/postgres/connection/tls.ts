@@ -5,14 +5,14 @@ import { join } from "node:path";
 import { checkServerIdentity, type ConnectionOptions, type PeerCertificate } from "node:tls";
 import type { ConninfoParams } from "./conninfo-params.ts";
 
-export interface Tls {
+export interface PostgresTls {
   /** Whether to connect without TLS, with TLS, or with the second after the first is rejected. */
   order: ("plain" | "tls")[];
   /** Reads the certificates. An unreadable one is omitted, and the server then reports what is missing. */
   options: () => ConnectionOptions;
 }
 
-const ORDERS: Record<string, Tls["order"]> = {
+const ORDERS: Record<string, PostgresTls["order"]> = {
   disable: ["plain"],
   allow: ["plain", "tls"],
   prefer: ["tls", "plain"],
@@ -21,33 +21,36 @@ const ORDERS: Record<string, Tls["order"]> = {
 /**
  * `home` is the home directory of the server's account, where certificates are looked up if no parameter names them.
  */
-export function tlsOf(words: ConninfoParams, home: string | null): Tls {
-  const mode = words.get("sslmode") ?? "prefer";
-  return { order: ORDERS[mode] ?? ["tls"], options: () => optionsOf(words, { mode, home }) };
+export function buildTls(params: ConninfoParams, home: string | null): PostgresTls {
+  const mode = params.get("sslmode") ?? "prefer";
+  return { order: ORDERS[mode] ?? ["tls"], options: () => buildTlsOptions(params, { mode, home }) };
 }
 
-function optionsOf(words: ConninfoParams, { mode, home }: { mode: string; home: string | null }): ConnectionOptions {
-  const pathOf = (word: string, name: string): string | undefined => {
-    const path = words.get(word) ?? (home === null ? undefined : join(home, ".postgresql", name));
-    return path !== undefined && (words.has(word) || existsSync(path)) ? path : undefined;
+function buildTlsOptions(
+  params: ConninfoParams,
+  { mode, home }: { mode: string; home: string | null },
+): ConnectionOptions {
+  const findPath = (param: string, name: string): string | undefined => {
+    const path = params.get(param) ?? (home === null ? undefined : join(home, ".postgresql", name));
+    return path !== undefined && (params.has(param) || existsSync(path)) ? path : undefined;
   };
-  const root = pathOf("sslrootcert", "root.crt");
-  const cert = words.get("sslcertmode") === "disable" ? undefined : pathOf("sslcert", "postgresql.crt");
-  const key = cert && pathOf("sslkey", "postgresql.key");
-  const passphrase = words.get("sslpassword");
+  const root = findPath("sslrootcert", "root.crt");
+  const cert = params.get("sslcertmode") === "disable" ? undefined : findPath("sslcert", "postgresql.crt");
+  const key = cert && findPath("sslkey", "postgresql.key");
+  const passphrase = params.get("sslpassword");
   const hasRoot = root !== undefined && (root === "system" || existsSync(root));
   return {
     // As in libpq, a root certificate is verified whenever there is one, whatever `sslmode` says.
     rejectUnauthorized: hasRoot || mode.startsWith("verify-"),
-    ...(root !== "system" && contentOf("ca", root)),
-    ...contentOf("cert", cert),
-    ...contentOf("key", key),
+    ...(root !== "system" && readTlsFile("ca", root)),
+    ...readTlsFile("cert", cert),
+    ...readTlsFile("key", key),
     ...(passphrase !== undefined && { passphrase }),
-    checkServerIdentity: mode === "verify-full" || root === "system" ? identityError : () => undefined,
+    checkServerIdentity: mode === "verify-full" || root === "system" ? verifyIdentity : () => undefined,
   };
 }
 
-function contentOf(name: "ca" | "cert" | "key", path: string | undefined): ConnectionOptions {
+function readTlsFile(name: "ca" | "cert" | "key", path: string | undefined): ConnectionOptions {
   try {
     return path === undefined ? {} : { [name]: readFileSync(path) };
   } catch {
@@ -56,7 +59,7 @@ function contentOf(name: "ca" | "cert" | "key", path: string | undefined): Conne
 }
 
 /** As in libpq, an IP address may also appear as the common name or as a DNS name of the certificate. */
-function identityError(host: string, certificate: PeerCertificate): Error | undefined {
+function verifyIdentity(host: string, certificate: PeerCertificate): Error | undefined {
   const error = checkServerIdentity(host, certificate);
   const names = [
     certificate.subject.CN,

@@ -10,16 +10,23 @@ import type { Endpoint } from "#shared/domain/messages.ts";
 import { readIfExists } from "#shared/io/read-file.ts";
 import { parseConninfo, renderConninfo, type ConninfoParams } from "./conninfo-params.ts";
 import { writeDurably } from "../../../os/files.ts";
-import { codeOf } from "./connection.ts";
+import { getErrorCode } from "./connection.ts";
 import type { PostgresOptions } from "../options.ts";
-import { findPassword, whyIgnored } from "../files/password-file.ts";
+import { findPassword, checkPasswordFile } from "../files/password-file.ts";
 
 /** Both names end in `.conf`, so a rebuild preserves them as configuration files. */
-export const WORDS = "interrex.upstream.conf";
-export const PASSWORDS = "interrex.passwords.conf";
+export const UPSTREAM_PARAMS_FILE = "interrex.upstream.conf";
+export const PASSWORDS_FILE = "interrex.passwords.conf";
 
 /** Parameters that apply to only one upstream, or that the agent sets itself. */
-export const PLACE = ["host", "hostaddr", "port", "target_session_attrs", "load_balance_hosts", "application_name"];
+export const PER_UPSTREAM_PARAMS = [
+  "host",
+  "hostaddr",
+  "port",
+  "target_session_attrs",
+  "load_balance_hosts",
+  "application_name",
+];
 
 export type StreamIdentity = Pick<
   PostgresOptions,
@@ -41,30 +48,30 @@ interface UpstreamLogin {
 }
 
 /** Saves the parameters of a connection string that an operator wrote. */
-export function saveConninfoParams(dataDirectory: string, operators: ConninfoParams): void {
-  const words = new Map(operators);
-  const password = words.get("password");
+export function saveConninfoParams(dataDirectory: string, operatorParams: ConninfoParams): void {
+  const params = new Map(operatorParams);
+  const password = params.get("password");
   if (password !== undefined) {
     // The password goes into a file, because pg_rewind gets the parameters on its command line, which every account on
     // the host can read.
-    words.delete("password");
-    words.set("passfile", keepPassword(dataDirectory, password));
+    params.delete("password");
+    params.set("passfile", saveUpstreamPassword(dataDirectory, password));
   }
-  writeIfOther(join(dataDirectory, WORDS), `${renderConninfo(words)}\n`);
+  writeIfChanged(join(dataDirectory, UPSTREAM_PARAMS_FILE), `${renderConninfo(params)}\n`);
 }
 
-export function savedConninfoParams(dataDirectory: string): ConninfoParams {
-  return parseConninfo(readIfExists(join(dataDirectory, WORDS)) ?? "");
+export function readSavedConninfoParams(dataDirectory: string): ConninfoParams {
+  return parseConninfo(readIfExists(join(dataDirectory, UPSTREAM_PARAMS_FILE)) ?? "");
 }
 
 /** Saves a password, valid for all hosts, in a libpq password file. Returns the file's path. */
-export function keepPassword(dataDirectory: string, password: string): string {
-  const path = join(dataDirectory, PASSWORDS);
-  writeIfOther(path, `*:*:*:*:${password.replaceAll(/([\\:])/g, String.raw`\$1`)}\n`);
+export function saveUpstreamPassword(dataDirectory: string, password: string): string {
+  const path = join(dataDirectory, PASSWORDS_FILE);
+  writeIfChanged(path, `*:*:*:*:${password.replaceAll(/([\\:])/g, String.raw`\$1`)}\n`);
   return path;
 }
 
-function writeIfOther(path: string, content: string): void {
+function writeIfChanged(path: string, content: string): void {
   if (readIfExists(path) !== content) writeDurably(path, content);
 }
 
@@ -72,11 +79,15 @@ function writeIfOther(path: string, content: string): void {
  * Returns the login that this member's server, and the agent on its behalf, uses for `upstream`, given the operator's
  * `params`. Spec: FOUND-10
  */
-export function loginTo(upstream: Endpoint, identity: StreamIdentity, words: ConninfoParams): UpstreamLogin {
-  const user = words.get("user") ?? identity.replicationUser;
-  const others = new Map(words);
-  for (const name of [...PLACE, "user", "password", "passfile"]) others.delete(name);
-  const { written, kept, login } = passparamsFor(upstream, identity, words);
+export function resolveUpstreamLogin(
+  upstream: Endpoint,
+  identity: StreamIdentity,
+  params: ConninfoParams,
+): UpstreamLogin {
+  const user = params.get("user") ?? identity.replicationUser;
+  const others = new Map(params);
+  for (const name of [...PER_UPSTREAM_PARAMS, "user", "password", "passfile"]) others.delete(name);
+  const { written, kept, login } = findPasswords(upstream, identity, params);
   const isStale =
     kept !== undefined && written !== undefined && written === refusedPasswords.get(identity.dataDirectory);
   return { user, ...(isStale ? { passwordFile: null, password: kept } : login), others };
@@ -92,14 +103,14 @@ export async function tryPassword(
   logIn: () => Promise<unknown>,
 ): Promise<void> {
   const { dataDirectory } = identity;
-  const { written, kept } = passparamsFor(upstream, identity, savedConninfoParams(dataDirectory));
+  const { written, kept } = findPasswords(upstream, identity, readSavedConninfoParams(dataDirectory));
   if (written === undefined || kept === undefined || written === kept) return;
   refusedPasswords.delete(dataDirectory);
   try {
     await logIn();
-    keepPassword(dataDirectory, written);
+    saveUpstreamPassword(dataDirectory, written);
   } catch (error) {
-    if (codeOf(error) === INVALID_PASSWORD) refusedPasswords.set(dataDirectory, written);
+    if (getErrorCode(error) === INVALID_PASSWORD) refusedPasswords.set(dataDirectory, written);
   }
 }
 
@@ -115,36 +126,36 @@ interface Passwords {
 /**
  * A role has the same password on all members, so the password for the previous upstream is also valid for the next.
  */
-function passparamsFor(upstream: Endpoint, identity: StreamIdentity, words: ConninfoParams): Passwords {
+function findPasswords(upstream: Endpoint, identity: StreamIdentity, params: ConninfoParams): Passwords {
   const { passwordFile: configured, runAs } = identity;
-  const user = words.get("user") ?? identity.replicationUser;
+  const user = params.get("user") ?? identity.replicationUser;
   const uid = runAs?.uid ?? process.getuid?.() ?? 0;
-  const home = homeOf(runAs);
-  const named = words.get("passfile") ?? null;
-  const copy = named !== null && basename(named) === PASSWORDS ? named : null;
+  const home = getServerHome(runAs);
+  const named = params.get("passfile") ?? null;
+  const copy = named !== null && basename(named) === PASSWORDS_FILE ? named : null;
   const own = copy === null ? named : null;
   const files = [configured, own, home && join(home, ".pgpass")].filter((path) => path !== null);
-  const usable = files.filter((path) => whyIgnored(path, uid) === null);
-  const look = (path: string, { host, port }: Endpoint) =>
-    passwordIn(path, { host, port, database: "replication", user });
-  const kept = words.get("password") ?? (copy === null ? undefined : look(copy, upstream));
-  const passwordFile = usable.find((path) => look(path, upstream) !== undefined);
+  const usable = files.filter((path) => checkPasswordFile(path, uid) === null);
+  const lookUp = (path: string, { host, port }: Endpoint) =>
+    findPasswordIfReadable(path, { host, port, database: "replication", user });
+  const kept = params.get("password") ?? (copy === null ? undefined : lookUp(copy, upstream));
+  const passwordFile = usable.find((path) => lookUp(path, upstream) !== undefined);
   if (passwordFile !== undefined)
-    return { written: look(passwordFile, upstream), kept, login: { passwordFile, password: null } };
-  const last = { host: words.get("host") ?? "", port: Number(words.get("port") ?? 5432) };
-  const written = usable.map((path) => look(path, last)).find((found) => found !== undefined);
-  const password = written ?? words.get("password") ?? null;
+    return { written: lookUp(passwordFile, upstream), kept, login: { passwordFile, password: null } };
+  const last = { host: params.get("host") ?? "", port: Number(params.get("port") ?? 5432) };
+  const written = usable.map((path) => lookUp(path, last)).find((found) => found !== undefined);
+  const password = written ?? params.get("password") ?? null;
   return { written, kept, login: { passwordFile: password === null ? (copy ?? configured ?? own) : null, password } };
 }
 
 /**
  * Returns the home directory in which the server's libpq looks for passwords and certificates that no parameter names.
  */
-export function homeOf(runAs: PostgresOptions["runAs"]): string | null {
+export function getServerHome(runAs: PostgresOptions["runAs"]): string | null {
   return (runAs === null ? process.env["HOME"] : runAs.home) ?? null;
 }
 
-function passwordIn(...query: Parameters<typeof findPassword>): string | undefined {
+function findPasswordIfReadable(...query: Parameters<typeof findPassword>): string | undefined {
   try {
     return findPassword(...query);
   } catch {

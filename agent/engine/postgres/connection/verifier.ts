@@ -5,7 +5,7 @@
 import { createHash, createHmac, pbkdf2Sync } from "node:crypto";
 
 /** The salt is derived from the password, so the same password always gives the same verifier. */
-export function verifierOf(password: string): string {
+export function computeScramVerifier(password: string): string {
   const salt = createHash("sha256").update(`salt ${password}`).digest().subarray(0, 16);
   const salted = pbkdf2Sync(password, salt, 4_096, 32, "sha256");
   const key = (name: string): Buffer => createHmac("sha256", salted).update(name).digest();

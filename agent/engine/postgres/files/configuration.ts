@@ -28,7 +28,7 @@ export const FIXED_SETTINGS: Record<string, string> = {
   "interrex.settings": "2",
 };
 
-const OF_A_MEMBER: ReadonlySet<string> = new Set([
+const MEMBER_SETTINGS: ReadonlySet<string> = new Set([
   ...Object.keys(FIXED_SETTINGS).filter((name) => name !== "interrex.settings"),
   "primary_conninfo",
   "primary_slot_name",
@@ -47,7 +47,7 @@ const DELAY = "recovery_min_apply_delay";
 const KEPT_DELAY = `interrex.${DELAY}`;
 
 /** Where a member receives its WAL from. */
-export type Feed =
+export type WalSource =
   /**
    * Keeps `primary_conninfo`, and restores a hidden `restore_command`. This is for a stopped server, whose next start
    * is kept from the archive by the file `interrex.archive-shut`.
@@ -100,11 +100,11 @@ export function renderSettings(settings: Setting[]): string {
 }
 
 /** Returns the settings in `before` with Interrex's settings applied on top. Spec: OPEN-5, FREEZE-3 */
-export function settle(before: Setting[], feed: Feed): Setting[] {
-  const settings = mapOf(before);
-  removeFormer(settings);
+export function applyManagedSettings(before: Setting[], source: WalSource): Setting[] {
+  const settings = toMap(before);
+  removeLegacySettings(settings);
   for (const [name, value] of Object.entries(FIXED_SETTINGS)) settings.set(name, value);
-  switch (feed.kind) {
+  switch (source.kind) {
     case "unchanged":
       restoreRestoreCommand(settings);
       restoreDelay(settings);
@@ -117,24 +117,24 @@ export function settle(before: Setting[], feed: Feed): Setting[] {
       hideRestoreCommand(settings);
       break;
     case "stream":
-      settings.set("primary_conninfo", feed.conninfo);
-      if (feed.slot !== null) settings.set("primary_slot_name", feed.slot ?? "");
-      if (feed.copiesSlots === true) settings.set("hot_standby_feedback", "on");
-      if (feed.hidesArchive === true) hideRestoreCommand(settings);
+      settings.set("primary_conninfo", source.conninfo);
+      if (source.slot !== null) settings.set("primary_slot_name", source.slot ?? "");
+      if (source.copiesSlots === true) settings.set("hot_standby_feedback", "on");
+      if (source.hidesArchive === true) hideRestoreCommand(settings);
       else restoreRestoreCommand(settings);
       restoreDelay(settings);
       break;
   }
-  return listOf(settings);
+  return toList(settings);
 }
 
 /**
  * Removes the `wal_sender_timeout` that the first version of Interrex wrote. In a file from a later version, the value
  * is the operator's.
  */
-function removeFormer(settings: Map<string, string>): void {
-  const isFirst = settings.has("restart_after_crash") && !settings.has("interrex.settings");
-  if (isFirst && settings.get("wal_sender_timeout") === "5s") settings.delete("wal_sender_timeout");
+function removeLegacySettings(settings: Map<string, string>): void {
+  const isFirstVersion = settings.has("restart_after_crash") && !settings.has("interrex.settings");
+  if (isFirstVersion && settings.get("wal_sender_timeout") === "5s") settings.delete("wal_sender_timeout");
 }
 
 function hideRestoreCommand(settings: Map<string, string>): void {
@@ -153,9 +153,9 @@ function restoreRestoreCommand(settings: Map<string, string>): void {
 /** Restores a hidden `restore_command`. Returns true if the file changed, so that a running server must reload it. */
 export function revealRestoreCommand(dataDirectory: string): boolean {
   return rewrite(dataDirectory, (before) => {
-    const settings = mapOf(before);
+    const settings = toMap(before);
     restoreRestoreCommand(settings);
-    return listOf(settings);
+    return toList(settings);
   });
 }
 
@@ -163,11 +163,11 @@ export function revealRestoreCommand(dataDirectory: string): boolean {
  * Suspends `recovery_min_apply_delay`, from the standby's next reload until it follows a primary or restarts.
  * Spec: CHOOSE-10
  */
-export function endDelay(dataDirectory: string): void {
+export function suspendReplayDelay(dataDirectory: string): void {
   rewrite(dataDirectory, (before) => {
-    const settings = mapOf(before);
+    const settings = toMap(before);
     if (!settings.has(KEPT_DELAY)) settings.set(KEPT_DELAY, settings.get(DELAY) ?? "");
-    return listOf(settings.set(DELAY, "0"));
+    return toList(settings.set(DELAY, "0"));
   });
 }
 
@@ -181,32 +181,32 @@ function restoreDelay(settings: Map<string, string>): void {
 }
 
 /** Whether a freeze has hidden the operator's `restore_command` in the file. */
-export function hidesRestoreCommand(dataDirectory: string): boolean {
+export function isRestoreCommandHidden(dataDirectory: string): boolean {
   return configuredSetting(dataDirectory, "restore_command") === "";
 }
 
 /** Writes the settings that are the same for every member, and no others. */
 export function writeFixedSettings(dataDirectory: string): void {
-  rewrite(dataDirectory, (before) => listOf(new Map([...mapOf(before), ...Object.entries(FIXED_SETTINGS)])));
+  rewrite(dataDirectory, (before) => toList(new Map([...toMap(before), ...Object.entries(FIXED_SETTINGS)])));
 }
 
 /** Writes one setting. Returns true if the file changed, so that a running server must reload it. */
 export function writeSetting(dataDirectory: string, { name, value }: Setting): boolean {
-  return rewrite(dataDirectory, (before) => listOf(mapOf(before).set(name, value)));
+  return rewrite(dataDirectory, (before) => toList(toMap(before).set(name, value)));
 }
 
 /**
  * Writes Interrex's settings. Returns true if the file changed, so that a running server must reload it. Spec: OPEN-6
  */
-export function writeConfiguration(dataDirectory: string, feed: Feed): boolean {
-  return rewrite(dataDirectory, (before) => settle(before, feed));
+export function writeConfiguration(dataDirectory: string, source: WalSource): boolean {
+  return rewrite(dataDirectory, (before) => applyManagedSettings(before, source));
 }
 
 function rewrite(dataDirectory: string, change: (before: Setting[]) => Setting[]): boolean {
   const before = readSettings(dataDirectory);
   const after = change(before);
   if (JSON.stringify(before) === JSON.stringify(after)) return false;
-  store(dataDirectory, after);
+  writeSettingsFiles(dataDirectory, after);
   return true;
 }
 
@@ -221,24 +221,24 @@ export function separateSettings(dataDirectory: string, quietMs: number, known =
   const stat = statSync(path, { throwIfNoEntry: false });
   if (!stat || Math.abs(Date.now() - stat.mtimeMs) < quietMs) return "";
   const stamp = `${stat.ino} ${stat.ctimeMs}`;
-  if (stamp !== known && settingsIn(path).some(isOfMember))
-    store(dataDirectory, listOf(mapOf(readSettings(dataDirectory))));
+  if (stamp !== known && readSettingsFile(path).some(isMemberSetting))
+    writeSettingsFiles(dataDirectory, toList(toMap(readSettings(dataDirectory))));
   return stamp;
 }
 
 /** An empty `restore_command` was written by a freeze, so it belongs in the member file. */
-function isOfMember({ name, value }: Setting): boolean {
-  return OF_A_MEMBER.has(name) || (name === "restore_command" && value === "");
+function isMemberSetting({ name, value }: Setting): boolean {
+  return MEMBER_SETTINGS.has(name) || (name === "restore_command" && value === "");
 }
 
 /**
  * The included file is written first, so that after a crash between the two writes each setting has either its old or
  * its new value.
  */
-function store(dataDirectory: string, settings: Setting[]): void {
+function writeSettingsFiles(dataDirectory: string, settings: Setting[]): void {
   const files = [
-    [MEMBER_FILE, renderSettings(settings.filter(isOfMember))],
-    [SETTINGS_FILE, renderSettings([INCLUDE, ...settings.filter((each) => !isOfMember(each))])],
+    [MEMBER_FILE, renderSettings(settings.filter(isMemberSetting))],
+    [SETTINGS_FILE, renderSettings([INCLUDE, ...settings.filter((each) => !isMemberSetting(each))])],
   ] as const;
   for (const [name, text] of files) {
     const path = join(dataDirectory, name);
@@ -248,20 +248,22 @@ function store(dataDirectory: string, settings: Setting[]): void {
 
 /** Returns the settings of both files, in the order in which the server reads them. */
 export function readSettings(dataDirectory: string): Setting[] {
-  return settingsIn(join(dataDirectory, SETTINGS_FILE)).flatMap((each) =>
-    each.name === INCLUDE.name && each.value === INCLUDE.value ? settingsIn(join(dataDirectory, MEMBER_FILE)) : [each],
+  return readSettingsFile(join(dataDirectory, SETTINGS_FILE)).flatMap((each) =>
+    each.name === INCLUDE.name && each.value === INCLUDE.value
+      ? readSettingsFile(join(dataDirectory, MEMBER_FILE))
+      : [each],
   );
 }
 
-function settingsIn(path: string): Setting[] {
+function readSettingsFile(path: string): Setting[] {
   return parseSettings(readIfExists(path) ?? "");
 }
 
-function mapOf(settings: Setting[]): Map<string, string> {
+function toMap(settings: Setting[]): Map<string, string> {
   return new Map(settings.map(({ name, value }) => [name, value]));
 }
 
-function listOf(settings: Map<string, string>): Setting[] {
+function toList(settings: Map<string, string>): Setting[] {
   return [...settings].map(([name, value]) => ({ name, value }));
 }
 
@@ -278,11 +280,11 @@ export function configuredConninfo(dataDirectory: string): string | null {
 /** While `standby.signal` exists, every start of the server is read-only, as a standby. Spec: OPEN-4 */
 export function ensureStandbySignal(dataDirectory: string): void {
   const path = join(dataDirectory, "standby.signal");
-  if (!existsSync(path)) writeDurably(path, WHY_ON_A_PRIMARY);
+  if (!existsSync(path)) writeDurably(path, STANDBY_SIGNAL_TEXT);
 }
 
 /** The content of `standby.signal`. The server ignores it; it is an explanation for operators. */
-const WHY_ON_A_PRIMARY =
+const STANDBY_SIGNAL_TEXT =
   "Interrex keeps this file on the primary too, so that every start is read-only. pg_lsclusters therefore says 'recovery' on every host: `rex ls` names the primary.\n";
 
 export function hasStandbySignal(dataDirectory: string): boolean {

@@ -6,7 +6,7 @@
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import type { LogPoint } from "#shared/domain/messages.ts";
-import { askControldata, type Controldata, STATES } from "./controldata.ts";
+import { runControldata, type Controldata, STATES } from "./controldata.ts";
 import { crc32c } from "./crc32c.ts";
 
 export interface ControlFile {
@@ -27,22 +27,22 @@ export interface ControlFile {
 }
 
 /** Offset of the checksum by format version: 1300 for servers 13 to 16, 1700 for 17, 1800 for 18. */
-const CHECKSUM_AT = new Map([
+const CHECKSUM_OFFSETS = new Map([
   [1300, 288],
   [1700, 288],
   [1800, 292],
 ]);
 
-const NEWEST_FORMAT = Math.max(...CHECKSUM_AT.keys());
+const NEWEST_FORMAT = Math.max(...CHECKSUM_OFFSETS.keys());
 
 /** Null when the file is missing or invalid. Spec: SWITCH-4 */
 export function readControlFile(dataDirectory: string): ControlFile | null {
-  return summaryOf(readControldata(dataDirectory));
+  return summarize(readControldata(dataDirectory));
 }
 
 /** Null for an unknown format and for a wrong checksum. */
 export function parseControlFile(bytes: Buffer): ControlFile | null {
-  return summaryOf(parse(bytes));
+  return summarize(parse(bytes));
 }
 
 /** Whether a primary has begun its shutdown checkpoint, and not completed it. */
@@ -62,21 +62,21 @@ export function readCheckpoint(dataDirectory: string): Checkpoint | null {
  * Returns the primary's values of the settings that must not be lower on a standby. Returns null if the file is missing
  * or invalid.
  */
-export function requiredSettings(dataDirectory: string): Controldata["limits"] | null {
+export function readRequiredSettings(dataDirectory: string): Controldata["limits"] | null {
   return readControldata(dataDirectory)?.limits ?? null;
 }
 
 function readControldata(dataDirectory: string): Controldata | null {
   try {
     const bytes = readFileSync(join(dataDirectory, "global", "pg_control"));
-    return bytes.readUInt32LE(8) > NEWEST_FORMAT ? askControldata(dataDirectory, bytes) : parse(bytes);
+    return bytes.readUInt32LE(8) > NEWEST_FORMAT ? runControldata(dataDirectory, bytes) : parse(bytes);
   } catch {
     return null;
   }
 }
 
 function parse(bytes: Buffer): Controldata | null {
-  const checksumAt = bytes.length < 12 ? undefined : CHECKSUM_AT.get(bytes.readUInt32LE(8));
+  const checksumAt = bytes.length < 12 ? undefined : CHECKSUM_OFFSETS.get(bytes.readUInt32LE(8));
   if (checksumAt === undefined || bytes.length < checksumAt + 4) return null;
   if (bytes.readUInt32LE(checksumAt) !== crc32c(bytes.subarray(0, checksumAt))) return null;
   return {
@@ -84,11 +84,11 @@ function parse(bytes: Buffer): Controldata | null {
     state: STATES[bytes.readInt32LE(16)],
     checkpoint: {
       timeline: bytes.readUInt32LE(48),
-      lsn: lsnOf(bytes, 32),
+      lsn: readLsn(bytes, 32),
       wallMs: Number(bytes.readBigInt64LE(104)) * 1_000,
       nextXid: bytes.readBigUInt64LE(64),
     },
-    minRecovery: { timeline: bytes.readUInt32LE(144), lsn: lsnOf(bytes, 136) },
+    minRecovery: { timeline: bytes.readUInt32LE(144), lsn: readLsn(bytes, 136) },
     isBackup: bytes.readBigUInt64LE(152) !== 0n || bytes.readUInt8(168) !== 0,
     limits: {
       max_connections: bytes.readInt32LE(180),
@@ -100,7 +100,7 @@ function parse(bytes: Buffer): Controldata | null {
   };
 }
 
-function summaryOf(data: Controldata | null): ControlFile | null {
+function summarize(data: Controldata | null): ControlFile | null {
   if (data === null) return null;
   const { systemId, state, checkpoint, minRecovery, isBackup } = data;
   return {
@@ -113,7 +113,7 @@ function summaryOf(data: Controldata | null): ControlFile | null {
   };
 }
 
-function lsnOf(bytes: Buffer, at: number): string {
+function readLsn(bytes: Buffer, at: number): string {
   const half = (offset: number) => bytes.readUInt32LE(offset).toString(16).toUpperCase();
   return `${half(at + 4)}/${half(at)}`;
 }

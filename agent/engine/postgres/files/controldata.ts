@@ -4,7 +4,7 @@
  */
 import { join } from "node:path";
 import type { LogPoint } from "#shared/domain/messages.ts";
-import { plainLsn } from "#shared/domain/position.ts";
+import { normalizeLsn } from "#shared/domain/position.ts";
 import { commandAs } from "../../../os/account.ts";
 import { runSync } from "../../../os/programs.ts";
 import type { PostgresOptions } from "../options.ts";
@@ -38,13 +38,13 @@ export interface Controldata {
   limits: Record<keyof typeof LIMITS, number>;
 }
 
-const ANSWER_MS = 2_000;
+const TIMEOUT_MS = 2_000;
 
 let server: Pick<PostgresOptions, "binDirectory" | "runAs"> | null = null;
-let last: { bytes: Buffer; data: Controldata } | null = null;
+let cached: { bytes: Buffer; data: Controldata } | null = null;
 
 /** Sets which `pg_controldata` to run, and as whom. This is module state, because a process manages only one server. */
-export function useControldataOf({ binDirectory, runAs }: Pick<PostgresOptions, "binDirectory" | "runAs">): void {
+export function configureControldata({ binDirectory, runAs }: Pick<PostgresOptions, "binDirectory" | "runAs">): void {
   server = { binDirectory, runAs };
 }
 
@@ -52,16 +52,21 @@ export function useControldataOf({ binDirectory, runAs }: Pick<PostgresOptions, 
  * `bytes` is the current content of the file; the program runs only if it has changed. Returns null if the program
  * gives no valid result.
  */
-export function askControldata(dataDirectory: string, bytes: Buffer): Controldata | null {
-  if (last?.bytes.equals(bytes)) return last.data;
+export function runControldata(dataDirectory: string, bytes: Buffer): Controldata | null {
+  if (cached?.bytes.equals(bytes)) return cached.data;
   if (server === null) return null;
   const program = { path: join(server.binDirectory, "pg_controldata"), args: ["-D", dataDirectory] };
-  const command = commandAs(server.runAs, { ...program, usual: {}, given: {}, own: { LC_ALL: "C", TZ: "UTC0" } });
-  const { status, stdout, stderr } = runSync(command, { timeoutMs: ANSWER_MS, cwd: "/" });
+  const command = commandAs(server.runAs, {
+    ...program,
+    defaultEnv: {},
+    fileEnv: {},
+    forcedEnv: { LC_ALL: "C", TZ: "UTC0" },
+  });
+  const { status, stdout, stderr } = runSync(command, { timeoutMs: TIMEOUT_MS, cwd: "/" });
   // On a wrong checksum or a file of another version, `pg_controldata` only warns, and still prints the fields.
   const data =
     status === 0 && !/^(?:pg_controldata: )?warning:/im.test(stdout + stderr) ? parseControldata(stdout) : null;
-  if (data) last = { bytes, data };
+  if (data) cached = { bytes, data };
   return data;
 }
 
@@ -74,7 +79,7 @@ function parseControldata(text: string): Controldata | null {
     return value;
   };
   const number = (name: string): number => Number(field(name, /^\d+$/));
-  const lsn = (name: string): string => plainLsn(field(name, /./));
+  const lsn = (name: string): string => normalizeLsn(field(name, /./));
   try {
     const state = STATES.find((each) => each === lines.get("Database cluster state"));
     const [epoch = "", xid = ""] = field("Latest checkpoint's NextXID", /^\d+:\d+$/).split(":");

@@ -2,6 +2,6 @@
 import castagnoli from "crc-32/crc32c.js";
 
 /** Returns the unsigned checksum of `bytes`. To continue a checksum, pass that of the preceding bytes as `previous`. */
-export function crc32c(bytes: Uint8Array, before = 0): number {
-  return castagnoli.buf(bytes, before) >>> 0;
+export function crc32c(bytes: Uint8Array, previous = 0): number {
+  return castagnoli.buf(bytes, previous) >>> 0;
 }

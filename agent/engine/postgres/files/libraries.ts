@@ -9,8 +9,8 @@ import { join } from "node:path";
 const LIBDIRS = ["../lib", "../lib/postgresql", "../lib64/pgsql"];
 
 /** `searchPath` is the value of `dynamic_library_path`. Returns undefined if the library is not installed. */
-export function libraryFile(name: string, binDirectory: string, searched = "$libdir"): string | undefined {
-  const names = name.includes("/") ? [name] : searched.split(":").map((directory) => `${directory}/${name}`);
+export function findLibraryFile(name: string, binDirectory: string, searchPath = "$libdir"): string | undefined {
+  const names = name.includes("/") ? [name] : searchPath.split(":").map((directory) => `${directory}/${name}`);
   return names
     .flatMap((each) => LIBDIRS.map((libdir) => each.replace(/^\$libdir/, () => join(binDirectory, libdir))))
     .flatMap((path) => [`${path}.so`, path])

@@ -5,8 +5,8 @@
  */
 import { existsSync, readFileSync, statSync } from "node:fs";
 import { join } from "node:path";
-import { namesSeenIn } from "../../../os/files.ts";
-import { settingIn, settingsFiles } from "./setting-files.ts";
+import { listIfReadable } from "../../../os/files.ts";
+import { findSettingValue, readSettingsFiles } from "./setting-files.ts";
 
 /** Debian's directory of clusters, and the one with the defaults for clusters that have no file of their own. */
 const DEBIAN = { clusters: "/etc/postgresql", common: "/etc/postgresql-common" };
@@ -21,14 +21,14 @@ export interface PackagedCluster {
 }
 
 /** The packaged cluster whose data is in `dataDirectory`; null when there is none. Only reads files. */
-export function packagedCluster(dataDirectory: string, places = DEBIAN): PackagedCluster | null {
-  for (const version of namesSeenIn(places.clusters)) {
-    for (const name of namesSeenIn(join(places.clusters, version))) {
-      const directory = join(places.clusters, version, name);
+export function findPackagedCluster(dataDirectory: string, directories = DEBIAN): PackagedCluster | null {
+  for (const version of listIfReadable(directories.clusters)) {
+    for (const name of listIfReadable(join(directories.clusters, version))) {
+      const directory = join(directories.clusters, version, name);
       const configFile = join(directory, "postgresql.conf");
-      const data = settingIn(settingsFiles(configFile), "data_directory");
+      const data = findSettingValue(readSettingsFiles(configFile), "data_directory");
       if (data === null || !isSameDirectory(data, dataDirectory)) continue;
-      const environments = [directory, places.common].map((each) => join(each, "environment"));
+      const environments = [directory, directories.common].map((each) => join(each, "environment"));
       return { version, name, configFile, environmentFile: environments.find((each) => existsSync(each)) ?? null };
     }
   }

@@ -3,7 +3,7 @@
  * server's own stream uses the same lines.
  */
 import { readFileSync, statSync } from "node:fs";
-import type { Fault } from "../../requirements.ts";
+import type { ProblemWithRemedy } from "../../requirements.ts";
 
 export interface PasswordQuery {
   host: string;
@@ -14,25 +14,25 @@ export interface PasswordQuery {
 
 /** The first password that matches; undefined when none does. Throws when the file cannot be read. */
 export function findPassword(path: string, query: PasswordQuery): string | undefined {
-  return passwordIn(readFileSync(path, "utf8"), query);
+  return findPasswordInText(readFileSync(path, "utf8"), query);
 }
 
 /** Like `findPassword`, given the file's content. */
-export function passwordIn(content: string, query: PasswordQuery): string | undefined {
+export function findPasswordInText(content: string, query: PasswordQuery): string | undefined {
   // libpq looks up its default socket directory as `localhost`, and every other one by its path.
   const hosts = query.host.startsWith("/") ? [query.host, "localhost"] : [query.host];
   const wanted = [hosts, [String(query.port)], [query.database], [query.user]];
-  for (const { fields } of linesOf(content)) {
+  for (const { fields } of parseLines(content)) {
     if (fields.length < 5) continue;
-    const isFor = ({ raw, text }: Field, index: number) => raw === "*" || wanted[index]?.includes(text) === true;
-    if (fields.slice(0, 4).every(isFor)) return fields[4]?.text;
+    const matches = ({ raw, text }: Field, index: number) => raw === "*" || wanted[index]?.includes(text) === true;
+    if (fields.slice(0, 4).every(matches)) return fields[4]?.text;
   }
   return undefined;
 }
 
 /** Returns the numbers of the lines that are neither empty nor comments, but in which libpq finds no password. */
-export function uselessLines(path: string): number[] {
-  const lines = linesOf(readFileSync(path, "utf8")).filter(
+export function findInvalidPasswordLines(path: string): number[] {
+  const lines = parseLines(readFileSync(path, "utf8")).filter(
     ({ fields }) => fields.length < 5 || fields[0]?.raw.startsWith("\uFEFF") === true,
   );
   return lines.map(({ number }) => number);
@@ -44,15 +44,15 @@ interface Field {
 }
 
 /** Skips comments and empty lines. Trims nothing but the line end. */
-function linesOf(content: string): { number: number; fields: Field[] }[] {
+function parseLines(content: string): { number: number; fields: Field[] }[] {
   const lines = content.split("\n").map((line, index) => ({ number: index + 1, line: line.replace(/\r+$/, "") }));
   return lines
     .filter(({ line }) => line !== "" && !line.startsWith("#"))
-    .map(({ number, line }) => ({ number, fields: fieldsOf(line) }));
+    .map(({ number, line }) => ({ number, fields: parseFields(line) }));
 }
 
 /** A backslash escapes the next character. At the end of a line it is a literal backslash. */
-function fieldsOf(line: string): Field[] {
+function parseFields(line: string): Field[] {
   const fields: Field[] = [];
   for (const [, raw = "", end] of line.matchAll(/((?:[^:\\]|\\.|\\$)*)(:|$)/g)) {
     fields.push({ raw, text: raw.replaceAll(/\\(.)/g, "$1") });
@@ -65,7 +65,7 @@ function fieldsOf(line: string): Field[] {
  * Returns why the server's libpq would ignore the file, or null if it would use it. `uid` is the account that the
  * server runs as.
  */
-export function whyIgnored(path: string, uid: number): Fault | null {
+export function checkPasswordFile(path: string, uid: number): ProblemWithRemedy | null {
   try {
     const file = statSync(path);
     const { mode, uid: owner } = file;

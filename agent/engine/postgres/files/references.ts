@@ -5,7 +5,7 @@
 import { dirname, resolve } from "node:path";
 import { parseSettings } from "./configuration.ts";
 
-export interface Reference {
+export interface FileReference {
   path: string;
   /**
    * `settings` has the syntax of `postgresql.conf`. `rules` has that of `pg_hba.conf`, `pg_ident.conf` and the lists
@@ -22,22 +22,22 @@ const RULES_INCLUDE = /^([ \t]*(include(?:_if_exists|_dir)?)[ \t]+)("[^"]*"|[^\s
 const LIST = /"[^"]*"|#.*|(?<=^|[\s,])@("[^"]*"|[^\s,#"]+)/g;
 
 /** Calls `rename` for each file that the text refers to, and returns the text with the new names. */
-export function withReferences(
-  { path, kind }: Pick<Reference, "path" | "kind">,
+export function mapFileReferences(
+  { path, kind }: Pick<FileReference, "path" | "kind">,
   text: string,
-  rename: (reference: Reference, written: string) => string,
+  rename: (reference: FileReference, written: string) => string,
 ): string {
   const renamed = (written: string, directive = ""): string | null => {
     const reference = { path: resolve(dirname(path), written), kind, isDirectory: directive === "include_dir" };
     const name = rename(reference, written);
     return name === written ? null : name;
   };
-  const inSettings = (line: string): string => {
+  const mapSettingsLine = (line: string): string => {
     const [setting] = parseSettings(line);
     const name = setting && INCLUDE.test(setting.name) ? renamed(setting.value, setting.name) : null;
-    return name === null ? line : `${setting?.name} ${quoted(name)}`;
+    return name === null ? line : `${setting?.name} ${quoteSettingValue(name)}`;
   };
-  const inRules = (line: string): string => {
+  const mapRulesLine = (line: string): string => {
     const token = (written: string, directive?: string): string => {
       const name = renamed(written.replaceAll('"', ""), directive);
       return name === null ? written : `"${name}"`;
@@ -48,7 +48,7 @@ export function withReferences(
   };
   return text
     .split("\n")
-    .map(kind === "settings" ? inSettings : inRules)
+    .map(kind === "settings" ? mapSettingsLine : mapRulesLine)
     .join("\n");
 }
 
@@ -58,6 +58,6 @@ export function isIncluded(name: string): boolean {
 }
 
 /** Quotes a value for `postgresql.conf`. */
-export function quoted(value: string): string {
+export function quoteSettingValue(value: string): string {
   return `'${value.replaceAll("\\", "\\\\").replaceAll("'", "''").replaceAll("\n", "\\n")}'`;
 }

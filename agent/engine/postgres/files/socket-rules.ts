@@ -4,10 +4,10 @@ import { resolve } from "node:path";
 import { operatorSetting } from "./operator-arguments.ts";
 
 /** Whether only `administrator` can log in over a Unix socket. Returns false if the file cannot be read. */
-export function admitsOnly(server: Parameters<typeof operatorSetting>[0], administrator: string): boolean {
+export function socketAdmitsOnly(server: Parameters<typeof operatorSetting>[0], administrator: string): boolean {
   try {
     const file = resolve(server.dataDirectory, operatorSetting(server, "hba_file") ?? "pg_hba.conf");
-    return isOnlyFor(readFileSync(file, "utf8"), administrator);
+    return rulesAdmitOnly(readFileSync(file, "utf8"), administrator);
   } catch {
     return false;
   }
@@ -17,7 +17,7 @@ export function admitsOnly(server: Parameters<typeof operatorSetting>[0], admini
  * Whether the rules admit nobody else over a socket, except for replication. Anything that this cannot parse, such as
  * an include, counts as admitting others.
  */
-export function isOnlyFor(rules: string, administrator: string): boolean {
+export function rulesAdmitOnly(rules: string, administrator: string): boolean {
   for (const line of rules.split(/\r?\n/)) {
     if (line.endsWith("\\") || /^[^#]*"[^"]*#/.test(line)) return false;
     const [type = "", database, user, method] = line.replace(/#.*/, "").trim().split(/\s+/);

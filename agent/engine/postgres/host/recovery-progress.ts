@@ -4,37 +4,39 @@
  */
 import { readdirSync, readFileSync, readlinkSync } from "node:fs";
 import type { Deadline } from "../../../os/deadline.ts";
-import { bytesMovedBy } from "../../../os/disks.ts";
-import { serverProcesses, titleOf } from "../../../os/processes.ts";
+import { readProcessIoBytes } from "../../../os/disks.ts";
+import { serverProcesses, readProcessTitle } from "../../../os/processes.ts";
 
 const POLL_EVERY_MS = 250;
 
 export class RecoveryProgress {
   readonly #dataDirectory: string;
-  #seen = "";
-  #lookedMs = -Infinity;
-  #doing = "";
+  #fingerprint = "";
+  #checkedAtMs = -Infinity;
+  #activity = "";
 
   constructor(dataDirectory: string) {
     this.#dataDirectory = dataDirectory;
   }
 
   /** What the server was doing at the last check, according to its process titles. */
-  get doing(): string {
-    return this.#doing || "no activity reported";
+  get activity(): string {
+    return this.#activity || "no activity reported";
   }
 
   /** Restarts `deadline` if there has been any progress since the last check. */
-  look(deadline: Deadline): void {
-    if (performance.now() - this.#lookedMs < POLL_EVERY_MS) return;
-    this.#lookedMs = performance.now();
+  check(deadline: Deadline): void {
+    if (performance.now() - this.#checkedAtMs < POLL_EVERY_MS) return;
+    this.#checkedAtMs = performance.now();
     // A WAL receiver without an upstream starts and exits repeatedly, which is not progress.
-    const moving = recoveringProcesses(this.#dataDirectory).filter(({ title }) => !/ walreceiver *$/.test(title));
-    const seen = moving.map(({ pid, title }) => `${title} ${isReceiving(title) ? "" : workOf(pid)}`).join("\n");
-    if (seen === this.#seen) return;
-    this.#seen = seen;
-    this.#doing = moving.map(({ title }) => title).join(", ");
-    if (moving.length > 0) deadline.beginAgain();
+    const active = listRecoveryProcesses(this.#dataDirectory).filter(({ title }) => !/ walreceiver *$/.test(title));
+    const fingerprint = active
+      .map(({ pid, title }) => `${title} ${isReceiving(title) ? "" : readIoFingerprint(pid)}`)
+      .join("\n");
+    if (fingerprint === this.#fingerprint) return;
+    this.#fingerprint = fingerprint;
+    this.#activity = active.map(({ title }) => title).join(", ");
+    if (active.length > 0) deadline.restart();
   }
 }
 
@@ -44,8 +46,8 @@ export class RecoveryProgress {
  */
 export function recoveryBytes(dataDirectory: string): number {
   try {
-    return recoveringProcesses(dataDirectory).reduce(
-      (sum, { pid }) => sum + bytesMovedBy(pid, { isDiskOnly: true }),
+    return listRecoveryProcesses(dataDirectory).reduce(
+      (sum, { pid }) => sum + readProcessIoBytes(pid, { isDiskOnly: true }),
       0,
     );
   } catch {
@@ -59,9 +61,9 @@ function isReceiving(title: string): boolean {
 }
 
 /** Lists the startup process and the WAL receiver. Their titles name the segment that they are reading or receiving. */
-export function recoveringProcesses(dataDirectory: string): { pid: number; title: string }[] {
+export function listRecoveryProcesses(dataDirectory: string): { pid: number; title: string }[] {
   return serverProcesses(dataDirectory)
-    .map((pid) => ({ pid, title: titleOf(pid) }))
+    .map((pid) => ({ pid, title: readProcessTitle(pid) }))
     .filter(({ title }) => /^postgres: (?:.*: )?(?:startup|walreceiver)\b/.test(title));
 }
 
@@ -70,7 +72,7 @@ export function recoveringProcesses(dataDirectory: string): { pid: number; title
  * The open files also show progress while a server syncs its data directory before recovery. A waiting process may
  * reread the same data, but from the page cache, which does not count.
  */
-export function workOf(pid: number): string {
+export function readIoFingerprint(pid: number): string {
   try {
     const used = readFileSync(`/proc/${pid}/io`, "latin1").match(/^(?:read|write)_bytes: \d+$/gm);
     const files = readdirSync(`/proc/${pid}/fd`).map((each) => readlinkSync(`/proc/${pid}/fd/${each}`));

@@ -11,7 +11,7 @@ import type { Row } from "../connection/connection.ts";
  * cached results for the others.
  */
 const MAX_VISITS = 20;
-const VISITS_MS = 1_000;
+const VISITS_TIMEOUT_MS = 1_000;
 
 /** Hash indexes and the pattern operator classes do not sort by their collation. */
 const USED_SQL = `
@@ -27,7 +27,7 @@ export interface DatabaseCollation {
   name: string;
   isTemplate: boolean;
   /** The database's default collation. */
-  standard: IndexCollation;
+  defaultCollation: IndexCollation;
 }
 
 interface Visit {
@@ -48,18 +48,18 @@ export class CollationWatch {
     query: (database: string, sql: string, ms: number) => Promise<Row[]>,
     ms: number,
   ): Promise<IndexCollation[]> {
-    const deadline = new Deadline(Math.min(ms, VISITS_MS));
+    const deadline = new Deadline(Math.min(ms, VISITS_TIMEOUT_MS));
     // A session in a template database would block CREATE DATABASE.
     const databases = all.filter(({ isTemplate }) => !isTemplate);
     const visits = new Map(databases.map(({ name }) => [name, this.#visits.get(name) ?? { atMs: 0, used: null }]));
     this.#visits = visits;
     for (const [name, visit] of [...visits].toSorted(([, a], [, b]) => a.atMs - b.atMs).slice(0, MAX_VISITS)) {
-      if (deadline.isOver) break;
+      if (deadline.isExpired) break;
       visit.atMs = performance.now();
       visit.used = await query(name, USED_SQL, deadline.remainingMs).catch(() => visit.used);
     }
     return databases
-      .flatMap(({ name, standard }) => inUse(standard, visits.get(name)?.used ?? null))
+      .flatMap(({ name, defaultCollation }) => listUsedCollations(defaultCollation, visits.get(name)?.used ?? null))
       .filter(({ built, actual }) => (built ?? "") !== actual)
       .toSorted((a, b) => Number(a.built === null) - Number(b.built === null))
       .slice(0, MAX_PROFILE.collations);
@@ -67,13 +67,13 @@ export class CollationWatch {
 }
 
 /** If the agent cannot query a database, it assumes that the default collation is in use. */
-function inUse(standard: IndexCollation, used: Row[] | null): IndexCollation[] {
-  if (used === null) return [standard];
+function listUsedCollations(defaultCollation: IndexCollation, used: Row[] | null): IndexCollation[] {
+  if (used === null) return [defaultCollation];
   return used.map((row) =>
     row["is_default"] === true
-      ? standard
+      ? defaultCollation
       : {
-          database: standard.database,
+          database: defaultCollation.database,
           collation: String(row["collation"]),
           locale: String(row["locale"]),
           built: row["built"] as string | null,

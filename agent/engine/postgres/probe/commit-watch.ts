@@ -7,8 +7,8 @@
  * replication sends only to consumers that asked for messages.
  */
 import { connect } from "node:net";
-import { lsnBytes, type Lsn } from "#shared/domain/position.ts";
-import { isServerRefusal, ServerConnection, type ConnectionTarget } from "../connection/connection.ts";
+import { parseLsn, type Lsn } from "#shared/domain/position.ts";
+import { isServerError, ServerConnection, type ConnectionTarget } from "../connection/connection.ts";
 import { AcceptWatch } from "../../watches.ts";
 import { processState } from "../../../os/processes.ts";
 import { readLockFile } from "../host/postmaster.ts";
@@ -16,7 +16,7 @@ import { awakeMs } from "../../../os/standstill.ts";
 
 const COMMIT_SQL = "SELECT pg_logical_emit_message(false, 'interrex', ''), pg_current_xact_id()";
 /** How long the flush position may stand still, while WAL is waiting, before the agent tries a commit. */
-const SUSPICIOUS_MS = 1_000;
+const FLUSH_STALL_MS = 1_000;
 /**
  * When a WAL page is exactly full, the insert position already points past the next page's header, although no WAL is
  * waiting.
@@ -24,7 +24,7 @@ const SUSPICIOUS_MS = 1_000;
 const LONGEST_HEADER_BYTES = 40;
 
 /** The outcome of one probe, as far as it matters for commits. */
-export type Sign =
+export type CommitSample =
   /** A primary answered with its WAL insert and flush positions. */
   | { inserted: Lsn; flushed: Lsn }
   /** The server is running, but rejected the agent. */
@@ -41,8 +41,8 @@ export class CommitWatch {
   /** The flush position that has not advanced although WAL is waiting, and since when. */
   #stuck: { flushed: Lsn; sinceMs: number } | null = null;
   /** When a test commit first became due. Null again once the server has responded. */
-  #wantedMs: number | null = null;
-  #isTrying = false;
+  #commitDueSinceMs: number | null = null;
+  #isCommitInFlight = false;
 
   readonly #mayCommit: boolean;
 
@@ -56,55 +56,55 @@ export class CommitWatch {
   }
 
   /** Records the outcome of a probe. Returns how many milliseconds a commit has been waiting, or null if none is. */
-  after(sign: Sign): number | null {
-    if (sign === "none") this.#end();
-    else if (sign === "silent") {
-      if (this.#isPrimary) this.#want();
-    } else if (sign === "refused") {
+  update(sample: CommitSample): number | null {
+    if (sample === "none") this.#reset();
+    else if (sample === "silent") {
+      if (this.#isPrimary) this.#requestCommit();
+    } else if (sample === "refused") {
       // A rejection shows that the server responds, but says nothing about a test commit that is still in flight.
-      if (!this.#isTrying) this.#wantedMs = null;
+      if (!this.#isCommitInFlight) this.#commitDueSinceMs = null;
     } else {
       this.#isPrimary = true;
-      if (this.#mayCommit && this.#isStuck(sign)) this.#want();
-      else this.#wantedMs = null;
+      if (this.#mayCommit && this.#isStuck(sample)) this.#requestCommit();
+      else this.#commitDueSinceMs = null;
     }
-    return this.#wantedMs === null ? null : Math.round(awakeMs() - this.#wantedMs);
+    return this.#commitDueSinceMs === null ? null : Math.round(awakeMs() - this.#commitDueSinceMs);
   }
 
   close(): void {
-    this.#end();
+    this.#reset();
   }
 
   #isStuck({ inserted, flushed }: { inserted: Lsn; flushed: Lsn }): boolean {
-    const isWaiting = lsnBytes(inserted) - lsnBytes(flushed) > LONGEST_HEADER_BYTES;
+    const isWaiting = parseLsn(inserted) - parseLsn(flushed) > LONGEST_HEADER_BYTES;
     const nowMs = awakeMs();
     if (!isWaiting) this.#stuck = null;
     else if (this.#stuck?.flushed !== flushed) this.#stuck = { flushed, sinceMs: nowMs };
-    return this.#stuck !== null && nowMs - this.#stuck.sinceMs >= SUSPICIOUS_MS;
+    return this.#stuck !== null && nowMs - this.#stuck.sinceMs >= FLUSH_STALL_MS;
   }
 
-  #end(): void {
+  #reset(): void {
     this.#isPrimary = false;
     this.#stuck = null;
-    this.#wantedMs = null;
+    this.#commitDueSinceMs = null;
     this.connection.discard();
   }
 
-  #want(): void {
-    this.#wantedMs ??= awakeMs();
-    if (this.#mayCommit && !this.#isTrying) void this.#try();
+  #requestCommit(): void {
+    this.#commitDueSinceMs ??= awakeMs();
+    if (this.#mayCommit && !this.#isCommitInFlight) void this.#tryCommit();
   }
 
-  async #try(): Promise<void> {
-    this.#isTrying = true;
+  async #tryCommit(): Promise<void> {
+    this.#isCommitInFlight = true;
     try {
-      await this.connection.ask(COMMIT_SQL);
-      this.#wantedMs = null;
+      await this.connection.query(COMMIT_SQL);
+      this.#commitDueSinceMs = null;
     } catch (error) {
       // An error from the server counts as a response. If the server was not reached, the next probe tries again.
-      if (isServerRefusal(error)) this.#wantedMs = null;
+      if (isServerError(error)) this.#commitDueSinceMs = null;
     } finally {
-      this.#isTrying = false;
+      this.#isCommitInFlight = false;
       this.connection.discard();
     }
   }

@@ -6,7 +6,7 @@ import type { Row } from "../connection/connection.ts";
 import { operatorSetting } from "../files/operator-arguments.ts";
 import type { Subscription } from "./subscriptions.ts";
 import { textOrNull } from "./query.ts";
-import type { Contested } from "./foreign-standbys.ts";
+import type { ContestedName } from "./foreign-standbys.ts";
 
 /** A `synchronous_commit` default for a role, a database or both. If both are null, it applies to all sessions. */
 export interface CommitDefault {
@@ -22,7 +22,7 @@ export function waitsForReplicas(value: string): boolean {
 }
 
 /** Facts that change only when the server reloads its configuration files. */
-export interface Loaded {
+export interface LoadedSettings {
   /** The time of the last reload, from `pg_conf_load_time()`. */
   at: string;
   /** The comma-separated names of the settings that need a restart to take effect. */
@@ -32,7 +32,7 @@ export interface Loaded {
   settings: Readonly<Record<string, string>>;
 }
 
-export interface Facts {
+export interface ProbeFacts {
   dataDirectory: string;
   member: string;
   streamTag?: string | undefined;
@@ -40,19 +40,25 @@ export interface Facts {
   standbyNames: string;
   conninfo: string;
   slot: string;
-  loaded: Loaded;
+  loaded: LoadedSettings;
   commitDefaults: CommitDefault[];
-  keptDefaults: readonly KeptDefault[];
+  staleDefaults: readonly StaleDefault[];
   subscriptions: readonly Subscription[];
-  contested: readonly Contested[];
+  contested: readonly ContestedName[];
   /** The wait event of the startup process on a standby that is not streaming. */
   replayWait: string | null;
   /** The sessions that keep a synchronous replica from streaming. Only the periodic survey queries them. */
   blockingReaders?: readonly number[];
 }
 
-const TARGETS = ["", "_lsn", "_name", "_time", "_xid"].map((suffix) => `recovery_target${suffix}`);
-const WATCHED = ["data_directory", "fsync", "restart_after_crash", "synchronous_commit", ...TARGETS];
+const RECOVERY_TARGET_SETTINGS = ["", "_lsn", "_name", "_time", "_xid"].map((suffix) => `recovery_target${suffix}`);
+const WATCHED_SETTINGS = [
+  "data_directory",
+  "fsync",
+  "restart_after_crash",
+  "synchronous_commit",
+  ...RECOVERY_TARGET_SETTINGS,
+];
 
 /**
  * `pending` leaves out settings from the command line, which override the files at the next start too. `is_masked`
@@ -60,12 +66,12 @@ const WATCHED = ["data_directory", "fsync", "restart_after_crash", "synchronous_
  */
 export const LOADED_SQL = `
   SELECT string_agg(name, ', ' ORDER BY name) FILTER (WHERE pending_restart AND source <> 'command line') AS pending,
-    json_object_agg(name, setting) FILTER (WHERE name IN ('${WATCHED.join("', '")}')) AS settings,
+    json_object_agg(name, setting) FILTER (WHERE name IN ('${WATCHED_SETTINGS.join("', '")}')) AS settings,
     bool_or(name = 'default_transaction_read_only' AND setting = 'on' AND source = 'configuration file') AS is_read_only,
     bool_or(name = 'synchronous_commit' AND source IN ('global', 'database', 'user', 'database user')) AS is_masked
   FROM pg_settings`;
 
-export function loadedOf(row: Row | undefined, at: string, dataDirectory: string): Loaded {
+export function parseLoadedSettings(row: Row | undefined, at: string, dataDirectory: string): LoadedSettings {
   const settings = { ...(row?.["settings"] as Record<string, string> | null) };
   if (row?.["is_masked"] === true)
     settings["synchronous_commit"] = operatorSetting({ dataDirectory }, "synchronous_commit") ?? "on";
@@ -74,8 +80,8 @@ export function loadedOf(row: Row | undefined, at: string, dataDirectory: string
 }
 
 /** Returns the name and value of the recovery target that the server runs with, if any. */
-export function recoveryTargetOf({ settings }: Pick<Loaded, "settings">): [string, string] | undefined {
-  return Object.entries(settings).find(([name, value]) => TARGETS.includes(name) && value !== "");
+export function findRecoveryTarget({ settings }: Pick<LoadedSettings, "settings">): [string, string] | undefined {
+  return Object.entries(settings).find(([name, value]) => RECOVERY_TARGET_SETTINGS.includes(name) && value !== "");
 }
 
 /**
@@ -87,7 +93,7 @@ export function withServerDefaults(options: string): string {
 }
 
 /** The sessions of one role in one database that may still use a default that has since been reset. */
-export interface KeptDefault extends CommitDefault {
+export interface StaleDefault extends CommitDefault {
   /** The SQL condition that selects these sessions in `pg_stat_activity`. */
   filter: string;
 }

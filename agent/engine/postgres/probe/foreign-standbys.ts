@@ -6,7 +6,7 @@
  * extra acknowledgement per foreign standby, enough acknowledgements come from members.
  */
 import type { LogNeed } from "#shared/domain/messages.ts";
-import { isStreamOf } from "#shared/domain/successor.ts";
+import { isMemberStream } from "#shared/domain/successor.ts";
 import type { Row } from "../connection/connection.ts";
 
 /**
@@ -24,7 +24,7 @@ export const STREAMS_SQL = `
  * The coordinator's information about a member can be this old: one poll of that member's agent, plus one poll of this
  * agent.
  */
-const NEWS_MS = 2_000;
+const MAX_REPORT_AGE_MS = 2_000;
 /**
  * A stream that is behind, and silent for longer than a replica waits for its WAL sender, is hung and acknowledges
  * nothing.
@@ -32,7 +32,7 @@ const NEWS_MS = 2_000;
 const SILENT_MS = 6_000;
 
 /** A member's name that a foreign standby may be using. */
-export interface Contested {
+export interface ContestedName {
   member: string;
   /** How many of the acknowledgements under this name may come from foreign standbys. */
   surplus: number;
@@ -40,7 +40,7 @@ export interface Contested {
 }
 
 /** Spec: SYNC-10 */
-export class Strangers {
+export class ForeignStandbys {
   /** The other members, by their names in lower case. */
   readonly #members = new Map<string, string>();
   /**
@@ -53,14 +53,14 @@ export class Strangers {
    * changed.
    */
   #replies = new Map<unknown, { replied: unknown; sinceMs: number; isAlive: boolean }>();
-  #contested: Contested[] = [];
+  #contested: ContestedName[] = [];
 
-  get contested(): readonly Contested[] {
+  get contested(): readonly ContestedName[] {
     return this.#contested;
   }
 
   /** Adds members whose names are to be watched. */
-  know(members: readonly string[]): void {
+  addMembers(members: readonly string[]): void {
     for (const member of members) this.#members.set(member.toLowerCase(), member);
   }
 
@@ -68,11 +68,11 @@ export class Strangers {
    * Takes the members' own reports into account. If a member reports that it streams, the one remaining stream under
    * its name is its own.
    */
-  hear(needs: readonly LogNeed[]): void {
-    this.know(needs.map(({ member }) => member));
+  applyReports(needs: readonly LogNeed[]): void {
+    this.addMembers(needs.map(({ member }) => member));
     for (const [name, sinceMs] of this.#doubted) {
-      const streams = needs.some(({ member, from }) => from !== null && isStreamOf(name, member.toLowerCase()));
-      if (streams && sinceMs !== null && performance.now() - sinceMs >= NEWS_MS) this.#doubted.delete(name);
+      const streams = needs.some(({ member, from }) => from !== null && isMemberStream(name, member.toLowerCase()));
+      if (streams && sinceMs !== null && performance.now() - sinceMs >= MAX_REPORT_AGE_MS) this.#doubted.delete(name);
     }
   }
 
@@ -80,11 +80,11 @@ export class Strangers {
    * Updates the contested names. `senders` has the names of all WAL senders of the primary. `query` runs STREAMS_SQL,
    * and is called only if a name is duplicated or in doubt.
    */
-  async look(senders: readonly string[], ask: () => Promise<Row[]>): Promise<void> {
-    const isTwice = senders.some((name, at) => this.#members.has(name) && senders.indexOf(name) < at);
-    const rows = isTwice || this.#doubted.size > 0 ? await ask() : [];
-    this.#noteReplies(rows);
-    this.#contested = rows.length + this.#doubted.size === 0 ? [] : this.#judge(rows);
+  async update(senders: readonly string[], query: () => Promise<Row[]>): Promise<void> {
+    const hasDuplicate = senders.some((name, at) => this.#members.has(name) && senders.indexOf(name) < at);
+    const rows = hasDuplicate || this.#doubted.size > 0 ? await query() : [];
+    this.#recordReplies(rows);
+    this.#contested = rows.length + this.#doubted.size === 0 ? [] : this.#findContested(rows);
   }
 
   /** Call this when the server is not a primary. */
@@ -93,20 +93,20 @@ export class Strangers {
     this.#contested = [];
   }
 
-  #judge(rows: Row[]): Contested[] {
-    return [...this.#members].flatMap(([name, member]): Contested[] => {
-      const living = this.#withoutLeftovers(rows.filter((row) => row["name"] === name));
-      if (living.length > 1) this.#doubted.set(name, null);
+  #findContested(rows: Row[]): ContestedName[] {
+    return [...this.#members].flatMap(([name, member]): ContestedName[] => {
+      const active = this.#withoutLeftovers(rows.filter((row) => row["name"] === name));
+      if (active.length > 1) this.#doubted.set(name, null);
       else if (this.#doubted.get(name) === null) this.#doubted.set(name, performance.now());
-      if (!this.#doubted.has(name) || living.length === 0) return [];
-      const acknowledging = living.filter(({ acknowledges }) => acknowledges === true).length;
-      const surplus = living.length > 1 ? Math.max(0, acknowledging - 1) : acknowledging;
-      const streams = living.map(({ pid, address }) => ({ pid: Number(pid), address: String(address) }));
+      if (!this.#doubted.has(name) || active.length === 0) return [];
+      const acknowledging = active.filter(({ acknowledges }) => acknowledges === true).length;
+      const surplus = active.length > 1 ? Math.max(0, acknowledging - 1) : acknowledging;
+      const streams = active.map(({ pid, address }) => ({ pid: Number(pid), address: String(address) }));
       return [{ member, surplus, streams }];
     });
   }
 
-  #noteReplies(rows: Row[]): void {
+  #recordReplies(rows: Row[]): void {
     const before = this.#replies;
     this.#replies = new Map();
     for (const { pid, replied } of rows) {
@@ -132,9 +132,9 @@ export class Strangers {
 }
 
 /** Returns how many acknowledgements a commit must wait for, so that at least `k` come from `members` themselves. */
-export function neededOf(
+export function countRequiredAcks(
   { k, members }: { k: number; members: readonly string[] },
-  contested: readonly Contested[],
+  contested: readonly ContestedName[],
 ): number {
   const counted = contested.filter(({ member }) => k > 0 && members.includes(member));
   return counted.reduce((sum, { surplus }) => sum + surplus, k);

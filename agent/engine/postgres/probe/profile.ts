@@ -5,14 +5,14 @@ import { isCommonSetting } from "#shared/domain/host-settings.ts";
 import type { LoginRule } from "#shared/domain/login-rules.ts";
 import { parseDuration } from "#shared/domain/values.ts";
 import { Deadline } from "../../../os/deadline.ts";
-import { LOGIN } from "../../configuration.ts";
-import type { Reading } from "../../reading.ts";
-import { type ConnectionTarget, isServerRefusal, type Row, ServerConnection } from "../connection/connection.ts";
+import { DEFAULT_REPLICATION_USER } from "../../configuration.ts";
+import type { RawProfile } from "../../reading.ts";
+import { type ConnectionTarget, isServerError, type Row, ServerConnection } from "../connection/connection.ts";
 import { sessionStatements, withoutTimeouts } from "../connection/session-settings.ts";
 import type { PostgresOptions } from "../options.ts";
 import { CollationWatch, type DatabaseCollation } from "./collations.ts";
 
-type Ask = (sql: string) => Promise<Row[]>;
+type QueryFn = (sql: string) => Promise<Row[]>;
 
 /**
  * Reads the server-wide value of each setting. `reset_val` is not affected by SET. If a connection option or a role or
@@ -36,31 +36,31 @@ const RULES_SQL = `
 const PLAIN_LOCALE = /^(?:C|POSIX)\b/;
 
 /** Caches, for each server, the collations that earlier calls found in its databases. */
-const COLLATIONS = new WeakMap<PostgresOptions, CollationWatch>();
+const COLLATION_WATCHES = new WeakMap<PostgresOptions, CollationWatch>();
 
 /** Throws if the server does not answer in time. */
 export async function readProfile(
   target: ConnectionTarget,
   { options, major, ms }: { options: PostgresOptions; major: number | null; ms: number },
-): Promise<Reading> {
+): Promise<RawProfile> {
   const connection = new ServerConnection({ ...target, options: () => withoutTimeouts(major) });
   const deadline = new Deadline(ms);
-  const ask: Ask = (sql) => connection.askWithin(sql, deadline.remainingMs);
-  const queryIn = (database: string, sql: string, withinMs: number): Promise<Row[]> =>
+  const query: QueryFn = (sql) => connection.queryWithin(sql, deadline.remainingMs);
+  const queryDatabase = (database: string, sql: string, timeoutMs: number): Promise<Row[]> =>
     database === target.database
-      ? connection.askWithin(sql, withinMs)
-      : new ServerConnection({ ...target, database }).askOnce(sql, withinMs);
+      ? connection.queryWithin(sql, timeoutMs)
+      : new ServerConnection({ ...target, database }).queryOnce(sql, timeoutMs);
   try {
-    await ask(sessionStatements());
-    const settings = await ask(SETTINGS_SQL);
-    const all = new Map(settings.map((row) => [String(row["name"]), valueOf(row)]));
-    const rules = await ask(RULES_SQL);
-    const doubt = await whyNotInForce(ask, rules, [all.get("hba_file"), all.get("ident_file")]);
-    const extensions = await ask("SELECT name::text, default_version FROM pg_available_extensions");
-    const isOld = Number(all.get("server_version_num")) < 150_000;
-    const { icu, databases } = await readCollations(ask, isOld);
-    const collations = COLLATIONS.get(options) ?? new CollationWatch();
-    COLLATIONS.set(options, collations);
+    await query(sessionStatements());
+    const settings = await query(SETTINGS_SQL);
+    const all = new Map(settings.map((row) => [String(row["name"]), formatSettingValue(row)]));
+    const rules = await query(RULES_SQL);
+    const doubt = await whyNotInForce(query, rules, [all.get("hba_file"), all.get("ident_file")]);
+    const extensions = await query("SELECT name::text, default_version FROM pg_available_extensions");
+    const isBefore15 = Number(all.get("server_version_num")) < 150_000;
+    const { icu, databases } = await readCollations(query, isBefore15);
+    const collations = COLLATION_WATCHES.get(options) ?? new CollationWatch();
+    COLLATION_WATCHES.set(options, collations);
     return {
       engine: "postgres",
       version: all.get("server_version_num") ?? "",
@@ -72,17 +72,19 @@ export async function readProfile(
           `extension:${String(row["name"])}`,
           String(row["default_version"]),
         ]),
-        ...(await identLines(ask, isOld)).map((line): [string, string] => [`ident:${line}`, ""]),
+        ...(await readIdentLines(query, isBefore15)).map((line): [string, string] => [`ident:${line}`, ""]),
         ["library:icu", icu],
-        ...databases.flatMap(({ standard: { locale, actual } }): [string, string][] =>
+        ...databases.flatMap(({ defaultCollation: { locale, actual } }): [string, string][] =>
           PLAIN_LOCALE.test(locale) ? [] : [[`collation:${locale}`, actual]],
         ),
         ...(doubt === null ? [] : [["pg_hba.conf", doubt] as [string, string]]),
       ]),
       chosen: settings.flatMap((row) => (row["value"] === row["boot_val"] ? [] : [String(row["name"])])),
       needed: [],
-      rules: rules.filter((row) => row["error"] === null).flatMap((row) => withoutOwn(ruleOf(row), options)),
-      collations: await collations.read(databases, queryIn, deadline.remainingMs),
+      rules: rules
+        .filter((row) => row["error"] === null)
+        .flatMap((row) => withoutAgentLogins(parseLoginRule(row), options)),
+      collations: await collations.read(databases, queryDatabase, deadline.remainingMs),
     };
   } finally {
     connection.discard();
@@ -93,13 +95,13 @@ export async function readProfile(
  * `pg_hba_file_rules` shows the rules in the file, while the server applies the rules that it loaded last. Returns why
  * the two may differ, or null if they are the same.
  */
-async function whyNotInForce(ask: Ask, rules: Row[], files: (string | undefined)[]): Promise<string | null> {
+async function whyNotInForce(query: QueryFn, rules: Row[], files: (string | undefined)[]): Promise<string | null> {
   if (rules.some((row) => row["error"] !== null)) return "the file has an error, and cannot be loaded";
   const changedMs = Math.max(...files.map((file = "") => statSync(file, { throwIfNoEntry: false })?.mtimeMs ?? 0));
-  const [row] = await ask("SELECT extract(epoch FROM pg_conf_load_time())::float8 * 1000 AS ms");
+  const [row] = await query("SELECT extract(epoch FROM pg_conf_load_time())::float8 * 1000 AS ms");
   // A modification time in the future is ignored, because no reload would clear the warning.
-  const isUnread = changedMs > Number(row?.["ms"]) && changedMs <= Date.now();
-  return isUnread ? "changed, and not loaded yet: SELECT pg_reload_conf()" : null;
+  const needsReload = changedMs > Number(row?.["ms"]) && changedMs <= Date.now();
+  return needsReload ? "changed, and not loaded yet: SELECT pg_reload_conf()" : null;
 }
 
 function isCompared(name: string, all: ReadonlyMap<string, string>): boolean {
@@ -117,45 +119,45 @@ const UNITS = [
 ].map((units) => new Map(Object.entries(units)));
 
 /** Formats a value as SHOW does, and normalizes spellings that mean the same. */
-function valueOf(row: Row): string {
+function formatSettingValue(row: Row): string {
   const [name, unit, value] = [String(row["name"]), String(row["unit"]), (row["value"] ?? "") as string];
   if (name.endsWith("timezone")) return value.replace(/^(?:Etc\/)?(?:UTC|UCT|GMT|Universal|Zulu)$/i, "UTC");
-  if (name.startsWith("lc_")) return plainLocale(value);
+  if (name.startsWith("lc_")) return normalizeLocale(value);
   if (name === "client_encoding") return value.toUpperCase().replace("UTF-8", "UTF8");
   if (name === "unix_socket_permissions" || name === "log_file_mode") return `0${Number(value).toString(8)}`;
   const units = UNITS.find((each) => each.has(unit));
   const factor = units?.get(unit) ?? 1;
   const amount = /^[\d.]+$/.test(value) ? Number(value) * factor : parseDuration(value, factor);
   if (!units || !amount) return value;
-  const [word, size] = [...units].findLast(([each, one]) => each !== "8kB" && amount % one === 0) ?? [unit, factor];
-  return `${amount / size}${word}`;
+  const [suffix, size] = [...units].findLast(([each, one]) => each !== "8kB" && amount % one === 0) ?? [unit, factor];
+  return `${amount / size}${suffix}`;
 }
 
-function plainLocale(locale: string): string {
+function normalizeLocale(locale: string): string {
   return locale.replace(/\.utf-?8/i, ".UTF-8");
 }
 
-function ruleOf(row: Row): LoginRule {
+function parseLoginRule(row: Row): LoginRule {
   const { address, netmask } = row as Record<string, string | null>;
   return {
     type: String(row["type"]),
     databases: (row["databases"] ?? []) as string[],
     users: (row["users"] ?? []) as string[],
-    address: [address, netmask && prefixOf(netmask)].filter(Boolean).join("/"),
+    address: [address, netmask && formatPrefix(netmask)].filter(Boolean).join("/"),
     method: String(row["auth_method"]),
     options: (row["options"] ?? []) as string[],
   };
 }
 
 /** Converts a netmask to its prefix length. A non-contiguous mask has none, and is returned unchanged. */
-function prefixOf(netmask: string): string {
-  const isShort = netmask.includes(".");
+function formatPrefix(netmask: string): string {
+  const isIpv4 = netmask.includes(".");
   const bits = netmask
     .split(/[.:]/)
     .map((group) =>
-      Number.parseInt(group || "0", isShort ? 10 : 16)
+      Number.parseInt(group || "0", isIpv4 ? 10 : 16)
         .toString(2)
-        .padStart(isShort ? 8 : 16, "0"),
+        .padStart(isIpv4 ? 8 : 16, "0"),
     )
     .join("");
   return bits.includes("01") ? netmask : String(bits.replaceAll("0", "").length);
@@ -166,22 +168,23 @@ function prefixOf(netmask: string): string {
  * needs them, and the host's check tests them. A replica that streams with the operator's role also has the rules for
  * the role that setup creates.
  */
-function withoutOwn(rule: LoginRule, { user, replicationUser }: PostgresOptions): LoginRule[] {
+function withoutAgentLogins(rule: LoginRule, { user, replicationUser }: PostgresOptions): LoginRule[] {
   const isLocal = rule.type === "local";
   if (isLocal && rule.method === "reject") return [];
   const isStream = rule.databases.join() === "replication";
   const isOwn = (name: string) =>
-    (isLocal && name === user) || ((name === replicationUser || name === LOGIN) && (isStream || name !== user));
+    (isLocal && name === user) ||
+    ((name === replicationUser || name === DEFAULT_REPLICATION_USER) && (isStream || name !== user));
   const users = rule.users.filter((name) => !isOwn(name));
   return users.length === 0 ? [] : [{ ...rule, users }];
 }
 
 /** Returns the lines of `pg_ident.conf`, except those of the agent's own map, `interrex`. */
-async function identLines(ask: Ask, isOld: boolean): Promise<string[]> {
-  const sql = isOld
+async function readIdentLines(query: QueryFn, isBefore15: boolean): Promise<string[]> {
+  const sql = isBefore15
     ? `SELECT regexp_split_to_table(coalesce(pg_read_file(current_setting('ident_file'), 0, 1000000, true), ''), E'\\n') AS line`
     : "SELECT concat_ws(' ', map_name, sys_name, pg_username) AS line FROM pg_ident_file_mappings WHERE error IS NULL";
-  const lines = (await ask(sql)).map(({ line }) => String(line).replace(/#.*/, "").trim().split(/\s+/).join(" "));
+  const lines = (await query(sql)).map(({ line }) => String(line).replace(/#.*/, "").trim().split(/\s+/).join(" "));
   return lines.filter((line) => line !== "" && !line.startsWith("interrex "));
 }
 
@@ -189,16 +192,19 @@ async function identLines(ask: Ask, isOld: boolean): Promise<string[]> {
  * Reads the collation versions that this host's libraries provide: that of ICU, and that of each database's default
  * collation.
  */
-async function readCollations(ask: Ask, isOld: boolean): Promise<{ icu: string; databases: DatabaseCollation[] }> {
-  const versionBy = (sql: string): Promise<string> =>
-    ask(sql).then(
+async function readCollations(
+  query: QueryFn,
+  isBefore15: boolean,
+): Promise<{ icu: string; databases: DatabaseCollation[] }> {
+  const queryVersion = (sql: string): Promise<string> =>
+    query(sql).then(
       ([row]) => (row?.["version"] ?? "") as string,
-      (error: unknown) => (isServerRefusal(error) ? NO_LOCALE : Promise.reject(error)),
+      (error: unknown) => (isServerError(error) ? NO_LOCALE : Promise.reject(error)),
     );
-  const ofLibrary = (provider: string) => `
+  const libraryVersionSql = (provider: string) => `
     SELECT pg_collation_actual_version(min(oid)) AS version FROM pg_collation
     WHERE collprovider = '${provider}' AND collname !~ '^(C|POSIX|ucs_basic)'`;
-  const rows = await ask(`
+  const rows = await query(`
     SELECT oid::text, datname::text AS name, quote_ident(datname) AS quoted, datistemplate, d ->> 'datcollversion' AS built,
       d ->> 'datlocprovider' AS provider, coalesce(d ->> 'datlocale', d ->> 'daticulocale', d ->> 'datcollate') AS locale
     FROM pg_database, to_jsonb(pg_database) d WHERE datallowconn ORDER BY pg_database.oid`);
@@ -207,20 +213,22 @@ async function readCollations(ask: Ask, isOld: boolean): Promise<{ icu: string; 
   for (const { oid, name, quoted, datistemplate, built, provider, locale } of rows) {
     const key = `${String(provider)} ${String(locale)}`;
     const isPlain = PLAIN_LOCALE.test(String(locale));
-    const sql = isOld ? ofLibrary("c") : `SELECT pg_database_collation_actual_version(${Number(oid)}::oid) AS version`;
-    const actual = versions.get(key) ?? (isPlain ? "" : await versionBy(sql));
+    const sql = isBefore15
+      ? libraryVersionSql("c")
+      : `SELECT pg_database_collation_actual_version(${Number(oid)}::oid) AS version`;
+    const actual = versions.get(key) ?? (isPlain ? "" : await queryVersion(sql));
     versions.set(key, actual);
     databases.push({
       name: String(name),
       isTemplate: datistemplate === true,
-      standard: {
+      defaultCollation: {
         database: String(quoted),
         collation: "",
-        locale: plainLocale(String(locale)),
+        locale: normalizeLocale(String(locale)),
         built: isPlain ? null : (built as string | null),
         actual,
       },
     });
   }
-  return { icu: await versionBy(ofLibrary("i")), databases };
+  return { icu: await queryVersion(libraryVersionSql("i")), databases };
 }

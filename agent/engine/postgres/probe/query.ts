@@ -1,6 +1,6 @@
 /** The probe's query, and the functions that parse its result. */
-import { MAX_TROUBLES } from "#shared/domain/messages.ts";
-import { type Lsn, plainLsn } from "#shared/domain/position.ts";
+import { MAX_HEALTH_REPORT } from "#shared/domain/messages.ts";
+import { type Lsn, normalizeLsn } from "#shared/domain/position.ts";
 import type { Row } from "../connection/connection.ts";
 import type { LogFacts, LogPoint } from "../wal/end-of-log.ts";
 
@@ -57,7 +57,7 @@ export const PROBE_SQL = `
     current_setting('recovery_min_apply_delay') <> '0' AS is_delayed,
     ARRAY(SELECT slot_name::text FROM pg_replication_slots s WHERE slot_type = 'logical' AND NOT temporary
       AND wal_status IS DISTINCT FROM 'lost' AND (NOT pg_is_in_recovery() OR to_jsonb(s) ->> 'synced' = 'true')
-      ORDER BY 1 LIMIT ${MAX_TROUBLES.names}) AS logical_slots,
+      ORDER BY 1 LIMIT ${MAX_HEALTH_REPORT.names}) AS logical_slots,
     a.clients, a.startup_waits_for, a.senders,
     r.status = 'streaming' AND (r.last_msg_send_time <> r.last_msg_receipt_time
       OR a.receiver_start < clock_timestamp() - interval '${SILENT_STREAM_MS} ms') AS streams,
@@ -68,7 +68,7 @@ export const PROBE_SQL = `
       max(backend_start) FILTER (WHERE backend_type = 'walreceiver') AS receiver_start
     FROM pg_stat_activity) a LEFT JOIN pg_stat_wal_receiver r ON true`;
 
-export function factsOf(row: Row, identified: LogPoint | null): LogFacts {
+export function parseLogFacts(row: Row, identified: LogPoint | null): LogFacts {
   const inRecovery = row["in_recovery"] === true;
   const currentLsn = lsnOrNull(row["current_lsn"]);
   const streamLsn = lsnOrNull(row["stream_lsn"]);
@@ -85,24 +85,24 @@ export function factsOf(row: Row, identified: LogPoint | null): LogFacts {
 }
 
 /** Whether the probe's row already contains the end of the WAL, as it does on a primary. */
-export function namesItsEnd(row: Row): boolean {
+export function hasEndOfWal(row: Row): boolean {
   return row["in_recovery"] === false && lsnOrNull(row["current_lsn"]) !== null;
 }
 
 /** Parses the result of `IDENTIFY_SYSTEM`. */
-export function pointOf([row]: Row[]): LogPoint | null {
+export function parseIdentifySystem([row]: Row[]): LogPoint | null {
   const lsn = lsnOrNull(row?.["xlogpos"]);
   return lsn ? { timeline: Number(row?.["timeline"]), lsn } : null;
 }
 
 /** Returns a primary's WAL insert and flush positions, or null for a standby. */
-export function writtenOf(row: Row): { inserted: Lsn; flushed: Lsn } | null {
+export function parseWritePositions(row: Row): { inserted: Lsn; flushed: Lsn } | null {
   const [inserted, flushed] = [lsnOrNull(row["inserted_lsn"]), lsnOrNull(row["current_lsn"])];
   return inserted !== null && flushed !== null ? { inserted, flushed } : null;
 }
 
 function lsnOrNull(value: unknown): Lsn | null {
-  return typeof value === "string" && value !== "" ? plainLsn(value) : null;
+  return typeof value === "string" && value !== "" ? normalizeLsn(value) : null;
 }
 
 export function textOrNull(value: unknown): string | null {

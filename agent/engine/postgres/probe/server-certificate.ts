@@ -6,50 +6,50 @@ import { connect } from "node:net";
 import { resolve } from "node:path";
 import { connect as connectTls } from "node:tls";
 import type { ProblemReport } from "#shared/domain/messages.ts";
-import { counted } from "#shared/domain/plural.ts";
+import { pluralize } from "#shared/domain/plural.ts";
 import type { Row } from "../connection/connection.ts";
 import { problemReport } from "../../engine.ts";
 import { SSL_REQUEST } from "./commit-watch.ts";
 
 const DAY_MS = 86_400_000;
-const NEAR_DAYS = 14;
+const WARNING_DAYS = 14;
 /** The certificate may have been renewed, so it is read again after this time and after each reload of the server. */
 const READ_EVERY_MS = 600_000;
-const HANDSHAKE_MS = 5_000;
+const HANDSHAKE_TIMEOUT_MS = 5_000;
 const WILDCARDS: Record<string, string> = { "*": "127.0.0.1", "0.0.0.0": "127.0.0.1", "::": "::1" };
 
 export class ServerCertificate {
   readonly #dataDirectory: string;
-  #read: { path: string; loaded: unknown; atMs: number; validTo: string | null } | null = null;
+  #lastRead: { path: string; loaded: unknown; atMs: number; validTo: string | null } | null = null;
   /**
    * The expiry of the certificate in the last TLS handshake. A server that cannot load a renewed file keeps serving the
    * old certificate, so the file is used only if no handshake has succeeded.
    */
-  #servedTo: string | null = null;
+  #servedValidTo: string | null = null;
 
   constructor(dataDirectory: string) {
     this.#dataDirectory = dataDirectory;
   }
 
   /** Reports a certificate that expires soon or has expired. `row` is the result of PROBE_SQL. */
-  trouble(row: Row): ProblemReport | null {
+  checkExpiry(row: Row): ProblemReport | null {
     const { ssl, ssl_cert_file: file, loaded } = row;
     if (ssl !== "on" || typeof file !== "string" || file === "") return null;
     const path = resolve(this.#dataDirectory, file);
     const nowMs = Date.now();
     if (
-      this.#read?.path !== path ||
-      this.#read.loaded !== loaded ||
-      Math.abs(nowMs - this.#read.atMs) >= READ_EVERY_MS
+      this.#lastRead?.path !== path ||
+      this.#lastRead.loaded !== loaded ||
+      Math.abs(nowMs - this.#lastRead.atMs) >= READ_EVERY_MS
     ) {
-      this.#read = { path, loaded, atMs: nowMs, validTo: readExpiry(path) };
+      this.#lastRead = { path, loaded, atMs: nowMs, validTo: readExpiry(path) };
       void this.#readServed(row);
     }
-    const validTo = this.#servedTo ?? this.#read.validTo;
+    const validTo = this.#servedValidTo ?? this.#lastRead.validTo;
     const days = validTo === null ? Infinity : Math.floor((Date.parse(validTo) - nowMs) / DAY_MS);
-    if (days >= NEAR_DAYS) return null;
-    const isLoaded = validTo === this.#read.validTo;
-    const end = `${days < 0 ? "has ended" : `ends in ${counted(days, "day")}`} (${validTo})`;
+    if (days >= WARNING_DAYS) return null;
+    const isLoaded = validTo === this.#lastRead.validTo;
+    const end = `${days < 0 ? "has ended" : `ends in ${pluralize(days, "day")}`} (${validTo})`;
     const detail = isLoaded ? `${path} ${end}` : `it has not loaded ${path}, and the one that it still serves ${end}`;
     return problemReport("certificate-ends", detail, [
       ...(days < 0 ? ["expired"] : []),
@@ -59,10 +59,10 @@ export class ServerCertificate {
 
   /** Makes a TLS handshake with the server to read the certificate that it serves. Never rejects. */
   async #readServed({ listen_addresses: addresses, port }: Row): Promise<void> {
-    const read = this.#read;
+    const read = this.#lastRead;
     const address = typeof addresses === "string" ? addresses.split(",")[0]?.trim() : "";
     if (!address) return;
-    const signal = AbortSignal.timeout(HANDSHAKE_MS);
+    const signal = AbortSignal.timeout(HANDSHAKE_TIMEOUT_MS);
     const socket = connect({ host: WILDCARDS[address] ?? address, port: Number(port), signal }).unref();
     try {
       socket.on("error", () => {}).write(SSL_REQUEST);
@@ -70,7 +70,7 @@ export class ServerCertificate {
       // Verification is off because an expired certificate must be readable too. No data is sent over this connection.
       const secure = connectTls({ socket, rejectUnauthorized: false }).on("error", () => {});
       await once(secure, "secureConnect", { signal });
-      if (this.#read === read) this.#servedTo = secure.getPeerX509Certificate()?.validTo ?? null;
+      if (this.#lastRead === read) this.#servedValidTo = secure.getPeerX509Certificate()?.validTo ?? null;
       await once(secure.end().resume(), "close", { signal });
     } catch {
       // The result of the last successful handshake is kept.

@@ -4,7 +4,7 @@
  * view shows another session's settings.
  */
 import type { Row } from "../connection/connection.ts";
-import { type CommitDefault, waitsForReplicas, type KeptDefault } from "./facts.ts";
+import { type CommitDefault, waitsForReplicas, type StaleDefault } from "./facts.ts";
 
 /**
  * Selects clients, and pg_cron jobs that run as background workers. The agent's own sessions are left out because they
@@ -22,41 +22,41 @@ export const SESSIONS_SQL = `
     FROM pg_stat_activity WHERE ${WRITING_SESSIONS}
     GROUP BY usesysid, usename, datname) AS s ON true`;
 
-export class KeptDefaults {
+export class StaleDefaults {
   /**
    * The unsafe defaults, by role and database. `resetAt` is the server's time, in seconds, at which the default was
    * first found to be gone.
    */
   readonly #known = new Map<string, CommitDefault & { resetAt: number | null }>();
-  #kept: KeptDefault[] = [];
+  #stale: StaleDefault[] = [];
 
-  get kept(): readonly KeptDefault[] {
-    return this.#kept;
+  get stale(): readonly StaleDefault[] {
+    return this.#stale;
   }
 
   /** `query` runs SESSIONS_SQL. It is called only while sessions with a stale default may exist. */
-  async look(defaults: readonly CommitDefault[], ask: () => Promise<Row[]>): Promise<void> {
+  async update(defaults: readonly CommitDefault[], query: () => Promise<Row[]>): Promise<void> {
     const present = new Map(
-      defaults.filter(({ value }) => !waitsForReplicas(value)).map((each) => [keyOf(each), each]),
+      defaults.filter(({ value }) => !waitsForReplicas(value)).map((each) => [buildKey(each), each]),
     );
     for (const [key, each] of present) this.#known.set(key, { ...each, resetAt: null });
     const gone = [...this.#known].filter(([key]) => !present.has(key));
-    const rows = gone.length > 0 ? await ask() : [];
-    this.#kept = gone.flatMap(([key, former]) => {
-      const resetAt = (former.resetAt ??= Number(rows[0]?.["now"]));
-      const older = rows.filter((row) => appliesTo(former, row) && Number(row["oldest"]) <= resetAt);
+    const rows = gone.length > 0 ? await query() : [];
+    this.#stale = gone.flatMap(([key, previous]) => {
+      const resetAt = (previous.resetAt ??= Number(rows[0]?.["now"]));
+      const older = rows.filter((row) => appliesTo(previous, row) && Number(row["oldest"]) <= resetAt);
       if (older.length === 0) this.#known.delete(key);
       return older.map((row) => ({
         role: String(row["role"]),
         database: String(row["database"]),
-        value: former.value,
+        value: previous.value,
         filter: `${String(row["filter"])} AND backend_start <= to_timestamp(${resetAt})`,
       }));
     });
   }
 }
 
-function keyOf({ role, database }: CommitDefault): string {
+function buildKey({ role, database }: CommitDefault): string {
   return JSON.stringify([role, database]);
 }
 

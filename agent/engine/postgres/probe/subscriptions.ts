@@ -2,7 +2,7 @@
  * Tracks the enabled logical replication subscriptions. Their apply workers commit with their own `synchronous_commit`,
  * which is `off` by default.
  */
-import { codeOf, type Row } from "../connection/connection.ts";
+import { getErrorCode, type Row } from "../connection/connection.ts";
 
 export interface Subscription {
   /** The name and the database are quoted as SQL identifiers. */
@@ -38,17 +38,17 @@ export class Subscriptions {
    * `query` runs SUBSCRIPTIONS_SQL. While the catalog is locked nobody else can change it, so the previous result stays
    * valid.
    */
-  async look(ask: () => Promise<Row[]>): Promise<void> {
+  async update(query: () => Promise<Row[]>): Promise<void> {
     if (performance.now() < this.#nextMs) return;
     try {
-      this.#enabled = (await ask()).map((row) => ({
+      this.#enabled = (await query()).map((row) => ({
         name: String(row["name"]),
         database: String(row["database"]),
         value: String(row["value"]),
       }));
       this.#nextMs = performance.now() + EVERY_MS;
     } catch (error) {
-      if (codeOf(error) !== LOCK_NOT_AVAILABLE) throw error;
+      if (getErrorCode(error) !== LOCK_NOT_AVAILABLE) throw error;
       this.#nextMs = performance.now() + LOCKED_EVERY_MS;
     }
   }

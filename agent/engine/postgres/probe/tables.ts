@@ -4,7 +4,7 @@
  */
 import { opendir, readdir } from "node:fs/promises";
 import { join } from "node:path";
-import { listed } from "#shared/domain/problems/declare.ts";
+import { joinWithAnd } from "#shared/domain/problems/declare.ts";
 import { Deadline } from "../../../os/deadline.ts";
 import type { ServerConnection } from "../connection/connection.ts";
 
@@ -26,7 +26,7 @@ interface Relation {
 }
 
 /** Returns the relation files that a tool's output reports as damaged. */
-export function damagedFilesIn(output: string): string[] {
+export function parseDamagedFiles(output: string): string[] {
   const lines = output.split("\n").filter((line) => DAMAGE.test(line));
   return [...new Set(lines.flatMap((line) => RELATION_FILE.exec(line)?.[0] ?? []))];
 }
@@ -35,9 +35,12 @@ export function damagedFilesIn(output: string): string[] {
  * Returns the names of the relations in `files` as a list for a message. The `servers` must belong to the same cluster,
  * and are queried in turn. Never rejects.
  */
-export async function tablesOfFiles(files: readonly string[], servers: readonly ServerConnection[]): Promise<string> {
-  const relations = await relationsOf(files, servers);
-  return firstOf(relations.map(({ name, isIndex }) => (isIndex ? `the index ${name}` : name)));
+export async function describeRelationFiles(
+  files: readonly string[],
+  servers: readonly ServerConnection[],
+): Promise<string> {
+  const relations = await lookUpRelations(files, servers);
+  return formatNames(relations.map(({ name, isIndex }) => (isIndex ? `the index ${name}` : name)));
 }
 
 /**
@@ -45,77 +48,77 @@ export async function tablesOfFiles(files: readonly string[], servers: readonly 
  * none. Never rejects.
  */
 export async function unloggedWarning(dataDirectory: string, server: ServerConnection): Promise<string | null> {
-  const files = await initForks(dataDirectory).catch((): string[] => []);
-  const tables = (await relationsOf(files, [server])).filter(({ isIndex }) => !isIndex).map(({ name }) => name);
+  const files = await listInitForks(dataDirectory).catch((): string[] => []);
+  const tables = (await lookUpRelations(files, [server])).filter(({ isIndex }) => !isIndex).map(({ name }) => name);
   if (tables.length === 0) return null;
   const remedy = "ALTER TABLE ... SET LOGGED, where that would be a loss";
-  return `unlogged tables are empty in every backup and on every replica: ${firstOf(tables)}: ${remedy}`;
+  return `unlogged tables are empty in every backup and on every replica: ${formatNames(tables)}: ${remedy}`;
 }
 
-export function lacksTablespaces(locations: readonly string[]): Error {
-  const found = `the backup lacks the tablespace in ${listed(locations)}`;
+export function missingTablespacesError(locations: readonly string[]): Error {
+  const found = `the backup lacks the tablespace in ${joinWithAnd(locations)}`;
   return new Error(`${found}: make a new backup, as after every CREATE TABLESPACE, or use provision`);
 }
 
-function firstOf(names: readonly string[]): string {
+function formatNames(names: readonly string[]): string {
   const all = [...new Set(names)].toSorted();
-  return listed(all.length > MAX_NAMES ? [...all.slice(0, MAX_NAMES), `${all.length - MAX_NAMES} more`] : all);
+  return joinWithAnd(all.length > MAX_NAMES ? [...all.slice(0, MAX_NAMES), `${all.length - MAX_NAMES} more`] : all);
 }
 
 /**
  * Lists the init forks, which only unlogged relations have. Searching the files avoids a connection to each database
  * that has none.
  */
-async function initForks(dataDirectory: string): Promise<string[]> {
-  const below = async (paths: string[], name: RegExp) => {
+async function listInitForks(dataDirectory: string): Promise<string[]> {
+  const listEntries = async (paths: string[], name: RegExp) => {
     const lists = paths.map(async (path) => {
       const names = await readdir(join(dataDirectory, path));
       return names.filter((each) => name.test(each)).map((each) => join(path, each));
     });
     return (await Promise.all(lists)).flat();
   };
-  const tablespaces = await below(await below(["pg_tblspc"], /^\d+$/), /^PG_/);
+  const tablespaces = await listEntries(await listEntries(["pg_tblspc"], /^\d+$/), /^PG_/);
   const found: string[] = [];
-  for (const database of await below(["base", ...tablespaces], /^\d+$/)) {
+  for (const database of await listEntries(["base", ...tablespaces], /^\d+$/)) {
     for await (const { name } of await opendir(join(dataDirectory, database), { bufferSize: 1_024 }))
       if (name.endsWith("_init") && found.push(join(database, name)) >= MAX_FILES) return found;
   }
   return found;
 }
 
-async function relationsOf(files: readonly string[], servers: readonly ServerConnection[]): Promise<Relation[]> {
-  const places = files.slice(0, MAX_FILES).map((file) => {
+async function lookUpRelations(files: readonly string[], servers: readonly ServerConnection[]): Promise<Relation[]> {
+  const parsedFiles = files.slice(0, MAX_FILES).map((file) => {
     const [, database = "0", filenode = "0"] = RELATION_FILE.exec(file) ?? [];
     return { file, database, filenode, key: `${database}/${filenode}` };
   });
   const known = new Map<string, Relation>();
   for (const server of servers) {
     const deadline = new Deadline(NAMES_TIMEOUT_MS);
-    const unknown = places.filter(({ key }) => !known.has(key));
+    const unknown = parsedFiles.filter(({ key }) => !known.has(key));
     for (const oid of new Set(unknown.map(({ database }) => database))) {
-      if (deadline.isOver) break;
+      if (deadline.isExpired) break;
       const filenodes = unknown.filter(({ database }) => database === oid).map(({ filenode }) => filenode);
-      for (const row of await askNames(server, { oid, filenodes, deadline }).catch(() => []))
+      for (const row of await queryRelationNames(server, { oid, filenodes, deadline }).catch(() => []))
         known.set(`${oid}/${String(row["filenode"])}`, {
           name: String(row["name"]),
           isIndex: row["is_index"] === true,
         });
     }
   }
-  return places.map(({ file, key }) => known.get(key) ?? { name: `the file ${file}`, isIndex: false });
+  return parsedFiles.map(({ file, key }) => known.get(key) ?? { name: `the file ${file}`, isIndex: false });
 }
 
 /** `oid` is the database's OID, or 0 for the shared catalogs. */
-async function askNames(
+async function queryRelationNames(
   server: ServerConnection,
   { oid, filenodes, deadline }: { oid: string; filenodes: string[]; deadline: Deadline },
 ) {
   const which = oid === "0" ? "datname = current_database()" : `oid = ${oid}`;
   const [database] = await server
-    .another()
-    .askOnce(`SELECT datname FROM pg_database WHERE ${which}`, deadline.remainingMs);
+    .clone()
+    .queryOnce(`SELECT datname FROM pg_database WHERE ${which}`, deadline.remainingMs);
   if (!database) return [];
-  return server.another(String(database["datname"])).askOnce(
+  return server.clone(String(database["datname"])).queryOnce(
     `SELECT pg_relation_filenode(c.oid)::text AS filenode, t.relkind = 'i' AS is_index,
         format('%I.%I.%I', current_database(), n.nspname, t.relname) AS name
       FROM pg_class c

@@ -4,15 +4,15 @@ import { dirname, join } from "node:path";
 import type { ProblemReport } from "#shared/domain/messages.ts";
 import { readOrEmpty } from "#shared/io/read-file.ts";
 import { problemReport } from "../../engine.ts";
-import { codeOf, isServerRefusal, type Row } from "../connection/connection.ts";
+import { getErrorCode, isServerError, type Row } from "../connection/connection.ts";
 import { configuredSetting } from "../files/configuration.ts";
-import { requiredSettings } from "../files/control-file.ts";
-import { livingPostmaster, readLockFile } from "../host/postmaster.ts";
+import { readRequiredSettings } from "../files/control-file.ts";
+import { findRunningPostmaster, readLockFile } from "../host/postmaster.ts";
 import { countSessions } from "../server/stopping.ts";
 
 const TOO_MANY_CONNECTIONS = "53300";
 
-export interface Login {
+export interface AgentLogin {
   user: string;
   /** The directory of the Unix socket. */
   host: string;
@@ -24,15 +24,15 @@ export interface Login {
 /**
  * Reports why a running server rejects the agent. Returns null if the server sent no error, or is starting or stopping.
  */
-export function refusalTrouble(error: unknown, login: Login, dataDirectory: string): ProblemReport | null {
-  const code = codeOf(error);
-  const words = error instanceof Error ? error.message : String(error);
-  if (code === TOO_MANY_CONNECTIONS) return problemReport("no-connection-free", words);
+export function diagnoseRefusal(error: unknown, login: AgentLogin, dataDirectory: string): ProblemReport | null {
+  const code = getErrorCode(error);
+  const message = error instanceof Error ? error.message : String(error);
+  if (code === TOO_MANY_CONNECTIONS) return problemReport("no-connection-free", message);
   if (code.startsWith("57") || !isRefusal(error)) return null;
-  if (!/^(28|3D|$)/.test(code)) return problemReport("question-refused", `${code} ${words}`);
-  const rules = login.hbaFile ?? hbaFileOf(dataDirectory);
+  if (!/^(28|3D|$)/.test(code)) return problemReport("question-refused", `${code} ${message}`);
+  const hbaFile = login.hbaFile ?? guessHbaFile(dataDirectory);
   const socket = `${login.host}/.s.PGSQL.${login.port}`;
-  return problemReport("login-refused", `${words} (role ${login.user} at ${socket}; the rules are in ${rules})`);
+  return problemReport("login-refused", `${message} (role ${login.user} at ${socket}; the rules are in ${hbaFile})`);
 }
 
 /**
@@ -41,11 +41,11 @@ export function refusalTrouble(error: unknown, login: Login, dataDirectory: stri
  * for every session to end, which may never happen with a connection pool. The report then includes the postmaster's
  * pid.
  */
-export function lockFileTrouble(dataDirectory: string): ProblemReport | null {
+export function diagnoseLockFile(dataDirectory: string): ProblemReport | null {
   try {
     // This runs on every poll, so it reads the file first. Inspecting the process costs more.
     const status = readLockFile(dataDirectory)?.status;
-    const postmaster = status === "stopping" || status === "standby" ? livingPostmaster(dataDirectory) : null;
+    const postmaster = status === "stopping" || status === "standby" ? findRunningPostmaster(dataDirectory) : null;
     if (postmaster === null) return null;
     // A hot standby writes "ready" instead, so "standby" means that it accepts no connections.
     if (status === "standby") return problemReport("hot-standby-off", "", [String(postmaster.pid)]);
@@ -68,32 +68,32 @@ export function missingLockFile(dataDirectory: string): ProblemReport | null {
  * SQLSTATE.
  */
 function isRefusal(error: unknown): boolean {
-  if (isServerRefusal(error)) return true;
-  return codeOf(error) === "" && error instanceof Error && /password/i.test(error.message);
+  if (isServerError(error)) return true;
+  return getErrorCode(error) === "" && error instanceof Error && /password/i.test(error.message);
 }
 
 /**
  * Guesses the path of `pg_hba.conf` for a server that has never answered: next to the configuration file that it was
  * started with, or else in the data directory.
  */
-function hbaFileOf(dataDirectory: string): string {
+function guessHbaFile(dataDirectory: string): string {
   const own = join(dataDirectory, "pg_hba.conf");
   const started = readOrEmpty(join(dataDirectory, "postmaster.opts"));
   const configuration = /config[_-]file=([^"]+)"/.exec(started)?.[1];
-  const beside = configuration && join(dirname(configuration), "pg_hba.conf");
-  return beside && existsSync(beside) ? beside : own;
+  const nextToConfig = configuration && join(dirname(configuration), "pg_hba.conf");
+  return nextToConfig && existsSync(nextToConfig) ? nextToConfig : own;
 }
 
 /** Reports that only reserved connections are left, so clients are rejected although the agent can still connect. */
-export function fullTrouble(row: Row): ProblemReport | null {
-  const [clients, most, reserved] = [row["clients"], row["max_connections"], row["reserved_connections"]].map(Number);
-  if (clients === undefined || most === undefined || reserved === undefined || clients < most - reserved) return null;
-  const detail = `${clients} of ${most} connections are taken, ${reserved} are reserved`;
+export function diagnoseConnectionLimit(row: Row): ProblemReport | null {
+  const [clients, max, reserved] = [row["clients"], row["max_connections"], row["reserved_connections"]].map(Number);
+  if (clients === undefined || max === undefined || reserved === undefined || clients < max - reserved) return null;
+  const detail = `${clients} of ${max} connections are taken, ${reserved} are reserved`;
   return problemReport("no-connection-free", detail);
 }
 
 /** Reports a `synchronous_standby_names` that an operator set, and not the agent. */
-export function standbyNamesTrouble(row: Row, dataDirectory: string): ProblemReport | null {
+export function diagnoseStandbyNames(row: Row, dataDirectory: string): ProblemReport | null {
   const names = row["standby_names"];
   if (typeof names !== "string" || names === "") return null;
   return configuredSetting(dataDirectory, "synchronous_standby_names") === names && /^ANY \d+ \("/.test(names)
@@ -104,9 +104,9 @@ export function standbyNamesTrouble(row: Row, dataDirectory: string): ProblemRep
 /**
  * Reports that replay is paused, either by `pg_wal_replay_pause()` or because a setting is lower than on the primary.
  */
-export function pauseTrouble(row: Row, dataDirectory: string): ProblemReport | null {
+export function diagnoseReplayPause(row: Row, dataDirectory: string): ProblemReport | null {
   if (row["startup_waits_for"] !== "RecoveryPause") return null;
-  const needed = Object.entries(requiredSettings(dataDirectory) ?? {});
+  const needed = Object.entries(readRequiredSettings(dataDirectory) ?? {});
   const lower = needed.filter(([name, value]) => Number(row[name]) < value);
   const detail = lower.map(([name, value]) => `${name} is ${String(row[name])}, the primary's is ${value}`).join("; ");
   return problemReport(

@@ -1,6 +1,6 @@
 /** Watches how many transaction ids and multixact ids a primary has left before it refuses writes to prevent a wraparound. */
-import { MAX_TROUBLES, type ProblemReport } from "#shared/domain/messages.ts";
-import { shellWord } from "../../../os/shell-words.ts";
+import { MAX_HEALTH_REPORT, type ProblemReport } from "#shared/domain/messages.ts";
+import { shellQuote } from "../../../os/shell-words.ts";
 import { problemReport } from "../../engine.ts";
 import type { ConnectionTarget, Row } from "../connection/connection.ts";
 
@@ -40,7 +40,7 @@ const HOLDER_SQL = `
       greatest(age(xmin), age(catalog_xmin)), NULL FROM pg_replication_slots
   ) AS holders WHERE age IS NOT NULL ORDER BY age DESC, since NULLS LAST LIMIT 1`;
 
-interface Holder {
+interface XminHolder {
   found: string;
   remedy: string;
   age: number;
@@ -50,7 +50,7 @@ interface Holder {
 /**
  * Returns the session, prepared transaction or replication slot with the oldest xmin, which holds VACUUM back the most.
  */
-export async function readOldestHolder(query: Query): Promise<Holder | null> {
+export async function readOldestHolder(query: Query): Promise<XminHolder | null> {
   const [row] = await query(HOLDER_SQL);
   if (!row) return null;
   const [found, remedy] = [String(row["found"]), String(row["remedy"])];
@@ -58,35 +58,35 @@ export async function readOldestHolder(query: Query): Promise<Holder | null> {
 }
 
 export class WraparoundWatch {
-  trouble: ProblemReport | null = null;
-  readonly #vacuum: string;
+  problem: ProblemReport | null = null;
+  readonly #vacuumCommand: string;
   #nextMs = 0;
 
   constructor({ host, port, user }: ConnectionTarget) {
-    this.#vacuum = `vacuumdb --all -h ${shellWord(host)} -p ${port} -U ${shellWord(user)}`;
+    this.#vacuumCommand = `vacuumdb --all -h ${shellQuote(host)} -p ${port} -U ${shellQuote(user)}`;
   }
 
-  async look(query: Query): Promise<void> {
+  async update(query: Query): Promise<void> {
     if (performance.now() < this.#nextMs) return;
     this.#nextMs = performance.now() + EVERY_MS;
     const [oldest] = await query(OLDEST_SQL);
-    this.trouble = oldest ? this.#describe(oldest, await readOldestHolder(query)) : null;
+    this.problem = oldest ? this.#describe(oldest, await readOldestHolder(query)) : null;
   }
 
   /** Call this on a standby. It has the same ages as its primary, and only the primary can lower them. */
   forget(): void {
-    [this.trouble, this.#nextMs] = [null, 0];
+    [this.problem, this.#nextMs] = [null, 0];
   }
 
-  #describe(oldest: Row, holder: Holder | null): ProblemReport {
+  #describe(oldest: Row, holder: XminHolder | null): ProblemReport {
     const [kind, age] = [String(oldest["kind"]), Number(oldest["age"])];
     const left = WRAP_AGE - Number(oldest["reserve"]) - age;
     const isHeld = holder && (kind === "transaction" ? holder.age >= age / 2 : holder.seconds >= SUSPECT_SECONDS);
     const amount = left <= 0 ? "no" : left < 1e6 ? "less than a million" : `${Math.floor(left / 1e6)} million`;
     const cause = isHeld ? `, and ${holder.found} probably holds VACUUM back` : "";
     const detail = `the database ${String(oldest["database"])} has ${amount} ${kind} ids left${cause}`;
-    const remedy = `${isHeld ? `${holder.remedy} Then run` : "Run"} \`${this.#vacuum}\` on its host, as the server's account.`;
+    const remedy = `${isHeld ? `${holder.remedy} Then run` : "Run"} \`${this.#vacuumCommand}\` on its host, as the server's account.`;
     const report = problemReport(left <= 0 ? "wraparound" : "wraparound-near", detail, [kind]);
-    return { ...report, remedy: remedy.slice(0, MAX_TROUBLES.detail) };
+    return { ...report, remedy: remedy.slice(0, MAX_HEALTH_REPORT.detail) };
   }
 }

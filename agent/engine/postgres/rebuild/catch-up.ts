@@ -6,8 +6,8 @@ import { Deadline } from "../../../os/deadline.ts";
 import { MIB } from "../../../os/disks.ts";
 import { assertNotCancelled } from "../../refusal.ts";
 import type { Row } from "../connection/connection.ts";
-import { recoveringProcesses, recoveryBytes } from "../host/recovery-progress.ts";
-import { askOne, type Control } from "../connection/control.ts";
+import { listRecoveryProcesses, recoveryBytes } from "../host/recovery-progress.ts";
+import { queryOne, type Control } from "../connection/control.ts";
 import { pause, until } from "../../../os/wait.ts";
 
 const POLL_EVERY_MS = 500;
@@ -41,12 +41,12 @@ export async function catchUp(control: Control, started: Promise<void>, onReplay
     { everyMs: POLL_EVERY_MS, deadline: standstill, signal: control.signal },
     async () => {
       const now = (await Promise.race([isStarted, pause(0)]))
-        ? await askOne(control, REPLAY_SQL)
-        : { replayed: segmentOf(control.options.dataDirectory) };
+        ? await queryOne(control, REPLAY_SQL)
+        : { replayed: readCurrentSegment(control.options.dataDirectory) };
       if (now["is_delayed"] === true || (now["receiver"] && now["receiver"] === before["receiver"])) return true;
       if (!seen.has(now["replayed"])) {
         seen.add(now["replayed"]);
-        for (const each of [standstill, control.deadline]) each.beginAgain();
+        for (const each of [standstill, control.deadline]) each.restart();
         onReplay();
       }
       before = now;
@@ -69,24 +69,24 @@ export async function untilStarted(
 ): Promise<void> {
   // Restoring a single segment from an archive can take a long time.
   const standstill = new Deadline(needsArchive ? STANDSTILL_TIMEOUT_MS : STREAM_TIMEOUT_MS);
-  const inSegment = new Deadline(SEGMENT_TIMEOUT_MS);
+  const segmentDeadline = new Deadline(SEGMENT_TIMEOUT_MS);
   const isStarted = started.then(() => true);
-  let before = { segment: segmentOf(dataDirectory), bytes: 0 };
+  let before = { segment: readCurrentSegment(dataDirectory), bytes: 0 };
   const hasStarted = await until({ everyMs: 0, deadline: standstill }, async () => {
     if (await Promise.race([isStarted, pause(POLL_EVERY_MS)])) return true;
-    const now = { segment: segmentOf(dataDirectory), bytes: recoveryBytes(dataDirectory) };
+    const now = { segment: readCurrentSegment(dataDirectory), bytes: recoveryBytes(dataDirectory) };
     const isSameSegment = now.segment !== undefined && now.segment === before.segment;
-    if (isSameSegment && (inSegment.isOver || Math.abs(now.bytes - before.bytes) < MIB)) return false;
-    if (!isSameSegment) inSegment.beginAgain();
+    if (isSameSegment && (segmentDeadline.isExpired || Math.abs(now.bytes - before.bytes) < MIB)) return false;
+    if (!isSameSegment) segmentDeadline.restart();
     before = now;
-    standstill.beginAgain();
+    standstill.restart();
     return false;
   });
   if (!hasStarted) throw new Error(`it waits for the WAL segment ${before.segment}, and gets it from nowhere`);
 }
 
 /** Returns the WAL segment that the startup process is reading or waiting for, according to its process title. */
-function segmentOf(dataDirectory: string): string | undefined {
-  const titles = recoveringProcesses(dataDirectory).map(({ title }) => title);
+function readCurrentSegment(dataDirectory: string): string | undefined {
+  const titles = listRecoveryProcesses(dataDirectory).map(({ title }) => title);
   return /\b[0-9A-F]{24}\b/.exec(titles.join())?.[0];
 }

@@ -2,9 +2,9 @@
 import type { Endpoint } from "#shared/domain/messages.ts";
 import { copyConninfo } from "../connection/conninfo.ts";
 import { withoutTimeouts } from "../connection/session-settings.ts";
-import { nameFor, type PostgresOptions } from "../options.ts";
-import { majorOfCluster } from "../server/version.ts";
-import { LOG, type Part } from "./parts.ts";
+import { buildApplicationName, type PostgresOptions } from "../options.ts";
+import { readMajorVersion } from "../server/version.ts";
+import { WAL_LINK, type ExternalPart } from "./parts.ts";
 
 /** It uses `--no-sync` because the agent syncs the copy afterwards, whichever command made it. */
 export const CLONE_COMMAND =
@@ -14,7 +14,7 @@ export const CLONE_COMMAND =
  * Parses the last progress line of `pg_basebackup --progress`, such as `4096/81920 kB (5%), 0/1 tablespace`. Returns
  * null if the output has none.
  */
-export function copiedIn(output: string): { copiedBytes: number; totalBytes: number } | null {
+export function parseBasebackupProgress(output: string): { copiedBytes: number; totalBytes: number } | null {
   const last = [...output.slice(-PROGRESS_CHARS).matchAll(/(?<!\S)(\d+)\/\s*(\d+) kB \(/g)].at(-1);
   if (!last) return null;
   const [copiedBytes = 0, totalBytes = 0] = last.slice(1).map((kB) => Number(kB) * 1_024);
@@ -24,12 +24,12 @@ export function copiedIn(output: string): { copiedBytes: number; totalBytes: num
 
 const PROGRESS_CHARS = 500;
 
-export interface CloneOrder {
+export interface CloneParams {
   upstream: Endpoint;
   options: PostgresOptions;
   /** The new data directory, which exists and is empty. */
   target: string;
-  parts: readonly Part[];
+  parts: readonly ExternalPart[];
   /**
    * The locations of the primary's tablespaces, by OID. For any that is missing, this server's own location is assumed.
    */
@@ -37,30 +37,36 @@ export interface CloneOrder {
 }
 
 /** Returns the environment variables for a clone command. */
-export function cloneVariables({ upstream, options, target, parts, locations }: CloneOrder): Record<string, string> {
+export function cloneVariables({ upstream, options, target, parts, locations }: CloneParams): Record<string, string> {
   const { binDirectory, replicationUser, passwordFile, applicationName } = options;
-  const log = parts.find(({ link }) => link === LOG);
+  const wal = parts.find(({ link }) => link === WAL_LINK);
   const mapping = parts
-    .filter((part) => part !== log)
-    .map(({ link, now, next }) => `${escaped(locations.get(link.split("/")[1] ?? "") ?? now)}=${escaped(next)}`);
-  const words = [...(log ? [`--waldir=${log.next}`] : []), ...mapping.map((each) => `--tablespace-mapping=${each}`)];
+    .filter((part) => part !== wal)
+    .map(
+      ({ link, now, next }) =>
+        `${escapeMappingPath(locations.get(link.split("/")[1] ?? "") ?? now)}=${escapeMappingPath(next)}`,
+    );
+  const args = [...(wal ? [`--waldir=${wal.next}`] : []), ...mapping.map((each) => `--tablespace-mapping=${each}`)];
   return {
     PATH: `${binDirectory}:${process.env["PATH"] ?? ""}`,
     INTERREX_TARGET_DIRECTORY: target,
-    INTERREX_SOURCE: copyConninfo(upstream, { ...options, applicationName: nameFor(applicationName, "clone") }),
+    INTERREX_SOURCE: copyConninfo(upstream, {
+      ...options,
+      applicationName: buildApplicationName(applicationName, "clone"),
+    }),
     INTERREX_SOURCE_HOST: upstream.host,
     INTERREX_SOURCE_PORT: String(upstream.port),
     INTERREX_SOURCE_USER: replicationUser,
     INTERREX_BIN_DIRECTORY: binDirectory,
-    ...(log && { INTERREX_WAL_DIRECTORY: log.next }),
+    ...(wal && { INTERREX_WAL_DIRECTORY: wal.next }),
     ...(mapping.length > 0 && { INTERREX_TABLESPACE_MAPPING: mapping.join("\n") }),
-    INTERREX_BASEBACKUP_OPTIONS: words.join("\n"),
-    PGOPTIONS: withoutTimeouts(majorOfCluster(options.dataDirectory)),
+    INTERREX_BASEBACKUP_OPTIONS: args.join("\n"),
+    PGOPTIONS: withoutTimeouts(readMajorVersion(options.dataDirectory)),
     ...(passwordFile !== null && { PGPASSFILE: passwordFile }),
   };
 }
 
 /** Escapes a path for `pg_basebackup --tablespace-mapping`. */
-function escaped(path: string): string {
+function escapeMappingPath(path: string): string {
   return path.replaceAll(/([\\=])/g, String.raw`\$1`);
 }

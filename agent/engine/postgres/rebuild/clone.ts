@@ -17,38 +17,38 @@ import { basename, dirname, join } from "node:path";
 import type { Endpoint } from "#shared/domain/messages.ts";
 import { syncDirectory } from "#shared/io/write-file.ts";
 import { lockData } from "../../../os/lock.ts";
-import { withRoomWatch } from "../../copy-watch.ts";
-import type { Copying } from "../../engine.ts";
-import { CLONE_COMMAND, cloneVariables, copiedIn } from "./clone-command.ts";
-import { codeOf } from "../connection/connection.ts";
+import { withDiskSpaceWatch } from "../../copy-watch.ts";
+import type { CopyOptions } from "../../engine.ts";
+import { CLONE_COMMAND, cloneVariables, parseBasebackupProgress } from "./clone-command.ts";
+import { getErrorCode } from "../connection/connection.ts";
 import { readControlFile } from "../files/control-file.ts";
-import { lastOutput } from "../../../os/programs.ts";
+import { formatLastOutput } from "../../../os/programs.ts";
 import { runProgram } from "../host/programs.ts";
-import { likeDirectory } from "./files.ts";
+import { copyDirectoryAttributes } from "./files.ts";
 import {
   linkPart,
-  LOG,
+  WAL_LINK,
   makeDirectories,
-  mountsFrom,
+  listMountsUnder,
   partsOutside,
   removeEmptyDirectories,
   removeDirectories,
   sharedPart,
-  type Part,
+  type ExternalPart,
 } from "./parts.ts";
-import { tablespacesOf } from "./source.ts";
-import { beforeTrial, stopServer, type Trial, tryOut } from "./trial.ts";
-import { checkPages, Complaints, mustBeUndamaged, mustHaveTablespaces } from "./whole.ts";
+import { readSourceTablespaces } from "./source.ts";
+import { beforeTrial, stopServer, type TrialStart, runTrialStart } from "./trial.ts";
+import { checkPages, CopyOutputScanner, assertUndamaged, assertHasTablespaces } from "./whole.ts";
 import { assertOk, assertNotCancelled, Refusal } from "../../refusal.ts";
-import { orStuck, STUCK } from "../../exchange.ts";
+import { rollBackOrStuck, CLONE_STUCK } from "../../exchange.ts";
 import type { Control } from "../connection/control.ts";
-import { sizeOf } from "../../../os/files.ts";
+import { measureDirectory } from "../../../os/files.ts";
 import type { Restore } from "../../restore.ts";
-import type { Fault } from "../../requirements.ts";
+import type { ProblemWithRemedy } from "../../requirements.ts";
 
 const FAILED = "clone-failed";
 
-export interface Clone extends Control, Copying {
+export interface Clone extends Control, CopyOptions {
   upstream: Endpoint;
   onExit: () => void;
   /** Run by `/bin/sh -c`. */
@@ -66,7 +66,7 @@ interface Directories {
   fresh: string;
   old: string;
   /** The WAL directory and tablespaces outside the data directory, with their locations for the copy. */
-  parts: Part[];
+  parts: ExternalPart[];
 }
 
 /**
@@ -74,12 +74,12 @@ interface Directories {
  * emptied and refilled. A crash would then leave a mix of old and new files, and every base backup would contain the
  * old cluster.
  */
-export function mayClone({ options }: Pick<Clone, "options">): void {
+export function assertCanClone({ options }: Pick<Clone, "options">): void {
   const fault = whyNotReplaceable(options.dataDirectory);
   if (fault) throw new Refusal(FAILED, `${fault.found}: ${fault.remedy}`);
 }
 
-function mountPoint(data: string): Fault {
+function mountPointFault(data: string): ProblemWithRemedy {
   return {
     found: `${data} is a mount point, and a clone takes the place of the directory itself`,
     remedy:
@@ -87,11 +87,11 @@ function mountPoint(data: string): Fault {
   };
 }
 
-export function whyNotReplaceable(dataDirectory: string): Fault | null {
+export function whyNotReplaceable(dataDirectory: string): ProblemWithRemedy | null {
   const data = realpathSync(dataDirectory);
-  const [mounted] = mountsFrom(data);
+  const [mounted] = listMountsUnder(data);
   if (mounted === data || statSync(data).dev !== statSync(dirname(data)).dev) {
-    return mountPoint(data);
+    return mountPointFault(data);
   }
   if (mounted === undefined) return null;
   const found = `${mounted} is mounted within the data directory, and would not go with it`;
@@ -108,41 +108,41 @@ export function whyNotReplaceable(dataDirectory: string): Fault | null {
 export async function clone(control: Clone): Promise<string> {
   const data = realpathSync(control.options.dataDirectory);
   const isNew = isWithoutData(data);
-  const directories = directoriesOf(data, new Date().toISOString().replaceAll(/[-:.]/g, ""), control.oldAs);
-  let how = control.command === CLONE_COMMAND ? "pg_basebackup" : "clone_command";
+  const directories = planDirectories(data, new Date().toISOString().replaceAll(/[-:.]/g, ""), control.oldAs);
+  let method = control.command === CLONE_COMMAND ? "pg_basebackup" : "clone_command";
   try {
-    await removeForsaken(data);
-    await control.saving?.makeRoom(data);
-    await control.saving?.enter(directories.old);
+    await removeAbandonedCopies(data);
+    await control.saving?.ensureSpace(data);
+    await control.saving?.register(directories.old);
     await mkdir(directories.fresh, { mode: 0o700 });
-    likeDirectory(directories.fresh, data);
+    copyDirectoryAttributes(directories.fresh, data);
     makeDirectories(directories.parts, data);
     const restored = control.restore && (await restoreBackup(control, control.restore, directories));
-    if (restored) how = `the backup ${restored.label}`;
-    else await withRoomWatch(control, directories.parent, (watched) => runCommand(watched, directories));
-    mustBeTheSame(directories, restored ? BACKUP : CLONE);
-    if (restored) await mustHaveTablespaces(control, directories.fresh, directories.parts);
+    if (restored) method = `the backup ${restored.label}`;
+    else await withDiskSpaceWatch(control, directories.parent, (watched) => runCommand(watched, directories));
+    assertSameCluster(directories, restored ? BACKUP_MESSAGES : CLONE_MESSAGES);
+    if (restored) await assertHasTablespaces(control, directories.fresh, directories.parts);
     await placeParts(control, directories);
-    await prepare(control, directories);
+    await prepareCopy(control, directories);
     assertNotCancelled(control);
     await stopServer(control, FAILED);
     await assertOk(control.mayReplace());
-    await exchange(directories);
-    await tryOutOrReturn({ ...control, ...restored }, directories);
+    await swapDirectories(directories);
+    await startOrRollBack({ ...control, ...restored }, directories);
   } catch (error) {
     // If the removal fails, the next clone cleans up. After `clone-stuck` nothing is removed, because the copy may be
     // in place as the data directory.
-    if (!(error instanceof Refusal && error.code === STUCK)) await removeCopy(directories).catch(() => {});
+    if (!(error instanceof Refusal && error.code === CLONE_STUCK)) await removeCopy(directories).catch(() => {});
     if (error instanceof Refusal) throw error;
-    throw new Refusal(FAILED, `${(error as Error).message}: ${remedyOf(error, directories)}`);
+    throw new Refusal(FAILED, `${(error as Error).message}: ${remedyForError(error, directories)}`);
   }
   await removeEmptyDirectories(directories.parts);
   if (isNew) {
     await rm(directories.old, { recursive: true, force: true });
-    return how;
+    return method;
   }
   const outside = directories.parts.map(({ now }) => now).join(", ");
-  return `${how}; the data directory before it is ${directories.old}${outside && `, with ${outside}`}`;
+  return `${method}; the data directory before it is ${directories.old}${outside && `, with ${outside}`}`;
 }
 
 /** Whether the data directory is empty, apart from the agent's own files. */
@@ -155,24 +155,30 @@ export function isWithoutData(data: string): boolean {
   }
 }
 
-function directoriesOf(data: string, moment: string, oldAs: Clone["oldAs"] = "diverged"): Directories {
-  const parts = partsOutside(data, moment);
-  return { parent: dirname(data), data, fresh: `${data}.clone-${moment}`, old: `${data}.${oldAs}-${moment}`, parts };
+function planDirectories(data: string, timestamp: string, oldAs: Clone["oldAs"] = "diverged"): Directories {
+  const parts = partsOutside(data, timestamp);
+  return {
+    parent: dirname(data),
+    data,
+    fresh: `${data}.clone-${timestamp}`,
+    old: `${data}.${oldAs}-${timestamp}`,
+    parts,
+  };
 }
 
 /** Removes unfinished copies left by agents that were killed. */
-async function removeForsaken(data: string): Promise<void> {
+async function removeAbandonedCopies(data: string): Promise<void> {
   const prefix = `${basename(data)}.clone-`;
   for (const name of readdirSync(dirname(data))) {
-    const moment = name.slice(prefix.length);
-    if (!name.startsWith(prefix) || !/^\d{8}T\d{9}Z$/.test(moment)) continue;
-    endCopying(join(dirname(data), name));
-    await removeCopy(directoriesOf(data, moment));
+    const timestamp = name.slice(prefix.length);
+    if (!name.startsWith(prefix) || !/^\d{8}T\d{9}Z$/.test(timestamp)) continue;
+    killCopyProcesses(join(dirname(data), name));
+    await removeCopy(planDirectories(data, timestamp));
   }
 }
 
 /** Kills the processes that still write into a copy. A clone command outlives an agent that was killed. */
-function endCopying(fresh: string): void {
+function killCopyProcesses(fresh: string): void {
   for (const pid of readdirSync("/proc").filter((name) => /^\d+$/.test(name))) {
     try {
       if (readlinkSync(`/proc/${pid}/cwd`) === realpathSync(fresh)) process.kill(Number(pid), "SIGKILL");
@@ -192,33 +198,37 @@ async function removeCopy({ fresh, parts }: Directories): Promise<void> {
 /** Restores a backup into the fresh directory, instead of copying a running server. Spec: BACKUP-3 */
 async function restoreBackup(control: Clone, restore: Restore, { fresh, parts }: Directories) {
   const beganMs = performance.now();
-  const tablespaces = new Map(parts.filter(({ link }) => link !== LOG).map(({ link, next }) => [basename(link), next]));
+  const tablespaces = new Map(
+    parts.filter(({ link }) => link !== WAL_LINK).map(({ link, next }) => [basename(link), next]),
+  );
   const variables = cloneVariables({ ...control, target: fresh, parts, locations: new Map() });
   const label = await restore({ directory: fresh, tablespaces, variables }, control).finally(() =>
     assertNotCancelled(control),
   );
-  const copiedBytes = await sizeOf(fresh);
+  const copiedBytes = await measureDirectory(fresh);
   const onReplay = () => control.onProgress({ copiedBytes, totalBytes: null, forMs: performance.now() - beganMs });
   return { label, onReplay };
 }
 
 async function runCommand(control: Clone, { fresh, parts }: Directories): Promise<void> {
   const { options, upstream, command, deadline, signal, onProgress } = control;
-  const locations = parts.some(({ link }) => link !== LOG) ? await tablespacesOf(upstream, options) : new Map();
+  const locations = parts.some(({ link }) => link !== WAL_LINK)
+    ? await readSourceTablespaces(upstream, options)
+    : new Map();
   const copying = beforeTrial(deadline);
   const beganMs = performance.now();
   let copiedBytes = 0;
-  const complaints = new Complaints(control);
+  const toolOutput = new CopyOutputScanner(control);
   const onOutput = (output: string) => {
-    complaints.read(output);
-    const copied = copiedIn(output);
+    toolOutput.read(output);
+    const copied = parseBasebackupProgress(output);
     if (copied === null || copied.copiedBytes <= copiedBytes) return;
     ({ copiedBytes } = copied);
     // The timeouts restart on progress, so a server of any size can be copied as long as the copy grows.
-    for (const each of [deadline, copying]) each.beginAgain();
+    for (const each of [deadline, copying]) each.restart();
     onProgress({ ...copied, forMs: performance.now() - beganMs });
   };
-  const ended = await runProgram({
+  const result = await runProgram({
     path: "/bin/sh",
     args: ["-c", command],
     owner: options,
@@ -229,12 +239,12 @@ async function runCommand(control: Clone, { fresh, parts }: Directories): Promis
     signal,
   });
   assertNotCancelled(control);
-  await mustBeUndamaged(control, complaints, CLONE.ifDamaged);
-  if (ended.ok) return;
-  throw new Refusal(FAILED, `clone_command: ${lastOutput(ended)}${remedyForOutput(ended.output, parts)}`);
+  await assertUndamaged(control, toolOutput, CLONE_MESSAGES.ifDamaged);
+  if (result.ok) return;
+  throw new Refusal(FAILED, `clone_command: ${formatLastOutput(result)}${remedyForOutput(result.output, parts)}`);
 }
 
-function remedyForOutput(output: string, parts: readonly Part[]): string {
+function remedyForOutput(output: string, parts: readonly ExternalPart[]): string {
   if (/could not open \w+ "\.\/.*Permission denied/.test(output))
     return ": that path is in the data directory of the source: let the server's account read it there, or move it away";
   const isOccupied = /exists but is not empty/.test(output) && parts.length > 0;
@@ -259,18 +269,19 @@ async function placeParts({ options, deadline }: Clone, { fresh, parts }: Direct
       workingDirectory: fresh,
       deadline,
     });
-    if (!copied.ok) throw new Refusal(FAILED, `${part.link} could not be moved to ${part.next}: ${lastOutput(copied)}`);
+    if (!copied.ok)
+      throw new Refusal(FAILED, `${part.link} could not be moved to ${part.next}: ${formatLastOutput(copied)}`);
     await linkPart(fresh, part);
   }
 }
 
-const CLONE = {
+const CLONE_MESSAGES = {
   name: "the clone",
   ifEmpty: "clone_command succeeded, but left no data directory in $INTERREX_TARGET_DIRECTORY: have it copied there",
   ifForeign: "clone the primary of this dataservice",
   ifDamaged: "provision from a member that is sound, or restore a backup",
 };
-const BACKUP: typeof CLONE = {
+const BACKUP_MESSAGES: typeof CLONE_MESSAGES = {
   name: "the backup",
   ifEmpty: "the restored backup is no data directory: have server.backup_restore_command unpack it",
   ifForeign: "keep the backups of each dataservice apart",
@@ -278,14 +289,14 @@ const BACKUP: typeof CLONE = {
 };
 
 /** Throws unless the copy has the same system identifier and major version as the old data directory. */
-function mustBeTheSame({ data, fresh }: Directories, { name, ifEmpty, ifForeign }: typeof CLONE): void {
-  const versionOf = (directory: string) => readFileSync(join(directory, "PG_VERSION"), "utf8").trim();
+function assertSameCluster({ data, fresh }: Directories, { name, ifEmpty, ifForeign }: typeof CLONE_MESSAGES): void {
+  const readVersion = (directory: string) => readFileSync(join(directory, "PG_VERSION"), "utf8").trim();
   if (!existsSync(join(fresh, "PG_VERSION")) || !existsSync(join(fresh, "global", "pg_control"))) {
     throw new Refusal(FAILED, ifEmpty);
   }
   if (!existsSync(join(data, "PG_VERSION"))) return;
-  if (versionOf(fresh) !== versionOf(data)) {
-    throw new Refusal(FAILED, `${name} is of version ${versionOf(fresh)}, the server of ${versionOf(data)}`);
+  if (readVersion(fresh) !== readVersion(data)) {
+    throw new Refusal(FAILED, `${name} is of version ${readVersion(fresh)}, the server of ${readVersion(data)}`);
   }
   const [found, wanted] = [readControlFile(fresh)?.systemId, readControlFile(data)?.systemId];
   if (found !== undefined && found === wanted) return;
@@ -299,8 +310,8 @@ function mustBeTheSame({ data, fresh }: Directories, { name, ifEmpty, ifForeign 
  * Gives the copy this host's configuration, removes the source's `postmaster.pid` and `recovery.signal`, and syncs the
  * copy to disk.
  */
-async function prepare({ options, deadline, configure }: Clone, { fresh, data }: Directories): Promise<void> {
-  likeDirectory(fresh, data);
+async function prepareCopy({ options, deadline, configure }: Clone, { fresh, data }: Directories): Promise<void> {
+  copyDirectoryAttributes(fresh, data);
   for (const name of ["postmaster.pid", "recovery.signal"]) rmSync(join(fresh, name), { force: true });
   await configure(fresh);
   const synced = await runProgram({
@@ -310,21 +321,21 @@ async function prepare({ options, deadline, configure }: Clone, { fresh, data }:
     workingDirectory: fresh,
     deadline,
   });
-  if (!synced.ok) throw new Refusal(FAILED, `the clone could not be flushed to disk: ${lastOutput(synced)}`);
+  if (!synced.ok) throw new Refusal(FAILED, `the clone could not be flushed to disk: ${formatLastOutput(synced)}`);
 }
 
 /**
  * A crash between the two renames leaves no data directory, but both directories survive under names that tell them
  * apart.
  */
-async function exchange({ parent, data, fresh, old }: Directories): Promise<void> {
+async function swapDirectories({ parent, data, fresh, old }: Directories): Promise<void> {
   // The new directory is locked before the swap, so that another agent never finds the data directory unlocked.
   if (!lockData(fresh)) throw new Refusal(FAILED, `another agent uses ${fresh}: stop that agent`);
   await rename(data, old);
   try {
     await rename(fresh, data);
   } catch (error) {
-    await orStuck({ data, old }, () => rename(old, data));
+    await rollBackOrStuck({ data, old }, () => rename(old, data));
     throw error;
   } finally {
     syncDirectory(parent);
@@ -332,15 +343,15 @@ async function exchange({ parent, data, fresh, old }: Directories): Promise<void
 }
 
 /** Starts the server once in the copy. If that fails or a page is damaged, the old directory is put back. */
-async function tryOutOrReturn(control: Clone & Pick<Trial, "onReplay">, directories: Directories): Promise<void> {
+async function startOrRollBack(control: Clone & Pick<TrialStart, "onReplay">, directories: Directories): Promise<void> {
   try {
     // A pg_basebackup copy includes all the WAL that it needs, and the source has verified each page that it sent.
     const isBaseBackup = !control.restore && control.command === CLONE_COMMAND;
-    await tryOut({ ...control, code: FAILED, needsArchive: !isBaseBackup });
+    await runTrialStart({ ...control, code: FAILED, needsArchive: !isBaseBackup });
     if (!isBaseBackup) await checkCopy(control);
   } catch (error) {
-    await orStuck(directories, async () => {
-      await stopServer(control, STUCK);
+    await rollBackOrStuck(directories, async () => {
+      await stopServer(control, CLONE_STUCK);
       await rename(directories.data, directories.fresh);
       await rename(directories.old, directories.data);
       syncDirectory(directories.parent);
@@ -351,21 +362,21 @@ async function tryOutOrReturn(control: Clone & Pick<Trial, "onReplay">, director
 
 async function checkCopy(control: Clone): Promise<void> {
   const beganMs = performance.now();
-  const copiedBytes = await sizeOf(control.options.dataDirectory);
+  const copiedBytes = await measureDirectory(control.options.dataDirectory);
   const onProgress = () => control.onProgress({ copiedBytes, totalBytes: null, forMs: performance.now() - beganMs });
-  await checkPages(control, (control.restore ? BACKUP : CLONE).ifDamaged, onProgress);
+  await checkPages(control, (control.restore ? BACKUP_MESSAGES : CLONE_MESSAGES).ifDamaged, onProgress);
 }
 
-function remedyOf(error: unknown, { parent, data }: Directories): string {
-  const apart = Object.values(mountPoint(data)).join(": ");
+function remedyForError(error: unknown, { parent, data }: Directories): string {
+  const mountRemedy = Object.values(mountPointFault(data)).join(": ");
   const { path = data } = error as NodeJS.ErrnoException;
-  const rights = `let the agent's account create and rename directories in ${dirname(path)}`;
+  const permissionRemedy = `let the agent's account create and rename directories in ${dirname(path)}`;
   const remedies: Record<string, string> = {
-    EACCES: rights,
-    EPERM: rights,
-    EBUSY: apart,
-    EXDEV: apart,
+    EACCES: permissionRemedy,
+    EPERM: permissionRemedy,
+    EBUSY: mountRemedy,
+    EXDEV: mountRemedy,
     ENOSPC: `there must be room for a second copy of the cluster in ${parent}`,
   };
-  return remedies[codeOf(error)] ?? "the data directory is as it was";
+  return remedies[getErrorCode(error)] ?? "the data directory is as it was";
 }

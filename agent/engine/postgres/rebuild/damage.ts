@@ -15,9 +15,9 @@ import { writeDurably } from "../../../os/files.ts";
 import { isAlive, signal } from "../../../os/processes.ts";
 import { waitFor } from "../../refusal.ts";
 import { restoreConfiguration } from "./files.ts";
-import { configurationOf } from "./log.ts";
+import { savedConfigurationPath } from "./log.ts";
 
-const MARK = "rewind-begun";
+const MARKER = "rewind-begun";
 /**
  * This file is written next to the marker once the host's configuration is restored. From then on an operator may edit
  * that configuration, so it is not restored again.
@@ -32,14 +32,14 @@ const KILL_TIMEOUT_MS = 5_000;
 const POLL_EVERY_MS = 20;
 
 /** Writes the marker. From now on the data directory counts as damaged. Spec: RECOVER-2 */
-export function markBegun(kept: string, dataDirectory: string): void {
+export function markRewindStarted(kept: string, dataDirectory: string): void {
   writeDurably(join(kept, UNREPAIRED), "");
-  writeDurably(join(kept, MARK), identityOf(dataDirectory));
+  writeDurably(join(kept, MARKER), readControlFileIdentity(dataDirectory));
 }
 
 /** Removes the marker once the data directory is usable again. */
-export function markEnded(kept: string): void {
-  for (const name of [MARK, RESTORED, UNREPAIRED]) rmSync(join(kept, name), { force: true });
+export function clearRewindMarker(kept: string): void {
+  for (const name of [MARKER, RESTORED, UNREPAIRED]) rmSync(join(kept, name), { force: true });
   syncDirectory(kept);
 }
 
@@ -56,15 +56,15 @@ export function unfinishedRewind(keepDirectory: string | undefined, dataDirector
     .map((name) => join(keepDirectory, name))
     .filter(isDirectory);
   if (!hasControlFile(dataDirectory)) {
-    const newest = kept.findLast((path) => existsSync(configurationOf(path)));
+    const newest = kept.findLast((path) => existsSync(savedConfigurationPath(path)));
     if (newest === undefined) return null;
     const has = (name: string): boolean => existsSync(join(newest, name));
     // A rewind started by a version before 0.6.0 has no UNREPAIRED file. RESTORED then shows that a later version found
     // it unfinished.
-    return has(MARK) && (has(UNREPAIRED) || has(RESTORED)) ? newest : null;
+    return has(MARKER) && (has(UNREPAIRED) || has(RESTORED)) ? newest : null;
   }
-  const identity = identityOf(dataDirectory);
-  return kept.find((path) => readIfExists(join(path, MARK)) === identity) ?? null;
+  const identity = readControlFileIdentity(dataDirectory);
+  return kept.find((path) => readIfExists(join(path, MARKER)) === identity) ?? null;
 }
 
 /**
@@ -74,11 +74,11 @@ export function unfinishedRewind(keepDirectory: string | undefined, dataDirector
 export async function restoreAfterRewind(keepDirectory: string | undefined, dataDirectory: string): Promise<void> {
   const kept = hasControlFile(dataDirectory) ? unfinishedRewind(keepDirectory, dataDirectory) : null;
   if (kept === null || existsSync(join(kept, RESTORED))) return;
-  const rewinders = rewindersOf(dataDirectory);
-  for (const pid of rewinders) signal(pid, "SIGKILL");
+  const rewindPids = findRewindProcesses(dataDirectory);
+  for (const pid of rewindPids) signal(pid, "SIGKILL");
   const polling = { everyMs: POLL_EVERY_MS, deadline: new Deadline(KILL_TIMEOUT_MS) };
-  await waitFor("the end of pg_rewind", polling, () => !rewinders.some(isAlive));
-  await restoreConfiguration(configurationOf(kept), dataDirectory);
+  await waitFor("the end of pg_rewind", polling, () => !rewindPids.some(isAlive));
+  await restoreConfiguration(savedConfigurationPath(kept), dataDirectory);
   writeDurably(join(kept, RESTORED), "");
 }
 
@@ -90,14 +90,14 @@ function hasControlFile(dataDirectory: string): boolean {
  * Returns the pids of the pg_rewind processes that work on a data directory. They can outlive the agent that started
  * them.
  */
-export function rewindersOf(dataDirectory: string): number[] {
+export function findRewindProcesses(dataDirectory: string): number[] {
   const { dev, ino } = statSync(dataDirectory);
   return readdirSync("/proc")
     .map(Number)
-    .filter((pid) => Number.isInteger(pid) && isRewinder(pid, { dev, ino }));
+    .filter((pid) => Number.isInteger(pid) && isRewindProcess(pid, { dev, ino }));
 }
 
-function isRewinder(pid: number, directory: { dev: number; ino: number }): boolean {
+function isRewindProcess(pid: number, directory: { dev: number; ino: number }): boolean {
   try {
     if (readFileSync(`/proc/${pid}/comm`, "latin1").trim() !== "pg_rewind" || !isAlive(pid)) return false;
     const { dev, ino } = statSync(`/proc/${pid}/cwd`);
@@ -112,7 +112,7 @@ function isDirectory(path: string): boolean {
   return statSync(path, { throwIfNoEntry: false })?.isDirectory() === true;
 }
 
-function identityOf(dataDirectory: string): string {
+function readControlFileIdentity(dataDirectory: string): string {
   const { dev, ino, birthtimeNs } = statSync(join(dataDirectory, "global", "pg_control"), { bigint: true });
   return `${dev} ${ino} ${birthtimeNs}\n`;
 }

@@ -19,7 +19,7 @@ import { copyFile, constants, mkdir, open, rename } from "node:fs/promises";
 import { dirname, join, relative, resolve } from "node:path";
 import { syncDirectory } from "#shared/io/write-file.ts";
 import { labelLike } from "../../../os/selinux.ts";
-import { settingsFiles } from "../files/setting-files.ts";
+import { readSettingsFiles } from "../files/setting-files.ts";
 
 /**
  * Files with these extensions belong to the host, not to the cluster: they say where the server listens and who may
@@ -27,13 +27,13 @@ import { settingsFiles } from "../files/setting-files.ts";
  */
 const CONFIGURATION = /\.(conf|crt|key|pem|crl)$/;
 /** Directories that belong to the cluster, even if they are symlinks. */
-const CLUSTERS = /^(?:base|global|pg_(?!log$)\w+)$/;
+const CLUSTER_DIRECTORIES = /^(?:base|global|pg_(?!log$)\w+)$/;
 /**
  * These directories hold no configuration. A symlink with such a name is kept, because it says where this host wants
  * its logs.
  */
-const LOGS = /^(?:log|pg_log|lost\+found)$/;
-const DEEPEST = 8;
+const LOG_DIRECTORIES = /^(?:log|pg_log|lost\+found)$/;
+const MAX_DEPTH = 8;
 
 /**
  * Copies a file atomically, with its mode limited by `mask`. The caller must sync the directory. Rejects with the
@@ -56,7 +56,7 @@ export async function copyDurably(from: string, to: string, mask = 0o777): Promi
 }
 
 /** Creates a directory that only its owner may access. Rejects if it exists. */
-export async function makePrivate(directory: string): Promise<void> {
+export async function makePrivateDirectory(directory: string): Promise<void> {
   await mkdir(directory, { recursive: false, mode: 0o700 });
 }
 
@@ -67,14 +67,17 @@ export async function makePrivate(directory: string): Promise<void> {
  */
 export function configurationFiles(dataDirectory: string): string[] {
   const data = realpathSync(dataDirectory);
-  const whole = (path: string) => join(data, path);
-  const found = filesBelow(data).filter((path) => CONFIGURATION.test(path) || isLink(whole(path)));
-  const files = settingsFiles(whole("postgresql.conf"));
+  const fullPath = (path: string) => join(data, path);
+  const found = listFiles(data).filter((path) => CONFIGURATION.test(path) || isLink(fullPath(path)));
+  const files = readSettingsFiles(fullPath("postgresql.conf"));
   const settings = files.flatMap((file) => file.settings).filter(({ name }) => name.endsWith("_file"));
   const named = [...files.map(({ path }) => path), ...settings.map(({ value }) => resolve(data, value))]
     .map((path) => relative(data, path))
-    .filter((path) => !path.startsWith("..") && !CLUSTERS.test(path.split("/")[0] ?? "") && isOwnFile(whole(path)));
-  const started = ["postmaster.opts"].filter((path) => isFile(whole(path)));
+    .filter(
+      (path) =>
+        !path.startsWith("..") && !CLUSTER_DIRECTORIES.test(path.split("/")[0] ?? "") && isOwnFile(fullPath(path)),
+    );
+  const started = ["postmaster.opts"].filter((path) => isFile(fullPath(path)));
   return [...new Set([...found, ...named, ...started])];
 }
 
@@ -86,13 +89,13 @@ export function configurationLinks(dataDirectory: string): string[] {
 }
 
 /** Lists files recursively, without the cluster's own directories. Symlinks to directories are listed, not followed. */
-function filesBelow(directory: string, depth = 0): string[] {
-  if (depth > DEEPEST) return [];
+function listFiles(directory: string, depth = 0): string[] {
+  if (depth > MAX_DEPTH) return [];
   return readdirSync(directory, { withFileTypes: true }).flatMap((entry) => {
-    if (depth === 0 && CLUSTERS.test(entry.name)) return [];
+    if (depth === 0 && CLUSTER_DIRECTORIES.test(entry.name)) return [];
     if (!entry.isDirectory()) return [entry.name];
-    if (depth === 0 && LOGS.test(entry.name)) return [];
-    return filesBelow(join(directory, entry.name), depth + 1).map((path) => join(entry.name, path));
+    if (depth === 0 && LOG_DIRECTORIES.test(entry.name)) return [];
+    return listFiles(join(directory, entry.name), depth + 1).map((path) => join(entry.name, path));
   });
 }
 
@@ -110,7 +113,7 @@ export async function carryConfiguration(dataDirectory: string, copy: string): P
 /** Replaces the configuration in a data directory with the one saved in `from`. */
 export async function restoreConfiguration(from: string, dataDirectory: string): Promise<void> {
   for (const path of configurationFiles(dataDirectory)) rmSync(join(dataDirectory, path), { force: true });
-  await copyAll(filesBelow(from), from, dataDirectory);
+  await copyAll(listFiles(from), from, dataDirectory);
 }
 
 /**
@@ -119,20 +122,20 @@ export async function restoreConfiguration(from: string, dataDirectory: string):
  */
 async function copyAll(paths: readonly string[], from: string, to: string): Promise<void> {
   const { uid, gid } = statSync(to);
-  const owned = (path: string) => process.getuid?.() === 0 && lchownSync(path, uid, gid);
+  const setOwner = (path: string) => process.getuid?.() === 0 && lchownSync(path, uid, gid);
   const directories = new Set([to]);
   for (const path of paths) {
     const target = join(to, path);
-    for (const missing of missingAbove(target)) {
+    for (const missing of listMissingParents(target)) {
       mkdirSync(missing, { mode: 0o700 });
-      owned(missing);
+      setOwner(missing);
       directories.add(dirname(missing));
     }
     directories.add(dirname(target));
     if (isLink(join(from, path))) replaceLink(readlinkSync(join(from, path)), target);
     else if (isFile(join(from, path))) await copyDurably(join(from, path), target, maskFor(from, path));
     else continue;
-    owned(target);
+    setOwner(target);
   }
   for (const directory of directories) syncDirectory(directory);
 }
@@ -147,9 +150,9 @@ function maskFor(directory: string, path: string): number {
 }
 
 /** Returns the parent directories of a path that do not exist yet, outermost first. */
-function missingAbove(path: string): string[] {
+function listMissingParents(path: string): string[] {
   const parent = dirname(path);
-  return existsSync(parent) ? [] : [...missingAbove(parent), parent];
+  return existsSync(parent) ? [] : [...listMissingParents(parent), parent];
 }
 
 /**
@@ -173,7 +176,7 @@ function replaceLink(target: string, path: string): void {
 }
 
 /** Gives a directory the owner, mode and SELinux label of `model`. */
-export function likeDirectory(directory: string, model: string): void {
+export function copyDirectoryAttributes(directory: string, model: string): void {
   const { uid, gid, mode } = statSync(model);
   if (process.getuid?.() === 0) lchownSync(directory, uid, gid);
   chmodSync(directory, mode & 0o777);

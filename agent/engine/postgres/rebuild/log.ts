@@ -10,20 +10,20 @@ import { basename, dirname, join } from "node:path";
 import type { LogPoint } from "#shared/domain/messages.ts";
 import { syncDirectory } from "#shared/io/write-file.ts";
 import { Deadline } from "../../../os/deadline.ts";
-import { namesSeenIn, writeDurably } from "../../../os/files.ts";
+import { listIfReadable, writeDurably } from "../../../os/files.ts";
 import { runProgram } from "../host/programs.ts";
-import { copyDurably, keepConfiguration, makePrivate } from "./files.ts";
+import { copyDurably, keepConfiguration, makePrivateDirectory } from "./files.ts";
 import {
-  HEAD_BYTES,
+  SEGMENT_HEADER_BYTES,
   isWritten,
-  parseHead,
+  parseSegmentHeader,
   parseSegment,
-  segmentsFrom,
-  startOf,
+  findSegmentsFromFork,
+  segmentStartLsn,
   type Segment,
-  type SegmentHead,
+  type SegmentHeader,
 } from "../wal/segments.ts";
-import type { Copying } from "../../engine.ts";
+import type { CopyOptions } from "../../engine.ts";
 import { Refusal } from "../../refusal.ts";
 
 const LISTING_TIMEOUT_MS = 60_000;
@@ -32,7 +32,7 @@ const LISTING_TIMEOUT_MS = 60_000;
  */
 export const LISTED_RECORDS = 100_000;
 
-export interface LogToKeep extends Pick<Copying, "saving"> {
+export interface LogToKeep extends Pick<CopyOptions, "saving"> {
   dataDirectory: string;
   binDirectory: string;
   /** The parent directory of all saved WAL. It is created if it is missing. */
@@ -45,9 +45,9 @@ export interface LogToKeep extends Pick<Copying, "saving"> {
   deadline: Deadline;
 }
 
-type LogPlaces = Pick<LogToKeep, "dataDirectory" | "keepDirectory" | "fork">;
+type WalLocations = Pick<LogToKeep, "dataDirectory" | "keepDirectory" | "fork">;
 
-interface Chosen {
+interface SelectedSegments {
   segments: (Segment & { path: string })[];
   systemId: string;
   segmentBytes: number;
@@ -58,18 +58,18 @@ interface Chosen {
  * a new directory, and returns its path. On failure it removes that directory and throws the Refusal `log-not-kept`.
  * Spec: RECOVER-1
  */
-export async function keepLog(wanted: LogToKeep): Promise<string> {
-  const { keepDirectory, fork } = wanted;
-  const moment = new Date().toISOString().replaceAll(/[-:.]/g, "");
-  const directory = join(keepDirectory, `${moment}${suffixFor(fork)}`);
+export async function keepLog(request: LogToKeep): Promise<string> {
+  const { keepDirectory, fork } = request;
+  const timestamp = new Date().toISOString().replaceAll(/[-:.]/g, "");
+  const directory = join(keepDirectory, `${timestamp}${suffixFor(fork)}`);
   try {
-    const chosen = await choose(wanted);
+    const selected = await selectSegments(request);
     await mkdir(keepDirectory, { recursive: true, mode: 0o700 });
-    await wanted.saving?.enter(directory);
-    await makePrivate(directory);
-    await copyAll(wanted, chosen, directory);
-    await listRecords(wanted, chosen, directory);
-    writeDurably(join(directory, "README"), readme(wanted, chosen));
+    await request.saving?.register(directory);
+    await makePrivateDirectory(directory);
+    await copyAll(request, selected, directory);
+    await listRecords(request, selected, directory);
+    writeDurably(join(directory, "README"), buildReadme(request, selected));
     syncDirectory(keepDirectory);
     syncDirectory(dirname(keepDirectory));
     return directory;
@@ -89,17 +89,17 @@ export async function discardLog(directory: string): Promise<void> {
 }
 
 /** Whether every file of the saved WAL also exists in the data directory, or in the copy from an earlier attempt. */
-export function isRedundant(kept: string, log: LogPlaces): boolean {
+export function isRedundant(kept: string, log: WalLocations): boolean {
   const own = join(kept, "wal");
   const others = walDirectories(log).filter((directory) => directory !== own);
-  return namesSeenIn(own).every((file) => others.some((directory) => existsSync(join(directory, file))));
+  return listIfReadable(own).every((file) => others.some((directory) => existsSync(join(directory, file))));
 }
 
 /**
  * Lists the directories to take segments from: first `pg_wal`, then the copies from earlier attempts for the same fork.
  */
-function walDirectories({ dataDirectory, keepDirectory, fork }: LogPlaces): string[] {
-  const attempts = namesSeenIn(keepDirectory).filter((name) => name.endsWith(suffixFor(fork)));
+function walDirectories({ dataDirectory, keepDirectory, fork }: WalLocations): string[] {
+  const attempts = listIfReadable(keepDirectory).filter((name) => name.endsWith(suffixFor(fork)));
   return [join(dataDirectory, "pg_wal"), ...attempts.map((name) => join(keepDirectory, name, "wal"))];
 }
 
@@ -111,13 +111,13 @@ function suffixFor({ timeline, lsn }: LogPoint): string {
  * Selects the segments to save. Those that the server has recycled since an earlier attempt are taken from that
  * attempt's copy.
  */
-async function choose({ dataDirectory, keepDirectory, fork, end }: LogToKeep): Promise<Chosen> {
+async function selectSegments({ dataDirectory, keepDirectory, fork, end }: LogToKeep): Promise<SelectedSegments> {
   const wal = join(dataDirectory, "pg_wal");
   const paths = walDirectories({ dataDirectory, keepDirectory, fork }).flatMap((directory) =>
-    namesSeenIn(directory).flatMap((name) => (parseSegment(name, 1) ? join(directory, name) : [])),
+    listIfReadable(directory).flatMap((name) => (parseSegment(name, 1) ? join(directory, name) : [])),
   );
-  const written: Chosen["segments"] = [];
-  let first: SegmentHead | null = null;
+  const written: SelectedSegments["segments"] = [];
+  let first: SegmentHeader | null = null;
   for (const path of paths) {
     const head = await readHead(path);
     const segment = head && parseSegment(basename(path), head.segmentBytes);
@@ -127,32 +127,36 @@ async function choose({ dataDirectory, keepDirectory, fork, end }: LogToKeep): P
   }
   if (!first) throw new Refusal("log-not-kept", `${wal} holds no WAL segment: put this server's WAL files back there`);
   const { segmentBytes, systemId } = first;
-  const range = segmentsFrom(written, { fork, end: end?.lsn ?? null, segmentBytes });
+  const range = findSegmentsFromFork(written, { fork, end: end?.lsn ?? null, segmentBytes });
   if ("found" in range) return { segments: range.found, segmentBytes, systemId };
-  const missing = startOf({ file: "", timeline: fork.timeline, number: range.missing }, segmentBytes);
+  const missing = segmentStartLsn({ file: "", timeline: fork.timeline, number: range.missing }, segmentBytes);
   throw new Refusal(
     "log-not-kept",
     `the WAL segment that begins at ${missing} is not in ${wal}: put it back there, from the archive, and try again`,
   );
 }
 
-async function readHead(path: string): Promise<SegmentHead | null> {
+async function readHead(path: string): Promise<SegmentHeader | null> {
   const file = await open(path, "r");
   try {
-    const buffer = Buffer.alloc(HEAD_BYTES);
-    const { bytesRead } = await file.read(buffer, 0, HEAD_BYTES, 0);
-    return parseHead(buffer.subarray(0, bytesRead));
+    const buffer = Buffer.alloc(SEGMENT_HEADER_BYTES);
+    const { bytesRead } = await file.read(buffer, 0, SEGMENT_HEADER_BYTES, 0);
+    return parseSegmentHeader(buffer.subarray(0, bytesRead));
   } finally {
     await file.close();
   }
 }
 
-async function copyAll({ dataDirectory, deadline }: LogToKeep, { segments }: Chosen, directory: string): Promise<void> {
+async function copyAll(
+  { dataDirectory, deadline }: LogToKeep,
+  { segments }: SelectedSegments,
+  directory: string,
+): Promise<void> {
   const wal = join(dataDirectory, "pg_wal");
   const histories = readdirSync(wal).filter((name) => /^[0-9A-F]{8}\.history$/.test(name));
-  await makePrivate(join(directory, "wal"));
+  await makePrivateDirectory(join(directory, "wal"));
   for (const path of [...segments.map((segment) => segment.path), ...histories.map((name) => join(wal, name))]) {
-    if (deadline.isOver) {
+    if (deadline.isExpired) {
       throw new Refusal(
         "log-not-kept",
         `copying WAL to ${directory} took longer than recover_ms: raise that setting, or set server.keep_directory to a faster disk and restart the agent. Then recover the member again`,
@@ -161,33 +165,33 @@ async function copyAll({ dataDirectory, deadline }: LogToKeep, { segments }: Cho
     await copyDurably(path, join(directory, "wal", basename(path)));
   }
   syncDirectory(join(directory, "wal"));
-  await makePrivate(configurationOf(directory));
-  await keepConfiguration(dataDirectory, configurationOf(directory));
+  await makePrivateDirectory(savedConfigurationPath(directory));
+  await keepConfiguration(dataDirectory, savedConfigurationPath(directory));
 }
 
 /** Returns the path of the saved configuration within a directory of saved WAL. */
-export function configurationOf(directory: string): string {
+export function savedConfigurationPath(directory: string): string {
   return join(directory, "configuration");
 }
 
 /** Writes `pg_waldump` listings for the operator. The WAL is kept even if `pg_waldump` fails. */
 async function listRecords(
   { dataDirectory, binDirectory, fork, deadline }: LogToKeep,
-  { segments, segmentBytes }: Chosen,
+  { segments, segmentBytes }: SelectedSegments,
   directory: string,
 ): Promise<void> {
   const path = join(binDirectory, "pg_waldump");
   if (!existsSync(path)) return;
-  const whole = segments.filter(({ file }) => !file.endsWith(".partial"));
-  for (const timeline of new Set(whole.map((segment) => segment.timeline))) {
-    const first = whole.find((segment) => segment.timeline === timeline);
-    const begin = first && first.number > (whole[0]?.number ?? 0n) ? startOf(first, segmentBytes) : fork.lsn;
+  const complete = segments.filter(({ file }) => !file.endsWith(".partial"));
+  for (const timeline of new Set(complete.map((segment) => segment.timeline))) {
+    const first = complete.find((segment) => segment.timeline === timeline);
+    const begin = first && first.number > (complete[0]?.number ?? 0n) ? segmentStartLsn(first, segmentBytes) : fork.lsn;
     const listing = await open(join(directory, `records-of-timeline-${timeline}.txt`), "wx", 0o600);
     try {
-      const words = ["--path", join(directory, "wal"), "--timeline", String(timeline), "--start", begin];
+      const args = ["--path", join(directory, "wal"), "--timeline", String(timeline), "--start", begin];
       await runProgram({
         path,
-        args: [...words, "--limit", String(LISTED_RECORDS)],
+        args: [...args, "--limit", String(LISTED_RECORDS)],
         owner: { dataDirectory, runAs: null },
         workingDirectory: directory,
         stdout: listing.fd,
@@ -208,14 +212,14 @@ const RETENTION = `An automatic rebuild has saved this. If \`rex ls\` reports lo
 Otherwise it stays while it belongs to the newest automatic rebuilds of this host: the last server.keep_rebuilds, or only
 the last one if the disk lacks room. Rename it to keep it for good.`;
 
-function readme(
+function buildReadme(
   { fork, end, isTooOld, dataDirectory, saving }: LogToKeep,
-  { segments, systemId, segmentBytes }: Chosen,
+  { segments, systemId, segmentBytes }: SelectedSegments,
 ): string {
   const last = segments.at(-1);
   const reaches = end
     ? `at least ${end.lsn} on timeline ${end.timeline}`
-    : `in the segment that begins at ${last ? startOf(last, segmentBytes) : fork.lsn}`;
+    : `in the segment that begins at ${last ? segmentStartLsn(last, segmentBytes) : fork.lsn}`;
   const bytes = segments.reduce((sum, { path }) => sum + statSync(path).size, 0);
   return `This is a piece of a PostgreSQL server's write-ahead log, saved before Interrex rebuilt the server's
 data directory.

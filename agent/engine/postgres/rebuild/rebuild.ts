@@ -3,24 +3,24 @@
  * saved first. The host's own configuration decides whether a rebuild is allowed, and by which method.
  */
 import type { Endpoint, LogPoint } from "#shared/domain/messages.ts";
-import { lsnBytes } from "#shared/domain/position.ts";
-import type { Copying } from "../../engine.ts";
-import { codeOf } from "../connection/connection.ts";
+import { parseLsn } from "#shared/domain/position.ts";
+import type { CopyOptions } from "../../engine.ts";
+import { getErrorCode } from "../connection/connection.ts";
 import { readControlFile } from "../files/control-file.ts";
 import type { RebuildOptions } from "../options.ts";
-import { clone, mayClone } from "./clone.ts";
+import { clone, assertCanClone } from "./clone.ts";
 import { describeCommits } from "./commits.ts";
-import { markEnded, rewindersOf, unfinishedRewind } from "./damage.ts";
+import { clearRewindMarker, findRewindProcesses, unfinishedRewind } from "./damage.ts";
 import { carryConfiguration } from "./files.ts";
 import { discardLog, isRedundant, keepLog } from "./log.ts";
-import { mayRewind, rewind } from "./rewind.ts";
+import { assertCanRewind, rewind } from "./rewind.ts";
 import { Refusal } from "../../refusal.ts";
-import { untilAnswering, type Control } from "../connection/control.ts";
-import { possibleWriters } from "../server/stopping.ts";
+import { waitUntilResponding, type Control } from "../connection/control.ts";
+import { listPossibleWriters } from "../server/stopping.ts";
 
-const ANSWER_MS = 5_000;
+const QUERY_TIMEOUT_MS = 5_000;
 
-export interface Rebuilding extends Control, Copying {
+export interface Rebuilding extends Control, CopyOptions {
   upstream: Endpoint;
   /** The position at which the server's WAL diverges from the upstream's. */
   fork: LogPoint;
@@ -31,12 +31,12 @@ export interface Rebuilding extends Control, Copying {
 }
 
 /** A rebuild method: rewind or clone. */
-interface Way {
+interface RebuildStrategy {
   /** The code for any failure that happens before something was changed. */
   refusal: "rewind-not-possible" | "clone-failed";
-  mayBegin: () => Promise<void>;
+  checkPreconditions: () => Promise<void>;
   /** Returns a description for the operator. `kept` is the directory of the saved WAL. */
-  carryOut: (kept: string) => Promise<string>;
+  run: (kept: string) => Promise<string>;
 }
 
 /**
@@ -49,38 +49,39 @@ interface Way {
 export async function rebuild(control: Rebuilding): Promise<string> {
   const { options } = control;
   const isTooOld = isOnlyTooOld(control);
-  const allowed = mustBeAllowed(control, isTooOld);
-  const way = wayOf(control, allowed);
-  const unfinished = await orRefuse(way, async () => {
-    await mustBeAtRest(control);
+  const allowed = assertRebuildAllowed(control, isTooOld);
+  const strategy = selectStrategy(control, allowed);
+  const unfinished = await orRefuse(strategy, async () => {
+    await assertNoWriters(control);
     return unfinishedRewind(allowed.keepDirectory, options.dataDirectory);
   });
   if (unfinished !== null && allowed.kind === "rewind") {
     throw new Refusal(
-      way.refusal,
+      strategy.refusal,
       `an earlier pg_rewind has left the data directory half done (its WAL is kept in ${unfinished}): set server.rebuild = "clone"`,
     );
   }
-  await orRefuse(way, way.mayBegin);
-  const kept = unfinished ?? (await keepLog({ ...options, ...allowed, ...control, isTooOld, end: reachOf(control) }));
-  const commits = isTooOld ? null : await describeCommits(kept, control.connection, reachOf(control));
+  await orRefuse(strategy, strategy.checkPreconditions);
+  const kept =
+    unfinished ?? (await keepLog({ ...options, ...allowed, ...control, isTooOld, end: findKnownWalEnd(control) }));
+  const commits = isTooOld ? null : await describeCommits(kept, control.connection, findKnownWalEnd(control));
   try {
-    const how = await orRefuse(way, () => way.carryOut(kept));
-    if (unfinished !== null) markEnded(unfinished);
+    const summary = await orRefuse(strategy, () => strategy.run(kept));
+    if (unfinished !== null) clearRewindMarker(unfinished);
     const what = isTooOld
       ? "its configuration"
       : `the WAL beyond ${control.fork.lsn}${commits === null ? "" : ` (${commits})`}`;
-    return `${how}; ${what} is kept in ${kept}`;
+    return `${summary}; ${what} is kept in ${kept}`;
   } catch (error) {
     // The saved WAL is removed only if it is redundant. The shutdown before a rewind may have recycled segments that
     // now exist only in the copy.
-    const places = { ...options, ...allowed, fork: control.fork };
-    if (unfinished === null && leavesAll(error) && isRedundant(kept, places)) await discardLog(kept);
+    const locations = { ...options, ...allowed, fork: control.fork };
+    if (unfinished === null && isDataUnchanged(error) && isRedundant(kept, locations)) await discardLog(kept);
     throw error;
   }
 }
 
-function mustBeAllowed({ options, fork }: Rebuilding, isTooOld: boolean): RebuildOptions {
+function assertRebuildAllowed({ options, fork }: Rebuilding, isTooOld: boolean): RebuildOptions {
   const { rebuild: allowed } = options;
   if (allowed && !(isTooOld && allowed.kind === "rewind")) return allowed;
   throw new Refusal(
@@ -98,23 +99,23 @@ function mustBeAllowed({ options, fork }: Rebuilding, isTooOld: boolean): Rebuil
  */
 function isOnlyTooOld({ fork, end, options }: Rebuilding): boolean {
   if (end === null || readControlFile(options.dataDirectory)?.state === "stopped") return false;
-  return lsnBytes(end.lsn) - lsnBytes(fork.lsn) <= 1n;
+  return parseLsn(end.lsn) - parseLsn(fork.lsn) <= 1n;
 }
 
-function wayOf(control: Rebuilding, allowed: RebuildOptions): Way {
+function selectStrategy(control: Rebuilding, allowed: RebuildOptions): RebuildStrategy {
   switch (allowed.kind) {
     case "rewind":
       return {
         refusal: "rewind-not-possible",
-        mayBegin: () => mayRewind(control),
-        carryOut: (kept) => rewind(control, kept),
+        checkPreconditions: () => assertCanRewind(control),
+        run: (kept) => rewind(control, kept),
       };
     case "clone": {
       const { command } = allowed;
       return {
         refusal: "clone-failed",
-        mayBegin: async () => mayClone(control),
-        carryOut: () => {
+        checkPreconditions: async () => assertCanClone(control),
+        run: () => {
           const configure = (fresh: string) => carryConfiguration(control.options.dataDirectory, fresh);
           return clone({ ...control, command, oldAs: "diverged", configure });
         },
@@ -124,41 +125,41 @@ function wayOf(control: Rebuilding, allowed: RebuildOptions): Way {
 }
 
 /** Throws if the server accepts writes, or if pg_rewind is working on its data directory. */
-export async function mustBeAtRest(control: Control): Promise<void> {
+export async function assertNoWriters(control: Control): Promise<void> {
   const { dataDirectory } = control.options;
-  const [rewinder] = rewindersOf(dataDirectory);
-  if (rewinder !== undefined) throw new Error(`pg_rewind is at work there already (process ${rewinder}): let it end`);
-  if (possibleWriters(dataDirectory).length === 0) return;
+  const [rewindPid] = findRewindProcesses(dataDirectory);
+  if (rewindPid !== undefined) throw new Error(`pg_rewind is at work there already (process ${rewindPid}): let it end`);
+  if (listPossibleWriters(dataDirectory).length === 0) return;
   // The control file is enough here, because a standby that lacks the WAL to reach consistency never answers a query.
   if (readControlFile(dataDirectory)?.runsAs === "standby") return;
-  await untilAnswering(control);
-  const waitMs = Math.min(ANSWER_MS, control.deadline.remainingMs);
-  const [row] = await control.connection.askWithin("SELECT pg_is_in_recovery() AS in_recovery", waitMs);
+  await waitUntilResponding(control);
+  const waitMs = Math.min(QUERY_TIMEOUT_MS, control.deadline.remainingMs);
+  const [row] = await control.connection.queryWithin("SELECT pg_is_in_recovery() AS in_recovery", waitMs);
   if (row?.["in_recovery"] !== true) throw new Error("the server accepts writes: fence it first");
 }
 
 /** Runs `work`, and gives any unexpected error the method's code for "nothing was changed". */
-async function orRefuse<T>({ refusal }: Way, work: () => Promise<T>): Promise<T> {
+async function orRefuse<T>({ refusal }: RebuildStrategy, work: () => Promise<T>): Promise<T> {
   try {
     return await work();
   } catch (error) {
     if (error instanceof Refusal && OWN_CODES.has(error.code)) throw error;
-    throw new Refusal(refusal, `${codeOf(error)} ${(error as Error).message}`.trim());
+    throw new Refusal(refusal, `${getErrorCode(error)} ${(error as Error).message}`.trim());
   }
 }
 
-const UNTOUCHED = ["rebuild-not-allowed", "log-not-kept", "rewind-not-possible", "clone-failed", "called-off"];
-const OWN_CODES = new Set([...UNTOUCHED, "rewind-failed", "clone-stuck"]);
+const UNCHANGED_CODES = ["rebuild-not-allowed", "log-not-kept", "rewind-not-possible", "clone-failed", "called-off"];
+const OWN_CODES = new Set([...UNCHANGED_CODES, "rewind-failed", "clone-stuck"]);
 
-function leavesAll(error: unknown): boolean {
-  return error instanceof Refusal && UNTOUCHED.includes(error.code);
+function isDataUnchanged(error: unknown): boolean {
+  return error instanceof Refusal && UNCHANGED_CODES.includes(error.code);
 }
 
 /**
  * Returns the observed end of the WAL, or else the last checkpoint. A checkpoint before the fork says nothing about the
  * end, and gives null.
  */
-function reachOf({ end, fork, options }: Rebuilding): LogPoint | null {
+function findKnownWalEnd({ end, fork, options }: Rebuilding): LogPoint | null {
   const checkpoint = readControlFile(options.dataDirectory)?.checkpoint;
-  return end ?? (checkpoint && lsnBytes(checkpoint.lsn) > lsnBytes(fork.lsn) ? checkpoint : null);
+  return end ?? (checkpoint && parseLsn(checkpoint.lsn) > parseLsn(fork.lsn) ? checkpoint : null);
 }

@@ -6,14 +6,14 @@ import { existsSync, statSync } from "node:fs";
 import { stat } from "node:fs/promises";
 import { join, relative } from "node:path";
 import { freeBytes, MIB } from "../../../os/disks.ts";
-import { lastOutput } from "../../../os/programs.ts";
+import { formatLastOutput } from "../../../os/programs.ts";
 import type { Control } from "../connection/control.ts";
-import { findFiles } from "../host/access.ts";
+import { findInaccessibleFiles } from "../host/access.ts";
 import { runProgram } from "../host/programs.ts";
 import type { SourceFiles } from "./source.ts";
 
 /** These paths hold data or WAL. pg_rewind overwrites every other file completely, or removes it. */
-const DATA = /^(?:(?:base|global|pg_tblspc|pg_wal)\/(?!archive_status\/)|PG_VERSION$)/;
+const DATA_PATHS = /^(?:(?:base|global|pg_tblspc|pg_wal)\/(?!archive_status\/)|PG_VERSION$)/;
 /** Matches the leading directory of a path that may be on a separate disk. */
 const PART = /^(?:pg_wal|pg_tblspc\/\d+)(?=\/)/;
 
@@ -29,12 +29,15 @@ done`;
 
 /** Returns the read-only files that `makeWritable` must replace. Throws if one of them cannot be replaced. */
 export async function findReadOnlyFiles({ options, deadline }: Control): Promise<string[]> {
-  const found = await findFiles(options, "unwritable", deadline);
+  const found = await findInaccessibleFiles(options, "unwritable", deadline);
   const isReplaceable = (path: string): boolean =>
-    !DATA.test(relative(options.dataDirectory, path)) && statSync(path, { throwIfNoEntry: false })?.isFile() === true;
-  const fixed = found.find((path) => !isReplaceable(path));
-  if (fixed === undefined) return found;
-  throw new Error(`the server's account cannot write ${fixed}, so pg_rewind would fail halfway: chown or chmod it`);
+    !DATA_PATHS.test(relative(options.dataDirectory, path)) &&
+    statSync(path, { throwIfNoEntry: false })?.isFile() === true;
+  const irreplaceable = found.find((path) => !isReplaceable(path));
+  if (irreplaceable === undefined) return found;
+  throw new Error(
+    `the server's account cannot write ${irreplaceable}, so pg_rewind would fail halfway: chown or chmod it`,
+  );
 }
 
 /**
@@ -44,15 +47,15 @@ export async function findReadOnlyFiles({ options, deadline }: Control): Promise
 export async function makeWritable({ options, deadline }: Control, paths: readonly string[]): Promise<void> {
   if (paths.length === 0) return;
   const args = ["-c", `umask 077; ${MAKE_WRITABLE}`, "sh", ...paths];
-  const ended = await runProgram({ path: "/bin/sh", args, owner: options, workingDirectory: "/", deadline });
-  if (!ended.ok) throw new Error(`pg_rewind could not replace a file: ${lastOutput(ended)}`);
+  const result = await runProgram({ path: "/bin/sh", args, owner: options, workingDirectory: "/", deadline });
+  if (!result.ok) throw new Error(`pg_rewind could not replace a file: ${formatLastOutput(result)}`);
 }
 
 /**
  * Throws unless each disk has room for the growth of its files. Files to be deleted do not count, because pg_rewind
  * removes them only after it has copied everything.
  */
-export async function mustHaveRoom(dataDirectory: string, { sizes }: SourceFiles): Promise<void> {
+export async function assertRoomForRewind(dataDirectory: string, { sizes }: SourceFiles): Promise<void> {
   const growth = new Map<string, number>();
   for (const [path, bytes] of sizes) {
     const own = await stat(join(dataDirectory, path)).catch(() => null);
@@ -62,8 +65,8 @@ export async function mustHaveRoom(dataDirectory: string, { sizes }: SourceFiles
   const parts = [...growth].filter(([part]) => existsSync(part));
   for (const [part] of parts) {
     const onDisk = parts.filter(([other]) => statSync(other).dev === statSync(part).dev);
-    const lackingBytes = onDisk.reduce((sum, [, bytes]) => sum + bytes, 0) - freeBytes(part);
-    if (lackingBytes > 0)
-      throw new Error(`pg_rewind would fill the disk of ${part}: free ${Math.ceil(lackingBytes / MIB)} MiB there`);
+    const missingBytes = onDisk.reduce((sum, [, bytes]) => sum + bytes, 0) - freeBytes(part);
+    if (missingBytes > 0)
+      throw new Error(`pg_rewind would fill the disk of ${part}: free ${Math.ceil(missingBytes / MIB)} MiB there`);
   }
 }

@@ -4,19 +4,19 @@
  */
 import { closeSync, existsSync, fstatSync, lchownSync, openSync } from "node:fs";
 import type { LogPoint } from "#shared/domain/messages.ts";
-import { lsnBytes } from "#shared/domain/position.ts";
+import { parseLsn } from "#shared/domain/position.ts";
 import { syncDirectory } from "#shared/io/write-file.ts";
 import { assertNotCancelled, Refusal } from "../../refusal.ts";
 import type { Archive } from "../archive/command.ts";
-import { fileOn, numberAt } from "../archive/line.ts";
-import { inLog } from "../archive/status.ts";
+import { segmentFileOnLineage, segmentNumberAt } from "../archive/line.ts";
+import { walPath } from "../archive/status.ts";
 import type { Control } from "../connection/control.ts";
 import { withPages } from "../wal/pages.ts";
 import { copyDurably } from "./files.ts";
 import type { SourceFiles } from "./source.ts";
 
 /** The offset of the redo pointer in a checkpoint record, after the record header and the data header. */
-const REDO_AT = 26;
+const REDO_OFFSET = 26;
 /**
  * A lookup in the archive downloads the segment, and thousands may be needed. Only both ends of the range are checked,
  * because an archive most likely lacks the oldest or the newest segments.
@@ -43,29 +43,29 @@ export async function findNeededWal(
   const line = { timeline: source.timeline, history: source.history, segmentBytes };
   const own: string[] = [];
   const missing: string[] = [];
-  for (let number = Math.floor(redo / segmentBytes); number < numberAt(source.lsn, line); number += 1) {
-    const file = fileOn(line, number);
-    if (number < numberAt(fork, line) && existsSync(inLog(options.dataDirectory, file))) own.push(file);
+  for (let number = Math.floor(redo / segmentBytes); number < segmentNumberAt(source.lsn, line); number += 1) {
+    const file = segmentFileOnLineage(line, number);
+    if (number < segmentNumberAt(fork, line) && existsSync(walPath(options.dataDirectory, file))) own.push(file);
     else if (!source.sizes.has(`pg_wal/${file}`)) missing.push(file);
   }
   for (const file of new Set([...missing.slice(0, LOOKUPS_AT_EACH_END), ...missing.slice(-LOOKUPS_AT_EACH_END)])) {
     if (!(await isArchived?.(file).finally(() => assertNotCancelled(control)))) {
       const found = isArchived ? "restore_command does not find it" : "this server has no restore_command";
-      throw onlyAClone(`a rewind needs the WAL segment ${file}, but the primary has removed it, and ${found}`);
+      throw cloneRequiredError(`a rewind needs the WAL segment ${file}, but the primary has removed it, and ${found}`);
     }
-    deadline.beginAgain();
+    deadline.restart();
   }
   return { own, needsArchive: missing.length > 0 };
 }
 
-export function onlyAClone(reason: string): Refusal {
+export function cloneRequiredError(reason: string): Refusal {
   return new Refusal("rebuild-not-allowed", `${reason}: set server.rebuild = "clone"`);
 }
 
 function readRedo(dataDirectory: string, { timeline, lsn }: LogPoint): { redo: number; segmentBytes: number } {
   const found = withPages(dataDirectory, timeline, (pages) => {
     const { pageBytes, segmentBytes } = pages;
-    const start = Number(lsnBytes(lsn));
+    const start = Number(parseLsn(lsn));
     const next = start - (start % pageBytes) + pageBytes;
     const continued = pages.page(next);
     const record = Buffer.concat([
@@ -74,7 +74,10 @@ function readRedo(dataDirectory: string, { timeline, lsn }: LogPoint): { redo: n
     ]);
     // The next page may be unreadable, because the segment with the fork may exist only under a later timeline's name.
     // The record's own position is used then.
-    return { redo: record.length < REDO_AT + 8 ? start : Number(record.readBigUInt64LE(REDO_AT)), segmentBytes };
+    return {
+      redo: record.length < REDO_OFFSET + 8 ? start : Number(record.readBigUInt64LE(REDO_OFFSET)),
+      segmentBytes,
+    };
   });
   if (!found) throw new Error(`pg_wal has no segment of timeline ${timeline}`);
   return found;
@@ -84,14 +87,14 @@ function readRedo(dataDirectory: string, { timeline, lsn }: LogPoint): { redo: n
  * Runs `work`, and then restores any of the segments that it removed. An open file descriptor keeps a deleted file
  * readable, so nothing has to be copied in advance.
  */
-export async function keepingSegments(
+export async function withSegmentsPreserved(
   dataDirectory: string,
   files: string[],
   work: () => Promise<void>,
 ): Promise<void> {
   const opened = new Map<string, number>();
   try {
-    for (const path of files.map((file) => inLog(dataDirectory, file))) opened.set(path, openSync(path, "r"));
+    for (const path of files.map((file) => walPath(dataDirectory, file))) opened.set(path, openSync(path, "r"));
     await work();
     for (const [path, fd] of opened) {
       const { uid, gid, size } = fstatSync(fd);
@@ -99,7 +102,7 @@ export async function keepingSegments(
       await copyDurably(`/proc/self/fd/${fd}`, path);
       if (process.getuid?.() === 0) lchownSync(path, uid, gid);
     }
-    syncDirectory(inLog(dataDirectory, ""));
+    syncDirectory(walPath(dataDirectory, ""));
   } finally {
     for (const fd of opened.values()) closeSync(fd);
   }

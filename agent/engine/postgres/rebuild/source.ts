@@ -2,39 +2,39 @@
 import type { Endpoint, LogPoint } from "#shared/domain/messages.ts";
 import type { Position, TimelineEnd } from "#shared/domain/position.ts";
 import {
-  codeOf,
+  getErrorCode,
   type ConnectionTarget,
-  isServerRefusal,
+  isServerError,
   ServerConnection,
   type Row,
 } from "../connection/connection.ts";
 import { primaryConninfo } from "../connection/conninfo.ts";
 import { parseConninfo, renderConninfo } from "../connection/conninfo-params.ts";
-import { tlsOf } from "../connection/tls.ts";
-import { homeOf, savedConninfoParams } from "../connection/upstream-login.ts";
+import { buildTls } from "../connection/tls.ts";
+import { getServerHome, readSavedConninfoParams } from "../connection/upstream-login.ts";
 import type { Deadline } from "../../../os/deadline.ts";
-import { nameFor, type PostgresOptions } from "../options.ts";
+import { buildApplicationName, type PostgresOptions } from "../options.ts";
 import { sessionOptions } from "../connection/session-settings.ts";
-import { pointOf } from "../probe/query.ts";
+import { parseIdentifySystem } from "../probe/query.ts";
 import { Refusal } from "../../refusal.ts";
-import { majorOfCluster } from "../server/version.ts";
+import { readMajorVersion } from "../server/version.ts";
 import { withSessionOptions } from "../server/targets.ts";
 import { historyFile, parseHistory } from "../wal/history.ts";
 
-const QUESTION_MS = 10_000;
+const QUERY_TIMEOUT_MS = 10_000;
 
 /** The functions that pg_rewind calls on its source (see "Notes" in its manual). */
-export const FUNCTIONS = [
+export const REWIND_FUNCTIONS = [
   "pg_ls_dir(text, boolean, boolean)",
   "pg_stat_file(text, boolean)",
   "pg_read_binary_file(text)",
   "pg_read_binary_file(text, bigint, bigint, boolean)",
 ];
-const QUALIFIED = FUNCTIONS.map((name) => `pg_catalog.${name}`);
+const QUALIFIED_FUNCTIONS = REWIND_FUNCTIONS.map((name) => `pg_catalog.${name}`);
 
 const SOURCE_SQL = `
   SELECT pg_is_in_recovery() AS in_recovery,
-    ${QUALIFIED.map((name) => `has_function_privilege('${name}', 'execute')`).join(" AND ")} AS may_read`;
+    ${QUALIFIED_FUNCTIONS.map((name) => `has_function_privilege('${name}', 'execute')`).join(" AND ")} AS may_read`;
 
 const END_SQL = "SELECT lsn::text, left(pg_walfile_name(lsn), 8) AS timeline FROM pg_current_wal_lsn() AS lsn";
 
@@ -61,12 +61,12 @@ export interface SourceFiles extends LogPoint {
  */
 export function sourceConninfo(upstream: Endpoint, options: PostgresOptions): string {
   const { applicationName, database, dataDirectory } = options;
-  const words = parseConninfo(
-    primaryConninfo(upstream, { ...options, applicationName: nameFor(applicationName, "rewind") }),
+  const params = parseConninfo(
+    primaryConninfo(upstream, { ...options, applicationName: buildApplicationName(applicationName, "rewind") }),
   );
-  words.set("dbname", database);
-  words.set("options", withSessionOptions(words, dataDirectory));
-  return renderConninfo(words);
+  params.set("dbname", database);
+  params.set("options", withSessionOptions(params, dataDirectory));
+  return renderConninfo(params);
 }
 
 /**
@@ -76,16 +76,16 @@ export function sourceConninfo(upstream: Endpoint, options: PostgresOptions): st
  */
 export async function prepareSource(upstream: Endpoint, options: PostgresOptions, deadline: Deadline): Promise<void> {
   const { replicationUser: user, database } = options;
-  const connection = connectionTo(upstream, options, "rewind");
+  const connection = createSourceConnection(upstream, options, "rewind");
   try {
-    const [source] = await ask(connection, SOURCE_SQL, Math.min(QUESTION_MS, deadline.remainingMs));
-    if (source?.["in_recovery"] !== false) throw impossible(`${nameOf(upstream)} is no primary`);
-    if (source["may_read"] !== true) throw impossible(lacksRights(user));
+    const [source] = await query(connection, SOURCE_SQL, Math.min(QUERY_TIMEOUT_MS, deadline.remainingMs));
+    if (source?.["in_recovery"] !== false) throw impossible(`${formatEndpoint(upstream)} is no primary`);
+    if (source["may_read"] !== true) throw impossible(describeMissingPrivileges(user));
     await checkpoint(connection, deadline);
   } catch (error) {
     if (error instanceof Refusal) throw error;
     const remedy = `role ${user} must be let into database ${database} there`;
-    throw impossible(`${nameOf(upstream)}: ${codeOf(error)} ${(error as Error).message}: ${remedy}`);
+    throw impossible(`${formatEndpoint(upstream)}: ${getErrorCode(error)} ${(error as Error).message}: ${remedy}`);
   } finally {
     connection.discard();
   }
@@ -97,13 +97,13 @@ export async function listSource(
   options: PostgresOptions,
   deadline: Deadline,
 ): Promise<SourceFiles> {
-  const connection = connectionTo(upstream, options, "rewind");
+  const connection = createSourceConnection(upstream, options, "rewind");
   try {
-    const [end] = await ask(connection, END_SQL, QUESTION_MS);
+    const [end] = await query(connection, END_SQL, QUERY_TIMEOUT_MS);
     const timeline = Number.parseInt(String(end?.["timeline"]), 16);
     const historySql = `SELECT encode(pg_read_binary_file('pg_wal/${historyFile(timeline)}'), 'escape') AS text`;
-    const [history] = timeline === 1 ? [] : await ask(connection, historySql, QUESTION_MS);
-    const files = await ask(connection, FILES_SQL, deadline.remainingMs);
+    const [history] = timeline === 1 ? [] : await query(connection, historySql, QUERY_TIMEOUT_MS);
+    const files = await query(connection, FILES_SQL, deadline.remainingMs);
     return {
       timeline,
       lsn: String(end?.["lsn"]),
@@ -119,11 +119,14 @@ export async function listSource(
  * Returns the locations of the source's tablespaces, by OID. The map is empty if the replication role cannot connect to
  * a database. That is tolerable, because most clusters use the same directories on all hosts.
  */
-export async function tablespacesOf(upstream: Endpoint, options: PostgresOptions): Promise<Map<string, string>> {
-  const connection = connectionTo(upstream, options, "clone");
+export async function readSourceTablespaces(
+  upstream: Endpoint,
+  options: PostgresOptions,
+): Promise<Map<string, string>> {
+  const connection = createSourceConnection(upstream, options, "clone");
   try {
     const sql = "SELECT oid::text, pg_tablespace_location(oid) AS location FROM pg_tablespace";
-    const rows = await ask(connection, sql, QUESTION_MS);
+    const rows = await query(connection, sql, QUERY_TIMEOUT_MS);
     return new Map(rows.map((row) => [String(row["oid"]), String(row["location"])]));
   } catch {
     return new Map();
@@ -133,20 +136,29 @@ export async function tablespacesOf(upstream: Endpoint, options: PostgresOptions
 }
 
 /** Returns the source's timeline, or null if the query fails. This needs only the privileges that streaming needs. */
-export async function timelineOf(upstream: Endpoint, options: PostgresOptions): Promise<number | null> {
-  const connection = connectionTo(upstream, options, "check", { database: "replication", replication: "true" });
-  return pointOf(await connection.askOnce("IDENTIFY_SYSTEM", QUESTION_MS).catch(() => []))?.timeline ?? null;
+export async function readSourceTimeline(upstream: Endpoint, options: PostgresOptions): Promise<number | null> {
+  const connection = createSourceConnection(upstream, options, "check", {
+    database: "replication",
+    replication: "true",
+  });
+  return (
+    parseIdentifySystem(await connection.queryOnce("IDENTIFY_SYSTEM", QUERY_TIMEOUT_MS).catch(() => []))?.timeline ??
+    null
+  );
 }
 
 /** Returns the end of the source's WAL with its timeline history, or null if a query fails. */
 export async function readSourcePosition(upstream: Endpoint, options: PostgresOptions): Promise<Position | null> {
-  const connection = connectionTo(upstream, options, "check", { database: "replication", replication: "true" });
+  const connection = createSourceConnection(upstream, options, "check", {
+    database: "replication",
+    replication: "true",
+  });
   try {
-    const identity = await connection.askWithin("IDENTIFY_SYSTEM", QUESTION_MS);
-    const end = pointOf(identity);
+    const identity = await connection.queryWithin("IDENTIFY_SYSTEM", QUERY_TIMEOUT_MS);
+    const end = parseIdentifySystem(identity);
     if (!end) return null;
     const [file] =
-      end.timeline === 1 ? [] : await connection.askWithin(`TIMELINE_HISTORY ${end.timeline}`, QUESTION_MS);
+      end.timeline === 1 ? [] : await connection.queryWithin(`TIMELINE_HISTORY ${end.timeline}`, QUERY_TIMEOUT_MS);
     const history = file ? parseHistory(String(file["content"])) : [];
     return { engine: "postgres", systemId: String(identity[0]?.["systemid"]), ...end, history };
   } catch {
@@ -156,20 +168,20 @@ export async function readSourcePosition(upstream: Endpoint, options: PostgresOp
   }
 }
 
-export function connectionTo(
+export function createSourceConnection(
   upstream: Endpoint,
   options: PostgresOptions,
   purpose: string,
-  more: Partial<ConnectionTarget> = {},
+  overrides: Partial<ConnectionTarget> = {},
 ): ServerConnection {
   const { replicationUser: user, database, passwordFile, applicationName } = options;
   const session = {
-    applicationName: nameFor(applicationName, purpose),
-    options: () => sessionOptions(majorOfCluster(options.dataDirectory)),
+    applicationName: buildApplicationName(applicationName, purpose),
+    options: () => sessionOptions(readMajorVersion(options.dataDirectory)),
   };
   // This uses the stream's TLS settings, because the source may require a client certificate.
-  const tls = tlsOf(savedConninfoParams(options.dataDirectory), homeOf(options.runAs));
-  return new ServerConnection({ ...upstream, user, database, passwordFile, tls, ...session, ...more });
+  const tls = buildTls(readSavedConninfoParams(options.dataDirectory), getServerHome(options.runAs));
+  return new ServerConnection({ ...upstream, user, database, passwordFile, tls, ...session, ...overrides });
 }
 
 /**
@@ -179,23 +191,23 @@ export function connectionTo(
 async function checkpoint(connection: ServerConnection, deadline: Deadline): Promise<void> {
   try {
     const sql = `SELECT FROM pg_control_checkpoint(), (${END_SQL}) AS now WHERE left(redo_wal_file, 8) = now.timeline`;
-    if ((await ask(connection, sql, QUESTION_MS).catch(() => [])).length > 0) return;
-    await ask(connection, "CHECKPOINT", deadline.remainingMs);
+    if ((await query(connection, sql, QUERY_TIMEOUT_MS).catch(() => [])).length > 0) return;
+    await query(connection, "CHECKPOINT", deadline.remainingMs);
   } catch (error) {
-    if (!isServerRefusal(error)) throw error;
+    if (!isServerError(error)) throw error;
   }
 }
 
-function ask(connection: ServerConnection, sql: string, ms: number): Promise<Row[]> {
-  return connection.askWithin(sql, ms);
+function query(connection: ServerConnection, sql: string, ms: number): Promise<Row[]> {
+  return connection.queryWithin(sql, ms);
 }
 
 /** The remedy when the source does not let pg_rewind read its files. */
-function lacksRights(role: string): string {
-  return `role ${role} may not read the primary's files: make it a superuser, or, on the primary, in that database: GRANT EXECUTE ON FUNCTION ${QUALIFIED.join(", ")} TO ${role}`;
+function describeMissingPrivileges(role: string): string {
+  return `role ${role} may not read the primary's files: make it a superuser, or, on the primary, in that database: GRANT EXECUTE ON FUNCTION ${QUALIFIED_FUNCTIONS.join(", ")} TO ${role}`;
 }
 
-function nameOf({ host, port }: Endpoint): string {
+function formatEndpoint({ host, port }: Endpoint): string {
   return `${host}:${port}`;
 }
 

@@ -7,25 +7,25 @@ import type { TaskCode } from "#shared/domain/task-codes.ts";
 import type { Endpoint } from "#shared/domain/messages.ts";
 import { syncDirectory } from "#shared/io/write-file.ts";
 import { writeConfiguration, ensureStandbySignal } from "../files/configuration.ts";
-import { codeOf } from "../connection/connection.ts";
+import { getErrorCode } from "../connection/connection.ts";
 import { primaryConninfo } from "../connection/conninfo.ts";
 import { Deadline } from "../../../os/deadline.ts";
-import { stopInOrder } from "../server/stop.ts";
+import { stopCleanly } from "../server/stop.ts";
 import type { PostgresOptions } from "../options.ts";
 import { startServer } from "../server/start.ts";
 import { Refusal } from "../../refusal.ts";
-import type { Copying } from "../../engine.ts";
+import type { CopyOptions } from "../../engine.ts";
 import { unloggedWarning } from "../probe/tables.ts";
-import { markShut, openArchive } from "../archive/restore-command.ts";
+import { markArchiveBlocked, unblockArchive } from "../archive/restore-command.ts";
 import { readControlFile } from "../files/control-file.ts";
 import { catchUp, untilStarted } from "./catch-up.ts";
-import { timelineOf } from "./source.ts";
-import { askOne, untilAnswering, type Control } from "../connection/control.ts";
+import { readSourceTimeline } from "./source.ts";
+import { queryOne, waitUntilResponding, type Control } from "../connection/control.ts";
 
 const STOP_IDLE_MS = 50_000;
-const LONGEST_TRIAL_MS = 60_000;
+const MAX_TRIAL_MS = 60_000;
 
-export interface Trial extends Control, Pick<Copying, "warn"> {
+export interface TrialStart extends Control, Pick<CopyOptions, "warn"> {
   upstream: Endpoint;
   /** The code of the Refusal that a failure throws. */
   code: TaskCode;
@@ -39,55 +39,55 @@ export interface Trial extends Control, Pick<Copying, "warn"> {
 
 /** Returns the deadline for the steps before the trial start, so that some time is left for the trial. */
 export function beforeTrial({ remainingMs }: Deadline): Deadline {
-  return new Deadline(remainingMs - Math.min(LONGEST_TRIAL_MS, remainingMs / 5));
+  return new Deadline(remainingMs - Math.min(MAX_TRIAL_MS, remainingMs / 5));
 }
 
 /**
  * Starts the server once as a standby, stops it, and disconnects it from the upstream and the archive. Throws a Refusal
  * with `code`. Spec: RECOVER-2
  */
-export async function tryOut(trial: Trial): Promise<void> {
+export async function runTrialStart(trial: TrialStart): Promise<void> {
   const { options, upstream, code } = trial;
   const { dataDirectory } = options;
   ensureStandbySignal(dataDirectory);
   writeConfiguration(dataDirectory, { kind: "stream", conninfo: primaryConninfo(upstream, options) });
   // The archive is opened or shut explicitly, because a copy inherits that state from its source. After a rewind it is
   // always opened, because the upstream may have removed WAL since the check.
-  if (trial.needsArchive || trial.isRewound === true) openArchive(dataDirectory);
-  else markShut(dataDirectory);
-  const fault = await faultOf(trial);
-  const unlogged = fault === null ? await unloggedWarning(dataDirectory, trial.connection) : null;
+  if (trial.needsArchive || trial.isRewound === true) unblockArchive(dataDirectory);
+  else markArchiveBlocked(dataDirectory);
+  const failure = await tryStart(trial);
+  const unlogged = failure === null ? await unloggedWarning(dataDirectory, trial.connection) : null;
   if (unlogged !== null) trial.warn?.(unlogged);
   // The server is stopped after a failure too, because one that did not start in time may still be running.
   await stopServer(trial, code);
-  if (fault !== null) throw new Refusal(code, `the server fails with the new data directory: ${fault}`);
+  if (failure !== null) throw new Refusal(code, `the server fails with the new data directory: ${failure}`);
   writeConfiguration(dataDirectory, { kind: "frozen" });
   ensureStandbySignal(dataDirectory);
   syncDirectory(dataDirectory);
 }
 
-async function faultOf(trial: Trial): Promise<string | null> {
-  const ending = new AbortController();
-  const started = start({ ...trial, signal: AbortSignal.any([trial.signal, ending.signal]) });
+async function tryStart(trial: TrialStart): Promise<string | null> {
+  const abortStart = new AbortController();
+  const started = start({ ...trial, signal: AbortSignal.any([trial.signal, abortStart.signal]) });
   try {
     await (trial.onReplay ? catchUp(trial, started, trial.onReplay) : untilStarted(trial, started));
     return null;
   } catch (error) {
     // A start that is still in progress must not retry.
-    ending.abort();
-    return `${codeOf(error)} ${(error as Error).message}`.trim();
+    abortStart.abort();
+    return `${getErrorCode(error)} ${(error as Error).message}`.trim();
   }
 }
 
 /** A server reports that it is ready before it has opened any database, so it must also answer a query. */
-async function start(trial: Trial): Promise<void> {
+async function start(trial: TrialStart): Promise<void> {
   // The server needs the upstream's version of the segment with the fork. Otherwise it would replay its own, and
   // diverge again.
   const keepsArchiveOpen = trial.isRewound === true && trial.needsArchive;
   const started = await startServer({ ...trial, keepsArchiveOpen, settings: await timelineSettings(trial) });
   if (!started.ok) throw new Error(`${started.code} ${started.detail}`);
-  await untilAnswering(trial);
-  const row = await askOne(trial, "SELECT pg_is_in_recovery() AS in_recovery");
+  await waitUntilResponding(trial);
+  const row = await queryOne(trial, "SELECT pg_is_in_recovery() AS in_recovery");
   if (row["in_recovery"] !== true) throw new Error("it does not start read-only");
 }
 
@@ -96,10 +96,10 @@ async function start(trial: Trial): Promise<void> {
  * timeline, for example from a replica that somebody promoted, and a server that targets `latest` would then refuse to
  * start. A backup from before a failover keeps `latest`, because it must still reach the upstream's timeline.
  */
-async function timelineSettings({ options, upstream }: Trial): Promise<string[]> {
+async function timelineSettings({ options, upstream }: TrialStart): Promise<string[]> {
   const file = readControlFile(options.dataDirectory);
   const own = Math.max(file?.checkpoint.timeline ?? 0, file?.minRecovery?.timeline ?? 0);
-  return own === (await timelineOf(upstream, options)) ? ["recovery_target_timeline=current"] : [];
+  return own === (await readSourceTimeline(upstream, options)) ? ["recovery_target_timeline=current"] : [];
 }
 
 /** Stops the server, cleanly if possible. Throws a Refusal with `code` if any process remains. */
@@ -108,6 +108,6 @@ export async function stopServer(
   code: TaskCode,
 ): Promise<void> {
   const idleMs = Math.min(STOP_IDLE_MS, Math.max(deadline.remainingMs, 1_000));
-  const stopped = await stopInOrder(options.dataDirectory, { idleMs, deadline });
+  const stopped = await stopCleanly(options.dataDirectory, { idleMs, deadline });
   if (!stopped.ok) throw new Refusal(code, `the server does not stop (${stopped.code}): ${stopped.detail}`);
 }

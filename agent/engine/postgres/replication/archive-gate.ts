@@ -7,23 +7,23 @@
  */
 import type { Endpoint } from "#shared/domain/messages.ts";
 import type { Position } from "#shared/domain/position.ts";
-import { Deadline, within } from "../../../os/deadline.ts";
+import { Deadline, withTimeout } from "../../../os/deadline.ts";
 import { until } from "../../../os/wait.ts";
 import type { Observation } from "../../engine.ts";
-import { codeOf, type ServerConnection } from "../connection/connection.ts";
-import { endpointOfConninfo } from "../connection/conninfo.ts";
-import { ask, type Control } from "../connection/control.ts";
+import { getErrorCode, type ServerConnection } from "../connection/connection.ts";
+import { parseConninfoEndpoint } from "../connection/conninfo.ts";
+import { runQuery, type Control } from "../connection/control.ts";
 import { configuredConninfo, revealRestoreCommand } from "../files/configuration.ts";
-import { pointOf } from "../probe/query.ts";
+import { parseIdentifySystem } from "../probe/query.ts";
 import { isWritable } from "./upstream-question.ts";
-import { segmentBytesOf } from "../wal/extent.ts";
+import { readSegmentBytes } from "../wal/extent.ts";
 import { newestTimeline, TimelineHistories } from "../wal/history.ts";
-import { fileOn, numberAt } from "../archive/line.ts";
-import { isArchiveShut, openArchive } from "../archive/restore-command.ts";
+import { segmentFileOnLineage, segmentNumberAt } from "../archive/line.ts";
+import { isArchiveBlocked, unblockArchive } from "../archive/restore-command.ts";
 
 const POLL_EVERY_MS = 500;
 const QUERY_TIMEOUT_MS = 2_000;
-const REFUSAL_MS = 500;
+const REJECTION_WAIT_MS = 500;
 /** If a standby gets nothing from its upstream for this long, the archive is opened, whatever the cause. */
 const STANDSTILL_MS = 10_000;
 const SEGMENT_REMOVED = "58P01";
@@ -54,7 +54,7 @@ export class ArchiveGate {
    * works after the agent restarts.
    */
   watch(): void {
-    if (this.#isWatching || !isArchiveShut(this.#deps.dataDirectory)) return;
+    if (this.#isWatching || !isArchiveBlocked(this.#deps.dataDirectory)) return;
     this.#isWatching = true;
     this.#progress = "";
     const polling = { everyMs: POLL_EVERY_MS, signal: this.#closing.signal, ref: false };
@@ -72,23 +72,23 @@ export class ArchiveGate {
   async #check(): Promise<boolean> {
     const { dataDirectory, observe, exclusively } = this.#deps;
     const conninfo = configuredConninfo(dataDirectory);
-    const upstream = endpointOfConninfo(conninfo ?? "");
-    if (!upstream || !isArchiveShut(dataDirectory)) return true;
-    const seen = await observe();
-    if (seen.report.state === "stopped") return true;
-    const progress = `${conninfo} ${seen.applied}`;
-    if (progress !== this.#progress || seen.receiver.streaming || seen.health.delay === "awaited")
-      this.#standstill.beginAgain();
+    const upstream = parseConninfoEndpoint(conninfo ?? "");
+    if (!upstream || !isArchiveBlocked(dataDirectory)) return true;
+    const observation = await observe();
+    if (observation.report.state === "stopped") return true;
+    const progress = `${conninfo} ${observation.applied}`;
+    if (progress !== this.#progress || observation.receiver.streaming || observation.health.delay === "awaited")
+      this.#standstill.restart();
     this.#progress = progress;
-    if (!this.#standstill.isOver && !(await this.#mayOpen(seen, upstream))) return false;
+    if (!this.#standstill.isExpired && !(await this.#mayOpen(observation, upstream))) return false;
     await exclusively(async (control) => {
       // A freeze, a promotion or a change of upstream may have happened in the meantime.
       if (configuredConninfo(dataDirectory) !== conninfo) return;
       const isChanged = revealRestoreCommand(dataDirectory);
-      openArchive(dataDirectory);
-      if (isChanged) await ask(control, "SELECT pg_reload_conf()");
+      unblockArchive(dataDirectory);
+      if (isChanged) await runQuery(control, "SELECT pg_reload_conf()");
     });
-    return !isArchiveShut(dataDirectory);
+    return !isArchiveBlocked(dataDirectory);
   }
 
   async #mayOpen({ position, receiver }: Observation, upstream: Endpoint): Promise<boolean> {
@@ -97,16 +97,16 @@ export class ArchiveGate {
     const connection = connect(upstream);
     try {
       if (!receiver.streaming) {
-        const tried = connection.tryStream(nextStream(dataDirectory, position), REFUSAL_MS);
-        await within(tried, QUERY_TIMEOUT_MS, "the upstream");
+        const tried = connection.tryStream(buildStartReplication(dataDirectory, position), REJECTION_WAIT_MS);
+        await withTimeout(tried, QUERY_TIMEOUT_MS, "the upstream");
         return false;
       }
       // A standby may be pointed at a successor that has not been promoted yet.
       if ((await isWritable(connect(upstream), QUERY_TIMEOUT_MS)) !== "writable") return false;
-      const end = pointOf(await connection.askWithin("IDENTIFY_SYSTEM", QUERY_TIMEOUT_MS));
+      const end = parseIdentifySystem(await connection.queryWithin("IDENTIFY_SYSTEM", QUERY_TIMEOUT_MS));
       return end?.timeline === position.timeline;
     } catch (error) {
-      return codeOf(error) === SEGMENT_REMOVED;
+      return getErrorCode(error) === SEGMENT_REMOVED;
     } finally {
       connection.discard();
     }
@@ -117,10 +117,10 @@ export class ArchiveGate {
  * Builds the command that the WAL receiver would send. It reads the segment that contains a timeline switch from the
  * newer timeline.
  */
-function nextStream(dataDirectory: string, position: Position): string {
+function buildStartReplication(dataDirectory: string, position: Position): string {
   const timeline = newestTimeline(dataDirectory);
-  const segmentBytes = segmentBytesOf(dataDirectory, position.timeline) ?? 1;
-  const line = { timeline, history: new TimelineHistories(dataDirectory).before(timeline), segmentBytes };
-  const wanted = Number.parseInt(fileOn(line, numberAt(position.lsn, line)).slice(0, 8), 16);
+  const segmentBytes = readSegmentBytes(dataDirectory, position.timeline) ?? 1;
+  const line = { timeline, history: new TimelineHistories(dataDirectory).ancestors(timeline), segmentBytes };
+  const wanted = Number.parseInt(segmentFileOnLineage(line, segmentNumberAt(position.lsn, line)).slice(0, 8), 16);
   return `START_REPLICATION PHYSICAL ${position.lsn} TIMELINE ${wanted}`;
 }

@@ -4,24 +4,24 @@
  * replay also blocks the commits that wait for this standby. Spec: SYNC-12
  */
 import type { Endpoint } from "#shared/domain/messages.ts";
-import { streamNameOf } from "#shared/domain/successor.ts";
+import { buildStreamName } from "#shared/domain/successor.ts";
 import { Deadline } from "../../../os/deadline.ts";
 import { until } from "../../../os/wait.ts";
 import type { Row } from "../connection/connection.ts";
-import { endpointOfConninfo } from "../connection/conninfo.ts";
-import { ask, type Control } from "../connection/control.ts";
-import type { Facts } from "../probe/facts.ts";
+import { parseConninfoEndpoint } from "../connection/conninfo.ts";
+import { runQuery, type Control } from "../connection/control.ts";
+import type { ProbeFacts } from "../probe/facts.ts";
 import { CONFLICT_SQL, ReplayConflicts } from "./replay-conflicts.ts";
 import { STANDBY_NAMES } from "./sync.ts";
 
 const POLL_EVERY_MS = 20;
 
-interface Asking {
+interface ReaderQueries {
   here: (sql: string) => Promise<Row[]>;
   upstream: (at: Endpoint, sql: string) => Promise<Row[]>;
 }
 
-export function mayWaitForReader({ replayWait }: Facts): boolean {
+export function mayWaitForReader({ replayWait }: ProbeFacts): boolean {
   return /^(?:relation|RecoveryConflict|BufferPin)/.test(replayWait ?? "");
 }
 
@@ -29,12 +29,12 @@ export function mayWaitForReader({ replayWait }: Facts): boolean {
  * Returns the pids of the sessions that block replay. The list is empty unless the upstream answers and names this
  * standby in `synchronous_standby_names`. Never rejects.
  */
-export async function findBlockingReaders(facts: Facts, asking: Asking): Promise<number[]> {
-  const upstream = endpointOfConninfo(facts.conninfo);
+export async function findBlockingReaders(facts: ProbeFacts, queries: ReaderQueries): Promise<number[]> {
+  const upstream = parseConninfoEndpoint(facts.conninfo);
   if (!upstream || !mayWaitForReader(facts)) return [];
-  const [names] = await asking.upstream(upstream, `SHOW ${STANDBY_NAMES}`).catch(() => []);
-  if (!String(names?.[STANDBY_NAMES]).includes(`"${streamNameOf(facts.member, facts.streamTag)}"`)) return [];
-  const [conflict] = await asking.here(CONFLICT_SQL).catch(() => []);
+  const [names] = await queries.upstream(upstream, `SHOW ${STANDBY_NAMES}`).catch(() => []);
+  if (!String(names?.[STANDBY_NAMES]).includes(`"${buildStreamName(facts.member, facts.streamTag)}"`)) return [];
+  const [conflict] = await queries.here(CONFLICT_SQL).catch(() => []);
   return Array.isArray(conflict?.["in_the_way"]) ? conflict["in_the_way"].map(Number) : [];
 }
 
@@ -46,8 +46,8 @@ export async function terminateReaders(control: Control): Promise<void> {
   const conflicts = new ReplayConflicts(control);
   const deadline = new Deadline(control.deadline.remainingMs / 2);
   await until({ everyMs: POLL_EVERY_MS, deadline, signal: control.signal }, async () => {
-    const isReceiving = (await ask(control, "SELECT pid FROM pg_stat_wal_receiver")).length > 0;
-    if (!isReceiving) await conflicts.look();
+    const isReceiving = (await runQuery(control, "SELECT pid FROM pg_stat_wal_receiver")).length > 0;
+    if (!isReceiving) await conflicts.step();
     return isReceiving;
   });
 }

@@ -5,17 +5,17 @@ import {
   writeConfiguration,
   writeFixedSettings,
   writeSetting,
-  type Feed,
+  type WalSource,
   ensureStandbySignal,
 } from "../files/configuration.ts";
 import { operatorRestoreCommand } from "../files/operator-arguments.ts";
 import type { Row } from "../connection/connection.ts";
 import { primaryConninfo } from "../connection/conninfo.ts";
-import { archiveWhatIsLeft } from "../archive/ready.ts";
+import { archiveLeftoverWal } from "../archive/ready.ts";
 import { Refusal, waitFor } from "../../refusal.ts";
-import { ask, askOne, patienceOf, type Control } from "../connection/control.ts";
+import { runQuery, queryOne, getPollOptions, type Control } from "../connection/control.ts";
 import { isAlive } from "../../../os/processes.ts";
-import { isInterruptible, openArchive, shutArchive } from "../archive/restore-command.ts";
+import { isInterruptible, unblockArchive, blockArchive } from "../archive/restore-command.ts";
 
 /** A WAL receiver that has not exited on its own after this time is terminated. */
 const RECEIVER_TIMEOUT_MS = 30;
@@ -34,9 +34,9 @@ export async function adopt(control: Control): Promise<void> {
 }
 
 /** Restores the settings that are the same for every member. */
-export async function settleAgain(control: Control): Promise<void> {
+export async function restoreFixedSettings(control: Control): Promise<void> {
   writeFixedSettings(control.options.dataDirectory);
-  await ask(control, "SELECT pg_reload_conf()");
+  await runQuery(control, "SELECT pg_reload_conf()");
 }
 
 /** `sync_replication_slots` exists only since PostgreSQL 17, so it may be missing. */
@@ -48,16 +48,16 @@ const SETTINGS_SQL =
  * with `not-in-recovery` or `not-in-time`.
  */
 export async function follow(control: Control, upstream: Endpoint, slot: string | null): Promise<void> {
-  await mustBeInRecovery(control, "the server is a primary: fence it and start it first");
+  await assertInRecovery(control, "the server is a primary: fence it and start it first");
   const { options } = control;
-  const settings = await askOne(control, SETTINGS_SQL);
+  const settings = await queryOne(control, SETTINGS_SQL);
   const slotDatabase = settings["copies_slots"] === "on" ? options.database : null;
   const conninfo = primaryConninfo(upstream, { ...options, slotDatabase });
   const hidesArchive = (await holdArchive(options)) && !isInterruptible(String(settings["restore"]));
   const copying = slotDatabase !== null;
-  const feed: Feed = { kind: "stream", conninfo, copiesSlots: copying, slot, hidesArchive };
+  const feed: WalSource = { kind: "stream", conninfo, copiesSlots: copying, slot, hidesArchive };
   await configure(control, feed, ["primary_conninfo", conninfo]);
-  archiveWhatIsLeft(control);
+  archiveLeftoverWal(control);
 }
 
 /**
@@ -66,22 +66,22 @@ export async function follow(control: Control, upstream: Endpoint, slot: string 
  */
 export async function holdArchive(options: Control["options"]): Promise<boolean> {
   const hasArchive = operatorRestoreCommand(options) !== "";
-  if (hasArchive) await shutArchive(options.dataDirectory);
-  else openArchive(options.dataDirectory);
+  if (hasArchive) await blockArchive(options.dataDirectory);
+  else unblockArchive(options.dataDirectory);
   return hasArchive;
 }
 
 /**
  * Makes a standby stream without a slot. Otherwise it would retry forever with a slot that its upstream does not have.
  */
-export function leaveSlot(control: Control): Promise<void> {
+export function streamWithoutSlot(control: Control): Promise<void> {
   return useSlot(control, "");
 }
 
 /** Sets `primary_slot_name`. If that changes the slot, the standby restarts its stream. */
 export async function useSlot(control: Control, slot: string): Promise<void> {
   const isChanged = writeSetting(control.options.dataDirectory, { name: "primary_slot_name", value: slot });
-  if (isChanged) await ask(control, "SELECT pg_reload_conf()");
+  if (isChanged) await runQuery(control, "SELECT pg_reload_conf()");
 }
 
 /**
@@ -99,15 +99,15 @@ export async function useSlot(control: Control, slot: string): Promise<void> {
  * with `not-in-recovery`, `restore-command-active` or `not-in-time`. Spec: FREEZE-2
  */
 export async function freeze(control: Control): Promise<void> {
-  await mustBeInRecovery(control, "the server is a primary: it has no replication source");
-  const isWrapped = isInterruptible(await restoreCommandOf(control));
+  await assertInRecovery(control, "the server is a primary: it has no replication source");
+  const isWrapped = isInterruptible(await readRestoreCommand(control));
   await configure(control, { kind: isWrapped ? "none" : "frozen" }, ["primary_conninfo", ""]);
   if (isWrapped) {
-    await shutArchive(control.options.dataDirectory);
+    await blockArchive(control.options.dataDirectory);
     syncDirectory(control.options.dataDirectory);
   }
-  await untilReadByAll(control);
-  if (!isWrapped && (await restoreCommandOf(control)) !== "") {
+  await reloadAllProcesses(control);
+  if (!isWrapped && (await readRestoreCommand(control)) !== "") {
     throw new Refusal(
       "restore-command-active",
       "this server changes restore_command only at a restart: restart it, or remove the command",
@@ -117,22 +117,22 @@ export async function freeze(control: Control): Promise<void> {
 }
 
 /** Reloads three times, so that every server process has been signalled. `freeze` explains why. */
-export async function untilReadByAll(control: Control): Promise<void> {
+export async function reloadAllProcesses(control: Control): Promise<void> {
   for (let round = 0; round < 3; round += 1)
-    await untilReloaded(
-      (sql) => ask(control, sql),
-      (isSo) => waitFor("the reload", patienceOf(control), isSo),
+    await reloadAndWait(
+      (sql) => runQuery(control, sql),
+      (condition) => waitFor("the reload", getPollOptions(control), condition),
     );
 }
 
 /** Makes the server reload its settings, and waits until this session has read them. */
-export async function untilReloaded(
-  asking: (sql: string) => Promise<Row[]>,
-  wait: (isSo: () => Promise<boolean>) => Promise<unknown>,
+export async function reloadAndWait(
+  query: (sql: string) => Promise<Row[]>,
+  wait: (condition: () => Promise<boolean>) => Promise<unknown>,
 ): Promise<void> {
-  const loadedAt = async () => (await asking("SELECT pg_conf_load_time()::text AS at"))[0]?.["at"];
+  const loadedAt = async () => (await query("SELECT pg_conf_load_time()::text AS at"))[0]?.["at"];
   const before = await loadedAt();
-  await asking("SELECT pg_reload_conf()");
+  await query("SELECT pg_reload_conf()");
   await wait(async () => (await loadedAt()) !== before);
 }
 
@@ -145,15 +145,15 @@ const RECEIVER_SQL = `
 async function untilNoReceiver(control: Control): Promise<void> {
   const beganMs = performance.now();
   let lastSeenMs = beganMs;
-  await waitFor("the end of the receiver", patienceOf(control), async () => {
-    const row = await askOne(control, RECEIVER_SQL);
+  await waitFor("the end of the receiver", getPollOptions(control), async () => {
+    const row = await queryOne(control, RECEIVER_SQL);
     const nowMs = performance.now();
     const receiver = Number(row["receiver"] ?? 0);
     if (receiver > 0 || row["has_row"] === true) {
       lastSeenMs = nowMs;
       // A startup process with a backlog keeps its WAL receiver running until the backlog is replayed, so the agent
       // terminates it.
-      if (receiver > 0 && nowMs - beganMs > RECEIVER_TIMEOUT_MS) endReceiver(receiver);
+      if (receiver > 0 && nowMs - beganMs > RECEIVER_TIMEOUT_MS) terminateReceiver(receiver);
       return false;
     }
     if (row["startup_waits_for"] === "RecoveryRetrieveRetryInterval") return true;
@@ -162,32 +162,32 @@ async function untilNoReceiver(control: Control): Promise<void> {
 }
 
 /** On SIGTERM a WAL receiver flushes what it has received. */
-function endReceiver(pid: number): void {
+function terminateReceiver(pid: number): void {
   if (isAlive(pid)) process.kill(pid, "SIGTERM");
 }
 
-async function mustBeInRecovery(control: Control, otherwise: string): Promise<void> {
-  if (!(await isInRecovery(control))) throw new Refusal("not-in-recovery", otherwise);
+async function assertInRecovery(control: Control, message: string): Promise<void> {
+  if (!(await isInRecovery(control))) throw new Refusal("not-in-recovery", message);
 }
 
-async function restoreCommandOf(control: Control): Promise<string> {
-  return String((await askOne(control, "SELECT current_setting('restore_command') AS value"))["value"]);
+async function readRestoreCommand(control: Control): Promise<string> {
+  return String((await queryOne(control, "SELECT current_setting('restore_command') AS value"))["value"]);
 }
 
 async function isInRecovery(control: Control): Promise<boolean> {
-  return (await askOne(control, "SELECT pg_is_in_recovery() AS value"))["value"] === true;
+  return (await queryOne(control, "SELECT pg_is_in_recovery() AS value"))["value"] === true;
 }
 
 /**
  * Writes the agent's settings, reloads, and waits until the setting `name` has the expected value. An ALTER SYSTEM that
  * started earlier can put the old file back, so the settings are rewritten if needed.
  */
-async function configure(control: Control, feed: Feed, [name, value]: [string, string]): Promise<void> {
+async function configure(control: Control, feed: WalSource, [name, value]: [string, string]): Promise<void> {
   writeConfiguration(control.options.dataDirectory, feed);
-  await ask(control, "SELECT pg_reload_conf()");
-  await waitFor(`${name} to take effect`, patienceOf(control), async (before) => {
-    if (before > 0 && writeConfiguration(control.options.dataDirectory, feed))
-      await ask(control, "SELECT pg_reload_conf()");
-    return (await askOne(control, `SELECT current_setting('${name}') AS value`))["value"] === value;
+  await runQuery(control, "SELECT pg_reload_conf()");
+  await waitFor(`${name} to take effect`, getPollOptions(control), async (attempt) => {
+    if (attempt > 0 && writeConfiguration(control.options.dataDirectory, feed))
+      await runQuery(control, "SELECT pg_reload_conf()");
+    return (await queryOne(control, `SELECT current_setting('${name}') AS value`))["value"] === value;
   });
 }

@@ -7,13 +7,13 @@ import { join } from "node:path";
 import { readIfExists } from "#shared/io/read-file.ts";
 import { writeDurably } from "../../../os/files.ts";
 
-const fileIn = (stateDirectory: string): string => join(stateDirectory, "inherited-slots");
+const listPath = (stateDirectory: string): string => join(stateDirectory, "inherited-slots");
 
-export function inheritedSlots(stateDirectory: string): string[] {
-  return readIfExists(fileIn(stateDirectory))?.match(/\S+/g) ?? [];
+export function readInheritedSlots(stateDirectory: string): string[] {
+  return readIfExists(listPath(stateDirectory))?.match(/\S+/g) ?? [];
 }
 
-export function keepInheritedSlots(stateDirectory: string, names: readonly string[]): void {
-  if (names.length === 0) rmSync(fileIn(stateDirectory), { force: true });
-  else writeDurably(fileIn(stateDirectory), `${names.join("\n")}\n`);
+export function writeInheritedSlots(stateDirectory: string, names: readonly string[]): void {
+  if (names.length === 0) rmSync(listPath(stateDirectory), { force: true });
+  else writeDurably(listPath(stateDirectory), `${names.join("\n")}\n`);
 }

@@ -10,22 +10,22 @@
  * Recreating the slot would not, because a new slot starts at the last checkpoint.
  */
 import type { Logger } from "pino";
-import { codeOf, type ServerConnection } from "../connection/connection.ts";
+import { getErrorCode, type ServerConnection } from "../connection/connection.ts";
 
-const STEP_MS = 2_000;
+const STEP_TIMEOUT_MS = 2_000;
 /**
  * The primary keeps the xmin this long, so that a replica that was briefly disconnected still finds the rows that its
  * queries read.
  */
-const AWAY_MS = 600_000;
+const GRACE_MS = 600_000;
 /**
  * The "Hot standby feedback" message of the replication protocol: the type byte, a timestamp, and xmin and catalog_xmin
  * with their epochs. Zero means none.
  */
-const NO_ROWS = Buffer.alloc(25);
-NO_ROWS.write("h");
+const EMPTY_FEEDBACK = Buffer.alloc(25);
+EMPTY_FEEDBACK.write("h");
 
-interface Slot {
+interface SlotXminState {
   name: string;
   isActive: boolean;
   isLost: boolean;
@@ -33,7 +33,7 @@ interface Slot {
 }
 
 /** Spec: SLOT-3 */
-export class KeptRows {
+export class SlotXminReleaser {
   readonly #log: Logger;
   /** For each slot that has an xmin, the time since which it has been inactive. */
   readonly #unusedSinceMs = new Map<string, number>();
@@ -46,7 +46,7 @@ export class KeptRows {
    * Clears the xmin of the slots that no replica needs. `replication` must be a replication connection. Never rejects.
    */
   async release(
-    slots: readonly Slot[],
+    slots: readonly SlotXminState[],
     { inRecovery, replication }: { inRecovery: boolean; replication: ServerConnection },
   ): Promise<void> {
     for (const { name, isActive, isLost, keepsRows } of slots) {
@@ -58,19 +58,19 @@ export class KeptRows {
       const sinceMs = this.#unusedSinceMs.get(name) ?? nowMs;
       this.#unusedSinceMs.set(name, sinceMs);
       // A standby need not wait, because no member streams from a standby and so none will reconnect to it.
-      if (inRecovery || nowMs - sinceMs >= AWAY_MS) await this.#clear(name, replication);
+      if (inRecovery || nowMs - sinceMs >= GRACE_MS) await this.#clear(name, replication);
     }
   }
 
   async #clear(slot: string, replication: ServerConnection): Promise<void> {
     try {
-      const [identity] = await replication.askWithin("IDENTIFY_SYSTEM", STEP_MS);
+      const [identity] = await replication.queryWithin("IDENTIFY_SYSTEM", STEP_TIMEOUT_MS);
       // The stream starts at the end of the WAL, so that the server has nothing to send.
       const sql = `START_REPLICATION SLOT ${slot} PHYSICAL ${String(identity?.["xlogpos"])}`;
-      await replication.answerStream(sql, NO_ROWS, STEP_MS);
+      await replication.sendOnStream(sql, EMPTY_FEEDBACK, STEP_TIMEOUT_MS);
       this.#log.info({ slot }, "a replication slot keeps no more dead rows for its member");
     } catch (error) {
-      this.#log.warn({ slot, code: codeOf(error) }, "a replication slot still keeps dead rows that nobody needs");
+      this.#log.warn({ slot, code: getErrorCode(error) }, "a replication slot still keeps dead rows that nobody needs");
     }
   }
 }

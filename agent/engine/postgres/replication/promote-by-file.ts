@@ -4,28 +4,28 @@
  * since version 12.
  */
 import { join } from "node:path";
-import { codeOf, type Row } from "../connection/connection.ts";
+import { getErrorCode, type Row } from "../connection/connection.ts";
 import type { Control } from "../connection/control.ts";
 import { readControlFile } from "../files/control-file.ts";
 import { Refusal } from "../../refusal.ts";
 import { writeDurably } from "../../../os/files.ts";
-import { configured } from "../host/programs.ts";
-import { livingPostmaster } from "../host/postmaster.ts";
+import { readConfiguredValue } from "../host/programs.ts";
+import { findRunningPostmaster } from "../host/postmaster.ts";
 import { signal } from "../../../os/processes.ts";
-import { awaitsSnapshot } from "../server/awaits-snapshot.ts";
+import { isWaitingForSnapshot } from "../server/awaits-snapshot.ts";
 
 /** Whether the server rejected the agent's connection, as opposed to its query. */
-export function isNotLetIn(error: unknown): boolean {
-  const code = codeOf(error);
+export function isConnectionRejected(error: unknown): boolean {
+  const code = getErrorCode(error);
   return /^(28|3D|53)/.test(code) || (code === "" && error instanceof Error && /password/i.test(error.message));
 }
 
 /** Returns those columns of the promotion's first query that can be read from files. */
 export async function standbyFromFiles({ options, deadline }: Control): Promise<Row> {
   const { dataDirectory } = options;
-  const archiveMode = await configured(options, "archive_mode", deadline);
+  const archiveMode = await readConfiguredValue(options, "archive_mode", deadline);
   const file = readControlFile(dataDirectory);
-  const isReady = livingPostmaster(dataDirectory)?.status === "ready" || awaitsSnapshot(dataDirectory);
+  const isReady = findRunningPostmaster(dataDirectory)?.status === "ready" || isWaitingForSnapshot(dataDirectory);
   return {
     in_recovery: isReady && file?.runsAs === "standby",
     timeline: Math.max(file?.checkpoint.timeline ?? 0, file?.minRecovery?.timeline ?? 0),
@@ -35,7 +35,7 @@ export async function standbyFromFiles({ options, deadline }: Control): Promise<
 
 /** Triggers the promotion. Throws the Refusal `promotion-not-triggered` if the server is not running. Spec: CHOOSE-8 */
 export function promoteByFile(dataDirectory: string): void {
-  const postmaster = livingPostmaster(dataDirectory);
+  const postmaster = findRunningPostmaster(dataDirectory);
   if (!postmaster) throw new Refusal("promotion-not-triggered", "the server has ended");
   writeDurably(join(dataDirectory, "promote"), "");
   signal(postmaster.pid, "SIGUSR1");
@@ -46,5 +46,7 @@ export function promoteByFile(dataDirectory: string): void {
  * so. A server that accepted no connections as a standby starts to accept them shortly after that.
  */
 export function isOpenByFile(dataDirectory: string): boolean {
-  return readControlFile(dataDirectory)?.runsAs === "primary" && livingPostmaster(dataDirectory)?.status === "ready";
+  return (
+    readControlFile(dataDirectory)?.runsAs === "primary" && findRunningPostmaster(dataDirectory)?.status === "ready"
+  );
 }

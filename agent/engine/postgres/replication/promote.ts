@@ -4,21 +4,21 @@ import { writeConfiguration, ensureStandbySignal, hasStandbySignal } from "../fi
 import type { Row } from "../connection/connection.ts";
 import { Deadline } from "../../../os/deadline.ts";
 import type { MayOpen } from "../../engine.ts";
-import { markReceived, leaveArchive } from "../archive/promotion.ts";
-import { leaveArchiving } from "../archive/ready.ts";
+import { markReceivedAsArchived, stopRestoringFromArchive } from "../archive/promotion.ts";
+import { stopArchivingLeftoverWal } from "../archive/ready.ts";
 import { assertNotCancelled, assertOk, Refusal, waitFor } from "../../refusal.ts";
-import { askOne, patienceOf, type Control } from "../connection/control.ts";
+import { queryOne, getPollOptions, type Control } from "../connection/control.ts";
 import { repairFork } from "../wal/timeline-fork.ts";
 import { reserveTimelines } from "../wal/history.ts";
 import { raisePriority } from "../../../os/priority.ts";
-import { isServerOf, signal } from "../../../os/processes.ts";
+import { isServerPid, signal } from "../../../os/processes.ts";
 import { RecoveryProgress } from "../host/recovery-progress.ts";
-import { awaitsSnapshot } from "../server/awaits-snapshot.ts";
+import { isWaitingForSnapshot } from "../server/awaits-snapshot.ts";
 import { standbyLimitsTooLow } from "./standby-limits.ts";
-import { isNotLetIn, isOpenByFile, promoteByFile, standbyFromFiles } from "./promote-by-file.ts";
+import { isConnectionRejected, isOpenByFile, promoteByFile, standbyFromFiles } from "./promote-by-file.ts";
 import { ReplayConflicts } from "./replay-conflicts.ts";
-import { shutArchive } from "../archive/restore-command.ts";
-import { untilReadByAll } from "./follow.ts";
+import { blockArchive } from "../archive/restore-command.ts";
+import { reloadAllProcesses } from "./follow.ts";
 
 const USUAL_PROMOTION_MS = 100;
 const WAKE_EVERY_MS = 25;
@@ -59,7 +59,7 @@ export interface Promotion {
 export async function promote(control: Control, promotion: Promotion): Promise<boolean> {
   const { timeline, known, mayOpen, holdLog } = promotion;
   const { dataDirectory } = control.options;
-  const { standby, isLetIn } = await lookAtStandby(control, promotion);
+  const { standby, isLetIn } = await inspectStandby(control, promotion);
   if (standby["in_recovery"] !== true) throw new Refusal("not-in-recovery", "the server is a primary already");
   if (!hasStandbySignal(dataDirectory)) {
     throw new Refusal(
@@ -68,8 +68,8 @@ export async function promote(control: Control, promotion: Promotion): Promise<b
     );
   }
   if (standby["paused"] === true) {
-    const lacking = isLetIn ? await standbyLimitsTooLow(control) : "";
-    const remedy = lacking === "" ? "run pg_wal_replay_resume() first" : `${lacking}: its next start raises that`;
+    const tooLow = isLetIn ? await standbyLimitsTooLow(control) : "";
+    const remedy = tooLow === "" ? "run pg_wal_replay_resume() first" : `${tooLow}: its next start raises that`;
     throw new Refusal("replay-paused", `WAL is not replayed: ${remedy}`);
   }
   const missed = known && repairFork(dataDirectory, known);
@@ -79,28 +79,32 @@ export async function promote(control: Control, promotion: Promotion): Promise<b
   }
   const held = standby["archive_mode"] === "on" ? holdLog?.() : null;
   writeConfiguration(dataDirectory, { kind: "none" });
-  if (isLetIn) await leaveArchive(control, String(standby["restore_command"]), () => untilReadByAll(control));
-  else await shutArchive(dataDirectory);
+  if (isLetIn)
+    await stopRestoringFromArchive(control, String(standby["restore_command"]), () => reloadAllProcesses(control));
+  else await blockArchive(dataDirectory);
   // The server picks the first timeline number that has no history file. So numbers that another epoch may have used
   // are given one.
   reserveTimelines(dataDirectory, { above: Number(standby["timeline"]), below: timeline });
-  if (known && standby["archive_mode"] === "on") markReceived(dataDirectory, known);
+  if (known && standby["archive_mode"] === "on") markReceivedAsArchived(dataDirectory, known);
   const startup = Number(standby["startup"] ?? 0);
-  withStartup(dataDirectory, startup, raisePriority);
+  withStartupProcess(dataDirectory, startup, raisePriority);
   await held;
   await assertOk(mayOpen());
   assertNotCancelled(control);
   if (isLetIn) await trigger(control);
   else promoteByFile(dataDirectory);
-  leaveArchiving(dataDirectory);
+  stopArchivingLeftoverWal(dataDirectory);
   // If the promotion arrives just as the standby starts its WAL receiver, the startup process sleeps until its next
   // retry. SIGHUP wakes it.
-  const waking = setInterval(() => withStartup(dataDirectory, startup, (pid) => signal(pid, "SIGHUP")), WAKE_EVERY_MS);
+  const wakeTimer = setInterval(
+    () => withStartupProcess(dataDirectory, startup, (pid) => signal(pid, "SIGHUP")),
+    WAKE_EVERY_MS,
+  );
   try {
     await untilSignalRemoved(control);
     await untilOpen(control, isLetIn);
   } finally {
-    clearInterval(waking);
+    clearInterval(wakeTimer);
   }
   return standby["archive_mode"] !== "off";
 }
@@ -109,34 +113,34 @@ export async function promote(control: Control, promotion: Promotion): Promise<b
  * Queries the standby. If it cannot be queried, the facts come from its files, provided that it is known whether replay
  * is paused.
  */
-async function lookAtStandby(
+async function inspectStandby(
   control: Control,
   { isPaused, isBehindLock }: Promotion,
 ): Promise<{ standby: Row; isLetIn: boolean }> {
   if (isBehindLock === true)
     return { standby: { ...(await standbyFromFiles(control)), paused: isPaused }, isLetIn: false };
   try {
-    return { standby: await askOne(control, PROMOTABLE_SQL), isLetIn: true };
+    return { standby: await queryOne(control, PROMOTABLE_SQL), isLetIn: true };
   } catch (error) {
     const { dataDirectory } = control.options;
     // Replay can be paused only once the standby accepts connections.
-    const paused = awaitsSnapshot(dataDirectory) ? false : isNotLetIn(error) ? isPaused : undefined;
+    const paused = isWaitingForSnapshot(dataDirectory) ? false : isConnectionRejected(error) ? isPaused : undefined;
     if (paused === undefined) throw error;
     return { standby: { ...(await standbyFromFiles(control)), paused }, isLetIn: false };
   }
 }
 
 /** Calls `act` if the startup process is still running. That process performs the promotion, and then exits. */
-function withStartup(dataDirectory: string, pid: number, act: (pid: number) => unknown): void {
+function withStartupProcess(dataDirectory: string, pid: number, act: (pid: number) => unknown): void {
   try {
-    if (pid > 0 && isServerOf(pid, dataDirectory)) act(pid);
+    if (pid > 0 && isServerPid(pid, dataDirectory)) act(pid);
   } catch {
     // If the process cannot be reached, the promotion only takes longer.
   }
 }
 
 async function trigger(control: Control): Promise<void> {
-  const { sent } = await askOne(control, "SELECT pg_promote(false) AS sent");
+  const { sent } = await queryOne(control, "SELECT pg_promote(false) AS sent");
   if (sent !== true) throw new Refusal("promotion-not-triggered", "the server did not take the promotion");
 }
 
@@ -146,8 +150,12 @@ async function trigger(control: Control): Promise<void> {
  */
 async function untilSignalRemoved(control: Control): Promise<void> {
   const { dataDirectory } = control.options;
-  const moment = new Deadline(USUAL_PROMOTION_MS);
-  await waitFor("the promotion", patienceOf(control), () => !hasStandbySignal(dataDirectory) || moment.isOver);
+  const usualDuration = new Deadline(USUAL_PROMOTION_MS);
+  await waitFor(
+    "the promotion",
+    getPollOptions(control),
+    () => !hasStandbySignal(dataDirectory) || usualDuration.isExpired,
+  );
   ensureStandbySignal(dataDirectory);
 }
 
@@ -155,20 +163,20 @@ async function untilSignalRemoved(control: Control): Promise<void> {
  * Waits until the server accepts writes. A promotion removes `standby.signal` just before that, and the file is
  * recreated before a client could notice. Spec: OPEN-4
  */
-async function untilOpen(control: Control, isLetIn: boolean): Promise<void> {
+async function untilOpen(control: Control, canQuery: boolean): Promise<void> {
   const { dataDirectory } = control.options;
   const conflicts = new ReplayConflicts(control);
   const progress = new RecoveryProgress(dataDirectory);
   let replayed: unknown = null;
-  await waitFor("the promotion", patienceOf(control), async () => {
-    const standby = isLetIn ? await askOne(control, REPLAY_SQL) : null;
+  await waitFor("the promotion", getPollOptions(control), async () => {
+    const standby = canQuery ? await queryOne(control, REPLAY_SQL) : null;
     const isOpen = standby ? standby["in_recovery"] === false : isOpenByFile(dataDirectory);
     ensureStandbySignal(dataDirectory);
     if (isOpen) return true;
-    if (standby) await conflicts.look();
+    if (standby) await conflicts.step();
     // The timeout restarts as long as replay makes progress. Restarting the server would only make replay begin again.
-    if (!standby) progress.look(control.deadline);
-    else if (standby["replayed"] !== replayed) control.deadline.beginAgain();
+    if (!standby) progress.check(control.deadline);
+    else if (standby["replayed"] !== replayed) control.deadline.restart();
     replayed = standby?.["replayed"] ?? null;
     return false;
   });

@@ -7,7 +7,7 @@
  * lock's holders. For a snapshot conflict it terminates the oldest snapshot first, and the next one only if replay
  * still waits.
  */
-import { ask, type Control } from "../connection/control.ts";
+import { runQuery, type Control } from "../connection/control.ts";
 import { isAlive, signal } from "../../../os/processes.ts";
 import { openTransactions } from "../server/transactions.ts";
 
@@ -17,7 +17,7 @@ const POLL_EVERY_MS = 20;
 /**
  * How long replay gets to resume after a session has exited, before the next one is terminated. It is halved each time.
  */
-const TIMEOUT_MS = 100;
+const FIRST_GRACE_MS = 100;
 
 /**
  * Returns the pid of the startup process and those of the sessions that block it (null if it is not blocked). There is
@@ -50,39 +50,39 @@ export const CONFLICT_SQL = `
  */
 export class ReplayConflicts {
   readonly #control: Control;
-  #nextLookMs = performance.now() + FIRST_POLL_MS;
-  #patienceMs = TIMEOUT_MS;
-  #ending: number[] = [];
+  #nextCheckMs = performance.now() + FIRST_POLL_MS;
+  #graceMs = FIRST_GRACE_MS;
+  #terminating: number[] = [];
 
   constructor(control: Control) {
     this.#control = control;
   }
 
-  async look(): Promise<void> {
-    if (performance.now() < this.#nextLookMs) return;
-    this.#nextLookMs = performance.now() + POLL_EVERY_MS;
-    if (this.#ending.some(isAlive)) return;
-    const [conflict] = await ask(this.#control, CONFLICT_SQL);
+  async step(): Promise<void> {
+    if (performance.now() < this.#nextCheckMs) return;
+    this.#nextCheckMs = performance.now() + POLL_EVERY_MS;
+    if (this.#terminating.some(isAlive)) return;
+    const [conflict] = await runQuery(this.#control, CONFLICT_SQL);
     if (!Array.isArray(conflict?.["in_the_way"])) return;
-    if (this.#ending.length > 0) {
-      this.#ending = [];
+    if (this.#terminating.length > 0) {
+      this.#terminating = [];
       // The startup process checks only occasionally whether the sessions are gone. SIGHUP wakes it.
       signal(Number(conflict["startup"]), "SIGHUP");
-      this.#nextLookMs = performance.now() + this.#patienceMs;
-      this.#patienceMs /= 2;
+      this.#nextCheckMs = performance.now() + this.#graceMs;
+      this.#graceMs /= 2;
       return;
     }
-    this.#ending = conflict["in_the_way"].map(Number);
-    await this.#noteTerminated();
-    for (const pid of this.#ending) await ask(this.#control, `SELECT pg_terminate_backend(${pid})`);
+    this.#terminating = conflict["in_the_way"].map(Number);
+    await this.#recordTerminated();
+    for (const pid of this.#terminating) await runQuery(this.#control, `SELECT pg_terminate_backend(${pid})`);
   }
 
-  async #noteTerminated(): Promise<void> {
+  async #recordTerminated(): Promise<void> {
     const { connection, deadline, terminated } = this.#control;
     if (!terminated) return;
     const open = await openTransactions({ connection, own: () => [] }, deadline)
       .list()
       .catch(() => []);
-    terminated.push(...open.filter(({ session }) => this.#ending.includes(session)));
+    terminated.push(...open.filter(({ session }) => this.#terminating.includes(session)));
   }
 }

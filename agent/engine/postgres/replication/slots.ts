@@ -14,52 +14,52 @@ import type { LogNeed, ProblemReport } from "#shared/domain/messages.ts";
 import { lsnDistance } from "#shared/domain/position.ts";
 import { readIfExists } from "#shared/io/read-file.ts";
 import { Deadline } from "../../../os/deadline.ts";
-import { codeOf, type Row, type ServerConnection } from "../connection/connection.ts";
+import { getErrorCode, type Row, type ServerConnection } from "../connection/connection.ts";
 import { configuredSetting, writeSetting } from "../files/configuration.ts";
 import { writeDurably } from "../../../os/files.ts";
 import type { PostgresOptions } from "../options.ts";
 import { problemReport } from "../../engine.ts";
-import { inheritedSlots, keepInheritedSlots } from "./inherited-slots.ts";
-import { KeptRows } from "./kept-rows.ts";
+import { readInheritedSlots, writeInheritedSlots } from "./inherited-slots.ts";
+import { SlotXminReleaser } from "./kept-rows.ts";
 import { pause, retry } from "../../../os/wait.ts";
 
 const PREFIX = "interrex_";
 const ROUND_EVERY_MS = 10_000;
 /** If the members' positions have not been reported for this long, the coordinator is down or this host is cut off. */
-const ALONE_MS = 30_000;
+const NO_REPORT_MS = 30_000;
 const MIB = 1_048_576;
 /** A slot that retains less than one segment costs no extra disk space. */
 const SEGMENT_BYTES = 16 * MIB;
-const DROP_MS = 2_000;
+const DROP_TIMEOUT_MS = 2_000;
 const DROP_EVERY_MS = 20;
 const IN_USE = "55006";
 /**
  * This file lists the foreign slots that the server had as the primary. A rebuild preserves it because it ends in
  * `.conf`.
  */
-export const FORMER = "interrex.slots.conf";
+export const FORMER_SLOTS_FILE = "interrex.slots.conf";
 const STANDBY_SLOTS = "synchronized_standby_slots";
 
 /** The maximum length of a slot name. */
-const MAX_LETTERS = 63;
-const HASH_LETTERS = 16;
+const MAX_NAME_LENGTH = 63;
+const HASH_LENGTH = 16;
 
 /**
  * Returns the name of the slot that retains WAL for a member. Slot names cannot contain dots or hyphens, so both become
  * underscores. If that could make two names collide, or the name is too long, it ends with a hash of the member's name.
  */
-export function slotOf(member: string): string {
+export function memberSlotName(member: string): string {
   const plain = `${PREFIX}${member.replaceAll(/[.-]/g, "_")}`;
-  if (!member.includes(".") && plain.length <= MAX_LETTERS) return plain;
-  const hash = createHash("sha256").update(member).digest("hex").slice(0, HASH_LETTERS);
-  return `${plain.slice(0, MAX_LETTERS - HASH_LETTERS - 1)}_${hash}`;
+  if (!member.includes(".") && plain.length <= MAX_NAME_LENGTH) return plain;
+  const hash = createHash("sha256").update(member).digest("hex").slice(0, HASH_LENGTH);
+  return `${plain.slice(0, MAX_NAME_LENGTH - HASH_LENGTH - 1)}_${hash}`;
 }
 
 export function isMemberSlot(name: string): boolean {
   return name.startsWith(PREFIX);
 }
 
-interface Slot {
+interface SlotState {
   name: string;
   isLogical: boolean;
   isActive: boolean;
@@ -75,7 +75,7 @@ interface Slot {
   heldBytes: number;
 }
 
-interface Round extends SlotServer {
+interface SlotRound extends SlotServer {
   inRecovery: boolean;
   /** The end of this server's WAL. */
   endLsn: string;
@@ -83,20 +83,20 @@ interface Round extends SlotServer {
    * How much WAL a member's slot may retain. It is infinite if `max_slot_wal_keep_size` is set, because the server
    * enforces that itself.
    */
-  mostBytes: number;
+  maxBytes: number;
   /**
    * Whether `sync_replication_slots` is on, so that the server copies its primary's logical slots while it is a
    * standby.
    */
   copiesSlots: boolean;
-  slots: Slot[];
+  slots: SlotState[];
   freeBytes: number;
 }
 
-type Ask = (sql: string) => Promise<Row[]>;
+type QueryFn = (sql: string) => Promise<Row[]>;
 
 export interface SlotServer {
-  ask: Ask;
+  query: QueryFn;
   /** The connection for replication commands. */
   replication: ServerConnection;
 }
@@ -107,7 +107,7 @@ export interface SlotKeeperOptions {
   withServer: (work: (server: SlotServer) => Promise<void>) => Promise<void>;
 }
 
-const LOOK_SQL = `
+const SLOTS_SQL = `
   SELECT pg_is_in_recovery() AS in_recovery,
     current_setting('max_slot_wal_keep_size') = '-1' AS is_unlimited,
     coalesce(current_setting('sync_replication_slots', true), 'off') = 'on' AS copies_slots,
@@ -127,12 +127,12 @@ export class SlotKeeper {
   readonly #droppedSlots = new Map<string, string>();
   /** Maps each slot name seen so far to its member. */
   readonly #members = new Map<string, string>();
-  readonly #keptRows: KeptRows;
+  readonly #xminReleaser: SlotXminReleaser;
   #troubles: ProblemReport[] = [];
 
   constructor(context: SlotKeeperOptions) {
     this.#context = context;
-    this.#keptRows = new KeptRows(context.options.log);
+    this.#xminReleaser = new SlotXminReleaser(context.options.log);
   }
 
   get troubles(): ProblemReport[] {
@@ -146,7 +146,7 @@ export class SlotKeeper {
   keep(needs: readonly LogNeed[]): void {
     const members = needs.map(({ member, from }) => `${member}${from === null ? "" : "+"}`).join();
     if (performance.now() - this.#roundMs < ROUND_EVERY_MS && members === this.#needs) return;
-    if (this.#begin((server) => this.#round(server, needs))) this.#needs = members;
+    if (this.#startRound((server) => this.#round(server, needs))) this.#needs = members;
   }
 
   /**
@@ -154,17 +154,17 @@ export class SlotKeeper {
    * fill the disk.
    */
   watch(): void {
-    if (performance.now() - this.#roundMs >= ALONE_MS) this.#begin((server) => this.#watchRoom(server));
+    if (performance.now() - this.#roundMs >= NO_REPORT_MS) this.#startRound((server) => this.#checkDiskSpace(server));
   }
 
   /** Starts a round in the background. Returns false if another one is still running. */
-  #begin(round: (server: SlotServer) => Promise<void>): boolean {
+  #startRound(round: (server: SlotServer) => Promise<void>): boolean {
     if (this.#isBusy) return false;
     this.#isBusy = true;
     this.#roundMs = performance.now();
     const { options, withServer } = this.#context;
     withServer(round)
-      .catch((error: unknown) => options.log.debug({ code: codeOf(error) }, "the slots were not looked at"))
+      .catch((error: unknown) => options.log.debug({ code: getErrorCode(error) }, "the slots were not looked at"))
       .finally(() => {
         this.#isBusy = false;
       });
@@ -173,89 +173,93 @@ export class SlotKeeper {
 
   async #round(server: SlotServer, needs: readonly LogNeed[]): Promise<void> {
     const { dataDirectory, memberSlots } = this.#context.options;
-    const { ask } = server;
-    const [row] = await ask(LOOK_SQL);
+    const { query } = server;
+    const [row] = await query(SLOTS_SQL);
     if (!row) return;
-    const round = { ...roundOf(row, dataDirectory), ...server };
+    const round = { ...parseRound(row, dataDirectory), ...server };
     const wanted = memberSlots === true ? needs : [];
-    const names = new Set(wanted.map(({ member }) => slotOf(member)));
+    const names = new Set(wanted.map(({ member }) => memberSlotName(member)));
     for (const { name, isActive } of round.slots) {
-      if (isMemberSlot(name) && !names.has(name) && !isActive) await this.#drop(ask, name);
+      if (isMemberSlot(name) && !names.has(name) && !isActive) await this.#drop(query, name);
     }
     const own: (ProblemReport | null)[] = [];
     // A failure for one member must not skip the others.
-    for (const need of wanted) own.push(await this.#keepFor(need, round).catch(() => null));
+    for (const need of wanted) own.push(await this.#maintainMemberSlot(need, round).catch(() => null));
     await this.#releaseRows(round);
-    const foreign = await this.#keepForeign({ ...round, slots: await this.#dropInherited(round, needs) });
-    if (memberSlots === true && round.copiesSlots) await this.#awaitReplicas(wanted, round);
-    this.#troubles = [...own, ...foreign].filter((trouble) => trouble !== null);
+    const foreign = await this.#maintainForeignSlots({ ...round, slots: await this.#dropInherited(round, needs) });
+    if (memberSlots === true && round.copiesSlots) await this.#updateSynchronizedStandbySlots(wanted, round);
+    this.#troubles = [...own, ...foreign].filter((problem) => problem !== null);
   }
 
-  async #watchRoom(server: SlotServer): Promise<void> {
-    const [row] = await server.ask(LOOK_SQL);
+  async #checkDiskSpace(server: SlotServer): Promise<void> {
+    const [row] = await server.query(SLOTS_SQL);
     if (!row) return;
-    const round = { ...roundOf(row, this.#context.options.dataDirectory), ...server };
+    const round = { ...parseRound(row, this.#context.options.dataDirectory), ...server };
     const added: ProblemReport[] = [];
     for (const { name } of round.slots.filter((slot) => isMemberSlot(slot.name))) {
       const member = this.#members.get(name) ?? name.slice(PREFIX.length).replaceAll("_", "-");
-      const trouble = await this.#keepFor({ member, from: null }, round, name).catch(() => null);
-      if (trouble && !this.#troubles.some(({ detail }) => detail === trouble.detail)) added.push(trouble);
+      const problem = await this.#maintainMemberSlot({ member, from: null }, round, name).catch(() => null);
+      if (problem && !this.#troubles.some(({ detail }) => detail === problem.detail)) added.push(problem);
     }
     this.#troubles = [...this.#troubles, ...added];
     await this.#releaseRows(round);
   }
 
-  #releaseRows({ slots, inRecovery, replication }: Round): Promise<void> {
+  #releaseRows({ slots, inRecovery, replication }: SlotRound): Promise<void> {
     const own = slots.filter(({ name }) => isMemberSlot(name));
-    return this.#keptRows.release(own, { inRecovery, replication });
+    return this.#xminReleaser.release(own, { inRecovery, replication });
   }
 
-  async #keepFor({ member, from }: LogNeed, round: Round, name = slotOf(member)): Promise<ProblemReport | null> {
-    const { ask, slots, endLsn, mostBytes } = round;
+  async #maintainMemberSlot(
+    { member, from }: LogNeed,
+    round: SlotRound,
+    name = memberSlotName(member),
+  ): Promise<ProblemReport | null> {
+    const { query, slots, endLsn, maxBytes } = round;
     this.#members.set(name, member);
     const slot = slots.find((each) => each.name === name);
-    const lackedBytes = from === null ? Number.POSITIVE_INFINITY : Number(lsnDistance(endLsn, from));
+    const lagBytes = from === null ? Number.POSITIVE_INFINITY : Number(lsnDistance(endLsn, from));
     if (!slot) {
       // A dropped slot is not recreated until the member has caught up enough, because it would soon be dropped again.
-      const isTooFar = this.#droppedSlots.has(member) && (from === null || lackedBytes > mostBytes);
-      const refusal = isTooFar ? null : await this.#create(ask, name);
-      return refusal ?? this.#letGo(member);
+      const isTooFar = this.#droppedSlots.has(member) && (from === null || lagBytes > maxBytes);
+      const refusal = isTooFar ? null : await this.#create(query, name);
+      return refusal ?? this.#reportDroppedSlot(member);
     }
     const aheadBytes = from === null ? -1n : lsnDistance(from, slot.restartLsn ?? "0/0");
     if (slot.isActive || aheadBytes >= 0n) this.#droppedSlots.delete(member);
-    const heldBytes = Math.min(slot.heldBytes, lackedBytes);
+    const heldBytes = Math.min(slot.heldBytes, lagBytes);
     if (slot.isLost) {
-      await this.#drop(ask, name);
+      await this.#drop(query, name);
       this.#droppedSlots.set(member, `${member} lacks more WAL than max_slot_wal_keep_size allows`);
-    } else if (heldBytes > mostBytes) {
-      await (slot.isActive ? this.#dropActive(ask, name) : this.#drop(ask, name));
-      const [held, free] = [heldBytes, round.freeBytes].map(inMib);
+    } else if (heldBytes > maxBytes) {
+      await (slot.isActive ? this.#dropActive(query, name) : this.#drop(query, name));
+      const [held, free] = [heldBytes, round.freeBytes].map(toMib);
       this.#droppedSlots.set(
         member,
         `the slot of ${member} held back ${held} MiB of WAL, with ${free} MiB free on the disk`,
       );
     } else if (aheadBytes > 0n && !slot.isActive) {
-      await ask(`SELECT pg_replication_slot_advance('${name}', '${from}')`);
+      await query(`SELECT pg_replication_slot_advance('${name}', '${from}')`);
     }
-    return this.#letGo(member);
+    return this.#reportDroppedSlot(member);
   }
 
   /**
    * Reports a member whose slot was dropped. The problem lasts until a slot again retains all the WAL that the member
    * needs.
    */
-  #letGo(member: string): ProblemReport | null {
+  #reportDroppedSlot(member: string): ProblemReport | null {
     const reason = this.#droppedSlots.get(member);
     return reason === undefined ? null : problemReport("slot-let-go", reason);
   }
 
-  async #create(ask: Ask, name: string): Promise<ProblemReport | null> {
+  async #create(query: QueryFn, name: string): Promise<ProblemReport | null> {
     try {
-      await ask(`SELECT pg_create_physical_replication_slot('${name}', true)`);
+      await query(`SELECT pg_create_physical_replication_slot('${name}', true)`);
       return null;
     } catch (error) {
       // The error is duplicate_object: the member has created the slot itself in the meantime.
-      if (codeOf(error) === "42710") return null;
+      if (getErrorCode(error) === "42710") return null;
       return problemReport("slot-refused", `${name}: ${error instanceof Error ? error.message : String(error)}`);
     }
   }
@@ -264,16 +268,16 @@ export class SlotKeeper {
    * Drops the previous failover manager's slots once every member is known to be replicating, or before they fill the
    * disk. Returns the remaining slots. Spec: FOUND-14
    */
-  async #dropInherited({ ask, slots, mostBytes }: Round, needs: readonly LogNeed[]): Promise<Slot[]> {
+  async #dropInherited({ query, slots, maxBytes }: SlotRound, needs: readonly LogNeed[]): Promise<SlotState[]> {
     const { stateDirectory } = this.#context.options;
-    const inherited = stateDirectory === undefined ? [] : inheritedSlots(stateDirectory);
+    const inherited = stateDirectory === undefined ? [] : readInheritedSlots(stateDirectory);
     if (stateDirectory === undefined || inherited.length === 0) return slots;
-    const isNeedless = ({ name, isActive, heldBytes }: Slot): boolean =>
-      inherited.includes(name) && !isActive && (needs.every(({ from }) => from !== null) || heldBytes > mostBytes);
-    for (const { name } of slots.filter(isNeedless)) await this.#drop(ask, name);
-    const left = slots.filter((slot) => !isNeedless(slot));
+    const isObsolete = ({ name, isActive, heldBytes }: SlotState): boolean =>
+      inherited.includes(name) && !isActive && (needs.every(({ from }) => from !== null) || heldBytes > maxBytes);
+    for (const { name } of slots.filter(isObsolete)) await this.#drop(query, name);
+    const left = slots.filter((slot) => !isObsolete(slot));
     const names = inherited.filter((name) => left.some((slot) => slot.name === name));
-    if (names.length < inherited.length) keepInheritedSlots(stateDirectory, names);
+    if (names.length < inherited.length) writeInheritedSlots(stateDirectory, names);
     return left;
   }
 
@@ -281,10 +285,16 @@ export class SlotKeeper {
    * Handles foreign slots, such as those of a backup tool or a logical consumer. It records them on a primary, may drop
    * them once the server is a standby, and reports those that retain too much WAL.
    */
-  async #keepForeign({ ask, inRecovery, copiesSlots, slots, freeBytes }: Round): Promise<ProblemReport[]> {
+  async #maintainForeignSlots({
+    query,
+    inRecovery,
+    copiesSlots,
+    slots,
+    freeBytes,
+  }: SlotRound): Promise<ProblemReport[]> {
     const { dataDirectory, foreignSlots } = this.#context.options;
     const foreign = slots.filter(({ name, isSynced }) => !isMemberSlot(name) && !isSynced);
-    const path = join(dataDirectory, FORMER);
+    const path = join(dataDirectory, FORMER_SLOTS_FILE);
     if (!inRecovery) {
       const names = foreign.map(({ name }) => `${name}\n`).join("");
       if ((readIfExists(path) ?? "") !== names) writeDurably(path, names);
@@ -293,10 +303,10 @@ export class SlotKeeper {
     const troubles: ProblemReport[] = [];
     for (const { name, isActive, isLogical, isForFailover, heldBytes } of foreign) {
       // The server synchronizes the new primary's slot only after its own slot of the same name is dropped.
-      const isInTheWay = copiesSlots && isForFailover;
-      if (!isActive && former.has(name) && (foreignSlots === "drop" || isInTheWay)) await this.#drop(ask, name);
+      const blocksSync = copiesSlots && isForFailover;
+      if (!isActive && former.has(name) && (foreignSlots === "drop" || blocksSync)) await this.#drop(query, name);
       else if (heldBytes >= (inRecovery && !isActive ? SEGMENT_BYTES : Math.max(SEGMENT_BYTES, freeBytes))) {
-        const what = `${isLogical ? "logical" : "physical"} slot ${name} holds back ${inMib(heldBytes)} MiB of WAL`;
+        const what = `${isLogical ? "logical" : "physical"} slot ${name} holds back ${toMib(heldBytes)} MiB of WAL`;
         troubles.push(problemReport(isActive ? "slot-consumer-lags" : "slot-holds-log", what, [name]));
       }
     }
@@ -308,42 +318,42 @@ export class SlotKeeper {
    * server waits for every slot in that list, forever if its replica is down. So only the slots of streaming replicas
    * are listed.
    */
-  async #awaitReplicas(needs: readonly LogNeed[], { ask, inRecovery }: Round): Promise<void> {
+  async #updateSynchronizedStandbySlots(needs: readonly LogNeed[], { query, inRecovery }: SlotRound): Promise<void> {
     if (inRecovery) return;
     const { dataDirectory } = this.#context.options;
     const streaming = needs.filter(({ member, from }) => from !== null && !this.#droppedSlots.has(member));
-    const value = streaming.map(({ member }) => slotOf(member)).join(",");
+    const value = streaming.map(({ member }) => memberSlotName(member)).join(",");
     if ((configuredSetting(dataDirectory, STANDBY_SLOTS) ?? null) === value) return;
-    if (writeSetting(dataDirectory, { name: STANDBY_SLOTS, value })) await ask("SELECT pg_reload_conf()");
+    if (writeSetting(dataDirectory, { name: STANDBY_SLOTS, value })) await query("SELECT pg_reload_conf()");
   }
 
   /** Terminates the WAL sender that uses the slot, and drops the slot before the replica reconnects. */
-  async #dropActive(ask: Ask, name: string): Promise<void> {
-    const deadline = new Deadline(DROP_MS);
+  async #dropActive(query: QueryFn, name: string): Promise<void> {
+    const deadline = new Deadline(DROP_TIMEOUT_MS);
     const drop = async () => {
       // This may take several attempts. A WAL sender first sends an error to its replica, and blocks on that if the
       // replica is not reading.
-      await ask(`SELECT pg_terminate_backend(active_pid) FROM pg_replication_slots WHERE slot_name = '${name}'`);
+      await query(`SELECT pg_terminate_backend(active_pid) FROM pg_replication_slots WHERE slot_name = '${name}'`);
       await pause(DROP_EVERY_MS);
-      await this.#drop(ask, name);
+      await this.#drop(query, name);
     };
-    await retry({ everyMs: 0, deadline }, drop, (error) => codeOf(error) === IN_USE);
+    await retry({ everyMs: 0, deadline }, drop, (error) => getErrorCode(error) === IN_USE);
   }
 
-  async #drop(ask: Ask, name: string): Promise<void> {
-    await ask(`SELECT pg_drop_replication_slot('${name}')`);
+  async #drop(query: QueryFn, name: string): Promise<void> {
+    await query(`SELECT pg_drop_replication_slot('${name}')`);
     this.#context.options.log.info({ slot: name }, "a replication slot was dropped");
   }
 }
 
-function roundOf(row: Row, dataDirectory: string): Omit<Round, keyof SlotServer> {
+function parseRound(row: Row, dataDirectory: string): Omit<SlotRound, keyof SlotServer> {
   const { bavail, bsize } = statfsSync(join(dataDirectory, "pg_wal"));
   const freeBytes = bavail * bsize;
   const inRecovery = row["in_recovery"] === true;
   return {
     inRecovery,
     endLsn: String(row["end_lsn"]),
-    mostBytes: row["is_unlimited"] === true ? Math.max(SEGMENT_BYTES, freeBytes) : Number.POSITIVE_INFINITY,
+    maxBytes: row["is_unlimited"] === true ? Math.max(SEGMENT_BYTES, freeBytes) : Number.POSITIVE_INFINITY,
     copiesSlots: row["copies_slots"] === true,
     slots: (row["slots"] as Row[]).map((slot) => ({
       name: String(slot["slot_name"]),
@@ -361,6 +371,6 @@ function roundOf(row: Row, dataDirectory: string): Omit<Round, keyof SlotServer>
   };
 }
 
-function inMib(bytes: number): number {
+function toMib(bytes: number): number {
   return Math.round(bytes / MIB);
 }

@@ -4,11 +4,11 @@
  * are restarted. It cannot be promoted, and is soon too stale to read from.
  */
 import { Refusal } from "../../refusal.ts";
-import { type Control, askOne } from "../connection/control.ts";
-import { stopInOrder } from "../server/stop.ts";
+import { type Control, queryOne } from "../connection/control.ts";
+import { stopCleanly } from "../server/stop.ts";
 import { assertStartable } from "../server/start-refusal.ts";
 import { startServer } from "../server/start.ts";
-import { requiredSettings } from "../files/control-file.ts";
+import { readRequiredSettings } from "../files/control-file.ts";
 
 /** A clean shutdown is worth waiting for, because it leaves less WAL to replay at the next start. */
 const STOP_IDLE_MS = 10_000;
@@ -18,9 +18,12 @@ const STOP_IDLE_MS = 10_000;
  * otherwise. Throws a Refusal.
  */
 export async function raiseStandbyLimits(control: Control & { onExit: () => void }): Promise<void> {
-  const lacking = await standbyLimitsTooLow(control);
-  if (lacking === "") return;
-  control.options.log.warn({ lacking }, "the server is restarted with more: it does not replay its primary's WAL");
+  const tooLow = await standbyLimitsTooLow(control);
+  if (tooLow === "") return;
+  control.options.log.warn(
+    { lacking: tooLow },
+    "the server is restarted with more: it does not replay its primary's WAL",
+  );
   await restartStandby(control);
 }
 
@@ -28,7 +31,7 @@ export async function raiseStandbyLimits(control: Control & { onExit: () => void
 export async function restartStandby(control: Control & { onExit: () => void }): Promise<void> {
   const { options, deadline } = control;
   assertStartable(options);
-  const stopped = await stopInOrder(options.dataDirectory, { idleMs: STOP_IDLE_MS, deadline });
+  const stopped = await stopCleanly(options.dataDirectory, { idleMs: STOP_IDLE_MS, deadline });
   if (!stopped.ok) throw new Refusal(stopped.code, stopped.detail);
   const started = await startServer(control);
   if (!started.ok) throw new Refusal(started.code, started.detail);
@@ -38,9 +41,9 @@ export async function restartStandby(control: Control & { onExit: () => void }):
  * Describes each limit that is lower than the primary's, with both values. Returns an empty string if there is none.
  */
 export async function standbyLimitsTooLow(control: Control): Promise<string> {
-  const required = Object.entries(requiredSettings(control.options.dataDirectory) ?? {});
+  const required = Object.entries(readRequiredSettings(control.options.dataDirectory) ?? {});
   const columns = required.map(([name]) => `current_setting('${name}')::int AS ${name}`);
-  const own = await askOne(control, `SELECT ${["pg_is_in_recovery() AS in_recovery", ...columns].join(", ")}`);
+  const own = await queryOne(control, `SELECT ${["pg_is_in_recovery() AS in_recovery", ...columns].join(", ")}`);
   const lower = required.filter(([name, value]) => own["in_recovery"] === true && Number(own[name]) < value);
   return lower.map(([name, value]) => `${name} is ${String(own[name])}, the primary's is ${value}`).join("; ");
 }

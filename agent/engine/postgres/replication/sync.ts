@@ -19,7 +19,7 @@ import { configuredSetting, writeSetting } from "../files/configuration.ts";
 import type { Row } from "../connection/connection.ts";
 import { Deadline } from "../../../os/deadline.ts";
 import { Refusal, waitFor } from "../../refusal.ts";
-import { untilReloaded } from "./follow.ts";
+import { reloadAndWait } from "./follow.ts";
 
 const POLL_EVERY_MS = 5;
 /** A WAL sender that has not read its settings after this time counts as hung. */
@@ -30,24 +30,25 @@ export interface SyncContext {
   dataDirectory: string;
   deadline: Deadline;
   /** Runs SQL on a connection that nothing else uses in the meantime. */
-  ask: (sql: string) => Promise<Row[]>;
+  query: (sql: string) => Promise<Row[]>;
   /** Whether a newer sync set has been requested. */
   isSuperseded: () => boolean;
 }
 
 /** Fails with `superseded`, `not-in-time`, or an error from the server. Spec: SYNC-3 */
 export async function applySyncSet(context: SyncContext, set: SyncSet): Promise<void> {
-  const { dataDirectory, ask } = context;
+  const { dataDirectory, query } = context;
   const before = configuredSetting(dataDirectory, STANDBY_NAMES) ?? "";
   const value = renderStandbyNames(set);
-  goOn(context);
+  assertNotSuperseded(context);
   writeSetting(dataDirectory, { name: STANDBY_NAMES, value });
   await untilShown(context, value);
-  for (let round = 0; round < 2; round += 1) await untilReloaded(ask, (isSo) => wait(context, "the reload", isSo));
-  goOn(context);
-  await ask("CHECKPOINT");
-  const isSameStandbys = namesIn(before).join() === namesIn(value).join();
-  if (before !== value && isSameStandbys) await ask(endStreamsSql(set.members));
+  for (let round = 0; round < 2; round += 1)
+    await reloadAndWait(query, (condition) => wait(context, "the reload", condition));
+  assertNotSuperseded(context);
+  await query("CHECKPOINT");
+  const isSameStandbys = parseStandbyNames(before).join() === parseStandbyNames(value).join();
+  if (before !== value && isSameStandbys) await query(terminateStreamsSql(set.members));
   await untilSendersAgree(context, new Set(set.k === 0 ? [] : set.members));
 }
 
@@ -62,18 +63,18 @@ export function renderStandbyNames({ k, members }: Pick<SyncSet, "k" | "members"
 }
 
 /** Terminates only the members' streams. Others, such as base backups and logical consumers, continue. */
-function endStreamsSql(members: readonly string[]): string {
+function terminateStreamsSql(members: readonly string[]): string {
   const names = members.map((name) => `'${name.replaceAll("'", "''")}'`);
   return `SELECT pg_terminate_backend(pid) FROM pg_stat_replication WHERE application_name IN (${names.join(", ")})`;
 }
 
-function namesIn(value: string): string[] {
+function parseStandbyNames(value: string): string[] {
   return [...value.matchAll(/"((?:[^"]|"")*)"/g)].map((match) => match[1] ?? "").toSorted();
 }
 
 async function untilShown(context: SyncContext, value: string): Promise<void> {
-  await context.ask("SELECT pg_reload_conf()");
-  const shown = async () => (await context.ask(`SELECT current_setting('${STANDBY_NAMES}') AS value`))[0]?.["value"];
+  await context.query("SELECT pg_reload_conf()");
+  const shown = async () => (await context.query(`SELECT current_setting('${STANDBY_NAMES}') AS value`))[0]?.["value"];
   await wait(context, `${STANDBY_NAMES} to take effect`, async () => (await shown()) === value);
 }
 
@@ -81,26 +82,26 @@ async function untilShown(context: SyncContext, value: string): Promise<void> {
 async function untilSendersAgree(context: SyncContext, members: Set<string>): Promise<void> {
   const timeout = new Deadline(SENDER_TIMEOUT_MS);
   await wait(context, "the walsenders to read their settings", async () => {
-    const rows = await context.ask(
+    const rows = await context.query(
       "SELECT pid, application_name AS name, sync_priority AS priority FROM pg_stat_replication",
     );
     const stale = rows.filter(({ name, priority }) => Number(priority) > 0 !== members.has(String(name)));
     if (stale.length === 0) return true;
-    if (!timeout.isOver) return false;
+    if (!timeout.isExpired) return false;
     const pids = stale.map(({ pid }) => Number(pid)).join(", ");
-    await context.ask(`SELECT pg_terminate_backend(pid) FROM pg_stat_replication WHERE pid IN (${pids})`);
+    await context.query(`SELECT pg_terminate_backend(pid) FROM pg_stat_replication WHERE pid IN (${pids})`);
     return true;
   });
 }
 
-async function wait(context: SyncContext, awaited: string, isSo: () => Promise<boolean>): Promise<void> {
+async function wait(context: SyncContext, description: string, condition: () => Promise<boolean>): Promise<void> {
   await waitFor(
-    awaited,
+    description,
     { everyMs: POLL_EVERY_MS, deadline: context.deadline },
-    async () => (await isSo()) || goOn(context),
+    async () => (await condition()) || assertNotSuperseded(context),
   );
 }
 
-function goOn({ isSuperseded }: SyncContext): void {
+function assertNotSuperseded({ isSuperseded }: SyncContext): void {
   if (isSuperseded()) throw new Refusal("superseded", "a newer set of standbys is wanted");
 }

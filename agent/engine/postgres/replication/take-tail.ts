@@ -8,25 +8,25 @@
 import { closeSync, existsSync, fsyncSync, ftruncateSync, openSync, renameSync } from "node:fs";
 import { join } from "node:path";
 import type { LogPoint } from "#shared/domain/messages.ts";
-import { lsnBytes, lsnOf, type Lsn, type Position } from "#shared/domain/position.ts";
+import { parseLsn, formatLsn, type Lsn, type Position } from "#shared/domain/position.ts";
 import { syncDirectory, writeAll } from "#shared/io/write-file.ts";
-import { handToOwner } from "../../../os/files.ts";
+import { chownToDirectoryOwner } from "../../../os/files.ts";
 import type { TailRange } from "../../engine.ts";
-import { endDelay } from "../files/configuration.ts";
+import { suspendReplayDelay } from "../files/configuration.ts";
 import { LogPages, segmentFile } from "../wal/pages.ts";
 import { assertNotCancelled, Refusal, waitFor } from "../../refusal.ts";
 import type { Control } from "../connection/control.ts";
 import { ReplayConflicts } from "./replay-conflicts.ts";
 
 /** The size of one request. */
-const PIECE_BYTES = 4 * 1_024 * 1_024;
+const CHUNK_BYTES = 4 * 1_024 * 1_024;
 /** A longer tail is refused, because fetching it would take too long. */
-const LONGEST_TAIL_BYTES = 256 * 1_024 * 1_024;
+const MAX_TAIL_BYTES = 256 * 1_024 * 1_024;
 const POLL_EVERY_MS = 2;
 /** The startup process may go to sleep right after a reload, so the reload is repeated after this time. */
-const TELL_EVERY_MS = 25;
+const RELOAD_EVERY_MS = 25;
 /** The server deletes files with this prefix when it starts. */
-const TEMPORARY = "xlogtemp.interrex";
+const TEMPORARY_FILE = "xlogtemp.interrex";
 
 const STANDBY_SQL = `
   SELECT pg_is_in_recovery() AS in_recovery,
@@ -36,7 +36,7 @@ const STANDBY_SQL = `
 
 const REPLAY_SQL = "SELECT pg_last_wal_replay_lsn()::text AS replayed";
 
-export interface Tail {
+export interface TailTransfer {
   /** The end of the standby's own WAL. */
   own: Position | null;
   until: LogPoint;
@@ -49,14 +49,14 @@ export interface Tail {
  * `not-in-recovery`, `replay-paused`, `still-receiving`, `another-timeline`, `tail-too-long`, `tail-not-had`,
  * `tail-differs` or `not-in-time`. Spec: CHOOSE-10
  */
-export async function takeTail(control: Control, { own, until, fetch }: Tail): Promise<number> {
-  const { isDelayed } = await mustTake(control);
+export async function takeTail(control: Control, { own, until, fetch }: TailTransfer): Promise<number> {
+  const { isDelayed } = await assertCanTakeTail(control);
   if (own?.timeline !== until.timeline) {
     throw new Refusal("another-timeline", `the tail is of timeline ${until.timeline}: follow that one first`);
   }
-  const [from, end] = [Number(lsnBytes(own.lsn)), Number(lsnBytes(until.lsn))];
+  const [from, end] = [Number(parseLsn(own.lsn)), Number(parseLsn(until.lsn))];
   if (from >= end) return 0;
-  if (end - from > LONGEST_TAIL_BYTES) throw new Refusal("tail-too-long", `${end - from} bytes are too many`);
+  if (end - from > MAX_TAIL_BYTES) throw new Refusal("tail-too-long", `${end - from} bytes are too many`);
   const pages = LogPages.open(control.options.dataDirectory, own.timeline);
   if (!pages) throw new Refusal("another-timeline", `no segment of timeline ${own.timeline} is there`);
   try {
@@ -71,13 +71,13 @@ export async function takeTail(control: Control, { own, until, fetch }: Tail): P
     pages.close();
   }
   // A promotion would end the apply delay too, but the tail counts only once the server has replayed it.
-  if (isDelayed) endDelay(control.options.dataDirectory);
+  if (isDelayed) suspendReplayDelay(control.options.dataDirectory);
   await untilReplayed(control, until.lsn);
   return end - from;
 }
 
-async function mustTake({ connection, deadline }: Control): Promise<{ isDelayed: boolean }> {
-  const [row] = await connection.askWithin(STANDBY_SQL, deadline.remainingMs);
+async function assertCanTakeTail({ connection, deadline }: Control): Promise<{ isDelayed: boolean }> {
+  const [row] = await connection.queryWithin(STANDBY_SQL, deadline.remainingMs);
   if (row?.["in_recovery"] !== true) throw new Refusal("not-in-recovery", "the server is a primary");
   if (row["paused"] === true) throw new Refusal("replay-paused", "run pg_wal_replay_resume() first");
   if (row["streams"] === true) throw new Refusal("still-receiving", "the server streams: freeze it first");
@@ -87,25 +87,27 @@ async function mustTake({ connection, deadline }: Control): Promise<{ isDelayed:
 /** The timeout restarts with each chunk, so over a slow link the transfer may go on for as long as data arrives. */
 async function fetchAll(
   { deadline, signal }: Control,
-  { timeline, from, end, fetch }: { timeline: number; from: number; end: number; fetch: Tail["fetch"] },
+  { timeline, from, end, fetch }: { timeline: number; from: number; end: number; fetch: TailTransfer["fetch"] },
 ): Promise<Buffer> {
-  const pieces: Buffer[] = [];
+  const chunks: Buffer[] = [];
   for (let at = from; at < end;) {
-    if (deadline.isOver) throw new Refusal("not-in-time", "the tail did not come in time");
+    if (deadline.isExpired) throw new Refusal("not-in-time", "the tail did not come in time");
     assertNotCancelled({ signal });
-    const bytes = Math.min(PIECE_BYTES, end - at);
-    const piece = await had(fetch({ timeline, from: lsnOf(BigInt(at)), bytes, withinMs: deadline.remainingMs }));
-    if (piece.length !== bytes) throw new Refusal("tail-not-had", `${piece.length} of ${bytes} bytes came`);
-    pieces.push(piece);
+    const bytes = Math.min(CHUNK_BYTES, end - at);
+    const chunk = await orRefuse(
+      fetch({ timeline, from: formatLsn(BigInt(at)), bytes, withinMs: deadline.remainingMs }),
+    );
+    if (chunk.length !== bytes) throw new Refusal("tail-not-had", `${chunk.length} of ${bytes} bytes came`);
+    chunks.push(chunk);
     at += bytes;
-    deadline.beginAgain();
+    deadline.restart();
   }
-  return Buffer.concat(pieces);
+  return Buffer.concat(chunks);
 }
 
-async function had(piece: Promise<Buffer>): Promise<Buffer> {
+async function orRefuse(chunk: Promise<Buffer>): Promise<Buffer> {
   try {
-    return await piece;
+    return await chunk;
   } catch (error) {
     throw new Refusal("tail-not-had", error instanceof Error ? error.message : String(error));
   }
@@ -131,7 +133,7 @@ function makeSegment(
   directory: string,
   { path, segmentBytes, offset, part }: { path: string; segmentBytes: number; offset: number; part: Buffer },
 ): void {
-  const temporary = join(directory, TEMPORARY);
+  const temporary = join(directory, TEMPORARY_FILE);
   writePart(temporary, "w", { offset, part, segmentBytes });
   renameSync(temporary, path);
   syncDirectory(directory);
@@ -145,7 +147,7 @@ function writePart(
   const fd = openSync(path, flags, 0o600);
   try {
     if (segmentBytes !== undefined) {
-      handToOwner(fd, join(path, ".."));
+      chownToDirectoryOwner(fd, join(path, ".."));
       ftruncateSync(fd, segmentBytes);
     }
     writeAll(fd, part, offset);
@@ -162,21 +164,21 @@ function writePart(
 async function untilReplayed(control: Control, end: Lsn): Promise<void> {
   const { connection, deadline, signal } = control;
   const conflicts = new ReplayConflicts(control);
-  let toldMs = Number.NEGATIVE_INFINITY;
+  let lastReloadMs = Number.NEGATIVE_INFINITY;
   let before: Lsn | null = null;
   await waitFor("the replay", { everyMs: POLL_EVERY_MS }, async () => {
-    const [row] = await connection.askWithin(REPLAY_SQL, deadline.remainingMs);
+    const [row] = await connection.queryWithin(REPLAY_SQL, deadline.remainingMs);
     const replayed = String(row?.["replayed"]);
-    if (lsnBytes(replayed) >= lsnBytes(end)) return true;
+    if (parseLsn(replayed) >= parseLsn(end)) return true;
     assertNotCancelled({ signal });
-    if (before !== null && replayed !== before) deadline.beginAgain();
+    if (before !== null && replayed !== before) deadline.restart();
     before = replayed;
-    if (deadline.isOver) throw new Refusal("not-in-time", `${replayed} of ${end} is replayed`);
-    if (performance.now() - toldMs >= TELL_EVERY_MS) {
-      toldMs = performance.now();
-      await connection.askWithin("SELECT pg_reload_conf()", deadline.remainingMs);
+    if (deadline.isExpired) throw new Refusal("not-in-time", `${replayed} of ${end} is replayed`);
+    if (performance.now() - lastReloadMs >= RELOAD_EVERY_MS) {
+      lastReloadMs = performance.now();
+      await connection.queryWithin("SELECT pg_reload_conf()", deadline.remainingMs);
     }
-    await conflicts.look();
+    await conflicts.step();
     return false;
   });
 }

@@ -7,15 +7,15 @@ import { statSync } from "node:fs";
 import { join } from "node:path";
 import type { Endpoint, SyncSet } from "#shared/domain/messages.ts";
 import { syncDirectory } from "#shared/io/write-file.ts";
-import { signal, titleOf } from "../../../os/processes.ts";
-import { archiveWhatIsLeft } from "../archive/ready.ts";
-import { shutArchive } from "../archive/restore-command.ts";
+import { signal, readProcessTitle } from "../../../os/processes.ts";
+import { archiveLeftoverWal } from "../archive/ready.ts";
+import { blockArchive } from "../archive/restore-command.ts";
 import { primaryConninfo } from "../connection/conninfo.ts";
 import type { Control } from "../connection/control.ts";
 import { MEMBER_FILE, SETTINGS_FILE, writeConfiguration, writeSetting } from "../files/configuration.ts";
 import { FIRST_OWN_SETTING } from "../files/operator-arguments.ts";
-import { configured } from "../host/programs.ts";
-import { livingPostmaster } from "../host/postmaster.ts";
+import { readConfiguredValue } from "../host/programs.ts";
+import { findRunningPostmaster } from "../host/postmaster.ts";
 import { stopAndStart } from "../server/restart.ts";
 import { holdArchive } from "./follow.ts";
 import { renderStandbyNames, STANDBY_NAMES } from "./sync.ts";
@@ -32,7 +32,7 @@ export async function followWithoutSql(
   slot: string | null | undefined,
 ): Promise<void> {
   const { options, deadline } = control;
-  const copiesSlots = (await configured(options, "sync_replication_slots", deadline)) === "on";
+  const copiesSlots = (await readConfiguredValue(options, "sync_replication_slots", deadline)) === "on";
   const conninfo = primaryConninfo(upstream, { ...options, slotDatabase: copiesSlots ? options.database : null });
   await holdArchive(options);
   writeConfiguration(options.dataDirectory, {
@@ -41,36 +41,36 @@ export async function followWithoutSql(
     copiesSlots,
     ...(slot !== undefined && { slot }),
   });
-  const postmaster = livingPostmaster(options.dataDirectory);
+  const postmaster = findRunningPostmaster(options.dataDirectory);
   if (postmaster) signal(postmaster.pid, "SIGHUP");
-  archiveWhatIsLeft(control);
+  archiveLeftoverWal(control);
 }
 
 /** Spec: FREEZE-2 */
 export async function freezeWithoutSql(control: Restartable): Promise<void> {
   const { dataDirectory } = control.options;
   const isChanged = writeConfiguration(dataDirectory, { kind: "none" });
-  await shutArchive(dataDirectory);
+  await blockArchive(dataDirectory);
   syncDirectory(dataDirectory);
-  if (isChanged || !hasReadFile(dataDirectory)) await stopAndStart(control);
+  if (isChanged || !hasLoadedSettings(dataDirectory)) await stopAndStart(control);
 }
 
 /** Spec: SYNC-3 */
 export async function syncWithoutSql(control: Restartable, set: SyncSet): Promise<void> {
   const { dataDirectory } = control.options;
   const isChanged = writeSetting(dataDirectory, { name: STANDBY_NAMES, value: renderStandbyNames(set) });
-  if (isChanged || !hasReadFile(dataDirectory)) await stopAndStart(control);
+  if (isChanged || !hasLoadedSettings(dataDirectory)) await stopAndStart(control);
 }
 
 /**
  * Whether the agent has started the server since the settings were last written. This relies on the wall clock, which
  * may have been set back, so it is used only for settings that an earlier, interrupted attempt may have written.
  */
-function hasReadFile(dataDirectory: string): boolean {
-  const postmaster = livingPostmaster(dataDirectory);
+function hasLoadedSettings(dataDirectory: string): boolean {
+  const postmaster = findRunningPostmaster(dataDirectory);
   const writtenAt = (file: string) => statSync(join(dataDirectory, file), { throwIfNoEntry: false })?.mtimeMs ?? 0;
   // The server writes `postmaster.opts` at each start, after it has read its settings.
   const isRead = Math.max(writtenAt(SETTINGS_FILE), writtenAt(MEMBER_FILE)) < writtenAt("postmaster.opts");
   // The agent can shut the archive only of a server that it started itself.
-  return isRead && postmaster !== null && titleOf(postmaster.pid).includes(FIRST_OWN_SETTING);
+  return isRead && postmaster !== null && readProcessTitle(postmaster.pid).includes(FIRST_OWN_SETTING);
 }

@@ -8,14 +8,14 @@
  * Both remain possible.
  */
 import type { LogPoint } from "#shared/domain/messages.ts";
-import { lsnBytes } from "#shared/domain/position.ts";
+import { parseLsn } from "#shared/domain/position.ts";
 import { readControlFile } from "../files/control-file.ts";
-import { postmasterSeen } from "../host/postmaster.ts";
-import { recoveringProcesses } from "../host/recovery-progress.ts";
-import { processState, serverProcesses, titleOf } from "../../../os/processes.ts";
-import { DeadLog } from "../wal/dead-log.ts";
-import { segmentBytesOf } from "../wal/extent.ts";
-import { parseSegment, segmentAt, startOf } from "../wal/segments.ts";
+import { tryFindPostmaster } from "../host/postmaster.ts";
+import { listRecoveryProcesses } from "../host/recovery-progress.ts";
+import { processState, serverProcesses, readProcessTitle } from "../../../os/processes.ts";
+import { WalEndScanner } from "../wal/dead-log.ts";
+import { readSegmentBytes } from "../wal/extent.ts";
+import { parseSegment, segmentAt, segmentStartLsn } from "../wal/segments.ts";
 
 const POLL_EVERY_MS = 100;
 /** A server that has just started gets this long to reach its upstream, whose WAL would let it accept connections. */
@@ -24,37 +24,37 @@ const TIMEOUT_MS = 500;
 /** Decides during a start whether the start is complete, even though the server accepts no connections. */
 export class SnapshotWait {
   readonly #dataDirectory: string;
-  readonly #log: DeadLog;
-  #lookedMs = -Infinity;
+  readonly #log: WalEndScanner;
+  #checkedAtMs = -Infinity;
   #sinceMs: number | null = null;
 
   constructor(dataDirectory: string) {
     this.#dataDirectory = dataDirectory;
-    this.#log = new DeadLog(dataDirectory);
+    this.#log = new WalEndScanner(dataDirectory);
   }
 
   /** Whether the server has been waiting for a snapshot for `TIMEOUT_MS`. Call this repeatedly. */
-  hasLasted(): boolean {
+  isConfirmed(): boolean {
     const nowMs = performance.now();
-    if (nowMs - this.#lookedMs < POLL_EVERY_MS) return false;
-    this.#lookedMs = nowMs;
-    if (endAwaitingSnapshot(this.#dataDirectory, this.#log) === null) this.#sinceMs = null;
+    if (nowMs - this.#checkedAtMs < POLL_EVERY_MS) return false;
+    this.#checkedAtMs = nowMs;
+    if (findEndIfWaitingForSnapshot(this.#dataDirectory, this.#log) === null) this.#sinceMs = null;
     else this.#sinceMs ??= nowMs;
     return this.#sinceMs !== null && nowMs - this.#sinceMs >= TIMEOUT_MS;
   }
 }
 
 /** Whether the server is waiting for a snapshot right now. */
-export function awaitsSnapshot(dataDirectory: string): boolean {
-  return endAwaitingSnapshot(dataDirectory, new DeadLog(dataDirectory)) !== null;
+export function isWaitingForSnapshot(dataDirectory: string): boolean {
+  return findEndIfWaitingForSnapshot(dataDirectory, new WalEndScanner(dataDirectory)) !== null;
 }
 
 /**
  * Returns the end of WAL of a standby that waits for a snapshot, or null for any other server. A streaming standby does
  * not count, because it will receive its upstream's next snapshot. Spec: OPEN-12
  */
-export function endAwaitingSnapshot(dataDirectory: string, log: DeadLog): LogPoint | null {
-  return postmasterSeen(dataDirectory)?.status === "starting" ? endAtRest(dataDirectory, log, null) : null;
+export function findEndIfWaitingForSnapshot(dataDirectory: string, log: WalEndScanner): LogPoint | null {
+  return tryFindPostmaster(dataDirectory)?.status === "starting" ? findEndIfIdle(dataDirectory, log, null) : null;
 }
 
 /**
@@ -63,30 +63,36 @@ export function endAwaitingSnapshot(dataDirectory: string, log: DeadLog): LogPoi
  * they are promoted or stream again. `known` is the standby's last known position, because the control file may still
  * name an earlier timeline. Spec: OPEN-12
  */
-export function endBehindLock(dataDirectory: string, log: DeadLog, known: LogPoint | null): LogPoint | null {
-  const end = postmasterSeen(dataDirectory)?.status === "ready" ? endAtRest(dataDirectory, log, known) : null;
-  return end && serverProcesses(dataDirectory).some((pid) => titleOf(pid).trimEnd().endsWith(" waiting")) ? end : null;
+export function findEndIfBehindLock(
+  dataDirectory: string,
+  log: WalEndScanner,
+  known: LogPoint | null,
+): LogPoint | null {
+  const end = tryFindPostmaster(dataDirectory)?.status === "ready" ? findEndIfIdle(dataDirectory, log, known) : null;
+  return end && serverProcesses(dataDirectory).some((pid) => readProcessTitle(pid).trimEnd().endsWith(" waiting"))
+    ? end
+    : null;
 }
 
 /**
  * Returns the end of WAL of a standby that has replayed all of it and is receiving nothing, or null for any other
  * server.
  */
-function endAtRest(dataDirectory: string, log: DeadLog, known: LogPoint | null): LogPoint | null {
+function findEndIfIdle(dataDirectory: string, log: WalEndScanner, known: LogPoint | null): LogPoint | null {
   const file = readControlFile(dataDirectory);
   // A crashed primary counts as a standby once it has replayed its WAL. Any other standby must first reach
   // `minRecovery`.
   if (file?.runsAs !== "standby" || file.minRecovery === null || file.isBackup) return null;
-  const segment = segmentAtRest(dataDirectory);
-  const end = segment === null ? null : log.end(known ?? file.minRecovery);
-  if (segment === null || end === null || lsnBytes(end.lsn) < lsnBytes(file.minRecovery.lsn)) return null;
-  return isEndOf(segment, end, segmentBytesOf(dataDirectory, end.timeline)) ? end : null;
+  const segment = findIdleSegment(dataDirectory);
+  const end = segment === null ? null : log.findEnd(known ?? file.minRecovery);
+  if (segment === null || end === null || parseLsn(end.lsn) < parseLsn(file.minRecovery.lsn)) return null;
+  return endsInSegment(segment, end, readSegmentBytes(dataDirectory, end.timeline)) ? end : null;
 }
 
 /** Returns the segment at which the startup process is sleeping, or null if it is busy or the server is streaming. */
-function segmentAtRest(dataDirectory: string): string | null {
+function findIdleSegment(dataDirectory: string): string | null {
   try {
-    const processes = recoveringProcesses(dataDirectory);
+    const processes = listRecoveryProcesses(dataDirectory);
     if (processes.some(({ title }) => / walreceiver +streaming /.test(title))) return null;
     const startup = processes.find(({ title }) => / startup /.test(title));
     if (!startup || processState(startup.pid) !== "S") return null;
@@ -101,10 +107,11 @@ function segmentAtRest(dataDirectory: string): string | null {
  * Whether the WAL ends inside `segment`, or exactly at its end. A segment restored from the archive lies beyond the end
  * of the local WAL, and does not match.
  */
-function isEndOf(segment: string, { lsn }: LogPoint, segmentBytes: number | null): boolean {
+function endsInSegment(segment: string, { lsn }: LogPoint, segmentBytes: number | null): boolean {
   const read = segmentBytes === null ? null : parseSegment(segment, segmentBytes);
   if (segmentBytes === null || read === null) return false;
   return (
-    segmentAt(lsn, segmentBytes) === read.number || lsn === startOf({ ...read, number: read.number + 1n }, segmentBytes)
+    segmentAt(lsn, segmentBytes) === read.number ||
+    lsn === segmentStartLsn({ ...read, number: read.number + 1n }, segmentBytes)
   );
 }

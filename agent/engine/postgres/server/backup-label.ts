@@ -13,12 +13,12 @@ import { syncDirectory } from "#shared/io/write-file.ts";
 import { writeDurably } from "../../../os/files.ts";
 import type { PostgresOptions } from "../options.ts";
 
-type Server = Pick<PostgresOptions, "dataDirectory" | "stateDirectory">;
+type ServerPaths = Pick<PostgresOptions, "dataDirectory" | "stateDirectory">;
 
 const LABEL = "backup_label";
-export const LABEL_ASIDE = "backup_label.interrupted";
+export const INTERRUPTED_LABEL = "backup_label.interrupted";
 /** The file in the agent's state directory that records the label's identity. */
-const RECORD = "backup-label";
+const RECORD_FILE = "backup-label";
 
 /** Identifies the label in the data directory; empty if there is none. */
 export function labelIdentity(dataDirectory: string): string {
@@ -27,14 +27,14 @@ export function labelIdentity(dataDirectory: string): string {
 }
 
 /** Records which label the running primary has. An empty `identity` means that it has none. */
-export function recordLabel({ stateDirectory }: Server, identity: string): void {
+export function recordLabel({ stateDirectory }: ServerPaths, identity: string): void {
   if (stateDirectory === undefined) return;
-  if (identity === "") rmSync(join(stateDirectory, RECORD), { force: true });
-  else writeDurably(join(stateDirectory, RECORD), identity);
+  if (identity === "") rmSync(join(stateDirectory, RECORD_FILE), { force: true });
+  else writeDurably(join(stateDirectory, RECORD_FILE), identity);
 }
 
-function isRecorded({ dataDirectory, stateDirectory }: Server): boolean {
-  const recorded = stateDirectory === undefined ? null : readIfExists(join(stateDirectory, RECORD));
+function isRecorded({ dataDirectory, stateDirectory }: ServerPaths): boolean {
+  const recorded = stateDirectory === undefined ? null : readIfExists(join(stateDirectory, RECORD_FILE));
   return recorded !== null && recorded === labelIdentity(dataDirectory);
 }
 
@@ -42,10 +42,10 @@ function isRecorded({ dataDirectory, stateDirectory }: Server): boolean {
  * Renames the label of an interrupted backup. The server must be down. Returns true if there was such a label.
  * Spec: OPEN-4
  */
-export function putLabelAside(server: Server): boolean {
+export function renameInterruptedLabel(server: ServerPaths): boolean {
   if (!isRecorded(server)) return false;
   const { dataDirectory } = server;
-  renameSync(join(dataDirectory, LABEL), join(dataDirectory, LABEL_ASIDE));
+  renameSync(join(dataDirectory, LABEL), join(dataDirectory, INTERRUPTED_LABEL));
   syncDirectory(dataDirectory);
   recordLabel(server, "");
   return true;
@@ -55,7 +55,7 @@ export function putLabelAside(server: Server): boolean {
  * Whether it is unclear if the label belongs to a killed server or to a restored copy. A restored copy should contain
  * no `postmaster.pid`.
  */
-export function isLabelInDoubt(server: Server): boolean {
+export function isLabelInDoubt(server: ServerPaths): boolean {
   const { dataDirectory } = server;
   const isExclusive = /^BACKUP METHOD: pg_start_backup$/m.test(readIfExists(join(dataDirectory, LABEL)) ?? "");
   return isExclusive && existsSync(join(dataDirectory, "postmaster.pid")) && !isRecorded(server);

@@ -6,33 +6,33 @@
  * Killing the command is harmless: the server only logs a warning, and runs it again at the next restartpoint.
  */
 import { readdirSync } from "node:fs";
-import { parentOf, serverProcesses, signal } from "../../../os/processes.ts";
+import { readParentPid, serverProcesses, signal } from "../../../os/processes.ts";
 import type { PostgresOptions } from "../options.ts";
 import { isCheckpointer } from "./shutdown-checkpoint.ts";
 
-const LOOK_EVERY_MS = 1_000;
+const CHECK_EVERY_MS = 1_000;
 
 /**
  * Awaits `work`, which needs the checkpointer, and kills any cleanup command that blocks it for more than a second.
  * Spec: SYNC-3
  */
-export async function despiteCleanup<T>(
+export async function withCleanupWatchdog<T>(
   { dataDirectory, log }: Pick<PostgresOptions, "dataDirectory" | "log">,
   work: Promise<T>,
 ): Promise<T> {
-  let before: number | undefined;
+  let previousPid: number | undefined;
   const timer = setInterval(() => {
     try {
-      const pids = descendantsOf(serverProcesses(dataDirectory).filter(isCheckpointer));
-      if (before !== undefined && pids.includes(before)) {
+      const pids = listDescendants(serverProcesses(dataDirectory).filter(isCheckpointer));
+      if (previousPid !== undefined && pids.includes(previousPid)) {
         for (const pid of pids) signal(pid, "SIGKILL");
-        log.warn({ pid: before }, "archive_cleanup_command was killed: it held up a checkpoint");
+        log.warn({ pid: previousPid }, "archive_cleanup_command was killed: it held up a checkpoint");
       }
-      [before] = pids;
+      [previousPid] = pids;
     } catch (error) {
       log.debug({ error: String(error) }, "cannot check for a running archive_cleanup_command");
     }
-  }, LOOK_EVERY_MS);
+  }, CHECK_EVERY_MS);
   try {
     return await work;
   } finally {
@@ -41,9 +41,9 @@ export async function despiteCleanup<T>(
 }
 
 /** Parents come before their children. */
-function descendantsOf(parents: number[]): number[] {
+function listDescendants(parents: number[]): number[] {
   if (parents.length === 0) return [];
   const pids = readdirSync("/proc").map(Number).filter(Number.isInteger);
-  const children = pids.filter((pid) => parents.includes(parentOf(pid) ?? 0));
-  return [...children, ...descendantsOf(children)];
+  const children = pids.filter((pid) => parents.includes(readParentPid(pid) ?? 0));
+  return [...children, ...listDescendants(children)];
 }

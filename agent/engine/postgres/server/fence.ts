@@ -4,15 +4,22 @@ import type { EngineOutcome } from "../../engine.ts";
 import { readControlFile } from "../files/control-file.ts";
 import { Deadline } from "../../../os/deadline.ts";
 import { raisePriority } from "../../../os/priority.ts";
-import { isArchiving, possibleWriters, servesNoReplica, isSender } from "./stopping.ts";
-import { CannotSeeProcesses, isAlive, processState, serverProcesses, signal, titleOf } from "../../../os/processes.ts";
-import { postmasterSeen } from "../host/postmaster.ts";
+import { isArchiving, listPossibleWriters, isNonReplicaSender, isWalSender } from "./stopping.ts";
+import {
+  CannotSeeProcesses,
+  isAlive,
+  processState,
+  serverProcesses,
+  signal,
+  readProcessTitle,
+} from "../../../os/processes.ts";
+import { tryFindPostmaster } from "../host/postmaster.ts";
 import type { ShutdownCheckpoint } from "./shutdown-checkpoint.ts";
 import { until } from "../../../os/wait.ts";
 
 const POLL_EVERY_MS = 3;
-const LOOK_AT_ALL_EVERY_MS = 60;
-const MAX_HURRIED = 32;
+const FULL_SCAN_EVERY_MS = 60;
+const MAX_PRIORITIZED = 32;
 
 export interface FenceLimits {
   /** After this time, the fast shutdown escalates to an immediate shutdown. */
@@ -22,7 +29,7 @@ export interface FenceLimits {
   deadlineMs: number;
 }
 
-type Stage = "fast" | "immediate" | "kill";
+type ShutdownStage = "fast" | "immediate" | "kill";
 
 /**
  * Escalates from a fast shutdown to an immediate shutdown to SIGKILL, and succeeds only when no process is left that
@@ -41,16 +48,16 @@ export async function fenceServer(
   let signalled = stageAt(0, limits) === "fast" ? stopFast(dataDirectory) : null;
   let emptyScans = 0;
   let pids: number[] = [];
-  let streams: LastStreams | null = null;
+  let streams: ShutdownStreams | null = null;
   let { fastMs } = limits;
   // Scans are less frequent when there are many processes, because those need the CPU time to exit.
-  const everyMs = () => (emptyScans > 0 ? 0 : Math.min(LOOK_AT_ALL_EVERY_MS, Math.max(POLL_EVERY_MS, pids.length / 4)));
-  const outcome = await until<EngineOutcome>({ everyMs, asLongAs: () => !deadline.isOver }, async () => {
+  const everyMs = () => (emptyScans > 0 ? 0 : Math.min(FULL_SCAN_EVERY_MS, Math.max(POLL_EVERY_MS, pids.length / 4)));
+  const outcome = await until<EngineOutcome>({ everyMs, asLongAs: () => !deadline.isExpired }, async () => {
     try {
       // In a clean shutdown the postmaster exits last. Until then, scanning all processes would only take CPU time from
       // the shutdown.
-      if (signalled === "fast") await untilPostmasterEnds(dataDirectory, checkpoint);
-      pids = possibleWriters(dataDirectory);
+      if (signalled === "fast") await waitForPostmasterExit(dataDirectory, checkpoint);
+      pids = listPossibleWriters(dataDirectory);
     } catch (error) {
       if (error instanceof CannotSeeProcesses) return stopUnseen(dataDirectory, error);
       throw error;
@@ -60,13 +67,13 @@ export async function fenceServer(
     emptyScans = pids.length === 0 ? emptyScans + 1 : 0;
     if (emptyScans > 0) return emptyScans === 2 && { ok: true };
     const elapsedMs = limits.deadlineMs - deadline.remainingMs;
-    if (signalled === "fast" && hasWrittenItsLast(dataDirectory)) {
-      streams ??= new LastStreams(successor);
-      if (!streams.goOn(pids)) fastMs = 0;
+    if (signalled === "fast" && hasShutdownCheckpoint(dataDirectory)) {
+      streams ??= new ShutdownStreams(successor);
+      if (!streams.shouldKeepWaiting(pids)) fastMs = 0;
     }
     if (checkpoint?.isNeedless) fastMs = 0;
     const stage = stageAt(elapsedMs, { ...limits, fastMs });
-    signalled = press(dataDirectory, { pids, stage, signalled });
+    signalled = signalStage(dataDirectory, { pids, stage, signalled });
     return null;
   });
   return (
@@ -79,12 +86,12 @@ export async function fenceServer(
 }
 
 /** Requests a fast shutdown, if there is a postmaster that can act on the signal. */
-function stopFast(dataDirectory: string): Stage | null {
-  const postmaster = postmasterSeen(dataDirectory)?.pid ?? null;
+function stopFast(dataDirectory: string): ShutdownStage | null {
+  const postmaster = tryFindPostmaster(dataDirectory)?.pid ?? null;
   if (postmaster === null || processState(postmaster) === "T") return null;
   signal(postmaster, "SIGINT");
   raisePriority(postmaster);
-  hurryOthers(dataDirectory);
+  prioritizeProcesses(dataDirectory);
   return "fast";
 }
 
@@ -92,24 +99,24 @@ function stopFast(dataDirectory: string): Stage | null {
  * Raises the priority of the server's processes, because clients are waiting for them to exit. If there are many, this
  * is skipped, since they could starve the agent of CPU time.
  */
-function hurryOthers(dataDirectory: string): void {
+function prioritizeProcesses(dataDirectory: string): void {
   try {
     const pids = serverProcesses(dataDirectory);
-    if (pids.length <= MAX_HURRIED) for (const pid of pids) raisePriority(pid);
+    if (pids.length <= MAX_PRIORITIZED) for (const pid of pids) raisePriority(pid);
   } catch {
     // The next scan reports processes that cannot be inspected.
   }
 }
 
-async function untilPostmasterEnds(dataDirectory: string, checkpoint: ShutdownCheckpoint | null): Promise<void> {
-  const pid = postmasterSeen(dataDirectory)?.pid ?? null;
+async function waitForPostmasterExit(dataDirectory: string, checkpoint: ShutdownCheckpoint | null): Promise<void> {
+  const pid = tryFindPostmaster(dataDirectory)?.pid ?? null;
   if (pid === null) return;
-  const deadline = new Deadline(LOOK_AT_ALL_EVERY_MS);
-  await until({ everyMs: POLL_EVERY_MS }, () => !isAlive(pid) || deadline.isOver || checkpoint?.probe());
+  const deadline = new Deadline(FULL_SCAN_EVERY_MS);
+  await until({ everyMs: POLL_EVERY_MS }, () => !isAlive(pid) || deadline.isExpired || checkpoint?.probe());
 }
 
 /** Whether the shutdown checkpoint is complete. After that the server only sends its remaining WAL. */
-function hasWrittenItsLast(dataDirectory: string): boolean {
+function hasShutdownCheckpoint(dataDirectory: string): boolean {
   return readControlFile(dataDirectory)?.state === "stopped";
 }
 
@@ -118,13 +125,13 @@ function hasWrittenItsLast(dataDirectory: string): boolean {
  * successful fence, because other processes may remain unseen.
  */
 function stopUnseen(dataDirectory: string, { message }: CannotSeeProcesses): EngineOutcome {
-  const postmaster = postmasterSeen(dataDirectory);
+  const postmaster = tryFindPostmaster(dataDirectory);
   if (postmaster) signal(postmaster.pid, "SIGQUIT");
   return { ok: false, code: "cannot-see-processes", detail: message };
 }
 
 /** Returns the shutdown stage that applies after `elapsedMs`. Spec: FENCE-1 */
-function stageAt(elapsedMs: number, { fastMs, killMs }: FenceLimits): Stage {
+function stageAt(elapsedMs: number, { fastMs, killMs }: FenceLimits): ShutdownStage {
   if (elapsedMs < fastMs) return "fast";
   return elapsedMs < killMs ? "immediate" : "kill";
 }
@@ -133,20 +140,23 @@ function stageAt(elapsedMs: number, { fastMs, killMs }: FenceLimits): Stage {
  * Sends the signals of the given stage, requesting each shutdown mode only once. Returns the stage that was actually
  * applied.
  */
-function press(dataDirectory: string, at: { pids: number[]; stage: Stage; signalled: Stage | null }): Stage | null {
-  const postmaster = postmasterSeen(dataDirectory)?.pid ?? null;
+function signalStage(
+  dataDirectory: string,
+  at: { pids: number[]; stage: ShutdownStage; signalled: ShutdownStage | null },
+): ShutdownStage | null {
+  const postmaster = tryFindPostmaster(dataDirectory)?.pid ?? null;
   // Orphans have no postmaster to signal, and a suspended postmaster forwards no signals, so there is no point in
   // waiting.
-  const isDeaf = postmaster === null || processState(postmaster) === "T";
+  const cannotForwardSignals = postmaster === null || processState(postmaster) === "T";
   const others = at.pids.filter((pid) => !isArchiving(pid));
   // An immediate shutdown would also kill the running `archive_command`.
   const sparesArchiver = at.stage === "immediate" && others.length < at.pids.length;
-  if (isDeaf || sparesArchiver || at.stage === "kill") {
+  if (cannotForwardSignals || sparesArchiver || at.stage === "kill") {
     killAll(others, postmaster);
     return "kill";
   }
   if (at.signalled !== at.stage) signal(postmaster, at.stage === "fast" ? "SIGINT" : "SIGQUIT");
-  if (at.stage === "fast") for (const pid of others.filter(servesNoReplica)) signal(pid, "SIGTERM");
+  if (at.stage === "fast") for (const pid of others.filter(isNonReplicaSender)) signal(pid, "SIGTERM");
   return at.stage;
 }
 
@@ -167,12 +177,12 @@ const STREAMS_GRACE_MS = 500;
 const SUCCESSOR_PAUSE_MS = 1_000;
 
 /** Tracks the progress of the WAL senders during a shutdown. Spec: FENCE-1 */
-export class LastStreams {
+export class ShutdownStreams {
   readonly #successor: number | null;
   readonly #grace = new Deadline(STREAMS_GRACE_MS);
   readonly #idle = new Deadline(STREAMS_GRACE_MS);
   readonly #pause: Deadline;
-  #seen = "";
+  #progress = "";
 
   /** `successor` is the pid of the WAL sender for a switch's target, if known. */
   constructor(successor: number | null) {
@@ -184,16 +194,16 @@ export class LastStreams {
    * Whether the server's processes `pids` are still worth waiting for. In a switch only the successor's stream is. The
    * other streams are terminated after the grace period, so that it gets all the bandwidth.
    */
-  goOn(pids: number[]): boolean {
-    const senders = pids.filter(isSender);
+  shouldKeepWaiting(pids: number[]): boolean {
+    const senders = pids.filter(isWalSender);
     if (senders.length === 0 && pids.some(isArchiving)) return false;
     const awaited = senders.filter((pid) => this.#successor === null || pid === this.#successor);
-    if (this.#grace.isOver) for (const pid of senders) if (!awaited.includes(pid)) signal(pid, "SIGTERM");
-    const seen = awaited.map(progressOf).join("\n");
-    if (seen !== this.#seen) this.#pause.beginAgain();
-    if (awaited.length > 0 && (seen !== this.#seen || !this.#pause.isOver)) this.#idle.beginAgain();
-    this.#seen = seen;
-    return !this.#idle.isOver;
+    if (this.#grace.isExpired) for (const pid of senders) if (!awaited.includes(pid)) signal(pid, "SIGTERM");
+    const progress = awaited.map(readSenderProgress).join("\n");
+    if (progress !== this.#progress) this.#pause.restart();
+    if (awaited.length > 0 && (progress !== this.#progress || !this.#pause.isExpired)) this.#idle.restart();
+    this.#progress = progress;
+    return !this.#idle.isExpired;
   }
 }
 
@@ -201,10 +211,10 @@ export class LastStreams {
  * Returns a fingerprint of a WAL sender's progress. Its title shows how much it has passed to the kernel. While that
  * data is in transit, each reply from the replica wakes the sender, which increases its context switch count.
  */
-function progressOf(pid: number): string {
+function readSenderProgress(pid: number): string {
   try {
     const wakes = /^voluntary_ctxt_switches:.*$/m.exec(readFileSync(`/proc/${pid}/status`, "latin1"))?.[0];
-    return `${titleOf(pid)} ${wakes}`;
+    return `${readProcessTitle(pid)} ${wakes}`;
   } catch {
     // The process has exited.
     return "";

@@ -4,10 +4,10 @@
 import type { EngineOutcome } from "../../engine.ts";
 import type { Deadline } from "../../../os/deadline.ts";
 import { hasStandbySignal } from "../files/configuration.ts";
-import { CannotSeeProcesses, parentOf, signal } from "../../../os/processes.ts";
-import { hasTitle, livingPostmaster, type LockFile } from "../host/postmaster.ts";
-import { awaitsSnapshot } from "./awaits-snapshot.ts";
-import { possibleWriters } from "./stopping.ts";
+import { CannotSeeProcesses, readParentPid, signal } from "../../../os/processes.ts";
+import { hasTitle, findRunningPostmaster, type PostmasterLockFile } from "../host/postmaster.ts";
+import { isWaitingForSnapshot } from "./awaits-snapshot.ts";
+import { listPossibleWriters } from "./stopping.ts";
 import { until } from "../../../os/wait.ts";
 
 const POLL_EVERY_MS = 5;
@@ -20,9 +20,9 @@ export interface OldProcessesContext {
 }
 
 /** The processes of a server. Each is in one of the three groups. */
-export interface Remains {
+export interface RemainingProcesses {
   /** The postmaster in the server's lock file. Its descendants belong to it. */
-  postmaster: LockFile | null;
+  postmaster: PostmasterLockFile | null;
   /** Processes whose postmaster is dead. */
   orphans: number[];
   /** All other processes, such as a postmaster that has not written its lock file yet, or has lost it. */
@@ -37,25 +37,28 @@ export async function awaitOldProcesses(context: OldProcessesContext): Promise<E
   const { dataDirectory, deadline } = context;
   /** The read-only postmaster that the previous scan found alone, or "nobody" when it found no process. */
   let found: number | "nobody" | null = null;
-  const outcome = await until<EngineOutcome>({ everyMs: POLL_EVERY_MS, asLongAs: () => !deadline.isOver }, async () => {
-    const remains = remainsOf(dataDirectory);
-    if (remains instanceof CannotSeeProcesses) {
-      return { ok: false, code: "cannot-see-processes", detail: remains.message };
-    }
-    const { postmaster, orphans, strangers } = remains;
-    for (const pid of orphans) signal(pid, "SIGKILL");
-    if (orphans.length > 0 || strangers.length > 0) found = null;
-    else if (found !== null && found === (postmaster?.pid ?? "nobody")) return { ok: true };
-    else if (postmaster === null) found = "nobody";
-    else {
-      const nature = await natureOf(postmaster, context);
-      if (nature === "writable") {
-        return { ok: false, code: "writable", detail: `the server of postmaster ${postmaster.pid} is no standby` };
+  const outcome = await until<EngineOutcome>(
+    { everyMs: POLL_EVERY_MS, asLongAs: () => !deadline.isExpired },
+    async () => {
+      const remaining = classifyProcesses(dataDirectory);
+      if (remaining instanceof CannotSeeProcesses) {
+        return { ok: false, code: "cannot-see-processes", detail: remaining.message };
       }
-      found = nature === "read-only" ? postmaster.pid : null;
-    }
-    return null;
-  });
+      const { postmaster, orphans, strangers } = remaining;
+      for (const pid of orphans) signal(pid, "SIGKILL");
+      if (orphans.length > 0 || strangers.length > 0) found = null;
+      else if (found !== null && found === (postmaster?.pid ?? "nobody")) return { ok: true };
+      else if (postmaster === null) found = "nobody";
+      else {
+        const mode = await getWriteMode(postmaster, context);
+        if (mode === "writable") {
+          return { ok: false, code: "writable", detail: `the server of postmaster ${postmaster.pid} is no standby` };
+        }
+        found = mode === "read-only" ? postmaster.pid : null;
+      }
+      return null;
+    },
+  );
   return (
     outcome ?? {
       ok: false,
@@ -69,12 +72,12 @@ export async function awaitOldProcesses(context: OldProcessesContext): Promise<E
  * Classifies the server's processes. The descendants of a running postmaster belong to it. An orphan is a process whose
  * parent is not a process of this server.
  */
-export function remainsOf(dataDirectory: string): Remains | CannotSeeProcesses {
+export function classifyProcesses(dataDirectory: string): RemainingProcesses | CannotSeeProcesses {
   try {
-    const pids = new Set(possibleWriters(dataDirectory));
-    const postmaster = livingPostmaster(dataDirectory);
-    const others = [...pids].filter((pid) => postmaster === null || !descends(pid, { from: postmaster.pid, pids }));
-    const orphans = others.filter((pid) => hasTitle(pid) && !pids.has(parentOf(pid) ?? 0));
+    const pids = new Set(listPossibleWriters(dataDirectory));
+    const postmaster = findRunningPostmaster(dataDirectory);
+    const others = [...pids].filter((pid) => postmaster === null || !isDescendant(pid, { from: postmaster.pid, pids }));
+    const orphans = others.filter((pid) => hasTitle(pid) && !pids.has(readParentPid(pid) ?? 0));
     return { postmaster, orphans, strangers: others.filter((pid) => !orphans.includes(pid)) };
   } catch (error) {
     if (error instanceof CannotSeeProcesses) return error;
@@ -82,23 +85,23 @@ export function remainsOf(dataDirectory: string): Remains | CannotSeeProcesses {
   }
 }
 
-function descends(pid: number, { from, pids }: { from: number; pids: Set<number> }): boolean {
+function isDescendant(pid: number, { from, pids }: { from: number; pids: Set<number> }): boolean {
   if (pid === from) return true;
-  const parent = parentOf(pid);
-  return parent !== null && (parent === from || pids.has(parent)) && descends(parent, { from, pids });
+  const parent = readParentPid(pid);
+  return parent !== null && (parent === from || pids.has(parent)) && isDescendant(parent, { from, pids });
 }
 
 /**
  * A server that is starting or stopping is `unknown`, and the caller waits. One without `standby.signal` counts as
  * `writable`, because it would start that way.
  */
-async function natureOf(
-  { status }: LockFile,
+async function getWriteMode(
+  { status }: PostmasterLockFile,
   { dataDirectory, isInRecovery }: OldProcessesContext,
 ): Promise<"read-only" | "writable" | "unknown"> {
   if (status === "stopping") return "unknown";
   if (!hasStandbySignal(dataDirectory)) return "writable";
-  if (status !== "ready") return awaitsSnapshot(dataDirectory) ? "read-only" : "unknown";
+  if (status !== "ready") return isWaitingForSnapshot(dataDirectory) ? "read-only" : "unknown";
   try {
     return (await isInRecovery()) ? "read-only" : "writable";
   } catch {

@@ -5,13 +5,13 @@
  */
 import { existsSync, rmSync } from "node:fs";
 import { join } from "node:path";
-import { lsnBytes } from "#shared/domain/position.ts";
+import { parseLsn } from "#shared/domain/position.ts";
 import type { Setting } from "../files/configuration.ts";
 import { readCheckpoint, type Checkpoint } from "../files/control-file.ts";
 import { operatorSetting, operatorValues } from "../files/operator-arguments.ts";
 import type { PostgresOptions } from "../options.ts";
 
-const SIGNAL = "recovery.signal";
+const RECOVERY_SIGNAL = "recovery.signal";
 const TIMELINE = "recovery_target_timeline";
 const TARGETS = ["recovery_target", ...["time", "lsn", "xid", "name"].map((kind) => `recovery_target_${kind}`)];
 
@@ -20,12 +20,14 @@ const TARGETS = ["recovery_target", ...["time", "lsn", "xid", "name"].map((kind)
  * restore ends. Without that file, a target still counts if it lies after the last checkpoint, because a base backup of
  * a member contains `standby.signal`, and a restore works with that too. Spec: OPEN-4
  */
-export function pendingTarget(server: Pick<PostgresOptions, "dataDirectory" | "configFile">): Setting | null {
+export function findPendingRecoveryTarget(
+  server: Pick<PostgresOptions, "dataDirectory" | "configFile">,
+): Setting | null {
   const targets = operatorValues(server, [...TARGETS, TIMELINE]).filter(({ name, value }) => {
     return value !== "" && !(name === TIMELINE && value === "latest");
   });
   if (targets.length === 0) return null;
-  if (existsSync(join(server.dataDirectory, SIGNAL))) return targets[0] ?? null;
+  if (existsSync(join(server.dataDirectory, RECOVERY_SIGNAL))) return targets[0] ?? null;
   const checkpoint = readCheckpoint(server.dataDirectory);
   const timezone = operatorSetting(server, "timezone") ?? "GMT";
   return targets.find((target) => checkpoint !== null && isAfter(target, checkpoint, timezone)) ?? null;
@@ -36,9 +38,9 @@ function isAfter({ name, value }: Setting, checkpoint: Checkpoint, timezone: str
   switch (name) {
     case "recovery_target_time":
       // The checkpoint's time is truncated to whole seconds.
-      return instantOf(value, timezone) >= checkpoint.wallMs + 1_000;
+      return parseTimestamp(value, timezone) >= checkpoint.wallMs + 1_000;
     case "recovery_target_lsn":
-      return /^[0-9a-f]{1,8}\/[0-9a-f]{1,8}$/i.test(value) && lsnBytes(value.toUpperCase()) > lsnBytes(checkpoint.lsn);
+      return /^[0-9a-f]{1,8}\/[0-9a-f]{1,8}$/i.test(value) && parseLsn(value.toUpperCase()) > parseLsn(checkpoint.lsn);
     case "recovery_target_xid":
       // Transaction IDs are compared modulo 2^32.
       return /^\d+$/.test(value) && BigInt.asIntN(32, BigInt(value) - checkpoint.nextXid) >= 0n;
@@ -51,8 +53,8 @@ function isAfter({ name, value }: Setting, checkpoint: Checkpoint, timezone: str
  * Removes `recovery.signal` from a server that accepts writes. If its restore ran with both signal files, the server
  * deleted only `standby.signal`.
  */
-export function endRestore(dataDirectory: string): void {
-  rmSync(join(dataDirectory, SIGNAL), { force: true });
+export function removeRecoverySignal(dataDirectory: string): void {
+  rmSync(join(dataDirectory, RECOVERY_SIGNAL), { force: true });
 }
 
 const LOCAL_TIME = /^(\d{4}-\d\d-\d\d)(?:[ T](\d\d:\d\d(?::\d\d(?:\.\d+)?)?))?(?: +([a-z][\w/+-]*))?$/i;
@@ -61,7 +63,7 @@ const LOCAL_TIME = /^(\d{4}-\d\d-\d\d)(?:[ T](\d\d:\d\d(?::\d\d(?:\.\d+)?)?))?(?
  * Returns milliseconds since 1970, or NaN if the text cannot be parsed. A time without a zone is interpreted in
  * `timezone`, not in the agent's zone.
  */
-export function instantOf(text: string, timezone: string): number {
+export function parseTimestamp(text: string, timezone: string): number {
   const [, date, time = "00:00", zone = timezone] = LOCAL_TIME.exec(text.trim()) ?? [];
   if (date === undefined) return Date.parse(text);
   const asUtc = Date.parse(`${date}T${time}Z`);

@@ -3,7 +3,8 @@
 /** The shutdown in a switch finishes within this time, so a timeout of at least this length is harmless. */
 const MIN_TIMEOUT_MS = 10_000;
 
-export const CUT_WAL = "a clean stop can end before the replicas have its last WAL, and a switch is then undone";
+export const LAST_WAL_WARNING =
+  "a clean stop can end before the replicas have its last WAL, and a switch is then undone";
 
 /**
  * Whether the timeout is short enough to cut off the last WAL. A value of -1 waits without a limit, and 0 does not wait

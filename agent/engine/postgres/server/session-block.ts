@@ -6,11 +6,11 @@
  * outlive a crashed agent, or be replicated. Queries are never cancelled, because a commit whose wait for a synchronous
  * standby is cancelled reports success. An open transaction may finish until the drain time is over.
  */
-import { blockResultValue } from "#shared/domain/session-block.ts";
-import { reportOf, type Transaction } from "#shared/domain/transactions.ts";
+import { encodeBlockResult } from "#shared/domain/session-block.ts";
+import { buildTransactionsReport, type Transaction } from "#shared/domain/transactions.ts";
 import type { EngineOutcome, BlockTask } from "../../engine.ts";
-import { codeOf, isServerRefusal, type ServerConnection } from "../connection/connection.ts";
-import { Deadline, within } from "../../../os/deadline.ts";
+import { getErrorCode, isServerError, type ServerConnection } from "../connection/connection.ts";
+import { Deadline, withTimeout } from "../../../os/deadline.ts";
 import { openTransactions } from "./transactions.ts";
 import { until } from "../../../os/wait.ts";
 
@@ -35,7 +35,7 @@ const IDLE_S = 0.1;
  * Hundreds of backends take a second to exit, so each scan terminates at most this many, starting with those idle the
  * longest. Busy clients keep writing meanwhile, and no session is terminated on the basis of an outdated state.
  */
-const MAX_AT_A_LOOK = 32;
+const MAX_TERMINATED_PER_SCAN = 32;
 
 export interface SessionBlockOptions {
   /** A connection used only for the session block. */
@@ -61,7 +61,7 @@ interface Block {
   overdue?: Transaction[];
 }
 
-type Look =
+type SessionScan =
   | { kind: "seen"; left: number }
   /** The server is running but did not respond, so the next scan may succeed. */
   | { kind: "unanswered"; detail: string }
@@ -72,7 +72,7 @@ export class SessionBlock {
   /** Incremented by every request to begin or end a block. Only the latest request counts. */
   #request = 0;
   #loop: Promise<unknown> = Promise.resolve();
-  #looking: Promise<unknown> = Promise.resolve();
+  #currentScan: Promise<unknown> = Promise.resolve();
   #successorPid: number | null = null;
 
   constructor(options: SessionBlockOptions) {
@@ -86,13 +86,13 @@ export class SessionBlock {
 
   /** Speeds up the first scan by opening the connection and loading the catalogs that it needs. Rejects on failure. */
   async prepare(deadlineMs: number): Promise<void> {
-    await this.#options.connection.askWithin("SELECT FROM pg_stat_activity", deadlineMs);
+    await this.#options.connection.queryWithin("SELECT FROM pg_stat_activity", deadlineMs);
   }
 
   /**
    * Starts the block. Succeeds once two consecutive scans have found no client session, and the successor has confirmed
    * all WAL or has run out of time to do so. New sessions that are being terminated do not count, because clients that
-   * reconnect at once would delay the result forever. The value comes from `blockResultValue`.
+   * reconnect at once would delay the result forever. The value comes from `encodeBlockResult`.
    *
    * The block lasts until `end` is called, the server stops, or the deadline passes. Fails with `sessions-left`,
    * `stopped`, `called-off` or `refused-by-server`. Spec: SWITCH-1
@@ -100,25 +100,28 @@ export class SessionBlock {
   async begin({ drainMs, successor, deadlineMs }: BlockTask): Promise<EngineOutcome> {
     const isCancelled = this.#newRequest();
     const [drain, deadline] = [new Deadline(drainMs), new Deadline(deadlineMs)];
-    await this.#lastLook(deadline.remainingMs);
+    await this.#waitForLastScan(deadline.remainingMs);
     const postmaster = this.#options.postmaster();
     if (postmaster === null) return STOPPED;
     const block: Block = { postmaster, drain, deadline, isCancelled, sinceSeconds: 0, ended: new Set<number>() };
-    const emptying = this.#empty(block, successor);
-    this.#loop = emptying;
-    const outcome = await emptying;
+    const draining = this.#drainSessions(block, successor);
+    this.#loop = draining;
+    const outcome = await draining;
     if (isCancelled()) return CANCELLED;
     // An error in the loop ends the block.
-    const broken = () => (isCancelled() ? undefined : this.abandon());
-    if (outcome.ok) this.#loop = this.#keepEmpty(block).catch(broken);
+    const onLoopError = () => (isCancelled() ? undefined : this.abandon());
+    if (outcome.ok) this.#loop = this.#keepEmpty(block).catch(onLoopError);
     else this.#options.connection.discard();
-    return { ...outcome, ...reportOf((block.overdue ?? []).filter(({ session }) => block.ended.has(session))) };
+    return {
+      ...outcome,
+      ...buildTransactionsReport((block.overdue ?? []).filter(({ session }) => block.ended.has(session))),
+    };
   }
 
   /** Once this settles, no more sessions are terminated. */
   async end(deadlineMs: number): Promise<void> {
     this.#newRequest();
-    await this.#lastLook(deadlineMs);
+    await this.#waitForLastScan(deadlineMs);
     this.#options.connection.discard();
   }
 
@@ -126,8 +129,8 @@ export class SessionBlock {
    * Resolves when every scan that began before this call has finished. Later scans know about a connection that the
    * agent opens now, and spare it.
    */
-  async betweenLooks(): Promise<void> {
-    await this.#looking.catch(() => {});
+  async waitBetweenScans(): Promise<void> {
+    await this.#currentScan.catch(() => {});
   }
 
   /** Ends the block without waiting for the running scan. */
@@ -143,23 +146,23 @@ export class SessionBlock {
     return () => this.#request !== request;
   }
 
-  async #lastLook(ms: number): Promise<void> {
-    await within(this.#loop, ms, "the last look").catch(() => {});
+  async #waitForLastScan(ms: number): Promise<void> {
+    await withTimeout(this.#loop, ms, "the last look").catch(() => {});
   }
 
-  #empty(block: Block, successor: string): Promise<EngineOutcome> {
+  #drainSessions(block: Block, successor: string): Promise<EngineOutcome> {
     let detail = "the server did not answer";
-    let emptyLooks = 0;
+    let emptyScans = 0;
     return until<EngineOutcome>({ everyMs: POLL_EVERY_MS }, async () => {
-      if (block.deadline.isOver || block.isCancelled()) return { ok: false, code: "sessions-left", detail };
-      const look = await this.#lookOnce(block);
-      if (look.kind === "over") return look.failure;
-      if (look.kind === "unanswered") ({ detail } = look);
-      else detail = `${look.left} are still there`;
-      emptyLooks = look.kind === "seen" && look.left === 0 ? emptyLooks + 1 : 0;
-      if (emptyLooks < 2) return null;
+      if (block.deadline.isExpired || block.isCancelled()) return { ok: false, code: "sessions-left", detail };
+      const scan = await this.#scanOnce(block);
+      if (scan.kind === "over") return scan.failure;
+      if (scan.kind === "unanswered") ({ detail } = scan);
+      else detail = `${scan.left} are still there`;
+      emptyScans = scan.kind === "seen" && scan.left === 0 ? emptyScans + 1 : 0;
+      if (emptyScans < 2) return null;
       const hasSuccessorAll = await this.#watchSuccessor(block, successor);
-      return { ok: true, value: blockResultValue({ ended: block.ended.size, hasSuccessorAll }) };
+      return { ok: true, value: encodeBlockResult({ ended: block.ended.size, hasSuccessorAll }) };
     });
   }
 
@@ -168,17 +171,17 @@ export class SessionBlock {
    * terminated meanwhile.
    */
   async #watchSuccessor(block: Block, successor: string): Promise<boolean> {
-    const patience = new Deadline(Math.min(SUCCESSOR_TIMEOUT_MS, block.deadline.remainingMs));
+    const timeout = new Deadline(Math.min(SUCCESSOR_TIMEOUT_MS, block.deadline.remainingMs));
     let hasAll = false;
     await until({ everyMs: POLL_EVERY_MS }, async () => {
-      if (patience.isOver || block.isCancelled()) return true;
+      if (timeout.isExpired || block.isCancelled()) return true;
       const rows = await this.#options.connection
-        .askWithin(successorSql(successor), patience.remainingMs)
+        .queryWithin(successorSql(successor), timeout.remainingMs)
         .catch(() => null);
       if (rows === null) return true;
       this.#successorPid = rows[0] ? Number(rows[0]["pid"]) : null;
       hasAll = rows[0]?.["has_all"] === true;
-      if (!hasAll) await this.#lookOnce(block);
+      if (!hasAll) await this.#scanOnce(block);
       return hasAll;
     });
     return hasAll;
@@ -186,40 +189,43 @@ export class SessionBlock {
 
   async #keepEmpty(block: Block): Promise<void> {
     const isOver = async () =>
-      block.deadline.isOver || block.isCancelled() || (await this.#lookOnce(block)).kind === "over";
+      block.deadline.isExpired || block.isCancelled() || (await this.#scanOnce(block)).kind === "over";
     await until({ everyMs: POLL_EVERY_MS }, isOver);
     if (!block.isCancelled()) this.#options.connection.discard();
   }
 
-  #lookOnce(block: Block): Promise<Look> {
-    const look = this.#look(block);
-    this.#looking = look;
-    return look;
+  #scanOnce(block: Block): Promise<SessionScan> {
+    const scan = this.#scan(block);
+    this.#currentScan = scan;
+    return scan;
   }
 
   /**
    * Terminates the sessions that are due, and counts those that remain. Rejects only if the postmaster cannot be looked
    * up.
    */
-  async #look(block: Block): Promise<Look> {
+  async #scan(block: Block): Promise<SessionScan> {
     const { connection, own, postmaster } = this.#options;
     const { deadline, drain, ended } = block;
     try {
-      block.sinceSeconds ||= Number((await connection.askWithin(CLOCK_SQL, deadline.remainingMs))[0]?.["now"]);
-      const isDrained = drain.isOver;
+      block.sinceSeconds ||= Number((await connection.queryWithin(CLOCK_SQL, deadline.remainingMs))[0]?.["now"]);
+      const isDrained = drain.isExpired;
       if (isDrained) block.overdue ??= await openTransactions(this.#options, deadline).list();
       const sql = sessionsSql(own(), { sinceSeconds: block.sinceSeconds, isDrained, ended });
-      const sessions = await connection.askWithin(sql, deadline.remainingMs);
+      const sessions = await connection.queryWithin(sql, deadline.remainingMs);
       // The backend of a connection that the agent has just closed may still exist, and must not be counted as a client
       // session.
-      const ofClients = sessions.filter((session) => session["is_agent"] !== true);
-      for (const session of ofClients) if (session["ended"] === true) ended.add(Number(session["pid"]));
+      const clientSessions = sessions.filter((session) => session["is_agent"] !== true);
+      for (const session of clientSessions) if (session["ended"] === true) ended.add(Number(session["pid"]));
       return { kind: "seen", left: sessions.filter((session) => session["lasts"] === true).length };
     } catch (error) {
       const detail = error instanceof Error ? error.message : String(error);
       if (postmaster() !== block.postmaster) return { kind: "over", failure: STOPPED };
-      if (!isServerRefusal(error) || PASSING.test(codeOf(error))) return { kind: "unanswered", detail };
-      return { kind: "over", failure: { ok: false, code: "refused-by-server", detail: `${codeOf(error)} ${detail}` } };
+      if (!isServerError(error) || TRANSIENT_SQLSTATE.test(getErrorCode(error))) return { kind: "unanswered", detail };
+      return {
+        kind: "over",
+        failure: { ok: false, code: "refused-by-server", detail: `${getErrorCode(error)} ${detail}` },
+      };
     }
   }
 }
@@ -231,7 +237,7 @@ const CANCELLED: Failure = { ok: false, code: "called-off", detail: "a newer req
  * The SQLSTATE classes of transient errors: the agent's own connection was terminated, or no connection is free. The
  * next scan may succeed.
  */
-const PASSING = /^(57|53)/;
+const TRANSIENT_SQLSTATE = /^(57|53)/;
 
 const CLOCK_SQL = "SELECT extract(epoch FROM clock_timestamp())::float8 AS now";
 
@@ -257,7 +263,7 @@ function sessionsSql(
   const { sinceSeconds: since } = at;
   return `
     SELECT pid, is_agent, has_grace OR NOT is_new OR age_ms > ${NEW_SESSION_MS} AS lasts,
-      CASE WHEN ${at.isDrained} OR NOT has_grace AND (is_new OR is_idle AND turn <= ${MAX_AT_A_LOOK})
+      CASE WHEN ${at.isDrained} OR NOT has_grace AND (is_new OR is_idle AND turn <= ${MAX_TERMINATED_PER_SCAN})
         THEN pg_terminate_backend(pid) END AS ended
     FROM (SELECT pid, is_idle, client_port, began > ${since.toFixed(6)} AS is_new, (now - began) * 1000 AS age_ms,
         client_port = -1 AND application_name LIKE 'interrex-%' AS is_agent,

@@ -5,7 +5,7 @@
  */
 import { existsSync, readdirSync, readlinkSync, statSync } from "node:fs";
 import { join } from "node:path";
-import { serverProcesses, titleOf } from "../../../os/processes.ts";
+import { serverProcesses, readProcessTitle } from "../../../os/processes.ts";
 import { isInShutdownCheckpoint } from "../files/control-file.ts";
 
 /**
@@ -45,7 +45,7 @@ export class ShutdownCheckpoint {
 }
 
 export function isCheckpointer(pid: number): boolean {
-  return /^postgres: (?:.*: )?checkpointer\b/.test(titleOf(pid));
+  return /^postgres: (?:.*: )?checkpointer\b/.test(readProcessTitle(pid));
 }
 
 /**

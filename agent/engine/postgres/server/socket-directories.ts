@@ -4,45 +4,45 @@
  */
 import { chmodSync, existsSync, lchownSync, mkdirSync, statSync } from "node:fs";
 import { dirname, join } from "node:path";
-import { commandOf } from "../host/programs.ts";
+import { buildServerCommand } from "../host/programs.ts";
 import { operatorArguments, operatorSetting } from "../files/operator-arguments.ts";
 import type { PostgresOptions } from "../options.ts";
 import { isSameDirectory } from "../files/packaging.ts";
 import { runSync } from "../../../os/programs.ts";
 
-const QUESTION_MS = 5_000;
+const COMMAND_TIMEOUT_MS = 5_000;
 /** Every local account may connect. Only the server's group may create files. */
-const SHARED = 0o2775;
-const PRIVATE = 0o700;
-const STATISTICS = 0o750;
+const SHARED_MODE = 0o2775;
+const PRIVATE_MODE = 0o700;
+const STATISTICS_MODE = 0o750;
 /** Debian's package creates this directory again at every start. */
-const PACKAGES = /^(?:\/var)?\/run\/postgresql$/;
+const PACKAGE_DIRECTORY = /^(?:\/var)?\/run\/postgresql$/;
 
-type Server = Pick<PostgresOptions, "dataDirectory" | "binDirectory" | "socketDirectory" | "configFile">;
+type ServerPaths = Pick<PostgresOptions, "dataDirectory" | "binDirectory" | "socketDirectory" | "configFile">;
 
 /** All socket directories of the server. A name that begins with `@` is an abstract socket. */
-export function socketDirectories(server: Server): string[] {
-  const own = (operatorSetting(server, "unix_socket_directories") ?? byDefault(server))
+export function socketDirectories(server: ServerPaths): string[] {
+  const own = (operatorSetting(server, "unix_socket_directories") ?? readDefaultDirectories(server))
     .split(",")
     .map((each) => each.trim().replace(/^"(.*)"$/, "$1"))
     .filter((each) => each !== "");
   const { socketDirectory } = server;
-  const hasAgents = own.some((each) => each === socketDirectory || isSameDirectory(each, socketDirectory));
-  return hasAgents ? own : [...own, socketDirectory];
+  const hasAgentDirectory = own.some((each) => each === socketDirectory || isSameDirectory(each, socketDirectory));
+  return hasAgentDirectory ? own : [...own, socketDirectory];
 }
 
 /**
  * Returns the server's compiled-in default, or an empty string if `postgres -C` fails. The program runs as the owner of
  * the data directory.
  */
-function byDefault(server: Server): string {
+function readDefaultDirectories(server: ServerPaths): string {
   const { dataDirectory, binDirectory } = server;
-  const words = ["-C", "unix_socket_directories", "-D", dataDirectory, ...operatorArguments(server)];
+  const args = ["-C", "unix_socket_directories", "-D", dataDirectory, ...operatorArguments(server)];
   try {
     const { uid, gid } = statSync(dataDirectory);
     const runAs = process.getuid?.() === uid ? null : { uid, gid };
-    const command = commandOf({ dataDirectory, runAs }, join(binDirectory, "postgres"), words);
-    const { status, stdout } = runSync(command, { cwd: dataDirectory, timeoutMs: QUESTION_MS });
+    const command = buildServerCommand({ dataDirectory, runAs }, join(binDirectory, "postgres"), args);
+    const { status, stdout } = runSync(command, { cwd: dataDirectory, timeoutMs: COMMAND_TIMEOUT_MS });
     return status === 0 ? stdout : "";
   } catch {
     return "";
@@ -51,8 +51,8 @@ function byDefault(server: Server): string {
 
 /** Returns the arguments that make the server listen in all of its socket directories. */
 export function listeningArguments(options: PostgresOptions): string[] {
-  const words = directoriesOf(options).map((each) => (/[,\s]/.test(each) ? `"${each}"` : each));
-  return ["-c", `unix_socket_directories=${words.join(", ")}`];
+  const args = getDirectories(options).map((each) => (/[,\s]/.test(each) ? `"${each}"` : each));
+  return ["-c", `unix_socket_directories=${args.join(", ")}`];
 }
 
 /**
@@ -62,13 +62,16 @@ export function listeningArguments(options: PostgresOptions): string[] {
 export function makeRunDirectories(options: PostgresOptions): void {
   const { socketDirectory } = options;
   const modes = new Map<string, number>();
-  for (const directory of directoriesOf(options).filter((each) => !each.startsWith("@"))) {
-    if (!modes.has(dirname(directory))) modes.set(dirname(directory), SHARED);
+  for (const directory of getDirectories(options).filter((each) => !each.startsWith("@"))) {
+    if (!modes.has(dirname(directory))) modes.set(dirname(directory), SHARED_MODE);
     // The agent's own directory admits only the server's account, as the lease firewall requires.
-    modes.set(directory, directory === socketDirectory && !PACKAGES.test(directory) ? PRIVATE : SHARED);
+    modes.set(
+      directory,
+      directory === socketDirectory && !PACKAGE_DIRECTORY.test(directory) ? PRIVATE_MODE : SHARED_MODE,
+    );
   }
   const statistics = operatorSetting(options, "stats_temp_directory") ?? "";
-  if (statistics.startsWith("/")) modes.set(statistics, STATISTICS);
+  if (statistics.startsWith("/")) modes.set(statistics, STATISTICS_MODE);
   for (const [directory, mode] of modes) if (!existsSync(directory)) makeDirectory(options, directory, mode);
 }
 
@@ -78,12 +81,12 @@ export function makeRunDirectories(options: PostgresOptions): void {
  * in `/run`.
  */
 function makeDirectory(options: PostgresOptions, directory: string, mode: number): void {
-  const command = commandOf(options, "/bin/mkdir", ["-m", mode.toString(8), "--", directory]);
-  const { status, stderr } = runSync(command, { cwd: "/", timeoutMs: QUESTION_MS });
+  const command = buildServerCommand(options, "/bin/mkdir", ["-m", mode.toString(8), "--", directory]);
+  const { status, stderr } = runSync(command, { cwd: "/", timeoutMs: COMMAND_TIMEOUT_MS });
   if (status === 0) return;
   const { socketDirectory, dataDirectory } = options;
   const isNamed = [socketDirectory, dirname(socketDirectory)].includes(directory);
-  if (options.runAs === null || !(isNamed || PACKAGES.test(directory))) throw new Error(stderr.trim());
+  if (options.runAs === null || !(isNamed || PACKAGE_DIRECTORY.test(directory))) throw new Error(stderr.trim());
   mkdirSync(directory);
   const { uid, gid } = statSync(dataDirectory);
   lchownSync(directory, uid, gid);
@@ -91,7 +94,7 @@ function makeDirectory(options: PostgresOptions, directory: string, mode: number
   chmodSync(directory, mode);
 }
 
-function directoriesOf({
+function getDirectories({
   socketDirectory,
   socketDirectories: all = [socketDirectory],
 }: PostgresOptions): readonly string[] {

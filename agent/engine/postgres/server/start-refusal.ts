@@ -6,8 +6,8 @@ import { Deadline } from "../../../os/deadline.ts";
 import { Refusal } from "../../refusal.ts";
 import { problemReport } from "../../engine.ts";
 import type { PostgresOptions } from "../options.ts";
-import { isLabelInDoubt, LABEL_ASIDE, labelIdentity, recordLabel } from "./backup-label.ts";
-import { endRestore, pendingTarget } from "./recovery-target.ts";
+import { isLabelInDoubt, INTERRUPTED_LABEL, labelIdentity, recordLabel } from "./backup-label.ts";
+import { removeRecoverySignal, findPendingRecoveryTarget } from "./recovery-target.ts";
 
 /**
  * The files of a server that has just died are not read for this long, because clients are waiting for the failover.
@@ -16,11 +16,11 @@ const FIRST_CHECK_MS = 1_000;
 /**
  * A label that appears this soon after the server was primary is its own, because nobody restores a backup that fast.
  */
-const JUST_NOW_MS = 2_000;
+const RECENTLY_PRIMARY_MS = 2_000;
 
 /** Returns why the agent must not start this server, and the remedy, or null if it may start. Spec: OPEN-4 */
-export function whyNoStart(options: PostgresOptions): { detail: string; remedy: string } | null {
-  const target = pendingTarget(options);
+export function findStartBlocker(options: PostgresOptions): { detail: string; remedy: string } | null {
+  const target = findPendingRecoveryTarget(options);
   if (target) {
     return {
       detail: `a restore to ${target.name} = '${target.value}' is not finished, and a start by the agent would replay WAL beyond that target`,
@@ -30,7 +30,7 @@ export function whyNoStart(options: PostgresOptions): { detail: string; remedy: 
   if (!isLabelInDoubt(options)) return null;
   return {
     detail: `${join(options.dataDirectory, "backup_label")} is from pg_start_backup, and the agent has not seen whether this server wrote it`,
-    remedy: `If this server was killed during a backup, rename the file to ${LABEL_ASIDE}. If this is a restored backup, keep it, and delete postmaster.pid.`,
+    remedy: `If this server was killed during a backup, rename the file to ${INTERRUPTED_LABEL}. If this is a restored backup, keep it, and delete postmaster.pid.`,
   };
 }
 
@@ -39,8 +39,8 @@ export function whyNoStart(options: PostgresOptions): { detail: string; remedy: 
  * server.
  */
 export function assertStartable(options: PostgresOptions): void {
-  const why = whyNoStart(options);
-  if (why) throw new Refusal(START_REFUSED, `${why.detail}. ${why.remedy}`);
+  const blocker = findStartBlocker(options);
+  if (blocker) throw new Refusal(START_REFUSED, `${blocker.detail}. ${blocker.remedy}`);
 }
 
 /**
@@ -59,25 +59,28 @@ export class StartWatch {
   }
 
   /** Never throws. A start reports any file that cannot be read. */
-  after(report: ServerReport): ProblemReport | null {
+  update(report: ServerReport): ProblemReport | null {
     try {
       const isPrimary = report.state === "running" && report.writable;
       // Earlier versions of the agent adopted servers without removing `recovery.signal`.
-      if (isPrimary && this.#wasPrimary.isOver) endRestore(this.#options.dataDirectory);
-      if (isPrimary) this.#wasPrimary = new Deadline(JUST_NOW_MS);
+      if (isPrimary && this.#wasPrimary.isExpired) removeRecoverySignal(this.#options.dataDirectory);
+      if (isPrimary) this.#wasPrimary = new Deadline(RECENTLY_PRIMARY_MS);
       // A backup may have begun between the last probe and the kill.
-      if (!this.#wasPrimary.isOver) this.#noteLabel();
+      if (!this.#wasPrimary.isExpired) this.#recordLabel();
       if (report.state === "stopped" || (report.state === "running" && !isPrimary)) this.#wasPrimary = new Deadline(0);
       this.#firstCheck = report.state === "stopped" ? (this.#firstCheck ?? new Deadline(FIRST_CHECK_MS)) : null;
-      const why = this.#firstCheck?.isOver === true ? whyNoStart(this.#options) : null;
-      if (why === null) return null;
-      return { ...problemReport("start-refused", `its server is not started: ${why.detail}.`), remedy: why.remedy };
+      const blocker = this.#firstCheck?.isExpired === true ? findStartBlocker(this.#options) : null;
+      if (blocker === null) return null;
+      return {
+        ...problemReport("start-refused", `its server is not started: ${blocker.detail}.`),
+        remedy: blocker.remedy,
+      };
     } catch {
       return null;
     }
   }
 
-  #noteLabel(): void {
+  #recordLabel(): void {
     const label = labelIdentity(this.#options.dataDirectory);
     if (label !== this.#label) recordLabel(this.#options, label);
     this.#label = label;

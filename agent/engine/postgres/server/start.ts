@@ -1,27 +1,27 @@
 /** Starts the server, read-only, as a process that outlives the agent. */
 import { closeSync, existsSync, openSync, readSync, fstatSync } from "node:fs";
 import { join } from "node:path";
-import type { Task } from "../../driver.ts";
+import type { TaskContext } from "../../driver.ts";
 import type { EngineOutcome } from "../../engine.ts";
-import { commandOf, configured } from "../host/programs.ts";
+import { buildServerCommand, readConfiguredValue } from "../host/programs.ts";
 import { ArchiveAtStart } from "../archive/at-start.ts";
-import { hidesRestoreCommand, writeConfiguration, ensureStandbySignal } from "../files/configuration.ts";
+import { isRestoreCommandHidden, writeConfiguration, ensureStandbySignal } from "../files/configuration.ts";
 import type { ServerConnection } from "../connection/connection.ts";
 import { Deadline } from "../../../os/deadline.ts";
-import { repairForksAtRest } from "../wal/timeline-fork.ts";
+import { repairForksWhileStopped } from "../wal/timeline-fork.ts";
 import { deleteReservedTimelines } from "../wal/history.ts";
 import { operatorArguments, FIRST_OWN_SETTING, operatorSetting } from "../files/operator-arguments.ts";
 import type { PostgresOptions } from "../options.ts";
-import { livingPostmaster, readLockFile } from "../host/postmaster.ts";
+import { findRunningPostmaster, readLockFile } from "../host/postmaster.ts";
 import { processState, serverProcesses, signal } from "../../../os/processes.ts";
 import { RecoveryProgress } from "../host/recovery-progress.ts";
-import { markShut, interruptible } from "../archive/restore-command.ts";
+import { markArchiveBlocked, wrapRestoreCommand } from "../archive/restore-command.ts";
 import { listeningArguments, makeRunDirectories } from "./socket-directories.ts";
-import { possibleWriters } from "./stopping.ts";
+import { listPossibleWriters } from "./stopping.ts";
 import { SnapshotWait } from "./awaits-snapshot.ts";
-import { LABEL_ASIDE, putLabelAside } from "./backup-label.ts";
+import { INTERRUPTED_LABEL, renameInterruptedLabel } from "./backup-label.ts";
 import { assertStartable } from "./start-refusal.ts";
-import { readControlFile, requiredSettings } from "../files/control-file.ts";
+import { readControlFile, readRequiredSettings } from "../files/control-file.ts";
 import { until } from "../../../os/wait.ts";
 import { startProcess, type ChildProcess } from "../../../os/programs.ts";
 
@@ -31,7 +31,7 @@ const RETRY_EVERY_MS = 100;
 const ARCHIVER_TIMEOUT_MS = 10_000;
 const LOG_TAIL_BYTES = 2_000;
 
-export interface StartContext extends Task {
+export interface StartContext extends TaskContext {
   options: PostgresOptions;
   /** A connection to the server, used once it is ready. */
   connection: ServerConnection;
@@ -52,24 +52,27 @@ const CANCELLED: EngineOutcome = { ok: false, code: "called-off", detail: "the s
  */
 export async function startServer(context: StartContext): Promise<EngineOutcome> {
   const { options, deadline } = context;
-  const postmaster = livingPostmaster(options.dataDirectory);
+  const postmaster = findRunningPostmaster(options.dataDirectory);
   if (postmaster && postmaster.status !== "stopping")
-    return untilReady(context, { hasEnded: () => livingPostmaster(options.dataDirectory) === null, look: () => {} });
+    return waitUntilReady(context, {
+      hasEnded: () => findRunningPostmaster(options.dataDirectory) === null,
+      look: () => {},
+    });
   let refusal: EngineOutcome = { ok: false, code: "predecessor-lives", detail: "no start was tried in time" };
   let raised: string[] = [];
   const archiver = new Deadline(ARCHIVER_TIMEOUT_MS);
   return until<EngineOutcome>({ everyMs: () => Math.min(RETRY_EVERY_MS, deadline.remainingMs) }, async () => {
-    if (deadline.isOver) return refusal;
+    if (deadline.isExpired) return refusal;
     if (context.signal.aborted) return CANCELLED;
-    if (archiver.isOver) endLeftArchiver(options.dataDirectory);
-    const predecessor = predecessorOf(options.dataDirectory);
+    if (archiver.isExpired) killLeftoverArchiver(options.dataDirectory);
+    const predecessor = findPredecessor(options.dataDirectory);
     if (predecessor === null) {
       const attempt = await startOnce(context, raised);
       if (attempt.outcome.ok) return attempt.outcome;
       refusal = attempt.outcome;
-      const before = raised;
+      const previouslyRaised = raised;
       raised = await raisedSettings(options, deadline);
-      if (!attempt.retry && raised.join() === before.join()) return refusal;
+      if (!attempt.retry && raised.join() === previouslyRaised.join()) return refusal;
     } else {
       refusal = {
         ok: false,
@@ -85,8 +88,8 @@ export async function startServer(context: StartContext): Promise<EngineOutcome>
  * Kills the previous server's archiver. Its command still completes the copy, but the segment is not marked as
  * archived.
  */
-function endLeftArchiver(dataDirectory: string): void {
-  const writers = possibleWriters(dataDirectory);
+function killLeftoverArchiver(dataDirectory: string): void {
+  const writers = listPossibleWriters(dataDirectory);
   for (const pid of serverProcesses(dataDirectory)) if (!writers.includes(pid)) signal(pid, "SIGKILL");
 }
 
@@ -95,7 +98,7 @@ function endLeftArchiver(dataDirectory: string): void {
  * postmaster as a zombie, which PostgreSQL considers alive. Both go away by themselves. The agent never touches the
  * lock file.
  */
-function predecessorOf(dataDirectory: string): string | null {
+function findPredecessor(dataDirectory: string): string | null {
   const [left] = serverProcesses(dataDirectory);
   if (left !== undefined) return `process ${left}`;
   const lock = readLockFile(dataDirectory);
@@ -110,40 +113,40 @@ async function startOnce(context: StartContext, raised: string[]): Promise<{ out
     prepare(options);
     const own = (context.settings ?? []).flatMap((setting) => ["-c", setting]);
     const settings = [...startArguments(options), ...raised, ...own, ...listeningArguments(options)];
-    if (context.keepsArchiveOpen !== true) archive.shut(settings);
+    if (context.keepsArchiveOpen !== true) archive.block(settings);
     if (context.signal.aborted) return { outcome: CANCELLED, retry: false };
     const beforeBytes = fstatSync(log).size;
     const child = spawnServer(options, settings, log);
     let hasEnded = false;
-    let notStarted: Error | null = null;
+    let spawnError: Error | null = null;
     const ended = () => {
       hasEnded = true;
       context.onExit();
     };
     child.once("exit", ended);
     child.once("error", (error) => {
-      notStarted = error;
+      spawnError = error;
       ended();
     });
-    const outcome = await untilReady(context, { hasEnded: () => hasEnded, look: () => archive.look() });
-    if (outcome.ok) await archive.untilRead(context.connection, deadline);
+    const outcome = await waitUntilReady(context, { hasEnded: () => hasEnded, look: () => archive.checkProgress() });
+    if (outcome.ok) await archive.unblockAfterLocalReplay(context.connection, deadline);
     if (outcome.ok || !hasEnded) return { outcome, retry: false };
     // The previous server's lock file or shared memory prevents a start only until that server is gone.
-    const retry = predecessorOf(options.dataDirectory) !== null || lockHolderLives(options.dataDirectory);
-    const detail = notStarted === null ? lastLines(log, beforeBytes) : String(notStarted);
+    const retry = findPredecessor(options.dataDirectory) !== null || isLockHolderAlive(options.dataDirectory);
+    const detail = spawnError === null ? readLastErrors(log, beforeBytes) : String(spawnError);
     return { outcome: { ok: false, code: "exited", detail }, retry };
   } finally {
-    archive.open();
+    archive.unblock();
     closeSync(log);
   }
 }
 
 /** Runs a step that helps a start but that a streaming server can do without, so a failure is only logged. */
-function tryTo({ log }: PostgresOptions, what: string, act: () => void): void {
+function tryTo({ log }: PostgresOptions, failureMessage: string, act: () => void): void {
   try {
     act();
   } catch (error) {
-    log.warn({ error: String(error) }, what);
+    log.warn({ error: String(error) }, failureMessage);
   }
 }
 
@@ -151,13 +154,14 @@ function tryTo({ log }: PostgresOptions, what: string, act: () => void): void {
 function prepare(options: PostgresOptions): void {
   const { dataDirectory } = options;
   assertStartable(options);
-  if (putLabelAside(options)) options.log.warn({ to: LABEL_ASIDE }, "the label of an interrupted backup is put aside");
+  if (renameInterruptedLabel(options))
+    options.log.warn({ to: INTERRUPTED_LABEL }, "the label of an interrupted backup is put aside");
   tryTo(options, "a directory that the server needs in /run cannot be made", () => makeRunDirectories(options));
-  if (hidesRestoreCommand(dataDirectory)) markShut(dataDirectory);
+  if (isRestoreCommandHidden(dataDirectory)) markArchiveBlocked(dataDirectory);
   writeConfiguration(dataDirectory, { kind: "unchanged" });
   // This may remove a timeline and leave reserved numbers above all real ones, so the reserved timelines are deleted
   // afterward.
-  tryTo(options, "forks cannot be fixed", () => repairForksAtRest(dataDirectory));
+  tryTo(options, "forks cannot be fixed", () => repairForksWhileStopped(dataDirectory));
   deleteReservedTimelines(dataDirectory);
   ensureStandbySignal(dataDirectory);
 }
@@ -169,7 +173,7 @@ function prepare(options: PostgresOptions): void {
 function spawnServer(options: PostgresOptions, settings: string[], log: number): ChildProcess {
   const { dataDirectory, binDirectory, port } = options;
   const location = ["-D", dataDirectory, "-p", String(port), ...operatorArguments(options)];
-  const command = commandOf(options, join(binDirectory, "postgres"), [...location, ...settings]);
+  const command = buildServerCommand(options, join(binDirectory, "postgres"), [...location, ...settings]);
   const child = startProcess(command, { cwd: dataDirectory, stdio: ["ignore", log, log], rank: "server" });
   child.unref();
   return child;
@@ -178,27 +182,27 @@ function spawnServer(options: PostgresOptions, settings: string[], log: number):
 /**
  * Polls the server's lock file, which shows when it accepts connections. Connection attempts would fill the server log.
  */
-async function untilReady(
+async function waitUntilReady(
   { options: { dataDirectory, log }, deadline }: StartContext,
   { hasEnded, look }: { hasEnded: () => boolean; look: () => void },
 ): Promise<EngineOutcome> {
   const progress = new RecoveryProgress(dataDirectory);
   const snapshot = new SnapshotWait(dataDirectory);
-  const asLongAs = () => !deadline.isOver;
+  const asLongAs = () => !deadline.isExpired;
   const outcome =
     asLongAs() &&
     (await until<EngineOutcome>({ everyMs: POLL_EVERY_MS, asLongAs }, () => {
       look();
-      const postmaster = livingPostmaster(dataDirectory);
+      const postmaster = findRunningPostmaster(dataDirectory);
       if (postmaster?.status === "ready") return { ok: true };
       if (postmaster?.status === "stopping")
         return { ok: false, code: "stopping", detail: "the server is shutting down" };
       if (hasEnded()) return { ok: false, code: "exited", detail: "the server's process ended" };
-      if (snapshot.hasLasted()) {
+      if (snapshot.isConfirmed()) {
         log.info("the server has replayed its WAL, and admits nobody before it is promoted or streams");
         return { ok: true };
       }
-      progress.look(deadline);
+      progress.check(deadline);
       return null;
     }));
   if (outcome) return outcome;
@@ -207,24 +211,24 @@ async function untilReady(
   return {
     ok: false,
     code: "not-ready",
-    detail: `the server accepts no connections and hangs: ${progress.doing}${cause}`,
+    detail: `the server accepts no connections and hangs: ${progress.activity}${cause}`,
   };
 }
 
-function lockHolderLives(dataDirectory: string): boolean {
+function isLockHolderAlive(dataDirectory: string): boolean {
   const lock = readLockFile(dataDirectory);
   return lock !== null && existsSync(`/proc/${lock.pid}`);
 }
 
 /** Returns the last errors that the server logged before it exited, or its last lines if it logged no error. */
-function lastLines(log: number, fromByte: number): string {
+function readLastErrors(log: number, fromByte: number): string {
   const sizeBytes = fstatSync(log).size;
   const startByte = Math.max(fromByte, sizeBytes - LOG_TAIL_BYTES);
   const buffer = Buffer.alloc(sizeBytes - startByte);
   readSync(log, buffer, 0, buffer.length, startByte);
   const lines = buffer.toString("utf8").trim().split("\n");
-  const complaints = lines.filter((line) => /\b(FATAL|PANIC|DETAIL|HINT|error):/.test(line));
-  const last = complaints.length > 0 ? complaints.slice(-3) : lines.slice(-3);
+  const errorLines = lines.filter((line) => /\b(FATAL|PANIC|DETAIL|HINT|error):/.test(line));
+  const last = errorLines.length > 0 ? errorLines.slice(-3) : lines.slice(-3);
   return last.join(" | ") || "the server's process exited without logging anything";
 }
 
@@ -251,7 +255,7 @@ export function startArguments(options: PostgresOptions): string[] {
   const restore = operatorSetting(options, "restore_command");
   const end = operatorSetting(options, "recovery_end_command");
   const settings = [...NO_TARGET];
-  if (restore) settings.push(`restore_command=${interruptible(restore, options.dataDirectory)}`);
+  if (restore) settings.push(`restore_command=${wrapRestoreCommand(restore, options.dataDirectory)}`);
   // The command runs in the background, so that the promotion does not wait for it.
   if (end) settings.push(`recovery_end_command=(${end}\n) &`);
   return settings.flatMap((setting) => ["-c", setting]);
@@ -262,9 +266,9 @@ export function startArguments(options: PostgresOptions): string[] {
  * with lower ones. The list is empty if its own settings suffice.
  */
 export async function raisedSettings(options: PostgresOptions, deadline: Deadline): Promise<string[]> {
-  const required = Object.entries(requiredSettings(options.dataDirectory) ?? {});
+  const required = Object.entries(readRequiredSettings(options.dataDirectory) ?? {});
   const raised = required.map(async ([name, value]) => {
-    const own = await configured(options, name, deadline);
+    const own = await readConfiguredValue(options, name, deadline);
     return own !== null && Number(own) < value ? ["-c", `${name}=${value}`] : [];
   });
   return (await Promise.all(raised)).flat();

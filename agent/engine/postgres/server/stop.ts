@@ -1,44 +1,44 @@
 /** Clean shutdown of a server, and the checkpoints that shorten it. */
 import { Deadline } from "../../../os/deadline.ts";
 import type { EngineOutcome } from "../../engine.ts";
-import { isAlive, processState, serverProcesses, signal, titleOf } from "../../../os/processes.ts";
-import { postmasterSeen } from "../host/postmaster.ts";
-import { workOf } from "../host/recovery-progress.ts";
+import { isAlive, processState, serverProcesses, signal, readProcessTitle } from "../../../os/processes.ts";
+import { tryFindPostmaster } from "../host/postmaster.ts";
+import { readIoFingerprint } from "../host/recovery-progress.ts";
 import { fenceServer } from "./fence.ts";
 import { Refusal } from "../../refusal.ts";
 import { repeat } from "../../../os/wait.ts";
 
 const POLL_EVERY_MS = 5;
 const PROGRESS_EVERY_MS = 200;
-const FORCE = { fastMs: 0, killMs: 5_000, deadlineMs: 10_000 };
+const FORCED_FENCE_LIMITS = { fastMs: 0, killMs: 5_000, deadlineMs: 10_000 };
 
 /**
  * Requests a fast shutdown, and fences the server once it has made no progress for `idleMs`. Its last restartpoint can
  * take minutes. If that were interrupted, the next start would replay the same WAL again, and pg_rewind could never
  * begin. Any progress restarts the task's `deadline`. Spec: RESTART-1
  */
-export async function stopInOrder(
+export async function stopCleanly(
   dataDirectory: string,
   { idleMs, deadline }: { idleMs: number; deadline: Deadline },
 ): Promise<EngineOutcome> {
-  const postmaster = postmasterSeen(dataDirectory)?.pid ?? null;
+  const postmaster = tryFindPostmaster(dataDirectory)?.pid ?? null;
   if (postmaster !== null && processState(postmaster) !== "T") {
     signal(postmaster, "SIGINT");
     const [idle, nextCheck] = [new Deadline(idleMs), new Deadline(PROGRESS_EVERY_MS)];
-    let before: string | null = null;
-    await repeat({ everyMs: POLL_EVERY_MS, asLongAs: () => isAlive(postmaster) && !idle.isOver }, () => {
-      if (!nextCheck.isOver) return;
-      nextCheck.beginAgain();
-      const work = serverProcesses(dataDirectory).filter(isWriter).map(workOf).join("\n");
-      if (before !== null && work !== before) for (const each of [idle, deadline]) each.beginAgain();
-      before = work;
+    let previousWork: string | null = null;
+    await repeat({ everyMs: POLL_EVERY_MS, asLongAs: () => isAlive(postmaster) && !idle.isExpired }, () => {
+      if (!nextCheck.isExpired) return;
+      nextCheck.restart();
+      const work = serverProcesses(dataDirectory).filter(isWriter).map(readIoFingerprint).join("\n");
+      if (previousWork !== null && work !== previousWork) for (const each of [idle, deadline]) each.restart();
+      previousWork = work;
     });
   }
-  return fenceServer(dataDirectory, FORCE);
+  return fenceServer(dataDirectory, FORCED_FENCE_LIMITS);
 }
 
 function isWriter(pid: number): boolean {
-  return /^postgres: (?:.*: )?(?:checkpointer|startup)\b/.test(titleOf(pid));
+  return /^postgres: (?:.*: )?(?:checkpointer|startup)\b/.test(readProcessTitle(pid));
 }
 
 /** After a checkpoint shorter than this, the shutdown checkpoint takes only a moment. */
@@ -52,17 +52,17 @@ const CLEARLY_SHORTER = 0.8;
  * previous one, so they get shorter. If they stay too long, the shutdown would be cut short and the switch undone, so
  * this fails with `checkpoint-too-long` before any client is affected.
  */
-export async function writeAhead(
+export async function checkpointUntilShort(
   checkpoint: (withinMs: number) => Promise<unknown>,
   deadline: Deadline,
 ): Promise<void> {
-  for (let beforeMs = Infinity; ;) {
+  for (let previousMs = Infinity; ;) {
     const beganMs = performance.now();
     await checkpoint(deadline.remainingMs);
     const tookMs = performance.now() - beganMs;
     if (tookMs < SHORT_MS) return;
-    if (tookMs < CLEARLY_SHORTER * beforeMs) {
-      beforeMs = tookMs;
+    if (tookMs < CLEARLY_SHORTER * previousMs) {
+      previousMs = tookMs;
       continue;
     }
     if (tookMs <= LONGEST_MS) return;

@@ -7,7 +7,7 @@
  */
 import { readdirSync, readlinkSync } from "node:fs";
 import { join } from "node:path";
-import { parentOf, serverProcesses, titleOf } from "../../../os/processes.ts";
+import { readParentPid, serverProcesses, readProcessTitle } from "../../../os/processes.ts";
 
 /** The title ends with a file name. A session's title never does, because it continues with the client's address. */
 const ARCHIVING = /^postgres: (?:.*: )?archiver archiving [0-9A-F]{8}(?:[0-9A-F]{16})?(?:\.[0-9A-Za-z]+)*$/;
@@ -19,7 +19,7 @@ const SENDER = /^postgres: (?:.*: )?walsender (.+?)(?: \S+\(\d+\)| \[local\]) (\
  * titles.
  */
 export function isArchiving(pid: number): boolean {
-  return ARCHIVING.test(titleOf(pid));
+  return ARCHIVING.test(readProcessTitle(pid));
 }
 
 /**
@@ -27,18 +27,19 @@ export function isArchiving(pid: number): boolean {
  * CannotSeeProcesses.
  * Spec: PROOF-2, FENCE-1
  */
-export function possibleWriters(dataDirectory: string): number[] {
+export function listPossibleWriters(dataDirectory: string): number[] {
   const pids = serverProcesses(dataDirectory);
-  return pids.filter((pid) => pids.includes(parentOf(pid) ?? 0) || !isArchiving(pid));
+  return pids.filter((pid) => pids.includes(readParentPid(pid) ?? 0) || !isArchiving(pid));
 }
 
 /** Counts the client sessions, all of which a smart shutdown waits for. Throws CannotSeeProcesses. */
 export function countSessions(dataDirectory: string): number {
-  return serverProcesses(dataDirectory).filter((pid) => HAS_CLIENT.test(titleOf(pid)) && !isSender(pid)).length;
+  return serverProcesses(dataDirectory).filter((pid) => HAS_CLIENT.test(readProcessTitle(pid)) && !isWalSender(pid))
+    .length;
 }
 
-export function isSender(pid: number): boolean {
-  return SENDER.test(titleOf(pid));
+export function isWalSender(pid: number): boolean {
+  return SENDER.test(readProcessTitle(pid));
 }
 
 /**
@@ -47,14 +48,14 @@ export function isSender(pid: number): boolean {
  * its position, or `START_REPLICATION` if it has just begun. A logical sender's title always shows `START_REPLICATION`,
  * but also names a database; up to PostgreSQL 15, only its open files reveal the database.
  */
-export function servesNoReplica(pid: number): boolean {
-  const [, who = "", activity = ""] = SENDER.exec(titleOf(pid)) ?? [];
+export function isNonReplicaSender(pid: number): boolean {
+  const [, who = "", activity = ""] = SENDER.exec(readProcessTitle(pid)) ?? [];
   if (activity === "" || activity.startsWith("streaming ")) return false;
-  return activity !== "START_REPLICATION" || who.includes(" ") || isInDatabase(pid);
+  return activity !== "START_REPLICATION" || who.includes(" ") || hasDatabaseFilesOpen(pid);
 }
 
 /** Whether a process has files of a database open, which a replica's stream never needs. */
-function isInDatabase(pid: number): boolean {
+function hasDatabaseFilesOpen(pid: number): boolean {
   const directory = `/proc/${pid}/fd`;
   try {
     return readdirSync(directory).some((file) => /\/base\/\d+\/\d+/.test(readlinkSync(join(directory, file))));

@@ -18,7 +18,7 @@ export function openTransactions(
 ): OpenTransactions {
   return {
     list: async () => {
-      const rows = await connection.askWithin(LIST_SQL, deadline.remainingMs);
+      const rows = await connection.queryWithin(LIST_SQL, deadline.remainingMs);
       const spared = new Set(own().map(({ backendPid }) => backendPid));
       return rows
         .map((row) => ({
@@ -32,7 +32,7 @@ export function openTransactions(
         .filter(({ session }) => !spared.has(session));
     },
     terminate: async (session) => {
-      await connection.askWithin(`SELECT pg_terminate_backend(${session})`, deadline.remainingMs);
+      await connection.queryWithin(`SELECT pg_terminate_backend(${session})`, deadline.remainingMs);
     },
   };
 }

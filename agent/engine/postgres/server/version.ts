@@ -3,15 +3,16 @@ import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { readOrEmpty } from "#shared/io/read-file.ts";
 import { Refusal } from "../../refusal.ts";
-import { isTried } from "../../versions.ts";
+import { isTestedVersion } from "../../versions.ts";
 import { readControlFile } from "../files/control-file.ts";
 
 export const OLDEST_MAJOR = 13;
-export const TOO_OLD = `before ${OLDEST_MAJOR} a standby needs a restart to follow another primary`;
-export const UNREADABLE = "its pg_controldata is missing, or does not tell what the agent needs of the control file";
+export const TOO_OLD_REASON = `before ${OLDEST_MAJOR} a standby needs a restart to follow another primary`;
+export const UNREADABLE_CONTROL_FILE_REASON =
+  "its pg_controldata is missing, or does not tell what the agent needs of the control file";
 
 /** Returns the major version from `PG_VERSION`, or null if that is missing or invalid. */
-export function majorOfCluster(dataDirectory: string): number | null {
+export function readMajorVersion(dataDirectory: string): number | null {
   const major = Number.parseInt(readOrEmpty(join(dataDirectory, "PG_VERSION")), 10);
   return Number.isInteger(major) ? major : null;
 }
@@ -31,10 +32,10 @@ export function isWithoutCluster(dataDirectory: string): boolean {
  * control file cannot be read. A directory without a version passes here, and fails when the server starts.
  * Spec: FOUND-7
  */
-export function mustBeSupported(dataDirectory: string): void {
-  const major = majorOfCluster(dataDirectory);
-  if (major === null || isTried("postgres", String(major))) return;
+export function assertSupportedVersion(dataDirectory: string): void {
+  const major = readMajorVersion(dataDirectory);
+  if (major === null || isTestedVersion("postgres", String(major))) return;
   if (major >= OLDEST_MAJOR && readControlFile(dataDirectory) !== null) return;
-  const why = major < OLDEST_MAJOR ? TOO_OLD : UNREADABLE;
-  throw new Refusal("unsupported-version", `${dataDirectory} is of PostgreSQL ${major}: ${why}`);
+  const reason = major < OLDEST_MAJOR ? TOO_OLD_REASON : UNREADABLE_CONTROL_FILE_REASON;
+  throw new Refusal("unsupported-version", `${dataDirectory} is of PostgreSQL ${major}: ${reason}`);
 }

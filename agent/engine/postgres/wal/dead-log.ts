@@ -3,15 +3,15 @@ import type { LogPoint } from "#shared/domain/messages.ts";
 import { readControlFile } from "../files/control-file.ts";
 import { newestTimeline } from "./history.ts";
 import { withPages } from "./pages.ts";
-import { walkedLsn, walkFrom, walkOn, type WalkedTo } from "./walk.ts";
+import { walkedLsn, findWalkStart, walkRecords, type WalkPosition } from "./walk.ts";
 
 /** How much WAL one call reads. That blocks the agent for some tens of milliseconds. */
-const LOOK_BYTES = 16 * 1_024 * 1_024;
+const SCAN_BYTES = 16 * 1_024 * 1_024;
 
 /** Scans the WAL files incrementally for their end. Spec: CHOOSE-10 */
-export class DeadLog {
+export class WalEndScanner {
   readonly #dataDirectory: string;
-  #walked: { timeline: number; to: WalkedTo } | null = null;
+  #walked: { timeline: number; to: WalkPosition } | null = null;
 
   constructor(dataDirectory: string) {
     this.#dataDirectory = dataDirectory;
@@ -23,7 +23,7 @@ export class DeadLog {
    * written since. Returns null until the end is reached, and if the WAL is unreadable or continues on a newer
    * timeline.
    */
-  end(known: LogPoint | null): LogPoint | null {
+  findEnd(known: LogPoint | null): LogPoint | null {
     try {
       const from = known ?? readControlFile(this.#dataDirectory)?.checkpoint ?? null;
       if (!from || newestTimeline(this.#dataDirectory) > from.timeline) return null;
@@ -43,9 +43,9 @@ export class DeadLog {
   #walk(from: LogPoint): LogPoint | null {
     const { timeline } = from;
     return withPages(this.#dataDirectory, timeline, (pages) => {
-      const start = this.#walked?.to ?? walkFrom(pages, from.lsn);
+      const start = this.#walked?.to ?? findWalkStart(pages, from.lsn);
       if (!start) return null;
-      const to = walkOn(pages, start, LOOK_BYTES);
+      const to = walkRecords(pages, start, SCAN_BYTES);
       this.#walked = { timeline, to };
       return to.isEnd ? { timeline, lsn: walkedLsn(to) } : null;
     });

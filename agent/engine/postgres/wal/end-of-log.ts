@@ -7,7 +7,7 @@
  * with the receive position if that is on the same timeline, and the replay position otherwise. It reports too little
  * in one case: a standby that receives a new timeline before replay has reached the fork.
  */
-import { lsnBytes, type Lsn } from "#shared/domain/position.ts";
+import { parseLsn, type Lsn } from "#shared/domain/position.ts";
 
 export interface LogPoint {
   timeline: number;
@@ -41,9 +41,9 @@ export interface LogFacts {
  * that, especially after a crash, and until then its replay position says nothing about how much WAL it has. If replay
  * is paused, the end may never be reached, so the replay position is all that can be known. Spec: FREEZE-2
  */
-export function hasReadItsLog({ inRecovery, received, startupWaitsFor }: LogFacts): boolean {
+export function hasReplayedLocalWal({ inRecovery, received, startupWaitsFor }: LogFacts): boolean {
   if (!inRecovery || received !== null) return true;
-  return startupWaitsFor === "RecoveryPause" || waitsAtTheEnd(startupWaitsFor);
+  return startupWaitsFor === "RecoveryPause" || isWaitingForWal(startupWaitsFor);
 }
 
 /**
@@ -52,20 +52,20 @@ export function hasReadItsLog({ inRecovery, received, startupWaitsFor }: LogFact
  * later timeline than it is replaying, or that refuses a replication connection. `hasReachedTheEnd` is whether the
  * standby was seen waiting for more WAL since the agent connected to it.
  */
-export function isLogWhole(facts: LogFacts, end: LogPoint | null, hasReachedTheEnd = false): boolean {
+export function isWalEndCertain(facts: LogFacts, end: LogPoint | null, hasReachedTheEnd = false): boolean {
   const { inRecovery, received, startupWaitsFor, identified } = facts;
   if (end === null || !inRecovery) return end !== null;
   if (identified === null) return false;
-  return received === null ? hasReachedTheEnd || waitsAtTheEnd(startupWaitsFor) : !isPast(received, end.lsn);
+  return received === null ? hasReachedTheEnd || isWaitingForWal(startupWaitsFor) : !isPast(received, end.lsn);
 }
 
 /** Whether a startup process has replayed all available WAL, and is waiting for more. */
-export function waitsAtTheEnd(startupWaitsFor: string | null): boolean {
+export function isWaitingForWal(startupWaitsFor: string | null): boolean {
   return startupWaitsFor === "RecoveryRetrieveRetryInterval" || startupWaitsFor === "RecoveryWalStream";
 }
 
 /** The inputs that decide whether a standby may still receive WAL. */
-export interface Reception {
+export interface WalReception {
   /** Whether the WAL receiver is streaming. */
   streams: boolean;
   hasArchive: boolean;
@@ -78,7 +78,7 @@ export interface Reception {
   /** The longest that the standby sleeps before it retries its WAL sources. */
   retryMs: number;
   /** How long the standby has had nothing left to replay while its archive responds. Null if that is not the case. */
-  restMs: number | null;
+  idleMs: number | null;
 }
 
 /** An archive that has responded for this long without delivering anything has no more WAL. */
@@ -95,10 +95,10 @@ const LATENESS_MS = 1_000;
 export class ArchiveWatch {
   #state: "idle" | "streaming" | { endedMs: number } = "idle";
 
-  receives(reception: Reception, nowMs = performance.now()): boolean {
-    const { streams, hasArchive, startupWaitsFor, retryMs, restMs } = reception;
+  mayReceive(reception: WalReception, nowMs = performance.now()): boolean {
+    const { streams, hasArchive, startupWaitsFor, retryMs, idleMs } = reception;
     if (streams || (reception.isArchiveHeld === true && this.#state !== "idle")) this.#state = "streaming";
-    else if (!hasArchive || (restMs ?? 0) >= ARCHIVE_EMPTY_MS) this.#state = "idle";
+    else if (!hasArchive || (idleMs ?? 0) >= ARCHIVE_EMPTY_MS) this.#state = "idle";
     else if (this.#state === "streaming") this.#state = { endedMs: nowMs };
     else if (this.#state !== "idle" && startupWaitsFor === "RecoveryRetrieveRetryInterval") {
       if (nowMs - this.#state.endedMs > retryMs + LATENESS_MS) this.#state = "idle";
@@ -113,9 +113,9 @@ export class ArchiveWatch {
 }
 
 /** Returns the end of the WAL, or null if the server cannot report it. */
-export function endOfLog(facts: LogFacts): LogPoint | null {
+export function computeWalEnd(facts: LogFacts): LogPoint | null {
   if (!facts.inRecovery) return facts.current ?? facts.identified;
-  const known = facts.identified ?? withoutIdentification(facts);
+  const known = facts.identified ?? estimateWalEnd(facts);
   const { stream } = facts;
   // Streamed WAL continues the local WAL without a gap, so its end is the end of this server's WAL, even before replay
   // has switched timelines.
@@ -123,11 +123,11 @@ export function endOfLog(facts: LogFacts): LogPoint | null {
   return known;
 }
 
-function withoutIdentification({ received, replayed, controlTimeline, stream }: LogFacts): LogPoint | null {
+function estimateWalEnd({ received, replayed, controlTimeline, stream }: LogFacts): LogPoint | null {
   const lsn = received && replayed && isPast(received, replayed) ? received : (replayed ?? received);
   return lsn ? { timeline: Math.max(controlTimeline, stream?.timeline ?? 0), lsn } : null;
 }
 
 function isPast(a: Lsn, b: Lsn): boolean {
-  return lsnBytes(a) > lsnBytes(b);
+  return parseLsn(a) > parseLsn(b);
 }

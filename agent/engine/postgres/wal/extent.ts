@@ -5,9 +5,9 @@
 import { existsSync } from "node:fs";
 import { join } from "node:path";
 import type { Padding, ServerHealth } from "#shared/domain/messages.ts";
-import { isPageBorder, lsnBytes, lsnOf, type Lsn, type Position } from "#shared/domain/position.ts";
+import { isAtPageBoundary, parseLsn, formatLsn, type Lsn, type Position } from "#shared/domain/position.ts";
 import { type LogPages, segmentFile, withPages } from "./pages.ts";
-import { partialBytesBefore, walkFrom, walkOn } from "./walk.ts";
+import { partialBytesBefore, findWalkStart, walkRecords } from "./walk.ts";
 
 /**
  * The size of the header of a segment's first page. WAL that ends at a segment boundary may be reported as ending after
@@ -49,12 +49,12 @@ export class LogExtent {
   }
 
   /** `end` is the end of the WAL. This is cheap as long as nothing has changed. */
-  of(end: Position | null): Pick<ServerHealth, "logStart"> & Padding {
+  measure(end: Position | null): Pick<ServerHealth, "logStart"> & Padding {
     try {
-      this.#segmentBytes ??= end && segmentBytesOf(this.#dataDirectory, end.timeline);
+      this.#segmentBytes ??= end && readSegmentBytes(this.#dataDirectory, end.timeline);
       if (!end || this.#segmentBytes === null) return UNKNOWN;
       return {
-        logStart: this.#start(end, this.#segmentBytes),
+        logStart: this.#findStart(end, this.#segmentBytes),
         ...this.#paddingBefore(end, this.#segmentBytes),
       };
     } catch {
@@ -65,7 +65,7 @@ export class LogExtent {
 
   /** The partial record at the end of a standby's WAL. A stream splits records only at page boundaries. */
   partialRecord(end: Position | null): Pick<ServerHealth, "partialBytes"> {
-    if (!end || !isPageBorder(end)) return {};
+    if (!end || !isAtPageBoundary(end)) return {};
     const { timeline, lsn } = end;
     if (this.#partial?.timeline !== timeline || this.#partial.lsn !== lsn || this.#partial.bytes === 0)
       this.#partial = { timeline, lsn, bytes: this.#partialBytes(end) };
@@ -73,7 +73,7 @@ export class LogExtent {
   }
 
   #partialBytes({ timeline, lsn }: Position): number {
-    const at = Number(lsnBytes(lsn));
+    const at = Number(parseLsn(lsn));
     const measure = (pages: LogPages): number => (at % pages.pageBytes === 0 ? partialBytesBefore(pages, at) : 0);
     try {
       return withPages(this.#dataDirectory, timeline, measure) ?? 0;
@@ -95,39 +95,39 @@ export class LogExtent {
    * Returns the start of the oldest segment from which the WAL has no gap. The server deletes the oldest segments
    * first.
    */
-  #start(end: Position, segmentBytes: number): Lsn | null {
-    const isThere = (number: number) => this.#isThere(end, number, segmentBytes);
-    const newest = Math.floor((Number(lsnBytes(end.lsn)) - 1) / segmentBytes);
-    const isSame = this.#oldest !== null && this.#oldest <= newest && isThere(this.#oldest);
+  #findStart(end: Position, segmentBytes: number): Lsn | null {
+    const hasSegment = (number: number) => this.#hasSegment(end, number, segmentBytes);
+    const newest = Math.floor((Number(parseLsn(end.lsn)) - 1) / segmentBytes);
+    const isSame = this.#oldest !== null && this.#oldest <= newest && hasSegment(this.#oldest);
     if (!isSame) {
       this.#oldest = null;
-      for (let number = newest; isThere(number); number -= 1) this.#oldest = number;
+      for (let number = newest; hasSegment(number); number -= 1) this.#oldest = number;
     }
-    return this.#oldest === null ? null : lsnOf(BigInt(this.#oldest * segmentBytes));
+    return this.#oldest === null ? null : formatLsn(BigInt(this.#oldest * segmentBytes));
   }
 
   #paddingBefore(end: Position, segmentBytes: number): Padding {
     const { timeline, lsn } = end;
-    const at = Number(lsnBytes(lsn));
+    const at = Number(parseLsn(lsn));
     const offset = at % segmentBytes;
     const boundary = at - offset;
     if (this.#padding?.boundary !== boundary || this.#padding.timeline !== timeline) {
-      this.#padding = { timeline, boundary, ...this.#addUp(end, boundary, segmentBytes) };
+      this.#padding = { timeline, boundary, ...this.#sumPadding(end, boundary, segmentBytes) };
     }
     const { bytes, betweenBytes } = this.#padding;
     if (bytes === 0) return { paddingBytes: 0 };
     const headerBytes = offset <= FIRST_HEADER_BYTES ? offset : 0;
     const paddingEnd = boundary + headerBytes - betweenBytes;
-    return { paddingBytes: bytes + headerBytes, ...(paddingEnd < at && { paddingEnd: lsnOf(BigInt(paddingEnd)) }) };
+    return { paddingBytes: bytes + headerBytes, ...(paddingEnd < at && { paddingEnd: formatLsn(BigInt(paddingEnd)) }) };
   }
 
   /** Adds up the padding of the consecutive segments before `boundary`. Spec: CHOOSE-6 */
-  #addUp(end: Position, boundary: number, segmentBytes: number): Paddings {
+  #sumPadding(end: Position, boundary: number, segmentBytes: number): Paddings {
     const last = boundary / segmentBytes - 1;
     let sum = { bytes: last < 0 ? 0 : this.#measure(end, boundary), betweenBytes: 0 };
     for (let count = 1; count < MAX_SEGMENTS; count += 1) {
       const betweenBytes = count * segmentBytes - sum.bytes;
-      if (betweenBytes > MAX_BETWEEN_BYTES || !this.#isThere(end, last - count, segmentBytes)) break;
+      if (betweenBytes > MAX_BETWEEN_BYTES || !this.#hasSegment(end, last - count, segmentBytes)) break;
       const bytes = this.#measure(end, boundary - count * segmentBytes);
       if (bytes === 0) break;
       sum = { bytes: sum.bytes + bytes, betweenBytes };
@@ -135,8 +135,10 @@ export class LogExtent {
     return sum;
   }
 
-  #isThere(end: Position, number: number, segmentBytes: number): boolean {
-    return number >= 0 && existsSync(join(this.#dataDirectory, "pg_wal", fileOf(end, number, segmentBytes)));
+  #hasSegment(end: Position, number: number, segmentBytes: number): boolean {
+    return (
+      number >= 0 && existsSync(join(this.#dataDirectory, "pg_wal", getSegmentFileName(end, number, segmentBytes)))
+    );
   }
 
   #measure(end: Position, boundary: number): number {
@@ -146,13 +148,13 @@ export class LogExtent {
 
 const UNKNOWN = { logStart: null, paddingBytes: 0 };
 
-export function segmentBytesOf(dataDirectory: string, timeline: number): number | null {
+export function readSegmentBytes(dataDirectory: string, timeline: number): number | null {
   return withPages(dataDirectory, timeline, (pages) => pages.segmentBytes);
 }
 
 /** Returns how many bytes of the segment before `boundary` follow a WAL switch, or 0 if no switch ended it. */
 function measurePadding(pages: LogPages, boundary: number): number {
-  const last = recordBefore(pages, boundary);
+  const last = findRecordBefore(pages, boundary);
   if (last === null || last >= boundary || last < boundary - pages.segmentBytes) return 0;
   const length = pages.raw(last, last + 4);
   // If a shutdown has deleted the segment, a WAL switch is assumed. That is wrong only if the segment was filled to its
@@ -166,7 +168,7 @@ function measurePadding(pages: LogPages, boundary: number): number {
  * Returns where the last record before `boundary` begins. The next record points to it; if there is none, the segment
  * is searched.
  */
-function recordBefore(pages: LogPages, boundary: number): number | null {
+function findRecordBefore(pages: LogPages, boundary: number): number | null {
   const next = pages.page(boundary);
   // A record that continues in the next segment is not a WAL switch.
   if (next && next.continuedBytes > 0) return null;
@@ -174,8 +176,8 @@ function recordBefore(pages: LogPages, boundary: number): number | null {
     return Number(next.bytes.readBigUInt64LE(next.headerBytes + PREVIOUS_AT));
   }
   const last = lastWrittenPage(pages, boundary);
-  const start = last === null ? null : walkFrom(pages, lsnOf(BigInt(last + pages.pageBytes - 1)));
-  const walked = start && walkOn(pages, start, boundary - start.end);
+  const start = last === null ? null : findWalkStart(pages, formatLsn(BigInt(last + pages.pageBytes - 1)));
+  const walked = start && walkRecords(pages, start, boundary - start.end);
   return walked?.end === boundary ? walked.previous : null;
 }
 
@@ -193,11 +195,11 @@ function lastWrittenPage(pages: LogPages, boundary: number): number | null {
 }
 
 /** A segment that contains a timeline switch is named after the newer timeline. */
-export function fileOf(end: Position, number: number, segmentBytes: number): string {
+export function getSegmentFileName(end: Position, number: number, segmentBytes: number): string {
   return segmentFile(timelineAt(end, (number + 1) * segmentBytes), number, segmentBytes);
 }
 
 /** Returns the timeline of the WAL just before `address`. */
 function timelineAt({ timeline, history }: Position, address: number): number {
-  return history.find(({ endLsn }) => Number(lsnBytes(endLsn)) >= address)?.timeline ?? timeline;
+  return history.find(({ endLsn }) => Number(parseLsn(endLsn)) >= address)?.timeline ?? timeline;
 }

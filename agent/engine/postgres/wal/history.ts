@@ -1,7 +1,7 @@
 /** The history of a server's timelines, from the files in its `pg_wal`. */
 import { existsSync, readdirSync, unlinkSync } from "node:fs";
 import { join } from "node:path";
-import { plainLsn, type TimelineEnd } from "#shared/domain/position.ts";
+import { normalizeLsn, type TimelineEnd } from "#shared/domain/position.ts";
 import { readIfExists } from "#shared/io/read-file.ts";
 import { syncDirectory } from "#shared/io/write-file.ts";
 import { writeDurably } from "../../../os/files.ts";
@@ -10,7 +10,7 @@ import { writeDurably } from "../../../os/files.ts";
 export function parseHistory(text: string): TimelineEnd[] {
   return text.split("\n").flatMap((line) => {
     const match = /^\s*(\d+)\s+([0-9A-Fa-f]+\/[0-9A-Fa-f]+)/.exec(line);
-    return match?.[2] ? [{ timeline: Number(match[1]), endLsn: plainLsn(match[2]) }] : [];
+    return match?.[2] ? [{ timeline: Number(match[1]), endLsn: normalizeLsn(match[2]) }] : [];
   });
 }
 
@@ -24,7 +24,7 @@ export class TimelineHistories {
   }
 
   /** Returns the ancestors of `timeline`. The list is empty for timeline 1, and until the history file has arrived. */
-  before(timeline: number): TimelineEnd[] {
+  ancestors(timeline: number): TimelineEnd[] {
     if (timeline === 1) return [];
     const known = this.#known.get(timeline);
     if (known) return known;
@@ -52,7 +52,7 @@ const MAX_RESERVED = 10_000;
  */
 export function reserveTimelines(dataDirectory: string, { above, below }: { above: number; below: number }): void {
   const directory = join(dataDirectory, "pg_wal");
-  const own = Math.max(above, ...knownTimelines(directory).map(({ timeline }) => timeline));
+  const own = Math.max(above, ...listTimelines(directory).map(({ timeline }) => timeline));
   if (below - own > MAX_RESERVED)
     throw new Error(`timeline ${below} is out of reach for a server that knows of ${own}`);
   for (let timeline = own + 1; timeline < below; timeline += 1)
@@ -67,7 +67,7 @@ export function reserveTimelines(dataDirectory: string, { above, below }: { abov
 export function archiveReservedTimelines(dataDirectory: string): void {
   const directory = join(dataDirectory, "pg_wal");
   const newest = newestTimeline(dataDirectory);
-  const passed = knownTimelines(directory).filter(({ timeline, isReal }) => !isReal && timeline < newest);
+  const passed = listTimelines(directory).filter(({ timeline, isReal }) => !isReal && timeline < newest);
   for (const { timeline } of passed) {
     const status = join(directory, "archive_status", historyFile(timeline));
     if (!existsSync(`${status}.done`)) writeDurably(`${status}.ready`, "");
@@ -80,20 +80,20 @@ export function archiveReservedTimelines(dataDirectory: string): void {
  */
 export function deleteReservedTimelines(dataDirectory: string): void {
   const directory = join(dataDirectory, "pg_wal");
-  const known = knownTimelines(directory);
+  const known = listTimelines(directory);
   const highest = Math.max(0, ...known.filter(({ isReal }) => isReal).map(({ timeline }) => timeline));
-  const left = known.filter(({ timeline, isReal }) => !isReal && timeline > highest);
-  for (const { timeline } of left) unlinkSync(join(directory, historyFile(timeline)));
-  if (left.length > 0) syncDirectory(directory);
+  const leftovers = known.filter(({ timeline, isReal }) => !isReal && timeline > highest);
+  for (const { timeline } of leftovers) unlinkSync(join(directory, historyFile(timeline)));
+  if (leftovers.length > 0) syncDirectory(directory);
 }
 
 /** The newest timeline for which the server has a history; 1 when there is none. */
 export function newestTimeline(dataDirectory: string): number {
-  const real = knownTimelines(join(dataDirectory, "pg_wal")).filter(({ isReal }) => isReal);
+  const real = listTimelines(join(dataDirectory, "pg_wal")).filter(({ isReal }) => isReal);
   return Math.max(1, ...real.map(({ timeline }) => timeline));
 }
 
-function knownTimelines(directory: string): { timeline: number; isReal: boolean }[] {
+function listTimelines(directory: string): { timeline: number; isReal: boolean }[] {
   return readdirSync(directory)
     .filter((name) => /^[0-9A-F]{8}\.history$/.test(name))
     .map((name) => ({

@@ -1,7 +1,7 @@
 /** Reads the WAL in `pg_wal` page by page. A page is valid only if its header matches its position. */
 import { closeSync, openSync, readdirSync, readSync } from "node:fs";
 import { join } from "node:path";
-import { HEAD_BYTES, parseHead, parseSegment, type SegmentHead } from "./segments.ts";
+import { SEGMENT_HEADER_BYTES, parseSegmentHeader, parseSegment, type SegmentHeader } from "./segments.ts";
 
 /** The size of one read. A scan goes from page to page, and in a failover it usually covers only a few. */
 const READ_BYTES = 64 * 1_024;
@@ -34,12 +34,12 @@ export class LogPages {
   readonly segmentBytes: number;
   readonly pageBytes: number;
   readonly #directory: string;
-  readonly #head: SegmentHead & { magic: number };
+  readonly #head: SegmentHeader & { magic: number };
   #open: { number: number; fd: number } | null = null;
   #read: { from: number; bytes: Buffer } | null = null;
   #last: { address: number; page: LogPage | null } | null = null;
 
-  private constructor(directory: string, timeline: number, head: SegmentHead & { magic: number; pageBytes: number }) {
+  private constructor(directory: string, timeline: number, head: SegmentHeader & { magic: number; pageBytes: number }) {
     this.#directory = directory;
     this.#head = head;
     this.timeline = timeline;
@@ -52,7 +52,7 @@ export class LogPages {
     const directory = join(dataDirectory, "pg_wal");
     for (const file of readdirSync(directory)) {
       if (parseSegment(file, 1)?.timeline !== timeline || file.endsWith(".partial")) continue;
-      const head = readHead(join(directory, file));
+      const head = readHeader(join(directory, file));
       if (head) return new LogPages(directory, timeline, head);
     }
     return null;
@@ -83,7 +83,7 @@ export class LogPages {
     const isFirst = address % this.segmentBytes === 0;
     if ((info & ~KNOWN_BITS) !== 0 || ((info & LONG_HEADER) !== 0) !== isFirst) return null;
     if (timeline > this.timeline || Number(bytes.readBigUInt64LE(8)) !== address) return null;
-    if (isFirst && !this.#isOfThisServer(bytes)) return null;
+    if (isFirst && !this.#isFromThisCluster(bytes)) return null;
     const continuedBytes = (info & FIRST_IS_CONTINUED) === 0 ? 0 : bytes.readUInt32LE(16);
     return { bytes, headerBytes: isFirst ? LONG_HEADER_BYTES : SHORT_HEADER_BYTES, timeline, continuedBytes };
   }
@@ -106,8 +106,8 @@ export class LogPages {
     return Buffer.concat(parts);
   }
 
-  #isOfThisServer(bytes: Buffer): boolean {
-    const head = parseHead(bytes);
+  #isFromThisCluster(bytes: Buffer): boolean {
+    const head = parseSegmentHeader(bytes);
     return head?.systemId === this.#head.systemId && head.segmentBytes === this.segmentBytes;
   }
 
@@ -124,23 +124,23 @@ export class LogPages {
 
   #readAt(address: number): { from: number; bytes: Buffer } | null {
     const number = Math.floor(address / this.segmentBytes);
-    const fd = this.#fileOf(number);
+    const fd = this.#openSegment(number);
     if (fd === null) return null;
     const offset = address % this.segmentBytes;
     const bytes = Buffer.allocUnsafe(Math.min(READ_BYTES, this.segmentBytes - offset));
     return { from: address, bytes: bytes.subarray(0, readSync(fd, bytes, 0, bytes.length, offset)) };
   }
 
-  #fileOf(number: number): number | null {
+  #openSegment(number: number): number | null {
     if (this.#open?.number === number) return this.#open.fd;
     this.close();
-    const fd = openIfThere(join(this.#directory, segmentFile(this.timeline, number, this.segmentBytes)));
+    const fd = openIfExists(join(this.#directory, segmentFile(this.timeline, number, this.segmentBytes)));
     if (fd !== null) this.#open = { number, fd };
     return fd;
   }
 }
 
-function openIfThere(path: string): number | null {
+function openIfExists(path: string): number | null {
   try {
     return openSync(path, "r");
   } catch (error) {
@@ -157,15 +157,16 @@ export function segmentFile(timeline: number, number: number, segmentBytes: numb
 }
 
 /** Returns null if the header is invalid, or if the server has just recycled the file. */
-function readHead(path: string): (SegmentHead & { magic: number; pageBytes: number }) | null {
-  const fd = openIfThere(path);
+function readHeader(path: string): (SegmentHeader & { magic: number; pageBytes: number }) | null {
+  const fd = openIfExists(path);
   if (fd === null) return null;
   try {
-    const bytes = Buffer.alloc(HEAD_BYTES);
-    const head = readSync(fd, bytes, 0, HEAD_BYTES, 0) === HEAD_BYTES ? parseHead(bytes) : null;
+    const bytes = Buffer.alloc(SEGMENT_HEADER_BYTES);
+    const head =
+      readSync(fd, bytes, 0, SEGMENT_HEADER_BYTES, 0) === SEGMENT_HEADER_BYTES ? parseSegmentHeader(bytes) : null;
     const pageBytes = bytes.readUInt32LE(PAGE_SIZE_AT);
-    const isSound = pageBytes >= 1_024 && head !== null && head.segmentBytes % pageBytes === 0;
-    return isSound ? { ...head, magic: bytes.readUInt16LE(0), pageBytes } : null;
+    const isValid = pageBytes >= 1_024 && head !== null && head.segmentBytes % pageBytes === 0;
+    return isValid ? { ...head, magic: bytes.readUInt16LE(0), pageBytes } : null;
   } finally {
     closeSync(fd);
   }

@@ -7,14 +7,14 @@
  */
 import { readdirSync } from "node:fs";
 import { join } from "node:path";
-import { lsnBytes } from "#shared/domain/position.ts";
+import { parseLsn } from "#shared/domain/position.ts";
 import type { LogFacts, LogPoint } from "./end-of-log.ts";
 import { withPages } from "./pages.ts";
 import { parseSegment } from "./segments.ts";
-import { walkedLsn, walkFrom, walkOn } from "./walk.ts";
+import { walkedLsn, findWalkStart, walkRecords } from "./walk.ts";
 
 /** Measures how long a standby's replay has been idle at the end of its WAL. Spec: FREEZE-2 */
-export class ReplayRest {
+export class ReplayIdleTimer {
   readonly #dataDirectory: string;
   #last: { lsn: string | null; sinceMs: number } | null = null;
 
@@ -26,7 +26,7 @@ export class ReplayRest {
    * Returns how long replay has been at the end of the WAL on disk, or null if it is not there or that is unknown.
    * Files are read only when two consecutive probes find the same position.
    */
-  after({ replayed, identified, controlTimeline }: LogFacts, nowMs = performance.now()): number | null {
+  update({ replayed, identified, controlTimeline }: LogFacts, nowMs = performance.now()): number | null {
     if (replayed === null || this.#last?.lsn !== replayed) {
       this.#last = { lsn: replayed, sinceMs: nowMs };
       return null;
@@ -49,10 +49,10 @@ function endsAt(dataDirectory: string, { timeline, lsn }: LogPoint): boolean {
     const files = readdirSync(join(dataDirectory, "pg_wal"));
     if (files.some((file) => (parseSegment(file, 1)?.timeline ?? 0) > timeline)) return false;
     const isEnd = withPages(dataDirectory, timeline, (pages) => {
-      const start = walkFrom(pages, lsn);
+      const start = findWalkStart(pages, lsn);
       if (!start) return false;
       // The limit stops the scan at the first record after the point.
-      const end = walkOn(pages, start, Number(lsnBytes(lsn)) - start.end + 1);
+      const end = walkRecords(pages, start, Number(parseLsn(lsn)) - start.end + 1);
       return end.isEnd && walkedLsn(end) === lsn;
     });
     return isEnd ?? false;

@@ -1,6 +1,6 @@
 /** Pure functions that interpret the names and first-page headers of WAL segment files. */
 import type { LogPoint } from "#shared/domain/messages.ts";
-import { lsnBytes, type Lsn } from "#shared/domain/position.ts";
+import { parseLsn, type Lsn } from "#shared/domain/position.ts";
 
 /** One file of `pg_wal`. */
 export interface Segment {
@@ -11,7 +11,7 @@ export interface Segment {
 }
 
 /** The header of a segment's first page. */
-export interface SegmentHead {
+export interface SegmentHeader {
   /** The page's WAL position. A recycled segment that has not been written yet still has its old position. */
   address: bigint;
   systemId: string;
@@ -19,7 +19,7 @@ export interface SegmentHead {
 }
 
 /** How many bytes of a segment `parseSegmentHeader` needs. */
-export const HEAD_BYTES = 40;
+export const SEGMENT_HEADER_BYTES = 40;
 
 const LOG_BYTES = 1n << 32n;
 /** The high byte of a WAL page's magic number, since PostgreSQL 9.3. */
@@ -42,8 +42,8 @@ export function parseSegment(file: string, segmentBytes: number): Segment | null
 }
 
 /** Parses the header of a segment's first page. Returns null if none was ever written. */
-export function parseHead(page: Buffer): SegmentHead | null {
-  if (page.length < HEAD_BYTES || page.readUInt16LE(0) >> 8 !== MAGIC_HIGH) return null;
+export function parseSegmentHeader(page: Buffer): SegmentHeader | null {
+  if (page.length < SEGMENT_HEADER_BYTES || page.readUInt16LE(0) >> 8 !== MAGIC_HIGH) return null;
   if ((page.readUInt16LE(2) & LONG_HEADER) === 0) return null;
   return {
     address: page.readBigUInt64LE(8),
@@ -53,17 +53,17 @@ export function parseHead(page: Buffer): SegmentHead | null {
 }
 
 /** Whether a segment file contains the WAL that its name indicates, and not recycled content. */
-export function isWritten({ number }: Segment, { address, segmentBytes }: SegmentHead): boolean {
+export function isWritten({ number }: Segment, { address, segmentBytes }: SegmentHeader): boolean {
   return address === number * BigInt(segmentBytes);
 }
 
 /** The number of the segment that holds the byte at `lsn`. */
 export function segmentAt(lsn: Lsn, segmentBytes: number): bigint {
-  return lsnBytes(lsn) / BigInt(segmentBytes);
+  return parseLsn(lsn) / BigInt(segmentBytes);
 }
 
 /** Where a segment begins. */
-export function startOf({ number }: Segment, segmentBytes: number): Lsn {
+export function segmentStartLsn({ number }: Segment, segmentBytes: number): Lsn {
   const address = number * BigInt(segmentBytes);
   const hex = (half: bigint) => half.toString(16).toUpperCase();
   return `${hex(address / LOG_BYTES)}/${hex(address % LOG_BYTES)}`;
@@ -73,7 +73,7 @@ export function startOf({ number }: Segment, segmentBytes: number): Lsn {
  * Returns the written segments that hold the WAL from `fork` on, in WAL order, or the number of a segment that is
  * missing. `end` is how far the WAL is known to reach; it may reach further.
  */
-export function segmentsFrom<T extends Segment>(
+export function findSegmentsFromFork<T extends Segment>(
   written: readonly T[],
   range: { fork: LogPoint; end: Lsn | null; segmentBytes: number },
 ): { found: T[] } | { missing: bigint } {
@@ -91,11 +91,11 @@ function lastNeeded(
   first: bigint,
   { fork, end, segmentBytes }: { fork: LogPoint; end: Lsn | null; segmentBytes: number },
 ): bigint {
-  if (end === null || lsnBytes(end) === 0n) return first;
+  if (end === null || parseLsn(end) === 0n) return first;
   // Nothing was written after the fork, and the segment that would begin there was never created.
-  if (lsnBytes(end) <= lsnBytes(fork.lsn) && lsnBytes(fork.lsn) % BigInt(segmentBytes) === 0n) return first - 1n;
+  if (parseLsn(end) <= parseLsn(fork.lsn) && parseLsn(fork.lsn) % BigInt(segmentBytes) === 0n) return first - 1n;
   // WAL that ends exactly at a segment boundary has not begun the next segment.
-  return larger(first, (lsnBytes(end) - 1n) / BigInt(segmentBytes));
+  return larger(first, (parseLsn(end) - 1n) / BigInt(segmentBytes));
 }
 
 function larger(a: bigint, b: bigint): bigint {

@@ -14,16 +14,16 @@
 import { closeSync, existsSync, fsyncSync, openSync, renameSync } from "node:fs";
 import { join } from "node:path";
 import type { LogPoint } from "#shared/domain/messages.ts";
-import { lsnBytes, type TimelineEnd } from "#shared/domain/position.ts";
+import { parseLsn, type TimelineEnd } from "#shared/domain/position.ts";
 import { syncDirectory, writeAll } from "#shared/io/write-file.ts";
 import { readControlFile } from "../files/control-file.ts";
 import { historyFile, newestTimeline, TimelineHistories } from "./history.ts";
 import { segmentFile, withPages } from "./pages.ts";
 import { bypassTornRecord } from "./torn-record.ts";
-import { endNear } from "./walk.ts";
+import { findEndNear } from "./walk.ts";
 
 /** This suffix hides a history file from the server. Streaming fetches the file again. */
-const SET_ASIDE = ".unreached";
+const HIDDEN_SUFFIX = ".unreached";
 
 /** A timeline that the server knows of. */
 interface Fork {
@@ -42,14 +42,15 @@ interface Fork {
  * beyond the end of the WAL, and null otherwise. Spec: OPEN-10
  */
 export function repairFork(dataDirectory: string, known: LogPoint): { unreached: number } | null {
-  const fork = newestFork(dataDirectory, known);
-  if (!fork || (endNear(dataDirectory, fork.timeline, fork.at) ?? 0) >= fork.at) return null;
-  const isThere = Number(lsnBytes(known.lsn)) === fork.at;
-  const end = isThere ? fork.at : (endNear(dataDirectory, fork.parent, fork.at) ?? 0);
+  const fork = findNewestFork(dataDirectory, known);
+  if (!fork || (findEndNear(dataDirectory, fork.timeline, fork.at) ?? 0) >= fork.at) return null;
+  const isAtFork = Number(parseLsn(known.lsn)) === fork.at;
+  const end = isAtFork ? fork.at : (findEndNear(dataDirectory, fork.parent, fork.at) ?? 0);
   if (end < fork.at) return { unreached: fork.timeline };
   // WAL that continues beyond the fork has diverged. The server will not switch timelines by itself, so nothing is
   // copied.
-  if (end === fork.at) for (const timeline of [...fork.between, fork.timeline]) complete(dataDirectory, fork, timeline);
+  if (end === fork.at)
+    for (const timeline of [...fork.between, fork.timeline]) copyWalBeforeFork(dataDirectory, fork, timeline);
   return null;
 }
 
@@ -57,17 +58,17 @@ export function repairFork(dataDirectory: string, known: LogPoint): { unreached:
  * Like `repairFork`, for a stopped server. It also hides the history files of timelines that fork beyond the end of the
  * WAL, or that do not descend from it. Spec: OPEN-10
  */
-export function repairForksAtRest(dataDirectory: string): void {
-  const known = reachedAtRest(dataDirectory);
+export function repairForksWhileStopped(dataDirectory: string): void {
+  const known = readControlFilePosition(dataDirectory);
   if (!known) return;
   const directory = join(dataDirectory, "pg_wal");
-  const next = () => foreignTimeline(dataDirectory, known) ?? repairFork(dataDirectory, known)?.unreached;
+  const next = () => findForeignTimeline(dataDirectory, known) ?? repairFork(dataDirectory, known)?.unreached;
   for (let timeline = next(); timeline !== undefined; timeline = next()) {
     const path = join(directory, historyFile(timeline));
-    renameSync(path, path + SET_ASIDE);
+    renameSync(path, path + HIDDEN_SUFFIX);
     syncDirectory(directory);
   }
-  bypassTornRecord(dataDirectory, Number(lsnBytes(known.lsn)));
+  bypassTornRecord(dataDirectory, Number(parseLsn(known.lsn)));
 }
 
 /**
@@ -75,33 +76,35 @@ export function repairForksAtRest(dataDirectory: string): void {
  * finds in its archive, including one from someone's test restore, and would then refuse to start: "requested timeline
  * is not a child of this server's history".
  */
-function foreignTimeline(dataDirectory: string, known: LogPoint): number | undefined {
+function findForeignTimeline(dataDirectory: string, known: LogPoint): number | undefined {
   const timeline = newestTimeline(dataDirectory);
   if (timeline <= known.timeline) return undefined;
-  const left = new TimelineHistories(dataDirectory).before(timeline).find((entry) => entry.timeline === known.timeline);
-  return left && lsnBytes(known.lsn) <= lsnBytes(left.endLsn) ? undefined : timeline;
+  const ancestor = new TimelineHistories(dataDirectory)
+    .ancestors(timeline)
+    .find((entry) => entry.timeline === known.timeline);
+  return ancestor && parseLsn(known.lsn) <= parseLsn(ancestor.endLsn) ? undefined : timeline;
 }
 
 /** Returns the later of the checkpoint and the minimum recovery point in the control file. */
-function reachedAtRest(dataDirectory: string): LogPoint | null {
+function readControlFilePosition(dataDirectory: string): LogPoint | null {
   const file = readControlFile(dataDirectory);
   if (!file?.minRecovery) return file?.checkpoint ?? null;
   const { checkpoint, minRecovery } = file;
-  return lsnBytes(minRecovery.lsn) > lsnBytes(checkpoint.lsn) ? minRecovery : checkpoint;
+  return parseLsn(minRecovery.lsn) > parseLsn(checkpoint.lsn) ? minRecovery : checkpoint;
 }
 
 /**
  * Returns null if the WAL is already past the fork, or if the newest timeline does not descend from the WAL's timeline.
  */
-function newestFork(dataDirectory: string, known: LogPoint): Fork | null {
+function findNewestFork(dataDirectory: string, known: LogPoint): Fork | null {
   const timeline = newestTimeline(dataDirectory);
-  const history = new TimelineHistories(dataDirectory).before(timeline);
+  const history = new TimelineHistories(dataDirectory).ancestors(timeline);
   const last = history.at(-1);
   if (!last || !leadsThrough(history, known.timeline, timeline)) return null;
-  const at = Number(lsnBytes(last.endLsn));
-  if (Number(lsnBytes(known.lsn)) > at) return null;
+  const at = Number(parseLsn(last.endLsn));
+  if (Number(parseLsn(known.lsn)) > at) return null;
   const [parent, ...between] = history
-    .filter(({ endLsn }) => Number(lsnBytes(endLsn)) === at)
+    .filter(({ endLsn }) => Number(parseLsn(endLsn)) === at)
     .map((entry) => entry.timeline);
   return parent === undefined ? null : { timeline, at, parent, between };
 }
@@ -111,7 +114,7 @@ function leadsThrough(history: readonly TimelineEnd[], known: number, timeline: 
 }
 
 /** Copies the WAL before the fork into the segment of `timeline` that contains the fork, if that segment exists. */
-function complete(dataDirectory: string, { parent, at }: Fork, timeline: number): void {
+function copyWalBeforeFork(dataDirectory: string, { parent, at }: Fork, timeline: number): void {
   withPages(dataDirectory, parent, (pages) => {
     const { segmentBytes } = pages;
     const begin = at - (at % segmentBytes);

@@ -8,12 +8,12 @@
  */
 import { existsSync } from "node:fs";
 import { join } from "node:path";
-import { lsnBytes } from "#shared/domain/position.ts";
+import { parseLsn } from "#shared/domain/position.ts";
 import { Deadline } from "../../../os/deadline.ts";
 import { writeDurably } from "../../../os/files.ts";
 import { newestTimeline, TimelineHistories } from "./history.ts";
 import { segmentFile, withPages } from "./pages.ts";
-import { endNear } from "./walk.ts";
+import { findEndNear } from "./walk.ts";
 
 const CHECK_EVERY_MS = 2_000;
 const RESTART_EVERY_MS = 60_000;
@@ -30,9 +30,9 @@ interface TornFork {
 /** Returns the first fork at a torn record from the position `fromBytes` on, or null if there is none. */
 function findTornFork(dataDirectory: string, fromBytes: number): TornFork | null {
   const newest = newestTimeline(dataDirectory);
-  const history = new TimelineHistories(dataDirectory).before(newest);
+  const history = new TimelineHistories(dataDirectory).ancestors(newest);
   for (const [index, { timeline: parent, endLsn }] of history.entries()) {
-    const [at, next] = [Number(lsnBytes(endLsn)), history[index + 1]?.timeline ?? newest];
+    const [at, next] = [Number(parseLsn(endLsn)), history[index + 1]?.timeline ?? newest];
     if (at < fromBytes) continue;
     const found = withPages(dataDirectory, parent, (pages) => {
       const { segmentBytes, pageBytes } = pages;
@@ -42,7 +42,7 @@ function findTornFork(dataDirectory: string, fromBytes: number): TornFork | null
       return isFilled && !existsSync(path) ? { parent, at, path } : null;
     });
     // WAL that continues with a complete record has diverged, and must be saved by a rebuild.
-    if (found && endNear(dataDirectory, parent, at) === at) return found;
+    if (found && findEndNear(dataDirectory, parent, at) === at) return found;
   }
   return null;
 }
@@ -60,16 +60,16 @@ export function bypassTornRecord(dataDirectory: string, fromBytes: number): void
 /** Notices that a running standby waits for the rest of a torn record. */
 export class TornRecordDetector {
   #lastApplied = 0;
-  #pause = new Deadline(0);
+  #cooldown = new Deadline(0);
 
   /** Returns true if two checks in a row find the replay at the same torn record. It then pauses, to limit the restarts. */
   isRestartDue(dataDirectory: string, applied: number | null): boolean {
-    if (applied === null || !this.#pause.isOver) return false;
+    if (applied === null || !this.#cooldown.isExpired) return false;
     const isStalled = applied === this.#lastApplied;
     this.#lastApplied = applied;
-    this.#pause = new Deadline(CHECK_EVERY_MS);
+    this.#cooldown = new Deadline(CHECK_EVERY_MS);
     if (!isStalled || findTornFork(dataDirectory, applied)?.at !== applied) return false;
-    this.#pause = new Deadline(RESTART_EVERY_MS);
+    this.#cooldown = new Deadline(RESTART_EVERY_MS);
     return true;
   }
 }

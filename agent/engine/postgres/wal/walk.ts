@@ -6,7 +6,7 @@
  * Records that were written but never flushed count too: they were not acknowledged to any client, and keeping them is
  * harmless.
  */
-import { lsnBytes, lsnOf, type Lsn } from "#shared/domain/position.ts";
+import { parseLsn, formatLsn, type Lsn } from "#shared/domain/position.ts";
 import { crc32c } from "../files/crc32c.ts";
 import { type LogPage, type LogPages, withPages } from "./pages.ts";
 
@@ -25,10 +25,10 @@ const ALIGNMENT = 8;
 const SWITCH_INFO = 0x40;
 const KIND_MASK = 0xf0;
 /** The maximum length of a record, which limits the backward search for a record's start. */
-const LONGEST_RECORD_BYTES = 1_020 * 1_024 * 1_024;
+const MAX_RECORD_BYTES = 1_020 * 1_024 * 1_024;
 
 /** How far a walk has come. All WAL before `end` consists of complete records. */
-export interface WalkedTo {
+export interface WalkPosition {
   end: number;
   /** Where the last record begins, or null if none has been read yet. */
   previous: number | null;
@@ -40,13 +40,13 @@ export interface WalkedTo {
  * Finds a record start from which the WAL can be read forward to `lsn`, a position known to be in the WAL. Returns null
  * if the WAL is unreadable there.
  */
-export function walkFrom(pages: LogPages, lsn: Lsn): WalkedTo | null {
-  const known = Number(lsnBytes(lsn));
+export function findWalkStart(pages: LogPages, lsn: Lsn): WalkPosition | null {
+  const known = Number(parseLsn(lsn));
   const { pageBytes, segmentBytes } = pages;
   // Start here if possible, because the previous segment may already be deleted.
   if (known % segmentBytes === 0 && pages.page(known)?.continuedBytes === 0) return startAt(known);
-  for (let address = pageOf(Math.max(0, known - 1), pageBytes); address >= 0; address -= pageBytes) {
-    if (known - address > LONGEST_RECORD_BYTES) return null;
+  for (let address = pageStart(Math.max(0, known - 1), pageBytes); address >= 0; address -= pageBytes) {
+    if (known - address > MAX_RECORD_BYTES) return null;
     const page = pages.page(address);
     // No pages are written after a WAL switch, but the first page of a segment must exist.
     if (!page && address % segmentBytes === 0) return null;
@@ -58,12 +58,12 @@ export function walkFrom(pages: LogPages, lsn: Lsn): WalkedTo | null {
   return null;
 }
 
-function startAt(address: number): WalkedTo {
+function startAt(address: number): WalkPosition {
   return { end: address, previous: null, isEnd: false };
 }
 
 /** Reads records from `start` until the WAL ends, or at least `limitBytes` have been read. */
-export function walkOn(pages: LogPages, start: WalkedTo, limitBytes: number): WalkedTo {
+export function walkRecords(pages: LogPages, start: WalkPosition, limitBytes: number): WalkPosition {
   let { end, previous } = start;
   while (end - start.end < limitBytes) {
     const record = readRecord(pages, end, previous);
@@ -84,9 +84,9 @@ export function partialBytesBefore(pages: LogPages, end: number): number {
   if (!last) return 0;
   // The last page may be filled exactly by the end of a complete record.
   if (last.headerBytes + aligned(last.continuedBytes) === pageBytes) return 0;
-  const first = walkFrom(pages, lsnOf(BigInt(end - 1)))?.end;
+  const first = findWalkStart(pages, formatLsn(BigInt(end - 1)))?.end;
   if (first === undefined) return 0;
-  const address = pageOf(first, pageBytes);
+  const address = pageStart(first, pageBytes);
   const page = pages.page(address);
   if (!page) return 0;
   for (let at = first - address; at < pageBytes;) {
@@ -102,16 +102,16 @@ export function partialBytesBefore(pages: LogPages, end: number): number {
  * Reads a timeline's records from just before `address`, and returns the byte position at which they end or first pass
  * it. Returns null if the timeline has no WAL there.
  */
-export function endNear(dataDirectory: string, timeline: number, address: number): number | null {
+export function findEndNear(dataDirectory: string, timeline: number, address: number): number | null {
   return withPages(dataDirectory, timeline, (pages) => {
-    const start = walkFrom(pages, lsnOf(BigInt(address)));
-    return start && walkOn(pages, start, address - start.end + 1).end;
+    const start = findWalkStart(pages, formatLsn(BigInt(address)));
+    return start && walkRecords(pages, start, address - start.end + 1).end;
   });
 }
 
 /** The end of a walk as an LSN. */
-export function walkedLsn({ end }: WalkedTo): Lsn {
-  return lsnOf(BigInt(end));
+export function walkedLsn({ end }: WalkPosition): Lsn {
+  return formatLsn(BigInt(end));
 }
 
 /**
@@ -119,7 +119,7 @@ export function walkedLsn({ end }: WalkedTo): Lsn {
  */
 function readRecord(pages: LogPages, from: number, previous: number | null): { begin: number; end: number } | null {
   const { pageBytes } = pages;
-  let address = pageOf(from, pageBytes);
+  let address = pageStart(from, pageBytes);
   let page = pages.page(address);
   if (!page) return null;
   // A page that begins with the rest of an earlier record says so in its header. Otherwise its first record begins
@@ -128,22 +128,22 @@ function readRecord(pages: LogPages, from: number, previous: number | null): { b
   if (from === address && page.continuedBytes > 0) return null;
   let at = begin - address;
   const length = page.bytes.readUInt32LE(at);
-  if (length < RECORD_HEADER_BYTES || length > LONGEST_RECORD_BYTES) return null;
+  if (length < RECORD_HEADER_BYTES || length > MAX_RECORD_BYTES) return null;
   const header = Buffer.alloc(RECORD_HEADER_BYTES);
   let checksum = 0;
   for (let done = 0; ;) {
     const part = page.bytes.subarray(at, Math.min(pageBytes, at + length - done));
     if (done < RECORD_HEADER_BYTES) {
       part.copy(header, done);
-      const isHeaderWhole = done + part.length >= RECORD_HEADER_BYTES;
-      if (isHeaderWhole && !fitsBehind(header, previous, begin)) return null;
+      const isHeaderComplete = done + part.length >= RECORD_HEADER_BYTES;
+      if (isHeaderComplete && !hasValidPreviousPointer(header, previous, begin)) return null;
     }
     checksum = crc32c(part.subarray(Math.max(0, RECORD_HEADER_BYTES - done)), checksum);
     done += part.length;
     at += part.length;
     if (done === length) break;
     address += pageBytes;
-    page = continuation(pages, address, length - done);
+    page = readContinuationPage(pages, address, length - done);
     if (!page) return null;
     at = page.headerBytes;
   }
@@ -152,7 +152,7 @@ function readRecord(pages: LogPages, from: number, previous: number | null): { b
   return { begin, end: isSwitch(header) ? nextSegment(end, pages.segmentBytes) : end };
 }
 
-function continuation(pages: LogPages, address: number, leftBytes: number): LogPage | null {
+function readContinuationPage(pages: LogPages, address: number, leftBytes: number): LogPage | null {
   const page = pages.page(address);
   return page?.continuedBytes === leftBytes ? page : null;
 }
@@ -161,7 +161,7 @@ function continuation(pages: LogPages, address: number, leftBytes: number): LogP
  * Checks the record's pointer to the previous record. A stale record in a recycled file still points to its old
  * position.
  */
-function fitsBehind(header: Buffer, previous: number | null, begin: number): boolean {
+function hasValidPreviousPointer(header: Buffer, previous: number | null, begin: number): boolean {
   const stated = Number(header.readBigUInt64LE(PREVIOUS_AT));
   return previous === null ? stated < begin : stated === previous;
 }
@@ -174,7 +174,7 @@ function nextSegment(end: number, segmentBytes: number): number {
   return Math.ceil(end / segmentBytes) * segmentBytes;
 }
 
-function pageOf(address: number, pageBytes: number): number {
+function pageStart(address: number, pageBytes: number): number {
   return address - (address % pageBytes);
 }
 

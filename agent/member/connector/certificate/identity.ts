@@ -4,8 +4,8 @@
  */
 import { createPrivateKey, X509Certificate } from "node:crypto";
 import { join } from "node:path";
-import { readIdentity, type CertificateFiles } from "#shared/net/served.ts";
-import { issuerOf, issueServer, newKey, pemOf } from "#shared/x509/issue.ts";
+import { readTlsIdentity, type CertificateFiles } from "#shared/net/served.ts";
+import { createIssuer, issueServer, newKey, exportPrivateKeyPem } from "#shared/x509/issue.ts";
 import type { AgentConfig } from "../../../config/config.ts";
 
 const DAY_MS = 86_400_000;
@@ -18,7 +18,7 @@ export interface ConnectorIdentity {
 }
 
 /** Whether this host's connector terminates TLS. */
-export function endsTls({ connector }: Pick<AgentConfig, "connector">): boolean {
+export function terminatesTls({ connector }: Pick<AgentConfig, "connector">): boolean {
   return connector !== undefined && connector.client_tls !== "passthrough";
 }
 
@@ -30,7 +30,7 @@ export function operatorFiles({ connector }: Pick<AgentConfig, "connector">): Ce
 
 /** Throws an Error whose message names the key, the file and the remedy. */
 export function operatorIdentity(files: CertificateFiles): ConnectorIdentity {
-  const { cert, key } = readIdentity(files, KEYS);
+  const { cert, key } = readTlsIdentity(files, KEYS);
   return { source: "operator", pem: { cert, key }, certificate: new X509Certificate(cert) };
 }
 
@@ -40,7 +40,7 @@ export function storedFile({ state_directory }: Pick<AgentConfig, "state_directo
 }
 
 /** Parses a PEM text with a key and its certificate. Throws if either is missing, or they do not match. */
-export function identityIn(pem: string, source: ConnectorIdentity["source"]): ConnectorIdentity {
+export function parseIdentity(pem: string, source: ConnectorIdentity["source"]): ConnectorIdentity {
   const certificate = new X509Certificate(pem);
   if (!certificate.checkPrivateKey(createPrivateKey(pem))) throw new Error("the certificate is for another key");
   return { source, pem: { cert: certificate.toString(), key: pem }, certificate };
@@ -49,7 +49,7 @@ export function identityIn(pem: string, source: ConnectorIdentity["source"]): Co
 /** This is enough for clients that do not verify certificates, which is the default for most. */
 export function selfSignedIdentity(): ConnectorIdentity {
   const key = newKey();
-  const itself = issuerOf(key, "Interrex connector");
+  const itself = createIssuer(key, "Interrex connector");
   const validity = { fromMs: Date.now() - 7 * DAY_MS, untilMs: Date.now() + 3_650 * DAY_MS };
-  return identityIn(pemOf(key) + issueServer(itself, itself, ["localhost"], validity), "self-signed");
+  return parseIdentity(exportPrivateKeyPem(key) + issueServer(itself, itself, ["localhost"], validity), "self-signed");
 }

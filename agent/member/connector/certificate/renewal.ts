@@ -6,16 +6,16 @@ import type { Logger } from "pino";
 import { readIfExists } from "#shared/io/read-file.ts";
 import { isValidNow, type CertificateFiles } from "#shared/net/served.ts";
 import { ConfigError, type AgentConfig } from "../../../config/config.ts";
-import { writeDurably, stampOf } from "../../../os/files.ts";
+import { writeDurably, readFileStamp } from "../../../os/files.ts";
 import {
-  identityIn,
+  parseIdentity,
   operatorFiles,
   operatorIdentity,
   selfSignedIdentity,
   storedFile,
   type ConnectorIdentity,
 } from "./identity.ts";
-import { namesOf } from "./request.ts";
+import { listCertificateNames } from "./request.ts";
 
 const READ_FILES_EVERY_MS = 10_000;
 const READ_ADDRESSES_EVERY_MS = 60_000;
@@ -41,15 +41,15 @@ export class ConnectorCertificate {
   #stamp = "";
   /** The last certificate that this process got from the CA. */
   #issued: { names: string[]; wallMs: number } | null = null;
-  #complaint = "";
+  #lastProblem = "";
   #retryMs = FIRST_RETRY_MS;
 
   /** Throws a ConfigError if the operator's files are unusable and `mayWait` is false. */
   constructor(options: CertificateOptions) {
     this.#options = options;
     this.#files = operatorFiles(options.config);
-    this.#identity = (this.#files ? this.#first(this.#files) : this.#stored()) ?? selfSignedIdentity();
-    void this.#review();
+    this.#identity = (this.#files ? this.#loadInitial(this.#files) : this.#loadStored()) ?? selfSignedIdentity();
+    void this.#refresh();
   }
 
   get identity(): ConnectorIdentity {
@@ -62,7 +62,7 @@ export class ConnectorCertificate {
     if (!this.#files) await this.#renew();
   }
 
-  #first(files: CertificateFiles): ConnectorIdentity | null {
+  #loadInitial(files: CertificateFiles): ConnectorIdentity | null {
     try {
       return operatorIdentity(files);
     } catch (error) {
@@ -71,11 +71,11 @@ export class ConnectorCertificate {
     }
   }
 
-  #stored(): ConnectorIdentity | null {
+  #loadStored(): ConnectorIdentity | null {
     const path = storedFile(this.#options.config);
     try {
       const pem = readIfExists(path);
-      return pem === null ? null : identityIn(pem, "dataservice");
+      return pem === null ? null : parseIdentity(pem, "dataservice");
     } catch {
       this.#options.log.warn(`${path} cannot be used: asking the coordinator for a new certificate`);
       return null;
@@ -83,48 +83,48 @@ export class ConnectorCertificate {
   }
 
   /** Never rejects. */
-  async #review(): Promise<void> {
+  async #refresh(): Promise<void> {
     if (this.#options.ending.aborted) return;
     let waitMs = this.#files ? READ_FILES_EVERY_MS : READ_ADDRESSES_EVERY_MS;
     try {
       if (this.#files) this.#reload(this.#files);
       else await this.#renew();
-      [this.#complaint, this.#retryMs] = ["", FIRST_RETRY_MS];
+      [this.#lastProblem, this.#retryMs] = ["", FIRST_RETRY_MS];
     } catch (error) {
-      this.#complain((error as Error).message);
+      this.#logProblem((error as Error).message);
       waitMs = Math.min(waitMs, this.#retryMs);
       this.#retryMs = 2 * waitMs;
     }
-    setTimeout(() => void this.#review(), waitMs).unref();
+    setTimeout(() => void this.#refresh(), waitMs).unref();
   }
 
   #reload(files: CertificateFiles): void {
-    const stamp = stampOf(files.cert) + stampOf(files.key);
+    const stamp = readFileStamp(files.cert) + readFileStamp(files.key);
     if (stamp === this.#stamp) return;
     const next = operatorIdentity(files);
     if (!isValidNow(next.certificate)) {
       const { validFrom, validTo } = next.certificate;
       throw new Error(`connector.tls_cert_file ${files.cert} is valid only from ${validFrom} to ${validTo}: renew it`);
     }
-    this.#take(next);
+    this.#install(next);
     this.#stamp = stamp;
   }
 
   /** Every agent start requests a new certificate, because the names or the CA may have changed. */
   async #renew(): Promise<void> {
     const { config, certify, ending, log } = this.#options;
-    const names = namesOf(config);
+    const names = listCertificateNames(config);
     const last = this.#issued;
     // The difference is negative after the clock was set back.
     const isFresh = last !== null && Math.abs(Date.now() - last.wallMs) < RENEW_EVERY_MS;
     if (isFresh && names.every((name) => last.names.includes(name))) return;
     const pem = await certify(names);
     if (ending.aborted) return;
-    const next = identityIn(pem, "dataservice");
+    const next = parseIdentity(pem, "dataservice");
     if (!isValidNow(next.certificate)) {
       throw new Error("the new one is not valid now: set the clocks of this host and of the coordinator");
     }
-    this.#take(next);
+    this.#install(next);
     this.#issued = { names, wallMs: Date.now() };
     try {
       writeDurably(storedFile(config), pem);
@@ -134,15 +134,15 @@ export class ConnectorCertificate {
     }
   }
 
-  #take(next: ConnectorIdentity): void {
+  #install(next: ConnectorIdentity): void {
     const { validTo, subjectAltName: names } = next.certificate;
     this.#identity = next;
     this.#options.log.info({ source: next.source, names }, `the connector's certificate is valid until ${validTo}`);
   }
 
-  #complain(why: string): void {
-    if (why === this.#complaint || this.#options.ending.aborted) return;
-    this.#complaint = why;
+  #logProblem(why: string): void {
+    if (why === this.#lastProblem || this.#options.ending.aborted) return;
+    this.#lastProblem = why;
     const { source, certificate } = this.#identity;
     const meanwhile =
       source === "self-signed"

@@ -4,18 +4,18 @@
  */
 import { existsSync } from "node:fs";
 import { dirname, isAbsolute, join } from "node:path";
-import { isCommonSetting, variableOf } from "#shared/domain/host-settings.ts";
-import { keyFiles, missingLibraries, otherSeries, shown, tooLittleMemory } from "../adoption.ts";
-import type { Adopting, Adoption } from "../adoption.ts";
+import { isCommonSetting, toVariableName } from "#shared/domain/host-settings.ts";
+import { chooseKeyFiles, checkLibraries, checkVersionSeries, formatSetting, checkMemory } from "../adoption.ts";
+import type { AdoptionInput, Adoption } from "../adoption.ts";
 import type { Host } from "../host.ts";
 import type { FoundServer } from "../server.ts";
-import { hostFacts } from "../../../engine/configuration.ts";
+import { readHostFacts } from "../../../engine/configuration.ts";
 import { managedChanges } from "../../../engine/binlog/config/files.ts";
 import type { Option } from "../../../engine/binlog/connection/option-file.ts";
-import { isList, optionsInFiles, withoutOptions } from "../../../engine/binlog/server/option-files.ts";
-import { variablesOf } from "./administrator.ts";
-import type { SetupDialect, Variables } from "./dialect.ts";
-import { OwnOptions } from "../../../engine/binlog/config/own-options.ts";
+import { isList, readServerOptionFiles, splitOffOptions } from "../../../engine/binlog/server/option-files.ts";
+import { queryGlobalVariables } from "./administrator.ts";
+import type { SetupDialect, GlobalVariables } from "./dialect.ts";
+import { ManagedOptionFile } from "../../../engine/binlog/config/own-options.ts";
 import { putFile, SetupError, readIfExistsForSetup } from "../../../os/file-changes.ts";
 import type { Task } from "../tasks.ts";
 
@@ -24,7 +24,7 @@ import type { Task } from "../tasks.ts";
  * in that order.
  */
 const ADOPTED = { file: "y-from-primary.cnf", title: "the primary's configuration" };
-const HEAD = [
+const HEADER = [
   "# The primary's configuration when this host joined, where it differed from the other files here. It is yours to change.",
   "# It overrides the files before it. `loose-` lets the server start before the plugin of an option is installed.",
 ];
@@ -43,116 +43,116 @@ const KEY_FILES = /^(?:ssl_(?:ca|capath|cert|key|crl|crlpath)|file_key_managemen
  * Settings that are fixed when the data directory is created, with their defaults. A server with other values cannot
  * open the data.
  */
-const OF_THE_DATA = { lower_case_table_names: "0", innodb_page_size: "16384" };
+const DATA_FORMAT_DEFAULTS = { lower_case_table_names: "0", innodb_page_size: "16384" };
 
 export async function adopt(
   dialect: SetupDialect,
   host: Host,
   found: FoundServer,
-  adopting: Adopting,
+  input: AdoptionInput,
 ): Promise<Adoption> {
-  const { primary, keeps, keepsAll } = adopting;
+  const { primary, keeps, keepsAll } = input;
   const { configFile, account } = found.facts;
-  const place = new OwnOptions(host, configFile, ADOPTED);
-  const path = join(dirname(place.path), ADOPTED.file);
-  const read = (): Option[] => optionsInFiles(dialect.engine, primary.series, configFile);
+  const optionFile = new ManagedOptionFile(host, configFile, ADOPTED);
+  const path = join(dirname(optionFile.path), ADOPTED.file);
+  const read = (): Option[] => readServerOptionFiles(dialect.engine, primary.series, configFile);
   // Ignore the options in the adopted file itself, which an interrupted setup may already have written.
-  const [filed] = withoutOptions(read(), readIfExistsForSetup(path)?.split("\n") ?? []);
-  const own = valuesOf(filed);
-  const agents = new Set(Object.keys(dialect.startSettings).map(variableOf));
+  const [inFiles] = splitOffOptions(read(), readIfExistsForSetup(path)?.split("\n") ?? []);
+  const own = toValueMap(inFiles);
+  const setByAgent = new Set(Object.keys(dialect.startSettings).map(toVariableName));
   const isAdopted = ([option, value]: Option): boolean => {
-    const name = variableOf(option);
+    const name = toVariableName(option);
     const isPath = /(?:^|[=;])\//.test(value ?? "") && !name.startsWith("init_");
     return (
       isCommonSetting(dialect.engine, name) &&
       !NOT_ADOPTED.test(name) &&
       !NO_OPTION.test(name) &&
-      !agents.has(name) &&
+      !setByAgent.has(name) &&
       !keeps(name) &&
       !isPath
     );
   };
-  const theirs = valuesOf(primary.options);
-  const keys = keysOf(adopting, theirs, own);
-  const running: Variables = found.facts.role === "down" ? {} : await variablesOf(found.facts);
+  const primaryValues = toValueMap(primary.options);
+  const keys = chooseKeyOptions(input, primaryValues, own);
+  const running: GlobalVariables = found.facts.role === "down" ? {} : await queryGlobalVariables(found.facts);
   // Whether this host's unused server already has this value without any option.
   const isDefault = ([name, value]: Option): boolean =>
     !own.has(name) &&
     running[name] === value &&
-    !primary.options.some(([other, was]) => variableOf(other) === name && was !== value);
-  const options = differences(
+    !primary.options.some(([other, was]) => toVariableName(other) === name && was !== value);
+  const options = selectChangedOptions(
     [
       // An option that only this host's files set gets the value that the primary runs with.
       ...[...own.keys()].flatMap((name): Option[] =>
-        theirs.has(name) || !(name in primary.running) ? [] : [[name, primary.running[name] ?? ""]],
+        primaryValues.has(name) || !(name in primary.running) ? [] : [[name, primary.running[name] ?? ""]],
       ),
       ...primary.options.filter((option) => !isDefault(option)),
     ]
       .filter(isAdopted)
       .concat(keys.taken),
-    filed,
+    inFiles,
   );
   const managed = primary.managed.filter(isAdopted);
   const plugins = own.get("plugin_dir") ?? running["plugin_dir"] ?? primary.running["plugin_dir"] ?? "";
-  const libraries = missingLibraries(adopting, (name) => existsSync(join(plugins, name)));
+  const libraries = checkLibraries(input, (name) => existsSync(join(plugins, name)));
   const { stdout } = await host.run(join(found.server.binDirectory ?? "", dialect.program), [
     "--no-defaults",
     "--version",
   ]);
   const write = async (): Promise<void> => {
-    const content = [...HEAD, `[${dialect.program}]`, ...options.map(lineOf), ""].join("\n");
+    const content = [...HEADER, `[${dialect.program}]`, ...options.map(formatLooseOption), ""].join("\n");
     // The file may hold passwords, so others must not read it.
     putFile({ path, content, mode: 0o640, owner: { uid: host.container ? account.uid : 0, gid: account.gid } });
     const settings = Object.fromEntries(managed.map(([name, value]) => [name, value ?? "1"]));
     const changes = [
-      ...(path === place.path ? [] : place.put([`!include ${path}`], { what: "", details: [] })),
+      ...(path === optionFile.path ? [] : optionFile.put([`!include ${path}`], { what: "", details: [] })),
       ...managedChanges(configFile, { settings, hba: [] }, account.gid),
     ];
     for (const change of changes) await change.apply();
-    mustBeInForce([...options, ...managed], valuesOf(read()), path);
+    assertInEffect([...options, ...managed], toValueMap(read()), path);
   };
   return {
-    obstacles: [
-      ...otherSeries(adopting, /Ver (\d+\.\d+)/.exec(stdout)?.[1]),
+    blockers: [
+      ...checkVersionSeries(input, /Ver (\d+\.\d+)/.exec(stdout)?.[1]),
       ...(keepsAll ? [] : libraries),
-      ...tooLittleMemory(adopting, "innodb_buffer_pool_size"),
-      ...otherDataFormat(dialect, adopting, own),
-      ...otherZone(adopting),
-      ...keys.obstacles,
+      ...checkMemory(input, "innodb_buffer_pool_size"),
+      ...checkDataFormat(dialect, input, own),
+      ...checkTimeZone(input),
+      ...keys.blockers,
     ],
     tasks: keepsAll ? libraries : keys.tasks,
     details: [
       `into ${path}; this host's other files stay`,
-      ...[...options, ...managed].map(([name, value]) => shown(dialect.engine, variableOf(name), value)),
+      ...[...options, ...managed].map(([name, value]) => formatSetting(dialect.engine, toVariableName(name), value)),
     ],
     write,
   };
 }
 
 /** Maps each variable to its value. If an option is repeated, the last one wins. */
-function valuesOf(options: readonly Option[]): Map<string, string | null> {
-  return new Map(options.map(([name, value]) => [variableOf(name), value]));
+function toValueMap(options: readonly Option[]): Map<string, string | null> {
+  return new Map(options.map(([name, value]) => [toVariableName(name), value]));
 }
 
 /** Returns the options of `wanted` that are not overridden by a later one, and that `inFiles` does not already have. */
-function differences(wanted: readonly Option[], filed: readonly Option[]): Option[] {
-  const own = valuesOf(filed);
+function selectChangedOptions(wanted: readonly Option[], inFiles: readonly Option[]): Option[] {
+  const own = toValueMap(inFiles);
   return wanted.filter(([option, value], at) => {
-    const name = variableOf(option);
-    const isSame = ([other]: Option) => variableOf(other) === name;
-    if (isList(name)) return !filed.some((each) => isSame(each) && each[1] === value);
+    const name = toVariableName(option);
+    const isSame = ([other]: Option) => toVariableName(other) === name;
+    if (isList(name)) return !inFiles.some((each) => isSame(each) && each[1] === value);
     return wanted.findLastIndex(isSame) === at && own.get(name) !== value;
   });
 }
 
-function lineOf([name, value]: Option): string {
+function formatLooseOption([name, value]: Option): string {
   const escaped = value?.replaceAll(/["\\]/g, "\\$&").replaceAll("\n", "\\n").replaceAll("\r", "\\r");
   const text = escaped === undefined ? "" : ` = ${/^[\w.,:+/-]+$/.test(escaped) ? escaped : `"${escaped}"`}`;
-  return `loose-${variableOf(name)}${text}`;
+  return `loose-${toVariableName(name)}${text}`;
 }
 
-function mustBeInForce(written: readonly Option[], now: ReadonlyMap<string, string | null>, path: string): void {
-  const overridden = [...valuesOf(written)].filter(([name, value]) => !isList(name) && now.get(name) !== value);
+function assertInEffect(written: readonly Option[], now: ReadonlyMap<string, string | null>, path: string): void {
+  const overridden = [...toValueMap(written)].filter(([name, value]) => !isList(name) && now.get(name) !== value);
   if (overridden.length === 0) return;
   const names = overridden.map(([name]) => name).join(",");
   throw new SetupError([
@@ -160,35 +160,37 @@ function mustBeInForce(written: readonly Option[], now: ReadonlyMap<string, stri
   ]);
 }
 
-function keysOf(
-  adopting: Adopting,
-  theirs: ReadonlyMap<string, string | null>,
+function chooseKeyOptions(
+  input: AdoptionInput,
+  primaryValues: ReadonlyMap<string, string | null>,
   own: ReadonlyMap<string, string | null>,
-): ReturnType<typeof keyFiles> {
-  const pathIn = (value: string | null | undefined) => value?.replace(/^FILE:/, "") ?? "";
-  const named = [...theirs].filter(([name, value]) => KEY_FILES.test(name) && isAbsolute(pathIn(value)));
-  const paths = named.map(([name, value]) => [name, pathIn(value)] as const);
-  const found = keyFiles(adopting, paths, (name) => pathIn(own.get(name)));
-  return { ...found, taken: found.taken.map(([name]) => [name, theirs.get(name) ?? ""]) };
+): ReturnType<typeof chooseKeyFiles> {
+  const stripFilePrefix = (value: string | null | undefined) => value?.replace(/^FILE:/, "") ?? "";
+  const named = [...primaryValues].filter(
+    ([name, value]) => KEY_FILES.test(name) && isAbsolute(stripFilePrefix(value)),
+  );
+  const paths = named.map(([name, value]) => [name, stripFilePrefix(value)] as const);
+  const found = chooseKeyFiles(input, paths, (name) => stripFilePrefix(own.get(name)));
+  return { ...found, taken: found.taken.map(([name]) => [name, primaryValues.get(name) ?? ""]) };
 }
 
-function otherDataFormat(
+function checkDataFormat(
   { program }: SetupDialect,
-  { primary, keeps }: Adopting,
+  { primary, keeps }: AdoptionInput,
   own: ReadonlyMap<string, string | null>,
 ): Task[] {
-  const numberOf = (value: string) => Number.parseInt(value, 10) * (/k$/i.test(value) ? 1_024 : 1);
-  const lines = Object.entries(OF_THE_DATA).flatMap(([name, usual]) => {
-    const [wanted, value] = [Number(primary.running[name]), own.has(name) ? (own.get(name) ?? "1") : usual];
-    return keeps(name) && numberOf(value) !== wanted ? [`${name} = ${wanted}`] : [];
+  const parseSize = (value: string) => Number.parseInt(value, 10) * (/k$/i.test(value) ? 1_024 : 1);
+  const lines = Object.entries(DATA_FORMAT_DEFAULTS).flatMap(([name, defaultValue]) => {
+    const [wanted, value] = [Number(primary.running[name]), own.has(name) ? (own.get(name) ?? "1") : defaultValue];
+    return keeps(name) && parseSize(value) !== wanted ? [`${name} = ${wanted}`] : [];
   });
   const why =
     "A copy needs the values with which the primary's data was made. Write this to an option file, and do not restart the server";
   return lines.length === 0 ? [] : [{ why, lines: [`[${program}]`, ...lines] }];
 }
 
-function otherZone({ primary: { running, zone }, keeps }: Adopting): Task[] {
-  const here = hostFacts().zone;
+function checkTimeZone({ primary: { running, zone }, keeps }: AdoptionInput): Task[] {
+  const here = readHostFacts().zone;
   if (running["default_time_zone"] !== "SYSTEM" || keeps("default_time_zone") || here.offsets === zone.offsets)
     return [];
   const name = zone.name.replaceAll(/[^\w/+-]/g, "");

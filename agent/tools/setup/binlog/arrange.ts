@@ -1,55 +1,55 @@
 /** Plans the changes that a MariaDB or MySQL server needs so that any member can replicate from any other. */
 import { ENGINES } from "#shared/domain/engines.ts";
-import { streamNameOf } from "#shared/domain/successor.ts";
+import { buildStreamName } from "#shared/domain/successor.ts";
 import { putBlock } from "../../../os/file-blocks.ts";
 import { restartOrAsk, timeoutError } from "../changes.ts";
 import { passwordsFile, type Host } from "../host.ts";
 import type { Arranged, Arrangement, FoundServer, ServerFacts } from "../server.ts";
 import { isEmptyDirectory } from "../unit-files.ts";
 import { isEnabled } from "../../../engine/binlog/connection/connection.ts";
-import { followerIdOf } from "../../../engine/binlog/replication/server-id.ts";
+import { replicaServerId } from "../../../engine/binlog/replication/server-id.ts";
 import { replicaStatus } from "../../../engine/binlog/replication/status.ts";
 import { loggingSettings } from "../../../engine/binlog/settings.ts";
-import { ask, variablesOf } from "./administrator.ts";
-import type { SetupDialect, Variables } from "./dialect.ts";
-import { OwnOptions } from "../../../engine/binlog/config/own-options.ts";
-import { isUnreachable, liveChanges, liveSettings, unsupported } from "./requirements.ts";
+import { queryAsAdmin, queryGlobalVariables } from "./administrator.ts";
+import type { SetupDialect, GlobalVariables } from "./dialect.ts";
+import { ManagedOptionFile } from "../../../engine/binlog/config/own-options.ts";
+import { listensOnlyLocally, liveChanges, liveSettings, unsupported } from "./requirements.ts";
 import { LOGIN_BLOCK } from "../../../engine/replication-login.ts";
 import { SetupError, type Change } from "../../../os/file-changes.ts";
-import { taskLines } from "../tasks.ts";
+import { formatTasks } from "../tasks.ts";
 
 /** The accounts that the servers and their packages create. */
-const PACKAGED =
+const BUILT_IN_ACCOUNTS =
   "'', 'root', 'mysql', 'mariadb.sys', 'PUBLIC', 'mysql.sys', 'mysql.session', 'mysql.infoschema', 'debian-sys-maint'";
 
-const USE_SQL = (accounts: string): string => `
+const USAGE_SQL = (accounts: string): string => `
   SELECT (SELECT COUNT(*) FROM information_schema.processlist WHERE id <> CONNECTION_ID() AND user NOT IN ('system user', 'event_scheduler')
       AND NOT (user = 'root' AND host = 'localhost')) AS sessions,
-    (SELECT COUNT(*) FROM ${accounts} WHERE user NOT IN (${PACKAGED}) AND user NOT LIKE 'interrex%') AS accounts,
+    (SELECT COUNT(*) FROM ${accounts} WHERE user NOT IN (${BUILT_IN_ACCOUNTS}) AND user NOT LIKE 'interrex%') AS accounts,
     (SELECT COUNT(*) FROM information_schema.schemata WHERE schema_name NOT IN ('mysql', 'sys', 'test', 'information_schema', 'performance_schema'))
       + (SELECT COUNT(*) FROM information_schema.tables WHERE table_schema = 'test') AS objects`;
 
-type Use = Record<"sessions" | "accounts" | "objects", number>;
+type ServerUsage = Record<"sessions" | "accounts" | "objects", number>;
 
 /**
  * Counts the sessions, accounts and objects beyond those of a fresh installation. Returns null if the server is down.
  */
-export async function useOf(dialect: SetupDialect, { server, facts }: FoundServer): Promise<Use | null> {
+export async function queryUsage(dialect: SetupDialect, { server, facts }: FoundServer): Promise<ServerUsage | null> {
   if (facts.role === "down") return null;
   if (facts.hasTimedOut) throw timeoutError(server.name);
-  if (facts.trouble !== null)
+  if (facts.queryError !== null)
     throw new SetupError([
-      `${ENGINES[dialect.engine].title} does not let root in: ${facts.trouble}`,
+      `${ENGINES[dialect.engine].title} does not let root in: ${facts.queryError}`,
       "Write its password to /etc/interrex/passwords, mode 600: the lines [root] and password = PASSWORD",
     ]);
-  const [{ sessions, accounts, objects } = {}] = await ask(facts, USE_SQL(dialect.accounts.table));
+  const [{ sessions, accounts, objects } = {}] = await queryAsAdmin(facts, USAGE_SQL(dialect.accounts.table));
   return { sessions: Number(sessions), accounts: Number(accounts), objects: Number(objects) };
 }
 
 export async function isUnused(dialect: SetupDialect, host: Host, found: FoundServer): Promise<boolean> {
   if (isEmptyDirectory(host, found.server.dataDirectory)) return true;
-  const use = await useOf(dialect, found);
-  return use !== null && Object.values(use).every((count) => count === 0);
+  const usage = await queryUsage(dialect, found);
+  return usage !== null && Object.values(usage).every((count) => count === 0);
 }
 
 export async function arrange(
@@ -62,53 +62,61 @@ export async function arrange(
   const { member, streamTag, isCopied } = wanted;
   // On MariaDB the ID includes the stream tag: of two replicas with one server ID it disconnects the older, and a
   // replaced host may still be replicating. MySQL counts the acknowledgements of one ID only once.
-  const serverId = followerIdOf(1, dialect.engine === "mariadb" ? streamNameOf(member, streamTag) : member);
-  const use = await useOf(dialect, found);
-  const variables = use === null ? null : await variablesOf(facts);
-  mustBeArrangeable(dialect, variables, isCopied);
+  const serverId = replicaServerId(1, dialect.engine === "mariadb" ? buildStreamName(member, streamTag) : member);
+  const usage = await queryUsage(dialect, found);
+  const variables = usage === null ? null : await queryGlobalVariables(facts);
+  assertSupported(dialect, variables, isCopied);
   const own = await dialect.arrange(host, { facts, variables }, wanted);
   const missing = loggingSettings(dialect.engine).filter(({ name }) => !isEnabled(variables?.[name]));
   const lines = [
     ...missing.map(({ name, wanted: value }) => `${name} = ${value}`),
     ...(isCopied || !isEnabled(variables?.["log_bin"]) ? [`server_id = ${serverId}`] : []),
-    ...(isUnreachable(facts) ? ["bind-address = 0.0.0.0"] : []),
+    ...(listensOnlyLocally(facts) ? ["bind-address = 0.0.0.0"] : []),
     ...own.afterRestart,
   ];
   const live = liveSettings(dialect).map(({ line }) => line);
-  const file = new OwnOptions(host, facts.configFile, { file: dialect.replicationFile, title: "replication" });
+  const file = new ManagedOptionFile(host, facts.configFile, { file: dialect.replicationFile, title: "replication" });
   // Keep the lines that an interrupted setup has written. They may be in effect by now, and so no longer appear to be
   // missing.
   const settings = [...new Set([...file.settings, ...lines, ...live, ...own.others])];
-  const head = "# Written by `rex agent setup --join`. Replication needs it, also without Interrex.";
-  const changes = file.put([head, `[${dialect.program}]`, ...settings], {
+  const header = "# Written by `rex agent setup --join`. Replication needs it, also without Interrex.";
+  const changes = file.put([header, `[${dialect.program}]`, ...settings], {
     what: `write ${file.path}`,
     details: settings,
   });
   const restart =
-    isCopied || lines.length === 0 ? { changes: [], tasks: [] } : restartOrAsk(host, server, use?.sessions === 0);
-  if (restart.tasks.length > 0) return { changes, tasks: restart.tasks, words: {} };
-  if (variables !== null && !isCopied && lines.length === 0) changes.push(...(await tell(dialect, facts, variables)));
+    isCopied || lines.length === 0 ? { changes: [], tasks: [] } : restartOrAsk(host, server, usage?.sessions === 0);
+  if (restart.tasks.length > 0) return { changes, tasks: restart.tasks, options: {} };
+  if (variables !== null && !isCopied && lines.length === 0)
+    changes.push(...(await planLiveChanges(dialect, facts, variables)));
   const login = await arrangeLogin(dialect, host, found, wanted);
   return {
     changes: [...changes, ...restart.changes, ...own.changes, ...login.changes],
     tasks: own.tasks,
-    words: { rebuild: "clone", ...login.words },
+    options: { rebuild: "clone", ...login.options },
   };
 }
 
-async function tell(dialect: SetupDialect, facts: ServerFacts, variables: Variables): Promise<Change[]> {
-  const { statements } = liveChanges(dialect, { variables, replica: await replicaStatus((sql) => ask(facts, sql)) });
+async function planLiveChanges(
+  dialect: SetupDialect,
+  facts: ServerFacts,
+  variables: GlobalVariables,
+): Promise<Change[]> {
+  const { statements } = liveChanges(dialect, {
+    variables,
+    replica: await replicaStatus((sql) => queryAsAdmin(facts, sql)),
+  });
   if (statements.length === 0) return [];
-  const apply = async (): Promise<void> => void (await ask(facts, ...statements));
+  const apply = async (): Promise<void> => void (await queryAsAdmin(facts, ...statements));
   return [{ what: "give the running server these settings: no session is interrupted", details: [], apply }];
 }
 
-function mustBeArrangeable(dialect: SetupDialect, variables: Variables | null, isCopied: boolean): void {
+function assertSupported(dialect: SetupDialect, variables: GlobalVariables | null, isCopied: boolean): void {
   const { title } = ENGINES[dialect.engine];
   if (variables === null && !isCopied)
     throw new SetupError([`${title} is down: start it, then run this command again`]);
   const refusal = variables && unsupported(dialect, variables);
-  if (refusal) throw new SetupError([`${title} cannot be taken over. Nothing was changed.`, ...taskLines([refusal])]);
+  if (refusal) throw new SetupError([`${title} cannot be taken over. Nothing was changed.`, ...formatTasks([refusal])]);
 }
 
 async function arrangeLogin(
@@ -117,8 +125,8 @@ async function arrangeLogin(
   { facts }: FoundServer,
   { login, isPrimary }: Arrangement,
 ): Promise<Omit<Arranged, "tasks">> {
-  if (login === null) return { changes: [], words: {} };
-  const [name, password] = [login.name, dialect.passwordOf(login.password)];
+  if (login === null) return { changes: [], options: {} };
+  const [name, password] = [login.name, dialect.derivePassword(login.password)];
   const lines = [`[${name}]`, `password = ${password}`];
   const block = { title: LOGIN_BLOCK, lines, place: "last", isSecret: true } as const;
   return {
@@ -126,6 +134,6 @@ async function arrangeLogin(
       ...putBlock(passwordsFile(host), block, { uid: 0, gid: 0, mode: 0o600 }),
       ...(isPrimary ? await dialect.makeAccount(facts, { name, password }) : []),
     ],
-    words: { replicationUser: name, passwordFile: passwordsFile(host) },
+    options: { replicationUser: name, passwordFile: passwordsFile(host) },
   };
 }

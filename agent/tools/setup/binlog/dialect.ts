@@ -1,13 +1,13 @@
 /** What setup does differently for MariaDB and for MySQL. `setup.ts` of each engine supplies it. */
 import type { Host } from "../host.ts";
 import type { Arrangement, ServerFacts } from "../server.ts";
-import type { OwnChecks } from "../../../engine/binlog/check.ts";
+import type { EngineChecks } from "../../../engine/binlog/check.ts";
 import type { Row } from "../../../engine/binlog/connection/connection.ts";
-import type { Variables } from "../../../engine/binlog/support.ts";
+import type { GlobalVariables } from "../../../engine/binlog/support.ts";
 import type { Change } from "../../../os/file-changes.ts";
 import type { Task } from "../tasks.ts";
 
-export type { Variables };
+export type { GlobalVariables };
 
 export interface SetupDialect {
   engine: "mariadb" | "mysql";
@@ -19,7 +19,7 @@ export interface SetupDialect {
   client: string;
   /** The names that packages give to the server's systemd unit. */
   units: readonly string[];
-  checks: Pick<OwnChecks, "needs" | "serviceTable" | "copyRights">;
+  checks: Pick<EngineChecks, "needs" | "serviceTable" | "copyRights">;
   /** The table of accounts, and the SQL condition for accounts that require TLS. */
   accounts: { table: string; needsTls: string };
   /** The variables that a replica refuses to change while its SQL thread runs. */
@@ -32,22 +32,25 @@ export interface SetupDialect {
    * Lists the engine-specific reasons why a server cannot be managed. `formatCommand` builds the client command line
    * for a statement.
    */
-  unfit: (server: { variables: Variables; replica: Row | undefined }, typed: (sql: string) => string) => Task[];
+  findBlockers: (
+    server: { variables: GlobalVariables; replica: Row | undefined },
+    formatCommand: (sql: string) => string,
+  ) => Task[];
   /** Derives the password of the account that `--join` creates from the password that the coordinator provides. */
-  passwordOf: (given: string) => string;
+  derivePassword: (given: string) => string;
   /** Plans to create the replication account. Returns no change if the account is already correct. */
   makeAccount: (facts: ServerFacts, login: { name: string; password: string }) => Promise<Change[]>;
   /** Plans the engine-specific part of `--join`. `variables` is null while the server is down. Throws a SetupError. */
   arrange: (
     host: Host,
-    server: { facts: ServerFacts; variables: Variables | null },
+    server: { facts: ServerFacts; variables: GlobalVariables | null },
     wanted: Arrangement,
-  ) => Promise<Arranging>;
+  ) => Promise<DialectArrangement>;
   /** Plans to undo what the agent has set in the server itself, and lists what is left for the operator to undo. */
-  giveBack: (facts: ServerFacts) => { changes: Change[]; tasks: Task[] };
+  restore: (facts: ServerFacts) => { changes: Change[]; tasks: Task[] };
 }
 
-export interface Arranging {
+export interface DialectArrangement {
   /** The lines for the option file that need a restart. `others` holds those that do not. */
   afterRestart: string[];
   others: string[];

@@ -2,17 +2,17 @@
 import { existsSync } from "node:fs";
 import type { Host } from "../host.ts";
 import type { Arrangement, ServerFacts, Software } from "../server.ts";
-import { quoted, type Row } from "../../../engine/binlog/connection/connection.ts";
-import { socketPathOf } from "../../../engine/binlog/options.ts";
+import { quoteString, type Row } from "../../../engine/binlog/connection/connection.ts";
+import { getSocketPath } from "../../../engine/binlog/options.ts";
 import { tryLogins } from "../../../engine/binlog/replication/login.ts";
-import { channelOf, forChannel } from "../../../engine/binlog/replication/status.ts";
-import { ask, commandFor } from "./administrator.ts";
-import type { Arranging, Variables } from "./dialect.ts";
+import { getChannelName, forChannel } from "../../../engine/binlog/replication/status.ts";
+import { queryAsAdmin, formatClientCommand } from "./administrator.ts";
+import type { DialectArrangement, GlobalVariables } from "./dialect.ts";
 import { softwareFor } from "./software.ts";
 import { MYSQL_CHECKS } from "../../../engine/mysql/check.ts";
-import { AT_EACH_START, START_SETTINGS } from "../../../engine/mysql/start.ts";
+import { PERSISTED_AS_ON, START_SETTINGS } from "../../../engine/mysql/start.ts";
 import { mysqlPassword } from "../../../engine/binlog/replication/login-password.ts";
-import { type Change, on } from "../../../os/file-changes.ts";
+import { type Change, hostPath } from "../../../os/file-changes.ts";
 import { unfitError, type Task } from "../tasks.ts";
 
 const CLIENT = { client: "mysql" };
@@ -21,7 +21,7 @@ const CLIENT = { client: "mysql" };
  * These options are used only when the agent starts the server. A plugin that is loaded twice causes an error in the
  * log.
  */
-const AGENTS_OWN = /^(?:plugin-load|loose-|replicate-same-server-id|event-scheduler)/;
+const AGENT_ONLY_OPTIONS = /^(?:plugin-load|loose-|replicate-same-server-id|event-scheduler)/;
 
 export const MYSQL: Software = softwareFor({
   ...CLIENT,
@@ -33,20 +33,23 @@ export const MYSQL: Software = softwareFor({
   notWhileApplying: ["binlog_format"],
   // This must sort after the packages' file, which is called mysqld.cnf.
   replicationFile: "z-interrex-replication.cnf",
-  startSettings: Object.fromEntries(Object.entries(START_SETTINGS).filter(([name]) => !AGENTS_OWN.test(name))),
-  unfit: ({ variables, replica }, typed) => [...withoutGtids(variables, typed), ...byPosition(replica, typed)],
-  passwordOf: mysqlPassword,
+  startSettings: Object.fromEntries(Object.entries(START_SETTINGS).filter(([name]) => !AGENT_ONLY_OPTIONS.test(name))),
+  findBlockers: ({ variables, replica }, formatCommand) => [
+    ...enableGtidTasks(variables, formatCommand),
+    ...autoPositionTasks(replica, formatCommand),
+  ],
+  derivePassword: mysqlPassword,
   makeAccount,
   arrange,
-  giveBack,
+  restore: resetPersisted,
 });
 
-type Typed = (sql: string) => string;
+type FormatCommand = (sql: string) => string;
 
 const GTID_MODES = ["OFF", "OFF_PERMISSIVE", "ON_PERMISSIVE", "ON"];
 
 /** Lists the steps that enable GTIDs online. No server's `gtid_mode` may be more than one step ahead of another's. */
-function withoutGtids(variables: Variables, typed: Typed): Task[] {
+function enableGtidTasks(variables: GlobalVariables, formatCommand: FormatCommand): Task[] {
   const mode = variables["gtid_mode"] ?? "";
   if (mode === "ON") return [];
   const steps = [
@@ -54,15 +57,18 @@ function withoutGtids(variables: Variables, typed: Typed): Task[] {
     ...GTID_MODES.slice(GTID_MODES.indexOf(mode) + 1).map((next) => `gtid_mode = ${next}`),
   ];
   const why = `gtid_mode is ${mode}. Run each line on all servers before the next, and the last when all replicas have applied what was written before. No session is interrupted, but statements that GTIDs do not allow fail from then on`;
-  return [{ why, lines: steps.map((step) => typed(`SET PERSIST ${step}`)) }];
+  return [{ why, lines: steps.map((step) => formatCommand(`SET PERSIST ${step}`)) }];
 }
 
-function byPosition(replica: Row | undefined, typed: Typed): Task[] {
+function autoPositionTasks(replica: Row | undefined, formatCommand: FormatCommand): Task[] {
   if (replica === undefined || Number(replica["Auto_Position"]) === 1) return [];
-  const channel = channelOf(replica) === "" ? "" : ` ${forChannel(replica)}`;
+  const channel = getChannelName(replica) === "" ? "" : ` ${forChannel(replica)}`;
   const change = `STOP REPLICA; CHANGE REPLICATION SOURCE TO SOURCE_AUTO_POSITION = 1${channel}; START REPLICA`;
   return [
-    { why: "It replicates by file and position. When all servers have gtid_mode = ON, run", lines: [typed(change)] },
+    {
+      why: "It replicates by file and position. When all servers have gtid_mode = ON, run",
+      lines: [formatCommand(change)],
+    },
   ];
 }
 
@@ -71,25 +77,28 @@ async function makeAccount(
   facts: ServerFacts,
   { name, password }: { name: string; password: string },
 ): Promise<Change[]> {
-  const rights = `SELECT 1 FROM mysql.global_grants WHERE user = ${quoted(name)} AND priv = 'BACKUP_ADMIN'`;
-  const login = { at: { socketPath: socketPathOf(facts) }, user: name, password: () => password };
-  if ((await ask(facts, rights)).length > 0 && (await tryLogins([login])).trial === "accepted") return [];
+  const rights = `SELECT 1 FROM mysql.global_grants WHERE user = ${quoteString(name)} AND priv = 'BACKUP_ADMIN'`;
+  const login = { at: { socketPath: getSocketPath(facts) }, user: name, password: () => password };
+  if ((await queryAsAdmin(facts, rights)).length > 0 && (await tryLogins([login])).trial === "accepted") return [];
   const account = `${name}@'%'`;
-  const identified = `${account} IDENTIFIED BY ${quoted(password)} PASSWORD EXPIRE NEVER`;
+  const identified = `${account} IDENTIFIED BY ${quoteString(password)} PASSWORD EXPIRE NEVER`;
   const apply = async (): Promise<void> => {
-    const known = await ask(facts, `SELECT 1 FROM mysql.user WHERE user = ${quoted(name)} AND host = '%'`);
-    const statement = `${known.length > 0 ? "ALTER" : "CREATE"} USER ${identified}`;
-    await ask(facts, statement, `GRANT REPLICATION SLAVE, BACKUP_ADMIN ON *.* TO ${account}`);
+    const existing = await queryAsAdmin(
+      facts,
+      `SELECT 1 FROM mysql.user WHERE user = ${quoteString(name)} AND host = '%'`,
+    );
+    const statement = `${existing.length > 0 ? "ALTER" : "CREATE"} USER ${identified}`;
+    await queryAsAdmin(facts, statement, `GRANT REPLICATION SLAVE, BACKUP_ADMIN ON *.* TO ${account}`);
   };
   return [{ what: `create the account ${account}, which may replicate and copy`, details: [], apply }];
 }
 
 async function arrange(
   host: Host,
-  { facts, variables }: { facts: ServerFacts; variables: Variables | null },
+  { facts, variables }: { facts: ServerFacts; variables: GlobalVariables | null },
   { isPrimary, isCopied }: Arrangement,
-): Promise<Arranging> {
-  const steps = variables === null ? [] : withoutGtids(variables, (sql) => commandFor(CLIENT, facts, sql));
+): Promise<DialectArrangement> {
+  const steps = variables === null ? [] : enableGtidTasks(variables, (sql) => formatClientCommand(CLIENT, facts, sql));
   // Restarting a server with GTIDs enabled would break its existing replication.
   if (steps.length > 0 && (facts.upstream !== null || facts.replicas.length > 0)) throw unfitError("MySQL", steps);
   return {
@@ -102,16 +111,17 @@ async function arrange(
 }
 
 function installClone(facts: ServerFacts): Change {
-  const apply = async (): Promise<void> => void (await ask(facts, "INSTALL PLUGIN clone SONAME 'mysql_clone.so'"));
+  const apply = async (): Promise<void> =>
+    void (await queryAsAdmin(facts, "INSTALL PLUGIN clone SONAME 'mysql_clone.so'"));
   return { what: "install the plugin clone, with which the other members copy this server", details: [], apply };
 }
 
 /** Holds the login of `debian-sys-maint`, whose password Ubuntu's package generates for each host. */
-const DEBIANS_LOGIN = "/etc/mysql/debian.cnf";
+const DEBIAN_LOGIN_FILE = "/etc/mysql/debian.cnf";
 
 function afterCopy(host: Host): Task[] {
-  if (!existsSync(on(host, DEBIANS_LOGIN))) return [];
-  const why = `A copy has the accounts of the primary. Replace ${DEBIANS_LOGIN} by that of the primary's host, or log rotation and the package's scripts cannot log in`;
+  if (!existsSync(hostPath(host, DEBIAN_LOGIN_FILE))) return [];
+  const why = `A copy has the accounts of the primary. Replace ${DEBIAN_LOGIN_FILE} by that of the primary's host, or log rotation and the package's scripts cannot log in`;
   return [{ why, lines: [], isAdvice: true }];
 }
 
@@ -119,19 +129,29 @@ function afterCopy(host: Host): Task[] {
  * Resets the variables that the agent has persisted. Only a server that is known to be the primary starts writable
  * again.
  */
-function giveBack(facts: ServerFacts): { changes: Change[]; tasks: Task[] } {
-  const resetting = (names: string[]): string[] => names.map((name) => `RESET PERSIST IF EXISTS ${name}`);
-  const isAsked = facts.role !== "down" && facts.trouble === null;
-  const now = AT_EACH_START.filter((name) => isAsked && (facts.role === "primary" || !name.endsWith("read_only")));
-  const left = AT_EACH_START.filter((name) => !now.includes(name));
-  const apply = async (): Promise<void> => void (await ask(facts, ...resetting(now)));
-  const why = `The server keeps starting with ${left.join(", ")}. To change that, run this while the server is up`;
+function resetPersisted(facts: ServerFacts): { changes: Change[]; tasks: Task[] } {
+  const resetStatements = (names: string[]): string[] => names.map((name) => `RESET PERSIST IF EXISTS ${name}`);
+  const isReachable = facts.role !== "down" && facts.queryError === null;
+  const toReset = PERSISTED_AS_ON.filter(
+    (name) => isReachable && (facts.role === "primary" || !name.endsWith("read_only")),
+  );
+  const remaining = PERSISTED_AS_ON.filter((name) => !toReset.includes(name));
+  const apply = async (): Promise<void> => void (await queryAsAdmin(facts, ...resetStatements(toReset)));
+  const why = `The server keeps starting with ${remaining.join(", ")}. To change that, run this while the server is up`;
   return {
     changes:
-      now.length === 0 ? [] : [{ what: `take ${now.join(", ")} out of the persisted variables`, details: [], apply }],
-    tasks:
-      left.length === 0
+      toReset.length === 0
         ? []
-        : [{ why, lines: [commandFor(CLIENT, facts, resetting(left).join("; "))], isAdvice: isAsked }],
+        : [{ what: `take ${toReset.join(", ")} out of the persisted variables`, details: [], apply }],
+    tasks:
+      remaining.length === 0
+        ? []
+        : [
+            {
+              why,
+              lines: [formatClientCommand(CLIENT, facts, resetStatements(remaining).join("; "))],
+              isAdvice: isReachable,
+            },
+          ],
   };
 }

@@ -1,80 +1,83 @@
 /** Explains why a MariaDB or MySQL server cannot be taken over as it is, with the commands and options that fix it. */
 import { ENGINES } from "#shared/domain/engines.ts";
-import { passwordOf } from "../../../engine/binlog/connection/option-file.ts";
+import { readPassword } from "../../../engine/binlog/connection/option-file.ts";
 import { isEnabled, type Row } from "../../../engine/binlog/connection/connection.ts";
-import { loggingSettings, settingsOf } from "../../../engine/binlog/settings.ts";
-import { linesOfReplica } from "../../../engine/binlog/replication/tls-clause.ts";
-import { judgeVariables } from "../../../engine/binlog/support.ts";
+import { loggingSettings, listRequiredSettings } from "../../../engine/binlog/settings.ts";
+import { formatReplicaTlsLines } from "../../../engine/binlog/replication/tls-clause.ts";
+import { evaluateVariables } from "../../../engine/binlog/support.ts";
 import { timeoutError } from "../changes.ts";
 import { passwordsFile, type Host } from "../host.ts";
 import type { FoundServer, ServerFacts } from "../server.ts";
 import { isEmptyDirectory } from "../unit-files.ts";
-import { commandFor } from "./administrator.ts";
-import type { SetupDialect, Variables } from "./dialect.ts";
-import { isInner } from "../../../os/networks.ts";
+import { formatClientCommand } from "./administrator.ts";
+import type { SetupDialect, GlobalVariables } from "./dialect.ts";
+import { isLoopbackAddress } from "../../../os/networks.ts";
 import { type Task, unfitError } from "../tasks.ts";
-import { type EngineCheck, formatVerdict } from "../../../engine/requirements.ts";
+import { type EngineCheck, formatFinding } from "../../../engine/requirements.ts";
 
 /** Returns why this server cannot be managed whatever its settings, or null if it is supported. */
-export function unsupported(dialect: SetupDialect, variables: Variables): Task | null {
-  const { level, found, remedy } = judgeVariables(dialect.checks.needs, variables);
+export function unsupported(dialect: SetupDialect, variables: GlobalVariables): Task | null {
+  const { level, found, remedy } = evaluateVariables(dialect.checks.needs, variables);
   if (level !== "fail") return null;
   return { why: remedy === undefined ? found : `version: ${found}: ${remedy}`, lines: [] };
 }
 
 /** Lists what the operator must change first. `replica` is the server's row of SHOW REPLICA STATUS. */
-export function unfitness(
+export function findBinlogBlockers(
   dialect: SetupDialect,
   facts: ServerFacts,
-  { variables, replica }: { variables: Variables; replica: Row | undefined },
+  { variables, replica }: { variables: GlobalVariables; replica: Row | undefined },
 ): Task[] {
-  const typed = (sql: string): string => commandFor(dialect, facts, sql);
+  const formatCommand = (sql: string): string => formatClientCommand(dialect, facts, sql);
   const receiving = replica?.["Slave_IO_Running"] === "No" ? undefined : replica;
-  const tasks = [...withoutRestart(dialect, { variables, replica }, typed), ...withRestart(dialect, variables)];
+  const tasks = [
+    ...liveChangeTasks(dialect, { variables, replica }, formatCommand),
+    ...restartTasks(dialect, variables),
+  ];
   if (receiving && !isEnabled(variables["read_only"])) {
     const why = `It replicates from ${String(receiving["Master_Host"])} and accepts writes, like a second primary. If no application writes on it, run`;
-    tasks.push({ why, lines: [typed("SET GLOBAL read_only = 1")] });
+    tasks.push({ why, lines: [formatCommand("SET GLOBAL read_only = 1")] });
   }
-  return [...tasks, ...dialect.unfit({ variables, replica: receiving }, typed)];
+  return [...tasks, ...dialect.findBlockers({ variables, replica: receiving }, formatCommand)];
 }
 
 /**
  * Lists the required settings that can be changed at runtime, in a form that suits both SET GLOBAL and option files.
  * With `current`, only those whose value is wrong are listed.
  */
-export function liveSettings({ engine }: SetupDialect, unlike?: Variables): { name: string; line: string }[] {
-  return settingsOf(engine)
-    .filter(({ name, setup, isBroken }) => setup === "live" && (!unlike || isBroken(unlike[name] ?? "", unlike)))
+export function liveSettings({ engine }: SetupDialect, current?: GlobalVariables): { name: string; line: string }[] {
+  return listRequiredSettings(engine)
+    .filter(({ name, setup, isBroken }) => setup === "live" && (!current || isBroken(current[name] ?? "", current)))
     .map(({ name, wanted }) => ({ name, line: `${name} = ${/^\d/.test(wanted) ? wanted : `'${wanted}'`}` }));
 }
 
 /** Returns the settings that are wrong and can be changed at runtime, and the statements that change them. */
 export function liveChanges(
   dialect: SetupDialect,
-  { variables, replica }: { variables: Variables; replica: Row | undefined },
+  { variables, replica }: { variables: GlobalVariables; replica: Row | undefined },
 ): { names: string[]; statements: string[] } {
-  const others = liveSettings(dialect, variables);
-  const names = others.map(({ name }) => name);
-  const set = `SET GLOBAL ${others.map(({ line }) => line).join(", ")}`;
+  const wrong = liveSettings(dialect, variables);
+  const names = wrong.map(({ name }) => name);
+  const set = `SET GLOBAL ${wrong.map(({ line }) => line).join(", ")}`;
   const mustPause =
     replica?.["Slave_SQL_Running"] === "Yes" && names.some((name) => dialect.notWhileApplying.includes(name));
   const statements = mustPause ? ["STOP REPLICA SQL_THREAD", set, "START REPLICA SQL_THREAD"] : [set];
   return { names, statements: names.length === 0 ? [] : statements };
 }
 
-function withoutRestart(
+function liveChangeTasks(
   dialect: SetupDialect,
-  server: { variables: Variables; replica: Row | undefined },
-  typed: (sql: string) => string,
+  server: { variables: GlobalVariables; replica: Row | undefined },
+  formatCommand: (sql: string) => string,
 ): Task[] {
   const { names, statements } = liveChanges(dialect, server);
   if (names.length === 0) return [];
   const found = names.map((name) => `${name} is ${server.variables[name]}`).join(", ");
   const why = `${found}. A failover needs other values. This interrupts nobody, and Interrex keeps them at later starts`;
-  return [{ why, lines: [typed(statements.join("; "))] }];
+  return [{ why, lines: [formatCommand(statements.join("; "))] }];
 }
 
-function withRestart({ engine, program }: SetupDialect, variables: Variables): Task[] {
+function restartTasks({ engine, program }: SetupDialect, variables: GlobalVariables): Task[] {
   const missing = loggingSettings(engine).filter(({ name }) => !isEnabled(variables[name]));
   if (missing.length === 0) return [];
   const why = `${missing.map(({ name }) => name).join(" and ")} must be on. Write this to an option file, then restart the server`;
@@ -82,19 +85,19 @@ function withRestart({ engine, program }: SetupDialect, variables: Variables): T
 }
 
 /** Whether the server listens only on local addresses. */
-export function isUnreachable({ listenAddresses }: ServerFacts): boolean {
-  return listenAddresses.split(",").every((address) => isInner(address.trim()));
+export function listensOnlyLocally({ listenAddresses }: ServerFacts): boolean {
+  return listenAddresses.split(",").every((address) => isLoopbackAddress(address.trim()));
 }
 
 /**
  * Asks the operator for TLS options if replicas use TLS. `isRequired` says whether the replication account requires it.
  */
-export function withoutTls(
+export function missingTlsTasks(
   host: Host,
   user: string,
   { replica, version, isRequired }: { replica: Row | undefined; version: string; isRequired: boolean },
 ): Task[] {
-  const lines = linesOfReplica(replica, version);
+  const lines = formatReplicaTlsLines(replica, version);
   if (lines.length === 0 && !isRequired) return [];
   const why = `Replicas log in with TLS. After a failover this server must do so, too: add this to ${passwordsFile(host)}`;
   const usual = ["ssl-ca = /etc/mysql/tls/ca.pem", "ssl-verify-server-cert = 1"];
@@ -102,42 +105,49 @@ export function withoutTls(
 }
 
 /** Throws a SetupError that lists all problems at once. An empty data directory always passes. */
-export function mustBeFit(dialect: SetupDialect, host: Host, found: FoundServer, checks: readonly EngineCheck[]): void {
+export function assertManageable(
+  dialect: SetupDialect,
+  host: Host,
+  found: FoundServer,
+  checks: readonly EngineCheck[],
+): void {
   const { server, facts } = found;
   if (isEmptyDirectory(host, server.dataDirectory)) return;
   if (facts.hasTimedOut) throw timeoutError(server.name);
   const tasks =
     facts.role === "down"
-      ? [down(found)]
-      : facts.trouble === null
-        ? obstacles(dialect, host, found, checks)
-        : [...facts.unfit, locked(host, facts)];
+      ? [serverDownTask(found)]
+      : facts.queryError === null
+        ? listBlockers(dialect, host, found, checks)
+        : [...facts.unfit, rootLoginTask(host, facts)];
   if (tasks.length > 0) throw unfitError(`${ENGINES[dialect.engine].title} ${server.name}`, tasks);
 }
 
-function down({ server: { starter } }: FoundServer): Task {
+function serverDownTask({ server: { starter } }: FoundServer): Task {
   const why = "It is down, so setup cannot inspect it. Start it first";
   return { why, lines: starter.kind === "nobody" ? [] : [`systemctl start ${starter.unit}`] };
 }
 
-function locked(host: Host, { trouble }: ServerFacts): Task {
-  const why = `It does not let root in over its Unix socket (${trouble}). If root has a password there, write it to ${passwordsFile(host)}, for root alone (mode 600)`;
+function rootLoginTask(host: Host, { queryError }: ServerFacts): Task {
+  const why = `It does not let root in over its Unix socket (${queryError}). If root has a password there, write it to ${passwordsFile(host)}, for root alone (mode 600)`;
   return { why, lines: ["[root]", "password = PASSWORD"] };
 }
 
-function obstacles(dialect: SetupDialect, host: Host, found: FoundServer, checks: readonly EngineCheck[]): Task[] {
+function listBlockers(dialect: SetupDialect, host: Host, found: FoundServer, checks: readonly EngineCheck[]): Task[] {
   const { facts } = found;
   // Only the agent's check tests whether the server supports the statements that it needs, so `facts.unfit` does not
   // cover this.
-  const lacksStatement = ({ code, ok }: EngineCheck) => code === "version" && !ok && facts.unfit.length === 0;
-  const failed = checks.filter((check) => (check.setup === "stops" && check.level !== "ok") || lacksStatement(check));
+  const isStatementMissing = ({ code, ok }: EngineCheck) => code === "version" && !ok && facts.unfit.length === 0;
+  const failed = checks.filter(
+    (check) => (check.setup === "stops" && check.level !== "ok") || isStatementMissing(check),
+  );
   // Setup has reached the server over its socket. If the agent's check does not, a problem in `facts.unfit` is the
   // cause.
   const others = facts.unfit.length > 0 ? failed.filter(({ code }) => code !== "server-answers") : failed;
   return [
     ...facts.unfit,
-    ...others.map((check) => ({ why: `${check.name}: ${formatVerdict(check)}`, lines: [] })),
-    ...login(dialect, host, found, checks),
+    ...others.map((check) => ({ why: `${check.name}: ${formatFinding(check)}`, lines: [] })),
+    ...replicationLoginTasks(dialect, host, found, checks),
   ];
 }
 
@@ -145,7 +155,12 @@ function obstacles(dialect: SetupDialect, host: Host, found: FoundServer, checks
  * Checks the replication account. After a failover, replicas must be able to log in to this server, and this server to
  * another.
  */
-function login(dialect: SetupDialect, host: Host, { facts }: FoundServer, checks: readonly EngineCheck[]): Task[] {
+function replicationLoginTasks(
+  dialect: SetupDialect,
+  host: Host,
+  { facts }: FoundServer,
+  checks: readonly EngineCheck[],
+): Task[] {
   const check = checks.find(({ code }) => code === "replication-account");
   if (check === undefined || check.ok) return [];
   const user = facts.replicationUser?.name;
@@ -161,14 +176,14 @@ function login(dialect: SetupDialect, host: Host, { facts }: FoundServer, checks
       },
     ];
   }
-  if (facts.passwordFile === null || passwordOf(facts.passwordFile, user) === "") {
+  if (facts.passwordFile === null || readPassword(facts.passwordFile, user) === "") {
     const why = `When another host is the primary, this server logs in there as ${user}. Write the password to ${passwordsFile(host)}, for root alone (mode 600)`;
     return [{ why, lines: [`[${user}]`, "password = PASSWORD"] }];
   }
-  if (isUnreachable(facts)) {
+  if (listensOnlyLocally(facts)) {
     const why = `The other hosts cannot reach it: it listens on ${facts.listenAddresses} alone. Write this to an option file, then restart the server`;
     return [{ why, lines: [`[${dialect.program}]`, "bind-address = 0.0.0.0"] }];
   }
   // A problem that is already listed, such as missing TLS options, may be the cause.
-  return facts.unfit.length > 0 ? [] : [{ why: `replication account: ${formatVerdict(check)}`, lines: [] }];
+  return facts.unfit.length > 0 ? [] : [{ why: `replication account: ${formatFinding(check)}`, lines: [] }];
 }

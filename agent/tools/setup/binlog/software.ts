@@ -1,27 +1,27 @@
 /** Implements setup's `Software` interface for servers that replicate by binary log: MariaDB and MySQL. */
 import { join } from "node:path";
 import { ENGINES } from "#shared/domain/engines.ts";
-import { processSeen } from "../../../os/processes.ts";
+import { tryFindServerProcess } from "../../../os/processes.ts";
 import type { Host } from "../host.ts";
 import type { Software, ServerFacts } from "../server.ts";
-import { passwordOf } from "../../../engine/binlog/connection/option-file.ts";
-import { MANY_ERRORS } from "../../../engine/binlog/settings.ts";
-import { ADMINISTRATOR, ask, commandFor } from "./administrator.ts";
+import { readPassword } from "../../../engine/binlog/connection/option-file.ts";
+import { MAX_CONNECT_ERRORS } from "../../../engine/binlog/settings.ts";
+import { ADMINISTRATOR, queryAsAdmin, formatClientCommand } from "./administrator.ts";
 import { adopt } from "./adopt.ts";
-import { arrange, isUnused, useOf } from "./arrange.ts";
+import { arrange, isUnused, queryUsage } from "./arrange.ts";
 import type { SetupDialect } from "./dialect.ts";
-import { factsOf } from "./facts.ts";
+import { gatherBinlogFacts } from "./facts.ts";
 import { packagedServers, serverAt } from "./find.ts";
-import { OwnOptions } from "../../../engine/binlog/config/own-options.ts";
-import { mustBeFit } from "./requirements.ts";
+import { ManagedOptionFile } from "../../../engine/binlog/config/own-options.ts";
+import { assertManageable } from "./requirements.ts";
 import { leaveManagedAsPlain } from "../../../engine/binlog/config/files.ts";
-import { forgetRole, keepRole, leavePlain } from "./plain.ts";
-import { closeSocket, hasOwnDirectory, openSocket } from "./socket.ts";
-import { deleteFile, type Change, on } from "../../../os/file-changes.ts";
+import { deleteRoleFile, writeRoleFile, restorePlainReplication } from "./plain.ts";
+import { restrictSocket, hasOwnDirectory, unrestrictSocket } from "./socket.ts";
+import { deleteFile, type Change, hostPath } from "../../../os/file-changes.ts";
 import type { EngineCheck } from "../../../engine/requirements.ts";
 
 /** The file that the agent keeps in the data directory. */
-const AGENTS_FILE = "interrex.json";
+const AGENT_DATA_FILE = "interrex.json";
 
 export function softwareFor(dialect: SetupDialect): Software {
   const { engine, program } = dialect;
@@ -30,11 +30,11 @@ export function softwareFor(dialect: SetupDialect): Software {
     stopSignal: "TERM",
     canReload: false,
     packaged: (host) => packagedServers(dialect, host),
-    mainProcess: processSeen,
+    mainProcess: tryFindServerProcess,
     at: (host, dataDirectory) => serverAt(dialect, host, dataDirectory),
-    facts: (host, server) => factsOf(dialect, host, server),
+    facts: (host, server) => gatherBinlogFacts(dialect, host, server),
     values: () => ({ engine, user: ADMINISTRATOR }),
-    mustBeFit: (host, found, checks) => mustBeFit(dialect, host, found, checks),
+    assertManageable: (host, found, checks) => assertManageable(dialect, host, found, checks),
     // There are no optional tasks: anything that is missing stops the setup.
     tasks: () => [],
     settingsBefore: () => [],
@@ -44,36 +44,36 @@ export function softwareFor(dialect: SetupDialect): Software {
       const log = join(host.state, `${engine}.log`);
       return `runuser -u ${facts.account.name} -- setsid -f ${server.binDirectory}/${program}${options} >> ${log} 2>&1`;
     },
-    startReadOnly: (host, { facts }) => [...startReadOnly(dialect, host, facts), ...forgetRole(host, facts)],
-    giveBack: async (host, { server, facts }, { isFounded, isLast }) => [
-      ...(isFounded ? await keepRole(dialect, host, facts) : []),
+    startReadOnly: (host, { facts }) => [...startReadOnly(dialect, host, facts), ...deleteRoleFile(host, facts)],
+    restore: async (host, { server, facts }, { isBootstrapped, isLast }) => [
+      ...(isBootstrapped ? await writeRoleFile(dialect, host, facts) : []),
       ...leaveManagedAsPlain(host, facts.configFile),
-      ...(isFounded ? dialect.giveBack(facts).changes : []),
-      ...new OwnOptions(host, facts.configFile, READ_ONLY).delete(),
-      ...openSocket(host, { server, facts }),
-      ...(isFounded ? await leavePlain(dialect, { server, facts }, isLast) : []),
-      ...deleteFile(on(host, join(server.dataDirectory, AGENTS_FILE))),
+      ...(isBootstrapped ? dialect.restore(facts).changes : []),
+      ...new ManagedOptionFile(host, facts.configFile, READ_ONLY_FILE).delete(),
+      ...unrestrictSocket(host, { server, facts }),
+      ...(isBootstrapped ? await restorePlainReplication(dialect, { server, facts }, isLast) : []),
+      ...deleteFile(hostPath(host, join(server.dataDirectory, AGENT_DATA_FILE))),
     ],
     // The package creates a server when it is installed.
     create: () => null,
     isUnused: (host, found) => isUnused(dialect, host, found),
     arrange: (host, found, wanted) => arrange(dialect, host, found, wanted),
-    adopt: (host, found, adopting) => adopt(dialect, host, found, adopting),
+    adopt: (host, found, input) => adopt(dialect, host, found, input),
     passwordFor: ({ facts }, { user, given }) =>
-      given === null ? passwordOf(facts.passwordFile, user) : dialect.passwordOf(given),
+      given === null ? readPassword(facts.passwordFile, user) : dialect.derivePassword(given),
     admit: () => [],
-    closeSocket: async (host, found, isWanted) =>
-      hasOwnDirectory(host, found) && (isWanted || (await useOf(dialect, found))?.accounts === 0)
-        ? closeSocket(host, found)
+    restrictSocket: async (host, found, isWanted) =>
+      hasOwnDirectory(host, found) && (isWanted || (await queryUsage(dialect, found))?.accounts === 0)
+        ? restrictSocket(host, found)
         : [],
     // Nothing needs to be held, because binary logs are kept for days.
     holdLog: async () => async () => {},
-    tasksAfter: ({ facts }, isFounded, isLast) => {
-      if (!isFounded) return [];
-      if (isLast || facts.role !== "primary") return dialect.giveBack(facts).tasks;
+    tasksAfter: ({ facts }, isBootstrapped, isLast) => {
+      if (!isBootstrapped) return [];
+      if (isLast || facts.role !== "primary") return dialect.restore(facts).tasks;
       const why = "The database interrex stays for the other members. When no agent is left, run";
-      const drop = { why, lines: [commandFor(dialect, facts, "DROP DATABASE interrex")], isAdvice: true };
-      return [...dialect.giveBack(facts).tasks, drop];
+      const drop = { why, lines: [formatClientCommand(dialect, facts, "DROP DATABASE interrex")], isAdvice: true };
+      return [...dialect.restore(facts).tasks, drop];
     },
   };
 }
@@ -82,7 +82,7 @@ export function softwareFor(dialect: SetupDialect): Software {
 function makeServiceTable(dialect: SetupDialect, facts: ServerFacts, checks: readonly EngineCheck[]): Change[] {
   const isMissing = checks.some(({ code, ok }) => code === "interrex-service" && !ok);
   if (facts.role !== "primary" || !isMissing) return [];
-  const apply = async (): Promise<void> => void (await ask(facts, ...dialect.checks.serviceTable));
+  const apply = async (): Promise<void> => void (await queryAsAdmin(facts, ...dialect.checks.serviceTable));
   return [{ what: "create the table interrex.service, by which members know their dataservice", details: [], apply }];
 }
 
@@ -90,14 +90,14 @@ function makeServiceTable(dialect: SetupDialect, facts: ServerFacts, checks: rea
  * The name sorts last, because the files of a directory are read in the order of their names and the last value of an
  * option wins.
  */
-const READ_ONLY = { file: "zz-interrex.cnf", title: "every start is read-only" };
+const READ_ONLY_FILE = { file: "zz-interrex.cnf", title: "every start is read-only" };
 
 /**
  * Writes the options with which the server starts read-only and without replicating, whoever starts it. Spec: OPEN-4
  */
 function startReadOnly({ program, startSettings }: SetupDialect, host: Host, facts: ServerFacts): Change[] {
-  const file = new OwnOptions(host, facts.configFile, READ_ONLY);
-  const settings = Object.entries({ ...startSettings, "max-connect-errors": MANY_ERRORS });
+  const file = new ManagedOptionFile(host, facts.configFile, READ_ONLY_FILE);
+  const settings = Object.entries({ ...startSettings, "max-connect-errors": MAX_CONNECT_ERRORS });
   const lines = [
     "# Written by `rex agent setup`, taken away by `rex agent remove`.",
     "# Only Interrex opens this server for writes, and says whom it follows. This file must be read after all others.",

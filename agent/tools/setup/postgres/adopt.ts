@@ -6,25 +6,32 @@ import { chownSync, existsSync, mkdtempSync, readFileSync, rmSync } from "node:f
 import { tmpdir } from "node:os";
 import { dirname, isAbsolute, join } from "node:path";
 import { isCommonSetting, settingKind } from "#shared/domain/host-settings.ts";
-import { withoutPasswords } from "#shared/domain/secret-text.ts";
+import { redactPasswords } from "#shared/domain/secret-text.ts";
 import { commandAs } from "../../../os/account.ts";
-import { askProgram } from "../../../os/programs.ts";
-import { keyFiles, missingLibraries, otherSeries, shown, tooLittleMemory } from "../adoption.ts";
-import type { Adopting, Adoption } from "../adoption.ts";
+import { runQuick } from "../../../os/programs.ts";
+import { chooseKeyFiles, checkLibraries, checkVersionSeries, formatSetting, checkMemory } from "../adoption.ts";
+import type { AdoptionInput, Adoption } from "../adoption.ts";
 import { withBlock } from "../../../os/file-blocks.ts";
 import type { Host } from "../host.ts";
 import type { FoundServer } from "../server.ts";
 import { SETTINGS_FILE } from "../../../engine/postgres/files/configuration.ts";
-import { libraryFile } from "../../../engine/postgres/files/libraries.ts";
-import { quoted } from "../../../engine/postgres/files/references.ts";
-import { settingsFiles } from "../../../engine/postgres/files/setting-files.ts";
-import { adoptedFiles, keepFormer, MAIN_FILE, putFiles, without, type Files } from "./adopted-files.ts";
-import { putFile, readIfExistsForSetup, on } from "../../../os/file-changes.ts";
+import { findLibraryFile } from "../../../engine/postgres/files/libraries.ts";
+import { quoteSettingValue } from "../../../engine/postgres/files/references.ts";
+import { readSettingsFiles } from "../../../engine/postgres/files/setting-files.ts";
+import {
+  adoptedFiles,
+  backUpFiles,
+  MAIN_FILE,
+  putFiles,
+  commentOutSettings,
+  type AdoptedFiles,
+} from "./adopted-files.ts";
+import { putFile, readIfExistsForSetup, hostPath } from "../../../os/file-changes.ts";
 import type { Task } from "../tasks.ts";
 
-type Values = Map<string, string>;
+type SettingValues = Map<string, string>;
 
-const TRIAL_MS = 30_000;
+const TRIAL_TIMEOUT_MS = 30_000;
 const TITLE = "what belongs to this host. The rest has come from the primary";
 /**
  * A standby does not start if one of these settings is lower than on its primary. The values are PostgreSQL's defaults.
@@ -47,21 +54,27 @@ const SERIALIZABLE: Task = {
   isAdvice: true,
 };
 
-export async function adopt(host: Host, found: FoundServer, adopting: Adopting): Promise<Adoption> {
-  const { primary, keeps, keepsAll } = adopting;
+export async function adopt(host: Host, found: FoundServer, input: AdoptionInput): Promise<Adoption> {
+  const { primary, keeps, keepsAll } = input;
   const { server, facts } = found;
-  const mainFile = on(host, facts.configFile ?? join(server.dataDirectory, MAIN_FILE));
-  const readOwn = (): Values => valuesIn([mainFile, on(host, join(server.dataDirectory, SETTINGS_FILE))]);
+  const mainFile = hostPath(host, facts.configFile ?? join(server.dataDirectory, MAIN_FILE));
+  const readOwn = (): SettingValues =>
+    readSettingValues([mainFile, hostPath(host, join(server.dataDirectory, SETTINGS_FILE))]);
   const own = readOwn();
   // `hot_standby_feedback` is adopted, because the agent only adds to the operator's value.
   const isOwn = (name: string): boolean =>
     keeps(name) || (!isCommonSetting("postgres", name) && name !== "hot_standby_feedback");
-  const theirs = staged(found, adoptedFiles(primary, never), (directory) => valuesIn([join(directory, MAIN_FILE)]));
+  const primaryValues = withStagedFiles(found, adoptedFiles(primary, never), (directory) =>
+    readSettingValues([join(directory, MAIN_FILE)]),
+  );
   const altered = primary.options.map(([name, value]) => [name, value ?? ""] as const);
-  const wanted: Values = new Map([...(await theirs), ...altered]);
-  const special = ofAHost(adopting, wanted, own);
-  const filesWith = (values: Values): Files => {
-    const lines = [...ownLines(found, new Map([...ownValues(values, isOwn), ...special.taken])), ...special.withheld];
+  const wanted: SettingValues = new Map([...(await primaryValues), ...altered]);
+  const hostSpecific = planHostSettings(input, wanted, own);
+  const filesWith = (values: SettingValues): AdoptedFiles => {
+    const lines = [
+      ...ownLines(found, new Map([...ownValues(values, isOwn), ...hostSpecific.taken])),
+      ...hostSpecific.withheld,
+    ];
     const files = adoptedFiles(primary, isOwn);
     const { text, mode } = files.texts.get(MAIN_FILE) ?? { text: "", mode: 0o600 };
     const block = {
@@ -71,56 +84,57 @@ export async function adopt(host: Host, found: FoundServer, adopting: Adopting):
     } as const;
     files.texts.set(MAIN_FILE, {
       text: withBlock(text, block),
-      mode: special.withheld.length > 0 ? mode & 0o640 : mode,
+      mode: hostSpecific.withheld.length > 0 ? mode & 0o640 : mode,
     });
     return files;
   };
   const common = [...wanted].filter(([name]) => !isOwn(name));
   // Even a host that keeps its own files gets the primary's `ALTER SYSTEM` settings, because they come with the copy.
-  const next: Values = new Map(keepsAll ? [...own, ...altered] : [...ownValues(own, isOwn), ...common]);
-  const isInstalled = (name: string) => !!libraryFile(name, server.binDirectory ?? "", own.get("dynamic_library_path"));
-  const libraries = missingLibraries(adopting, isInstalled);
-  const obstacles = [
-    ...otherSeries(adopting, await seriesOf(host, found)),
+  const next: SettingValues = new Map(keepsAll ? [...own, ...altered] : [...ownValues(own, isOwn), ...common]);
+  const isInstalled = (name: string) =>
+    !!findLibraryFile(name, server.binDirectory ?? "", own.get("dynamic_library_path"));
+  const libraries = checkLibraries(input, isInstalled);
+  const blockers = [
+    ...checkVersionSeries(input, await readMajorVersion(host, found)),
     ...(keepsAll ? [] : libraries),
-    ...(await missingLocales(host, adopting, next)),
-    ...tooLittleMemory(adopting, "shared_buffers"),
-    ...withoutHugePages(adopting, next),
-    ...lowerLimits(adopting, next, mainFile),
-    ...special.obstacles,
+    ...(await checkLocales(host, input, next)),
+    ...checkMemory(input, "shared_buffers"),
+    ...checkHugePages(input, next),
+    ...checkStandbyLimits(input, next, mainFile),
+    ...hostSpecific.blockers,
   ];
-  if (obstacles.length === 0 && !keepsAll) obstacles.push(...(await tryOut(found, filesWith(own), common)));
-  const former = `before-join-${new Date().toISOString().replaceAll(/[-:]|\.\d+/g, "")}`;
+  if (blockers.length === 0 && !keepsAll) blockers.push(...(await validateWithServer(found, filesWith(own), common)));
+  const backupName = `before-join-${new Date().toISOString().replaceAll(/[-:]|\.\d+/g, "")}`;
   const directory = dirname(mainFile);
-  const changed = [...common, ...special.taken].filter(([name, value]) => own.get(name) !== value);
+  const changed = [...common, ...hostSpecific.taken].filter(([name, value]) => own.get(name) !== value);
   const dropped = [...own.keys()].filter((name) => !next.has(name) && !isOwn(name));
   return {
-    obstacles,
+    blockers,
     tasks: keepsAll
       ? libraries
       : [
-          ...special.tasks,
-          ...commandTasks(special.withheld, mainFile),
+          ...hostSpecific.tasks,
+          ...commandTasks(hostSpecific.withheld, mainFile),
           ...(next.get("default_transaction_isolation")?.toLowerCase() === "serializable" ? [SERIALIZABLE] : []),
         ],
     details: [
       `into ${directory}: ${[...filesWith(own).texts.keys()].join(", ")}`,
-      ...(facts.configFile === null ? [] : [`this host's former files stay in ${join(directory, former)}`]),
-      ...changed.map(([name, value]) => shown("postgres", name, value)),
+      ...(facts.configFile === null ? [] : [`this host's former files stay in ${join(directory, backupName)}`]),
+      ...changed.map(([name, value]) => formatSetting("postgres", name, value)),
       ...dropped.map((name) => `${name}: the default`),
     ],
     write: () => {
       if (facts.configFile === null) return;
       // Read this host's files again, because setup has added settings to them since the plan was made.
       const files = filesWith(new Map([...own, ...readOwn()]));
-      const read = settingsFiles(mainFile).map(({ path }) => path);
-      keepFormer(directory, former, files, read);
+      const read = readSettingsFiles(mainFile).map(({ path }) => path);
+      backUpFiles(directory, backupName, files, read);
       putFiles(directory, files, facts.account);
     },
-    inCopy: (copy) => {
+    editCopy: (copy) => {
       const path = join(copy, SETTINGS_FILE);
       const isLeftOut = (name: string) => keeps(name) || settingKind("postgres", name) === "host";
-      const text = without(existsSync(path) ? readFileSync(path, "latin1") : "", isLeftOut);
+      const text = commentOutSettings(existsSync(path) ? readFileSync(path, "latin1") : "", isLeftOut);
       putFile({ path, content: Buffer.from(text, "latin1"), mode: 0o600, owner: facts.account });
       if (facts.configFile === null) putFiles(copy, filesWith(own.set("wal_log_hints", "on")), facts.account);
     },
@@ -129,8 +143,8 @@ export async function adopt(host: Host, found: FoundServer, adopting: Adopting):
 
 const never = (): boolean => false;
 
-function valuesIn(paths: string[]): Values {
-  const settings = paths.flatMap((path) => settingsFiles(path)).flatMap((file) => file.settings);
+function readSettingValues(paths: string[]): SettingValues {
+  const settings = paths.flatMap((path) => readSettingsFiles(path)).flatMap((file) => file.settings);
   return new Map(settings.map(({ name, value }) => [name, value]));
 }
 
@@ -138,33 +152,33 @@ function valuesIn(paths: string[]): Values {
  * `wal_log_hints = on` is kept too: setup may have enabled it here although the primary could not be restarted to
  * enable it.
  */
-function ownValues(values: Values, isOwn: (name: string) => boolean): [string, string][] {
+function ownValues(values: SettingValues, isOwn: (name: string) => boolean): [string, string][] {
   return [...values].filter(([name, value]) => isOwn(name) || (name === "wal_log_hints" && value === "on"));
 }
 
-function ownLines({ facts: { configFile } }: FoundServer, values: Values): string[] {
+function ownLines({ facts: { configFile } }: FoundServer, values: SettingValues): string[] {
   for (const [name, file] of Object.entries({ hba_file: "pg_hba.conf", ident_file: "pg_ident.conf" })) {
     if (configFile === null) values.delete(name);
     else values.set(name, join(dirname(configFile), file));
   }
-  return [...values].map(([name, value]) => `${name} = ${quoted(value)}`);
+  return [...values].map(([name, value]) => `${name} = ${quoteSettingValue(value)}`);
 }
 
 /**
  * Handles the host-specific settings that clients or the archive depend on: key files and shell commands. `withheld`
  * holds the commands that are not adopted, as comment lines.
  */
-function ofAHost(
-  adopting: Adopting,
-  wanted: Values,
-  own: Values,
-): ReturnType<typeof keyFiles> & { withheld: string[] } {
-  const { primary, keeps } = adopting;
+function planHostSettings(
+  input: AdoptionInput,
+  wanted: SettingValues,
+  own: SettingValues,
+): ReturnType<typeof chooseKeyFiles> & { withheld: string[] } {
+  const { primary, keeps } = input;
   const set = [...wanted].filter(([name, value]) => value !== "" && !keeps(name));
   const isUsed = (name: string) => name === "krb_server_keyfile" || primary.running["ssl"] === "on";
   const keys = set.filter(([name]) => /^(?:ssl_\w+_(?:file|dir)|krb_server_keyfile)$/.test(name) && isUsed(name));
-  const found = keyFiles(
-    adopting,
+  const found = chooseKeyFiles(
+    input,
     keys.filter(([, path]) => isAbsolute(path)),
     (name) => own.get(name),
   );
@@ -178,7 +192,7 @@ function ofAHost(
   const stanzas = new Set(commands.flatMap(([, value]) => /^\S*pgbackrest .*--stanza=([\w-]+)/.exec(value)?.[1] ?? []));
   found.tasks.push(...[...stanzas].flatMap(stanzaTasks));
   const withheld = commands.filter(([, value]) => !isHarmless(value));
-  return { ...found, withheld: withheld.map(([name, value]) => `# ${name} = ${quoted(value)}`) };
+  return { ...found, withheld: withheld.map(([name, value]) => `# ${name} = ${quoteSettingValue(value)}`) };
 }
 
 function stanzaTasks(stanza: string): Task[] {
@@ -195,26 +209,26 @@ function commandTasks(withheld: string[], file: string): Task[] {
   return [{ why, lines: [] }];
 }
 
-async function seriesOf(host: Host, { server }: FoundServer): Promise<string | undefined> {
+async function readMajorVersion(host: Host, { server }: FoundServer): Promise<string | undefined> {
   const { stdout } = await host.run(join(server.binDirectory ?? "", "postgres"), ["--version"]);
   return /\) (\d+)/.exec(stdout)?.[1];
 }
 
-async function missingLocales(host: Host, { primary, keeps }: Adopting, next: Values): Promise<Task[]> {
+async function checkLocales(host: Host, { primary, keeps }: AdoptionInput, next: SettingValues): Promise<Task[]> {
   const { status, stdout } = await host.run("locale", ["-a"]);
-  const plain = (name: string) => name.replace(/\.[^@]*/, (codeset) => codeset.toLowerCase().replaceAll("-", ""));
-  const installed = new Set(stdout.split("\n").map(plain));
+  const normalize = (name: string) => name.replace(/\.[^@]*/, (codeset) => codeset.toLowerCase().replaceAll("-", ""));
+  const installed = new Set(stdout.split("\n").map(normalize));
   const set = [...next].filter(([name]) => name.startsWith("lc_") && !keeps(name)).map(([, value]) => value);
-  const missing = [...new Set([...primary.locales, ...set])].filter((name) => !installed.has(plain(name)));
+  const missing = [...new Set([...primary.locales, ...set])].filter((name) => !installed.has(normalize(name)));
   return (status === 0 ? missing : []).map((name) => {
     const [, codeset] = /^[\w@]+\.([\w-]+)$/.exec(name.replace(/\.utf8$/, ".UTF-8")) ?? [];
-    const debian = codeset !== undefined && existsSync(on(host, "/etc/locale.gen"));
+    const debian = codeset !== undefined && existsSync(hostPath(host, "/etc/locale.gen"));
     const lines = debian ? [`echo '${name.split(".")[0]}.${codeset} ${codeset}' >> /etc/locale.gen && locale-gen`] : [];
     return { why: `The primary uses the locale ${name}, which this host lacks. Install it`, lines };
   });
 }
 
-function withoutHugePages({ primary, keeps }: Adopting, next: Values): Task[] {
+function checkHugePages({ primary, keeps }: AdoptionInput, next: SettingValues): Task[] {
   if (!/^(?:on|true|yes|1)$/i.test(next.get("huge_pages") ?? "") || keeps("shared_buffers")) return [];
   const reservedKib = Number(/^Hugetlb:\s+(\d+)/m.exec(readIfExistsForSetup("/proc/meminfo") ?? "")?.[1] ?? Infinity);
   if (reservedKib * 1_024 >= primary.bufferBytes) return [];
@@ -222,9 +236,9 @@ function withoutHugePages({ primary, keeps }: Adopting, next: Values): Task[] {
   return [{ why, lines: ["--own-settings huge_pages"] }];
 }
 
-function lowerLimits({ primary, keeps }: Adopting, next: Values, file: string): Task[] {
+function checkStandbyLimits({ primary, keeps }: AdoptionInput, next: SettingValues, file: string): Task[] {
   const lower = Object.entries(LIMITS).filter(
-    ([name, usual]) => keeps(name) && Number(next.get(name) ?? usual) < Number(primary.running[name]),
+    ([name, defaultValue]) => keeps(name) && Number(next.get(name) ?? defaultValue) < Number(primary.running[name]),
   );
   const lines = lower.map(([name]) => `${name} = ${Number(primary.running[name])}`);
   return lines.length === 0
@@ -236,29 +250,33 @@ function lowerLimits({ primary, keeps }: Adopting, next: Values, file: string): 
  * Tests the configuration by having this host's `postgres` parse the files, together with the values that will be in
  * effect.
  */
-function tryOut(found: FoundServer, files: Files, values: [string, string][]): Promise<Task[]> {
+function validateWithServer(found: FoundServer, files: AdoptedFiles, values: [string, string][]): Promise<Task[]> {
   const { server, facts } = found;
   const { uid, gid } = facts.account;
-  const text = Buffer.from(values.map(([name, value]) => `${name} = ${quoted(value)}\n`).join("")).toString("latin1");
+  const text = Buffer.from(values.map(([name, value]) => `${name} = ${quoteSettingValue(value)}\n`).join("")).toString(
+    "latin1",
+  );
   files.texts.set(SETTINGS_FILE, { text, mode: 0o600 });
-  return staged(found, files, async (directory) => {
+  return withStagedFiles(found, files, async (directory) => {
     const args = ["-D", directory, "-c", `data_directory=${directory}`, "-C", "port"];
     const call = {
       path: join(server.binDirectory ?? "", "postgres"),
       args,
-      usual: {},
-      given: {},
-      own: { LC_ALL: "C" },
+      defaultEnv: {},
+      fileEnv: {},
+      forcedEnv: { LC_ALL: "C" },
     };
-    const { ok, stderr } = await askProgram(commandAs({ uid, gid }, call), { timeoutMs: TRIAL_MS, cwd: "/" });
+    const { ok, stderr } = await runQuick(commandAs({ uid, gid }, call), { timeoutMs: TRIAL_TIMEOUT_MS, cwd: "/" });
     if (ok) return [];
-    const said = stderr.split("\n").map((line) => line.replace(/^.*?\b(?:LOG|FATAL|DETAIL|HINT): +/, ""));
+    const messages = stderr.split("\n").map((line) => line.replace(/^.*?\b(?:LOG|FATAL|DETAIL|HINT): +/, ""));
     const why =
       "This host's PostgreSQL refuses the primary's settings. Correct that on this host or on the primary, or name the setting after --own-settings";
     return [
       {
         why,
-        lines: [...new Set(said)].filter(Boolean).map((line) => withoutPasswords(line.replaceAll(`${directory}/`, ""))),
+        lines: [...new Set(messages)]
+          .filter(Boolean)
+          .map((line) => redactPasswords(line.replaceAll(`${directory}/`, ""))),
       },
     ];
   });
@@ -268,7 +286,11 @@ function tryOut(found: FoundServer, files: Files, values: [string, string][]): P
  * Writes the files to a temporary directory that only the server's account can enter, calls `use`, and removes the
  * directory.
  */
-async function staged<T>({ facts }: FoundServer, files: Files, use: (directory: string) => T | Promise<T>): Promise<T> {
+async function withStagedFiles<T>(
+  { facts }: FoundServer,
+  files: AdoptedFiles,
+  use: (directory: string) => T | Promise<T>,
+): Promise<T> {
   const directory = mkdtempSync(join(tmpdir(), "interrex-setup-"));
   try {
     putFiles(directory, files, facts.account);

@@ -3,16 +3,16 @@ import { chownSync, existsSync, mkdirSync, readFileSync, realpathSync, renameSyn
 import { basename, dirname, join, relative, resolve } from "node:path";
 import type { Configuration } from "../../../engine/configuration.ts";
 import { parseSettings, SETTINGS_FILE } from "../../../engine/postgres/files/configuration.ts";
-import { isIncluded, withReferences, type Reference } from "../../../engine/postgres/files/references.ts";
+import { isIncluded, mapFileReferences, type FileReference } from "../../../engine/postgres/files/references.ts";
 import { putFile, SetupError } from "../../../os/file-changes.ts";
 
 export const MAIN_FILE = "postgresql.conf";
 /** The subdirectory for files that the primary keeps outside its configuration directory. */
-const ELSEWHERE = "from-primary";
+const EXTERNAL_DIRECTORY = "from-primary";
 /** An adopted file must never get one of these names. Debian's tools read the first three as root. */
 const RESERVED = new Set(["environment", "start.conf", "pg_ctl.conf", SETTINGS_FILE]);
 
-export interface Files {
+export interface AdoptedFiles {
   /**
    * The files by their paths relative to the configuration directory. Texts are latin1, so that each byte is one
    * character.
@@ -26,39 +26,39 @@ export interface Files {
  * Relocates the primary's files below one directory, where they refer to each other by relative paths. Settings for
  * which `isOwn` is true are commented out.
  */
-export function adoptedFiles({ running, files }: Configuration, isOwn: (name: string) => boolean): Files {
+export function adoptedFiles({ running, files }: Configuration, isOwn: (name: string) => boolean): AdoptedFiles {
   const { config_file: settings = "", hba_file: rules = "", ident_file: maps = "" } = running;
   const roots = new Map([
     [settings, MAIN_FILE],
     [rules, "pg_hba.conf"],
     [maps, "pg_ident.conf"],
   ]);
-  const placeOf = (path: string): string => {
+  const toRelativePath = (path: string): string => {
     const below = relative(dirname(settings), path);
     const isElsewhere = below.startsWith("..") || RESERVED.has(below) || [...roots.values()].includes(below);
-    return roots.get(path) ?? (isElsewhere ? join(ELSEWHERE, resolve("/", path)) : below);
+    return roots.get(path) ?? (isElsewhere ? join(EXTERNAL_DIRECTORY, resolve("/", path)) : below);
   };
-  const adopted: Files = { texts: new Map(), directories: new Set() };
-  const wanted = [...roots.keys()].map((path): Reference => {
+  const adopted: AdoptedFiles = { texts: new Map(), directories: new Set() };
+  const wanted = [...roots.keys()].map((path): FileReference => {
     return { path, kind: path === settings ? "settings" : "rules", isDirectory: false };
   });
   for (const { path, kind, isDirectory } of wanted) {
-    const place = placeOf(path);
+    const relativePath = toRelativePath(path);
     if (isDirectory) {
-      adopted.directories.add(place);
+      adopted.directories.add(relativePath);
       const inside = files.filter((each) => dirname(each.path) === path && isIncluded(basename(each.path)));
       wanted.push(...inside.map((each) => ({ path: each.path, kind, isDirectory: false })));
       continue;
     }
     const file = files.find((each) => each.path === path);
-    if (file === undefined || adopted.texts.has(place)) continue;
-    const text = withReferences({ path, kind }, file.text, (reference, written) => {
+    if (file === undefined || adopted.texts.has(relativePath)) continue;
+    const text = mapFileReferences({ path, kind }, file.text, (reference, written) => {
       wanted.push(reference);
-      const name = relative(join("/", dirname(place)), join("/", placeOf(reference.path))) || ".";
+      const name = relative(join("/", dirname(relativePath)), join("/", toRelativePath(reference.path))) || ".";
       return join(name, "/") === join(written, "/") ? written : name;
     });
-    adopted.texts.set(place, {
-      text: kind === "settings" ? without(text, isOwn) : text,
+    adopted.texts.set(relativePath, {
+      text: kind === "settings" ? commentOutSettings(text, isOwn) : text,
       mode: (file.mode & 0o644) | 0o600,
     });
   }
@@ -66,31 +66,35 @@ export function adoptedFiles({ running, files }: Configuration, isOwn: (name: st
 }
 
 /** Comments out the lines of the settings for which `isOwn` is true. */
-export function without(text: string, isOwn: (name: string) => boolean): string {
+export function commentOutSettings(text: string, isOwn: (name: string) => boolean): string {
   const isLeftOut = (line: string) =>
     parseSettings(line).some(({ name }) => !name.startsWith("include") && isOwn(name));
   return text.replaceAll(/[^\n]+/g, (line) => (isLeftOut(line) ? `# on the primary: ${line}` : line));
 }
 
 /** Writes the files below `directory`, owned by `owner`. */
-export function putFiles(directory: string, { texts, directories }: Files, owner: { uid: number; gid: number }): void {
-  for (const place of directories) makeDirectory(directory, place, owner);
+export function putFiles(
+  directory: string,
+  { texts, directories }: AdoptedFiles,
+  owner: { uid: number; gid: number },
+): void {
+  for (const relativePath of directories) makeDirectory(directory, relativePath, owner);
   // The main file is written last, when everything that it includes exists.
-  for (const [place, { text, mode }] of [...texts].toReversed()) {
-    makeDirectory(directory, dirname(place), owner);
-    putFile({ path: join(directory, place), content: Buffer.from(text, "latin1"), mode, owner });
+  for (const [relativePath, { text, mode }] of [...texts].toReversed()) {
+    makeDirectory(directory, dirname(relativePath), owner);
+    putFile({ path: join(directory, relativePath), content: Buffer.from(text, "latin1"), mode, owner });
   }
 }
 
 /** Refuses symbolic links, because root writes here and the server's account could have planted one. */
-function makeDirectory(root: string, place: string, { uid, gid }: { uid: number; gid: number }): void {
-  const path = join(root, place);
-  if (place === "" || place === ".") return;
-  makeDirectory(root, dirname(place), { uid, gid });
+function makeDirectory(root: string, relativePath: string, { uid, gid }: { uid: number; gid: number }): void {
+  const path = join(root, relativePath);
+  if (relativePath === "" || relativePath === ".") return;
+  makeDirectory(root, dirname(relativePath), { uid, gid });
   if (!existsSync(path)) {
     mkdirSync(path, { mode: 0o755 });
     chownSync(path, uid, gid);
-  } else if (realpathSync(path) !== join(realpathSync(root), place))
+  } else if (realpathSync(path) !== join(realpathSync(root), relativePath))
     throw new SetupError([`${path} is a link: put a directory in its place, or add --own-settings all`]);
 }
 
@@ -98,20 +102,21 @@ function makeDirectory(root: string, place: string, { uid, gid }: { uid: number;
  * Saves this host's files in the subdirectory `former`. Files that are about to be replaced are copied. The other files
  * of the current configuration, listed in `read`, are moved.
  */
-export function keepFormer(directory: string, former: string, { texts }: Files, read: readonly string[]): void {
+export function backUpFiles(directory: string, former: string, { texts }: AdoptedFiles, read: readonly string[]): void {
   const owner = statSync(directory);
-  const places = new Set([...texts.keys(), ...read.map((path) => relative(directory, path))]);
-  for (const place of places) {
-    const path = join(directory, place);
-    if (place.startsWith("..") || !existsSync(path)) continue;
-    makeDirectory(directory, dirname(place), owner);
+  const relativePaths = new Set([...texts.keys(), ...read.map((path) => relative(directory, path))]);
+  for (const relativePath of relativePaths) {
+    const path = join(directory, relativePath);
+    if (relativePath.startsWith("..") || !existsSync(path)) continue;
+    makeDirectory(directory, dirname(relativePath), owner);
     const content = readFileSync(path);
-    if (content.toString("latin1") === texts.get(place)?.text) continue;
-    const kept = join(former, place);
+    if (content.toString("latin1") === texts.get(relativePath)?.text) continue;
+    const kept = join(former, relativePath);
     makeDirectory(directory, dirname(kept), owner);
     // The copy keeps the file's own owner and mode, because a symbolic link may point to another account's file.
     const { mode, uid, gid } = statSync(path);
-    if (texts.has(place)) putFile({ path: join(directory, kept), content, mode: mode & 0o666, owner: { uid, gid } });
+    if (texts.has(relativePath))
+      putFile({ path: join(directory, kept), content, mode: mode & 0o666, owner: { uid, gid } });
     else renameSync(path, join(directory, kept));
   }
 }

@@ -14,26 +14,26 @@ import type { Host } from "../host.ts";
 import type { Arranged, Arrangement, FoundServer } from "../server.ts";
 import { isEmptyDirectory } from "../unit-files.ts";
 import { OTHER_MANAGER } from "../../../engine/postgres/check/managers.ts";
-import { FUNCTIONS } from "../../../engine/postgres/rebuild/source.ts";
-import { MAY_READ } from "../../../engine/postgres/check/facts.ts";
-import { judge } from "../../../engine/requirements.ts";
-import { codeOf, ServerConnection, type Row } from "../../../engine/postgres/connection/connection.ts";
-import { tlsOf } from "../../../engine/postgres/connection/tls.ts";
-import { settingIn, settingsFiles } from "../../../engine/postgres/files/setting-files.ts";
-import { isOnlyFor } from "../../../engine/postgres/files/socket-rules.ts";
-import { livingPostmaster } from "../../../engine/postgres/host/postmaster.ts";
-import { slotOf } from "../../../engine/postgres/replication/slots.ts";
-import { NO_ROOM } from "../../../engine/postgres/replication/upstream-slot.ts";
+import { REWIND_FUNCTIONS } from "../../../engine/postgres/rebuild/source.ts";
+import { CAN_READ_FILES_SQL } from "../../../engine/postgres/check/facts.ts";
+import { evaluateRequirements } from "../../../engine/requirements.ts";
+import { getErrorCode, ServerConnection, type Row } from "../../../engine/postgres/connection/connection.ts";
+import { buildTls } from "../../../engine/postgres/connection/tls.ts";
+import { findSettingValue, readSettingsFiles } from "../../../engine/postgres/files/setting-files.ts";
+import { rulesAdmitOnly } from "../../../engine/postgres/files/socket-rules.ts";
+import { findRunningPostmaster } from "../../../engine/postgres/host/postmaster.ts";
+import { memberSlotName } from "../../../engine/postgres/replication/slots.ts";
+import { NO_FREE_SLOT } from "../../../engine/postgres/replication/upstream-slot.ts";
 import { connectionTo } from "./facts.ts";
-import { REPLICAS_RULES } from "../../../engine/postgres/config/member-rules.ts";
-import { verifierOf } from "../../../engine/postgres/connection/verifier.ts";
+import { REPLICA_RULES_TITLE } from "../../../engine/postgres/config/member-rules.ts";
+import { computeScramVerifier } from "../../../engine/postgres/connection/verifier.ts";
 import { LOGIN_BLOCK } from "../../../engine/replication-login.ts";
-import { SetupError, readIfExistsForSetup, type Change, on } from "../../../os/file-changes.ts";
+import { SetupError, readIfExistsForSetup, type Change, hostPath } from "../../../os/file-changes.ts";
 
 const SOCKET_RULES = "the lease firewall cannot close a Unix socket, so others connect by TCP";
-const QUESTION_MS = 10_000;
+const QUERY_TIMEOUT_MS = 10_000;
 /** The values of `listen_addresses` with which no other host can connect. */
-export const ONLY_THIS_HOST = /^\s*(localhost|127\.0\.0\.1|::1|)\s*$/;
+export const LOCAL_ONLY_ADDRESSES = /^\s*(localhost|127\.0\.0\.1|::1|)\s*$/;
 /** Objects created after initdb have this OID or a higher one. */
 const FIRST_OID = 16_384;
 
@@ -47,32 +47,32 @@ const STATE_SQL = `
       OR EXISTS (SELECT FROM pg_largeobject_metadata) AS is_used`;
 
 /** Returns null if the server is down. */
-async function stateOf({ server, facts }: FoundServer): Promise<Row | null> {
+async function queryState({ server, facts }: FoundServer): Promise<Row | null> {
   if (facts.role === "down") return null;
   if (facts.hasTimedOut) throw timeoutError(server.name);
-  if (facts.trouble !== null)
-    throw new SetupError([`PostgreSQL ${server.name} does not let ${facts.account.name} in: ${facts.trouble}`]);
-  const [row = {}] = await connectionTo(facts).askOnce(STATE_SQL, QUESTION_MS);
+  if (facts.queryError !== null)
+    throw new SetupError([`PostgreSQL ${server.name} does not let ${facts.account.name} in: ${facts.queryError}`]);
+  const [row = {}] = await connectionTo(facts).queryOnce(STATE_SQL, QUERY_TIMEOUT_MS);
   return row;
 }
 
 export async function isUnused(host: Host, found: FoundServer): Promise<boolean> {
   if (isEmptyDirectory(host, found.server.dataDirectory)) return true;
-  const state = await stateOf(found);
+  const state = await queryState(found);
   return state !== null && state["is_used"] === false && state["sessions"] === 0;
 }
 
 export async function arrange(host: Host, found: FoundServer, wanted: Arrangement): Promise<Arranged> {
   const { server, facts } = found;
   const { login, isCopied, isPrimary } = wanted;
-  const state = await stateOf(found);
+  const state = await queryState(found);
   if (state === null && !isCopied)
     throw new SetupError([`PostgreSQL ${server.name} is down: start it, then run this command again`]);
-  const files = filesOf(host, found);
+  const files = findConfigFiles(host, found);
   const isIdle = isCopied || state?.["sessions"] === 0;
   const canRewind = isIdle || state?.["can_rewind"] === true;
   const lines = [
-    ...(ONLY_THIS_HOST.test(facts.listenAddresses) ? ["listen_addresses = '*'"] : []),
+    ...(LOCAL_ONLY_ADDRESSES.test(facts.listenAddresses) ? ["listen_addresses = '*'"] : []),
     // A copy has the primary's data checksum setting, so this server's current one says nothing.
     ...(isCopied || (isIdle && state?.["can_rewind"] !== true) ? ["wal_log_hints = on"] : []),
   ];
@@ -88,7 +88,7 @@ export async function arrange(host: Host, found: FoundServer, wanted: Arrangemen
       isSecret: true,
     } as const;
     changes.push(
-      ...putBlock(on(host, passwordFile), password, { ...facts.account, mode: 0o600 }),
+      ...putBlock(hostPath(host, passwordFile), password, { ...facts.account, mode: 0o600 }),
       ...admit(host, found, wanted.allow),
       ...(isPrimary ? await makeRole(found, login) : []),
     );
@@ -101,8 +101,8 @@ export async function arrange(host: Host, found: FoundServer, wanted: Arrangemen
   return {
     changes: [...changes, ...restart.changes],
     tasks: restart.tasks,
-    checks: await judge([OTHER_MANAGER], server),
-    words: { rebuild, ...(own && { replicationUser: own.name, passwordFile }) },
+    checks: await evaluateRequirements([OTHER_MANAGER], server),
+    options: { rebuild, ...(own && { replicationUser: own.name, passwordFile }) },
   };
 }
 
@@ -110,13 +110,13 @@ export async function arrange(host: Host, found: FoundServer, wanted: Arrangemen
  * Locates `postgresql.conf` and `pg_hba.conf`. Returns null if they belong in a data directory that is still empty: the
  * copy brings the primary's.
  */
-function filesOf(
+function findConfigFiles(
   host: Host,
   { server, facts }: FoundServer,
 ): { settings: string; rules: string; hasTls: boolean } | null {
-  const settings = on(host, facts.configFile ?? join(server.dataDirectory, "postgresql.conf"));
+  const settings = hostPath(host, facts.configFile ?? join(server.dataDirectory, "postgresql.conf"));
   if (!existsSync(settings)) return null;
-  const setting = (name: string) => settingIn(settingsFiles(settings), name);
+  const setting = (name: string) => findSettingValue(readSettingsFiles(settings), name);
   const rules = facts.rules?.file ?? setting("hba_file") ?? join(dirname(settings), "pg_hba.conf");
   return { settings, rules, hasTls: /^(on|true|yes|1)$/i.test(setting("ssl") ?? "") };
 }
@@ -126,8 +126,8 @@ function filesOf(
  * rules stay as they are.
  */
 export function admit(host: Host, found: FoundServer, allow: string[] | undefined): Change[] {
-  const files = filesOf(host, found);
-  const title = REPLICAS_RULES;
+  const files = findConfigFiles(host, found);
+  const title = REPLICA_RULES_TITLE;
   if (files === null || (allow === undefined && readIfExistsForSetup(files.rules)?.includes(title))) return [];
   const lines = (allow ?? ["samenet"]).flatMap((network) =>
     ["replication", "postgres"].map(
@@ -138,12 +138,12 @@ export function admit(host: Host, found: FoundServer, allow: string[] | undefine
 }
 
 /** Restricts the Unix socket to the administrator, if that locks nobody out or if `isWanted` is set. Spec: KERNEL-5 */
-export async function closeSocket(host: Host, found: FoundServer, isWanted: boolean): Promise<Change[]> {
-  const files = filesOf(host, found);
+export async function restrictSocket(host: Host, found: FoundServer, isWanted: boolean): Promise<Change[]> {
+  const files = findConfigFiles(host, found);
   const { name } = found.facts.account;
-  if (files === null || isOnlyFor(readIfExistsForSetup(files.rules) ?? "", name)) return [];
+  if (files === null || rulesAdmitOnly(readIfExistsForSetup(files.rules) ?? "", name)) return [];
   if (!isWanted) {
-    const state = await stateOf(found);
+    const state = await queryState(found);
     const roles = (state?.["roles"] ?? []) as string[];
     const accounts = roles.length === 0 ? "" : (await host.run("getent", ["passwd", "--", ...roles])).stdout;
     if (state?.["lets_any_in"] !== false || accounts !== "") return [];
@@ -155,8 +155,8 @@ export async function closeSocket(host: Host, found: FoundServer, isWanted: bool
   return withReload(found, putBlock(files.rules, { title: SOCKET_RULES, lines, place: "first" }));
 }
 
-export function openSocket(host: Host, found: FoundServer): Change[] {
-  const files = filesOf(host, found);
+export function unrestrictSocket(host: Host, found: FoundServer): Change[] {
+  const files = findConfigFiles(host, found);
   return files === null ? [] : withReload(found, deleteBlock(files.rules, SOCKET_RULES));
 }
 
@@ -165,7 +165,7 @@ export function withReload({ server }: FoundServer, changes: Change[]): Change[]
     ...change,
     apply: async () => {
       await change.apply();
-      const postmaster = livingPostmaster(server.dataDirectory);
+      const postmaster = findRunningPostmaster(server.dataDirectory);
       if (postmaster !== null) signal(postmaster.pid, "SIGHUP");
     },
   }));
@@ -175,18 +175,18 @@ async function makeRole(
   { facts }: FoundServer,
   { name, password }: { name: string; password: string },
 ): Promise<Change[]> {
-  const verifier = verifierOf(password);
-  const known = `SELECT rolpassword = '${verifier}' AND rolreplication AND rolcanlogin AND ${MAY_READ} AS is_fit FROM pg_authid WHERE rolname = '${name}'`;
-  const [role] = await connectionTo(facts).askOnce(known, QUESTION_MS);
+  const verifier = computeScramVerifier(password);
+  const checkSql = `SELECT rolpassword = '${verifier}' AND rolreplication AND rolcanlogin AND ${CAN_READ_FILES_SQL} AS is_fit FROM pg_authid WHERE rolname = '${name}'`;
+  const [role] = await connectionTo(facts).queryOnce(checkSql, QUERY_TIMEOUT_MS);
   if (role?.["is_fit"] === true) return [];
   if (facts.role !== "primary")
     throw new SetupError([`this server is read-only, and the role ${name} cannot be created: give --replication-user`]);
   const statements = [
     `${role ? "ALTER" : "CREATE"} ROLE ${name} LOGIN REPLICATION PASSWORD '${verifier}'`,
-    `GRANT EXECUTE ON FUNCTION ${FUNCTIONS.join(", ")} TO ${name}`,
+    `GRANT EXECUTE ON FUNCTION ${REWIND_FUNCTIONS.join(", ")} TO ${name}`,
   ];
   const apply = async (): Promise<void> => {
-    for (const sql of statements) await connectionTo(facts).askOnce(sql, QUESTION_MS);
+    for (const sql of statements) await connectionTo(facts).queryOnce(sql, QUERY_TIMEOUT_MS);
   };
   return [
     {
@@ -212,18 +212,18 @@ export async function holdLog({ host: member, server }: AgentConfig, primary: En
     replication: "true",
     applicationName: "rex agent setup",
   } as const;
-  const ask = (sql: string) =>
-    new ServerConnection({ ...target, tls: tlsOf(new Map(), null) }).askOnce(sql, QUESTION_MS);
+  const query = (sql: string) =>
+    new ServerConnection({ ...target, tls: buildTls(new Map(), null) }).queryOnce(sql, QUERY_TIMEOUT_MS);
   try {
-    await ask(`CREATE_REPLICATION_SLOT ${slotOf(member)} PHYSICAL RESERVE_WAL`);
+    await query(`CREATE_REPLICATION_SLOT ${memberSlotName(member)} PHYSICAL RESERVE_WAL`);
   } catch (error) {
     // The slot exists already, or the primary has no free slot. The copy may succeed anyway.
-    if (codeOf(error) === "42710" || NO_ROOM.has(codeOf(error))) return async () => {};
+    if (getErrorCode(error) === "42710" || NO_FREE_SLOT.has(getErrorCode(error))) return async () => {};
     throw new SetupError([
       `the primary at ${hostAndPort(primary.host, primary.port)} does not let ${user} in: ${(error as Error).message}`,
       "If this host is in another network, run `rex agent setup --allow NETWORK,NETWORK --apply` on each member.",
       "If the members log in with a role of yours, give --replication-user, and write its password into ~postgres/.pgpass.",
     ]);
   }
-  return async () => void (await ask(`DROP_REPLICATION_SLOT ${slotOf(member)}`).catch(() => {}));
+  return async () => void (await query(`DROP_REPLICATION_SLOT ${memberSlotName(member)}`).catch(() => {}));
 }

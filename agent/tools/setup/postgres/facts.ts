@@ -4,32 +4,36 @@ import { join } from "node:path";
 import { ServerConnection, type Row } from "../../../engine/postgres/connection/connection.ts";
 import { parseConninfo } from "../../../engine/postgres/connection/conninfo-params.ts";
 import { sessionOptions } from "../../../engine/postgres/connection/session-settings.ts";
-import { livingPostmaster, lockFileSocket } from "../../../engine/postgres/host/postmaster.ts";
-import { settingIn, settingsFiles, type SettingsFile } from "../../../engine/postgres/files/setting-files.ts";
+import { findRunningPostmaster, readLockFileSocket } from "../../../engine/postgres/host/postmaster.ts";
+import {
+  findSettingValue,
+  readSettingsFiles,
+  type SettingsFile,
+} from "../../../engine/postgres/files/setting-files.ts";
 import { isTimeout } from "../../../os/deadline.ts";
-import { accountOf, accountOfReplicas } from "../accounts.ts";
+import { findOwnerAccount, inferReplicationUser } from "../accounts.ts";
 import type { Host } from "../host.ts";
-import type { Account, LocalServer, ServerFacts, Stream } from "../server.ts";
-import { on } from "../../../os/file-changes.ts";
+import type { Account, LocalServer, ServerFacts, ReplicationStream } from "../server.ts";
+import { hostPath } from "../../../os/file-changes.ts";
 
-const QUESTION_MS = 5_000;
+const QUERY_TIMEOUT_MS = 5_000;
 
-export async function factsOf(host: Host, server: LocalServer): Promise<ServerFacts> {
-  const account = await accountOf(host, server.dataDirectory);
-  const inFiles = factsInFiles(host, server, account);
+export async function gatherPostgresFacts(host: Host, server: LocalServer): Promise<ServerFacts> {
+  const account = await findOwnerAccount(host, server.dataDirectory);
+  const inFiles = readFactsFromFiles(host, server, account);
   if (server.mainProcess === null) return inFiles;
-  const socket = lockFileSocket(server.dataDirectory) ?? inFiles;
+  const socket = readLockFileSocket(server.dataDirectory) ?? inFiles;
   // If the server refuses the login, only postmaster.pid shows its role.
-  const role = livingPostmaster(server.dataDirectory)?.status === "standby" ? "replica" : "primary";
+  const role = findRunningPostmaster(server.dataDirectory)?.status === "standby" ? "replica" : "primary";
   try {
-    const [row = {}] = await connectionTo({ ...socket, account }).askOnce(FACTS_SQL, QUESTION_MS);
-    return { ...inFiles, ...socket, ...factsIn(host, row, { server, account }) };
+    const [row = {}] = await connectionTo({ ...socket, account }).queryOnce(FACTS_SQL, QUERY_TIMEOUT_MS);
+    return { ...inFiles, ...socket, ...parseFactsRow(host, row, { server, account }) };
   } catch (error) {
     return {
       ...inFiles,
       ...socket,
       role,
-      trouble: error instanceof Error ? error.message : String(error),
+      queryError: error instanceof Error ? error.message : String(error),
       hasTimedOut: isTimeout(error),
     };
   }
@@ -48,7 +52,7 @@ export function connectionTo({
     database: "postgres",
     passwordFile: null,
     applicationName: "rex agent setup",
-    account: process.getuid?.() === account.uid ? null : { uid: account.uid, isWanted: false },
+    account: process.getuid?.() === account.uid ? null : { uid: account.uid, isRequired: false },
     options: () => sessionOptions(null),
   });
 }
@@ -66,20 +70,20 @@ const FACTS_SQL = `
     EXISTS (SELECT FROM pg_hba_file_rules WHERE 'replication' = ANY (database) AND type LIKE 'host%'
       AND auth_method IN ('scram-sha-256', 'md5', 'password')) AS asks_password`;
 
-function factsIn(
+function parseFactsRow(
   host: Host,
   row: Row,
   { server, account }: { server: LocalServer; account: Account },
 ): Partial<ServerFacts> {
   const configFile = String(row["config_file"]);
-  const replicas = row["replicas"] as Stream[];
+  const replicas = row["replicas"] as ReplicationStream[];
   const roles = row["roles"] as string[];
   return {
     configFile: configFile === join(server.dataDirectory, "postgresql.conf") ? null : configFile,
     listenAddresses: String(row["listen_addresses"]),
     role: row["in_recovery"] === true ? "replica" : "primary",
     replicas,
-    ...loginOf(host, { conninfo: String(row["primary_conninfo"]), replicas, roles, home: account.home }),
+    ...inferReplicationLogin(host, { conninfo: String(row["primary_conninfo"]), replicas, roles, home: account.home }),
     rules: {
       file: String(row["hba_file"]),
       roles: row["remote"] as string[],
@@ -88,17 +92,17 @@ function factsIn(
   };
 }
 
-function factsInFiles(host: Host, server: LocalServer, account: Account): ServerFacts {
+function readFactsFromFiles(host: Host, server: LocalServer, account: Account): ServerFacts {
   const { dataDirectory, starter } = server;
   const packaged =
     starter.kind === "debian" ? `/etc/postgresql/${starter.version}/${starter.cluster}/postgresql.conf` : null;
   const own = join(dataDirectory, "postgresql.conf");
   const file = packaged ?? own;
   const files: SettingsFile[] = [
-    ...settingsFiles(on(host, file)),
-    ...settingsFiles(on(host, join(dataDirectory, "postgresql.auto.conf"))),
+    ...readSettingsFiles(hostPath(host, file)),
+    ...readSettingsFiles(hostPath(host, join(dataDirectory, "postgresql.auto.conf"))),
   ];
-  const setting = (name: string, otherwise: string): string => settingIn(files, name) ?? otherwise;
+  const setting = (name: string, fallback: string): string => findSettingValue(files, name) ?? fallback;
   const [socketDirectory = ""] = setting("unix_socket_directories", "/var/run/postgresql").split(",");
   return {
     port: Number(setting("port", "5432")),
@@ -108,10 +112,15 @@ function factsInFiles(host: Host, server: LocalServer, account: Account): Server
     account,
     role: "down",
     replicas: [],
-    ...loginOf(host, { conninfo: setting("primary_conninfo", ""), replicas: [], roles: [], home: account.home }),
+    ...inferReplicationLogin(host, {
+      conninfo: setting("primary_conninfo", ""),
+      replicas: [],
+      roles: [],
+      home: account.home,
+    }),
     rules: null,
     unfit: [],
-    trouble: null,
+    queryError: null,
   };
 }
 
@@ -119,16 +128,21 @@ function factsInFiles(host: Host, server: LocalServer, account: Account): Server
  * Infers how the server logs in to a primary, from its `primary_conninfo`, its replicas, and the roles that may
  * replicate.
  */
-function loginOf(
+function inferReplicationLogin(
   host: Host,
-  { conninfo, replicas, roles, home }: { conninfo: string; replicas: Stream[]; roles: string[]; home: string | null },
+  {
+    conninfo,
+    replicas,
+    roles,
+    home,
+  }: { conninfo: string; replicas: ReplicationStream[]; roles: string[]; home: string | null },
 ): Pick<ServerFacts, "upstream" | "replicationUser" | "passwordFile"> {
-  const words = parseConninfo(conninfo);
-  const upstream = words.get("host");
+  const params = parseConninfo(conninfo);
+  const upstream = params.get("host");
   const usual = home === null ? null : join(home, ".pgpass");
   return {
-    upstream: upstream === undefined ? null : { host: upstream, port: Number(words.get("port") ?? 5432) },
-    replicationUser: accountOfReplicas({ own: words.get("user"), setting: "primary_conninfo", replicas, roles }),
-    passwordFile: words.get("passfile") ?? (usual !== null && existsSync(on(host, usual)) ? usual : null),
+    upstream: upstream === undefined ? null : { host: upstream, port: Number(params.get("port") ?? 5432) },
+    replicationUser: inferReplicationUser({ own: params.get("user"), setting: "primary_conninfo", replicas, roles }),
+    passwordFile: params.get("passfile") ?? (usual !== null && existsSync(hostPath(host, usual)) ? usual : null),
   };
 }

@@ -1,11 +1,11 @@
 /** Finds the PostgreSQL servers that this host's packages and systemd units define. */
 import { existsSync, readFileSync } from "node:fs";
 import { dirname, join, resolve } from "node:path";
-import { namesSeenIn } from "../../../os/files.ts";
+import { listIfReadable } from "../../../os/files.ts";
 import type { Host } from "../host.ts";
 import type { LocalServer } from "../server.ts";
 import { isEmptyDirectory, unitNames, unitText } from "../unit-files.ts";
-import { SetupError, type Change, on } from "../../../os/file-changes.ts";
+import { SetupError, type Change, hostPath } from "../../../os/file-changes.ts";
 
 export async function packagedServers(host: Host): Promise<LocalServer[]> {
   const { status, stdout } = await host.run("pg_lsclusters", ["--no-header"]);
@@ -46,7 +46,7 @@ function unitServers(host: Host): LocalServer[] {
   return units.flatMap((unit) => {
     const text = unitText(host, unit);
     const named = /.*^\s*Environment="?PGDATA=([^"\s]+)/ms.exec(text)?.[1];
-    if (named === undefined || !existsSync(on(host, join(named, "PG_VERSION")))) return [];
+    if (named === undefined || !existsSync(hostPath(host, join(named, "PG_VERSION")))) return [];
     const dataDirectory = resolve(named);
     const server: LocalServer = {
       engine: "postgres",
@@ -54,7 +54,7 @@ function unitServers(host: Host): LocalServer[] {
       dataDirectory,
       mainProcess: null,
       starter: { kind: "unit", unit },
-      binDirectory: programsOf(host, dataDirectory),
+      binDirectory: findBinDirectory(host, dataDirectory),
       logFile: null,
     };
     return [server];
@@ -66,8 +66,9 @@ function unitServers(host: Host): LocalServer[] {
  * directory is neither.
  */
 export function serverAt(host: Host, dataDirectory: string): LocalServer | null {
-  if (!existsSync(on(host, join(dataDirectory, "PG_VERSION"))) && !isEmptyDirectory(host, dataDirectory)) return null;
-  const binDirectory = programsOf(host, dataDirectory);
+  if (!existsSync(hostPath(host, join(dataDirectory, "PG_VERSION"))) && !isEmptyDirectory(host, dataDirectory))
+    return null;
+  const binDirectory = findBinDirectory(host, dataDirectory);
   return {
     engine: "postgres",
     name: dataDirectory,
@@ -83,16 +84,16 @@ export function serverAt(host: Host, dataDirectory: string): LocalServer | null 
  * Finds the directory of the server's programs: the one in postmaster.opts, or else the one where packages install this
  * version.
  */
-function programsOf(host: Host, dataDirectory: string): string | null {
+function findBinDirectory(host: Host, dataDirectory: string): string | null {
   const [version, options] = ["PG_VERSION", "postmaster.opts"].map((name) => {
-    const path = on(host, join(dataDirectory, name));
+    const path = hostPath(host, join(dataDirectory, name));
     return existsSync(path) ? readFileSync(path, "utf8") : "";
   });
   const started = /^\/\S+/.exec(options ?? "")?.[0];
   const major = (version ?? "").trim() || onlyVersion(host);
-  const places = [`/usr/lib/postgresql/${major}/bin`, `/usr/pgsql-${major}/bin`, "/usr/bin"];
-  const all = started === undefined ? places : [dirname(started), ...places];
-  return all.find((place) => existsSync(on(host, join(place, "postgres")))) ?? null;
+  const directories = [`/usr/lib/postgresql/${major}/bin`, `/usr/pgsql-${major}/bin`, "/usr/bin"];
+  const all = started === undefined ? directories : [dirname(started), ...directories];
+  return all.find((directory) => existsSync(hostPath(host, join(directory, "postgres")))) ?? null;
 }
 
 /**
@@ -101,20 +102,20 @@ function programsOf(host: Host, dataDirectory: string): string | null {
  */
 export function createCluster(host: Host): Change | null {
   const version = onlyVersion(host);
-  if (!existsSync(on(host, `/usr/lib/postgresql/${version}/bin/initdb`))) return null;
-  const words = [version, "main", "--start"];
+  if (!existsSync(hostPath(host, `/usr/lib/postgresql/${version}/bin/initdb`))) return null;
+  const args = [version, "main", "--start"];
   const apply = async (): Promise<void> => {
-    const { status, stderr } = await host.run("pg_createcluster", words);
+    const { status, stderr } = await host.run("pg_createcluster", args);
     if (status !== 0) throw new SetupError([`pg_createcluster: ${stderr.trim()}`]);
   };
-  return { what: `pg_createcluster ${words.join(" ")}`, details: [], apply };
+  return { what: `pg_createcluster ${args.join(" ")}`, details: [], apply };
 }
 
 /** Returns the only installed major version, or an empty string if there is none or several. */
 function onlyVersion(host: Host): string {
   const installed = [
-    ...namesSeenIn(on(host, "/usr/lib/postgresql")),
-    ...namesSeenIn(on(host, "/usr")).flatMap((name) => /^pgsql-(\d+)$/.exec(name)?.[1] ?? []),
+    ...listIfReadable(hostPath(host, "/usr/lib/postgresql")),
+    ...listIfReadable(hostPath(host, "/usr")).flatMap((name) => /^pgsql-(\d+)$/.exec(name)?.[1] ?? []),
   ];
   const [only = "", ...more] = new Set(installed);
   return more.length === 0 ? only : "";

@@ -1,27 +1,27 @@
 /** Prepares a server that another failover manager has managed to run without that manager. Spec: FOUND-14 */
 import { dirname, join } from "node:path";
-import { standbysAwaited } from "#shared/domain/standby-names.ts";
+import { parseSyncStandbyCount } from "#shared/domain/standby-names.ts";
 import type { HostView } from "#shared/protocol/hosts.ts";
-import { configurationsOf, hasLeftFiles, PATRONI } from "../../../os/managers.ts";
+import { findManagerConfigurations, hasLeftFiles, PATRONI } from "../../../os/managers.ts";
 import { putBlock } from "../../../os/file-blocks.ts";
 import type { Host } from "../host.ts";
 import type { FoundServer, Inheritance } from "../server.ts";
 import { findPassword } from "../../../engine/postgres/files/password-file.ts";
 import { connectionTo } from "./facts.ts";
 import { planSlots } from "./managers-slots.ts";
-import { SetupError, type Change, on } from "../../../os/file-changes.ts";
+import { SetupError, type Change, hostPath } from "../../../os/file-changes.ts";
 import type { Task } from "../tasks.ts";
 
-const QUESTION_MS = 10_000;
+const QUERY_TIMEOUT_MS = 10_000;
 
 export async function inherit(host: Host, found: FoundServer, view: HostView): Promise<Inheritance> {
   const { server, facts } = found;
-  const [row = {}] = await connectionTo(facts).askOnce("SHOW synchronous_standby_names", QUESTION_MS);
+  const [row = {}] = await connectionTo(facts).queryOnce("SHOW synchronous_standby_names", QUERY_TIMEOUT_MS);
   const names = String(row["synchronous_standby_names"]);
   if (names !== "" && facts.role === "primary" && view.durability !== "sync") {
     throw new SetupError([
       `commits wait for the standbys '${names}', and the dataservice is asynchronous. Nothing was changed.`,
-      `To keep commits synchronous, run \`rex set durability sync ${standbysAwaited(names)}\`; with \`degrade\` they continue without a replica.`,
+      `To keep commits synchronous, run \`rex set durability sync ${parseSyncStandbyCount(names)}\`; with \`degrade\` they continue without a replica.`,
       "Otherwise run `ALTER SYSTEM SET synchronous_standby_names = ''` and `SELECT pg_reload_conf()`. With Patroni, resume it and turn synchronous_mode off instead.",
     ]);
   }
@@ -53,7 +53,7 @@ export async function inheritRole(
 function promotionTasks(host: Host, { server: { dataDirectory }, facts }: FoundServer, view: HostView): Task[] {
   if (view.isNeverPrimary === true) return [];
   const command = `rex member set ${view.host} never-primary on`;
-  const files = configurationsOf(dataDirectory, on(host, dirname(host.configuration)));
+  const files = findManagerConfigurations(dataDirectory, hostPath(host, dirname(host.configuration)));
   for (const { path, text } of files) {
     const setting = neverPromotedBy(text);
     if (setting === null) continue;
@@ -77,7 +77,7 @@ function keepPassword({ facts }: FoundServer, path: string): Change[] {
   if (upstream === null || replicationUser === null || passwordFile === null) return [];
   const password = findPassword(passwordFile, { ...upstream, database: "replication", user: replicationUser.name });
   if (!password) return [];
-  const line = [replicationUser.name, password].map((word) => word.replaceAll(/([\\:])/g, String.raw`\$1`)).join(":");
+  const line = [replicationUser.name, password].map((field) => field.replaceAll(/([\\:])/g, String.raw`\$1`)).join(":");
   const block = { title: "the login that Patroni has used", lines: [`*:*:*:${line}`], isSecret: true };
   return putBlock(path, { ...block, place: "last" }, { ...account, mode: 0o600 });
 }

@@ -1,15 +1,15 @@
 /** Decides what happens to the replication slots that Patroni or repmgr has left on a server. Spec: FOUND-14 */
 import { mkdirSync } from "node:fs";
-import { patronisConfiguration } from "../../../os/managers.ts";
+import { readPatroniConfiguration } from "../../../os/managers.ts";
 import type { Host } from "../host.ts";
 import type { FoundServer } from "../server.ts";
-import { inheritedSlots, keepInheritedSlots } from "../../../engine/postgres/replication/inherited-slots.ts";
+import { readInheritedSlots, writeInheritedSlots } from "../../../engine/postgres/replication/inherited-slots.ts";
 import { isMemberSlot } from "../../../engine/postgres/replication/slots.ts";
 import { connectionTo } from "./facts.ts";
 import type { Change } from "../../../os/file-changes.ts";
 import type { Task } from "../tasks.ts";
 
-const QUESTION_MS = 10_000;
+const QUERY_TIMEOUT_MS = 10_000;
 
 /** Failover slots are excluded, because the server itself maintains their copies. */
 const SLOTS_SQL = `SELECT coalesce(json_agg(json_build_object('name', slot_name, 'type', slot_type, 'database', database,
@@ -25,7 +25,7 @@ export interface Slot {
   isActive: boolean;
 }
 
-interface PatronisSlots {
+interface PatroniSlotConfig {
   postgresql?: { use_slots?: boolean | number | string } | null;
   ignore_slots?: Partial<Slot>[] | null;
   [key: string]: unknown;
@@ -40,9 +40,9 @@ const MAX_SLOT_NAME = 63;
  * or ignored for other consumers. `patroni` is Patroni's dynamic configuration, or empty. An active slot that is not
  * named after a member is never in `members`: if a member streams through it, that member's agent drops it.
  */
-export function sortSlots(
+export function classifySlots(
   all: readonly Slot[],
-  patroni: PatronisSlots,
+  patroni: PatroniSlotConfig,
   memberNames: readonly string[],
 ): { members: string[]; others: string[] } {
   const slots = all.filter(({ name }) => !isMemberSlot(name));
@@ -56,14 +56,16 @@ export function sortSlots(
     );
   const named = new Set(memberNames.map((name) => name.replaceAll(/[.-]/g, "_").slice(0, MAX_SLOT_NAME)));
   // Patroni drops every idle slot that is neither a member's nor in its configuration.
-  const isPatronis = (slot: Slot): boolean =>
+  const isPatroniSlot = (slot: Slot): boolean =>
     named.has(slot.name) || (!slot.isActive && !permanent.includes(slot.name) && !isIgnored(slot));
-  const isRepmgrs = ({ name, isActive }: Slot): boolean => !isActive && /^repmgr_slot_\d+$/.test(name);
-  const isMembers = (slot: Slot) => slot.type === "physical" && (isRepmgrs(slot) || (usesSlots && isPatronis(slot)));
-  const isOthers = (slot: Slot) => usesSlots && !isMembers(slot) && (permanent.includes(slot.name) || isIgnored(slot));
+  const isRepmgrSlot = ({ name, isActive }: Slot): boolean => !isActive && /^repmgr_slot_\d+$/.test(name);
+  const isForMember = (slot: Slot) =>
+    slot.type === "physical" && (isRepmgrSlot(slot) || (usesSlots && isPatroniSlot(slot)));
+  const isForOtherConsumer = (slot: Slot) =>
+    usesSlots && !isForMember(slot) && (permanent.includes(slot.name) || isIgnored(slot));
   return {
-    members: slots.filter(isMembers).map(({ name }) => name),
-    others: slots.filter(isOthers).map(({ name }) => name),
+    members: slots.filter(isForMember).map(({ name }) => name),
+    others: slots.filter(isForOtherConsumer).map(({ name }) => name),
   };
 }
 
@@ -72,28 +74,28 @@ export async function planSlots(
   { server, facts }: FoundServer,
   memberNames: readonly string[],
 ): Promise<{ changes: Change[]; tasks: Task[] }> {
-  const [row = {}] = await connectionTo(facts).askOnce(SLOTS_SQL, QUESTION_MS);
-  const { members, others } = sortSlots(
+  const [row = {}] = await connectionTo(facts).queryOnce(SLOTS_SQL, QUERY_TIMEOUT_MS);
+  const { members, others } = classifySlots(
     row["slots"] as Slot[],
-    patronisConfiguration(server.dataDirectory),
+    readPatroniConfiguration(server.dataDirectory),
     memberNames,
   );
-  const note: Change = {
+  const recordSlots: Change = {
     what: `have the agent drop the former manager's slots ${members.join(", ")}, once the members use its own`,
     details: [],
     apply: () => {
       // The state directory may not exist yet, because the agent may never have run.
       mkdirSync(host.state, { recursive: true, mode: 0o700 });
-      keepInheritedSlots(host.state, members);
+      writeInheritedSlots(host.state, members);
     },
   };
   return {
-    changes: members.length === 0 || members.join() === inheritedSlots(host.state).join() ? [] : [note],
-    tasks: others.length === 0 ? [] : [othersTask(others, facts.role === "primary")],
+    changes: members.length === 0 || members.join() === readInheritedSlots(host.state).join() ? [] : [recordSlots],
+    tasks: others.length === 0 ? [] : [otherSlotsTask(others, facts.role === "primary")],
   };
 }
 
-function othersTask(names: string[], isPrimary: boolean): Task {
+function otherSlotsTask(names: string[], isPrimary: boolean): Task {
   if (isPrimary) {
     const why = `Interrex does not carry Patroni's permanent or ignored slots (${names.join(", ")}) to the next primary: after a switch or a failover their consumers need new ones`;
     return { why, lines: [], isAdvice: true };

@@ -1,17 +1,17 @@
 /** The PostgreSQL part of `rex agent setup --backups`: pgBackRest's stanza, and the server's archive settings. */
 import { existsSync } from "node:fs";
 import { join } from "node:path";
-import { blockIn, putBlock } from "../../../os/file-blocks.ts";
+import { getBlockLines, putBlock } from "../../../os/file-blocks.ts";
 import { restartOrAsk } from "../changes.ts";
 import { type Host, runAs } from "../host.ts";
 import type { FoundServer } from "../server.ts";
-import { settingIn, settingsFiles } from "../../../engine/postgres/files/setting-files.ts";
+import { findSettingValue, readSettingsFiles } from "../../../engine/postgres/files/setting-files.ts";
 import { withReload } from "./arrange.ts";
 import { connectionTo } from "./facts.ts";
-import { type Change, SetupError, readIfExistsForSetup, on } from "../../../os/file-changes.ts";
+import { type Change, SetupError, readIfExistsForSetup, hostPath } from "../../../os/file-changes.ts";
 import type { Task } from "../tasks.ts";
 
-const QUESTION_MS = 10_000;
+const QUERY_TIMEOUT_MS = 10_000;
 const TITLE = "backups and the WAL archive";
 /** pgBackRest reads the first that exists. */
 const CONFIG_FILES = ["/etc/pgbackrest/pgbackrest.conf", "/etc/pgbackrest.conf"] as const;
@@ -38,10 +38,10 @@ export function configChanges(
   { server, facts }: FoundServer,
   { stanza, directory, days }: Stanza,
 ): Change[] {
-  const path = on(host, CONFIG_FILES.find((file) => existsSync(on(host, file))) ?? CONFIG_FILES[1]);
+  const path = hostPath(host, CONFIG_FILES.find((file) => existsSync(hostPath(host, file))) ?? CONFIG_FILES[1]);
   const text = readIfExistsForSetup(path) ?? "";
   const heading = `[${stanza}]`;
-  const block = blockIn(text, TITLE);
+  const block = getBlockLines(text, TITLE);
   if (!block.includes(heading) && text.split("\n").some((line) => line.trim() === heading))
     throw new SetupError([`${path} has a stanza ${stanza} of yours: docs/operate/backups.md says how to use it`]);
   // Only the two paths are compared, because the operator may have changed the other lines.
@@ -64,25 +64,25 @@ export function configChanges(
  * the agent's check.
  */
 function stanzaChanges(host: Host, { facts }: FoundServer, { stanza, directory }: Stanza): Change[] {
-  const words = ["pgbackrest", `--stanza=${stanza}`, "--no-online", "stanza-create"];
-  if (existsSync(on(host, join(directory, "backup", stanza, "backup.info")))) return [];
+  const argv = ["pgbackrest", `--stanza=${stanza}`, "--no-online", "stanza-create"];
+  if (existsSync(hostPath(host, join(directory, "backup", stanza, "backup.info")))) return [];
   const apply = async (): Promise<void> => {
-    const { status, stdout, stderr } = await runAs(host, facts.account.name, words);
-    if (status !== 0) throw new SetupError([`${words.join(" ")}: ${`${stdout}${stderr}`.trim()}`]);
+    const { status, stdout, stderr } = await runAs(host, facts.account.name, argv);
+    if (status !== 0) throw new SetupError([`${argv.join(" ")}: ${`${stdout}${stderr}`.trim()}`]);
   };
   return [{ what: `create the stanza ${stanza}`, details: [], apply }];
 }
 
 function settingChanges(host: Host, found: FoundServer, stanza: string): Change[] {
   const { server, facts } = found;
-  const path = on(host, facts.configFile ?? join(server.dataDirectory, "postgresql.conf"));
+  const path = hostPath(host, facts.configFile ?? join(server.dataDirectory, "postgresql.conf"));
   const files = [
-    ...settingsFiles(path),
-    ...settingsFiles(on(host, join(server.dataDirectory, "postgresql.auto.conf"))),
+    ...readSettingsFiles(path),
+    ...readSettingsFiles(hostPath(host, join(server.dataDirectory, "postgresql.auto.conf"))),
   ];
   const push = `pgbackrest --stanza=${stanza} archive-push %p`;
   const other = ["archive_command", "archive_library"].find(
-    (name) => ![push, ""].includes(settingIn(files, name) ?? ""),
+    (name) => ![push, ""].includes(findSettingValue(files, name) ?? ""),
   );
   if (other) {
     throw new SetupError([
@@ -90,7 +90,8 @@ function settingChanges(host: Host, found: FoundServer, stanza: string): Change[
       "Remove it on every member, or keep it and choose a tool as docs/operate/backups.md says.",
     ]);
   }
-  if (settingIn(files, "archive_command") === push && settingIn(files, "archive_mode") === "on") return [];
+  if (findSettingValue(files, "archive_command") === push && findSettingValue(files, "archive_mode") === "on")
+    return [];
   const lines = [
     "archive_mode = on",
     `archive_command = '${push}'`,
@@ -109,7 +110,7 @@ const STATE_SQL = `
  * switches the primary to another member.
  */
 export async function archiveRestart(host: Host, found: FoundServer): Promise<{ changes: Change[]; tasks: Task[] }> {
-  const [row] = await connectionTo(found.facts).askOnce(STATE_SQL, QUESTION_MS);
+  const [row] = await connectionTo(found.facts).queryOnce(STATE_SQL, QUERY_TIMEOUT_MS);
   if (row?.["is_on"] === true) return { changes: [], tasks: [] };
   const { changes } = restartOrAsk(host, found.server, row?.["is_idle"] === true);
   const details =

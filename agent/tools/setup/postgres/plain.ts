@@ -3,64 +3,64 @@
  * that a replica still streams. Spec: FOUND-12
  */
 import { join } from "node:path";
-import { standbysAwaited } from "#shared/domain/standby-names.ts";
+import { parseSyncStandbyCount } from "#shared/domain/standby-names.ts";
 import { Deadline } from "../../../os/deadline.ts";
 import { hasLeftFiles, PATRONI } from "../../../os/managers.ts";
 import { until } from "../../../os/wait.ts";
 import { putBlock } from "../../../os/file-blocks.ts";
 import type { Host } from "../host.ts";
 import type { FoundServer, ServerFacts } from "../server.ts";
-import { codeOf, ServerConnection, type Row } from "../../../engine/postgres/connection/connection.ts";
+import { getErrorCode, ServerConnection, type Row } from "../../../engine/postgres/connection/connection.ts";
 import { parseConninfo } from "../../../engine/postgres/connection/conninfo-params.ts";
-import { tlsOf } from "../../../engine/postgres/connection/tls.ts";
+import { buildTls } from "../../../engine/postgres/connection/tls.ts";
 import { configuredConninfo } from "../../../engine/postgres/files/configuration.ts";
-import { slotOf } from "../../../engine/postgres/replication/slots.ts";
+import { memberSlotName } from "../../../engine/postgres/replication/slots.ts";
 import { connectionTo } from "./facts.ts";
-import { SetupError, type Change, on } from "../../../os/file-changes.ts";
+import { SetupError, type Change, hostPath } from "../../../os/file-changes.ts";
 
-const QUESTION_MS = 15_000;
-const LOOK_EVERY_MS = 100;
-const STREAM_MS = 30_000;
+const QUERY_TIMEOUT_MS = 15_000;
+const POLL_INTERVAL_MS = 100;
+const STREAM_TIMEOUT_MS = 30_000;
 /** This is short because commits are blocked meanwhile. The WAL senders only have to reload their settings. */
-const STANDBYS_MS = 1_500;
+const STANDBYS_TIMEOUT_MS = 1_500;
 const NO_SUCH_SLOT = "42704";
 
 /** Only inactive slots are dropped here. An active slot is dropped by its replica when that host's agent is removed. */
-const IDLE = String.raw`FROM pg_replication_slots WHERE slot_name LIKE 'interrex\_%' AND slot_type = 'physical' AND NOT active`;
+const FROM_IDLE_SLOTS = String.raw`FROM pg_replication_slots WHERE slot_name LIKE 'interrex\_%' AND slot_type = 'physical' AND NOT active`;
 
 const STANDBYS_SQL = `SELECT current_setting('synchronous_standby_names') AS names,
   (SELECT count(*) FROM pg_stat_replication WHERE sync_state IN ('sync', 'quorum'))::int AS present`;
 const STREAM_SQL = "SELECT slot_name FROM pg_stat_wal_receiver WHERE status = 'streaming'";
 
-function ask(facts: ServerFacts, sql: string): Promise<Row[]> {
-  return connectionTo(facts).askOnce(sql, QUESTION_MS);
+function query(facts: ServerFacts, sql: string): Promise<Row[]> {
+  return connectionTo(facts).queryOnce(sql, QUERY_TIMEOUT_MS);
 }
 
 /**
  * Plans the return to plain replication. Apply the changes only after the agent has exited and the server's original
  * settings are restored.
  */
-export async function leavePlain(host: Host, found: FoundServer, member: string): Promise<Change[]> {
+export async function restorePlainStreaming(host: Host, found: FoundServer, member: string): Promise<Change[]> {
   const { facts } = found;
-  if (facts.role === "down" || facts.trouble !== null) return [];
-  const idle = (await ask(facts, `SELECT slot_name ${IDLE}`)).map(({ slot_name }) => String(slot_name));
+  if (facts.role === "down" || facts.queryError !== null) return [];
+  const idle = (await query(facts, `SELECT slot_name ${FROM_IDLE_SLOTS}`)).map(({ slot_name }) => String(slot_name));
   const slots: Change = {
     what: `drop the replication slots that would fill the disk without the agent${idle.length > 0 ? `: ${idle.join(", ")}` : ""}`,
     details: [],
-    apply: async () => void (await ask(facts, `SELECT pg_drop_replication_slot(slot_name) ${IDLE}`)),
+    apply: async () => void (await query(facts, `SELECT pg_drop_replication_slot(slot_name) ${FROM_IDLE_SLOTS}`)),
   };
   if (facts.role === "primary")
     return [
       slots,
-      { what: "see that commits wait for no absent standby", details: [], apply: () => unblock(host, found) },
+      { what: "see that commits wait for no absent standby", details: [], apply: () => unblockCommits(host, found) },
     ];
   if (facts.upstream === null) return [slots];
-  const isStreaming = (await ask(facts, STREAM_SQL)).length > 0;
+  const isStreaming = (await query(facts, STREAM_SQL)).length > 0;
   const apply = async (): Promise<void> => {
-    if (isStreaming) await untilStreams(facts, slotOf(member));
-    await dropOwnSlot(host, found, slotOf(member));
+    if (isStreaming) await waitForStreamingWithoutSlot(facts, memberSlotName(member));
+    await dropOwnSlot(host, found, memberSlotName(member));
   };
-  const what = `${isStreaming ? "see that it streams without" : "give up"} the slot ${slotOf(member)}, and drop that on the primary`;
+  const what = `${isStreaming ? "see that it streams without" : "give up"} the slot ${memberSlotName(member)}, and drop that on the primary`;
   return [slots, { what, details: [], apply }];
 }
 
@@ -68,29 +68,32 @@ export async function leavePlain(host: Host, found: FoundServer, member: string)
  * Makes sure that commits do not wait for absent standbys. The operator's own `synchronous_standby_names` applies
  * again, but the replicas now connect under their member names.
  */
-async function unblock(host: Host, found: FoundServer): Promise<void> {
+async function unblockCommits(host: Host, found: FoundServer): Promise<void> {
   const { facts } = found;
-  await ask(facts, "SELECT pg_reload_conf()");
+  await query(facts, "SELECT pg_reload_conf()");
   let names = "";
-  const isFree = async (): Promise<boolean> => {
-    const [row = {}] = await ask(facts, STANDBYS_SQL);
+  const hasEnoughStandbys = async (): Promise<boolean> => {
+    const [row = {}] = await query(facts, STANDBYS_SQL);
     names = String(row["names"]);
-    return Number(row["present"]) >= standbysAwaited(names);
+    return Number(row["present"]) >= parseSyncStandbyCount(names);
   };
-  const [own = {}] = await ask(
+  const [own = {}] = await query(
     facts,
     "SELECT setting, sourcefile FROM pg_file_settings WHERE name = 'synchronous_standby_names' ORDER BY seqno DESC LIMIT 1",
   );
-  const isFine = async () => (await isFree()) && names === (own["setting"] ?? names);
-  if (await until({ everyMs: LOOK_EVERY_MS, deadline: new Deadline(STANDBYS_MS) }, isFine)) return;
+  const isReloadedAndUnblocked = async () => (await hasEnoughStandbys()) && names === (own["setting"] ?? names);
+  if (await until({ everyMs: POLL_INTERVAL_MS, deadline: new Deadline(STANDBYS_TIMEOUT_MS) }, isReloadedAndUnblocked))
+    return;
   const before = names;
   await emptyStandbyNames(host, found, String(own["sourcefile"]));
-  await ask(facts, "SELECT pg_reload_conf()");
-  if (!(await until({ everyMs: LOOK_EVERY_MS, deadline: new Deadline(QUESTION_MS) }, isFree)))
+  await query(facts, "SELECT pg_reload_conf()");
+  if (!(await until({ everyMs: POLL_INTERVAL_MS, deadline: new Deadline(QUERY_TIMEOUT_MS) }, hasEnoughStandbys)))
     throw new SetupError([
       `commits wait for the standbys '${names}', which do not stream: empty synchronous_standby_names`,
     ]);
-  host.complain(`WARNING: synchronous_standby_names was '${before}', and too few of these stream. It is empty now.\n`);
+  host.writeError(
+    `WARNING: synchronous_standby_names was '${before}', and too few of these stream. It is empty now.\n`,
+  );
 }
 
 /**
@@ -100,15 +103,15 @@ async function unblock(host: Host, found: FoundServer): Promise<void> {
 async function emptyStandbyNames(host: Host, { server, facts }: FoundServer, source: string): Promise<void> {
   const line = "synchronous_standby_names = ''";
   const path = facts.configFile ?? join(server.dataDirectory, "postgresql.conf");
-  const isPatronis = source === path && hasLeftFiles(PATRONI, on(host, server.dataDirectory));
-  if (!isPatronis) return void (await ask(facts, `ALTER SYSTEM SET ${line}`));
+  const isSetByPatroni = source === path && hasLeftFiles(PATRONI, hostPath(host, server.dataDirectory));
+  if (!isSetByPatroni) return void (await query(facts, `ALTER SYSTEM SET ${line}`));
   const block = { title: "until Patroni names its standbys again", lines: [line], place: "last" } as const;
-  for (const change of putBlock(on(host, path), block)) await change.apply();
+  for (const change of putBlock(hostPath(host, path), block)) await change.apply();
 }
 
-async function untilStreams(facts: ServerFacts, slot: string): Promise<void> {
-  const isSo = async () => (await ask(facts, STREAM_SQL)).some(({ slot_name }) => slot_name !== slot);
-  if (!(await until({ everyMs: LOOK_EVERY_MS, deadline: new Deadline(STREAM_MS) }, isSo)))
+async function waitForStreamingWithoutSlot(facts: ServerFacts, slot: string): Promise<void> {
+  const isStreaming = async () => (await query(facts, STREAM_SQL)).some(({ slot_name }) => slot_name !== slot);
+  if (!(await until({ everyMs: POLL_INTERVAL_MS, deadline: new Deadline(STREAM_TIMEOUT_MS) }, isStreaming)))
     throw new SetupError(["the server has not begun to stream again: its log says why"]);
 }
 
@@ -120,14 +123,14 @@ async function dropOwnSlot(host: Host, { server, facts }: FoundServer, slot: str
   const { upstream, replicationUser, passwordFile, account } = facts;
   if (upstream === null) return;
   try {
-    const words = parseConninfo(configuredConninfo(on(host, server.dataDirectory)) ?? "");
-    const login = { user: replicationUser?.name ?? account.name, passwordFile, tls: tlsOf(words, account.home) };
+    const params = parseConninfo(configuredConninfo(hostPath(host, server.dataDirectory)) ?? "");
+    const login = { user: replicationUser?.name ?? account.name, passwordFile, tls: buildTls(params, account.home) };
     const target = { database: "replication", replication: "true", applicationName: "rex agent remove" } as const;
     const connection = new ServerConnection({ ...upstream, ...login, ...target });
-    await connection.askOnce(`DROP_REPLICATION_SLOT ${slot} WAIT`, QUESTION_MS);
+    await connection.queryOnce(`DROP_REPLICATION_SLOT ${slot} WAIT`, QUERY_TIMEOUT_MS);
   } catch (error) {
-    if (codeOf(error) === NO_SUCH_SLOT) return;
-    host.complain(
+    if (getErrorCode(error) === NO_SUCH_SLOT) return;
+    host.writeError(
       `WARNING: ${upstream.host} may still hold WAL for this server (${(error as Error).message}). Unless an agent runs there, run on that server: SELECT pg_drop_replication_slot('${slot}')\n`,
     );
   }

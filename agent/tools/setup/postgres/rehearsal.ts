@@ -6,11 +6,11 @@
 import { chownSync, existsSync, mkdtempSync, readdirSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { basename, join } from "node:path";
-import { withoutPasswords } from "#shared/domain/secret-text.ts";
+import { redactPasswords } from "#shared/domain/secret-text.ts";
 import { commandAs, type RunAs } from "../../../os/account.ts";
 import { Deadline } from "../../../os/deadline.ts";
 import { serverProcesses, signal as send } from "../../../os/processes.ts";
-import { lastOutput, run, type ProgramEnd } from "../../../os/programs.ts";
+import { formatLastOutput, run, type ProgramResult } from "../../../os/programs.ts";
 import { until } from "../../../os/wait.ts";
 import type { FoundServer } from "../server.ts";
 import { sessionOptions, withoutTimeouts } from "../../../engine/postgres/connection/session-settings.ts";
@@ -18,12 +18,12 @@ import { connectionTo } from "./facts.ts";
 import { SetupError } from "../../../os/file-changes.ts";
 import type { Task } from "../tasks.ts";
 
-const QUESTION_MS = 10_000;
+const QUERY_TIMEOUT_MS = 10_000;
 /** The timeout of each step. A schema with a million tables takes hours. */
-const STEP_MS = 6 * 3_600_000;
+const STEP_TIMEOUT_MS = 6 * 3_600_000;
 /** The dump gives up rather than wait behind a migration's lock, because other sessions would queue behind the dump. */
 const LOCK_WAIT_MS = 30_000;
-const MAX_TOLD_LINES = 20;
+const MAX_REPORTED_LINES = 20;
 
 const FACTS_SQL = `
   SELECT (SELECT json_object_agg(name, setting) FROM pg_settings) AS settings,
@@ -33,7 +33,7 @@ const FACTS_SQL = `
       WHERE slot_type = 'logical' AND NOT temporary ORDER BY 1) AS slots,
     ARRAY(SELECT subname::text FROM pg_subscription ORDER BY 1) AS subscriptions`;
 
-interface Facts {
+interface LiveServerFacts {
   settings: Record<string, string>;
   owner: string;
   locale: [encoding: string, collate: string, ctype: string];
@@ -41,7 +41,7 @@ interface Facts {
   subscriptions: string[];
 }
 
-export interface Rehearsed {
+export interface RehearsalResult {
   from: number;
   to: number;
   /** Why the upgrade would fail. */
@@ -50,7 +50,7 @@ export interface Rehearsed {
   losses: Task[];
 }
 
-export interface Rehearsing {
+export interface RehearsalContext {
   /** The directory of the new version's programs. */
   newBin: string;
   signal: AbortSignal;
@@ -58,40 +58,42 @@ export interface Rehearsing {
 }
 
 /** Only reads from the live server. Throws a SetupError if the rehearsal itself cannot be run. */
-export async function rehearse(found: FoundServer, how: Rehearsing): Promise<Rehearsed> {
-  const [row] = await connectionTo(found.facts).askOnce(FACTS_SQL, QUESTION_MS);
-  const facts = row as unknown as Facts;
-  const stage = new Stage(found, facts, how);
+export async function rehearse(found: FoundServer, context: RehearsalContext): Promise<RehearsalResult> {
+  const [row] = await connectionTo(found.facts).queryOnce(FACTS_SQL, QUERY_TIMEOUT_MS);
+  const facts = row as unknown as LiveServerFacts;
+  const scratch = new ScratchClusters(found, facts, context);
   try {
     const from = Math.floor(Number(facts.settings["server_version_num"]) / 10_000);
-    const to = await stage.newVersion();
+    const to = await scratch.newVersion();
     if (to <= from)
-      throw new SetupError([`${how.newBin} has PostgreSQL ${to}, and the server runs ${from}: name a later version`]);
-    const settings = await stage.refusedSettings();
-    how.onStep("copying the schema into a scratch cluster");
-    await stage.copySchema(from);
-    how.onStep(`upgrading that cluster to ${to}`);
-    const upgrade = await stage.upgrade(to);
-    return { from, to, failures: [...upgrade, ...settings], losses: lossesOf(facts, from) };
+      throw new SetupError([
+        `${context.newBin} has PostgreSQL ${to}, and the server runs ${from}: name a later version`,
+      ]);
+    const settings = await scratch.refusedSettings();
+    context.onStep("copying the schema into a scratch cluster");
+    await scratch.copySchema(from);
+    context.onStep(`upgrading that cluster to ${to}`);
+    const upgrade = await scratch.upgrade(to);
+    return { from, to, failures: [...upgrade, ...settings], losses: listLosses(facts, from) };
   } finally {
-    await stage.remove();
+    await scratch.remove();
   }
 }
 
 /**
  * `pg_upgrade` preserves logical slots and the state of subscriptions only if the old server has version 17 or later.
  */
-function lossesOf({ slots, subscriptions }: Facts, from: number): Task[] {
+function listLosses({ slots, subscriptions }: LiveServerFacts, from: number): Task[] {
   const isKept = from >= 17;
-  const ofSlots = isKept
+  const slotWarning = isKept
     ? "pg_upgrade refuses to begin until the consumers of these logical slots have read all changes. Only the primary keeps them"
     : "These logical slots vanish. Let their consumers read all changes before the stop, and create the slots again before clients write";
-  const ofSubscriptions = isKept
+  const subscriptionWarning = isKept
     ? "These subscriptions are kept only if all their tables are synchronized"
     : "These subscriptions are disabled afterwards, and have forgotten their tables and their position";
   return [
-    { why: ofSlots, lines: slots },
-    { why: ofSubscriptions, lines: subscriptions },
+    { why: slotWarning, lines: slots },
+    { why: subscriptionWarning, lines: subscriptions },
   ].filter(({ lines }) => lines.length > 0);
 }
 
@@ -99,24 +101,24 @@ function lossesOf({ slots, subscriptions }: Facts, from: number): Task[] {
  * A temporary directory with an old and a new cluster, which only the server's account can enter. Neither cluster
  * listens on TCP.
  */
-class Stage {
+class ScratchClusters {
   readonly #home = mkdtempSync(join(tmpdir(), "interrex-rehearsal-"));
   readonly #found: FoundServer;
-  readonly #facts: Facts;
-  readonly #how: Rehearsing;
+  readonly #facts: LiveServerFacts;
+  readonly #context: RehearsalContext;
   readonly #oldBin: string;
   readonly #account: RunAs;
 
-  constructor(found: FoundServer, facts: Facts, how: Rehearsing) {
+  constructor(found: FoundServer, facts: LiveServerFacts, context: RehearsalContext) {
     const { uid, gid, name, home } = found.facts.account;
-    [this.#found, this.#facts, this.#how] = [found, facts, how];
+    [this.#found, this.#facts, this.#context] = [found, facts, context];
     this.#oldBin = found.server.binDirectory ?? "";
     this.#account = { uid, gid, name, home: home ?? this.#home };
     chownSync(this.#home, uid, gid);
   }
 
   async newVersion(): Promise<number> {
-    const { stdout } = await this.#must(join(this.#how.newBin, "pg_upgrade"), ["--version"]);
+    const { stdout } = await this.#runOrThrow(join(this.#context.newBin, "pg_upgrade"), ["--version"]);
     return Number(/\) (\d+)/.exec(stdout)?.[1]);
   }
 
@@ -127,18 +129,20 @@ class Stage {
   async refusedSettings(): Promise<Task[]> {
     const { config_file: file, data_directory: data = "" } = this.#facts.settings;
     const args = ["-D", data, "-c", `config_file=${file}`, "-C", "port"];
-    const { ok, stderr } = await this.#run(join(this.#how.newBin, "postgres"), args);
-    return ok ? [] : [{ why: "The new version does not start with the server's settings", lines: told(stderr) }];
+    const { ok, stderr } = await this.#run(join(this.#context.newBin, "postgres"), args);
+    return ok
+      ? []
+      : [{ why: "The new version does not start with the server's settings", lines: toReportLines(stderr) }];
   }
 
   async copySchema(version: number): Promise<void> {
     const { socketDirectory, port } = this.#found.facts;
     const [old, dump] = [join(this.#home, "old"), join(this.#home, "schema.sql")];
-    const what = ["--schema-only", "--no-tablespaces", "--no-role-passwords", "--no-subscriptions", "--no-sync"];
-    const from = ["-w", "-h", socketDirectory, "-p", String(port), `--lock-wait-timeout=${LOCK_WAIT_MS}`];
+    const dumpArgs = ["--schema-only", "--no-tablespaces", "--no-role-passwords", "--no-subscriptions", "--no-sync"];
+    const sourceArgs = ["-w", "-h", socketDirectory, "-p", String(port), `--lock-wait-timeout=${LOCK_WAIT_MS}`];
     // This uses the old version's pg_dumpall. The new one, which the real upgrade uses, would write statements that the
     // old server does not understand.
-    await this.#must(join(this.#oldBin, "pg_dumpall"), [...what, ...from, "-f", dump], {
+    await this.#runOrThrow(join(this.#oldBin, "pg_dumpall"), [...dumpArgs, ...sourceArgs, "-f", dump], {
       PGOPTIONS: sessionOptions(version),
     });
     await this.#initialise(this.#oldBin, old, version);
@@ -155,29 +159,33 @@ class Stage {
       "600",
       "start",
     ]);
-    if (!started.ok) throw new SetupError(["the scratch cluster does not start:", ...told(textIn(log))]);
-    const into = ["-Xq", "-h", this.#home, "-p", "5432", "-U", this.#facts.owner, "-d", "postgres"];
+    if (!started.ok) throw new SetupError(["the scratch cluster does not start:", ...toReportLines(readOrEmpty(log))]);
+    const targetArgs = ["-Xq", "-h", this.#home, "-p", "5432", "-U", this.#facts.owner, "-d", "postgres"];
     const settings = `${withoutTimeouts(version)} -c default_transaction_read_only=off`;
-    const { stderr } = await this.#must(join(this.#oldBin, "psql"), [...into, "-o", "/dev/null", "-f", dump], {
-      PGOPTIONS: settings,
-    });
+    const { stderr } = await this.#runOrThrow(
+      join(this.#oldBin, "psql"),
+      [...targetArgs, "-o", "/dev/null", "-f", dump],
+      {
+        PGOPTIONS: settings,
+      },
+    );
     const errors = stderr
       .split("\n")
       .filter((line) => /ERROR:/.test(line) && !/ERROR: +role .* already exists/.test(line));
     if (errors.length > 0)
       throw new SetupError([
         "the server's own version cannot restore its schema, so pg_upgrade is likely to fail too:",
-        ...told(errors.join("\n")),
+        ...toReportLines(errors.join("\n")),
       ]);
-    await this.#must(join(this.#oldBin, "pg_ctl"), ["-D", old, "-m", "fast", "-t", "600", "stop"]);
+    await this.#runOrThrow(join(this.#oldBin, "pg_ctl"), ["-D", old, "-m", "fast", "-t", "600", "stop"]);
   }
 
   async upgrade(version: number): Promise<Task[]> {
-    const { newBin } = this.#how;
+    const { newBin } = this.#context;
     const [old, fresh] = [join(this.#home, "old"), join(this.#home, "new")];
     await this.#initialise(newBin, fresh, version);
     const options = this.#serverOptions();
-    const places = [
+    const clusterArgs = [
       "-b",
       this.#oldBin,
       "-B",
@@ -191,8 +199,8 @@ class Stage {
       "-s",
       this.#home,
     ];
-    const end = await this.#run(join(newBin, "pg_upgrade"), [
-      ...places,
+    const result = await this.#run(join(newBin, "pg_upgrade"), [
+      ...clusterArgs,
       "--link",
       "-o",
       options,
@@ -200,32 +208,32 @@ class Stage {
       options,
       ...(version >= 15 ? ["--no-sync"] : []),
     ]);
-    if (end.ok) return [];
-    const rest = end.output.slice(end.output.lastIndexOf("ok\n") + 3);
+    if (result.ok) return [];
+    const rest = result.output.slice(result.output.lastIndexOf("ok\n") + 3);
     // The output of pg_upgrade names the files that hold the details.
     const reports = readdirSync(this.#home, { recursive: true, encoding: "utf8" }).filter(
       (path) => /\.(?:txt|log)$/.test(path) && rest.includes(basename(path)),
     );
-    const [log] = reports.filter((path) => path.endsWith(".log")).map((path) => textIn(join(this.#home, path)));
+    const [log] = reports.filter((path) => path.endsWith(".log")).map((path) => readOrEmpty(join(this.#home, path)));
     const from = log?.search(/^.*\b(?:error|ERROR|FATAL):/m) ?? -1;
     const lists = reports
       .filter((path) => path.endsWith(".txt"))
-      .flatMap((path) => told(textIn(join(this.#home, path))));
-    const said = told(rest).filter((line) => !line.includes(this.#home));
+      .flatMap((path) => toReportLines(readOrEmpty(join(this.#home, path))));
+    const messages = toReportLines(rest).filter((line) => !line.includes(this.#home));
     const database = /^pg_restore: creating DATABASE (".*")$/m.exec(log ?? "")?.[1];
     const why = `pg_upgrade stops at its first error${database === undefined ? "" : `, in the database ${database}`}`;
-    return [{ why, lines: from >= 0 ? told(log?.slice(from) ?? "") : [...said, ...lists] }];
+    return [{ why, lines: from >= 0 ? toReportLines(log?.slice(from) ?? "") : [...messages, ...lists] }];
   }
 
   async remove(): Promise<void> {
-    const left = () =>
+    const listProcesses = () =>
       ["old", "new"]
         .map((name) => join(this.#home, name))
         .filter((path) => existsSync(path))
         .flatMap((path) => serverProcesses(path));
     // SIGQUIT causes an immediate shutdown, which still frees the shared memory.
-    for (const pid of left()) send(pid, "SIGQUIT");
-    await until({ everyMs: 50, deadline: new Deadline(QUESTION_MS) }, () => left().length === 0);
+    for (const pid of listProcesses()) send(pid, "SIGQUIT");
+    await until({ everyMs: 50, deadline: new Deadline(QUERY_TIMEOUT_MS) }, () => listProcesses().length === 0);
     rmSync(this.#home, { recursive: true, force: true, maxRetries: 5 });
   }
 
@@ -261,31 +269,32 @@ class Stage {
       `--lc-collate=${collate}`,
       `--lc-ctype=${ctype}`,
     ];
-    await this.#must(join(bin, "initdb"), [...args, ...(version >= 18 ? ["--no-data-checksums"] : [])]);
+    await this.#runOrThrow(join(bin, "initdb"), [...args, ...(version >= 18 ? ["--no-data-checksums"] : [])]);
   }
 
-  async #run(path: string, args: string[], own: Record<string, string> = {}): Promise<ProgramEnd> {
-    const { signal } = this.#how;
-    const command = () => commandAs(this.#account, { path, args, usual: {}, given: {}, own: { LC_ALL: "C", ...own } });
-    const end = signal.aborted
+  async #run(path: string, args: string[], own: Record<string, string> = {}): Promise<ProgramResult> {
+    const { signal } = this.#context;
+    const command = () =>
+      commandAs(this.#account, { path, args, defaultEnv: {}, fileEnv: {}, forcedEnv: { LC_ALL: "C", ...own } });
+    const result = signal.aborted
       ? null
-      : await run({ command, workingDirectory: this.#home, deadline: new Deadline(STEP_MS), signal });
-    if (end === null || signal.aborted) throw new SetupError(["the rehearsal was interrupted"]);
-    return end;
+      : await run({ command, workingDirectory: this.#home, deadline: new Deadline(STEP_TIMEOUT_MS), signal });
+    if (result === null || signal.aborted) throw new SetupError(["the rehearsal was interrupted"]);
+    return result;
   }
 
-  async #must(path: string, args: string[], own?: Record<string, string>): Promise<ProgramEnd> {
-    const end = await this.#run(path, args, own);
-    if (!end.ok) throw new SetupError([`${path}: ${lastOutput(end)}`]);
-    return end;
+  async #runOrThrow(path: string, args: string[], own?: Record<string, string>): Promise<ProgramResult> {
+    const result = await this.#run(path, args, own);
+    if (!result.ok) throw new SetupError([`${path}: ${formatLastOutput(result)}`]);
+    return result;
   }
 }
 
-function textIn(path: string): string {
+function readOrEmpty(path: string): string {
   return existsSync(path) ? readFileSync(path, "utf8") : "";
 }
 
-function told(text: string): string[] {
+function toReportLines(text: string): string[] {
   const lines = text.split("\n").map((line) => line.replace(/^.*?\[\d+] /, "").trimEnd());
-  return lines.filter(Boolean).slice(0, MAX_TOLD_LINES).map(withoutPasswords);
+  return lines.filter(Boolean).slice(0, MAX_REPORTED_LINES).map(redactPasswords);
 }

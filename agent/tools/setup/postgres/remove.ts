@@ -7,36 +7,36 @@ import {
   MEMBER_FILE,
   readSettings,
   renderSettings,
-  settle,
+  applyManagedSettings,
   type Setting,
 } from "../../../engine/postgres/files/configuration.ts";
 import { writeDurably } from "../../../os/files.ts";
-import { PASSWORDS, WORDS } from "../../../engine/postgres/connection/upstream-login.ts";
-import { FORMER, isMemberSlot } from "../../../engine/postgres/replication/slots.ts";
+import { PASSWORDS_FILE, UPSTREAM_PARAMS_FILE } from "../../../engine/postgres/connection/upstream-login.ts";
+import { FORMER_SLOTS_FILE, isMemberSlot } from "../../../engine/postgres/replication/slots.ts";
 import { deleteReservedTimelines } from "../../../engine/postgres/wal/history.ts";
-import { livingPostmaster } from "../../../engine/postgres/host/postmaster.ts";
+import { findRunningPostmaster } from "../../../engine/postgres/host/postmaster.ts";
 import { signal } from "../../../os/processes.ts";
-import { openArchive } from "../../../engine/postgres/archive/restore-command.ts";
+import { unblockArchive } from "../../../engine/postgres/archive/restore-command.ts";
 import { deleteFile, type Change } from "../../../os/file-changes.ts";
 
 /**
  * Settings that matter only on a primary: the standbys for which commits wait, and the slots for which logical
  * consumers wait.
  */
-const OF_A_PRIMARY = ["synchronous_standby_names", "synchronized_standby_slots"];
+const PRIMARY_ONLY_SETTINGS = ["synchronous_standby_names", "synchronized_standby_slots"];
 
 /**
  * Returns the settings of `postgresql.auto.conf` without Interrex's changes. `before` holds that file's settings from
  * before the setup.
  */
-export function giveSettingsBack(now: Setting[], before: Setting[], isPrimary: boolean): Setting[] {
+export function restoreSettings(now: Setting[], before: Setting[], isPrimary: boolean): Setting[] {
   // This restores the operator's own `restore_command`, which a freeze moves aside.
-  const settled = settle(now, { kind: "unchanged" });
-  const ours = new Set([...Object.keys(FIXED_SETTINGS), ...OF_A_PRIMARY]);
+  const settled = applyManagedSettings(now, { kind: "unchanged" });
+  const ours = new Set([...Object.keys(FIXED_SETTINGS), ...PRIMARY_ONLY_SETTINGS]);
   // A replica keeps its `primary_conninfo`, because it must continue streaming. An empty value is a primary's, and is
   // removed.
-  const hasFeed = !isPrimary && settled.some(({ name, value }) => name === "primary_conninfo" && value !== "");
-  if (!hasFeed) ours.add("primary_conninfo");
+  const hasUpstream = !isPrimary && settled.some(({ name, value }) => name === "primary_conninfo" && value !== "");
+  if (!hasUpstream) ours.add("primary_conninfo");
   // The replica stops using its slot, because no agent would drop it once the replica is gone. The operator's original
   // slot was dropped long ago.
   const isOwnSlot = ({ name, value }: Setting): boolean =>
@@ -51,14 +51,14 @@ export function giveSettingsBack(now: Setting[], before: Setting[], isPrimary: b
  * `hasOwnSlot` says whether `postgresql.conf` names a slot, as it does under Patroni. That slot has been dropped, so
  * the setting must stay overridden.
  */
-export function giveServerBack(
+export function planRestoreServer(
   dataDirectory: string,
   before: Setting[],
   { role, hasOwnSlot = false }: { role: "primary" | "replica" | "down"; hasOwnSlot?: boolean },
 ): Change[] {
   const path = join(dataDirectory, "postgresql.auto.conf");
   const now = readSettings(dataDirectory);
-  const after = giveSettingsBack(now, before, role === "primary");
+  const after = restoreSettings(now, before, role === "primary");
   const slot = { name: "primary_slot_name", value: "" };
   if (hasOwnSlot && !after.some(({ name }) => name === slot.name) && now.some(({ name }) => name === slot.name))
     after.push(slot);
@@ -74,9 +74,9 @@ export function giveServerBack(
   if (existsSync(join(dataDirectory, MEMBER_FILE)) || JSON.stringify(now) !== JSON.stringify(after)) {
     const apply = (): void => {
       writeDurably(path, renderSettings(after).replace(/ and by Interrex\./, "."));
-      openArchive(dataDirectory);
+      unblockArchive(dataDirectory);
       deleteReservedTimelines(dataDirectory);
-      const postmaster = livingPostmaster(dataDirectory);
+      const postmaster = findRunningPostmaster(dataDirectory);
       if (postmaster !== null) signal(postmaster.pid, "SIGHUP");
     };
     const gone = now.filter(({ name, value }) => !after.some((each) => each.name === name && each.value === value));
@@ -86,7 +86,10 @@ export function giveServerBack(
     });
     changes.push({ what: `take Interrex's settings out of ${path}`, details, apply });
   }
-  return [...changes, ...[MEMBER_FILE, ...filesOf(after)].flatMap((name) => deleteFile(join(dataDirectory, name)))];
+  return [
+    ...changes,
+    ...[MEMBER_FILE, ...listUnusedAgentFiles(after)].flatMap((name) => deleteFile(join(dataDirectory, name))),
+  ];
 }
 
 /** Masks the password in a connection string, in keyword or URI form. */
@@ -100,6 +103,8 @@ export function withoutPasswords(value: string): string {
  * Lists the agent's files in a data directory that can be deleted. A file that a setting names stays: a replica's
  * connection to its primary may still read the password file.
  */
-export function filesOf(settings: Setting[]): string[] {
-  return [WORDS, FORMER, PASSWORDS].filter((name) => !settings.some(({ value }) => value.includes(name)));
+export function listUnusedAgentFiles(settings: Setting[]): string[] {
+  return [UPSTREAM_PARAMS_FILE, FORMER_SLOTS_FILE, PASSWORDS_FILE].filter(
+    (name) => !settings.some(({ value }) => value.includes(name)),
+  );
 }

@@ -4,20 +4,20 @@
  */
 import { isIPv6 } from "node:net";
 import { join } from "node:path";
-import type { Table } from "../config-text.ts";
+import type { ConfigTable } from "../config-text.ts";
 import type { FoundServer } from "../server.ts";
-import type { Declared, EngineCheck } from "../../../engine/requirements.ts";
-import { ONLY_THIS_HOST } from "./arrange.ts";
-import { isInner, networkOf } from "../../../os/networks.ts";
+import type { RequirementInfo, EngineCheck } from "../../../engine/requirements.ts";
+import { LOCAL_ONLY_ADDRESSES } from "./arrange.ts";
+import { isLoopbackAddress, findNetwork } from "../../../os/networks.ts";
 import type { Task } from "../tasks.ts";
 
 /** `table` is the `[server]` section of the configuration. */
-export const AT_SETUP: (Declared & { judge(found: FoundServer, table: Table): Task | null })[] = [
+export const AT_SETUP: (RequirementInfo & { judge(found: FoundServer, table: ConfigTable): Task | null })[] = [
   {
     code: "server-reachable",
     must: "`listen_addresses` lets other hosts connect",
     judge({ server, facts }, { host }) {
-      if (isInner(String(host)) || !ONLY_THIS_HOST.test(facts.listenAddresses)) return null;
+      if (isLoopbackAddress(String(host)) || !LOCAL_ONLY_ADDRESSES.test(facts.listenAddresses)) return null;
       const file = facts.configFile ?? join(server.dataDirectory, "postgresql.conf");
       const why = `The other hosts cannot reach the server: it listens to this host alone. In ${file}, before its next restart`;
       return { why, lines: [`listen_addresses = '*'`] };
@@ -27,7 +27,7 @@ export const AT_SETUP: (Declared & { judge(found: FoundServer, table: Table): Ta
     code: "replication-role",
     must: "there is a role for replication",
     judge({ facts }, { replication_user: user }) {
-      if (facts.role === "down" || facts.trouble !== null || (user ?? facts.replicationUser) !== null) return null;
+      if (facts.role === "down" || facts.queryError !== null || (user ?? facts.replicationUser) !== null) return null;
       const why =
         "No role for replication exists. Create one on the primary, with your own password, then run `rex agent setup` again";
       return { why, lines: ["CREATE ROLE replicator LOGIN REPLICATION PASSWORD '...';"] };
@@ -49,8 +49,8 @@ export const AT_SETUP: (Declared & { judge(found: FoundServer, table: Table): Ta
     judge({ server, facts }, { host }) {
       const [address, user] = [String(host), facts.replicationUser?.name];
       const isFor = (name: string): boolean => name === "all" || name === user || name.startsWith("+");
-      if (isInner(address) || facts.rules === null || facts.rules.roles.some(isFor)) return null;
-      const network = networkOf(address);
+      if (isLoopbackAddress(address) || facts.rules === null || facts.rules.roles.some(isFor)) return null;
+      const network = findNetwork(address);
       const line = `host replication ${user ?? "replicator"} ${network ?? `ADDRESS/${isIPv6(address) ? 128 : 32}`} scram-sha-256`;
       const reload = `kill -HUP $(head -1 ${join(server.dataDirectory, "postmaster.pid")})`;
       const each = network === null ? " once for each other host, with that host's address" : "";
@@ -61,7 +61,7 @@ export const AT_SETUP: (Declared & { judge(found: FoundServer, table: Table): Ta
 ];
 
 /** Skips each requirement for which the agent's check has a result of its own. */
-export function replicationTasks(found: FoundServer, table: Table, checks: readonly EngineCheck[]): Task[] {
+export function replicationTasks(found: FoundServer, table: ConfigTable, checks: readonly EngineCheck[]): Task[] {
   return AT_SETUP.filter((row) => !checks.some(({ code }) => code === row.code)).flatMap(
     (row) => row.judge(found, table) ?? [],
   );

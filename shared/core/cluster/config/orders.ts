@@ -12,8 +12,8 @@ import {
   NO_CONFIG,
 } from "../../../domain/server-config.ts";
 import { emit, type StepContext } from "../context.ts";
-import { livingPrimary } from "../datasources.ts";
-import { copyInto } from "../operations/copies.ts";
+import { activePrimary } from "../datasources.ts";
+import { findRunningCopy } from "../operations/copies.ts";
 import type { ClusterState } from "../state.ts";
 import { isRestoring } from "../voucher.ts";
 
@@ -22,31 +22,35 @@ const RETRY_EVERY_MS = 60_000;
 
 const NOTHING_STORED: ConfigState = { current: NO_CONFIG, previous: null, issued: 0, change: null };
 
-export function configOf({ durable }: Pick<ClusterState, "durable">): ConfigState {
+export function getConfigState({ durable }: Pick<ClusterState, "durable">): ConfigState {
   return durable.config ?? NOTHING_STORED;
 }
 
 export function setConfig(ctx: StepContext, patch: Partial<ConfigState>): void {
-  ctx.durable = { ...ctx.durable, config: { ...configOf(ctx), ...patch } };
+  ctx.durable = { ...ctx.durable, config: { ...getConfigState(ctx), ...patch } };
 }
 
-export function reportOf({ live }: Pick<ClusterState, "live">, name: MemberName): ConfigReport {
+export function getConfigReport({ live }: Pick<ClusterState, "live">, name: MemberName): ConfigReport {
   return live.hosts[name]?.poll.config ?? NO_CONFIG;
 }
 
 /** The document that a member should have: the new one once a change has reached it, unless that change has failed. */
-export function wantedBy(state: ClusterState, name: MemberName): ConfigDocument {
-  const { current, change } = configOf(state);
+export function desiredDocument(state: ClusterState, name: MemberName): ConfigDocument {
+  const { current, change } = getConfigState(state);
   return change?.failure === null && change.reached.includes(name) ? change.document : current;
 }
 
 /** Returns the member's result for the order of the current step, or undefined if it has reported none yet. */
-export function outcomeOf(state: ClusterState, change: ConfigChange, name: MemberName): ConfigOutcome | undefined {
-  const { run } = reportOf(state, name);
-  return run?.id === idOf(change) ? run.outcome : undefined;
+export function findStepOutcome(
+  state: ClusterState,
+  change: ConfigChange,
+  name: MemberName,
+): ConfigOutcome | undefined {
+  const { run } = getConfigReport(state, name);
+  return run?.id === buildOrderId(change) ? run.outcome : undefined;
 }
 
-function idOf({ op, startedWallMs, serial }: ConfigChange): string {
+function buildOrderId({ op, startedWallMs, serial }: ConfigChange): string {
   return `${op}.${Math.floor(startedWallMs)}.${serial}`;
 }
 
@@ -55,8 +59,8 @@ function idOf({ op, startedWallMs, serial }: ConfigChange): string {
  * storage. Spec: CONFIG-6
  */
 export function isBehindPrimary(state: ClusterState): boolean {
-  const primary = livingPrimary(state);
-  return primary !== null && reportOf(state, primary).number > configOf(state).issued;
+  const primary = activePrimary(state);
+  return primary !== null && getConfigReport(state, primary).number > getConfigState(state).issued;
 }
 
 /**
@@ -64,8 +68,8 @@ export function isBehindPrimary(state: ClusterState): boolean {
  * worked on a replica. Spec: CONFIG-6
  */
 export function adoptFromPrimary(ctx: StepContext): void {
-  const member = livingPrimary(ctx);
-  const { document, ...held } = member === null ? { document: undefined, ...NO_CONFIG } : reportOf(ctx, member);
+  const member = activePrimary(ctx);
+  const { document, ...held } = member === null ? { document: undefined, ...NO_CONFIG } : getConfigReport(ctx, member);
   if (member === null || !document || !isSameVersion(document, held)) return;
   setConfig(ctx, { current: document, previous: null, issued: document.number });
   emit(ctx, { kind: "config-adopted", number: document.number, member });
@@ -78,33 +82,34 @@ export function adoptFromPrimary(ctx: StepContext): void {
 export function configOrder(ctx: StepContext, poll: Poll): { config: ConfigOrder } | undefined {
   if (!ctx.durable.config && !poll.config) return undefined;
   if (poll.protocol < KNOWS_CONFIG || !poll.server || isRestoring(ctx)) return undefined;
-  const order = orderOfStep(ctx, poll.host) ?? orderAtRest(ctx, poll);
+  const order = orderForStep(ctx, poll.host) ?? orderToConverge(ctx, poll);
   if (!order) return undefined;
   if (poll.config?.run?.id === order.id) return { config: { id: order.id, action: order.action } };
   ctx.confirm = true;
   return { config: order };
 }
 
-function orderOfStep(state: ClusterState, name: MemberName): ConfigOrder | null {
-  const { change } = configOf(state);
+function orderForStep(state: ClusterState, name: MemberName): ConfigOrder | null {
+  const { change } = getConfigState(state);
   if (!change) return null;
   const { step, document, waiting } = change;
-  if (step.kind === "trying") return waiting.includes(name) ? { id: idOf(change), action: "try", document } : null;
+  if (step.kind === "trying")
+    return waiting.includes(name) ? { id: buildOrderId(change), action: "try", document } : null;
   const isOrdered = (step.kind === "applying" || step.kind === "verifying") && step.member === name;
-  return isOrdered ? { id: idOf(change), action: "apply", document: wantedBy(state, name) } : null;
+  return isOrdered ? { id: buildOrderId(change), action: "apply", document: desiredDocument(state, name) } : null;
 }
 
 /**
  * The order that brings a member to the document that it should have, outside its turn in a change. It is needed when a
  * member was away, has joined or was rebuilt, and when a change has failed. Spec: CONFIG-5
  */
-function orderAtRest(state: ClusterState, { host, server }: Poll): ConfigOrder | null {
-  const [held, document, primary] = [reportOf(state, host), wantedBy(state, host), livingPrimary(state)];
+function orderToConverge(state: ClusterState, { host, server }: Poll): ConfigOrder | null {
+  const [held, document, primary] = [getConfigReport(state, host), desiredDocument(state, host), activePrimary(state)];
   if (isBehindPrimary(state)) return host === primary ? { id: "tell", action: "tell" } : null;
   // Only the primary can show whether an unknown document is newer or was abandoned, so wait until it has polled.
   const isPrimaryKnown = primary !== null && state.live.hosts[primary] !== undefined;
-  if (held.number > configOf(state).issued && !isPrimaryKnown) return null;
-  if (server?.isDamaged || copyInto(state, host) || state.durable.phase.kind === "founding") return null;
+  if (held.number > getConfigState(state).issued && !isPrimaryKnown) return null;
+  if (server?.isDamaged || findRunningCopy(state, host) || state.durable.phase.kind === "founding") return null;
   const prefix = `v${document.number}.${document.wallMs}.`;
   if (held.run?.id.startsWith(prefix) && !held.run.outcome) return { id: held.run.id, action: "apply", document };
   if (isSameVersion(held, document)) return null;

@@ -1,21 +1,29 @@
 /** Operators' commands to change the servers' configuration, and to cancel such a change. */
 import type { ConfigChange } from "../../../domain/config-change.ts";
-import { differingNames, edited, plainName } from "../../../domain/config-rules.ts";
+import { listChangedSettings, applyConfigEdit, normalizeConfigName } from "../../../domain/config-rules.ts";
 import type { MemberName } from "../../../domain/names.ts";
-import { listed } from "../../../domain/problems/declare.ts";
+import { joinWithAnd } from "../../../domain/problems/declare.ts";
 import { KNOWS_CONFIG } from "../../../domain/protocol-history.ts";
 import { nextOp, type StepContext } from "../context.ts";
-import { isHeard, isStoppedByHost, livingPrimary } from "../datasources.ts";
-import { engineOf } from "../engines.ts";
+import { isReporting, isStoppedByHost, activePrimary } from "../datasources.ts";
+import { getMemberEngine } from "../engines.ts";
 import { isUndoable } from "../operations/switchover.ts";
-import { type Answer, noPrimary, refused } from "../responses.ts";
+import { type ClusterResponse, refuseNoPrimary, refused } from "../responses.ts";
 import type { ClusterState, OperatorRequest } from "../state.ts";
-import { configOf, isBehindPrimary, setConfig } from "./orders.ts";
-import { fail, isCommitted, isFit, isOwnOperation, now, recordOf, tell as note } from "./steps.ts";
+import { getConfigState, isBehindPrimary, setConfig } from "./orders.ts";
+import {
+  failConfigChange,
+  isCommitted,
+  canTestConfig,
+  isOwnOperation,
+  currentMoment,
+  toOperationRecord,
+  emitConfigEvent as note,
+} from "./steps.ts";
 
-interface Asked {
+interface ConfigCommandOptions {
   by: string;
-  tell: () => void;
+  logRequest: () => void;
 }
 
 type ConfigRequest = Extract<OperatorRequest, { kind: ConfigChange["kind"] }>;
@@ -32,11 +40,11 @@ const WAIT_FOR_CONFIG: ReadonlySet<OperatorRequest["kind"]> = new Set([
   "datasource-restart",
 ]);
 
-export function refuseDuringConfig(state: ClusterState, { kind }: OperatorRequest): Answer | null {
-  const { change } = configOf(state);
+export function refuseDuringConfig(state: ClusterState, { kind }: OperatorRequest): ClusterResponse | null {
+  const { change } = getConfigState(state);
   if (!change || !WAIT_FOR_CONFIG.has(kind)) return null;
   // A host that is shutting down stops its server anyway. Refusing its switch would only cause a failover.
-  const primary = livingPrimary(state);
+  const primary = activePrimary(state);
   if (kind === "switch" && primary !== null && isStoppedByHost(state, primary)) return null;
   const orCancel = canCancelConfig(state, change) ? ", or `cancel` it" : "";
   return refused(
@@ -49,43 +57,49 @@ export function refuseDuringConfig(state: ClusterState, { kind }: OperatorReques
  * Starts the rollout of an edited document, or of the previous one for `config undo`. It is refused without a replica
  * on which to test the change first. Spec: CONFIG-1
  */
-export function changeConfig(ctx: StepContext, request: ConfigRequest, { by, tell }: Asked): Answer {
+export function changeConfig(
+  ctx: StepContext,
+  request: ConfigRequest,
+  { by, logRequest }: ConfigCommandOptions,
+): ClusterResponse {
   const { dataservice, epoch } = ctx.durable;
-  const { current, previous, issued } = configOf(ctx);
-  const primary = livingPrimary(ctx);
-  if (primary === null) return noPrimary(ctx);
-  if (!isHeard(ctx, primary) || isBehindPrimary(ctx))
+  const { current, previous, issued } = getConfigState(ctx);
+  const primary = activePrimary(ctx);
+  if (primary === null) return refuseNoPrimary(ctx);
+  if (!isReporting(ctx, primary) || isBehindPrimary(ctx))
     return refused("no-active-primary", `the primary '${primary}@${dataservice}' has not reported yet: try again`);
-  const content = request.kind === "config" ? edited(engineOf(ctx, primary), current, request) : previous;
+  const content =
+    request.kind === "config" ? applyConfigEdit(getMemberEngine(ctx, primary), current, request) : previous;
   if (content === null)
     return refused("wrong-state", "no earlier configuration is known: `config` shows the current one");
   if (typeof content === "string") return refused("config-refused", content);
-  const old = withOldAgents(ctx);
-  if (old.length > 0) return refused("agent-too-old", `the agent of ${listed(old)} is too old to support \`config\``);
-  const replicas = inTurn(ctx, primary);
+  const old = listAgentsWithoutConfig(ctx);
+  if (old.length > 0)
+    return refused("agent-too-old", `the agent of ${joinWithAnd(old)} is too old to support \`config\``);
+  const replicas = listReplicasInOrder(ctx, primary);
   if (replicas.length === 0) {
     const detail = `no replica of '${dataservice}' is ONLINE and replicating: a change is tested on a replica before the primary gets it`;
     return refused("wrong-state", detail);
   }
-  tell();
-  const differing = differingNames(current, content);
-  const hasRules = current.hba.join("\n") !== content.hba.join("\n");
+  logRequest();
+  const differing = listChangedSettings(current, content);
+  const hasHbaChanges = current.hba.join("\n") !== content.hba.join("\n");
   const { settings, hba } = content;
   const next = { number: issued + 1, wallMs: Math.floor(ctx.live.wallMs), settings, hba };
   // Unchanged content keeps its number. The rollout still runs, and so verifies it again on every member.
-  const document = differing.length > 0 || hasRules ? next : current;
-  const typed = request.kind === "config" ? Object.keys(request.settings ?? {}).map(plainName) : [];
+  const document = differing.length > 0 || hasHbaChanges ? next : current;
+  const requestedNames = request.kind === "config" ? Object.keys(request.settings ?? {}).map(normalizeConfigName) : [];
   const change: ConfigChange = {
     op: nextOp(ctx),
     kind: request.kind,
     startedWallMs: ctx.live.wallMs,
     document,
-    names: [...new Set([...differing, ...typed])],
+    names: [...new Set([...differing, ...requestedNames])],
     mayRestart: request.restart,
     epoch,
     step: { kind: "trying" },
     serial: 0,
-    since: now(ctx),
+    since: currentMoment(ctx),
     waiting: [...replicas, primary],
     reached: [],
     proved: [],
@@ -93,12 +107,19 @@ export function changeConfig(ctx: StepContext, request: ConfigRequest, { by, tel
     restored: [],
   };
   setConfig(ctx, { issued: Math.max(issued, document.number), change });
-  ctx.effects.push({ kind: "operation", record: recordOf(change) });
-  note(ctx, { kind: "config-started", op: change.op, number: document.number, names: change.names, hasRules, by });
+  ctx.effects.push({ kind: "operation", record: toOperationRecord(change) });
+  note(ctx, {
+    kind: "config-started",
+    op: change.op,
+    number: document.number,
+    names: change.names,
+    hasRules: hasHbaChanges,
+    by,
+  });
   return { kind: "accepted", op: change.op };
 }
 
-export function withOldAgents({ durable: { members, identities } }: ClusterState): MemberName[] {
+export function listAgentsWithoutConfig({ durable: { members, identities } }: ClusterState): MemberName[] {
   const isOld = (protocol = 0): boolean => protocol > 0 && protocol < KNOWS_CONFIG;
   return Object.keys(members).filter((name) => isOld(identities[name]?.protocol));
 }
@@ -107,9 +128,9 @@ export function withOldAgents({ durable: { members, identities } }: ClusterState
  * Returns the replicas that can test a change, in the order of their turns. The one that a failover needs least goes
  * first, because the change may break it.
  */
-function inTurn(state: ClusterState, primary: MemberName): MemberName[] {
+function listReplicasInOrder(state: ClusterState, primary: MemberName): MemberName[] {
   return Object.values(state.durable.members)
-    .filter(({ name }) => name !== primary && isFit(state, name, primary))
+    .filter(({ name }) => name !== primary && canTestConfig(state, name, primary))
     .toSorted(
       (a, b) =>
         Number(b.neverPrimary) - Number(a.neverPrimary) || a.priority - b.priority || (a.name < b.name ? 1 : -1),
@@ -125,19 +146,23 @@ export function canCancelConfig(state: ClusterState, change: ConfigChange): bool
 }
 
 /** Cancels the change under way. Returns null if the `cancel` is meant for another operation. Spec: CONFIG-4 */
-export function cancelConfig(ctx: StepContext, meant: number | undefined, { by, tell }: Asked): Answer | null {
-  const { change } = configOf(ctx);
+export function cancelConfig(
+  ctx: StepContext,
+  targetOp: number | undefined,
+  { by, logRequest }: ConfigCommandOptions,
+): ClusterResponse | null {
+  const { change } = getConfigState(ctx);
   if (!change) return null;
   const { operation } = ctx.durable;
   const isShown = operation === null || isOwnOperation(ctx, change);
-  if (meant !== change.op && !(isShown && (meant === undefined || meant === operation?.op))) return null;
+  if (targetOp !== change.op && !(isShown && (targetOp === undefined || targetOp === operation?.op))) return null;
   const { op } = change;
   if (!canCancelConfig(ctx, change)) {
     const why = change.failure === null ? "can no longer be undone" : "is being undone already";
     return refused("operation-under-way", `operation ${op} ${why}: wait for it to finish`);
   }
-  tell();
+  logRequest();
   note(ctx, { kind: "operation-cancelled", op, by });
-  fail(ctx, change, { code: "cancelled", member: null, detail: "" });
+  failConfigChange(ctx, change, { code: "cancelled", member: null, detail: "" });
   return { kind: "accepted", op };
 }

@@ -9,27 +9,34 @@
  */
 import type { ConfigChange, ConfigStep, MemberStep } from "../../../domain/config-change.ts";
 import type { MemberName } from "../../../domain/names.ts";
-import { listed } from "../../../domain/problems/declare.ts";
+import { joinWithAnd } from "../../../domain/problems/declare.ts";
 import type { ConfigOutcome } from "../../../domain/server-config.ts";
 import { beginOperation, nextOp, type StepContext } from "../context.ts";
-import { isReignChanging, isReplicating, isSilent, isStoppedByHost, livingPrimary } from "../datasources.ts";
-import { counterOf } from "../identity/duplicate-agents.ts";
+import { isReignChanging, isReplicating, isSilent, isStoppedByHost, activePrimary } from "../datasources.ts";
+import { parseNonceCounter } from "../identity/duplicate-agents.ts";
 import { beginRestart } from "../operations/recovery.ts";
-import { giveWay, isKeptOut } from "../operations/rejoin.ts";
+import { yieldToOperator, isKeptOut } from "../operations/rejoin.ts";
 import { beginSwitchTo, bestTarget } from "../operations/switchover.ts";
-import { awaitsDelay } from "../replication.ts";
-import { adoptFromPrimary, configOf, isBehindPrimary, outcomeOf, setConfig, wantedBy } from "./orders.ts";
+import { isWaitingForDelay } from "../replication.ts";
 import {
-  commit,
-  fail,
-  type Fault,
-  goTo,
+  adoptFromPrimary,
+  getConfigState,
+  isBehindPrimary,
+  findStepOutcome,
+  setConfig,
+  desiredDocument,
+} from "./orders.ts";
+import {
+  commitConfig,
+  failConfigChange,
+  type ConfigFault,
+  enterStep,
   isCommitted,
   isOwnOperation,
   nextMember,
   STEP_TIMEOUTS_MS,
   stepDeadline,
-  tell,
+  emitConfigEvent,
 } from "./steps.ts";
 
 type Restarting = Extract<ConfigStep, { kind: "restarting" }>;
@@ -41,7 +48,11 @@ export function advanceConfig(ctx: StepContext): void {
     return adoptFromPrimary(ctx);
   }
   // The loop ends, because every step but the first of a turn waits for a poll.
-  for (let before = null, { change } = configOf(ctx); change && change !== before; { change } = configOf(ctx)) {
+  for (
+    let before = null, { change } = getConfigState(ctx);
+    change && change !== before;
+    { change } = getConfigState(ctx)
+  ) {
     before = change;
     advanceStep(ctx, change);
   }
@@ -52,31 +63,36 @@ export function advanceConfig(ctx: StepContext): void {
  * ago, so nothing is undone. Spec: CONFIG-6
  */
 export function abandonConfig(ctx: StepContext): void {
-  const { change, current } = configOf(ctx);
+  const { change, current } = getConfigState(ctx);
   if (!change) return;
   const detail = "the coordinator's state was outdated: the primary's version stays";
-  fail(ctx, { ...change, failure: null }, { code: "coordinator-restored", member: null, detail });
+  failConfigChange(ctx, { ...change, failure: null }, { code: "coordinator-restored", member: null, detail });
   if (change.failure === null) setConfig(ctx, { issued: current.number });
 }
 
 function advanceStep(ctx: StepContext, change: ConfigChange): void {
   const { step } = change;
-  const isLate = ctx.live.at >= stepDeadline(ctx, change);
-  if (step.kind === "stopping") return isOwnOperation(ctx, change) && !isLate ? undefined : nextMember(ctx, change);
-  if (step.kind === "restarting" && step.op !== null) return awaitRestart(ctx, change, step);
+  const isTimedOut = ctx.live.at >= stepDeadline(ctx, change);
+  if (step.kind === "stopping") return isOwnOperation(ctx, change) && !isTimedOut ? undefined : nextMember(ctx, change);
+  if (step.kind === "restarting" && step.op !== null) return advanceRestarting(ctx, change, step);
   if (change.failure === null && hasPrimaryChanged(ctx, change))
-    return fail(ctx, change, { code: "primary-lost", member: null, detail: "the primary has failed or is moving" });
-  if (step.kind === "trying") return awaitTrials(ctx, change, isLate);
+    return failConfigChange(ctx, change, {
+      code: "primary-lost",
+      member: null,
+      detail: "the primary has failed or is moving",
+    });
+  if (step.kind === "trying") return advanceTrying(ctx, change, isTimedOut);
   const { member } = step;
-  if (!Object.hasOwn(ctx.durable.members, member)) return fail(ctx, change, faultOf(member, "it was removed"));
-  if (isSilent(ctx, member)) return fail(ctx, change, faultOf(member, "its agent is silent"));
-  if (isLate) return fail(ctx, change, faultOf(member, whyLate(ctx, step)));
-  if (step.kind === "restarting") return restart(ctx, change, step);
-  if (step.kind === "streaming") return awaitStream(ctx, change, step);
-  awaitApplied(ctx, change, step);
+  if (!Object.hasOwn(ctx.durable.members, member))
+    return failConfigChange(ctx, change, memberFault(member, "it was removed"));
+  if (isSilent(ctx, member)) return failConfigChange(ctx, change, memberFault(member, "its agent is silent"));
+  if (isTimedOut) return failConfigChange(ctx, change, memberFault(member, describeTimeout(ctx, step)));
+  if (step.kind === "restarting") return restartMember(ctx, change, step);
+  if (step.kind === "streaming") return advanceStreaming(ctx, change, step);
+  advanceApplying(ctx, change, step);
 }
 
-function faultOf(member: MemberName, detail: string): Fault {
+function memberFault(member: MemberName, detail: string): ConfigFault {
   return { code: "config-failed", member, detail };
 }
 
@@ -85,16 +101,16 @@ function faultOf(member: MemberName, detail: string): Fault {
  * spread during a failover. Spec: CONFIG-4
  */
 function hasPrimaryChanged(ctx: StepContext, { epoch }: ConfigChange): boolean {
-  return livingPrimary(ctx) === null || ctx.durable.epoch !== epoch || ctx.durable.plan?.kind === "switch";
+  return activePrimary(ctx) === null || ctx.durable.epoch !== epoch || ctx.durable.plan?.kind === "switch";
 }
 
-function whyLate(ctx: StepContext, { kind, member }: MemberStep | Restarting): string {
+function describeTimeout(ctx: StepContext, { kind, member }: MemberStep | Restarting): string {
   const within = `within ${STEP_TIMEOUTS_MS[kind] / 1_000} s`;
   if (kind === "restarting")
     return `it could not be restarted ${within}: another operation or a failover took priority`;
-  if (kind === "verifying" && ctx.live.hosts[member]?.poll.server?.report.state === "unresponsive") return NO_ANSWER;
+  if (kind === "verifying" && ctx.live.hosts[member]?.poll.server?.report.state === "unresponsive") return UNRESPONSIVE;
   if (kind !== "streaming") return `its agent has not applied it ${within}`;
-  if (member === livingPrimary(ctx)) return `no replica has replicated from it ${within}`;
+  if (member === activePrimary(ctx)) return `no replica has replicated from it ${within}`;
   const troubles = ctx.live.hosts[member]?.poll.server?.health.troubles ?? [];
   return [`it has not replicated ${within}`, ...troubles.map(({ detail }) => detail)].join(": ");
 }
@@ -103,18 +119,18 @@ function whyLate(ctx: StepContext, { kind, member }: MemberStep | Restarting): s
  * Describes why a member's outcome counts as a failure, or returns null. Overridden settings count only if the change
  * is about them.
  */
-function flawIn(outcome: ConfigOutcome, { names }: ConfigChange): string | null {
+function findOutcomeError(outcome: ConfigOutcome, { names }: ConfigChange): string | null {
   if (!outcome.ok) return outcome.detail || outcome.code;
   const overridden = outcome.overridden.filter(({ name }) => names.includes(name));
   return overridden.length === 0 ? null : overridden.map(({ name, by }) => `${name} is overridden: ${by}`).join("; ");
 }
 
-function pendingIn(outcome: ConfigOutcome | undefined, { names }: ConfigChange): string[] {
+function listPendingRestart(outcome: ConfigOutcome | undefined, { names }: ConfigChange): string[] {
   return outcome?.ok ? outcome.awaitsRestart.filter((name) => names.includes(name)) : [];
 }
 
-function needsRestart(names: string[], member: MemberName | null): Fault {
-  const detail = `${listed(names)} ${names.length === 1 ? "takes" : "take"} effect only when a server is restarted`;
+function restartNeededFault(names: string[], member: MemberName | null): ConfigFault {
+  const detail = `${joinWithAnd(names)} ${names.length === 1 ? "takes" : "take"} effect only when a server is restarted`;
   return { code: "restart-needed", member, detail };
 }
 
@@ -122,57 +138,65 @@ function needsRestart(names: string[], member: MemberName | null): Fault {
  * Waits until all members have tried the document. One failed trial ends the change before any server is touched.
  * Silent replicas are left out. Spec: CONFIG-2
  */
-function awaitTrials(ctx: StepContext, change: ConfigChange, isLate: boolean): void {
+function advanceTrying(ctx: StepContext, change: ConfigChange, isTimedOut: boolean): void {
   const { op, document, mayRestart } = change;
-  const primary = livingPrimary(ctx) ?? "";
+  const primary = activePrimary(ctx) ?? "";
   const isAway = (name: MemberName): boolean => !(name in ctx.durable.members) || isSilent(ctx, name);
   const members = change.waiting.filter((name) => name === primary || !isAway(name));
-  const outcomes = members.map((member) => ({ member, outcome: outcomeOf(ctx, change, member) }));
+  const outcomes = members.map((member) => ({ member, outcome: findStepOutcome(ctx, change, member) }));
   for (const { member, outcome } of outcomes) {
-    const detail = outcome ? flawIn(outcome, change) : isLate ? "its agent has not ended the trial in time" : null;
-    if (detail !== null) return fail(ctx, change, { code: "config-rejected", member, detail });
+    const detail = outcome
+      ? findOutcomeError(outcome, change)
+      : isTimedOut
+        ? "its agent has not ended the trial in time"
+        : null;
+    if (detail !== null) return failConfigChange(ctx, change, { code: "config-rejected", member, detail });
   }
   if (outcomes.some(({ outcome }) => !outcome)) return;
-  const pending = [...new Set(outcomes.flatMap(({ outcome }) => pendingIn(outcome, change)))];
-  if (pending.length > 0 && !mayRestart) return fail(ctx, change, needsRestart(pending, null));
-  const needsSwitch = pendingIn(outcomeOf(ctx, change, primary), change).length > 0;
+  const pending = [...new Set(outcomes.flatMap(({ outcome }) => listPendingRestart(outcome, change)))];
+  if (pending.length > 0 && !mayRestart) return failConfigChange(ctx, change, restartNeededFault(pending, null));
+  const needsSwitch = listPendingRestart(findStepOutcome(ctx, change, primary), change).length > 0;
   if (needsSwitch && bestTarget(ctx, members, primary) === null)
-    return fail(ctx, change, { ...faultOf(primary, NO_TARGET), code: "config-rejected" });
-  tell(ctx, { kind: "config-tried", op, number: document.number, members });
+    return failConfigChange(ctx, change, { ...memberFault(primary, NO_TARGET), code: "config-rejected" });
+  emitConfigEvent(ctx, { kind: "config-tried", op, number: document.number, members });
   nextMember(ctx, { ...change, waiting: members });
 }
 
-const NO_ANSWER = "its server does not answer";
+const UNRESPONSIVE = "its server does not answer";
 const NO_TARGET = "no replica can take over while its server is restarted";
 
 /**
  * Evaluates a member's outcome in the steps `applying` and `verifying`, and moves on to a restart, the replication
  * check or the next member. Spec: CONFIG-3
  */
-function awaitApplied(ctx: StepContext, change: ConfigChange, step: MemberStep): void {
+function advanceApplying(ctx: StepContext, change: ConfigChange, step: MemberStep): void {
   const { member, isRestarted } = step;
-  const outcome = outcomeOf(ctx, change, member);
+  const outcome = findStepOutcome(ctx, change, member);
   if (!outcome) return;
   const isUndoing = change.failure !== null;
-  const flaw = isUndoing && outcome.ok ? null : flawIn(outcome, change);
-  if (flaw !== null) return fail(ctx, change, faultOf(member, flaw));
-  const pending = pendingIn(outcome, change);
+  const error = isUndoing && outcome.ok ? null : findOutcomeError(outcome, change);
+  if (error !== null) return failConfigChange(ctx, change, memberFault(member, error));
+  const pending = listPendingRestart(outcome, change);
   const state = ctx.live.hosts[member]?.poll.server?.report.state;
   // The document that is being undone may be the reason why the server is down.
-  const mustStart = isUndoing && state === "stopped" && member !== livingPrimary(ctx);
+  const mustStart = isUndoing && state === "stopped" && member !== activePrimary(ctx);
   if ((pending.length > 0 || mustStart) && change.mayRestart && !isRestarted)
-    return goTo(ctx, change, { kind: "restarting", member, op: null, target: null });
-  if (pending.length > 0 && !isRestarted) return fail(ctx, change, needsRestart(pending, member));
+    return enterStep(ctx, change, { kind: "restarting", member, op: null, target: null });
+  if (pending.length > 0 && !isRestarted) return failConfigChange(ctx, change, restartNeededFault(pending, member));
   if (pending.length > 0)
-    return fail(ctx, change, faultOf(member, `its server was restarted, and still lacks ${listed(pending)}`));
+    return failConfigChange(
+      ctx,
+      change,
+      memberFault(member, `its server was restarted, and still lacks ${joinWithAnd(pending)}`),
+    );
   if (step.kind === "applying" && (change.mayRestart || !isUndoing))
-    return goTo(ctx, change, { ...step, kind: "streaming" });
+    return enterStep(ctx, change, { ...step, kind: "streaming" });
   // A busy server misses a probe now and then, so keep waiting until the step times out.
   if (state === "unresponsive" && !isUndoing) return;
-  if (state !== "running" && !isUndoing) return fail(ctx, change, faultOf(member, NO_ANSWER));
-  tell(ctx, { kind: "config-applied", op: change.op, number: wantedBy(ctx, member).number, member });
+  if (state !== "running" && !isUndoing) return failConfigChange(ctx, change, memberFault(member, UNRESPONSIVE));
+  emitConfigEvent(ctx, { kind: "config-applied", op: change.op, number: desiredDocument(ctx, member).number, member });
   if (isUndoing) return nextMember(ctx, { ...change, restored: [...change.restored, member] });
-  if (member === livingPrimary(ctx)) commit(ctx, change);
+  if (member === activePrimary(ctx)) commitConfig(ctx, change);
   nextMember(ctx, { ...change, proved: [...change.proved, member] });
 }
 
@@ -180,69 +204,73 @@ function awaitApplied(ctx: StepContext, change: ConfigChange, step: MemberStep):
  * Waits until replication works with the new document. Only probes that began after this step count, because older ones
  * show the old configuration. The primary passes when a verified replica replicates from it. Spec: CONFIG-3
  */
-function awaitStream(ctx: StepContext, change: ConfigChange, step: MemberStep): void {
+function advanceStreaming(ctx: StepContext, change: ConfigChange, step: MemberStep): void {
   const { since, proved, failure } = change;
-  const primary = livingPrimary(ctx);
+  const primary = activePrimary(ctx);
   if (primary === null) return;
   const isFresh = (name: MemberName): boolean => {
-    const counter = counterOf(ctx.live, ctx.live.hosts[name]?.poll.server?.lookedAfter ?? null);
+    const counter = parseNonceCounter(ctx.live, ctx.live.hosts[name]?.poll.server?.lookedAfter ?? null);
     return counter !== null && (since.generation !== ctx.live.generation || counter > since.nonce);
   };
   const replicas = step.member === primary ? proved : [step.member];
   const streams = replicas.some((name) => isFresh(name) && isReplicating(ctx, name, primary));
-  const isDelayed = step.isRestarted && isFresh(step.member) && awaitsDelay(ctx, step.member);
+  const isDelayed = step.isRestarted && isFresh(step.member) && isWaitingForDelay(ctx, step.member);
   if (streams || isDelayed || (failure !== null && step.member === primary))
-    goTo(ctx, change, { ...step, kind: "verifying" });
+    enterStep(ctx, change, { ...step, kind: "verifying" });
 }
 
 /**
  * Restarts a server as `restart --rolling` does, in a separate operation. The primary is restarted by a switch.
  * Spec: CONFIG-3
  */
-function restart(ctx: StepContext, change: ConfigChange, step: Restarting): void {
+function restartMember(ctx: StepContext, change: ConfigChange, step: Restarting): void {
   const { member } = step;
-  const [primary, record] = [livingPrimary(ctx), ctx.durable.members[member]];
+  const [primary, record] = [activePrimary(ctx), ctx.durable.members[member]];
   if (primary === null || isReignChanging(ctx) || !record || !ctx.live.hosts[primary]) return;
   if (member === primary && change.failure !== null)
-    return fail(ctx, change, faultOf(member, "it is the primary, and needs a restart: `restart --rolling --pending`"));
+    return failConfigChange(
+      ctx,
+      change,
+      memberFault(member, "it is the primary, and needs a restart: `restart --rolling --pending`"),
+    );
   const isOut = isKeptOut(record) || record.state === "shunned" || isStoppedByHost(ctx, member);
   if (member !== primary && (isOut || record.role !== "replica"))
-    return fail(ctx, change, faultOf(member, "it is out of service, and is not restarted"));
+    return failConfigChange(ctx, change, memberFault(member, "it is out of service, and is not restarted"));
   const target = member === primary ? bestTarget(ctx, change.proved, primary) : null;
   if (member === primary && target === null)
     return change.proved.every((name) => ctx.live.hosts[name])
-      ? fail(ctx, change, faultOf(member, NO_TARGET))
+      ? failConfigChange(ctx, change, memberFault(member, NO_TARGET))
       : undefined;
-  giveWay(ctx);
+  yieldToOperator(ctx);
   if (ctx.durable.operation !== null) return;
   const op = nextOp(ctx);
   beginOperation(ctx, op, target === null ? "datasource-restart" : "switch", true);
-  tell(ctx, { kind: "config-restarting", op: change.op, member, target, byOp: op });
+  emitConfigEvent(ctx, { kind: "config-restarting", op: change.op, member, target, byOp: op });
   if (target === null) beginRestart(ctx, { op, first: member, waiting: [], thenSwitch: false });
   else beginSwitchTo(ctx, { op, primary, target });
-  goTo(ctx, change, { ...step, op, target });
+  enterStep(ctx, change, { ...step, op, target });
 }
 
 /**
  * Waits for the restart or switch to end. Once the switch's target is the primary, the change is committed and cannot
  * be undone. Spec: CONFIG-4
  */
-function awaitRestart(ctx: StepContext, change: ConfigChange, { member, op, target }: Restarting): void {
+function advanceRestarting(ctx: StepContext, change: ConfigChange, { member, op, target }: Restarting): void {
   const { plan, epoch } = ctx.durable;
-  const hasSwitched = target !== null && livingPrimary(ctx) === target;
+  const hasSwitched = target !== null && activePrimary(ctx) === target;
   if (hasSwitched && (change.epoch !== epoch || !isCommitted(ctx, change))) {
-    commit(ctx, change);
+    commitConfig(ctx, change);
     return setConfig(ctx, { change: { ...change, epoch } });
   }
   const isSwitchUndone = plan?.kind === "switch" && plan.step.kind === "undoing";
   if (isOwnOperation(ctx, change) && !isSwitchUndone) return;
-  const isPrimaryLost = change.failure === null && (livingPrimary(ctx) === null || change.epoch !== epoch);
+  const isPrimaryLost = change.failure === null && (activePrimary(ctx) === null || change.epoch !== epoch);
   const failed = ctx.events.find((event) => event.kind === "recovery-failed" && event.op === op);
   if (failed?.kind === "recovery-failed" && !isPrimaryLost)
-    return fail(ctx, change, faultOf(member, `${failed.code.replaceAll("-", " ")}: ${failed.detail}`));
+    return failConfigChange(ctx, change, memberFault(member, `${failed.code.replaceAll("-", " ")}: ${failed.detail}`));
   if (isPrimaryLost || (target !== null && !hasSwitched)) {
     const detail = `operation ${op} has not restarted its server: \`operations ${op}\` says why`;
-    return fail(ctx, change, { code: isPrimaryLost ? "primary-lost" : "config-failed", member, detail });
+    return failConfigChange(ctx, change, { code: isPrimaryLost ? "primary-lost" : "config-failed", member, detail });
   }
-  goTo(ctx, change, { kind: "streaming", member, isRestarted: true });
+  enterStep(ctx, change, { kind: "streaming", member, isRestarted: true });
 }

@@ -3,13 +3,13 @@ import type { ConfigChange, ConfigEvent, ConfigFailure, ConfigStep } from "../..
 import type { MemberName } from "../../../domain/names.ts";
 import { isSameVersion } from "../../../domain/server-config.ts";
 import type { StepContext } from "../context.ts";
-import { isHeard, isOnline, isReplicating, isStoppedByHost, livingPrimary } from "../datasources.ts";
+import { isReporting, isOnline, isReplicating, isStoppedByHost, activePrimary } from "../datasources.ts";
 import type { LogEvent } from "../events.ts";
 import { isUndoable, rollBack } from "../operations/switchover.ts";
 import type { ClusterState, OperationRecord } from "../state.ts";
-import { configOf, setConfig } from "./orders.ts";
+import { getConfigState, setConfig } from "./orders.ts";
 
-export interface Fault {
+export interface ConfigFault {
   code: ConfigFailure;
   member: MemberName | null;
   detail: string;
@@ -33,39 +33,39 @@ export const STEP_TIMEOUTS_MS: Record<ConfigStep["kind"], number> = {
  * timeout counts from this instance's start.
  */
 export function stepDeadline({ live }: ClusterState, { since, step }: ConfigChange): number {
-  const isOwn = since.generation === live.generation && since.at <= live.originAt + live.at;
-  return (isOwn ? since.at - live.originAt : 0) + STEP_TIMEOUTS_MS[step.kind];
+  const isThisInstance = since.generation === live.generation && since.at <= live.originAt + live.at;
+  return (isThisInstance ? since.at - live.originAt : 0) + STEP_TIMEOUTS_MS[step.kind];
 }
 
 export function configDeadline(state: ClusterState): number | null {
-  const { change } = configOf(state);
+  const { change } = getConfigState(state);
   return change && stepDeadline(state, change);
 }
 
-export function now({ live }: ClusterState): ConfigChange["since"] {
+export function currentMoment({ live }: ClusterState): ConfigChange["since"] {
   return { generation: live.generation, at: live.originAt + live.at, nonce: live.nonceCounter };
 }
 
-export function goTo(ctx: StepContext, change: ConfigChange, step: ConfigStep): void {
-  setConfig(ctx, { change: { ...change, step, serial: change.serial + 1, since: now(ctx) } });
+export function enterStep(ctx: StepContext, change: ConfigChange, step: ConfigStep): void {
+  setConfig(ctx, { change: { ...change, step, serial: change.serial + 1, since: currentMoment(ctx) } });
 }
 
 /**
  * Logs an event into the transcript of the change. `emit` would write it into that of a restart or failover under way.
  */
-export function tell(ctx: StepContext, entry: Extract<ConfigEvent | LogEvent, { op: number }>): void {
+export function emitConfigEvent(ctx: StepContext, entry: Extract<ConfigEvent | LogEvent, { op: number }>): void {
   ctx.events.push(entry);
   ctx.effects.push({ kind: "transcript", op: entry.op, entry });
 }
 
-export function recordOf({ op, kind, startedWallMs }: ConfigChange): OperationRecord {
+export function toOperationRecord({ op, kind, startedWallMs }: ConfigChange): OperationRecord {
   return { op, kind, requestedBy: "operator", state: "running", code: "", startedWallMs, endedWallMs: null };
 }
 
 /** Whether a replica is ONLINE and replicating, so that it can show whether a document works. */
-export function isFit(state: ClusterState, name: MemberName, primary: MemberName): boolean {
-  const isThere = isOnline(state, name) && isHeard(state, name) && !isStoppedByHost(state, name);
-  return isThere && state.durable.members[name]?.replicator === undefined && isReplicating(state, name, primary);
+export function canTestConfig(state: ClusterState, name: MemberName, primary: MemberName): boolean {
+  const isAvailable = isOnline(state, name) && isReporting(state, name) && !isStoppedByHost(state, name);
+  return isAvailable && state.durable.members[name]?.replicator === undefined && isReplicating(state, name, primary);
 }
 
 /** Whether the running operation is a restart or switch that this change has started. */
@@ -75,27 +75,27 @@ export function isOwnOperation({ durable: { operation } }: ClusterState, { step 
 
 /** Whether the change's document has become the current one. A failure then no longer undoes it. */
 export function isCommitted(state: ClusterState, { document }: ConfigChange): boolean {
-  return isSameVersion(configOf(state).current, document);
+  return isSameVersion(getConfigState(state).current, document);
 }
 
-export function commit(ctx: StepContext, change: ConfigChange): void {
-  if (!isCommitted(ctx, change)) setConfig(ctx, { current: change.document, previous: configOf(ctx).current });
+export function commitConfig(ctx: StepContext, change: ConfigChange): void {
+  if (!isCommitted(ctx, change)) setConfig(ctx, { current: change.document, previous: getConfigState(ctx).current });
 }
 
 /**
  * Fails a change and starts to undo it. From this step on, every reply orders the previous document; the remaining
  * steps only restart and verify the members. A fault during the undo just skips its member. Spec: CONFIG-4
  */
-export function fail(ctx: StepContext, change: ConfigChange, { code, member, detail }: Fault): void {
+export function failConfigChange(ctx: StepContext, change: ConfigChange, { code, member, detail }: ConfigFault): void {
   const { op, step, reached } = change;
-  const { number } = change.failure === null ? change.document : configOf(ctx).current;
-  if (code !== "cancelled") tell(ctx, { kind: "config-failed", op, number, member, code, detail });
+  const { number } = change.failure === null ? change.document : getConfigState(ctx).current;
+  if (code !== "cancelled") emitConfigEvent(ctx, { kind: "config-failed", op, number, member, code, detail });
   if (change.failure !== null) return nextMember(ctx, change);
-  if (isCommitted(ctx, change) || code === "coordinator-restored") return end(ctx, { ...change, failure: code });
+  if (isCommitted(ctx, change) || code === "coordinator-restored") return endChange(ctx, { ...change, failure: code });
   const { plan } = ctx.durable;
   if (isOwnOperation(ctx, change) && plan?.kind === "switch" && isUndoable(plan.step)) rollBack(ctx, plan, "cancelled");
   const undoing = { ...change, failure: code, waiting: reached.toReversed() };
-  goTo(ctx, undoing, { kind: "stopping", op: "op" in step ? step.op : null });
+  enterStep(ctx, undoing, { kind: "stopping", op: "op" in step ? step.op : null });
 }
 
 /**
@@ -104,24 +104,24 @@ export function fail(ctx: StepContext, change: ConfigChange, { code, member, det
  */
 export function nextMember(ctx: StepContext, change: ConfigChange): void {
   const [member, ...waiting] = change.waiting;
-  if (member === undefined) return end(ctx, change);
-  const [rest, primary] = [{ ...change, waiting }, livingPrimary(ctx)];
+  if (member === undefined) return endChange(ctx, change);
+  const [rest, primary] = [{ ...change, waiting }, activePrimary(ctx)];
   const step = { kind: "applying", member, isRestarted: false } as const;
-  if (change.failure !== null) return goTo(ctx, rest, step);
+  if (change.failure !== null) return enterStep(ctx, rest, step);
   // The primary must never be the first server to run with a document.
   if (member === primary && change.proved.length === 0)
-    return fail(ctx, change, {
+    return failConfigChange(ctx, change, {
       code: "config-failed",
       member: null,
       detail: "no replica is left to test the change on",
     });
-  const isUnheardYet = member in ctx.durable.members && !ctx.live.hosts[member];
-  if (member !== primary && !isUnheardYet && (primary === null || !isFit(ctx, member, primary)))
+  const hasNotPolledYet = member in ctx.durable.members && !ctx.live.hosts[member];
+  if (member !== primary && !hasNotPolledYet && (primary === null || !canTestConfig(ctx, member, primary)))
     return nextMember(ctx, rest);
-  goTo(ctx, { ...rest, reached: [...change.reached, member] }, step);
+  enterStep(ctx, { ...rest, reached: [...change.reached, member] }, step);
 }
 
-function end(ctx: StepContext, change: ConfigChange): void {
+function endChange(ctx: StepContext, change: ConfigChange): void {
   const { op, failure, reached, proved, restored } = change;
   const isInForce = isCommitted(ctx, change) && reached.length > 0;
   const outcome = failure === null ? "completed" : isInForce ? "kept" : reached.length > 0 ? "undone" : "unchanged";
@@ -131,9 +131,15 @@ function end(ctx: StepContext, change: ConfigChange): void {
   setConfig(ctx, { change: null });
   // A coordinator with an outdated state does not know which document the members have, so it reports no outcome.
   if (failure !== "coordinator-restored")
-    tell(ctx, { kind: "config-ended", op, number: configOf(ctx).current.number, outcome, unconfirmed });
+    emitConfigEvent(ctx, {
+      kind: "config-ended",
+      op,
+      number: getConfigState(ctx).current.number,
+      outcome,
+      unconfirmed,
+    });
   const record: OperationRecord = {
-    ...recordOf(change),
+    ...toOperationRecord(change),
     state: failure === null ? "succeeded" : "failed",
     code: failure ?? "",
     endedWallMs: ctx.live.wallMs,

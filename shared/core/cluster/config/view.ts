@@ -3,17 +3,17 @@
  * problems.
  */
 import type { ConfigChange } from "../../../domain/config-change.ts";
-import { MASK } from "../../../domain/config-rules.ts";
+import { SECRET_MASK } from "../../../domain/config-rules.ts";
 import { canHoldSecret } from "../../../domain/host-settings.ts";
 import type { MemberName } from "../../../domain/names.ts";
 import { CONFIG_PROBLEMS } from "../../../domain/problems/config.ts";
-import { type Problem, problemOf } from "../../../domain/problems/declare.ts";
+import { type Problem, buildProblem } from "../../../domain/problems/declare.ts";
 import { type ConfigContent, isSameVersion } from "../../../domain/server-config.ts";
-import { isHeard, livingPrimary } from "../datasources.ts";
-import { engineOf } from "../engines.ts";
+import { isReporting, activePrimary } from "../datasources.ts";
+import { getMemberEngine } from "../engines.ts";
 import type { ClusterState } from "../state.ts";
-import { configOf, reportOf } from "./orders.ts";
-import { canCancelConfig, withOldAgents } from "./requests.ts";
+import { getConfigState, getConfigReport } from "./orders.ts";
+import { canCancelConfig, listAgentsWithoutConfig } from "./requests.ts";
 
 interface MemberConfig {
   name: MemberName;
@@ -31,35 +31,35 @@ export interface ConfigView extends ConfigContent {
 }
 
 export function configView(state: ClusterState): ConfigView {
-  const { current, previous, change } = configOf(state);
+  const { current, previous, change } = getConfigState(state);
   return {
     number: current.number,
     wallMs: current.number === 0 ? null : current.wallMs,
-    ...masked(state, current),
-    previous: previous && { number: previous.number, ...masked(state, previous) },
-    change: change && { op: change.op, number: change.document.number, waitsFor: awaitedBy(change) },
+    ...maskSecrets(state, current),
+    previous: previous && { number: previous.number, ...maskSecrets(state, previous) },
+    change: change && { op: change.op, number: change.document.number, waitsFor: describeWait(change) },
     members: Object.keys(state.durable.members).map((name) => memberConfig(state, name)),
   };
 }
 
-function masked(state: ClusterState, { settings, hba }: ConfigContent): ConfigContent {
-  const engine = engineOf(state, livingPrimary(state) ?? "");
+function maskSecrets(state: ClusterState, { settings, hba }: ConfigContent): ConfigContent {
+  const engine = getMemberEngine(state, activePrimary(state) ?? "");
   // Until a member has reported, the engine is only a guess, so MySQL's secret settings are masked too.
   const isGuess = !Object.values(state.live.hosts).some(({ poll }) => poll.server);
   const isSecret = (name: string): boolean => canHoldSecret(engine, name) || (isGuess && canHoldSecret("mysql", name));
   return {
     settings: Object.fromEntries(
-      Object.entries(settings).map(([name, value]) => [name, isSecret(name) ? MASK : value]),
+      Object.entries(settings).map(([name, value]) => [name, isSecret(name) ? SECRET_MASK : value]),
     ),
-    hba: hba.map((line) => line.replaceAll(/(passwd|secrets?)=(?:"[^"]*(?:"|$)|\S)+/gi, `$1=${MASK}`)),
+    hba: hba.map((line) => line.replaceAll(/(passwd|secrets?)=(?:"[^"]*(?:"|$)|\S)+/gi, `$1=${SECRET_MASK}`)),
   };
 }
 
 function memberConfig(state: ClusterState, name: MemberName): MemberConfig {
-  if (withOldAgents(state).includes(name)) return { name, number: null, state: "agent-too-old", detail: "" };
-  if (!isHeard(state, name)) return { name, number: null, state: "unknown", detail: "" };
-  const { current, change } = configOf(state);
-  const held = reportOf(state, name);
+  if (listAgentsWithoutConfig(state).includes(name)) return { name, number: null, state: "agent-too-old", detail: "" };
+  if (!isReporting(state, name)) return { name, number: null, state: "unknown", detail: "" };
+  const { current, change } = getConfigState(state);
+  const held = getConfigReport(state, name);
   const { number, run } = held;
   if (change?.reached.includes(name)) return { name, number, state: "changing", detail: "" };
   const isApplying = run?.id.startsWith("v") === true && !run.outcome;
@@ -81,19 +81,19 @@ export function configProblems(state: ClusterState): Problem[] {
     const { state: held, detail } = memberConfig(state, member);
     const isTooOld = held === "agent-too-old" && number > 0;
     if (held !== "failed" && !isTooOld) return [];
-    return problemOf(CONFIG_PROBLEMS, "config-not-applied", { member, number, said: isTooOld ? null : detail });
+    return buildProblem(CONFIG_PROBLEMS, "config-not-applied", { member, number, said: isTooOld ? null : detail });
   });
 }
 
 /** Describes the change under way as an operation, for the status. */
 export function configOperation(state: ClusterState) {
-  const { change } = configOf(state);
+  const { change } = getConfigState(state);
   if (!change) return null;
   const { op, kind, step } = change;
-  return { op, kind, step: step.kind, waitsFor: awaitedBy(change), canCancel: canCancelConfig(state, change) };
+  return { op, kind, step: step.kind, waitsFor: describeWait(change), canCancel: canCancelConfig(state, change) };
 }
 
-function awaitedBy({ step, failure }: ConfigChange): string {
+function describeWait({ step, failure }: ConfigChange): string {
   const which = failure === null ? "the new configuration" : "the former configuration";
   switch (step.kind) {
     case "trying":

@@ -14,42 +14,52 @@
  */
 import type { Durability } from "../../../domain/datasource.ts";
 import type { MemberName } from "../../../domain/names.ts";
-import { factsOfEngine, maxAcknowledgementsOf } from "../engines.ts";
-import { type Answer, noPrimary, refused } from "../responses.ts";
-import { livingPrimary } from "../datasources.ts";
+import { getEngineFacts, getMaxAcknowledgements } from "../engines.ts";
+import { type ClusterResponse, refuseNoPrimary, refused } from "../responses.ts";
+import { activePrimary } from "../datasources.ts";
 import type { DurabilityFailure } from "../events.ts";
 import type { ClusterState, DurabilityChange, DurabilityStep, OpenSyncSet, SyncPolicy } from "../state.ts";
-import { holdersOf, opened, isCurrent, isSettled, membersFit, assignSyncSet } from "./sync-sets.ts";
-import { advanceGap, breachOf } from "./observed.ts";
+import {
+  listCaughtUpMembers,
+  toOpenSyncSet,
+  isSetUpToDate,
+  usesAssignedSet,
+  eligibleAcknowledgers,
+  assignSyncSet,
+} from "./sync-sets.ts";
+import { advanceGap, findDurabilityBreach } from "./observed.ts";
 import { type StepContext, emit, beginOperation, endOperation, nextOp } from "../context.ts";
 
 /** A change includes a checkpoint, which takes long on a busy server. The agent gives its server the same time. */
-const CHANGE_MS = 120_000;
+const CHANGE_TIMEOUT_MS = 120_000;
 
 /**
  * Starts a change of durability, and replaces any change under way. `sync` says how many replicas must acknowledge;
  * null asks for asynchronous durability. The callback logs the request, and runs only if the request is accepted.
  * Spec: SYNC-8
  */
-export function setDurability(ctx: StepContext, sync: SyncPolicy | null, tellOf: () => void): Answer {
-  const primary = livingPrimary(ctx);
-  if (primary === null) return noPrimary(ctx);
-  const refusal = sync === null ? null : (whyUnable(ctx, primary, sync) ?? whyTooFew(ctx, primary, sync));
+export function setDurability(ctx: StepContext, sync: SyncPolicy | null, logRequest: () => void): ClusterResponse {
+  const primary = activePrimary(ctx);
+  if (primary === null) return refuseNoPrimary(ctx);
+  const refusal =
+    sync === null ? null : (refuseIfUnsupported(ctx, primary, sync) ?? refuseIfTooFewReplicas(ctx, primary, sync));
   if (refusal !== null) return refusal;
-  const breach = sync === null ? null : whyBroken(ctx, primary, sync);
+  const breach = sync === null ? null : refuseIfBreached(ctx, primary, sync);
   if (breach !== null) return breach;
-  tellOf();
+  logRequest();
   interruptDurability(ctx, "durability-superseded");
   const { durability: from, syncPolicy } = ctx.durable;
   const op = nextOp(ctx);
   beginOperation(ctx, op, "set-durability", true);
   const to = sync === null ? "async" : "sync";
-  const isRedefined = from === "sync" && sync !== null;
-  const isPlain = syncPolicy.k === 1 && syncPolicy.onLoss === "block";
+  const isPolicyChange = from === "sync" && sync !== null;
+  const isDefaultPolicy = syncPolicy.k === 1 && syncPolicy.onLoss === "block";
   const dropped = {
-    ...(from === "sync" && sync === null && !isPlain && { formerSync: `${syncPolicy.k} ${syncPolicy.onLoss}` }),
-    ...(isRedefined && syncPolicy.k !== sync.k && { formerK: syncPolicy.k }),
-    ...(isRedefined && syncPolicy.onLoss === "degrade" && sync.onLoss === "block" && { dropsDegrade: true as const }),
+    ...(from === "sync" && sync === null && !isDefaultPolicy && { formerSync: `${syncPolicy.k} ${syncPolicy.onLoss}` }),
+    ...(isPolicyChange && syncPolicy.k !== sync.k && { formerK: syncPolicy.k }),
+    ...(isPolicyChange &&
+      syncPolicy.onLoss === "degrade" &&
+      sync.onLoss === "block" && { dropsDegrade: true as const }),
   };
   emit(ctx, { kind: "durability-changing", op, from, to, k: sync?.k ?? 0, ...dropped }, op);
   ctx.durable = { ...ctx.durable, syncPolicy: sync ?? syncPolicy };
@@ -62,18 +72,22 @@ export function setDurability(ctx: StepContext, sync: SyncPolicy | null, tellOf:
   return { kind: "accepted", op };
 }
 
-function whyUnable({ durable, live }: StepContext, primary: MemberName, { k, onLoss }: SyncPolicy): Answer | null {
-  const unable = Object.keys(durable.members).filter((name) => k > maxAcknowledgementsOf({ live }, name));
-  if (unable.length === 0) return null;
-  const { maxAcknowledgements, title } = factsOfEngine({ live }, primary);
-  const most =
+function refuseIfUnsupported(
+  { durable, live }: StepContext,
+  primary: MemberName,
+  { k, onLoss }: SyncPolicy,
+): ClusterResponse | null {
+  const unsupported = Object.keys(durable.members).filter((name) => k > getMaxAcknowledgements({ live }, name));
+  if (unsupported.length === 0) return null;
+  const { maxAcknowledgements, title } = getEngineFacts({ live }, primary);
+  const limitation =
     k > maxAcknowledgements
       ? `where a commit can wait for one replica only: \`set durability sync 1${onLoss === "degrade" ? " degrade" : ""}\``
-      : `where older agents replicate asynchronously only: upgrade Interrex on ${unable.join(", ")} first`;
-  return refused("not-supported", `'${durable.dataservice}' runs ${title}, ${most}`);
+      : `where older agents replicate asynchronously only: upgrade Interrex on ${unsupported.join(", ")} first`;
+  return refused("not-supported", `'${durable.dataservice}' runs ${title}, ${limitation}`);
 }
 
-function whyTooFew(ctx: StepContext, primary: MemberName, { k }: SyncPolicy): Answer | null {
+function refuseIfTooFewReplicas(ctx: StepContext, primary: MemberName, { k }: SyncPolicy): ClusterResponse | null {
   const { dataservice, members, durability, syncPolicy } = ctx.durable;
   // An operator can always keep or lower `k`, because that needs no additional replica.
   if (durability === "sync" && k <= syncPolicy.k) return null;
@@ -84,12 +98,12 @@ function whyTooFew(ctx: StepContext, primary: MemberName, { k }: SyncPolicy): An
       `'${dataservice}' has ${replicas} replica${replicas === 1 ? "" : "s"}: ${k} cannot acknowledge; ask for fewer`,
     );
   }
-  const fit = membersFit(ctx, primary, []);
-  if (fit.length >= k) return null;
-  const others = Object.keys(members).filter((name) => name !== primary && !fit.includes(name));
+  const eligible = eligibleAcknowledgers(ctx, primary, []);
+  if (eligible.length >= k) return null;
+  const others = Object.keys(members).filter((name) => name !== primary && !eligible.includes(name));
   return refused(
     "target-not-eligible",
-    `${fit.length} of the ${k} replicas that are to acknowledge are ONLINE, stream from '${primary}@${dataservice}' and may be elected: \`recover\` ${others.join(", ")} first, or ask for fewer`,
+    `${eligible.length} of the ${k} replicas that are to acknowledge are ONLINE, stream from '${primary}@${dataservice}' and may be elected: \`recover\` ${others.join(", ")} first, or ask for fewer`,
   );
 }
 
@@ -97,11 +111,11 @@ function whyTooFew(ctx: StepContext, primary: MemberName, { k }: SyncPolicy): An
  * Refuses the change while the primary, or a replica that would acknowledge, reports a problem that breaks synchronous
  * durability. The coordinator would otherwise claim a guarantee that does not hold. Spec: WATCH-3
  */
-function whyBroken(ctx: StepContext, primary: MemberName, { k }: SyncPolicy): Answer | null {
+function refuseIfBreached(ctx: StepContext, primary: MemberName, { k }: SyncPolicy): ClusterResponse | null {
   const { dataservice, durability, syncPolicy } = ctx.durable;
   // An operator must be able to lower `k`, whatever else is wrong.
   if (durability === "sync" && k < syncPolicy.k) return null;
-  const breach = breachOf(ctx, [primary, ...membersFit(ctx, primary, [])]);
+  const breach = findDurabilityBreach(ctx, [primary, ...eligibleAcknowledgers(ctx, primary, [])]);
   if (breach === null) return null;
   const { member, detail, remedy = "" } = breach;
   return refused(
@@ -114,13 +128,16 @@ function whyBroken(ctx: StepContext, primary: MemberName, { k }: SyncPolicy): An
 export function advanceDurability(ctx: StepContext): void {
   advanceGap(ctx);
   const { durabilityChange: change } = ctx.durable;
-  const primary = livingPrimary(ctx);
+  const primary = activePrimary(ctx);
   if (change === null || primary === null) return;
-  const breach = change.step.kind === "relaxing" ? null : breachOf(ctx, [primary, ...membersFit(ctx, primary, [])]);
+  const breach =
+    change.step.kind === "relaxing"
+      ? null
+      : findDurabilityBreach(ctx, [primary, ...eligibleAcknowledgers(ctx, primary, [])]);
   // MySQL counts a commit as unacknowledged if it was under way when semi-synchronous replication was turned on. The
   // next acknowledgement covers that commit, so this problem ends by itself.
-  if (breach?.code === "unacknowledged-commits") return watchTime(ctx, change);
-  if (breach !== null) return fail(ctx, change, "condition-broken");
+  if (breach?.code === "unacknowledged-commits") return failIfTimedOut(ctx, change);
+  if (breach !== null) return failChange(ctx, change, "condition-broken");
   switch (change.step.kind) {
     case "preparing":
       return prepare(ctx, change, primary);
@@ -129,9 +146,9 @@ export function advanceDurability(ctx: StepContext): void {
     case "covering":
       return cover(ctx, change, change.step.set);
     case "adjusting":
-      return isAdjusted(ctx) ? succeed(ctx, change, "sync") : watchTime(ctx, change);
+      return isAdjusted(ctx) ? completeChange(ctx, change, "sync") : failIfTimedOut(ctx, change);
     case "relaxing":
-      return isRelaxed(ctx, primary) ? succeed(ctx, change, "async") : watchTime(ctx, change);
+      return isRelaxed(ctx, primary) ? completeChange(ctx, change, "async") : failIfTimedOut(ctx, change);
   }
 }
 
@@ -143,12 +160,12 @@ function prepare(ctx: StepContext, change: DurabilityChange, primary: MemberName
   const { members, syncPolicy } = ctx.durable;
   // MySQL reconnects a replica when it applies its set. No commit waits yet, so a missing stream is no reason to fail:
   // this first count includes replicas that are not streaming.
-  if (membersFit(ctx, primary, Object.keys(members)).length < syncPolicy.k)
-    return fail(ctx, change, "too-few-replicas");
-  const fit = membersFit(ctx, primary, []);
-  if (fit.length < syncPolicy.k) return watchTime(ctx, change);
-  if (!fit.every((name) => isSettled(ctx, name))) return watchTime(ctx, change);
-  assignToPrimary(ctx, change, primary, fit);
+  if (eligibleAcknowledgers(ctx, primary, Object.keys(members)).length < syncPolicy.k)
+    return failChange(ctx, change, "too-few-replicas");
+  const eligible = eligibleAcknowledgers(ctx, primary, []);
+  if (eligible.length < syncPolicy.k) return failIfTimedOut(ctx, change);
+  if (!eligible.every((name) => usesAssignedSet(ctx, name))) return failIfTimedOut(ctx, change);
+  assignToPrimary(ctx, change, primary, eligible);
 }
 
 /**
@@ -159,13 +176,13 @@ function arm(ctx: StepContext, change: DurabilityChange, set: OpenSyncSet): void
   if (replaceOutdated(ctx, change, set)) return;
   const poll = ctx.live.hosts[set.primary]?.poll;
   const server = poll?.server;
-  const isTaken = server?.phase === "open" && server.sync?.version === set.version && poll?.attempted === set.epoch;
-  if (!isTaken || !server.position) return watchTime(ctx, change);
+  const isInUse = server?.phase === "open" && server.sync?.version === set.version && poll?.attempted === set.epoch;
+  if (!isInUse || !server.position) return failIfTimedOut(ctx, change);
   const { op } = change;
   emit(ctx, { kind: "sync-set-taken", member: set.primary, version: set.version }, op);
-  const taken = { ...set, from: server.position };
-  setStep(ctx, { op, step: { kind: "covering", set: taken } });
-  cover(ctx, { op, step: { kind: "covering", set: taken } }, taken);
+  const inForce = { ...set, from: server.position };
+  setStep(ctx, { op, step: { kind: "covering", set: inForce } });
+  cover(ctx, { op, step: { kind: "covering", set: inForce } }, inForce);
 }
 
 /**
@@ -174,11 +191,11 @@ function arm(ctx: StepContext, change: DurabilityChange, set: OpenSyncSet): void
  */
 function cover(ctx: StepContext, change: DurabilityChange, set: OpenSyncSet): void {
   if (replaceOutdated(ctx, change, set)) return;
-  if (holdersOf(ctx, set).length < set.k) return watchTime(ctx, change);
+  if (listCaughtUpMembers(ctx, set).length < set.k) return failIfTimedOut(ctx, change);
   const retired = ctx.durable.syncSets.map(({ version }) => version);
   emit(ctx, { kind: "sync-sets-covered", version: set.version, retired }, change.op);
   ctx.durable = { ...ctx.durable, durability: "sync", syncSets: [set] };
-  succeed(ctx, change, "sync");
+  completeChange(ctx, change, "sync");
 }
 
 /**
@@ -188,13 +205,13 @@ function cover(ctx: StepContext, change: DurabilityChange, set: OpenSyncSet): vo
  */
 function replaceOutdated(ctx: StepContext, change: DurabilityChange, set: OpenSyncSet): boolean {
   const before = set.members.map(({ name }) => name);
-  const fit = membersFit(ctx, set.primary, before);
-  if (fit.length < ctx.durable.syncPolicy.k) {
-    fail(ctx, change, "too-few-replicas");
+  const eligible = eligibleAcknowledgers(ctx, set.primary, before);
+  if (eligible.length < ctx.durable.syncPolicy.k) {
+    failChange(ctx, change, "too-few-replicas");
     return true;
   }
-  const ready = fit.filter((name) => before.includes(name) || isSettled(ctx, name));
-  if (isCurrent(ctx, set, { k: set.k, members: ready })) return false;
+  const ready = eligible.filter((name) => before.includes(name) || usesAssignedSet(ctx, name));
+  if (isSetUpToDate(ctx, set, { k: set.k, members: ready })) return false;
   assignToPrimary(ctx, change, set.primary, ready);
   return true;
 }
@@ -202,7 +219,7 @@ function replaceOutdated(ctx: StepContext, change: DurabilityChange, set: OpenSy
 function assignToPrimary(ctx: StepContext, { op }: DurabilityChange, primary: MemberName, members: MemberName[]): void {
   const { epoch, syncPolicy } = ctx.durable;
   const assigned = assignSyncSet(ctx, primary, { k: syncPolicy.k, members });
-  const set = opened(ctx, assigned, { epoch, primary });
+  const set = toOpenSyncSet(ctx, assigned, { epoch, primary });
   setStep(ctx, { op, step: { kind: "arming", set } });
   const { version, k } = assigned;
   emit(ctx, { kind: "sync-set-told", member: primary, version, k, members }, op);
@@ -220,25 +237,25 @@ function isRelaxed(ctx: StepContext, primary: MemberName): boolean {
   const { syncTold, syncSets } = ctx.durable;
   const assigned = syncTold[primary];
   if (assigned === undefined) return syncSets.length === 0;
-  return assigned.k === 0 && isSettled(ctx, primary) && syncSets.at(-1)?.from !== null;
+  return assigned.k === 0 && usesAssignedSet(ctx, primary) && syncSets.at(-1)?.from !== null;
 }
 
-function watchTime(ctx: StepContext, change: DurabilityChange): void {
-  if (ctx.live.at - ctx.live.planAt >= CHANGE_MS) fail(ctx, change, "durability-timed-out");
+function failIfTimedOut(ctx: StepContext, change: DurabilityChange): void {
+  if (ctx.live.at - ctx.live.planAt >= CHANGE_TIMEOUT_MS) failChange(ctx, change, "durability-timed-out");
 }
 
 /** When the change under way times out, on the coordinator's clock (`live.at`); null if there is none. */
 export function durabilityDeadline({ durable, live }: ClusterState): number | null {
-  return durable.durabilityChange === null ? null : live.planAt + CHANGE_MS;
+  return durable.durabilityChange === null ? null : live.planAt + CHANGE_TIMEOUT_MS;
 }
 
 /** Fails the change under way, because the reign has ended or the operator has asked for another change. */
 export function interruptDurability(ctx: StepContext, code: DurabilityFailure): void {
   const { durabilityChange: change } = ctx.durable;
-  if (change !== null) fail(ctx, change, code);
+  if (change !== null) failChange(ctx, change, code);
 }
 
-function succeed(ctx: StepContext, { op }: DurabilityChange, to: Durability): void {
+function completeChange(ctx: StepContext, { op }: DurabilityChange, to: Durability): void {
   const mayDegrade = to === "sync" && ctx.durable.syncPolicy.onLoss === "degrade";
   emit(ctx, { kind: "durability-changed", op, to, ...(mayDegrade && { mayDegrade }) }, op);
   ctx.durable = { ...ctx.durable, durabilityChange: null };
@@ -249,15 +266,15 @@ function succeed(ctx: StepContext, { op }: DurabilityChange, to: Durability): vo
  * Ends the operation with an error code. A change from asynchronous to synchronous is abandoned. A change that is
  * already stored (`relaxing`, `adjusting`) still takes effect later.
  */
-function fail(ctx: StepContext, { op, step }: DurabilityChange, code: DurabilityFailure): void {
+function failChange(ctx: StepContext, { op, step }: DurabilityChange, code: DurabilityFailure): void {
   const to = step.kind === "relaxing" ? "async" : "sync";
-  if (hasBegun(step)) emit(ctx, { kind: "durability-awaited", op, to, code }, op);
+  if (isAlreadyStored(step)) emit(ctx, { kind: "durability-awaited", op, to, code }, op);
   else emit(ctx, { kind: "durability-unchanged", op, code }, op);
   ctx.durable = { ...ctx.durable, durabilityChange: null };
   endOperation(ctx, code);
 }
 
-function hasBegun({ kind }: DurabilityStep): boolean {
+function isAlreadyStored({ kind }: DurabilityStep): boolean {
   return kind === "relaxing" || kind === "adjusting";
 }
 

@@ -9,11 +9,11 @@ import { coversPosition, type Position } from "../../../domain/position.ts";
 import { KNOWS_DURABILITY_CONDITIONS } from "../../../domain/protocol-history.ts";
 import type { Reign } from "../../../domain/reign.ts";
 import { emit, identity, setIdentity, type StepContext } from "../context.ts";
-import { isHeard, livingPrimary } from "../datasources.ts";
+import { isReporting, activePrimary } from "../datasources.ts";
 import type { ClusterState, LiveHost, PhaseOf, SyncGap } from "../state.ts";
-import { ownEpochOf } from "../voucher.ts";
+import { findOwnEpoch } from "../voucher.ts";
 import { membersLackingUnlogged } from "../unlogged.ts";
-import { holdersOf } from "./sync-sets.ts";
+import { listCaughtUpMembers } from "./sync-sets.ts";
 
 /** A server that is dying is also unresponsive for a moment, so a shorter time is not reported. */
 const MIN_UNOBSERVED_MS = 1_000;
@@ -22,7 +22,7 @@ const MIN_UNOBSERVED_MS = 1_000;
  * Why synchronous durability is not claimed: it is known to be `broken`, or it is `unseen` because the primary cannot
  * be observed.
  */
-export interface Doubt {
+export interface DurabilityDoubt {
   kind: "broken" | "unseen";
   detail: string;
 }
@@ -33,7 +33,7 @@ function breaksDurability({ breaks }: Pick<ProblemReport, "breaks">): boolean {
 }
 
 /** Whether a problem matters only with synchronous durability. */
-export function isOnlyOfDurability({ breaks = [] }: ProblemReport): boolean {
+export function affectsOnlyDurability({ breaks = [] }: ProblemReport): boolean {
   return breaks.length > 0 && breaks.every((each) => each === "G2");
 }
 
@@ -41,13 +41,13 @@ export function isOnlyOfDurability({ breaks = [] }: ProblemReport): boolean {
  * Returns the first problem that breaks synchronous durability on one of these members, or null. Callers pass the
  * primary and the replicas that acknowledge or are about to. Members that are not reporting are skipped.
  */
-export function breachOf(
+export function findDurabilityBreach(
   state: ClusterState,
   names: readonly MemberName[],
 ): (ProblemReport & { member: MemberName }) | null {
   for (const member of names) {
-    const trouble = state.live.hosts[member]?.poll.server?.health.troubles.find(breaksDurability);
-    if (trouble && isHeard(state, member)) return { ...trouble, member };
+    const problem = state.live.hosts[member]?.poll.server?.health.troubles.find(breaksDurability);
+    if (problem && isReporting(state, member)) return { ...problem, member };
   }
   return null;
 }
@@ -56,25 +56,27 @@ export function breachOf(
  * Returns why synchronous durability cannot be claimed now. Returns null if it is observed to hold, or if durability is
  * asynchronous. Spec: WATCH-3
  */
-export function doubtOf(state: ClusterState): Doubt | null {
+export function findDurabilityDoubt(state: ClusterState): DurabilityDoubt | null {
   const { durability, syncSets, syncGap } = state.durable;
   if (durability !== "sync") return null;
-  const primary = livingPrimary(state);
+  const primary = activePrimary(state);
   const newest = syncSets.at(-1);
   const breach =
-    primary === null ? null : breachOf(state, [primary, ...(newest?.members ?? []).map(({ name }) => name)]);
+    primary === null
+      ? null
+      : findDurabilityBreach(state, [primary, ...(newest?.members ?? []).map(({ name }) => name)]);
   if (breach) return { kind: "broken", detail: `on ${breach.member}, ${breach.detail}` };
-  const [lacking] = membersLackingUnlogged(state);
-  if (lacking) return { kind: "broken", detail: `${lacking} lacks transactions that the primary has not logged` };
+  const [incomplete] = membersLackingUnlogged(state);
+  if (incomplete) return { kind: "broken", detail: `${incomplete} lacks transactions that the primary has not logged` };
   if (syncGap)
     return { kind: "broken", detail: `${syncGap.member} has acknowledged commits that may be on no replica` };
-  const detail = primary === null ? "there is no primary" : whyUnseen(state, primary);
+  const detail = primary === null ? "there is no primary" : whyUnobserved(state, primary);
   return detail === null ? null : { kind: "unseen", detail };
 }
 
-function whyUnseen(state: ClusterState, primary: MemberName): string | null {
+function whyUnobserved(state: ClusterState, primary: MemberName): string | null {
   const poll = state.live.hosts[primary]?.poll;
-  if (!poll?.server || !isHeard(state, primary)) return `the agent of ${primary} is not reporting`;
+  if (!poll?.server || !isReporting(state, primary)) return `the agent of ${primary} is not reporting`;
   if (poll.server.report.state !== "running") return `the server of ${primary} does not answer its agent`;
   if (poll.protocol < KNOWS_DURABILITY_CONDITIONS)
     return `the agent of ${primary} is too old to read its settings back`;
@@ -89,7 +91,7 @@ function whyUnseen(state: ClusterState, primary: MemberName): string | null {
  * Logs each repair that an agent reports, once. Records a gap if the primary's commits are not waiting for replicas, or
  * were not until a repair. Spec: WATCH-1, WATCH-4
  */
-export function noteRepairs(ctx: StepContext, { host: member, startCount, server }: Poll): void {
+export function recordRepairs(ctx: StepContext, { host: member, startCount, server }: Poll): void {
   if (!server) return;
   const { repaired } = identity(ctx, member);
   const known = repaired?.startCount === startCount ? repaired.seq : 0;
@@ -99,11 +101,11 @@ export function noteRepairs(ctx: StepContext, { host: member, startCount, server
     setIdentity(ctx, member, { repaired: { startCount, seq } });
   }
   const { durability, phase, syncGap } = ctx.durable;
-  const trouble = server.health.troubles.find(breaksDurability);
-  const cause = trouble ?? repairs.find(breaksDurability);
+  const problem = server.health.troubles.find(breaksDurability);
+  const cause = problem ?? repairs.find(breaksDurability);
   if (!cause || phase.kind === "founding") return;
   // A primary that was cut off reports its gap only after its reign has ended, or even after the election.
-  if (member !== ("deposed" in phase ? phase.deposed : phase.primary)) return noteLateGap(ctx, member);
+  if (member !== ("deposed" in phase ? phase.deposed : phase.primary)) return recordLateGap(ctx, member);
   if (durability !== "sync" || (syncGap?.until === null && syncGap.epoch === phase.epoch)) return;
   if (!syncGap) emit(ctx, { kind: "durability-broken", member, code: cause.code, detail: cause.detail });
   setGap(ctx, { member, epoch: phase.epoch, until: null });
@@ -114,21 +116,25 @@ export function noteRepairs(ctx: StepContext, { host: member, startCount, server
  * for replicas, so it no longer counts as lossless. Otherwise a rebuild could discard acknowledged commits without
  * reporting them. Spec: WATCH-4
  */
-function noteLateGap(ctx: StepContext, deposed: MemberName): void {
+function recordLateGap(ctx: StepContext, deposed: MemberName): void {
   const { members, reigns, syncVersion } = ctx.durable;
   // If the dataservice was never synchronous, no election has assumed that commits wait.
   if (members[deposed]?.role !== "primary" || syncVersion === 0) return;
-  const own = ownEpochOf(ctx, deposed);
-  const next = reigns.filter(
-    ({ epoch, parent, member, isLossless }) => isLossless && member !== deposed && parent <= own && epoch > own,
+  const ownEpoch = findOwnEpoch(ctx, deposed);
+  const laterReigns = reigns.filter(
+    ({ epoch, parent, member, isLossless }) =>
+      isLossless && member !== deposed && parent <= ownEpoch && epoch > ownEpoch,
   );
-  const successor = next.at(-1);
+  const successor = laterReigns.at(-1);
   if (!successor) return;
-  const withdrawn = (reign: Reign): Reign => {
+  const withoutLosslessMark = (reign: Reign): Reign => {
     const { isLossless: _, ...rest } = reign;
     return rest;
   };
-  ctx.durable = { ...ctx.durable, reigns: reigns.map((reign) => (next.includes(reign) ? withdrawn(reign) : reign)) };
+  ctx.durable = {
+    ...ctx.durable,
+    reigns: reigns.map((reign) => (laterReigns.includes(reign) ? withoutLosslessMark(reign) : reign)),
+  };
   emit(ctx, { kind: "commits-unprotected", member: successor.member, deposed });
 }
 
@@ -141,17 +147,18 @@ export function advanceGap(ctx: StepContext): void {
   if (!syncGap) return;
   if (durability !== "sync") return setGap(ctx, undefined);
   if (phase.kind !== "reigning" || !phase.opened) return;
-  const until = syncGap.epoch === phase.epoch && syncGap.until !== null ? syncGap.until : mendedAt(ctx, phase);
+  const until =
+    syncGap.epoch === phase.epoch && syncGap.until !== null ? syncGap.until : positionAfterRepair(ctx, phase);
   if (until === null) return;
   const newest = syncSets.at(-1);
-  if (newest && newest.k > 0 && holdersOf(ctx, { ...newest, from: until }).length >= newest.k) {
+  if (newest && newest.k > 0 && listCaughtUpMembers(ctx, { ...newest, from: until }).length >= newest.k) {
     emit(ctx, { kind: "durability-regained", member: phase.primary });
     return setGap(ctx, undefined);
   }
   if (until !== syncGap.until) setGap(ctx, { ...syncGap, epoch: phase.epoch, until });
 }
 
-function mendedAt({ live }: StepContext, { primary }: PhaseOf<"reigning">): Position | null {
+function positionAfterRepair({ live }: StepContext, { primary }: PhaseOf<"reigning">): Position | null {
   const server = live.hosts[primary]?.poll.server;
   const isWaiting = server?.report.state === "running" && server.sync !== null && server.phase === "open";
   return isWaiting && !server.health.troubles.some(breaksDurability) ? server.position : null;
@@ -173,7 +180,11 @@ export function emitUnprotected(
  * Tracks for how long an open server has not answered its agent. Such a server may still serve clients, with settings
  * that nobody checks. The interval stops growing when the server is no longer open.
  */
-export function unansweredAfter(known: LiveHost | undefined, { server }: Poll, at: number): LiveHost["unanswered"] {
+export function trackUnresponsiveTime(
+  known: LiveHost | undefined,
+  { server }: Poll,
+  at: number,
+): LiveHost["unanswered"] {
   const before = known?.unanswered ?? null;
   if (server?.report.state === "running") return null;
   const isOpen = server?.report.state === "unresponsive" && server.phase === "open";

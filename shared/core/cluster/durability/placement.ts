@@ -5,25 +5,25 @@
 import { isSetByOperator } from "../../../domain/datasource.ts";
 import type { MemberName } from "../../../domain/names.ts";
 import type { StepContext } from "../context.ts";
-import { isHeard, isPossibleSuccessor, streamsFrom } from "../datasources.ts";
-import { areApart } from "../sites.ts";
+import { isReporting, isPossibleSuccessor, streamsFrom } from "../datasources.ts";
+import { areInDifferentSites } from "../sites.ts";
 import type { ClusterState } from "../state.ts";
 
 type Stored = Pick<ClusterState, "durable">;
 
-export function isPlaced(state: Stored, primary: MemberName, name: MemberName): boolean {
+export function matchesSyncSite(state: Stored, primary: MemberName, name: MemberName): boolean {
   const { syncSite } = state.durable.settings;
-  return syncSite === "any" || areApart(state, primary, name) === (syncSite === "remote");
+  return syncSite === "any" || areInDifferentSites(state, primary, name) === (syncSite === "remote");
 }
 
 /**
  * The members that could acknowledge for this primary, whatever their state. If the sites that `syncSite` allows have
  * fewer than `k`, members of all sites count.
  */
-export function acknowledgersFor(state: Stored, primary: MemberName): MemberName[] {
+export function possibleAcknowledgers(state: Stored, primary: MemberName): MemberName[] {
   const { members, syncPolicy } = state.durable;
   const others = Object.keys(members).filter((name) => name !== primary && !members[name]?.neverPrimary);
-  const placed = others.filter((name) => isPlaced(state, primary, name));
+  const placed = others.filter((name) => matchesSyncSite(state, primary, name));
   return placed.length >= syncPolicy.k ? placed : others;
 }
 
@@ -31,9 +31,9 @@ export function acknowledgersFor(state: Stored, primary: MemberName): MemberName
  * The members of the primary's sync set, plus the replicas that would join it if they streamed. The set alone is not
  * enough: when several replicas fail, it keeps only the last.
  */
-export function awaitedBy(state: Stored, primary: MemberName): MemberName[] {
+export function expectedAcknowledgers(state: Stored, primary: MemberName): MemberName[] {
   const { members, syncTold } = state.durable;
-  const placed = acknowledgersFor(state, primary);
+  const placed = possibleAcknowledgers(state, primary);
   const joining = Object.values(members).flatMap(({ name, reason, replicator }) =>
     placed.includes(name) && !isSetByOperator(reason) && replicator === undefined ? [name] : [],
   );
@@ -44,30 +44,30 @@ export function awaitedBy(state: Stored, primary: MemberName): MemberName[] {
  * Selects the replicas that are to acknowledge from the eligible ones. Replicas in the wrong site stand in only with
  * `degrade`, or after the loss of a site.
  */
-export function placedAmong(state: ClusterState, primary: MemberName, fit: MemberName[]): MemberName[] {
+export function filterBySyncSite(state: ClusterState, primary: MemberName, eligible: MemberName[]): MemberName[] {
   const { settings, syncPolicy, isSiteLost } = state.durable;
-  if (settings.syncSite === "any") return fit;
-  const wanted = acknowledgersFor(state, primary);
+  if (settings.syncSite === "any") return eligible;
+  const wanted = possibleAcknowledgers(state, primary);
   if (isSiteLost && settings.syncSite === "remote") {
     // The members of the lost site stay ONLINE until they have been silent for `silentMs`, so their state is not
     // enough. Commits would hang if the set named only them.
-    const left = wanted.filter((name) => isHeard(state, name) && isPossibleSuccessor(state, name));
-    if (left.length < syncPolicy.k) return fit.filter((name) => isHeard(state, name));
+    const remaining = wanted.filter((name) => isReporting(state, name) && isPossibleSuccessor(state, name));
+    if (remaining.length < syncPolicy.k) return eligible.filter((name) => isReporting(state, name));
   }
-  const placed = fit.filter((name) => wanted.includes(name));
-  return placed.length < syncPolicy.k && syncPolicy.onLoss === "degrade" ? fit : placed;
+  const placed = eligible.filter((name) => wanted.includes(name));
+  return placed.length < syncPolicy.k && syncPolicy.onLoss === "degrade" ? eligible : placed;
 }
 
 /** Clears `isSiteLost` once `k` replicas in other sites stream again, so that local replicas no longer stand in. */
-export function noteSiteBack(ctx: StepContext, primary: MemberName): void {
+export function clearSiteLostIfBack(ctx: StepContext, primary: MemberName): void {
   if (!ctx.durable.isSiteLost) return;
   const { isSiteLost: _, ...durable } = ctx.durable;
-  const back = Object.keys(durable.members).filter(
+  const streaming = Object.keys(durable.members).filter(
     (name) =>
-      areApart(ctx, primary, name) &&
+      areInDifferentSites(ctx, primary, name) &&
       isPossibleSuccessor(ctx, name) &&
-      isHeard(ctx, name) &&
+      isReporting(ctx, name) &&
       streamsFrom(ctx, name, primary),
   );
-  if (back.length >= durable.syncPolicy.k) ctx.durable = durable;
+  if (streaming.length >= durable.syncPolicy.k) ctx.durable = durable;
 }

@@ -5,7 +5,7 @@
 import { emitOnce, type StepContext } from "../context.ts";
 import type { PhaseOf } from "../state.ts";
 
-const KEY = '{"kind":"sync-degraded"';
+const EVENT_KEY_PREFIX = '{"kind":"sync-degraded"';
 
 /**
  * Reports each shortage once. The replicas of a new dataservice first get `silentMs` to begin streaming. That wait is
@@ -24,6 +24,6 @@ export function reportShortage(
 }
 
 function forgetShortage(ctx: StepContext): void {
-  const reported = ctx.live.reported.filter((key) => !key.startsWith(KEY));
+  const reported = ctx.live.reported.filter((key) => !key.startsWith(EVENT_KEY_PREFIX));
   if (reported.length < ctx.live.reported.length) ctx.live = { ...ctx.live, reported };
 }

@@ -18,29 +18,29 @@
 import type { SyncSet } from "../../../domain/messages.ts";
 import type { MemberName } from "../../../domain/names.ts";
 import { coversPosition, type Position } from "../../../domain/position.ts";
-import { streamNameOf } from "../../../domain/successor.ts";
+import { buildStreamName } from "../../../domain/successor.ts";
 import { TIMINGS } from "../../../domain/timing.ts";
-import { isHeard, isOnline, isPossibleSuccessor, livingPrimary, streamsFrom } from "../datasources.ts";
-import { isElectable, isElectorateHeard } from "../lease/electorate.ts";
-import { acknowledgerOf } from "../identity/duplicate-agents.ts";
+import { isReporting, isOnline, isPossibleSuccessor, activePrimary, streamsFrom } from "../datasources.ts";
+import { isElectable, hasElectoratePolledSince } from "../lease/electorate.ts";
+import { acknowledgerId } from "../identity/duplicate-agents.ts";
 import { restartsUntil } from "../lease/agent-restart.ts";
 import { hasNoExpiry } from "../lease/lease.ts";
 import { promisedUntil } from "../lease/promises.ts";
-import { standsStill } from "../replication.ts";
+import { isReplicationStalled } from "../replication.ts";
 import { silentSince } from "../silence.ts";
-import { ownEpochOf } from "../voucher.ts";
+import { findOwnEpoch } from "../voucher.ts";
 import type { AssignedSet, ClusterState, DurableState, OpenSyncSet, PhaseOf, SyncPolicy } from "../state.ts";
 import { membersLackingUnlogged } from "../unlogged.ts";
 import { emit, endPlan, isRecoveringAutomatically, nextOp, setPhase, type StepContext } from "../context.ts";
 import { reportShortage } from "./shortage.ts";
-import { acknowledgersFor, noteSiteBack, placedAmong } from "./placement.ts";
+import { possibleAcknowledgers, clearSiteLostIfBack, filterBySyncSite } from "./placement.ts";
 import { mayWin } from "../sites.ts";
 
 type Reigning = PhaseOf<"reigning">;
-type Wanted = Pick<SyncSet, "k" | "members">;
+type DesiredSet = Pick<SyncSet, "k" | "members">;
 
 /** The sync set of a server whose commits wait for no replica. */
-const NOBODY: Wanted = { k: 0, members: [] };
+const EMPTY_SET: DesiredSet = { k: 0, members: [] };
 
 /**
  * Advances the sync sets as far as the members' reports allow. A set is first assigned, then in force, and then covers
@@ -49,12 +49,12 @@ const NOBODY: Wanted = { k: 0, members: [] };
 export function advanceSync(ctx: StepContext): void {
   const { phase } = ctx.durable;
   if (phase.kind === "founding") return;
-  const asked = askedFor(ctx.durable);
-  assignToReplicas(ctx, phase.kind === "reigning" ? phase.primary : null, asked);
+  const requested = requestedSyncPolicy(ctx.durable);
+  assignToReplicas(ctx, phase.kind === "reigning" ? phase.primary : null, requested);
   if (phase.kind !== "reigning" || !phase.opened) return;
-  takeNote(ctx, phase);
-  noteSiteBack(ctx, phase.primary);
-  if (asked === null) {
+  recordSetInForce(ctx, phase);
+  clearSiteLostIfBack(ctx, phase.primary);
+  if (requested === null) {
     retireHeld(ctx);
     return relax(ctx, phase);
   }
@@ -67,24 +67,24 @@ export function advanceSync(ctx: StepContext): void {
  * The sync policy that servers must apply, including during a change to synchronous; null if commits wait for no
  * replica.
  */
-export function askedFor({ durability, durabilityChange, syncPolicy }: DurableState): SyncPolicy | null {
-  const isComing = durabilityChange !== null && durabilityChange.step.kind !== "relaxing";
-  return durability === "sync" || isComing ? syncPolicy : null;
+export function requestedSyncPolicy({ durability, durabilityChange, syncPolicy }: DurableState): SyncPolicy | null {
+  const isChangingToSync = durabilityChange !== null && durabilityChange.step.kind !== "relaxing";
+  return durability === "sync" || isChangingToSync ? syncPolicy : null;
 }
 
 /** The sync set to send to a member's server, with stream names in place of member names; null if it never had one. */
-export function syncFor({ durable }: ClusterState, name: MemberName): SyncSet | null {
+export function syncSetForReply({ durable }: ClusterState, name: MemberName): SyncSet | null {
   const assigned = durable.syncTold[name];
   if (!assigned) return null;
   const { version, k, members, tags } = assigned;
-  return { version, k, members: members.map((each) => streamNameOf(each, tags?.[each])) };
+  return { version, k, members: members.map((each) => buildStreamName(each, tags?.[each])) };
 }
 
 /**
  * Whether a member's server was seen to use its assigned set. If it were opened before that, its first commits might
  * wait for no replica. Spec: SYNC-3
  */
-export function isSettled({ durable, live }: ClusterState, name: MemberName): boolean {
+export function usesAssignedSet({ durable, live }: ClusterState, name: MemberName): boolean {
   const assigned = durable.syncTold[name];
   return assigned !== undefined && live.hosts[name]?.poll.server?.sync?.version === assigned.version;
 }
@@ -93,28 +93,31 @@ export function isSettled({ durable, live }: ClusterState, name: MemberName): bo
  * Stores the set that a member's server uses from its first write. Called when its epoch starts, because it may
  * acknowledge commits before the coordinator sees it open.
  */
-export function openSet(ctx: StepContext, { epoch, member: name }: { epoch: number; member: MemberName }): void {
-  if (ctx.durable.durability !== "sync") return openBehind(ctx, { epoch, member: name });
+export function recordOpeningSet(
+  ctx: StepContext,
+  { epoch, member: name }: { epoch: number; member: MemberName },
+): void {
+  if (ctx.durable.durability !== "sync") return recordAsyncOpeningSet(ctx, { epoch, member: name });
   const assigned = ctx.durable.syncTold[name];
   // The first primary, and a primary that is opened by force, may commit without any replica until it gets a set.
-  const used = assigned && isSettled(ctx, name) ? assigned : { version: 0, ...NOBODY };
-  keep(ctx, opened(ctx, used, { epoch, primary: name }));
+  const used = assigned && usesAssignedSet(ctx, name) ? assigned : { version: 0, ...EMPTY_SET };
+  storeSet(ctx, toOpenSyncSet(ctx, used, { epoch, primary: name }));
   // An assigned set that the server was not yet seen to use may come into force at any time, so a failover must count
   // it too.
-  if (assigned && used !== assigned) keep(ctx, opened(ctx, assigned, { epoch, primary: name }));
-  if (ctx.durable.isSiteLost) standInForSite(ctx, { epoch, primary: name });
+  if (assigned && used !== assigned) storeSet(ctx, toOpenSyncSet(ctx, assigned, { epoch, primary: name }));
+  if (ctx.durable.isSiteLost) replaceLostSiteInSet(ctx, { epoch, primary: name });
 }
 
 /**
  * If a successor's set names only members of a lost site, its commits would hang. So it gets a set of the remaining
  * replicas together with its epoch, and they can follow it at once. Spec: SITE-4
  */
-function standInForSite(ctx: StepContext, { epoch, primary }: Reigned): void {
+function replaceLostSiteInSet(ctx: StepContext, { epoch, primary }: EpochOwner): void {
   const { members: all, syncPolicy, syncTold } = ctx.durable;
   const present = Object.keys(all).filter(
-    (name) => name !== primary && isPossibleSuccessor(ctx, name) && isHeard(ctx, name) && isElectable(ctx, name),
+    (name) => name !== primary && isPossibleSuccessor(ctx, name) && isReporting(ctx, name) && isElectable(ctx, name),
   );
-  const [k, members] = [syncPolicy.k, placedAmong(ctx, primary, present)];
+  const [k, members] = [syncPolicy.k, filterBySyncSite(ctx, primary, present)];
   if (members.length < k || members.every((name) => syncTold[primary]?.members.includes(name))) return;
   changeSet(ctx, { epoch, primary }, { k, members });
 }
@@ -123,17 +126,17 @@ function standInForSite(ctx: StepContext, { epoch, primary }: Reigned): void {
  * Handles an opening in asynchronous mode while older sets still count. This epoch adds no guaranteed commits, so it
  * gets an empty set. Once the server is seen to use that set, its position covers all earlier sets.
  */
-function openBehind(ctx: StepContext, { epoch, member: name }: { epoch: number; member: MemberName }): void {
+function recordAsyncOpeningSet(ctx: StepContext, { epoch, member: name }: { epoch: number; member: MemberName }): void {
   const { syncSets, syncTold } = ctx.durable;
   if (syncSets.length === 0) return;
   // Each reign adds an empty set, and a member may be away for many reigns, so the list would keep growing. The first
   // and the newest empty set are enough.
-  const places = syncSets.filter(({ k, from }) => k === 0 && from !== null);
-  const telling = new Set([places[0], places.at(-1), syncSets.at(-1)]);
-  ctx.durable = { ...ctx.durable, syncSets: syncSets.filter((set) => set.k > 0 || telling.has(set)) };
+  const emptySets = syncSets.filter(({ k, from }) => k === 0 && from !== null);
+  const needed = new Set([emptySets[0], emptySets.at(-1), syncSets.at(-1)]);
+  ctx.durable = { ...ctx.durable, syncSets: syncSets.filter((set) => set.k > 0 || needed.has(set)) };
   const assigned = syncTold[name];
   const version = assigned?.k === 0 ? assigned.version : 0;
-  keep(ctx, { version, epoch, primary: name, ...NOBODY, members: [], from: null });
+  storeSet(ctx, { version, epoch, primary: name, ...EMPTY_SET, members: [], from: null });
 }
 
 /**
@@ -142,7 +145,7 @@ function openBehind(ctx: StepContext, { epoch, member: name }: { epoch: number; 
  * other member, so a failover must read all of them until a known set covers this one. The assumed set has version 0,
  * and each server gets a new set.
  */
-export function forgetSets(ctx: StepContext, { epoch, primary }: { epoch: number; primary: MemberName }): void {
+export function assumeWorstCaseSet(ctx: StepContext, { epoch, primary }: { epoch: number; primary: MemberName }): void {
   const others = Object.keys(ctx.durable.members).filter((name) => name !== primary);
   const seen = Object.values(ctx.live.hosts).map((host) => host.poll.syncSeen);
   const syncVersion = Math.max(ctx.durable.syncVersion, ...seen);
@@ -150,10 +153,13 @@ export function forgetSets(ctx: StepContext, { epoch, primary }: { epoch: number
   // waited for replicas.
   if (ctx.durable.durability !== "sync" && syncVersion === 0) return;
   ctx.durable = { ...ctx.durable, syncVersion, syncTold: {}, syncSets: [] };
-  keep(ctx, opened(ctx, { version: 0, k: 1, members: others, ...tagsOf(ctx, others) }, { epoch, primary }));
+  storeSet(
+    ctx,
+    toOpenSyncSet(ctx, { version: 0, k: 1, members: others, ...collectStreamTags(ctx, others) }, { epoch, primary }),
+  );
 }
 
-interface Reigned {
+interface EpochOwner {
   epoch: number;
   primary: MemberName;
 }
@@ -162,11 +168,11 @@ interface Reigned {
  * Drops the sets of an epoch for which no lease was granted, or which its member has released without attempting it. No
  * commit was acknowledged in that epoch, so a failover need not wait for those read quorums.
  */
-export function dropUnopened(ctx: StepContext, reigned: Reigned): void {
-  const { epoch, primary } = reigned;
+export function dropUnopenedSets(ctx: StepContext, owner: EpochOwner): void {
+  const { epoch, primary } = owner;
   const poll = ctx.live.hosts[primary]?.poll;
   const wasRefused = poll !== undefined && poll.released >= epoch && poll.attempted < epoch;
-  if (ctx.lease?.epoch !== epoch || wasRefused) drop(ctx, reigned);
+  if (ctx.lease?.epoch !== epoch || wasRefused) dropSets(ctx, owner);
 }
 
 /**
@@ -174,22 +180,22 @@ export function dropUnopened(ctx: StepContext, reigned: Reigned): void {
  * report proves nothing, because the lease still allowed it to open. An agent that has lost its state is assumed to
  * have attempted the epoch.
  */
-export function dropNeverBegun(ctx: StepContext, reigned: Reigned): void {
-  const { epoch, primary } = reigned;
+export function dropUnattemptedSets(ctx: StepContext, owner: EpochOwner): void {
+  const { epoch, primary } = owner;
   const host = ctx.live.hosts[primary];
   if (host === undefined || host.handledAt < ctx.live.phaseAt || ctx.lease?.epoch !== epoch) return;
   // After a restore, the last known primary may not be the member that was given this epoch.
   if (ctx.lease.member !== primary) return;
-  if (host.poll.attempted < epoch && ownEpochOf(ctx, primary) < epoch) drop(ctx, reigned);
+  if (host.poll.attempted < epoch && findOwnEpoch(ctx, primary) < epoch) dropSets(ctx, owner);
 }
 
-function drop(ctx: StepContext, { epoch, primary }: Reigned): void {
+function dropSets(ctx: StepContext, { epoch, primary }: EpochOwner): void {
   const syncSets = ctx.durable.syncSets.filter((set) => set.epoch !== epoch || set.primary !== primary);
   if (syncSets.length < ctx.durable.syncSets.length) ctx.durable = { ...ctx.durable, syncSets };
 }
 
 /** A set without a read quorum, with the members that could not be read. */
-export interface Missing {
+export interface MissingQuorum {
   version: number;
   missing: MemberName[];
 }
@@ -199,7 +205,7 @@ export interface Missing {
  * despite them could lose an acknowledged commit. The last primary's own log satisfies all sets: it had every commit
  * when it opened, and has written every commit since. Spec: SYNC-1
  */
-export function missingQuorums(state: ClusterState, ready: readonly MemberName[]): Missing[] {
+export function missingQuorums(state: ClusterState, ready: readonly MemberName[]): MissingQuorum[] {
   const { durable } = state;
   const last = durable.syncSets.at(-1);
   const ownEpoch = last === undefined ? 0 : (state.live.hosts[last.primary]?.poll.ownEpoch ?? 0);
@@ -207,21 +213,21 @@ export function missingQuorums(state: ClusterState, ready: readonly MemberName[]
   // acknowledged commits, and an older copy of the data directory lacks some of them.
   const isOwnLog = last !== undefined && isIntactSince(durable, last);
   if (isOwnLog && ready.includes(last.primary) && ownEpoch === last.epoch) return [];
-  return durable.syncSets.flatMap((set, index): Missing[] => {
-    if (isOvertaken(state, index, ready)) return [];
-    const missing = set.members.filter((entry) => !ready.includes(entry.name) || !isSame(state, entry));
+  return durable.syncSets.flatMap((set, index): MissingQuorum[] => {
+    if (isCoveredByLaterSet(state, index, ready)) return [];
+    const missing = set.members.filter((entry) => !ready.includes(entry.name) || !isSameIncarnation(state, entry));
     const read = set.members.length - missing.length;
     return read >= readQuorum(set) ? [] : [{ version: set.version, missing: missing.map(({ name }) => name) }];
   });
 }
 
 /** The members that are missing from these read quorums, without duplicates. */
-export function missingIn(unread: Missing[]): MemberName[] {
+export function listMissingMembers(unread: MissingQuorum[]): MemberName[] {
   return [...new Set(unread.flatMap(({ missing }) => missing))];
 }
 
 /** Whether a primary has had no duplicate agent, and has lost no log, since it opened in its epoch. */
-export function isIntactSince({ identities }: DurableState, { primary, epoch }: Reigned): boolean {
+export function isIntactSince({ identities }: DurableState, { primary, epoch }: EpochOwner): boolean {
   const { forkedEpoch, lostEpoch } = identities[primary] ?? { forkedEpoch: 0, lostEpoch: 0 };
   return Math.max(forkedEpoch, lostEpoch) < epoch;
 }
@@ -230,11 +236,11 @@ export function isIntactSince({ identities }: DurableState, { primary, epoch }: 
  * Whether a `ready` member has the position from which a later set was in force. Every commit that was acknowledged
  * under the set at `index` is before that position, and the winner will have everything that the `ready` members have.
  */
-function isOvertaken({ durable, live }: ClusterState, index: number, ready: readonly MemberName[]): boolean {
-  const held = ready.flatMap((name) => live.hosts[name]?.poll.server?.position ?? []);
+function isCoveredByLaterSet({ durable, live }: ClusterState, index: number, ready: readonly MemberName[]): boolean {
+  const positions = ready.flatMap((name) => live.hosts[name]?.poll.server?.position ?? []);
   return durable.syncSets
     .slice(index + 1)
-    .some(({ from }) => from !== null && held.some((position) => coversPosition(position, from)));
+    .some(({ from }) => from !== null && positions.some((position) => coversPosition(position, from)));
 }
 
 /**
@@ -258,16 +264,16 @@ function readQuorum({ k, members }: OpenSyncSet): number {
  * complete a commit even if its lease still runs and its server is up. A suspicion begins only if enough replicas are
  * available to make that certain. Spec: SYNC-6
  */
-export function suspect(ctx: StepContext, phase: Reigning): void {
+export function updateSuspicion(ctx: StepContext, phase: Reigning): void {
   const { durable, live } = ctx;
-  const isAsked = durable.durability === "sync";
-  if (!isAsked && !phase.isSuspected) return;
+  const isSync = durable.durability === "sync";
+  if (!isSync && !phase.isSuspected) return;
   // A restarted coordinator has not heard the primary yet. That is no sign of life, so a stored suspicion continues.
   const isStillUnheard = phase.isSuspected && live.hosts[phase.primary] === undefined;
   // A primary that its replicas give promises to is alive, and only cannot reach the coordinator.
   const isSilent = (isStillUnheard || live.at >= silentFrom(ctx, phase)) && promisedUntil(ctx) === null;
   if (phase.isSuspected) {
-    if (isSilent && isAsked && durable.policy === "automatic") return;
+    if (isSilent && isSync && durable.policy === "automatic") return;
     const op = nextOp(ctx);
     emit(ctx, { kind: "suspicion-over", op, epoch: phase.epoch, member: phase.primary });
     return setPhase(ctx, { ...phase, op, isSuspected: false });
@@ -276,7 +282,7 @@ export function suspect(ctx: StepContext, phase: Reigning): void {
   if (!isSilent || !mayAct || hasNoExpiry(ctx) || !canRevoke(ctx, phase)) return;
   // Unless a member has polled just now, the coordinator itself may be the one that is cut off, and would end a healthy
   // reign. Spec: PROOF-7
-  if (!isElectorateHeard(ctx, phase.primary, silentFrom(ctx, phase) - durable.settings.pollTimeoutMs)) return;
+  if (!hasElectoratePolledSince(ctx, phase.primary, silentFrom(ctx, phase) - durable.settings.pollTimeoutMs)) return;
   // An automatic recovery must not delay a failover, so it ends here. Spec: REBUILD-3
   endPlan(ctx, "no-active-primary");
   const op = nextOp(ctx);
@@ -300,7 +306,7 @@ function silentFrom(state: ClusterState, { primary, isSuspected }: Reigning): nu
   const { suspicionMs, ttlMs } = state.durable.settings;
   // A refused port shortens the wait. The short wait still applies during the suspicion, because a frozen replica no
   // longer tries the port.
-  if (suspicionMs > REFUSED_SUSPICION_MS && (isSuspected || isRefusing(state, primary)))
+  if (suspicionMs > REFUSED_SUSPICION_MS && (isSuspected || isPortRefusing(state, primary)))
     return Math.max(silentSince(state, primary), restartsUntil(state, primary)) + REFUSED_SUSPICION_MS;
   const leaseMs = Math.max(ttlMs, state.lease?.ttlMs ?? 0);
   return Math.max(silentSince(state, primary), leaseMs, restartsUntil(state, primary)) + suspicionMs;
@@ -313,8 +319,8 @@ const REFUSED_SUSPICION_MS = TIMINGS.medium.suspicionMs;
  * Whether the primary's port refuses a replica's connections while no replica streams. That means that its host is up
  * and its server is down. Spec: SYNC-6
  */
-function isRefusing(state: ClusterState, primary: MemberName): boolean {
-  const replicas = state.durable.electorate.members.filter((name) => name !== primary && isHeard(state, name));
+function isPortRefusing(state: ClusterState, primary: MemberName): boolean {
+  const replicas = state.durable.electorate.members.filter((name) => name !== primary && isReporting(state, name));
   const servers = replicas.flatMap((name) => state.live.hosts[name]?.poll.server ?? []);
   return (
     servers.some(
@@ -330,7 +336,7 @@ function isRefusing(state: ClusterState, primary: MemberName): boolean {
  */
 export function isRevoked(ctx: StepContext, phase: Reigning): boolean {
   if (!phase.isSuspected) return false;
-  return isBeyondReach(ctx, phase, (name) => {
+  return areReadQuorumsFrozen(ctx, phase, (name) => {
     const receiver = ctx.live.hosts[name]?.poll.server?.receiver;
     return receiver?.state === "frozen" && receiver.op === phase.op;
   });
@@ -343,20 +349,24 @@ export function isRevoked(ctx: StepContext, phase: Reigning): boolean {
 function canRevoke(ctx: StepContext, phase: Reigning): boolean {
   // If only an operator could replace the primary, ending its reign early gains nothing.
   if (!ctx.durable.electorate.members.some((name) => name !== phase.primary && mayWin(ctx, name))) return false;
-  return isBeyondReach(ctx, phase, (name) => {
+  return areReadQuorumsFrozen(ctx, phase, (name) => {
     const isUp = ctx.live.hosts[name]?.poll.server?.report.state === "running";
-    return isUp && isHeard(ctx, name) && isElectable(ctx, name) && isOnline(ctx, name);
+    return isUp && isReporting(ctx, name) && isElectable(ctx, name) && isOnline(ctx, name);
   });
 }
 
-function isBeyondReach(state: ClusterState, { epoch }: Reigning, isFrozen: (name: MemberName) => boolean): boolean {
+function areReadQuorumsFrozen(
+  state: ClusterState,
+  { epoch }: Reigning,
+  isFrozen: (name: MemberName) => boolean,
+): boolean {
   // During a gap the primary does not wait for its replicas, so freezing them does not stop its commits. Spec: WATCH-4
   if (state.durable.syncGap?.until === null) return false;
   const sets = state.durable.syncSets.filter((set) => set.epoch === epoch);
   return (
     sets.length > 0 &&
     sets.every((set) => {
-      const frozen = set.members.filter((entry) => isSame(state, entry) && isFrozen(entry.name)).length;
+      const frozen = set.members.filter((entry) => isSameIncarnation(state, entry) && isFrozen(entry.name)).length;
       // The set that a restored coordinator assumes (version 0) names the members to read. The primary may wait for
       // other members, so that set proves nothing here.
       return set.version > 0 && set.k > 0 && frozen >= readQuorum(set);
@@ -368,19 +378,19 @@ function isBeyondReach(state: ClusterState, { epoch }: Reigning, isFrozen: (name
  * Assigns each replica the set that it would use as the primary, so that its commits wait from the moment of a
  * promotion. The set names the other members that can be elected, as far as `syncSite` allows. Spec: SYNC-3, HOSTS-1
  */
-function assignToReplicas(ctx: StepContext, reigns: MemberName | null, asked: SyncPolicy | null): void {
+function assignToReplicas(ctx: StepContext, primary: MemberName | null, requested: SyncPolicy | null): void {
   const { members } = ctx.durable;
   for (const { name, role } of Object.values(members)) {
-    if (name === reigns) continue;
-    if (asked === null) {
+    if (name === primary) continue;
+    if (requested === null) {
       assignEmptySet(ctx, name);
       continue;
     }
     // The last primary keeps the set of its reign, unless that set is empty although `onLoss` is `block`.
     const assigned = ctx.durable.syncTold[name];
-    if (role === "primary" && assigned !== undefined && (assigned.k > 0 || asked.onLoss === "degrade")) continue;
-    const others = acknowledgersFor(ctx, name);
-    const k = Math.min(asked.k, others.length);
+    if (role === "primary" && assigned !== undefined && (assigned.k > 0 || requested.onLoss === "degrade")) continue;
+    const others = possibleAcknowledgers(ctx, name);
+    const k = Math.min(requested.k, others.length);
     if (!isAssigned(ctx, name, { k, members: others })) assignSyncSet(ctx, name, { k, members: others });
   }
 }
@@ -391,19 +401,19 @@ function assignToReplicas(ctx: StepContext, reigns: MemberName | null, asked: Sy
  */
 function assignEmptySet(ctx: StepContext, name: MemberName): void {
   const wasAssigned = ctx.durable.syncTold[name] !== undefined || (ctx.live.hosts[name]?.poll.syncSeen ?? 0) > 0;
-  if (wasAssigned && !isAssigned(ctx, name, NOBODY)) assignSyncSet(ctx, name, NOBODY);
+  if (wasAssigned && !isAssigned(ctx, name, EMPTY_SET)) assignSyncSet(ctx, name, EMPTY_SET);
 }
 
 /**
  * Records the position from which a set is in force. It must be read after every process of the primary's server uses
  * the set, or a commit beyond it might have waited for the older set.
  */
-function takeNote(ctx: StepContext, { primary, epoch }: Reigning): void {
+function recordSetInForce(ctx: StepContext, { primary, epoch }: Reigning): void {
   const server = ctx.live.hosts[primary]?.poll.server;
-  const taken = server?.phase === "open" ? server.sync : null;
+  const inUse = server?.phase === "open" ? server.sync : null;
   const position = server?.position;
-  if (!taken || !position || ctx.live.hosts[primary]?.poll.attempted !== epoch) return;
-  const set = ctx.durable.syncSets.find((entry) => entry.version === taken.version && entry.epoch === epoch);
+  if (!inUse || !position || ctx.live.hosts[primary]?.poll.attempted !== epoch) return;
+  const set = ctx.durable.syncSets.find((entry) => entry.version === inUse.version && entry.epoch === epoch);
   if (!set || set.from !== null) return;
   const syncSets = ctx.durable.syncSets.map((entry) => (entry === set ? { ...entry, from: position } : entry));
   ctx.durable = { ...ctx.durable, syncSets };
@@ -420,19 +430,21 @@ function retireCovered(ctx: StepContext): void {
   const until = newest?.from;
   // A set with `k` = 0 covers nothing, because none of its members has to have the earlier commits.
   if (syncSets.length < 2 || !newest || newest.k === 0 || !until) return;
-  if (holdersOf(ctx, newest).length < newest.k) return;
+  if (listCaughtUpMembers(ctx, newest).length < newest.k) return;
   const retired = syncSets.slice(0, -1).map(({ version }) => version);
   emit(ctx, { kind: "sync-sets-covered", version: newest.version, retired });
   ctx.durable = { ...ctx.durable, syncSets: [newest] };
 }
 
 /** The members of a set that stream from its primary and have the position from which the set was in force. */
-export function holdersOf(ctx: StepContext, { members, primary, from }: OpenSyncSet): MemberName[] {
+export function listCaughtUpMembers(ctx: StepContext, { members, primary, from }: OpenSyncSet): MemberName[] {
   if (from === null) return [];
-  return members.filter((entry) => isSame(ctx, entry) && holds(ctx, entry.name, { primary, from })).map(nameOf);
+  return members
+    .filter((entry) => isSameIncarnation(ctx, entry) && hasPosition(ctx, entry.name, { primary, from }))
+    .map(getName);
 }
 
-function holds(
+function hasPosition(
   ctx: StepContext,
   name: MemberName,
   { primary, from }: { primary: MemberName; from: Position },
@@ -451,7 +463,7 @@ function retireHeld(ctx: StepContext): void {
   if (!newest || newest.k > 0 || newest.from === null) return;
   const { primary, from, version } = newest;
   const others = Object.keys(members).filter((name) => name !== primary);
-  if (!others.every((name) => holds(ctx, name, { primary, from }))) return;
+  if (!others.every((name) => hasPosition(ctx, name, { primary, from }))) return;
   emit(ctx, { kind: "sync-sets-covered", version, retired: syncSets.map((set) => set.version) });
   ctx.durable = { ...ctx.durable, syncSets: [] };
 }
@@ -465,10 +477,10 @@ function relax(ctx: StepContext, { primary, epoch }: Reigning): void {
   const newest = syncSets.at(-1);
   if (plan?.kind === "switch") return;
   if (!newest) return assignEmptySet(ctx, primary);
-  const isTheirs = newest.epoch === epoch && newest.version > 0 && newest.k === 0;
-  if (isTheirs && isAssigned(ctx, primary, NOBODY)) return;
-  const assigned = assignSyncSet(ctx, primary, NOBODY);
-  keep(ctx, opened(ctx, assigned, { epoch, primary }));
+  const isOwnEmptySet = newest.epoch === epoch && newest.version > 0 && newest.k === 0;
+  if (isOwnEmptySet && isAssigned(ctx, primary, EMPTY_SET)) return;
+  const assigned = assignSyncSet(ctx, primary, EMPTY_SET);
+  storeSet(ctx, toOpenSyncSet(ctx, assigned, { epoch, primary }));
   const { version } = assigned;
   emit(ctx, { kind: "sync-set-told", member: primary, version, k: 0, members: [] }, durabilityChange?.op);
 }
@@ -482,20 +494,20 @@ function updatePrimarySet(ctx: StepContext, phase: Reigning): void {
   const { plan, durabilityChange } = ctx.durable;
   if (phase.isSuspected || plan?.kind === "switch") return;
   const newest = ctx.durable.syncSets.at(-1);
-  const fit = membersFit(ctx, primary, newest?.members.map(nameOf) ?? []);
-  const wanted = wantedSet(ctx.durable.syncPolicy, fit);
-  const isLowered = wanted !== null && newest !== undefined && newest.version > 0 && wanted.k < newest.k;
-  reportShortage(ctx, phase, { available: fit.length, isLowered });
-  if (wanted === null || isCurrent(ctx, newest, wanted)) return;
-  if (newest && newest.version > 0 && wanted.k >= newest.k && mayWait(ctx, newest, wanted)) return;
-  changeSet(ctx, { epoch, primary }, wanted, durabilityChange?.op);
+  const eligible = eligibleAcknowledgers(ctx, primary, newest?.members.map(getName) ?? []);
+  const desired = computeDesiredSet(ctx.durable.syncPolicy, eligible);
+  const isLowered = desired !== null && newest !== undefined && newest.version > 0 && desired.k < newest.k;
+  reportShortage(ctx, phase, { available: eligible.length, isLowered });
+  if (desired === null || isSetUpToDate(ctx, newest, desired)) return;
+  if (newest && newest.version > 0 && desired.k >= newest.k && shouldPostponeChange(ctx, newest, desired)) return;
+  changeSet(ctx, { epoch, primary }, desired, durabilityChange?.op);
 }
 
-function changeSet(ctx: StepContext, { epoch, primary }: Reigned, wanted: Wanted, op?: number): void {
+function changeSet(ctx: StepContext, { epoch, primary }: EpochOwner, desired: DesiredSet, op?: number): void {
   // The set is stored in the same step that assigns it. If a server used a set that is not stored, a failover could
   // miss the commits acknowledged under it.
-  const assigned = assignSyncSet(ctx, primary, wanted);
-  keep(ctx, opened(ctx, assigned, { epoch, primary }));
+  const assigned = assignSyncSet(ctx, primary, desired);
+  storeSet(ctx, toOpenSyncSet(ctx, assigned, { epoch, primary }));
   const { version, k } = assigned;
   emit(ctx, { kind: "sync-set-told", member: primary, version, k, members: assigned.members }, op);
 }
@@ -505,10 +517,12 @@ function changeSet(ctx: StepContext, { epoch, primary }: Reigned, wanted: Wanted
  * would only remove members while a new primary's commits wait for its first replica. A change takes CPU time from that
  * replica's login, and on MySQL blocks the login.
  */
-function mayWait(ctx: StepContext, present: OpenSyncSet, { k, members }: Wanted): boolean {
+function shouldPostponeChange(ctx: StepContext, present: OpenSyncSet, { k, members }: DesiredSet): boolean {
   if (present.from === null) return true;
   const isFirstOfReign = ctx.durable.syncSets.at(-2)?.epoch !== present.epoch && ctx.durable.syncSets.length > 1;
-  const isSubset = members.every((name) => present.members.some((each) => each.name === name && isSame(ctx, each)));
+  const isSubset = members.every((name) =>
+    present.members.some((each) => each.name === name && isSameIncarnation(ctx, each)),
+  );
   return isFirstOfReign && isSubset && k === present.k;
 }
 
@@ -517,14 +531,18 @@ function mayWait(ctx: StepContext, present: OpenSyncSet, { k, members }: Wanted)
  * primary then keeps its set, and commits wait.
  * Spec: SYNC-5
  */
-function wantedSet({ k, onLoss }: SyncPolicy, fit: MemberName[]): Wanted | null {
-  if (fit.length >= k) return { k, members: fit };
-  return onLoss === "degrade" ? { k: fit.length, members: fit } : null;
+function computeDesiredSet({ k, onLoss }: SyncPolicy, eligible: MemberName[]): DesiredSet | null {
+  if (eligible.length >= k) return { k, members: eligible };
+  return onLoss === "degrade" ? { k: eligible.length, members: eligible } : null;
 }
 
 /** The replicas that may acknowledge commits. `before` lists the members of the present set. Spec: SYNC-5 */
-export function membersFit(ctx: ClusterState, primary: MemberName, before: readonly MemberName[]): MemberName[] {
-  return placedAmong(
+export function eligibleAcknowledgers(
+  ctx: ClusterState,
+  primary: MemberName,
+  before: readonly MemberName[],
+): MemberName[] {
+  return filterBySyncSite(
     ctx,
     primary,
     Object.values(ctx.durable.members)
@@ -534,8 +552,8 @@ export function membersFit(ctx: ClusterState, primary: MemberName, before: reado
       // electable, because a failover could not use its acknowledgements otherwise.
       .filter(({ name }) => before.includes(name) || (streamsFrom(ctx, name, primary) && isElectable(ctx, name)))
       // In MAINTENANCE a stalled replica stays ONLINE, but commits would still wait for it.
-      .filter(({ name }) => !standsStill(ctx, name))
-      .map(nameOf),
+      .filter(({ name }) => !isReplicationStalled(ctx, name))
+      .map(getName),
   );
 }
 
@@ -549,32 +567,35 @@ function isBackFromRestart({ durable: { plan, members } }: ClusterState, name: M
   return isRestarted && members[name]?.state === "offline" && !members[name].neverPrimary;
 }
 
-function nameOf({ name }: { name: MemberName }): MemberName {
+function getName({ name }: { name: MemberName }): MemberName {
   return name;
 }
 
 /** Whether the newest set is the wanted one, and its members still have the same data directories. */
-export function isCurrent(ctx: StepContext, newest: OpenSyncSet | undefined, wanted: Wanted): boolean {
-  if (!newest || newest.version === 0 || newest.k !== wanted.k) return false;
+export function isSetUpToDate(ctx: StepContext, newest: OpenSyncSet | undefined, desired: DesiredSet): boolean {
+  if (!newest || newest.version === 0 || newest.k !== desired.k) return false;
   const names = newest.members.map(({ name }) => name);
-  return sameNames(names, wanted.members) && newest.members.every((entry) => isSame(ctx, entry));
+  return sameNames(names, desired.members) && newest.members.every((entry) => isSameIncarnation(ctx, entry));
 }
 
-function isAssigned({ durable }: StepContext, name: MemberName, { k, members }: Wanted): boolean {
+function isAssigned({ durable }: StepContext, name: MemberName, { k, members }: DesiredSet): boolean {
   const assigned = durable.syncTold[name];
   if (assigned === undefined || assigned.k !== k || !sameNames(assigned.members, members)) return false;
-  return members.every((each) => hasTagOf(durable, assigned, each));
+  return members.every((each) => hasCurrentTag(durable, assigned, each));
 }
 
 /**
  * Whether a set names the stream of the host that has this name now, and not that of a host it has replaced.
  * Spec: HOSTS-3
  */
-function hasTagOf({ identities }: DurableState, { tags }: AssignedSet, name: MemberName): boolean {
+function hasCurrentTag({ identities }: DurableState, { tags }: AssignedSet, name: MemberName): boolean {
   return tags?.[name] === identities[name]?.streamTag;
 }
 
-function tagsOf({ durable: { identities } }: StepContext, names: readonly MemberName[]): Pick<AssignedSet, "tags"> {
+function collectStreamTags(
+  { durable: { identities } }: StepContext,
+  names: readonly MemberName[],
+): Pick<AssignedSet, "tags"> {
   const tags = names.flatMap((name) =>
     identities[name]?.streamTag ? [[name, identities[name].streamTag] as const] : [],
   );
@@ -589,9 +610,9 @@ function sameNames(a: readonly MemberName[], b: readonly MemberName[]): boolean 
  * Assigns a new set to a member's server. For a primary, the caller must also add the set to `syncSets`, or a failover
  * would not count it. Spec: SYNC-2
  */
-export function assignSyncSet(ctx: StepContext, name: MemberName, { k, members }: Wanted): AssignedSet {
+export function assignSyncSet(ctx: StepContext, name: MemberName, { k, members }: DesiredSet): AssignedSet {
   const version = ctx.durable.syncVersion + 1;
-  const assigned = { version, k, members, ...tagsOf(ctx, members) };
+  const assigned = { version, k, members, ...collectStreamTags(ctx, members) };
   ctx.durable = {
     ...ctx.durable,
     syncVersion: version,
@@ -600,7 +621,7 @@ export function assignSyncSet(ctx: StepContext, name: MemberName, { k, members }
   return assigned;
 }
 
-function keep(ctx: StepContext, set: OpenSyncSet): void {
+function storeSet(ctx: StepContext, set: OpenSyncSet): void {
   ctx.durable = { ...ctx.durable, syncSets: [...ctx.durable.syncSets, set] };
 }
 
@@ -608,10 +629,14 @@ function keep(ctx: StepContext, set: OpenSyncSet): void {
  * Converts an assigned set into the record that a failover counts. A member whose stream tag has changed gets an empty
  * incarnation and never counts, because the acknowledgements came from another host's stream. Spec: SYNC-4
  */
-export function opened({ durable }: StepContext, assigned: AssignedSet, { epoch, primary }: Reigned): OpenSyncSet {
+export function toOpenSyncSet(
+  { durable }: StepContext,
+  assigned: AssignedSet,
+  { epoch, primary }: EpochOwner,
+): OpenSyncSet {
   const members = assigned.members.map((name) => ({
     name,
-    incarnation: hasTagOf(durable, assigned, name) ? acknowledgerOf(durable, name) : "",
+    incarnation: hasCurrentTag(durable, assigned, name) ? acknowledgerId(durable, name) : "",
   }));
   return { version: assigned.version, k: assigned.k, epoch, primary, members, from: null };
 }
@@ -620,8 +645,8 @@ export function opened({ durable }: StepContext, assigned: AssignedSet, { epoch,
  * Whether a member still has the data directory from which it acknowledged, and no duplicate agent has appeared since.
  * Otherwise its position says nothing about the commits acknowledged under its name. Spec: SYNC-4
  */
-function isSame({ durable }: ClusterState, { name, incarnation }: OpenSyncSet["members"][number]): boolean {
-  return incarnation !== "" && acknowledgerOf(durable, name) === incarnation;
+function isSameIncarnation({ durable }: ClusterState, { name, incarnation }: OpenSyncSet["members"][number]): boolean {
+  return incarnation !== "" && acknowledgerId(durable, name) === incarnation;
 }
 
 /**
@@ -633,5 +658,5 @@ export function syncState(state: ClusterState): { k: number; members: MemberName
   if (!newest) return null;
   const isInForce = newest.from !== null && state.durable.syncSets.length === 1;
   const members = newest.members.map(({ name }) => name);
-  return { k: newest.k, members, settled: isInForce && newest.k > 0 && livingPrimary(state) === newest.primary };
+  return { k: newest.k, members, settled: isInForce && newest.k > 0 && activePrimary(state) === newest.primary };
 }

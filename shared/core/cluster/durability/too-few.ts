@@ -1,30 +1,30 @@
 /** Refuses commands that would leave too few replicas to acknowledge synchronous commits. */
 import type { MemberName } from "../../../domain/names.ts";
-import { livingPrimary, streamsFrom } from "../datasources.ts";
-import { type Answer, refused } from "../responses.ts";
+import { activePrimary, streamsFrom } from "../datasources.ts";
+import { type ClusterResponse, refused } from "../responses.ts";
 import type { ClusterState } from "../state.ts";
-import { membersFit } from "./sync-sets.ts";
+import { eligibleAcknowledgers } from "./sync-sets.ts";
 
 /** Returns a refusal if synchronous commits would hang without the member `name`, or null if enough replicas remain. */
-export function refuseFewer(state: ClusterState, name: MemberName): Answer | null {
+export function refuseIfAcknowledgerNeeded(state: ClusterState, name: MemberName): ClusterResponse | null {
   const { dataservice, durability, members, syncPolicy } = state.durable;
   if (durability !== "sync") return null;
-  const primary = livingPrimary(state);
-  const left =
+  const primary = activePrimary(state);
+  const remaining =
     primary === null
       ? Object.values(members).filter((other) => other.name !== name && !other.neverPrimary).length - 1
-      : membersFit(state, primary, []).filter((other) => other !== name).length;
-  if (left >= syncPolicy.k) return null;
+      : eligibleAcknowledgers(state, primary, []).filter((other) => other !== name).length;
+  if (remaining >= syncPolicy.k) return null;
   return refused(
     "wrong-state",
-    `each commit in '${dataservice}' waits for ${syncPolicy.k} replica${syncPolicy.k === 1 ? "" : "s"}, and without '${name}' there would be ${left}: add or recover another member first, or \`set durability\``,
+    `each commit in '${dataservice}' waits for ${syncPolicy.k} replica${syncPolicy.k === 1 ? "" : "s"}, and without '${name}' there would be ${remaining}: add or recover another member first, or \`set durability\``,
   );
 }
 
 /** Whether commits would hang while this member is cloned. A replica whose applier has failed still receives and acknowledges them. */
 export function isLastAcknowledger(state: ClusterState, name: MemberName): boolean {
-  const primary = livingPrimary(state);
-  return primary !== null && streamsFrom(state, name, primary) && refuseFewer(state, name) !== null;
+  const primary = activePrimary(state);
+  return primary !== null && streamsFrom(state, name, primary) && refuseIfAcknowledgerNeeded(state, name) !== null;
 }
 
 /**
@@ -40,6 +40,6 @@ export function repairFacts(
   const isRefused =
     how === "recover"
       ? isLastAcknowledger(state, name)
-      : members[name]?.state === "online" && refuseFewer(state, name) !== null;
+      : members[name]?.state === "online" && refuseIfAcknowledgerNeeded(state, name) !== null;
   return isRefused ? { syncK: syncPolicy.k, syncOnLoss: syncPolicy.onLoss } : {};
 }

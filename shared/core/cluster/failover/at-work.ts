@@ -2,17 +2,17 @@
  * Distinguishes a slow candidate from a dead one. `collectMs` is short, so that a dead candidate does not delay the
  * failover. But on a busy host a live one needs longer to report its final position, and it may have the most log.
  */
-import { ineligible } from "./candidates.ts";
+import { whyIneligible } from "./candidates.ts";
 import { hasCode } from "../../../domain/task-codes.ts";
 import type { MemberName } from "../../../domain/names.ts";
-import { isHeard, isOnline } from "../datasources.ts";
-import { counterOf } from "../identity/duplicate-agents.ts";
+import { isReporting, isOnline } from "../datasources.ts";
+import { parseNonceCounter } from "../identity/duplicate-agents.ts";
 import { isElectable } from "../lease/electorate.ts";
-import { resultOf } from "../operations/switchover.ts";
+import { findCommandResult } from "../operations/switchover.ts";
 import { isSlowToAnswer, recentMs } from "../replication.ts";
 import type { ClusterState, PhaseOf } from "../state.ts";
 
-type Electing = PhaseOf<"collecting">;
+type Collecting = PhaseOf<"collecting">;
 
 /**
  * A candidate's silence means nothing until another one has polled this many times, because the coordinator itself may
@@ -21,23 +21,24 @@ type Electing = PhaseOf<"collecting">;
 const MIN_POLLS = 3;
 
 /** The longest time for which an election waits for slow candidates. */
-export function atWorkMs(state: ClusterState): number {
+export function slowCandidateTimeoutMs(state: ClusterState): number {
   return Math.min(recentMs(state), state.durable.settings.failoverMs);
 }
 
 /** Whether a member has no final position yet, but is alive and about to report one. Spec: CHOOSE-3 */
-export function isCandidateAtWork(
+export function hasSlowCandidate(
   state: ClusterState,
-  phase: Electing,
+  phase: Collecting,
   { eligible, ready }: { eligible: readonly MemberName[]; ready: readonly MemberName[] },
 ): boolean {
   // Once the winner fetches the old primary's log, the wait for candidates is over, although the phase's clock has
   // restarted.
-  if (phase.salvage.kind !== "none" || state.live.at - state.live.phaseAt >= atWorkMs(state)) return false;
-  const isSilenceProof = ready.some((name) => pollsSinceTheEnd(state, name) >= MIN_POLLS);
+  if (phase.salvage.kind !== "none" || state.live.at - state.live.phaseAt >= slowCandidateTimeoutMs(state))
+    return false;
+  const doesSilenceCount = ready.some((name) => countPollsSinceReignEnd(state, name) >= MIN_POLLS);
   return state.durable.electorate.members.some((name) => {
-    if (name === phase.deposed || ready.includes(name) || !isHeard(state, name)) return false;
-    if (isSilenceProof && pollsSinceTheEnd(state, name) === 0) return false;
+    if (name === phase.deposed || ready.includes(name) || !isReporting(state, name)) return false;
+    if (doesSilenceCount && countPollsSinceReignEnd(state, name) === 0) return false;
     if (eligible.includes(name)) return !hasFailedToFreeze(state, phase, name);
     return isOnline(state, name) && isElectable(state, name) && isSlowToAnswer(state, name);
   });
@@ -47,24 +48,24 @@ export function isCandidateAtWork(
  * Returns the old primary if an operator has asked to reopen it and its server is still starting; otherwise null.
  * Spec: RECOVER-4
  */
-export function startingHolder(state: ClusterState): MemberName | null {
+export function startingOldPrimary(state: ClusterState): MemberName | null {
   const { phase } = state.durable;
   if (phase.kind !== "collecting" || !phase.byOperator || phase.target !== phase.deposed) return null;
-  const isStarting = isHeard(state, phase.deposed) && state.live.hosts[phase.deposed]?.poll.server?.health.start;
+  const isStarting = isReporting(state, phase.deposed) && state.live.hosts[phase.deposed]?.poll.server?.health.start;
   return isStarting ? phase.deposed : null;
 }
 
 /** How often the member has polled since the old reign ended, including the poll that is being handled. */
-function pollsSinceTheEnd({ live }: ClusterState, name: MemberName): number {
+function countPollsSinceReignEnd({ live }: ClusterState, name: MemberName): number {
   const host = live.hosts[name];
   if (!host) return 0;
-  const answered = host.issued.filter(({ nonce }) => (counterOf(live, nonce) ?? 0) > live.endNonce).length;
+  const answered = host.issued.filter(({ nonce }) => (parseNonceCounter(live, nonce) ?? 0) > live.endNonce).length;
   return answered + Number(host.reply === null && host.handledAt === live.at);
 }
 
 /** A freeze that has only timed out does not count as failed, because it is sent again. */
-function hasFailedToFreeze(state: ClusterState, { op }: Electing, name: MemberName): boolean {
-  const result = resultOf(state, name, { kind: "freeze", op });
+function hasFailedToFreeze(state: ClusterState, { op }: Collecting, name: MemberName): boolean {
+  const result = findCommandResult(state, name, { kind: "freeze", op });
   return (result?.outcome === "failed" || result?.outcome === "refused") && !hasCode(result, "not-in-time");
 }
 
@@ -72,15 +73,15 @@ function hasFailedToFreeze(state: ClusterState, { op }: Electing, name: MemberNa
  * How long the election waits for the candidates' positions. During a failover agents poll fast. After a time without a
  * primary, or before a restarted coordinator has heard them, they poll at their normal interval, and need one more poll.
  */
-export function collectTimeoutMs(state: ClusterState, phase: Electing): number {
+export function collectTimeoutMs(state: ClusterState, phase: Collecting): number {
   const { collectMs, pollMs, pollTimeoutMs } = state.durable.settings;
   const isPollingSlowly = phase.cause === "retry" || hasUnheardMember(state, phase);
   return isPollingSlowly ? collectMs + pollMs + pollTimeoutMs : collectMs;
 }
 
 /** Whether a member has not reported since this coordinator started. It may have the most log, unless it is FAILED. */
-export function hasUnheardMember(state: ClusterState, phase: Electing): boolean {
+export function hasUnheardMember(state: ClusterState, phase: Collecting): boolean {
   return state.durable.electorate.members.some(
-    (name) => ineligible(state, phase, name) === "no-report" && state.durable.members[name]?.state !== "failed",
+    (name) => whyIneligible(state, phase, name) === "no-report" && state.durable.members[name]?.state !== "failed",
   );
 }

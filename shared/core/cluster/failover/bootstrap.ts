@@ -6,15 +6,15 @@
  */
 import type { MemberName } from "../../../domain/names.ts";
 import { coversPosition } from "../../../domain/position.ts";
-import type { Bootstrap } from "../../../domain/problems/dataservice.ts";
-import { maxAcknowledgementsOf } from "../engines.ts";
-import type { BootstrapObstacle } from "../events.ts";
-import { ownDurabilityOf, waitsForNobody } from "../own-durability.ts";
+import type { BootstrapFacts } from "../../../domain/problems/dataservice.ts";
+import { getMaxAcknowledgements } from "../engines.ts";
+import type { BootstrapBlocker } from "../events.ts";
+import { findOwnDurability, waitsForNobody } from "../own-durability.ts";
 import type { ClusterState, PhaseOf } from "../state.ts";
 
-export type BootstrapVerdict =
+export type BootstrapStatus =
   | { kind: "waiting"; missing: MemberName[] }
-  | { kind: "blocked"; why: BootstrapObstacle; members: MemberName[] }
+  | { kind: "blocked"; why: BootstrapBlocker; members: MemberName[] }
   /** A primary that is already writable is adopted. A read-only one is promoted. */
   | { kind: "ready"; how: "adopt" | "promote" };
 
@@ -22,33 +22,36 @@ export type BootstrapVerdict =
  * Decides from the members' reports whether the dataservice can be bootstrapped with the named primary.
  * Spec: FOUND-2, FOUND-10
  */
-export function judgeBootstrap(state: ClusterState, { primary, isForced }: PhaseOf<"founding">): BootstrapVerdict {
+export function evaluateBootstrap(state: ClusterState, { primary, isForced }: PhaseOf<"founding">): BootstrapStatus {
   const names = Object.keys(state.durable.members);
   const servers = names.map((name) => ({
     name,
     server: state.live.hosts[name]?.poll.server,
     poll: state.live.hosts[name]?.poll,
   }));
-  const namesOf = (isIt: (member: (typeof servers)[number]) => boolean) => servers.filter(isIt).map(({ name }) => name);
-  const missing = namesOf(({ name, server }) => !server?.systemId || !server.position || !isFresh(state, name));
+  const namesWhere = (matches: (member: (typeof servers)[number]) => boolean) =>
+    servers.filter(matches).map(({ name }) => name);
+  const missing = namesWhere(({ name, server }) => !server?.systemId || !server.position || !isFresh(state, name));
   if (missing.length > 0) return { kind: "waiting", missing };
-  const foreign = namesOf(
+  const watchOnly = namesWhere(
     ({ poll }) => !!poll?.watch && (poll.watch.lacks.length > 0 || poll.watch.manager.state === "acting"),
   );
-  if (foreign.length > 0) return { kind: "blocked", why: "host-only-watches", members: foreign };
+  if (watchOnly.length > 0) return { kind: "blocked", why: "host-only-watches", members: watchOnly };
   const systems = new Set(servers.map(({ server }) => server?.systemId));
   if (systems.size > 1) return { kind: "blocked", why: "several-systems", members: names };
   // A withdrawn adoption has used up an epoch that no member attempted, so the coordinator's epoch need not be 0 here.
   const { epoch } = state.durable;
   const op = epoch === 0 ? 0 : state.durable.op;
-  const reigned = namesOf(({ poll }) => !!poll && (poll.epochSeen > epoch || poll.attempted > 0 || poll.opSeen > op));
-  if (reigned.length > 0) return { kind: "blocked", why: "member-has-an-epoch", members: reigned };
-  const writable = namesOf(
+  const withEpoch = namesWhere(
+    ({ poll }) => !!poll && (poll.epochSeen > epoch || poll.attempted > 0 || poll.opSeen > op),
+  );
+  if (withEpoch.length > 0) return { kind: "blocked", why: "member-has-an-epoch", members: withEpoch };
+  const writable = namesWhere(
     ({ name, server }) => name !== primary && server?.report.state === "running" && server.report.writable,
   );
   if (writable.length > 0) return { kind: "blocked", why: "another-member-is-writable", members: writable };
   // A server that does not answer may still accept writes, and no agent fences before the bootstrap.
-  const unclear = namesOf(
+  const unclear = namesWhere(
     ({ name, server }) => name !== primary && server?.report.state !== "running" && server?.report.state !== "stopped",
   );
   if (unclear.length > 0) return { kind: "blocked", why: "another-member-is-unclear", members: unclear };
@@ -57,13 +60,13 @@ export function judgeBootstrap(state: ClusterState, { primary, isForced }: Phase
   // former manager would have, so it only survives if every possible successor has one too.
   const endsWithPrimary =
     !!state.durable.watch ||
-    names.some((name) => !state.durable.members[name]?.neverPrimary && !ownDurabilityOf(state, name));
+    names.some((name) => !state.durable.members[name]?.neverPrimary && !findOwnDurability(state, name));
   const isLost = (name: MemberName) =>
-    endsWithPrimary && name === primary && state.durable.durability === "async" && !!ownDurabilityOf(state, name);
-  const waiting = namesOf(({ name }) => waitsForNobody(state, name) || isLost(name));
+    endsWithPrimary && name === primary && state.durable.durability === "async" && !!findOwnDurability(state, name);
+  const waiting = namesWhere(({ name }) => waitsForNobody(state, name) || isLost(name));
   if (waiting.length > 0) return { kind: "blocked", why: "commits-would-wait", members: waiting };
   const { durability, syncPolicy } = state.durable;
-  const unable = namesOf(({ name }) => durability === "sync" && syncPolicy.k > maxAcknowledgementsOf(state, name));
+  const unable = namesWhere(({ name }) => durability === "sync" && syncPolicy.k > getMaxAcknowledgements(state, name));
   if (unable.length > 0) return { kind: "blocked", why: "not-synchronous", members: unable };
   const first = servers.find(({ name }) => name === primary)?.server;
   if (first?.report.state !== "running") return { kind: "blocked", why: "primary-not-running", members: [primary] };
@@ -75,15 +78,19 @@ export function judgeBootstrap(state: ClusterState, { primary, isForced }: Phase
   // primary's report may simply be the older one.
   if (first.report.writable) return { kind: "ready", how: "adopt" };
   const own = first.position;
-  const ahead = namesOf(({ server }) => !!own && !!server?.position && !coversPosition(own, server.position));
+  const ahead = namesWhere(({ server }) => !!own && !!server?.position && !coversPosition(own, server.position));
   if (ahead.length > 0 && !isForced) return { kind: "blocked", why: "another-member-is-ahead", members: ahead };
   return { kind: "ready", how: "promote" };
 }
 
 /** Collects the values that the messages about a blocked bootstrap need. */
-export function bootstrapFacts(state: ClusterState, primary: MemberName, members: readonly MemberName[]): Bootstrap {
-  const own = members.flatMap((name) => ownDurabilityOf(state, name) ?? []);
-  const unplaced = members.flatMap((member) => {
+export function bootstrapFacts(
+  state: ClusterState,
+  primary: MemberName,
+  members: readonly MemberName[],
+): BootstrapFacts {
+  const own = members.flatMap((name) => findOwnDurability(state, name) ?? []);
+  const withoutPosition = members.flatMap((member) => {
     const server = state.live.hosts[member]?.poll.server;
     if (!server || server.position || !isFresh(state, member)) return [];
     const cause = server.health.troubles.find(({ code }) => WITHOUT_POSITION.has(code));
@@ -94,9 +101,9 @@ export function bootstrapFacts(state: ClusterState, primary: MemberName, members
     primary,
     members,
     ...(own[0] && { setting: own[0].setting, k: Math.max(...own.map(({ k }) => k)) }),
-    ...(unplaced.length > 0 && {
-      unplaced: unplaced.map(({ member }) => member),
-      causes: unplaced.map(({ said }) => said),
+    ...(withoutPosition.length > 0 && {
+      unplaced: withoutPosition.map(({ member }) => member),
+      causes: withoutPosition.map(({ said }) => said),
     }),
   };
 }

@@ -9,26 +9,26 @@ import type { StepContext } from "../context.ts";
 import { isStoppedByHost } from "../datasources.ts";
 import type { FailoverCause } from "../events.ts";
 import { CONSEQUENCES } from "./causes.ts";
-import { isLastAwaited } from "./outage.ts";
+import { isOldPrimaryAwaited } from "./outage.ts";
 
-const FIRST_PAUSE_MS = 1_000;
-const LAST_PAUSE_MS = 60_000;
+const MIN_DELAY_MS = 1_000;
+const MAX_DELAY_MS = 60_000;
 
-type Electing = Pick<PhaseOf<"collecting">, "cause" | "byOperator"> & { epoch?: number };
+type BudgetedElection = Pick<PhaseOf<"collecting">, "cause" | "byOperator"> & { epoch?: number };
 
 /**
  * How long this failover is delayed before any member but the old primary can be elected. Returns 0 within the budget.
  * Spec: CHOOSE-7
  */
-export function heldBackMs(state: ClusterState, phase: Electing): number {
+export function budgetDelayMs(state: ClusterState, phase: BudgetedElection): number {
   const excess = recentFailovers(state).length - state.durable.settings.budget;
-  return isBudgeted(state, phase) && excess >= 0 ? Math.min(LAST_PAUSE_MS, FIRST_PAUSE_MS * 2 ** excess) : 0;
+  return isBudgeted(state, phase) && excess >= 0 ? Math.min(MAX_DELAY_MS, MIN_DELAY_MS * 2 ** excess) : 0;
 }
 
 /** Counts a failover against the budget, once its winner is chosen. Spec: CHOOSE-7 */
 export function countFailover(ctx: StepContext, phase: PhaseOf<"collecting">): void {
   // If the old primary has returned after all members were down, no other member has taken over, so nothing is counted.
-  if (!isBudgeted(ctx, phase) || isLastAwaited(ctx, phase)) return;
+  if (!isBudgeted(ctx, phase) || isOldPrimaryAwaited(ctx, phase)) return;
   ctx.durable = { ...ctx.durable, failoversWallMs: [...recentFailovers(ctx), ctx.live.wallMs] };
 }
 
@@ -37,7 +37,7 @@ export function countFailover(ctx: StepContext, phase: PhaseOf<"collecting">): v
  * alone would not do: if all members are stopped, the first election finds nobody, and later ones have the cause
  * `retry`. Spec: CHOOSE-7
  */
-export function noteOrderlyEnd(
+export function recordOrderlyEnd(
   ctx: StepContext,
   { epoch, primary }: { epoch: number; primary: MemberName },
   cause: FailoverCause,
@@ -51,7 +51,7 @@ function recentFailovers({ durable, live }: ClusterState): number[] {
   return durable.failoversWallMs.filter((then) => live.wallMs - then < durable.settings.budgetWindowMs);
 }
 
-function isBudgeted({ durable }: ClusterState, { cause, byOperator, epoch }: Electing): boolean {
+function isBudgeted({ durable }: ClusterState, { cause, byOperator, epoch }: BudgetedElection): boolean {
   const wasOrderly = epoch !== undefined && epoch === durable.orderlyEndOf;
   return !wasOrderly && !byOperator && CONSEQUENCES[cause].isBudgeted;
 }

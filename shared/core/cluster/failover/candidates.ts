@@ -3,7 +3,7 @@
  * every other candidate, and `PREFERENCES` break a tie. If no candidate has all the log, the failover stops: some
  * member's writes would be discarded, and only an operator may decide that.
  */
-import { isOnTrial } from "../../../domain/config-change.ts";
+import { hasUnverifiedConfig } from "../../../domain/config-change.ts";
 import { isSetByOperator } from "../../../domain/datasource.ts";
 import type { MemberServerReport } from "../../../domain/messages.ts";
 import type { MemberName } from "../../../domain/names.ts";
@@ -14,25 +14,25 @@ import {
   coversPosition,
   positionNumber,
   recordsEnd,
-  unitOf,
+  getLogUnit,
 } from "../../../domain/position.ts";
-import { lastOpenedEpoch, unseenEpochs } from "../../../domain/reign.ts";
+import { lastOpenedEpoch, listUnopenedEpochs } from "../../../domain/reign.ts";
 import type { Ineligible } from "../events.ts";
-import { comparablePosition, isHeard, isOnLineage, isStoppedByHost } from "../datasources.ts";
+import { comparablePosition, isReporting, isOnLineage, isStoppedByHost } from "../datasources.ts";
 import { isElectable } from "../lease/electorate.ts";
-import { counterOf, hasDuplicateAgent } from "../identity/duplicate-agents.ts";
-import { logTrouble } from "../identity/lost-log.ts";
-import { hasSeenNewerNumbers, ownEpochOf } from "../voucher.ts";
+import { parseNonceCounter, hasDuplicateAgent } from "../identity/duplicate-agents.ts";
+import { findLogProblem } from "../identity/lost-log.ts";
+import { hasSeenNewerNumbers, findOwnEpoch } from "../voucher.ts";
 import { isBarred } from "../identity/barred-hosts.ts";
-import { isCutOffToo, isUnreached } from "../reach.ts";
-import { heardAt } from "../silence.ts";
+import { isCutOffToo, isMemberUnreachable } from "../reach.ts";
+import { lastPollAt } from "../silence.ts";
 import type { ClusterState, EndProof, PhaseOf } from "../state.ts";
-import { isSettled } from "../durability/sync-sets.ts";
-import { isInActiveSite, mayWin, type Wish } from "../sites.ts";
-import { type Defect, defectsOf, weigh } from "../defects.ts";
-import { hasWholeLog } from "./final-log.ts";
+import { usesAssignedSet } from "../durability/sync-sets.ts";
+import { isInActiveSite, mayWin, type PrimaryRequest } from "../sites.ts";
+import { type Defect, listDefects, scoreDefects } from "../defects.ts";
+import { hasCompleteLog } from "./final-log.ts";
 
-type Electing = PhaseOf<"collecting">;
+type Collecting = PhaseOf<"collecting">;
 
 export interface Candidate {
   member: MemberName;
@@ -62,7 +62,7 @@ export interface Candidate {
  * ended cannot resume (`natural`). After any other proof the replica could reconnect, and must be told to stop
  * receiving (`explicit`). Spec: FREEZE-1
  */
-export function freezeMode(phase: Electing): "natural" | "explicit" {
+export function freezeMode(phase: Collecting): "natural" | "explicit" {
   return phase.proof === "released" ? "natural" : "explicit";
 }
 
@@ -70,9 +70,9 @@ export function freezeMode(phase: Electing): "natural" | "explicit" {
  * Returns why a member cannot be elected, or null if it can. `whyNotFinal` then says whether its position can be
  * compared yet. Spec: ID-10, ID-14, CHOOSE-1
  */
-export function ineligible(
+export function whyIneligible(
   state: ClusterState,
-  phase: Pick<Electing, "epoch"> & { target?: MemberName | null; isForced?: boolean; proof?: EndProof },
+  phase: Pick<Collecting, "epoch"> & { target?: MemberName | null; isForced?: boolean; proof?: EndProof },
   name: MemberName,
 ): Ineligible | null {
   const { durable, live } = state;
@@ -87,33 +87,33 @@ export function ineligible(
   if (record.state === "offline" && durable.policy !== "automatic" && !isWanted(state, phase, name)) return "offline";
   if (isSetByOperator(record.reason)) return record.state === "shunned" ? "shunned" : "failed-by-operator";
   const lastOpened = lastOpenedEpoch(durable.reigns, phase.epoch);
-  const isLastHolder = durable.reigns.some(
+  const isOldPrimary = durable.reigns.some(
     (reign) => (reign.epoch === phase.epoch || reign.epoch === lastOpened) && reign.member === name,
   );
   // The old primary may be SHUNNED only because its reign has ended. It has the most log, so it can be reopened.
-  if (record.state === "shunned" && !isLastHolder) return "shunned";
+  if (record.state === "shunned" && !isOldPrimary) return "shunned";
   if (hasDuplicateAgent(state, name)) return "identity-forked";
   const host = live.hosts[name];
   // An agent that has seen higher epochs or operations than this coordinator knows would refuse the promotion.
   if (host && hasSeenNewerNumbers(durable, host.poll)) return "of-another-life";
   const server = host?.poll.server;
   if (!host || !server || isBarred(state, name)) return "no-report";
-  if (live.at - heardAt(state, name) > durable.settings.silentMs) return "silent";
+  if (live.at - lastPollAt(state, name) > durable.settings.silentMs) return "silent";
   if (server.report.state !== "running" || isStoppedByHost(state, name)) return "server-down";
-  const isShut = server.phase === "closed" || server.phase === "observing";
-  if (!server.report.inRecovery || server.report.writable || !isShut) return "server-writable";
+  const isClosed = server.phase === "closed" || server.phase === "observing";
+  if (!server.report.inRecovery || server.report.writable || !isClosed) return "server-writable";
   if (server.isDamaged) return "damaged";
   if (!server.position) return "no-position";
   const isForcedTarget = phase.isForced === true && phase.target === name;
-  const trouble = logTrouble(state, name);
-  if (trouble !== null && !isForcedTarget) return trouble;
+  const problem = findLogProblem(state, name);
+  if (problem !== null && !isForcedTarget) return problem;
   // Without its sync set, the new primary would acknowledge commits that no replica has.
-  if (durable.durability === "sync" && !isSettled(state, name) && !isForcedTarget) return "sync-unsettled";
-  const ownEpoch = ownEpochOf(state, name);
+  if (durable.durability === "sync" && !usesAssignedSet(state, name) && !isForcedTarget) return "sync-unsettled";
+  const ownEpoch = findOwnEpoch(state, name);
   if (durable.identities[name]?.isStray) return "not-on-lineage";
   // The member may have been writable in an epoch that the coordinator never saw open. Its own writes then continue the
   // last reign, and are no divergence.
-  if (unseenEpochs(durable.reigns, phase.epoch).includes(ownEpoch)) return null;
+  if (listUnopenedEpochs(durable.reigns, phase.epoch).includes(ownEpoch)) return null;
   // An operator can force the election of a member whose log has diverged.
   if (isForcedTarget) return null;
   return isOnLineage(state, name, lastOpened) ? null : "not-on-lineage";
@@ -122,19 +122,19 @@ export function ineligible(
 /** Returns the members that can be elected. The election waits for their final positions. */
 export function eligibleMembers(
   state: ClusterState,
-  phase: Parameters<typeof ineligible>[1] & Partial<Pick<Electing, "inquiry" | "toSite">>,
+  phase: Parameters<typeof whyIneligible>[1] & Partial<Pick<Collecting, "inquiry" | "toSite">>,
 ): MemberName[] {
-  const eligible = state.durable.electorate.members.filter((name) => ineligible(state, phase, name) === null);
+  const eligible = state.durable.electorate.members.filter((name) => whyIneligible(state, phase, name) === null);
   // A lagging replica is normally left out below. But every replica is needed to ask the old primary's server, and with
   // synchronous replication every position is needed to find the acknowledged commits.
-  if (phase.inquiry?.kind === "asking" || mustBeRead(state)) return eligible;
+  if (phase.inquiry?.kind === "asking" || needsExactPositions(state)) return eligible;
   const rivals = phase.toSite ? eligible.filter((name) => mayWin(state, name, phase)) : eligible;
-  return eligible.filter((name) => name === phase.target || !isOutdone(state, name, rivals));
+  return eligible.filter((name) => name === phase.target || !isStaleReplica(state, name, rivals));
 }
 
 /** Returns the eligible members whose agents have polled recently. */
 export function presentCandidates(state: ClusterState, phase: Parameters<typeof eligibleMembers>[1]): MemberName[] {
-  return eligibleMembers(state, phase).filter((name) => isHeard(state, name));
+  return eligibleMembers(state, phase).filter((name) => isReporting(state, name));
 }
 
 /**
@@ -142,7 +142,7 @@ export function presentCandidates(state: ClusterState, phase: Parameters<typeof 
  * reports a final position before any healthy one. If it won for that reason, log would be lost, or the loss limit
  * would stop the failover. Spec: CHOOSE-3
  */
-function isOutdone({ durable, live }: ClusterState, name: MemberName, eligible: readonly MemberName[]): boolean {
+function isStaleReplica({ durable, live }: ClusterState, name: MemberName, eligible: readonly MemberName[]): boolean {
   const reason = durable.members[name]?.reason.kind;
   if (reason !== "not-replicating" && reason !== "log-removed") return false;
   const own = live.hosts[name]?.poll.server?.position;
@@ -164,38 +164,38 @@ function isWanted(
 /**
  * Returns why an eligible member may still receive more log, or null if its position is final. Spec: FREEZE-1, CHOOSE-3
  */
-export function notFinal(state: ClusterState, phase: Electing, name: MemberName): Ineligible | null {
+export function whyNotFinal(state: ClusterState, phase: Collecting, name: MemberName): Ineligible | null {
   const host = state.live.hosts[name];
   const receiver = host?.poll.server?.receiver;
   if (!host || !receiver) return "no-report";
   // A host that has missed two polls may have died since, and would be elected in vain.
-  if (state.live.at - heardAt(state, name) > 2 * state.durable.settings.pollMs) return "silent";
+  if (state.live.at - lastPollAt(state, name) > 2 * state.durable.settings.pollMs) return "silent";
   if (freezeMode(phase) === "explicit") {
     return receiver.state === "frozen" && receiver.op === phase.op ? null : "not-frozen";
   }
-  if (hasWholeLog(state, phase, name)) return null;
+  if (hasCompleteLog(state, phase, name)) return null;
   if (receiver.state === "streaming") return "still-receiving";
-  const isSeen = !mustBeRead(state) || wasSeenSinceTheEnd(state, name);
-  return isSeen || isWholeLogElectable(state, phase) ? null : "not-seen-since";
+  const isSeen = !needsExactPositions(state) || wasProbedSinceReignEnd(state, name);
+  return isSeen || hasCandidateWithCompleteLog(state, phase) ? null : "not-seen-since";
 }
 
 /**
  * Whether some candidate has the dead primary's complete log. The winner must then have it too, so the other positions
  * need no second check. Spec: FREEZE-4
  */
-function isWholeLogElectable(state: ClusterState, phase: Electing): boolean {
-  const holders = eligibleMembers(state, phase).filter(
-    (name) => hasWholeLog(state, phase, name) && notFinal(state, phase, name) === null,
+function hasCandidateWithCompleteLog(state: ClusterState, phase: Collecting): boolean {
+  const complete = eligibleMembers(state, phase).filter(
+    (name) => hasCompleteLog(state, phase, name) && whyNotFinal(state, phase, name) === null,
   );
   // A candidate that no other member can connect to does not count, because the election may pass it over.
   // Spec: REACH-2
-  return reachedAmong(candidatesOf(state, holders, null)).length > 0;
+  return filterReachable(buildCandidates(state, complete, null)).length > 0;
 }
 
 /**
  * Whether commits may have been acknowledged synchronously. The election then relies on exact positions to find them.
  */
-function mustBeRead({ durable }: ClusterState): boolean {
+function needsExactPositions({ durable }: ClusterState): boolean {
   return durable.durability === "sync" || durable.syncSets.length > 0;
 }
 
@@ -203,8 +203,8 @@ function mustBeRead({ durable }: ClusterState): boolean {
  * Whether the agent has probed its server since the reign ended. An earlier probe may have found the stream down for
  * only a moment, and the replica may have received and acknowledged more commits afterwards. Spec: FREEZE-1
  */
-function wasSeenSinceTheEnd({ live }: ClusterState, name: MemberName): boolean {
-  const counter = counterOf(live, live.hosts[name]?.poll.server?.lookedAfter ?? null);
+function wasProbedSinceReignEnd({ live }: ClusterState, name: MemberName): boolean {
+  const counter = parseNonceCounter(live, live.hosts[name]?.poll.server?.lookedAfter ?? null);
   return counter !== null && counter > live.endNonce;
 }
 
@@ -213,12 +213,12 @@ function wasSeenSinceTheEnd({ live }: ClusterState, name: MemberName): boolean {
  * it has more log but may not win itself, because of a named target or because of its site. Returns null if `name`
  * lacks nothing, or is not waited for. Spec: CHOOSE-5, SITE-2
  */
-export function catchUpFrom(state: ClusterState, phase: Electing, name: MemberName): MemberName | null {
+export function findCatchUpSource(state: ClusterState, phase: Collecting, name: MemberName): MemberName | null {
   const server = state.live.hosts[name]?.poll.server;
   if (!server?.position || !isFavoured(state, phase, name)) return null;
-  const ready = eligibleMembers(state, phase).filter((other) => notFinal(state, phase, other) === null);
-  const others = candidatesOf(state, ready, null).filter(({ member }) => member !== name);
-  const choice = choose(others);
+  const ready = eligibleMembers(state, phase).filter((other) => whyNotFinal(state, phase, other) === null);
+  const others = buildCandidates(state, ready, null).filter(({ member }) => member !== name);
+  const choice = chooseMostAdvanced(others);
   if (choice.kind !== "chosen" || comparePositions(server.position, choice.winner.position) !== "behind") return null;
   const source = choice.winner.member;
   if (phase.target !== null) return source;
@@ -230,8 +230,9 @@ export function catchUpFrom(state: ClusterState, phase: Electing, name: MemberNa
 /**
  * Whether this member is the named target, or is in a site that may have the primary while some other member is not.
  */
-function isFavoured(state: ClusterState, phase: Electing, name: MemberName): boolean {
-  if (phase.target !== null) return phase.target === name && !phase.isForced && ineligible(state, phase, name) === null;
+function isFavoured(state: ClusterState, phase: Collecting, name: MemberName): boolean {
+  if (phase.target !== null)
+    return phase.target === name && !phase.isForced && whyIneligible(state, phase, name) === null;
   return mayWin(state, name, phase) && state.durable.electorate.members.some((other) => !mayWin(state, other, phase));
 }
 
@@ -241,25 +242,27 @@ function isFavoured(state: ClusterState, phase: Electing, name: MemberName): boo
  */
 export function winnerInSite(
   state: ClusterState,
-  wish: Wish,
+  request: PrimaryRequest,
   best: Candidate,
   candidates: readonly Candidate[],
 ): Candidate | null {
-  if (mayWin(state, best.member, wish)) return best;
-  const choice = choose(
-    candidates.filter(({ member, position }) => mayWin(state, member, wish) && coversPosition(position, best.position)),
+  if (mayWin(state, best.member, request)) return best;
+  const choice = chooseMostAdvanced(
+    candidates.filter(
+      ({ member, position }) => mayWin(state, member, request) && coversPosition(position, best.position),
+    ),
   );
   return choice.kind === "chosen" ? choice.winner : null;
 }
 
 /** Builds a candidate from the last report of each member that has a position. `preferred` wins a tie. */
-export function candidatesOf(
+export function buildCandidates(
   state: ClusterState,
   names: readonly MemberName[],
   preferred: MemberName | null,
 ): Candidate[] {
   const { reigns, epoch: newest } = state.durable;
-  const unseen = unseenEpochs(reigns, newest);
+  const unseen = listUnopenedEpochs(reigns, newest);
   return names.flatMap((name): Candidate[] => {
     const server = state.live.hosts[name]?.poll.server;
     if (!server?.position) return [];
@@ -267,16 +270,16 @@ export function candidatesOf(
     const priority = state.durable.members[name]?.priority ?? 0;
     const hasFailed = reigns.some(({ epoch, member }) => member === name && unseen.includes(epoch));
     const isLate = isReplayLate(server, backlogAgeMs(state, name));
-    const reach = (isUnreached(state, name) || isCutOffToo(state, name)) && { isUnreached: true };
+    const reach = (isMemberUnreachable(state, name) || isCutOffToo(state, name)) && { isUnreached: true };
     const isRemote = !isInActiveSite(state, name);
-    const trial = isOnTrial(state.durable.config, name) && { isOnTrial: true };
-    const traits = { hasFailed, isLate, isRemote, defects: defectsOf(state, name), ...trial, ...reach };
+    const trial = hasUnverifiedConfig(state.durable.config, name) && { isOnTrial: true };
+    const traits = { hasFailed, isLate, isRemote, defects: listDefects(state, name), ...trial, ...reach };
     return [{ member: name, position, priority, preferred: name === preferred, ...traits }];
   });
 }
 
 /** Whether a replica has received log that it has not applied yet. */
-export function hasToApply({ position, applied, latencyMs }: MemberServerReport): boolean {
+export function hasUnappliedLog({ position, applied, latencyMs }: MemberServerReport): boolean {
   return position !== null && applied !== null && applied < recordsEnd(position) && latencyMs !== 0;
 }
 
@@ -291,12 +294,12 @@ export function backlogAgeMs({ live }: ClusterState, name: MemberName): number |
 }
 
 /** A replica with more unapplied log than this would delay its promotion noticeably. */
-const A_MOMENTS_LOG: Record<LogUnit, number> = { bytes: 16 * 1_048_576, transactions: 10_000 };
+const MAX_QUICK_BACKLOG: Record<LogUnit, number> = { bytes: 16 * 1_048_576, transactions: 10_000 };
 /**
  * So would older unapplied log, however small: MariaDB needs as long to apply a transaction as the primary took to run
  * it.
  */
-const A_MOMENT_MS = 2_000;
+const MAX_QUICK_BACKLOG_AGE_MS = 2_000;
 
 /**
  * Whether the promotion would be slow. It cannot finish at all while replay is paused, however little is left.
@@ -306,16 +309,16 @@ function isReplayLate(server: MemberServerReport, ageMs: number | null): boolean
   const { position, applied, health } = server;
   const isPaused = health.troubles.some(({ code }) => code === "replay-paused");
   if (isPaused || position === null || applied === null) return isPaused;
-  const isOld = hasToApply(server) && (ageMs ?? 0) > A_MOMENT_MS;
-  return isOld || positionNumber(position) - applied > A_MOMENTS_LOG[unitOf(position.engine)];
+  const isOld = hasUnappliedLog(server) && (ageMs ?? 0) > MAX_QUICK_BACKLOG_AGE_MS;
+  return isOld || positionNumber(position) - applied > MAX_QUICK_BACKLOG[getLogUnit(position.engine)];
 }
 
-export type Choice =
+export type CandidateChoice =
   | { kind: "chosen"; winner: Candidate }
   | { kind: "diverged"; members: MemberName[] }
   | { kind: "none" };
 
-export function reachedAmong(candidates: readonly Candidate[]): Candidate[] {
+export function filterReachable(candidates: readonly Candidate[]): Candidate[] {
   return candidates.filter((candidate) => candidate.isUnreached !== true);
 }
 
@@ -333,7 +336,7 @@ export type Preference =
 
 /** Prefers the candidate whose defects of this grade weigh less. Spec: DEFECT-2 */
 function byDefects(by: Defect["grade"]): (typeof PREFERENCES)[number] {
-  const weight = ({ defects = [] }: Candidate): number => weigh(defects.filter(({ grade }) => grade === by));
+  const weight = ({ defects = [] }: Candidate): number => scoreDefects(defects.filter(({ grade }) => grade === by));
   return { by, compare: (a, b) => weight(a) - weight(b) };
 }
 
@@ -355,7 +358,7 @@ const PREFERENCES: readonly { by: Preference; compare: (a: Candidate, b: Candida
  * Chooses the candidate that has all the log of all others. `PREFERENCES` break a tie, so the same reports always give
  * the same winner. Spec: CHOOSE-4
  */
-export function choose(candidates: readonly Candidate[]): Choice {
+export function chooseMostAdvanced(candidates: readonly Candidate[]): CandidateChoice {
   if (candidates.length === 0) return { kind: "none" };
   const best = candidates.filter((candidate) =>
     candidates.every((other) => coversPosition(candidate.position, other.position)),
@@ -378,13 +381,13 @@ export function choose(candidates: readonly Candidate[]): Choice {
   return winner ? { kind: "chosen", winner } : { kind: "none" };
 }
 
-/** Returns the rule by which `choose` puts the winner before another candidate. */
-export function advantageOf(winner: Candidate, other: Candidate): Preference | "log" {
+/** Returns the rule by which `chooseMostAdvanced` puts the winner before another candidate. */
+export function findDecidingRule(winner: Candidate, other: Candidate): Preference | "log" {
   if (!coversPosition(other.position, winner.position)) return "log";
   return PREFERENCES.find(({ compare }) => compare(winner, other) !== 0)?.by ?? "name";
 }
 
-const TEXTS: Record<Ineligible, string> = {
+const INELIGIBLE_DESCRIPTIONS: Record<Ineligible, string> = {
   "no-report": "not reporting",
   silent: "not reporting",
   "server-down": "its server is stopped",
@@ -408,6 +411,6 @@ const TEXTS: Record<Ineligible, string> = {
   "not-seen-since": "its agent has not checked its server since the primary stopped",
 };
 
-export function ineligibleText(why: Ineligible): string {
-  return TEXTS[why];
+export function describeIneligible(why: Ineligible): string {
+  return INELIGIBLE_DESCRIPTIONS[why];
 }

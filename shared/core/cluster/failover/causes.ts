@@ -2,22 +2,22 @@
 import type { FailoverCause } from "../events.ts";
 import type { MemberRecord } from "../state.ts";
 
-type Standing = Pick<MemberRecord, "state" | "reason">;
+type StateWithReason = Pick<MemberRecord, "state" | "reason">;
 
 interface Consequence {
   /**
    * When an election follows: always; under every policy but MAINTENANCE; in AUTOMATIC or if an operator has asked for
    * another primary; only in AUTOMATIC; or only at an operator's next request.
    */
-  search: "always" | "outside-maintenance" | "automatic-or-asked" | "automatic" | "on-request";
+  electsWhen: "always" | "outside-maintenance" | "automatic-or-asked" | "automatic" | "on-request";
   /** Whether the failover counts against the failover budget. An intended or orderly stop does not. */
   isBudgeted: boolean;
   /** Whether an operator planned the end, or asserts it. The election then does not wait for members that are down. */
   isPlanned: boolean;
   /** Whether, outside AUTOMATIC, only the old primary may be reopened. */
-  isForHolder: boolean;
+  isOnlyForOldPrimary: boolean;
   /** Whether the failover counts as automatic even if an operator's failover was already under way. */
-  overtakesOperator: boolean;
+  overridesOperator: boolean;
   /** The kind of operation that opens the next primary. If no switch is under way, `switch` means a failover. */
   operation: "failover" | "reopening" | "switch";
   /**
@@ -25,67 +25,67 @@ interface Consequence {
    * (`while-failsafe`); during the budget's delay (`while-held-back`); or if a switch has stopped it (`of-switch`).
    * After a power loss it is waited for in any case.
    */
-  awaitsHolder: "never" | "always" | "while-failsafe" | "while-held-back" | "of-switch";
+  waitsForOldPrimary: "never" | "always" | "while-failsafe" | "while-held-back" | "of-switch";
   /** The state that the old primary gets under every policy. Null if it has failed: `failsAs` then applies. */
-  leaves: Standing | null;
+  oldPrimaryState: StateWithReason | null;
   /**
    * The state of an old primary that has failed. In MAINTENANCE it gets that state only when another member is elected.
    */
-  failsAs: Standing;
+  failsAs: StateWithReason;
 }
 
-export const AGENT_GONE: Standing = { state: "failed", reason: { kind: "manager-stopped" } };
-const OFFLINE: Standing = { state: "offline", reason: { kind: "none" } };
+export const AGENT_GONE: StateWithReason = { state: "failed", reason: { kind: "manager-stopped" } };
+const OFFLINE: StateWithReason = { state: "offline", reason: { kind: "none" } };
 
 /** The states that an operator's `fail`, `shun` and `offline` give a member, whether primary or replica. */
 export const EXCLUSIONS = {
   "operator-failed": { state: "failed", reason: { kind: "manually-failed" } },
   "operator-shunned": { state: "shunned", reason: { kind: "manually-shunned" } },
   "operator-offline": OFFLINE,
-} as const satisfies Partial<Record<FailoverCause, Standing>>;
+} as const satisfies Partial<Record<FailoverCause, StateWithReason>>;
 
-const UNFORESEEN: Consequence = {
-  search: "automatic",
+const FAILURE: Consequence = {
+  electsWhen: "automatic",
   isBudgeted: true,
   isPlanned: false,
-  isForHolder: false,
-  overtakesOperator: false,
+  isOnlyForOldPrimary: false,
+  overridesOperator: false,
   operation: "failover",
-  awaitsHolder: "never",
-  leaves: null,
+  waitsForOldPrimary: "never",
+  oldPrimaryState: null,
   failsAs: { state: "failed", reason: { kind: "dataserver-stopped" } },
 };
-const ORDERLY: Consequence = { ...UNFORESEEN, search: "always", isBudgeted: false };
-const SWITCH: Consequence = { ...ORDERLY, isPlanned: true, operation: "switch", leaves: OFFLINE };
+const ORDERLY: Consequence = { ...FAILURE, electsWhen: "always", isBudgeted: false };
+const SWITCH: Consequence = { ...ORDERLY, isPlanned: true, operation: "switch", oldPrimaryState: OFFLINE };
 
 /** Spec: POLICY-1, CHOOSE-7, CHOOSE-11 */
 export const CONSEQUENCES: Record<FailoverCause, Consequence> = {
-  "server-died": { ...UNFORESEEN, overtakesOperator: true, awaitsHolder: "while-held-back" },
-  "stopped-by-host": { ...UNFORESEEN, overtakesOperator: true, isBudgeted: false },
-  "agent-silent": { ...UNFORESEEN, overtakesOperator: true, failsAs: AGENT_GONE },
-  "commit-stalled": UNFORESEEN,
-  "not-accepting": UNFORESEEN,
-  "cut-off": UNFORESEEN,
-  "disk-full": UNFORESEEN,
-  "log-lost": { ...UNFORESEEN, leaves: { state: "shunned", reason: { kind: "log-lost" } } },
-  "identity-forked": { ...UNFORESEEN, leaves: { state: "failed", reason: { kind: "identity-forked" } } },
-  "release-unexplained": UNFORESEEN,
-  "promotion-failed": { ...UNFORESEEN, search: "automatic-or-asked" },
-  "promotion-timed-out": { ...UNFORESEEN, search: "automatic-or-asked" },
+  "server-died": { ...FAILURE, overridesOperator: true, waitsForOldPrimary: "while-held-back" },
+  "stopped-by-host": { ...FAILURE, overridesOperator: true, isBudgeted: false },
+  "agent-silent": { ...FAILURE, overridesOperator: true, failsAs: AGENT_GONE },
+  "commit-stalled": FAILURE,
+  "not-accepting": FAILURE,
+  "cut-off": FAILURE,
+  "disk-full": FAILURE,
+  "log-lost": { ...FAILURE, oldPrimaryState: { state: "shunned", reason: { kind: "log-lost" } } },
+  "identity-forked": { ...FAILURE, oldPrimaryState: { state: "failed", reason: { kind: "identity-forked" } } },
+  "release-unexplained": FAILURE,
+  "promotion-failed": { ...FAILURE, electsWhen: "automatic-or-asked" },
+  "promotion-timed-out": { ...FAILURE, electsWhen: "automatic-or-asked" },
   "lease-lost": {
     ...ORDERLY,
-    search: "outside-maintenance",
-    isForHolder: true,
+    electsWhen: "outside-maintenance",
+    isOnlyForOldPrimary: true,
     operation: "reopening",
-    awaitsHolder: "while-failsafe",
+    waitsForOldPrimary: "while-failsafe",
     failsAs: { state: "shunned", reason: { kind: "failsafe-shun" } },
   },
-  "operator-restart": { ...ORDERLY, isForHolder: true, awaitsHolder: "always" },
-  "operator-failed": { ...UNFORESEEN, leaves: EXCLUSIONS["operator-failed"] },
-  "operator-shunned": { ...UNFORESEEN, search: "on-request", leaves: EXCLUSIONS["operator-shunned"] },
-  "operator-offline": { ...UNFORESEEN, search: "on-request", leaves: EXCLUSIONS["operator-offline"] },
-  "operator-asserted": { ...UNFORESEEN, search: "always", isPlanned: true, leaves: AGENT_GONE },
+  "operator-restart": { ...ORDERLY, isOnlyForOldPrimary: true, waitsForOldPrimary: "always" },
+  "operator-failed": { ...FAILURE, oldPrimaryState: EXCLUSIONS["operator-failed"] },
+  "operator-shunned": { ...FAILURE, electsWhen: "on-request", oldPrimaryState: EXCLUSIONS["operator-shunned"] },
+  "operator-offline": { ...FAILURE, electsWhen: "on-request", oldPrimaryState: EXCLUSIONS["operator-offline"] },
+  "operator-asserted": { ...FAILURE, electsWhen: "always", isPlanned: true, oldPrimaryState: AGENT_GONE },
   switch: SWITCH,
-  "switch-undone": { ...SWITCH, awaitsHolder: "of-switch" },
-  retry: UNFORESEEN,
+  "switch-undone": { ...SWITCH, waitsForOldPrimary: "of-switch" },
+  retry: FAILURE,
 };

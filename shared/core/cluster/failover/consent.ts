@@ -10,7 +10,7 @@ import { possibleLoss } from "./loss.ts";
  * Whether the loss is larger than the operator has accepted, or the candidate that it was computed for is gone.
  * Spec: SITE-3, COMMAND-3
  */
-export function exceedsConsent(
+export function exceedsAcceptedLoss(
   state: ClusterState,
   phase: PhaseOf<"collecting">,
   election: { best: Candidate; candidates: Candidate[] },

@@ -5,21 +5,21 @@
 import { isInRecovery } from "../../../domain/messages.ts";
 import type { MemberName } from "../../../domain/names.ts";
 import { isPossibleSuccessor } from "../datasources.ts";
-import { isSettled } from "../durability/sync-sets.ts";
+import { usesAssignedSet } from "../durability/sync-sets.ts";
 import { isDemoted } from "../operations/demotion.ts";
 import type { ClusterState } from "../state.ts";
-import { hasToApply } from "./candidates.ts";
+import { hasUnappliedLog } from "./candidates.ts";
 
 /** Whether this replica should already follow the successor, which is not open yet. Spec: CHOOSE-12 */
-export function isFollowedEarly(state: ClusterState, name: MemberName): boolean {
+export function shouldFollowEarly(state: ClusterState, name: MemberName): boolean {
   const { phase, plan, durability, syncTold } = state.durable;
   if (durability !== "sync" || phase.kind !== "reigning" || phase.opened || phase.how !== "promote") return false;
   const [successor, own] = [phase.primary, name].map((each) => state.live.hosts[each]?.poll.server);
   if (!successor || !isInRecovery(own?.report)) return false;
-  const isPredecessor = plan?.kind === "switch" && plan.primary === name && isDemoted(state);
-  if (!isPossibleSuccessor(state, name) && !isPredecessor) return false;
+  const isDemotedPrimary = plan?.kind === "switch" && plan.primary === name && isDemoted(state);
+  if (!isPossibleSuccessor(state, name) && !isDemotedPrimary) return false;
   // On MariaDB and MySQL, applying the sync set creates the account that an acknowledging replica logs in with.
-  if (!isSettled(state, phase.primary)) return false;
+  if (!usesAssignedSet(state, phase.primary)) return false;
   // MariaDB refuses a replica that has applied more transactions than it has applied itself.
-  return syncTold[phase.primary]?.members.includes(name) === true && !hasToApply(successor);
+  return syncTold[phase.primary]?.members.includes(name) === true && !hasUnappliedLog(successor);
 }

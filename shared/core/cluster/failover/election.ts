@@ -10,31 +10,31 @@
  */
 import { START_REFUSED } from "../../../domain/engines.ts";
 import type { MemberName } from "../../../domain/names.ts";
-import { abort } from "./abort.ts";
-import { collectTimeoutMs, hasUnheardMember, isCandidateAtWork, startingHolder } from "./at-work.ts";
+import { abortElection } from "./abort.ts";
+import { collectTimeoutMs, hasUnheardMember, hasSlowCandidate, startingOldPrimary } from "./at-work.ts";
 import { CONSEQUENCES } from "./causes.ts";
 import {
-  candidatesOf,
-  catchUpFrom,
+  buildCandidates,
+  findCatchUpSource,
   eligibleMembers,
   freezeMode,
-  ineligible,
-  notFinal,
+  whyIneligible,
+  whyNotFinal,
   winnerInSite,
 } from "./candidates.ts";
-import { heldBackMs } from "./budget.ts";
-import { isHeard, isStoppedByHost } from "../datasources.ts";
+import { budgetDelayMs } from "./budget.ts";
+import { isReporting, isStoppedByHost } from "../datasources.ts";
 import { hasReleased } from "../identity/duplicate-agents.ts";
-import { awaitMembers, isLastAwaited } from "./outage.ts";
-import { inquire } from "./inquiry.ts";
-import { whyNobodySucceeds } from "./policy.ts";
-import { awaitTail, beginSalvage, hasLostFetcher, isTailBeingRead } from "./salvage.ts";
+import { mustWaitForBootingMembers, isOldPrimaryAwaited } from "./outage.ts";
+import { advanceInquiry } from "./inquiry.ts";
+import { whyPolicyForbidsElection } from "./policy.ts";
+import { mustWaitForTail, beginSalvage, hasLostFetcher, isTailBeingRead } from "./salvage.ts";
 import type { PhaseOf } from "../state.ts";
 import { emitStartProgress } from "../operations/recovery.ts";
-import { resultOf } from "../operations/switchover.ts";
-import { awaitForgottenReign, awaitPromises, isOfTime, provenBy } from "../lease/promises.ts";
+import { findCommandResult } from "../operations/switchover.ts";
+import { mustWaitForForgottenReign, mustWaitForPromises, isProofByTimeout, effectiveProof } from "../lease/promises.ts";
 import { type StepContext, emit, emitOnce, member, setPhase } from "../context.ts";
-import { type Missing, missingIn, missingQuorums } from "../durability/sync-sets.ts";
+import { type MissingQuorum, listMissingMembers, missingQuorums } from "../durability/sync-sets.ts";
 import { isSetByOperator } from "../../../domain/datasource.ts";
 import { mayWin } from "../sites.ts";
 import { advanceHandover, mustWaitForStoppedPrimary } from "./switch-election.ts";
@@ -59,25 +59,25 @@ export function advanceCollecting(ctx: StepContext, given: Collecting): void {
 function isSafeToElect(ctx: StepContext, phase: Collecting): boolean {
   // An operator who leaves AUTOMATIC during the election wants no more automatic decisions.
   if (isForbiddenByPolicy(ctx, phase)) {
-    abort(ctx, phase, "not-automatic", []);
+    abortElection(ctx, phase, "not-automatic", []);
     return false;
   }
   // An expired lease proves nothing while replicas still promise the old primary not to take over: it may be writing on
   // those promises. Spec: ALONE-4
-  if (isOfTime(phase.proof) && awaitPromises(ctx, phase.epoch)) {
+  if (isProofByTimeout(phase.proof) && mustWaitForPromises(ctx, phase.epoch)) {
     upgradeProofIfReleased(ctx, phase);
     return false;
   }
   // A coordinator that was restored from a backup may have forgotten a newer primary, which writes on promises. A
   // successor would be a second writer. Only an operator's assertion overrides that.
-  if (phase.proof !== "asserted" && awaitForgottenReign(ctx, phase.epoch)) return false;
+  if (phase.proof !== "asserted" && mustWaitForForgottenReign(ctx, phase.epoch)) return false;
   // After a power loss, the first replica to boot may lack commits that are on a host that is still booting. The phase
   // becomes `vacant` until the others are back.
-  if (awaitMembers(ctx, phase)) return false;
+  if (mustWaitForBootingMembers(ctx, phase)) return false;
   // If only clocks say that the old primary has stopped, the replicas first ask its server. They are not frozen yet,
   // because log that still arrives is evidence that it writes.
   if (phase.inquiry.kind === "asking") {
-    inquire(ctx, phase);
+    advanceInquiry(ctx, phase);
     return false;
   }
   return true;
@@ -91,7 +91,7 @@ function mustWaitForOldPrimary(ctx: StepContext, phase: Collecting): boolean {
   if (abortIfStartRefused(ctx, phase)) return true;
   // An operator has asked to reopen the old primary, whose crash recovery can take minutes. While that makes progress,
   // the election's timeouts do not run.
-  if (startingHolder(ctx) !== null) {
+  if (startingOldPrimary(ctx) !== null) {
     ctx.live = { ...ctx.live, phaseAt: ctx.live.at };
     emitStartProgress(ctx, phase.op, phase.deposed);
     return true;
@@ -102,7 +102,7 @@ function mustWaitForOldPrimary(ctx: StepContext, phase: Collecting): boolean {
     return true;
   }
   // A promotion during that fetch would lose the commits that only the old primary's disk holds.
-  return awaitTail(ctx, phase);
+  return mustWaitForTail(ctx, phase);
 }
 
 /** The candidates at this moment of the election. */
@@ -117,9 +117,9 @@ interface Progress {
 /** Elects the best candidate once enough positions are final. Gives up after `failoverMs`. */
 function electWhenReady(ctx: StepContext, phase: Collecting): void {
   const eligible = eligibleMembers(ctx, phase);
-  const ready = eligible.filter((name) => notFinal(ctx, phase, name) === null);
+  const ready = eligible.filter((name) => whyNotFinal(ctx, phase, name) === null);
   const progress = { eligible, ready, waitedMs: ctx.live.at - ctx.live.phaseAt };
-  const returning = returningPrimary(ctx, phase);
+  const returning = findReturningPrimary(ctx, phase);
 
   // Without this pause, a fault that kills every primary would move the role from member to member at full speed.
   if (mustWaitForBudget(ctx, phase, progress)) return;
@@ -148,22 +148,23 @@ function electWhenReady(ctx: StepContext, phase: Collecting): void {
  */
 function hasEnoughPositions(ctx: StepContext, phase: Collecting, { eligible, ready, waitedMs }: Progress): boolean {
   // An operator who fails over to another site has accepted the loss of what the silent members hold. Spec: SITE-3
-  const awaited = phase.toSite ? eligible.filter((name) => isHeard(ctx, name)) : eligible;
+  const awaited = phase.toSite ? eligible.filter((name) => isReporting(ctx, name)) : eligible;
   const complete = ready.length > 0 && awaited.every((name) => ready.includes(name)) && !hasUnheardMember(ctx, phase);
-  const isMoreToCome = isCandidateAtWork(ctx, phase, { eligible, ready }) || isTailBeingRead(ctx, phase);
+  const isMoreToCome = hasSlowCandidate(ctx, phase, { eligible, ready }) || isTailBeingRead(ctx, phase);
   return !isMoreToCome && (complete || (ready.length > 0 && waitedMs >= collectTimeoutMs(ctx, phase)));
 }
 
-function abortAfterTimeout(ctx: StepContext, phase: Collecting, ready: MemberName[], unread: Missing[]): void {
-  if (unread.length > 0 && !mayLoseCommits(phase)) return abort(ctx, phase, "read-quorum-missing", missingIn(unread));
-  if (phase.target === null || ready.length === 0) return abort(ctx, phase, "no-candidate", []);
+function abortAfterTimeout(ctx: StepContext, phase: Collecting, ready: MemberName[], unread: MissingQuorum[]): void {
+  if (unread.length > 0 && !mayLoseCommits(phase))
+    return abortElection(ctx, phase, "read-quorum-missing", listMissingMembers(unread));
+  if (phase.target === null || ready.length === 0) return abortElection(ctx, phase, "no-candidate", []);
   const code = ready.includes(phase.target) ? "target-behind" : "target-not-eligible";
-  abort(ctx, phase, code, [phase.target]);
+  abortElection(ctx, phase, code, [phase.target]);
 }
 
 /** Whether too many recent failovers delay this one. Spec: CHOOSE-7 */
 function mustWaitForBudget(ctx: StepContext, phase: Collecting, { waitedMs, ready }: Progress): boolean {
-  const forMs = heldBackMs(ctx, phase);
+  const forMs = budgetDelayMs(ctx, phase);
   // A fetch of the old primary's log begins only after the delay. It restarts the phase's clock, but not the delay.
   if (waitedMs >= forMs || phase.salvage.kind !== "none") return false;
   // The delay gives the old primary's server time to restart, so it ends when that server is back.
@@ -174,47 +175,50 @@ function mustWaitForBudget(ctx: StepContext, phase: Collecting, { waitedMs, read
 }
 
 /** Returns the old primary if it is expected back, as after a lost lease or an undone switch. It then wins a tie. */
-function returningPrimary(ctx: StepContext, phase: Collecting): MemberName | null {
+function findReturningPrimary(ctx: StepContext, phase: Collecting): MemberName | null {
   const { plan } = ctx.durable;
-  const { awaitsHolder } = CONSEQUENCES[phase.cause];
-  if (awaitsHolder === "of-switch" && plan?.kind === "switch") {
-    return isHeard(ctx, plan.primary) && !isStoppedByHost(ctx, plan.primary) ? plan.primary : null;
+  const { waitsForOldPrimary } = CONSEQUENCES[phase.cause];
+  if (waitsForOldPrimary === "of-switch" && plan?.kind === "switch") {
+    return isReporting(ctx, plan.primary) && !isStoppedByHost(ctx, plan.primary) ? plan.primary : null;
   }
-  if (awaitsHolder === "always") return phase.deposed;
+  if (waitsForOldPrimary === "always") return phase.deposed;
   // While a failover is delayed, the old primary's server is started again, and may be reopened.
-  if (heldBackMs(ctx, phase) > 0 && awaitsHolder === "while-held-back") return phase.deposed;
-  if (isLastAwaited(ctx, phase)) return phase.deposed;
+  if (budgetDelayMs(ctx, phase) > 0 && waitsForOldPrimary === "while-held-back") return phase.deposed;
+  if (isOldPrimaryAwaited(ctx, phase)) return phase.deposed;
   // A primary that stopped itself at the end of its lease comes back by itself. With any other reason it would not.
   const hasOnlyLostLease =
-    awaitsHolder === "while-failsafe" && member(ctx, phase.deposed).reason.kind === "failsafe-shun";
+    waitsForOldPrimary === "while-failsafe" && member(ctx, phase.deposed).reason.kind === "failsafe-shun";
   return hasOnlyLostLease ? phase.deposed : null;
 }
 
 /** Whether the old primary that is expected back is not ready yet, and still has time. */
 function mustWaitForReturn(ctx: StepContext, phase: Collecting, returning: MemberName, progress: Progress): boolean {
   const { failsafeReturnMs, failoverMs } = ctx.durable.settings;
-  const { awaitsHolder } = CONSEQUENCES[phase.cause];
+  const { waitsForOldPrimary } = CONSEQUENCES[phase.cause];
   // After a switch or a power loss, its server must first be started, which is worth a longer wait.
-  const returnMs = awaitsHolder === "of-switch" || isLastAwaited(ctx, phase) ? failoverMs : failsafeReturnMs;
+  const returnMs =
+    waitsForOldPrimary === "of-switch" || isOldPrimaryAwaited(ctx, phase) ? failoverMs : failsafeReturnMs;
   // A server that has crashed gets the budget's delay to come back, and no more.
-  return awaitsHolder !== "while-held-back" && !progress.ready.includes(returning) && progress.waitedMs < returnMs;
+  return (
+    waitsForOldPrimary !== "while-held-back" && !progress.ready.includes(returning) && progress.waitedMs < returnMs
+  );
 }
 
 /**
  * Whether replicas that may alone hold an acknowledged commit have yet to report. An operator can choose to continue
  * without them. Spec: SYNC-1, SYNC-7
  */
-function mustWaitForReadQuorums(ctx: StepContext, phase: Collecting, unread: Missing[]): boolean {
+function mustWaitForReadQuorums(ctx: StepContext, phase: Collecting, unread: MissingQuorum[]): boolean {
   if (unread.length === 0 || mayLoseCommits(phase)) return false;
   const { op } = phase;
   const sets = unread.map(({ version }) => version);
-  emitOnce(ctx, { kind: "read-quorum-awaited", op, sets, missing: missingIn(unread) }, op);
+  emitOnce(ctx, { kind: "read-quorum-awaited", op, sets, missing: listMissingMembers(unread) }, op);
   return true;
 }
 
 /** Whether this member must first replicate from the most advanced candidate, as in Slony-I's failover. Spec: CHOOSE-5 */
 function mustWaitForCatchUp(ctx: StepContext, phase: Collecting, name: MemberName): boolean {
-  const upstream = catchUpFrom(ctx, phase, name);
+  const upstream = findCatchUpSource(ctx, phase, name);
   if (upstream === null) return false;
   emitOnce(ctx, { kind: "catching-up", op: phase.op, member: name, upstream }, phase.op);
   return true;
@@ -222,7 +226,7 @@ function mustWaitForCatchUp(ctx: StepContext, phase: Collecting, name: MemberNam
 
 /** Whether no candidate in a site that may have the primary has as much log as the best candidate. */
 function lacksWinnerInSite(ctx: StepContext, phase: Collecting, ready: readonly MemberName[]): boolean {
-  const candidates = candidatesOf(ctx, ready, null);
+  const candidates = buildCandidates(ctx, ready, null);
   const choice = chooseCandidate(ctx, candidates);
   return phase.target === null && choice.kind === "chosen" && !winnerInSite(ctx, phase, choice.winner, candidates);
 }
@@ -234,22 +238,22 @@ function lacksWinnerInSite(ctx: StepContext, phase: Collecting, ready: readonly 
 function waitForWinnerInSite(ctx: StepContext, phase: Collecting): void {
   const awaited = Object.values(ctx.durable.members).filter(
     ({ name, neverPrimary, reason }) =>
-      mayWin(ctx, name, phase) && isHeard(ctx, name) && !neverPrimary && !isSetByOperator(reason),
+      mayWin(ctx, name, phase) && isReporting(ctx, name) && !neverPrimary && !isSetByOperator(reason),
   );
   // This is called for its log event, which tells the operator who is catching up.
   for (const { name } of awaited) mustWaitForCatchUp(ctx, phase, name);
   if (awaited.length === 0 || ctx.live.at - ctx.live.phaseAt >= ctx.durable.settings.failoverMs)
-    abort(ctx, phase, "no-candidate-in-site", []);
+    abortElection(ctx, phase, "no-candidate-in-site", []);
 }
 
 /** Aborts the election, with the agent's own explanation, if the target's agent refused to start its server. Spec: OPEN-4 */
 function abortIfStartRefused(ctx: StepContext, phase: Collecting): boolean {
   const { op, target } = phase;
-  const started = target === null ? null : resultOf(ctx, target, { kind: "start", op });
+  const started = target === null ? null : findCommandResult(ctx, target, { kind: "start", op });
   if (target === null || started?.code !== START_REFUSED) return false;
   const { id, code, detail } = started;
   emitOnce(ctx, { kind: "command-result", member: target, id, outcome: "failed", code, detail }, op);
-  abort(ctx, phase, "target-not-eligible", [target]);
+  abortElection(ctx, phase, "target-not-eligible", [target]);
   return true;
 }
 
@@ -266,13 +270,15 @@ function allowEveryCandidate(ctx: StepContext, phase: Collecting): Collecting {
 function isForbiddenByPolicy(ctx: StepContext, { cause, target, deposed, byOperator, isForced }: Collecting): boolean {
   if (byOperator || isForced || ctx.durable.policy === "automatic") return false;
   // Outside AUTOMATIC, some causes allow only the old primary to be reopened, but this election is open to every member.
-  return whyNobodySucceeds(ctx, cause) !== null || (CONSEQUENCES[cause].isForHolder && target !== deposed);
+  return (
+    whyPolicyForbidsElection(ctx, cause) !== null || (CONSEQUENCES[cause].isOnlyForOldPrimary && target !== deposed)
+  );
 }
 
 /** If the old primary has reported meanwhile that it has stopped, that is the better proof: promises no longer matter. */
 function upgradeProofIfReleased(ctx: StepContext, phase: Collecting): void {
   if (!hasReleased(ctx, { epoch: phase.epoch, primary: phase.deposed })) return;
-  if (provenBy(ctx, phase.epoch, "released") !== "released") return;
+  if (effectiveProof(ctx, phase.epoch, "released") !== "released") return;
   ctx.durable = { ...ctx.durable, phase: { ...phase, proof: "released", inquiry: { kind: "clear" } } };
 }
 
@@ -280,7 +286,7 @@ function upgradeProofIfReleased(ctx: StepContext, phase: Collecting): void {
 export function emitCandidates(ctx: StepContext): void {
   const { phase } = ctx.durable;
   if (phase.kind !== "collecting") return;
-  const verdicts = Object.keys(ctx.durable.members).map((name) => ({ name, why: ineligible(ctx, phase, name) }));
+  const verdicts = Object.keys(ctx.durable.members).map((name) => ({ name, why: whyIneligible(ctx, phase, name) }));
   const candidates = verdicts.filter(({ why }) => why === null).map(({ name }) => name);
   emit(ctx, { kind: "positions-collecting", op: phase.op, mode: freezeMode(phase), candidates }, phase.op);
   for (const { name, why } of verdicts) {

@@ -1,21 +1,21 @@
 /** The end of a reign: the old primary's state, the operation under way, and whether a successor may be elected now. */
-import { paddingOf } from "../../../domain/messages.ts";
+import { pickPadding } from "../../../domain/messages.ts";
 import type { MemberName } from "../../../domain/names.ts";
 import { comparePositions } from "../../../domain/position.ts";
-import { noteOrderlyEnd } from "./budget.ts";
+import { recordOrderlyEnd } from "./budget.ts";
 import { CONSEQUENCES, EXCLUSIONS } from "./causes.ts";
 import { emitCandidates } from "./election.ts";
 import { markOldPrimary } from "./old-primary.ts";
 import { interruptDurability } from "../durability/change.ts";
-import { whyNobodySucceeds } from "./policy.ts";
-import { mustAsk } from "./inquiry.ts";
-import { provenBy } from "../lease/promises.ts";
-import { membersAwaited } from "./outage.ts";
+import { whyPolicyForbidsElection } from "./policy.ts";
+import { mustInquire } from "./inquiry.ts";
+import { effectiveProof } from "../lease/promises.ts";
+import { listAwaitedMembers } from "./outage.ts";
 import type { AbortCode, FailoverCause } from "../events.ts";
 import { abandonRecovery } from "../operations/recovery.ts";
-import { mayBeAtWork } from "../operations/undo-switch.ts";
+import { mayBeBusyWithSwitch } from "../operations/undo-switch.ts";
 import type { EndProof } from "../state.ts";
-import { dropUnopened } from "../durability/sync-sets.ts";
+import { dropUnopenedSets } from "../durability/sync-sets.ts";
 import {
   type StepContext,
   emit,
@@ -23,7 +23,7 @@ import {
   endOperation,
   endPlan,
   nextOp,
-  noteUnconfirmed,
+  recordUnconfirmedHosts,
   setPhase,
   setStep,
 } from "../context.ts";
@@ -48,18 +48,18 @@ export function fencePrimary(
  */
 export function endReign(
   ctx: StepContext,
-  reigned: { epoch: number; primary: MemberName; op: number },
+  reign: { epoch: number; primary: MemberName; op: number },
   proof: EndProof,
   given: FailoverCause,
 ): void {
-  const { epoch, primary } = reigned;
-  const inquiry = { kind: mustAsk(ctx, reigned, proof) ? "asking" : "clear" } as const;
+  const { epoch, primary } = reign;
+  const inquiry = { kind: mustInquire(ctx, reign, proof) ? "asking" : "clear" } as const;
   interruptDurability(ctx, "primary-lost");
-  const cause = causeWithin(ctx, primary, given);
+  const cause = resolveSwitch(ctx, primary, given);
   // For the proof `revoked` the replicas were already frozen under an operation number. A new number would freeze them
   // again.
-  const op = proof === "revoked" ? Math.max(reigned.op, ctx.durable.plan?.op ?? 0) : nextOp(ctx);
-  dropUnopened(ctx, { epoch, primary });
+  const op = proof === "revoked" ? Math.max(reign.op, ctx.durable.plan?.op ?? 0) : nextOp(ctx);
+  dropUnopenedSets(ctx, { epoch, primary });
   const host = ctx.live.hosts[primary];
   emit(ctx, {
     kind: "reign-ended",
@@ -69,12 +69,12 @@ export function endReign(
     cause: proof === "released" ? (host?.poll.releaseCause ?? "none") : "none",
     ...(host && { silentMs: ctx.live.at - host.handledAt }),
   });
-  tellMissingPromise(ctx, { epoch, primary });
-  keepLastPosition(ctx, { epoch, primary });
+  emitMissingPromise(ctx, { epoch, primary });
+  storeLastPosition(ctx, { epoch, primary });
   markOldPrimary(ctx, primary, cause, proof);
-  noteOrderlyEnd(ctx, reigned, cause);
+  recordOrderlyEnd(ctx, reign, cause);
   const byOperator = isOperatorsFailover(ctx, cause);
-  const refusal = whyNobodySucceeds(ctx, cause) ?? whyWait(ctx, { epoch, deposed: primary, cause, byOperator });
+  const refusal = whyPolicyForbidsElection(ctx, cause) ?? whyWait(ctx, { epoch, deposed: primary, cause, byOperator });
   if (refusal !== null) {
     if (ctx.durable.plan?.kind === "recover") abandonRecovery(ctx, ctx.durable.plan);
     // An operator's `fail`, `shun` or `offline` was meant to end this reign, and has succeeded. Any other operation has
@@ -85,13 +85,13 @@ export function endReign(
       epoch,
       deposed: primary,
       op,
-      proof: provenBy(ctx, epoch, proof),
+      proof: effectiveProof(ctx, epoch, proof),
       cause,
       code: refusal,
       welcomed: null,
     });
   }
-  carryOperationOn(ctx, op, { cause, byOperator });
+  continueOrReplaceOperation(ctx, op, { cause, byOperator });
   emit(ctx, { kind: "failover-started", op, epoch, deposed: primary, cause }, op);
   const { policy } = ctx.durable;
   setPhase(ctx, {
@@ -99,7 +99,7 @@ export function endReign(
     epoch,
     deposed: primary,
     op,
-    proof: provenBy(ctx, epoch, proof),
+    proof: effectiveProof(ctx, epoch, proof),
     cause,
     salvage: { kind: "none" },
     inquiry,
@@ -116,17 +116,17 @@ export function endReign(
  * Stores the old primary's last position with its lease, so that the loss can be measured even after the coordinator
  * restarts.
  */
-function keepLastPosition(ctx: StepContext, { epoch, primary }: { epoch: number; primary: MemberName }): void {
+function storeLastPosition(ctx: StepContext, { epoch, primary }: { epoch: number; primary: MemberName }): void {
   const server = ctx.live.hosts[primary]?.poll.server;
   const { lease } = ctx;
   if (!server?.position || lease?.epoch !== epoch || lease.member !== primary) return;
   if (lease.position !== null && comparePositions(server.position, lease.position) !== "covers") return;
   const { paddingEnd: _, ...granted } = lease;
-  ctx.lease = { ...granted, position: server.position, ...paddingOf(server.health) };
+  ctx.lease = { ...granted, position: server.position, ...pickPadding(server.health) };
 }
 
 /** If the primary stopped because a member gave it no promise, this logs which member. Spec: ALONE-7 */
-function tellMissingPromise(ctx: StepContext, { epoch, primary }: { epoch: number; primary: MemberName }): void {
+function emitMissingPromise(ctx: StepContext, { epoch, primary }: { epoch: number; primary: MemberName }): void {
   const troubles = ctx.live.hosts[primary]?.poll.server?.health.troubles ?? [];
   const missing = troubles.find(({ code }) => code === "promise-missing");
   if (missing) emit(ctx, { kind: "promise-missing", epoch, member: primary, detail: missing.detail });
@@ -140,8 +140,8 @@ function whyWait(
   ctx: StepContext,
   ended: { epoch: number; deposed: MemberName; cause: FailoverCause; byOperator: boolean },
 ): AbortCode | null {
-  const isAsked = ended.byOperator || CONSEQUENCES[ended.cause].isPlanned;
-  const awaited = isAsked ? [] : membersAwaited(ctx, ended);
+  const isRequested = ended.byOperator || CONSEQUENCES[ended.cause].isPlanned;
+  const awaited = isRequested ? [] : listAwaitedMembers(ctx, ended);
   if (awaited.length === 0) return null;
   emit(ctx, { kind: "members-awaited", members: awaited, forMs: ctx.durable.settings.bootWaitMs });
   return "members-awaited";
@@ -149,7 +149,7 @@ function whyWait(
 
 /** Whether an operator has asked for this failover. Then neither the failover budget nor the loss limit applies. */
 function isOperatorsFailover({ durable: { operation } }: StepContext, cause: FailoverCause): boolean {
-  if (operation?.requestedBy !== "operator" || CONSEQUENCES[cause].overtakesOperator) return false;
+  if (operation?.requestedBy !== "operator" || CONSEQUENCES[cause].overridesOperator) return false;
   return operation.kind === "failover" || operation.kind === "datasource-fail";
 }
 
@@ -157,7 +157,7 @@ function isOperatorsFailover({ durable: { operation } }: StepContext, cause: Fai
  * Handles a switch that is under way when a reign ends: it continues, is undone, or gives way to a failover. Returns
  * the cause for the election. Spec: SWITCH-6
  */
-function causeWithin(ctx: StepContext, primary: MemberName, cause: FailoverCause): FailoverCause {
+function resolveSwitch(ctx: StepContext, primary: MemberName, cause: FailoverCause): FailoverCause {
   const { plan } = ctx.durable;
   if (plan?.kind !== "switch" || cause === "switch") return cause;
   const { op } = plan;
@@ -175,7 +175,7 @@ function causeWithin(ctx: StepContext, primary: MemberName, cause: FailoverCause
   else if (step.kind !== "undoing")
     emit(ctx, { kind: "switch-rolled-back", op, member: plan.primary, step: step.kind, code: "primary-lost" }, op);
   const isCancelled = step.kind === "undoing" && step.code === "cancelled";
-  if (isCancelled && mayBeAtWork(ctx, plan)) noteUnconfirmed(ctx, [plan.primary], "work");
+  if (isCancelled && mayBeBusyWithSwitch(ctx, plan)) recordUnconfirmedHosts(ctx, [plan.primary], "work");
   // A switch that was being undone keeps its own failure code, unless it failed before it blocked any session. That
   // failure was probably the first sign of the primary's end.
   const isExplained = step.kind === "undoing" && (isCancelled || step.isOpen !== true);
@@ -187,7 +187,11 @@ function causeWithin(ctx: StepContext, primary: MemberName, cause: FailoverCause
  * Ends the operation under way and begins a new one, unless the election is part of the same failover or switch. Agents
  * refuse commands of the older operation from then on. Spec: POLICY-7, SWITCH-6
  */
-function carryOperationOn(ctx: StepContext, op: number, by: { cause: FailoverCause; byOperator: boolean }): void {
+function continueOrReplaceOperation(
+  ctx: StepContext,
+  op: number,
+  by: { cause: FailoverCause; byOperator: boolean },
+): void {
   const { operation, plan } = ctx.durable;
   const { cause, byOperator } = by;
   const next = CONSEQUENCES[cause].operation;

@@ -5,14 +5,14 @@
 import type { MemberName } from "../../../domain/names.ts";
 import { comparePositions, coversPosition, type Position } from "../../../domain/position.ts";
 import { isIntactSince } from "../durability/sync-sets.ts";
-import { logTrouble } from "../identity/lost-log.ts";
+import { findLogProblem } from "../identity/lost-log.ts";
 import { demotedPosition } from "../operations/demotion.ts";
 import type { ClusterState, PhaseOf } from "../state.ts";
 
-type Electing = PhaseOf<"collecting">;
+type Collecting = PhaseOf<"collecting">;
 
 /** Whether this member has received the old primary's log up to its end. Spec: FREEZE-4 */
-export function hasWholeLog(state: ClusterState, phase: Electing, name: MemberName): boolean {
+export function hasCompleteLog(state: ClusterState, phase: Collecting, name: MemberName): boolean {
   const [end, host] = [finalPosition(state, phase), state.live.hosts[name]];
   const server = host?.poll.server;
   if (end === null || !host || !server?.position) return false;
@@ -26,18 +26,19 @@ export function hasWholeLog(state: ClusterState, phase: Electing, name: MemberNa
  * Returns the end of the old primary's log. Returns null unless its agent saw the server stop and has read that log,
  * and nothing suggests that the log was once longer.
  */
-function finalPosition(state: ClusterState, { proof, epoch, deposed }: Electing): Position | null {
+function finalPosition(state: ClusterState, { proof, epoch, deposed }: Collecting): Position | null {
   const { durable, live } = state;
   const poll = live.hosts[deposed]?.poll;
   const { report, position, tail } = poll?.server ?? {};
   const end = report?.state === "stopped" ? position && tail && { ...position, lsn: tail.lsn } : demotedPosition(state);
   if (proof !== "released" || !end) return null;
-  const wasWatched = poll?.releaseCause === "server-died" || poll?.releaseCause === "commanded";
+  const wasStopObserved = poll?.releaseCause === "server-died" || poll?.releaseCause === "commanded";
   // If the member never opened, its binary log lacks the transactions that were only in its relay log.
   const wasOpen = poll?.ownEpoch === epoch && durable.reigns.some((reign) => reign.epoch === epoch && reign.opened);
   const isExceeded = Object.values(live.hosts).some(
     ({ poll: { server } }) => server?.position && comparePositions(server.position, end) === "covers",
   );
-  const isIntact = isIntactSince(durable, { primary: deposed, epoch }) && !logTrouble(state, deposed) && !isExceeded;
-  return wasWatched && wasOpen && isIntact ? end : null;
+  const isIntact =
+    isIntactSince(durable, { primary: deposed, epoch }) && !findLogProblem(state, deposed) && !isExceeded;
+  return wasStopObserved && wasOpen && isIntact ? end : null;
 }

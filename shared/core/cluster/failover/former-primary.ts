@@ -7,21 +7,21 @@ import { isInRecovery } from "../../../domain/messages.ts";
 import { isSetByOperator, type StateReason } from "../../../domain/datasource.ts";
 import type { MemberName } from "../../../domain/names.ts";
 import { comparePositions } from "../../../domain/position.ts";
-import { hasDiverged, isHeard } from "../datasources.ts";
+import { hasDiverged, isReporting } from "../datasources.ts";
 import { hasLostLog } from "../identity/lost-log.ts";
 import { hasDuplicateAgent } from "../identity/duplicate-agents.ts";
 import { type StepContext, member, setMember, setState } from "../context.ts";
 
 /** These reasons only say that the member was unavailable. Every other reason names a fault that needs a fix. */
-const MERELY_GONE: ReadonlySet<StateReason["kind"]> = new Set([
+const UNAVAILABLE_REASONS: ReadonlySet<StateReason["kind"]> = new Set([
   "dataserver-stopped",
   "manager-stopped",
   "failsafe-shun",
 ]);
 
 /** Sets the old primary's role and state. This is called when `successor` is first seen open. Spec: STATE-4 */
-export function retire(ctx: StepContext, name: MemberName, successor: MemberName): void {
-  if (!mayReturnByItself(ctx, name)) {
+export function retireOldPrimary(ctx: StepContext, name: MemberName, successor: MemberName): void {
+  if (!mayRejoinAsReplica(ctx, name)) {
     const isKeptOut = isSetByOperator(member(ctx, name).reason);
     setState(ctx, name, "shunned", { kind: "failed-over-to", to: successor });
     if (isKeptOut) setMember(ctx, name, { isKeptOut });
@@ -31,11 +31,12 @@ export function retire(ctx: StepContext, name: MemberName, successor: MemberName
   setState(ctx, name, "offline", { kind: "none" });
 }
 
-function mayReturnByItself(ctx: StepContext, name: MemberName): boolean {
+function mayRejoinAsReplica(ctx: StepContext, name: MemberName): boolean {
   const { policy, reigns } = ctx.durable;
   const host = ctx.live.hosts[name];
   const server = host?.poll.server;
-  if (policy !== "automatic" || !MERELY_GONE.has(member(ctx, name).reason.kind) || !isHeard(ctx, name)) return false;
+  if (policy !== "automatic" || !UNAVAILABLE_REASONS.has(member(ctx, name).reason.kind) || !isReporting(ctx, name))
+    return false;
   if (!server?.position || server.isDamaged || hasDuplicateAgent(ctx, name) || hasLostLog(ctx, name)) return false;
   // The reported position is the start of the shutdown checkpoint. Only a successor whose log goes beyond it has that
   // record too.

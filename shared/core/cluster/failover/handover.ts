@@ -7,7 +7,7 @@ import type { StepContext } from "../context.ts";
 import type { SwitchFailure } from "../events.ts";
 import { demotedPosition, isDemoted } from "../operations/demotion.ts";
 import type { ClusterState, PhaseOf, SwitchPlan } from "../state.ts";
-import { hasWholeLog } from "./final-log.ts";
+import { hasCompleteLog } from "./final-log.ts";
 
 /**
  * How long the primary's clean shutdown may take, once the target has its log. After that the agent stops it by force,
@@ -20,7 +20,7 @@ export const STOP_TIMEOUT_MS = 3_000;
  * of the log is known only after a clean shutdown. Returns `unread` while the agent is still looking for it in the log.
  * Spec: SWITCH-4
  */
-export function judgeHandover(
+export function evaluateHandover(
   state: ClusterState,
   { primary, target }: SwitchPlan,
 ): "complete" | "waiting" | "unread" | SwitchFailure {
@@ -31,17 +31,17 @@ export function judgeHandover(
   if (!stopped) return "stop-not-clean";
   if (isDemoted(state)) return successor && hasAllOfDemoted(state, successor) ? "complete" : "waiting";
   if (stopped.position === null || stopped.shutdownLsn === null)
-    return isStillRead(stopped) ? "unread" : "stop-not-clean";
+    return isLogBeingRead(stopped) ? "unread" : "stop-not-clean";
   if (!successor?.position) return "waiting";
   const end: Position = { ...stopped.position, lsn: stopped.shutdownLsn };
   const { phase } = state.durable;
   const isFinal =
-    successor.receiver.state !== "streaming" || (phase.kind === "collecting" && hasWholeLog(state, phase, target));
+    successor.receiver.state !== "streaming" || (phase.kind === "collecting" && hasCompleteLog(state, phase, target));
   return isFinal && comparePositions(successor.position, end) === "covers" ? "complete" : "waiting";
 }
 
 /** Records where the old primary's log ended at its clean stop. That is needed if the switch is undone. */
-export function noteSwitchEnd(ctx: StepContext, { op, primary }: SwitchPlan, epoch: Epoch): void {
+export function recordSwitchEnd(ctx: StepContext, { op, primary }: SwitchPlan, epoch: Epoch): void {
   const stopped = ctx.live.hosts[primary]?.poll.server;
   const position = stopped?.shutdownLsn ? stopped.position : demotedPosition(ctx);
   if (position) ctx.live = { ...ctx.live, switchEnd: { op, epoch, position } };
@@ -51,7 +51,7 @@ export function noteSwitchEnd(ctx: StepContext, { op, primary }: SwitchPlan, epo
  * Records that the new epoch's primary has all the log of the switch's old primary. Only then may connectors move their
  * saved sessions to it. Spec: KEEP-4
  */
-export function noteHeir(ctx: StepContext, { cause, epoch }: PhaseOf<"collecting">, winner: MemberName): void {
+export function recordHandover(ctx: StepContext, { cause, epoch }: PhaseOf<"collecting">, winner: MemberName): void {
   const [{ switchEnd }, position] = [ctx.live, ctx.live.hosts[winner]?.poll.server?.position];
   const end = switchEnd?.op === ctx.durable.plan?.op ? switchEnd : null;
   const from = cause === "switch" ? epoch : end && position && coversPosition(position, end.position) && end.epoch;
@@ -78,6 +78,6 @@ function hasAllOfDemoted(state: ClusterState, { position }: MemberServerReport):
 /**
  * Whether the agent is still reading its stopped server's log. Without a shutdown checkpoint, only that finds the end.
  */
-export function isStillRead({ report, isWhole }: MemberServerReport): boolean {
+export function isLogBeingRead({ report, isWhole }: MemberServerReport): boolean {
   return report.state === "stopped" && !isWhole;
 }

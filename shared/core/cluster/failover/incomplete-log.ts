@@ -19,7 +19,7 @@ const UNFLUSHED: Record<string, string> = {
 const LOG_STOPPED = "it had stopped writing its binary log";
 
 /** Stores such a setting while the primary runs, because it can no longer be asked once it has died. */
-export function noteIncompleteLog(ctx: StepContext, { host, server, attempted: epoch }: Poll): void {
+export function recordIncompleteLog(ctx: StepContext, { host, server, attempted: epoch }: Poll): void {
   const { phase, incompleteLog: known } = ctx.durable;
   if (!server || phase.kind === "founding" || epoch !== phase.epoch) return;
   if (host !== ("deposed" in phase ? phase.deposed : phase.primary)) return;

@@ -4,7 +4,7 @@
  */
 import { isSetByOperator } from "../../../domain/datasource.ts";
 import type { LocalReign, Poll } from "../../../domain/messages.ts";
-import { wentThrough } from "../../../domain/position.ts";
+import { includesTimeline } from "../../../domain/position.ts";
 import { type Reign, TIMELINE_LEEWAY } from "../../../domain/reign.ts";
 import {
   beginOperation,
@@ -18,26 +18,26 @@ import {
   type StepContext,
 } from "../context.ts";
 import { interruptDurability } from "../durability/change.ts";
-import { openSet } from "../durability/sync-sets.ts";
+import { recordOpeningSet } from "../durability/sync-sets.ts";
 import { removeFromElectorate } from "../lease/electorate.ts";
 import { restartExpiryWait } from "../lease/lease.ts";
 import { abandonRecovery } from "../operations/recovery.ts";
-import { isRestoring, leaseReportedBy, voucherOf } from "../voucher.ts";
+import { isRestoring, leaseReportedBy, buildVoucher } from "../voucher.ts";
 import { markForReclone } from "./restored-coordinator.ts";
 
 /**
  * Adds the epochs that the agent started by itself to the table of reigns. A member whose promise the operator has
  * waived is removed from the electorate, because the primary writes without it.
  */
-export function noteLocalOrders(ctx: StepContext, poll: Poll): void {
+export function recordLocalDecisions(ctx: StepContext, poll: Poll): void {
   const { host, localReigns, waived = [] } = poll;
   if (poll.server === null) return;
-  if (localReigns && !isRestoring(ctx)) noteReigns(ctx, poll, localReigns);
+  if (localReigns && !isRestoring(ctx)) recordLocalReigns(ctx, poll, localReigns);
   if (ctx.lease?.member !== host || ctx.lease.epoch !== poll.attempted || poll.released >= poll.attempted) return;
   for (const name of waived) if (name !== host) removeFromElectorate(ctx, name);
 }
 
-function noteReigns(ctx: StepContext, poll: Poll, reported: LocalReign[]): void {
+function recordLocalReigns(ctx: StepContext, poll: Poll, reported: LocalReign[]): void {
   const isKnown = ({ epoch }: LocalReign): boolean => {
     const known = ctx.durable.reigns[epoch - 1];
     return known?.isLocal === true && known.member === poll.host;
@@ -48,10 +48,10 @@ function noteReigns(ctx: StepContext, poll: Poll, reported: LocalReign[]): void 
   // If another member was given an epoch meanwhile, this member has diverged. Its writes are then reported and saved
   // like those of any diverged member, and it must be cloned again.
   if (!mayContinue(ctx, poll, unknown)) return markForReclone(ctx, poll.host, newest.epoch);
-  endWork(ctx);
+  endRunningOperation(ctx);
   const op = nextOp(ctx);
   beginOperation(ctx, op, "reopening", true);
-  for (const reign of unknown) enter(ctx, poll, reign, op);
+  for (const reign of unknown) addReign(ctx, poll, reign, op);
   const { epoch, timeline } = newest;
   // An epoch that is not released yet starts as not opened, so that the usual code sees it open and completes the
   // operation.
@@ -88,7 +88,7 @@ function noteReigns(ctx: StepContext, poll: Poll, reported: LocalReign[]): void 
 function mayContinue(ctx: StepContext, { host, attempted }: Poll, reigns: LocalReign[]): boolean {
   const { durable } = ctx;
   const last = attempted - reigns.length;
-  const maxTimeline = voucherOf(durable).timeline + TIMELINE_LEEWAY;
+  const maxTimeline = buildVoucher(durable).timeline + TIMELINE_LEEWAY;
   if (!reigns.every(({ epoch, timeline }, index) => epoch === last + index + 1 && timeline <= maxTimeline))
     return false;
   if (last < 1 || last > durable.epoch || attempted < durable.epoch || durable.watch) return false;
@@ -99,7 +99,7 @@ function mayContinue(ctx: StepContext, { host, attempted }: Poll, reigns: LocalR
     .every((reign) => reign.member === host && (reign.epoch === last || !reign.opened));
 }
 
-function endWork(ctx: StepContext): void {
+function endRunningOperation(ctx: StepContext): void {
   const { plan } = ctx.durable;
   interruptDurability(ctx, "primary-lost");
   if (plan?.kind === "recover") abandonRecovery(ctx, plan);
@@ -107,16 +107,16 @@ function endWork(ctx: StepContext): void {
   endOperation(ctx, ctx.durable.operation?.kind === "reopening" ? "" : "promotion-failed");
 }
 
-function enter(ctx: StepContext, { host, server }: Poll, local: LocalReign, op: number): void {
+function addReign(ctx: StepContext, { host, server }: Poll, local: LocalReign, op: number): void {
   const { epoch } = local;
   const { reigns } = ctx.durable;
-  const minted = { epoch, member: host, parent: epoch - 1, proof: "released" } as const;
-  const opened = !!server?.position && wentThrough(server.position, local.timeline);
+  const created = { epoch, member: host, parent: epoch - 1, proof: "released" } as const;
+  const opened = !!server?.position && includesTimeline(server.position, local.timeline);
   // If the coordinator had already started an epoch with this number, its start time is kept, because members' vouchers
   // contain it.
   const mintedWallMs = reigns[epoch - 1]?.mintedWallMs ?? ctx.live.wallMs;
-  const reign: Reign = { ...local, ...minted, opened, isLocal: true, isLossless: true, mintedWallMs };
+  const reign: Reign = { ...local, ...created, opened, isLocal: true, isLossless: true, mintedWallMs };
   ctx.durable = { ...ctx.durable, epoch, reigns: reigns.toSpliced(epoch - 1, 1, reign) };
-  openSet(ctx, minted);
-  emit(ctx, { kind: "epoch-minted", ...minted, op }, op);
+  recordOpeningSet(ctx, created);
+  emit(ctx, { kind: "epoch-minted", ...created, op }, op);
 }

@@ -1,11 +1,11 @@
 /** Measures how much of the old primary's log a successor lacks. */
-import { type Padding, paddingOf } from "../../../domain/messages.ts";
+import { type Padding, pickPadding } from "../../../domain/messages.ts";
 import type { MemberName } from "../../../domain/names.ts";
 import { commonPoint, comparePositions, logBeyond, lsnDistance, type Position } from "../../../domain/position.ts";
-import { lossLimitOf } from "../../../domain/settings.ts";
+import { getLossLimit } from "../../../domain/settings.ts";
 import { isProtected, missingQuorums } from "../durability/sync-sets.ts";
 import type { ClusterState, PhaseOf } from "../state.ts";
-import { isLackingUnlogged, unloggedOf } from "../unlogged.ts";
+import { isLackingUnlogged, countUnlogged } from "../unlogged.ts";
 import type { Candidate } from "./candidates.ts";
 import { whyLogIsIncomplete } from "./incomplete-log.ts";
 
@@ -27,13 +27,13 @@ export function possibleLoss(
   { best, candidates }: { best: Candidate; candidates: Candidate[] },
 ): number | null {
   const names = candidates.map(({ member }) => member);
-  const isRead = missingQuorums(state, names).length === 0 && !mayBeOutdated(state);
-  if (isRead && isProtected(state)) return null;
-  const lost = logLost(state, best, { candidates, deposed });
+  const hasReadQuorums = missingQuorums(state, names).length === 0 && !mayBeOutdated(state);
+  if (hasReadQuorums && isProtected(state)) return null;
+  const lost = measureLostLog(state, best, { candidates, deposed });
   const wasOpen = state.durable.reigns.some((reign) => reign.epoch === epoch && reign.opened);
   const isEndKnown = wasOpen && proof === "released" && state.live.hosts[deposed]?.poll.server?.isWhole === true;
   if (whyLogIsIncomplete(state, { deposed, epoch }) !== undefined) return lost;
-  return isRead && isEndKnown && lost === 0 ? null : lost;
+  return hasReadQuorums && isEndKnown && lost === 0 ? null : lost;
 }
 
 /**
@@ -43,21 +43,21 @@ export function possibleLoss(
  * - each other candidate. Only a forced winner can lack log of one of those.
  * Spec: CHOOSE-6 Spec: CHOOSE-6
  */
-export function logLost(
+export function measureLostLog(
   ctx: ClusterState,
   winner: Candidate,
   { candidates, deposed }: { candidates: Candidate[]; deposed: MemberName },
 ): number {
-  const heard = deposed === winner.member ? undefined : ctx.live.hosts[deposed]?.poll.server;
+  const reported = deposed === winner.member ? undefined : ctx.live.hosts[deposed]?.poll.server;
   const known: LogEnd[] = [
-    { position: heard?.position ?? null, ...paddingOf(heard?.health) },
-    { position: ctx.lease?.position ?? null, ...paddingOf(ctx.lease) },
+    { position: reported?.position ?? null, ...pickPadding(reported?.health) },
+    { position: ctx.lease?.position ?? null, ...pickPadding(ctx.lease) },
     ...Object.values(ctx.durable.identities).map(({ lost }) => ({ position: lost, paddingBytes: 0 })),
   ];
-  const others = candidates.map(({ position }) => logLacking(winner.position, position));
+  const others = candidates.map(({ position }) => measureMissingLog(winner.position, position));
   return Math.max(
-    unloggedOf(ctx, winner.member),
-    ...known.map((end) => recordsLacking(winner.position, end)),
+    countUnlogged(ctx, winner.member),
+    ...known.map((end) => measureMissingRecords(winner.position, end)),
     ...others,
   );
 }
@@ -67,7 +67,7 @@ export function logLost(
  * unknown, any loss does.
  */
 export function isBeyondLimit(state: ClusterState, position: Position, lost: number): boolean {
-  return lost > (isLackingUnlogged(state, position) ? 0 : lossLimitOf(state.durable.settings, position.engine).bytes);
+  return lost > (isLackingUnlogged(state, position) ? 0 : getLossLimit(state.durable.settings, position.engine).bytes);
 }
 
 /** The end of a log, and the padding before it that holds no records and so cannot be lost. */
@@ -75,14 +75,14 @@ interface LogEnd extends Padding {
   position: Position | null;
 }
 
-function recordsLacking(own: Position, { position, paddingBytes, paddingEnd }: LogEnd): number {
+function measureMissingRecords(own: Position, { position, paddingBytes, paddingEnd }: LogEnd): number {
   if (position === null || comparePositions(position, own) !== "covers") return 0;
-  const lackingUpTo = (lsn: string): number => Math.max(0, Number(lsnDistance(lsn, own.lsn)));
-  return lackingUpTo(position.lsn) - Math.min(paddingBytes, lackingUpTo(paddingEnd ?? position.lsn));
+  const missingUpTo = (lsn: string): number => Math.max(0, Number(lsnDistance(lsn, own.lsn)));
+  return missingUpTo(position.lsn) - Math.min(paddingBytes, missingUpTo(paddingEnd ?? position.lsn));
 }
 
 /** Returns how far `other` goes beyond the last point that both logs share. */
-function logLacking(own: Position, other: Position): number {
+function measureMissingLog(own: Position, other: Position): number {
   const common = commonPoint(own, other);
   return common === null ? 0 : logBeyond(other, common);
 }

@@ -1,8 +1,8 @@
 /** The point of no return: starts an epoch for one member, with the proof that the one before is over. */
 import type { MemberName } from "../../../domain/names.ts";
-import { withoutOwn } from "../../../domain/position.ts";
+import { withoutLocalWrites } from "../../../domain/position.ts";
 import { type ProofKind, nextTimeline } from "../../../domain/reign.ts";
-import { openSet } from "../durability/sync-sets.ts";
+import { recordOpeningSet } from "../durability/sync-sets.ts";
 import { type StepContext, emit, setPhase } from "../context.ts";
 
 interface NewEpoch {
@@ -15,7 +15,7 @@ interface NewEpoch {
 }
 
 /** The highest timeline that any member has reported, even one that a server got when it was promoted by hand. */
-function timelineSeen({ durable, live }: StepContext): number {
+function findHighestTimeline({ durable, live }: StepContext): number {
   return Math.max(live.timelineSeen, ...Object.values(durable.identities).map(({ timeline }) => timeline));
 }
 
@@ -28,21 +28,22 @@ export function startEpoch(ctx: StepContext, next: NewEpoch): void {
   const { op, how, proof, parent } = next;
   const position = ctx.live.hosts[next.member]?.poll.server?.position;
   if (!position) throw new Error(`no position of ${next.member} to start an epoch from`);
-  const timeline = how === "adopt" ? position.timeline : nextTimeline(ctx.durable.reigns, position, timelineSeen(ctx));
+  const timeline =
+    how === "adopt" ? position.timeline : nextTimeline(ctx.durable.reigns, position, findHighestTimeline(ctx));
   const reignEntry = {
     epoch,
     member: next.member,
     parent,
     proof,
     // Writes that someone made directly on this replica become part of the new reign, so the fork point is before them.
-    fork: how === "adopt" ? null : withoutOwn(position),
+    fork: how === "adopt" ? null : withoutLocalWrites(position),
     timeline,
     opened: false,
     ...(next.isLossless === true && { isLossless: true as const }),
     mintedWallMs: ctx.live.wallMs,
   };
   ctx.durable = { ...ctx.durable, epoch, reigns: [...ctx.durable.reigns, reignEntry] };
-  openSet(ctx, { epoch, member: next.member });
+  recordOpeningSet(ctx, { epoch, member: next.member });
   emit(ctx, { kind: "epoch-minted", epoch, member: next.member, parent, proof, op }, op);
   setPhase(ctx, {
     kind: "reigning",

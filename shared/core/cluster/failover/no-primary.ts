@@ -1,30 +1,36 @@
 /** The phase `vacant`: the dataservice has no primary. This decides when another election is tried. */
 import { isSetByOperator } from "../../../domain/datasource.ts";
 import type { MemberName } from "../../../domain/names.ts";
-import { candidatesOf, choose, eligibleMembers, ineligible, presentCandidates } from "./candidates.ts";
+import {
+  buildCandidates,
+  chooseMostAdvanced,
+  eligibleMembers,
+  whyIneligible,
+  presentCandidates,
+} from "./candidates.ts";
 import { emitCandidates } from "./election.ts";
 import { markFailedUnlessMaintenance } from "./old-primary.ts";
 import { hasReleased } from "../identity/duplicate-agents.ts";
 import type { FailoverCause } from "../events.ts";
 import type { EndProof, OperationRecord, PhaseOf } from "../state.ts";
-import { mayAskAgain, needsInquiry } from "./inquiry.ts";
-import { membersAwaited } from "./outage.ts";
-import { isOfTime, provenBy } from "../lease/promises.ts";
+import { mayInquireAgain, needsInquiry } from "./inquiry.ts";
+import { listAwaitedMembers } from "./outage.ts";
+import { isProofByTimeout, effectiveProof } from "../lease/promises.ts";
 import { missingQuorums } from "../durability/sync-sets.ts";
 import { type StepContext, emit, beginOperation, member, nextOp, setPhase } from "../context.ts";
-import { isBeyondLimit, logLost } from "./loss.ts";
+import { isBeyondLimit, measureLostLog } from "./loss.ts";
 import { mayWin } from "../sites.ts";
 
 /** Starts another election as soon as a member can be elected, unless an operator has to decide first. Spec: STATE-5 */
-export function watchNoPrimary(ctx: StepContext, phase: PhaseOf<"vacant">): void {
+export function advanceVacant(ctx: StepContext, phase: PhaseOf<"vacant">): void {
   // MAINTENANCE changes no member's state, so the old primary may still be ONLINE. It is marked once that policy has
   // ended.
   if (member(ctx, phase.deposed).state === "online") markFailedUnlessMaintenance(ctx, phase.deposed, phase);
   const next = nextAttempt(ctx, phase);
-  if (next) retrySuccession(ctx, phase, { kind: "failover", byOperator: false, isForced: false, ...next });
+  if (next) retryElection(ctx, phase, { kind: "failover", byOperator: false, isForced: false, ...next });
 }
 
-interface Attempt {
+interface ElectionAttempt {
   kind: OperationRecord["kind"];
   target: MemberName | null;
   cause: FailoverCause;
@@ -37,18 +43,18 @@ interface Attempt {
 function nextAttempt(
   ctx: StepContext,
   phase: PhaseOf<"vacant">,
-): (Pick<Attempt, "target" | "cause"> & Partial<Attempt>) | null {
+): (Pick<ElectionAttempt, "target" | "cause"> & Partial<ElectionAttempt>) | null {
   const { policy } = ctx.durable;
   const { deposed, welcomed } = phase;
   if (welcomed !== null && !isSetByOperator(member(ctx, welcomed).reason)) {
-    const isReady = ineligible(ctx, { ...phase, target: welcomed, isForced: true }, welcomed) === null;
+    const isReady = whyIneligible(ctx, { ...phase, target: welcomed, isForced: true }, welcomed) === null;
     const byForce = { target: welcomed, cause: "retry", byOperator: true, isForced: true } as const;
     return policy === "automatic" && isReady ? byForce : null;
   }
-  if (policy !== "automatic") return holdersReturn(ctx, phase);
+  if (policy !== "automatic") return planReopening(ctx, phase);
   const nowReleased = hasReleased(ctx, { epoch: phase.epoch, primary: deposed }) && phase.proof !== "released";
-  const isOutdated = phase.code === "upstream-writable" && (nowReleased || mayAskAgain(ctx, phase));
-  if (needsPerson(ctx, phase) && !isOutdated) return null;
+  const isOutdated = phase.code === "upstream-writable" && (nowReleased || mayInquireAgain(ctx, phase));
+  if (isStillBlocked(ctx, phase) && !isOutdated) return null;
   return eligibleMembers(ctx, phase).length > 0 ? { target: null, cause: "retry" } : null;
 }
 
@@ -56,7 +62,10 @@ function nextAttempt(
  * Outside AUTOMATIC only the old primary is reopened: in MAINTENANCE once an operator has started its server, and in
  * MANUAL if it had stopped itself at the end of its lease. Spec: POLICY-5, ALONE-3
  */
-function holdersReturn(ctx: StepContext, phase: PhaseOf<"vacant">): Pick<Attempt, "target" | "cause" | "kind"> | null {
+function planReopening(
+  ctx: StepContext,
+  phase: PhaseOf<"vacant">,
+): Pick<ElectionAttempt, "target" | "cause" | "kind"> | null {
   const { deposed, code } = phase;
   const { state, reason } = member(ctx, deposed);
   const isRestart = ctx.durable.policy === "maintenance" && state === "online" && code !== "operators-word";
@@ -64,8 +73,8 @@ function holdersReturn(ctx: StepContext, phase: PhaseOf<"vacant">): Pick<Attempt
   if (!isRestart && !isReturn) return null;
   // `target-not-eligible` may only mean that the old primary was not back in time, so it is tried again. Any other
   // reason that needs an operator would stop the next attempt too.
-  if (code !== "target-not-eligible" && needsPerson(ctx, phase)) return null;
-  if (ineligible(ctx, { ...phase, target: deposed }, deposed) !== null) return null;
+  if (code !== "target-not-eligible" && isStillBlocked(ctx, phase)) return null;
+  if (whyIneligible(ctx, { ...phase, target: deposed }, deposed) !== null) return null;
   return { kind: "reopening", target: deposed, cause: isRestart ? "operator-restart" : "lease-lost" };
 }
 
@@ -73,10 +82,10 @@ function holdersReturn(ctx: StepContext, phase: PhaseOf<"vacant">): Pick<Attempt
  * Whether the reason for which the last election was given up still holds. Some reasons end when a member returns, and
  * others need an operator. Spec: CHOOSE-11, STATE-5
  */
-function needsPerson(ctx: StepContext, phase: PhaseOf<"vacant">): boolean {
+function isStillBlocked(ctx: StepContext, phase: PhaseOf<"vacant">): boolean {
   switch (phase.code) {
     case "members-awaited":
-      return isAwaiting(ctx, phase);
+      return isWaitingForBoot(ctx, phase);
     case "loss-exceeds-limit":
       return isLossBeyondLimit(ctx, phase);
     // Only earlier versions have stored this code. Today an exhausted budget only delays a failover.
@@ -103,22 +112,22 @@ function needsPerson(ctx: StepContext, phase: PhaseOf<"vacant">): boolean {
   }
 }
 
-function isAwaiting(ctx: StepContext, phase: PhaseOf<"vacant">): boolean {
+function isWaitingForBoot(ctx: StepContext, phase: PhaseOf<"vacant">): boolean {
   const isInTime = ctx.live.at - ctx.live.phaseAt < ctx.durable.settings.bootWaitMs;
-  return isInTime && membersAwaited(ctx, phase).length > 0;
+  return isInTime && listAwaitedMembers(ctx, phase).length > 0;
 }
 
 /** Whether the likely successor lacks more log than the limit allows. */
 export function isLossBeyondLimit(ctx: StepContext, phase: Pick<PhaseOf<"vacant">, "epoch" | "deposed">): boolean {
-  const candidates = candidatesOf(ctx, eligibleMembers(ctx, phase), null);
-  const choice = choose(candidates);
+  const candidates = buildCandidates(ctx, eligibleMembers(ctx, phase), null);
+  const choice = chooseMostAdvanced(candidates);
   if (choice.kind !== "chosen") return true;
-  const lost = logLost(ctx, choice.winner, { candidates, deposed: phase.deposed });
+  const lost = measureLostLog(ctx, choice.winner, { candidates, deposed: phase.deposed });
   return isBeyondLimit(ctx, choice.winner.position, lost);
 }
 
 /** Starts another election for a reign whose end is already proved. Returns its operation number. Spec: STATE-5 */
-export function retrySuccession(ctx: StepContext, phase: PhaseOf<"vacant">, attempt: Attempt): number {
+export function retryElection(ctx: StepContext, phase: PhaseOf<"vacant">, attempt: ElectionAttempt): number {
   const op = nextOp(ctx);
   const { epoch, deposed, unanswered } = phase;
   const { kind, cause, target, byOperator, isForced, mayLose = false } = attempt;
@@ -152,16 +161,16 @@ export function retrySuccession(ctx: StepContext, phase: PhaseOf<"vacant">, atte
  */
 function bestProof(ctx: StepContext, { epoch, deposed, proof }: PhaseOf<"vacant">): EndProof {
   if (!hasReleased(ctx, { epoch, primary: deposed })) return proof;
-  const vouched = provenBy(ctx, epoch, "released");
-  return isOfTime(vouched) && proof === "asserted" ? proof : vouched;
+  const released = effectiveProof(ctx, epoch, "released");
+  return isProofByTimeout(released) && proof === "asserted" ? proof : released;
 }
 
 /**
  * An operator who forces the election of another member asserts that the old reign is over. That replaces a proof by
  * timeout, so that promises no longer block the election. Spec: SYNC-7, POLICY-3
  */
-export function assertOver(ctx: StepContext, { epoch, deposed, proof }: PhaseOf<"vacant">): EndProof {
-  if (!isOfTime(proof)) return proof;
+export function assertReignOver(ctx: StepContext, { epoch, deposed, proof }: PhaseOf<"vacant">): EndProof {
+  if (!isProofByTimeout(proof)) return proof;
   emit(ctx, { kind: "reign-ended", epoch, member: deposed, proof: "asserted", cause: "none" });
   return "asserted";
 }

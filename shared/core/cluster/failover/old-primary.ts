@@ -10,9 +10,9 @@ import { type StepContext, member, setState } from "../context.ts";
 export function markOldPrimary(ctx: StepContext, primary: MemberName, cause: FailoverCause, proof: EndProof): void {
   const { reason } = member(ctx, primary);
   if (isSetByOperator(reason)) return;
-  const { leaves } = CONSEQUENCES[cause];
-  if (leaves === null) markFailedUnlessMaintenance(ctx, primary, { cause, proof });
-  else setState(ctx, primary, leaves.state, leaves.reason);
+  const { oldPrimaryState } = CONSEQUENCES[cause];
+  if (oldPrimaryState === null) markFailedUnlessMaintenance(ctx, primary, { cause, proof });
+  else setState(ctx, primary, oldPrimaryState.state, oldPrimaryState.reason);
 }
 
 /** Gives a member the state that an operator asked for. */

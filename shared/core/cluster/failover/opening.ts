@@ -1,16 +1,16 @@
 /** The start of the phase `reigning`: the elected member was told to open its server, and has not been seen writable yet. */
 import { isInRecovery } from "../../../domain/messages.ts";
 import type { MemberName } from "../../../domain/names.ts";
-import { hasReached, isPageBorder } from "../../../domain/position.ts";
-import { seenOpen } from "../../../domain/reign.ts";
-import { hasToApply } from "./candidates.ts";
-import { hearingForMs, hearsNobody, isHeard, isStoppedByHost } from "../datasources.ts";
+import { hasReached, isAtPageBoundary } from "../../../domain/position.ts";
+import { toOpenedReign } from "../../../domain/reign.ts";
+import { hasUnappliedLog } from "./candidates.ts";
+import { reachableForMs, isNoMemberReporting, isReporting, isStoppedByHost } from "../datasources.ts";
 import { refusesAgent } from "../replication.ts";
 import { fencePrimary } from "./end-of-reign.ts";
-import { retire } from "./former-primary.ts";
+import { retireOldPrimary } from "./former-primary.ts";
 import type { PhaseOf, SwitchPlan } from "../state.ts";
 import { isDemoted } from "../operations/demotion.ts";
-import { resultOf } from "../operations/switchover.ts";
+import { findCommandResult } from "../operations/switchover.ts";
 import { type StepContext, emit, endOperation, member, setMember, setPhase, setState, setStep } from "../context.ts";
 
 /** Completes the failover once the new primary is writable. Fences it if its promotion fails or takes too long. Spec: OPEN-8 */
@@ -38,7 +38,7 @@ export function advanceOpening(ctx: StepContext, phase: PhaseOf<"reigning">): vo
   if (mayBeOpenUnreported(ctx, phase)) return;
   // The promotion and its lease travel in a reply. While no poll arrives they cannot be sent, so that time does not count.
   if (ctx.lease?.epoch !== phase.epoch)
-    ctx.live = { ...ctx.live, phaseAt: Math.max(ctx.live.phaseAt, ctx.live.at - hearingForMs(ctx)) };
+    ctx.live = { ...ctx.live, phaseAt: Math.max(ctx.live.phaseAt, ctx.live.at - reachableForMs(ctx)) };
   // An adoption has no timeout, because that server was writable before and stays so until its agent takes over.
   if (phase.how === "promote" && ctx.live.at - ctx.live.phaseAt >= ctx.durable.settings.promoteMs) {
     const { epoch, primary, op } = phase;
@@ -52,12 +52,12 @@ export function advanceOpening(ctx: StepContext, phase: PhaseOf<"reigning">): vo
 function completeOpening(ctx: StepContext, phase: PhaseOf<"reigning">): void {
   const { epoch, primary, op } = phase;
   const position = ctx.live.hosts[primary]?.poll.server?.position ?? null;
-  const readers = resultOf(ctx, primary, { kind: "promote", op })?.transactions;
+  const readers = findCommandResult(ctx, primary, { kind: "promote", op })?.transactions;
   if (readers) emit(ctx, { kind: "readers-terminated", op, member: primary, ...readers }, op);
   emit(ctx, { kind: "primary-opened", epoch, member: primary, op }, op);
   ctx.durable = {
     ...ctx.durable,
-    reigns: ctx.durable.reigns.map((entry) => (entry.epoch === epoch ? seenOpen(entry, position) : entry)),
+    reigns: ctx.durable.reigns.map((entry) => (entry.epoch === epoch ? toOpenedReign(entry, position) : entry)),
   };
   const plan = findSwitchTo(ctx, primary);
   const oldPrimaries = Object.values(ctx.durable.members).filter(
@@ -72,7 +72,7 @@ function completeOpening(ctx: StepContext, phase: PhaseOf<"reigning">): void {
   if (member(ctx, primary).role !== "primary")
     setMember(ctx, primary, { role: "primary", sinceWallMs: ctx.live.wallMs });
   setState(ctx, primary, "online", { kind: "none" });
-  for (const other of oldPrimaries) retire(ctx, other.name, primary);
+  for (const other of oldPrimaries) retireOldPrimary(ctx, other.name, primary);
   const parent = ctx.durable.reigns.find((entry) => entry.epoch === epoch)?.parent ?? 0;
   const previous = ctx.durable.reigns.find((entry) => entry.epoch === parent)?.member;
   setPhase(ctx, { ...phase, opened: true });
@@ -93,7 +93,7 @@ function findSwitchTo(ctx: StepContext, primary: MemberName): SwitchPlan | null 
 /** After a switch the old primary becomes a replica. The step `returning` starts its server, if it was stopped. Spec: SWITCH-7 */
 function returnOldPrimaryAsReplica(ctx: StepContext, plan: SwitchPlan): void {
   const { op, primary } = plan;
-  const stoppedFor = resultOf(ctx, primary, { kind: "fence", op })?.detail;
+  const stoppedFor = findCommandResult(ctx, primary, { kind: "fence", op })?.detail;
   const how = isDemoted(ctx) ? { isDemoted: true as const } : stoppedFor ? { stoppedFor } : {};
   if (!isStoppedByHost(ctx, primary)) emit(ctx, { kind: "prior-primary-returning", op, member: primary, ...how }, op);
   setMember(ctx, primary, { role: "replica", sinceWallMs: ctx.live.wallMs });
@@ -119,7 +119,7 @@ function hasLostElectedLog({ durable, live }: StepContext, { how, epoch, primary
   const { report, position, isWhole } = poll.server;
   if (report.state === "stopped") return true;
   const fork = durable.reigns.at(-1)?.fork;
-  return isWhole && position !== null && !!fork && !isPageBorder(fork) && !hasReached(position, fork);
+  return isWhole && position !== null && !!fork && !isAtPageBoundary(fork) && !hasReached(position, fork);
 }
 
 /** Changes an adoption into a promotion, in the same epoch. A promotion needs a new timeline. */
@@ -139,7 +139,7 @@ function isApplying({ durable, live }: StepContext, { epoch, primary }: PhaseOf<
   // An agent that cannot log in to its server reports no position. It watches the replay process instead, and fails
   // the promotion itself if that hangs.
   const mayHaveMore = isInRecovery(server.report)
-    ? hasToApply(server)
+    ? hasUnappliedLog(server)
     : server.report.state === "unresponsive" && refusesAgent(server);
   return mayHaveMore && sinceMs < durable.settings.recoverMs;
 }
@@ -149,8 +149,8 @@ function isApplying({ durable, live }: StepContext, { epoch, primary }: PhaseOf<
  * no member at all, or if another member has given it a promise: only an open primary asks for those. Spec: OPEN-8
  */
 function mayBeOpenUnreported(ctx: StepContext, { primary, epoch }: PhaseOf<"reigning">): boolean {
-  if (ctx.lease?.epoch !== epoch || isHeard(ctx, primary)) return false;
+  if (ctx.lease?.epoch !== epoch || isReporting(ctx, primary)) return false;
   const hasPromised = (name: MemberName): boolean =>
-    isHeard(ctx, name) && ctx.live.hosts[name]?.poll.promises.some((each) => each.epoch === epoch) === true;
-  return hearsNobody(ctx) || ctx.durable.electorate.members.some(hasPromised);
+    isReporting(ctx, name) && ctx.live.hosts[name]?.poll.promises.some((each) => each.epoch === epoch) === true;
+  return isNoMemberReporting(ctx) || ctx.durable.electorate.members.some(hasPromised);
 }

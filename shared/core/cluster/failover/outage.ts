@@ -4,16 +4,16 @@
  * may have more log. An operator's `failover` ends the wait.
  */
 import type { MemberName } from "../../../domain/names.ts";
-import { ineligible, presentCandidates } from "./candidates.ts";
+import { whyIneligible, presentCandidates } from "./candidates.ts";
 import { CONSEQUENCES } from "./causes.ts";
 import { emit, endOperation, setPhase, type StepContext } from "../context.ts";
-import { isHeard } from "../datasources.ts";
+import { isReporting } from "../datasources.ts";
 import type { AbortCode, Ineligible } from "../events.ts";
 import type { ClusterState, PhaseOf } from "../state.ts";
 import { isProtected, missingQuorums } from "../durability/sync-sets.ts";
 
 /** The reign that has ended. `code` says why there is no primary, once that is known. */
-type Ended = Pick<PhaseOf<"vacant">, "epoch" | "deposed"> & { code?: AbortCode };
+type EndedReign = Pick<PhaseOf<"vacant">, "epoch" | "deposed"> & { code?: AbortCode };
 
 /** These reasons only mean that a member is not back yet. It may become eligible soon. */
 const NOT_BACK: ReadonlySet<Ineligible> = new Set([
@@ -28,8 +28,8 @@ const NOT_BACK: ReadonlySet<Ineligible> = new Set([
 /**
  * Returns the members to wait for. That is none unless all were down, and none once enough are back. Spec: CHOOSE-11
  */
-export function membersAwaited(state: ClusterState, ended: Ended): MemberName[] {
-  if (!wereAllAway(state, ended)) return [];
+export function listAwaitedMembers(state: ClusterState, ended: EndedReign): MemberName[] {
+  if (!wereAllDown(state, ended)) return [];
   // Only members that poll now count, because a report from before the outage does not show that a member is back.
   const eligible = presentCandidates(state, ended);
   // The old primary has every commit that it acknowledged, so nobody else is needed.
@@ -37,8 +37,8 @@ export function membersAwaited(state: ClusterState, ended: Ended): MemberName[] 
   if (isProtected(state) && eligible.length > 0 && missingQuorums(state, eligible).length === 0) return [];
   return state.durable.electorate.members.filter((name) => {
     if (eligible.includes(name)) return false;
-    const why = ineligible(state, ended, name);
-    return !isHeard(state, name) || (why !== null && NOT_BACK.has(why));
+    const why = whyIneligible(state, ended, name);
+    return !isReporting(state, name) || (why !== null && NOT_BACK.has(why));
   });
 }
 
@@ -47,14 +47,14 @@ export function membersAwaited(state: ClusterState, ended: Ended): MemberName[] 
  * happens if a router saw the lease expire, or the old primary's agent was back first. Returns true if it gave up.
  * Spec: CHOOSE-11
  */
-export function awaitMembers(ctx: StepContext, phase: PhaseOf<"collecting">): boolean {
+export function mustWaitForBootingMembers(ctx: StepContext, phase: PhaseOf<"collecting">): boolean {
   const { epoch, deposed, op, proof, cause } = phase;
-  const isAsked = phase.byOperator || phase.target !== null || CONSEQUENCES[cause].isPlanned;
-  if (isAsked || phase.salvage.kind !== "none" || ctx.durable.plan !== null) return false;
+  const isRequested = phase.byOperator || phase.target !== null || CONSEQUENCES[cause].isPlanned;
+  if (isRequested || phase.salvage.kind !== "none" || ctx.durable.plan !== null) return false;
   // The phase `vacant` would lose the record that the old primary's server counts as writable.
   if (phase.unanswered && phase.inquiry.kind === "asking") return false;
   const ended = { epoch, deposed, proof };
-  const members = membersAwaited(ctx, ended);
+  const members = listAwaitedMembers(ctx, ended);
   if (members.length === 0 || !isBooting(ctx)) return false;
   emit(ctx, { kind: "members-awaited", members, forMs: ctx.durable.settings.bootWaitMs });
   endOperation(ctx, "members-awaited");
@@ -65,8 +65,8 @@ export function awaitMembers(ctx: StepContext, phase: PhaseOf<"collecting">): bo
 /** Whether the first member came back less than `bootWaitMs` ago. */
 function isBooting(state: ClusterState): boolean {
   const { members, identities, settings } = state.durable;
-  const heard = Object.keys(members).filter((name) => isHeard(state, name));
-  const sinceMs = state.live.wallMs - Math.min(...heard.map((name) => identities[name]?.startedWallMs ?? 0));
+  const reporting = Object.keys(members).filter((name) => isReporting(state, name));
+  const sinceMs = state.live.wallMs - Math.min(...reporting.map((name) => identities[name]?.startedWallMs ?? 0));
   return sinceMs >= 0 && sinceMs < settings.bootWaitMs;
 }
 
@@ -74,20 +74,20 @@ function isBooting(state: ClusterState): boolean {
  * Whether the old primary is back after such an outage, or is still expected. The election then waits for its position.
  * A restarted coordinator gives it `failoverMs` to report.
  */
-export function isLastAwaited(state: ClusterState, ended: Ended): boolean {
-  const why = ineligible(state, ended, ended.deposed);
+export function isOldPrimaryAwaited(state: ClusterState, ended: EndedReign): boolean {
+  const why = whyIneligible(state, ended, ended.deposed);
   const isUnheard = why === "no-report" && state.live.at < state.durable.settings.failoverMs;
-  return wereAllAway(state, ended) && (why === null || isUnheard);
+  return wereAllDown(state, ended) && (why === null || isUnheard);
 }
 
 /**
  * Whether every agent that reports now has started since the old primary's lease was last extended. If none reports, an
  * outage that was already noticed continues.
  */
-function wereAllAway(state: ClusterState, { epoch, code }: Ended): boolean {
+function wereAllDown(state: ClusterState, { epoch, code }: EndedReign): boolean {
   const { durable, lease } = state;
   if (lease?.epoch !== epoch || lease.grantedWallMs === 0) return false;
-  const heard = Object.keys(durable.members).filter((name) => isHeard(state, name));
-  if (heard.length === 0) return code === "members-awaited";
-  return heard.every((name) => (durable.identities[name]?.startedWallMs ?? 0) > lease.grantedWallMs);
+  const reporting = Object.keys(durable.members).filter((name) => isReporting(state, name));
+  if (reporting.length === 0) return code === "members-awaited";
+  return reporting.every((name) => (durable.identities[name]?.startedWallMs ?? 0) > lease.grantedWallMs);
 }

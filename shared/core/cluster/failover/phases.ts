@@ -14,42 +14,42 @@
  * After it, the only way on is another epoch, with its own proof that this one is over.
  */
 import type { MemberName } from "../../../domain/names.ts";
-import { atWorkMs, collectTimeoutMs } from "./at-work.ts";
-import { heldBackMs } from "./budget.ts";
+import { slowCandidateTimeoutMs, collectTimeoutMs } from "./at-work.ts";
+import { budgetDelayMs } from "./budget.ts";
 import { advanceCollecting } from "./election.ts";
-import { firewallClosesAt, inquiryMs } from "./inquiry.ts";
-import { isHeard, isSilent, isStoppedByHost } from "../datasources.ts";
+import { firewallClosesAt, inquiryTimeoutMs } from "./inquiry.ts";
+import { isReporting, isSilent, isStoppedByHost } from "../datasources.ts";
 import { advanceDurability } from "../durability/change.ts";
-import { emitEmptyElectorate, isElectorateHeard, needsPromises, tendElectorate } from "../lease/electorate.ts";
+import { emitEmptyElectorate, hasElectoratePolledSince, needsPromises, updateElectorate } from "../lease/electorate.ts";
 import { endReign, fencePrimary } from "./end-of-reign.ts";
 import { hasReleased, hasDuplicateAgent } from "../identity/duplicate-agents.ts";
-import { judgeBootstrap } from "./bootstrap.ts";
+import { evaluateBootstrap } from "./bootstrap.ts";
 import { hasLostLog } from "../identity/lost-log.ts";
 import { expiryAt, hasNoExpiry, hasRebooted, isExpired } from "../lease/lease.ts";
 import { startEpoch } from "./new-epoch.ts";
-import { awaitPromises, promisedUntil } from "../lease/promises.ts";
+import { mustWaitForPromises, promisedUntil } from "../lease/promises.ts";
 import type { FailoverCause } from "../events.ts";
 import { advanceRecovery } from "../operations/recovery.ts";
 import { considerRejoin, yieldToOthers } from "../operations/rejoin.ts";
-import { heardAt } from "../silence.ts";
+import { lastPollAt } from "../silence.ts";
 import type { ClusterState, PhaseOf } from "../state.ts";
-import { stallCause } from "./stalled-commit.ts";
+import { findStallCause } from "./stalled-commit.ts";
 import { STOP_TIMEOUT_MS } from "./handover.ts";
 import { advanceSwitch } from "../operations/switchover.ts";
-import { advanceSync, dropNeverBegun, isRevoked, suspect, suspicionAt } from "../durability/sync-sets.ts";
-import { watchNoPrimary } from "./no-primary.ts";
+import { advanceSync, dropUnattemptedSets, isRevoked, updateSuspicion, suspicionAt } from "../durability/sync-sets.ts";
+import { advanceVacant } from "./no-primary.ts";
 import { type StepContext, emit, emitOnce, beginOperation, nextOp } from "../context.ts";
 import { advanceOpening } from "./opening.ts";
 
 /** Advances the phase, and the switch or recovery under way, as far as the current reports and the time allow. */
-export function advance(ctx: StepContext): void {
+export function advanceSuccession(ctx: StepContext): void {
   // One poll can end a reign, elect a successor and start its epoch, so this repeats until nothing changes. The limit
   // turns rules that would loop for ever into an error.
   for (let turn = 0; turn < 16; turn += 1) {
     const { phase, plan, electorate } = ctx.durable;
     advancePhase(ctx);
     advancePlan(ctx);
-    tendElectorate(ctx);
+    updateElectorate(ctx);
     const { durable: now } = ctx;
     if (now.phase === phase && now.plan === plan && now.electorate === electorate) return advanceSyncAndDurability(ctx);
   }
@@ -66,11 +66,11 @@ function advancePhase(ctx: StepContext): void {
     case "deposing":
       return advanceDeposing(ctx, phase);
     case "collecting":
-      dropNeverBegun(ctx, { epoch: phase.epoch, primary: phase.deposed });
+      dropUnattemptedSets(ctx, { epoch: phase.epoch, primary: phase.deposed });
       return advanceCollecting(ctx, phase);
     case "vacant":
-      dropNeverBegun(ctx, { epoch: phase.epoch, primary: phase.deposed });
-      return watchNoPrimary(ctx, phase);
+      dropUnattemptedSets(ctx, { epoch: phase.epoch, primary: phase.deposed });
+      return advanceVacant(ctx, phase);
   }
 }
 
@@ -91,7 +91,7 @@ function advanceSyncAndDurability(ctx: StepContext): void {
 
 /** Starts the first epoch once the reports of all members allow it. Spec: FOUND-2 */
 function advanceFounding(ctx: StepContext, phase: PhaseOf<"founding">): void {
-  const verdict = judgeBootstrap(ctx, phase);
+  const verdict = evaluateBootstrap(ctx, phase);
   if (verdict.kind === "waiting") return;
   if (verdict.kind === "blocked") {
     emitOnce(ctx, { kind: "founding-blocked", why: verdict.why, members: verdict.members });
@@ -109,12 +109,13 @@ function advanceFounding(ctx: StepContext, phase: PhaseOf<"founding">): void {
  */
 function advanceReigning(ctx: StepContext, phase: PhaseOf<"reigning">): void {
   // The primary's agent reports that no process of its server is left. This is how a crash is noticed at once.
-  if (hasReleased(ctx, phase)) return endReign(ctx, phase, "released", causeOfRelease(ctx, phase));
+  if (hasReleased(ctx, phase)) return endReign(ctx, phase, "released", findReleaseCause(ctx, phase));
   // The agent is silent, and its lease has run out. This is how a lost host is noticed.
-  if (hasTimedOut(ctx, phase)) return endReign(ctx, phase, "expired", causeOfExpiry(ctx, phase));
+  if (hasTimedOut(ctx, phase)) return endReign(ctx, phase, "expired", findExpiryCause(ctx, phase));
   // With synchronous replication there is a quicker proof: so many replicas have stopped receiving that the primary can
   // complete no commit. Promises show that it is alive, and then it is left alone.
-  if (isRevoked(ctx, phase) && !awaitPromises(ctx, phase.epoch)) return endReign(ctx, phase, "revoked", "agent-silent");
+  if (isRevoked(ctx, phase) && !mustWaitForPromises(ctx, phase.epoch))
+    return endReign(ctx, phase, "revoked", "agent-silent");
   if (phase.opened) checkOpenPrimary(ctx, phase);
   else advanceOpening(ctx, phase);
 }
@@ -123,8 +124,8 @@ function advanceReigning(ctx: StepContext, phase: PhaseOf<"reigning">): void {
 function checkOpenPrimary(ctx: StepContext, phase: PhaseOf<"reigning">): void {
   // A primary whose data was replaced by an older copy would write on top of a log that lacks acknowledged commits.
   if (hasLostLog(ctx, phase.primary)) return fencePrimary(ctx, phase, "log-lost");
-  const stall = stallCause(ctx, phase);
-  return stall ? fencePrimary(ctx, phase, stall) : suspect(ctx, phase);
+  const stall = findStallCause(ctx, phase);
+  return stall ? fencePrimary(ctx, phase, stall) : updateSuspicion(ctx, phase);
 }
 
 /** Whether time alone proves that the primary has stopped. If a timeout cannot end this reign, that is logged once. */
@@ -141,7 +142,7 @@ function hasTimedOut(ctx: StepContext, phase: PhaseOf<"reigning">): boolean {
   emitEmptyElectorate(ctx, phase);
   if (!needsPromises(ctx, phase)) return false;
   // Otherwise it has stopped, provided that no promise is running, and that the members have had a chance to report one.
-  return !awaitPromises(ctx, epoch) && arePromisesKnown(ctx, phase);
+  return !mustWaitForPromises(ctx, epoch) && arePromisesKnown(ctx, phase);
 }
 
 /**
@@ -150,7 +151,7 @@ function hasTimedOut(ctx: StepContext, phase: PhaseOf<"reigning">): boolean {
  */
 function arePromisesKnown(ctx: StepContext, { primary }: { primary: MemberName }): boolean {
   const { lease, live } = ctx;
-  return !lease || hasRebooted(ctx, lease) || isElectorateHeard(ctx, primary, live.leaseAt + lease.ttlMs);
+  return !lease || hasRebooted(ctx, lease) || hasElectoratePolledSince(ctx, primary, live.leaseAt + lease.ttlMs);
 }
 
 /**
@@ -169,16 +170,16 @@ function reportsValidLease({ live }: StepContext, { primary, epoch }: PhaseOf<"r
  * coordinator was unreachable: the primary has stopped itself, and will return. If others were heard, it has failed.
  * Spec: ALONE-3
  */
-function causeOfExpiry(ctx: StepContext, phase: PhaseOf<"reigning">): FailoverCause {
+function findExpiryCause(ctx: StepContext, phase: PhaseOf<"reigning">): FailoverCause {
   if (!phase.opened) return "promotion-timed-out";
   const { awayUntil, hosts } = ctx.live;
-  const lastHeardAt = hosts[phase.primary]?.handledAt ?? 0;
-  const wasAway = awayUntil !== null && lastHeardAt <= awayUntil;
+  const lastPolledAt = hosts[phase.primary]?.handledAt ?? 0;
+  const wasUnreachable = awayUntil !== null && lastPolledAt <= awayUntil;
   const isRecent = awayUntil !== null && ctx.live.at - awayUntil < ctx.durable.settings.ttlMs;
-  return wasAway && isRecent ? "lease-lost" : "agent-silent";
+  return wasUnreachable && isRecent ? "lease-lost" : "agent-silent";
 }
 
-function causeOfRelease(ctx: StepContext, phase: PhaseOf<"reigning">): FailoverCause {
+function findReleaseCause(ctx: StepContext, phase: PhaseOf<"reigning">): FailoverCause {
   if (!phase.opened) return "promotion-failed";
   const cause = ctx.live.hosts[phase.primary]?.poll.releaseCause ?? "none";
   switch (cause) {
@@ -210,7 +211,7 @@ function advanceDeposing(ctx: StepContext, phase: PhaseOf<"deposing">): void {
   // The primary may be writing on promises, so those must end first. Two agents that report as the primary are the
   // exception: both are refused, and would renew their promises for ever. The election's freeze ends those promises.
   const mayEnd =
-    hasDuplicateAgent(ctx, phase.primary) || !(awaitPromises(ctx, phase.epoch) || mayHoldPromises(ctx, phase));
+    hasDuplicateAgent(ctx, phase.primary) || !(mustWaitForPromises(ctx, phase.epoch) || mayHoldPromises(ctx, phase));
   if (isTimedOut && mayEnd) endReign(ctx, phase, "expired", phase.cause);
 }
 
@@ -220,7 +221,7 @@ function mayHoldPromises(ctx: StepContext, phase: PhaseOf<"deposing">): boolean 
   const host = ctx.live.hosts[phase.primary];
   const hasReportedLease = host !== undefined && host.handledAt + (host.poll.leaseRemainingMs ?? 0) > ctx.live.at;
   const isOtherMemberReporting = ctx.durable.electorate.members.some(
-    (name) => name !== phase.primary && isHeard(ctx, name),
+    (name) => name !== phase.primary && isReporting(ctx, name),
   );
   return (hasReportedLease && !isOtherMemberReporting) || !arePromisesKnown(ctx, phase);
 }
@@ -243,7 +244,7 @@ function nextPhaseTimeout(state: ClusterState): number | null {
     case "reigning": {
       const expiry = expiryAt(state);
       if (phase.opened && expiry === null && hasNoExpiry(state)) {
-        return heardAt(state, phase.primary) + settings.silentMs;
+        return lastPollAt(state, phase.primary) + settings.silentMs;
       }
       if (phase.opened) {
         const before = [suspicionAt(state, phase) ?? 0, firewallClosesAt(state) ?? 0].filter(
@@ -260,11 +261,11 @@ function nextPhaseTimeout(state: ClusterState): number | null {
       return expiryAt(state);
     case "collecting": {
       const stages = [
-        ...(phase.inquiry.kind === "asking" ? [since + inquiryMs(state)] : []),
+        ...(phase.inquiry.kind === "asking" ? [since + inquiryTimeoutMs(state)] : []),
         since + settings.salvageMs,
-        since + atWorkMs(state),
+        since + slowCandidateTimeoutMs(state),
         ...(phase.cause === "switch" ? [since + STOP_TIMEOUT_MS] : []),
-        since + heldBackMs(state, phase),
+        since + budgetDelayMs(state, phase),
         since + collectTimeoutMs(state, phase),
         since + settings.failsafeReturnMs,
         since + settings.failoverMs,

@@ -7,7 +7,7 @@ import { CONSEQUENCES } from "./causes.ts";
  * Whether an operator has asked for another primary. If the first choice then fails, another is elected under any
  * policy.
  */
-function isOperatorsSuccession(operation: OperationRecord | null): boolean {
+function isOperatorChangingPrimary(operation: OperationRecord | null): boolean {
   return operation?.requestedBy === "operator" && (operation.kind === "failover" || operation.kind === "switch");
 }
 
@@ -15,9 +15,12 @@ function isOperatorsSuccession(operation: OperationRecord | null): boolean {
  * Returns why the policy allows no election now, or null if it allows one. Every policy finishes what an operator has
  * begun. Spec: POLICY-1
  */
-export function whyNobodySucceeds({ durable }: Pick<ClusterState, "durable">, cause: FailoverCause): AbortCode | null {
+export function whyPolicyForbidsElection(
+  { durable }: Pick<ClusterState, "durable">,
+  cause: FailoverCause,
+): AbortCode | null {
   const { policy, operation } = durable;
-  switch (CONSEQUENCES[cause].search) {
+  switch (CONSEQUENCES[cause].electsWhen) {
     case "always":
       return null;
     case "on-request":
@@ -25,7 +28,7 @@ export function whyNobodySucceeds({ durable }: Pick<ClusterState, "durable">, ca
     case "outside-maintenance":
       return policy === "maintenance" ? "not-automatic" : null;
     case "automatic-or-asked":
-      return policy === "automatic" || isOperatorsSuccession(operation) ? null : "not-automatic";
+      return policy === "automatic" || isOperatorChangingPrimary(operation) ? null : "not-automatic";
     case "automatic":
       return policy === "automatic" ? null : "not-automatic";
   }

@@ -13,29 +13,29 @@
 import { isSetByOperator } from "../../../domain/datasource.ts";
 import type { Poll } from "../../../domain/messages.ts";
 import type { MemberName } from "../../../domain/names.ts";
-import { type Position, withoutOwn } from "../../../domain/position.ts";
-import { type Epoch, type Reign, seenOpen } from "../../../domain/reign.ts";
+import { type Position, withoutLocalWrites } from "../../../domain/position.ts";
+import { type Epoch, type Reign, toOpenedReign } from "../../../domain/reign.ts";
 import { expiryWaitMs } from "../../../domain/settings.ts";
-import { isInForce } from "../../../domain/standby.ts";
+import { isPairActive } from "../../../domain/standby.ts";
 import type { Exclusion, Voucher } from "../../../domain/voucher.ts";
-import { type Answer, refused, setAtOnce } from "../responses.ts";
-import { isHeard, livingPrimary, recordReports, streamsFrom } from "../datasources.ts";
+import { type ClusterResponse, refused, setAtOnce } from "../responses.ts";
+import { isReporting, activePrimary, recordReports, streamsFrom } from "../datasources.ts";
 import { adoptNewerVersion } from "../lease/electorate.ts";
 import { restartExpiryWait } from "../lease/lease.ts";
 import type { DurableState, LiveHost } from "../state.ts";
 import {
   hasEveryRequest,
-  isBeyond,
-  isHolder,
-  isOfAnother,
+  isVoucherAhead,
+  isLeaseHolder,
+  hasConflictingEpoch,
   isRestoring,
   lastVouchedFor,
   leaseReportedBy,
-  merged,
-  voucherOf,
-  withLearnt,
+  mergeVouchers,
+  buildVoucher,
+  withKnownHistory,
 } from "../voucher.ts";
-import { forgetSets } from "../durability/sync-sets.ts";
+import { assumeWorstCaseSet } from "../durability/sync-sets.ts";
 import {
   type StepContext,
   emit,
@@ -54,11 +54,11 @@ import {
  * Compares a poll's voucher with the stored state. If the sender is the newest primary, its reign is rebuilt at once,
  * so that its lease continues.
  */
-export function noteVoucher(ctx: StepContext, poll: Poll, voucher: Voucher | null): void {
-  if (voucher && isOfLateRouter(ctx, poll, voucher)) return;
-  if (voucher && isOfLateMember(ctx, voucher)) return passVersion(ctx, voucher);
-  if (voucher && isBeyond(ctx.durable, voucher)) learn(ctx, poll, voucher);
-  if (!isRestoring(ctx) || !isHolder(ctx, poll) || isOpenedByAnother(ctx, poll)) return;
+export function checkVoucher(ctx: StepContext, poll: Poll, voucher: Voucher | null): void {
+  if (voucher && isStaleRouterVoucher(ctx, poll, voucher)) return;
+  if (voucher && isHarmlessLateVoucher(ctx, voucher)) return raiseVersion(ctx, voucher);
+  if (voucher && isVoucherAhead(ctx.durable, voucher)) learnFromVoucher(ctx, poll, voucher);
+  if (!isRestoring(ctx) || !isLeaseHolder(ctx, poll) || isOpenedByAnother(ctx, poll)) return;
   // The agent's claim alone is not enough. A signed voucher or this coordinator's own table must confirm the epoch.
   if (poll.attempted <= (voucher?.epoch ?? 0) || isOwnReign(ctx, poll)) rebuildReign(ctx, poll);
 }
@@ -71,7 +71,9 @@ export function restoreFromMembers(ctx: StepContext): boolean {
   recordReports(ctx);
   adoptNewerVersion(ctx);
   const names = Object.keys(ctx.durable.members);
-  const haveAll = names.every((name) => hasReported(ctx, name) && isAtRest(ctx, name)) && strangers(ctx).length === 0;
+  const haveAll =
+    names.every((name) => hasConfirmedReport(ctx, name) && isAtRest(ctx, name)) &&
+    listUnknownUpstreams(ctx).length === 0;
   if (haveAll) rebuildFromMembers(ctx, { waived: [], mayStayAutomatic: hasEveryRequest(ctx.durable) });
   return haveAll;
 }
@@ -80,7 +82,7 @@ export function restoreFromMembers(ctx: StepContext): boolean {
  * Returns the upstreams that members replicate from, but that the stored state does not know. They were added after the
  * backup.
  */
-function strangers({ durable, live }: StepContext): MemberName[] {
+function listUnknownUpstreams({ durable, live }: StepContext): MemberName[] {
   const upstreams = Object.values(live.hosts).flatMap(({ poll }) => {
     const receiver = poll.server?.receiver;
     return receiver && "upstream" in receiver && receiver.upstream !== null ? [receiver.upstream] : [];
@@ -92,17 +94,22 @@ function strangers({ durable, live }: StepContext): MemberName[] {
  * Handles `coordinator restored`. An operator says that the storage is old, or, by force, that the missing members will
  * not report.
  */
-export function coordinatorRestored(ctx: StepContext, { force, tell }: { force: boolean; tell: () => void }): Answer {
+export function coordinatorRestored(
+  ctx: StepContext,
+  { force, logRequest }: { force: boolean; logRequest: () => void },
+): ClusterResponse {
   const { durable, live } = ctx;
   if (!isRestoring(ctx)) {
-    tell();
+    logRequest();
     return setAtOnce(ctx, "coordinator-restored", () => beginReporting(ctx));
   }
-  const silent = Object.keys(durable.members).filter((name) => !hasReported(ctx, name) || !isHeard(ctx, name));
+  const silent = Object.keys(durable.members).filter(
+    (name) => !hasConfirmedReport(ctx, name) || !isReporting(ctx, name),
+  );
   if (!force) {
     return refused(
       "needs-force",
-      `'${durable.dataservice}' waits for ${[...silent, ...strangers(ctx)].join(", ") || "members that are being opened or fenced"}: start their agents, or \`set force true\` to vouch that their servers are dead`,
+      `'${durable.dataservice}' waits for ${[...silent, ...listUnknownUpstreams(ctx)].join(", ") || "members that are being opened or fenced"}: start their agents, or \`set force true\` to vouch that their servers are dead`,
     );
   }
   const waitMs = expiryWaitMs(ctx.lease ?? durable.settings, durable.settings) - live.at;
@@ -112,9 +119,9 @@ export function coordinatorRestored(ctx: StepContext, { force, tell }: { force: 
       unsettled.length > 0 ? `${unsettled.join(", ")} is being opened or fenced` : "leases may still be valid";
     return refused("coordinator-restoring", `${why}: try again in ${Math.max(1, Math.ceil(waitMs / 1_000))} s`);
   }
-  tell();
+  logRequest();
   return setAtOnce(ctx, "coordinator-restored", () => {
-    for (const name of Object.keys(durable.members)) believe(ctx, name);
+    for (const name of Object.keys(durable.members)) acceptClaims(ctx, name);
     rebuildFromMembers(ctx, { waived: silent, mayStayAutomatic: false });
   });
 }
@@ -123,8 +130,12 @@ export function coordinatorRestored(ctx: StepContext, { force, tell }: { force: 
  * Whether a router brings a voucher of the coordinator that this one has replaced, or is replacing as its standby.
  * Routers get no leases or commands, so it is ignored. Spec: ONE-5
  */
-function isOfLateRouter({ durable: { installation, pair } }: StepContext, { server }: Poll, voucher: Voucher): boolean {
-  const isAwaitingMembers = installation.standing === "unconfirmed" && isInForce(pair);
+function isStaleRouterVoucher(
+  { durable: { installation, pair } }: StepContext,
+  { server }: Poll,
+  voucher: Voucher,
+): boolean {
+  const isAwaitingMembers = installation.standing === "unconfirmed" && isPairActive(pair);
   return (
     server === null &&
     (installation.standing === "confirmed" || isAwaitingMembers) &&
@@ -136,7 +147,10 @@ function isOfLateRouter({ durable: { installation, pair } }: StepContext, { serv
  * Whether the replaced coordinator has replied to a member after the takeover, without starting an epoch, operation or
  * sync set. That happens if both return from an outage and reach each other first, and needs no recovery. Spec: ONE-5
  */
-function isOfLateMember({ durable }: StepContext, { installation, version, epoch, op, syncVersion }: Voucher): boolean {
+function isHarmlessLateVoucher(
+  { durable }: StepContext,
+  { installation, version, epoch, op, syncVersion }: Voucher,
+): boolean {
   const left = durable.installation.past.find(({ number }) => number === installation);
   if (durable.installation.standing !== "confirmed" || isRestoring({ durable }) || !left?.orders) return false;
   return (
@@ -148,19 +162,19 @@ function isOfLateMember({ durable }: StepContext, { installation, version, epoch
 }
 
 /** Raises the state's version, because a host accepts a policy and a voucher only with a higher version than it has. */
-function passVersion(ctx: StepContext, { version }: Voucher): void {
+function raiseVersion(ctx: StepContext, { version }: Voucher): void {
   const { durable } = ctx;
   if (version >= durable.version) ctx.durable = { ...durable, version };
 }
 
-function learn(ctx: StepContext, { host }: Poll, voucher: Voucher): void {
+function learnFromVoucher(ctx: StepContext, { host }: Poll, voucher: Voucher): void {
   const { epoch: epochSeen, op: opSeen, version } = voucher;
   emitOnce(ctx, { kind: "coordinator-behind-members", host, epochSeen, opSeen, version });
-  if (isOfAnother(ctx.durable, voucher) && Object.hasOwn(ctx.durable.members, host))
+  if (hasConflictingEpoch(ctx.durable, voucher) && Object.hasOwn(ctx.durable.members, host))
     markForReclone(ctx, host, voucher.epoch);
   if (!isRestoring(ctx)) beginReporting(ctx);
-  raise(ctx, voucher);
-  ctx.durable = withLearnt(ctx.durable, voucher);
+  raiseCounters(ctx, voucher);
+  ctx.durable = withKnownHistory(ctx.durable, voucher);
 }
 
 export function markForReclone(ctx: StepContext, name: MemberName, epoch: Epoch): void {
@@ -191,10 +205,10 @@ function beginReporting(ctx: StepContext): void {
   ctx.live = { ...ctx.live, hosts: Object.fromEntries(hosts) };
 }
 
-function raise(ctx: StepContext, voucher: Voucher): void {
+function raiseCounters(ctx: StepContext, voucher: Voucher): void {
   const { restoration } = ctx.durable;
   if (restoration?.kind !== "reporting") return;
-  const known = merged(restoration.known, voucher);
+  const known = mergeVouchers(restoration.known, voucher);
   ctx.durable = {
     ...ctx.durable,
     version: Math.max(ctx.durable.version, voucher.version),
@@ -211,19 +225,19 @@ const MAX_FORGOTTEN = 2 ** 32;
  * Accepts the counters that a member claims without a voucher, if they are plausible. This is done only when an
  * operator forces it. Spec: ID-12
  */
-function believe(ctx: StepContext, name: MemberName): void {
+function acceptClaims(ctx: StepContext, name: MemberName): void {
   const poll = ctx.live.hosts[name]?.poll;
-  if (!poll || !hasReported(ctx, name)) return;
+  if (!poll || !hasConfirmedReport(ctx, name)) return;
   const epoch = Math.max(poll.epochSeen, poll.attempted, poll.ownEpoch, poll.released);
-  const own = voucherOf(ctx.durable);
-  const isLie =
+  const own = buildVoucher(ctx.durable);
+  const isImplausible =
     epoch > own.epoch + MAX_EPOCHS_FORGOTTEN ||
     Math.max(poll.version - own.version, poll.opSeen - own.op) > MAX_FORGOTTEN ||
     Math.max(poll.policyVersion - own.policyVersion, poll.electorateVersion - own.electorateVersion) > MAX_FORGOTTEN;
-  if (isLie) return;
+  if (isImplausible) return;
   const { version, opSeen: op, policyVersion, electorateVersion } = poll;
   const claim = { ...own, version, op, policyVersion, electorateVersion };
-  raise(ctx, { ...claim, epoch, mintedWallMs: 0 });
+  raiseCounters(ctx, { ...claim, epoch, mintedWallMs: 0 });
 }
 
 /**
@@ -241,7 +255,7 @@ function isOwnReign({ durable }: StepContext, { attempted, host }: Poll): boolea
 /**
  * Whether the member has returned a nonce of this coordinator, so that no older reply can still change what it reports.
  */
-function hasReported({ live }: StepContext, name: MemberName): boolean {
+function hasConfirmedReport({ live }: StepContext, name: MemberName): boolean {
   const host = live.hosts[name];
   return host !== undefined && host.issued.some(({ nonce }) => nonce === host.poll.nonce);
 }
@@ -249,7 +263,7 @@ function hasReported({ live }: StepContext, name: MemberName): boolean {
 /** Whether the member is not being opened or fenced, and has seen no epoch or operation above the known ones. */
 function isAtRest(ctx: StepContext, name: MemberName): boolean {
   const poll = ctx.live.hosts[name]?.poll;
-  const known = voucherOf(ctx.durable);
+  const known = buildVoucher(ctx.durable);
   if (!poll || !isSettled(ctx, name)) return false;
   return Math.max(poll.epochSeen, poll.attempted) <= known.epoch && poll.opSeen <= known.op;
 }
@@ -258,9 +272,9 @@ function isAtRest(ctx: StepContext, name: MemberName): boolean {
 function isSettled(ctx: StepContext, name: MemberName): boolean {
   const poll = ctx.live.hosts[name]?.poll;
   if (!poll?.server) return false;
-  if (isHolder(ctx, poll)) return livingPrimary(ctx) === name;
-  const isShut = poll.server.phase === "closed" || poll.server.phase === "observing";
-  return isShut && poll.released >= poll.attempted;
+  if (isLeaseHolder(ctx, poll)) return activePrimary(ctx) === name;
+  const isClosed = poll.server.phase === "closed" || poll.server.phase === "observing";
+  return isClosed && poll.released >= poll.attempted;
 }
 
 /** Rebuilds a reign from its primary's own report, so that a healthy primary keeps its lease. */
@@ -269,7 +283,7 @@ function rebuildReign(ctx: StepContext, poll: Poll): void {
   const { phase, settings, op } = ctx.durable;
   if (phase.kind === "reigning" && phase.opened && phase.epoch === epoch && phase.primary === primary) return;
   fillReigns(ctx, epoch);
-  noteOpened(ctx, { epoch, member: primary, position: server?.position ?? null });
+  markReignOpened(ctx, { epoch, member: primary, position: server?.position ?? null });
   const timeline = ctx.durable.reigns.find((reign) => reign.epoch === epoch)?.timeline ?? 0;
   setPhase(ctx, {
     kind: "reigning",
@@ -295,7 +309,7 @@ function rebuildReign(ctx: StepContext, poll: Poll): void {
 
 /** Adds a row for every epoch up to `epoch` that this coordinator does not know. */
 function fillReigns(ctx: StepContext, epoch: Epoch): void {
-  const known = voucherOf(ctx.durable);
+  const known = buildVoucher(ctx.durable);
   const rows: Reign[] = [];
   for (let next = ctx.durable.epoch + 1; next <= epoch; next += 1) {
     const isNewest = next === known.epoch;
@@ -317,7 +331,10 @@ function fillReigns(ctx: StepContext, epoch: Epoch): void {
  * Marks a reign as opened. If its row is a placeholder or names another member, the fork and the parent are taken from
  * the timeline history of the member's log.
  */
-function noteOpened(ctx: StepContext, seen: { epoch: Epoch; member: MemberName; position: Position | null }): void {
+function markReignOpened(
+  ctx: StepContext,
+  seen: { epoch: Epoch; member: MemberName; position: Position | null },
+): void {
   const { epoch, member: name, position } = seen;
   const before = ctx.durable.reigns;
   const restated = (reign: Reign): Reign => {
@@ -326,13 +343,18 @@ function noteOpened(ctx: StepContext, seen: { epoch: Epoch; member: MemberName; 
       // A backup from before the promotion has only the position at the election, so the exact fork is taken from the
       // report.
       const isPromoted = !reign.opened && position !== null && position.timeline >= reign.timeline;
-      return seenOpen(reign, isPromoted ? position : null);
+      return toOpenedReign(reign, isPromoted ? position : null);
     }
     const known = { ...reign, member: name, proof: "restated", opened: true } as const;
     if (!position) return known;
     const last = position.history.at(-1);
     const fork: Position | null = last
-      ? { ...withoutOwn(position), timeline: last.timeline, lsn: last.endLsn, history: position.history.slice(0, -1) }
+      ? {
+          ...withoutLocalWrites(position),
+          timeline: last.timeline,
+          lsn: last.endLsn,
+          history: position.history.slice(0, -1),
+        }
       : null;
     const parent = before.findLast(
       (other) => other.epoch < epoch && position.history.some((end) => end.timeline === other.timeline),
@@ -345,20 +367,21 @@ function noteOpened(ctx: StepContext, seen: { epoch: Epoch; member: MemberName; 
 /** Rebuilds the phase, the members' states, the policy and the counters from the reports. Spec: ID-9, STANDBY-5 */
 function rebuildFromMembers(ctx: StepContext, how: { waived: MemberName[]; mayStayAutomatic: boolean }): void {
   const { waived, mayStayAutomatic } = how;
-  const known = voucherOf(ctx.durable);
+  const known = buildVoucher(ctx.durable);
   const keptOut = Object.values(ctx.durable.members).filter(
     ({ reason, isKeptOut }) => isKeptOut ?? isSetByOperator(reason),
   );
-  const holder = holderFromMembers(ctx, waived);
+  const primary = findReportedPrimary(ctx, waived);
   if (isStillWatched(ctx)) resumeWatch(ctx, known.epoch);
-  else if (known.epoch > 0 && holder === null) vacate(ctx, known.epoch, waived);
-  for (const name of Object.keys(ctx.durable.members)) restoreMember(ctx, name, { holder, aside: known.aside });
+  else if (known.epoch > 0 && primary === null) vacate(ctx, known.epoch, waived);
+  for (const name of Object.keys(ctx.durable.members))
+    restoreMember(ctx, name, { holder: primary, aside: known.aside });
   for (const { name, replicator, reason } of Object.values(ctx.durable.members)) {
     if (known.stopped?.includes(name)) setMember(ctx, name, { replicator: "offline" });
     else if (replicator !== undefined && !isSetByOperator(reason)) setMember(ctx, name, { replicator: "starting" });
   }
   if (mayStayAutomatic) for (const { name } of keptOut) keepOut(ctx, name);
-  if (holder !== null) demoteByOperator(ctx, holder);
+  if (primary !== null) fenceIfExcluded(ctx, primary);
   for (const name of waived)
     emit(ctx, { kind: "reign-ended", epoch: known.epoch, member: name, proof: "asserted", cause: "none" });
   const policyVersion = known.policyVersion + 1;
@@ -378,14 +401,17 @@ function rebuildFromMembers(ctx: StepContext, how: { waived: MemberName[]; maySt
   };
   raisePhaseOp(ctx);
   const { epoch, op, phase } = ctx.durable;
-  if (phase.kind === "reigning" || phase.kind === "deposing") forgetSets(ctx, phase);
+  if (phase.kind === "reigning" || phase.kind === "deposing") assumeWorstCaseSet(ctx, phase);
   // If an operator has given up the newest primary, an older primary's log cannot prove that its commits are safe.
   if (phase.kind === "vacant") {
-    const isNewest = lastWritten(ctx, phase.deposed) >= known.epoch;
-    forgetSets(ctx, { epoch: isNewest ? lastWritten(ctx, phase.deposed) : known.epoch, primary: phase.deposed });
+    const isNewest = lastWritableEpoch(ctx, phase.deposed) >= known.epoch;
+    assumeWorstCaseSet(ctx, {
+      epoch: isNewest ? lastWritableEpoch(ctx, phase.deposed) : known.epoch,
+      primary: phase.deposed,
+    });
   }
   const aside = known.aside.map((entry) => entry.member);
-  emit(ctx, { kind: "coordinator-restated", epoch, op, primary: livingPrimary(ctx), policy, aside, waived });
+  emit(ctx, { kind: "coordinator-restated", epoch, op, primary: activePrimary(ctx), policy, aside, waived });
 }
 
 /**
@@ -398,7 +424,7 @@ function raisePhaseOp(ctx: StepContext): void {
 }
 
 /**
- * Restores the durability from the newest voucher. The sync sets themselves are lost (see `forgetSets`). Spec: SYNC-9
+ * Restores the durability from the newest voucher. The sync sets themselves are lost (see `assumeWorstCaseSet`). Spec: SYNC-9
  */
 function durabilityFromMembers(
   { durable: { durability, syncPolicy } }: StepContext,
@@ -412,11 +438,11 @@ function durabilityFromMembers(
  * Returns the member that reports itself as the newest epoch's primary. Returns null if none does, or an operator has
  * given it up.
  */
-function holderFromMembers(ctx: StepContext, waived: readonly MemberName[]): MemberName | null {
-  const primary = livingPrimary(ctx);
+function findReportedPrimary(ctx: StepContext, waived: readonly MemberName[]): MemberName | null {
+  const primary = activePrimary(ctx);
   if (primary !== null && waived.includes(primary)) return null;
   const poll = primary === null ? undefined : ctx.live.hosts[primary]?.poll;
-  return poll && isHolder(ctx, poll) ? primary : null;
+  return poll && isLeaseHolder(ctx, poll) ? primary : null;
 }
 
 /**
@@ -427,7 +453,7 @@ function isStillWatched({ durable, live }: StepContext): boolean {
   const isUntouched = (name: MemberName) => (live.hosts[name]?.poll.server?.phase ?? "observing") === "observing";
   return (
     durable.watch !== undefined &&
-    livingPrimary({ durable, live, lease: null }) === null &&
+    activePrimary({ durable, live, lease: null }) === null &&
     Object.keys(durable.members).every(isUntouched)
   );
 }
@@ -435,7 +461,7 @@ function isStillWatched({ durable, live }: StepContext): boolean {
 function resumeWatch(ctx: StepContext, epoch: Epoch): void {
   fillReigns(ctx, epoch);
   ctx.durable = { ...ctx.durable, syncSets: [] };
-  setPhase(ctx, { kind: "founding", primary: subjectOf(ctx), isForced: false });
+  setPhase(ctx, { kind: "founding", primary: getPhasePrimary(ctx), isForced: false });
 }
 
 /** Moves to the phase `vacant`. The member that was writable last counts as the old primary. */
@@ -445,8 +471,8 @@ function vacate(ctx: StepContext, epoch: Epoch, waived: MemberName[]): void {
   const last = polls
     .filter(({ host, ownEpoch }) => ownEpoch > 0 && !identity(ctx, host).isStray)
     .toSorted((a, b) => b.ownEpoch - a.ownEpoch || (a.host < b.host ? -1 : 1))[0];
-  if (last) noteOpened(ctx, { epoch: last.ownEpoch, member: last.host, position: last.server?.position ?? null });
-  const deposed = last?.host ?? subjectOf(ctx);
+  if (last) markReignOpened(ctx, { epoch: last.ownEpoch, member: last.host, position: last.server?.position ?? null });
+  const deposed = last?.host ?? getPhasePrimary(ctx);
   // An operator must choose the next primary if a member has not reported (it may have more log), if a log has
   // diverged, or if no member was writable in the newest epoch. The same holds if none ever was, because a server may
   // then still be running unmanaged.
@@ -458,12 +484,12 @@ function vacate(ctx: StepContext, epoch: Epoch, waived: MemberName[]): void {
   setPhase(ctx, { kind: "vacant", epoch, deposed, op, proof, cause: "lease-lost", code, welcomed: null });
 }
 
-function lastWritten({ live }: StepContext, name: MemberName): Epoch {
+function lastWritableEpoch({ live }: StepContext, name: MemberName): Epoch {
   return live.hosts[name]?.poll.ownEpoch ?? 0;
 }
 
 /** Returns the current or the old primary, whichever the phase names. */
-function subjectOf({ durable: { phase } }: StepContext): MemberName {
+function getPhasePrimary({ durable: { phase } }: StepContext): MemberName {
   return phase.kind === "collecting" || phase.kind === "vacant" ? phase.deposed : phase.primary;
 }
 
@@ -472,14 +498,14 @@ function subjectOf({ durable: { phase } }: StepContext): MemberName {
  * has brought it back since. Spec: REBUILD-1
  */
 function keepOut(ctx: StepContext, name: MemberName): void {
-  const to = subjectOf(ctx);
+  const to = getPhasePrimary(ctx);
   if (name === to || isSetByOperator(member(ctx, name).reason)) return;
   setState(ctx, name, "shunned", { kind: "failed-over-to", to });
   setMember(ctx, name, { isKeptOut: true });
 }
 
 /** Fences the primary if an operator had failed or shunned it in the time that the restore has lost. */
-function demoteByOperator(ctx: StepContext, primary: MemberName): void {
+function fenceIfExcluded(ctx: StepContext, primary: MemberName): void {
   const { reason } = member(ctx, primary);
   const { epoch } = ctx.durable;
   if (!isSetByOperator(reason)) return;
@@ -496,15 +522,16 @@ function restoreMember(
 ): void {
   const { phase } = ctx.durable;
   const { role, reason } = member(ctx, name);
-  const word = aside.find((entry) => entry.member === name)?.as;
-  const isFirst = name === holder || (phase.kind === "vacant" && phase.deposed === name);
-  if (isFirst && role !== "primary") setMember(ctx, name, { role: "primary" });
-  if (word) return setState(ctx, name, word === "manually-failed" ? "failed" : "shunned", { kind: word });
+  const exclusion = aside.find((entry) => entry.member === name)?.as;
+  const isPrimary = name === holder || (phase.kind === "vacant" && phase.deposed === name);
+  if (isPrimary && role !== "primary") setMember(ctx, name, { role: "primary" });
+  if (exclusion)
+    return setState(ctx, name, exclusion === "manually-failed" ? "failed" : "shunned", { kind: exclusion });
   if (phase.kind === "founding") return;
   // The newest voucher does not exclude this member, so an operator has lifted the exclusion since the backup.
   if (isSetByOperator(reason)) setState(ctx, name, "offline", { kind: "none" });
   if (name === holder) return setState(ctx, name, "online", { kind: "none" });
-  if (isFirst) return setState(ctx, name, "shunned", { kind: "failsafe-shun" });
+  if (isPrimary) return setState(ctx, name, "shunned", { kind: "failsafe-shun" });
   if (holder !== null && streamsFrom(ctx, name, holder)) {
     setMember(ctx, name, { role: "replica" });
     return setState(ctx, name, "online", { kind: "none" });

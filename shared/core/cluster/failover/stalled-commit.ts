@@ -6,32 +6,32 @@
 import { isInRecovery } from "../../../domain/messages.ts";
 import type { MemberName } from "../../../domain/names.ts";
 import { toleranceMs } from "../../../domain/timing.ts";
-import { candidatesOf, choose, eligibleMembers } from "./candidates.ts";
-import { isHeard, isPossibleSuccessor, isReplicating } from "../datasources.ts";
-import { lacksSpace } from "../disk-space.ts";
+import { buildCandidates, chooseMostAdvanced, eligibleMembers } from "./candidates.ts";
+import { isReporting, isPossibleSuccessor, isReplicating } from "../datasources.ts";
+import { isOutOfSpace } from "../disk-space.ts";
 import type { FailoverCause } from "../events.ts";
 import type { PhaseOf } from "../state.ts";
 import { isProtected, missingQuorums } from "../durability/sync-sets.ts";
 import { isLossBeyondLimit } from "./no-primary.ts";
 import type { StepContext } from "../context.ts";
-import { acknowledgersFor, awaitedBy } from "../durability/placement.ts";
-import { reachOf } from "../reach.ts";
+import { possibleAcknowledgers, expectedAcknowledgers } from "../durability/placement.ts";
+import { findReachResult } from "../reach.ts";
 import { mayWin } from "../sites.ts";
 
 /** Returns why the running primary must be fenced, or null if it stays. */
-export function stallCause(ctx: StepContext, { primary, epoch }: PhaseOf<"reigning">): FailoverCause | null {
+export function findStallCause(ctx: StepContext, { primary, epoch }: PhaseOf<"reigning">): FailoverCause | null {
   const { policy, plan } = ctx.durable;
   // Only the poll being handled says how the disk is now. During a switch nothing is done, because that has its own
   // timeouts.
   if (policy !== "automatic" || plan?.kind === "switch" || ctx.live.hosts[primary]?.handledAt !== ctx.live.at)
     return null;
-  const symptom = symptomOf(ctx, primary);
+  const symptom = findSymptom(ctx, primary);
   if (symptom === null) return null;
   // A server that waits for disk space still serves readers, and continues once there is space. If it were stopped, it
   // might not start again.
-  const isWaitingForSpace = (symptom === "commit-stalled" || symptom === "not-accepting") && lacksSpace(ctx, primary);
+  const isWaitingForSpace = (symptom === "commit-stalled" || symptom === "not-accepting") && isOutOfSpace(ctx, primary);
   const cause = isWaitingForSpace ? "disk-full" : symptom;
-  const others = eligibleMembers(ctx, { epoch }).filter((name) => name !== primary && isHeard(ctx, name));
+  const others = eligibleMembers(ctx, { epoch }).filter((name) => name !== primary && isReporting(ctx, name));
   if (others.length === 0 || missingQuorums(ctx, others).length > 0)
     return (cause === "commit-stalled" || cause === "not-accepting") && mayRestartHelp(ctx, primary) ? cause : null;
   if (!others.some((name) => mayWin(ctx, name))) return null;
@@ -49,10 +49,10 @@ export function stallCause(ctx: StepContext, { primary, epoch }: PhaseOf<"reigni
  * can be elected itself, because its own log has every acknowledged commit. Spec: FENCE-2
  */
 function mayRestartHelp(ctx: StepContext, primary: MemberName): boolean {
-  const k = awaitedReplicas(ctx);
+  const k = requiredAcknowledgements(ctx);
   const replicas = (ctx.durable.syncTold[primary]?.members ?? []).flatMap((name) => {
     const server = ctx.live.hosts[name]?.poll.server;
-    return server && isHeard(ctx, name) && isInRecovery(server.report) ? [server] : [];
+    return server && isReporting(ctx, name) && isInRecovery(server.report) ? [server] : [];
   });
   if (k === 0 || replicas.length < k || replicas.some(({ receiver }) => receiver.state === "streaming")) return false;
   return isPossibleSuccessor(ctx, primary) && mayWin(ctx, primary) && missingQuorums(ctx, [primary]).length === 0;
@@ -62,15 +62,15 @@ function mayRestartHelp(ctx: StepContext, primary: MemberName): boolean {
  * Returns the symptom that has lasted for `stallMs`, if any. A hanging disk can cause either of the first two.
  * Spec: FENCE-2, FENCE-8, FENCE-9, FENCE-10
  */
-function symptomOf(ctx: StepContext, primary: MemberName): FailoverCause | null {
+function findSymptom(ctx: StepContext, primary: MemberName): FailoverCause | null {
   const hasLasted = (ms: number | null | undefined): boolean => (ms ?? 0) >= ctx.durable.settings.stallMs;
-  const { commitWaitMs, acceptWaitMs, noSpaceMs } = healthOf(ctx, primary) ?? {};
+  const { commitWaitMs, acceptWaitMs, noSpaceMs } = getHealth(ctx, primary) ?? {};
   if (hasLasted(commitWaitMs)) return "commit-stalled";
   if (hasLasted(acceptWaitMs)) return "not-accepting";
   if (hasLasted(noSpaceMs)) return "disk-full";
-  if (awaitedReplicas(ctx) === 0) return null;
+  if (requiredAcknowledgements(ctx) === 0) return null;
   const isCutOff = (name: MemberName): boolean =>
-    (healthOf(ctx, name)?.upstreamWaitMs ?? 0) >= cutOffMs(ctx) && !isReplicating(ctx, name, primary);
+    (getHealth(ctx, name)?.upstreamWaitMs ?? 0) >= cutOffMs(ctx) && !isReplicating(ctx, name, primary);
   const isAlone = ctx.durable.electorate.members.every((name) => name === primary || isCutOff(name));
   return isAlone || isNeighbourBetter(ctx, primary, isCutOff) ? "cut-off" : null;
 }
@@ -81,22 +81,25 @@ function symptomOf(ctx: StepContext, primary: MemberName): FailoverCause | null 
  * no such difference. Spec: FENCE-9
  */
 function isNeighbourBetter(ctx: StepContext, primary: MemberName, isCutOff: (name: MemberName) => boolean): boolean {
-  const k = awaitedReplicas(ctx);
+  const k = requiredAcknowledgements(ctx);
   const { electorate } = ctx.durable;
   const hasFound = (isReached: boolean, from: MemberName, to: MemberName): boolean => {
-    const found = reachOf(ctx, from, to);
+    const found = findReachResult(ctx, from, to);
     return found?.isReached === isReached && found.forMs >= cutOffMs(ctx);
   };
-  const isFed = (name: MemberName): boolean => isHeard(ctx, name) && isReplicating(ctx, name, primary);
-  const awaited = awaitedBy(ctx, primary).filter((name) => isHeard(ctx, name));
-  if (awaited.filter((name) => isFed(name)).length >= k) return false;
+  const isReplicatingNow = (name: MemberName): boolean => isReporting(ctx, name) && isReplicating(ctx, name, primary);
+  const awaited = expectedAcknowledgers(ctx, primary).filter((name) => isReporting(ctx, name));
+  if (awaited.filter((name) => isReplicatingNow(name)).length >= k) return false;
   // A replica that can reach the primary and still does not replicate would do no better with another primary.
-  const usable = new Set(awaited.filter((name) => isFed(name) || isCutOff(name) || hasFound(false, name, primary)));
+  const usable = new Set(
+    awaited.filter((name) => isReplicatingNow(name) || isCutOff(name) || hasFound(false, name, primary)),
+  );
   return electorate.members
-    .filter((name) => name !== primary && mayWin(ctx, name) && isPossibleSuccessor(ctx, name) && isFed(name))
+    .filter((name) => name !== primary && mayWin(ctx, name) && isPossibleSuccessor(ctx, name) && isReplicatingNow(name))
     .some(
-      (heir) =>
-        acknowledgersFor(ctx, heir).filter((name) => usable.has(name) && hasFound(true, name, heir)).length >= k,
+      (successor) =>
+        possibleAcknowledgers(ctx, successor).filter((name) => usable.has(name) && hasFound(true, name, successor))
+          .length >= k,
     );
 }
 
@@ -110,9 +113,10 @@ function cutOffMs({ durable: { settings } }: StepContext): number {
  * too.
  */
 function couldCommit(ctx: StepContext, names: MemberName[]): boolean {
-  const troubles = names.flatMap((name) => healthOf(ctx, name)?.troubles ?? []);
+  const problems = names.flatMap((name) => getHealth(ctx, name)?.troubles ?? []);
   return (
-    names.length > awaitedReplicas(ctx) && !troubles.some(({ code }) => code === "disk-full" || code === "disk-low")
+    names.length > requiredAcknowledgements(ctx) &&
+    !problems.some(({ code }) => code === "disk-full" || code === "disk-low")
   );
 }
 
@@ -121,18 +125,18 @@ function couldCommit(ctx: StepContext, names: MemberName[]): boolean {
  * Spec: FENCE-10
  */
 function hasSuccessorWithSpace(ctx: StepContext, names: MemberName[]): boolean {
-  const withSpace = names.filter((name) => !lacksSpace(ctx, name));
+  const withSpace = names.filter((name) => !isOutOfSpace(ctx, name));
   const electable = names.filter((name) => mayWin(ctx, name));
-  const choice = choose(candidatesOf(ctx, electable, null));
+  const choice = chooseMostAdvanced(buildCandidates(ctx, electable, null));
   const isWinnerFit = choice.kind === "chosen" && withSpace.includes(choice.winner.member);
-  return isWinnerFit && withSpace.length > awaitedReplicas(ctx);
+  return isWinnerFit && withSpace.length > requiredAcknowledgements(ctx);
 }
 
 /** How many replicas must acknowledge before a commit can complete. That is 0 if commits continue without them. */
-function awaitedReplicas({ durable: { durability, syncPolicy } }: StepContext): number {
+function requiredAcknowledgements({ durable: { durability, syncPolicy } }: StepContext): number {
   return durability === "sync" && syncPolicy.onLoss === "block" ? syncPolicy.k : 0;
 }
 
-function healthOf({ live }: StepContext, name: MemberName) {
+function getHealth({ live }: StepContext, name: MemberName) {
   return live.hosts[name]?.poll.server?.health;
 }

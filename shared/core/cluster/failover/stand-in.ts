@@ -5,18 +5,18 @@
 import { coversPosition } from "../../../domain/position.ts";
 import { isProtected, missingQuorums } from "../durability/sync-sets.ts";
 import type { ClusterState, PhaseOf } from "../state.ts";
-import { type Candidate, choose, reachedAmong, winnerInSite } from "./candidates.ts";
-import { isBeyondLimit, logLost } from "./loss.ts";
+import { type Candidate, chooseMostAdvanced, filterReachable, winnerInSite } from "./candidates.ts";
+import { isBeyondLimit, measureLostLog } from "./loss.ts";
 
 /** Returns the best of the reachable candidates, or null if none of them may win. */
-export function bestReached(
+export function findBestReachable(
   state: ClusterState,
   phase: PhaseOf<"collecting">,
   candidates: readonly Candidate[],
 ): Candidate | null {
-  const reached = reachedAmong(candidates);
-  const choice = choose(reached);
-  return choice.kind === "chosen" ? winnerInSite(state, phase, choice.winner, reached) : null;
+  const reachable = filterReachable(candidates);
+  const choice = chooseMostAdvanced(reachable);
+  return choice.kind === "chosen" ? winnerInSite(state, phase, choice.winner, reachable) : null;
 }
 
 /**
@@ -24,12 +24,13 @@ export function bestReached(
  * only `best` has is then lost, because nobody can fetch it. That never includes a synchronously acknowledged commit.
  * Spec: REACH-2
  */
-export function orStandIn(
+export function replaceIfUnreachable(
   state: ClusterState,
   phase: PhaseOf<"collecting">,
   { best, candidates }: { best: Candidate; candidates: Candidate[] },
 ): Candidate {
-  const standIn = best.isUnreached === true && phase.target === null ? bestReached(state, phase, candidates) : null;
+  const standIn =
+    best.isUnreached === true && phase.target === null ? findBestReachable(state, phase, candidates) : null;
   if (standIn === null) return best;
   const covered = candidates.filter(({ position }) => coversPosition(standIn.position, position));
   if (
@@ -39,6 +40,6 @@ export function orStandIn(
     ).length > 0
   )
     return best;
-  const lost = logLost(state, standIn, { candidates, deposed: phase.deposed });
+  const lost = measureLostLog(state, standIn, { candidates, deposed: phase.deposed });
   return isProtected(state) || !isBeyondLimit(state, standIn.position, lost) ? standIn : best;
 }

@@ -1,12 +1,12 @@
 /** The election in a planned switch. The target wins if it has the stopped primary's whole log; if not, the switch is undone. */
 import { expiryWaitMs } from "../../../domain/settings.ts";
 import { collectTimeoutMs } from "./at-work.ts";
-import { ineligible, notFinal } from "./candidates.ts";
-import { hearingForMs, isHeard } from "../datasources.ts";
-import { heardAt } from "../silence.ts";
-import { awaitTail, beginSalvage, emitTailOutcome } from "./salvage.ts";
+import { whyIneligible, whyNotFinal } from "./candidates.ts";
+import { reachableForMs, isReporting } from "../datasources.ts";
+import { lastPollAt } from "../silence.ts";
+import { mustWaitForTail, beginSalvage, emitTailOutcome } from "./salvage.ts";
 import type { PhaseOf } from "../state.ts";
-import { judgeHandover, noteSwitchEnd, STOP_TIMEOUT_MS } from "./handover.ts";
+import { evaluateHandover, recordSwitchEnd, STOP_TIMEOUT_MS } from "./handover.ts";
 import { type StepContext, emit, setPhase, setStep } from "../context.ts";
 import { beginReign } from "./winner.ts";
 
@@ -14,11 +14,11 @@ import { beginReign } from "./winner.ts";
 export function advanceHandover(ctx: StepContext, phase: PhaseOf<"collecting">): void {
   const { plan } = ctx.durable;
   if (plan?.kind !== "switch") throw new Error("a handover without its plan");
-  noteSwitchEnd(ctx, plan, phase.epoch);
-  const verdict = judgeHandover(ctx, plan);
-  const isFinal = ineligible(ctx, phase, plan.target) === null && notFinal(ctx, phase, plan.target) === null;
+  recordSwitchEnd(ctx, plan, phase.epoch);
+  const verdict = evaluateHandover(ctx, plan);
+  const isFinal = whyIneligible(ctx, phase, plan.target) === null && whyNotFinal(ctx, phase, plan.target) === null;
   const waitedMs = ctx.live.at - ctx.live.phaseAt;
-  if (awaitTail(ctx, phase)) return;
+  if (mustWaitForTail(ctx, phase)) return;
   if (verdict === "complete" && isFinal) {
     emitTailOutcome(ctx, phase, plan.target);
     return beginReign(ctx, phase, plan.target);
@@ -27,10 +27,10 @@ export function advanceHandover(ctx: StepContext, phase: PhaseOf<"collecting">):
   const mayFetch = verdict === "waiting" && isFinal;
   if (mayFetch && beginSalvage(ctx, phase, [plan.target])) return;
   if (mustWaitForStoppedPrimary(ctx)) return;
-  const isLost = !isHeard(ctx, plan.primary);
+  const isLost = !isReporting(ctx, plan.primary);
   const isBehind = verdict === "waiting" || verdict === "complete";
   // Undoing the switch means starting the old primary again, which takes longer than waiting for a busy host's report.
-  const mayStillReport = isBehind ? isHeard(ctx, plan.target) : verdict === "unread";
+  const mayStillReport = isBehind ? isReporting(ctx, plan.target) : verdict === "unread";
   if (mayStillReport && !isLost && waitedMs < STOP_TIMEOUT_MS) return;
   if (isBehind && waitedMs < collectTimeoutMs(ctx, phase)) return;
 
@@ -48,8 +48,8 @@ export function advanceHandover(ctx: StepContext, phase: PhaseOf<"collecting">):
  */
 export function mustWaitForStoppedPrimary(ctx: StepContext): boolean {
   const { plan, settings } = ctx.durable;
-  if (plan?.kind !== "switch" || isHeard(ctx, plan.primary)) return false;
-  const silentMs = Math.min(ctx.live.at - heardAt(ctx, plan.primary), hearingForMs(ctx));
+  if (plan?.kind !== "switch" || isReporting(ctx, plan.primary)) return false;
+  const silentMs = Math.min(ctx.live.at - lastPollAt(ctx, plan.primary), reachableForMs(ctx));
   if (silentMs >= expiryWaitMs(settings, settings)) return false;
   ctx.live = { ...ctx.live, phaseAt: ctx.live.at };
   return true;

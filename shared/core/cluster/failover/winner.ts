@@ -1,29 +1,36 @@
 /** The end of an election: the winner is chosen and checked, a possible loss is recorded, and the winner's epoch starts. */
 import { isInRecovery } from "../../../domain/messages.ts";
 import type { MemberName } from "../../../domain/names.ts";
-import { amountOf, coversPosition, wentThrough } from "../../../domain/position.ts";
-import { lastOpenedEpoch, unseenEpochs } from "../../../domain/reign.ts";
-import { abort } from "./abort.ts";
+import { toLogAmount, coversPosition, includesTimeline } from "../../../domain/position.ts";
+import { lastOpenedEpoch, listUnopenedEpochs } from "../../../domain/reign.ts";
+import { abortElection } from "./abort.ts";
 import { CONSEQUENCES } from "./causes.ts";
-import { type Candidate, candidatesOf, type Choice, choose, notFinal, winnerInSite } from "./candidates.ts";
+import {
+  type Candidate,
+  buildCandidates,
+  type CandidateChoice,
+  chooseMostAdvanced,
+  whyNotFinal,
+  winnerInSite,
+} from "./candidates.ts";
 import { countFailover } from "./budget.ts";
-import { lacksSpace } from "../disk-space.ts";
+import { isOutOfSpace } from "../disk-space.ts";
 import { markFailed } from "./old-primary.ts";
 import { startEpoch } from "./new-epoch.ts";
 import { hasReleased } from "../identity/duplicate-agents.ts";
 import { whyLogIsIncomplete } from "./incomplete-log.ts";
 import { emitTailOutcome } from "./salvage.ts";
-import { orStandIn } from "./stand-in.ts";
-import { ownEpochOf } from "../voucher.ts";
+import { replaceIfUnreachable } from "./stand-in.ts";
+import { findOwnEpoch } from "../voucher.ts";
 import type { PhaseOf } from "../state.ts";
-import { noteHeir } from "./handover.ts";
-import { notePossibleLoss } from "../operations/lost-writes.ts";
+import { recordHandover } from "./handover.ts";
+import { recordPossibleLoss } from "../operations/lost-writes.ts";
 import { emitFailoverSteps, type StepContext, emit, member } from "../context.ts";
 import { emitUnobserved, emitUnprotected } from "../durability/observed.ts";
-import { isProtected, missingIn, missingQuorums } from "../durability/sync-sets.ts";
+import { isProtected, listMissingMembers, missingQuorums } from "../durability/sync-sets.ts";
 import { isInActiveSite } from "../sites.ts";
-import { isBeyondLimit, logLost, possibleLoss } from "./loss.ts";
-import { exceedsConsent } from "./consent.ts";
+import { isBeyondLimit, measureLostLog, possibleLoss } from "./loss.ts";
+import { exceedsAcceptedLoss } from "./consent.ts";
 
 type Collecting = PhaseOf<"collecting">;
 
@@ -38,35 +45,41 @@ export function electBest(
 ): void {
   const { op } = phase;
   for (const name of eligible.filter((other) => !ready.includes(other))) {
-    emit(ctx, { kind: "candidate-passed-over", op, member: name, why: notFinal(ctx, phase, name) ?? "no-report" }, op);
+    emit(
+      ctx,
+      { kind: "candidate-passed-over", op, member: name, why: whyNotFinal(ctx, phase, name) ?? "no-report" },
+      op,
+    );
   }
-  const candidates = candidatesOf(ctx, ready, preferred);
+  const candidates = buildCandidates(ctx, ready, preferred);
   emitPositions(ctx, op, ready);
   const choice = chooseCandidate(ctx, candidates);
   const chosenByForce = phase.isForced ? candidates.find((candidate) => candidate.member === phase.target) : undefined;
   if (chosenByForce) return electWinner(ctx, phase, chosenByForce, candidates);
   switch (choice.kind) {
     case "chosen":
-      return electWinner(ctx, phase, orStandIn(ctx, phase, { best: choice.winner, candidates }), candidates);
+      return electWinner(ctx, phase, replaceIfUnreachable(ctx, phase, { best: choice.winner, candidates }), candidates);
     case "none":
-      return abort(ctx, phase, "no-candidate", []);
+      return abortElection(ctx, phase, "no-candidate", []);
     // Each of these members has writes that the others lack, and only an operator may decide whose are lost.
     case "diverged":
-      return abort(ctx, phase, "candidates-diverged", choice.members);
+      return abortElection(ctx, phase, "candidates-diverged", choice.members);
   }
 }
 
 /**
- * Like `choose`, but resolves one kind of divergence. A successor may crash after its first write and before it is seen
+ * Like `chooseMostAdvanced`, but resolves one kind of divergence. A successor may crash after its first write and before it is seen
  * open. If the old primary then returns, each has log that the other lacks. The earlier election has already given up
  * the old primary's extra log, so with `autoRebuild` the successor's timeline continues. Spec: REBUILD-8
  */
-export function chooseCandidate({ durable }: StepContext, candidates: Candidate[]): Choice {
-  const choice = choose(candidates);
+export function chooseCandidate({ durable }: StepContext, candidates: Candidate[]): CandidateChoice {
+  const choice = chooseMostAdvanced(candidates);
   if (choice.kind !== "diverged" || !durable.settings.autoRebuild) return choice;
-  const onTimeline = (timeline: number) => candidates.filter(({ position }) => wentThrough(position, timeline));
+  const onTimeline = (timeline: number) => candidates.filter(({ position }) => includesTimeline(position, timeline));
   const newest = durable.reigns.findLast(({ timeline }) => onTimeline(timeline).length > 0);
-  return !newest || newest.opened || newest.proof === "restated" ? choice : choose(onTimeline(newest.timeline));
+  return !newest || newest.opened || newest.proof === "restated"
+    ? choice
+    : chooseMostAdvanced(onTimeline(newest.timeline));
 }
 
 /** Makes the last checks on the winner, logs what its promotion may lose, and starts its epoch. Spec: CHOOSE-6 */
@@ -77,19 +90,19 @@ function electWinner(ctx: StepContext, phase: Collecting, best: Candidate, candi
     phase.target === null
       ? winnerInSite(ctx, phase, best, candidates)
       : candidates.find((candidate) => candidate.member === phase.target);
-  if (!winner) return abort(ctx, phase, "target-not-eligible", [phase.target ?? best.member]);
+  if (!winner) return abortElection(ctx, phase, "target-not-eligible", [phase.target ?? best.member]);
   // A named target must also have all the log of the best candidate. Otherwise naming it would silently lose commits.
-  if (!coversPosition(winner.position, best.position)) return abort(ctx, phase, "target-behind", [best.member]);
+  if (!coversPosition(winner.position, best.position)) return abortElection(ctx, phase, "target-behind", [best.member]);
   emitTailOutcome(ctx, phase, winner.member);
   // An operator has accepted the loss that was shown. It may be larger now, if a candidate has gone since. Spec: SITE-3
-  if (exceedsConsent(ctx, phase, { best: winner, candidates }))
-    return abort(ctx, phase, "loss-not-accepted", [winner.member]);
-  const missing = missingIn(missingQuorums(ctx, names));
+  if (exceedsAcceptedLoss(ctx, phase, { best: winner, candidates }))
+    return abortElection(ctx, phase, "loss-not-accepted", [winner.member]);
+  const missing = listMissingMembers(missingQuorums(ctx, names));
   if (missing.length > 0) emit(ctx, { kind: "read-quorum-overridden", op, member: winner.member, missing }, op);
 
-  const lost = logLost(ctx, winner, { candidates, deposed: phase.deposed });
+  const lost = measureLostLog(ctx, winner, { candidates, deposed: phase.deposed });
   const loss = {
-    ...amountOf(winner.position, lost),
+    ...toLogAmount(winner.position, lost),
     ...(keepsAcknowledgedCommits(ctx, phase) && { isUnacknowledged: true as const }),
   };
   if (lost > 0) emit(ctx, { kind: "possible-loss", op, member: winner.member, ...loss }, op);
@@ -97,7 +110,7 @@ function electWinner(ctx: StepContext, phase: Collecting, best: Candidate, candi
   // told that the missing log had committed.
   const isLimited = !phase.byOperator && !isProtected(ctx);
   if (isBeyondLimit(ctx, winner.position, lost) && isLimited) {
-    return abort(ctx, phase, "loss-exceeds-limit", [winner.member]);
+    return abortElection(ctx, phase, "loss-exceeds-limit", [winner.member]);
   }
 
   emitUnprotected(ctx, op, winner);
@@ -114,7 +127,7 @@ function electWinner(ctx: StepContext, phase: Collecting, best: Candidate, candi
 /** Marks the old primary as failed, and starts the winner's epoch. The reply to the winner's next poll promotes it. */
 export function beginReign(ctx: StepContext, phase: Collecting, winner: MemberName): void {
   const { deposed } = phase;
-  if (mayStillWriteUnmanaged(ctx, phase)) return abort(ctx, phase, "upstream-writable", [deposed]);
+  if (mayStillWriteUnmanaged(ctx, phase)) return abortElection(ctx, phase, "upstream-writable", [deposed]);
   if (winner !== deposed && member(ctx, deposed).state === "online") markFailed(ctx, deposed, phase);
   if (phase.cause !== "switch" && !isInActiveSite(ctx, winner)) ctx.durable = { ...ctx.durable, isSiteLost: true };
   startEpoch(ctx, {
@@ -125,7 +138,7 @@ export function beginReign(ctx: StepContext, phase: Collecting, winner: MemberNa
     proof: phase.proof,
     isLossless: phase.cause === "switch" || keepsAcknowledgedCommits(ctx, phase),
   });
-  noteHeir(ctx, phase, winner);
+  recordHandover(ctx, phase, winner);
 }
 
 /** Records on the old primary that it may hold commits that the winner lacks, until an operator acknowledges it. Spec: LOSS-1 */
@@ -134,13 +147,14 @@ function recordLoss(ctx: StepContext, phase: Collecting, best: Candidate, candid
   const isInDoubt = lost !== null || ctx.events.some(({ kind }) => kind === "durability-unobserved");
   // On a full disk, MySQL's reported position includes commits that never reach its log. So the amount is left unknown
   // here, and is measured later in the stopped server's files.
-  const isAmountUnknown = phase.proof === "released" && best.member !== phase.deposed && lacksSpace(ctx, phase.deposed);
+  const isAmountUnknown =
+    phase.proof === "released" && best.member !== phase.deposed && isOutOfSpace(ctx, phase.deposed);
   // If the old primary itself wins, it has its own log. That log is complete if it was flushed by a planned stop.
   const isReopened = best.member === phase.deposed;
   const isFlushed = isReopened && (CONSEQUENCES[phase.cause].isPlanned || phase.cause === "operator-restart");
   const cause = lost === null || isFlushed ? undefined : whyLogIsIncomplete(ctx, phase);
   if (cause !== undefined || (isReopened ? (lost ?? 0) > 0 : isInDoubt))
-    notePossibleLoss(ctx, phase.deposed, isAmountUnknown ? null : amountOf(best.position, lost ?? 0), cause);
+    recordPossibleLoss(ctx, phase.deposed, isAmountUnknown ? null : toLogAmount(best.position, lost ?? 0), cause);
 }
 
 /**
@@ -168,16 +182,18 @@ function keepsAcknowledgedCommits(ctx: StepContext, phase: Collecting): boolean 
 /** Returns the epoch whose log the winner continues. That is usually the last one that was seen open. Spec: CHOOSE-2 */
 function findParentEpoch(ctx: StepContext, { epoch, isForced }: Collecting, winner: MemberName): number {
   const { reigns } = ctx.durable;
-  const ownEpoch = ownEpochOf(ctx, winner);
+  const ownEpoch = findOwnEpoch(ctx, winner);
   // A member that an operator opens by force continues its own log, even if that has diverged.
-  if (isForced && ownEpoch > 0 && !unseenEpochs(reigns, epoch).includes(ownEpoch)) return ownEpoch;
+  if (isForced && ownEpoch > 0 && !listUnopenedEpochs(reigns, epoch).includes(ownEpoch)) return ownEpoch;
   // A later primary may have opened without the coordinator seeing it. The winner may be that member, or have
   // replicated from it. Spec: CHOOSE-12
   const position = ctx.live.hosts[winner]?.poll.server?.position;
   const isContinued = (unseen: number): boolean =>
     unseen === ownEpoch ||
-    reigns.some((reign) => reign.epoch === unseen && reign.fork && position && wentThrough(position, reign.timeline));
-  return unseenEpochs(reigns, epoch).find(isContinued) ?? lastOpenedEpoch(reigns, epoch);
+    reigns.some(
+      (reign) => reign.epoch === unseen && reign.fork && position && includesTimeline(position, reign.timeline),
+    );
+  return listUnopenedEpochs(reigns, epoch).find(isContinued) ?? lastOpenedEpoch(reigns, epoch);
 }
 
 /** Logs the last reported position of each member. */

@@ -3,23 +3,23 @@
  * refused here, so that no decision is based on them.
  */
 import type { Poll } from "../../../domain/messages.ts";
-import { isKnownToFirstAgents, type HostName } from "../../../domain/names.ts";
+import { isProtocol1Name, type HostName } from "../../../domain/names.ts";
 import { KNOWS_FENCE_ORDER } from "../../../domain/protocol-history.ts";
 import type { Voucher } from "../../../domain/voucher.ts";
 import { TIMELINE_LEEWAY } from "../../../domain/reign.ts";
 import { OLDEST_PROTOCOL_VERSION, PROTOCOL_VERSION } from "../../../domain/version.ts";
-import { hasSeenNewerNumbers, wasAdmittedAfterBackup, voucherOf } from "../voucher.ts";
+import { hasSeenNewerNumbers, wasAdmittedAfterBackup, buildVoucher } from "../voucher.ts";
 import { isElsewhere, isSameStart } from "./duplicate-agents.ts";
 import { refuseOtherEngine } from "./other-engine.ts";
-import { heardAt } from "../silence.ts";
+import { lastPollAt } from "../silence.ts";
 import type { ClusterState, RequestRefusal } from "../state.ts";
 
 /**
  * Finds a name that agents of protocol version 1 cannot parse, which makes them reject the whole reply; null if there
  * is none. Spec: HOSTS-2
  */
-function nameUnknownToFirstAgents({ dataservice, identities }: ClusterState["durable"]): string | null {
-  return [dataservice, ...Object.keys(identities)].find((name) => !isKnownToFirstAgents(name)) ?? null;
+function findNameTooNewForV1({ dataservice, identities }: ClusterState["durable"]): string | null {
+  return [dataservice, ...Object.keys(identities)].find((name) => !isProtocol1Name(name)) ?? null;
 }
 
 /** Returns why this poll is refused, or null if it is admitted. Spec: ID-2, ID-3, ID-4, ID-10, POLL-2, POLL-8 */
@@ -35,14 +35,14 @@ export function refusePoll(state: ClusterState, poll: Poll, voucher: Voucher | n
       detail: `protocol ${poll.protocol}: this coordinator speaks ${OLDEST_PROTOCOL_VERSION} to ${PROTOCOL_VERSION}`,
     };
   }
-  const unread = poll.protocol === 1 ? nameUnknownToFirstAgents(state.durable) : null;
-  if (unread !== null) {
+  const unreadableName = poll.protocol === 1 ? findNameTooNewForV1(state.durable) : null;
+  if (unreadableName !== null) {
     return {
       code: "unsupported-protocol",
-      detail: `protocol 1: the agent of '${poll.host}' cannot read the name '${unread}': upgrade it`,
+      detail: `protocol 1: the agent of '${poll.host}' cannot read the name '${unreadableName}': upgrade it`,
     };
   }
-  if (identity.isForked) return refusalOfDuplicate(poll.host);
+  if (identity.isForked) return duplicateAgentRefusal(poll.host);
   if (identity.startCount > 0) {
     // An agent with another incarnation has lost its state. It may have forgotten an epoch that it attempted or a
     // promise that it gave, so it is admitted only if the change is expected.
@@ -51,7 +51,7 @@ export function refusePoll(state: ClusterState, poll: Poll, voucher: Voucher | n
       // A new state directory counts its starts from one, so a low count alone proves nothing. There are two agents
       // only if the known agent is still polling.
       if (poll.startCount <= identity.startCount && !hasStoppedPolling(state, poll.host))
-        return secondAgent(poll, identity.startCount);
+        return secondAgentRefusal(poll, identity.startCount);
       return {
         code: "wrong-incarnation",
         detail: `the agent of '${poll.host}' has lost or replaced its state directory: if that was intended, run \`datasource ${poll.host} recover --force\``,
@@ -71,12 +71,12 @@ export function refusePoll(state: ClusterState, poll: Poll, voucher: Voucher | n
     // An earlier start is refused, so that an agent that was frozen cannot report beside its replacement. A readmitted
     // agent is exempt, because it has lost its start count with its state.
     if (poll.startCount < identity.startCount && !isReadmitted(state, poll)) {
-      return secondAgent(poll, identity.startCount);
+      return secondAgentRefusal(poll, identity.startCount);
     }
-    if (isTooSoon(state, poll)) return secondAgent(poll, identity.startCount);
+    if (isTooSoonForReboot(state, poll)) return secondAgentRefusal(poll, identity.startCount);
   }
-  const ofOtherEngine = refuseOtherEngine(state, poll);
-  if (ofOtherEngine !== null) return ofOtherEngine;
+  const engineRefusal = refuseOtherEngine(state, poll);
+  if (engineRefusal !== null) return engineRefusal;
   // Positions of different database clusters must never be compared.
   const systemId = poll.server?.systemId ?? null;
   if (identity.systemId !== null && systemId !== null && systemId !== identity.systemId) {
@@ -88,7 +88,7 @@ export function refusePoll(state: ClusterState, poll: Poll, voucher: Voucher | n
   // Every promotion takes a timeline above all that were reported, so one false report of a huge number would make each
   // later promotion slow.
   const timeline = poll.server?.position?.timeline ?? 0;
-  const highest = Math.max(voucherOf(state.durable).timeline, voucher?.timeline ?? 0);
+  const highest = Math.max(buildVoucher(state.durable).timeline, voucher?.timeline ?? 0);
   if (highest > 0 && timeline > highest + TIMELINE_LEEWAY) {
     return {
       code: "wrong-system",
@@ -132,7 +132,7 @@ function isSecondWriter(state: ClusterState, { host, server, protocol }: Poll): 
 
 /** Whether the host's known agent has sent no poll for `silentMs`. */
 function hasStoppedPolling(state: ClusterState, host: HostName): boolean {
-  return state.live.at - heardAt(state, host) >= state.durable.settings.silentMs;
+  return state.live.at - lastPollAt(state, host) >= state.durable.settings.silentMs;
 }
 
 /** Whether a new data incarnation comes from a rebuild that the coordinator ordered. Spec: RECOVER-3 */
@@ -154,7 +154,7 @@ export function isReadmitted({ durable }: ClusterState, poll: Poll): boolean {
   return incarnation !== poll.incarnation && (isWelcomed || (readmitOp > 0 && (isRecovered || isReopened)));
 }
 
-export function refusalOfDuplicate(host: HostName): RequestRefusal {
+export function duplicateAgentRefusal(host: HostName): RequestRefusal {
   return {
     code: "forked-identity",
     detail: `two agents have reported as '${host}': shut one of them down, then run \`datasource ${host} recover --force\``,
@@ -165,10 +165,10 @@ export function refusalOfDuplicate(host: HostName): RequestRefusal {
  * The refusal for an agent that has been replaced by a later start, or that reports while another one is running.
  * Spec: ID-2
  */
-function secondAgent(poll: Poll, seen: number): RequestRefusal {
+function secondAgentRefusal(poll: Poll, knownStartCount: number): RequestRefusal {
   return {
     code: "second-agent",
-    detail: `another agent (start ${seen}) reports as '${poll.host}', so this one (start ${poll.startCount}) is refused: stop one of the two, unless the host was only just restarted`,
+    detail: `another agent (start ${knownStartCount}) reports as '${poll.host}', so this one (start ${poll.startCount}) is refused: stop one of the two, unless the host was only just restarted`,
   };
 }
 
@@ -177,11 +177,11 @@ function secondAgent(poll: Poll, seen: number): RequestRefusal {
  * fast, so the newcomer is a copy. Once the previous start is silent, the newcomer is taken for the same host after a
  * reboot. Spec: ID-13
  */
-function isTooSoon(state: ClusterState, { host, place, startCount, incarnation }: Poll): boolean {
+function isTooSoonForReboot(state: ClusterState, { host, place, startCount, incarnation }: Poll): boolean {
   const { durable, live } = state;
   const known = durable.identities[host];
   if (!known || startCount <= known.startCount || incarnation !== known.incarnation) return false;
-  const silentFor = live.at - heardAt(state, host);
+  const silentFor = live.at - lastPollAt(state, host);
   const { pollMs, pollTimeoutMs } = durable.settings;
   return isElsewhere(known.place, place) && silentFor <= 2 * (pollMs + pollTimeoutMs);
 }

@@ -20,7 +20,7 @@ export function isBarred({ durable }: Pick<ClusterState, "durable">, host: HostN
  * Bars a host, so that its peers give it no promise or route. A primary without a token could otherwise keep writing on
  * their promises. Spec: TOKEN-5
  */
-export function bar(ctx: StepContext, host: HostName): void {
+export function barHost(ctx: StepContext, host: HostName): void {
   if (isBarred(ctx, host)) return;
   const { barred = [], identities } = ctx.durable;
   const forgotten = barred.length < MAX_BARRED ? undefined : barred.find((name) => !Object.hasOwn(identities, name));
@@ -31,7 +31,7 @@ export function bar(ctx: StepContext, host: HostName): void {
  * Called for an admitted poll, which proves that the host has a valid token again. Creating a token is not enough,
  * because the old agent may still be running.
  */
-export function liftBar(ctx: StepContext, host: HostName): void {
+export function unbarHost(ctx: StepContext, host: HostName): void {
   if (!isBarred(ctx, host)) return;
   const { barred = [], ...durable } = ctx.durable;
   const others = barred.filter((name) => name !== host);

@@ -11,7 +11,7 @@ import type { Poll } from "../../../domain/messages.ts";
 import type { HostName, MemberName } from "../../../domain/names.ts";
 import { isSetByOperator } from "../../../domain/datasource.ts";
 import { hasReached } from "../../../domain/position.ts";
-import { type Answer, refused } from "../responses.ts";
+import { type ClusterResponse, refused } from "../responses.ts";
 import { isRestoring } from "../voucher.ts";
 import type { DuplicateEvidence } from "../events.ts";
 import { type ClusterState, type DurableState, type LiveHost, type LiveState, NEW_IDENTITY } from "../state.ts";
@@ -43,20 +43,20 @@ export function duplicateEvidence({ durable, live }: ClusterState, poll: Poll): 
   if (poll.server === null || stored?.incarnation !== poll.incarnation) return null;
   if (stored.startCount === poll.startCount && isElsewhere(stored.place, poll.place)) return "place";
   if (known?.poll.incarnation !== poll.incarnation) return null;
-  if (hasGoneBack(known.poll, poll)) return "state";
+  if (hasStateRegressed(known.poll, poll)) return "state";
   if (known.poll.startCount !== poll.startCount) return null;
   if (hasShrunkWhileOpen(known.poll, poll)) return "state";
   const before = known.returned;
-  if (before !== null && nonceBelow(live, poll.nonce, before)) return "nonce";
-  if (wasHeldBack(known.poll, poll)) return "nonce";
-  return isOutOfTime(known.poll, poll) ? "clock" : null;
+  if (before !== null && isNonceOlder(live, poll.nonce, before)) return "nonce";
+  if (wasNonceWithheld(known.poll, poll)) return "nonce";
+  return clocksContradictOrder(known.poll, poll) ? "clock" : null;
 }
 
 /**
  * Whether the clocks in two polls of one start contradict their sequence numbers. The wall clock is ignored because it
  * can be set. The monotonic and boot clocks never go back within one boot, and no process outlives a boot.
  */
-function isOutOfTime(known: Poll, poll: Poll): boolean {
+function clocksContradictOrder(known: Poll, poll: Poll): boolean {
   const monoMs = poll.clocks.monoMs - known.clocks.monoMs;
   const bootMs = poll.clocks.bootMs - known.clocks.bootMs;
   if (poll.seq > known.seq) return monoMs < 0 || bootMs < 0;
@@ -68,20 +68,20 @@ function isOutOfTime(known: Poll, poll: Poll): boolean {
  * Returns evidence that a poll refused as stale comes from another process, or null. A poll that is merely late was
  * sent before the newest poll, and from the same location.
  */
-export function rivalEvidence({ durable, live }: ClusterState, poll: Poll): DuplicateEvidence | null {
+export function stalePollEvidence({ durable, live }: ClusterState, poll: Poll): DuplicateEvidence | null {
   const known = live.hosts[poll.host];
   const stored = durable.identities[poll.host];
   if (!known || stored?.isForked !== false || !Object.hasOwn(durable.members, poll.host)) return null;
   if (!isSameStart(known.poll, poll) || poll.seq > known.poll.seq) return null;
   if (isElsewhere(stored.place, poll.place)) return "place";
-  return isOutOfTime(known.poll, poll) ? "clock" : null;
+  return clocksContradictOrder(known.poll, poll) ? "clock" : null;
 }
 
 /**
  * Whether a poll returns a new nonce that its agent had already received when the previous poll was sent. A single
  * process would have returned it in that poll. This is the only sign of two agents whose polls alternate.
  */
-function wasHeldBack(before: Poll, { nonce, nonceClocks }: Poll): boolean {
+function wasNonceWithheld(before: Poll, { nonce, nonceClocks }: Poll): boolean {
   return nonceClocks !== null && nonce !== before.nonce && nonceClocks.monoMs < before.clocks.monoMs;
 }
 
@@ -89,29 +89,29 @@ function wasHeldBack(before: Poll, { nonce, nonceClocks }: Poll): boolean {
  * The newest nonce that this start has returned, including in `poll`. Nonces of other coordinator instances are
  * ignored, because they are not comparable.
  */
-export function returnedAfter(live: LiveState, known: LiveHost | undefined, poll: Poll): string | null {
-  return counterOf(live, poll.nonce) === null ? (known?.returned ?? null) : poll.nonce;
+export function newestReturnedNonce(live: LiveState, known: LiveHost | undefined, poll: Poll): string | null {
+  return parseNonceCounter(live, poll.nonce) === null ? (known?.returned ?? null) : poll.nonce;
 }
 
 /**
  * Whether `nonce` is missing or older than `before`. A nonce of another coordinator instance proves nothing, because a
  * replaced instance may have answered in between.
  */
-function nonceBelow(live: LiveState, nonce: string | null, before: string): boolean {
+function isNonceOlder(live: LiveState, nonce: string | null, before: string): boolean {
   if (nonce === null) return true;
-  const counter = counterOf(live, nonce);
-  return counter !== null && counter < (counterOf(live, before) ?? 0);
+  const counter = parseNonceCounter(live, nonce);
+  return counter !== null && counter < (parseNonceCounter(live, before) ?? 0);
 }
 
 /** The counter in a nonce that this coordinator instance has issued; null for any other nonce. */
-export function counterOf({ generation, nonceCounter }: LiveState, nonce: string | null): number | null {
+export function parseNonceCounter({ generation, nonceCounter }: LiveState, nonce: string | null): number | null {
   if (nonce === null || !nonce.startsWith(`${generation}.`)) return null;
   const counter = Number(nonce.slice(`${generation}.`.length));
   return Number.isSafeInteger(counter) && counter <= nonceCounter ? counter : null;
 }
 
 /** The agent stores these numbers with fsync before it reports them, so not even a restart lowers them. */
-function hasGoneBack(before: Poll, now: Poll): boolean {
+function hasStateRegressed(before: Poll, now: Poll): boolean {
   return (
     now.epochSeen < before.epochSeen ||
     now.opSeen < before.opSeen ||
@@ -149,11 +149,11 @@ export function quarantine(ctx: StepContext, poll: Poll, evidence: DuplicateEvid
   forgetReports(ctx, host);
   const { state, reason } = member(ctx, host);
   if (state !== "shunned" && !isSetByOperator(reason)) setState(ctx, host, "failed", { kind: "identity-forked" });
-  demote(ctx, host);
+  deposeDuplicatePrimary(ctx, host);
 }
 
 /** Only an operator can say which of the two agents is the member's. */
-export function refusedAsDuplicate({ durable: { dataservice } }: StepContext, name: MemberName): Answer {
+export function refusedAsDuplicate({ durable: { dataservice } }: StepContext, name: MemberName): ClusterResponse {
   return refused(
     "needs-force",
     `two agents have reported as '${name}@${dataservice}': shut one of them down, then run \`datasource ${name} recover --force\``,
@@ -164,7 +164,7 @@ export function refusedAsDuplicate({ durable: { dataservice } }: StepContext, na
  * Whether the primary has released its reign. A release by one of two duplicate agents does not count, because the
  * other may still be writing.
  */
-export function hasReleased({ durable }: Pick<ClusterState, "durable">, { epoch, primary }: Reigned): boolean {
+export function hasReleased({ durable }: Pick<ClusterState, "durable">, { epoch, primary }: EpochOwner): boolean {
   const known = durable.identities[primary];
   if (!known || known.released < epoch) return false;
   return !known.isForked || known.forkedEpoch < epoch;
@@ -177,12 +177,12 @@ export function forgetReports(ctx: StepContext, host: HostName): void {
   ctx.live = { ...ctx.live, hosts, replacedStarts };
 }
 
-interface Reigned {
+interface EpochOwner {
   epoch: number;
   primary: HostName;
 }
 
-function demote(ctx: StepContext, host: HostName): void {
+function deposeDuplicatePrimary(ctx: StepContext, host: HostName): void {
   const { phase, policy } = ctx.durable;
   if (isRestoring(ctx)) return;
   // One agent has released the reign, but the other may still write under the same lease. So the release is withdrawn,
@@ -207,10 +207,10 @@ function demote(ctx: StepContext, host: HostName): void {
  * does not know what the original has promised. A primary that was succeeded must be rebuilt (`isStray`): both servers
  * may have written in its last reign, and no position tells their logs apart.
  */
-export function settleDuplicate(ctx: StepContext, name: MemberName): void {
+export function resolveDuplicate(ctx: StepContext, name: MemberName): void {
   const { isStray, forkedEpoch } = identity(ctx, name);
-  const own = ctx.durable.reigns.findLast((reign) => reign.member === name)?.epoch ?? 0;
-  const wasSucceeded = own > 0 && own === forkedEpoch && ctx.durable.epoch > own;
+  const lastOwnEpoch = ctx.durable.reigns.findLast((reign) => reign.member === name)?.epoch ?? 0;
+  const wasSucceeded = lastOwnEpoch > 0 && lastOwnEpoch === forkedEpoch && ctx.durable.epoch > lastOwnEpoch;
   // The next agent that polls is the member. The start count is reset, because that agent's count may be lower than the
   // other's.
   setIdentity(ctx, name, { isForked: false, isStray: isStray || wasSucceeded, startCount: 0, place: null });
@@ -222,7 +222,7 @@ export function settleDuplicate(ctx: StepContext, name: MemberName): void {
  * return to an older copy, or a new stream tag. In each case the member may lack commits that were acknowledged under
  * the old id.
  */
-export function acknowledgerOf({ identities }: Pick<DurableState, "identities">, name: MemberName): string {
+export function acknowledgerId({ identities }: Pick<DurableState, "identities">, name: MemberName): string {
   const { incarnation, forks, losses, streamTag } = identities[name] ?? NEW_IDENTITY;
   if (incarnation === null) return "";
   const data = forks + losses === 0 ? incarnation : `${incarnation}#${forks + losses}`;

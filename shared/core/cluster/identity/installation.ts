@@ -12,21 +12,21 @@
 import type { Poll } from "../../../domain/messages.ts";
 import type { HostName, MemberName } from "../../../domain/names.ts";
 import { KNOWS_INSTALLATIONS } from "../../../domain/protocol-history.ts";
-import { isInForce } from "../../../domain/standby.ts";
+import { isPairActive } from "../../../domain/standby.ts";
 import { emit, type StepContext } from "../context.ts";
 import type { TakeoverCause } from "../events.ts";
-import { type Answer, refused, setAtOnce, underWay } from "../responses.ts";
-import { type ClusterEvent, type ClusterState, type DurableState, freshLive, type Installation } from "../state.ts";
-import { isHolder, isRestoring, leaseReportedBy } from "../voucher.ts";
+import { type ClusterResponse, refused, setAtOnce, refuseOperationUnderWay } from "../responses.ts";
+import { type ClusterEvent, type ClusterState, type DurableState, newLiveState, type Installation } from "../state.ts";
+import { isLeaseHolder, isRestoring, leaseReportedBy } from "../voucher.ts";
 import { setAndConfirm } from "../confirmations.ts";
 
 /**
  * An installation number is a time in seconds, multiplied by this, plus a random value. So the later of two takeovers
  * has the higher number.
  */
-const NUMBERS_A_SECOND = 2 ** 20;
+const NUMBERS_PER_SECOND = 2 ** 20;
 /** How many past installations are remembered. A voucher of an older one counts as unknown. */
-const PAST_KEPT = 16;
+const MAX_PAST_INSTALLATIONS = 16;
 
 /** Whether this coordinator may grant leases and give commands. */
 export function isDeciding({ durable: { installation } }: Pick<ClusterState, "durable">): boolean {
@@ -35,7 +35,7 @@ export function isDeciding({ durable: { installation } }: Pick<ClusterState, "du
 
 /** Whether this is a standby: another coordinator decides, and this one takes over automatically if that is lost. */
 export function isStandby({ durable: { installation, pair } }: Pick<ClusterState, "durable">): boolean {
-  return installation.supersededBy !== null && isInForce(pair);
+  return installation.supersededBy !== null && isPairActive(pair);
 }
 
 /**
@@ -44,32 +44,35 @@ export function isStandby({ durable: { installation, pair } }: Pick<ClusterState
  * existing members takes over too, since their earlier coordinator may still run. A moved coordinator that has a
  * standby becomes the standby instead, because the other one may be deciding with newer state. Spec: ONE-1
  */
-export function notePlace(ctx: StepContext, { place, random }: Extract<ClusterEvent, { kind: "placed" }>): void {
+export function checkLocation(ctx: StepContext, { place, random }: Extract<ClusterEvent, { kind: "placed" }>): void {
   const { installation, restoration } = ctx.durable;
   const isMoved = installation.place !== null && installation.place !== place;
   const isRecreated = installation.number === 0 && restoration?.kind === "reporting" && restoration.ownVersion === 0;
-  if (isMoved && isInForce(ctx.durable.pair)) setInstallation(ctx, asCopy(ctx.durable, place));
+  if (isMoved && isPairActive(ctx.durable.pair)) setInstallation(ctx, installationForCopy(ctx.durable, place));
   else if (isMoved || (isRecreated && isDeciding(ctx)))
     beginTakeover(ctx, { random, cause: isMoved ? "moved" : "created" });
   if (installation.place !== place) setInstallation(ctx, { place });
 }
 
 /** An operator's `takeover`. With `force` the operator vouches that no other coordinator runs. Spec: ONE-4 */
-export function takeOver(ctx: StepContext, asked: { random: number; force: boolean; tell: () => void }): Answer {
-  const { random, force, tell } = asked;
+export function takeOver(
+  ctx: StepContext,
+  request: { random: number; force: boolean; logRequest: () => void },
+): ClusterResponse {
+  const { random, force, logRequest } = request;
   const { standing, supersededBy } = ctx.durable.installation;
   const isUnderWay = standing === "unconfirmed" && supersededBy === null;
-  if (isDeciding(ctx) && ctx.durable.operation !== null) return underWay(ctx);
+  if (isDeciding(ctx) && ctx.durable.operation !== null) return refuseOperationUnderWay(ctx);
   if (isUnderWay && !force) {
     return refused(
       "needs-force",
-      `the coordinator of '${ctx.durable.dataservice}' waits for ${awaitedMembers(ctx).join(", ")}: give their agents its address, or \`set force true\` to vouch that no other coordinator runs`,
+      `the coordinator of '${ctx.durable.dataservice}' waits for ${unconfirmedMembers(ctx).join(", ")}: give their agents its address, or \`set force true\` to vouch that no other coordinator runs`,
     );
   }
-  tell();
+  logRequest();
   const begin = (): void => {
     if (!isUnderWay) beginTakeover(ctx, { random, cause: "operator" });
-    if (force) beginToDecide(ctx, awaitedMembers(ctx));
+    if (force) beginToDecide(ctx, unconfirmedMembers(ctx));
   };
   if (force) return setAtOnce(ctx, "coordinator-takeover", begin);
   return setAndConfirm(ctx, { kind: "coordinator-takeover", awaited: { kind: "takeover" } }, begin);
@@ -80,21 +83,21 @@ export function takeOver(ctx: StepContext, asked: { random: number; force: boole
  * members that the operator gives up in it. It is refused while older agents poll: they have had no reply yet, and
  * would be given up although they are running.
  */
-export function restoreDuringTakeover(ctx: StepContext, restore: () => Answer): Answer {
-  const isOlderHeard = Object.values(ctx.live.hosts).some(({ poll }) => poll.protocol < KNOWS_INSTALLATIONS);
-  if (ctx.durable.installation.supersededBy !== null || isOlderHeard) return notDeciding(ctx);
-  const waived = awaitedMembers(ctx);
-  const answer = restore();
-  if (answer.kind === "accepted" && !isRestoring(ctx)) beginToDecide(ctx, waived);
-  return answer;
+export function restoreDuringTakeover(ctx: StepContext, restore: () => ClusterResponse): ClusterResponse {
+  const hasOldAgents = Object.values(ctx.live.hosts).some(({ poll }) => poll.protocol < KNOWS_INSTALLATIONS);
+  if (ctx.durable.installation.supersededBy !== null || hasOldAgents) return refuseNotDeciding(ctx);
+  const waived = unconfirmedMembers(ctx);
+  const result = restore();
+  if (result.kind === "accepted" && !isRestoring(ctx)) beginToDecide(ctx, waived);
+  return result;
 }
 
 export function beginTakeover(ctx: StepContext, by: { random: number; cause: TakeoverCause }): void {
   const { installation } = ctx.durable;
   const highest = Math.max(installation.number, installation.supersededBy ?? 0);
-  const second = Math.max(Math.floor(highest / NUMBERS_A_SECOND) + 1, Math.floor(ctx.live.wallMs / 1_000));
-  const number = second * NUMBERS_A_SECOND + Math.floor(by.random * NUMBERS_A_SECOND);
-  const past = pastAfter(ctx.durable);
+  const second = Math.max(Math.floor(highest / NUMBERS_PER_SECOND) + 1, Math.floor(ctx.live.wallMs / 1_000));
+  const number = second * NUMBERS_PER_SECOND + Math.floor(by.random * NUMBERS_PER_SECOND);
+  const past = appendToPast(ctx.durable);
   setInstallation(ctx, { number, standing: "unconfirmed", supersededBy: null, past });
   // The reports so far may have been meant for an earlier installation, so they must not confirm this one.
   ctx.live = { ...ctx.live, hosts: {} };
@@ -105,31 +108,31 @@ export function beginTakeover(ctx: StepContext, by: { random: number; cause: Tak
  * The installation record for a state that is only a copy from now on. It remembers the original's version, so that the
  * copy's own writes do not make it look up to date.
  */
-export function asCopy(source: DurableState, place: string | null): Installation {
+export function installationForCopy(source: DurableState, place: string | null): Installation {
   const { number, supersededBy } = source.installation;
-  return { number, place, standing: "unconfirmed", supersededBy: supersededBy ?? number, past: pastAfter(source) };
+  return { number, place, standing: "unconfirmed", supersededBy: supersededBy ?? number, past: appendToPast(source) };
 }
 
 /**
  * The list of past installations once this state leaves its present one. An unconfirmed installation is not added,
  * because it has signed no voucher.
  */
-function pastAfter({ version, epoch, op, syncVersion, installation }: DurableState): Installation["past"] {
+function appendToPast({ version, epoch, op, syncVersion, installation }: DurableState): Installation["past"] {
   const { number, standing, past } = installation;
-  const left = standing === "unconfirmed" ? [] : [{ number, version, orders: { epoch, op, syncVersion } }];
-  return [...past, ...left].slice(-PAST_KEPT);
+  const leaving = standing === "unconfirmed" ? [] : [{ number, version, orders: { epoch, op, syncVersion } }];
+  return [...past, ...leaving].slice(-MAX_PAST_INSTALLATIONS);
 }
 
 /**
  * Stops deciding if a coordinator with a higher number exists, because members no longer obey this one. `host` has
  * reported the number; null means that the other coordinator has. Spec: ONE-2
  */
-export function noteHigherNumber(ctx: StepContext, host: HostName | null, signed: number): void {
+export function supersedeIfHigher(ctx: StepContext, host: HostName | null, signedNumber: number): void {
   const { number, supersededBy } = ctx.durable.installation;
-  if (signed <= (supersededBy ?? number)) return;
-  setInstallation(ctx, { supersededBy: signed });
+  if (signedNumber <= (supersededBy ?? number)) return;
+  setInstallation(ctx, { supersededBy: signedNumber });
   ctx.live = { ...ctx.live, standby: { ...ctx.live.standby, since: ctx.live.at, polls: {} } };
-  emit(ctx, { kind: "coordinator-superseded", installation: signed, host });
+  emit(ctx, { kind: "coordinator-superseded", installation: signedNumber, host });
 }
 
 /**
@@ -138,7 +141,7 @@ export function noteHigherNumber(ctx: StepContext, host: HostName | null, signed
  */
 export function confirmTakeover(ctx: StepContext): boolean {
   const { standing } = ctx.durable.installation;
-  if (standing === "confirmed" || awaitedMembers(ctx).length > 0) return false;
+  if (standing === "confirmed" || unconfirmedMembers(ctx).length > 0) return false;
   if (standing === "forced") setInstallation(ctx, { standing: "confirmed" });
   else beginToDecide(ctx, []);
   return standing === "unconfirmed";
@@ -151,7 +154,7 @@ export function confirmTakeover(ctx: StepContext): boolean {
 function beginToDecide(ctx: StepContext, waived: MemberName[]): void {
   inheritLease(ctx);
   const { generation, wallMs, random, at, originAt, nonceCounter, timelineSeen } = ctx.live;
-  const fresh = freshLive(generation, wallMs, random);
+  const fresh = newLiveState(generation, wallMs, random);
   const nonces = Math.max(fresh.nonceCounter, nonceCounter);
   ctx.live = { ...fresh, originAt: originAt + at, nonceCounter: nonces, endNonce: nonces, timelineSeen };
   setInstallation(ctx, { standing: waived.length > 0 ? "forced" : "confirmed" });
@@ -166,12 +169,12 @@ function beginToDecide(ctx: StepContext, waived: MemberName[]): void {
 function inheritLease(ctx: StepContext): void {
   const { lease, live } = ctx;
   const poll = lease && live.hosts[lease.member]?.poll;
-  if (!lease || !poll || poll.attempted !== lease.epoch || !isHolder(ctx, poll)) return;
+  if (!lease || !poll || poll.attempted !== lease.epoch || !isLeaseHolder(ctx, poll)) return;
   ctx.lease = { ...lease, ...leaseReportedBy(poll, lease), grantedWallMs: live.wallMs };
 }
 
 /** The members that must still confirm the number of this installation. Spec: ONE-3 */
-export function awaitedMembers(state: ClusterState): MemberName[] {
+export function unconfirmedMembers(state: ClusterState): MemberName[] {
   const { number } = state.durable.installation;
   return [...new Set(electableElsewhere(state, state.live.hosts))].filter((name) => {
     const poll = Object.hasOwn(state.live.hosts, name) ? state.live.hosts[name]?.poll : undefined;
@@ -189,7 +192,7 @@ export function electableElsewhere(state: ClusterState, hosts: Record<HostName, 
   const { phase, electorate, members } = state.durable;
   if (phase.kind === "reigning" && phase.opened && !isRestoring(state)) {
     const poll = hosts[phase.primary]?.poll;
-    if (!poll || isHolder(state, poll)) return [phase.primary, ...electorate.members];
+    if (!poll || isLeaseHolder(state, poll)) return [phase.primary, ...electorate.members];
   }
   const [newest] = Object.values(hosts)
     .filter(({ poll }) => poll.electorateVersion > electorate.version)
@@ -198,15 +201,15 @@ export function electableElsewhere(state: ClusterState, hosts: Record<HostName, 
 }
 
 /** The refusal that a coordinator sends while it does not decide: to operators, and to agents that get no reply. */
-export function notDeciding({ durable }: Pick<ClusterState, "durable">): Answer {
-  if (durable.installation.supersededBy !== null) return superseded({ durable });
+export function refuseNotDeciding({ durable }: Pick<ClusterState, "durable">): ClusterResponse {
+  if (durable.installation.supersededBy !== null) return refuseSuperseded({ durable });
   return refused(
     "coordinator-taking-over",
     `the coordinator of '${durable.dataservice}' takes over from another, and decides nothing until the members have confirmed that: \`ls\` names those that are missing`,
   );
 }
 
-export function superseded({ durable }: Pick<ClusterState, "durable">): Answer {
+export function refuseSuperseded({ durable }: Pick<ClusterState, "durable">): ClusterResponse {
   const other = durable.installation.supersededBy === null ? undefined : durable.pair?.other.url;
   if (isStandby({ durable }))
     return refused(

@@ -19,30 +19,30 @@ import { type StepContext, emit, identity, member, setHost, setIdentity, setStat
  * Records the furthest position of a member's log from an admitted poll, and checks whether the log has become shorter.
  * `before` is the furthest position that was known for the same data directory.
  */
-export function noteHighestPosition(ctx: StepContext, { host, server }: Poll, before: Position | null): void {
+export function recordFurthestPosition(ctx: StepContext, { host, server }: Poll, before: Position | null): void {
   if (!server || server.isDamaged || ctx.durable.phase.kind === "founding") return;
   const { position, applied, report, furthest } = server;
   // After `pg_upgrade` the agent may still remember a position of the old cluster.
-  const isOfBefore = furthest !== null && furthest.systemId !== identity(ctx, host).systemId;
-  const said = furthest === null || isOfBefore ? before : furtherPosition(before, furthest);
+  const isFromOldCluster = furthest !== null && furthest.systemId !== identity(ctx, host).systemId;
+  const remembered = furthest === null || isFromOldCluster ? before : furtherPosition(before, furthest);
   // A dead server's position is not remembered. The end of its log may not be flushed, and losing that in a host crash
   // would raise a false alarm.
   const synced = position === null || report.state === "stopped" ? null : syncedPosition(position, applied);
-  const mark = synced === null ? said : furtherPosition(said, synced);
-  setHost(ctx, host, { furthest: mark });
+  const highest = synced === null ? remembered : furtherPosition(remembered, synced);
+  setHost(ctx, host, { furthest: highest });
   if (position === null) return;
   const { lost } = identity(ctx, host);
-  if (lost !== null && hasReached(position, lost)) return regain(ctx, host, { had: lost, has: position });
+  if (lost !== null && hasReached(position, lost)) return recordLogRegained(ctx, host, { had: lost, has: position });
   // The log counts as lost only once the server has read all of it. Before that, it may still find the missing part.
-  const isShort = mark !== null && !hasReached(position, mark);
-  if (isShort && lost === null && server.isWhole) lose(ctx, host, { had: mark, has: position });
+  const isShort = highest !== null && !hasReached(position, highest);
+  if (isShort && lost === null && server.isWhole) recordLogLost(ctx, host, { had: highest, has: position });
 }
 
 /**
  * Returns why a member cannot be elected with its present log, or null. `log-unread` means that its position is lower
  * than before, and its server may not have read all of its log yet. Spec: ID-14
  */
-export function logTrouble({ durable, live }: ClusterState, name: MemberName): "log-lost" | "log-unread" | null {
+export function findLogProblem({ durable, live }: ClusterState, name: MemberName): "log-lost" | "log-unread" | null {
   if (hasLostLog({ durable }, name)) return "log-lost";
   const host = live.hosts[name];
   const position = host?.poll.server?.position;
@@ -72,35 +72,36 @@ export function longestLog({ live }: Pick<ClusterState, "live">, name: MemberNam
   return position && furthest && !hasReached(position, furthest) ? furthest : position;
 }
 
-interface Ends {
+interface LogEnds {
   had: Position;
   has: Position;
 }
 
-function lose(ctx: StepContext, name: MemberName, { had, has }: Ends): void {
+function recordLogLost(ctx: StepContext, name: MemberName, { had, has }: LogEnds): void {
   const { losses } = identity(ctx, name);
   setIdentity(ctx, name, { lost: had, losses: losses + 1, lostEpoch: ctx.durable.epoch });
-  emit(ctx, { kind: "log-lost", member: name, had: pointOf(had), has: pointOf(has) });
-  markLast(ctx, name);
+  emit(ctx, { kind: "log-lost", member: name, had: toLogPoint(had), has: toLogPoint(has) });
+  shunLastPrimary(ctx, name);
 }
 
-function regain(ctx: StepContext, name: MemberName, { had, has }: Ends): void {
+function recordLogRegained(ctx: StepContext, name: MemberName, { had, has }: LogEnds): void {
   setIdentity(ctx, name, { lost: null });
-  emit(ctx, { kind: "log-regained", member: name, had: pointOf(had), has: pointOf(has) });
+  emit(ctx, { kind: "log-regained", member: name, had: toLogPoint(had), has: toLogPoint(has) });
 }
 
 /**
  * Shuns the member if it is the last primary. A replica's state is derived from its reports elsewhere, but the last
  * primary's is not.
  */
-function markLast(ctx: StepContext, name: MemberName): void {
+function shunLastPrimary(ctx: StepContext, name: MemberName): void {
   const { phase, policy } = ctx.durable;
   if ((phase.kind !== "collecting" && phase.kind !== "vacant") || phase.deposed !== name) return;
   const { reason } = member(ctx, name);
-  const isOut = isSetByOperator(reason) || reason.kind === "failed-over-to";
-  if (policy !== "maintenance" && !isOut && !isRestoring(ctx)) setState(ctx, name, "shunned", { kind: "log-lost" });
+  const isExcluded = isSetByOperator(reason) || reason.kind === "failed-over-to";
+  if (policy !== "maintenance" && !isExcluded && !isRestoring(ctx))
+    setState(ctx, name, "shunned", { kind: "log-lost" });
 }
 
-function pointOf({ timeline, lsn }: Position): LogPoint {
+function toLogPoint({ timeline, lsn }: Position): LogPoint {
   return { timeline, lsn };
 }

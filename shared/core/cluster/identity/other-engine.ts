@@ -12,15 +12,15 @@ import { ENGINES } from "../../../domain/engines.ts";
 export function refuseOtherEngine(state: ClusterState, poll: Poll): RequestRefusal | null {
   const needed = engineNeeded(state, poll);
   if (needed === null || poll.server === null) return null;
-  const [own, right] = [ENGINES[poll.server.engine].title, ENGINES[needed].title];
+  const [actual, expected] = [ENGINES[poll.server.engine].title, ENGINES[needed].title];
   return {
     code: "wrong-system",
-    detail: `the agent of '${poll.host}' is configured for ${own}, and the servers of '${poll.dataservice}' are ${right}: run \`rex agent remove --apply\` there, then ${installing(needed)}`,
+    detail: `the agent of '${poll.host}' is configured for ${actual}, and the servers of '${poll.dataservice}' are ${expected}: run \`rex agent remove --apply\` there, then ${describeInstall(needed)}`,
   };
 }
 
 /** The instructions for installing an agent beside a server of this engine. */
-export function installing(engine: EngineName): string {
+export function describeInstall(engine: EngineName): string {
   if (engine === "mysql") return "install it as docs/install/mysql.md says";
   return `\`rex agent setup\` with the data directory of a ${ENGINES[engine].title} server`;
 }
@@ -31,7 +31,7 @@ export function engineNeeded(state: ClusterState, { host, server }: Poll): Engin
   const ownId = identities[host]?.systemId ?? null;
   // After the bootstrap, a server with its known system identifier belongs here, whatever the others report.
   const isKnown = phase.kind !== "founding" && ownId !== null && server?.systemId === ownId;
-  const needed = server === null || isKnown ? null : engineOfOthers(state, host);
+  const needed = server === null || isKnown ? null : findOthersEngine(state, host);
   return needed === server?.engine ? null : needed;
 }
 
@@ -39,7 +39,7 @@ export function engineNeeded(state: ClusterState, { host, server }: Poll): Engin
  * The engine of the other members; before the bootstrap, that of the designated primary. A server without a system
  * identifier is skipped, because it may not belong to this dataservice.
  */
-function engineOfOthers({ durable: { phase, members }, live }: ClusterState, host: HostName): EngineName | null {
+function findOthersEngine({ durable: { phase, members }, live }: ClusterState, host: HostName): EngineName | null {
   const names = phase.kind === "founding" ? [phase.primary] : Object.keys(members);
   const servers = names.filter((name) => name !== host).map((name) => live.hosts[name]?.poll.server);
   return servers.find((server) => server && server.systemId !== null)?.engine ?? null;

@@ -11,10 +11,15 @@ import { engineNeeded } from "./other-engine.ts";
 import type { ClusterState, LiveState, RequestRefusal, RefusedAgent } from "../state.ts";
 
 /** A refused agent polls again every second. After this many missed polls it counts as stopped. */
-const POLLS_MISSED = 3;
+const MAX_MISSED_POLLS = 3;
 
 /** Records that a host's poll was refused. Unknown hosts and polls that were merely late are not recorded. */
-export function noteRefused(state: ClusterState, poll: Poll, code: RequestRefusal["code"], at: number): ClusterState {
+export function recordRefusedPoll(
+  state: ClusterState,
+  poll: Poll,
+  code: RequestRefusal["code"],
+  at: number,
+): ClusterState {
   const { host, startCount, server } = poll;
   if (code === "stale-poll" || !Object.hasOwn(state.durable.identities, host)) return state;
   const needed = engineNeeded(state, poll);
@@ -26,19 +31,19 @@ export function noteRefused(state: ClusterState, poll: Poll, code: RequestRefusa
 }
 
 /** The hosts for which an agent is being refused at this moment. */
-export function refusedNow({
+export function listRefusedAgents({
   durable,
   live,
 }: ClusterState): (Pick<RefusedAgent, "code" | "systemId"> & { host: HostName; needed: EngineName | null })[] {
   const { pollMs, pollTimeoutMs } = durable.settings;
   return Object.entries(live.refused)
-    .filter(([, { at }]) => live.at - at <= POLLS_MISSED * (pollMs + pollTimeoutMs))
-    .filter(([host, refusal]) => !isSettled({ durable, live }, host, refusal))
+    .filter(([, { at }]) => live.at - at <= MAX_MISSED_POLLS * (pollMs + pollTimeoutMs))
+    .filter(([host, refusal]) => !isResolved({ durable, live }, host, refusal))
     .map(([host, { code, systemId, needed }]) => ({ host, code, systemId, needed: needed ?? null }));
 }
 
 /** Whether an operator has resolved the refusal, or the same start has been admitted since. */
-function isSettled(
+function isResolved(
   { durable, live }: Pick<ClusterState, "durable" | "live">,
   host: HostName,
   { code, at, startCount }: LiveState["refused"][string],
@@ -47,6 +52,6 @@ function isSettled(
   // With these two codes the refused agent may have the same start count as the member's agent, so an admitted poll
   // proves nothing.
   if (code === "second-agent" || code === "wrong-incarnation") return false;
-  const heard = live.hosts[host];
-  return heard !== undefined && heard.handledAt > at && heard.poll.startCount === startCount;
+  const admitted = live.hosts[host];
+  return admitted !== undefined && admitted.handledAt > at && admitted.poll.startCount === startCount;
 }

@@ -1,6 +1,6 @@
 /** Handles a host whose name was given to a new host by `member replace`. Spec: HOSTS-3 */
 import type { Poll } from "../../../domain/messages.ts";
-import { isIncarnationOfCopy } from "../../../domain/successor.ts";
+import { isCopyIncarnation } from "../../../domain/successor.ts";
 import { identity, setIdentity, type StepContext } from "../context.ts";
 import { type ClusterState, type Identity, NEW_IDENTITY } from "../state.ts";
 
@@ -9,7 +9,7 @@ import { type ClusterState, type Identity, NEW_IDENTITY } from "../state.ts";
  * its acknowledgements counts, even if the same data directory reports again. `assumedEpoch` is the last epoch in which
  * this name was the primary.
  */
-export function successorOf(old: Identity, assumedEpoch: number): Identity {
+export function identityForReplacement(old: Identity, assumedEpoch: number): Identity {
   const { systemId, released, policyVersion, forks, forkedEpoch, lostEpoch, connectorOrder, site, legacy } = old;
   const replaced = old.incarnation ?? old.replaced;
   return {
@@ -34,7 +34,7 @@ export function successorOf(old: Identity, assumedEpoch: number): Identity {
  * Whether a poll comes from the host that was replaced. Returns false if the operator has set that same host up as its
  * own replacement.
  */
-export function isOfReplacedHost({ durable: { identities } }: ClusterState, { host, incarnation }: Poll): boolean {
+export function isFromReplacedHost({ durable: { identities } }: ClusterState, { host, incarnation }: Poll): boolean {
   const known = Object.hasOwn(identities, host) ? identities[host] : undefined;
   return known?.replaced === incarnation && known.incarnation !== incarnation;
 }
@@ -44,11 +44,11 @@ export function isOfReplacedHost({ durable: { identities } }: ClusterState, { ho
  * name was once the primary.
  */
 export function isFreshCopy({ incarnation, epochSeen }: Poll): boolean {
-  return isIncarnationOfCopy(incarnation) && epochSeen === 0;
+  return isCopyIncarnation(incarnation) && epochSeen === 0;
 }
 
 /** Stores how a host is configured, so that its replacement can be set up in the same way. */
-export function noteLegacy(ctx: StepContext, { host, agentKeys: keys, backup }: Poll): void {
+export function recordLegacy(ctx: StepContext, { host, agentKeys: keys, backup }: Poll): void {
   if (!keys) return;
   const known = identity(ctx, host).legacy;
   const hasTimer = backup !== undefined && (backup.hasTimer ?? known?.hasTimer ?? false);

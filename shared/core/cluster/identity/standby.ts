@@ -7,11 +7,17 @@
 import type { Poll } from "../../../domain/messages.ts";
 import type { HostName, MemberName } from "../../../domain/names.ts";
 import { KNOWS_INSTALLATIONS } from "../../../domain/protocol-history.ts";
-import { type Coordinators, isInForce, mirrored, type Standing } from "../../../domain/standby.ts";
+import { type Coordinators, isPairActive, mirrorPair, type PairStatus } from "../../../domain/standby.ts";
 import { emit, type StepContext } from "../context.ts";
 import type { ClusterEvent, ClusterState, DurableState, StandbyWatch } from "../state.ts";
 import { lastVouchedFor } from "../voucher.ts";
-import { asCopy, beginTakeover, electableElsewhere, isDeciding, noteHigherNumber } from "./installation.ts";
+import {
+  installationForCopy,
+  beginTakeover,
+  electableElsewhere,
+  isDeciding,
+  supersedeIfHigher,
+} from "./installation.ts";
 
 /** A standby compares its copy every few seconds, so after this long it counts as missing. */
 const MISSING_AFTER_MS = 10_000;
@@ -22,7 +28,7 @@ const RETRY_SLACK_MS = 2_000;
 /** Long enough for a takeover that is due to begin, and for a member to report the new installation number. */
 const RETURN_WAIT_MS = 5_000;
 
-export function standingOf({ durable }: Pick<ClusterState, "durable">): Standing {
+export function describeStanding({ durable }: Pick<ClusterState, "durable">): PairStatus {
   const { number, supersededBy } = durable.installation;
   if (isDeciding({ durable })) return { role: "deciding", number, version: durable.version };
   const role = supersededBy === null ? "taking-over" : "superseded";
@@ -41,12 +47,16 @@ export function mayCopy({ installation: { supersededBy } }: DurableState, source
  * Converts another coordinator's state into the copy that is stored at `place`. The copy decides nothing until it has
  * taken over. Spec: STANDBY-1
  */
-export function copyOf(source: DurableState, place: string | null): DurableState {
-  return { ...source, installation: asCopy(source, place), ...(source.pair && { pair: mirrored(source.pair) }) };
+export function toStandbyCopy(source: DurableState, place: string | null): DurableState {
+  return {
+    ...source,
+    installation: installationForCopy(source, place),
+    ...(source.pair && { pair: mirrorPair(source.pair) }),
+  };
 }
 
 /** Records news of the other coordinator. News with an older pair id is outdated, and is ignored. Spec: STANDBY-3 */
-export function notePair(ctx: StepContext, { pair, other }: Extract<ClusterEvent, { kind: "paired" }>): void {
+export function recordPairNews(ctx: StepContext, { pair, other }: Extract<ClusterEvent, { kind: "paired" }>): void {
   const known = ctx.durable.pair?.id ?? 0;
   if (pair.id < known) return;
   if (pair.id > known) {
@@ -55,8 +65,8 @@ export function notePair(ctx: StepContext, { pair, other }: Extract<ClusterEvent
     if (pair.isEnded) emit(ctx, { kind: "standby-changed", url: pair.other.url, to: "removed" });
   }
   if (other === null) return;
-  noteHigherNumber(ctx, null, other.number);
-  const own = standingOf(ctx);
+  supersedeIfHigher(ctx, null, other.number);
+  const own = describeStanding(ctx);
   const isCopy = other.role === "superseded" && other.number === own.number && other.version === own.version;
   if (pair.isEnded || own.role !== "deciding" || !isCopy) return;
   if (ctx.live.standby.isMissed) emit(ctx, { kind: "standby-changed", url: pair.other.url, to: "current" });
@@ -64,10 +74,10 @@ export function notePair(ctx: StepContext, { pair, other }: Extract<ClusterEvent
 }
 
 /** Reports once that the standby has no current copy. */
-export function watchStandby(ctx: StepContext): void {
+export function reportMissingStandby(ctx: StepContext): void {
   const { pair } = ctx.durable;
   const { currentAt, isMissed } = ctx.live.standby;
-  if (!isInForce(pair) || isMissed || ctx.live.at - (currentAt ?? 0) < MISSING_AFTER_MS) return;
+  if (!isPairActive(pair) || isMissed || ctx.live.at - (currentAt ?? 0) < MISSING_AFTER_MS) return;
   setWatch(ctx, { isMissed: true });
   emit(ctx, { kind: "standby-changed", url: pair.other.url, to: "missing" });
 }
@@ -77,7 +87,7 @@ export function watchStandby(ctx: StepContext): void {
  * A coordinator that has just become the standby first waits for `takeoverMs`, or the two would keep taking over from
  * each other. Spec: STANDBY-2
  */
-export function noteUnanswered(ctx: StepContext, poll: Poll): void {
+export function recordStandbyPoll(ctx: StepContext, poll: Poll): void {
   const { at, random, standby } = ctx.live;
   setWatch(ctx, { polls: { ...standby.polls, [poll.host]: { poll, at } } });
   if (at - standby.since < ctx.durable.settings.takeoverMs || awaitedByStandby(ctx).length > 0) return;
@@ -88,9 +98,9 @@ export function noteUnanswered(ctx: StepContext, poll: Poll): void {
  * Decides whether the active coordinator refuses a poll so that its standby can take over cleanly. Returns the state to
  * keep if it refuses, and null if it answers. Spec: STANDBY-3
  */
-export function awaitingStandby(state: ClusterState, poll: Poll, at: number): ClusterState | null {
+export function deferToStandby(state: ClusterState, poll: Poll, at: number): ClusterState | null {
   const { pair, installation } = state.durable;
-  if (!isInForce(pair) || installation.standing !== "confirmed") return null;
+  if (!isPairActive(pair) || installation.standing !== "confirmed") return null;
   return poll.server === null && hearsNoMember(state, at) ? state : returningFromOutage(state, poll, at);
 }
 
@@ -99,8 +109,8 @@ export function awaitingStandby(state: ClusterState, poll: Poll, at: number): Cl
  * follow the members to the standby.
  */
 function hearsNoMember({ durable: { members, settings }, live }: ClusterState, at: number): boolean {
-  const memberAt = Math.max(0, ...Object.keys(members).map((name) => live.hosts[name]?.handledAt ?? 0));
-  return at - memberAt > settings.pollMs + 2 * settings.pollTimeoutMs;
+  const lastMemberPollAt = Math.max(0, ...Object.keys(members).map((name) => live.hosts[name]?.handledAt ?? 0));
+  return at - lastMemberPollAt > settings.pollMs + 2 * settings.pollTimeoutMs;
 }
 
 /**
@@ -111,9 +121,9 @@ function returningFromOutage(state: ClusterState, { unansweredMs = 0 }: Poll, at
   const { durable, live } = state;
   const { takeoverMs } = durable.settings;
   const { returnedAt } = live.standby;
-  const heardAt = Math.max(...Object.values(live.hosts).map(({ handledAt }) => handledAt));
-  if (returnedAt !== null && returnedAt > heardAt) return at - returnedAt < RETURN_WAIT_MS ? state : null;
-  if (unansweredMs < takeoverMs || at - heardAt < takeoverMs) return null;
+  const lastPollAt = Math.max(...Object.values(live.hosts).map(({ handledAt }) => handledAt));
+  if (returnedAt !== null && returnedAt > lastPollAt) return at - returnedAt < RETURN_WAIT_MS ? state : null;
+  if (unansweredMs < takeoverMs || at - lastPollAt < takeoverMs) return null;
   return { ...state, live: { ...live, standby: { ...live.standby, returnedAt: at } } };
 }
 
@@ -121,8 +131,8 @@ function returningFromOutage(state: ClusterState, { unansweredMs = 0 }: Poll, at
  * Records the time of an operator's change, so that a standby can tell whether its copy lacks one. Otherwise it could
  * stay in AUTOMATIC against an operator's last decision. Spec: STANDBY-5
  */
-export function operated(durable: DurableState, wallMs: number): DurableState {
-  if (!isInForce(durable.pair)) return durable;
+export function markOperatorChange(durable: DurableState, wallMs: number): DurableState {
+  if (!isPairActive(durable.pair)) return durable;
   return { ...durable, operatedWallMs: Math.max(Math.floor(wallMs), (durable.operatedWallMs ?? 0) + 1) };
 }
 
@@ -159,9 +169,9 @@ export interface StandbyView {
 }
 
 /** The standby as the active coordinator sees it; null if there is none, or if this coordinator does not decide. */
-export function standbyOf({ durable, live }: ClusterState): StandbyView | null {
+export function describeStandby({ durable, live }: ClusterState): StandbyView | null {
   const { pair, settings } = durable;
-  if (!isInForce(pair) || !isDeciding({ durable })) return null;
+  if (!isPairActive(pair) || !isDeciding({ durable })) return null;
   const { currentAt } = live.standby;
   const unaware = Object.values(live.hosts).filter(
     ({ poll, handledAt }) => poll.coordinatorsId !== pair.id && live.at - handledAt < settings.silentMs,

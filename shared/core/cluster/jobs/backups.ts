@@ -2,10 +2,19 @@
 import type { Poll } from "../../../domain/messages.ts";
 import type { MemberName } from "../../../domain/names.ts";
 import type { StepContext } from "../context.ts";
-import { isHeard, streamsFrom } from "../datasources.ts";
+import { isReporting, streamsFrom } from "../datasources.ts";
 import { isGapBackupDue, recentGapBackups } from "../schedule.ts";
 import type { ClusterState } from "../state.ts";
-import { backupsOf, begin, bestMember, fail, type Listed, obstacleTo, SCHEDULE, store } from "./records.ts";
+import {
+  getBackups,
+  beginJob,
+  pickJobMember,
+  failJob,
+  type ListedJobSpec,
+  findJobBlocker,
+  SCHEDULE,
+  storeBackups,
+} from "./records.ts";
 
 /** If the timers of several hosts fire within this time, they form one round and share one backup. */
 const SAME_ROUND_MS = 3_600_000;
@@ -18,15 +27,15 @@ const MAX_TRIES = 3;
 /** How long a scheduled backup waits for a member that can take it. */
 const MEMBER_TIMEOUT_MS = 60_000;
 
-export const BACKUPS: Listed = {
+export const BACKUPS: ListedJobSpec = {
   kind: "backup",
-  deed: "take a backup",
-  obstacle: ownObstacle,
-  take: noteTimer,
+  action: "take a backup",
+  findBlocker: findBackupBlocker,
+  recordPoll: recordTimer,
   schedule,
 };
 
-function ownObstacle(state: ClusterState, name: MemberName, primary: MemberName): string | null {
+function findBackupBlocker(state: ClusterState, name: MemberName, primary: MemberName): string | null {
   const report = state.live.hosts[name]?.poll.backup;
   if (name === primary) return null;
   if (report?.needsPrimary)
@@ -34,26 +43,26 @@ function ownObstacle(state: ClusterState, name: MemberName, primary: MemberName)
   return streamsFrom(state, name, primary) ? null : `it does not replicate from '${primary}', so its data may be old`;
 }
 
-function noteTimer(ctx: StepContext, { host, backup }: Poll): void {
-  const { due, round } = backupsOf(ctx);
+function recordTimer(ctx: StepContext, { host, backup }: Poll): void {
+  const { due, round } = getBackups(ctx);
   if (backup?.due === undefined || backup.due === due[host]) return;
   const { wallMs } = ctx.live;
   const joins = round && round.hosts.length > 0 && wallMs - round.wallMs < SAME_ROUND_MS && !round.hosts.includes(host);
   const next = joins
     ? { ...round, hosts: [...round.hosts, host] }
     : { wallMs, hosts: [host], tries: 0, ...(backup.hasTimer && { isByTimer: true }) };
-  store(ctx, { due: { ...due, [host]: backup.due }, round: next });
+  storeBackups(ctx, { due: { ...due, [host]: backup.due }, round: next });
 }
 
 /**
  * Schedules a backup after a gap in the archive. It restarts the last round instead of opening a new one, so that a
  * timer that fires soon still gets a backup of its own. Spec: WINDOW-3
  */
-function answerGap(ctx: StepContext, primary: MemberName): void {
-  const { gap, round } = backupsOf(ctx);
-  if (!gap || !isGapBackupDue(ctx, primary) || bestMember(ctx, BACKUPS, primary) === undefined) return;
+function scheduleGapBackup(ctx: StepContext, primary: MemberName): void {
+  const { gap, round } = getBackups(ctx);
+  if (!gap || !isGapBackupDue(ctx, primary) || pickJobMember(ctx, BACKUPS, primary) === undefined) return;
   const { wallMs } = ctx.live;
-  store(ctx, {
+  storeBackups(ctx, {
     gap: { ...gap, isAnswered: true },
     forGapsWallMs: [...recentGapBackups(ctx), wallMs],
     round: { wallMs, hosts: [], ...round, tries: 0 },
@@ -61,22 +70,22 @@ function answerGap(ctx: StepContext, primary: MemberName): void {
 }
 
 function schedule(ctx: StepContext, primary: MemberName): void {
-  answerGap(ctx, primary);
+  scheduleGapBackup(ctx, primary);
   const {
     round,
     records: [last],
-  } = backupsOf(ctx);
+  } = getBackups(ctx);
   if (!round) return;
-  const hasGivenWay = last?.by === SCHEDULE && last.code === "gave-way";
-  const isRetry = hasGivenWay && round.tries < MAX_TRIES && ctx.live.wallMs - (last.endedWallMs ?? 0) >= RETRY_MS;
+  const wasPreempted = last?.by === SCHEDULE && last.code === "gave-way";
+  const isRetry = wasPreempted && round.tries < MAX_TRIES && ctx.live.wallMs - (last.endedWallMs ?? 0) >= RETRY_MS;
   if (round.tries > 0 && !isRetry) return;
-  const name = bestMember(ctx, BACKUPS, primary);
+  const name = pickJobMember(ctx, BACKUPS, primary);
   const waitedMs = Math.min(ctx.live.wallMs - round.wallMs, ctx.live.at - ctx.live.phaseAt);
-  if (name === undefined && (waitedMs < MEMBER_TIMEOUT_MS || ctx.durable.plan !== null || !isHeard(ctx, primary)))
+  if (name === undefined && (waitedMs < MEMBER_TIMEOUT_MS || ctx.durable.plan !== null || !isReporting(ctx, primary)))
     return;
-  store(ctx, { round: { ...round, tries: round.tries + 1 } });
-  const begun = begin(ctx, "backup", name ?? primary, SCHEDULE);
+  storeBackups(ctx, { round: { ...round, tries: round.tries + 1 } });
+  const record = beginJob(ctx, "backup", name ?? primary, SCHEDULE);
   if (name !== undefined) return;
-  const detail = `neither a replica nor the primary can take the backup: ${obstacleTo(ctx, BACKUPS, primary, primary)}`;
-  fail(ctx, "backup", { ...begun, code: "no-member", detail });
+  const detail = `neither a replica nor the primary can take the backup: ${findJobBlocker(ctx, BACKUPS, primary, primary)}`;
+  failJob(ctx, "backup", { ...record, code: "no-member", detail });
 }

@@ -8,10 +8,10 @@ import type { JobRun } from "../../../domain/jobs.ts";
 import type { HostName } from "../../../domain/names.ts";
 import { KNOWS_CHECKS } from "../../../domain/protocol-history.ts";
 import type { StepContext } from "../context.ts";
-import { isHeard, isReignChanging, livingPrimary } from "../datasources.ts";
+import { isReporting, isReignChanging, activePrimary } from "../datasources.ts";
 import { isDeciding } from "../identity/installation.ts";
 import type { ClusterState } from "../state.ts";
-import type { Kind } from "./kind.ts";
+import type { JobHandler } from "./kind.ts";
 
 /** A check costs about a second of CPU time, as much as an idle agent uses in five minutes. */
 export const CHECK_EVERY_MS = 4 * 3_600_000;
@@ -24,11 +24,11 @@ const RETRY_MS = 600_000;
  */
 export const RECHECK_EVERY_MS = 300_000;
 
-export const CHECKS: Kind = {
-  take: (ctx, { host, jobs }) => jobs?.check && recordCheck(ctx, host, jobs.check),
+export const CHECKS: JobHandler = {
+  recordPoll: (ctx, { host, jobs }) => jobs?.check && recordCheck(ctx, host, jobs.check),
   // A check runs only while replies order it, so that a failover or a switch ends it at once. Spec: VALIDATE-1
   order: (ctx, { host }) => {
-    const check = canCheck(ctx, host) ? scheduled(ctx, ctx.live.checks, host) : undefined;
+    const check = canCheck(ctx, host) ? advanceCheck(ctx, ctx.live.checks, host) : undefined;
     setCheck(ctx, host, check);
     return check?.running?.id;
   },
@@ -40,11 +40,11 @@ function setCheck(ctx: StepContext, host: HostName, check: HostCheck | undefined
   ctx.live = { ...ctx.live, checks: check ? { ...ctx.live.checks, [host]: check } : others };
 }
 
-function scheduled(state: ClusterState, checks: HostChecks, host: HostName): HostCheck {
+function advanceCheck(state: ClusterState, checks: HostChecks, host: HostName): HostCheck {
   const { at, generation } = state.live;
   const known = checks[host] ?? firstCheck(state, host);
-  if (isBusy(state, host)) return { ...known, busyAt: at, isRequested: false, running: null };
-  const basis = basisOf(state, host);
+  if (isTooBusyForCheck(state, host)) return { ...known, busyAt: at, isRequested: false, running: null };
+  const basis = computeCheckBasis(state, host);
   const check = known.basis === basis ? known : { ...known, basis, basisAt: at };
   if (check.running !== null)
     return at - check.running.at < CHECK_TIMEOUT_MS
@@ -61,8 +61,8 @@ function scheduled(state: ClusterState, checks: HostChecks, host: HostName): Hos
 
 function firstCheck(state: ClusterState, host: HostName): HostCheck {
   const { at } = state.live;
-  const nothing = { isRequested: false, notBeforeAt: at, running: null, last: null, timedOutAt: null, timeouts: 0 };
-  return { basis: basisOf(state, host), basisAt: at, busyAt: at, ...nothing };
+  const defaults = { isRequested: false, notBeforeAt: at, running: null, last: null, timedOutAt: null, timeouts: 0 };
+  return { basis: computeCheckBasis(state, host), basisAt: at, busyAt: at, ...defaults };
 }
 
 function isDue({ basis, basisAt, busyAt, last, timedOutAt }: HostCheck, at: number): boolean {
@@ -93,7 +93,7 @@ function isAnyRunning(checks: HostChecks, at: number): boolean {
  */
 export function requestChecks(ctx: StepContext, gapMs: number): void {
   for (const host of Object.keys(ctx.durable.identities)) {
-    if (!canCheck(ctx, host) || !isHeard(ctx, host) || isBusy(ctx, host)) continue;
+    if (!canCheck(ctx, host) || !isReporting(ctx, host) || isTooBusyForCheck(ctx, host)) continue;
     const check = ctx.live.checks[host] ?? firstCheck(ctx, host);
     const earliest = ((check.running ?? check.last)?.at ?? -gapMs) + gapMs;
     const notBeforeAt = check.isRequested ? Math.min(check.notBeforeAt, earliest) : earliest;
@@ -120,26 +120,26 @@ export function canCheck({ live }: ClusterState, host: HostName): boolean {
 }
 
 /** Whether a takeover, a failover or a switch is under way or may begin, or this host's server is being worked on. */
-export function isBusy(state: ClusterState, host: HostName): boolean {
+export function isTooBusyForCheck(state: ClusterState, host: HostName): boolean {
   const { plan } = state.durable;
-  const primary = livingPrimary(state);
+  const primary = activePrimary(state);
   if (!isDeciding(state) || isReignChanging(state) || plan?.kind === "switch") return true;
-  return (primary !== null && !isHeard(state, primary)) || (plan?.kind === "recover" && plan.member === host);
+  return (primary !== null && !isReporting(state, primary)) || (plan?.kind === "recover" && plan.member === host);
 }
 
 /**
  * A fingerprint of what a check depends on; a new check is due when it changes. It changes with a start of the agent or
  * the server, with the server's problems, and with any member's role, state or address.
  */
-export function basisOf({ durable, live }: ClusterState, host: HostName): string {
+export function computeCheckBasis({ durable, live }: ClusterState, host: HostName): string {
   const poll = live.hosts[host]?.poll;
   const own = [poll?.incarnation, poll?.startCount, poll?.server?.report.state];
-  const troubles = poll?.server?.health.troubles.map(({ code }) => code);
+  const problems = poll?.server?.health.troubles.map(({ code }) => code);
   const members = Object.values(durable.members).map(({ name, role, state, endpoint }) => [
     name,
     role,
     state,
     endpoint,
   ]);
-  return JSON.stringify([own, troubles, durable.epoch, durable.durability, members]);
+  return JSON.stringify([own, problems, durable.epoch, durable.durability, members]);
 }

@@ -4,23 +4,27 @@
  */
 import { JOB_KINDS, type JobEvent, type JobKind, type JobOrders } from "../../../domain/jobs.ts";
 import type { Poll } from "../../../domain/messages.ts";
-import { noteArchive } from "../archive.ts";
+import { recordArchiveReport } from "../archive.ts";
 import type { StepContext } from "../context.ts";
-import { isDeciding, notDeciding } from "../identity/installation.ts";
-import type { Answer } from "../responses.ts";
+import { isDeciding, refuseNotDeciding } from "../identity/installation.ts";
+import type { ClusterResponse } from "../responses.ts";
 import { BACKUPS } from "./backups.ts";
 import { CHECKS, recordCheck, requestChecks } from "./checks.ts";
-import type { Kind } from "./kind.ts";
-import { listedKind, requestListed } from "./records.ts";
+import type { JobHandler } from "./kind.ts";
+import { createListedHandler, requestListedJob } from "./records.ts";
 import { VERIFICATIONS } from "./verifications.ts";
-import { askForProfiles } from "../profiles.ts";
+import { requestProfiles } from "../profiles.ts";
 
 const LISTED = { backup: BACKUPS, verify: VERIFICATIONS };
-const KINDS: Record<JobKind, Kind> = { check: CHECKS, backup: listedKind(BACKUPS), verify: listedKind(VERIFICATIONS) };
+const KINDS: Record<JobKind, JobHandler> = {
+  check: CHECKS,
+  backup: createListedHandler(BACKUPS),
+  verify: createListedHandler(VERIFICATIONS),
+};
 
-export function noteJobs(ctx: StepContext, poll: Poll): void {
-  for (const kind of JOB_KINDS) KINDS[kind].take(ctx, poll);
-  noteArchive(ctx, poll);
+export function recordJobReports(ctx: StepContext, poll: Poll): void {
+  for (const kind of JOB_KINDS) KINDS[kind].recordPoll(ctx, poll);
+  recordArchiveReport(ctx, poll);
 }
 
 export function advanceJobs(ctx: StepContext): void {
@@ -37,10 +41,10 @@ export function jobOrders(ctx: StepContext, poll: Poll): { jobs: JobOrders } | u
   return jobs && { jobs };
 }
 
-export function requestJob(ctx: StepContext, { request, by }: JobEvent): Answer {
-  if (request.kind === "check") askForProfiles(ctx, "requested");
+export function requestJob(ctx: StepContext, { request, by }: JobEvent): ClusterResponse {
+  if (request.kind === "check") requestProfiles(ctx, "requested");
   if (request.kind === "check") requestChecks(ctx, request.gapMs);
   else if (request.kind === "checked") recordCheck(ctx, request.host, request.run);
-  else return isDeciding(ctx) ? requestListed(ctx, LISTED[request.job], { request, by }) : notDeciding(ctx);
+  else return isDeciding(ctx) ? requestListedJob(ctx, LISTED[request.job], { request, by }) : refuseNotDeciding(ctx);
   return { kind: "none" };
 }

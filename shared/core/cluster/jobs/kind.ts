@@ -2,9 +2,9 @@
 import type { Poll } from "../../../domain/messages.ts";
 import type { StepContext } from "../context.ts";
 
-export interface Kind {
+export interface JobHandler {
   /** Records what a poll reports about this kind of job. */
-  take: (ctx: StepContext, poll: Poll) => void;
+  recordPoll: (ctx: StepContext, poll: Poll) => void;
   /** Called in every step: ends a job that cannot or must not continue, and begins one that is due. */
   advance?: (ctx: StepContext) => void;
   /**

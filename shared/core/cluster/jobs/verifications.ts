@@ -8,7 +8,16 @@ import { KNOWS_JOBS } from "../../../domain/protocol-history.ts";
 import type { RecoveryCode } from "../../../domain/recovery.ts";
 import type { StepContext } from "../context.ts";
 import type { ClusterState } from "../state.ts";
-import { begin, bestMember, lastGood, type Listed, recordsOf, replace, running, SCHEDULE } from "./records.ts";
+import {
+  beginJob,
+  pickJobMember,
+  lastGoodJob,
+  type ListedJobSpec,
+  getJobRecords,
+  replaceJobRecord,
+  runningJob,
+  SCHEDULE,
+} from "./records.ts";
 
 /**
  * The pause after a verification that failed without a verdict on the backup. It quadruples with each further such
@@ -19,64 +28,66 @@ const RETRY_MS = 30_000;
  * The failures that prove a backup unusable. Any other, such as a lack of disk space or memory or an unknown error,
  * says nothing about the backup.
  */
-const VERDICTS: readonly string[] = ["damaged", "ended-early", "not-recoverable"] satisfies RecoveryCode[];
+const BAD_BACKUP_CODES: readonly string[] = ["damaged", "ended-early", "not-recoverable"] satisfies RecoveryCode[];
 
-export const VERIFICATIONS: Listed = {
+export const VERIFICATIONS: ListedJobSpec = {
   kind: "verify",
-  deed: "verify a backup",
-  obstacle: ownObstacle,
+  action: "verify a backup",
+  findBlocker: findVerifyBlocker,
   // Only the host that took a backup is sure to have its keys and access to its storage.
-  preferred: (state) => recordsOf(state, "backup").find((backup) => backup.state === "done")?.member,
-  isNotOfHost: isVerdict,
+  preferred: (state) => getJobRecords(state, "backup").find((backup) => backup.state === "done")?.member,
+  isHostIndependent: provesBackupBad,
   onEnd: markBackup,
   schedule,
 };
 
-function ownObstacle({ live }: ClusterState, name: MemberName): string | null {
+function findVerifyBlocker({ live }: ClusterState, name: MemberName): string | null {
   const poll = live.hosts[name]?.poll;
   if ((poll?.protocol ?? 0) < KNOWS_JOBS) return "its agent is too old: upgrade it";
   return poll?.backup?.canRestore ? null : "it cannot restore its backups: set server.backup_restore_command there";
 }
 
 /** Whether a verification has shown that its backup cannot be restored. */
-export function isVerdict({ code, label }: JobRecord): boolean {
-  return label !== "" && VERDICTS.includes(code);
+export function provesBackupBad({ code, label }: JobRecord): boolean {
+  return label !== "" && BAD_BACKUP_CODES.includes(code);
 }
 
 function markBackup(ctx: StepContext, verification: JobRecord): void {
   const hasPassed = verification.state === "done";
-  if (!hasPassed && !isVerdict(verification)) return;
-  const [name = ""] = namesIn(verification.label);
-  const backup = recordsOf(ctx, "backup").find(({ label }) => name !== "" && namesIn(label).includes(name));
-  if (backup) replace(ctx, "backup", { ...backup, verified: hasPassed ? "passed" : "failed" });
+  if (!hasPassed && !provesBackupBad(verification)) return;
+  const [name = ""] = parseBackupNames(verification.label);
+  const backup = getJobRecords(ctx, "backup").find(
+    ({ label }) => name !== "" && parseBackupNames(label).includes(name),
+  );
+  if (backup) replaceJobRecord(ctx, "backup", { ...backup, verified: hasPassed ? "passed" : "failed" });
 }
 
 /**
  * Extracts the backup names from a label. A label is either a path, whose directory may be mounted elsewhere on another
  * host, or a list of the backups in several repositories.
  */
-function namesIn(label: string): string[] {
+function parseBackupNames(label: string): string[] {
   const names = label.slice(label.lastIndexOf("/") + 1).split(", ");
   return names.map((name) => name.replace(/ .*/, ""));
 }
 
 /** While a backup is running, the verification waits, because that new backup is the one to verify. */
 function schedule(ctx: StepContext, primary: MemberName): void {
-  if (ctx.durable.settings.verifyBackupEveryMs === 0 || ctx.durable.plan !== null || running(ctx, "backup")) return;
-  const name = isDue(ctx) ? bestMember(ctx, VERIFICATIONS, primary) : undefined;
-  if (name !== undefined) begin(ctx, "verify", name, SCHEDULE);
+  if (ctx.durable.settings.verifyBackupEveryMs === 0 || ctx.durable.plan !== null || runningJob(ctx, "backup")) return;
+  const name = isDue(ctx) ? pickJobMember(ctx, VERIFICATIONS, primary) : undefined;
+  if (name !== undefined) beginJob(ctx, "verify", name, SCHEDULE);
 }
 
 function isDue(state: ClusterState): boolean {
   const everyMs = state.durable.settings.verifyBackupEveryMs;
-  const records = recordsOf(state, "verify");
+  const records = getJobRecords(state, "verify");
   const [last] = records;
-  if (!recordsOf(state, "backup").some((backup) => backup.state === "done")) return false;
+  if (!getJobRecords(state, "backup").some((backup) => backup.state === "done")) return false;
   if (!last) return true;
   const idleMs = state.live.wallMs - (last.endedWallMs ?? 0);
   if (idleMs >= RETRY_MS && state.live.wallMs - last.startedWallMs >= everyMs) return true;
   if (last.state === "done" || last.code === "cancelled") return false;
-  if (isVerdict(last)) return (lastGood(state, "backup")?.endedWallMs ?? -Infinity) > last.startedWallMs;
-  const settled = records.findIndex((record) => record.state === "done" || isVerdict(record));
-  return idleMs >= RETRY_MS * 4 ** ((settled < 0 ? records.length : settled) - 1);
+  if (provesBackupBad(last)) return (lastGoodJob(state, "backup")?.endedWallMs ?? -Infinity) > last.startedWallMs;
+  const lastConclusive = records.findIndex((record) => record.state === "done" || provesBackupBad(record));
+  return idleMs >= RETRY_MS * 4 ** ((lastConclusive < 0 ? records.length : lastConclusive) - 1);
 }

@@ -11,14 +11,14 @@
  */
 import { isSetByOperator, type StateReason } from "../../../domain/datasource.ts";
 import type { MemberName } from "../../../domain/names.ts";
-import { isHeard, isOnline, isSilent } from "../datasources.ts";
+import { isReporting, isOnline, isSilent } from "../datasources.ts";
 import { restartExpiryWait } from "./lease.ts";
-import { isOfTime } from "./promises.ts";
+import { isProofByTimeout } from "./promises.ts";
 import type { ClusterState, PhaseOf } from "../state.ts";
 import { type StepContext, emitOnce, member } from "../context.ts";
 
 /** Adds and removes members, as far as the phase allows. Spec: ALONE-6 */
-export function tendElectorate(ctx: StepContext): void {
+export function updateElectorate(ctx: StepContext): void {
   adoptNewerVersion(ctx);
   const { phase, members } = ctx.durable;
   switch (phase.kind) {
@@ -27,20 +27,20 @@ export function tendElectorate(ctx: StepContext): void {
       return;
     case "reigning":
       if (!phase.opened) return;
-      noteConfirmation(ctx, phase);
+      recordConfirmation(ctx, phase);
       // The list changes only while the primary can learn of it. Otherwise a change could only remove possible
       // successors.
-      if (isHeard(ctx, phase.primary)) setElectorate(ctx, namesFit(ctx, phase.primary), "to-be-confirmed");
+      if (isReporting(ctx, phase.primary)) setElectorate(ctx, listFitMembers(ctx, phase.primary), "to-be-confirmed");
       return;
     case "collecting":
     case "vacant":
       // After a proof by timeout the old primary may still be using the old list. After `released` or `asserted` nobody
       // is, so members can be added without a confirmation.
-      if (isOfTime(phase.proof)) return;
+      if (isProofByTimeout(phase.proof)) return;
       return setElectorate(
         ctx,
         Object.values(members)
-          .filter(({ name, neverPrimary }) => !neverPrimary && (isListed(ctx, name) || isHeard(ctx, name)))
+          .filter(({ name, neverPrimary }) => !neverPrimary && (isListed(ctx, name) || isReporting(ctx, name)))
           .map(({ name }) => name),
         "at-once",
       );
@@ -78,7 +78,7 @@ export function isElectable({ durable: { electorate } }: Pick<ClusterState, "dur
 }
 
 /** Whether the primary has stored a list without this member, and so needs no promise from it. */
-export function isKnownToBeOut({ durable, live }: ClusterState, name: MemberName, primary: MemberName): boolean {
+export function isRemovalConfirmed({ durable, live }: ClusterState, name: MemberName, primary: MemberName): boolean {
   const { members, version } = durable.electorate;
   return !members.includes(name) && (live.hosts[primary]?.poll.electorateVersion ?? 0) >= version;
 }
@@ -95,7 +95,7 @@ export function needsPromises(state: Pick<ClusterState, "durable">, { primary }:
  * Whether the primary, or a member that must promise, has sent a poll since `at`. Until then the primary may be writing
  * on promises that the coordinator does not know of. Spec: PROOF-7
  */
-export function isElectorateHeard(
+export function hasElectoratePolledSince(
   state: Pick<ClusterState, "durable" | "live">,
   primary: MemberName,
   at: number,
@@ -130,7 +130,7 @@ function isListed({ durable }: StepContext, name: MemberName): boolean {
 }
 
 /** Confirms the added members once the primary reports that it has stored the current list on disk. */
-function noteConfirmation(ctx: StepContext, { primary, epoch }: PhaseOf<"reigning">): void {
+function recordConfirmation(ctx: StepContext, { primary, epoch }: PhaseOf<"reigning">): void {
   const { electorate } = ctx.durable;
   const poll = ctx.live.hosts[primary]?.poll;
   if (electorate.unconfirmed.length === 0 || poll?.attempted !== epoch || poll.server?.phase !== "open") return;
@@ -141,31 +141,31 @@ function noteConfirmation(ctx: StepContext, { primary, epoch }: PhaseOf<"reignin
   if (ctx.lease?.epoch === epoch) restartExpiryWait(ctx, ctx.lease);
 }
 
-function namesFit(ctx: StepContext, primary: MemberName): MemberName[] {
+function listFitMembers(ctx: StepContext, primary: MemberName): MemberName[] {
   return Object.keys(ctx.durable.members).filter((name) => {
     if (name === primary) return true;
-    if (isListed(ctx, name)) return !mustGo(ctx, name);
-    return isOnline(ctx, name) && isHeard(ctx, name) && !mustGo(ctx, name);
+    if (isListed(ctx, name)) return !mustLeave(ctx, name);
+    return isOnline(ctx, name) && isReporting(ctx, name) && !mustLeave(ctx, name);
   });
 }
 
-const OUT: ReadonlySet<StateReason["kind"]> = new Set(["diverged", "needs-provision", "identity-forked"]);
+const UNFIT_REASONS: ReadonlySet<StateReason["kind"]> = new Set(["diverged", "needs-provision", "identity-forked"]);
 
 /** Whether a member must leave the electorate: it could give no promise, or would not be elected. Spec: ALONE-6 */
-function mustGo(ctx: StepContext, name: MemberName): boolean {
+function mustLeave(ctx: StepContext, name: MemberName): boolean {
   const { state, reason, neverPrimary, replicator } = member(ctx, name);
   if (replicator !== undefined) return true;
-  const isOut = neverPrimary || state === "shunned" || OUT.has(reason.kind);
+  const isOut = neverPrimary || state === "shunned" || UNFIT_REASONS.has(reason.kind);
   return isOut || isSetByOperator(reason) || isSilent(ctx, name);
 }
 
 function setElectorate(ctx: StepContext, members: MemberName[], how: "at-once" | "to-be-confirmed"): void {
   const { electorate } = ctx.durable;
   const added = members.filter((name) => !electorate.members.includes(name));
-  const struck = electorate.members.filter((name) => !members.includes(name));
+  const removed = electorate.members.filter((name) => !members.includes(name));
   const unconfirmed =
     how === "at-once" ? [] : [...electorate.unconfirmed.filter((name) => members.includes(name)), ...added];
-  const isSame = added.length === 0 && struck.length === 0;
+  const isSame = added.length === 0 && removed.length === 0;
   if (isSame && unconfirmed.length === electorate.unconfirmed.length) return;
   const version = isSame ? electorate.version : electorate.version + 1;
   ctx.durable = {

@@ -12,7 +12,7 @@ import type { Poll } from "../../../domain/messages.ts";
 import { KNOWS_SHORT_LEASES } from "../../../domain/protocol-history.ts";
 import type { Epoch } from "../../../domain/reign.ts";
 import { expiryWaitMs } from "../../../domain/settings.ts";
-import { isShortLease, leftWhenDueMs, MIN_LONG_LEASE_MS, RESTART_LEASE_MS } from "../../../domain/short-lease.ts";
+import { isShortLease, renewalThresholdMs, MIN_LONG_LEASE_MS, RESTART_LEASE_MS } from "../../../domain/short-lease.ts";
 import { TIMINGS } from "../../../domain/timing.ts";
 import { isElsewhere, isSameStart } from "../identity/duplicate-agents.ts";
 import type { LeaseRecord, LiveHost, LiveState, Witness } from "../state.ts";
@@ -29,7 +29,7 @@ const NONCES_KEPT = 8;
  * The duration of the next lease for the sender of `poll`. A short lease is lengthened in two cases: it would not
  * outlast the clean shutdown of a switch, and an older agent cannot use it with a lease firewall. Spec: SETTING-5
  */
-export function grantedMs(ctx: StepContext, poll: Poll): number {
+export function nextLeaseMs(ctx: StepContext, poll: Poll): number {
   const { settings, plan } = ctx.durable;
   if (isAboutToRestart(ctx, poll)) return Math.max(settings.ttlMs, RESTART_LEASE_MS);
   if (!isShortLease(settings.ttlMs)) return settings.ttlMs;
@@ -42,7 +42,7 @@ export function grantedMs(ctx: StepContext, poll: Poll): number {
  * How long after its last extension the lease counts as expired: its duration, the time to fence, and a margin. Returns
  * null without a lease.
  */
-export function waitMs(ctx: Pick<StepContext, "durable" | "lease">): number | null {
+export function totalWaitMs(ctx: Pick<StepContext, "durable" | "lease">): number | null {
   return ctx.lease ? expiryWaitMs(ctx.lease, ctx.durable.settings) : null;
 }
 
@@ -59,7 +59,7 @@ export function hasNoExpiry({ durable, lease }: Pick<StepContext, "durable" | "l
 
 /** The earliest time at which the current lease can expire, on the machine's clock. Returns null if it never does. */
 export function expiryAt(ctx: Pick<StepContext, "durable" | "lease" | "live">): number | null {
-  const wait = waitMs(ctx);
+  const wait = totalWaitMs(ctx);
   return wait === null || hasNoExpiry(ctx) ? null : ctx.live.leaseAt + wait;
 }
 
@@ -69,7 +69,7 @@ export function expiryAt(ctx: Pick<StepContext, "durable" | "lease" | "live">): 
  */
 export function isExpired(ctx: StepContext, epoch: Epoch): boolean {
   const { lease, live } = ctx;
-  const wait = waitMs(ctx);
+  const wait = totalWaitMs(ctx);
   // No server process survives a reboot, so there is nothing to wait for.
   if (lease?.epoch === epoch && !hasNoExpiry(ctx) && hasRebooted(ctx, lease)) return true;
   if (lease?.epoch !== epoch || wait === null || hasNoExpiry(ctx) || live.at - live.leaseAt < wait) return false;
@@ -100,14 +100,14 @@ export function hasRebooted(
  * The earliest time at which this poll can have been sent. The agent reports how long after a known reply it sent it,
  * which exposes a poll that has waited in a socket.
  */
-export function sentAtOf(host: LiveHost | undefined, poll: Poll, at: number): number {
-  const issued = issuedFor(host, poll);
+export function estimateSentAt(host: LiveHost | undefined, poll: Poll, at: number): number {
+  const issued = findIssuedNonce(host, poll);
   const countedAt = issued && poll.nonceClocks ? issued.at + smallestElapsedMs(poll.nonceClocks, poll.clocks) : 0;
   return Math.min(at, Math.max(countedAt, host?.sentAt ?? 0));
 }
 
 /** Records the grant or extension that the reply to `poll` carries, and restarts the wait for the lease's end. */
-export function grant(ctx: StepContext, poll: Poll, lease: Omit<LeaseRecord, "serial" | "grantedWallMs">): void {
+export function recordGrant(ctx: StepContext, poll: Poll, lease: Omit<LeaseRecord, "serial" | "grantedWallMs">): void {
   const grantedWallMs = lastAliveWallMs(ctx, poll, lease.epoch);
   restartExpiryWait(ctx, { ...lease, serial: ctx.lease?.serial ?? 0, grantedWallMs });
 }
@@ -118,11 +118,11 @@ export function grant(ctx: StepContext, poll: Poll, lease: Omit<LeaseRecord, "se
  */
 function lastAliveWallMs({ lease, live }: StepContext, poll: Poll, epoch: Epoch): number {
   if (lease?.epoch !== epoch) return live.wallMs;
-  return issuedFor(live.hosts[poll.host], poll)?.wallMs ?? lease.grantedWallMs;
+  return findIssuedNonce(live.hosts[poll.host], poll)?.wallMs ?? lease.grantedWallMs;
 }
 
 /** Finds the reply whose nonce the poll returns, if the coordinator still remembers it. */
-function issuedFor(host: LiveHost | undefined, poll: Poll): LiveHost["issued"][number] | undefined {
+function findIssuedNonce(host: LiveHost | undefined, poll: Poll): LiveHost["issued"][number] | undefined {
   return host?.issued.find(({ nonce }) => nonce === poll.nonce);
 }
 
@@ -131,11 +131,11 @@ function issuedFor(host: LiveHost | undefined, poll: Poll): LiveHost["issued"][n
  * lowered, an earlier lease can outlast the new one. Such a lease may even still be on its way, until a poll shows that
  * the holder has the newest reply. Spec: SETTING-2
  */
-export function longestRight(ctx: StepContext, poll: Poll): Pick<LeaseRecord, "ttlMs" | "marginMs"> {
+export function longestValidity(ctx: StepContext, poll: Poll): Pick<LeaseRecord, "ttlMs" | "marginMs"> {
   const { durable, lease, live } = ctx;
-  const [ttlMs, { marginMs }] = [grantedMs(ctx, poll), durable.settings];
+  const [ttlMs, { marginMs }] = [nextLeaseMs(ctx, poll), durable.settings];
   if (lease?.epoch !== durable.epoch) return { ttlMs, marginMs };
-  const newest = issuedFor(live.hosts[poll.host], poll);
+  const newest = findIssuedNonce(live.hosts[poll.host], poll);
   const leftMs = live.leaseAt + lease.ttlMs - live.at;
   const heldMs = newest?.serial === lease.serial ? Math.max(leftMs, poll.leaseRemainingMs ?? 0) : lease.ttlMs;
   if (heldMs <= ttlMs) return { ttlMs, marginMs };
@@ -155,23 +155,23 @@ export function restartExpiryWait(ctx: StepContext, lease: LeaseRecord): void {
  * Whether the lease should be extended now, because a third of it is used (less for very short and very long leases).
  * The holder's own count is checked too, because it shows if the reply with the last extension was lost. Spec: LEASE-7
  */
-export function isThirdUsed(ctx: StepContext, poll: Poll): boolean {
+export function isLeaseRunningLow(ctx: StepContext, poll: Poll): boolean {
   if (!ctx.lease) return false;
   // If `ttlMs` was raised, the old lease is replaced at once, because agents may now poll less often.
-  const ttl = Math.max(ctx.lease.ttlMs, grantedMs(ctx, poll));
+  const ttl = Math.max(ctx.lease.ttlMs, nextLeaseMs(ctx, poll));
   const left = Math.min(ctx.live.leaseAt + ttl - ctx.live.at, poll.leaseRemainingMs ?? 0);
-  return left <= leftWhenDueMs(ttl);
+  return left <= renewalThresholdMs(ttl);
 }
 
 /**
  * Returns the host's witness record after this poll. It starts counting at the first reply after the grant with this
  * `serial`, and again if it restarts. Spec: LEASE-4
  */
-export function witnessAfter(host: LiveHost | undefined, poll: Poll, serial: number): Witness | null {
+export function updateWitness(host: LiveHost | undefined, poll: Poll, serial: number): Witness | null {
   const known = host?.witness ?? null;
   const current = known !== null && known.startCount === poll.startCount && known.serial === serial;
   if (current || poll.nonce === null || poll.nonceClocks === null) return current ? known : null;
-  const issued = issuedFor(host, poll);
+  const issued = findIssuedNonce(host, poll);
   if (!issued || issued.serial !== serial || !host || !isSameStart(host.poll, poll)) return null;
   return { startCount: poll.startCount, serial, base: poll.nonceClocks };
 }

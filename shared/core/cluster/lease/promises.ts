@@ -16,7 +16,7 @@ import { type StepContext, emitOnce } from "../context.ts";
 /** When the last reported promise of the electorate ends, on the machine's clock. Returns null if none is running. */
 export function promisedUntil({ durable, live }: Pick<ClusterState, "durable" | "live">): number | null {
   let until = live.at;
-  for (const name of durable.electorate.members) until = Math.max(until, promisedBy({ durable, live }, name));
+  for (const name of durable.electorate.members) until = Math.max(until, findPromiseEnd({ durable, live }, name));
   return until > live.at ? until : null;
 }
 
@@ -24,9 +24,9 @@ export function promisedUntil({ durable, live }: Pick<ClusterState, "durable" | 
  * Whether a member's promise is still running, so that the old primary may be writing on it. Logs that once.
  * Spec: ALONE-4
  */
-export function awaitPromises(ctx: StepContext, epoch: Epoch): boolean {
+export function mustWaitForPromises(ctx: StepContext, epoch: Epoch): boolean {
   if (promisedUntil(ctx) === null) return false;
-  const members = ctx.durable.electorate.members.filter((name) => promised(ctx, name));
+  const members = ctx.durable.electorate.members.filter((name) => hasRunningPromise(ctx, name));
   emitOnce(ctx, { kind: "promises-outstanding", epoch, members });
   return true;
 }
@@ -36,36 +36,36 @@ export function awaitPromises(ctx: StepContext, epoch: Epoch): boolean {
  * coordinator may have forgotten that reign, and its primary may be writing on such promises. Nobody is elected until
  * they end, or that primary reports. Logs that once.
  */
-export function awaitForgottenReign(ctx: StepContext, epoch: Epoch): boolean {
-  const members = Object.keys(ctx.durable.members).filter((name) => keepsForgotten(ctx, name));
+export function mustWaitForForgottenReign(ctx: StepContext, epoch: Epoch): boolean {
+  const members = Object.keys(ctx.durable.members).filter((name) => hasPromiseToUnknownReign(ctx, name));
   if (members.length === 0) return false;
   emitOnce(ctx, { kind: "promises-outstanding", epoch, members });
   return true;
 }
 
-function keepsForgotten(ctx: StepContext, name: string): boolean {
+function hasPromiseToUnknownReign(ctx: StepContext, name: string): boolean {
   const { reigns } = ctx.durable;
   const promises = ctx.live.hosts[name]?.poll.promises ?? [];
   const isForgotten = promises.some(
     ({ holder, epoch }) =>
       !reigns.some((reign) => reign.epoch === epoch && (reign.member === holder || reign.member === "")),
   );
-  return isForgotten && promised(ctx, name);
+  return isForgotten && hasRunningPromise(ctx, name);
 }
 
-function promised(ctx: StepContext, name: string): boolean {
-  return promisedBy(ctx, name) > ctx.live.at;
+function hasRunningPromise(ctx: StepContext, name: string): boolean {
+  return findPromiseEnd(ctx, name) > ctx.live.at;
 }
 
 /**
  * When a member's promises end, by its own report. The reported time is capped at the longest wait for a lease.
  * Otherwise a member that claims more and then disappears could block every failover. Spec: TOKEN-3
  */
-function promisedBy({ durable, live }: Pick<ClusterState, "durable" | "live">, name: string): number {
+function findPromiseEnd({ durable, live }: Pick<ClusterState, "durable" | "live">, name: string): number {
   const { settings } = durable;
-  const mostMs = expiryWaitMs({ ttlMs: settings.ttlMs, fenceMs: MAX_FENCE_MS }, settings);
+  const maxMs = expiryWaitMs({ ttlMs: settings.ttlMs, fenceMs: MAX_FENCE_MS }, settings);
   const host = live.hosts[name];
-  const remaining = (host?.poll.promises ?? []).map(({ remainingMs }) => Math.min(remainingMs, mostMs));
+  const remaining = (host?.poll.promises ?? []).map(({ remainingMs }) => Math.min(remainingMs, maxMs));
   return Math.max(host?.promisedUntil ?? 0, (host?.handledAt ?? 0) + Math.max(0, ...remaining));
 }
 
@@ -73,10 +73,10 @@ function promisedBy({ durable, live }: Pick<ClusterState, "durable" | "live">, n
  * When the promises that this host's agent gave before its last restart end. They still count, because the new agent
  * may run on a copy of the state from before the promise.
  */
-export function promisedBefore(ctx: StepContext, poll: Poll): number {
+export function findEarlierPromiseEnd(ctx: StepContext, poll: Poll): number {
   const known = ctx.live.hosts[poll.host];
   if (!known) return 0;
-  return isSameStart(known.poll, poll) ? known.promisedUntil : promisedBy(ctx, poll.host);
+  return isSameStart(known.poll, poll) ? known.promisedUntil : findPromiseEnd(ctx, poll.host);
 }
 
 /**
@@ -115,11 +115,11 @@ function isHeldBy({ host, machine, place }: Poll, { holder, long }: PromiseRepor
  * e-1, which may still be writing on promises. Unless that primary has released its epoch too, the weaker proof that
  * started e is returned.
  */
-export function provenBy({ durable }: Pick<ClusterState, "durable">, epoch: Epoch, proof: EndProof): EndProof {
+export function effectiveProof({ durable }: Pick<ClusterState, "durable">, epoch: Epoch, proof: EndProof): EndProof {
   if (proof !== "released") return proof;
   for (let at = epoch; at > 1; at -= 1) {
     const reign = durable.reigns.find((entry) => entry.epoch === at);
-    if (!reign || reign.opened || !isOfTime(reign.proof)) return "released";
+    if (!reign || reign.opened || !isProofByTimeout(reign.proof)) return "released";
     const before = durable.reigns.find((entry) => entry.epoch === at - 1);
     const isOver = before !== undefined && hasReleased({ durable }, { epoch: before.epoch, primary: before.member });
     if (!isOver) return reign.proof === "revoked" ? "revoked" : "expired";
@@ -131,6 +131,6 @@ export function provenBy({ durable }: Pick<ClusterState, "durable">, epoch: Epoc
  * Whether the proof was made without a report of the old primary, which may therefore be writing on promises.
  * `restated` counts, because it stands for a proof that a restore has lost.
  */
-export function isOfTime(proof: Reign["proof"]): proof is "expired" | "revoked" | "restated" {
+export function isProofByTimeout(proof: Reign["proof"]): proof is "expired" | "revoked" | "restated" {
   return proof === "expired" || proof === "revoked" || proof === "restated";
 }

@@ -62,10 +62,10 @@ function isSentAfter(newest: Poll | undefined, { place, clocks }: Poll): boolean
  * Returns the highest epoch whose release is believed. A copy reports the copied epoch as released, while the original
  * may still be writing. Spec: ID-13
  */
-export function releasedBy(ctx: StepContext, { host, place, released: said }: Poll): Epoch {
+export function findTrustedRelease(ctx: StepContext, { host, place, released: reported }: Poll): Epoch {
   const { lease } = ctx;
   // An epoch that was never given out cannot be released.
-  const released = Math.min(said, ctx.durable.epoch);
+  const released = Math.min(reported, ctx.durable.epoch);
   if (lease?.member !== host || released < lease.epoch || !isElsewhere(lease.place, place)) return released;
   return mayStillHold(ctx, lease) ? Math.min(released, lease.epoch - 1) : released;
 }

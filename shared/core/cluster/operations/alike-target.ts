@@ -2,21 +2,21 @@
  * Checks the target of a switch for defects before any client is held. It compares server profiles (their
  * configuration) that are read anew for this switch. Spec: ALIKE-3, DEFECT-3
  */
-import { isOnTrial } from "../../../domain/config-change.ts";
+import { hasUnverifiedConfig } from "../../../domain/config-change.ts";
 import type { MemberName } from "../../../domain/names.ts";
-import { isNear } from "../../../domain/position.ts";
+import { isNearlyCaughtUp } from "../../../domain/position.ts";
 import { emit, type StepContext } from "../context.ts";
 import { isStoppedByHost } from "../datasources.ts";
-import { type Defect, defectsOf, weigh } from "../defects.ts";
+import { type Defect, listDefects, scoreDefects } from "../defects.ts";
 import type { SwitchFailure } from "../events.ts";
 import {
-  awaitsRestart,
+  settingsAwaitingRestart,
   differencesFor,
   knownProfile,
   owesProfile,
   profileWaitMs,
   setProfiles,
-  unmeantFor,
+  unintendedDifferences,
 } from "../profiles.ts";
 import type { ClusterState, SwitchPlan } from "../state.ts";
 import { wasProbedInStep } from "./undo-switch.ts";
@@ -26,7 +26,7 @@ const MAX_NAMED = 20;
 /** A replica that lags more than this would make a switch wait. */
 const MAX_LATENCY_MS = 2_000;
 
-type Verdict =
+type TargetDecision =
   | { kind: "wait" | "continue" }
   | { kind: "refuse"; code: SwitchFailure }
   | { kind: "retarget"; target: MemberName };
@@ -35,31 +35,31 @@ type Verdict =
  * Decides whether the switch waits, continues, is refused or takes another target. `others` are the replicas that could
  * be the target instead, and `best` picks one from a list of them.
  */
-export function judgeTarget(
+export function evaluateSwitchTarget(
   ctx: StepContext,
   plan: SwitchPlan,
   { others, best }: { others: readonly MemberName[]; best: (names: MemberName[]) => MemberName | null },
-): Verdict {
+): TargetDecision {
   const { op, primary, target } = plan;
   if (ctx.live.profiles.comparedOp === op) return { kind: "continue" };
   const mayWait = ctx.live.at - ctx.live.planAt < profileWaitMs(ctx);
-  if (mayWait && [primary, target].some((name) => owesSwitch(ctx, name))) return { kind: "wait" };
+  if (mayWait && [primary, target].some((name) => owesProfileForSwitch(ctx, name))) return { kind: "wait" };
   const weight = weightForSwitch(ctx, target);
   if (plan.isAnyTarget && weight > 0) {
-    if (mayWait && others.some((name) => owesSwitch(ctx, name))) return { kind: "wait" };
-    const better = best(others.filter((name) => isKeepingUp(ctx, name, primary) && doubtOf(ctx, name) < weight));
+    if (mayWait && others.some((name) => owesProfileForSwitch(ctx, name))) return { kind: "wait" };
+    const better = best(others.filter((name) => isKeepingUp(ctx, name, primary) && riskWeight(ctx, name) < weight));
     if (better !== null) return { kind: "retarget", target: better };
   }
-  const obstacles = obstaclesTo(ctx, plan);
-  const isExplained = obstacles.some(({ advice }) => advice !== null);
+  const blockers = findTargetBlockers(ctx, plan);
+  const isExplained = blockers.some(({ advice }) => advice !== null);
   // The operator may have repaired the target just before the command, so a fresh probe is awaited before a refusal.
   if (mayWait && isExplained && !wasProbedInStep(ctx, target)) return { kind: "wait" };
   setProfiles(ctx, { comparedOp: op });
-  tell(ctx, plan);
-  emitDefects(ctx, plan, obstacles);
-  if (obstacles.some((defect) => defect.switch === "refused")) return { kind: "refuse", code: "target-not-applying" };
+  emitDifferences(ctx, plan);
+  emitDefects(ctx, plan, blockers);
+  if (blockers.some((defect) => defect.switch === "refused")) return { kind: "refuse", code: "target-not-applying" };
   // A host that is shutting down stops its server anyway, so a refusal would only turn the switch into a failover.
-  if (obstacles.length === 0 || plan.isForced || isStoppedByHost(ctx, primary)) return { kind: "continue" };
+  if (blockers.length === 0 || plan.isForced || isStoppedByHost(ctx, primary)) return { kind: "continue" };
   return { kind: "refuse", code: isExplained ? "target-unfit" : "target-refuses-logins" };
 }
 
@@ -69,24 +69,24 @@ export function judgeTarget(
  */
 export function hasTargetStopped(ctx: StepContext, plan: SwitchPlan): boolean {
   if (plan.step.kind === "preparing" && ctx.live.profiles.comparedOp !== plan.op) return false;
-  const stopping = defectsOf(ctx, plan.target).filter((defect) => defect.switch === "refused");
+  const stopping = listDefects(ctx, plan.target).filter((defect) => defect.switch === "refused");
   emitDefects(ctx, plan, stopping);
   return stopping.length > 0;
 }
 
 /** The target's defects that stop a switch that is not forced. */
-function obstaclesTo(state: ClusterState, { primary, target, needsNoRestart }: SwitchPlan): Defect[] {
+function findTargetBlockers(state: ClusterState, { primary, target, needsNoRestart }: SwitchPlan): Defect[] {
   // A setting that awaits a restart of the primary does not count, because the switch is that restart.
-  const pending = awaitsRestart(state.live.hosts[primary]?.poll.server).map((name) => name.toLowerCase());
+  const pending = settingsAwaitingRestart(state.live.hosts[primary]?.poll.server).map((name) => name.toLowerCase());
   // Nor does a defect that the primary has too, because clients lose nothing by the switch. Wrong results still count,
   // except in a rolling restart, which cannot be forced.
-  const present = defectsOf(state, primary).filter(({ harm }) => harm !== "wrong-results" || !needsNoRestart);
+  const present = listDefects(state, primary).filter(({ harm }) => harm !== "wrong-results" || !needsNoRestart);
   const accepted = new Set([
     ...pending,
     ...(state.durable.config?.change?.names ?? []),
     ...present.map(({ code }) => code),
   ]);
-  return defectsOf(state, target).filter(
+  return listDefects(state, target).filter(
     (defect) => defect.switch === "refused" || (defect.switch === "needs-force" && !accepted.has(defect.code)),
   );
 }
@@ -96,7 +96,7 @@ function emitDefects(ctx: StepContext, { op, target: member }: SwitchPlan, defec
   if (found.length > 0) emit(ctx, { kind: "target-has-defects", op, member, defects: found }, op);
 }
 
-function tell(ctx: StepContext, { op, primary, target: member }: SwitchPlan): void {
+function emitDifferences(ctx: StepContext, { op, primary, target: member }: SwitchPlan): void {
   const both = [primary, member];
   // Agents before protocol version 4 report no profile.
   if (both.some((name) => ctx.live.hosts[name]?.poll.profile === undefined)) return;
@@ -104,7 +104,7 @@ function tell(ctx: StepContext, { op, primary, target: member }: SwitchPlan): vo
     const { answered, failure } = knownProfile(ctx, name);
     return answered >= ctx.live.profiles.forSwitch && failure === null;
   });
-  const all = unmeantFor(ctx, member);
+  const all = unintendedDifferences(ctx, member);
   const isUnsure = !isFresh || differencesFor(ctx, member) === null;
   if (all.length === 0 && !isUnsure) return;
   const differences = all.slice(0, MAX_NAMED);
@@ -115,13 +115,13 @@ function tell(ctx: StepContext, { op, primary, target: member }: SwitchPlan): vo
  * Whether a member has yet to send the profile that this switch has requested. That includes a member that a new
  * coordinator instance has not heard yet.
  */
-function owesSwitch(state: ClusterState, name: MemberName): boolean {
+function owesProfileForSwitch(state: ClusterState, name: MemberName): boolean {
   const poll = state.live.hosts[name]?.poll;
   return !poll || (poll.profile !== undefined && knownProfile(state, name).answered < state.live.profiles.forSwitch);
 }
 
 /** Whether the switch under way waits for this member's profile. */
-export function awaitsProfile(state: ClusterState, name: MemberName): boolean {
+export function mustWaitForProfile(state: ClusterState, name: MemberName): boolean {
   const { plan } = state.durable;
   const { comparedOp, forSwitch } = state.live.profiles;
   if (plan?.kind !== "switch" || plan.step.kind !== "preparing" || comparedOp === plan.op) return false;
@@ -129,28 +129,32 @@ export function awaitsProfile(state: ClusterState, name: MemberName): boolean {
 }
 
 /** Removes each replica whose defects are worse than those of a replica that keeps up with the primary. */
-export function soundest(state: ClusterState, names: readonly MemberName[], primary: MemberName): MemberName[] {
+export function withMildestDefects(
+  state: ClusterState,
+  names: readonly MemberName[],
+  primary: MemberName,
+): MemberName[] {
   const near = names.filter((name) => isKeepingUp(state, name, primary));
-  const least = Math.min(...near.map((name) => doubtOf(state, name)));
-  return names.filter((name) => doubtOf(state, name) <= least);
+  const least = Math.min(...near.map((name) => riskWeight(state, name)));
+  return names.filter((name) => riskWeight(state, name) <= least);
 }
 
 /**
  * A configuration change that is still on trial weighs more than any known defect, because it is not yet known to work.
  * Spec: CONFIG-4
  */
-function doubtOf(state: ClusterState, name: MemberName): number {
-  return isOnTrial(state.durable.config, name) ? Infinity : weightForSwitch(state, name);
+function riskWeight(state: ClusterState, name: MemberName): number {
+  return hasUnverifiedConfig(state.durable.config, name) ? Infinity : weightForSwitch(state, name);
 }
 
 /** A slight defect is no reason to pass over the replica that has applied most, or has the higher priority. */
 function weightForSwitch(state: ClusterState, name: MemberName): number {
-  return weigh(defectsOf(state, name).filter(({ grade }) => grade !== "slight"));
+  return scoreDefects(listDefects(state, name).filter(({ grade }) => grade !== "slight"));
 }
 
 function isKeepingUp({ live }: ClusterState, name: MemberName, primary: MemberName): boolean {
   const end = live.hosts[primary]?.poll.server?.position;
   const { applied = null, latencyMs = null } = live.hosts[name]?.poll.server ?? {};
   if (latencyMs !== null) return latencyMs <= MAX_LATENCY_MS;
-  return !!end && applied !== null && isNear(end, applied);
+  return !!end && applied !== null && isNearlyCaughtUp(end, applied);
 }

@@ -1,14 +1,14 @@
 /**
  * Decides whether a member may be rebuilt without an operator (`autoRebuild`), and when such a rebuild is cancelled.
  */
-import { type AutomaticRebuild, MAX_HELD, type RebuildObstacle } from "../../../domain/auto-rebuild.ts";
+import { type AutomaticRebuild, MAX_HELD_LOSSES, type RebuildBlocker } from "../../../domain/auto-rebuild.ts";
 import { isSetByOperator } from "../../../domain/datasource.ts";
 import type { MemberName } from "../../../domain/names.ts";
-import { hasDiverged, isHeard, livingPrimary } from "../datasources.ts";
+import { hasDiverged, isReporting, activePrimary } from "../datasources.ts";
 import { isLogReset } from "../identity/lost-log.ts";
 import { isPrimaryServing, lacksRemovedLog } from "../replication.ts";
 import type { ClusterState } from "../state.ts";
-import { copyInto } from "./copies.ts";
+import { findRunningCopy } from "./copies.ts";
 import { heldLosses } from "./lost-writes.ts";
 
 /** Whether the recovery under way is automatic, and is allowed to rebuild. */
@@ -28,11 +28,11 @@ export function rebuildNeeded(state: ClusterState, name: MemberName): "rewind" |
  * so it needs the host's permission and a serving primary, and must not overwrite the last other copy.
  * Spec: REBUILD-1, REBUILD-2
  */
-export function rebuildObstacle(
+export function findRebuildBlocker(
   state: ClusterState,
   name: MemberName,
   needed: "rewind" | "clone",
-): RebuildObstacle | null {
+): RebuildBlocker | null {
   const { members, identities } = state.durable;
   const host = state.live.hosts[name]?.poll.rebuild;
   if (!host) return "old-agent";
@@ -41,11 +41,13 @@ export function rebuildObstacle(
   if (!host.hasData) return "no-data";
   if (needed === "clone" && host.method !== "clone") return "needs-clone";
   const earlier = heldLosses(members[name]).filter(({ incarnation }) => incarnation !== identities[name]?.incarnation);
-  if (earlier.length >= MAX_HELD) return "unacknowledged";
+  if (earlier.length >= MAX_HELD_LOSSES) return "unacknowledged";
   if (!isPrimaryServing(state)) return "primary-unwell";
-  const primary = livingPrimary(state);
-  const others = Object.keys(members).filter((other) => other !== name && other !== primary && isHeard(state, other));
-  if (others.some((other) => copyInto(state, other) !== null)) return "another-copy";
+  const primary = activePrimary(state);
+  const others = Object.keys(members).filter(
+    (other) => other !== name && other !== primary && isReporting(state, other),
+  );
+  if (others.some((other) => findRunningCopy(state, other) !== null)) return "another-copy";
   // A clone keeps the old data until the copy is complete. pg_rewind overwrites it, so it needs a third member with
   // intact data.
   return host.method === "rewind" && !others.some((other) => isIntact(state, other)) ? "last-copy" : null;
@@ -60,7 +62,7 @@ function isIntact({ live }: ClusterState, name: MemberName): boolean {
  * Tells the agent which saved data it must keep (`held`) and which it may delete (`acknowledged`). Data of a loss that
  * no operator has acknowledged may be the only copy of those writes. Spec: REBUILD-5
  */
-export function automaticRebuildOf({ durable }: ClusterState, name: MemberName): AutomaticRebuild {
+export function buildAutomaticRebuild({ durable }: ClusterState, name: MemberName): AutomaticRebuild {
   const { acknowledgedLosses: acknowledged = [] } = durable.members[name] ?? {};
   const held = heldLosses(durable.members[name]).map(({ incarnation }) => incarnation);
   return { incarnation: durable.identities[name]?.incarnation ?? "", held, acknowledged };
@@ -74,8 +76,8 @@ export function mustCancelCopy(state: ClusterState, name: MemberName): boolean {
   const { commands, members, settings, epoch } = state.durable;
   const command = commands[name];
   if (command?.kind === "cancel") return isCancelPending(state, name);
-  if (!command || !("automatic" in command) || copyInto(state, name) === null) return false;
-  const isSourceGone = livingPrimary(state) === null || command.epoch !== epoch;
+  if (!command || !("automatic" in command) || findRunningCopy(state, name) === null) return false;
+  const isSourceGone = activePrimary(state) === null || command.epoch !== epoch;
   const record = members[name];
   return isSourceGone || !settings.autoRebuild || (record !== undefined && isSetByOperator(record.reason));
 }

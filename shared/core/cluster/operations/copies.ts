@@ -10,7 +10,7 @@ import type { ClusterState } from "../state.ts";
 import type { Poll } from "../../../domain/messages.ts";
 import { KNOWS_NEWER_COMMANDS } from "../../../domain/protocol-history.ts";
 
-export interface Copy {
+export interface RunningCopy {
   /** The member that is copied. */
   source: MemberName;
   /** Null if the agent has not reported it. */
@@ -18,7 +18,7 @@ export interface Copy {
 }
 
 /** The copy that a member's agent is making, whichever operation has asked for it; null if there is none. */
-export function copyInto({ durable, live }: ClusterState, name: MemberName): Copy | null {
+export function findRunningCopy({ durable, live }: ClusterState, name: MemberName): RunningCopy | null {
   const command = durable.commands[name];
   if (command?.kind !== "rebuild" && command?.kind !== "provision") return null;
   const result = live.hosts[name]?.poll.results.find(({ id }) => id === command.id);
@@ -30,7 +30,7 @@ export function copyInto({ durable, live }: ClusterState, name: MemberName): Cop
 export function unattendedCopy(state: ClusterState): MemberName | null {
   const { members, plan } = state.durable;
   const others = Object.keys(members).filter((name) => plan?.kind !== "recover" || plan.member !== name);
-  return others.find((name) => copyInto(state, name) !== null) ?? null;
+  return others.find((name) => findRunningCopy(state, name) !== null) ?? null;
 }
 
 export const AGENT_TOO_OLD = "its agent is too old for this command: upgrade it first";

@@ -5,8 +5,8 @@
 import { type Command, DEMOTED, isInRecovery, type Poll } from "../../../domain/messages.ts";
 import type { Position } from "../../../domain/position.ts";
 import { KNOWS_DEMOTION } from "../../../domain/protocol-history.ts";
-import { hasReported, isHeard, isStoppedByHost } from "../datasources.ts";
-import { logTrouble } from "../identity/lost-log.ts";
+import { hasReported, isReporting, isStoppedByHost } from "../datasources.ts";
+import { findLogProblem } from "../identity/lost-log.ts";
 import type { ClusterState } from "../state.ts";
 
 /**
@@ -18,7 +18,7 @@ export function withDemotion(state: ClusterState, { protocol, server, host }: Po
   if (command.kind !== "prepare" && (command.kind !== "fence" || command.patienceMs === 0)) return command;
   if (protocol < KNOWS_DEMOTION || server?.engine === "postgres" || plan?.kind !== "switch") return command;
   if (isStoppedByHost(state, host)) return command.kind === "prepare" ? { ...command, isUrgent: true } : command;
-  const isPermitted = plan.needsNoRestart === true && areConnectorsHeard(state);
+  const isPermitted = plan.needsNoRestart === true && areConnectorsReporting(state);
   return isPermitted ? { ...command, mayDemote: true } : command;
 }
 
@@ -26,9 +26,9 @@ export function withDemotion(state: ClusterState, { protocol, server, host }: Po
  * A connector that misses the switch stops sending writers to the old primary only if it finds that server down. After
  * a demotion it would send them to a read-only server. Spec: DOOR-7
  */
-function areConnectorsHeard(state: ClusterState): boolean {
+function areConnectorsReporting(state: ClusterState): boolean {
   return Object.keys(state.durable.identities).every(
-    (name) => !hasReported(state, name) || isHeard(state, name) || state.live.hosts[name]?.poll.connector === null,
+    (name) => !hasReported(state, name) || isReporting(state, name) || state.live.hosts[name]?.poll.connector === null,
   );
 }
 
@@ -46,7 +46,7 @@ export function isDemoted({ durable: { plan }, live }: ClusterState): boolean {
  */
 export function demotedPosition(state: ClusterState): Position | null {
   const { plan } = state.durable;
-  if (plan?.kind !== "switch" || !isDemoted(state) || logTrouble(state, plan.primary) !== null) return null;
+  if (plan?.kind !== "switch" || !isDemoted(state) || findLogProblem(state, plan.primary) !== null) return null;
   const server = state.live.hosts[plan.primary]?.poll.server;
   return server && isInRecovery(server.report) ? server.position : null;
 }

@@ -12,23 +12,23 @@ import type { SwitchPlan } from "../state.ts";
  * them once it is stopped.
  */
 export function warnOfSlots(ctx: StepContext, { op, primary, target }: SwitchPlan): Pick<SwitchPlan, "missingSlots"> {
-  const slotsOf = (name: MemberName) => ctx.live.hosts[name]?.poll.server?.health.logicalSlots;
-  const copies = slotsOf(target);
-  const slots = copies ? (slotsOf(primary) ?? []).filter((slot) => !copies.includes(slot)) : [];
+  const getSlots = (name: MemberName) => ctx.live.hosts[name]?.poll.server?.health.logicalSlots;
+  const targetSlots = getSlots(target);
+  const slots = targetSlots ? (getSlots(primary) ?? []).filter((slot) => !targetSlots.includes(slot)) : [];
   if (slots.length === 0) return {};
-  tell(ctx, { kind: "slots-missing", op, member: target, slots });
+  emitSlotEvent(ctx, { kind: "slots-missing", op, member: target, slots });
   return { missingSlots: slots };
 }
 
 export function emitLostSlots(ctx: StepContext, { op, target, missingSlots }: SwitchPlan): void {
-  if (missingSlots) tell(ctx, { kind: "slots-lost", op, member: target, slots: missingSlots });
+  if (missingSlots) emitSlotEvent(ctx, { kind: "slots-lost", op, member: target, slots: missingSlots });
 }
 
 /**
  * Also writes to the transcript of a configuration change: the operator of `config set --restart` reads that one, and
  * not the switch's.
  */
-function tell(ctx: StepContext, entry: Extract<LogEvent, { kind: "slots-missing" | "slots-lost" }>): void {
+function emitSlotEvent(ctx: StepContext, entry: Extract<LogEvent, { kind: "slots-missing" | "slots-lost" }>): void {
   emit(ctx, entry, entry.op);
   const change = ctx.durable.config?.change;
   if (change) ctx.effects.push({ kind: "transcript", op: change.op, entry });

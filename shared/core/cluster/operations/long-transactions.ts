@@ -19,13 +19,13 @@ const MAX_WAIT_AT_STOP_MS = 30_000;
 /** InnoDB can take ten times as long to roll a transaction back as to write it. */
 const ROLLBACK_TIMEOUT_MS = 600_000;
 
-export function stageOf(step: SwitchStep): PreparingStage | undefined {
+export function getPreparingStage(step: SwitchStep): PreparingStage | undefined {
   return step.kind === "preparing" ? step.stage : undefined;
 }
 
 /** The time that the present stage adds to the timeouts of the step and of the switch. */
 export function extraWaitMs(step: SwitchStep): number {
-  const stage = stageOf(step);
+  const stage = getPreparingStage(step);
   return stage && "forMs" in stage ? stage.forMs : 0;
 }
 
@@ -36,45 +36,45 @@ export function extraWaitMs(step: SwitchStep): number {
 export function transactionOrder(step: SwitchStep, settings: Settings): { transactions?: TransactionOrder } {
   const { transactionWaitMs, drainMs } = settings;
   const minAgeMs = Math.max(LONG_TRANSACTION_MS, Math.min(transactionWaitMs, drainMs));
-  const stage = stageOf(step)?.kind;
+  const stage = getPreparingStage(step)?.kind;
   if (stage === "waiting") return { transactions: { kind: "wait", forMs: extraWaitMs(step), minAgeMs } };
   if (stage === "rolling-back") return { transactions: { kind: "await-rollback", forMs: extraWaitMs(step) } };
   return stage === "terminating" ? { transactions: { kind: "terminate", minAgeMs } } : {};
 }
 
 /** Handles the result of a finished `prepare`. Returns `staged` if another stage has begun. */
-export function takePrepared(
+export function handlePrepareResult(
   ctx: StepContext,
   plan: SwitchPlan,
   result: CommandResult,
 ): "ready" | "staged" | "prepare-failed" | "open-transactions" {
-  const stage = stageOf(plan.step)?.kind;
-  const name = (fate: TransactionFate): void => nameTransactions(ctx, plan, result, fate);
+  const stage = getPreparingStage(plan.step)?.kind;
+  const report = (fate: TransactionFate): void => emitOpenTransactions(ctx, plan, result, fate);
   if (result.outcome !== "done") {
-    name({ fate: "terminated" });
+    report({ fate: "terminated" });
     return "prepare-failed";
   }
   if (stage === "terminating") {
-    name({ fate: "terminated", rollbackMs: ROLLBACK_TIMEOUT_MS });
+    report({ fate: "terminated", rollbackMs: ROLLBACK_TIMEOUT_MS });
     return beginStage(ctx, plan, { kind: "rolling-back", forMs: ROLLBACK_TIMEOUT_MS });
   }
   if (stage === undefined) {
     if (!result.transactions || ctx.durable.settings.transactionWaitMs === 0) return "ready";
     const maxMs = isStoppedByHost(ctx, plan.primary) ? MAX_WAIT_AT_STOP_MS : Infinity;
     const forMs = Math.min(ctx.durable.settings.transactionWaitMs, maxMs);
-    name({ fate: "awaited", forMs });
+    report({ fate: "awaited", forMs });
     return beginStage(ctx, plan, { kind: "waiting", forMs });
   }
   if (stage === "waiting" && result.transactions) {
     if (!plan.noKill) return beginStage(ctx, plan, { kind: "terminating" });
-    name({ fate: "spared" });
+    report({ fate: "spared" });
     return "open-transactions";
   }
   const until = ctx.live.hosts[plan.primary]?.poll.server?.position;
   return until ? beginStage(ctx, plan, { kind: "applying", until }) : "prepare-failed";
 }
 
-export function nameTransactions(
+export function emitOpenTransactions(
   ctx: StepContext,
   { op, primary: member }: SwitchPlan,
   { transactions }: CommandResult,

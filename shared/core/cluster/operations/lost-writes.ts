@@ -3,36 +3,37 @@
  * record of the member that had the writes until an operator acknowledges it, because that member may be ONLINE again
  * before anybody has noticed. Spec: LOSS-1, REBUILD-4
  */
-import { MAX_REPORTED } from "../../../domain/auto-rebuild.ts";
+import { MAX_REBUILD_REPORT } from "../../../domain/auto-rebuild.ts";
 import { type Loss, NO_COMMIT } from "../../../domain/loss.ts";
 import type { MemberServerReport } from "../../../domain/messages.ts";
 import type { MemberName } from "../../../domain/names.ts";
 import {
-  amountOf,
+  toLogAmount,
   commonPoint,
   type LogAmount,
   logBeyond,
   positionNumber,
-  wentThrough,
+  includesTimeline,
 } from "../../../domain/position.ts";
-import { ancestry } from "../../../domain/reign.ts";
+import { listAncestry } from "../../../domain/reign.ts";
 import { emit, identity, member, setMember, type StepContext } from "../context.ts";
-import { hasDiverged, isHeard, livingPrimary } from "../datasources.ts";
-import { errantOf } from "../errant.ts";
+import { hasDiverged, isReporting, activePrimary } from "../datasources.ts";
+import { findErrantTransactions } from "../errant.ts";
 import { hasLostLog, isLogReset } from "../identity/lost-log.ts";
-import { type Answer, refused, setAtOnce } from "../responses.ts";
+import { type ClusterResponse, refused, setAtOnce } from "../responses.ts";
 import type { MemberRecord } from "../state.ts";
-import { ownEpochOf } from "../voucher.ts";
+import { findOwnEpoch } from "../voucher.ts";
 
 /**
  * The part of a diverged member's log that the primary lacks; null if there is none or it cannot be measured. The
  * member's old data directory keeps that part. Spec: G5
  */
-export function ownLog(ctx: StepContext, name: MemberName, primary: MemberName) {
+export function divergedLog(ctx: StepContext, name: MemberName, primary: MemberName) {
   const own = ctx.live.hosts[name]?.poll.server?.position;
-  const reigning = ctx.live.hosts[primary]?.poll.server?.position;
-  const fork = own && reigning && hasDiverged(ctx, name) && !isLogReset(ctx, name) ? commonPoint(own, reigning) : null;
-  return own && fork ? { fork, end: own.lsn, ...amountOf(own, logBeyond(own, fork)) } : null;
+  const primaryEnd = ctx.live.hosts[primary]?.poll.server?.position;
+  const fork =
+    own && primaryEnd && hasDiverged(ctx, name) && !isLogReset(ctx, name) ? commonPoint(own, primaryEnd) : null;
+  return own && fork ? { fork, end: own.lsn, ...toLogAmount(own, logBeyond(own, fork)) } : null;
 }
 
 /**
@@ -46,8 +47,13 @@ export function heldLosses(record: MemberRecord | undefined): Loss[] {
  * Records that the old primary's successor is not known to have all of its commits. `known` is the least that is
  * missing.
  */
-export function notePossibleLoss(ctx: StepContext, deposed: MemberName, known: LogAmount | null, cause?: string): void {
-  const loss = { ...lossNow(ctx, deposed, known), ...(cause !== undefined && { cause }) };
+export function recordPossibleLoss(
+  ctx: StepContext,
+  deposed: MemberName,
+  known: LogAmount | null,
+  cause?: string,
+): void {
+  const loss = { ...createLoss(ctx, deposed, known), ...(cause !== undefined && { cause }) };
   addLoss(ctx, deposed, { ...loss, foundBy: "failover", epoch: ctx.durable.epoch });
 }
 
@@ -55,31 +61,32 @@ export function notePossibleLoss(ctx: StepContext, deposed: MemberName, known: L
  * Records a possible loss if an old primary has reported only after the election that some of its commits did not wait
  * for replicas. Spec: WATCH-4
  */
-export function noteLateLoss(ctx: StepContext): void {
+export function recordLateLoss(ctx: StepContext): void {
   const late = ctx.events.find((event) => event.kind === "commits-unprotected");
-  if (late && late.op === undefined) notePossibleLoss(ctx, late.deposed, null);
+  if (late && late.op === undefined) recordPossibleLoss(ctx, late.deposed, null);
 }
 
 /**
  * Records a loss before a rebuild is commanded, because the rebuild removes the evidence from the member's log.
  * `amount` is null if that log cannot be compared with the primary's.
  */
-export function noteLostWrites(ctx: StepContext, name: MemberName, amount: LogAmount | null): void {
+export function recordLostWrites(ctx: StepContext, name: MemberName, amount: LogAmount | null): void {
   if (!mayHoldCommits(ctx, name) || (amount?.bytes === 0 && isMeasurable(ctx, name))) return;
   const isAutomatic = ctx.durable.operation?.requestedBy === "automatic";
-  if (isAutomatic) addLoss(ctx, name, lossNow(ctx, name, amount));
-  else if (!isAcknowledged(ctx, name)) addLoss(ctx, name, { ...lossNow(ctx, name, amount), foundBy: "operator" });
+  if (isAutomatic) addLoss(ctx, name, createLoss(ctx, name, amount));
+  else if (!isAcknowledged(ctx, name)) addLoss(ctx, name, { ...createLoss(ctx, name, amount), foundBy: "operator" });
 }
 
 /**
  * Adds the agent's report on the data that a rebuild has just saved. The loss is withdrawn if that data contains no
  * commit.
  */
-export function noteRebuilt(ctx: StepContext, name: MemberName, report: string): void {
+export function recordRebuildReport(ctx: StepContext, name: MemberName, report: string): void {
   const { lostWrites = [] } = member(ctx, name);
   const last = lostWrites.at(-1);
-  const isOfThis = last && last.foundBy !== "failover" && last.report === undefined && last.op === ctx.durable.plan?.op;
-  if (!isOfThis || report === "") return;
+  const isFromThisRebuild =
+    last && last.foundBy !== "failover" && last.report === undefined && last.op === ctx.durable.plan?.op;
+  if (!isFromThisRebuild || report === "") return;
   // If the amount is unknown, the saved WAL may not be all that the member had, so finding no commit in it proves
   // nothing.
   const isEmpty = report.includes(`(${NO_COMMIT})`) && last.amount !== null && last.cause === undefined;
@@ -98,25 +105,26 @@ function releaseSavedData(ctx: StepContext, name: MemberName, lostWrites: Loss[]
   const record = member(ctx, name);
   const held = heldLosses({ ...record, lostWrites }).map(({ incarnation }) => incarnation);
   const all = [...(record.acknowledgedLosses ?? []), ...held];
-  if (held.length > 0) setMember(ctx, name, { acknowledgedLosses: all.slice(-2 * MAX_REPORTED.losses) });
+  if (held.length > 0) setMember(ctx, name, { acknowledgedLosses: all.slice(-2 * MAX_REBUILD_REPORT.losses) });
 }
 
 /**
  * Moves the losses of a member that is being removed to another member, so that they stay visible until they are
  * acknowledged.
  */
-export function passLossesOn(ctx: StepContext, name: MemberName, heir: MemberName): void {
-  const pass = (loss: Loss): Loss => ({ of: name, ...loss, foundBy: "operator" });
-  const passed = (member(ctx, name).lostWrites ?? []).map(pass);
-  if (passed.length > 0) setMember(ctx, heir, { lostWrites: [...passed, ...(member(ctx, heir).lostWrites ?? [])] });
+export function transferLosses(ctx: StepContext, name: MemberName, recipient: MemberName): void {
+  const transfer = (loss: Loss): Loss => ({ of: name, ...loss, foundBy: "operator" });
+  const transferred = (member(ctx, name).lostWrites ?? []).map(transfer);
+  if (transferred.length > 0)
+    setMember(ctx, recipient, { lostWrites: [...transferred, ...(member(ctx, recipient).lostWrites ?? [])] });
 }
 
 /** Updates the recorded losses from the members' reports. */
 export function reviewLosses(ctx: StepContext): void {
-  const primary = livingPrimary(ctx);
+  const primary = activePrimary(ctx);
   for (const name of Object.keys(ctx.durable.members)) {
-    noteHeldLosses(ctx, name);
-    if (primary === null || !isHeard(ctx, primary) || !isHeard(ctx, name)) continue;
+    recordHeldLosses(ctx, name);
+    if (primary === null || !isReporting(ctx, primary) || !isReporting(ctx, name)) continue;
     if (member(ctx, name).lostWrites) withdrawDisproved(ctx, name, primary);
     if (name !== primary && member(ctx, name).role === "primary") measureLoss(ctx, name, primary);
   }
@@ -126,12 +134,12 @@ export function reviewLosses(ctx: StepContext): void {
  * A restored coordinator, or a standby with an outdated copy, learns of losses from the hosts that keep their saved
  * data.
  */
-function noteHeldLosses(ctx: StepContext, name: MemberName): void {
+function recordHeldLosses(ctx: StepContext, name: MemberName): void {
   for (const { incarnation, wallMs } of ctx.live.hosts[name]?.poll.rebuild?.losses ?? []) {
     const record = member(ctx, name);
     const held = heldLosses(record).map((loss) => loss.incarnation);
     const isKnown = [...held, ...(record.acknowledgedLosses ?? [])].includes(incarnation);
-    if (!isKnown && held.length < MAX_REPORTED.losses) addLoss(ctx, name, { incarnation, amount: null, wallMs });
+    if (!isKnown && held.length < MAX_REBUILD_REPORT.losses) addLoss(ctx, name, { incarnation, amount: null, wallMs });
   }
 }
 
@@ -142,16 +150,16 @@ function noteHeldLosses(ctx: StepContext, name: MemberName): void {
 function withdrawDisproved(ctx: StepContext, name: MemberName, primary: MemberName): void {
   const { lostWrites = [] } = member(ctx, name);
   const { incarnation, lostEpoch } = identity(ctx, name);
-  const hasNothingOwn = !hasDiverged(ctx, name) || ownLog(ctx, name, primary)?.bytes === 0;
+  const hasNothingOwn = !hasDiverged(ctx, name) || divergedLog(ctx, name, primary)?.bytes === 0;
   const isIntact = name === primary || (isMeasurable(ctx, name) && hasNothingOwn);
   // Its log is longer than the primary's, but only by transactions that changed no data.
-  const isHarmless = errantOf(ctx, name)?.isRepairable === true;
+  const isHarmless = findErrantTransactions(ctx, name)?.isRepairable === true;
   if (!(isIntact || isHarmless) || hasLostLog(ctx, name)) return;
-  const left = lostWrites.filter((loss) => {
+  const remaining = lostWrites.filter((loss) => {
     const isOpen = loss.foundBy === "failover" && loss.incarnation === incarnation && lostEpoch < (loss.epoch ?? 0);
     return !isOpen || loss.cause !== undefined || (loss.amount !== null && name !== primary && !isHarmless);
   });
-  if (left.length < lostWrites.length) setLosses(ctx, name, left);
+  if (remaining.length < lostWrites.length) setLosses(ctx, name, remaining);
 }
 
 /**
@@ -159,17 +167,17 @@ function withdrawDisproved(ctx: StepContext, name: MemberName, primary: MemberNa
  * election need have recorded it.
  */
 function measureLoss(ctx: StepContext, name: MemberName, primary: MemberName): void {
-  const own = isMeasurable(ctx, name) ? ownLog(ctx, name, primary) : null;
+  const own = isMeasurable(ctx, name) ? divergedLog(ctx, name, primary) : null;
   if (!own || own.bytes === 0 || isAcknowledged(ctx, name) || !mayHoldCommits(ctx, name)) return;
   const known = findLoss(ctx, name, identity(ctx, name).incarnation);
   if (!known || (known.foundBy === "failover" && own.bytes > (known.amount?.bytes ?? 0)))
-    notePossibleLoss(ctx, name, own);
+    recordPossibleLoss(ctx, name, own);
 }
 
 /** Whether an operator has acknowledged a loss of known amount since the member was last the primary. */
 function isAcknowledged(ctx: StepContext, name: MemberName): boolean {
   const { role, lossAcknowledgedIn = 0 } = member(ctx, name);
-  return role === "primary" && lossAcknowledgedIn > ownEpochOf(ctx, name);
+  return role === "primary" && lossAcknowledgedIn > findOwnEpoch(ctx, name);
 }
 
 /** Whether the member's position accounts for all of its writes, so that it can be compared with the primary's. */
@@ -187,7 +195,7 @@ function isEndKnown({ isWhole, shutdownLsn }: MemberServerReport): boolean {
   return isWhole || shutdownLsn !== null;
 }
 
-function lossNow(ctx: StepContext, name: MemberName, known: LogAmount | null): Loss {
+function createLoss(ctx: StepContext, name: MemberName, known: LogAmount | null): Loss {
   const amount = known && known.bytes > 0 ? { bytes: known.bytes, ...(known.unit && { unit: known.unit }) } : null;
   const incarnation = identity(ctx, name).incarnation ?? "";
   return { incarnation, amount, wallMs: ctx.live.wallMs, op: ctx.durable.operation?.op ?? ctx.durable.op };
@@ -195,7 +203,7 @@ function lossNow(ctx: StepContext, name: MemberName, known: LogAmount | null): L
 
 /** Returns the loss of this data directory, unless the member has been the primary again since. */
 function findLoss(ctx: StepContext, name: MemberName, incarnation: string | null): Loss | undefined {
-  const own = ownEpochOf(ctx, name);
+  const own = findOwnEpoch(ctx, name);
   return member(ctx, name).lostWrites?.findLast(
     (loss) => loss.incarnation === incarnation && loss.of === undefined && (loss.epoch ?? own) >= own,
   );
@@ -223,7 +231,7 @@ function addLoss(ctx: StepContext, name: MemberName, found: Loss): void {
  * Dropping the oldest losses is harmless: the problem is shown as long as one is left, and a host reports a held loss
  * again.
  */
-const MAX_LOSSES = 4 * MAX_REPORTED.losses;
+const MAX_LOSSES = 4 * MAX_REBUILD_REPORT.losses;
 
 /**
  * Whether the member may have acknowledged commits that the primary lacks. If every reign that it has missed began
@@ -231,17 +239,17 @@ const MAX_LOSSES = 4 * MAX_REPORTED.losses;
  */
 function mayHoldCommits(ctx: StepContext, name: MemberName): boolean {
   const server = ctx.live.hosts[name]?.poll.server;
-  if (!server || errantOf(ctx, name)?.isRepairable === true) return false;
+  if (!server || findErrantTransactions(ctx, name)?.isRepairable === true) return false;
   const { position, wroteOutsideReign, isDamaged } = server;
   if (wroteOutsideReign || identity(ctx, name).isStray || position?.own !== undefined) return true;
-  const line = ancestry(ctx.durable.reigns, ctx.durable.epoch);
-  const mayHaveMissed = line.some(({ epoch, isLossless }) => epoch > ownEpochOf(ctx, name) && !isLossless);
+  const lineage = listAncestry(ctx.durable.reigns, ctx.durable.epoch);
+  const mayHaveMissed = lineage.some(({ epoch, isLossless }) => epoch > findOwnEpoch(ctx, name) && !isLossless);
   // No replica receives what a primary writes after a reset of its log.
   if (position && isLogReset(ctx, name))
     return member(ctx, name).role === "primary" && (mayHaveMissed || positionNumber(position) > 0);
   if (position && hasDiverged(ctx, name)) {
-    const shared = line.findIndex(({ timeline }) => wentThrough(position, timeline));
-    return shared <= 0 || line.slice(0, shared).some(({ isLossless }) => !isLossless);
+    const shared = lineage.findIndex(({ timeline }) => includesTimeline(position, timeline));
+    return shared <= 0 || lineage.slice(0, shared).some(({ isLossless }) => !isLossless);
   }
   // What remains is an old primary whose log cannot be read to its end. A damaged member was already checked before its
   // first rebuild.
@@ -249,11 +257,11 @@ function mayHoldCommits(ctx: StepContext, name: MemberName): boolean {
   return mayHaveMissed;
 }
 
-export function acknowledgeLostWrites(ctx: StepContext, name: MemberName, tell: () => void): Answer {
+export function acknowledgeLostWrites(ctx: StepContext, name: MemberName, logRequest: () => void): ClusterResponse {
   const { lostWrites } = member(ctx, name);
   if (!lostWrites)
     return refused("wrong-state", `'${name}@${ctx.durable.dataservice}' has no lost writes to acknowledge`);
-  tell();
+  logRequest();
   return setAtOnce(ctx, "datasource-acknowledge", (op) => {
     const present = findLoss(ctx, name, identity(ctx, name).incarnation);
     setLosses(ctx, name, []);

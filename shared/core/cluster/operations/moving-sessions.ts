@@ -8,7 +8,7 @@ import type { HostName } from "../../../domain/names.ts";
 import { KNOWS_PREPARATION } from "../../../domain/protocol-history.ts";
 import type { Epoch } from "../../../domain/reign.ts";
 import { emit, type StepContext } from "../context.ts";
-import { isHeard, isSilent, isStoppedByHost, streamsFrom } from "../datasources.ts";
+import { isReporting, isSilent, isStoppedByHost, streamsFrom } from "../datasources.ts";
 import type { ClusterState } from "../state.ts";
 
 /** Whether the switch waits for connectors to save their idle sessions. Spec: KEEP-7 */
@@ -30,7 +30,7 @@ export function unpreparedHosts(state: ClusterState): HostName[] {
   });
 }
 
-export function preparationOf(state: ClusterState, protocol: number): { prepareFor?: SessionPreparation } {
+export function buildSessionPreparation(state: ClusterState, protocol: number): { prepareFor?: SessionPreparation } {
   const { plan, settings } = state.durable;
   if (protocol < KNOWS_PREPARATION || plan?.kind !== "switch" || plan.step.kind !== "preparing") return {};
   const readers = !plan.noKill && !isStoppedByHost(state, plan.primary) && { readersMs: settings.drainMs };
@@ -41,10 +41,10 @@ export function preparationOf(state: ClusterState, protocol: number): { prepareF
  * The connectors' reports on the switch that began in `epoch`. Connectors that are not reporting are left out, so that
  * nothing waits for them.
  */
-function movesIn(state: ClusterState, epoch: Epoch | undefined): SessionMoves[] {
+function listSessionMoves(state: ClusterState, epoch: Epoch | undefined): SessionMoves[] {
   return Object.entries(state.live.hosts).flatMap(([name, { poll }]) => {
     const moves = poll.connector?.sessions;
-    return moves && moves.epoch === epoch && isHeard(state, name) ? [moves] : [];
+    return moves && moves.epoch === epoch && isReporting(state, name) ? [moves] : [];
   });
 }
 
@@ -53,7 +53,7 @@ function movesIn(state: ClusterState, epoch: Epoch | undefined): SessionMoves[] 
  * still. Spec: KEEP-2
  */
 export function areSessionsLeaving(state: ClusterState): boolean {
-  return movesIn(state, state.durable.epoch).some(({ leaving }) => leaving > 0);
+  return listSessionMoves(state, state.durable.epoch).some(({ leaving }) => leaving > 0);
 }
 
 /**
@@ -66,8 +66,8 @@ const MIN_PROGRESS = 32;
  * Restarts the step's timeout while connectors are working through many sessions. Otherwise the last sessions would be
  * cut before their turn. Spec: KEEP-2
  */
-export function noteSavedSessions(ctx: StepContext): void {
-  const saved = movesIn(ctx, ctx.durable.epoch).reduce((sum, { parked, moved }) => sum + parked + moved, 0);
+export function extendWhileSaving(ctx: StepContext): void {
+  const saved = listSessionMoves(ctx, ctx.durable.epoch).reduce((sum, { parked, moved }) => sum + parked + moved, 0);
   if (saved < ctx.live.progressMark + MIN_PROGRESS || !areSessionsLeaving(ctx)) return;
   // After half of `switchMs` the timeout is no longer extended and the remaining sessions are cut, so that no connector
   // can make the switch time out.
@@ -77,35 +77,35 @@ export function noteSavedSessions(ctx: StepContext): void {
 
 /** Whether saved sessions have yet to be restored on the new primary. */
 export function areSessionsParked(state: ClusterState): boolean {
-  return movesIn(state, state.live.handedOver?.from).some(({ parked }) => parked > 0);
+  return listSessionMoves(state, state.live.handedOver?.from).some(({ parked }) => parked > 0);
 }
 
 /** No connector saves or restores a session in less time than this. */
-const MOVE_MS = 1;
-/** `noteSavedSessions` needs several reports within `drainMs` to see progress. */
-const REPORTS_IN_DRAIN = 5;
+const MIN_MOVE_MS = 1;
+/** `extendWhileSaving` needs several reports within `drainMs` to see progress. */
+const REPORTS_PER_DRAIN = 5;
 
 /**
  * The least time for which a switch will still wait only for kept sessions. Hosts can pause that long between polls,
  * which leaves the CPU to the connectors. Spec: POLL-7
  */
-export function movingLeftMs(state: ClusterState): number {
+export function remainingMoveMs(state: ClusterState): number {
   const { plan, epoch, settings } = state.durable;
   if (plan?.kind !== "switch") return 0;
   const { step, primary, target } = plan;
   const counts: number[] = [];
-  if (step.kind === "settling") counts.push(...movesIn(state, epoch).map(({ leaving }) => leaving));
+  if (step.kind === "settling") counts.push(...listSessionMoves(state, epoch).map(({ leaving }) => leaving));
   // A connector reports at once when it has finished. The number that it has saved so far shows whether it has many
   // sessions.
-  if (isSavingSessions(state)) counts.push(...movesIn(state, epoch).map(({ parked }) => parked));
+  if (isSavingSessions(state)) counts.push(...listSessionMoves(state, epoch).map(({ parked }) => parked));
   if (step.kind === "returning" && streamsFrom(state, primary, target))
-    counts.push(...movesIn(state, state.live.handedOver?.from).map(({ parked }) => parked));
-  return Math.min(Math.max(0, ...counts) * MOVE_MS, Math.floor(settings.drainMs / REPORTS_IN_DRAIN));
+    counts.push(...listSessionMoves(state, state.live.handedOver?.from).map(({ parked }) => parked));
+  return Math.min(Math.max(0, ...counts) * MIN_MOVE_MS, Math.floor(settings.drainMs / REPORTS_PER_DRAIN));
 }
 
 /** Emits the totals of all connectors, if any keeps sessions. */
 export function emitSessionsMoved(ctx: StepContext, op: number): void {
-  const reports = movesIn(ctx, ctx.live.handedOver?.from);
+  const reports = listSessionMoves(ctx, ctx.live.handedOver?.from);
   if (reports.length === 0) return;
   const counts = new Map<string, number>();
   for (const { reason, count } of reports.flatMap(({ cut }) => cut))
@@ -119,6 +119,6 @@ export function emitSessionsMoved(ctx: StepContext, op: number): void {
  * Tells a connector that this primary has every commit of the epoch that its saved sessions have left. Without that the
  * connector cuts them, because a silent move could hide a lost commit. Spec: KEEP-4
  */
-export function inheritanceOf({ live: { handedOver } }: ClusterState, route: Route): { inherits?: Epoch } {
+export function buildInherits({ live: { handedOver } }: ClusterState, route: Route): { inherits?: Epoch } {
   return handedOver?.to === route.epoch ? { inherits: handedOver.from } : {};
 }

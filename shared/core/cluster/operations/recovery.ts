@@ -20,28 +20,28 @@
  */
 import { hasCode } from "../../../domain/task-codes.ts";
 import { type CommandResult, type LogPoint, type MemberServerReport, isInRecovery } from "../../../domain/messages.ts";
-import { amountOf, commonPoint, logBeyond, lsnBytes, lsnOf, type Position } from "../../../domain/position.ts";
+import { toLogAmount, commonPoint, logBeyond, parseLsn, formatLsn, type Position } from "../../../domain/position.ts";
 import type { StateReason } from "../../../domain/datasource.ts";
 import type { MemberName } from "../../../domain/names.ts";
 import { POSITION_REFUSED, START_REFUSED } from "../../../domain/engines.ts";
-import { NEEDS_CLONE, obstacleText } from "../../../domain/problems/members.ts";
-import { hasDiverged, isHeard, isReplicating, isStoppedByHost, livingPrimary } from "../datasources.ts";
-import { hasRegainedSpace, lacksSpace } from "../disk-space.ts";
+import { NEEDS_CLONE, describeRebuildBlocker } from "../../../domain/problems/members.ts";
+import { hasDiverged, isReporting, isReplicating, isStoppedByHost, activePrimary } from "../datasources.ts";
+import { hasRegainedSpace, isOutOfSpace } from "../disk-space.ts";
 import { isLastAcknowledger } from "../durability/too-few.ts";
 import { hasDuplicateAgent } from "../identity/duplicate-agents.ts";
 import { hasLostLog, isLogReset } from "../identity/lost-log.ts";
-import { errantOf, isErrantUnread, isOwnWriteUnknown } from "../errant.ts";
+import { findErrantTransactions, isErrantReportPending, isOwnWriteUnknown } from "../errant.ts";
 import type { RecoverFailure } from "../events.ts";
-import { awaitsDelay, hasCaughtUp, idleMs, lacksRemovedLog } from "../replication.ts";
+import { isWaitingForDelay, hasCaughtUp, replayIdleMs, lacksRemovedLog } from "../replication.ts";
 import type { ClusterState, RecoverPlan, RecoverStep } from "../state.ts";
-import { automaticRebuildOf, isAutoRebuilding, rebuildNeeded, rebuildObstacle } from "./auto-rebuild.ts";
-import { noteLostWrites, noteRebuilt, ownLog } from "./lost-writes.ts";
-import { AGENT_TOO_OLD, isOldAgent, copyInto } from "./copies.ts";
-import { beginSwitchTo, bestTarget, isOver, resultOf } from "./switchover.ts";
+import { buildAutomaticRebuild, isAutoRebuilding, rebuildNeeded, findRebuildBlocker } from "./auto-rebuild.ts";
+import { recordLostWrites, recordRebuildReport, divergedLog } from "./lost-writes.ts";
+import { AGENT_TOO_OLD, isOldAgent, findRunningCopy } from "./copies.ts";
+import { beginSwitchTo, bestTarget, hasCommandEnded, findCommandResult } from "./switchover.ts";
 import {
   emit,
   endPlan,
-  noteUnconfirmed,
+  recordUnconfirmedHosts,
   member,
   setMember,
   setPlan,
@@ -55,7 +55,7 @@ import { isInActiveSite } from "../sites.ts";
 const TIMEOUT_MS = 30_000;
 
 /** A started server must be running within this time. */
-const STARTED_MS = 2_000;
+const START_GRACE_MS = 2_000;
 
 /** How long a recovery waits for an agent to name its server's errant transactions. */
 const READ_ERRANT_MS = 5_000;
@@ -67,7 +67,7 @@ const READ_OWN_WRITES_MS = 10_000;
 const TRY_FOLLOWING_MS = 4_000;
 
 /** How often the transcript shows the progress of a start. */
-const TELL_EVERY_MS = 10_000;
+const PROGRESS_EVERY_MS = 10_000;
 
 /** A server that has failed to start in this many automatic recoveries in a row is replaced by a clone. */
 const MAX_STARTS = 3;
@@ -75,20 +75,20 @@ const MAX_STARTS = 3;
 /** This step also records whether the member was rebuilt, because that is done only once per recovery. */
 type Following = Extract<RecoverStep, { kind: "following" }>;
 
-interface Failure {
+interface RecoveryError {
   code: RecoverFailure;
   detail: string;
 }
 
 /** Continues a recovery as far as the members' reports allow. */
 export function advanceRecovery(ctx: StepContext, plan: RecoverPlan): void {
-  const primary = livingPrimary(ctx);
+  const primary = activePrimary(ctx);
   if (primary === null) return abandonRecovery(ctx, plan);
-  noteCopied(ctx, plan);
-  noteStarting(ctx, plan);
-  noteRetry(ctx, plan, primary);
+  extendWhileCopying(ctx, plan);
+  extendWhileStarting(ctx, plan);
+  extendAfterFullDisk(ctx, plan, primary);
   const waited = ctx.live.at - ctx.live.stepAt;
-  if (waited >= ctx.durable.settings.recoverMs) return fail(ctx, plan, { code: "not-in-time", detail: "" });
+  if (waited >= ctx.durable.settings.recoverMs) return failMember(ctx, plan, { code: "not-in-time", detail: "" });
   switch (plan.step.kind) {
     case "verifying":
       return verify(ctx, plan, { primary, waited, isRebuilt: plan.step.isRebuilt });
@@ -101,7 +101,7 @@ export function advanceRecovery(ctx: StepContext, plan: RecoverPlan): void {
     case "restarting":
       return restart(ctx, plan, waited);
     case "cancelling":
-      return awaitCancelled(ctx, plan, waited);
+      return advanceCancel(ctx, plan, waited);
   }
 }
 
@@ -109,8 +109,8 @@ export function advanceRecovery(ctx: StepContext, plan: RecoverPlan): void {
  * Restarts the step's timeout whenever a copy reports progress. Otherwise a large server could never be copied.
  * Spec: PROVISION-2
  */
-function noteCopied(ctx: StepContext, { member: name }: RecoverPlan): void {
-  const { copiedBytes = 0, forMs = 0 } = copyInto(ctx, name)?.progress ?? {};
+function extendWhileCopying(ctx: StepContext, { member: name }: RecoverPlan): void {
+  const { copiedBytes = 0, forMs = 0 } = findRunningCopy(ctx, name)?.progress ?? {};
   // Agents report only when there is progress. Elapsed time counts too, because a copy that is being prepared makes
   // progress without growing.
   const progressMark = copiedBytes + forMs;
@@ -121,11 +121,11 @@ function noteCopied(ctx: StepContext, { member: name }: RecoverPlan): void {
  * Restarts the step's timeout while the agent waits for its server to start, or reports progress. Crash recovery can
  * take long. Spec: RECOVER-4
  */
-function noteStarting(ctx: StepContext, { op, member: name, step }: RecoverPlan): void {
+function extendWhileStarting(ctx: StepContext, { op, member: name, step }: RecoverPlan): void {
   const server = ctx.live.hosts[name]?.poll.server;
-  if (!server || !isHeard(ctx, name) || (step.kind !== "verifying" && step.kind !== "restarting")) return;
+  if (!server || !isReporting(ctx, name) || (step.kind !== "verifying" && step.kind !== "restarting")) return;
   const isAwaited =
-    server.report.state === "starting" && resultOf(ctx, name, { kind: "start", op })?.outcome === "accepted";
+    server.report.state === "starting" && findCommandResult(ctx, name, { kind: "start", op })?.outcome === "accepted";
   if (server.health.start || isAwaited) ctx.live = { ...ctx.live, stepAt: ctx.live.at };
   emitStartProgress(ctx, op, name);
 }
@@ -134,9 +134,9 @@ function noteStarting(ctx: StepContext, { op, member: name, step }: RecoverPlan)
  * After a full disk, MariaDB and MySQL sleep for up to a minute before they retry a write. The step's timeout restarts
  * meanwhile, or the recovery would fail just before the server continues. Spec: FENCE-10
  */
-function noteRetry(ctx: StepContext, { member: name, step }: RecoverPlan, primary: MemberName): void {
+function extendAfterFullDisk(ctx: StepContext, { member: name, step }: RecoverPlan, primary: MemberName): void {
   const server = ctx.live.hosts[name]?.poll.server;
-  if (!server || server.engine === "postgres" || !isHeard(ctx, name)) return;
+  if (!server || server.engine === "postgres" || !isReporting(ctx, name)) return;
   // The primary's disk counts too, because a sleeping primary sends no log to its replicas.
   if (![name, primary].some((each) => hasRegainedSpace(ctx, each))) return;
   const { state } = server.report;
@@ -146,7 +146,7 @@ function noteRetry(ctx: StepContext, { member: name, step }: RecoverPlan, primar
 
 export function emitStartProgress(ctx: StepContext, op: number, name: MemberName): void {
   const start = ctx.live.hosts[name]?.poll.server?.health.start;
-  const progressMark = Math.floor((start?.forMs ?? 0) / TELL_EVERY_MS);
+  const progressMark = Math.floor((start?.forMs ?? 0) / PROGRESS_EVERY_MS);
   if (!start || progressMark === 0 || progressMark === ctx.live.progressMark) return;
   ctx.live = { ...ctx.live, progressMark };
   emit(ctx, { kind: "server-still-starting", op, member: name, ...start }, op);
@@ -154,11 +154,11 @@ export function emitStartProgress(ctx: StepContext, op: number, name: MemberName
 
 /** When a recovery must be checked even if no poll arrives, on the coordinator's clock (`live.at`). */
 export function recoveryDeadlines({ durable, live }: ClusterState): number[] {
-  return [live.stepAt + STARTED_MS, live.stepAt + TIMEOUT_MS, live.stepAt + durable.settings.recoverMs];
+  return [live.stepAt + START_GRACE_MS, live.stepAt + TIMEOUT_MS, live.stepAt + durable.settings.recoverMs];
 }
 
 /** Reports that the recovery of a member begins. */
-export function beginMember(ctx: StepContext, plan: RecoverPlan): void {
+export function emitRecoveryBegun(ctx: StepContext, plan: RecoverPlan): void {
   const { op, member: name, isWhole } = plan;
   if (plan.restart) return emit(ctx, { kind: "server-restarting", op, member: name }, op);
   emit(
@@ -186,7 +186,7 @@ export function beginRestart(
     restart: { thenSwitch },
   };
   setPlan(ctx, plan);
-  beginMember(ctx, plan);
+  emitRecoveryBegun(ctx, plan);
 }
 
 /** Ends a recovery whose primary was lost, because a successor must be elected first. */
@@ -208,65 +208,72 @@ function verify(
   { primary, waited, isRebuilt }: { primary: MemberName; waited: number; isRebuilt: boolean },
 ): void {
   const { op, member: name } = plan;
-  if (hasDuplicateAgent(ctx, name)) return fail(ctx, plan, FORKED);
+  if (hasDuplicateAgent(ctx, name)) return failMember(ctx, plan, FORKED);
   const server = ctx.live.hosts[name]?.poll.server;
-  if (!server || !isHeard(ctx, name)) {
-    return waited < TIMEOUT_MS ? undefined : fail(ctx, plan, SILENT);
+  if (!server || !isReporting(ctx, name)) {
+    return waited < TIMEOUT_MS ? undefined : failMember(ctx, plan, SILENT);
   }
   // A copy from an earlier operation is still running. It is awaited, because a new one would start from nothing.
-  if (copyInto(ctx, name)) return;
-  if (isStoppedByHost(ctx, name)) return fail(ctx, plan, STOPPED_BY_HOST);
-  const started = resultOf(ctx, name, { kind: "start", op });
+  if (findRunningCopy(ctx, name)) return;
+  if (isStoppedByHost(ctx, name)) return failMember(ctx, plan, STOPPED_BY_HOST);
+  const started = findCommandResult(ctx, name, { kind: "start", op });
   // A server that was started and has stopped again is not started once more.
-  const hasStoppedAgain = server.report.state === "stopped" && waited >= STARTED_MS;
-  const isGivenUp = isOver(started) && (started.outcome !== "done" || hasStoppedAgain);
+  const hasStoppedAgain = server.report.state === "stopped" && waited >= START_GRACE_MS;
+  const hasStartFailed = hasCommandEnded(started) && (started.outcome !== "done" || hasStoppedAgain);
   const { state } = server.report;
   // A starting server may have much log to replay.
   const isReplaying = state === "starting" && !isStartStuck(ctx, name, started);
-  if (state !== "running" && !isReplaying && isGivenUp) {
+  if (state !== "running" && !isReplaying && hasStartFailed) {
     const isHopeless = (ctx.live.rejoins[name]?.attempts ?? 0) >= MAX_STARTS && started.code !== START_REFUSED;
     // A full disk also keeps an intact server from starting, and a clone would not fix that.
-    const mayCopy = state === "stopped" && !isRebuilt && !lacksSpace(ctx, name);
-    if (isHopeless && mayCopy && isAutoRebuilding(ctx) && copyInstead(ctx, plan)) return;
-    return fail(ctx, plan, { code: "server-does-not-start", detail: `${started.code} ${started.detail}`.trim() });
+    const mayCopy = state === "stopped" && !isRebuilt && !isOutOfSpace(ctx, name);
+    if (isHopeless && mayCopy && isAutoRebuilding(ctx) && tryClone(ctx, plan)) return;
+    return failMember(ctx, plan, { code: "server-does-not-start", detail: `${started.code} ${started.detail}`.trim() });
   }
   if (state === "unresponsive" && waited >= TIMEOUT_MS) {
-    return fail(ctx, plan, { code: "server-does-not-start", detail: troublesOf(ctx, name) || "it does not answer" });
+    return failMember(ctx, plan, {
+      code: "server-does-not-start",
+      detail: describeProblems(ctx, name) || "it does not answer",
+    });
   }
   // All logs are compared with the primary's. A coordinator that was just started may not have heard the primary yet.
-  if (endOf(ctx, primary) === null) return awaitPosition(ctx, plan, { of: primary, waited });
+  if (getLogEnd(ctx, primary) === null) return failIfNoPosition(ctx, plan, { of: primary, waited });
   // A damaged member is rebuilt as it is: it has no server that could report a position.
-  if (server.isDamaged) return isRebuilt ? fail(ctx, plan, NOT_REBUILT) : beginRebuild(ctx, plan, primary);
+  if (server.isDamaged) return isRebuilt ? failMember(ctx, plan, NOT_REBUILT) : beginRebuild(ctx, plan, primary);
   // PostgreSQL knows where its WAL ends only after replaying it, so a delayed replica has no position until its delay
   // is over.
-  if (plan.restart && !server.position && awaitsDelay(ctx, name)) return leaveDelayed(ctx, plan);
+  if (plan.restart && !server.position && isWaitingForDelay(ctx, name)) return skipDelayedReplica(ctx, plan);
   if (!isInRecovery(server.report)) return;
-  if (!server.position) return awaitPosition(ctx, plan, { of: name, waited });
+  if (!server.position) return failIfNoPosition(ctx, plan, { of: name, waited });
   // The agent gets time to inspect the member's own transactions. Otherwise transactions that changed no data would be
   // reported as lost.
-  if (isErrantUnread(ctx, name) && waited < READ_ERRANT_MS) return;
+  if (isErrantReportPending(ctx, name) && waited < READ_ERRANT_MS) return;
   if (isOwnWriteUnknown(ctx, name) && waited < READ_OWN_WRITES_MS) return;
   emit(ctx, { kind: "recovery-verified", op, member: name }, op);
   const isDiverged = hasDiverged(ctx, name);
   if (!isDiverged && !mustBeRebuilt(ctx, name)) return beginFollowing(ctx, plan, { primary, isRebuilt });
   // A restart never discards data, so it does not rebuild.
-  if (plan.restart) return fail(ctx, plan, CANNOT_FOLLOW);
+  if (plan.restart) return failMember(ctx, plan, CANNOT_FOLLOW);
   if (isDiverged && ctx.durable.operation?.requestedBy === "automatic" && !isAutoRebuilding(ctx))
-    return fail(ctx, plan, NEEDS_OPERATOR);
+    return failMember(ctx, plan, NEEDS_OPERATOR);
   if (isLogReset(ctx, name)) return cloneOrFail(ctx, plan, "its binary log was reset");
   if (!isRebuilt) return beginRebuild(ctx, plan, primary);
-  if (!copyInstead(ctx, plan)) fail(ctx, plan, isDiverged ? NOT_REBUILT : LOG_REMOVED);
+  if (!tryClone(ctx, plan)) failMember(ctx, plan, isDiverged ? NOT_REBUILT : LOG_REMOVED);
 }
 
 /**
  * Fails the recovery if a running MariaDB or MySQL server reports no position, because waiting does not fix that.
  * PostgreSQL is waited for, since it finds its position by replaying.
  */
-function awaitPosition(ctx: StepContext, plan: RecoverPlan, { of, waited }: { of: MemberName; waited: number }): void {
+function failIfNoPosition(
+  ctx: StepContext,
+  plan: RecoverPlan,
+  { of, waited }: { of: MemberName; waited: number },
+): void {
   const server = ctx.live.hosts[of]?.poll.server;
   if (!server || server.engine === "postgres" || server.report.state !== "running" || waited < TIMEOUT_MS) return;
-  const detail = `the log of '${of}' cannot be compared: ${troublesOf(ctx, of) || "its server reports no position"}`;
-  fail(ctx, plan, { code: "does-not-stream", detail });
+  const detail = `the log of '${of}' cannot be compared: ${describeProblems(ctx, of) || "its server reports no position"}`;
+  failMember(ctx, plan, { code: "does-not-stream", detail });
 }
 
 /**
@@ -312,27 +319,28 @@ function beginRebuild(ctx: StepContext, plan: RecoverPlan, primary: MemberName):
   const { op, member: name } = plan;
   const server = ctx.live.hosts[name]?.poll.server;
   const own = server?.position;
-  const reigning = endOf(ctx, primary);
-  const fork = own && reigning && forkOf(server, own, reigning);
+  const primaryEnd = getLogEnd(ctx, primary);
+  const fork = own && primaryEnd && findFork(server, own, primaryEnd);
   const isAutomatic = isAutoRebuilding(ctx);
-  const obstacle = isAutomatic ? rebuildObstacle(ctx, name, rebuildNeeded(ctx, name) ?? "clone") : null;
-  if (obstacle !== null) return fail(ctx, plan, { code: "rebuild-refused", detail: obstacleText(obstacle) });
-  if ((!fork || server.isDamaged) && copyInstead(ctx, plan)) return;
+  const blocker = isAutomatic ? findRebuildBlocker(ctx, name, rebuildNeeded(ctx, name) ?? "clone") : null;
+  if (blocker !== null)
+    return failMember(ctx, plan, { code: "rebuild-refused", detail: describeRebuildBlocker(blocker) });
+  if ((!fork || server.isDamaged) && tryClone(ctx, plan)) return;
   if (!own || !fork) {
     const detail =
       "its log has nothing in common with the primary's: provision it, which replaces its data directory with a clone";
-    return fail(ctx, plan, { code: "rebuild-refused", detail, agentCode: NEEDS_CLONE });
+    return failMember(ctx, plan, { code: "rebuild-refused", detail, agentCode: NEEDS_CLONE });
   }
   // Errant transactions that somebody wrote on a replica are not part of its position, so they are counted separately.
-  const amount = amountOf(own, errantOf(ctx, name)?.count ?? logBeyond(own, fork));
-  noteLostWrites(ctx, name, amount);
+  const amount = toLogAmount(own, findErrantTransactions(ctx, name)?.count ?? logBeyond(own, fork));
+  recordLostWrites(ctx, name, amount);
   emit(ctx, { kind: "recovery-rebuilding", op, member: name, fork, end: own.lsn, ...amount }, op);
   setStep(ctx, {
     ...plan,
     step: {
       kind: "rebuilding",
       fork: own.engine === "postgres" ? withinLog(fork, own) : fork,
-      ...(isAutomatic && { automatic: automaticRebuildOf(ctx, name) }),
+      ...(isAutomatic && { automatic: buildAutomaticRebuild(ctx, name) }),
     },
   });
 }
@@ -341,14 +349,14 @@ function beginRebuild(ctx: StepContext, plan: RecoverPlan, primary: MemberName):
  * Continues a recovery with a clone of the primary, as `provision` would. The old data directory is kept complete, so
  * its log need not be readable. Returns false if a clone is not allowed. Spec: RECOVER-5, REBUILD-1
  */
-function copyInstead(ctx: StepContext, plan: RecoverPlan): boolean {
+function tryClone(ctx: StepContext, plan: RecoverPlan): boolean {
   const { op, member: name } = plan;
-  const source = livingPrimary(ctx);
+  const source = activePrimary(ctx);
   if (source === null || !mayClone(ctx, plan)) return false;
-  const own = ownLog(ctx, name, source);
-  noteLostWrites(ctx, name, own);
+  const own = divergedLog(ctx, name, source);
+  recordLostWrites(ctx, name, own);
   emit(ctx, { kind: "provision-started", op, member: name, source, own }, op);
-  const automatic = isAutoRebuilding(ctx) && { automatic: automaticRebuildOf(ctx, name) };
+  const automatic = isAutoRebuilding(ctx) && { automatic: buildAutomaticRebuild(ctx, name) };
   setStep(ctx, { ...plan, step: { kind: "provisioning", source, ...automatic } });
   return true;
 }
@@ -360,7 +368,7 @@ function copyInstead(ctx: StepContext, plan: RecoverPlan): boolean {
 function mayClone(ctx: StepContext, { member: name, restart: isRestart, cloned }: RecoverPlan): boolean {
   if (isRestart || cloned === name) return false;
   if (ctx.durable.operation?.requestedBy === "automatic")
-    return isAutoRebuilding(ctx) && rebuildObstacle(ctx, name, "clone") === null;
+    return isAutoRebuilding(ctx) && findRebuildBlocker(ctx, name, "clone") === null;
   const host = ctx.live.hosts[name]?.poll.rebuild;
   return host?.method === "clone" && host.hasData && !isLastAcknowledger(ctx, name);
 }
@@ -370,10 +378,10 @@ function mayClone(ctx: StepContext, { member: name, restart: isRestart, cloned }
  * it.
  */
 function cloneOrFail(ctx: StepContext, plan: RecoverPlan, why: string): void {
-  if (copyInstead(ctx, plan)) return;
+  if (tryClone(ctx, plan)) return;
   const isForbidden = plan.cloned !== plan.member && ctx.live.hosts[plan.member]?.poll.rebuild?.method !== "clone";
-  if (!isForbidden) return fail(ctx, plan, { code: "does-not-stream", detail: why });
-  fail(ctx, plan, { code: "rebuild-refused", detail: `${why}: ${CLONE_IT}`, agentCode: NEEDS_CLONE });
+  if (!isForbidden) return failMember(ctx, plan, { code: "does-not-stream", detail: why });
+  failMember(ctx, plan, { code: "rebuild-refused", detail: `${why}: ${CLONE_ADVICE}`, agentCode: NEEDS_CLONE });
 }
 
 /**
@@ -381,16 +389,16 @@ function cloneOrFail(ctx: StepContext, plan: RecoverPlan, why: string): void {
  * last timeline that shares only its number with the primary's. Then that whole timeline differs, provided that its log
  * still exists.
  */
-function forkOf(
+function findFork(
   { wroteOutsideReign, health: { logStart } }: MemberServerReport,
   own: Position,
-  reigning: Position,
+  primaryEnd: Position,
 ): LogPoint | null {
-  const common = commonPoint(own, reigning);
+  const common = commonPoint(own, primaryEnd);
   const last = own.history.at(-1);
   if (!common || !last || !wroteOutsideReign || logStart === null) return common;
-  const began = lsnBytes(last.endLsn);
-  const isKept = began >= lsnBytes(logStart) && began < lsnBytes(common.lsn);
+  const began = parseLsn(last.endLsn);
+  const isKept = began >= parseLsn(logStart) && began < parseLsn(common.lsn);
   return isKept ? { timeline: last.timeline, lsn: last.endLsn } : common;
 }
 
@@ -401,15 +409,15 @@ const SMALLEST_SEGMENT = 1_048_576n;
  * segment boundary, no such segment exists. The byte before the fork is used then.
  */
 function withinLog(fork: LogPoint, end: LogPoint): LogPoint {
-  const bytes = lsnBytes(fork.lsn);
-  const isEnd = fork.timeline === end.timeline && bytes === lsnBytes(end.lsn);
-  return isEnd && bytes % SMALLEST_SEGMENT === 0n ? { ...fork, lsn: lsnOf(bytes - 1n) } : fork;
+  const bytes = parseLsn(fork.lsn);
+  const isEnd = fork.timeline === end.timeline && bytes === parseLsn(end.lsn);
+  return isEnd && bytes % SMALLEST_SEGMENT === 0n ? { ...fork, lsn: formatLsn(bytes - 1n) } : fork;
 }
 
 /** Fails the recovery of a member whose agent has been silent for too long during a command. */
-function awaitAgent(ctx: StepContext, plan: RecoverPlan, waited: number): void {
+function failIfAgentSilent(ctx: StepContext, plan: RecoverPlan, waited: number): void {
   const silentMs = Math.min(waited, ctx.live.at - (ctx.live.hosts[plan.member]?.handledAt ?? 0));
-  if (silentMs >= TIMEOUT_MS) fail(ctx, plan, SILENT);
+  if (silentMs >= TIMEOUT_MS) failMember(ctx, plan, SILENT);
 }
 
 /** The step `provisioning`: waits for the copy or the restore, and then verifies the member again. Spec: PROVISION-1 */
@@ -417,20 +425,20 @@ function provision(ctx: StepContext, plan: RecoverPlan, waited: number): void {
   const { op, member: name } = plan;
   const poll = ctx.live.hosts[name]?.poll;
   if (poll && isOldAgent(poll)) {
-    return fail(ctx, plan, { code: "provision-failed", detail: AGENT_TOO_OLD });
+    return failMember(ctx, plan, { code: "provision-failed", detail: AGENT_TOO_OLD });
   }
   if (poll && "fromBackup" in plan.step && !poll.backup?.canRestore)
-    return fail(ctx, plan, { code: "provision-failed", detail: CANNOT_RESTORE });
-  const result = resultOf(ctx, name, { kind: "provision", op });
-  if (!isOver(result)) return awaitAgent(ctx, plan, waited);
+    return failMember(ctx, plan, { code: "provision-failed", detail: CANNOT_RESTORE });
+  const result = findCommandResult(ctx, name, { kind: "provision", op });
+  if (!hasCommandEnded(result)) return failIfAgentSilent(ctx, plan, waited);
   if (result.outcome === "done") {
-    noteRebuilt(ctx, name, result.detail);
+    recordRebuildReport(ctx, name, result.detail);
     emit(ctx, { kind: "recovery-rebuilt", op, member: name, how: result.detail }, op);
     return setStep(ctx, { ...plan, cloned: name, step: { kind: "verifying", isRebuilt: true } });
   }
   const isDamaged = poll?.server?.isDamaged === true;
   const detail = `${result.code} ${result.detail}`.trim();
-  fail(ctx, plan, { code: isDamaged ? "rebuild-failed" : "provision-failed", detail });
+  failMember(ctx, plan, { code: isDamaged ? "rebuild-failed" : "provision-failed", detail });
 }
 
 /**
@@ -438,10 +446,10 @@ function provision(ctx: StepContext, plan: RecoverPlan, waited: number): void {
  * Spec: RESTART-1
  */
 function restart(ctx: StepContext, plan: RecoverPlan, waited: number): void {
-  const result = resultOf(ctx, plan.member, { kind: "restart", op: plan.op });
-  if (!isOver(result)) return awaitAgent(ctx, plan, waited);
+  const result = findCommandResult(ctx, plan.member, { kind: "restart", op: plan.op });
+  if (!hasCommandEnded(result)) return failIfAgentSilent(ctx, plan, waited);
   if (result.outcome === "done") return setStep(ctx, { ...plan, step: { kind: "verifying", isRebuilt: false } });
-  fail(ctx, plan, { code: "server-does-not-start", detail: `${result.code} ${result.detail}`.trim() });
+  failMember(ctx, plan, { code: "server-does-not-start", detail: `${result.code} ${result.detail}`.trim() });
 }
 
 /**
@@ -452,16 +460,16 @@ export function cancelRecovery(ctx: StepContext, plan: RecoverPlan): void {
   const { kind } = plan.step;
   if (kind === "cancelling") return;
   const rest: RecoverPlan = { ...plan, waiting: [] };
-  const isCopying = kind === "rebuilding" || kind === "provisioning" || copyInto(ctx, plan.member) !== null;
+  const isCopying = kind === "rebuilding" || kind === "provisioning" || findRunningCopy(ctx, plan.member) !== null;
   const isRestarting = kind === "restarting" || mayBeRestarting(ctx, plan.member);
   if (isCopying || isRestarting) return setStep(ctx, { ...rest, step: { kind: "cancelling" } });
-  fail(ctx, rest, CANCELLED);
+  failMember(ctx, rest, CANCELLED);
 }
 
 /** A restart can outlive its operation, like a copy. A later command is then queued behind it on the host. */
 function mayBeRestarting(ctx: StepContext, name: MemberName): boolean {
   const command = ctx.durable.commands[name];
-  if (command?.kind === "restart") return !isOver(resultOf(ctx, name, command));
+  if (command?.kind === "restart") return !hasCommandEnded(findCommandResult(ctx, name, command));
   const results = ctx.live.hosts[name]?.poll.results ?? [];
   return results.some(({ id, outcome }) => outcome === "accepted" && id.endsWith(".restart"));
 }
@@ -470,29 +478,29 @@ function mayBeRestarting(ctx: StepContext, name: MemberName): boolean {
  * Waits for the agent to confirm the cancellation. `pg_rewind` cannot be interrupted, so after the timeout the member
  * is reported as unconfirmed and left to finish.
  */
-function awaitCancelled(ctx: StepContext, plan: RecoverPlan, waited: number): void {
-  const result = resultOf(ctx, plan.member, { kind: "cancel", op: plan.op });
-  if (!isOver(result) && waited < TIMEOUT_MS) return;
-  if (!isOver(result)) noteUnconfirmed(ctx, [plan.member], "work");
-  fail(ctx, plan, CANCELLED);
+function advanceCancel(ctx: StepContext, plan: RecoverPlan, waited: number): void {
+  const result = findCommandResult(ctx, plan.member, { kind: "cancel", op: plan.op });
+  if (!hasCommandEnded(result) && waited < TIMEOUT_MS) return;
+  if (!hasCommandEnded(result)) recordUnconfirmedHosts(ctx, [plan.member], "work");
+  failMember(ctx, plan, CANCELLED);
 }
 
 function rebuild(ctx: StepContext, plan: RecoverPlan, waited: number): void {
   const { op, member: name } = plan;
-  const result = resultOf(ctx, name, { kind: "rebuild", op });
-  if (!isOver(result)) return awaitAgent(ctx, plan, waited);
+  const result = findCommandResult(ctx, name, { kind: "rebuild", op });
+  if (!hasCommandEnded(result)) return failIfAgentSilent(ctx, plan, waited);
   if (result.outcome === "done") {
-    noteRebuilt(ctx, name, result.detail);
+    recordRebuildReport(ctx, name, result.detail);
     emit(ctx, { kind: "recovery-rebuilt", op, member: name, how: result.detail }, op);
     return setStep(ctx, { ...plan, step: { kind: "verifying", isRebuilt: true } });
   }
-  if (hasCode(result, "log-not-kept", "rewind-not-possible", "rewind-failed") && copyInstead(ctx, plan)) return;
+  if (hasCode(result, "log-not-kept", "rewind-not-possible", "rewind-failed") && tryClone(ctx, plan)) return;
   const isDamaged = ctx.live.hosts[name]?.poll.server?.isDamaged === true;
   const isTooOld = !isDamaged && !hasDiverged(ctx, name);
-  const needsClone = isTooOld && hasCode(result, ...ONLY_A_CLONE);
-  const cause = needsClone ? CLONE_IT : `${result.code} ${result.detail}`.trim();
+  const needsClone = isTooOld && hasCode(result, ...NEEDS_CLONE_CODES);
+  const cause = needsClone ? CLONE_ADVICE : `${result.code} ${result.detail}`.trim();
   const detail = isTooOld ? `the primary has removed the log that it needs next: ${cause}` : cause;
-  fail(ctx, plan, {
+  failMember(ctx, plan, {
     code: isDamaged ? "rebuild-failed" : "rebuild-refused",
     detail,
     agentCode: needsClone ? NEEDS_CLONE : result.code,
@@ -503,8 +511,8 @@ function rebuild(ctx: StepContext, plan: RecoverPlan, waited: number): void {
  * The refusals of an agent that is not allowed to clone. Only a clone helps, because `pg_rewind` cannot bring back log
  * that the primary has removed.
  */
-const ONLY_A_CLONE = ["rebuild-not-allowed", "rewind-not-possible"] as const;
-const CLONE_IT = `set rebuild = "clone" in /etc/interrex/agent.toml there and restart its agent, or clone the primary into its data directory; then recover it again`;
+const NEEDS_CLONE_CODES = ["rebuild-not-allowed", "rewind-not-possible"] as const;
+const CLONE_ADVICE = `set rebuild = "clone" in /etc/interrex/agent.toml there and restart its agent, or clone the primary into its data directory; then recover it again`;
 
 function beginFollowing(
   ctx: StepContext,
@@ -520,11 +528,11 @@ function beginFollowing(
     setMember(ctx, name, { role: "replica", sinceWallMs: ctx.live.wallMs });
   }
   setState(ctx, name, "offline", { kind: "none" });
-  const step: Following = { kind: "following", until: endOf(ctx, primary), isRebuilt };
+  const step: Following = { kind: "following", until: getLogEnd(ctx, primary), isRebuilt };
   setStep(ctx, { ...plan, step });
 }
 
-function endOf(ctx: StepContext, primary: MemberName) {
+function getLogEnd(ctx: StepContext, primary: MemberName) {
   return ctx.live.hosts[primary]?.poll.server?.position ?? null;
 }
 
@@ -534,57 +542,57 @@ function follow(
   { primary, waited, step }: { primary: MemberName; waited: number; step: Following },
 ): void {
   const { op, member: name } = plan;
-  const until = step.until ?? endOf(ctx, primary);
+  const until = step.until ?? getLogEnd(ctx, primary);
   if (until === null) return;
   if (step.until === null) return setStep(ctx, { ...plan, step: { ...step, until } });
   if (isReplicating(ctx, name, primary) && hasCaughtUp(ctx, name, until)) {
     setState(ctx, name, "online", { kind: "none" });
     emit(ctx, { kind: "recovery-completed", op, member: name }, op);
-    return next(ctx, { ...plan, recovered: [...plan.recovered, name] }, "");
+    return continueWithNextMember(ctx, { ...plan, recovered: [...plan.recovered, name] }, "");
   }
   // `verifying` decides whether it can be rebuilt.
   if (mustBeRebuilt(ctx, name)) {
     return setStep(ctx, { ...plan, step: { kind: "verifying", isRebuilt: step.isRebuilt } });
   }
-  if (plan.restart && awaitsDelay(ctx, name)) return leaveDelayed(ctx, plan);
+  if (plan.restart && isWaitingForDelay(ctx, name)) return skipDelayedReplica(ctx, plan);
   const defect = plan.restart || waited < TRY_FOLLOWING_MS ? null : defectFoundByFollowing(ctx, plan);
   if (defect !== null) return cloneOrFail(ctx, plan, defect);
-  if (Math.min(waited, idleMs(ctx, name) ?? waited) < TIMEOUT_MS) return;
-  if (isBeyondStreaming(ctx, name) && copyInstead(ctx, plan)) return;
-  fail(ctx, plan, isHeard(ctx, name) ? whyNotFollowing(ctx, plan, primary) : SILENT);
+  if (Math.min(waited, replayIdleMs(ctx, name) ?? waited) < TIMEOUT_MS) return;
+  if (isStalledByOwnData(ctx, name) && tryClone(ctx, plan)) return;
+  failMember(ctx, plan, isReporting(ctx, name) ? whyNotFollowing(ctx, plan, primary) : SILENT);
 }
 
 /**
  * Moves on from a delayed replica after the timeout. Its delay can last for hours, and no switch could begin while the
  * restart waits. Spec: RESTART-1
  */
-function leaveDelayed(ctx: StepContext, plan: RecoverPlan): void {
+function skipDelayedReplica(ctx: StepContext, plan: RecoverPlan): void {
   const { op, member: name } = plan;
   if (ctx.live.at - ctx.live.stepAt < TIMEOUT_MS) return;
-  if (!isHeard(ctx, name)) return fail(ctx, plan, SILENT);
+  if (!isReporting(ctx, name)) return failMember(ctx, plan, SILENT);
   setState(ctx, name, "failed", { kind: "not-replicating" });
   emit(ctx, { kind: "delay-awaited", op, member: name }, op);
-  next(ctx, plan, "");
+  continueWithNextMember(ctx, plan, "");
 }
 
 /**
  * Whether a member is stalled by its own data, which a clone would fix, and not by the network, a login or its disk.
  */
-function isBeyondStreaming(ctx: StepContext, name: MemberName): boolean {
-  if (!isHeard(ctx, name) || isShortOfSpace(ctx, name)) return false;
+function isStalledByOwnData(ctx: StepContext, name: MemberName): boolean {
+  if (!isReporting(ctx, name) || isShortOfSpace(ctx, name)) return false;
   return hasLostLog(ctx, name) || hasReplayFailed(ctx, name);
 }
 
 function isShortOfSpace(state: ClusterState, name: MemberName): boolean {
-  return lacksSpace(state, name) || hasTrouble(state, name, "disk-full");
+  return isOutOfSpace(state, name) || hasProblem(state, name, "disk-full");
 }
 
-function hasTrouble({ live }: ClusterState, name: MemberName, sought: string): boolean {
+function hasProblem({ live }: ClusterState, name: MemberName, sought: string): boolean {
   return live.hosts[name]?.poll.server?.health.troubles.some(({ code }) => code === sought) ?? false;
 }
 
 export function hasReplayFailed(state: ClusterState, name: MemberName): boolean {
-  return hasTrouble(state, name, "replay-failed");
+  return hasProblem(state, name, "replay-failed");
 }
 
 /**
@@ -592,11 +600,11 @@ export function hasReplayFailed(state: ClusterState, name: MemberName): boolean 
  * from before that command does not count, because an operator may have removed its cause. Spec: RECOVER-5
  */
 function defectFoundByFollowing(ctx: StepContext, { op, member: name }: RecoverPlan): string | null {
-  const result = resultOf(ctx, name, { kind: "follow", op });
-  const troubles = ctx.live.hosts[name]?.poll.server?.health.troubles ?? [];
-  if (!isOver(result) || isShortOfSpace(ctx, name)) return null;
-  const trouble = troubles.find(({ code, names }) => code === "replay-failed" || names?.includes(POSITION_REFUSED));
-  if (trouble && (result.outcome === "done" || hasCode(result, "not-applied"))) return trouble.detail;
+  const result = findCommandResult(ctx, name, { kind: "follow", op });
+  const problems = ctx.live.hosts[name]?.poll.server?.health.troubles ?? [];
+  if (!hasCommandEnded(result) || isShortOfSpace(ctx, name)) return null;
+  const problem = problems.find(({ code, names }) => code === "replay-failed" || names?.includes(POSITION_REFUSED));
+  if (problem && (result.outcome === "done" || hasCode(result, "not-applied"))) return problem.detail;
   return hasCode(result, "relay-log-not-found") ? result.detail : null;
 }
 
@@ -607,9 +615,9 @@ function mustBeRebuilt(ctx: StepContext, name: MemberName): boolean {
 }
 
 /** Explains why a member has not caught up, preferably with what its agent has reported. Spec: RECOVER-4 */
-function whyNotFollowing(ctx: StepContext, { op, member: name }: RecoverPlan, primary: MemberName): Failure {
-  const result = resultOf(ctx, name, { kind: "follow", op });
-  const reported = troublesOf(ctx, name) || (result?.outcome === "failed" ? result.detail : "");
+function whyNotFollowing(ctx: StepContext, { op, member: name }: RecoverPlan, primary: MemberName): RecoveryError {
+  const result = findCommandResult(ctx, name, { kind: "follow", op });
+  const reported = describeProblems(ctx, name) || (result?.outcome === "failed" ? result.detail : "");
   if (isReplicating(ctx, name, primary)) {
     const cause = reported || "its replay is delayed by its configuration, or waits for a session that reads there";
     return {
@@ -627,19 +635,19 @@ function whyNotFollowing(ctx: StepContext, { op, member: name }: RecoverPlan, pr
  * Describes the problems that a member's agent reports. A pending restart and a failed hook are left out, because they
  * cannot cause a recovery to fail.
  */
-function troublesOf(ctx: StepContext, name: MemberName): string {
-  const troubles = ctx.live.hosts[name]?.poll.server?.health.troubles ?? [];
-  const harmful = troubles.filter(({ code }) => code !== "restart-pending" && code !== "hook-failed");
+function describeProblems(ctx: StepContext, name: MemberName): string {
+  const problems = ctx.live.hosts[name]?.poll.server?.health.troubles ?? [];
+  const harmful = problems.filter(({ code }) => code !== "restart-pending" && code !== "hook-failed");
   return harmful.map(({ detail }) => detail).join("; ");
 }
 
 /** Fails the recovery of one member, sets its state to say why, and continues with the next member. */
-function fail(ctx: StepContext, plan: RecoverPlan, failure: Failure & { agentCode?: string }): void {
+function failMember(ctx: StepContext, plan: RecoverPlan, failure: RecoveryError & { agentCode?: string }): void {
   const { op, member: name } = plan;
   emit(ctx, { kind: "recovery-failed", op, member: name, ...failure }, op);
   const { code } = failure;
   const { state } = member(ctx, name);
-  const primary = livingPrimary(ctx);
+  const primary = activePrimary(ctx);
   // A replica that is only slow has not failed. It replicates, and serves readers when its data is fresh enough.
   const isDamaged = ctx.live.hosts[name]?.poll.server?.isDamaged === true;
   if (state === "offline" && !isDamaged && primary !== null && isReplicating(ctx, name, primary)) {
@@ -650,7 +658,7 @@ function fail(ctx: StepContext, plan: RecoverPlan, failure: Failure & { agentCod
   }
   // A rolling restart stops here, because whatever keeps this server from coming back may affect the next one too.
   const waiting = plan.restart ? [] : plan.waiting;
-  next(ctx, { ...plan, waiting, failed: [...plan.failed, name] }, code);
+  continueWithNextMember(ctx, { ...plan, waiting, failed: [...plan.failed, name] }, code);
 }
 
 /** The reason for marking a member FAILED; null if its present state already explains it. */
@@ -661,16 +669,16 @@ function reasonToStayOut(ctx: StepContext, name: MemberName): StateReason | null
   if (isLogReset(ctx, name)) return { kind: "log-lost" };
   if (hasDiverged(ctx, name)) return { kind: "diverged" };
   if (lacksRemovedLog(ctx, name)) return { kind: "log-removed" };
-  return state === "offline" && isHeard(ctx, name) ? { kind: "not-replicating" } : null;
+  return state === "offline" && isReporting(ctx, name) ? { kind: "not-replicating" } : null;
 }
 
-function next(ctx: StepContext, plan: RecoverPlan, code: RecoverFailure | ""): void {
+function continueWithNextMember(ctx: StepContext, plan: RecoverPlan, code: RecoverFailure | ""): void {
   const [name, ...waiting] = plan.waiting;
   if (name !== undefined) {
     const step = plan.restart ? ({ kind: "restarting" } as const) : ({ kind: "verifying", isRebuilt: false } as const);
-    const following: RecoverPlan = { ...plan, member: name, waiting, step };
-    setStep(ctx, following);
-    return beginMember(ctx, following);
+    const nextPlan: RecoverPlan = { ...plan, member: name, waiting, step };
+    setStep(ctx, nextPlan);
+    return emitRecoveryBegun(ctx, nextPlan);
   }
   const { op, recovered, failed, isWhole } = plan;
   if (plan.restart?.thenSwitch === true && failed.length === 0) return restartPrimary(ctx, plan);
@@ -684,7 +692,7 @@ function next(ctx: StepContext, plan: RecoverPlan, code: RecoverFailure | ""): v
  * Spec: RESTART-2
  */
 function restartPrimary(ctx: StepContext, { op, recovered }: RecoverPlan): void {
-  const primary = livingPrimary(ctx);
+  const primary = activePrimary(ctx);
   // With `--pending` only replicas in other sites may have been restarted.
   const names = recovered.some((name) => isInActiveSite(ctx, name)) ? recovered : Object.keys(ctx.durable.members);
   const target = primary === null ? null : bestTarget(ctx, names, primary);

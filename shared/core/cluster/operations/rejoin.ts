@@ -3,27 +3,27 @@
  * data comes back as a replica. A member with writes that the primary lacks stays out until an operator decides, unless
  * `autoRebuild` is set.
  */
-import type { RebuildObstacle } from "../../../domain/auto-rebuild.ts";
+import type { RebuildBlocker } from "../../../domain/auto-rebuild.ts";
 import { isSetByOperator, type StateReason } from "../../../domain/datasource.ts";
 import type { MemberName } from "../../../domain/names.ts";
-import { hasDiverged, isHeard, isOnline, isStoppedByHost } from "../datasources.ts";
+import { hasDiverged, isReporting, isOnline, isStoppedByHost } from "../datasources.ts";
 import { hasDuplicateAgent } from "../identity/duplicate-agents.ts";
 import { hasLostLog } from "../identity/lost-log.ts";
-import { isCancelPending, rebuildNeeded, rebuildObstacle } from "./auto-rebuild.ts";
-import { copyInto } from "./copies.ts";
+import { isCancelPending, rebuildNeeded, findRebuildBlocker } from "./auto-rebuild.ts";
+import { findRunningCopy } from "./copies.ts";
 import { reviewLosses } from "./lost-writes.ts";
-import { beginMember } from "./recovery.ts";
-import { heardAt } from "../silence.ts";
+import { emitRecoveryBegun } from "./recovery.ts";
+import { lastPollAt } from "../silence.ts";
 import type { ClusterState, MemberRecord, RecoverPlan } from "../state.ts";
 import { type StepContext, beginOperation, endPlan, isRecoveringAutomatically, nextOp, setPlan } from "../context.ts";
 
-/** The pause after an automatic recovery. It doubles with each attempt, up to `LAST_PAUSE_MS`. */
+/** The pause after an automatic recovery. It doubles with each attempt, up to `MAX_PAUSE_MS`. */
 const FIRST_PAUSE_MS = 10_000;
-const LAST_PAUSE_MS = 3_600_000;
+const MAX_PAUSE_MS = 3_600_000;
 /** The longest pause while too few replicas are ONLINE for synchronous commits. */
 const URGENT_PAUSE_MS = 60_000;
 /** Once a member has been ONLINE for this long, its backoff is reset. */
-const FORGET_MS = 60_000;
+const RESET_BACKOFF_MS = 60_000;
 /** How long an automatic recovery may keep other members waiting. */
 const TURN_MS = 60_000;
 
@@ -50,7 +50,7 @@ export function considerRejoin(ctx: StepContext): void {
   const next = due.find((record) => rebuildNeeded(ctx, record.name) === null) ?? due[0];
   if (!next) return;
   const { name } = next;
-  beginPause(ctx, name, (ctx.live.rejoins[name]?.attempts ?? 0) + 1);
+  setBackoff(ctx, name, (ctx.live.rejoins[name]?.attempts ?? 0) + 1);
   const op = nextOp(ctx);
   beginOperation(ctx, op, "datasource-recover", false);
   const step = { kind: "verifying", isRebuilt: false } as const;
@@ -65,17 +65,17 @@ export function considerRejoin(ctx: StepContext): void {
     failed: [],
   };
   setPlan(ctx, plan);
-  beginMember(ctx, plan);
+  emitRecoveryBegun(ctx, plan);
 }
 
 /**
  * Sets the backoff before a member's next automatic recovery, so that one that keeps failing is not retried in a loop.
  * The backoff stays short while synchronous commits lack replicas. Spec: REBUILD-6
  */
-function beginPause(ctx: StepContext, name: MemberName, attempts: number): void {
+function setBackoff(ctx: StepContext, name: MemberName, attempts: number): void {
   const { epoch, durability, syncPolicy, members } = ctx.durable;
   const replicas = Object.keys(members).filter((each) => isOnline(ctx, each)).length - 1;
-  const longestMs = durability === "sync" && replicas < syncPolicy.k ? URGENT_PAUSE_MS : LAST_PAUSE_MS;
+  const longestMs = durability === "sync" && replicas < syncPolicy.k ? URGENT_PAUSE_MS : MAX_PAUSE_MS;
   const notBefore = ctx.live.at + Math.min(longestMs, FIRST_PAUSE_MS * 2 ** (attempts - 1));
   ctx.live = { ...ctx.live, rejoins: { ...ctx.live.rejoins, [name]: { attempts, epoch, notBefore } } };
 }
@@ -87,10 +87,10 @@ function beginPause(ctx: StepContext, name: MemberName, attempts: number): void 
  */
 export function yieldToOthers(ctx: StepContext, { member: name, step }: RecoverPlan): boolean {
   if (!isRecoveringAutomatically(ctx) || step.kind === "cancelling") return false;
-  beginPause(ctx, name, ctx.live.rejoins[name]?.attempts ?? 1);
+  setBackoff(ctx, name, ctx.live.rejoins[name]?.attempts ?? 1);
   if (ctx.live.at - ctx.live.planAt < TURN_MS || !ctx.durable.settings.autoRebuild) return false;
   // Until the agent has accepted the rebuild, nothing would keep a second copy from starting.
-  if ("automatic" in step && copyInto(ctx, name) === null) return false;
+  if ("automatic" in step && findRunningCopy(ctx, name) === null) return false;
   const isWaiting = membersDue(ctx).some(
     (other) => other.state === "shunned" || rebuildNeeded(ctx, other.name) !== null,
   );
@@ -107,7 +107,7 @@ export function postponeRejoin(ctx: StepContext, name: MemberName): void {
   const postponed = {
     attempts,
     epoch: ctx.durable.epoch,
-    notBefore: ctx.live.at + LAST_PAUSE_MS,
+    notBefore: ctx.live.at + MAX_PAUSE_MS,
     isCancelled: true as const,
   };
   ctx.live = { ...ctx.live, rejoins: { ...ctx.live.rejoins, [name]: postponed } };
@@ -120,7 +120,7 @@ export function postponeRejoin(ctx: StepContext, name: MemberName): void {
 function forgetAttempts(ctx: StepContext): void {
   for (const [name, { epoch, isCancelled }] of Object.entries(ctx.live.rejoins)) {
     const isBack = isOnline(ctx, name);
-    const hasStayed = isBack && ctx.live.wallMs - (ctx.durable.members[name]?.sinceWallMs ?? 0) >= FORGET_MS;
+    const hasStayed = isBack && ctx.live.wallMs - (ctx.durable.members[name]?.sinceWallMs ?? 0) >= RESET_BACKOFF_MS;
     if (!(isCancelled === true ? isBack : hasStayed || epoch !== ctx.durable.epoch)) continue;
     const { [name]: _, ...rejoins } = ctx.live.rejoins;
     ctx.live = { ...ctx.live, rejoins };
@@ -131,7 +131,7 @@ function forgetAttempts(ctx: StepContext): void {
  * Ends an automatic recovery so that an operator's command can run. The recovery starts again later, and a running copy
  * continues.
  */
-export function giveWay(ctx: StepContext): void {
+export function yieldToOperator(ctx: StepContext): void {
   if (isRecoveringAutomatically(ctx)) endPlan(ctx, "operator-went-first");
 }
 
@@ -148,9 +148,9 @@ export function pauseLeftMs({ live }: ClusterState, name: MemberName): number {
 /**
  * With `autoRebuild`: returns why a member would not get the rebuild that it needs, or null if no such reason is known.
  */
-export function knownObstacle(state: ClusterState, name: MemberName): RebuildObstacle | null {
-  const needed = isUnread(state, name) ? null : rebuildNeeded(state, name);
-  return needed && rebuildObstacle(state, name, needed);
+export function knownRebuildBlocker(state: ClusterState, name: MemberName): RebuildBlocker | null {
+  const needed = isLogEndUnknown(state, name) ? null : rebuildNeeded(state, name);
+  return needed && findRebuildBlocker(state, name, needed);
 }
 
 function membersDue(ctx: StepContext): MemberRecord[] {
@@ -165,19 +165,21 @@ function mayRejoin(ctx: StepContext, record: MemberRecord): boolean {
   if (record.isMissedInOutage) return false;
   if (state === "online" || isKeptOut(record) || pauseLeftMs(ctx, name) > 0) return false;
   const server = ctx.live.hosts[name]?.poll.server;
-  if (!server || !isHeard(ctx, name) || hasDuplicateAgent(ctx, name) || isStoppedByHost(ctx, name)) return false;
+  if (!server || !isReporting(ctx, name) || hasDuplicateAgent(ctx, name) || isStoppedByHost(ctx, name)) return false;
   // A synchronous failover can end while the lost host still counts as reporting, so a more recent poll is required.
-  if (ctx.live.at - heardAt(ctx, name) >= ctx.durable.settings.suspicionMs) return false;
+  if (ctx.live.at - lastPollAt(ctx, name) >= ctx.durable.settings.suspicionMs) return false;
   if (state === "offline" && !server.isDamaged) return false;
   if (ctx.durable.settings.autoRebuild)
-    return copyInto(ctx, name) === null && !isCancelPending(ctx, name) && knownObstacle(ctx, name) === null;
+    return (
+      findRunningCopy(ctx, name) === null && !isCancelPending(ctx, name) && knownRebuildBlocker(ctx, name) === null
+    );
   if (server.isDamaged || !MAY_REJOIN.has(reason.kind)) return false;
   const canFollow = server.position !== null && !hasDiverged(ctx, name);
-  return (isUnread(ctx, name) || canFollow) && !hasLostLog(ctx, name);
+  return (isLogEndUnknown(ctx, name) || canFollow) && !hasLostLog(ctx, name);
 }
 
 /** Whether a stopped server must be started before the end of its log is known. The recovery does that first. */
-function isUnread({ live }: ClusterState, name: MemberName): boolean {
+function isLogEndUnknown({ live }: ClusterState, name: MemberName): boolean {
   const server = live.hosts[name]?.poll.server;
   return server?.report.state === "stopped" && !server.isWhole && server.shutdownLsn === null && !server.isDamaged;
 }

@@ -12,7 +12,7 @@ import {
   emitSavepoint,
   emit,
   endPlan,
-  noteUnconfirmed,
+  recordUnconfirmedHosts,
   setHost,
   setPhase,
   setPlan,
@@ -20,32 +20,45 @@ import {
   setStep,
   type StepContext,
 } from "../context.ts";
-import { coversPosition, isNear, lsnBytes, type Position, positionNumber } from "../../../domain/position.ts";
+import { coversPosition, isNearlyCaughtUp, parseLsn, type Position, positionNumber } from "../../../domain/position.ts";
 import { type CommandResult, type ConnectorReport, isInRecovery } from "../../../domain/messages.ts";
 import type { HostName, MemberName } from "../../../domain/names.ts";
 import { parseBlockResult } from "../../../domain/session-block.ts";
 import { LONG_TRANSACTION_MS } from "../../../domain/transactions.ts";
-import { isHeard, isOnline, isPossibleSuccessor, isStoppedByHost, livingPrimary, streamsFrom } from "../datasources.ts";
+import {
+  isReporting,
+  isOnline,
+  isPossibleSuccessor,
+  isStoppedByHost,
+  activePrimary,
+  streamsFrom,
+} from "../datasources.ts";
 import type { SwitchFailure } from "../events.ts";
 import { isBarred } from "../identity/barred-hosts.ts";
-import { isUnreached, reachVerdict } from "../reach.ts";
+import { isMemberUnreachable, evaluateReach } from "../reach.ts";
 import { isSlowToAnswer } from "../replication.ts";
 import type { ClusterState, SwitchPlan, SwitchStep } from "../state.ts";
 import { emitLostSlots, warnOfSlots } from "./logical-slots.ts";
-import { beginStage, extraWaitMs, nameTransactions, stageOf, takePrepared } from "./long-transactions.ts";
+import {
+  beginStage,
+  extraWaitMs,
+  emitOpenTransactions,
+  getPreparingStage,
+  handlePrepareResult,
+} from "./long-transactions.ts";
 import {
   areSessionsLeaving,
   areSessionsParked,
   emitSessionsMoved,
   isSavingSessions,
-  noteSavedSessions,
+  extendWhileSaving,
   unpreparedHosts,
 } from "./moving-sessions.ts";
-import { mayBeAtWork, mayBeBlocked, servingPrimary, wasProbedInStep } from "./undo-switch.ts";
-import { nearestTargets, siteOf } from "../sites.ts";
-import { unloggedOf } from "../unlogged.ts";
-import { askForProfiles } from "../profiles.ts";
-import { hasTargetStopped, judgeTarget, soundest } from "./alike-target.ts";
+import { mayBeBusyWithSwitch, mayBeBlocked, servingPrimary, wasProbedInStep } from "./undo-switch.ts";
+import { nearestTargets, getSite } from "../sites.ts";
+import { countUnlogged } from "../unlogged.ts";
+import { requestProfiles } from "../profiles.ts";
+import { hasTargetStopped, evaluateSwitchTarget, withMildestDefects } from "./alike-target.ts";
 
 /** How long connections that were admitted just before the hold get to send their startup packets. */
 const SETTLE_MS = 30;
@@ -55,7 +68,7 @@ const SETTLE_MS = 30;
  */
 const TARGET_RECONNECT_MS = 1_500;
 /** How long the switch waits for the old primary to stream, before it completes without it. */
-const RETURN_MS = 30_000;
+const RETURN_TIMEOUT_MS = 30_000;
 
 /**
  * Advances a switch as far as the members' reports allow. The reign continues until the step `stopping`, so a failure
@@ -63,17 +76,17 @@ const RETURN_MS = 30_000;
  */
 export function advanceSwitch(ctx: StepContext, plan: SwitchPlan): void {
   const { step } = plan;
-  if (step.kind === "settling") noteSavedSessions(ctx);
+  if (step.kind === "settling") extendWhileSaving(ctx);
   const waited = ctx.live.at - ctx.live.stepAt;
-  const isBefore = isUndoable(step);
-  if (isBefore && ctx.live.at - ctx.live.planAt >= ctx.durable.settings.switchMs + extraWaitMs(step)) {
+  const isBeforeStop = isUndoable(step);
+  if (isBeforeStop && ctx.live.at - ctx.live.planAt >= ctx.durable.settings.switchMs + extraWaitMs(step)) {
     return rollBack(ctx, plan, "switch-timed-out");
   }
-  if (isBefore && isTargetLost(ctx, plan)) return rollBack(ctx, plan, "target-lost");
-  if (isBefore && hasTargetStopped(ctx, plan)) return rollBack(ctx, plan, "target-not-applying");
+  if (isBeforeStop && isTargetLost(ctx, plan)) return rollBack(ctx, plan, "target-lost");
+  if (isBeforeStop && hasTargetStopped(ctx, plan)) return rollBack(ctx, plan, "target-not-applying");
   switch (step.kind) {
     case "preparing":
-      return isSavingSessions(ctx) ? awaitSavedSessions(ctx, plan, waited) : prepare(ctx, plan, waited);
+      return isSavingSessions(ctx) ? advanceSavingSessions(ctx, plan, waited) : prepare(ctx, plan, waited);
     case "holding":
       return hold(ctx, plan, waited);
     case "settling":
@@ -85,16 +98,16 @@ export function advanceSwitch(ctx: StepContext, plan: SwitchPlan): void {
     case "stopping":
       return;
     case "returning":
-      return awaitPrior(ctx, plan, waited);
+      return advanceReturning(ctx, plan, waited);
     case "undoing":
-      return awaitUnblocked(ctx, plan, { code: step.code, waited });
+      return advanceUndo(ctx, plan, { code: step.code, waited });
   }
 }
 
 /** Begins a switch as part of operation `op`, which is under way. */
 export function beginSwitchTo(ctx: StepContext, switching: Omit<SwitchPlan, "kind" | "step">): void {
   emitChosen(ctx, switching.op, switching.target);
-  askForProfiles(ctx, "forSwitch");
+  requestProfiles(ctx, "forSwitch");
   setPlan(ctx, { kind: "switch", ...switching, step: { kind: "preparing" } });
 }
 
@@ -107,7 +120,7 @@ function emitChosen(ctx: StepContext, op: number, member: MemberName): void {
 
 /** Whether a replica can be the target of a switch. */
 export function canSwitchTo(state: ClusterState, name: MemberName, primary: MemberName): boolean {
-  if (isUnreached(state, name) || isBarred(state, name)) return false;
+  if (isMemberUnreachable(state, name) || isBarred(state, name)) return false;
   return isPossibleSuccessor(state, name) && streamsFrom(state, name, primary) && !isStoppedByHost(state, name);
 }
 
@@ -116,8 +129,8 @@ export function canSwitchTo(state: ClusterState, name: MemberName, primary: Memb
  * Returns null if none can take over.
  */
 export function bestTarget(state: ClusterState, names: readonly MemberName[], primary: MemberName): MemberName | null {
-  const fit = names.filter((name) => canSwitchTo(state, name, primary) && unloggedOf(state, name) === 0);
-  return mostApplied(state, soundest(state, nearestTargets(state, fit), primary));
+  const eligible = names.filter((name) => canSwitchTo(state, name, primary) && countUnlogged(state, name) === 0);
+  return mostApplied(state, withMildestDefects(state, nearestTargets(state, eligible), primary));
 }
 
 function mostApplied(state: ClusterState, names: readonly MemberName[]): MemberName | null {
@@ -133,21 +146,21 @@ function mostApplied(state: ClusterState, names: readonly MemberName[]): MemberN
 export function switchDeadlines(state: ClusterState, { step, noKill }: SwitchPlan): number[] {
   const { durable, live } = state;
   const { catchUpMs, drainMs, flushMs, switchMs } = durable.settings;
-  const whole = live.planAt + switchMs;
+  const switchDeadline = live.planAt + switchMs;
   switch (step.kind) {
     case "preparing":
       if (isSavingSessions(state)) return [live.stepAt + extraWaitMs(step)];
-      return [whole, live.stepAt + catchUpMs].map((at) => at + extraWaitMs(step));
+      return [switchDeadline, live.stepAt + catchUpMs].map((at) => at + extraWaitMs(step));
     case "holding":
-      return [whole, live.stepAt + holdLimitMs(durable.settings)];
+      return [switchDeadline, live.stepAt + holdLimitMs(durable.settings)];
     case "settling":
       return [live.stepAt + SETTLE_MS + (areSessionsLeaving(state) ? drainMs : 0)];
     case "draining":
-      return [whole, live.stepAt + drainLimitMs(durable.settings, noKill)];
+      return [switchDeadline, live.stepAt + drainLimitMs(durable.settings, noKill)];
     case "flushing":
-      return [whole, live.stepAt + flushMs];
+      return [switchDeadline, live.stepAt + flushMs];
     case "returning":
-      return [live.stepAt + RETURN_MS];
+      return [live.stepAt + RETURN_TIMEOUT_MS];
     case "undoing":
       return [live.stepAt + blockForMs(durable.settings)];
     case "stopping":
@@ -189,20 +202,20 @@ export function rollBack(ctx: StepContext, plan: SwitchPlan, code: SwitchFailure
  * Ends an undone switch once the session block is lifted and the primary has been probed again. Without such a report
  * it waits until the block has expired, and does not claim that any primary serves. Spec: SWITCH-9
  */
-function awaitUnblocked(
+function advanceUndo(
   ctx: StepContext,
   plan: SwitchPlan,
   { code, waited }: { code: SwitchFailure; waited: number },
 ): void {
-  const primary = livingPrimary(ctx);
+  const primary = activePrimary(ctx);
   // After a stop, the switch ends only when the next reign has opened.
   if (primary === null) return;
-  const isAtWork = primary === plan.primary && mayBeAtWork(ctx, plan);
-  const isSeen = wasProbedInStep(ctx, primary) && !isAtWork;
-  if (!isSeen && waited < blockForMs(ctx.durable.settings)) return;
-  if (isAtWork) noteUnconfirmed(ctx, [primary], "work");
+  const isBusy = primary === plan.primary && mayBeBusyWithSwitch(ctx, plan);
+  const isConfirmed = wasProbedInStep(ctx, primary) && !isBusy;
+  if (!isConfirmed && waited < blockForMs(ctx.durable.settings)) return;
+  if (isBusy) recordUnconfirmedHosts(ctx, [primary], "work");
   emit(ctx, { kind: "operation-unlocked", op: plan.op, policy: ctx.durable.policy }, plan.op);
-  endPlan(ctx, code, isSeen ? servingPrimary(ctx, plan, code) : null);
+  endPlan(ctx, code, isConfirmed ? servingPrimary(ctx, plan, code) : null);
 }
 
 /** Whether the target cannot take over. A target that a new coordinator instance has not heard yet is not lost. */
@@ -210,7 +223,7 @@ function isTargetLost(ctx: StepContext, { primary, target }: SwitchPlan): boolea
   const host = ctx.live.hosts[target];
   if (!isOnline(ctx, target) || isStoppedByHost(ctx, target)) return true;
   if (host === undefined) return false;
-  if (!isHeard(ctx, target)) return true;
+  if (!isReporting(ctx, target)) return true;
   // A missed probe is tolerated. That is safe, because the primary is not stopped until the target is seen to stream
   // again.
   if (isSlowToAnswer(ctx, target)) return false;
@@ -224,17 +237,17 @@ function isTargetLost(ctx: StepContext, { primary, target }: SwitchPlan): boolea
 
 function prepare(ctx: StepContext, plan: SwitchPlan, waited: number): void {
   // If no member can connect to the target, no replica could follow it after its promotion. Spec: REACH-3
-  const reach = reachVerdict(ctx, plan.target);
+  const reach = evaluateReach(ctx, plan.target);
   if (reach === "unreached") return rollBack(ctx, plan, "target-unreachable");
-  if (!isTargetAlike(ctx, plan)) return;
-  const result = resultOf(ctx, plan.primary, { kind: "prepare", op: plan.op });
-  const verdict = isOver(result) ? takePrepared(ctx, plan, result) : null;
-  if (verdict === "staged") return;
-  if (verdict !== null && verdict !== "ready") return rollBack(ctx, plan, verdict);
-  const stage = stageOf(plan.step);
+  if (!checkTarget(ctx, plan)) return;
+  const result = findCommandResult(ctx, plan.primary, { kind: "prepare", op: plan.op });
+  const decision = hasCommandEnded(result) ? handlePrepareResult(ctx, plan, result) : null;
+  if (decision === "staged") return;
+  if (decision !== null && decision !== "ready") return rollBack(ctx, plan, decision);
+  const stage = getPreparingStage(plan.step);
   // Where lag is counted in transactions, a target looks close even with a long transaction left to apply. So after
   // long transactions it must have applied all of them.
-  const isReady = stage?.kind === "applying" ? hasTargetAll(ctx, plan, stage.until) : verdict === "ready";
+  const isReady = stage?.kind === "applying" ? hasTargetAll(ctx, plan, stage.until) : decision === "ready";
   if (isReady && reach === "reached" && isTargetNear(ctx, plan)) {
     if (plan.savesIdleSessions || unpreparedHosts(ctx).length === 0) return beginHold(ctx, plan);
     // A host that is stopping its server waits only for a limited time.
@@ -248,7 +261,7 @@ function prepare(ctx: StepContext, plan: SwitchPlan, waited: number): void {
  * Waits for connectors to save their idle sessions. Sessions that are not saved in time are saved during the hold.
  * Spec: KEEP-7
  */
-function awaitSavedSessions(ctx: StepContext, plan: SwitchPlan, waited: number): void {
+function advanceSavingSessions(ctx: StepContext, plan: SwitchPlan, waited: number): void {
   if (unpreparedHosts(ctx).length > 0 && waited < extraWaitMs(plan.step)) return;
   // After a longer wait the primary must prepare again, because a transaction may have become long and the checkpoint
   // old.
@@ -266,7 +279,7 @@ function beginHold(ctx: StepContext, plan: SwitchPlan): void {
 /** A primary serves no readers, so connectors cut the target's readers that they cannot move. */
 function warnOfReaders(ctx: StepContext, { op, target: member }: SwitchPlan): void {
   const count = Object.values(ctx.live.hosts)
-    .flatMap(({ poll }) => (isHeard(ctx, poll.host) ? (poll.connector?.forecast?.wouldCut ?? []) : []))
+    .flatMap(({ poll }) => (isReporting(ctx, poll.host) ? (poll.connector?.forecast?.wouldCut ?? []) : []))
     .reduce((sum, cut) => sum + (cut.target === member ? cut.count : 0), 0);
   if (count > 0) emit(ctx, { kind: "readers-cut", op, member, count }, op);
 }
@@ -275,20 +288,20 @@ function warnOfReaders(ctx: StepContext, { op, target: member }: SwitchPlan): vo
  * Checks the target's defects, and returns true if the switch may continue with it. Returns false while profiles are
  * awaited, and if this check has undone the switch or chosen another target. Spec: ALIKE-3
  */
-function isTargetAlike(ctx: StepContext, plan: SwitchPlan): boolean {
+function checkTarget(ctx: StepContext, plan: SwitchPlan): boolean {
   const { op, primary, target } = plan;
   // Only replicas in the target's site can replace it, because the operator may have named that site.
   const others = Object.keys(ctx.durable.members)
-    .filter((name) => name !== primary && siteOf(ctx, name) === siteOf(ctx, target))
-    .filter((name) => canSwitchTo(ctx, name, primary) && unloggedOf(ctx, name) === 0);
-  const best = (names: MemberName[]) => mostApplied(ctx, soundest(ctx, names, primary));
-  const verdict = judgeTarget(ctx, plan, { others, best });
-  if (verdict.kind === "refuse") rollBack(ctx, plan, verdict.code);
-  if (verdict.kind === "retarget") {
-    emitChosen(ctx, op, verdict.target);
-    setStep(ctx, { ...plan, target: verdict.target });
+    .filter((name) => name !== primary && getSite(ctx, name) === getSite(ctx, target))
+    .filter((name) => canSwitchTo(ctx, name, primary) && countUnlogged(ctx, name) === 0);
+  const best = (names: MemberName[]) => mostApplied(ctx, withMildestDefects(ctx, names, primary));
+  const decision = evaluateSwitchTarget(ctx, plan, { others, best });
+  if (decision.kind === "refuse") rollBack(ctx, plan, decision.code);
+  if (decision.kind === "retarget") {
+    emitChosen(ctx, op, decision.target);
+    setStep(ctx, { ...plan, target: decision.target });
   }
-  return verdict.kind === "continue";
+  return decision.kind === "continue";
 }
 
 /**
@@ -299,7 +312,7 @@ function isTargetNear(ctx: StepContext, { primary, target }: SwitchPlan): boolea
   const server = ctx.live.hosts[target]?.poll.server;
   if (!source?.position || !server?.position || !streamsFrom(ctx, target, primary)) return false;
   const reached = Math.min(positionNumber(server.position), server.applied ?? -Infinity);
-  return isNear(source.position, reached);
+  return isNearlyCaughtUp(source.position, reached);
 }
 
 /**
@@ -307,12 +320,12 @@ function isTargetNear(ctx: StepContext, { primary, target }: SwitchPlan): boolea
  * session block. A connector that is not reporting admits nobody once its proof expires. Spec: SWITCH-2
  */
 function hold(ctx: StepContext, plan: SwitchPlan, waited: number): void {
-  const open = Object.entries(ctx.live.hosts)
-    .filter(([name, { poll }]) => isHeard(ctx, name) && mayLetIn(ctx, name, poll.connector?.state))
+  const admitting = Object.entries(ctx.live.hosts)
+    .filter(([name, { poll }]) => isReporting(ctx, name) && mayAdmitClients(ctx, name, poll.connector?.state))
     .map(([name]) => name);
-  if (open.length === 0) return setStep(ctx, { ...plan, step: { kind: "settling" } });
+  if (admitting.length === 0) return setStep(ctx, { ...plan, step: { kind: "settling" } });
   if (waited < holdLimitMs(ctx.durable.settings)) return;
-  emit(ctx, { kind: "connectors-holding", op: plan.op, waitedFor: open }, plan.op);
+  emit(ctx, { kind: "connectors-holding", op: plan.op, waitedFor: admitting }, plan.op);
   rollBack(ctx, plan, "hold-timed-out");
 }
 
@@ -320,7 +333,7 @@ function hold(ctx: StepContext, plan: SwitchPlan, waited: number): void {
  * Whether a connector may still admit clients. Its report can be outdated: an operator may have put it online since, or
  * a reply may have ended an earlier hold.
  */
-function mayLetIn(
+function mayAdmitClients(
   { durable, live }: StepContext,
   host: HostName,
   state: ConnectorReport["state"] | undefined,
@@ -353,11 +366,11 @@ function settle(ctx: StepContext, plan: SwitchPlan, waited: number): void {
  */
 function drain(ctx: StepContext, plan: SwitchPlan, waited: number): void {
   const { op, primary } = plan;
-  const result = resultOf(ctx, primary, { kind: "shut", op });
+  const result = findCommandResult(ctx, primary, { kind: "shut", op });
   const position = ctx.live.hosts[primary]?.poll.server?.position;
-  if (isOver(result) && result.outcome === "done" && position) {
+  if (hasCommandEnded(result) && result.outcome === "done" && position) {
     const { ended, hasSuccessorAll } = parseBlockResult(result.value);
-    nameTransactions(ctx, plan, result, { fate: "terminated" });
+    emitOpenTransactions(ctx, plan, result, { fate: "terminated" });
     emit(ctx, { kind: "sessions-purged", op, member: primary, count: ended }, op);
     emit(ctx, { kind: "transactions-flushing", op, member: primary }, op);
     // The target has confirmed this to the primary over its stream, so there is no need to wait for the target's next
@@ -365,8 +378,8 @@ function drain(ctx: StepContext, plan: SwitchPlan, waited: number): void {
     if (hasSuccessorAll && isTargetNear(ctx, plan)) return stop(ctx, plan);
     return setStep(ctx, { ...plan, step: { kind: "flushing", until: position } });
   }
-  if (isOver(result) && result.outcome !== "done") {
-    nameTransactions(ctx, plan, result, { fate: "terminated" });
+  if (hasCommandEnded(result) && result.outcome !== "done") {
+    emitOpenTransactions(ctx, plan, result, { fate: "terminated" });
     return rollBack(ctx, plan, "drain-failed");
   }
   if (waited >= drainLimitMs(ctx.durable.settings, plan.noKill))
@@ -389,7 +402,7 @@ function flush(ctx: StepContext, plan: SwitchPlan, { until, waited }: { until: P
 
 function hasTargetAll(ctx: StepContext, { target }: SwitchPlan, until: Position): boolean {
   const server = ctx.live.hosts[target]?.poll.server;
-  const isApplied = (server?.applied ?? -1) >= Number(lsnBytes(until.lsn));
+  const isApplied = (server?.applied ?? -1) >= Number(parseLsn(until.lsn));
   return !!server?.position && coversPosition(server.position, until) && isApplied;
 }
 
@@ -403,19 +416,19 @@ function stop(ctx: StepContext, plan: SwitchPlan): void {
 
 /**
  * The step `returning`: waits until the old primary streams, kept sessions are restored, and clients can commit. After
- * `RETURN_MS` the switch ends anyway, and fails only if the new primary does not serve. Spec: SWITCH-7
+ * `RETURN_TIMEOUT_MS` the switch ends anyway, and fails only if the new primary does not serve. Spec: SWITCH-7
  */
-function awaitPrior(ctx: StepContext, plan: SwitchPlan, waited: number): void {
+function advanceReturning(ctx: StepContext, plan: SwitchPlan, waited: number): void {
   const { op, primary, target } = plan;
   const isBack = streamsFrom(ctx, primary, target);
-  if (isBack) welcomeBack(ctx, primary);
+  if (isBack) markOldPrimaryOnline(ctx, primary);
   else if (!isStoppedByHost(ctx, primary)) {
-    if (waited < RETURN_MS) return;
+    if (waited < RETURN_TIMEOUT_MS) return;
     emit(ctx, { kind: "prior-primary-not-back", op, member: primary }, op);
   }
-  const isOpen = isHeard(ctx, target) && ctx.live.hosts[target]?.poll.server?.phase === "open";
+  const isOpen = isReporting(ctx, target) && ctx.live.hosts[target]?.poll.server?.phase === "open";
   const isServing = isOpen && (isStoppedByHost(ctx, primary) || canServe(ctx, target));
-  if ((areSessionsParked(ctx) || !isServing) && waited < RETURN_MS) return;
+  if ((areSessionsParked(ctx) || !isServing) && waited < RETURN_TIMEOUT_MS) return;
   emitSessionsMoved(ctx, op);
   emitLostSlots(ctx, plan);
   if (!isServing) return endPlan(ctx, "target-not-serving");
@@ -424,7 +437,7 @@ function awaitPrior(ctx: StepContext, plan: SwitchPlan, waited: number): void {
 }
 
 /** Marks the old primary ONLINE. The time that its server took to start must not count as stalled replication. */
-function welcomeBack(ctx: StepContext, name: MemberName): void {
+function markOldPrimaryOnline(ctx: StepContext, name: MemberName): void {
   const replay = ctx.live.hosts[name]?.replay;
   if (replay) setHost(ctx, name, { replay: { ...replay, stillMs: 0 } });
   setState(ctx, name, "online", { kind: "none" });
@@ -436,13 +449,13 @@ function welcomeBack(ctx: StepContext, name: MemberName): void {
  */
 function canServe(state: ClusterState, target: MemberName): boolean {
   const { members, durability, syncPolicy, syncTold } = state.durable;
-  const heard = Object.keys(members).filter((name) => name !== target && isHeard(state, name));
-  const streaming = heard.filter((name) => streamsFrom(state, name, target));
+  const reporting = Object.keys(members).filter((name) => name !== target && isReporting(state, name));
+  const streaming = reporting.filter((name) => streamsFrom(state, name, target));
   const isTrying = (name: MemberName): boolean => {
     const { report, receiver } = state.live.hosts[name]?.poll.server ?? {};
     return isInRecovery(report) && receiver?.state === "ended" && receiver.upstream === target;
   };
-  if (streaming.length === 0 && heard.some((name) => isTrying(name))) return false;
+  if (streaming.length === 0 && reporting.some((name) => isTrying(name))) return false;
   // With `degrade` the sync set shrinks to the replicas that stream, so commits do not hang.
   if (durability !== "sync" || syncPolicy.onLoss === "degrade") return true;
   const { k = 0, members: set = [] } = syncTold[target] ?? {};
@@ -450,7 +463,7 @@ function canServe(state: ClusterState, target: MemberName): boolean {
 }
 
 /** A member's result for its newest command, if that is of this kind and operation. */
-export function resultOf(
+export function findCommandResult(
   { durable, live }: ClusterState,
   name: MemberName,
   { kind, op }: { kind: string; op: number },
@@ -461,6 +474,6 @@ export function resultOf(
 }
 
 /** Whether a command has ended, successfully or not. */
-export function isOver(result: CommandResult | null): result is CommandResult {
+export function hasCommandEnded(result: CommandResult | null): result is CommandResult {
   return result !== null && result.outcome !== "accepted";
 }

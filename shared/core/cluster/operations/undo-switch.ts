@@ -3,11 +3,11 @@
  * about what has happened to the server since. So the undo waits for the results of all commands that were sent, and
  * for a newer probe.
  */
-import { isStreamOf } from "../../../domain/successor.ts";
+import { isMemberStream } from "../../../domain/successor.ts";
 import type { MemberName } from "../../../domain/names.ts";
-import { isOnline, livingPrimary } from "../datasources.ts";
+import { isOnline, activePrimary } from "../datasources.ts";
 import type { SwitchFailure } from "../events.ts";
-import { counterOf } from "../identity/duplicate-agents.ts";
+import { parseNonceCounter } from "../identity/duplicate-agents.ts";
 import type { ClusterState, SwitchPlan } from "../state.ts";
 
 /** If the agent's own test commit has waited this long, it hangs. A busy disk alone does not take that long. */
@@ -41,7 +41,7 @@ export function mayBePreparing({ durable, live }: ClusterState, primary: MemberN
 }
 
 /** Whether the primary may still do anything for this switch. */
-export function mayBeAtWork(state: ClusterState, plan: SwitchPlan): boolean {
+export function mayBeBusyWithSwitch(state: ClusterState, plan: SwitchPlan): boolean {
   return mayBeBlocked(state, plan) || mayBePreparing(state, plan.primary);
 }
 
@@ -52,7 +52,7 @@ export function mayBeAtWork(state: ClusterState, plan: SwitchPlan): boolean {
 export function wasProbedInStep({ live }: ClusterState, name: MemberName): boolean {
   const poll = live.hosts[name]?.poll;
   // Agents of protocol version 1 do not say when they have probed.
-  const counter = counterOf(live, poll?.protocol === 1 ? poll.nonce : (poll?.server?.lookedAfter ?? null));
+  const counter = parseNonceCounter(live, poll?.protocol === 1 ? poll.nonce : (poll?.server?.lookedAfter ?? null));
   return counter !== null && counter > live.stepNonce;
 }
 
@@ -61,14 +61,16 @@ export function wasProbedInStep({ live }: ClusterState, name: MemberName): boole
  * told that a primary still serves only if that was observed. Spec: SWITCH-9
  */
 export function servingPrimary(state: ClusterState, { target }: SwitchPlan, code: SwitchFailure): MemberName | null {
-  const primary = livingPrimary(state);
+  const primary = activePrimary(state);
   const server = primary === null ? null : state.live.hosts[primary]?.poll.server;
   if (server?.phase !== "open" || server.report.state !== "running" || !server.report.writable) return null;
   const { troubles, commitWaitMs, acceptWaitMs = 0 } = server.health;
   if (acceptWaitMs > 0 || (commitWaitMs ?? 0) >= HANGING_COMMIT_MS) return null;
-  if (troubles.some((trouble) => trouble.code === "server-stopping")) return null;
+  if (troubles.some((problem) => problem.code === "server-stopping")) return null;
   const { k = 0, members: streams = [] } = server.sync ?? {};
-  const members = Object.keys(state.durable.members).filter((name) => streams.some((each) => isStreamOf(each, name)));
-  const left = members.filter((name) => isOnline(state, name) && (name !== target || code !== "target-lost"));
-  return left.length >= k ? primary : null;
+  const members = Object.keys(state.durable.members).filter((name) =>
+    streams.some((each) => isMemberStream(each, name)),
+  );
+  const remaining = members.filter((name) => isOnline(state, name) && (name !== target || code !== "target-lost"));
+  return remaining.length >= k ? primary : null;
 }

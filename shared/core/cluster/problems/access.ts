@@ -1,10 +1,10 @@
 /** Detects members whose tokens are revoked, and members that no other member can connect to. */
 import { hostAndPort, type MemberName } from "../../../domain/names.ts";
-import { type Problem, problemOf } from "../../../domain/problems/declare.ts";
+import { type Problem, buildProblem } from "../../../domain/problems/declare.ts";
 import { MEMBER_PROBLEMS } from "../../../domain/problems/members.ts";
-import { hasReported, livingPrimary, streamsFrom } from "../datasources.ts";
+import { hasReported, activePrimary, streamsFrom } from "../datasources.ts";
 import { isBarred } from "../identity/barred-hosts.ts";
-import { isUnreached, reachOf } from "../reach.ts";
+import { isMemberUnreachable, findReachResult } from "../reach.ts";
 import type { ClusterState } from "../state.ts";
 
 /**
@@ -15,7 +15,7 @@ export function revokedProblems(state: ClusterState): Problem[] {
   return Object.keys(state.durable.members)
     .filter((member) => isBarred(state, member) && hasReported(state, member))
     .map((member) =>
-      problemOf(MEMBER_PROBLEMS, "token-revoked", { member, isPrimary: member === livingPrimary(state) }),
+      buildProblem(MEMBER_PROBLEMS, "token-revoked", { member, isPrimary: member === activePrimary(state) }),
     );
 }
 
@@ -24,12 +24,15 @@ export function revokedProblems(state: ClusterState): Problem[] {
  * Spec: REACH-1
  */
 export function unreachableProblem(state: ClusterState, member: MemberName): Problem | null {
-  const primary = livingPrimary(state);
+  const primary = activePrimary(state);
   const endpoint = state.durable.members[member]?.endpoint;
-  if (primary === null || !endpoint || !streamsFrom(state, member, primary) || !isUnreached(state, member)) return null;
+  if (primary === null || !endpoint || !streamsFrom(state, member, primary) || !isMemberUnreachable(state, member))
+    return null;
   const address = hostAndPort(endpoint.host, endpoint.port);
-  const unresolvedOn = Object.keys(state.durable.members).filter((from) => reachOf(state, from, member)?.isUnresolved);
-  return problemOf(MEMBER_PROBLEMS, "unreachable", {
+  const unresolvedOn = Object.keys(state.durable.members).filter(
+    (from) => findReachResult(state, from, member)?.isUnresolved,
+  );
+  return buildProblem(MEMBER_PROBLEMS, "unreachable", {
     member,
     address,
     ...(unresolvedOn.length > 0 && { unresolvedOn }),

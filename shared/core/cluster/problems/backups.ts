@@ -2,23 +2,23 @@
 import type { BackupSummary } from "../../../domain/backup.ts";
 import type { JobRecord } from "../../../domain/jobs.ts";
 import { BACKUP_WARNINGS } from "../../../domain/problems/disasters.ts";
-import { type Problem, problemOf } from "../../../domain/problems/declare.ts";
-import { backupsOf, lastGood, running } from "../jobs/records.ts";
+import { type Problem, buildProblem } from "../../../domain/problems/declare.ts";
+import { getBackups, lastGoodJob, runningJob } from "../jobs/records.ts";
 import { archiveFailure, archiveGap, archiveSummary } from "../archive.ts";
-import { bringsBackup, isUnscheduled } from "../schedule.ts";
+import { willGapTriggerBackup, isUnscheduled } from "../schedule.ts";
 import type { ClusterState } from "../state.ts";
 import { verificationSummary, verificationWarnings } from "./verifications.ts";
 
 /** Returns undefined if no host has a backup tool and no backup was ever made. */
 export function backupSummary(state: ClusterState): { backups: BackupSummary } | undefined {
-  const { records } = backupsOf(state);
+  const { records } = getBackups(state);
   if (records.length === 0 && !Object.values(state.live.hosts).some(({ poll }) => poll.backup)) return undefined;
-  const good = lastGood(state, "backup");
+  const good = lastGoodJob(state, "backup");
   return {
     backups: {
       ageMs: good ? Math.max(0, state.live.wallMs - good.startedWallMs) : null,
       maxAgeMs: state.durable.settings.maxBackupAgeMs,
-      runningOn: running(state, "backup")?.member ?? null,
+      runningOn: runningJob(state, "backup")?.member ?? null,
       hasFailed: lastFailure(state) !== null,
       verification: verificationSummary(state),
       ...archiveSummary(state),
@@ -27,7 +27,7 @@ export function backupSummary(state: ClusterState): { backups: BackupSummary } |
 }
 
 function lastFailure(state: ClusterState): JobRecord | null {
-  const last = backupsOf(state).records.find((record) => record.state !== "running" && record.code !== "cancelled");
+  const last = getBackups(state).records.find((record) => record.state !== "running" && record.code !== "cancelled");
   return last?.state === "failed" ? last : null;
 }
 
@@ -35,7 +35,7 @@ function lastFailure(state: ClusterState): JobRecord | null {
  * Lists the members that lack a backup tool, if every tool needs the primary. With such a member as the primary, no
  * backup could be made.
  */
-function withoutTool({ durable, live }: ClusterState): string[] {
+function listMembersWithoutTool({ durable, live }: ClusterState): string[] {
   const polls = Object.keys(durable.members).flatMap((name) => live.hosts[name]?.poll ?? []);
   const tools = polls.flatMap(({ backup }) => backup ?? []);
   if (tools.length === 0 || tools.some(({ needsPrimary }) => !needsPrimary)) return [];
@@ -45,26 +45,26 @@ function withoutTool({ durable, live }: ClusterState): string[] {
 function archiveWarnings(state: ClusterState): Problem[] {
   const failures = Object.keys(state.durable.members).flatMap((member) => {
     const said = archiveFailure(state, member);
-    return said === null ? [] : problemOf(BACKUP_WARNINGS, "archive-unavailable", { member, said });
+    return said === null ? [] : buildProblem(BACKUP_WARNINGS, "archive-unavailable", { member, said });
   });
   const said = archiveGap(state);
   if (said === null) return failures;
-  const isAutomatic = bringsBackup(state) || running(state, "backup") !== undefined;
-  return [...failures, problemOf(BACKUP_WARNINGS, "archive-gap", { said, isAutomatic })];
+  const isAutomatic = willGapTriggerBackup(state) || runningJob(state, "backup") !== undefined;
+  return [...failures, buildProblem(BACKUP_WARNINGS, "archive-gap", { said, isAutomatic })];
 }
 
 /** These problems would not hurt a failover, so `validate` only warns about them. */
 export function backupWarnings(state: ClusterState): Problem[] {
   const { ageMs = null, maxAgeMs = 0 } = backupSummary(state)?.backups ?? {};
-  const members = withoutTool(state);
+  const members = listMembersWithoutTool(state);
   const failed = lastFailure(state);
   return [
     ...archiveWarnings(state),
-    ...(isUnscheduled(state) ? [problemOf(BACKUP_WARNINGS, "backup-unscheduled", {})] : []),
-    ...(members.length > 0 ? [problemOf(BACKUP_WARNINGS, "backup-tool-missing", { members })] : []),
-    ...(failed ? [problemOf(BACKUP_WARNINGS, "backup-failed", { member: failed.member, said: failed.detail })] : []),
+    ...(isUnscheduled(state) ? [buildProblem(BACKUP_WARNINGS, "backup-unscheduled", {})] : []),
+    ...(members.length > 0 ? [buildProblem(BACKUP_WARNINGS, "backup-tool-missing", { members })] : []),
+    ...(failed ? [buildProblem(BACKUP_WARNINGS, "backup-failed", { member: failed.member, said: failed.detail })] : []),
     ...(maxAgeMs > 0 && (ageMs ?? Infinity) > maxAgeMs
-      ? [problemOf(BACKUP_WARNINGS, "backup-old", { ageMs, maxAgeMs })]
+      ? [buildProblem(BACKUP_WARNINGS, "backup-old", { ageMs, maxAgeMs })]
       : []),
     ...verificationWarnings(state),
   ];

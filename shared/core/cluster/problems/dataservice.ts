@@ -1,21 +1,21 @@
 /** Detects problems of the bootstrap, the coordinator, routers and durability. */
 import type { MemberName } from "../../../domain/names.ts";
 import { BOOTSTRAP_PROBLEMS, COORDINATOR_PROBLEMS } from "../../../domain/problems/dataservice.ts";
-import { type Problem, problemOf } from "../../../domain/problems/declare.ts";
+import { type Problem, buildProblem } from "../../../domain/problems/declare.ts";
 import { MEMBER_PROBLEMS } from "../../../domain/problems/members.ts";
 import { PRIMARY_PROBLEMS } from "../../../domain/problems/primary.ts";
-import { isHeard, isSilent, livingPrimary, streamsFrom } from "../datasources.ts";
-import { lacksSpace } from "../disk-space.ts";
-import { awaitedMembers, isDeciding, isStandby } from "../identity/installation.ts";
-import { awaitedByStandby, standbyOf, unansweredHosts } from "../identity/standby.ts";
-import { refusedNow } from "../identity/refused-polls.ts";
-import { standsStill } from "../replication.ts";
-import { bootstrapOf } from "../requests/bootstrap-commands.ts";
+import { isReporting, isSilent, activePrimary, streamsFrom } from "../datasources.ts";
+import { isOutOfSpace } from "../disk-space.ts";
+import { unconfirmedMembers, isDeciding, isStandby } from "../identity/installation.ts";
+import { awaitedByStandby, describeStandby, unansweredHosts } from "../identity/standby.ts";
+import { listRefusedAgents } from "../identity/refused-polls.ts";
+import { isReplicationStalled } from "../replication.ts";
+import { bootstrapView } from "../requests/bootstrap-commands.ts";
 import { bootstrapFacts } from "../failover/bootstrap.ts";
 import { hasSeveralDomains } from "../gtid-domains.ts";
 import type { ClusterState } from "../state.ts";
 import { isHanging } from "./server.ts";
-import { isPlaced } from "../durability/placement.ts";
+import { matchesSyncSite } from "../durability/placement.ts";
 import { PROCESS_NAMES } from "../../../domain/processes.ts";
 
 /**
@@ -28,15 +28,15 @@ export function installationProblem(state: ClusterState): Problem | null {
   if (pair && isStandby(state)) {
     const facts = { url: pair.other.url, ownUrl: pair.own.url, hosts: awaitedByStandby(state) };
     const isNeeded = Object.keys(unansweredHosts(state)).length > 0 && facts.hosts.length > 0;
-    return problemOf(COORDINATOR_PROBLEMS, isNeeded ? "standby-waits" : "coordinator-standby", facts);
+    return buildProblem(COORDINATOR_PROBLEMS, isNeeded ? "standby-waits" : "coordinator-standby", facts);
   }
   if (installation.supersededBy === null)
-    return problemOf(COORDINATOR_PROBLEMS, "coordinator-taking-over", { awaited: awaitedMembers(state) });
+    return buildProblem(COORDINATOR_PROBLEMS, "coordinator-taking-over", { awaited: unconfirmedMembers(state) });
   // Only a former standby gets `standby-removed`. A coordinator that decided until it was superseded holds no copy, and
   // its `pair` may be from long ago.
   return pair && installation.standing === "unconfirmed"
-    ? problemOf(COORDINATOR_PROBLEMS, "standby-removed", { url: pair.other.url, hosts: [] })
-    : problemOf(COORDINATOR_PROBLEMS, "coordinator-superseded", { awaited: [] });
+    ? buildProblem(COORDINATOR_PROBLEMS, "standby-removed", { url: pair.other.url, hosts: [] })
+    : buildProblem(COORDINATOR_PROBLEMS, "coordinator-superseded", { awaited: [] });
 }
 
 /**
@@ -48,24 +48,24 @@ export function isolationProblem(state: ClusterState): Problem | null {
   const { phase, restoration, members, watch } = state.durable;
   const awaited = Object.keys(members);
   if ((phase.kind === "founding" && !watch?.primary) || restoration !== null || awaited.length < 2) return null;
-  if (awaited.some((name) => isHeard(state, name)) || refusedNow(state).length > 0) return null;
-  return problemOf(COORDINATOR_PROBLEMS, "no-member-heard", { awaited });
+  if (awaited.some((name) => isReporting(state, name)) || listRefusedAgents(state).length > 0) return null;
+  return buildProblem(COORDINATOR_PROBLEMS, "no-member-heard", { awaited });
 }
 
 export function standbyProblem(state: ClusterState): Problem | null {
-  const standby = standbyOf(state);
+  const standby = describeStandby(state);
   if (standby === null) return null;
   const facts = { url: standby.url, hosts: standby.unknownTo };
-  if (standby.state === "missing") return problemOf(COORDINATOR_PROBLEMS, "standby-missing", facts);
-  return facts.hosts.length > 0 ? problemOf(COORDINATOR_PROBLEMS, "standby-unknown", facts) : null;
+  if (standby.state === "missing") return buildProblem(COORDINATOR_PROBLEMS, "standby-missing", facts);
+  return facts.hosts.length > 0 ? buildProblem(COORDINATOR_PROBLEMS, "standby-unknown", facts) : null;
 }
 
 export function bootstrapProblem(state: ClusterState): Problem | null {
   const { phase, restoration, watch } = state.durable;
   if (phase.kind !== "founding" || restoration !== null || watch) return null;
-  const { waitsFor, obstacle, members } = bootstrapOf(state, phase);
+  const { waitsFor, obstacle, members } = bootstrapView(state, phase);
   const facts = bootstrapFacts(state, phase.primary, obstacle === null ? waitsFor : members);
-  return problemOf(BOOTSTRAP_PROBLEMS, obstacle ?? "not-founded", facts);
+  return buildProblem(BOOTSTRAP_PROBLEMS, obstacle ?? "not-founded", facts);
 }
 
 export function restorationProblem(state: ClusterState): Problem | null {
@@ -73,9 +73,9 @@ export function restorationProblem(state: ClusterState): Problem | null {
   if (restoration === null) return null;
   const hasPair = pair !== undefined;
   if (restoration.kind === "unconfirmed")
-    return problemOf(COORDINATOR_PROBLEMS, "coordinator-restored", { awaited: [], hasPair });
-  const awaited = Object.keys(members).filter((name) => !isHeard(state, name));
-  return problemOf(COORDINATOR_PROBLEMS, "coordinator-restoring", { awaited, hasPair });
+    return buildProblem(COORDINATOR_PROBLEMS, "coordinator-restored", { awaited: [], hasPair });
+  const awaited = Object.keys(members).filter((name) => !isReporting(state, name));
+  return buildProblem(COORDINATOR_PROBLEMS, "coordinator-restoring", { awaited, hasPair });
 }
 
 /**
@@ -85,9 +85,9 @@ export function restorationProblem(state: ClusterState): Problem | null {
 export function connectorProblems(state: ClusterState): Problem[] {
   const { identities, members } = state.durable;
   return Object.entries(identities).flatMap(([host, { connectorOrder, startCount }]) => {
-    if (connectorOrder !== "online") return problemOf(MEMBER_PROBLEMS, "connector-offline", { host });
+    if (connectorOrder !== "online") return buildProblem(MEMBER_PROBLEMS, "connector-offline", { host });
     if (Object.hasOwn(members, host) || startCount === 0) return [];
-    return isSilent(state, host) ? problemOf(MEMBER_PROBLEMS, "router-missing", { host }) : [];
+    return isSilent(state, host) ? buildProblem(MEMBER_PROBLEMS, "router-missing", { host }) : [];
   });
 }
 
@@ -95,8 +95,10 @@ export function connectorProblems(state: ClusterState): Problem[] {
 export function processProblems(state: ClusterState): Problem[] {
   return Object.entries(state.live.hosts).flatMap(([host, { poll }]) =>
     PROCESS_NAMES.flatMap((name) => {
-      const trouble = poll.processes?.[name];
-      return trouble && isHeard(state, host) ? problemOf(MEMBER_PROBLEMS, `process-${trouble}`, { host, name }) : [];
+      const failure = poll.processes?.[name];
+      return failure && isReporting(state, host)
+        ? buildProblem(MEMBER_PROBLEMS, `process-${failure}`, { host, name })
+        : [];
     }),
   );
 }
@@ -104,15 +106,17 @@ export function processProblems(state: ClusterState): Problem[] {
 /** Reports that synchronous durability is not met: commits wait, or too few replicas acknowledge them. */
 export function durabilityProblem(state: ClusterState): Problem | null {
   const { durability, syncPolicy, syncTold, plan, members } = state.durable;
-  const primary = livingPrimary(state);
+  const primary = activePrimary(state);
   const set = primary === null ? undefined : syncTold[primary];
   if (durability !== "sync" || primary === null || !set || plan?.kind === "switch") return null;
-  const isSeen = (name: MemberName): boolean =>
-    isHeard(state, name) &&
-    ((streamsFrom(state, name, primary) && !standsStill(state, name)) || streamsUncompared(state, name, primary));
-  const missing = Object.keys(members).filter((name) => name !== primary && !isSeen(name));
+  const isStreaming = (name: MemberName): boolean =>
+    isReporting(state, name) &&
+    ((streamsFrom(state, name, primary) && !isReplicationStalled(state, name)) ||
+      streamsWithoutPosition(state, name, primary));
+  const missing = Object.keys(members).filter((name) => name !== primary && !isStreaming(name));
   const spare = Object.keys(members).filter(
-    (name) => name !== primary && isSeen(name) && !isPlaced(state, primary, name) && !members[name]?.neverPrimary,
+    (name) =>
+      name !== primary && isStreaming(name) && !matchesSyncSite(state, primary, name) && !members[name]?.neverPrimary,
   );
   const opposite = state.durable.settings.syncSite === "remote" ? "local" : "remote";
   const facts = {
@@ -120,19 +124,19 @@ export function durabilityProblem(state: ClusterState): Problem | null {
     otherSyncSite: spare.length >= syncPolicy.k ? opposite : null,
     wanted: syncPolicy.k,
     members: set.members,
-    streaming: set.members.filter(isSeen),
+    streaming: set.members.filter(isStreaming),
     missing,
     hanging: isHanging(state, primary) ? primary : null,
   };
   // Replicas cannot connect to a server that waits for disk space. The remedy would be a restart, which would only stop
   // its reads too.
-  if (facts.hanging !== null && lacksSpace(state, primary)) return null;
-  if (facts.streaming.length < set.k) return problemOf(PRIMARY_PROBLEMS, "commits-wait", facts);
-  return set.k < syncPolicy.k ? problemOf(PRIMARY_PROBLEMS, "sync-degraded", facts) : null;
+  if (facts.hanging !== null && isOutOfSpace(state, primary)) return null;
+  if (facts.streaming.length < set.k) return buildProblem(PRIMARY_PROBLEMS, "commits-wait", facts);
+  return set.k < syncPolicy.k ? buildProblem(PRIMARY_PROBLEMS, "sync-degraded", facts) : null;
 }
 
 /** A replica with several GTID domains has no position, but still acknowledges commits. */
-function streamsUncompared(state: ClusterState, name: MemberName, primary: MemberName): boolean {
+function streamsWithoutPosition(state: ClusterState, name: MemberName, primary: MemberName): boolean {
   const receiver = state.live.hosts[name]?.poll.server?.receiver;
   return receiver?.state === "streaming" && receiver.upstream === primary && hasSeveralDomains(state, name);
 }

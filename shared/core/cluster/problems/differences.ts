@@ -1,20 +1,20 @@
 /** Reports how the members' configurations differ from the primary's. Spec: ALIKE-2 */
-import { type Difference, differenceText } from "../../../domain/differences.ts";
+import { type Difference, formatDifference } from "../../../domain/differences.ts";
 import type { MemberName } from "../../../domain/names.ts";
-import { type Problem, problemOf } from "../../../domain/problems/declare.ts";
-import { DIFFERENCES } from "../../../domain/problems/differences.ts";
+import { type Problem, buildProblem } from "../../../domain/problems/declare.ts";
+import { DIFFERENCE_PROBLEMS } from "../../../domain/problems/differences.ts";
 import { collationProblems } from "../collations.ts";
-import { isHeard, livingPrimary } from "../datasources.ts";
+import { isReporting, activePrimary } from "../datasources.ts";
 import {
   differencesFor,
-  isPassing,
-  isReadable,
-  isSettled,
+  isTransientDifference,
+  isProfileReadable,
+  areProfilesCurrent,
   knownProfile,
   type MemberDifference,
   owesProfile,
   profileWaitMs,
-  unmeantFor,
+  unintendedDifferences,
 } from "../profiles.ts";
 import { lastPrimary } from "../sites.ts";
 import type { ClusterState } from "../state.ts";
@@ -25,41 +25,44 @@ const MAX_SHOWN = 4;
 /** `failures` make `validate` fail, and are problems in `ls`. `warnings` are shown only by `validate`. */
 export function differenceProblems(state: ClusterState): { failures: Problem[]; warnings: Problem[] } {
   const found = { failures: [] as Problem[], warnings: [] as Problem[] };
-  const primary = livingPrimary(state);
+  const primary = activePrimary(state);
   if (primary === null) return found;
   for (const { name: member, neverPrimary } of Object.values(state.durable.members)) {
-    if (!isReadable(state, member)) continue;
+    if (!isProfileReadable(state, member)) continue;
     const why = knownProfile(state, member).failure;
-    if (why !== null) found.warnings.push(problemOf(DIFFERENCES, "not-compared", { member, why }));
+    if (why !== null) found.warnings.push(buildProblem(DIFFERENCE_PROBLEMS, "not-compared", { member, why }));
     found.failures.push(...collationProblems(state, member));
     // After a change, one of the two profiles may be stale. The comparison waits for the new one, for at most
     // `profileWaitMs`.
-    if (member === primary || isAboutToBeRead(state, member)) continue;
-    const all = unmeantFor(state, member).filter((difference) => !isPassing(state, member, difference));
+    if (member === primary || isRereadPending(state, member)) continue;
+    const all = unintendedDifferences(state, member).filter(
+      (difference) => !isTransientDifference(state, member, difference),
+    );
     const grave = all.filter(({ effect }) => effect !== "minor" && !neverPrimary);
     const slight = all.filter((difference) => !grave.includes(difference));
-    if (grave.length > 0) found.failures.push(problemFor("members-differ", grave, { primary, member }));
-    if (slight.length > 0) found.warnings.push(problemFor("members-differ-slightly", slight, { primary, member }));
+    if (grave.length > 0) found.failures.push(buildDifferenceProblem("members-differ", grave, { primary, member }));
+    if (slight.length > 0)
+      found.warnings.push(buildDifferenceProblem("members-differ-slightly", slight, { primary, member }));
   }
   return found;
 }
 
-function isAboutToBeRead(state: ClusterState, member: MemberName): boolean {
-  return !isSettled(state, member) && state.live.at - state.live.profiles.askedAt < profileWaitMs(state);
+function isRereadPending(state: ClusterState, member: MemberName): boolean {
+  return !areProfilesCurrent(state, member) && state.live.at - state.live.profiles.askedAt < profileWaitMs(state);
 }
 
-function problemFor(
+function buildDifferenceProblem(
   code: "members-differ" | "members-differ-slightly",
   differences: readonly Difference[],
   pair: { primary: MemberName; member: MemberName },
 ): Problem {
   const first = differences.slice(0, MAX_SHOWN);
-  const namesOf = (some: readonly Difference[]) => [...new Set(some.map(({ name }) => name))];
-  return problemOf(DIFFERENCES, code, {
+  const uniqueNames = (some: readonly Difference[]) => [...new Set(some.map(({ name }) => name))];
+  return buildProblem(DIFFERENCE_PROBLEMS, code, {
     ...pair,
-    shown: first.map((difference) => differenceText(difference, pair)),
-    names: namesOf(differences),
-    further: namesOf(differences.slice(MAX_SHOWN)),
+    shown: first.map((difference) => formatDifference(difference, pair)),
+    names: uniqueNames(differences),
+    further: uniqueNames(differences.slice(MAX_SHOWN)),
     refusesLogins: differences.some(({ effect }) => effect === "logins"),
   });
 }
@@ -89,8 +92,10 @@ export interface DifferencesView {
 export function differencesView(state: ClusterState): DifferencesView {
   const { dataservice, members, settings } = state.durable;
   const primary = lastPrimary(state);
-  const withPassing = (member: MemberName) =>
-    differencesFor(state, member)?.map((each) => Object.assign(each, { isPassing: isPassing(state, member, each) }));
+  const withTransientFlag = (member: MemberName) =>
+    differencesFor(state, member)?.map((each) =>
+      Object.assign(each, { isPassing: isTransientDifference(state, member, each) }),
+    );
   return {
     dataservice,
     primary,
@@ -100,15 +105,15 @@ export function differencesView(state: ClusterState): DifferencesView {
       neverPrimary,
       isPending: isProfilePending(state, member),
       unread: whyUnread(state, member),
-      differences: member === primary ? null : (withPassing(member) ?? null),
+      differences: member === primary ? null : (withTransientFlag(member) ?? null),
     })),
   };
 }
 
 function whyUnread(state: ClusterState, name: MemberName): string {
-  if (!isHeard(state, name)) return "its agent is not reporting";
+  if (!isReporting(state, name)) return "its agent is not reporting";
   if (state.live.hosts[name]?.poll.profile === undefined) return "its agent is too old to report the configuration";
-  if (!isReadable(state, name)) return "its server does not answer";
+  if (!isProfileReadable(state, name)) return "its server does not answer";
   const { failure, answered, profile } = knownProfile(state, name);
   return (
     failure ?? (profile === null || answered < state.live.profiles.requested ? "its agent has not read it yet" : "")

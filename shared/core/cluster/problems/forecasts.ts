@@ -5,30 +5,30 @@
 import type { MemberName } from "../../../domain/names.ts";
 import type { Problem } from "../../../domain/problems/declare.ts";
 import { SITE_PROBLEMS } from "../../../domain/problems/disasters.ts";
-import { REFUSALS } from "../../../domain/problems/members.ts";
-import { livingPrimary } from "../datasources.ts";
-import { forecastOf, outlookOf } from "../outlook.ts";
+import { REFUSAL_PROBLEMS } from "../../../domain/problems/members.ts";
+import { activePrimary } from "../datasources.ts";
+import { buildForecast, computeOutlook } from "../outlook.ts";
 import { mayWin } from "../sites.ts";
 import type { ClusterState } from "../state.ts";
-import { OF_SERVICE } from "./raised.ts";
+import { OUT_OF_SERVICE_CODES } from "./raised.ts";
 
 /**
  * Returns the first thing that would block a failover, and also the policy if it is not AUTOMATIC. Returns nothing
  * without a primary, because the current problems then say why.
  */
-export function forecastsOf(state: ClusterState): Problem[] {
-  const primary = livingPrimary(state);
+export function listForecasts(state: ClusterState): Problem[] {
+  const primary = activePrimary(state);
   if (primary === null) return [];
-  const { obstacle } = outlookOf(state, []);
+  const { obstacle } = computeOutlook(state, []);
   if (obstacle === null) return [];
-  const isBehindIt = state.durable.policy !== "automatic" && obstacle.code !== "not-automatic";
-  return isBehindIt ? [obstacle, forecastOf(state, primary, "not-automatic")] : [obstacle];
+  const isPolicyAlsoBlocking = state.durable.policy !== "automatic" && obstacle.code !== "not-automatic";
+  return isPolicyAlsoBlocking ? [obstacle, buildForecast(state, primary, "not-automatic")] : [obstacle];
 }
 
 /** The problems that keep a member from taking over, or make it lag. */
-const OF_CANDIDATES: ReadonlySet<string> = new Set([
-  ...OF_SERVICE,
-  ...Object.keys(REFUSALS),
+const CANDIDATE_PROBLEMS: ReadonlySet<string> = new Set([
+  ...OUT_OF_SERVICE_CODES,
+  ...Object.keys(REFUSAL_PROBLEMS),
   "token-revoked",
   "unreachable",
   "login-refused",
@@ -44,30 +44,30 @@ const OF_CANDIDATES: ReadonlySet<string> = new Set([
  * Whether a risk is only a consequence of one of the problems. An `info` problem, such as an operator's shun, warns
  * nobody, so it must not hide a risk.
  */
-export function isExplained(state: ClusterState, risk: Problem, problems: readonly Problem[]): boolean {
+export function isRiskExplained(state: ClusterState, risk: Problem, problems: readonly Problem[]): boolean {
   if (risk.code === "not-automatic") return problems.some(({ code }) => code === "coordinator-restored");
-  const subjects = subjectsOf(state, risk);
+  const affected = listAffectedMembers(state, risk);
   const { plan } = state.durable;
-  if (plan?.kind === "recover" && subjects.includes(plan.member)) return true;
+  if (plan?.kind === "recover" && affected.includes(plan.member)) return true;
   return problems.some(
     (problem) =>
       problem.severity !== "info" &&
-      OF_CANDIDATES.has(problem.code) &&
-      namesIn(problem).some((name) => subjects.includes(name)),
+      CANDIDATE_PROBLEMS.has(problem.code) &&
+      listNamedMembers(problem).some((name) => affected.includes(name)),
   );
 }
 
 /** Whether a risk follows only from an operator's settings, and not from a measurement. */
-export function isOfConfiguration(state: ClusterState, risk: Problem): boolean {
+export function isCausedBySettings(state: ClusterState, risk: Problem): boolean {
   const { code } = risk;
-  if (code === "no-candidate" || code === "no-candidate-in-site") return subjectsOf(state, risk).length === 0;
+  if (code === "no-candidate" || code === "no-candidate-in-site") return listAffectedMembers(state, risk).length === 0;
   return code === "not-automatic" || code === "settings-conflict" || Object.hasOwn(SITE_PROBLEMS, code);
 }
 
 /** The members whose repair could end a risk. */
-function subjectsOf(state: ClusterState, risk: Problem): MemberName[] {
+function listAffectedMembers(state: ClusterState, risk: Problem): MemberName[] {
   const electable = Object.values(state.durable.members)
-    .filter(({ name, neverPrimary }) => !neverPrimary && name !== livingPrimary(state))
+    .filter(({ name, neverPrimary }) => !neverPrimary && name !== activePrimary(state))
     .map(({ name }) => name);
   switch (risk.code) {
     case "no-candidate":
@@ -78,12 +78,12 @@ function subjectsOf(state: ClusterState, risk: Problem): MemberName[] {
     case "candidates-diverged":
     case "loss-exceeds-limit":
     case "replay-late":
-      return namesIn(risk);
+      return listNamedMembers(risk);
     default:
       return [];
   }
 }
 
-function namesIn({ member, facts: { members, lacking } }: Problem): MemberName[] {
+function listNamedMembers({ member, facts: { members, lacking } }: Problem): MemberName[] {
   return [member, members, lacking].flat().filter((name) => typeof name === "string");
 }

@@ -2,11 +2,11 @@
 import { formatDurationInWholeUnits } from "../../../domain/durations.ts";
 import { CHECK_TIMEOUT_MS, type CheckResult, type HostCheck, type HostChecks } from "../../../domain/host-check.ts";
 import type { HostName } from "../../../domain/names.ts";
-import { isHeard } from "../datasources.ts";
-import { basisOf, canCheck, CHECK_EVERY_MS, isBusy } from "../jobs/checks.ts";
+import { isReporting } from "../datasources.ts";
+import { computeCheckBasis, canCheck, CHECK_EVERY_MS, isTooBusyForCheck } from "../jobs/checks.ts";
 import type { ClusterState } from "../state.ts";
-import { type Problem, listed, problemOf } from "../../../domain/problems/declare.ts";
-import { RISKS, type Gap } from "../../../domain/problems/dataservice.ts";
+import { type Problem, joinWithAnd, buildProblem } from "../../../domain/problems/declare.ts";
+import { FAILOVER_RISKS, type StaleCheckFacts } from "../../../domain/problems/dataservice.ts";
 
 export interface CheckedProblem extends Problem {
   /** The name of the line in `rex agent --check` that this problem comes from, if any. */
@@ -23,35 +23,35 @@ export interface CheckedView {
   checks: { host: HostName; ageMs: number | null; isPending: boolean }[];
 }
 
-type Result = CheckResult & { host: HostName };
+type HostCheckResult = CheckResult & { host: HostName };
 
 /**
  * Builds the failures and warnings of the checks. Findings that are among `problems` already are left out.
  * Spec: VALIDATE-2
  */
-export function checkedOf(state: ClusterState, checks: HostChecks, problems: readonly Problem[]): CheckedView {
+export function buildCheckedView(state: ClusterState, checks: HostChecks, problems: readonly Problem[]): CheckedView {
   const hosts = Object.keys(state.durable.identities);
-  const all = hosts.flatMap((host) => (checks[host]?.last?.results ?? []).map((result) => onHost(host, result)));
-  const news = all.filter((result) => !isKnown(result, hosts, problems, all));
-  const gaps = hosts.flatMap((host) => gapOf(state, host, checks[host]));
-  const ofLevel = (level: Result["level"]): CheckedProblem[] => [
-    ...merged(news.filter((result) => result.level === level).map(lineOf)),
-    ...merged(gaps.filter((gap) => gap.level === level)),
+  const all = hosts.flatMap((host) => (checks[host]?.last?.results ?? []).map((result) => withHost(host, result)));
+  const unreported = all.filter((result) => !isAlreadyReported(result, hosts, problems, all));
+  const gaps = hosts.flatMap((host) => findCheckGap(state, host, checks[host]));
+  const atLevel = (level: HostCheckResult["level"]): CheckedProblem[] => [
+    ...mergeFindings(unreported.filter((result) => result.level === level).map(toFinding)),
+    ...mergeFindings(gaps.filter((gap) => gap.level === level)),
   ];
   return {
-    failures: ofLevel("fail"),
-    warnings: ofLevel("warning"),
+    failures: atLevel("fail"),
+    warnings: atLevel("warning"),
     checks: hosts.map((host) => {
       const { last = null, isRequested = false, running = null } = checks[host] ?? {};
-      const isServed = isHeard(state, host) && canCheck(state, host) && !isBusy(state, host);
-      const isPending = isServed && (isRequested || running?.isRequested === true);
+      const canRunCheck = isReporting(state, host) && canCheck(state, host) && !isTooBusyForCheck(state, host);
+      const isPending = canRunCheck && (isRequested || running?.isRequested === true);
       return { host, ageMs: last && state.live.at - last.at, isPending };
     }),
   };
 }
 
 /** Keeps only the findings of two checks in a row. A single check may have hit a transient fault. Spec: PROBLEM-5 */
-export function confirmedIn(checks: HostChecks): HostChecks {
+export function keepConfirmedResults(checks: HostChecks): HostChecks {
   const confirmed = ({ last, timeouts, ...check }: HostCheck): HostCheck => ({
     ...check,
     timeouts,
@@ -64,37 +64,37 @@ export function confirmedIn(checks: HostChecks): HostChecks {
 /**
  * Whether the result of a host's check is unknown, because its agent is not reporting or has not finished a check yet.
  */
-export function awaitsCheck(state: ClusterState, host: HostName): boolean {
+export function isCheckUnknown(state: ClusterState, host: HostName): boolean {
   if (!Object.hasOwn(state.durable.identities, host)) return false;
-  return !isHeard(state, host) || (canCheck(state, host) && !state.live.checks[host]?.last);
+  return !isReporting(state, host) || (canCheck(state, host) && !state.live.checks[host]?.last);
 }
 
 /** A finding about one host. */
-interface Line extends CheckedProblem {
+interface HostFinding extends CheckedProblem {
   host: HostName;
-  level: Result["level"];
+  level: HostCheckResult["level"];
 }
 
-function onHost(host: HostName, result: CheckResult): Result {
+function withHost(host: HostName, result: CheckResult): HostCheckResult {
   return { ...result, host };
 }
 
-function lineOf({ host, code, name, level, found, remedy }: Result): Line {
+function toFinding({ host, code, name, level, found, remedy }: HostCheckResult): HostFinding {
   const facts = { requirement: code, check: name, found, advice: remedy };
-  return { host, level, check: name, ...problemOf(RISKS, "host-check", facts) };
+  return { host, level, check: name, ...buildProblem(FAILOVER_RISKS, "host-check", facts) };
 }
 
 /** Merges identical findings of several hosts into one problem. */
-function merged(lines: readonly Line[]): CheckedProblem[] {
-  const groups = new Map<string, { line: Line; hosts: HostName[] }>();
-  for (const line of lines) {
-    const key = JSON.stringify([line.detail, line.remedy]);
-    groups.set(key, { line, hosts: [...(groups.get(key)?.hosts ?? []), line.host] });
+function mergeFindings(findings: readonly HostFinding[]): CheckedProblem[] {
+  const groups = new Map<string, { line: HostFinding; hosts: HostName[] }>();
+  for (const finding of findings) {
+    const key = JSON.stringify([finding.detail, finding.remedy]);
+    groups.set(key, { line: finding, hosts: [...(groups.get(key)?.hosts ?? []), finding.host] });
   }
   return Array.from(groups.values(), ({ line, hosts }) => {
     const { host, level: _, detail, ...rest } = line;
     const facts = { ...rest.facts, hosts };
-    return { ...rest, member: hosts.length === 1 ? host : null, detail: `${listed(hosts)}: ${detail}`, facts };
+    return { ...rest, member: hosts.length === 1 ? host : null, detail: `${joinWithAnd(hosts)}: ${detail}`, facts };
   });
 }
 
@@ -102,21 +102,21 @@ function merged(lines: readonly Line[]): CheckedProblem[] {
  * Reports why a host's check is missing or old. This is only a warning, unless the check has timed out: then `validate`
  * fails.
  */
-function gapOf(state: ClusterState, host: HostName, check: HostCheck | undefined): Line[] {
+function findCheckGap(state: ClusterState, host: HostName, check: HostCheck | undefined): HostFinding[] {
   const last = check?.last ?? null;
   const age = last && formatDurationInWholeUnits(state.live.at - last.at);
   const gap = (
-    why: Gap["why"],
+    why: StaleCheckFacts["why"],
     code: "check-missing" | "check-old" | "check-unsupported" = last ? "check-old" : "check-missing",
-  ): Line[] => [{ host, level: "warning", ...problemOf(RISKS, code, { age, why }) }];
-  if (!isHeard(state, host)) return gap("silent");
+  ): HostFinding[] => [{ host, level: "warning", ...buildProblem(FAILOVER_RISKS, code, { age, why }) }];
+  if (!isReporting(state, host)) return gap("silent");
   if (!canCheck(state, host)) return gap("due", "check-unsupported");
   if (check !== undefined && check.timedOutAt !== null) {
     const facts = { age, why: "due", timeoutS: CHECK_TIMEOUT_MS / 1_000 } as const;
-    return [{ host, level: "fail", ...problemOf(RISKS, "check-timed-out", facts) }];
+    return [{ host, level: "fail", ...buildProblem(FAILOVER_RISKS, "check-timed-out", facts) }];
   }
-  if (isBusy(state, host)) return gap("busy");
-  if (last && last.basis !== basisOf(state, host)) return gap("changed");
+  if (isTooBusyForCheck(state, host)) return gap("busy");
+  if (last && last.basis !== computeCheckBasis(state, host)) return gap("changed");
   return !last || state.live.at - last.at > 2 * CHECK_EVERY_MS ? gap("due") : [];
 }
 
@@ -124,7 +124,12 @@ function gapOf(state: ClusterState, host: HostName, check: HostCheck | undefined
  * Whether a result is reported already: as a problem, or as the same failure on the member at the other end of the
  * connection.
  */
-function isKnown(result: Result, hosts: HostName[], problems: readonly Problem[], all: readonly Result[]): boolean {
+function isAlreadyReported(
+  result: HostCheckResult,
+  hosts: HostName[],
+  problems: readonly Problem[],
+  all: readonly HostCheckResult[],
+): boolean {
   const { host, subject = host, code, sameAs = [] } = result;
   const member = hosts.includes(subject) ? subject : host;
   return (

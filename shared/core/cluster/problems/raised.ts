@@ -4,10 +4,10 @@
  * Spec: PROBLEM-1, PROBLEM-2
  */
 import type { HostName, MemberName } from "../../../domain/names.ts";
-import { FORECASTS } from "../../../domain/problems/dataservice.ts";
+import { FAILOVER_FORECASTS } from "../../../domain/problems/dataservice.ts";
 import { isOutage, type Problem, SEVERITIES, type Severity } from "../../../domain/problems/declare.ts";
-import { STATES } from "../../../domain/problems/members.ts";
-import { isHeard, livingPrimary } from "../datasources.ts";
+import { STATE_PROBLEMS } from "../../../domain/problems/members.ts";
+import { isReporting, activePrimary } from "../datasources.ts";
 import { recentMs } from "../replication.ts";
 import type { ClusterState } from "../state.ts";
 import { installationProblem, isolationProblem } from "./dataservice.ts";
@@ -32,20 +32,20 @@ const MAX_COUNTED_MS = REVIEW_EVERY_MS + 2_000;
 /** The cause of every problem that keeps clients from writing. */
 export const OUTAGE = "outage";
 
-interface Announced extends Pick<Problem, "code" | "member" | "severity" | "detail"> {
+interface RaisedProblem extends Pick<Problem, "code" | "member" | "severity" | "detail"> {
   /** This key is the same for problems that replace each other. */
   cause: string;
 }
 
 export type ProblemEvent =
-  | (Announced & { kind: "problem-raised"; remedy: string })
+  | (RaisedProblem & { kind: "problem-raised"; remedy: string })
   /**
    * With `replacedBy`, nothing has improved: a problem with that code and the same cause is raised next. `isRecovered`
    * means that a recovery has ended the problem.
    */
-  | (Announced & { kind: "problem-resolved"; replacedBy?: string; isRecovered?: true });
+  | (RaisedProblem & { kind: "problem-resolved"; replacedBy?: string; isRecovered?: true });
 
-interface Marks {
+interface RaiseDetails {
   version: string;
   epoch: number;
   /** Only the member's own agent can tell whether the problem continues. */
@@ -55,16 +55,16 @@ interface Marks {
 }
 
 /** Problems that may still exist although the list does not show them. They must not be resolved. */
-export interface Unlisted {
+export interface UnlistedProblems {
   /** Problems that were found, but are left out because another problem covers them or they are not confirmed yet. */
   problems: readonly Problem[];
   /** The hosts for which no check result is known. */
   unchecked: readonly HostName[];
 }
 
-interface Entry {
+interface CauseEntry {
   /** Null while no problem of this cause has lasted long enough. */
-  raised: (Announced & Marks) | null;
+  raised: (RaisedProblem & RaiseDetails) | null;
   /** How long a problem has been waiting to be raised; null if none is. */
   waitingMs: number | null;
   /** How long the cause has been absent, or null while it is present. */
@@ -77,16 +77,16 @@ interface Entry {
  * The raised and waiting problems, by cause. This is stored, so that another instance of the coordinator neither
  * repeats nor forgets a problem.
  */
-export interface Raised {
+export interface RaisedProblems {
   reviewedWallMs: number;
-  entries: Record<string, Entry>;
+  entries: Record<string, CauseEntry>;
 }
 
-export const NONE_RAISED: Raised = { reviewedWallMs: 0, entries: {} };
+export const NONE_RAISED: RaisedProblems = { reviewedWallMs: 0, entries: {} };
 
 /** The ways in which a member is out of service, or does not replicate. */
-export const OF_SERVICE: ReadonlySet<string> = new Set([
-  ...Object.keys(STATES),
+export const OUT_OF_SERVICE_CODES: ReadonlySet<string> = new Set([
+  ...Object.keys(STATE_PROBLEMS),
   "agent-silent",
   "no-answer",
   "stopped-by-host",
@@ -111,23 +111,23 @@ export const OF_SERVICE: ReadonlySet<string> = new Set([
  */
 const MEASURED: ReadonlySet<string> = new Set(["clock-differs", "replay-late", "archive-unavailable"]);
 
-function causeOf(problem: Problem): string {
+function computeCause(problem: Problem): string {
   const { code, member, facts } = problem;
   if (isOutage(problem)) return OUTAGE;
   // Only the first thing that blocks a failover is known, so all such forecasts share a cause. The policy has its own.
-  if (Object.hasOwn(FORECASTS, code) && code !== "not-automatic") return "takeover";
-  if (member !== null && OF_SERVICE.has(code)) return `member/${member}`;
+  if (Object.hasOwn(FAILOVER_FORECASTS, code) && code !== "not-automatic") return "takeover";
+  if (member !== null && OUT_OF_SERVICE_CODES.has(code)) return `member/${member}`;
   const subject = facts["check"] ?? member ?? facts["host"];
   return typeof subject === "string" ? `${code}/${subject}` : code;
 }
 
 /** Whether this problem, or another with the same cause, is raised. */
-export function isRaised({ entries }: Raised, problem: Problem): boolean {
-  return Boolean(entries[causeOf(problem)]?.raised);
+export function isRaised({ entries }: RaisedProblems, problem: Problem): boolean {
+  return Boolean(entries[computeCause(problem)]?.raised);
 }
 
 /** Returns a key that changes when a problem must be raised again. Each further loss of writes changes it. */
-function versionOf({ code, member, severity, facts: { losses } }: Problem): string {
+function computeVersion({ code, member, severity, facts: { losses } }: Problem): string {
   return [code, member, severity, Array.isArray(losses) ? losses.length : 0].join();
 }
 
@@ -135,8 +135,8 @@ const rank = ({ severity }: Pick<Problem, "severity">): number => SEVERITIES.ind
 
 interface Review {
   state: ClusterState;
-  passedMs: number;
-  unlisted: Unlisted;
+  elapsedMs: number;
+  unlisted: UnlistedProblems;
   events: ProblemEvent[];
 }
 
@@ -145,26 +145,26 @@ interface Review {
  * are those of `state`, the most urgent first.
  */
 export function reviewProblems(
-  before: Raised,
+  before: RaisedProblems,
   state: ClusterState,
   problems: readonly Problem[],
-  unlisted: Unlisted = { problems: [], unchecked: [] },
-): { raised: Raised; events: ProblemEvent[] } {
+  unlisted: UnlistedProblems = { problems: [], unchecked: [] },
+): { raised: RaisedProblems; events: ProblemEvent[] } {
   const { wallMs } = state.live;
-  const passedMs = Math.min(Math.max(0, wallMs - before.reviewedWallMs), MAX_COUNTED_MS);
-  const review: Review = { state, passedMs, unlisted, events: [] };
-  const entries: Raised["entries"] = {};
-  for (const cause of new Set([...Object.keys(before.entries), ...problems.map(causeOf)])) {
-    const present = problems.filter((problem) => causeOf(problem) === cause).toSorted((a, b) => rank(a) - rank(b));
+  const elapsedMs = Math.min(Math.max(0, wallMs - before.reviewedWallMs), MAX_COUNTED_MS);
+  const review: Review = { state, elapsedMs, unlisted, events: [] };
+  const entries: RaisedProblems["entries"] = {};
+  for (const cause of new Set([...Object.keys(before.entries), ...problems.map(computeCause)])) {
+    const present = problems.filter((problem) => computeCause(problem) === cause).toSorted((a, b) => rank(a) - rank(b));
     const known = withoutEndedOutage(review, before.entries[cause] ?? { raised: null, waitingMs: null, goneMs: null });
-    const entry = present[0] ? whilePresent(review, known, present[0], present) : whileAbsent(review, known, cause);
+    const entry = present[0] ? reviewPresent(review, known, present[0], present) : reviewAbsent(review, known, cause);
     if (entry && (entry.raised !== null || entry.waitingMs !== null)) entries[cause] = entry;
   }
   return { raised: { reviewedWallMs: wallMs, entries }, events: review.events };
 }
 
 /** Whether `no-member-heard` is raised and still holds. Reviews can then find nothing new until a request arrives. */
-export function isSilenceRaised({ entries }: Raised, state: ClusterState): boolean {
+export function isSilenceRaised({ entries }: RaisedProblems, state: ClusterState): boolean {
   return entries[OUTAGE]?.raised?.code === "no-member-heard" && isolationProblem(state) !== null;
 }
 
@@ -173,46 +173,46 @@ function openedEpoch({ durable }: ClusterState): number {
 }
 
 /** Resolves an outage as soon as a new primary has opened. If clients cannot write after that, it is a new outage. */
-function withoutEndedOutage(review: Review, entry: Entry): Entry {
+function withoutEndedOutage(review: Review, entry: CauseEntry): CauseEntry {
   const { raised } = entry;
   if (raised?.cause !== OUTAGE || raised.epoch === openedEpoch(review.state)) return entry;
   resolve(review, raised);
   return { raised: null, waitingMs: null, goneMs: null };
 }
 
-function whilePresent(review: Review, entry: Entry, worst: Problem, all: readonly Problem[]): Entry {
+function reviewPresent(review: Review, entry: CauseEntry, worst: Problem, all: readonly Problem[]): CauseEntry {
   const { raised } = entry;
-  const isKnown = all.some((each) => versionOf(each) === raised?.version && each.severity === worst.severity);
+  const isKnown = all.some((each) => computeVersion(each) === raised?.version && each.severity === worst.severity);
   const isRecovered = isBeingRecovered(review.state, worst);
   if (isKnown || (raised && isRecovered))
     return { raised, waitingMs: null, goneMs: null, ...(isRecovered && { isRecovered }) };
-  const waitingMs = entry.waitingMs === null ? 0 : entry.waitingMs + review.passedMs;
+  const waitingMs = entry.waitingMs === null ? 0 : entry.waitingMs + review.elapsedMs;
   const afterMs =
     isRecovered && worst.severity !== "info" ? RAISE_IN_RECOVERY_AFTER_MS : RAISE_AFTER_MS[worst.severity];
-  if (waitingMs < afterMs || isJustBack(review.state)) return { raised, waitingMs, goneMs: null };
+  if (waitingMs < afterMs || isJustReachableAgain(review.state)) return { raised, waitingMs, goneMs: null };
   if (raised) resolve(review, raised, rank(worst) <= rank(raised) ? { replacedBy: worst.code } : {});
   const { code, member, severity, detail, remedy, facts } = worst;
-  const announced = { code, member, severity, detail, cause: causeOf(worst) };
-  review.events.push({ kind: "problem-raised", ...announced, remedy });
-  const checked = code === "host-check" || code === "check-timed-out" ? all.flatMap(hostsOf) : null;
-  const marks: Marks = {
-    version: versionOf(worst),
+  const problem = { code, member, severity, detail, cause: computeCause(worst) };
+  review.events.push({ kind: "problem-raised", ...problem, remedy });
+  const checked = code === "host-check" || code === "check-timed-out" ? all.flatMap(listHosts) : null;
+  const details: RaiseDetails = {
+    version: computeVersion(worst),
     epoch: openedEpoch(review.state),
     isReported: "advice" in facts || MEASURED.has(code),
     ...(checked && { checked }),
   };
-  return { raised: { ...announced, ...marks }, waitingMs: null, goneMs: null };
+  return { raised: { ...problem, ...details }, waitingMs: null, goneMs: null };
 }
 
 /**
  * Whether the coordinator has only just become reachable again. One member polls first, and the others would wrongly
  * seem to be missing.
  */
-function isJustBack(state: ClusterState): boolean {
+function isJustReachableAgain(state: ClusterState): boolean {
   return state.live.unheardUntil !== undefined && state.live.at - state.live.unheardUntil < recentMs(state);
 }
 
-function hostsOf({ facts: { hosts } }: Problem): readonly HostName[] {
+function listHosts({ facts: { hosts } }: Problem): readonly HostName[] {
   return typeof hosts === "object" ? (hosts ?? []) : [];
 }
 
@@ -222,25 +222,30 @@ function hostsOf({ facts: { hosts } }: Problem): readonly HostName[] {
  */
 function isBeingRecovered({ durable: { plan } }: ClusterState, problem: Problem): boolean {
   const isPlanned = plan?.kind === "recover" && plan.member === problem.member && !plan.restart;
-  return causeOf(problem).startsWith("member/") && (isPlanned || problem.code === "provisioning");
+  return computeCause(problem).startsWith("member/") && (isPlanned || problem.code === "provisioning");
 }
 
-function whileAbsent(review: Review, entry: Entry, cause: string): Entry | null {
-  const { state, passedMs } = review;
+function reviewAbsent(review: Review, entry: CauseEntry, cause: string): CauseEntry | null {
+  const { state, elapsedMs } = review;
   const { raised } = entry;
   if (isHidden(state, cause, raised?.isReported === true ? raised.member : null)) return { ...entry, goneMs: null };
   if (raised === null) return null;
-  if (mayLast(review.unlisted, raised)) return { ...entry, waitingMs: null, goneMs: null };
+  if (mayStillExist(review.unlisted, raised)) return { ...entry, waitingMs: null, goneMs: null };
   // A new instance of the coordinator needs this long to detect slow problems again, such as a silent member.
   const isTooEarly = state.live.at < state.durable.settings.silentMs + recentMs(state);
-  const goneMs = isTooEarly ? null : entry.goneMs === null ? 0 : entry.goneMs + passedMs;
+  const goneMs = isTooEarly ? null : entry.goneMs === null ? 0 : entry.goneMs + elapsedMs;
   if (goneMs === null || goneMs < RESOLVE_AFTER_MS) return { ...entry, waitingMs: null, goneMs };
   resolve(review, raised, entry.isRecovered ? { isRecovered: true } : {});
   return null;
 }
 
-function mayLast({ problems, unchecked }: Unlisted, { cause, checked = [] }: Announced & Marks): boolean {
-  return problems.some((problem) => causeOf(problem) === cause) || checked.some((host) => unchecked.includes(host));
+function mayStillExist(
+  { problems, unchecked }: UnlistedProblems,
+  { cause, checked = [] }: RaisedProblem & RaiseDetails,
+): boolean {
+  return (
+    problems.some((problem) => computeCause(problem) === cause) || checked.some((host) => unchecked.includes(host))
+  );
 }
 
 /**
@@ -248,9 +253,9 @@ function mayLast({ problems, unchecked }: Unlisted, { cause, checked = [] }: Ann
  */
 function isHidden(state: ClusterState, cause: string, reporter: MemberName | null): boolean {
   if (installationProblem(state) ?? isolationProblem(state)) return true;
-  if (reporter !== null && Object.hasOwn(state.durable.members, reporter) && !isHeard(state, reporter)) return true;
-  const primary = livingPrimary(asIfManaged(state));
-  if (primary !== null && isHeard(state, primary)) return false;
+  if (reporter !== null && Object.hasOwn(state.durable.members, reporter) && !isReporting(state, reporter)) return true;
+  const primary = activePrimary(asIfManaged(state));
+  if (primary !== null && isReporting(state, primary)) return false;
   // Most problems cannot be detected without a primary. A loss of writes can, and leaves the list only when it has
   // really ended.
   return (
@@ -259,6 +264,6 @@ function isHidden(state: ClusterState, cause: string, reporter: MemberName | nul
   );
 }
 
-function resolve({ events }: Review, { code, member, severity, detail, cause }: Announced, how = {}): void {
-  events.push({ kind: "problem-resolved", code, member, severity, detail, cause, ...how });
+function resolve({ events }: Review, { code, member, severity, detail, cause }: RaisedProblem, extra = {}): void {
+  events.push({ kind: "problem-resolved", code, member, severity, detail, cause, ...extra });
 }

@@ -1,23 +1,23 @@
 /** Detects risks: conditions that do no harm while the primary serves, but would hurt a failover. */
 import type { MemberName } from "../../../domain/names.ts";
 import { expiryWaitMs, findConflicts } from "../../../domain/settings.ts";
-import { isHeard, livingPrimary } from "../datasources.ts";
-import { candidatesOf, eligibleMembers } from "../failover/candidates.ts";
+import { isReporting, activePrimary } from "../datasources.ts";
+import { buildCandidates, eligibleMembers } from "../failover/candidates.ts";
 import { promisedUntil } from "../lease/promises.ts";
 import type { ClusterState } from "../state.ts";
-import { type Problem, problemOf } from "../../../domain/problems/declare.ts";
-import { factsOfEngine } from "../engines.ts";
-import { RISKS } from "../../../domain/problems/dataservice.ts";
+import { type Problem, buildProblem } from "../../../domain/problems/declare.ts";
+import { getEngineFacts } from "../engines.ts";
+import { FAILOVER_RISKS } from "../../../domain/problems/dataservice.ts";
 
-const CLOCKS_APART_MS = 2_000;
+const MAX_CLOCK_SKEW_MS = 2_000;
 
 /** Returns the current risks. There are none without a primary. Spec: STATE-7 */
-export function risksOf(state: ClusterState): Problem[] {
-  const primary = livingPrimary(state);
+export function listRisks(state: ClusterState): Problem[] {
+  const primary = activePrimary(state);
   if (primary === null) return [];
   return [
     ...findConflicts(state.durable.settings).map(({ key, value, remedy: advice }) =>
-      problemOf(RISKS, "settings-conflict", { key, value, advice }),
+      buildProblem(FAILOVER_RISKS, "settings-conflict", { key, value, advice }),
     ),
     promisesRisk(state, primary),
     ...lateReplays(state, primary),
@@ -44,7 +44,7 @@ function promisesRisk(state: ClusterState, primary: MemberName): Problem | null 
   );
   const forS = Math.ceil((until - state.live.at) / 1_000);
   const isAfterTakeover = isFromTakeover(state, until);
-  return problemOf(RISKS, "promises-in-use", { primary, members: names, forS, isAfterTakeover });
+  return buildProblem(FAILOVER_RISKS, "promises-in-use", { primary, members: names, forS, isAfterTakeover });
 }
 
 /**
@@ -57,9 +57,11 @@ function isFromTakeover({ durable, lease, live }: ClusterState, until: number): 
 
 function lateReplays(state: ClusterState, primary: MemberName): Problem[] {
   const names = eligibleMembers(state, { epoch: state.durable.epoch }).filter((name) => name !== primary);
-  return candidatesOf(state, names, null)
+  return buildCandidates(state, names, null)
     .filter(({ member, isLate }) => isLate && !isPaused(state, member))
-    .map(({ member }) => problemOf(RISKS, "replay-late", { member, log: factsOfEngine(state, member).log }));
+    .map(({ member }) =>
+      buildProblem(FAILOVER_RISKS, "replay-late", { member, log: getEngineFacts(state, member).log }),
+    );
 }
 
 /** A paused replay is a problem of its own. */
@@ -74,12 +76,14 @@ function isPaused({ live }: ClusterState, name: MemberName): boolean {
  */
 function clockRisk(state: ClusterState, member: MemberName): Problem | null {
   const host = state.live.hosts[member];
-  if (!host || !isHeard(state, member)) return null;
+  if (!host || !isReporting(state, member)) return null;
   const { at, wallMs } = state.live;
   const { clocks, nonce, nonceClocks } = host.poll;
   const replied = host.issued.find((issued) => issued.nonce === nonce);
-  const leastMs = clocks.wallMs - (wallMs - (at - host.handledAt));
-  const mostMs = replied && nonceClocks ? nonceClocks.wallMs - replied.wallMs : Infinity;
-  const apartMs = Math.max(leastMs, Math.min(0, mostMs));
-  return Math.abs(apartMs) < CLOCKS_APART_MS ? null : problemOf(RISKS, "clock-differs", { member, aheadMs: apartMs });
+  const minSkewMs = clocks.wallMs - (wallMs - (at - host.handledAt));
+  const maxSkewMs = replied && nonceClocks ? nonceClocks.wallMs - replied.wallMs : Infinity;
+  const skewMs = Math.max(minSkewMs, Math.min(0, maxSkewMs));
+  return Math.abs(skewMs) < MAX_CLOCK_SKEW_MS
+    ? null
+    : buildProblem(FAILOVER_RISKS, "clock-differs", { member, aheadMs: skewMs });
 }

@@ -1,32 +1,32 @@
 /** Turns what agents report about their servers into problems. */
 import type { Poll, ProblemReport } from "../../../domain/messages.ts";
-import { isAllowed } from "../../../domain/differences.ts";
+import { isDifferenceAllowed } from "../../../domain/differences.ts";
 import type { MemberName } from "../../../domain/names.ts";
-import { type Problem, problemOf } from "../../../domain/problems/declare.ts";
+import { type Problem, buildProblem } from "../../../domain/problems/declare.ts";
 import { PRIMARY_PROBLEMS } from "../../../domain/problems/primary.ts";
 import { ERRANT_PROBLEMS, UNLOGGED_PROBLEMS } from "../../../domain/problems/servers.ts";
 import { emit, type StepContext } from "../context.ts";
-import { hasDiverged, isHeard, livingPrimary } from "../datasources.ts";
-import { hasRegainedSpace, lacksSpace } from "../disk-space.ts";
-import { isOnlyOfDurability } from "../durability/observed.ts";
-import { askedFor } from "../durability/sync-sets.ts";
+import { hasDiverged, isReporting, activePrimary } from "../datasources.ts";
+import { hasRegainedSpace, isOutOfSpace } from "../disk-space.ts";
+import { affectsOnlyDurability } from "../durability/observed.ts";
+import { requestedSyncPolicy } from "../durability/sync-sets.ts";
 import { repairFacts } from "../durability/too-few.ts";
-import { factsOfEngine } from "../engines.ts";
-import { errantOf } from "../errant.ts";
+import { getEngineFacts } from "../engines.ts";
+import { findErrantTransactions } from "../errant.ts";
 import { hasSeveralDomains } from "../gtid-domains.ts";
-import { lastGood } from "../jobs/records.ts";
+import { lastGoodJob } from "../jobs/records.ts";
 import { isOwnDurability, waitsForNobody } from "../own-durability.ts";
 import { isMemoryTableLost, reportedProblem } from "../reported-problem.ts";
 import type { ClusterState } from "../state.ts";
-import { membersLackingUnlogged, unloggedOf } from "../unlogged.ts";
+import { membersLackingUnlogged, countUnlogged } from "../unlogged.ts";
 import { isRebuildDue } from "./member.ts";
 
 /** A commit that takes longer is reported as stalled. It normally takes milliseconds. */
-const COMMIT_MS = 2_000;
+const STALLED_COMMIT_MS = 2_000;
 /**
  * A new connection that is unanswered for longer is reported. The time counts from the first probe that got no answer.
  */
-const ACCEPT_MS = 500;
+const STALLED_ACCEPT_MS = 500;
 
 /**
  * Returns the problems that a member's agent reports. For the primary it adds stalled commits and unanswered
@@ -34,22 +34,22 @@ const ACCEPT_MS = 500;
  */
 export function serverProblems(state: ClusterState, member: MemberName): Problem[] {
   const health = state.live.hosts[member]?.poll.server?.health;
-  if (!health || !isHeard(state, member)) return [];
+  if (!health || !isReporting(state, member)) return [];
   const reported = health.troubles
-    .filter((trouble) => matters(state, member, trouble))
-    .map((trouble) => reportedProblem(state, member, trouble));
-  if (livingPrimary(state) !== member) return [...errantProblems(state, member), ...reported];
+    .filter((report) => isRelevant(state, member, report))
+    .map((report) => reportedProblem(state, member, report));
+  if (activePrimary(state) !== member) return [...errantProblems(state, member), ...reported];
   reported.push(...unloggedProblems(state, member));
   const { policy, settings } = state.durable;
-  const facts = { member, policy, stallMs: settings.stallMs, logDirectory: factsOfEngine(state, member).logDirectory };
-  const isStalled = (health.commitWaitMs ?? 0) >= COMMIT_MS;
-  if (isStalled && lacksSpace(state, member)) {
+  const facts = { member, policy, stallMs: settings.stallMs, logDirectory: getEngineFacts(state, member).logDirectory };
+  const isStalled = (health.commitWaitMs ?? 0) >= STALLED_COMMIT_MS;
+  if (isStalled && isOutOfSpace(state, member)) {
     const disk = hasRegainedSpace(state, member) ? "freed" : "full";
-    return [...reported, problemOf(PRIMARY_PROBLEMS, "commit-stalled", { ...facts, disk } as const)];
+    return [...reported, buildProblem(PRIMARY_PROBLEMS, "commit-stalled", { ...facts, disk } as const)];
   }
-  if (isStalled) return [problemOf(PRIMARY_PROBLEMS, "commit-stalled", facts), ...reported];
-  if ((health.acceptWaitMs ?? 0) >= ACCEPT_MS)
-    return [problemOf(PRIMARY_PROBLEMS, "not-accepting", facts), ...reported];
+  if (isStalled) return [buildProblem(PRIMARY_PROBLEMS, "commit-stalled", facts), ...reported];
+  if ((health.acceptWaitMs ?? 0) >= STALLED_ACCEPT_MS)
+    return [buildProblem(PRIMARY_PROBLEMS, "not-accepting", facts), ...reported];
   return reported;
 }
 
@@ -60,15 +60,18 @@ export function isHanging({ live }: ClusterState, primary: MemberName): boolean 
   const server = live.hosts[primary]?.poll.server;
   if (!server) return false;
   const { commitWaitMs, acceptWaitMs = 0 } = server.health;
-  return acceptWaitMs >= ACCEPT_MS || (server.report.state === "unresponsive" && (commitWaitMs ?? 0) >= COMMIT_MS);
+  return (
+    acceptWaitMs >= STALLED_ACCEPT_MS ||
+    (server.report.state === "unresponsive" && (commitWaitMs ?? 0) >= STALLED_COMMIT_MS)
+  );
 }
 
 function unloggedProblems(state: ClusterState, member: MemberName): Problem[] {
   const lacking = membersLackingUnlogged(state).filter((name) => name !== member && !hasDiverged(state, name));
   if (lacking.length === 0) return [];
-  const count = Math.max(...lacking.map((name) => unloggedOf(state, name)));
+  const count = Math.max(...lacking.map((name) => countUnlogged(state, name)));
   const facts = { member, count, lacking, ...repairFacts(state, lacking[0] ?? "", "provision") };
-  return [problemOf(UNLOGGED_PROBLEMS, "unlogged-transactions", facts)];
+  return [buildProblem(UNLOGGED_PROBLEMS, "unlogged-transactions", facts)];
 }
 
 /**
@@ -77,7 +80,8 @@ function unloggedProblems(state: ClusterState, member: MemberName): Problem[] {
  */
 export function lacksMemoryRows(state: ClusterState, member: MemberName): boolean {
   return (
-    isHeard(state, member) && state.live.hosts[member]?.poll.server?.health.troubles.some(isMemoryTableLost) === true
+    isReporting(state, member) &&
+    state.live.hosts[member]?.poll.server?.health.troubles.some(isMemoryTableLost) === true
   );
 }
 
@@ -86,7 +90,7 @@ export function lacksMemoryRows(state: ClusterState, member: MemberName): boolea
  * Spec: RECOVER-1
  */
 function errantProblems(state: ClusterState, member: MemberName): Problem[] {
-  const errant = errantOf(state, member);
+  const errant = findErrantTransactions(state, member);
   if (errant === null || (errant.isHarmless && lacksMemoryRows(state, member))) return [];
   const { listed, gtids: range, ...rest } = errant;
   const [gtids, statements] = [listed.map(({ gtid }) => gtid), listed.map(({ statement }) => statement)];
@@ -98,21 +102,24 @@ function errantProblems(state: ClusterState, member: MemberName): Problem[] {
     statements,
     ...(isRebuildDue(state, member) && { isAutomatic: true }),
   };
-  return [problemOf(ERRANT_PROBLEMS, "errant-transactions", facts)];
+  return [buildProblem(ERRANT_PROBLEMS, "errant-transactions", facts)];
 }
 
-function matters(state: ClusterState, member: MemberName, trouble: ProblemReport): boolean {
-  const { code } = trouble;
-  if (isOnlyOfDurability(trouble)) return askedFor(state.durable) !== null;
-  if (isOwnDurability(trouble)) return waitsForNobody(state, member);
+function isRelevant(state: ClusterState, member: MemberName, report: ProblemReport): boolean {
+  const { code } = report;
+  if (affectsOnlyDurability(report)) return requestedSyncPolicy(state.durable) !== null;
+  if (isOwnDurability(report)) return waitsForNobody(state, member);
   if (code === "config-overridden")
-    return (trouble.names ?? []).some((name) => !isAllowed(state.durable.settings.allowedDifferences, name, [member]));
-  if (code === "archive-lacks-wal") return !hasBackupSince(state, Number(trouble.names?.[0]));
+    return (report.names ?? []).some(
+      (name) => !isDifferenceAllowed(state.durable.settings.allowedDifferences, name, [member]),
+    );
+  if (code === "archive-lacks-wal") return !hasBackupSince(state, Number(report.names?.[0]));
   // MariaDB stops replicating at an errant transaction, which has its own remedy.
-  if (code === "replay-failed") return isMemoryTableLost(trouble) || errantOf(state, member)?.isRepairable !== true;
+  if (code === "replay-failed")
+    return isMemoryTableLost(report) || findErrantTransactions(state, member)?.isRepairable !== true;
   // Before the bootstrap, the bootstrap's own problem reports this, with another remedy.
   if (code === "server-id-reset") return state.durable.phase.kind !== "founding";
-  const primary = livingPrimary(state);
+  const primary = activePrimary(state);
   // Replicas get the extra domain from the primary, whose remedy covers all members.
   if (code === "several-domains") return primary === null || primary === member || !hasSeveralDomains(state, primary);
   // Without a primary no replica can stream, and its server is not to blame.
@@ -120,16 +127,16 @@ function matters(state: ClusterState, member: MemberName, trouble: ProblemReport
 }
 
 function hasBackupSince(state: ClusterState, wallMs: number): boolean {
-  return (lastGood(state, "backup")?.startedWallMs ?? -Infinity) > wallMs;
+  return (lastGoodJob(state, "backup")?.startedWallMs ?? -Infinity) > wallMs;
 }
 
 /**
  * Logs that a server has begun to refuse its agent's login. This changes no state, so no other event would record it.
  */
 export function emitRefusedLogin(ctx: StepContext, poll: Poll, before: Poll | undefined): void {
-  const refusalIn = (sent?: Poll) => sent?.server?.health.troubles.find(({ code }) => code === "login-refused");
-  const trouble = refusalIn(poll);
-  if (!trouble || refusalIn(before)) return;
-  const { detail, remedy } = reportedProblem(ctx, poll.host, trouble);
+  const findRefusal = (sent?: Poll) => sent?.server?.health.troubles.find(({ code }) => code === "login-refused");
+  const report = findRefusal(poll);
+  if (!report || findRefusal(before)) return;
+  const { detail, remedy } = reportedProblem(ctx, poll.host, report);
   emit(ctx, { kind: "login-refused", member: poll.host, detail, remedy });
 }

@@ -1,10 +1,10 @@
 /** The view of the sites, and the problems of hosts that are placed badly. Spec: SITE-6 */
 import type { HostName, MemberName, SiteName } from "../../../domain/names.ts";
-import { type Problem, problemOf } from "../../../domain/problems/declare.ts";
+import { type Problem, buildProblem } from "../../../domain/problems/declare.ts";
 import { SITE_PROBLEMS } from "../../../domain/problems/disasters.ts";
-import { livingPrimary } from "../datasources.ts";
-import { isPlaced } from "../durability/placement.ts";
-import { lastPrimary, membersIn, siteOf, sitesOf } from "../sites.ts";
+import { activePrimary } from "../datasources.ts";
+import { matchesSyncSite } from "../durability/placement.ts";
+import { lastPrimary, listSiteMembers, getSite, listSites } from "../sites.ts";
 import type { ClusterState } from "../state.ts";
 
 export interface SiteView {
@@ -24,11 +24,11 @@ export type CoordinatorSite = string | null;
 export function siteViews(state: ClusterState): { sites: SiteView[] } | undefined {
   const { identities, members } = state.durable;
   const hosts = Object.keys(identities);
-  const sites = sitesOf(state, hosts).map((name) => ({
+  const sites = listSites(state, hosts).map((name) => ({
     name,
-    isActive: name === siteOf(state, lastPrimary(state)),
-    members: membersIn(state, name),
-    routers: hosts.filter((host) => siteOf(state, host) === name && !Object.hasOwn(members, host)),
+    isActive: name === getSite(state, lastPrimary(state)),
+    members: listSiteMembers(state, name),
+    routers: hosts.filter((host) => getSite(state, host) === name && !Object.hasOwn(members, host)),
   }));
   return sites.length === 0 ? undefined : { sites };
 }
@@ -43,52 +43,53 @@ export function syncSiteProblem(state: ClusterState): Problem | null {
     syncSets,
     settings: { syncSite },
   } = state.durable;
-  const primary = livingPrimary(state);
+  const primary = activePrimary(state);
   if (primary === null || durability !== "sync") return null;
   const names = syncSets.flatMap((set) => (set.primary === primary ? set.members.map(({ name }) => name) : []));
-  const members = [...new Set(names)].filter((name) => !isPlaced(state, primary, name));
-  return members.length === 0 ? null : problemOf(SITE_PROBLEMS, "sync-site-unmet", { primary, syncSite, members });
+  const members = [...new Set(names)].filter((name) => !matchesSyncSite(state, primary, name));
+  return members.length === 0 ? null : buildProblem(SITE_PROBLEMS, "sync-site-unmet", { primary, syncSite, members });
 }
 
 /**
  * Evaluates how members and coordinator are spread over the sites. `findings` defeat a setting of the operator's.
  * `warnings` are drawbacks of a placement that may be intended.
  */
-export function placementOf(
+export function evaluatePlacement(
   state: ClusterState,
   coordinatorSite: CoordinatorSite,
 ): { findings: Problem[]; warnings: Problem[] } {
   const { members, settings, durability, syncPolicy } = state.durable;
   const [findings, warnings]: [Problem[], Problem[]] = [[], []];
-  const sites = sitesOf(state);
-  const unlabelled = Object.keys(members).filter((name) => siteOf(state, name) === undefined);
+  const sites = listSites(state);
+  const unlabelled = Object.keys(members).filter((name) => getSite(state, name) === undefined);
   if (sites.length > 0 && unlabelled.length > 0)
-    findings.push(problemOf(SITE_PROBLEMS, "site-missing", { members: unlabelled }));
+    findings.push(buildProblem(SITE_PROBLEMS, "site-missing", { members: unlabelled }));
   if (durability !== "sync" && settings.syncSite !== "any")
-    findings.push(problemOf(SITE_PROBLEMS, "sync-site-unused", { syncSite: settings.syncSite }));
-  for (const empty of sitesOf(state, Object.keys(state.durable.identities)))
-    if (!sites.includes(empty)) warnings.push(problemOf(SITE_PROBLEMS, "site-without-members", { site: empty }));
-  const site = siteOf(state, lastPrimary(state));
+    findings.push(buildProblem(SITE_PROBLEMS, "sync-site-unused", { syncSite: settings.syncSite }));
+  for (const empty of listSites(state, Object.keys(state.durable.identities)))
+    if (!sites.includes(empty)) warnings.push(buildProblem(SITE_PROBLEMS, "site-without-members", { site: empty }));
+  const site = getSite(state, lastPrimary(state));
   if (sites.length < 2 || site === undefined) return { findings, warnings };
 
   const isAutomatic = settings.siteFailover === "automatic";
-  const ofLoss = isAutomatic ? findings : warnings;
-  if (coordinatorSite === "") warnings.push(problemOf(SITE_PROBLEMS, "coordinator-site-unknown", {}));
-  else if (coordinatorSite === site) ofLoss.push(problemOf(SITE_PROBLEMS, "coordinator-in-active-site", { site }));
+  const siteLossList = isAutomatic ? findings : warnings;
+  if (coordinatorSite === "") warnings.push(buildProblem(SITE_PROBLEMS, "coordinator-site-unknown", {}));
+  else if (coordinatorSite === site)
+    siteLossList.push(buildProblem(SITE_PROBLEMS, "coordinator-in-active-site", { site }));
   else if (coordinatorSite !== null && sites.includes(coordinatorSite))
     (isAutomatic ? warnings : findings).push(
-      problemOf(SITE_PROBLEMS, "coordinator-in-passive-site", { site: coordinatorSite }),
+      buildProblem(SITE_PROBLEMS, "coordinator-in-passive-site", { site: coordinatorSite }),
     );
 
   if (durability !== "sync") return { findings, warnings };
   const { k, onLoss } = syncPolicy;
   const electable = Object.keys(members).filter((name) => !members[name]?.neverPrimary);
-  const local = electable.filter((name) => siteOf(state, name) === site);
+  const local = electable.filter((name) => getSite(state, name) === site);
   if (settings.syncSite !== "remote" && local.length > k)
-    (settings.syncSite === "any" ? findings : ofLoss).push(
-      problemOf(SITE_PROBLEMS, "sync-in-one-site", { site, isChosen: settings.syncSite === "local" }),
+    (settings.syncSite === "any" ? findings : siteLossList).push(
+      buildProblem(SITE_PROBLEMS, "sync-in-one-site", { site, isChosen: settings.syncSite === "local" }),
     );
   if (onLoss === "block" && electable.length - local.length <= k)
-    ofLoss.push(problemOf(SITE_PROBLEMS, "too-few-outside-site", { site, k }));
+    siteLossList.push(buildProblem(SITE_PROBLEMS, "too-few-outside-site", { site, k }));
   return { findings, warnings };
 }

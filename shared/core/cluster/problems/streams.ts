@@ -1,19 +1,19 @@
 /** Detects replicas that lag, and makes sure that a broken stream is reported only once. */
 import type { MemberName } from "../../../domain/names.ts";
-import { type Problem, problemOf } from "../../../domain/problems/declare.ts";
+import { type Problem, buildProblem } from "../../../domain/problems/declare.ts";
 import { STREAM_PROBLEMS } from "../../../domain/problems/streams.ts";
-import { isHeard, livingPrimary } from "../datasources.ts";
-import { awaitsDelay, dataAgeMs, isPrimaryServing } from "../replication.ts";
+import { isReporting, activePrimary } from "../datasources.ts";
+import { isWaitingForDelay, dataAgeMs, isPrimaryServing } from "../replication.ts";
 import type { ClusterState, MemberRecord } from "../state.ts";
 
 const BEHIND_MS = 60_000;
 
 export function behindProblem(state: ClusterState, { name: member, neverPrimary }: MemberRecord): Problem | null {
-  const isCompared = isPrimaryServing(state) && isHeard(state, member) && state.live.hosts[member]?.replay;
+  const isCompared = isPrimaryServing(state) && isReporting(state, member) && state.live.hosts[member]?.replay;
   const ageMs = isCompared ? dataAgeMs(state, member) : null;
   if (ageMs === null || ageMs <= BEHIND_MS) return null;
   const delayed = state.live.hosts[member]?.poll.server?.health.delay && { isDelayed: true };
-  return problemOf(STREAM_PROBLEMS, "replica-behind", { member, ageMs, neverPrimary, ...delayed });
+  return buildProblem(STREAM_PROBLEMS, "replica-behind", { member, ageMs, neverPrimary, ...delayed });
 }
 
 /**
@@ -21,13 +21,13 @@ export function behindProblem(state: ClusterState, { name: member, neverPrimary 
  * If several replicas give the same reason, it becomes one problem of the primary. `log-removed` says more than either.
  * Spec: STATE-6
  */
-export function withStreamsToldOnce(state: ClusterState, problems: Problem[]): Problem[] {
+export function mergeStreamProblems(state: ClusterState, problems: Problem[]): Problem[] {
   const reports = problems.filter(({ code }) => code === "not-streaming");
   const lacksLog = (name: MemberName | null) =>
     problems.some(({ code, member }) => code === "log-removed" && member === name);
-  const primary = livingPrimary(state);
+  const primary = activePrimary(state);
   if (primary === null || reports.length === 0) return problems;
-  const alike = ({ facts }: Problem): MemberName[] =>
+  const withSameReason = ({ facts }: Problem): MemberName[] =>
     reports
       .flatMap((other) =>
         other.facts["said"] === facts["said"] && !lacksLog(other.member) ? (other.member ?? []) : [],
@@ -38,15 +38,15 @@ export function withStreamsToldOnce(state: ClusterState, problems: Problem[]): P
     if (code === "not-replicating") return reports.some((report) => report.member === member) ? [] : problem;
     if (code !== "not-streaming") return problem;
     if (lacksLog(member)) return [];
-    if (member !== null && awaitsDelay(state, member)) return problem;
+    if (member !== null && isWaitingForDelay(state, member)) return problem;
     // If someone has stopped several replicas by hand, the primary is not to blame.
     const isByHand = Array.isArray(facts["names"]) && facts["names"].includes("by-hand");
-    const members = isByHand && member !== null ? [member] : alike(problem);
+    const members = isByHand && member !== null ? [member] : withSameReason(problem);
     if (members.length === 1) {
       const failed = problems.find((other) => other.code === "not-replicating" && other.member === member);
       return failed ? { ...problem, remedy: failed.remedy, commands: failed.commands } : problem;
     }
     const shared = { member: primary, members, said: String(facts["said"]), log: String(facts["log"]) };
-    return members[0] === member ? problemOf(STREAM_PROBLEMS, "primary-not-sending", shared) : [];
+    return members[0] === member ? buildProblem(STREAM_PROBLEMS, "primary-not-sending", shared) : [];
   });
 }

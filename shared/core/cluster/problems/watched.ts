@@ -1,12 +1,12 @@
 /** The problems of a watched dataservice, and the `watch` field of its status. Spec: TRIAL-2 */
 import type { MemberName } from "../../../domain/names.ts";
 import type { Problem } from "../../../domain/problems/declare.ts";
-import { NOT_OURS_TO_REPAIR } from "../../../domain/problems/watch.ts";
+import { WATCH_ONLY_REMEDY } from "../../../domain/problems/watch.ts";
 import type { OtherManager } from "../../../domain/watch.ts";
-import { isHeard } from "../datasources.ts";
+import { isReporting } from "../datasources.ts";
 import type { ClusterState } from "../state.ts";
 import { asIfManaged, isWatched, writableMembers } from "../watch/observed.ts";
-import { adoptionObstacles, observedProblems, unseenManagers } from "../watch/obstacles.ts";
+import { adoptionBlockers, observedProblems, unseenManagers } from "../watch/obstacles.ts";
 import { unreachableProblem } from "./access.ts";
 import { serverProblems } from "./server.ts";
 import { behindProblem } from "./streams.ts";
@@ -24,23 +24,23 @@ const LEFT_OUT: ReadonlySet<string> = new Set([
 ]);
 
 export function watchedProblems(state: ClusterState): Problem[] {
-  const seen = asIfManaged(state);
-  const reported = Object.values(seen.durable.members).flatMap((record) =>
+  const asManaged = asIfManaged(state);
+  const reported = Object.values(asManaged.durable.members).flatMap((record) =>
     [
-      serverProblems(seen, record.name).filter(({ code }) => !LEFT_OUT.has(code)),
-      unreachableProblem(seen, record.name),
-      record.state === "online" ? behindProblem(seen, record) : null,
+      serverProblems(asManaged, record.name).filter(({ code }) => !LEFT_OUT.has(code)),
+      unreachableProblem(asManaged, record.name),
+      record.state === "online" ? behindProblem(asManaged, record) : null,
     ].flat(),
   );
-  return [...observedProblems(state), ...reported.filter((problem) => problem !== null).map(forOwner)];
+  return [...observedProblems(state), ...reported.filter((problem) => problem !== null).map(withWatchedRemedy)];
 }
 
 /** Replaces a remedy whose commands a watched dataservice would refuse. */
-export function forOwner(problem: Problem): Problem {
+export function withWatchedRemedy(problem: Problem): Problem {
   const isRefused = problem.commands.some(
     (line) => !/^(?:set (?!durability|force)|member |site |ls|why|events|validate|config diff)/.test(line),
   );
-  return isRefused ? { ...problem, remedy: NOT_OURS_TO_REPAIR, commands: [] } : problem;
+  return isRefused ? { ...problem, remedy: WATCH_ONLY_REMEDY, commands: [] } : problem;
 }
 
 export interface WatchView {
@@ -55,9 +55,9 @@ export interface WatchView {
 export function watchView(state: ClusterState): { watch?: WatchView } {
   if (!isWatched(state)) return {};
   const managers = Object.keys(state.durable.members).map((member) => {
-    const manager = isHeard(state, member) ? state.live.hosts[member]?.poll.watch?.manager : undefined;
+    const manager = isReporting(state, member) ? state.live.hosts[member]?.poll.watch?.manager : undefined;
     return { member, state: manager?.state ?? "unknown", name: manager?.name ?? "" };
   });
-  const lacks = [...adoptionObstacles(state), ...unseenManagers(state)];
+  const lacks = [...adoptionBlockers(state), ...unseenManagers(state)];
   return { watch: { writable: writableMembers(state), managers, losses: state.durable.watch?.losses ?? 0, lacks } };
 }

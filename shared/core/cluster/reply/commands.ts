@@ -16,29 +16,35 @@ import {
 } from "../../../domain/messages.ts";
 import type { MemberName } from "../../../domain/names.ts";
 import type { ProofKind } from "../../../domain/reign.ts";
-import { streamNameOf } from "../../../domain/successor.ts";
+import { buildStreamName } from "../../../domain/successor.ts";
 import type { TransactionOrder } from "../../../domain/transactions.ts";
-import { heldBackMs } from "../failover/budget.ts";
-import { candidatesOf, catchUpFrom, eligibleMembers, freezeMode, ineligible } from "../failover/candidates.ts";
-import { isFollowedEarly } from "../failover/early-follow.ts";
-import { hasWholeLog } from "../failover/final-log.ts";
+import { budgetDelayMs } from "../failover/budget.ts";
+import {
+  buildCandidates,
+  findCatchUpSource,
+  eligibleMembers,
+  freezeMode,
+  whyIneligible,
+} from "../failover/candidates.ts";
+import { shouldFollowEarly } from "../failover/early-follow.ts";
+import { hasCompleteLog } from "../failover/final-log.ts";
 import { isReceivingRest, STOP_TIMEOUT_MS } from "../failover/handover.ts";
-import { mustAskEarly } from "../failover/inquiry.ts";
-import { hasDiverged, isStoppedByHost, livingPrimary, staysFrozen } from "../datasources.ts";
-import { isKnownToBeOut } from "../lease/electorate.ts";
+import { mustInquireEarly } from "../failover/inquiry.ts";
+import { hasDiverged, isStoppedByHost, activePrimary, staysFrozen } from "../datasources.ts";
+import { isRemovalConfirmed } from "../lease/electorate.ts";
 import { isGrantedElsewhere } from "../lease/relocated-agents.ts";
-import { awaitsDelay } from "../replication.ts";
+import { isWaitingForDelay } from "../replication.ts";
 import type { AbortCode } from "../events.ts";
-import { ASK_UPSTREAM_MS, type PhaseOf, type RecoverPlan, type Salvage, type SwitchPlan } from "../state.ts";
+import { UPSTREAM_CHECK_TIMEOUT_MS, type PhaseOf, type RecoverPlan, type Salvage, type SwitchPlan } from "../state.ts";
 import { mustCancelCopy } from "../operations/auto-rebuild.ts";
 import { isOldAgent } from "../operations/copies.ts";
 import { withDemotion } from "../operations/demotion.ts";
-import { stageOf, transactionOrder } from "../operations/long-transactions.ts";
+import { getPreparingStage, transactionOrder } from "../operations/long-transactions.ts";
 import { isSavingSessions } from "../operations/moving-sessions.ts";
-import { isOver, resultOf, blockForMs } from "../operations/switchover.ts";
-import { mayBeAtWork, mayBePreparing } from "../operations/undo-switch.ts";
+import { hasCommandEnded, findCommandResult, blockForMs } from "../operations/switchover.ts";
+import { mayBeBusyWithSwitch, mayBePreparing } from "../operations/undo-switch.ts";
 import { hasDuplicateAgent } from "../identity/duplicate-agents.ts";
-import { logTrouble } from "../identity/lost-log.ts";
+import { findLogProblem } from "../identity/lost-log.ts";
 import { missingQuorums } from "../durability/sync-sets.ts";
 import { type StepContext, emit, emitOnce, member, setHost, setIdentity, identity } from "../context.ts";
 import { mayWin } from "../sites.ts";
@@ -49,10 +55,10 @@ const REPEAT_MS = 500;
 /** If a command has ended and its goal is still not met, a new one is given after this long. */
 const RETRY_MS = 2_000;
 /** How long a member with less log than before gets to read its own log before it is told to stream. */
-const READING_MS = 3_000;
-/** The first pause before a stopped server is started again. It doubles each time, up to `RESTART_LAST_MS`. */
+const READ_OWN_LOG_MS = 3_000;
+/** The first pause before a stopped server is started again. It doubles each time, up to `RESTART_MAX_MS`. */
 const RESTART_FIRST_MS = 1_000;
-const RESTART_LAST_MS = 60_000;
+const RESTART_MAX_MS = 60_000;
 
 const DEADLINES_MS = {
   adopt: 5_000,
@@ -67,7 +73,7 @@ const DEADLINES_MS = {
 } as const;
 
 /** The commands that agents of protocol version 1 do not know. */
-const NEWER: ReadonlySet<Goal["kind"]> = new Set(["provision", "restart", "cancel"]);
+const COMMANDS_SINCE_V2: ReadonlySet<Goal["kind"]> = new Set(["provision", "restart", "cancel"]);
 
 type Goal =
   | { kind: "adopt" | "reopen" | "start" | "restart" | "cancel" }
@@ -86,14 +92,14 @@ type Goal =
 export function commandsFor(ctx: StepContext, poll: Poll): Command[] {
   const { server, host: name } = poll;
   if (!server) return [];
-  noteResults(ctx, poll);
-  const goal = goalOf(ctx, name, server) ?? orderedStart(ctx, poll);
-  if (!goal || (NEWER.has(goal.kind) && isOldAgent(poll))) return [];
+  recordResults(ctx, poll);
+  const goal = deriveGoal(ctx, name, server) ?? hostStartGoal(ctx, poll);
+  if (!goal || (COMMANDS_SINCE_V2.has(goal.kind) && isOldAgent(poll))) return [];
   if ((goal.kind === "start" || goal.kind === "restart") && isStoppedByHost(ctx, name)) return [];
-  const command = commandOf(ctx, name, goal);
+  const command = findOrIssueCommand(ctx, name, goal);
   if (!command || !isDue(ctx, poll, command)) return [];
   setHost(ctx, name, { sent: { id: command.id, at: ctx.live.at } });
-  if (command.kind === "start") noteRestart(ctx, name);
+  if (command.kind === "start") recordStartAttempt(ctx, name);
   // This is set again with each repetition. An agent that died after its rebuild runs the repeated command too, and its
   // second new incarnation would otherwise be refused.
   if (command.kind === "rebuild" || command.kind === "provision") setIdentity(ctx, name, { rebuildOp: command.op });
@@ -110,7 +116,7 @@ export function isPromotion(command: Command): boolean {
  * Derives what a member should do next; null if nothing. A plan takes precedence over the phase. Only the fence of a
  * switch gets time for a clean shutdown; any other fence is immediate. Spec: SWITCH-5
  */
-function goalOf(ctx: StepContext, name: MemberName, server: MemberServerReport): Goal | null {
+function deriveGoal(ctx: StepContext, name: MemberName, server: MemberServerReport): Goal | null {
   const { phase } = ctx.durable;
   const planned = plannedGoal(ctx, name, server);
   if (planned !== "defer-to-phase") return planned === "wait" ? null : planned;
@@ -119,8 +125,8 @@ function goalOf(ctx: StepContext, name: MemberName, server: MemberServerReport):
     case "founding":
       return null;
     case "reigning":
-      if (phase.primary === name) return openingGoal(ctx, phase, server) ?? endOfPreparation(ctx, name);
-      return replicaGoal(ctx, phase, name, server) ?? earlyQuestion(ctx, phase, name, server);
+      if (phase.primary === name) return openingGoal(ctx, phase, server) ?? cancelPreparationGoal(ctx, name);
+      return replicaGoal(ctx, phase, name, server) ?? earlyUpstreamCheckGoal(ctx, phase, name, server);
     case "deposing":
       if (phase.primary !== name) return fenceIfWritable(ctx, name, server);
       return { kind: "fence", patienceMs: phase.cause === "switch" ? STOP_TIMEOUT_MS : 0 };
@@ -135,7 +141,7 @@ function goalOf(ctx: StepContext, name: MemberName, server: MemberServerReport):
  * A switch may have ended while its primary was silent. Without a `reopen`, that primary would go on waiting for
  * transactions or terminating them. Spec: CANCEL-1
  */
-function endOfPreparation(ctx: StepContext, primary: MemberName): Goal | null {
+function cancelPreparationGoal(ctx: StepContext, primary: MemberName): Goal | null {
   return ctx.durable.plan?.kind !== "switch" && mayBePreparing(ctx, primary) ? { kind: "reopen" } : null;
 }
 
@@ -143,7 +149,7 @@ function endOfPreparation(ctx: StepContext, primary: MemberName): Goal | null {
  * `systemctl start` starts a server read-only in every policy and state, as a person could by hand. It waits only for a
  * failover, or the member's own recovery, to end. Spec: SERVICE-3
  */
-function orderedStart(ctx: StepContext, { host, hostOrder, server }: Poll): Goal | null {
+function hostStartGoal(ctx: StepContext, { host, hostOrder, server }: Poll): Goal | null {
   const { phase, plan } = ctx.durable;
   if (hostOrder !== "start" || server?.report.state !== "stopped" || server.isDamaged) return null;
   const isSettled = phase.kind === "vacant" || (phase.kind === "reigning" && phase.opened && phase.primary !== host);
@@ -165,24 +171,24 @@ function plannedGoal(ctx: StepContext, name: MemberName, server: MemberServerRep
 function switchGoal(ctx: StepContext, plan: SwitchPlan): Goal | null {
   const { step, op, primary, target } = plan;
   const { settings } = ctx.durable;
-  const heir = streamNameOf(target, identity(ctx, target).streamTag);
+  const heir = buildStreamName(target, identity(ctx, target).streamTag);
   switch (step.kind) {
     case "preparing":
       if (
         isSavingSessions(ctx) ||
-        stageOf(step)?.kind === "applying" ||
-        isOver(resultOf(ctx, primary, { kind: "prepare", op }))
+        getPreparingStage(step)?.kind === "applying" ||
+        hasCommandEnded(findCommandResult(ctx, primary, { kind: "prepare", op }))
       )
         return null;
       return { kind: "prepare", ...transactionOrder(step, settings) };
     case "draining":
-      if (isOver(resultOf(ctx, primary, { kind: "shut", op }))) return null;
+      if (hasCommandEnded(findCommandResult(ctx, primary, { kind: "shut", op }))) return null;
       // With `noKill`, the drain is made longer than the block, so that it never reaches the point of terminating
       // transactions. This works with agents of every version.
       if (plan.noKill) return { kind: "shut", drainMs: 2 * blockForMs(settings), heir };
       return { kind: "shut", drainMs: Math.max(0, settings.drainMs - (step.usedMs ?? 0)), heir };
     case "undoing":
-      return mayBeAtWork(ctx, plan) ? { kind: "reopen" } : null;
+      return mayBeBusyWithSwitch(ctx, plan) ? { kind: "reopen" } : null;
     case "holding":
     case "settling":
     case "flushing":
@@ -195,35 +201,37 @@ function switchGoal(ctx: StepContext, plan: SwitchPlan): Goal | null {
 function recoveryGoal(ctx: StepContext, plan: RecoverPlan, name: MemberName, server: MemberServerReport): Goal | null {
   const fence = fenceIfWritable(ctx, name, server);
   if (fence) return fence;
-  const upstream = livingUpstream(ctx);
+  const upstream = primaryUpstream(ctx);
   const automatic = "automatic" in plan.step && { automatic: plan.step.automatic };
   switch (plan.step.kind) {
     case "verifying": {
-      const isStarted = isOver(resultOf(ctx, name, { kind: "start", op: plan.op }));
+      const isStarted = hasCommandEnded(findCommandResult(ctx, name, { kind: "start", op: plan.op }));
       return server.report.state === "stopped" && !server.isDamaged && !isStarted ? { kind: "start" } : null;
     }
     case "rebuilding": {
-      const isAnswered = isOver(resultOf(ctx, name, { kind: "rebuild", op: plan.op }));
+      const isAnswered = hasCommandEnded(findCommandResult(ctx, name, { kind: "rebuild", op: plan.op }));
       return upstream && !isAnswered ? { kind: "rebuild", upstream, fork: plan.step.fork, ...automatic } : null;
     }
     case "following": {
       if (!upstream) return null;
-      const isTried = resultOf(ctx, name, { kind: "follow", op: plan.op })?.outcome === "done";
+      const isTried = findCommandResult(ctx, name, { kind: "follow", op: plan.op })?.outcome === "done";
       const mustFollow = !followsAlready(ctx, name, { server, upstream }) || (!isTried && hasStoppedThread(server));
       return mustFollow ? { kind: "follow", upstream } : null;
     }
     case "provisioning": {
-      const source = upstreamAt(ctx, plan.step.source);
-      const isTold = isOver(resultOf(ctx, name, { kind: "provision", op: plan.op }));
+      const source = getUpstream(ctx, plan.step.source);
+      const isAnswered = hasCommandEnded(findCommandResult(ctx, name, { kind: "provision", op: plan.op }));
       const { fromBackup } = plan.step;
-      return source && !isTold
+      return source && !isAnswered
         ? { kind: "provision", upstream: source, ...automatic, ...(fromBackup && { fromBackup }) }
         : null;
     }
     case "restarting":
-      return isOver(resultOf(ctx, name, { kind: "restart", op: plan.op })) ? null : { kind: "restart" };
+      return hasCommandEnded(findCommandResult(ctx, name, { kind: "restart", op: plan.op }))
+        ? null
+        : { kind: "restart" };
     case "cancelling":
-      return isOver(resultOf(ctx, name, { kind: "cancel", op: plan.op })) ? null : { kind: "cancel" };
+      return hasCommandEnded(findCommandResult(ctx, name, { kind: "cancel", op: plan.op })) ? null : { kind: "cancel" };
   }
 }
 
@@ -237,13 +245,13 @@ function hasStoppedThread({ engine, receiver, health }: MemberServerReport): boo
 }
 
 /** The address from which replicas stream the running primary's log. */
-function livingUpstream(ctx: StepContext): Upstream | null {
-  const primary = livingPrimary(ctx);
-  return primary === null ? null : upstreamAt(ctx, primary);
+function primaryUpstream(ctx: StepContext): Upstream | null {
+  const primary = activePrimary(ctx);
+  return primary === null ? null : getUpstream(ctx, primary);
 }
 
 /** The address of a member's server; null until its agent has reported it. */
-function upstreamAt(ctx: StepContext, name: MemberName): Upstream | null {
+function getUpstream(ctx: StepContext, name: MemberName): Upstream | null {
   const { endpoint } = member(ctx, name);
   return endpoint && { member: name, ...endpoint };
 }
@@ -265,11 +273,11 @@ function openingGoal(ctx: StepContext, phase: PhaseOf<"reigning">, { report }: M
  */
 function fenceIfWritable(ctx: StepContext, name: MemberName, server: MemberServerReport): Goal | null {
   if (server.report.state !== "running" || !server.report.writable) return null;
-  if (server.phase === "observing" && !isOwedARelease(ctx, name)) return null;
+  if (server.phase === "observing" && !owesRelease(ctx, name)) return null;
   return { kind: "fence", patienceMs: 0 };
 }
 
-function isOwedARelease(ctx: StepContext, name: MemberName): boolean {
+function owesRelease(ctx: StepContext, name: MemberName): boolean {
   // Another manager may have promoted its server at the moment of an adoption. Spec: TRIAL-5
   if (isAdopting(ctx)) return true;
   const { reigns, phase } = ctx.durable;
@@ -296,7 +304,7 @@ function replicaGoal(
   const record = member(ctx, name);
   if (record.replicator !== undefined && isInRecovery(server.report) && phase.opened && !phase.isSuspected)
     return replicatorGoal(ctx, phase, name);
-  if (!phase.opened && !isFollowedEarly(ctx, name)) return null;
+  if (!phase.opened && !shouldFollowEarly(ctx, name)) return null;
   // A shunned replica keeps replicating, but is not repointed to a primary that it never followed.
   if ((record.role === "primary" && phase.opened) || record.state === "shunned" || isSetByOperator(record.reason))
     return null;
@@ -307,10 +315,10 @@ function replicaGoal(
     const isFrozen = receiver.state === "frozen" && receiver.op === phase.op;
     return isFrozen ? null : { kind: "freeze", proof: "revoked" };
   }
-  const upstream = upstreamAt(ctx, phase.primary);
+  const upstream = getUpstream(ctx, phase.primary);
   if (!upstream || followsAlready(ctx, name, { server, upstream }) || hasDiverged(ctx, name)) return null;
   if (isStillReading(ctx, name)) return null;
-  return wasToldOnce(ctx, name, upstream) ? null : { kind: "follow", upstream };
+  return wasRepointedInMaintenance(ctx, name, upstream) ? null : { kind: "follow", upstream };
 }
 
 /**
@@ -320,8 +328,10 @@ function replicaGoal(
  */
 function replicatorGoal(ctx: StepContext, { primary }: PhaseOf<"reigning">, name: MemberName): Goal | null {
   if (member(ctx, name).replicator === "offline")
-    return staysFrozen(ctx, name) || !isKnownToBeOut(ctx, name, primary) ? null : { kind: "freeze", proof: "asserted" };
-  const upstream = isStillReading(ctx, name) ? null : upstreamAt(ctx, primary);
+    return staysFrozen(ctx, name) || !isRemovalConfirmed(ctx, name, primary)
+      ? null
+      : { kind: "freeze", proof: "asserted" };
+  const upstream = isStillReading(ctx, name) ? null : getUpstream(ctx, primary);
   return upstream && { kind: "follow", upstream };
 }
 
@@ -330,20 +340,20 @@ function replicatorGoal(ctx: StepContext, { primary }: PhaseOf<"reigning">, name
  * receive the rest within milliseconds, and an older copy of its data directory would never be noticed (Spec: ID-14).
  */
 function isStillReading(ctx: StepContext, name: MemberName): boolean {
-  if (logTrouble(ctx, name) !== "log-unread") return false;
+  if (findLogProblem(ctx, name) !== "log-unread") return false;
   const stalledAt = ctx.live.hosts[name]?.stalledAt ?? ctx.live.at;
-  return ctx.live.at - stalledAt < READING_MS;
+  return ctx.live.at - stalledAt < READ_OWN_LOG_MS;
 }
 
 /**
  * Whether a replica was already repointed to this primary in MAINTENANCE. That is done only once per reign, so that
  * later changes by its operator are not undone. Spec: CHOOSE-9
  */
-function wasToldOnce(ctx: StepContext, name: MemberName, upstream: Upstream): boolean {
+function wasRepointedInMaintenance(ctx: StepContext, name: MemberName, upstream: Upstream): boolean {
   if (ctx.durable.policy !== "maintenance") return false;
   const last = ctx.durable.commands[name];
   const isSame = last?.kind === "follow" && sameUpstream(last.upstream, upstream);
-  return isSame && isOver(resultOf(ctx, name, { kind: "follow", op: operationOf(ctx, name) }));
+  return isSame && hasCommandEnded(findCommandResult(ctx, name, { kind: "follow", op: getCommandOp(ctx, name) }));
 }
 
 /** Whether a member streams from `upstream`, or keeps trying to at its present address. */
@@ -358,14 +368,14 @@ function followsAlready(
   if (health.unreached && !sameEndpoint(health.unreached, upstream)) return false;
   if (server.phase === "observing" || (receiver.state !== "streaming" && receiver.state !== "ended")) return false;
   if (receiver.upstream !== upstream.member) return false;
-  return receiver.state === "streaming" || !triesElsewhere(ctx, name, upstream);
+  return receiver.state === "streaming" || !triesOldAddress(ctx, name, upstream);
 }
 
 /**
  * Whether a member without a stream is trying an old address of its upstream. If its last command was `follow`, that
  * command shows the address. Otherwise this is assumed once the stream has been missing for `silentMs`. Spec: CHOOSE-9
  */
-function triesElsewhere(ctx: StepContext, name: MemberName, upstream: Upstream): boolean {
+function triesOldAddress(ctx: StepContext, name: MemberName, upstream: Upstream): boolean {
   const last = ctx.durable.commands[name];
   if (last?.kind === "follow")
     return last.upstream.member === upstream.member && !sameEndpoint(last.upstream, upstream);
@@ -380,16 +390,16 @@ function electingGoal(
   server: MemberServerReport,
 ): Goal | null {
   const isFrozen = server.receiver.state === "frozen" && server.receiver.op === phase.op;
-  if (ineligible(ctx, phase, name) !== null) {
-    if (mayKeepCopy(ctx, phase, { name, server }) && !isFrozen) return { kind: "freeze", proof: phase.proof };
+  if (whyIneligible(ctx, phase, name) !== null) {
+    if (promisesToDuplicate(ctx, phase, { name, server }) && !isFrozen) return { kind: "freeze", proof: phase.proof };
     return startingGoal(ctx, phase, name, server);
   }
-  if (phase.inquiry.kind === "asking") return askingGoal(ctx, phase, name);
+  if (phase.inquiry.kind === "asking") return upstreamCheckGoal(ctx, phase, name);
   if (phase.salvage.kind === "fetching") return fetchingGoal(ctx, phase, phase.salvage, name);
-  const source = catchUpFrom(ctx, phase, name);
+  const source = findCatchUpSource(ctx, phase, name);
   if (source !== null) return catchUpGoal(ctx, source, { name, server });
   if (isReceivingRest(ctx, phase, server)) return null;
-  const mayReceive = server.receiver.state === "streaming" && !hasWholeLog(ctx, phase, name);
+  const mayReceive = server.receiver.state === "streaming" && !hasCompleteLog(ctx, phase, name);
   const mustFreeze = freezeMode(phase) === "explicit" || mayReceive;
   return mustFreeze && !isFrozen ? { kind: "freeze", proof: phase.proof } : null;
 }
@@ -398,7 +408,7 @@ function electingGoal(
  * Whether this member's promise may keep one of the old primary's duplicate agents writing. The member is then frozen
  * although it cannot be elected, because a freeze ends its promises. Spec: ID-10
  */
-function mayKeepCopy(
+function promisesToDuplicate(
   ctx: StepContext,
   { deposed }: PhaseOf<"collecting">,
   { name, server }: { name: MemberName; server: MemberServerReport },
@@ -411,9 +421,10 @@ function mayKeepCopy(
  * Before any replica is frozen, each asks the old primary's server whether it accepts writes. A copy of the coordinator
  * may still be extending that lease, and a promotion would then create two writers. Spec: UPSTREAM-1
  */
-function askingGoal(ctx: StepContext, { deposed, op }: PhaseOf<"collecting">, name: MemberName): Goal | null {
-  const upstream = upstreamAt(ctx, deposed);
-  if (!upstream || name === deposed || isOver(resultOf(ctx, name, { kind: "ask-upstream", op }))) return null;
+function upstreamCheckGoal(ctx: StepContext, { deposed, op }: PhaseOf<"collecting">, name: MemberName): Goal | null {
+  const upstream = getUpstream(ctx, deposed);
+  if (!upstream || name === deposed || hasCommandEnded(findCommandResult(ctx, name, { kind: "ask-upstream", op })))
+    return null;
   return { kind: "ask-upstream", upstream };
 }
 
@@ -421,13 +432,13 @@ function askingGoal(ctx: StepContext, { deposed, op }: PhaseOf<"collecting">, na
  * Behind a lease firewall, replicas check the primary's server as soon as its lease is over. The check then runs during
  * the safety margin, and does not delay the failover. Spec: KERNEL-4
  */
-function earlyQuestion(
+function earlyUpstreamCheckGoal(
   ctx: StepContext,
   { primary }: PhaseOf<"reigning">,
   name: MemberName,
   server: MemberServerReport,
 ): Goal | null {
-  const upstream = mustAskEarly(ctx, name) && server.phase === "closed" ? upstreamAt(ctx, primary) : null;
+  const upstream = mustInquireEarly(ctx, name) && server.phase === "closed" ? getUpstream(ctx, primary) : null;
   return upstream && { kind: "ask-upstream", upstream };
 }
 
@@ -438,7 +449,7 @@ function fetchingGoal(
   { winner, from, until }: Extract<Salvage, { kind: "fetching" }>,
   name: MemberName,
 ): Goal | null {
-  if (name !== winner || isOver(resultOf(ctx, name, { kind: "fetch-tail", op }))) return null;
+  if (name !== winner || hasCommandEnded(findCommandResult(ctx, name, { kind: "fetch-tail", op }))) return null;
   return { kind: "fetch-tail", from, until };
 }
 
@@ -447,7 +458,7 @@ function catchUpGoal(
   source: MemberName,
   { name, server }: { name: MemberName; server: MemberServerReport },
 ): Goal | null {
-  const upstream = upstreamAt(ctx, source);
+  const upstream = getUpstream(ctx, source);
   return upstream && !followsAlready(ctx, name, { server, upstream }) ? { kind: "follow", upstream } : null;
 }
 
@@ -463,19 +474,19 @@ function startingGoal(
 ): Goal | null {
   const record = member(ctx, name);
   if (server.report.state !== "stopped" || server.isDamaged || isSetByOperator(record.reason)) return null;
-  if (isWanted(ctx, phase, name)) return { kind: "start" };
+  if (mustStartAtOnce(ctx, phase, name)) return { kind: "start" };
   if (record.reason.kind === "failed-over-to" || !mayRestart(ctx, name)) return null;
-  const isFormer = name === phase.deposed || record.role === "primary";
-  if (isFormer && !isFormerNeeded(ctx, phase)) return null;
-  return restartGoal(ctx, name, isFormer && endsTheWait(ctx, phase));
+  const isOldPrimary = name === phase.deposed || record.role === "primary";
+  if (isOldPrimary && !isOldPrimaryNeeded(ctx, phase)) return null;
+  return restartGoal(ctx, name, isOldPrimary && waitsForOldPrimary(ctx, phase));
 }
 
 /**
  * Whether an old primary must be started in addition to the replicas. It may have log that they lack, or be able to
  * open where they have failed.
  */
-function isFormerNeeded(ctx: StepContext, phase: PhaseOf<"collecting" | "vacant">): boolean {
-  if (endsTheWait(ctx, phase)) return true;
+function isOldPrimaryNeeded(ctx: StepContext, phase: PhaseOf<"collecting" | "vacant">): boolean {
+  if (waitsForOldPrimary(ctx, phase)) return true;
   const eligible = eligibleMembers(ctx, phase);
   const winners = eligible.filter((name) => mayWin(ctx, name, phase.kind === "collecting" ? phase : {}));
   // The members that may win have not caught up from another site within a whole `failoverMs`.
@@ -483,30 +494,30 @@ function isFormerNeeded(ctx: StepContext, phase: PhaseOf<"collecting" | "vacant"
     phase.kind === "collecting" &&
     phase.cause === "retry" &&
     phase.target === null &&
-    winners.some((name) => catchUpFrom(ctx, phase, name))
+    winners.some((name) => findCatchUpSource(ctx, phase, name))
   )
     return true;
   // The old primary's own log also replaces a missing read quorum.
   return (
-    candidatesOf(ctx, winners, null).every(({ hasFailed }) => hasFailed) || missingQuorums(ctx, eligible).length > 0
+    buildCandidates(ctx, winners, null).every(({ hasFailed }) => hasFailed) || missingQuorums(ctx, eligible).length > 0
   );
 }
 
 /** Whether the failover waits for an old primary, or for log that only an old primary has. */
-function endsTheWait(ctx: StepContext, phase: PhaseOf<"collecting" | "vacant">): boolean {
-  return phase.kind === "collecting" ? heldBackMs(ctx, phase) > 0 : HOLDS_MORE.has(phase.code);
+function waitsForOldPrimary(ctx: StepContext, phase: PhaseOf<"collecting" | "vacant">): boolean {
+  return phase.kind === "collecting" ? budgetDelayMs(ctx, phase) > 0 : CODES_NEEDING_OLD_PRIMARY.has(phase.code);
 }
 
-const HOLDS_MORE: ReadonlySet<AbortCode> = new Set(["loss-exceeds-limit", "members-awaited"]);
+const CODES_NEEDING_OLD_PRIMARY: ReadonlySet<AbortCode> = new Set(["loss-exceeds-limit", "members-awaited"]);
 
 /** Whether a member's server is started at once: an operator has chosen it, or an undone switch opens it again. */
-function isWanted(ctx: StepContext, phase: PhaseOf<"collecting" | "vacant">, name: MemberName): boolean {
+function mustStartAtOnce(ctx: StepContext, phase: PhaseOf<"collecting" | "vacant">, name: MemberName): boolean {
   const { plan, policy } = ctx.durable;
   if (phase.kind === "vacant") return phase.welcomed === name && policy === "automatic";
   // A server that its operator restarts by hand is left alone. It is started here only if an operator's command has
   // asked for it.
-  const isAskedFor = phase.cause === "operator-restart" && phase.byOperator;
-  if (phase.isForced || isAskedFor) return phase.target === name;
+  const isRequested = phase.cause === "operator-restart" && phase.byOperator;
+  if (phase.isForced || isRequested) return phase.target === name;
   return phase.cause === "switch-undone" && plan?.kind === "switch" && plan.primary === name;
 }
 
@@ -531,9 +542,9 @@ function restartGoal(ctx: StepContext, name: MemberName, isUrgent = false): Goal
   return ctx.live.at >= first.notBefore ? { kind: "start" } : null;
 }
 
-function noteRestart(ctx: StepContext, name: MemberName): void {
+function recordStartAttempt(ctx: StepContext, name: MemberName): void {
   const attempts = (ctx.live.restarts[name]?.attempts ?? 0) + 1;
-  const wait = Math.min(RESTART_FIRST_MS * 2 ** attempts, RESTART_LAST_MS);
+  const wait = Math.min(RESTART_FIRST_MS * 2 ** attempts, RESTART_MAX_MS);
   setRestart(ctx, name, { attempts, notBefore: ctx.live.at + wait });
 }
 
@@ -545,23 +556,23 @@ function setRestart(ctx: StepContext, name: MemberName, restart: { attempts: num
  * Returns the member's present command if it matches this goal, and otherwise issues a new one. Returns null while a
  * retry must wait.
  */
-function commandOf(ctx: StepContext, name: MemberName, goal: Goal): Command | null {
+function findOrIssueCommand(ctx: StepContext, name: MemberName, goal: Goal): Command | null {
   const known = ctx.durable.commands[name];
   const host = ctx.live.hosts[name];
-  if (known && carries(known, goal, ctx, name)) {
-    const isEnded = isOver(resultOf(ctx, name, known));
+  if (known && matchesGoal(known, goal, ctx, name)) {
+    const isEnded = hasCommandEnded(findCommandResult(ctx, name, known));
     const sentAt = host?.sent?.id === known.id ? host.sent.at : ctx.live.phaseAt;
     // A promotion is never issued twice: its epoch was attempted, and another attempt needs a new epoch. An `adopt` may
     // be, because a member that has refused it has attempted nothing.
     if (!isEnded || known.kind === "promote") return known;
-    const isPaced = goal.kind === "start" && resultOf(ctx, name, known)?.outcome !== "refused";
-    if (!isPaced && ctx.live.at - sentAt < RETRY_MS) return null;
+    const hasOwnBackoff = goal.kind === "start" && findCommandResult(ctx, name, known)?.outcome !== "refused";
+    if (!hasOwnBackoff && ctx.live.at - sentAt < RETRY_MS) return null;
   }
   return issue(ctx, name, goal);
 }
 
-function carries(command: Command, goal: Goal, ctx: StepContext, name: MemberName): boolean {
-  const op = operationOf(ctx, name);
+function matchesGoal(command: Command, goal: Goal, ctx: StepContext, name: MemberName): boolean {
+  const op = getCommandOp(ctx, name);
   if (command.kind !== goal.kind || command.op !== op || command.epoch !== ctx.durable.epoch) return false;
   if ("upstream" in command && "upstream" in goal) return sameUpstream(command.upstream, goal.upstream);
   return true;
@@ -576,17 +587,17 @@ function sameEndpoint(a: Endpoint, b: Endpoint): boolean {
 }
 
 /** The operation that a member's command belongs to: the plan's if the member is part of it, otherwise the phase's. */
-function operationOf(ctx: StepContext, name: MemberName): number {
+function getCommandOp(ctx: StepContext, name: MemberName): number {
   const { phase, plan, commands } = ctx.durable;
-  const ofPhase = phase.kind === "founding" ? 0 : phase.op;
+  const phaseOp = phase.kind === "founding" ? 0 : phase.op;
   const isPlanned = plan?.kind === "recover" ? plan.member === name : plan?.primary === name;
   // A member that has already had a command of this plan refuses lower operation numbers.
-  return plan && (isPlanned || commands[name]?.op === plan.op) ? Math.max(plan.op, ofPhase) : ofPhase;
+  return plan && (isPlanned || commands[name]?.op === plan.op) ? Math.max(plan.op, phaseOp) : phaseOp;
 }
 
 function issue(ctx: StepContext, name: MemberName, goal: Goal): Command {
-  const op = operationOf(ctx, name);
-  const deadlineMs = deadlineOf(ctx, goal);
+  const op = getCommandOp(ctx, name);
+  const deadlineMs = computeDeadlineMs(ctx, goal);
   // Each durable change raises the version, this one included. So no two commands of a dataservice share an id.
   const id = `${ctx.durable.version + 1}.${name}.${goal.kind}`;
   const command: Command = { ...goal, id, op, epoch: ctx.durable.epoch, deadlineMs };
@@ -598,7 +609,7 @@ function issue(ctx: StepContext, name: MemberName, goal: Goal): Command {
   return command;
 }
 
-function deadlineOf(ctx: StepContext, goal: Goal): number {
+function computeDeadlineMs(ctx: StepContext, goal: Goal): number {
   const { settings } = ctx.durable;
   switch (goal.kind) {
     case "promote":
@@ -608,7 +619,7 @@ function deadlineOf(ctx: StepContext, goal: Goal): number {
     case "shut":
       return blockForMs(settings);
     case "ask-upstream":
-      return ASK_UPSTREAM_MS;
+      return UPSTREAM_CHECK_TIMEOUT_MS;
     case "rebuild":
     case "provision":
       return settings.recoverMs;
@@ -638,13 +649,13 @@ function isDue(ctx: StepContext, poll: Poll, command: Command): boolean {
 }
 
 /** Reports each failed or refused command once, and resets the restart backoff of a server that is running. */
-function noteResults(ctx: StepContext, poll: Poll): void {
+function recordResults(ctx: StepContext, poll: Poll): void {
   const known = ctx.durable.commands[poll.host];
   for (const result of poll.results) {
     if (result.id !== known?.id || (result.outcome !== "failed" && result.outcome !== "refused")) continue;
     // A delayed replica's `follow` fails every few seconds for as long as the delay lasts, and a problem already
     // reports that.
-    if (known.kind === "follow" && result.code === "not-in-time" && awaitsDelay(ctx, poll.host)) continue;
+    if (known.kind === "follow" && result.code === "not-in-time" && isWaitingForDelay(ctx, poll.host)) continue;
     const { id, op, outcome, code, detail } = result;
     emitOnce(ctx, { kind: "command-result", member: poll.host, id, outcome, code, detail }, op);
   }

@@ -17,14 +17,14 @@ import { adoptionDeadline } from "../watch/adoption.ts";
  */
 export function nextDeadlineAt(state: ClusterState): number | null {
   let next = Infinity;
-  const consider = (moment: number | null): void => {
-    if (moment !== null && moment > state.live.at && moment < next) next = moment;
+  const consider = (deadline: number | null): void => {
+    if (deadline !== null && deadline > state.live.at && deadline < next) next = deadline;
   };
-  if (state.durable.confirmations) for (const moment of confirmationDeadlines(state)) consider(moment);
+  if (state.durable.confirmations) for (const deadline of confirmationDeadlines(state)) consider(deadline);
   if (!isDeciding(state)) return next === Infinity ? null : next;
   consider(phaseDeadline(state));
   consider(adoptionDeadline(state));
-  for (const moment of planned(state)) consider(moment);
+  for (const deadline of planDeadlines(state)) consider(deadline);
   consider(durabilityDeadline(state));
   consider(configDeadline(state));
   considerSilences(state, consider);
@@ -32,15 +32,15 @@ export function nextDeadlineAt(state: ClusterState): number | null {
   return next === Infinity ? null : next;
 }
 
-function planned(state: ClusterState): readonly number[] {
+function planDeadlines(state: ClusterState): readonly number[] {
   const { plan } = state.durable;
-  if (!plan) return NO_MOMENTS;
+  if (!plan) return NO_DEADLINES;
   return plan.kind === "switch" ? switchDeadlines(state, plan) : recoveryDeadlines(state);
 }
 
-const NO_MOMENTS: readonly number[] = [];
+const NO_DEADLINES: readonly number[] = [];
 
-function considerSilences(state: ClusterState, consider: (moment: number) => void): void {
+function considerSilences(state: ClusterState, consider: (deadline: number) => void): void {
   const { durable } = state;
   const { phase, electorate, settings } = durable;
   if (phase.kind === "reigning" && phase.opened) {

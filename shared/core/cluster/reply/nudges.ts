@@ -5,8 +5,8 @@
  */
 import type { Route } from "../../../domain/messages.ts";
 import type { HostName } from "../../../domain/names.ts";
-import { isSilent, livingPrimary, streamsFrom } from "../datasources.ts";
-import { isFollowedEarly } from "../failover/early-follow.ts";
+import { isSilent, activePrimary, streamsFrom } from "../datasources.ts";
+import { shouldFollowEarly } from "../failover/early-follow.ts";
 import { isDemoted } from "../operations/demotion.ts";
 import { isSavingSessions, unpreparedHosts } from "../operations/moving-sessions.ts";
 import { isAwaited } from "./poll-interval.ts";
@@ -26,15 +26,15 @@ export function nudgeTargets(ctx: StepContext, from: HostName, writersRoute: Wri
       ([name, host]) =>
         holdsUpOperation(ctx, host) ||
         unprepared.includes(name) ||
-        isRouteNews(host.writersRoute, writersRoute) ||
-        isAcknowledger(ctx, name) ||
+        hasRouteChanged(host.writersRoute, writersRoute) ||
+        isAwaitedAcknowledger(ctx, name) ||
         owesConfirmation(ctx, name),
     )
     .map(([name]) => name);
 }
 
 /** The part of the route for writers that a connector must learn at once. */
-export function writersRouteOf(route: Route | null): WritersRoute | null {
+export function toWritersRoute(route: Route | null): WritersRoute | null {
   return route?.service === "read-write" ? { hold: route.hold, target: route.target?.member ?? null } : null;
 }
 
@@ -50,16 +50,16 @@ function holdsUpOperation(ctx: StepContext, { poll }: LiveHost): boolean {
  * Whether a connector must hold clients, admit them, or use another primary. It needs no nudge for a lost primary,
  * which it notices by itself.
  */
-function isRouteNews(known: WritersRoute | null, now: WritersRoute | null): boolean {
+function hasRouteChanged(known: WritersRoute | null, now: WritersRoute | null): boolean {
   if (known === null || now === null) return false;
   if (now.hold) return !known.hold;
   return now.target !== null && (known.hold || known.target !== now.target);
 }
 
 /** Whether a replica has yet to stream from the new primary, whose commits may be waiting for it. */
-function isAcknowledger(ctx: StepContext, name: HostName): boolean {
-  if (isFollowedEarly(ctx, name)) return ctx.durable.commands[name]?.epoch !== ctx.durable.epoch;
-  const primary = livingPrimary(ctx);
+function isAwaitedAcknowledger(ctx: StepContext, name: HostName): boolean {
+  if (shouldFollowEarly(ctx, name)) return ctx.durable.commands[name]?.epoch !== ctx.durable.epoch;
+  const primary = activePrimary(ctx);
   const record = ctx.durable.members[name];
   if (ctx.durable.durability !== "sync" || primary === null || record?.role !== "replica") return false;
   return record.state === "online" && !streamsFrom(ctx, name, primary);

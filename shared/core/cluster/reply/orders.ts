@@ -10,15 +10,15 @@ import {
   isInRecovery,
 } from "../../../domain/messages.ts";
 import type { HostName, MemberName } from "../../../domain/names.ts";
-import { defectsOf } from "../defects.ts";
+import { listDefects } from "../defects.ts";
 import type { ClusterState, MemberRecord } from "../state.ts";
-import { isHeard, livingPrimary, isSilent } from "../datasources.ts";
+import { isReporting, activePrimary, isSilent } from "../datasources.ts";
 import type { StepContext } from "../context.ts";
-import { lsnOf, recordsEnd } from "../../../domain/position.ts";
+import { formatLsn, recordsEnd } from "../../../domain/position.ts";
 import { KNOWS_LOG_NEEDS, KNOWS_ORDERS, KNOWS_OWN_DATASOURCE, KNOWS_SITES } from "../../../domain/protocol-history.ts";
 import { syncState } from "../durability/sync-sets.ts";
-import { dataAgeMs, isSlowToAnswer, standsStill } from "../replication.ts";
-import { areApart } from "../sites.ts";
+import { dataAgeMs, isSlowToAnswer, isReplicationStalled } from "../replication.ts";
+import { areInDifferentSites } from "../sites.ts";
 
 /** The orders for a host's connector; null if there are none, or if its agent cannot read them. Spec: ROUTER-1, SITE-5 */
 export function ordersFor(state: StepContext, { host, connector, protocol }: Poll): ConnectorOrders | null {
@@ -38,7 +38,7 @@ export function ordersFor(state: StepContext, { host, connector, protocol }: Pol
 function secondChoices(ctx: StepContext, host: HostName): MemberName[] {
   const records = Object.values(ctx.durable.members);
   const avoided = records.filter((record) => isAvoided(ctx, record.name) && isReadable(ctx, record));
-  const isLocal = ({ name }: MemberRecord): boolean => !areApart(ctx, host, name);
+  const isLocal = ({ name }: MemberRecord): boolean => !areInDifferentSites(ctx, host, name);
   const mustLeaveSite =
     avoided.some(isLocal) && !records.some((record) => isLocal(record) && isFirstChoice(ctx, record));
   return records
@@ -47,11 +47,11 @@ function secondChoices(ctx: StepContext, host: HostName): MemberName[] {
 }
 
 function isAvoided(state: ClusterState, name: MemberName): boolean {
-  return defectsOf(state, name).some(({ readers }) => readers === "avoid");
+  return listDefects(state, name).some(({ readers }) => readers === "avoid");
 }
 
 function isFirstChoice(ctx: StepContext, record: MemberRecord): boolean {
-  return isReadable(ctx, record) && isHeard(ctx, record.name) && !isAvoided(ctx, record.name);
+  return isReadable(ctx, record) && isReporting(ctx, record.name) && !isAvoided(ctx, record.name);
 }
 
 /** Whether the sessions of a replica that an operator has shunned may still continue. Spec: ROUTER-2 */
@@ -66,15 +66,15 @@ export function isDraining({ live }: Pick<ClusterState, "live">, { state, drain,
  */
 export function logNeedsFor(ctx: StepContext, { host, protocol, server }: Poll): LogNeed[] | null {
   if (protocol < KNOWS_LOG_NEEDS || !server || ctx.durable.phase.kind === "founding") return null;
-  const primary = livingPrimary(ctx);
+  const primary = activePrimary(ctx);
   return Object.keys(ctx.durable.members)
     .filter((member) => member !== host)
     .map((member) => {
       const other = ctx.live.hosts[member]?.poll.server;
       // A member that streams needs no log before its position. A stalled member's slot is not advanced, because it may
       // have to discard the end of its own log.
-      const goesOn = primary !== null && (member === primary || other?.receiver.state === "streaming");
-      return { member, from: goesOn && isHeard(ctx, member) ? (other?.position?.lsn ?? null) : null };
+      const isStreaming = primary !== null && (member === primary || other?.receiver.state === "streaming");
+      return { member, from: isStreaming && isReporting(ctx, member) ? (other?.position?.lsn ?? null) : null };
     });
 }
 
@@ -88,9 +88,9 @@ export function ownDatasource(
 ): { datasource: OwnDatasource } | undefined {
   const record = ctx.durable.members[host];
   if (protocol < KNOWS_OWN_DATASOURCE || !server || !record) return undefined;
-  const primary = livingPrimary(ctx);
+  const primary = activePrimary(ctx);
   const end = primary === null ? null : (ctx.live.hosts[primary]?.poll.server?.position ?? null);
-  const primaryEnd = end && lsnOf(BigInt(recordsEnd(end)));
+  const primaryEnd = end && formatLsn(BigInt(recordsEnd(end)));
   const isSync = ctx.durable.durability === "sync" && syncState(ctx)?.members.includes(host) === true;
   // A load balancer has no notion of a second choice, so an avoided replica counts as unreadable while a better one
   // exists. Spec: DEFECT-4
@@ -120,7 +120,7 @@ export function isReadable(
   if (!isInRecovery(ctx.live.hosts[name]?.poll.server?.report) && !isSlowToAnswer(ctx, name)) return false;
   if ((dataAgeMs(ctx, name) ?? Infinity) > settings.maxLatencyMs) return false;
   // A replica that gives wrong results serves no readers, even if it is the last one. Spec: DEFECT-4
-  if (defectsOf(ctx, name).some(({ readers }) => readers === "none")) return false;
+  if (listDefects(ctx, name).some(({ readers }) => readers === "none")) return false;
   // Silence and stalls are checked here, because in MAINTENANCE the member's state does not show them.
-  return (isMissedInOutage ?? !isSilent(ctx, name)) && !standsStill(ctx, name);
+  return (isMissedInOutage ?? !isSilent(ctx, name)) && !isReplicationStalled(ctx, name);
 }

@@ -14,15 +14,15 @@ import { expiryAt } from "../lease/lease.ts";
 import { promisedUntil } from "../lease/promises.ts";
 import type { ClusterState, SwitchPlan } from "../state.ts";
 import { owesConfirmation } from "../confirmations.ts";
-import { areSessionsLeaving, isSavingSessions, movingLeftMs } from "../operations/moving-sessions.ts";
-import { awaitsProfile } from "../operations/alike-target.ts";
+import { areSessionsLeaving, isSavingSessions, remainingMoveMs } from "../operations/moving-sessions.ts";
+import { mustWaitForProfile } from "../operations/alike-target.ts";
 
 /** A command that no poll has listed for this long is not under way: it was lost, or its agent has restarted. */
-const ANSWER_MS = 1_000;
+const COMMAND_LOST_MS = 1_000;
 /** How long after the primary the other members poll. */
 const WITNESS_LAG_MS = 150;
 /** Hosts that an operation does not wait for poll at this multiple of `pollInOperationMs`. */
-const ALERT_PACES = 5;
+const ALERT_INTERVAL_FACTOR = 5;
 /** After its stream broke, a replica polls faster for this long: a failover may be near. */
 const STALL_WATCH_MS = 10_000;
 /**
@@ -38,21 +38,21 @@ const MAX_AWAITED_POLLS = 500;
 const MAX_OTHER_POLLS = 400;
 
 /** Milliseconds until the sender of `poll` must poll again, at the latest at the next deadline. Spec: POLL-7 */
-export function paceOf(state: ClusterState, poll: Poll): number {
+export function computeNextPollMs(state: ClusterState, poll: Poll): number {
   const { settings, members, identities } = state.durable;
   const { pollInOperationMs } = settings;
   const pollMs = restingPollMs(state);
   if (!isDeciding(state)) return pollMs;
-  if (isAwaited(state, poll)) return Math.max(pollInOperationMs, sharedPace(members, MAX_AWAITED_POLLS));
+  if (isAwaited(state, poll)) return Math.max(pollInOperationMs, sharedIntervalMs(members, MAX_AWAITED_POLLS));
   const deadline = nextDeadlineAt(state);
-  const untilThen = deadline === null ? pollMs : deadline - state.live.at;
-  const alertPace = Math.max(
-    ALERT_PACES * pollInOperationMs,
-    sharedPace(identities, MAX_OTHER_POLLS),
-    movingLeftMs(state),
+  const untilDeadlineMs = deadline === null ? pollMs : deadline - state.live.at;
+  const alertIntervalMs = Math.max(
+    ALERT_INTERVAL_FACTOR * pollInOperationMs,
+    sharedIntervalMs(identities, MAX_OTHER_POLLS),
+    remainingMoveMs(state),
   );
-  const pace = isOnTheAlert(state, poll) ? Math.min(pollMs, alertPace) : pollMs;
-  return Math.max(pollInOperationMs, Math.min(pace, Math.ceil(untilThen), untilRenewalMs(state, poll)));
+  const intervalMs = shouldPollFaster(state, poll) ? Math.min(pollMs, alertIntervalMs) : pollMs;
+  return Math.max(pollInOperationMs, Math.min(intervalMs, Math.ceil(untilDeadlineMs), untilRenewalMs(state, poll)));
 }
 
 /**
@@ -67,9 +67,9 @@ function untilRenewalMs({ durable: { settings }, lease, live }: ClusterState, { 
   return live.at < dueAt + 2 * WITNESS_LAG_MS ? Math.ceil(Math.max(0, dueAt - live.at)) + WITNESS_LAG_MS : Infinity;
 }
 
-/** The poll interval at which these hosts together send `mostPolls` polls a second. */
-function sharedPace(hosts: Record<HostName, unknown>, mostPolls: number): number {
-  return Math.ceil((Object.keys(hosts).length * 1_000) / mostPolls);
+/** The poll interval at which these hosts together send `maxPollsPerSecond` polls a second. */
+function sharedIntervalMs(hosts: Record<HostName, unknown>, maxPollsPerSecond: number): number {
+  return Math.ceil((Object.keys(hosts).length * 1_000) / maxPollsPerSecond);
 }
 
 /**
@@ -106,7 +106,7 @@ export function isAwaited(state: ClusterState, poll: Poll): boolean {
       if (!phase.opened) return phase.primary === poll.host;
       if (expiry !== null && state.live.at >= expiry) return true;
       if (phase.isSuspected) return phase.primary !== poll.host;
-      if (awaitsProfile(state, poll.host)) return true;
+      if (mustWaitForProfile(state, poll.host)) return true;
       if (plan?.kind === "switch") return isAwaitedBySwitch(state, plan, poll);
       return plan?.kind === "recover" && plan.member === poll.host && !isCopying(state, poll);
   }
@@ -117,7 +117,7 @@ function isAwaitedBySwitch(state: ClusterState, { step, primary, target }: Switc
     case "settling":
       return host === primary && !areSessionsLeaving(state);
     case "returning":
-      return host === primary && movingLeftMs(state) === 0;
+      return host === primary && remainingMoveMs(state) === 0;
     case "preparing":
       return host === primary && !isSavingSessions(state);
     case "holding":
@@ -136,7 +136,7 @@ function hasCommandUnderWay({ durable, live }: ClusterState, { host, results }: 
   const result = results.find(({ id }) => id === command.id);
   if (result) return result.outcome === "accepted";
   const sent = live.hosts[host]?.sent;
-  return sent?.id === command.id && live.at - sent.at < ANSWER_MS;
+  return sent?.id === command.id && live.at - sent.at < COMMAND_LOST_MS;
 }
 
 /** Whether this host rebuilds its data directory. That can take hours, and its agent polls by itself when it is done. */
@@ -146,7 +146,7 @@ function isCopying({ durable: { plan } }: ClusterState, { host }: Poll): boolean
 }
 
 /** Whether an operation that involves this host is under way, or may be near. */
-function isOnTheAlert(state: ClusterState, poll: Poll): boolean {
+function shouldPollFaster(state: ClusterState, poll: Poll): boolean {
   if (owesConfirmation(state, poll.host)) return true;
   if (isCopying(state, poll)) return false;
   const { durable, live } = state;

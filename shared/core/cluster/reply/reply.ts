@@ -6,30 +6,37 @@ import {
   type Poll,
   type Route,
   type Upstream,
-  paddingOf,
+  pickPadding,
 } from "../../../domain/messages.ts";
 import type { HostName, MemberName } from "../../../domain/names.ts";
 import { KNOWS_AGES, KNOWS_INSTALLATIONS, KNOWS_ORDERS, KNOWS_WATCH } from "../../../domain/protocol-history.ts";
 import { expiryWaitMs } from "../../../domain/settings.ts";
-import { nudgeTargets, writersRouteOf } from "./nudges.ts";
+import { nudgeTargets, toWritersRoute } from "./nudges.ts";
 import { commandsFor, isPromotion } from "./commands.ts";
-import { grant, grantedMs, hasNoExpiry, isThirdUsed, issueNonce, longestRight } from "../lease/lease.ts";
+import {
+  recordGrant,
+  nextLeaseMs,
+  hasNoExpiry,
+  isLeaseRunningLow,
+  issueNonce,
+  longestValidity,
+} from "../lease/lease.ts";
 import { longPromisesFor } from "../lease/promises.ts";
-import { paceOf } from "./poll-interval.ts";
+import { computeNextPollMs } from "./poll-interval.ts";
 import { isDraining, ordersFor, logNeedsFor, isReadable, ownDatasource } from "./orders.ts";
 import { isDeciding } from "../identity/installation.ts";
 import { coordinatorsFor } from "../identity/standby.ts";
 import { isGrantedElsewhere } from "../lease/relocated-agents.ts";
-import { isHolder, isRestoring, voucherOf } from "../voucher.ts";
+import { isLeaseHolder, isRestoring, buildVoucher } from "../voucher.ts";
 import type { LeaseRecord, Phase, ReplyBody } from "../state.ts";
-import { inheritanceOf, preparationOf } from "../operations/moving-sessions.ts";
+import { buildInherits, buildSessionPreparation } from "../operations/moving-sessions.ts";
 import { isHolding, isUndoable } from "../operations/switchover.ts";
-import { divergenceOf } from "../errant.ts";
+import { buildDivergence } from "../errant.ts";
 import { barredFor, isBarred } from "../identity/barred-hosts.ts";
 import { reachOrdersFor } from "../reach.ts";
-import { hearingForMs, hearsNobody, isSilent } from "../datasources.ts";
+import { reachableForMs, isNoMemberReporting, isSilent } from "../datasources.ts";
 import { mayStop } from "../requests/host-order.ts";
-import { syncFor } from "../durability/sync-sets.ts";
+import { syncSetForReply } from "../durability/sync-sets.ts";
 import { member, newContext, setHost, type StepContext } from "../context.ts";
 import { jobOrders } from "../jobs/jobs.ts";
 import { configOrder } from "../config/orders.ts";
@@ -54,13 +61,13 @@ function watchedReply(ctx: StepContext, poll: Poll): ReplyBody {
   const decides = isDeciding(ctx);
   const { number } = ctx.durable.installation;
   const [orders, coordinators] = [ordersFor(ctx, poll), coordinatorsFor(ctx, poll)];
-  const seen = newContext(asIfManaged(ctx));
-  const own = decides ? ownDatasource(seen, poll)?.datasource : undefined;
+  const asManaged = newContext(asIfManaged(ctx));
+  const own = decides ? ownDatasource(asManaged, poll)?.datasource : undefined;
   const check = jobOrders(ctx, poll)?.jobs.check;
   const { live, nonce } = issueNonce(ctx.live, poll.host, ctx.lease?.serial ?? 0);
   ctx.live = live;
   const { epoch, version, policy, policyVersion, settings } = ctx.durable;
-  const shut: Route[] = [
+  const closedRoutes: Route[] = [
     { service: "read-write", epoch, target: null, hold: false, validMs: 0 },
     { service: "read-only", epoch, targets: [], maxLatencyMs: settings.maxLatencyMs, validMs: settings.ttlMs },
   ];
@@ -69,8 +76,8 @@ function watchedReply(ctx: StepContext, poll: Poll): ReplyBody {
     answersSeq: poll.seq,
     nonce,
     version,
-    voucher: voucherOf(ctx.durable),
-    nextPollMs: paceOf(ctx, poll),
+    voucher: buildVoucher(ctx.durable),
+    nextPollMs: computeNextPollMs(ctx, poll),
     policy,
     policyVersion,
     lease: null,
@@ -78,7 +85,7 @@ function watchedReply(ctx: StepContext, poll: Poll): ReplyBody {
     commands: [],
     sync: null,
     // A restored coordinator may have forgotten an adoption, and must not close a route that connectors still use.
-    routes: poll.connector && decides && !isRestoring(ctx) ? shut : [],
+    routes: poll.connector && decides && !isRestoring(ctx) ? closedRoutes : [],
     ...(poll.protocol >= KNOWS_WATCH && !isRestoring(ctx) && { watched: true }),
     ...(own && { datasource: { ...own, isReadable: false } }),
     ...(number > 0 && poll.protocol >= KNOWS_INSTALLATIONS && { installation: { number, decides } }),
@@ -86,11 +93,11 @@ function watchedReply(ctx: StepContext, poll: Poll): ReplyBody {
     ...(orders && { connector: orders }),
     ...(check !== undefined && { jobs: { check } }),
     ...(mayStop(ctx, poll.host) && { mayStop: true }),
-    ...reachOrdersFor(seen, poll.host),
-    ...barredFor(seen, poll),
+    ...reachOrdersFor(asManaged, poll.host),
+    ...barredFor(asManaged, poll),
     ...profileOrder(ctx, poll),
     call: [],
-    peers: peersOf(ctx, poll.host),
+    peers: listPeers(ctx, poll.host),
   };
 }
 
@@ -98,13 +105,13 @@ function fullReply(ctx: StepContext, poll: Poll): ReplyBody {
   const decides = isDeciding(ctx);
   const { commands, lease, leaseEndedEpoch, sync, logNeeds, writers } = decides ? decide(ctx, poll) : NOTHING_DECIDED;
   const { number } = ctx.durable.installation;
-  const writersRoute = writersRouteOf(writers);
+  const writersRoute = toWritersRoute(writers);
   const orders = ordersFor(ctx, poll);
   const coordinators = coordinatorsFor(ctx, poll);
   const call = nudgeTargets(ctx, poll.host, writersRoute);
   if (poll.connector) setHost(ctx, poll.host, { writersRoute });
   const { live, nonce } = issueNonce(ctx.live, poll.host, ctx.lease?.serial ?? 0);
-  const routes = poll.connector && decides ? routesOf(ctx, writers, poll) : [];
+  const routes = poll.connector && decides ? buildRoutes(ctx, writers, poll) : [];
   const isRouteless = poll.connector !== null && !routes.some(({ service }) => service === "read-only");
   ctx.live = isRouteless ? { ...live, routelessNonce: live.nonceCounter } : live;
   if (leaseEndedEpoch !== null) ctx.confirm = true;
@@ -114,8 +121,8 @@ function fullReply(ctx: StepContext, poll: Poll): ReplyBody {
     answersSeq: poll.seq,
     nonce,
     version: ctx.durable.version,
-    voucher: voucherOf(ctx.durable),
-    nextPollMs: paceOf(ctx, poll),
+    voucher: buildVoucher(ctx.durable),
+    nextPollMs: computeNextPollMs(ctx, poll),
     policy: ctx.durable.policy,
     policyVersion: ctx.durable.policyVersion,
     lease,
@@ -125,7 +132,7 @@ function fullReply(ctx: StepContext, poll: Poll): ReplyBody {
     ...(logNeeds && { logNeeds }),
     ...(decides && ownDatasource(ctx, poll)),
     ...(decides && longPromisesFor(ctx, poll)),
-    ...(decides && divergenceOf(ctx, poll)),
+    ...(decides && buildDivergence(ctx, poll)),
     ...(number > 0 && poll.protocol >= KNOWS_INSTALLATIONS && { installation: { number, decides } }),
     ...(coordinators && { coordinators }),
     routes,
@@ -137,11 +144,11 @@ function fullReply(ctx: StepContext, poll: Poll): ReplyBody {
     ...barredFor(ctx, poll),
     ...profileOrder(ctx, poll),
     call,
-    peers: peersOf(ctx, poll.host),
+    peers: listPeers(ctx, poll.host),
   };
 }
 
-type Decided = Pick<ReplyBody, "commands" | "lease" | "leaseEndedEpoch" | "sync"> & {
+type ReplyDecisions = Pick<ReplyBody, "commands" | "lease" | "leaseEndedEpoch" | "sync"> & {
   logNeeds: LogNeed[] | null;
   writers: Route | null;
 };
@@ -150,7 +157,7 @@ type Decided = Pick<ReplyBody, "commands" | "lease" | "leaseEndedEpoch" | "sync"
  * Nothing is granted or commanded until a takeover is confirmed, because another coordinator may still be counting the
  * lease. Spec: ONE-3
  */
-const NOTHING_DECIDED: Decided = {
+const NOTHING_DECIDED: ReplyDecisions = {
   commands: [],
   lease: null,
   leaseEndedEpoch: null,
@@ -159,8 +166,8 @@ const NOTHING_DECIDED: Decided = {
   writers: null,
 };
 
-function decide(ctx: StepContext, poll: Poll): Decided {
-  if (isRestoring(ctx)) return leaveAsItIs(ctx, poll);
+function decide(ctx: StepContext, poll: Poll): ReplyDecisions {
+  if (isRestoring(ctx)) return decideWhileRestoring(ctx, poll);
   const commands = commandsFor(ctx, poll);
   return {
     commands,
@@ -168,7 +175,7 @@ function decide(ctx: StepContext, poll: Poll): Decided {
     leaseEndedEpoch: endedEpoch(ctx, poll),
     // Sending the set needs no write. It was stored when it was assigned, and its version is unique, so a replaced
     // coordinator can only repeat it.
-    sync: syncFor(ctx, poll.host),
+    sync: syncSetForReply(ctx, poll.host),
     logNeeds: logNeedsFor(ctx, poll),
     writers: readWriteRoute(ctx),
   };
@@ -178,8 +185,8 @@ function decide(ctx: StepContext, poll: Poll): Decided {
  * A restored coordinator's state is outdated, so it gives no commands and ends no reign. It only extends the lease of
  * the newest epoch's holder, so that a healthy primary keeps serving. Spec: ID-9
  */
-function leaveAsItIs(ctx: StepContext, poll: Poll): Decided {
-  const lease = isHolder(ctx, poll) ? grantLease(ctx, poll, false) : null;
+function decideWhileRestoring(ctx: StepContext, poll: Poll): ReplyDecisions {
+  const lease = isLeaseHolder(ctx, poll) ? grantLease(ctx, poll, false) : null;
   const writers = readWriteRoute(ctx);
   // Outdated state must not close a route that connectors still use.
   const isProof = writers?.service === "read-write" && writers.validMs > 0;
@@ -196,19 +203,19 @@ function grantLease(ctx: StepContext, poll: Poll, promotes: boolean): Lease | nu
   if (phase.kind !== "reigning" || phase.primary !== poll.host || !poll.server) return null;
   // The agent at the new location may be a copy, and the original may still be writing in this epoch.
   if (isGrantedElsewhere(ctx, phase.epoch, poll.place)) return null;
-  const extends_ =
+  const isExtension =
     phase.opened && poll.attempted === phase.epoch && poll.server.phase === "open" && isExtensionDue(ctx, poll);
   // The lease is also extended while the server opens: a slow promotion must not outlast it.
-  const opening =
-    !phase.opened && poll.attempted === phase.epoch && poll.leaseRemainingMs !== null && isThirdUsed(ctx, poll);
-  if (!promotes && !extends_ && !opening) return null;
-  const ttlMs = grantedMs(ctx, poll);
+  const isOpening =
+    !phase.opened && poll.attempted === phase.epoch && poll.leaseRemainingMs !== null && isLeaseRunningLow(ctx, poll);
+  if (!promotes && !isExtension && !isOpening) return null;
+  const ttlMs = nextLeaseMs(ctx, poll);
   const position = phase.opened ? poll.server.position : (ctx.lease?.position ?? null);
   const fenceMs = Math.max(poll.fenceMs, ctx.durable.settings.fenceMs);
   const { hasLeaseDoor, place, machine } = poll;
-  const log = { position, ...paddingOf(phase.opened ? poll.server.health : ctx.lease) };
-  const right = longestRight(ctx, poll);
-  grant(ctx, poll, {
+  const log = { position, ...pickPadding(phase.opened ? poll.server.health : ctx.lease) };
+  const right = longestValidity(ctx, poll);
+  recordGrant(ctx, poll, {
     member: poll.host,
     epoch: phase.epoch,
     ...right,
@@ -235,7 +242,7 @@ function grantLease(ctx: StepContext, poll: Poll, promotes: boolean): Lease | nu
  * the wait for the expiry depends on that firewall. Spec: KERNEL-4
  */
 function isExtensionDue(ctx: StepContext, poll: Poll): boolean {
-  return isThirdUsed(ctx, poll) || ctx.lease?.hasLeaseDoor !== poll.hasLeaseDoor;
+  return isLeaseRunningLow(ctx, poll) || ctx.lease?.hasLeaseDoor !== poll.hasLeaseDoor;
 }
 
 /**
@@ -262,8 +269,8 @@ function readWriteRoute(ctx: StepContext): Route | null {
   const isSwitching = durable.plan?.kind === "switch" && isHolding(durable.plan.step);
   const hold = isSwitching || isStopping(ctx, phase);
   const closed: Route = { service: "read-write", epoch, target: null, hold, validMs: 0 };
-  const isReigned = phase.kind === "reigning" && phase.opened && ctx.lease?.epoch === epoch;
-  if (!isReigned || !ctx.lease) return closed;
+  const hasOpenPrimary = phase.kind === "reigning" && phase.opened && ctx.lease?.epoch === epoch;
+  if (!hasOpenPrimary || !ctx.lease) return closed;
   // A barred primary gets no clients, because an operator has revoked its token. Spec: TOKEN-5
   if (isBarred(ctx, phase.primary)) return closed;
   const { endpoint } = member(ctx, phase.primary);
@@ -301,39 +308,41 @@ function isHolderOpen({ live }: StepContext, holder: MemberName): boolean {
 function provenForMs(ctx: StepContext, holder: MemberName, lease: LeaseRecord): number | null {
   const ttlMs = Math.min(lease.ttlMs, ctx.durable.settings.ttlMs);
   const { at, leaseAt, hosts } = ctx.live;
-  const heard = hosts[holder];
-  if (!heard) return null;
-  if (heard.poll.server?.phase !== "open") return 0;
+  const host = hosts[holder];
+  if (!host) return null;
+  if (host.poll.server?.phase !== "open") return 0;
   if (hasNoExpiry(ctx)) return ttlMs;
   const isInherited = leaseAt === 0;
-  const leftMs = isInherited ? heard.handledAt + (heard.poll.leaseRemainingMs ?? 0) - at : leaseAt + lease.ttlMs - at;
+  const leftMs = isInherited ? host.handledAt + (host.poll.leaseRemainingMs ?? 0) - at : leaseAt + lease.ttlMs - at;
   return Math.floor(Math.min(leftMs, ttlMs));
 }
 
 /** The connectors' routes. An unknown route is left out, so that the previous one stays valid until it expires. */
-function routesOf(ctx: StepContext, writers: Route | null, { protocol }: Poll): Route[] {
+function buildRoutes(ctx: StepContext, writers: Route | null, { protocol }: Poll): Route[] {
   const readOnly = isReaderUnheard(ctx) ? null : readOnlyRoute(ctx, protocol);
-  return [protocol >= KNOWS_AGES ? dated(ctx, writers, protocol) : writers, readOnly].filter((route) => route !== null);
+  return [protocol >= KNOWS_AGES ? withRouteDetails(ctx, writers, protocol) : writers, readOnly].filter(
+    (route) => route !== null,
+  );
 }
 
 /**
  * Adds to a route for writers the age of the primary's last poll, and what kept sessions need. A connector that has
  * found the server down uses the age to ignore routes that are based on an earlier poll. Spec: DOOR-7, KEEP-2
  */
-function dated(ctx: StepContext, route: Route | null, protocol: number): Route | null {
+function withRouteDetails(ctx: StepContext, route: Route | null, protocol: number): Route | null {
   if (route?.service !== "read-write" || route.target === null) return route;
   const {
     live,
     durable: { plan },
   } = ctx;
-  const isLeft =
+  const isBeingLeft =
     plan?.kind === "switch" && plan.primary === route.target.member && isUndoable(plan.step) && isHolding(plan.step);
   return {
     ...route,
     heardMsAgo: Math.ceil(live.at - (live.hosts[route.target.member]?.handledAt ?? 0)),
-    ...(isLeft && { switchTo: plan.target }),
-    ...preparationOf(ctx, protocol),
-    ...inheritanceOf(ctx, route),
+    ...(isBeingLeft && { switchTo: plan.target }),
+    ...buildSessionPreparation(ctx, protocol),
+    ...buildInherits(ctx, route),
   };
 }
 
@@ -343,10 +352,10 @@ function dated(ctx: StepContext, route: Route | null, protocol: number): Route |
  */
 function isReaderUnheard(ctx: StepContext): boolean {
   const { durable, live } = ctx;
-  if (hearingForMs(ctx) >= durable.settings.silentMs) return false;
+  if (reachableForMs(ctx) >= durable.settings.silentMs) return false;
   return Object.values(durable.members).some(({ name, role, state, isMissedInOutage }) =>
     isMissedInOutage
-      ? !live.hosts[name] || hearsNobody(ctx)
+      ? !live.hosts[name] || isNoMemberReporting(ctx)
       : role === "replica" && state === "online" && !live.hosts[name],
   );
 }
@@ -369,7 +378,7 @@ function readOnlyRoute(ctx: StepContext, protocol: number): Route {
 }
 
 /** The other agents that are not silent and have a peer channel. */
-function peersOf(ctx: StepContext, name: HostName): Peer[] {
+function listPeers(ctx: StepContext, name: HostName): Peer[] {
   const peers: Peer[] = [];
   for (const [host, { poll }] of Object.entries(ctx.live.hosts)) {
     if (host !== name && poll.peer && !isSilent(ctx, host)) peers.push({ host, endpoint: poll.peer });

@@ -1,13 +1,18 @@
 /** Operators' commands before a dataservice is bootstrapped, and the view of what blocks its bootstrap. */
 import { isInRecovery } from "../../../domain/messages.ts";
 import type { MemberName } from "../../../domain/names.ts";
-import { type Answer, type CommandOptions, refused, setAtOnce } from "../responses.ts";
-import { forgetReports, hasDuplicateAgent, refusedAsDuplicate, settleDuplicate } from "../identity/duplicate-agents.ts";
-import { bootstrapFacts, judgeBootstrap } from "../failover/bootstrap.ts";
-import type { BootstrapObstacle } from "../events.ts";
+import { type ClusterResponse, type CommandOptions, refused, setAtOnce } from "../responses.ts";
+import {
+  forgetReports,
+  hasDuplicateAgent,
+  refusedAsDuplicate,
+  resolveDuplicate,
+} from "../identity/duplicate-agents.ts";
+import { bootstrapFacts, evaluateBootstrap } from "../failover/bootstrap.ts";
+import type { BootstrapBlocker } from "../events.ts";
 import type { ClusterState, OperatorRequest, PhaseOf } from "../state.ts";
 import { type StepContext, emit, setIdentity, setMember, setPhase, setState } from "../context.ts";
-import { ownDurabilityOf } from "../own-durability.ts";
+import { findOwnDurability } from "../own-durability.ts";
 import { planDurability } from "../watch/adoption.ts";
 import { BOOTSTRAP_PROBLEMS } from "../../../domain/problems/dataservice.ts";
 
@@ -15,24 +20,25 @@ import { BOOTSTRAP_PROBLEMS } from "../../../domain/problems/dataservice.ts";
  * Before the bootstrap, an operator can only name another first primary, readmit an agent that has lost its state, or
  * keep the durability that the servers already have. Spec: FOUND-8
  */
-export function beforeBootstrap(
+export function handleBeforeBootstrap(
   ctx: StepContext,
   phase: PhaseOf<"founding">,
   request: OperatorRequest,
-  how: CommandOptions,
-): Answer {
-  if (request.kind === "failover" && request.to !== null) return nameFirst(ctx, phase, { primary: request.to, how });
+  options: CommandOptions,
+): ClusterResponse {
+  if (request.kind === "failover" && request.to !== null)
+    return setFirstPrimary(ctx, phase, { primary: request.to, how: options });
   const { dataservice, members } = ctx.durable;
-  if (request.kind === "set-durability" && Object.keys(members).some((name) => ownDurabilityOf(ctx, name) !== null))
-    return planDurability(ctx, request.sync, how.tell);
+  if (request.kind === "set-durability" && Object.keys(members).some((name) => findOwnDurability(ctx, name) !== null))
+    return planDurability(ctx, request.sync, options.logRequest);
   if (request.kind === "datasource-recover") {
     const { member } = request;
-    if (how.force) return forgetAgent(ctx, member, how);
+    if (options.force) return forgetAgent(ctx, member, options);
     if (hasDuplicateAgent(ctx, member)) return refusedAsDuplicate(ctx, member);
   }
   return refused(
     "not-founded",
-    `dataservice '${dataservice}' is not bootstrapped yet: ${bootstrapOf(ctx, phase).detail}`,
+    `dataservice '${dataservice}' is not bootstrapped yet: ${bootstrapView(ctx, phase).detail}`,
   );
 }
 
@@ -40,11 +46,11 @@ export function beforeBootstrap(
  * Names another first primary. The server named before is usually a primary already, and its owner may start it
  * writable again, which would give two. So this needs force, unless that server is seen in recovery.
  */
-function nameFirst(
+function setFirstPrimary(
   ctx: StepContext,
   { primary: before }: PhaseOf<"founding">,
-  { primary, how: { force, tell } }: { primary: MemberName; how: CommandOptions },
-): Answer {
+  { primary, how: { force, logRequest } }: { primary: MemberName; how: CommandOptions },
+): ClusterResponse {
   const report = ctx.live.hosts[before]?.poll.server?.report;
   if (primary !== before && !isInRecovery(report) && !force) {
     return refused(
@@ -52,7 +58,7 @@ function nameFirst(
       `the server of '${before}@${ctx.durable.dataservice}' is not seen to be in recovery: it may accept writes if restarted. Stop it permanently, then \`set force true\` and \`failover to ${primary}\``,
     );
   }
-  tell();
+  logRequest();
   return setAtOnce(ctx, "failover", (op) => {
     for (const { name, role: from } of Object.values(ctx.durable.members)) {
       const to = name === primary ? "primary" : "replica";
@@ -68,10 +74,10 @@ function nameFirst(
  * Accepts the next agent that has this member's token. That is safe before the bootstrap, because there is no reign or
  * promise that it could have forgotten.
  */
-function forgetAgent(ctx: StepContext, name: MemberName, { tell }: CommandOptions): Answer {
-  tell();
+function forgetAgent(ctx: StepContext, name: MemberName, { logRequest }: CommandOptions): ClusterResponse {
+  logRequest();
   return setAtOnce(ctx, "datasource-recover", () => {
-    if (hasDuplicateAgent(ctx, name)) settleDuplicate(ctx, name);
+    if (hasDuplicateAgent(ctx, name)) resolveDuplicate(ctx, name);
     setState(ctx, name, "offline", { kind: "none" });
     setIdentity(ctx, name, { startCount: 0, incarnation: null, place: null, systemId: null });
     forgetReports(ctx, name);
@@ -82,17 +88,17 @@ export interface BootstrapView {
   /** The members whose agents have not reported recently, or never have. */
   waitsFor: MemberName[];
   /** What prevents the bootstrap although all have reported, and the members concerned. */
-  obstacle: BootstrapObstacle | null;
+  obstacle: BootstrapBlocker | null;
   members: MemberName[];
   /** The same as a sentence, with the remedy. */
   detail: string;
 }
 
 /** Describes what keeps the dataservice from being bootstrapped, for the status and for refusals. Spec: FOUND-8 */
-export function bootstrapOf(state: ClusterState, phase: PhaseOf<"founding">): BootstrapView {
-  const verdict = judgeBootstrap(state, phase);
-  const waitsFor = verdict.kind === "waiting" ? verdict.missing : [];
-  const { why: obstacle, members } = verdict.kind === "blocked" ? verdict : { why: null, members: [] };
+export function bootstrapView(state: ClusterState, phase: PhaseOf<"founding">): BootstrapView {
+  const status = evaluateBootstrap(state, phase);
+  const waitsFor = status.kind === "waiting" ? status.missing : [];
+  const { why: obstacle, members } = status.kind === "blocked" ? status : { why: null, members: [] };
   const facts = bootstrapFacts(state, phase.primary, [...waitsFor, ...members]);
   return { waitsFor, obstacle, members, detail: BOOTSTRAP_PROBLEMS[obstacle ?? "not-founded"].why(facts) };
 }

@@ -1,8 +1,8 @@
 /** The operator's command to cancel the operation under way. */
-import { type Answer, noPrimary, refused } from "../responses.ts";
-import { livingPrimary } from "../datasources.ts";
-import { abort } from "../failover/abort.ts";
-import { startingHolder } from "../failover/at-work.ts";
+import { type ClusterResponse, refuseNoPrimary, refused } from "../responses.ts";
+import { activePrimary } from "../datasources.ts";
+import { abortElection } from "../failover/abort.ts";
+import { startingOldPrimary } from "../failover/at-work.ts";
 import { unattendedCopy, AGENT_TOO_OLD, isOldAgent } from "../operations/copies.ts";
 import { cancelRecovery } from "../operations/recovery.ts";
 import { postponeRejoin } from "../operations/rejoin.ts";
@@ -10,9 +10,9 @@ import { isUndoable, rollBack } from "../operations/switchover.ts";
 import { type StepContext, beginOperation, emit, endOperation, nextOp, setPlan } from "../context.ts";
 import type { ClusterState } from "../state.ts";
 
-interface Asked {
+interface CancelCommandOptions {
   by: string;
-  tell: () => void;
+  logRequest: () => void;
 }
 
 /**
@@ -20,19 +20,23 @@ interface Asked {
  * copy that has outlived its operation. The response names the operation, which ends with the code `cancelled`.
  * Spec: CANCEL-1
  */
-export function cancelOperation(ctx: StepContext, meant: number | undefined, { by, tell }: Asked): Answer {
+export function cancelOperation(
+  ctx: StepContext,
+  targetOp: number | undefined,
+  { by, logRequest }: CancelCommandOptions,
+): ClusterResponse {
   const { operation, plan, phase } = ctx.durable;
-  if (meant !== undefined && meant !== operation?.op)
+  if (targetOp !== undefined && targetOp !== operation?.op)
     return refused(
       "wrong-state",
-      `operation ${meant} is not under way: \`operations ${meant}\` shows how it has ended`,
+      `operation ${targetOp} is not under way: \`operations ${targetOp}\` shows how it has ended`,
     );
-  if (operation === null) return cancelCopy(ctx, { by, tell });
+  if (operation === null) return cancelCopy(ctx, { by, logRequest });
   const { op } = operation;
   if (!isCancellable(ctx)) {
     return refused("operation-under-way", `operation ${op} can no longer be undone: wait for it to finish`);
   }
-  tell();
+  logRequest();
   emit(ctx, { kind: "operation-cancelled", op, by }, op);
   if (plan?.kind === "switch") rollBack(ctx, plan, "cancelled");
   else if (plan) {
@@ -40,28 +44,28 @@ export function cancelOperation(ctx: StepContext, meant: number | undefined, { b
     cancelRecovery(ctx, plan);
   } else if (phase.kind === "collecting") {
     endOperation(ctx, "cancelled");
-    abort(ctx, phase, "target-not-eligible", [phase.deposed]);
+    abortElection(ctx, phase, "target-not-eligible", [phase.deposed]);
   }
   return { kind: "accepted", op };
 }
 
 export function isCancellable(state: ClusterState): boolean {
   const { plan } = state.durable;
-  return plan === null ? startingHolder(state) !== null : plan.kind !== "switch" || isUndoable(plan.step);
+  return plan === null ? startingOldPrimary(state) !== null : plan.kind !== "switch" || isUndoable(plan.step);
 }
 
 /**
  * Cancels a copy that has no operation any more. It starts a recovery whose only step tells the agent to end the copy.
  */
-function cancelCopy(ctx: StepContext, { by, tell }: Asked): Answer {
+function cancelCopy(ctx: StepContext, { by, logRequest }: CancelCommandOptions): ClusterResponse {
   const { dataservice } = ctx.durable;
   const member = unattendedCopy(ctx);
   if (member === null) return refused("wrong-state", `no operation of '${dataservice}' is under way`);
-  if (livingPrimary(ctx) === null) return noPrimary(ctx);
+  if (activePrimary(ctx) === null) return refuseNoPrimary(ctx);
   if (isOldAgent(ctx.live.hosts[member]?.poll)) {
     return refused("not-supported", `'${member}@${dataservice}' cannot cancel its clone: ${AGENT_TOO_OLD}`);
   }
-  tell();
+  logRequest();
   const op = nextOp(ctx);
   beginOperation(ctx, op, "datasource-recover", true);
   emit(ctx, { kind: "operation-cancelled", op, by }, op);

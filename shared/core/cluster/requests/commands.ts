@@ -2,58 +2,58 @@
 import { type Policy, isSetByOperator } from "../../../domain/datasource.ts";
 import type { MemberName } from "../../../domain/names.ts";
 import {
-  type Answer,
+  type ClusterResponse,
   type CommandOptions,
-  noPrimary,
+  refuseNoPrimary,
   refused,
-  restoring,
-  underWay,
-  unknownMember,
-  withoutEnd,
+  refuseWhileRestoring,
+  refuseOperationUnderWay,
+  refuseUnknownMember,
+  refuseEndlessLease,
 } from "../responses.ts";
-import { heldBackMs } from "../failover/budget.ts";
-import { candidatesOf, choose, ineligible, ineligibleText } from "../failover/candidates.ts";
+import { budgetDelayMs } from "../failover/budget.ts";
+import { buildCandidates, chooseMostAdvanced, whyIneligible, describeIneligible } from "../failover/candidates.ts";
 import { emitPositions } from "../failover/winner.ts";
-import { datasource } from "./datasource-commands.ts";
-import { isHeard, isReignChanging, isStoppedByHost, livingPrimary } from "../datasources.ts";
+import { handleDatasourceCommand } from "./datasource-commands.ts";
+import { isReporting, isReignChanging, isStoppedByHost, activePrimary } from "../datasources.ts";
 import { interruptDurability, setDurability } from "../durability/change.ts";
 import { endReign } from "../failover/end-of-reign.ts";
-import { beforeBootstrap } from "./bootstrap-commands.ts";
-import { isDeciding, notDeciding, restoreDuringTakeover, takeOver } from "../identity/installation.ts";
+import { handleBeforeBootstrap } from "./bootstrap-commands.ts";
+import { isDeciding, refuseNotDeciding, restoreDuringTakeover, takeOver } from "../identity/installation.ts";
 import { hasNoExpiry } from "../lease/lease.ts";
 import { beginSwitchTo, canSwitchTo } from "../operations/switchover.ts";
-import { isUnreached } from "../reach.ts";
+import { isMemberUnreachable } from "../reach.ts";
 import { cancelOperation } from "./cancel-command.ts";
 import { provision } from "./provision-command.ts";
 import { recoverAll } from "./recovery-commands.ts";
 import { startReplicator, stopReplicator } from "./replicator-commands.ts";
 import { restartAll } from "./restart-commands.ts";
 import { coordinatorRestored } from "../failover/restored-coordinator.ts";
-import { giveWay } from "../operations/rejoin.ts";
+import { yieldToOperator } from "../operations/rejoin.ts";
 import { isRestoring } from "../voucher.ts";
 import type { OperatorRequest, PhaseOf } from "../state.ts";
-import { assertOver, retrySuccession } from "../failover/no-primary.ts";
+import { assertReignOver, retryElection } from "../failover/no-primary.ts";
 import { type StepContext, emit, beginOperation, endOperation, endPlan, member, nextOp } from "../context.ts";
-import { mayWin, membersIn, nearestTargets, siteOf, sitesOf } from "../sites.ts";
+import { mayWin, listSiteMembers, nearestTargets, getSite, listSites } from "../sites.ts";
 import {
-  type Failover,
+  type FailoverRequest,
   failoverToSite,
   refuseLeavingSite,
-  refuseShownLoss,
+  refuseUnrelatedConsent,
   refuseUnknownSite,
-  siteAskedFor,
-  siteFieldsOf,
+  requestedSite,
+  pickSiteFields,
 } from "./site-failover.ts";
 import { setAndConfirm } from "../confirmations.ts";
-import { hasSeveralDomains, ownDomainOf } from "../gtid-domains.ts";
-import { unloggedOf } from "../unlogged.ts";
+import { hasSeveralDomains, findDomainMismatch } from "../gtid-domains.ts";
+import { countUnlogged } from "../unlogged.ts";
 import { cancelConfig, changeConfig, refuseDuringConfig } from "../config/requests.ts";
-import { soundest } from "../operations/alike-target.ts";
+import { withMildestDefects } from "../operations/alike-target.ts";
 import { adopt, planDurability } from "../watch/adoption.ts";
 import { isWatched } from "../watch/observed.ts";
 
 /** Who has given a command, for the event log, and whether it overrides guards (`set force true`). */
-export interface Asking {
+export interface CommandOrigin {
   by: string;
   force: boolean;
 }
@@ -68,54 +68,59 @@ const NEEDS_SERVER: ReadonlySet<OperatorRequest["kind"]> = new Set([
 ]);
 
 /** Carries out an operator's command, or refuses it. Spec: POLICY-6 */
-export function handleRequest(ctx: StepContext, request: OperatorRequest, { by, force }: Asking): Answer {
+export function handleRequest(
+  ctx: StepContext,
+  request: OperatorRequest,
+  { by, force }: CommandOrigin,
+): ClusterResponse {
   const named = "member" in request ? request.member : "to" in request ? request.to : null;
   if (named !== null && !Object.hasOwn(ctx.durable.members, named)) return refuseNoMember(ctx, named);
   const noSite = "site" in request && request.site !== undefined && refuseUnknownSite(ctx, request.site);
   if (noSite) return noSite;
   // These are accepted at any time, also during an operation.
-  const isAlways = ["set-policy", "coordinator-restored", "datasource-acknowledge"].includes(request.kind);
-  const asked = { kind: "operator-command", command: request.kind, member: named, by, force } as const;
-  const tell = () => emit(ctx, { ...asked, ...siteFieldsOf(request) });
-  if (request.kind === "coordinator-takeover") return takeOver(ctx, { random: request.random, force, tell });
+  const isAllowedAnyTime = ["set-policy", "coordinator-restored", "datasource-acknowledge"].includes(request.kind);
+  const event = { kind: "operator-command", command: request.kind, member: named, by, force } as const;
+  const logRequest = () => emit(ctx, { ...event, ...pickSiteFields(request) });
+  if (request.kind === "coordinator-takeover") return takeOver(ctx, { random: request.random, force, logRequest });
   if (!isDeciding(ctx)) {
-    if (request.kind !== "coordinator-restored") return notDeciding(ctx);
-    return restoreDuringTakeover(ctx, () => coordinatorRestored(ctx, { force, tell }));
+    if (request.kind !== "coordinator-restored") return refuseNotDeciding(ctx);
+    return restoreDuringTakeover(ctx, () => coordinatorRestored(ctx, { force, logRequest }));
   }
-  if (isRestoring(ctx) && request.kind !== "coordinator-restored") return restoring(ctx);
-  if (request.kind === "adopt") return adopt(ctx, { force, tell });
-  if (request.kind === "set-durability" && isWatched(ctx)) return planDurability(ctx, request.sync, tell);
+  if (isRestoring(ctx) && request.kind !== "coordinator-restored") return refuseWhileRestoring(ctx);
+  if (request.kind === "adopt") return adopt(ctx, { force, logRequest });
+  if (request.kind === "set-durability" && isWatched(ctx)) return planDurability(ctx, request.sync, logRequest);
   const { phase } = ctx.durable;
-  if (phase.kind === "founding" && !isAlways) return beforeBootstrap(ctx, phase, request, { force, tell });
+  if (phase.kind === "founding" && !isAllowedAnyTime)
+    return handleBeforeBootstrap(ctx, phase, request, { force, logRequest });
   if (request.kind === "cancel")
-    return cancelConfig(ctx, request.op, { by, tell }) ?? cancelOperation(ctx, request.op, { by, tell });
-  if (named !== null && NEEDS_SERVER.has(request.kind) && isStoppedByHost(ctx, named) && isHeard(ctx, named)) {
+    return cancelConfig(ctx, request.op, { by, logRequest }) ?? cancelOperation(ctx, request.op, { by, logRequest });
+  if (named !== null && NEEDS_SERVER.has(request.kind) && isStoppedByHost(ctx, named) && isReporting(ctx, named)) {
     return refused(
       "wrong-state",
       `the server of '${named}' was stopped on its host: run \`systemctl start\` with the name of its service there`,
     );
   }
-  if (!isAlways) giveWay(ctx);
-  const busy = isAlways ? null : (refuseDuringConfig(ctx, request) ?? refuseBusy(ctx, request, force));
+  if (!isAllowedAnyTime) yieldToOperator(ctx);
+  const busy = isAllowedAnyTime ? null : (refuseDuringConfig(ctx, request) ?? refuseBusy(ctx, request, force));
   if (busy) return busy;
   switch (request.kind) {
     case "failover": {
-      const site = siteAskedFor(ctx, request);
-      const begin = () => failover(ctx, { ...request, site }, { force, tell });
+      const site = requestedSite(ctx, request);
+      const begin = () => failover(ctx, { ...request, site }, { force, logRequest });
       return site === undefined
-        ? (refuseShownLoss(request) ?? begin())
+        ? (refuseUnrelatedConsent(request) ?? begin())
         : failoverToSite(ctx, { ...request, site, force }, begin);
     }
     case "switch":
-      return beginSwitch(ctx, request, { force, tell });
+      return beginSwitch(ctx, request, { force, logRequest });
     case "recover":
-      return recoverAll(ctx, tell);
+      return recoverAll(ctx, logRequest);
     case "coordinator-restored":
-      return coordinatorRestored(ctx, { force, tell });
+      return coordinatorRestored(ctx, { force, logRequest });
     case "set-policy":
-      return setPolicy(ctx, request.policy, tell);
+      return setPolicy(ctx, request.policy, logRequest);
     case "set-durability":
-      return setDurability(ctx, request.sync, tell);
+      return setDurability(ctx, request.sync, logRequest);
     case "datasource-fail":
     case "datasource-shun":
     case "datasource-welcome":
@@ -125,19 +130,19 @@ export function handleRequest(ctx: StepContext, request: OperatorRequest, { by, 
     case "datasource-restart":
     case "datasource-upgraded":
     case "datasource-acknowledge":
-      return datasource(ctx, request, { force, tell });
+      return handleDatasourceCommand(ctx, request, { force, logRequest });
     case "datasource-provision":
     case "datasource-restore":
-      return provision(ctx, request, { force, tell });
+      return provision(ctx, request, { force, logRequest });
     case "replicator-offline":
-      return stopReplicator(ctx, request.member, { force, tell });
+      return stopReplicator(ctx, request.member, { force, logRequest });
     case "replicator-online":
-      return startReplicator(ctx, request.member, { force, tell });
+      return startReplicator(ctx, request.member, { force, logRequest });
     case "restart":
-      return restartAll(ctx, request, tell);
+      return restartAll(ctx, request, logRequest);
     case "config":
     case "config-undo":
-      return changeConfig(ctx, request, { by, tell });
+      return changeConfig(ctx, request, { by, logRequest });
   }
 }
 
@@ -145,34 +150,38 @@ export function handleRequest(ctx: StepContext, request: OperatorRequest, { by, 
  * Refuses a command while another operation runs. The main exception is an operator's assertion that the primary is
  * dead, because the operation may be waiting for that primary. Spec: POLICY-7
  */
-function refuseBusy(ctx: StepContext, request: OperatorRequest, force: boolean): Answer | null {
+function refuseBusy(ctx: StepContext, request: OperatorRequest, force: boolean): ClusterResponse | null {
   const { operation, phase } = ctx.durable;
   const mayAssert = request.kind === "failover" && force && (phase.kind === "deposing" || phase.kind === "reigning");
-  const isMoving = isReignChanging(ctx);
+  const isChanging = isReignChanging(ctx);
   // An operator can change a request for durability while it is being carried out.
-  const isRevision = request.kind === "set-durability" && ctx.durable.durabilityChange !== null && !isMoving;
+  const isRevision = request.kind === "set-durability" && ctx.durable.durabilityChange !== null && !isChanging;
   // The delay between repeated failovers limits only automatic ones, so an operator can skip it.
-  const isHeldBack = request.kind === "failover" && phase.kind === "collecting" && heldBackMs(ctx, phase) > 0;
+  const isHeldBack = request.kind === "failover" && phase.kind === "collecting" && budgetDelayMs(ctx, phase) > 0;
   // Nor does an operator's failover to another site have to wait for the search for a successor in the active site.
-  const isToSite = request.kind === "failover" && siteAskedFor(ctx, request) !== undefined;
+  const isToSite = request.kind === "failover" && requestedSite(ctx, request) !== undefined;
   if (isToSite && (phase.kind !== "collecting" || (ctx.durable.plan === null && !phase.toSite))) return null;
-  if ((operation === null && !isMoving) || mayAssert || isRevision || isHeldBack) return null;
-  return underWay(ctx);
+  if ((operation === null && !isChanging) || mayAssert || isRevision || isHeldBack) return null;
+  return refuseOperationUnderWay(ctx);
 }
 
 /**
  * Handles `failover`: it asserts that a silent primary is dead, retries an election that has failed, or skips the delay
  * of a repeated failover. Spec: CHOOSE-5
  */
-function failover(ctx: StepContext, { to, site, acceptLoss }: Failover, { force, tell }: CommandOptions): Answer {
+function failover(
+  ctx: StepContext,
+  { to, site, acceptLoss }: FailoverRequest,
+  { force, logRequest }: CommandOptions,
+): ClusterResponse {
   const { phase, dataservice } = ctx.durable;
   switch (phase.kind) {
     case "deposing":
     case "reigning":
-      return assertDead(ctx, phase, { force, tell, to, site });
+      return assertDead(ctx, phase, { force, logRequest, to, site });
     case "vacant": {
       const { deposed } = phase;
-      if (to === deposed) return refuseDeposed(to);
+      if (to === deposed) return refuseOldPrimary(to);
       if (member(ctx, deposed).state === "online") {
         return refused(
           "primary-is-healthy",
@@ -187,25 +196,26 @@ function failover(ctx: StepContext, { to, site, acceptLoss }: Failover, { force,
       }
       const leaving = to === null && site === undefined && !force && refuseLeavingSite(ctx, phase);
       if (leaving) return leaving;
-      const unfit = to !== null && refuseTarget(ctx, { ...phase, ...(force && { proof: "asserted" }), target: to }, to);
-      if (unfit) return unfit;
-      tell();
+      const refusal =
+        to !== null && refuseTarget(ctx, { ...phase, ...(force && { proof: "asserted" }), target: to }, to);
+      if (refusal) return refusal;
+      logRequest();
       const op = nextOp(ctx);
       beginOperation(ctx, op, "failover", true);
-      tellPreview(ctx, op, { deposed, to, site });
+      emitPreview(ctx, op, { deposed, to, site });
       const attempt = { kind: "failover", cause: "retry", target: to, byOperator: true, isForced: false } as const;
       // The failed failover has named the members that may have the last commits. With force, or consent to the loss,
       // this one goes ahead without them.
       const mayLose = (force || acceptLoss === true) && phase.code === "read-quorum-missing";
-      const proof = force ? assertOver(ctx, phase) : phase.proof;
-      retrySuccession(ctx, { ...phase, proof }, { ...attempt, mayLose });
+      const proof = force ? assertReignOver(ctx, phase) : phase.proof;
+      retryElection(ctx, { ...phase, proof }, { ...attempt, mayLose });
       return { kind: "accepted", op };
     }
     // Only a delayed failover gets here. During any other, `refuseBusy` has refused the command.
     case "collecting":
-      tell();
+      logRequest();
       ctx.durable = { ...ctx.durable, phase: { ...phase, byOperator: true } };
-      return aimAt(ctx, to) ?? { kind: "accepted", op: ctx.durable.operation?.op ?? phase.op };
+      return restrictElection(ctx, to) ?? { kind: "accepted", op: ctx.durable.operation?.op ?? phase.op };
     // This is unreachable, because `handleBeforeBootstrap` has handled that phase.
     case "founding":
       return refused("operation-under-way", "a failover is under way: wait for it to finish");
@@ -219,13 +229,13 @@ function failover(ctx: StepContext, { to, site, acceptLoss }: Failover, { force,
 function assertDead(
   ctx: StepContext,
   phase: PhaseOf<"reigning" | "deposing">,
-  { force, tell, to, site }: CommandOptions & Pick<Failover, "to" | "site">,
-): Answer {
+  { force, logRequest, to, site }: CommandOptions & Pick<FailoverRequest, "to" | "site">,
+): ClusterResponse {
   const { dataservice } = ctx.durable;
   const { primary } = phase;
-  if (to === primary && phase.kind === "reigning" && isHeard(ctx, primary))
+  if (to === primary && phase.kind === "reigning" && isReporting(ctx, primary))
     return refused("primary-is-healthy", `'${to}@${dataservice}' is the primary already: \`ls\` shows its state`);
-  if (!force && hasNoExpiry(ctx) && !isHeard(ctx, primary)) return withoutEnd(ctx, primary);
+  if (!force && hasNoExpiry(ctx) && !isReporting(ctx, primary)) return refuseEndlessLease(ctx, primary);
   if (!force && phase.kind === "reigning") {
     return refused(
       "primary-is-healthy",
@@ -242,45 +252,45 @@ function assertDead(
       `the agent of '${primary}@${dataservice}' reported within the last ${ttlMs / 1_000} s, so it may be alive. To replace it anyway, run \`datasource ${primary} fail\`. If its host has just died, try again in ${ttlMs / 1_000} s`,
     );
   }
-  tell();
+  logRequest();
   const op = nextOp(ctx);
   // Any operation under way depended on this primary, so it fails.
   interruptDurability(ctx, "primary-lost");
   if (ctx.durable.plan) endPlan(ctx, "primary-lost");
   else if (ctx.durable.operation) endOperation(ctx, "promotion-failed");
   beginOperation(ctx, op, "failover", true);
-  tellPreview(ctx, op, { deposed: primary, to, site });
+  emitPreview(ctx, op, { deposed: primary, to, site });
   endReign(ctx, { ...phase, op }, "asserted", "operator-asserted");
-  return aimAt(ctx, to) ?? { kind: "accepted", op };
+  return restrictElection(ctx, to) ?? { kind: "accepted", op };
 }
 
 /**
  * Restricts the election under way to the member that the operator has named. Returns a refusal if that member cannot
  * be promoted. Spec: COMMAND-3
  */
-function aimAt(ctx: StepContext, to: MemberName | null): Answer | null {
+function restrictElection(ctx: StepContext, to: MemberName | null): ClusterResponse | null {
   const { phase } = ctx.durable;
   if (to === null || phase.kind !== "collecting") return null;
-  const aimed = { ...phase, target: to };
-  ctx.durable = { ...ctx.durable, phase: aimed };
-  return refuseTarget(ctx, aimed, to);
+  const restricted = { ...phase, target: to };
+  ctx.durable = { ...ctx.durable, phase: restricted };
+  return refuseTarget(ctx, restricted, to);
 }
 
-function refuseDeposed(to: MemberName): Answer {
+function refuseOldPrimary(to: MemberName): ClusterResponse {
   return refused("wrong-state", `'${to}' is the primary that failed: name another member, or none`);
 }
 
 function refuseTarget(
   ctx: StepContext,
-  phase: Parameters<typeof ineligible>[1] & { deposed: MemberName },
+  phase: Parameters<typeof whyIneligible>[1] & { deposed: MemberName },
   to: MemberName,
-): Answer | null {
-  if (to === phase.deposed) return refuseDeposed(to);
-  const obstacle = ineligible(ctx, phase, to);
-  if (obstacle === null) return null;
+): ClusterResponse | null {
+  if (to === phase.deposed) return refuseOldPrimary(to);
+  const reason = whyIneligible(ctx, phase, to);
+  if (reason === null) return null;
   return refused(
     "target-not-eligible",
-    `'${to}@${ctx.durable.dataservice}' cannot be promoted: ${ineligibleText(obstacle)}. Name another member, or run \`failover\` alone`,
+    `'${to}@${ctx.durable.dataservice}' cannot be promoted: ${describeIneligible(reason)}. Name another member, or run \`failover\` alone`,
   );
 }
 
@@ -288,21 +298,21 @@ function refuseTarget(
  * Logs the candidates' positions and the likely winner at the time of the command. Their final positions are logged
  * later.
  */
-function tellPreview(
+function emitPreview(
   ctx: StepContext,
   op: number,
-  { deposed, to, site }: { deposed: MemberName } & Pick<Failover, "to" | "site">,
+  { deposed, to, site }: { deposed: MemberName } & Pick<FailoverRequest, "to" | "site">,
 ): void {
   const { policy, members } = ctx.durable;
   emit(ctx, { kind: "operation-locked", op, policy }, op);
   const names = Object.values(members)
     .filter(({ name, state, reason }) => name !== deposed && state === "online" && !isSetByOperator(reason))
     .filter(({ replicator }) => replicator === undefined)
-    .filter(({ name }) => (site === undefined ? mayWin(ctx, name) : siteOf(ctx, name) === site))
+    .filter(({ name }) => (site === undefined ? mayWin(ctx, name) : getSite(ctx, name) === site))
     .map(({ name }) => name);
   emitPositions(ctx, op, names);
-  const candidates = candidatesOf(ctx, names, null);
-  const choice = choose(candidates);
+  const candidates = buildCandidates(ctx, names, null);
+  const choice = chooseMostAdvanced(candidates);
   const best = choice.kind === "chosen" ? choice.winner : undefined;
   const likely = to === null ? best : candidates.find(({ member: name }) => name === to);
   if (!likely) return;
@@ -313,43 +323,46 @@ function tellPreview(
 function beginSwitch(
   ctx: StepContext,
   { to, site, noKill }: Extract<OperatorRequest, { kind: "switch" }>,
-  { force, tell }: CommandOptions,
-): Answer {
+  { force, logRequest }: CommandOptions,
+): ClusterResponse {
   const { dataservice, members, policy } = ctx.durable;
-  const primary = livingPrimary(ctx);
-  if (primary === null) return noPrimary(ctx);
+  const primary = activePrimary(ctx);
+  if (primary === null) return refuseNoPrimary(ctx);
   if (to === primary) return refused("wrong-state", `'${to}@${dataservice}' is the primary already`);
-  if (site !== undefined && site === siteOf(ctx, primary))
+  if (site !== undefined && site === getSite(ctx, primary))
     return refused("wrong-state", `site ${site} is the active one already: \`switch\` moves the primary within it`);
   if (hasSeveralDomains(ctx, primary))
     return refused(
       "target-not-eligible",
       `'${primary}@${dataservice}' has several GTID domains: \`ls\` has the remedy`,
     );
-  const others = site === undefined ? Object.keys(members).filter((name) => name !== primary) : membersIn(ctx, site);
+  const others =
+    site === undefined ? Object.keys(members).filter((name) => name !== primary) : listSiteMembers(ctx, site);
   const names = to === null ? others : [to];
   const streaming = names.filter((name) => canSwitchTo(ctx, name, primary));
-  const flaws = streaming.map((name) => flawOf(ctx, name, primary));
-  const able = streaming.filter((_, index) => flaws[index] === null);
-  if (able.length === 0 && flaws[0]) return refused("target-not-eligible", flaws[0]);
+  const flaws = streaming.map((name) => findTargetFlaw(ctx, name, primary));
+  const usable = streaming.filter((_, index) => flaws[index] === null);
+  if (usable.length === 0 && flaws[0]) return refused("target-not-eligible", flaws[0]);
   const isNamed = to !== null || site !== undefined;
-  const fit = isNamed ? able : nearestTargets(ctx, able);
-  if (fit.length === 0 && able.length > 0) {
-    const detail = `no replica in site ${siteOf(ctx, primary)} can take over: to move to another site, run \`switch to site ${sitesOf(ctx, able)[0]}\``;
+  const targets = isNamed ? usable : nearestTargets(ctx, usable);
+  if (targets.length === 0 && usable.length > 0) {
+    const detail = `no replica in site ${getSite(ctx, primary)} can take over: to move to another site, run \`switch to site ${listSites(ctx, usable)[0]}\``;
     return refused("target-not-eligible", detail);
   }
-  const choice = choose(candidatesOf(ctx, fit.length > 0 ? mostCaughtUp(ctx, soundest(ctx, fit, primary)) : [], null));
+  const choice = chooseMostAdvanced(
+    buildCandidates(ctx, targets.length > 0 ? mostCaughtUp(ctx, withMildestDefects(ctx, targets, primary)) : [], null),
+  );
   if (choice.kind !== "chosen") {
     const detail = isNamed
       ? names.map((name) => whyNoTarget(ctx, name, primary)).join("; ")
       : `no replica of '${dataservice}' is ONLINE and streams from '${primary}'`;
     return refused("target-not-eligible", detail);
   }
-  tell();
+  logRequest();
   const op = nextOp(ctx);
   beginOperation(ctx, op, "switch", true);
   emit(ctx, { kind: "operation-locked", op, policy }, op);
-  emitPositions(ctx, op, fit);
+  emitPositions(ctx, op, targets);
   const choices = { ...(force && { isForced: force }), ...(to === null && { isAnyTarget: true as const }) };
   beginSwitchTo(ctx, {
     op,
@@ -363,18 +376,19 @@ function beginSwitch(
 }
 
 /** Returns why a streaming replica cannot be the target of a switch, or null if it can. */
-function flawOf(ctx: StepContext, name: MemberName, primary: MemberName): string | null {
+function findTargetFlaw(ctx: StepContext, name: MemberName, primary: MemberName): string | null {
   const target = `'${name}@${ctx.durable.dataservice}'`;
-  if (unloggedOf(ctx, name) > 0)
+  if (countUnlogged(ctx, name) > 0)
     return `${target} lacks transactions that '${primary}' has not logged: \`datasource ${name} provision\` first`;
-  const domain = ownDomainOf(ctx, name);
+  const domain = findDomainMismatch(ctx, name);
   if (!domain) return null;
   return `${target} is set to write in a second GTID domain, in which no failover is possible: ${domain.detail}. ${domain.remedy ?? ""}`.trim();
 }
 
 function whyNoTarget(ctx: StepContext, to: MemberName, primary: MemberName): string {
   const { dataservice, members } = ctx.durable;
-  if (isUnreached(ctx, to)) return `no other member can connect to the server of '${to}@${dataservice}': see \`ls\``;
+  if (isMemberUnreachable(ctx, to))
+    return `no other member can connect to the server of '${to}@${dataservice}': see \`ls\``;
   if (members[to]?.neverPrimary) {
     return `'${to}@${dataservice}' is set never to be the primary: \`member set ${to} never-primary off\` first`;
   }
@@ -399,10 +413,10 @@ function mostCaughtUp(ctx: StepContext, names: readonly MemberName[]): MemberNam
  * Changes the policy, which is allowed at any time. The command succeeds when the agents have stored it, because the
  * policy decides whether their leases expire. Spec: POLICY-2, POLICY-6
  */
-function setPolicy(ctx: StepContext, policy: Policy, tell: () => void): Answer {
+function setPolicy(ctx: StepContext, policy: Policy, logRequest: () => void): ClusterResponse {
   const from = ctx.durable.policy;
-  tell();
-  if (policy !== "automatic") giveWay(ctx);
+  logRequest();
+  if (policy !== "automatic") yieldToOperator(ctx);
   return setAndConfirm(ctx, { kind: "set-policy", awaited: { kind: "policy" } }, () => {
     // By setting a policy, the operator acknowledges that the coordinator was restored.
     if (ctx.durable.restoration !== null) ctx.durable = { ...ctx.durable, restoration: null };
@@ -415,11 +429,11 @@ function setPolicy(ctx: StepContext, policy: Policy, tell: () => void): Answer {
   });
 }
 
-function refuseNoMember(ctx: StepContext, name: string): Answer {
-  if (sitesOf(ctx).includes(name))
+function refuseNoMember(ctx: StepContext, name: string): ClusterResponse {
+  if (listSites(ctx).includes(name))
     return refused(
       "unknown-member",
       `'${name}' is a site, not a member: \`switch\` and \`failover\` take \`to site ${name}\``,
     );
-  return unknownMember(ctx, name);
+  return refuseUnknownMember(ctx, name);
 }

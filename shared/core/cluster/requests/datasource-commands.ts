@@ -1,55 +1,62 @@
 /** Operators' commands for one datasource. */
 import type { MemberName } from "../../../domain/names.ts";
-import { type Answer, type CommandOptions, noPrimary, refused, setAtOnce, withoutEnd } from "../responses.ts";
-import { isHeard, livingPrimary, streamsFrom } from "../datasources.ts";
+import {
+  type ClusterResponse,
+  type CommandOptions,
+  refuseNoPrimary,
+  refused,
+  setAtOnce,
+  refuseEndlessLease,
+} from "../responses.ts";
+import { isReporting, activePrimary, streamsFrom } from "../datasources.ts";
 import { EXCLUSIONS } from "../failover/causes.ts";
 import { excludeMember } from "../failover/old-primary.ts";
 import { hasNoExpiry } from "../lease/lease.ts";
-import { letBackIn, recoverOne, reopen } from "./recovery-commands.ts";
+import { endExclusion, recoverOne, beginReopening } from "./recovery-commands.ts";
 import { restartOne } from "./restart-commands.ts";
 import { acknowledgeLostWrites } from "../operations/lost-writes.ts";
 import { acceptUpgraded } from "./upgraded-command.ts";
 import type { DatasourceRequest, MemberRecord, OperationRecord, PhaseOf } from "../state.ts";
-import { assertOver } from "../failover/no-primary.ts";
+import { assertReignOver } from "../failover/no-primary.ts";
 import { type StepContext, emit, beginOperation, member, nextOp, setMember, setPhase, setState } from "../context.ts";
 import { setAndConfirm } from "../confirmations.ts";
 
-export function datasource(
+export function handleDatasourceCommand(
   ctx: StepContext,
   { kind, member: name, drainMs }: { kind: DatasourceRequest; member: MemberName; drainMs?: number | null | undefined },
-  how: CommandOptions,
-): Answer {
+  options: CommandOptions,
+): ClusterResponse {
   const record = member(ctx, name);
   switch (kind) {
     case "datasource-fail":
-      return failDatasource(ctx, record, how);
+      return failDatasource(ctx, record, options);
     case "datasource-shun":
-      return shun(ctx, record, { ...how, drainMs });
+      return shun(ctx, record, { ...options, drainMs });
     case "datasource-welcome":
-      return welcome(ctx, record, how);
+      return welcome(ctx, record, options);
     case "datasource-online":
-      return bringOnline(ctx, record, how);
+      return bringOnline(ctx, record, options);
     case "datasource-offline":
-      return takeOffline(ctx, record, how);
+      return takeOffline(ctx, record, options);
     case "datasource-recover":
-      return recoverOne(ctx, record, how);
+      return recoverOne(ctx, record, options);
     case "datasource-restart":
-      return restartOne(ctx, record, how.tell);
+      return restartOne(ctx, record, options.logRequest);
     case "datasource-acknowledge":
-      return acknowledgeLostWrites(ctx, name, how.tell);
+      return acknowledgeLostWrites(ctx, name, options.logRequest);
     case "datasource-upgraded":
-      return acceptUpgraded(ctx, record, how.tell);
+      return acceptUpgraded(ctx, record, options.logRequest);
   }
 }
 
-function failDatasource(ctx: StepContext, record: MemberRecord, { tell }: CommandOptions): Answer {
+function failDatasource(ctx: StepContext, record: MemberRecord, { logRequest }: CommandOptions): ClusterResponse {
   const { dataservice } = ctx.durable;
   const { name, state, reason } = record;
   if (state === "shunned" || reason.kind === "manually-failed") {
     return refused("wrong-state", `'${name}@${dataservice}' is ${state.toUpperCase()} already`);
   }
-  if (livingPrimary(ctx) === name && hasNoExpiry(ctx) && !isHeard(ctx, name)) return withoutEnd(ctx, name);
-  tell();
+  if (activePrimary(ctx) === name && hasNoExpiry(ctx) && !isReporting(ctx, name)) return refuseEndlessLease(ctx, name);
+  logRequest();
   return excludeByOperator(ctx, name, { kind: "datasource-fail", cause: "operator-failed" });
 }
 
@@ -60,8 +67,8 @@ function failDatasource(ctx: StepContext, record: MemberRecord, { tell }: Comman
 function shun(
   ctx: StepContext,
   { name, role, state, reason, drain }: MemberRecord,
-  { force, tell, drainMs }: CommandOptions & { drainMs: number | null | undefined },
-): Answer {
+  { force, logRequest, drainMs }: CommandOptions & { drainMs: number | null | undefined },
+): ClusterResponse {
   const { dataservice } = ctx.durable;
   if (drainMs !== undefined && role === "primary") {
     return refused(
@@ -73,14 +80,18 @@ function shun(
   if (state === "shunned" && reason.kind === "manually-shunned" && drain === null && drainMs === undefined) {
     return refused("wrong-state", `'${name}@${dataservice}' is SHUNNED already`);
   }
-  if (livingPrimary(ctx) === name && !force) return primaryIsLive(ctx, name, "shunning");
-  tell();
+  if (activePrimary(ctx) === name && !force) return refuseOnLivePrimary(ctx, name, "shunning");
+  logRequest();
   const untilWallMs = drainMs === undefined || drainMs === null ? null : ctx.live.wallMs + drainMs;
   setMember(ctx, name, { drain: drainMs === undefined ? null : { untilWallMs } });
   return excludeByOperator(ctx, name, { kind: "datasource-shun", cause: "operator-shunned" });
 }
 
-function takeOffline(ctx: StepContext, { name, state }: MemberRecord, { force, tell }: CommandOptions): Answer {
+function takeOffline(
+  ctx: StepContext,
+  { name, state }: MemberRecord,
+  { force, logRequest }: CommandOptions,
+): ClusterResponse {
   const { dataservice } = ctx.durable;
   if (state !== "online") {
     return refused(
@@ -88,8 +99,8 @@ function takeOffline(ctx: StepContext, { name, state }: MemberRecord, { force, t
       `'${name}@${dataservice}' is ${state.toUpperCase()}: only an ONLINE datasource is taken offline`,
     );
   }
-  if (livingPrimary(ctx) === name && !force) return primaryIsLive(ctx, name, "taking it offline");
-  tell();
+  if (activePrimary(ctx) === name && !force) return refuseOnLivePrimary(ctx, name, "taking it offline");
+  logRequest();
   return excludeByOperator(ctx, name, { kind: "datasource-offline", cause: "operator-offline" });
 }
 
@@ -101,12 +112,12 @@ function excludeByOperator(
   ctx: StepContext,
   name: MemberName,
   { kind, cause }: { kind: OperationRecord["kind"]; cause: keyof typeof EXCLUSIONS },
-): Answer {
+): ClusterResponse {
   const { phase } = ctx.durable;
   const emitSet = (op: number) =>
     emit(ctx, { kind: "datasource-set", op, member: name, to: EXCLUSIONS[cause].state }, op);
-  const isLiving = phase.kind === "reigning" && livingPrimary(ctx) === name;
-  if (!isLiving) {
+  const isActivePrimary = phase.kind === "reigning" && activePrimary(ctx) === name;
+  if (!isActivePrimary) {
     return setAndConfirm(ctx, { kind, awaited: { kind: "routes" } }, (op) => {
       excludeMember(ctx, name, cause);
       emitSet(op);
@@ -126,7 +137,11 @@ function excludeByOperator(
  * Ends a shun. Without a primary it also chooses this member as the next one, which can lose writes and so needs force.
  * Spec: POLICY-4
  */
-function welcome(ctx: StepContext, { name, role, state }: MemberRecord, { force, tell }: CommandOptions): Answer {
+function welcome(
+  ctx: StepContext,
+  { name, role, state }: MemberRecord,
+  { force, logRequest }: CommandOptions,
+): ClusterResponse {
   const { dataservice, phase } = ctx.durable;
   if (state !== "shunned") {
     const why = `'${name}@${dataservice}' is ${state.toUpperCase()}, not SHUNNED`;
@@ -136,13 +151,13 @@ function welcome(ctx: StepContext, { name, role, state }: MemberRecord, { force,
     if (!force) {
       return refused(
         "needs-force",
-        `'${dataservice}' has no primary: \`datasource ${name} welcome --force\` makes '${name}' the primary, and writes that it lacks are lost${warningOf(phase)}`,
+        `'${dataservice}' has no primary: \`datasource ${name} welcome --force\` makes '${name}' the primary, and writes that it lacks are lost${stillWritableWarning(phase)}`,
       );
     }
-    tell();
+    logRequest();
     return setAtOnce(ctx, "datasource-welcome", (op) => {
-      letBackIn(ctx, name, op);
-      setPhase(ctx, { ...phase, welcomed: name, proof: assertOver(ctx, phase) });
+      endExclusion(ctx, name, op);
+      setPhase(ctx, { ...phase, welcomed: name, proof: assertReignOver(ctx, phase) });
     });
   }
   if (role === "primary") {
@@ -151,8 +166,8 @@ function welcome(ctx: StepContext, { name, role, state }: MemberRecord, { force,
       `'${name}@${dataservice}' was a primary: \`datasource ${name} recover\` makes a replica of it`,
     );
   }
-  tell();
-  return setAtOnce(ctx, "datasource-welcome", (op) => letBackIn(ctx, name, op));
+  logRequest();
+  return setAtOnce(ctx, "datasource-welcome", (op) => endExclusion(ctx, name, op));
 }
 
 /** What an operator can do instead of welcoming a member that is not SHUNNED. */
@@ -165,13 +180,13 @@ function insteadOfWelcome({ durable: { phase, members } }: StepContext, name: Me
     : "`welcome` is only for SHUNNED members, so there is nothing to do";
 }
 
-function warningOf({ code, deposed }: PhaseOf<"vacant">): string {
+function stillWritableWarning({ code, deposed }: PhaseOf<"vacant">): string {
   return code === "upstream-writable"
     ? `. But the server of '${deposed}' was seen to accept writes: stop it first`
     : "";
 }
 
-function bringOnline(ctx: StepContext, { name, state }: MemberRecord, { tell }: CommandOptions): Answer {
+function bringOnline(ctx: StepContext, { name, state }: MemberRecord, { logRequest }: CommandOptions): ClusterResponse {
   const { dataservice, phase } = ctx.durable;
   if (state !== "offline") {
     const remedy =
@@ -181,35 +196,39 @@ function bringOnline(ctx: StepContext, { name, state }: MemberRecord, { tell }: 
     return refused("wrong-state", `'${name}@${dataservice}' is ${state.toUpperCase()}: ${remedy}`);
   }
   if (phase.kind === "vacant") {
-    if (phase.deposed !== name) return noPrimary(ctx);
-    tell();
+    if (phase.deposed !== name) return refuseNoPrimary(ctx);
+    logRequest();
     const attempt = {
       kind: "datasource-online",
       cause: "operator-restart",
       byOperator: true,
       isForced: false,
     } as const;
-    return { kind: "accepted", op: reopen(ctx, phase, { ...attempt, target: name }) };
+    return { kind: "accepted", op: beginReopening(ctx, phase, { ...attempt, target: name }) };
   }
-  if (!isHeard(ctx, name))
+  if (!isReporting(ctx, name))
     return refused("wrong-state", `the agent of '${name}@${dataservice}' is not reporting: start it first`);
-  const primary = livingPrimary(ctx);
+  const primary = activePrimary(ctx);
   if (primary === null || !streamsFrom(ctx, name, primary)) {
     return refused(
       "wrong-state",
       `'${name}@${dataservice}' does not stream from '${primary}': \`datasource ${name} recover\``,
     );
   }
-  tell();
+  logRequest();
   return setAtOnce(ctx, "datasource-online", (op) => {
     setState(ctx, name, "online", { kind: "none" });
     emit(ctx, { kind: "datasource-set", op, member: name, to: "online" }, op);
   });
 }
 
-function primaryIsLive({ durable: { dataservice } }: StepContext, name: MemberName, deed: string): Answer {
+function refuseOnLivePrimary(
+  { durable: { dataservice } }: StepContext,
+  name: MemberName,
+  action: string,
+): ClusterResponse {
   return refused(
     "primary-is-live",
-    `'${name}@${dataservice}' is the running primary, and ${deed} stops all writes: use \`switch\`, or \`set force true\` if that is intended`,
+    `'${name}@${dataservice}' is the running primary, and ${action} stops all writes: use \`switch\`, or \`set force true\` if that is intended`,
   );
 }

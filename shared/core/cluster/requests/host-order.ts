@@ -4,9 +4,9 @@
  */
 import type { MemberName } from "../../../domain/names.ts";
 import type { StepContext } from "../context.ts";
-import { isReignChanging, isStoppedByHost, livingPrimary } from "../datasources.ts";
+import { isReignChanging, isStoppedByHost, activePrimary } from "../datasources.ts";
 import { isDeciding } from "../identity/installation.ts";
-import { giveWay } from "../operations/rejoin.ts";
+import { yieldToOperator } from "../operations/rejoin.ts";
 import { bestTarget } from "../operations/switchover.ts";
 import type { ClusterState } from "../state.ts";
 import { isRestoring } from "../voucher.ts";
@@ -21,24 +21,25 @@ const MAX_SWITCHES = 2;
  */
 export function switchBeforeStop(ctx: StepContext, name: MemberName): boolean {
   const { [name]: begun = 0, ...others } = ctx.live.switchesBeforeStop;
-  const count = (switchesBeforeStop: Record<MemberName, number>) => (ctx.live = { ...ctx.live, switchesBeforeStop });
+  const setCounts = (switchesBeforeStop: Record<MemberName, number>) =>
+    (ctx.live = { ...ctx.live, switchesBeforeStop });
   if (!isStoppedByHost(ctx, name)) {
-    if (begun > 0) count(others);
+    if (begun > 0) setCounts(others);
     return false;
   }
-  if (livingPrimary(ctx) !== name || begun >= MAX_SWITCHES || !mayStop(ctx, name)) return false;
+  if (activePrimary(ctx) !== name || begun >= MAX_SWITCHES || !mayStop(ctx, name)) return false;
   const { policy, members } = ctx.durable;
   const replicas = Object.keys(members).filter((other) => other !== name);
   const isPossible =
     policy !== "maintenance" && isDeciding(ctx) && !isRestoring(ctx) && bestTarget(ctx, replicas, name);
-  if (isPossible) giveWay(ctx);
-  const asking = { by: `host:${name}`, force: false };
+  if (isPossible) yieldToOperator(ctx);
+  const origin = { by: `host:${name}`, force: false };
   const isBegun =
     Boolean(isPossible) &&
     ctx.durable.operation === null &&
-    handleRequest(ctx, { kind: "switch", to: null }, asking).kind === "accepted";
+    handleRequest(ctx, { kind: "switch", to: null }, origin).kind === "accepted";
   // If no switch has begun, this reply lets the host stop its server, so no later poll may begin one.
-  count({ ...others, [name]: isBegun ? begun + 1 : MAX_SWITCHES });
+  setCounts({ ...others, [name]: isBegun ? begun + 1 : MAX_SWITCHES });
   return isBegun;
 }
 

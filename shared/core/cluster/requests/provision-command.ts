@@ -1,18 +1,18 @@
 /** The operator's commands to rebuild a member's data directory, from another member or from a backup. */
 import type { MemberName } from "../../../domain/names.ts";
-import { factsOfEngine } from "../engines.ts";
-import { type Answer, type CommandOptions, noPrimary, refused } from "../responses.ts";
-import { isHeard, isUsableReplica, livingPrimary } from "../datasources.ts";
-import { refuseFewer } from "../durability/too-few.ts";
+import { getEngineFacts } from "../engines.ts";
+import { type ClusterResponse, type CommandOptions, refuseNoPrimary, refused } from "../responses.ts";
+import { isReporting, isUsableReplica, activePrimary } from "../datasources.ts";
+import { refuseIfAcknowledgerNeeded } from "../durability/too-few.ts";
 import { hasDuplicateAgent, refusedAsDuplicate } from "../identity/duplicate-agents.ts";
-import { copyInto, AGENT_TOO_OLD, isOldAgent } from "../operations/copies.ts";
-import { noteLostWrites, ownLog } from "../operations/lost-writes.ts";
+import { findRunningCopy, AGENT_TOO_OLD, isOldAgent } from "../operations/copies.ts";
+import { recordLostWrites, divergedLog } from "../operations/lost-writes.ts";
 import { CANNOT_RESTORE } from "../operations/recovery.ts";
 import { dataAgeMs } from "../replication.ts";
 import type { ClusterState, OperatorRequest } from "../state.ts";
 import { type StepContext, beginOperation, emit, member, nextOp, setIdentity, setPlan, setState } from "../context.ts";
-import { areApart } from "../sites.ts";
-import { recordsOf } from "../jobs/records.ts";
+import { areInDifferentSites } from "../sites.ts";
+import { getJobRecords } from "../jobs/records.ts";
 
 /**
  * Handles `datasource M provision` and `datasource M restore`. Both replace the member's data whatever it holds, so
@@ -21,13 +21,13 @@ import { recordsOf } from "../jobs/records.ts";
 export function provision(
   ctx: StepContext,
   request: Extract<OperatorRequest, { kind: "datasource-provision" | "datasource-restore" }>,
-  { force, tell }: CommandOptions,
-): Answer {
+  { force, logRequest }: CommandOptions,
+): ClusterResponse {
   const { member: name } = request;
   const restoring = request.kind === "datasource-restore" && { fromBackup: true as const };
   const { dataservice } = ctx.durable;
-  const primary = livingPrimary(ctx);
-  if (primary === null) return noPrimary(ctx);
+  const primary = activePrimary(ctx);
+  if (primary === null) return refuseNoPrimary(ctx);
   if (name === primary) {
     return refused("primary-is-live", `'${name}@${dataservice}' is the primary: \`switch\` to another member first`);
   }
@@ -35,40 +35,40 @@ export function provision(
   const poll = ctx.live.hosts[name]?.poll;
   // Force skips this check, to readmit an agent that has lost its state. Until then that agent's polls are refused, so
   // it seems silent.
-  if (!force && (!poll || !isHeard(ctx, name))) {
+  if (!force && (!poll || !isReporting(ctx, name))) {
     return refused(
       "wrong-state",
       `the agent of '${name}@${dataservice}' is not reporting: start it, or \`rex agent setup\` there first`,
     );
   }
-  if (poll && isHeard(ctx, name) && isOldAgent(poll)) {
+  if (poll && isReporting(ctx, name) && isOldAgent(poll)) {
     return refused("not-supported", `'${name}@${dataservice}' cannot do it: ${AGENT_TOO_OLD}`);
   }
-  if (restoring && isHeard(ctx, name) && !poll?.backup?.canRestore)
+  if (restoring && isReporting(ctx, name) && !poll?.backup?.canRestore)
     return refused("wrong-state", `'${name}@${dataservice}' cannot do it: ${CANNOT_RESTORE}`);
-  const newest = recordsOf(ctx, "backup").find(({ state }) => state === "done");
+  const newest = getJobRecords(ctx, "backup").find(({ state }) => state === "done");
   if (restoring && !force && newest?.verified === "failed") {
     const remedy = `run \`datasource ${name} provision\`, or take a new \`backup\` first; if you have fixed the cause, \`backup verify\``;
     return refused("wrong-state", `the newest backup of '${dataservice}' has failed its verification: ${remedy}`);
   }
-  const copy = copyInto(ctx, name);
+  const copy = findRunningCopy(ctx, name);
   if (copy !== null) {
     return refused(
       "wrong-state",
       `the data of '${name}@${dataservice}' is being cloned from '${copy.source}' already: wait for the clone to finish, or \`cancel\` it first`,
     );
   }
-  const waiting = force || member(ctx, name).state !== "online" ? null : refuseFewer(ctx, name);
-  if (waiting) return waiting;
+  const refusal = force || member(ctx, name).state !== "online" ? null : refuseIfAcknowledgerNeeded(ctx, name);
+  if (refusal) return refusal;
   const from = request.kind === "datasource-restore" ? primary : request.from;
-  const obstacle = from === null ? null : whyNoSource(ctx, from, { name, primary });
-  if (obstacle !== null) return refused("target-not-eligible", obstacle);
-  tell();
+  const sourceError = from === null ? null : whyNoSource(ctx, from, { name, primary });
+  if (sourceError !== null) return refused("target-not-eligible", sourceError);
+  logRequest();
   const op = nextOp(ctx);
   beginOperation(ctx, op, request.kind, true);
-  const source = from ?? leastBusy(ctx, name, primary);
-  const own = ownLog(ctx, name, primary);
-  noteLostWrites(ctx, name, own);
+  const source = from ?? chooseSource(ctx, name, primary);
+  const own = divergedLog(ctx, name, primary);
+  recordLostWrites(ctx, name, own);
   emit(ctx, { kind: "provision-started", op, member: name, source, ...restoring, own }, op);
   // The old server keeps running until the copy is complete. No clients should be routed to a server that is about to
   // be replaced.
@@ -89,7 +89,7 @@ function whyNoSource(
   if (!Object.hasOwn(members, from))
     return `'${from}' is not a member: its members are ${Object.keys(members).join(", ")}`;
   if (from === name) return `'${name}@${dataservice}' cannot be cloned from itself: name another member`;
-  if (from !== primary && !factsOfEngine(ctx, primary).canCopyReplica)
+  if (from !== primary && !getEngineFacts(ctx, primary).canCopyReplica)
     return `'${from}@${dataservice}' is a replica, and with this engine only a clone of the primary is complete: name no member`;
   if (from === primary || isUsableReplica(ctx, from, primary)) return null;
   return `'${from}@${dataservice}' is not an ONLINE replica of '${primary}': name another member, or none`;
@@ -99,19 +99,19 @@ function whyNoSource(
  * Chooses the source of a copy: the replica with the fewest sessions through connectors, then the one with the least
  * lag, and the primary if there is no replica. A source in the member's own site is preferred to all others.
  */
-function leastBusy(ctx: StepContext, name: MemberName, primary: MemberName): MemberName {
-  if (!factsOfEngine(ctx, primary).canCopyReplica) return primary;
+function chooseSource(ctx: StepContext, name: MemberName, primary: MemberName): MemberName {
+  if (!getEngineFacts(ctx, primary).canCopyReplica) return primary;
   const replicas = Object.keys(ctx.durable.members)
     .filter((other) => other !== name && other !== primary)
-    .filter((other) => isHeard(ctx, other) && isUsableReplica(ctx, other, primary));
-  const ageOf = (other: MemberName): number => dataAgeMs(ctx, other) ?? Infinity;
+    .filter((other) => isReporting(ctx, other) && isUsableReplica(ctx, other, primary));
+  const lagMs = (other: MemberName): number => dataAgeMs(ctx, other) ?? Infinity;
   const sorted = replicas.toSorted(
-    (a, b) => sessionsOf(ctx, a) - sessionsOf(ctx, b) || Math.sign(ageOf(a) - ageOf(b)) || (a < b ? -1 : 1),
+    (a, b) => countSessions(ctx, a) - countSessions(ctx, b) || Math.sign(lagMs(a) - lagMs(b)) || (a < b ? -1 : 1),
   );
-  return [...sorted, primary].find((other) => !areApart(ctx, name, other)) ?? sorted[0] ?? primary;
+  return [...sorted, primary].find((other) => !areInDifferentSites(ctx, name, other)) ?? sorted[0] ?? primary;
 }
 
-function sessionsOf({ live }: Pick<ClusterState, "live">, name: MemberName): number {
+function countSessions({ live }: Pick<ClusterState, "live">, name: MemberName): number {
   const targets = Object.values(live.hosts).flatMap(({ poll }) => poll.connector?.targets ?? []);
   return targets.reduce((sum, target) => sum + (target.member === name ? target.active : 0), 0);
 }

@@ -1,19 +1,19 @@
 /** Operators' commands to recover members. */
 import type { MemberName } from "../../../domain/names.ts";
-import { type Answer, type CommandOptions, refused } from "../responses.ts";
-import { isHeard, isReplicating, isStoppedByHost, livingPrimary, streamsFrom } from "../datasources.ts";
+import { type ClusterResponse, type CommandOptions, refused } from "../responses.ts";
+import { isReporting, isReplicating, isStoppedByHost, activePrimary, streamsFrom } from "../datasources.ts";
 import { removeFromElectorate } from "../lease/electorate.ts";
-import { hasDuplicateAgent, refusedAsDuplicate, settleDuplicate } from "../identity/duplicate-agents.ts";
-import { beginMember, hasReplayFailed } from "../operations/recovery.ts";
+import { hasDuplicateAgent, refusedAsDuplicate, resolveDuplicate } from "../identity/duplicate-agents.ts";
+import { emitRecoveryBegun, hasReplayFailed } from "../operations/recovery.ts";
 import type { MemberRecord, PhaseOf, RecoverPlan } from "../state.ts";
-import { assertOver, retrySuccession } from "../failover/no-primary.ts";
+import { assertReignOver, retryElection } from "../failover/no-primary.ts";
 import {
   type StepContext,
   emit,
   beginOperation,
   endOperation,
   nextOp,
-  noteUnconfirmed,
+  recordUnconfirmedHosts,
   setIdentity,
   setPlan,
   setState,
@@ -23,78 +23,87 @@ import {
  * Handles `recover`: brings back every member that is out of service, one after the other. Without a primary it can
  * only promote a member that was welcomed by force. Spec: RECOVER-4
  */
-export function recoverAll(ctx: StepContext, tell: () => void): Answer {
+export function recoverAll(ctx: StepContext, logRequest: () => void): ClusterResponse {
   const { members, phase, policy } = ctx.durable;
-  tell();
+  logRequest();
   const op = nextOp(ctx);
   beginOperation(ctx, op, "recover", true);
   emit(ctx, { kind: "service-recovering", op }, op);
   emit(ctx, { kind: "operation-locked", op, policy }, op);
-  const primary = livingPrimary(ctx);
+  const primary = activePrimary(ctx);
   if (primary === null) {
     emit(ctx, { kind: "operation-unlocked", op, policy }, op);
     if (phase.kind === "vacant" && phase.welcomed !== null) {
       const attempt = { kind: "recover", cause: "retry", byOperator: true, isForced: true } as const;
-      retrySuccession(ctx, phase, { ...attempt, target: phase.welcomed });
+      retryElection(ctx, phase, { ...attempt, target: phase.welcomed });
       return { kind: "accepted", op };
     }
     emit(ctx, { kind: "no-active-primary", op }, op);
     endOperation(ctx, "no-active-primary");
     return { kind: "accepted", op };
   }
-  const isOut = ({ name, state }: MemberRecord) =>
+  const needsRecovery = ({ name, state }: MemberRecord) =>
     name !== primary &&
-    (state === "failed" || state === "shunned" || isHalted(ctx, name) || isHalfBack(ctx, name, primary));
-  const all = Object.values(members).filter(isOut);
-  const out = all.filter(({ name }) => !isStoppedByHost(ctx, name));
-  noteUnconfirmed(
+    (state === "failed" || state === "shunned" || isHalted(ctx, name) || isPartlyRecovered(ctx, name, primary));
+  const all = Object.values(members).filter(needsRecovery);
+  const recoverable = all.filter(({ name }) => !isStoppedByHost(ctx, name));
+  recordUnconfirmedHosts(
     ctx,
-    all.filter((record) => !out.includes(record)).map(({ name }) => name),
+    all.filter((record) => !recoverable.includes(record)).map(({ name }) => name),
     "start",
   );
-  const merely = out.filter((record) => isMerelyShunned(ctx, record, primary));
-  for (const { name } of merely) letBackIn(ctx, name, op);
-  const [first, ...waiting] = out.filter((record) => !merely.includes(record)).map(({ name }) => name);
+  const onlyShunned = recoverable.filter((record) => isMerelyShunned(ctx, record, primary));
+  for (const { name } of onlyShunned) endExclusion(ctx, name, op);
+  const [first, ...waiting] = recoverable.filter((record) => !onlyShunned.includes(record)).map(({ name }) => name);
   if (first === undefined) {
-    emit(ctx, { kind: "service-recovered", op, count: merely.length }, op);
+    emit(ctx, { kind: "service-recovered", op, count: onlyShunned.length }, op);
     emit(ctx, { kind: "operation-unlocked", op, policy }, op);
     endOperation(ctx, "");
     return { kind: "accepted", op };
   }
-  beginRecovery(ctx, { op, first, waiting, isWhole: true, recovered: merely.map(({ name }) => name) });
+  beginRecovery(ctx, { op, first, waiting, isWhole: true, recovered: onlyShunned.map(({ name }) => name) });
   return { kind: "accepted", op };
 }
 
 /** Recovers one member. With force, this also readmits an agent that has lost its state. Spec: RECOVER-4 */
-export function recoverOne(ctx: StepContext, record: MemberRecord, { force, tell }: CommandOptions): Answer {
+export function recoverOne(
+  ctx: StepContext,
+  record: MemberRecord,
+  { force, logRequest }: CommandOptions,
+): ClusterResponse {
   const { name, state } = record;
-  const primary = livingPrimary(ctx);
+  const primary = activePrimary(ctx);
   if (primary === name && force) {
     return refused(
       "primary-is-live",
       `'${name}@${ctx.durable.dataservice}' is still the primary as far as the coordinator knows: wait until its lease has ended or, if its host is dead, run \`failover --force\``,
     );
   }
-  const isDivided = hasDuplicateAgent(ctx, name);
-  if (isDivided && !force) return refusedAsDuplicate(ctx, name);
+  const hasTwoAgents = hasDuplicateAgent(ctx, name);
+  if (hasTwoAgents && !force) return refusedAsDuplicate(ctx, name);
   // Force is accepted for an ONLINE member whose agent is not reporting, because that state may be outdated.
-  if (state === "online" && record.replicator === undefined && !isHalted(ctx, name) && !(force && !isHeard(ctx, name)))
+  if (
+    state === "online" &&
+    record.replicator === undefined &&
+    !isHalted(ctx, name) &&
+    !(force && !isReporting(ctx, name))
+  )
     return refused("wrong-state", `'${name}@${ctx.durable.dataservice}' is ONLINE: there is nothing to recover`);
-  tell();
+  logRequest();
   const { phase } = ctx.durable;
-  if (isDivided) settleDuplicate(ctx, name);
+  if (hasTwoAgents) resolveDuplicate(ctx, name);
   // The remaining agent may be a copy that does not know the original's promises, so it leaves the electorate. The last
   // primary has given no promises.
   const isLast = phase.kind === "vacant" && phase.deposed === name;
-  if (isDivided && !isLast) removeFromElectorate(ctx, name);
-  if (phase.kind === "vacant" && phase.deposed === name) return reopenLast(ctx, phase, force);
+  if (hasTwoAgents && !isLast) removeFromElectorate(ctx, name);
+  if (phase.kind === "vacant" && phase.deposed === name) return reopenLastPrimary(ctx, phase, force);
   const op = nextOp(ctx);
   beginOperation(ctx, op, "datasource-recover", true);
   if (primary === null) {
     emit(ctx, { kind: "no-active-primary", op }, op);
     endOperation(ctx, "no-active-primary");
   } else if (isMerelyShunned(ctx, record, primary)) {
-    letBackIn(ctx, name, op);
+    endExclusion(ctx, name, op);
     endOperation(ctx, "");
   } else {
     beginRecovery(ctx, { op, first: name, waiting: [], isWhole: false, recovered: [] });
@@ -104,7 +113,7 @@ export function recoverOne(ctx: StepContext, record: MemberRecord, { force, tell
 }
 
 /** Whether an automatic recovery was interrupted, for example by this command, and has left its member OFFLINE. */
-function isHalfBack(ctx: StepContext, name: MemberName, primary: MemberName): boolean {
+function isPartlyRecovered(ctx: StepContext, name: MemberName, primary: MemberName): boolean {
   return ctx.durable.members[name]?.state === "offline" && name in ctx.live.rejoins && !streamsFrom(ctx, name, primary);
 }
 
@@ -114,14 +123,14 @@ function isHalted(ctx: StepContext, name: MemberName): boolean {
 }
 
 /** Starts the last primary, which has no successor, and opens it again in a new epoch. */
-function reopenLast(ctx: StepContext, phase: PhaseOf<"vacant">, force: boolean): Answer {
+function reopenLastPrimary(ctx: StepContext, phase: PhaseOf<"vacant">, force: boolean): ClusterResponse {
   const { deposed } = phase;
   setState(ctx, deposed, "offline", { kind: "none" });
   const attempt = { kind: "datasource-recover", cause: "operator-restart", byOperator: true, isForced: false } as const;
   // An agent that has lost its state is not in the electorate. It can be elected at once only if the operator asserts
   // that the reign is over.
-  const proof = force ? assertOver(ctx, phase) : phase.proof;
-  const op = reopen(ctx, { ...phase, proof }, { ...attempt, target: deposed });
+  const proof = force ? assertReignOver(ctx, phase) : phase.proof;
+  const op = beginReopening(ctx, { ...phase, proof }, { ...attempt, target: deposed });
   emit(ctx, { kind: "recovery-started", op, member: deposed }, op);
   if (force) setIdentity(ctx, deposed, { readmitOp: op });
   return { kind: "accepted", op };
@@ -133,12 +142,12 @@ function isMerelyShunned(
   { name, role, reason, replicator }: MemberRecord,
   primary: MemberName,
 ): boolean {
-  if (replicator !== undefined || !isHeard(ctx, name)) return false;
+  if (replicator !== undefined || !isReporting(ctx, name)) return false;
   return role === "replica" && reason.kind === "manually-shunned" && isReplicating(ctx, name, primary);
 }
 
 /** Ends a member's exclusion. It becomes OFFLINE, not yet ONLINE. */
-export function letBackIn(ctx: StepContext, name: MemberName, op: number): void {
+export function endExclusion(ctx: StepContext, name: MemberName, op: number): void {
   setState(ctx, name, "offline", { kind: "none" });
   emit(ctx, { kind: "datasource-set", op, member: name, to: "offline" }, op);
 }
@@ -156,17 +165,17 @@ function beginRecovery(
   const step = { kind: "verifying", isRebuilt: false } as const;
   const plan: RecoverPlan = { kind: "recover", op, member: first, step, isWhole, waiting, recovered, failed: [] };
   setPlan(ctx, plan);
-  beginMember(ctx, plan);
+  emitRecoveryBegun(ctx, plan);
 }
 
 /** Starts an operation that opens a primary again. Returns its number, which is that of the first attempt. */
-export function reopen(
+export function beginReopening(
   ctx: StepContext,
   phase: PhaseOf<"vacant">,
-  attempt: Parameters<typeof retrySuccession>[2],
+  attempt: Parameters<typeof retryElection>[2],
 ): number {
   const op = nextOp(ctx);
   beginOperation(ctx, op, attempt.kind, true);
-  retrySuccession(ctx, phase, attempt);
+  retryElection(ctx, phase, attempt);
   return op;
 }

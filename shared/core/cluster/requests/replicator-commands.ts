@@ -4,33 +4,37 @@
 import { isInRecovery } from "../../../domain/messages.ts";
 import type { MemberName } from "../../../domain/names.ts";
 import { emit, member, setMember, type StepContext } from "../context.ts";
-import { hasDiverged, isHeard, livingPrimary, streamsFrom } from "../datasources.ts";
-import { refuseFewer } from "../durability/too-few.ts";
-import { type Answer, type CommandOptions, noPrimary, refused, setAtOnce } from "../responses.ts";
+import { hasDiverged, isReporting, activePrimary, streamsFrom } from "../datasources.ts";
+import { refuseIfAcknowledgerNeeded } from "../durability/too-few.ts";
+import { type ClusterResponse, type CommandOptions, refuseNoPrimary, refused, setAtOnce } from "../responses.ts";
 import { setAndConfirm } from "../confirmations.ts";
 
 /**
  * Handles `replicator M offline`. It needs force if too few replicas would be left to acknowledge synchronous commits.
  * Spec: REPLICATOR-1
  */
-export function stopReplicator(ctx: StepContext, name: MemberName, { force, tell }: CommandOptions): Answer {
-  const primary = livingPrimary(ctx);
-  if (primary === null) return noPrimary(ctx);
+export function stopReplicator(
+  ctx: StepContext,
+  name: MemberName,
+  { force, logRequest }: CommandOptions,
+): ClusterResponse {
+  const primary = activePrimary(ctx);
+  if (primary === null) return refuseNoPrimary(ctx);
   if (name === primary) {
     return refused(
       "primary-is-live",
       `'${name}@${ctx.durable.dataservice}' is the primary, which does not replicate: name a replica, or \`switch\` first`,
     );
   }
-  const isNews = member(ctx, name).replicator !== "offline";
-  const obstacle = refuseNoReplica(ctx, name) ?? (force || !isNews ? null : refuseFewer(ctx, name));
-  if (obstacle) return obstacle;
-  tell();
+  const isChange = member(ctx, name).replicator !== "offline";
+  const refusal = refuseNoReplica(ctx, name) ?? (force || !isChange ? null : refuseIfAcknowledgerNeeded(ctx, name));
+  if (refusal) return refusal;
+  logRequest();
   return setAndConfirm(
     ctx,
     { kind: "replicator-offline", awaited: { kind: "replicator", member: name, to: "offline" } },
     (op) => {
-      if (!isNews) return;
+      if (!isChange) return;
       setMember(ctx, name, { replicator: "offline" });
       emit(ctx, { kind: "replicator-set", op, member: name, to: "offline" }, op);
     },
@@ -41,16 +45,16 @@ export function stopReplicator(ctx: StepContext, name: MemberName, { force, tell
  * Handles `replicator M online`. Without a primary it only lifts the earlier `offline`, so that the member can be
  * elected. Spec: REPLICATOR-2
  */
-export function startReplicator(ctx: StepContext, name: MemberName, { tell }: CommandOptions): Answer {
-  const primary = livingPrimary(ctx);
+export function startReplicator(ctx: StepContext, name: MemberName, { logRequest }: CommandOptions): ClusterResponse {
+  const primary = activePrimary(ctx);
   const isOrdered = member(ctx, name).replicator !== undefined;
-  if (primary === null && !isOrdered) return noPrimary(ctx);
-  const isNews = isOrdered || (primary !== null && name !== primary && !streamsFrom(ctx, name, primary));
-  const obstacle = isNews && primary !== null ? (refuseNoReplica(ctx, name) ?? refuseDiverged(ctx, name)) : null;
-  if (obstacle) return obstacle;
-  tell();
+  if (primary === null && !isOrdered) return refuseNoPrimary(ctx);
+  const isChange = isOrdered || (primary !== null && name !== primary && !streamsFrom(ctx, name, primary));
+  const refusal = isChange && primary !== null ? (refuseNoReplica(ctx, name) ?? refuseDiverged(ctx, name)) : null;
+  if (refusal) return refusal;
+  logRequest();
   const start = (op: number): void => {
-    if (!isNews) return;
+    if (!isChange) return;
     setMember(ctx, name, { replicator: "starting" });
     // The old `follow` command is dropped, because its result must not count as completing this start.
     const { [name]: last, ...others } = ctx.durable.commands;
@@ -65,16 +69,16 @@ export function startReplicator(ctx: StepContext, name: MemberName, { tell }: Co
   );
 }
 
-function refuseNoReplica(ctx: StepContext, name: MemberName): Answer | null {
+function refuseNoReplica(ctx: StepContext, name: MemberName): ClusterResponse | null {
   const server = ctx.live.hosts[name]?.poll.server;
   const named = `'${name}@${ctx.durable.dataservice}'`;
-  if (!server || !isHeard(ctx, name))
+  if (!server || !isReporting(ctx, name))
     return refused("wrong-state", `the agent of ${named} is not reporting: start it first`);
   if (member(ctx, name).role === "replica" && isInRecovery(server.report) && !server.isDamaged) return null;
   return refused("wrong-state", `the server of ${named} does not run as a replica: \`datasource ${name} recover\``);
 }
 
-function refuseDiverged(ctx: StepContext, name: MemberName): Answer | null {
+function refuseDiverged(ctx: StepContext, name: MemberName): ClusterResponse | null {
   if (!hasDiverged(ctx, name)) return null;
   return refused(
     "wrong-state",

@@ -1,7 +1,7 @@
 /** Operators' commands to restart servers. */
 import type { MemberName } from "../../../domain/names.ts";
-import { type Answer, noPrimary, refused } from "../responses.ts";
-import { isHeard, isReplicating, livingPrimary } from "../datasources.ts";
+import { type ClusterResponse, refuseNoPrimary, refused } from "../responses.ts";
+import { isReporting, isReplicating, activePrimary } from "../datasources.ts";
 import { AGENT_TOO_OLD, isOldAgent } from "../operations/copies.ts";
 import { beginRestart } from "../operations/recovery.ts";
 import { beginSwitchTo, bestTarget } from "../operations/switchover.ts";
@@ -9,16 +9,16 @@ import type { ClusterState, MemberRecord, OperatorRequest } from "../state.ts";
 import { type StepContext, beginOperation, emit, nextOp } from "../context.ts";
 
 /** Restarts the server of one replica. Spec: RESTART-1 */
-export function restartOne(ctx: StepContext, { name }: MemberRecord, tell: () => void): Answer {
+export function restartOne(ctx: StepContext, { name }: MemberRecord, logRequest: () => void): ClusterResponse {
   const { dataservice } = ctx.durable;
-  const primary = livingPrimary(ctx);
-  if (primary === null) return noPrimary(ctx);
+  const primary = activePrimary(ctx);
+  if (primary === null) return refuseNoPrimary(ctx);
   if (name === primary) {
     return refused("primary-is-live", `'${name}@${dataservice}' is the primary: \`switch\` to another member first`);
   }
-  const obstacle = whyNotRestarted(ctx, name, primary);
-  if (obstacle !== null) return refused(obstacle.code, `'${name}@${dataservice}' ${obstacle.detail}`);
-  tell();
+  const blocker = findRestartBlocker(ctx, name, primary);
+  if (blocker !== null) return refused(blocker.code, `'${name}@${dataservice}' ${blocker.detail}`);
+  logRequest();
   const op = nextOp(ctx);
   beginOperation(ctx, op, "datasource-restart", true);
   beginRestart(ctx, { op, first: name, waiting: [], thenSwitch: false });
@@ -29,19 +29,19 @@ export function restartOne(ctx: StepContext, { name }: MemberRecord, tell: () =>
 export function restartAll(
   ctx: StepContext,
   { onlyPending }: Extract<OperatorRequest, { kind: "restart" }>,
-  tell: () => void,
-): Answer {
+  logRequest: () => void,
+): ClusterResponse {
   const { dataservice, members } = ctx.durable;
-  const primary = livingPrimary(ctx);
-  if (primary === null) return noPrimary(ctx);
+  const primary = activePrimary(ctx);
+  if (primary === null) return refuseNoPrimary(ctx);
   const wanted = Object.values(members).filter(({ name }) => !onlyPending || waitsForRestart(ctx, name));
   if (wanted.length === 0) return refused("wrong-state", `no setting of '${dataservice}' waits for a restart`);
   const thenSwitch = wanted.some(({ name }) => name === primary);
   const replicas = wanted.filter(({ name }) => name !== primary);
   const online = replicas.filter(({ state }) => state === "online").map(({ name }) => name);
   for (const name of online) {
-    const obstacle = whyNotRestarted(ctx, name, primary);
-    if (obstacle !== null) return refused(obstacle.code, `'${name}@${dataservice}' ${obstacle.detail}`);
+    const blocker = findRestartBlocker(ctx, name, primary);
+    if (blocker !== null) return refused(blocker.code, `'${name}@${dataservice}' ${blocker.detail}`);
   }
   const others = Object.keys(members).filter((name) => name !== primary);
   const target = bestTarget(ctx, others, primary);
@@ -55,7 +55,7 @@ export function restartAll(
   if (first === undefined && !thenSwitch) {
     return refused("wrong-state", "only ONLINE replicas are restarted: `recover` first");
   }
-  tell();
+  logRequest();
   const op = nextOp(ctx);
   beginOperation(ctx, op, "restart", true);
   for (const { name, state } of replicas)
@@ -71,19 +71,20 @@ function waitsForRestart({ live }: Pick<ClusterState, "live">, name: MemberName)
   return troubles.some(({ code }) => code === "restart-pending");
 }
 
-function whyNotRestarted(
+function findRestartBlocker(
   ctx: StepContext,
   name: MemberName,
   primary: MemberName,
 ): { code: "wrong-state" | "not-supported"; detail: string } | null {
   const poll = ctx.live.hosts[name]?.poll;
-  if (!poll || !isHeard(ctx, name)) return { code: "wrong-state", detail: "is not reporting: start its agent first" };
+  if (!poll || !isReporting(ctx, name))
+    return { code: "wrong-state", detail: "is not reporting: start its agent first" };
   if (isOldAgent(poll)) return { code: "not-supported", detail: `cannot do it: ${AGENT_TOO_OLD}` };
   // A restart ends when the member has caught up, which it cannot do with its replicator offline.
   if (ctx.durable.members[name]?.replicator === "offline")
     return { code: "wrong-state", detail: `has its replicator OFFLINE: \`replicator ${name} online\` first` };
   if (isReplicating(ctx, name, primary)) return null;
   // After a change of the primary, an ONLINE replica has no stream for a moment. The restart waits for that stream.
-  if (ctx.durable.members[name]?.state === "online" && isHeard(ctx, primary)) return null;
+  if (ctx.durable.members[name]?.state === "online" && isReporting(ctx, primary)) return null;
   return { code: "wrong-state", detail: `does not replicate from '${primary}': \`datasource ${name} recover\`` };
 }

@@ -3,48 +3,49 @@
  * can be lost, it is refused with a statement of the loss until the operator accepts that. Spec: SITE-3
  */
 import type { MemberName, SiteName } from "../../../domain/names.ts";
-import { amountOf, unitOf } from "../../../domain/position.ts";
-import { listed } from "../../../domain/problems/declare.ts";
-import { utcDateAndTime } from "../../../domain/utc.ts";
+import { toLogAmount, getLogUnit } from "../../../domain/position.ts";
+import { joinWithAnd } from "../../../domain/problems/declare.ts";
+import { formatUtcDateTime } from "../../../domain/utc.ts";
 import { emit, type StepContext } from "../context.ts";
-import { isHeard } from "../datasources.ts";
-import { missingIn, missingQuorums } from "../durability/sync-sets.ts";
-import { abort } from "../failover/abort.ts";
+import { isReporting } from "../datasources.ts";
+import { listMissingMembers, missingQuorums } from "../durability/sync-sets.ts";
+import { abortElection } from "../failover/abort.ts";
 import {
   type Candidate,
-  candidatesOf,
-  choose,
-  ineligible,
-  ineligibleText,
+  buildCandidates,
+  chooseMostAdvanced,
+  whyIneligible,
+  describeIneligible,
   presentCandidates,
 } from "../failover/candidates.ts";
 import { mayBeOutdated, possibleLoss } from "../failover/loss.ts";
-import { tendElectorate } from "../lease/electorate.ts";
+import { updateElectorate } from "../lease/electorate.ts";
 import { hasNoExpiry } from "../lease/lease.ts";
 import { promisedUntil } from "../lease/promises.ts";
-import { type Answer, refused } from "../responses.ts";
-import { isInActiveSite, lastPrimary, mayWin, membersIn, siteOf, sitesOf } from "../sites.ts";
+import { type ClusterResponse, refused } from "../responses.ts";
+import { isInActiveSite, lastPrimary, mayWin, listSiteMembers, getSite, listSites } from "../sites.ts";
 import type { OperatorRequest, PhaseOf } from "../state.ts";
 
-export type Failover = Extract<OperatorRequest, { kind: "failover" }>;
+export type FailoverRequest = Extract<OperatorRequest, { kind: "failover" }>;
 
 /** Returns the site that a failover asks for, directly or by naming a member outside the active site. */
-export function siteAskedFor(ctx: StepContext, { site, to }: Failover): SiteName | undefined {
-  return site ?? (to === null || isInActiveSite(ctx, to) ? undefined : siteOf(ctx, to));
+export function requestedSite(ctx: StepContext, { site, to }: FailoverRequest): SiteName | undefined {
+  return site ?? (to === null || isInActiveSite(ctx, to) ? undefined : getSite(ctx, to));
 }
 
 /** The site fields of a request, for the event log. */
-export function siteFieldsOf(request: OperatorRequest): { site?: SiteName; acceptLoss?: true } {
+export function pickSiteFields(request: OperatorRequest): { site?: SiteName; acceptLoss?: true } {
   return {
     ...("site" in request && request.site !== undefined && { site: request.site }),
     ...("acceptLoss" in request && request.acceptLoss && { acceptLoss: true }),
   };
 }
 
-export function refuseUnknownSite(ctx: StepContext, site: SiteName): Answer | null {
-  const known = sitesOf(ctx);
+export function refuseUnknownSite(ctx: StepContext, site: SiteName): ClusterResponse | null {
+  const known = listSites(ctx);
   if (known.includes(site)) return null;
-  const others = known.length === 0 ? "`site set NAME HOSTS` names its sites" : `its members are in ${listed(known)}`;
+  const others =
+    known.length === 0 ? "`site set NAME HOSTS` names its sites" : `its members are in ${joinWithAnd(known)}`;
   return refused("target-not-eligible", `'${ctx.durable.dataservice}' has no member in a site '${site}': ${others}`);
 }
 
@@ -52,7 +53,7 @@ export function refuseUnknownSite(ctx: StepContext, site: SiteName): Answer | nu
  * Refuses a failover within the active site that carries consent to a specific loss. That consent was given for leaving
  * the site, and covers nothing else. Spec: COMMAND-3
  */
-export function refuseShownLoss({ acceptLoss }: Failover): Answer | null {
+export function refuseUnrelatedConsent({ acceptLoss }: FailoverRequest): ClusterResponse | null {
   if (typeof acceptLoss !== "object") return null;
   return refused(
     "loss-not-accepted",
@@ -63,13 +64,13 @@ export function refuseShownLoss({ acceptLoss }: Failover): Answer | null {
 /**
  * Refuses a failover without a target if only members in other sites could take over. The operator must name the site.
  */
-export function refuseLeavingSite(ctx: StepContext, phase: PhaseOf<"vacant">): Answer | null {
+export function refuseLeavingSite(ctx: StepContext, phase: PhaseOf<"vacant">): ClusterResponse | null {
   const present = presentCandidates(ctx, phase);
   if (present.length === 0 || present.some((name) => mayWin(ctx, name))) return null;
-  const commands = sitesOf(ctx, present).map((site) => `\`failover to site ${site}\``);
+  const commands = listSites(ctx, present).map((site) => `\`failover to site ${site}\``);
   return refused(
     "target-not-eligible",
-    `no member in site ${siteOf(ctx, phase.deposed)} can take over: to move to another site, run ${commands.join(" or ")}`,
+    `no member in site ${getSite(ctx, phase.deposed)} can take over: to move to another site, run ${commands.join(" or ")}`,
   );
 }
 
@@ -79,9 +80,9 @@ export function refuseLeavingSite(ctx: StepContext, phase: PhaseOf<"vacant">): A
  */
 export function failoverToSite(
   ctx: StepContext,
-  request: Failover & { site: SiteName; force: boolean },
-  begin: () => Answer,
-): Answer {
+  request: FailoverRequest & { site: SiteName; force: boolean },
+  begin: () => ClusterResponse,
+): ClusterResponse {
   const { phase: before } = ctx.durable;
   const command = `failover to ${request.to ?? `site ${request.site}`}`;
   if (mayBeOutdated(ctx) && !request.force)
@@ -90,20 +91,20 @@ export function failoverToSite(
       `this coordinator took over by force, so it cannot prove that the primary has stopped: if its site is down for certain, run \`${command} --force\``,
     );
   if ("primary" in before && !request.force) return refuseUnproved(ctx, before.primary, command);
-  if (before.kind === "collecting") abort(ctx, before, "no-candidate-in-site", []);
-  const answer = begin();
+  if (before.kind === "collecting") abortElection(ctx, before, "no-candidate-in-site", []);
+  const response = begin();
   const { phase } = ctx.durable;
-  if (answer.kind === "refused" && answer.refusal.code === "primary-is-live" && !isHeard(ctx, lastPrimary(ctx)))
-    return refused("proof-awaited", answer.refusal.detail);
-  if (answer.kind === "refused" || phase.kind !== "collecting") return answer;
-  tendElectorate(ctx);
-  return confine(ctx, { ...phase, target: request.to }, { ...request, command }) ?? answer;
+  if (response.kind === "refused" && response.refusal.code === "primary-is-live" && !isReporting(ctx, lastPrimary(ctx)))
+    return refused("proof-awaited", response.refusal.detail);
+  if (response.kind === "refused" || phase.kind !== "collecting") return response;
+  updateElectorate(ctx);
+  return restrictToSite(ctx, { ...phase, target: request.to }, { ...request, command }) ?? response;
 }
 
-function refuseUnproved(ctx: StepContext, primary: MemberName, command: string): Answer {
+function refuseUnproved(ctx: StepContext, primary: MemberName, command: string): ClusterResponse {
   const name = `'${primary}@${ctx.durable.dataservice}'`;
   const forced = `if its site is down for certain, run \`${command} --force\``;
-  const isAlive = isHeard(ctx, primary) || promisedUntil(ctx) !== null;
+  const isAlive = isReporting(ctx, primary) || promisedUntil(ctx) !== null;
   if (isAlive && ctx.durable.phase.kind === "reigning")
     return refused(
       "primary-is-healthy",
@@ -121,36 +122,38 @@ function refuseUnproved(ctx: StepContext, primary: MemberName, command: string):
  * Restricts the election to the site, and records the loss that the operator has accepted. Returns a refusal if no
  * member there can take over, or if the loss was not accepted.
  */
-function confine(
+function restrictToSite(
   ctx: StepContext,
   phase: PhaseOf<"collecting">,
-  { site, acceptLoss, command }: Failover & { site: SiteName; command: string },
-): Answer | null {
+  { site, acceptLoss, command }: FailoverRequest & { site: SiteName; command: string },
+): ClusterResponse | null {
   const toSite = { site, acceptedLoss: null };
   const present = presentCandidates(ctx, { ...phase, toSite });
-  const wanted = phase.target === null ? membersIn(ctx, site) : [phase.target];
+  const wanted = phase.target === null ? listSiteMembers(ctx, site) : [phase.target];
   if (!wanted.some((name) => present.includes(name))) {
-    const reasons = wanted.map((name) => `${name} (${ineligibleText(ineligible(ctx, phase, name) ?? "silent")})`);
+    const reasons = wanted.map(
+      (name) => `${name} (${describeIneligible(whyIneligible(ctx, phase, name) ?? "silent")})`,
+    );
     return refused(
       "target-not-eligible",
       `nobody in site ${site} can take over: ${reasons.join(", ")}. \`why\` shows the remedies`,
     );
   }
-  const candidates = candidatesOf(ctx, present, null);
-  const choice = choose(candidates);
+  const candidates = buildCandidates(ctx, present, null);
+  const choice = chooseMostAdvanced(candidates);
   if (choice.kind !== "chosen")
     return refused(
       "target-not-eligible",
-      `${listed(present)} hold different transactions: run \`datasource MEMBER shun\` for the one whose writes you give up`,
+      `${joinWithAnd(present)} hold different transactions: run \`datasource MEMBER shun\` for the one whose writes you give up`,
     );
   const acceptedLoss = possibleLoss(ctx, phase, { best: choice.winner, candidates });
   const shown = typeof acceptLoss === "object" ? acceptLoss : null;
   const isAsShown = shown !== null && present.includes(shown.member) && (acceptedLoss ?? 0) <= shown.bytes;
   if (acceptedLoss !== null && acceptLoss !== true && !isAsShown) {
-    const statement = lossStatement(ctx, phase.deposed, { best: choice.winner, present, lost: acceptedLoss });
-    const news = shown ? `the loss may be greater than the one that was accepted with ${shown.member}: ` : "";
-    const detail = `${news}${statement} To lose nothing, bring ${phase.deposed} back. To accept the loss, add \`--accept-loss\` to \`${command}\``;
-    const loss = { member: choice.winner.member, ...amountOf(choice.winner.position, acceptedLoss) };
+    const statement = describeLoss(ctx, phase.deposed, { best: choice.winner, present, lost: acceptedLoss });
+    const prefix = shown ? `the loss may be greater than the one that was accepted with ${shown.member}: ` : "";
+    const detail = `${prefix}${statement} To lose nothing, bring ${phase.deposed} back. To accept the loss, add \`--accept-loss\` to \`${command}\``;
+    const loss = { member: choice.winner.member, ...toLogAmount(choice.winner.position, acceptedLoss) };
     return { kind: "refused", refusal: { code: "loss-not-accepted", detail, loss } };
   }
   const { op, deposed, proof } = phase;
@@ -169,22 +172,22 @@ function confine(
   return null;
 }
 
-function lossStatement(
+function describeLoss(
   ctx: StepContext,
   deposed: MemberName,
   { best, present, lost }: { best: Candidate; present: MemberName[]; lost: number },
 ): string {
-  const heardAt = ctx.live.hosts[deposed]?.handledAt;
-  const wallMs = heardAt === undefined ? ctx.lease?.grantedWallMs : ctx.live.wallMs - (ctx.live.at - heardAt);
-  const when = wallMs ? `by ${utcDateAndTime(wallMs)} UTC` : "last";
-  const has = lost === 0 ? "has all" : `lacks ${lost} ${unitOf(best.position.engine)} of`;
+  const lastPollAt = ctx.live.hosts[deposed]?.handledAt;
+  const wallMs = lastPollAt === undefined ? ctx.lease?.grantedWallMs : ctx.live.wallMs - (ctx.live.at - lastPollAt);
+  const when = wallMs ? `by ${formatUtcDateTime(wallMs)} UTC` : "last";
+  const has = lost === 0 ? "has all" : `lacks ${lost} ${getLogUnit(best.position.engine)} of`;
   return `acknowledged writes may be lost, because ${whyUnprotected(ctx, present)}. ${best.member} ${has} ${lost === 0 ? "that" : "what"} ${deposed} had reported ${when}. How much ${deposed} wrote after that is unknown.`;
 }
 
 function whyUnprotected(ctx: StepContext, present: MemberName[]): string {
   if (mayBeOutdated(ctx)) return "the lost coordinator may have let commits continue without this site";
-  const unread = missingIn(missingQuorums(ctx, present));
+  const unread = listMissingMembers(missingQuorums(ctx, present));
   return unread.length > 0
-    ? `${listed(unread)} may have acknowledged commits, and cannot be asked`
+    ? `${joinWithAnd(unread)} may have acknowledged commits, and cannot be asked`
     : "not every commit waited for a replica";
 }

@@ -4,20 +4,20 @@
  */
 import { UPGRADE_UNFINISHED } from "../../../domain/engines.ts";
 import type { MemberServerReport } from "../../../domain/messages.ts";
-import { lsnBytes, type Position } from "../../../domain/position.ts";
-import { type Answer, refused } from "../responses.ts";
-import { refusedNow } from "../identity/refused-polls.ts";
+import { parseLsn, type Position } from "../../../domain/position.ts";
+import { type ClusterResponse, refused } from "../responses.ts";
+import { listRefusedAgents } from "../identity/refused-polls.ts";
 import type { MemberRecord } from "../state.ts";
 import { type StepContext, emit, setIdentity, setState } from "../context.ts";
-import { backupsOf, store } from "../jobs/records.ts";
-import { reopen } from "./recovery-commands.ts";
+import { getBackups, storeBackups } from "../jobs/records.ts";
+import { beginReopening } from "./recovery-commands.ts";
 
 /**
  * Accepts the new cluster as the dataservice's, and opens it in a new epoch. The other members still have the old
  * cluster. Their agents are refused until their data directories are empty, and `datasource M provision` then fills
  * them. Spec: UPGRADE-1
  */
-export function acceptUpgraded(ctx: StepContext, { name }: MemberRecord, tell: () => void): Answer {
+export function acceptUpgraded(ctx: StepContext, { name }: MemberRecord, logRequest: () => void): ClusterResponse {
   const { dataservice, durability, identities, phase } = ctx.durable;
   // Only a release by the primary's own agent proves that the old cluster accepts no more writes.
   if (phase.kind !== "vacant" || phase.deposed !== name || phase.proof !== "released") {
@@ -26,14 +26,15 @@ export function acceptUpgraded(ctx: StepContext, { name }: MemberRecord, tell: (
       `'${name}@${dataservice}' is not the last primary, or was not shut down cleanly: \`set policy maintenance\`, and stop its server before \`pg_upgrade\``,
     );
   }
-  const found = refusedNow(ctx).find(({ host, code }) => host === name && code === "wrong-system")?.systemId ?? null;
+  const found =
+    listRefusedAgents(ctx).find(({ host, code }) => host === name && code === "wrong-system")?.systemId ?? null;
   if (found === null) {
     return refused(
       "wrong-state",
       `the agent of '${name}@${dataservice}' has reported no other cluster: name the upgraded one in its configuration, and restart it`,
     );
   }
-  const flaw = flawOf(ctx.live.refused[name]?.server ?? null, ctx.lease?.position ?? null);
+  const flaw = findUpgradeFlaw(ctx.live.refused[name]?.server ?? null, ctx.lease?.position ?? null);
   if (flaw !== null) {
     return refused(
       "wrong-state",
@@ -46,7 +47,7 @@ export function acceptUpgraded(ctx: StepContext, { name }: MemberRecord, tell: (
       `commits in '${dataservice}' would wait for replicas that are still to be provisioned: \`set durability async\` first`,
     );
   }
-  tell();
+  logRequest();
   for (const host of Object.keys(identities)) {
     if (identities[host]?.systemId !== null) setIdentity(ctx, host, { systemId: found, lost: null, isStray: false });
   }
@@ -54,7 +55,7 @@ export function acceptUpgraded(ctx: StepContext, { name }: MemberRecord, tell: (
   const others = Object.entries(ctx.live.hosts).filter(([, { poll }]) => poll.server === null);
   ctx.live = { ...ctx.live, hosts: Object.fromEntries(others) };
   ctx.durable = { ...ctx.durable, syncSets: [] };
-  if (backupsOf(ctx).records.length > 0) store(ctx, { upgradedWallMs: ctx.live.wallMs });
+  if (getBackups(ctx).records.length > 0) storeBackups(ctx, { upgradedWallMs: ctx.live.wallMs });
   setState(ctx, name, "offline", { kind: "none" });
   const attempt = {
     kind: "datasource-upgraded",
@@ -62,7 +63,7 @@ export function acceptUpgraded(ctx: StepContext, { name }: MemberRecord, tell: (
     byOperator: true,
     isForced: false,
   } as const;
-  const op = reopen(ctx, phase, { ...attempt, target: name });
+  const op = beginReopening(ctx, phase, { ...attempt, target: name });
   emit(ctx, { kind: "system-accepted", op, member: name, systemId: found }, op);
   return { kind: "accepted", op };
 }
@@ -71,12 +72,12 @@ export function acceptUpgraded(ctx: StepContext, { name }: MemberRecord, tell: (
  * Returns evidence that the new cluster lacks the old one's data, or null. After a successful `pg_upgrade`, the new WAL
  * begins after the end of the old WAL.
  */
-function flawOf(server: MemberServerReport | null, old: Position | null): string | null {
+function findUpgradeFlaw(server: MemberServerReport | null, old: Position | null): string | null {
   const unfinished = server?.health.troubles.find(({ code }) => code === UPGRADE_UNFINISHED);
   if (unfinished) return unfinished.detail;
   if (old?.engine !== "postgres") return null;
   const lsn = server?.health.logStart ?? server?.position?.lsn;
   if (lsn === undefined) return "its agent cannot tell where its WAL is";
-  const isBefore = lsnBytes(lsn) < lsnBytes(old.lsn);
+  const isBefore = parseLsn(lsn) < parseLsn(old.lsn);
   return isBefore ? `it has WAL at ${lsn}, before the old cluster's end at ${old.lsn}, as after \`initdb\`` : null;
 }

@@ -7,7 +7,7 @@
  * that step the operation waits for the lease and for the replicas (confirmations.ts). Spec: TRIAL-4, TRIAL-5
  */
 import type { Problem } from "../../../domain/problems/declare.ts";
-import { awaitHosts, longestWaitMs } from "../confirmations.ts";
+import { startWaitingForHosts, confirmationTimeoutMs } from "../confirmations.ts";
 import {
   beginOperation,
   emit,
@@ -19,20 +19,29 @@ import {
   type StepContext,
 } from "../context.ts";
 import { startEpoch } from "../failover/new-epoch.ts";
-import { counterOf } from "../identity/duplicate-agents.ts";
-import { type Answer, type CommandOptions, refused, setAtOnce, underWay } from "../responses.ts";
+import { parseNonceCounter } from "../identity/duplicate-agents.ts";
+import {
+  type ClusterResponse,
+  type CommandOptions,
+  refused,
+  setAtOnce,
+  refuseOperationUnderWay,
+} from "../responses.ts";
 import type { ClusterState, PhaseOf, SyncPolicy } from "../state.ts";
-import { followMembers, setWatch } from "./losses.ts";
+import { trackMembers, setWatch } from "./losses.ts";
 import { isWatched, observedPrimary } from "./observed.ts";
-import { adoptionObstacles, unseenManagers } from "./obstacles.ts";
+import { adoptionBlockers, unseenManagers } from "./obstacles.ts";
 
-export function adopt(ctx: StepContext, { force, tell }: CommandOptions): Answer {
+export function adopt(ctx: StepContext, { force, logRequest }: CommandOptions): ClusterResponse {
   const { dataservice, operation } = ctx.durable;
   if (!isWatched(ctx)) return refused("wrong-state", `'${dataservice}' is not watched, so there is nothing to adopt`);
-  if (operation !== null) return underWay(ctx);
-  const [obstacles, member] = [adoptionObstacles(ctx), observedPrimary(ctx)];
-  if (obstacles.length > 0 || member === null)
-    return refused("not-adoptable", `'${dataservice}' cannot be adopted now. ${obstacles.map(told).join(" ")}`);
+  if (operation !== null) return refuseOperationUnderWay(ctx);
+  const [blockers, member] = [adoptionBlockers(ctx), observedPrimary(ctx)];
+  if (blockers.length > 0 || member === null)
+    return refused(
+      "not-adoptable",
+      `'${dataservice}' cannot be adopted now. ${blockers.map(describeProblem).join(" ")}`,
+    );
   const vouched = unseenManagers(ctx).flatMap((problem) => problem.member ?? []);
   if (vouched.length > 0 && !force) {
     return refused(
@@ -40,7 +49,7 @@ export function adopt(ctx: StepContext, { force, tell }: CommandOptions): Answer
       `Interrex cannot tell whether another manager acts on ${vouched.join(", ")}: stop every other manager, wherever it runs, and vouch for that with \`adopt --force\``,
     );
   }
-  tell();
+  logRequest();
   const op = nextOp(ctx);
   beginOperation(ctx, op, "adopt", true);
   setWatch(ctx, { isVouched: force });
@@ -51,20 +60,20 @@ export function adopt(ctx: StepContext, { force, tell }: CommandOptions): Answer
 }
 
 /** Sets the durability that takes effect with the adoption or the bootstrap, as `create --sync` does. */
-export function planDurability(ctx: StepContext, sync: SyncPolicy | null, tell: () => void): Answer {
+export function planDurability(ctx: StepContext, sync: SyncPolicy | null, logRequest: () => void): ClusterResponse {
   const { members, operation, syncPolicy } = ctx.durable;
-  if (operation !== null) return underWay(ctx);
+  if (operation !== null) return refuseOperationUnderWay(ctx);
   const replicas = Object.values(members).filter(({ neverPrimary }) => !neverPrimary).length - 1;
   if (sync !== null && sync.k > replicas)
     return refused("wrong-state", `${sync.k} of ${replicas} replicas cannot acknowledge: use a smaller number`);
-  tell();
+  logRequest();
   return setAtOnce(ctx, "set-durability", (op) => {
     ctx.durable = { ...ctx.durable, durability: sync ? "sync" : "async", syncPolicy: sync ?? syncPolicy };
     emit(ctx, { kind: "durability-planned", k: sync?.k ?? 0 }, op);
   });
 }
 
-function told({ detail, remedy }: Problem): string {
+function describeProblem({ detail, remedy }: Problem): string {
   return `${detail} ${remedy}`.trim();
 }
 
@@ -81,41 +90,46 @@ export function advanceWatch(ctx: StepContext): boolean {
     return false;
   }
   if (phase.kind === "reigning") withdrawIfOvertaken(ctx, phase);
-  if (ctx.durable.phase.kind === "founding") followMembers(ctx);
-  if (phase.kind === "founding" && operation !== null) offer(ctx, phase, operation.op);
+  if (ctx.durable.phase.kind === "founding") trackMembers(ctx);
+  if (phase.kind === "founding" && operation !== null) offerIfReady(ctx, phase, operation.op);
   return true;
 }
 
 /** When an adoption stops waiting for the agents' next reports, on the machine's clock. */
 export function adoptionDeadline(state: ClusterState): number | null {
   const { watch, phase, operation } = state.durable;
-  return watch && phase.kind === "founding" && operation !== null ? state.live.stepAt + 2 * longestWaitMs(state) : null;
+  return watch && phase.kind === "founding" && operation !== null
+    ? state.live.stepAt + 2 * confirmationTimeoutMs(state)
+    : null;
 }
 
-function obstaclesNow(state: ClusterState): string[] {
-  return [...adoptionObstacles(state), ...(state.durable.watch?.isVouched ? [] : unseenManagers(state))].map(told);
+function describeBlockers(state: ClusterState): string[] {
+  return [...adoptionBlockers(state), ...(state.durable.watch?.isVouched ? [] : unseenManagers(state))].map(
+    describeProblem,
+  );
 }
 
 /** Whether the reply to the primary's poll may tell its agent to take the server over. */
 export function isOfferedTo(state: ClusterState, host: string): boolean {
   const { phase } = state.durable;
   if (phase.kind !== "reigning" || phase.primary !== host) return false;
-  return observedPrimary(state) === host && obstaclesNow(state).length === 0;
+  return observedPrimary(state) === host && describeBlockers(state).length === 0;
 }
 
 /**
  * Starts the first epoch once every agent has probed again and nothing blocks it. That happens only in a poll of the
  * primary, so that the order goes out with this reply. `primary` is the primary from before this step.
  */
-function offer(ctx: StepContext, { primary }: PhaseOf<"founding">, op: number): void {
-  const late = Object.keys(ctx.durable.members).filter((name) => !hasLookedAgain(ctx, name));
-  const isOver = ctx.live.at >= (adoptionDeadline(ctx) ?? 0);
-  const now = observedPrimary(ctx);
-  if (now !== null && now !== primary) return withdraw(ctx, [`The primary has moved from ${primary} to ${now}.`]);
-  if (late.length > 0 && !isOver) return;
-  const reasons = obstaclesNow(ctx);
+function offerIfReady(ctx: StepContext, { primary }: PhaseOf<"founding">, op: number): void {
+  const late = Object.keys(ctx.durable.members).filter((name) => !hasProbedAgain(ctx, name));
+  const isTimedOut = ctx.live.at >= (adoptionDeadline(ctx) ?? 0);
+  const current = observedPrimary(ctx);
+  if (current !== null && current !== primary)
+    return withdraw(ctx, [`The primary has moved from ${primary} to ${current}.`]);
+  if (late.length > 0 && !isTimedOut) return;
+  const reasons = describeBlockers(ctx);
   if (reasons.length > 0) return withdraw(ctx, reasons);
-  if (isOver) return withdraw(ctx, [`No new report of ${late.join(", ") || primary} has come in time.`]);
+  if (isTimedOut) return withdraw(ctx, [`No new report of ${late.join(", ") || primary} has come in time.`]);
   if (ctx.live.hosts[primary]?.handledAt !== ctx.live.at) return;
   emit(ctx, { kind: "founded", primary, how: "adopt" }, op);
   startEpoch(ctx, { member: primary, parent: 0, op, how: "adopt", proof: "founded" });
@@ -125,10 +139,10 @@ function offer(ctx: StepContext, { primary }: PhaseOf<"founding">, op: number): 
  * Whether an agent has probed its server since the `adopt` command. Agents of the first release do not say when they
  * probed, so their poll's nonce is used.
  */
-function hasLookedAgain({ live }: ClusterState, name: string): boolean {
+function hasProbedAgain({ live }: ClusterState, name: string): boolean {
   const poll = live.hosts[name]?.poll;
   const nonce = poll?.protocol === 1 ? poll.nonce : poll?.server?.lookedAfter;
-  return (counterOf(live, nonce ?? null) ?? 0) > live.stepNonce;
+  return (parseNonceCounter(live, nonce ?? null) ?? 0) > live.stepNonce;
 }
 
 /**
@@ -138,9 +152,13 @@ function hasLookedAgain({ live }: ClusterState, name: string): boolean {
  */
 function withdrawIfOvertaken(ctx: StepContext, { primary }: PhaseOf<"reigning">): void {
   const host = ctx.live.hosts[primary];
-  if (host?.handledAt !== ctx.live.at || counterOf(ctx.live, host.poll.nonce) === null || isOfferedTo(ctx, primary))
+  if (
+    host?.handledAt !== ctx.live.at ||
+    parseNonceCounter(ctx.live, host.poll.nonce) === null ||
+    isOfferedTo(ctx, primary)
+  )
     return;
-  const reasons = obstaclesNow(ctx);
+  const reasons = describeBlockers(ctx);
   withdraw(ctx, reasons.length > 0 ? reasons : [`${primary} is no longer the primary.`]);
   ctx.durable = { ...ctx.durable, commands: {}, syncSets: [] };
   setPhase(ctx, { kind: "founding", primary, isForced: false });
@@ -160,7 +178,7 @@ function endWatch(ctx: StepContext): void {
     setIdentity(ctx, name, { systemId: ctx.live.hosts[name]?.poll.server?.systemId ?? null });
   if (operation?.kind !== "adopt" || phase.kind !== "reigning") return;
   ctx.durable = { ...ctx.durable, operation: null };
-  awaitHosts(ctx, { kind: "adoption", primary: phase.primary }, operation);
+  startWaitingForHosts(ctx, { kind: "adoption", primary: phase.primary }, operation);
   // Only AUTOMATIC brings a replica ONLINE by itself, so in the other policies it is done here.
   if (policy === "automatic") return;
   for (const name of Object.keys(durable.members))

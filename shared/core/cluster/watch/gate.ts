@@ -4,9 +4,9 @@
  */
 import type { HostChange } from "../../../domain/host-change.ts";
 import type { StepContext } from "../context.ts";
-import { type Answer, refused } from "../responses.ts";
+import { type ClusterResponse, refused } from "../responses.ts";
 import type { ClusterEvent, ClusterState, OperatorRequest, RequestRefusal } from "../state.ts";
-import { designate, setWatch } from "./losses.ts";
+import { designatePrimary, setWatch } from "./losses.ts";
 import { isWatched, writableMembers } from "./observed.ts";
 
 /** These commands are allowed, because they change only what the coordinator stores. */
@@ -37,7 +37,7 @@ const EVENTS: ReadonlySet<ClusterEvent["kind"]> = new Set([
   "agent-restart",
 ]);
 
-export function onlyWatched({ durable: { dataservice } }: Pick<ClusterState, "durable">): RequestRefusal {
+export function onlyWatchedRefusal({ durable: { dataservice } }: Pick<ClusterState, "durable">): RequestRefusal {
   return {
     code: "only-watched",
     detail: `Interrex only watches '${dataservice}', and changes nothing in its servers: use your present manager, or run \`adopt\` first`,
@@ -45,11 +45,13 @@ export function onlyWatched({ durable: { dataservice } }: Pick<ClusterState, "du
 }
 
 /** Returns a refusal, or null if the event may be handled. */
-export function refuseWhileWatched(ctx: StepContext, event: ClusterEvent): Answer | null {
+export function refuseWhileWatched(ctx: StepContext, event: ClusterEvent): ClusterResponse | null {
   if (!isWatched(ctx)) return null;
-  if (!isHarmless(ctx, event)) return { kind: "refused", refusal: onlyWatched(ctx) };
+  if (!isHarmless(ctx, event)) return { kind: "refused", refusal: onlyWatchedRefusal(ctx) };
   const change = event.kind === "hosts" ? event.change : null;
-  return change?.kind === "remove-member" || change?.kind === "replace-member" ? release(ctx, change.name) : null;
+  return change?.kind === "remove-member" || change?.kind === "replace-member"
+    ? vacatePrimaryRole(ctx, change.name)
+    : null;
 }
 
 function isHarmless({ durable: { phase } }: ClusterState, event: ClusterEvent): boolean {
@@ -66,7 +68,7 @@ function isHarmless({ durable: { phase } }: ClusterState, event: ClusterEvent): 
  * Moves the primary's role to another member, so that this one can be removed or replaced. Refuses if its server
  * accepts writes, or if it is the only member.
  */
-function release(ctx: StepContext, name: string): Answer | null {
+function vacatePrimaryRole(ctx: StepContext, name: string): ClusterResponse | null {
   const { phase, members, dataservice } = ctx.durable;
   if (phase.kind !== "founding" || phase.primary !== name) return null;
   const other = Object.keys(members).find((each) => each !== name);
@@ -77,6 +79,6 @@ function release(ctx: StepContext, name: string): Answer | null {
       `'${name}@${dataservice}' is the primary: switch to another member with your present manager first`,
     );
   setWatch(ctx, { primary: null, loss: null });
-  designate(ctx, other);
+  designatePrimary(ctx, other);
   return null;
 }

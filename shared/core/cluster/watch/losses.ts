@@ -4,64 +4,78 @@
  */
 import type { MemberName } from "../../../domain/names.ts";
 import { expiryWaitMs } from "../../../domain/settings.ts";
-import { type LossKind, mayBePlanned, type OpenLoss, type Watch, type WatchedLoss } from "../../../domain/watch.ts";
+import {
+  type PrimaryLossKind,
+  mayBePlanned,
+  type OpenLoss,
+  type WatchState,
+  type WatchedLoss,
+} from "../../../domain/watch.ts";
 import { emit, newContext, setHost, setMember, setPhase, type StepContext } from "../context.ts";
-import { isHeard, livingPrimary, recordReports } from "../datasources.ts";
-import { candidatesOf, choose, presentCandidates, reachedAmong, winnerInSite } from "../failover/candidates.ts";
-import { isBeyondLimit, logLost } from "../failover/loss.ts";
-import { whyNobodySucceeds } from "../failover/policy.ts";
-import { noteReplay, recentMs } from "../replication.ts";
+import { isReporting, activePrimary, recordReports } from "../datasources.ts";
+import {
+  buildCandidates,
+  chooseMostAdvanced,
+  presentCandidates,
+  filterReachable,
+  winnerInSite,
+} from "../failover/candidates.ts";
+import { isBeyondLimit, measureLostLog } from "../failover/loss.ts";
+import { whyPolicyForbidsElection } from "../failover/policy.ts";
+import { recordReplay, recentMs } from "../replication.ts";
 import { silentSince } from "../silence.ts";
 import type { ClusterState } from "../state.ts";
-import { asIfManaged, keyOf, writableMembers } from "./observed.ts";
+import { asIfManaged, buildStateKey, writableMembers } from "./observed.ts";
 
-export function setWatch(ctx: StepContext, change: Partial<Watch>): void {
+export function setWatch(ctx: StepContext, change: Partial<WatchState>): void {
   const { watch } = ctx.durable;
   if (watch) ctx.durable = { ...ctx.durable, watch: { ...watch, ...change } };
 }
 
 /** Records what the members report. The stored state changes only when a role or a member's state does. */
-export function followMembers(ctx: StepContext): void {
-  followPrimary(ctx);
+export function trackMembers(ctx: StepContext): void {
+  trackPrimary(ctx);
   recordReports(ctx);
-  const seen = newContext(asIfManaged(ctx));
-  const primary = livingPrimary(seen);
-  const records = Object.values(seen.durable.members);
+  const asManaged = newContext(asIfManaged(ctx));
+  const primary = activePrimary(asManaged);
+  const records = Object.values(asManaged.durable.members);
   for (const { name } of records) {
     if (primary === null || ctx.live.hosts[name]?.handledAt !== ctx.live.at) continue;
-    noteReplay(seen, name, name === primary ? null : primary);
-    setHost(ctx, name, { replay: seen.live.hosts[name]?.replay ?? null });
+    recordReplay(asManaged, name, name === primary ? null : primary);
+    setHost(ctx, name, { replay: asManaged.live.hosts[name]?.replay ?? null });
   }
   // A new instance of the coordinator has not had a poll from every member yet.
   if (ctx.live.at < recentMs(ctx) && records.some(({ name }) => !ctx.live.hosts[name])) return;
-  if (records.every((record) => ctx.durable.watch?.since[record.name]?.as === keyOf(record))) return;
-  const since = records.map((record) => [record.name, { as: keyOf(record), wallMs: record.sinceWallMs }] as const);
+  if (records.every((record) => ctx.durable.watch?.since[record.name]?.as === buildStateKey(record))) return;
+  const since = records.map(
+    (record) => [record.name, { as: buildStateKey(record), wallMs: record.sinceWallMs }] as const,
+  );
   setWatch(ctx, { since: Object.fromEntries(since) });
 }
 
-function followPrimary(ctx: StepContext): void {
+function trackPrimary(ctx: StepContext): void {
   const writable = writableMembers(ctx);
   const { primary: last = null, loss = null } = ctx.durable.watch ?? {};
   const [only] = writable;
   if (writable.length > 1 || (only === last && loss === null)) return;
-  if (only === undefined) return last === null ? undefined : followLoss(ctx, last, loss);
+  if (only === undefined) return last === null ? undefined : trackLoss(ctx, last, loss);
   // The last primary may be fine, and just not have polled this instance of the coordinator yet.
   if (last !== null && loss === null && !ctx.live.hosts[last] && ctx.live.at < recentMs(ctx)) return;
   if (last !== null) {
-    const { isAnnounced: _, ...over } = withEvidence(
+    const { isAnnounced: _, ...fields } = withEvidence(
       ctx,
-      loss ?? newLoss(ctx, last, kindOf(ctx, last) ?? "unresponsive"),
+      loss ?? newLoss(ctx, last, classifyLoss(ctx, last) ?? "unresponsive"),
     );
-    emit(ctx, { kind: "watched-loss-over", ...over, successor: only, doneWallMs: heardWallMs(ctx, only) });
+    emit(ctx, { kind: "watched-loss-over", ...fields, successor: only, doneWallMs: lastPollWallMs(ctx, only) });
   }
   setWatch(ctx, { primary: only, loss: null, losses: (ctx.durable.watch?.losses ?? 0) + Number(last !== null) });
-  if (only !== last) designate(ctx, only);
+  if (only !== last) designatePrimary(ctx, only);
 }
 
 /**
  * Gives a member the primary's role. The replicas' progress is reset, because it was measured against another primary.
  */
-export function designate(ctx: StepContext, primary: MemberName): void {
+export function designatePrimary(ctx: StepContext, primary: MemberName): void {
   for (const { name, role } of Object.values(ctx.durable.members)) {
     if ((role === "primary") !== (name === primary))
       setMember(ctx, name, { role: name === primary ? "primary" : "replica" });
@@ -70,18 +84,18 @@ export function designate(ctx: StepContext, primary: MemberName): void {
   if (ctx.durable.phase.kind === "founding") setPhase(ctx, { kind: "founding", primary, isForced: false });
 }
 
-function followLoss(ctx: StepContext, member: MemberName, known: OpenLoss | null): void {
-  const how = known?.how ?? kindOf(ctx, member);
+function trackLoss(ctx: StepContext, member: MemberName, known: OpenLoss | null): void {
+  const how = known?.how ?? classifyLoss(ctx, member);
   if (how === null || (known === null && how === "silent" && !wouldHaveExpired(ctx, member))) return;
   let loss = withEvidence(ctx, known ?? newLoss(ctx, member, how));
   const lastedMs = ctx.live.wallMs - loss.seenWallMs;
   if (loss.couldActWallMs === null && (arePositionsFinal(ctx, loss) || lastedMs >= recentMs(ctx)))
     loss = { ...loss, couldActWallMs: ctx.live.wallMs, ...forecast(ctx, member) };
   // A switchover that takes its usual time is reported only once, when it is over.
-  const isNews = !mayBePlanned(loss) || lastedMs >= ctx.durable.settings.silentMs;
-  if (!loss.isAnnounced && loss.couldActWallMs !== null && isNews) {
-    const { isAnnounced: _, ...told } = loss;
-    emit(ctx, { kind: "watched-loss", ...told });
+  const isWorthReporting = !mayBePlanned(loss) || lastedMs >= ctx.durable.settings.silentMs;
+  if (!loss.isAnnounced && loss.couldActWallMs !== null && isWorthReporting) {
+    const { isAnnounced: _, ...fields } = loss;
+    emit(ctx, { kind: "watched-loss", ...fields });
     loss = { ...loss, isAnnounced: true };
   }
   if (loss !== known) setWatch(ctx, { loss });
@@ -89,9 +103,9 @@ function followLoss(ctx: StepContext, member: MemberName, known: OpenLoss | null
   if (known === null) ctx.live = { ...ctx.live, phaseAt: ctx.live.at };
 }
 
-function newLoss(state: ClusterState, member: MemberName, how: LossKind): OpenLoss {
+function newLoss(state: ClusterState, member: MemberName, how: PrimaryLossKind): OpenLoss {
   const undecided = { couldActWallMs: null, wouldChoose: null, whyNobody: "" } as const;
-  return { member, how, seenWallMs: heardWallMs(state, member), ...undecided, isAnnounced: false };
+  return { member, how, seenWallMs: lastPollWallMs(state, member), ...undecided, isAnnounced: false };
 }
 
 /**
@@ -99,7 +113,7 @@ function newLoss(state: ClusterState, member: MemberName, how: LossKind): OpenLo
  * cleanly. And an immediate stop looks like a clean shutdown until it is over.
  */
 function withEvidence(state: ClusterState, loss: OpenLoss): OpenLoss {
-  const how = kindOf(state, loss.member);
+  const how = classifyLoss(state, loss.member);
   const isCorrected =
     (how === "shut-down" && loss.how === "stopped") || (how === "stopped" && loss.how === "shut-down");
   return isCorrected ? { ...loss, how } : loss;
@@ -109,9 +123,9 @@ function withEvidence(state: ClusterState, loss: OpenLoss): OpenLoss {
  * Returns how the primary was lost, or null while its server may accept writes. A server that does not answer its agent
  * may still serve clients.
  */
-function kindOf(state: ClusterState, name: MemberName): LossKind | null {
+function classifyLoss(state: ClusterState, name: MemberName): PrimaryLossKind | null {
   const server = state.live.hosts[name]?.poll.server;
-  if (!server || !isHeard(state, name)) return "silent";
+  if (!server || !isReporting(state, name)) return "silent";
   const { report, shutdownLsn, health } = server;
   if (report.state === "running") return report.writable ? null : "read-only";
   if (shutdownLsn !== null || health.troubles.some(({ code }) => code === "server-stopping")) return "shut-down";
@@ -125,11 +139,11 @@ function kindOf(state: ClusterState, name: MemberName): LossKind | null {
 function wouldHaveExpired(state: ClusterState, name: MemberName): boolean {
   const { settings, members } = state.durable;
   const sinceAt = Math.max(silentSince(state, name), state.live.awayUntil ?? 0);
-  const isWitnessed = Object.keys(members).some((other) => isHeard(state, other));
+  const isWitnessed = Object.keys(members).some((other) => isReporting(state, other));
   return isWitnessed && state.live.at - sinceAt >= expiryWaitMs(settings, settings);
 }
 
-function heardWallMs({ live }: ClusterState, name: MemberName): number {
+function lastPollWallMs({ live }: ClusterState, name: MemberName): number {
   return Math.round(live.wallMs - (live.at - (live.hosts[name]?.handledAt ?? 0)));
 }
 
@@ -141,27 +155,29 @@ function arePositionsFinal(state: ClusterState, { member, how }: WatchedLoss): b
   if (how === "silent" || how === "read-only") return true;
   return Object.keys(state.durable.members).every(
     (name) =>
-      name === member || !isHeard(state, name) || state.live.hosts[name]?.poll.server?.receiver.state !== "streaming",
+      name === member ||
+      !isReporting(state, name) ||
+      state.live.hosts[name]?.poll.server?.receiver.state !== "streaming",
   );
 }
 
 /** Predicts the winner by the election's own rules, or says why there would be none. */
 function forecast(state: ClusterState, deposed: MemberName): Pick<WatchedLoss, "wouldChoose" | "whyNobody"> {
   const nobody = (whyNobody: WatchedLoss["whyNobody"]) => ({ wouldChoose: null, whyNobody });
-  const seen = asIfManaged(state, deposed);
-  const names = presentCandidates(seen, { epoch: seen.durable.epoch }).filter((name) => name !== deposed);
-  const candidates = candidatesOf(seen, names, null);
-  const choice = choose(candidates);
-  if (choice.kind === "none" || reachedAmong(candidates).length === 0) return nobody("no-candidate");
-  if (whyNobodySucceeds(seen, "server-died") !== null) return nobody("not-automatic");
+  const asManaged = asIfManaged(state, deposed);
+  const names = presentCandidates(asManaged, { epoch: asManaged.durable.epoch }).filter((name) => name !== deposed);
+  const candidates = buildCandidates(asManaged, names, null);
+  const choice = chooseMostAdvanced(candidates);
+  if (choice.kind === "none" || filterReachable(candidates).length === 0) return nobody("no-candidate");
+  if (whyPolicyForbidsElection(asManaged, "server-died") !== null) return nobody("not-automatic");
   if (choice.kind === "diverged") return nobody("candidates-diverged");
   // A member in the active site would first fetch any further log from a member in another site.
   const local = candidates.map((candidate) => Object.assign({}, candidate, { position: choice.winner.position }));
-  const winner = winnerInSite(seen, {}, choice.winner, local);
+  const winner = winnerInSite(asManaged, {}, choice.winner, local);
   if (winner === null) return nobody("no-candidate-in-site");
   // The tail of a dead server's log would have been fetched, and synchronous commits are never lost.
   const mayLose = state.durable.durability === "async" && !state.live.hosts[deposed]?.poll.server?.tail;
-  if (mayLose && isBeyondLimit(seen, winner.position, logLost(seen, winner, { candidates, deposed })))
+  if (mayLose && isBeyondLimit(asManaged, winner.position, measureLostLog(asManaged, winner, { candidates, deposed })))
     return nobody("loss-exceeds-limit");
   return { wouldChoose: winner.member, whyNobody: "" };
 }

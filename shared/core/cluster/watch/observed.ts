@@ -7,8 +7,8 @@ import type { State, StateReason } from "../../../domain/datasource.ts";
 import { isInRecovery } from "../../../domain/messages.ts";
 import type { MemberName } from "../../../domain/names.ts";
 import { comparePositions } from "../../../domain/position.ts";
-import { hasDiverged, hasReported, isHeard, isSilent } from "../datasources.ts";
-import { standsStill } from "../replication.ts";
+import { hasDiverged, hasReported, isReporting, isSilent } from "../datasources.ts";
+import { isReplicationStalled } from "../replication.ts";
 import type { ClusterState, LiveHost, MemberRecord } from "../state.ts";
 
 /** A dataservice is watched from `create --watch` until the primary's agent has begun to take its server over. */
@@ -21,7 +21,7 @@ export function isWatched({ durable: { watch, phase } }: Pick<ClusterState, "dur
 export function writableMembers(state: ClusterState): MemberName[] {
   return Object.keys(state.durable.members).filter((name) => {
     const report = state.live.hosts[name]?.poll.server?.report;
-    return report?.state === "running" && report.writable && isHeard(state, name);
+    return report?.state === "running" && report.writable && isReporting(state, name);
   });
 }
 
@@ -40,7 +40,7 @@ export function observedPrimary(state: ClusterState): MemberName | null {
  * Returns the member that a replica is configured to replicate from. Returns null if the address that the other manager
  * has set is not known to be a member's.
  */
-export function sourceOf({ durable, live }: ClusterState, name: MemberName): MemberName | null {
+export function findReplicationSource({ durable, live }: ClusterState, name: MemberName): MemberName | null {
   const source = live.hosts[name]?.poll.watch?.source;
   if (!source) return null;
   const host = source.host.toLowerCase();
@@ -58,19 +58,19 @@ export function sourceOf({ durable, live }: ClusterState, name: MemberName): Mem
 export function asIfManaged(state: ClusterState, primary?: MemberName): ClusterState {
   if (!isWatched(state)) return state;
   const reigning = primary ?? observedPrimary(state);
-  const seen = withReign(state, reigning);
+  const asManaged = withReign(state, reigning);
   const members = Object.values(state.durable.members).map((record): [MemberName, MemberRecord] => {
-    const observed = { ...record, ...roleAndState(state, seen, record.name, reigning) };
+    const observed = { ...record, ...roleAndState(state, asManaged, record.name, reigning) };
     const since = state.durable.watch?.since[record.name];
     return [
       record.name,
-      { ...observed, sinceWallMs: since?.as === keyOf(observed) ? since.wallMs : state.live.wallMs },
+      { ...observed, sinceWallMs: since?.as === buildStateKey(observed) ? since.wallMs : state.live.wallMs },
     ];
   });
-  return { ...seen, durable: { ...seen.durable, members: Object.fromEntries(members) } };
+  return { ...asManaged, durable: { ...asManaged.durable, members: Object.fromEntries(members) } };
 }
 
-export function keyOf({ role, state, reason }: MemberRecord): string {
+export function buildStateKey({ role, state, reason }: MemberRecord): string {
   return `${role} ${state} ${reason.kind}`;
 }
 
@@ -78,7 +78,7 @@ function withReign(state: ClusterState, primary: MemberName | null): ClusterStat
   const { watch: _, ...stored } = state.durable;
   const hosts = Object.entries(state.live.hosts).map(([name, host]): [string, LiveHost] => [
     name,
-    withUpstream(host, sourceOf(state, name) ?? primary),
+    withUpstream(host, findReplicationSource(state, name) ?? primary),
   ]);
   const live = { ...state.live, hosts: Object.fromEntries(hosts) };
   const electable = Object.values(stored.members).flatMap(({ name, neverPrimary }) => (neverPrimary ? [] : [name]));
@@ -112,30 +112,30 @@ function withUpstream(host: LiveHost, upstream: MemberName | null): LiveHost {
 
 function roleAndState(
   state: ClusterState,
-  seen: ClusterState,
+  asManaged: ClusterState,
   name: MemberName,
   primary: MemberName | null,
 ): Pick<MemberRecord, "role" | "state" | "reason"> {
   const report = state.live.hosts[name]?.poll.server?.report;
   const isLost = state.durable.watch?.primary === name && primary === null && !isInRecovery(report);
   const role = name === primary || isLost || writableMembers(state).includes(name) ? "primary" : "replica";
-  const is = (now: State, kind: Exclude<StateReason["kind"], "failed-over-to"> = "none") =>
-    ({ role, state: now, reason: { kind } }) as const;
-  if (!hasReported(state, name)) return is("offline");
-  const isGivenUp = !isHeard(state, name) && state.durable.watch?.loss?.member === name;
-  if (isSilent(state, name) || isGivenUp) return is("failed", "manager-stopped");
-  if (report?.state === "stopped" || report?.state === "starting") return is("failed", "dataserver-stopped");
-  if (role === "primary" || primary === null) return is("online");
-  if (hasLeft(seen, name, primary)) return is("failed", "diverged");
-  return standsStill(seen, name) ? is("failed", "not-replicating") : is("online");
+  const withState = (current: State, kind: Exclude<StateReason["kind"], "failed-over-to"> = "none") =>
+    ({ role, state: current, reason: { kind } }) as const;
+  if (!hasReported(state, name)) return withState("offline");
+  const isGivenUp = !isReporting(state, name) && state.durable.watch?.loss?.member === name;
+  if (isSilent(state, name) || isGivenUp) return withState("failed", "manager-stopped");
+  if (report?.state === "stopped" || report?.state === "starting") return withState("failed", "dataserver-stopped");
+  if (role === "primary" || primary === null) return withState("online");
+  if (hasDivergedFrom(asManaged, name, primary)) return withState("failed", "diverged");
+  return isReplicationStalled(asManaged, name) ? withState("failed", "not-replicating") : withState("online");
 }
 
 /**
  * Whether a replica has diverged from the primary. No reign records where the primary's log forked, so the two
  * positions are compared directly. That is impossible if their system identifiers differ.
  */
-function hasLeft(seen: ClusterState, name: MemberName, primary: MemberName): boolean {
-  const [own, other] = [name, primary].map((each) => seen.live.hosts[each]?.poll.server?.position);
+function hasDivergedFrom(asManaged: ClusterState, name: MemberName, primary: MemberName): boolean {
+  const [own, other] = [name, primary].map((each) => asManaged.live.hosts[each]?.poll.server?.position);
   if (!own || own.systemId !== other?.systemId) return false;
-  return hasDiverged(seen, name) || comparePositions(own, other) === "diverged";
+  return hasDiverged(asManaged, name) || comparePositions(own, other) === "diverged";
 }

@@ -1,29 +1,29 @@
 /** Finds what is wrong with the servers of a watched dataservice, and what blocks its adoption. Spec: TRIAL-4 */
 import type { MemberName } from "../../../domain/names.ts";
 import { BOOTSTRAP_PROBLEMS } from "../../../domain/problems/dataservice.ts";
-import { type Problem, problemOf, sentence } from "../../../domain/problems/declare.ts";
+import { type Problem, buildProblem, withFullStop } from "../../../domain/problems/declare.ts";
 import { ADOPTION_PROBLEMS, WATCH_PROBLEMS } from "../../../domain/problems/watch.ts";
-import { hasReported, isHeard } from "../datasources.ts";
-import { bootstrapFacts, judgeBootstrap } from "../failover/bootstrap.ts";
+import { hasReported, isReporting } from "../datasources.ts";
+import { bootstrapFacts, evaluateBootstrap } from "../failover/bootstrap.ts";
 import { recentMs } from "../replication.ts";
 import type { ClusterState, MemberRecord } from "../state.ts";
-import { asIfManaged, observedPrimary, sourceOf, writableMembers } from "./observed.ts";
+import { asIfManaged, observedPrimary, findReplicationSource, writableMembers } from "./observed.ts";
 
 /** Lists the problems of the observed servers. With `isStrict` it includes those that may be over in a moment. */
 export function observedProblems(state: ClusterState, { isStrict = false } = {}): Problem[] {
   const [members, primary] = [writableMembers(state), observedPrimary(state)];
   const records = Object.values(asIfManaged(state).durable.members);
   // Until every agent is set up, the primary may be on a host that does not report yet.
-  const isKnown = state.durable.watch?.primary !== null || records.every(({ name }) => isHeard(state, name));
+  const isKnown = state.durable.watch?.primary !== null || records.every(({ name }) => isReporting(state, name));
   // If a replica still streams, only the primary's agent may be gone. That is reported as a separate problem.
-  const isFed = records.some(
-    ({ name }) => isHeard(state, name) && state.live.hosts[name]?.poll.server?.receiver.state === "streaming",
+  const isAnyStreaming = records.some(
+    ({ name }) => isReporting(state, name) && state.live.hosts[name]?.poll.server?.receiver.state === "streaming",
   );
-  const mayServe = isFed && state.durable.watch?.loss?.how === "silent";
+  const mayServe = isAnyStreaming && state.durable.watch?.loss?.how === "silent";
   const code = members.length > 1 ? "several-writable" : "watched-no-primary";
   return [
     ...(primary === null && ((isKnown && !mayServe) || members.length > 1)
-      ? [problemOf(WATCH_PROBLEMS, code, { members })]
+      ? [buildProblem(WATCH_PROBLEMS, code, { members })]
       : []),
     ...records.flatMap((record) => memberProblem(state, record, { primary, isStrict }) ?? []),
   ];
@@ -34,33 +34,33 @@ function memberProblem(
   { name: member, role, reason }: MemberRecord,
   { primary, isStrict }: { primary: MemberName | null; isStrict: boolean },
 ): Problem | null {
-  const found = (code: Exclude<keyof typeof WATCH_PROBLEMS, "watched-no-primary" | "several-writable">, said = "") =>
-    problemOf(WATCH_PROBLEMS, code, { member, said });
+  const problem = (code: Exclude<keyof typeof WATCH_PROBLEMS, "watched-no-primary" | "several-writable">, said = "") =>
+    buildProblem(WATCH_PROBLEMS, code, { member, said });
   const server = state.live.hosts[member]?.poll.server;
-  if (!hasReported(state, member)) return found("watched-unreported");
-  if (!server || !isHeard(state, member))
-    return isStrict || state.live.at >= recentMs(state) ? found("watched-silent") : null;
+  if (!hasReported(state, member)) return problem("watched-unreported");
+  if (!server || !isReporting(state, member))
+    return isStrict || state.live.at >= recentMs(state) ? problem("watched-silent") : null;
   const { report, receiver } = server;
   if (report.state !== "running")
-    return found("watched-server-down", report.state === "unresponsive" ? "not answering its agent" : report.state);
+    return problem("watched-server-down", report.state === "unresponsive" ? "not answering its agent" : report.state);
   if (role === "primary" || primary === null) return null;
-  if (reason.kind === "diverged") return found("watched-not-replicating", "it has writes that the primary lacks");
+  if (reason.kind === "diverged") return problem("watched-not-replicating", "it has writes that the primary lacks");
   const isStreaming = receiver.state === "streaming";
   if (reason.kind !== "not-replicating" && (isStreaming || !isStrict)) return null;
-  return found("watched-not-replicating", isStreaming ? "it makes no progress" : "it receives nothing");
+  return problem("watched-not-replicating", isStreaming ? "it makes no progress" : "it receives nothing");
 }
 
 /** Lists what the agents report that blocks managing their hosts: another manager, or a host that is not ready. */
-export function hostObstacles(state: ClusterState): Problem[] {
+export function hostBlockers(state: ClusterState): Problem[] {
   return Object.keys(state.durable.members).flatMap((member) => {
     const report = state.live.hosts[member]?.poll.watch;
-    if (!report || !isHeard(state, member)) return [];
+    if (!report || !isReporting(state, member)) return [];
     const { lacks, manager } = report;
     const acting = { member, name: manager.name, said: manager.remedy };
-    const lacking = { member, said: lacks.map(sentence).join(" ") };
+    const lacking = { member, said: lacks.map(withFullStop).join(" ") };
     return [
-      manager.state === "acting" ? problemOf(ADOPTION_PROBLEMS, "other-manager", acting) : null,
-      lacks.length > 0 ? problemOf(ADOPTION_PROBLEMS, "host-not-ready", lacking) : null,
+      manager.state === "acting" ? buildProblem(ADOPTION_PROBLEMS, "other-manager", acting) : null,
+      lacks.length > 0 ? buildProblem(ADOPTION_PROBLEMS, "host-not-ready", lacking) : null,
     ].filter((problem) => problem !== null);
   });
 }
@@ -69,32 +69,33 @@ export function hostObstacles(state: ClusterState): Problem[] {
 export function unseenManagers(state: ClusterState): Problem[] {
   return Object.keys(state.durable.members)
     .filter(
-      (name) => isHeard(state, name) && (state.live.hosts[name]?.poll.watch?.manager.state ?? "unknown") === "unknown",
+      (name) =>
+        isReporting(state, name) && (state.live.hosts[name]?.poll.watch?.manager.state ?? "unknown") === "unknown",
     )
-    .map((member) => problemOf(ADOPTION_PROBLEMS, "manager-unseen", { member, name: "", said: "" }));
+    .map((member) => buildProblem(ADOPTION_PROBLEMS, "manager-unseen", { member, name: "", said: "" }));
 }
 
 /**
  * Lists everything that blocks `adopt` even with force. It is empty only if exactly one server is writable, and all
  * others replicate from it.
  */
-export function adoptionObstacles(state: ClusterState): Problem[] {
+export function adoptionBlockers(state: ClusterState): Problem[] {
   const observed = observedProblems(state, { isStrict: true });
   const primary = observedPrimary(state);
-  if (primary === null || observed.length > 0) return [...observed, ...hostObstacles(state)];
+  if (primary === null || observed.length > 0) return [...observed, ...hostBlockers(state)];
   const cascades = Object.keys(state.durable.members).flatMap((member) => {
-    const said = member === primary ? primary : (sourceOf(state, member) ?? primary);
-    return said === primary ? [] : problemOf(ADOPTION_PROBLEMS, "replica-cascades", { member, said });
+    const said = member === primary ? primary : (findReplicationSource(state, member) ?? primary);
+    return said === primary ? [] : buildProblem(ADOPTION_PROBLEMS, "replica-cascades", { member, said });
   });
-  const known = [...cascades, ...hostObstacles(state)];
-  return known.length > 0 ? known : bootstrapObstacles(state, primary);
+  const known = [...cascades, ...hostBlockers(state)];
+  return known.length > 0 ? known : bootstrapBlockers(state, primary);
 }
 
-function bootstrapObstacles(state: ClusterState, primary: MemberName): Problem[] {
-  const verdict = judgeBootstrap(state, { kind: "founding", primary, isForced: false });
-  if (verdict.kind === "ready" && verdict.how === "adopt") return [];
-  const members = verdict.kind === "ready" ? [primary] : verdict.kind === "waiting" ? verdict.missing : verdict.members;
-  const { why } = BOOTSTRAP_PROBLEMS[verdict.kind === "blocked" ? verdict.why : "not-founded"];
+function bootstrapBlockers(state: ClusterState, primary: MemberName): Problem[] {
+  const status = evaluateBootstrap(state, { kind: "founding", primary, isForced: false });
+  if (status.kind === "ready" && status.how === "adopt") return [];
+  const members = status.kind === "ready" ? [primary] : status.kind === "waiting" ? status.missing : status.members;
+  const { why } = BOOTSTRAP_PROBLEMS[status.kind === "blocked" ? status.why : "not-founded"];
   const said = why(bootstrapFacts(state, primary, members));
-  return [problemOf(ADOPTION_PROBLEMS, "adoption-blocked", { said })];
+  return [buildProblem(ADOPTION_PROBLEMS, "adoption-blocked", { said })];
 }

@@ -5,7 +5,7 @@
 import { createHash } from "node:crypto";
 import { mkdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { fetchOnce, runShown } from "../fetch/cache.mjs";
+import { fetchOnce, runWithProgress } from "../fetch/cache.mjs";
 import { ENVIRONMENT, hostImage } from "../hosts/image.ts";
 
 const PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
@@ -61,11 +61,11 @@ export function baseImage(name: keyof typeof BASES): { archive: string; changes:
   const entry = name === "debian" ? "" : readFileSync(join(import.meta.dirname, "base-entrypoint.sh"), "utf8");
   const version = createHash("sha256").update(steps.join() + entry);
   const debian = hostImage();
-  const directory = fetchOnce(`base-${name}-${version.digest("hex").slice(0, 8)}`, (place: string) => {
-    process.stderr.write(`Making the stand-in for the image ${name} in ${place} ...\n`);
-    const root = join(place, "root");
-    mkdirSync(place, { recursive: true });
-    runShown("cp", ["-a", debian, root]);
+  const directory = fetchOnce(`base-${name}-${version.digest("hex").slice(0, 8)}`, (target: string) => {
+    process.stderr.write(`Making the stand-in for the image ${name} in ${target} ...\n`);
+    const root = join(target, "root");
+    mkdirSync(target, { recursive: true });
+    runWithProgress("cp", ["-a", debian, root]);
     writeFileSync(join(root, "usr/sbin/policy-rc.d"), "#!/bin/sh\nexit 101\n", { mode: 0o755 });
     if (entry !== "") {
       writeFileSync(join(root, "usr/local/bin/docker-entrypoint.sh"), entry, { mode: 0o755 });
@@ -73,10 +73,14 @@ export function baseImage(name: keyof typeof BASES): { archive: string; changes:
     }
     // The test hosts' image has given id 999 to a systemd account, but the official images use it for the database's
     // account.
-    const free = "sed -i '/^[^:]*:x:999:/d' /etc/passwd /etc/group";
+    const freeId = "sed -i '/^[^:]*:x:999:/d' /etc/passwd /etc/group";
     const chroot = ["--mount", "--pid", "--net", "--fork", `--mount-proc=${root}/proc`, "chroot", root];
-    runShown("unshare", [...chroot, "sh", "-ec", [free, ...steps, `rm -rf ${UNNEEDED}`].join("\n")], ENVIRONMENT);
-    runShown("tar", ["--create", "--numeric-owner", "--file", join(place, "root.tar"), "-C", root, "."]);
+    runWithProgress(
+      "unshare",
+      [...chroot, "sh", "-ec", [freeId, ...steps, `rm -rf ${UNNEEDED}`].join("\n")],
+      ENVIRONMENT,
+    );
+    runWithProgress("tar", ["--create", "--numeric-owner", "--file", join(target, "root.tar"), "-C", root, "."]);
     rmSync(root, { recursive: true });
   });
   return { archive: join(directory, "root.tar"), changes };

@@ -6,10 +6,10 @@ import { once } from "node:events";
 import { resolve } from "node:path";
 import { Podman } from "./podman.ts";
 
-const [directory, ...words] = process.argv.slice(2);
-if (directory === undefined || words.length === 0) throw new Error("give a directory and a program, such as bash");
+const [directory, ...args] = process.argv.slice(2);
+if (directory === undefined || args.length === 0) throw new Error("give a directory and a program, such as bash");
 const podman = await Podman.open(resolve(directory));
-const child = podman.spawn(words, { cwd: process.cwd() }, "inherit");
+const child = podman.spawn(args, { cwd: process.cwd() }, "inherit");
 for (const signal of ["SIGINT", "SIGTERM"] as const) process.on(signal, () => child.kill("SIGKILL"));
 await once(child, "exit");
 await podman.close();

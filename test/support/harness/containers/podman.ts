@@ -25,7 +25,7 @@ const BRIDGE_ADDRESS = "02:00:00:00:00:01";
  * The script of the namespaces' first process. It exits when its stdin closes, and the kernel then kills all other
  * processes there.
  */
-const HOLD = `set -e
+const INIT_SCRIPT = `set -e
 mount --bind "$0" /etc/resolv.conf
 for place in /run /dev/shm /var/lib; do mount -t tmpfs tmpfs $place; done
 ip link set lo up
@@ -58,14 +58,14 @@ graphroot = "${directory}/storage"
 runroot = "/run/containers/storage"
 `;
 
-export interface Ran {
+export interface PodmanResult {
   status: number | null;
   stdout: string;
   /** Standard output, then standard error. */
   output: string;
 }
 
-interface Where {
+interface PodmanRunOptions {
   /** The default is the root of the checkout. */
   cwd?: string;
   env?: Record<string, string>;
@@ -74,11 +74,11 @@ interface Where {
 export class Podman {
   /** The directory of podman's storage. Tests may put their own files there. */
   readonly directory: string;
-  readonly #holder: ChildProcess;
+  readonly #init: ChildProcess;
   readonly #isKept: boolean;
 
-  private constructor(directory: string, holder: ChildProcess, isKept: boolean) {
-    [this.directory, this.#holder, this.#isKept] = [directory, holder, isKept];
+  private constructor(directory: string, init: ChildProcess, isKept: boolean) {
+    [this.directory, this.#init, this.#isKept] = [directory, init, isKept];
   }
 
   /** Needs root. `close` removes images and volumes, unless `kept` names a directory for them. */
@@ -91,21 +91,23 @@ export class Podman {
     // This address is reserved for documentation and has no route, so only the containers' names resolve.
     const resolver = join(directory, "resolv.conf");
     writeFileSync(resolver, "nameserver 192.0.2.53\n");
-    const apart = ["--net", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc"];
-    const holder = spawn("unshare", [...apart, "sh", "-c", HOLD, resolver], { stdio: ["pipe", "pipe", "inherit"] });
+    const namespaceFlags = ["--net", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc"];
+    const init = spawn("unshare", [...namespaceFlags, "sh", "-c", INIT_SCRIPT, resolver], {
+      stdio: ["pipe", "pipe", "inherit"],
+    });
     const isReady = await Promise.race([
-      once(holder.stdout, "data").then(() => true),
-      once(holder, "exit").then(() => false),
+      once(init.stdout, "data").then(() => true),
+      once(init, "exit").then(() => false),
     ]);
     if (!isReady) throw new Error("podman's namespaces cannot be made: that needs root, and `.ci/install --all`");
-    return new Podman(directory, holder, kept !== undefined);
+    return new Podman(directory, init, kept !== undefined);
   }
 
   /** Starts a program in the namespaces, where `podman` and `podman-compose` work, and published ports are on 127.0.0.1. */
-  spawn(words: string[], { cwd = ROOT, env }: Where = {}, stdio: "pipe" | "inherit" = "pipe"): ChildProcess {
-    const { pid } = this.#holder;
+  spawn(args: string[], { cwd = ROOT, env }: PodmanRunOptions = {}, stdio: "pipe" | "inherit" = "pipe"): ChildProcess {
+    const { pid } = this.#init;
     const first = readFileSync(`/proc/${pid}/task/${pid}/children`, "ascii").trim();
-    return spawn("nsenter", ["--target", first, "--net", "--mount", "--pid", `--wdns=${cwd}`, ...words], {
+    return spawn("nsenter", ["--target", first, "--net", "--mount", "--pid", `--wdns=${cwd}`, ...args], {
       stdio,
       env: {
         PATH: `${process.env["PATH"]}:/usr/sbin`,
@@ -120,17 +122,17 @@ export class Podman {
   }
 
   /** Runs a shell command in the namespaces. Does not throw if the command fails. */
-  async attempt(line: string, where: Where = {}): Promise<Ran> {
+  async attempt(line: string, options: PodmanRunOptions = {}): Promise<PodmanResult> {
     const limit = ["timeout", "--kill-after=5", String(COMMAND_TIMEOUT_MS / 1_000)];
-    const child = this.spawn([...limit, "bash", "-o", "pipefail", "-ec", line], where);
+    const child = this.spawn([...limit, "bash", "-o", "pipefail", "-ec", line], options);
     child.stdin?.end();
     const [stdout, stderr] = await Promise.all([read(child.stdout), read(child.stderr), once(child, "exit")]);
     return { status: child.exitCode, stdout, output: stdout + stderr };
   }
 
   /** Runs a shell command in the namespaces and returns its stdout. Throws if the command fails. */
-  async type(line: string, where: Where = {}): Promise<string> {
-    const { status, stdout, output } = await this.attempt(line, where);
+  async type(line: string, options: PodmanRunOptions = {}): Promise<string> {
+    const { status, stdout, output } = await this.attempt(line, options);
     if (status !== 0) throw new Error(`\`${line}\` ended with status ${status}:\n${output}`);
     return stdout.trim();
   }
@@ -138,8 +140,8 @@ export class Podman {
   async close(): Promise<void> {
     // This makes podman remove the containers' cgroups, which would outlive the namespaces.
     await this.attempt("podman rm --all --force --time 0");
-    const ended = once(this.#holder, "exit");
-    this.#holder.stdin?.end();
+    const ended = once(this.#init, "exit");
+    this.#init.stdin?.end();
     await ended;
     removeEmptyGroups();
     if (!this.#isKept) rmSync(this.directory, { recursive: true, force: true });

@@ -4,7 +4,7 @@
  */
 import { mkdirSync, readdirSync, rmSync } from "node:fs";
 import { join } from "node:path";
-import { cached, fetchOnce, isInstalled, NotFetched, runShown } from "./cache.mjs";
+import { cached, fetchOnce, isInstalled, NotFetched, runWithProgress } from "./cache.mjs";
 
 /**
  * The C library works only with its matching loader. Programs use the system's loader, so they must use the system's
@@ -19,8 +19,8 @@ export const aptName = (packages) => `apt-${packages[0]}`;
  * have. Throws NotFetched.
  */
 export function fromApt(packages) {
-  const there = cached(aptName(packages));
-  if (there) return there;
+  const existing = cached(aptName(packages));
+  if (existing) return existing;
   if (!isInstalled("apt-get")) throw new NotFetched("there is no apt-get");
   return fetchOnce(aptName(packages), (root) => {
     process.stderr.write(`Fetching ${packages.join(", ")} with apt-get into ${root} ...\n`);
@@ -28,7 +28,7 @@ export function fromApt(packages) {
     const [lists, archives] = [join(work, "lists"), join(work, "archives")];
     for (const directory of [lists, archives]) mkdirSync(join(directory, "partial"), { recursive: true });
     const settings = [`Dir::State::Lists=${lists}`, `Dir::Cache=${work}`, "Debug::NoLocking=1"];
-    const apt = (...words) => runShown("apt-get", [...settings.flatMap((setting) => ["-o", setting]), ...words]);
+    const apt = (...args) => runWithProgress("apt-get", [...settings.flatMap((setting) => ["-o", setting]), ...args]);
     try {
       apt("update");
     } catch {
@@ -37,7 +37,7 @@ export function fromApt(packages) {
     apt("install", "--yes", "--download-only", "--reinstall", "--no-install-recommends", ...packages);
     for (const name of readdirSync(archives).filter((each) => each.endsWith(".deb") && !NOT_UNPACKED.test(each))) {
       process.stderr.write(`Unpacking ${name}\n`);
-      runShown("dpkg-deb", ["--extract", join(archives, name), root]);
+      runWithProgress("dpkg-deb", ["--extract", join(archives, name), root]);
     }
     rmSync(work, { recursive: true });
   });

@@ -17,7 +17,7 @@ const STEP_MS = 900_000;
 export class NotFetched extends Error {}
 
 /** Lists the directories that may hold the cache, in order of preference. */
-function places() {
+function candidateDirectories() {
   const named = process.env[VARIABLE];
   if (named && !isAbsolute(named)) throw new NotFetched(`${VARIABLE} = "${named}": give an absolute path`);
   if (named) return [named];
@@ -32,14 +32,14 @@ const isRoot = () => process.getuid() === 0;
  * Programs are run from the cache, so no other account may write to it. Under root the servers run as another account,
  * which must be able to reach it.
  */
-function isUsable(place) {
+function isUsable(directory) {
   try {
-    let there = place;
-    while (!existsSync(there)) there = dirname(there);
-    accessSync(there, constants.W_OK);
-    const { uid, mode } = statSync(there);
-    const isOwn = uid === process.getuid() && lstatSync(there).uid === uid && (mode & 0o022) === 0;
-    return (there !== place || isOwn) && (!isRoot() || isTraversable(realpathSync(there)));
+    let existing = directory;
+    while (!existsSync(existing)) existing = dirname(existing);
+    accessSync(existing, constants.W_OK);
+    const { uid, mode } = statSync(existing);
+    const isOwn = uid === process.getuid() && lstatSync(existing).uid === uid && (mode & 0o022) === 0;
+    return (existing !== directory || isOwn) && (!isRoot() || isTraversable(realpathSync(existing)));
   } catch {
     return false;
   }
@@ -54,10 +54,12 @@ export function isTraversable(directory) {
 
 /** Returns the cache's directory, which may not exist yet. */
 export function cacheDirectory() {
-  const place = places().find(isUsable);
-  if (place) return place;
+  const directory = candidateDirectories().find(isUsable);
+  if (directory) return directory;
   const who = isRoot() ? "only root can write to and every account can enter" : "only you can write to";
-  throw new NotFetched(`${places().join(" and ")} cannot be the cache: name a directory that ${who} in ${VARIABLE}`);
+  throw new NotFetched(
+    `${candidateDirectories().join(" and ")} cannot be the cache: name a directory that ${who} in ${VARIABLE}`,
+  );
 }
 
 /** Returns the directory of what was fetched under this name, or null if nothing was. */
@@ -105,7 +107,7 @@ export function fetchOnce(name, fill) {
 function whileLocked(work) {
   const lock = openSync(join(cacheDirectory(), "lock"), "a");
   try {
-    const take = (...words) => spawnSync("flock", [...words, "3"], { stdio: ["ignore", 2, 2, lock] }).status;
+    const take = (...args) => spawnSync("flock", [...args, "3"], { stdio: ["ignore", 2, 2, lock] }).status;
     if (take("--nonblock") === 1) {
       process.stderr.write("Another run is fetching: waiting for it ...\n");
       if (take("--timeout", String(STEP_MS / 1_000)) !== 0) throw new NotFetched("another run is still fetching");
@@ -117,9 +119,9 @@ function whileLocked(work) {
 }
 
 /** Runs a package manager. Its progress goes to stderr, so that scripts can print JSON on stdout. */
-export function runShown(program, words, environment = {}) {
+export function runWithProgress(program, args, environment = {}) {
   const options = { stdio: ["ignore", 2, 2], timeout: STEP_MS, env: { ...process.env, ...environment } };
-  const { status, signal, error } = spawnSync(program, words, options);
+  const { status, signal, error } = spawnSync(program, args, options);
   if (status !== 0) throw new NotFetched(`${program} failed (${error?.message ?? signal ?? `exit status ${status}`})`);
 }
 

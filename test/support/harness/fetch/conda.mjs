@@ -1,6 +1,6 @@
 /** Fetches a program from conda-forge. This is plain JavaScript, so that Node 20 and later can run it. */
 import { dirname, join } from "node:path";
-import { cached, fetchOnce, isInstalled, NotFetched, runShown } from "./cache.mjs";
+import { cached, fetchOnce, isInstalled, NotFetched, runWithProgress } from "./cache.mjs";
 
 /** `spec` is `NAME=VERSION`. */
 export const condaName = (spec) => spec.replace("=", "-");
@@ -21,16 +21,16 @@ export function findConda() {
  * specs of further packages that it needs, and environment variables for conda
  */
 export function fromConda(spec, { name = condaName(spec), beside = [], variables = {} } = {}) {
-  const there = cached(name);
-  if (there) return there;
+  const existing = cached(name);
+  if (existing) return existing;
   const manager = findConda();
   if (!manager) throw new NotFetched("there is no micromamba, mamba or conda");
   return fetchOnce(name, (prefix) => {
     process.stderr.write(`Fetching ${spec} from conda-forge with ${manager} into ${prefix} ...\n`);
-    const words = ["create", "--yes", "--prefix", prefix, "--override-channels", "--channel", "conda-forge", spec];
+    const args = ["create", "--yes", "--prefix", prefix, "--override-channels", "--channel", "conda-forge", spec];
     // Conda links files from its package cache and keeps their modes. Files in the user's own package cache may be
     // unreadable for the servers' account, so this uses a separate one.
-    runShown(manager, [...words, ...beside], {
+    runWithProgress(manager, [...args, ...beside], {
       ...variables,
       CONDA_PKGS_DIRS: join(dirname(prefix), "conda-packages"),
     });

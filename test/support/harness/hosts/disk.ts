@@ -9,7 +9,7 @@ import { promisify } from "node:util";
 import { notYet, until } from "../until.ts";
 
 const SIZE = "4G";
-const LIMIT = { timeout: 120_000 };
+const EXEC_OPTIONS = { timeout: 120_000 };
 /**
  * A Perl script that calls the ioctl EXT4_IOC_SHUTDOWN with EXT4_GOING_FLAGS_NOLOGFLUSH, which stops the file system
  * without flushing anything.
@@ -33,50 +33,50 @@ export function makeDirectoryForDisks(): string {
 export class Disk {
   readonly file: string;
   readonly directory: string;
-  #holder: ChildProcess | null = null;
+  #mounter: ChildProcess | null = null;
 
   /** Creates the file system in `file`, with the contents of the directory over which it will be mounted. */
   constructor(file: string, directory: string) {
     this.file = file;
     this.directory = directory;
-    execFileSync("mkfs.ext4", ["-q", "-m", "0", "-d", directory, file, SIZE], LIMIT);
+    execFileSync("mkfs.ext4", ["-q", "-m", "0", "-d", directory, file, SIZE], EXEC_OPTIONS);
   }
 
-  mountedBy(holder: ChildProcess): void {
-    this.#holder = holder;
+  mountedBy(mounter: ChildProcess): void {
+    this.#mounter = mounter;
   }
 
   async untilUnmounted(): Promise<void> {
-    this.#holder = null;
+    this.#mounter = null;
     await until(`the release of ${this.file}`, { deadlineMs: 60_000, everyMs: 100 }, async () => {
-      const { stdout } = await run("losetup", ["--associated", this.file], LIMIT);
+      const { stdout } = await run("losetup", ["--associated", this.file], EXEC_OPTIONS);
       return stdout === "" || notYet(stdout);
     });
   }
 
   /** While the disk is stalled, every write hangs, and not even SIGKILL ends the writing process. */
   setStalled(isStalled: boolean): void {
-    execFileSync("fsfreeze", [isStalled ? "--freeze" : "--unfreeze", this.#inside], LIMIT);
+    execFileSync("fsfreeze", [isStalled ? "--freeze" : "--unfreeze", this.#pathOnDisk], EXEC_OPTIONS);
   }
 
   async setFull(isFull: boolean): Promise<void> {
-    if (isFull) await run("sh", ["-c", FILL, this.#inside], LIMIT);
-    else for (const file of ["large", "rest"]) rmSync(`${this.#inside}/${file}`, { force: true });
+    if (isFull) await run("sh", ["-c", FILL, this.#pathOnDisk], EXEC_OPTIONS);
+    else for (const file of ["large", "rest"]) rmSync(`${this.#pathOnDisk}/${file}`, { force: true });
   }
 
   /** Simulates a power failure: data that has not been synced is lost. */
   losePower(): void {
-    if (!existsSync(this.#inside)) return;
+    if (!existsSync(this.#pathOnDisk)) return;
     // The exit status is ignored, because this fails unless the disk was stalled.
-    spawnSync("fsfreeze", ["--unfreeze", this.#inside], LIMIT);
-    execFileSync("perl", ["-e", SHUT_DOWN, this.#inside], LIMIT);
+    spawnSync("fsfreeze", ["--unfreeze", this.#pathOnDisk], EXEC_OPTIONS);
+    execFileSync("perl", ["-e", SHUT_DOWN, this.#pathOnDisk], EXEC_OPTIONS);
   }
 
   /**
    * A directory that exists only on this file system. The mount point itself would be dangerous to use: if the disk
    * were not mounted, it would refer to the machine's own file system.
    */
-  get #inside(): string {
-    return `/proc/${this.#holder?.pid ?? "none"}/root${this.directory}/lost+found`;
+  get #pathOnDisk(): string {
+    return `/proc/${this.#mounter?.pid ?? "none"}/root${this.directory}/lost+found`;
   }
 }

@@ -20,10 +20,10 @@ export function whyNoHosts(): string | null {
   if (process.getuid?.() !== 0) return "they need root";
   if (!["debootstrap", "systemd-nspawn"].every((program) => isInstalled(program)))
     return "apt-get install debootstrap systemd-container iproute2";
-  return cgroups() === "" ? "they need cgroup2" : null;
+  return findCgroupMount() === "" ? "they need cgroup2" : null;
 }
 
-function cgroups(): string {
+function findCgroupMount(): string {
   try {
     return execFileSync("findmnt", ["-nf", "-t", "cgroup2", "-o", "TARGET"], { encoding: "utf8" }).trim();
   } catch {
@@ -60,7 +60,7 @@ export class Hosts {
     const disks = hasDisks ? makeDirectoryForDisks() : null;
     const storage = disks === null ? null : new Storage(join(disks, "storage"), join(directory, "storage"));
     this.storage = storage;
-    this.#site = { name: `rex${directory.slice(-6)}`, directory, image, cgroups: cgroups(), disks, storage };
+    this.#site = { name: `rex${directory.slice(-6)}`, directory, image, cgroups: findCgroupMount(), disks, storage };
     this.network = new Network(this.#site);
     this.share = join(directory, "share");
     mkdirSync(this.share);

@@ -2,7 +2,7 @@
 import { execFileSync } from "node:child_process";
 import { copyFileSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { fetchOnce, runShown } from "../fetch/cache.mjs";
+import { fetchOnce, runWithProgress } from "../fetch/cache.mjs";
 
 const INSTALLED = "systemd systemd-sysv dbus ifupdown iproute2 procps logrotate locales ca-certificates nftables";
 /** These packages are downloaded into apt's cache, so that hosts without internet access can install them. */
@@ -32,21 +32,21 @@ export function hostImage(): string {
 function makeImage(root: string): void {
   process.stderr.write(`Making the image of the test hosts in ${root} ...\n`);
   mkdirSync(root, { recursive: true });
-  runShown("unshare", ["--mount", "debootstrap", "--variant=minbase", "trixie", root, ...mirror()]);
-  const inside = (line: string): void => {
+  runWithProgress("unshare", ["--mount", "debootstrap", "--variant=minbase", "trixie", root, ...mirror()]);
+  const runInChroot = (line: string): void => {
     const chroot = ["--mount", "--pid", "--fork", `--mount-proc=${root}/proc`, "chroot", root];
-    runShown("unshare", [...chroot, "sh", "-c", line], ENVIRONMENT);
+    runWithProgress("unshare", [...chroot, "sh", "-c", line], ENVIRONMENT);
   };
   const noServices = join(root, "usr/sbin/policy-rc.d");
   writeFileSync(noServices, "#!/bin/sh\nexit 101\n", { mode: 0o755 });
   copyFileSync("/etc/hosts", join(root, "etc/hosts"));
   writeFileSync(join(root, "etc/dpkg/dpkg.cfg.d/fast"), "force-unsafe-io\n");
   writeFileSync(join(root, "etc/apt/apt.conf.d/50small"), 'APT::Install-Recommends "false";\n');
-  inside(`apt-get update -qq && apt-get install -y -qq ${INSTALLED} && apt-get clean`);
-  inside(`apt-get install -y -qq --download-only ${CACHED}`);
-  keepOwnPackages(root);
-  inside("apt-cache gencaches");
-  inside("systemctl mask apt-daily.timer apt-daily-upgrade.timer console-getty.service");
+  runInChroot(`apt-get update -qq && apt-get install -y -qq ${INSTALLED} && apt-get clean`);
+  runInChroot(`apt-get install -y -qq --download-only ${CACHED}`);
+  trimPackageIndex(root);
+  runInChroot("apt-cache gencaches");
+  runInChroot("systemctl mask apt-daily.timer apt-daily-upgrade.timer console-getty.service");
   for (const path of [noServices, join(root, "var/lib/dbus/machine-id")]) rmSync(path, { force: true });
   writeFileSync(join(root, "etc/resolv.conf"), "");
 }
@@ -55,21 +55,21 @@ function makeImage(root: string): void {
  * Trims apt's index to the installed and cached packages. Otherwise every `apt-get` on every host would spend seconds
  * reading Debian's whole index.
  */
-function keepOwnPackages(root: string): void {
-  const stanzasOf = (path: string): string[] => readFileSync(join(root, path), "utf8").split("\n\n");
-  const nameOf = (stanza: string): string => /^Package: (\S+)/.exec(stanza)?.[1] ?? "";
+function trimPackageIndex(root: string): void {
+  const readStanzas = (path: string): string[] => readFileSync(join(root, path), "utf8").split("\n\n");
+  const parsePackageName = (stanza: string): string => /^Package: (\S+)/.exec(stanza)?.[1] ?? "";
   const cached = readdirSync(join(root, "var/cache/apt/archives")).map((file) => file.split("_")[0]);
-  const own = new Set([...cached, ...stanzasOf("var/lib/dpkg/status").map(nameOf)]);
+  const own = new Set([...cached, ...readStanzas("var/lib/dpkg/status").map(parsePackageName)]);
   for (const file of readdirSync(join(root, LISTS))) {
     if (file.includes("_Translation-")) rmSync(join(root, LISTS, file));
     if (!file.endsWith("_Packages")) continue;
-    const kept = stanzasOf(join(LISTS, file)).filter((stanza) => own.has(nameOf(stanza)));
+    const kept = readStanzas(join(LISTS, file)).filter((stanza) => own.has(parsePackageName(stanza)));
     writeFileSync(join(root, LISTS, file), kept.join("\n\n"));
   }
 }
 
 /** Returns the mirror that this machine's apt uses. An empty list leaves the choice to debootstrap. */
 export function mirror(): string[] {
-  const words = ["indextargets", "--format", "$(REPO_URI)", "Label: Debian"];
-  return execFileSync("apt-get", words, { encoding: "utf8", timeout: 30_000 }).split("\n").filter(Boolean).slice(0, 1);
+  const args = ["indextargets", "--format", "$(REPO_URI)", "Label: Debian"];
+  return execFileSync("apt-get", args, { encoding: "utf8", timeout: 30_000 }).split("\n").filter(Boolean).slice(0, 1);
 }

@@ -6,7 +6,7 @@ import type { Status } from "#shared/protocol/api.ts";
 import { Signer } from "../signer.ts";
 import type { HostName, Hosts } from "./hosts.ts";
 import type { Machine } from "./machine.ts";
-import { blocksOf, ROOT } from "./page.ts";
+import { readSectionBlocks, ROOT } from "./page.ts";
 
 export class Installation {
   readonly hosts: Hosts;
@@ -34,17 +34,17 @@ export class Installation {
   /** Adds the next revision of the packages to the repository. */
   async publish(sources = ROOT): Promise<void> {
     const signer = (this.#signer ??= new Signer(dirname(this.hosts.share)));
-    const words = ["run", "-s", "package", "--", "--format", "deb", "--fast", "--out", this.hosts.share];
-    words.push("--key", signer.key, "--url", "file:///share", "--revision", String(++this.revision));
+    const args = ["run", "-s", "package", "--", "--format", "deb", "--fast", "--out", this.hosts.share];
+    args.push("--key", signer.key, "--url", "file:///share", "--revision", String(++this.revision));
     try {
       // This takes a lock, because all runs in one checkout share its bundles.
-      await promisify(execFile)("flock", ["packaging", "npm", ...words], {
+      await promisify(execFile)("flock", ["packaging", "npm", ...args], {
         cwd: sources,
         env: signer.env,
         timeout: 600_000,
       });
     } finally {
-      signer.rest();
+      signer.stopAgent();
     }
   }
 
@@ -72,36 +72,38 @@ export class Installation {
     { oneByOne, between, timeoutMs }: { oneByOne?: boolean; between?: () => Promise<void>; timeoutMs?: number } = {},
   ): Promise<string> {
     let output = "";
-    for (const [index, { hosts, commands }] of blocksOf(page, heading).entries()) {
+    for (const [index, { hosts, commands }] of readSectionBlocks(page, heading).entries()) {
       if (index > 0) await between?.();
-      const typeAll = async (host: HostName) => {
+      const runCommands = async (host: HostName) => {
         for (const command of commands) {
-          const said = await this.at[host].type(command, this.joinLineOf(host), timeoutMs);
+          const commandOutput = await this.at[host].type(command, this.findJoinLine(host), timeoutMs);
           (this.typed[host] ??= []).push(command);
-          if (command.startsWith("rex create")) this.lines = said;
-          if (command.startsWith("rex member add db4")) this.lines += `\ndb4 ${/^\S{40,}$/m.exec(said)?.[0]}`;
-          output += said;
+          if (command.startsWith("rex create")) this.lines = commandOutput;
+          if (command.startsWith("rex member add db4")) this.lines += `\ndb4 ${/^\S{40,}$/m.exec(commandOutput)?.[0]}`;
+          output += commandOutput;
         }
       };
-      if (oneByOne) for (const host of hosts) await typeAll(host);
-      else await Promise.all(hosts.map(typeAll));
+      if (oneByOne) for (const host of hosts) await runCommands(host);
+      else await Promise.all(hosts.map(runCommands));
     }
     return output;
   }
 
   /** Runs on db4 the commands that an installation page gives for db3. */
   async followOnFourth(page: string): Promise<void> {
-    const blocks = ["2.", "3."].flatMap((step) => blocksOf(page, step)).filter(({ hosts }) => hosts.includes("db3"));
+    const blocks = ["2.", "3."]
+      .flatMap((step) => readSectionBlocks(page, step))
+      .filter(({ hosts }) => hosts.includes("db3"));
     for (const command of blocks.flatMap(({ commands }) => commands))
-      await this.at.db4.type(command, this.joinLineOf("db4"));
+      await this.at.db4.type(command, this.findJoinLine("db4"));
   }
 
-  joinLineOf(host: string): string {
+  findJoinLine(host: string): string {
     return this.lines.split("\n").find((each) => each.trim().startsWith(`${host} `)) ?? "";
   }
 
-  rex(words: string): Promise<string> {
-    return this.at.mon1.type(`rex ${words}`);
+  rex(args: string): Promise<string> {
+    return this.at.mon1.type(`rex ${args}`);
   }
 
   async status(): Promise<Status> {

@@ -37,7 +37,7 @@ export interface Site {
   storage: Storage | null;
 }
 
-export interface Ran {
+export interface HostCommandResult {
   status: number | null;
   /** Both stdout and stderr. */
   output: string;
@@ -56,11 +56,11 @@ mount -t tmpfs tmpfs /run/systemd/nspawn
 exec systemd-nspawn --boot --quiet --directory "$DISK/root" --register=no --keep-unit --capability=CAP_NET_ADMIN \\
   --resolv-conf=off --timezone=off --link-journal=no --console=read-only "$@"`;
 
-export function ip(...words: string[]): string {
-  return execFileSync("ip", words, { encoding: "utf8", timeout: 30_000, stdio: "pipe" });
+export function ip(...args: string[]): string {
+  return execFileSync("ip", args, { encoding: "utf8", timeout: 30_000, stdio: "pipe" });
 }
 
-function interfaceAt(address: string): string {
+function formatInterfaceConfig(address: string): string {
   return `auto eth0\niface eth0 inet static\n  address ${address}/24\n`;
 }
 
@@ -77,8 +77,8 @@ export class Machine {
   readonly #site: Site;
   readonly #directory: string;
   readonly #group: string;
-  #life: Promise<void> | null = null;
-  #isCut = false;
+  #running: Promise<void> | null = null;
+  #isPoweredOff = false;
   #isRemoved = false;
   #boots = 0;
 
@@ -92,7 +92,7 @@ export class Machine {
       hostname: `${name}\n`,
       hosts: `127.0.0.1 localhost\n127.0.1.1 ${name}\n::1 localhost\n`,
       "machine-id": `${randomUUID().replaceAll("-", "")}\n`,
-      "network/interfaces.d/eth0": interfaceAt(address),
+      "network/interfaces.d/eth0": formatInterfaceConfig(address),
     };
     for (const [file, text] of Object.entries(files)) {
       const path = join(this.#directory, "upper/etc", file);
@@ -104,8 +104,8 @@ export class Machine {
 
   async powerOn(): Promise<void> {
     if (this.#isRemoved) throw new Error(`${this.name} was removed`);
-    this.#isCut = false;
-    this.#life ??= this.#live().finally(() => (this.#life = null));
+    this.#isPoweredOff = false;
+    this.#running ??= this.#bootUntilPowerOff().finally(() => (this.#running = null));
     await this.#untilBooted();
   }
 
@@ -114,14 +114,14 @@ export class Machine {
    * lost only if the host has a `disk`.
    */
   async powerOff(): Promise<void> {
-    const life = this.#life;
-    if (life === null) return;
-    this.#isCut = true;
+    const running = this.#running;
+    if (running === null) return;
+    this.#isPoweredOff = true;
     this.#unplug();
     this.disk?.losePower();
     const group = [join(this.#group, "payload"), this.#group].find((path) => existsSync(path));
     if (group !== undefined) writeFileSync(join(group, "cgroup.kill"), "1");
-    await life;
+    await running;
   }
 
   /** Powers the host off permanently. */
@@ -132,7 +132,10 @@ export class Machine {
 
   /** Gives the running host another address, and takes the old one away. */
   async moveTo(address: string): Promise<void> {
-    await this.type("ifdown eth0; cat > /etc/network/interfaces.d/eth0; sync -f /etc; ifup eth0", interfaceAt(address));
+    await this.type(
+      "ifdown eth0; cat > /etc/network/interfaces.d/eth0; sync -f /etc; ifup eth0",
+      formatInterfaceConfig(address),
+    );
     this.address = address;
   }
 
@@ -146,7 +149,7 @@ export class Machine {
    * exiting.
    */
   async reboot(): Promise<void> {
-    const [before, init] = [this.#boots, this.#init()];
+    const [before, init] = [this.#boots, this.#findInitPid()];
     if (init === null) throw new Error(`${this.name} is off`);
     process.kill(Number(init), REBOOT_SIGNAL);
     await until(
@@ -158,11 +161,11 @@ export class Machine {
   }
 
   /** Runs a shell command as root. Does not throw if the command fails. */
-  async run(line: string, input = "", timeoutMs = COMMAND_MS): Promise<Ran> {
-    const init = this.#init();
+  async run(command: string, input = "", timeoutMs = COMMAND_MS): Promise<HostCommandResult> {
+    const init = this.#findInitPid();
     if (init === null) return { status: null, output: `${this.name} is off` };
     const enter = `echo $$ > "$0/payload/init.scope/cgroup.procs"; exec nsenter --target ${init} --all env -C /root bash -ec "$1" 2>&1`;
-    const child = spawn("sh", ["-c", enter, this.#group, line], { env: ENVIRONMENT, timeout: timeoutMs });
+    const child = spawn("sh", ["-c", enter, this.#group, command], { env: ENVIRONMENT, timeout: timeoutMs });
     let output = "";
     for (const stream of [child.stdout, child.stderr])
       stream.setEncoding("utf8").on("data", (text: string) => (output += text));
@@ -173,15 +176,15 @@ export class Machine {
   }
 
   /** Runs a shell command as root and returns its output. Throws if the command fails. */
-  async type(line: string, input = "", timeoutMs?: number): Promise<string> {
-    const { status, output } = await this.run(line, input, timeoutMs);
-    if (status !== 0) throw new Error(`${this.name}: ${line}: exit status ${status}\n${output}`);
+  async type(command: string, input = "", timeoutMs?: number): Promise<string> {
+    const { status, output } = await this.run(command, input, timeoutMs);
+    if (status !== 0) throw new Error(`${this.name}: ${command}: exit status ${status}\n${output}`);
     return output;
   }
 
   /** Returns the path under which this machine can reach a file of the running host. */
   pathOf(path: string): string {
-    return `/proc/${this.#init() ?? "none"}/root${path}`;
+    return `/proc/${this.#findInitPid() ?? "none"}/root${path}`;
   }
 
   async #untilBooted(): Promise<void> {
@@ -191,13 +194,13 @@ export class Machine {
     });
   }
 
-  async #live(): Promise<void> {
+  async #bootUntilPowerOff(): Promise<void> {
     const { name: bridge, image, cgroups, directory } = this.#site;
     const env = { ...ENVIRONMENT, GROUP: this.#group, CGROUPS: cgroups, IMAGE: image, DISK: this.#directory };
     const nspawn = { SYSTEMD_NSPAWN_UNIFIED_HIERARCHY: "1", SYSTEMD_NSPAWN_LOCK: "0" };
     const mac = `02:77:00:00:00:${this.address.split(".").at(-1)}`;
     const storage = this.name.startsWith("db") ? this.#site.storage : null;
-    const words = [
+    const args = [
       ...(storage ? ["--bind", `${storage.directory}:${STORAGE}`] : []),
       "--machine",
       this.name,
@@ -206,7 +209,7 @@ export class Machine {
       "--bind-ro",
       `${directory}/share:/share`,
     ];
-    for (let status: unknown = REBOOT; status === REBOOT && !this.#isCut;) {
+    for (let status: unknown = REBOOT; status === REBOOT && !this.#isPoweredOff;) {
       this.#boots += 1;
       mkdirSync(this.#group);
       ip("netns", "add", this.namespace);
@@ -228,7 +231,7 @@ export class Machine {
       );
       ip("-n", bridge, "link", "set", this.id, "master", this.bridge, "up");
       const log = openSync(join(this.#directory, "console.log"), "a");
-      const child = spawn("unshare", ["--mount", "sh", "-c", BOOT, "sh", ...words], {
+      const child = spawn("unshare", ["--mount", "sh", "-c", BOOT, "sh", ...args], {
         env: { ...env, ...nspawn, LOOP: this.disk?.file, SHARED: storage?.file, SHARED_AT: storage?.directory },
         stdio: ["ignore", log, log],
       });
@@ -251,7 +254,7 @@ export class Machine {
   }
 
   /** Returns the pid of the host's init process in this machine's PID namespace, or null if the host is off. */
-  #init(): string | null {
+  #findInitPid(): string | null {
     const read = (path: string): string => {
       try {
         return readFileSync(path, "utf8");

@@ -74,7 +74,7 @@ export async function startMysql(host: Machine): Promise<void> {
 }
 
 /** Runs statements as root. The host needs no client. */
-export async function administer(host: Machine, sql: string): Promise<void> {
+export async function queryAsRoot(host: Machine, sql: string): Promise<void> {
   const socketPath = host.pathOf("/run/mysqld/mysqld.sock");
   const connection = await createConnection({ socketPath, user: "root", multipleStatements: true });
   await connection.query({ sql, timeout: 60_000 }).finally(() => connection.destroy());

@@ -9,8 +9,9 @@ import { join } from "node:path";
 import { notYet, until } from "../until.ts";
 import { ip, type Machine, type Site } from "./machine.ts";
 
-const setOf = (hosts: Machine[]) => `{ ${hosts.map(({ address }) => address).join()} }`;
-const between = (from: Machine[], to: Machine[]) => `ip saddr ${setOf(from)} ip daddr ${setOf(to)}`;
+const formatAddressSet = (hosts: Machine[]) => `{ ${hosts.map(({ address }) => address).join()} }`;
+const between = (from: Machine[], to: Machine[]) =>
+  `ip saddr ${formatAddressSet(from)} ip daddr ${formatAddressSet(to)}`;
 
 export class Network {
   readonly #site: Site;
@@ -48,32 +49,32 @@ export class Network {
    * every kernel has netem.
    */
   async delay(hosts: Machine[], ms: number, jitterMs = Math.round(ms / 4)): Promise<() => Promise<void>> {
-    const at = (line: string) => ip("-n", this.#site.name, ...line.split(" "));
+    const runIp = (line: string) => ip("-n", this.#site.name, ...line.split(" "));
     const socket = join(mkdtempSync(join(this.#site.directory, "vde-")), "hub");
-    at("link add slow up type bridge");
+    runIp("link add slow up type bridge");
     for (const [tap, bridge] of Object.entries({ near: "slow", far: "br0" })) {
-      at(`tuntap add ${tap} mode tap`);
-      at(`link set ${tap} master ${bridge} up`);
+      runIp(`tuntap add ${tap} mode tap`);
+      runIp(`link set ${tap} master ${bridge} up`);
     }
-    const look = { deadlineMs: 60_000, everyMs: 50 };
+    const pollOptions = { deadlineMs: 60_000, everyMs: 50 };
     this.#start("vde_switch", "--hub", "--tap", "near", "--sock", socket);
-    await until("vde_switch", look, () => existsSync(join(socket, "ctl")) || notYet(socket));
+    await until("vde_switch", pollOptions, () => existsSync(join(socket, "ctl")) || notYet(socket));
     this.#start("wirefilter", "-v", `${socket}:tap://far`, "-d", `${ms}+${jitterMs}`);
-    await until("wirefilter", look, () => {
-      const link = at("link show far");
+    await until("wirefilter", pollOptions, () => {
+      const link = runIp("link show far");
       return link.includes("LOWER_UP") || notYet(link);
     });
     const plug = (bridge: string): void => {
       for (const host of hosts) {
         host.bridge = bridge;
-        at(`link set ${host.id} master ${bridge}`);
+        runIp(`link set ${host.id} master ${bridge}`);
       }
     };
     plug("slow");
     return async () => {
       plug("br0");
       await this.stop();
-      for (const link of ["near", "far", "slow"]) at(`link del ${link}`);
+      for (const link of ["near", "far", "slow"]) runIp(`link del ${link}`);
     };
   }
 
@@ -89,8 +90,8 @@ export class Network {
   }
 
   /** The stdin pipe stays open, because vde_switch and wirefilter exit when it closes. */
-  #start(...words: string[]): void {
-    const child = spawn("nsenter", [this.#enter, ...words], { stdio: ["pipe", "ignore", "ignore"] });
+  #start(...args: string[]): void {
+    const child = spawn("nsenter", [this.#enter, ...args], { stdio: ["pipe", "ignore", "ignore"] });
     this.#children.add(child.on("exit", () => this.#children.delete(child)));
   }
 

@@ -18,26 +18,26 @@ export interface Block {
 }
 
 /** All blocks of the pages for operators. */
-export function operatorsBlocks(): Block[] {
-  return globSync("{concepts,install,operate}/*.md", { cwd: DOCS }).flatMap(blocksOfPage);
+export function listOperatorBlocks(): Block[] {
+  return globSync("{concepts,install,operate}/*.md", { cwd: DOCS }).flatMap(readPageBlocks);
 }
 
 /** The block that is marked `test=NAME`. */
 export function example(name: string): Block {
-  const block = operatorsBlocks().find(({ marks }) => marks.test === name);
+  const block = listOperatorBlocks().find(({ marks }) => marks.test === name);
   if (!block) throw new Error(`the manual has no block with test=${name}`);
   return block;
 }
 
 /** Returns the blocks that are marked with `on=` but not with `test=`, below the heading that begins with `heading`. */
-export function blocksOf(page: string, heading: string): Block[] {
-  const typed = blocksOfPage(page).filter(({ marks }) => marks.on && !marks.test);
-  const section = typed.find((block) => block.heading.startsWith(heading))?.heading;
+export function readSectionBlocks(page: string, heading: string): Block[] {
+  const runnable = readPageBlocks(page).filter(({ marks }) => marks.on && !marks.test);
+  const section = runnable.find((block) => block.heading.startsWith(heading))?.heading;
   if (section === undefined) throw new Error(`${page} has no commands below "${heading}"`);
-  return typed.filter((block) => block.heading === section);
+  return runnable.filter((block) => block.heading === section);
 }
 
-function blocksOfPage(page: string): Block[] {
+function readPageBlocks(page: string): Block[] {
   const sections = readFileSync(join(DOCS, page), "utf8").split(/^## /m);
   return sections.flatMap((section) =>
     [...section.matchAll(/^( *)```(.*)\n([^]*?)^\1```/gm)].map(([, indent = "", info = "", body = ""]) => {

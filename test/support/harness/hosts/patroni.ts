@@ -1,7 +1,7 @@
 /** Debian's packages of Patroni and etcd for the test hosts, which cannot reach a mirror. */
 import { mkdirSync, rmSync } from "node:fs";
 import { join } from "node:path";
-import { fetchOnce, runShown } from "../fetch/cache.mjs";
+import { fetchOnce, runWithProgress } from "../fetch/cache.mjs";
 import { ENVIRONMENT, hostImage } from "./image.ts";
 import type { Machine } from "./machine.ts";
 
@@ -53,7 +53,7 @@ export function patroniPackages(): string {
   return fetchOnce("patroni-trixie-1", (directory: string) => {
     const work = join(directory, "overlay");
     for (const part of ["upper", "work", "root"]) mkdirSync(join(work, part), { recursive: true });
-    runShown("unshare", ["--mount", "sh", "-c", DOWNLOAD], {
+    runWithProgress("unshare", ["--mount", "sh", "-c", DOWNLOAD], {
       ...ENVIRONMENT,
       IMAGE: image,
       WORK: work,

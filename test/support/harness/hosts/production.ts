@@ -23,7 +23,7 @@ export function startReceiver({ hosts }: Installation): () => void {
   return () => void receiver.kill();
 }
 
-interface Choices {
+interface ProductionChoices {
   standby: HostName;
   /** The receiver of webhooks. */
   url?: string;
@@ -31,7 +31,10 @@ interface Choices {
 }
 
 /** Returns the suggested commands, all of which have been run. */
-export async function makeFit({ at }: Installation, { standby, url = "", except = [] }: Choices): Promise<string[]> {
+export async function makeProductionReady(
+  { at }: Installation,
+  { standby, url = "", except = [] }: ProductionChoices,
+): Promise<string[]> {
   const validate = `rex validate --production${except.length > 0 ? ` --except ${except.join()}` : ""}`;
   const { output } = await at.mon1.run(validate);
   const lines = output
@@ -53,8 +56,8 @@ export async function makeFit({ at }: Installation, { standby, url = "", except 
     await (remote && local ? host.type(local, await at.mon1.type(`${remote} 2>/dev/null`)) : host.type(filled));
   }
   await until("a dataservice that lacks nothing", { deadlineMs: 600_000, everyMs: 5_000 }, async () => {
-    const answer = await at.mon1.run(validate);
-    return answer.status === 0 || notYet(answer.output);
+    const result = await at.mon1.run(validate);
+    return result.status === 0 || notYet(result.output);
   });
   return lines;
 }

@@ -11,28 +11,28 @@ const LOGIN = { user: "app", password: "secret", database: "app" };
 /**
  * After this timeout the socket is closed. No cancel request is sent, because a cancelled commit would report success.
  */
-const ANSWER_TIMEOUT_MS = 15_000;
+const RESPONSE_TIMEOUT_MS = 15_000;
 
 /** A `timeoutMs` of 0 disables the timeout. */
 export async function withSession<T>(
   engine: EngineName,
-  at: Address,
+  address: Address,
   work: (query: Query) => Promise<T>,
-  timeoutMs = ANSWER_TIMEOUT_MS,
+  timeoutMs = RESPONSE_TIMEOUT_MS,
 ): Promise<T> {
   const socket = new Socket().setNoDelay().on("error", () => {});
   socket.setTimeout(timeoutMs, () => socket.destroy(new Error("no answer")));
   try {
     if (engine === "postgres") {
-      const where = "path" in at ? { host: at.path.replace(/\/[^/]*$/, ""), port: 5432 } : at;
-      const client = new Client({ ...LOGIN, ...where, stream: () => socket }).on("error", () => {});
+      const target = "path" in address ? { host: address.path.replace(/\/[^/]*$/, ""), port: 5432 } : address;
+      const client = new Client({ ...LOGIN, ...target, stream: () => socket }).on("error", () => {});
       await client.connect();
       return await work(async (sql) => (await client.query(sql)).rows);
     }
     const client = await createConnection({
       ...LOGIN,
-      ...("path" in at && { socketPath: at.path }),
-      stream: socket.connect(at),
+      ...("path" in address && { socketPath: address.path }),
+      stream: socket.connect(address),
       connectTimeout: 0,
       allowPublicKeyRetrieval: true,
     });

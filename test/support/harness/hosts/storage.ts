@@ -14,7 +14,7 @@ export const STORAGE = "/mnt/backups";
 const HOLD = 'mount -o loop,noatime,discard "$0" "$1" && echo && cat; fsfreeze --unfreeze "$1" 2>/dev/null';
 
 export class Storage extends Disk {
-  #holder: ChildProcess | null = null;
+  #mounter: ChildProcess | null = null;
 
   constructor(file: string, directory: string) {
     mkdirSync(directory, { mode: 0o755 });
@@ -22,16 +22,16 @@ export class Storage extends Disk {
   }
 
   async mount(): Promise<void> {
-    if (this.#holder) return;
-    const words = ["--mount", "sh", "-c", HOLD, this.file, this.directory];
-    const holder = spawn("unshare", words, { stdio: ["pipe", "pipe", "inherit"] });
-    this.#holder = holder;
-    this.mountedBy(holder);
-    await once(holder.stdout, "data", { signal: AbortSignal.timeout(60_000) });
+    if (this.#mounter) return;
+    const args = ["--mount", "sh", "-c", HOLD, this.file, this.directory];
+    const mounter = spawn("unshare", args, { stdio: ["pipe", "pipe", "inherit"] });
+    this.#mounter = mounter;
+    this.mountedBy(mounter);
+    await once(mounter.stdout, "data", { signal: AbortSignal.timeout(60_000) });
   }
 
   async unmount(): Promise<void> {
-    this.#holder?.stdin?.end();
+    this.#mounter?.stdin?.end();
     await this.untilUnmounted();
   }
 }

@@ -2,7 +2,7 @@
 import type { EventLine, Status } from "#shared/protocol/api.ts";
 import type { WritingClients } from "../clients.ts";
 import { DATASERVICE, type RealCluster } from "../cluster.ts";
-import { byServer, dualWrites, errorsOpened, lostNumbers, outageMs, tenths, type Ack } from "../figures.ts";
+import { byServer, dualWrites, errorsOpened, lostNumbers, outageMs, roundToTenths, type Ack } from "../figures.ts";
 import type { Probe } from "../probe.ts";
 import type { TimelineEntry } from "./timeline.ts";
 import { notYet, until } from "../until.ts";
@@ -15,7 +15,7 @@ export interface Actors {
 }
 
 /** The state of the dataservice before the fault or command. */
-export interface Quiet {
+export interface Baseline {
   before: Status;
   primary: string;
   /** The port of the primary's server. */
@@ -38,7 +38,7 @@ export interface CommonFigures {
   clientErrors: number;
 }
 
-export interface Aftermath {
+export interface RunSummary {
   figures: CommonFigures;
   events: EventLine[];
   /** The errors of connections that clients opened since the fault or command. */
@@ -52,7 +52,7 @@ const NEW_WRITES_MS = 60_000;
 const POLL_EVERY_MS = 10;
 
 /** Waits until the clients write steadily and all members are ONLINE. */
-export async function untilQuiet({ cluster, clients }: Actors): Promise<Quiet> {
+export async function untilSteady({ cluster, clients }: Actors): Promise<Baseline> {
   await untilAcks("the clients' first writes", { count: WARM_UP_ACKS, deadlineMs: WARM_UP_MS }, () => clients.ackCount);
   const before = await cluster.untilOnline();
   const primary = before.primary ?? "";
@@ -90,23 +90,23 @@ export function untilWritesSince({ clients }: Actors, sinceMs: number): Promise<
 function untilAcks(
   what: string,
   { count, deadlineMs }: { count: number; deadlineMs: number },
-  look: () => number,
+  countAcks: () => number,
 ): Promise<number> {
   return until(what, { deadlineMs, everyMs: POLL_EVERY_MS }, () => {
-    const seen = look();
+    const seen = countAcks();
     return seen >= count ? seen : notYet(`${seen} of ${count} are acknowledged`);
   });
 }
 
 /** Stops the clients and the probe, and computes the figures. The dataservice must have a primary. */
-export async function conclude(actors: Actors, quiet: Quiet, began: Moment): Promise<Aftermath> {
+export async function finishRun(actors: Actors, baseline: Baseline, began: Moment): Promise<RunSummary> {
   const { cluster, clients, probe } = actors;
   await clients.stop();
   await probe?.stop();
   const present = await clients.present();
   const acks = allAcks(actors);
   const errors = errorsOpened([...clients.perWrite.errors, ...clients.kept.errors], { sinceMs: began.atMs });
-  const { events } = await cluster.client.events(DATASERVICE, quiet.lastEvent);
+  const { events } = await cluster.client.events(DATASERVICE, baseline.lastEvent);
   return {
     figures: {
       acked: acks.length,
@@ -130,8 +130,8 @@ export interface Measured<Extras> {
 }
 
 /** How long the client that connects for each write got no acknowledgement while the primary moved. */
-export function movedOutageMs({ clients }: Actors, oldServer: number, struckAtMs?: number): number {
-  return tenths(outageMs(clients.perWrite.acks, oldServer, struckAtMs) ?? Number.NaN);
+export function movedOutageMs({ clients }: Actors, oldServer: number, faultAtMs?: number): number {
+  return roundToTenths(outageMs(clients.perWrite.acks, oldServer, faultAtMs) ?? Number.NaN);
 }
 
 /**

@@ -5,10 +5,10 @@
 import { join } from "node:path";
 import { setTimeout as pause } from "node:timers/promises";
 import { DEFAULT_SETTINGS, expiryWaitMs } from "#shared/domain/settings.ts";
-import { conclude, now, untilQuiet, untilWritesSince, type Actors, type Measured } from "./actors.ts";
+import { finishRun, now, untilSteady, untilWritesSince, type Actors, type Measured } from "./actors.ts";
 import { RealCoordinator } from "../coordinator.ts";
-import { longestGapMs, tenths } from "../figures.ts";
-import { timelineOf } from "./timeline.ts";
+import { longestGapMs, roundToTenths } from "../figures.ts";
+import { buildTimeline } from "./timeline.ts";
 
 export type RestartName = "coordinator-restart" | "coordinator-restart-20s" | "coordinator-away";
 
@@ -34,7 +34,7 @@ export async function measureCoordinatorRestart(
 ): Promise<Measured<RestartExtras>> {
   const { cluster, clients } = actors;
   const { coordinator } = cluster;
-  const quiet = await untilQuiet(actors);
+  const baseline = await untilSteady(actors);
   const startMs = await RealCoordinator.measureStart(join(cluster.directory, "rehearsal"));
   const began = now();
   await coordinator.kill();
@@ -45,18 +45,18 @@ export async function measureCoordinatorRestart(
   await untilWritesSince(actors, back.atMs);
   const after = await cluster.untilOnline();
   const gapMs = longestGapMs(clients.perWrite.acks, { sinceMs: began.atMs - BEFORE_MS, untilMs: now().atMs });
-  const { figures, events, errors } = await conclude(actors, quiet, began);
+  const { figures, events, errors } = await finishRun(actors, baseline, began);
   return {
     figures: {
-      outageMs: tenths(gapMs),
+      outageMs: roundToTenths(gapMs),
       ...figures,
-      downMs: tenths(back.atMs - began.atMs),
+      downMs: roundToTenths(back.atMs - began.atMs),
       events: events.filter(({ kind }) => kind !== "coordinator-started").length,
-      epochs: after.epoch - quiet.before.epoch,
+      epochs: after.epoch - baseline.before.epoch,
     },
-    before: quiet.before,
+    before: baseline.before,
     after,
-    timeline: timelineOf(events, began.wallMs, [
+    timeline: buildTimeline(events, began.wallMs, [
       { afterMs: back.atMs - began.atMs, text: "the coordinator answers again" },
     ]),
     errors,

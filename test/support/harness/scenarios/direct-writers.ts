@@ -5,7 +5,7 @@
 import { type Database, withClient } from "../database.ts";
 import { Writer, type WriterOptions } from "../writer.ts";
 
-const ANSWER_MS = 5_000;
+const QUERY_TIMEOUT_MS = 5_000;
 const RETRY_MS = 5;
 
 export class DirectWriters {
@@ -25,7 +25,7 @@ export class DirectWriters {
       retryPauseMs: RETRY_MS,
     };
     this.#kept = new Writer({ ...common, afterError: "same-session" });
-    this.#perWrite = new Writer({ ...common, connectsPerWrite: true, timeoutMs: ANSWER_MS });
+    this.#perWrite = new Writer({ ...common, connectsPerWrite: true, timeoutMs: QUERY_TIMEOUT_MS });
   }
 
   /** When each write was acknowledged, in monotonic milliseconds. */
@@ -35,8 +35,8 @@ export class DirectWriters {
 
   /** Creates their table while the server accepts writes, and opens the session that is kept. */
   async connect(): Promise<void> {
-    const where = { port: this.#port, deadlineMs: ANSWER_MS };
-    await withClient(this.#database, where, (client) => client.query(this.#database.sql.createDirect));
+    const target = { port: this.#port, deadlineMs: QUERY_TIMEOUT_MS };
+    await withClient(this.#database, target, (client) => client.query(this.#database.sql.createDirect));
     await this.#kept.connect();
   }
 

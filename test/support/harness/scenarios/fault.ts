@@ -6,20 +6,20 @@ import { randomInt } from "node:crypto";
 import { setTimeout as pause } from "node:timers/promises";
 import type { EventLine } from "#shared/protocol/api.ts";
 import {
-  conclude,
+  finishRun,
   firstAckElsewhere,
   movedOutageMs,
   now,
-  untilQuiet,
+  untilSteady,
   untilWritesElsewhere,
   type Actors,
   type Measured,
   type Moment,
 } from "./actors.ts";
 import { DirectWriters } from "./direct-writers.ts";
-import { tenths } from "../figures.ts";
+import { roundToTenths } from "../figures.ts";
 import type { RealHost } from "../host.ts";
-import { timelineOf, type TimelineEntry } from "./timeline.ts";
+import { buildTimeline, type TimelineEntry } from "./timeline.ts";
 
 export type FaultName = "kill-primary" | "crash-primary" | "freeze-primary" | "kill-agents";
 
@@ -51,27 +51,27 @@ export async function measureFault(
   actors: Actors,
 ): Promise<Measured<Partial<FreezeExtras & TailExtras>>> {
   const { cluster } = actors;
-  const quiet = await untilQuiet(actors);
-  const host = cluster.host(quiet.primary);
-  const direct = scenario === "freeze-primary" ? new DirectWriters(quiet.server, cluster.database) : null;
+  const baseline = await untilSteady(actors);
+  const host = cluster.host(baseline.primary);
+  const direct = scenario === "freeze-primary" ? new DirectWriters(baseline.server, cluster.database) : null;
   try {
     await direct?.connect();
     if (scenario !== "kill-primary") await pause(randomInt(LEASE_PHASE_MS));
     const began = now();
-    await strike(scenario, host);
-    await untilWritesElsewhere(actors, quiet.server);
-    await cluster.untilPrimary({ afterEpoch: quiet.before.epoch });
-    const thaw = direct && (await thawBeside(direct, host));
-    const after = await cluster.untilOnline(() => [quiet.primary]);
-    const { figures, events, errors } = await conclude(actors, quiet, began);
+    await injectFault(scenario, host);
+    await untilWritesElsewhere(actors, baseline.server);
+    await cluster.untilPrimary({ afterEpoch: baseline.before.epoch });
+    const thaw = direct && (await thawWhileWriting(direct, host));
+    const after = await cluster.untilOnline(() => [baseline.primary]);
+    const { figures, events, errors } = await finishRun(actors, baseline, began);
     // Without its agent and guardian the server keeps responding, so the outage does not begin at the fault.
-    const outageMs = movedOutageMs(actors, quiet.server, scenario === "kill-agents" ? undefined : began.atMs);
+    const outageMs = movedOutageMs(actors, baseline.server, scenario === "kill-agents" ? undefined : began.atMs);
     return {
-      figures: { outageMs, ...figures, ...thaw?.extras, ...tailIn(events) },
-      before: quiet.before,
+      figures: { outageMs, ...figures, ...thaw?.extras, ...measureTail(events) },
+      before: baseline.before,
       after,
-      timeline: timelineOf(events, began.wallMs, [
-        firstAckElsewhere(actors, quiet.server, began),
+      timeline: buildTimeline(events, began.wallMs, [
+        firstAckElsewhere(actors, baseline.server, began),
         ...(thaw ? [thawEntry(thaw.at, began)] : []),
       ]),
       errors,
@@ -82,7 +82,7 @@ export async function measureFault(
 }
 
 /** Returns an empty object if the successor already had the whole log. */
-function tailIn(events: readonly EventLine[]): Partial<TailExtras> {
+function measureTail(events: readonly EventLine[]): Partial<TailExtras> {
   const began = events.find(({ kind }) => kind === "tail-fetching");
   const ended = events.find(({ kind }) => kind === "tail-salvaged" || kind === "tail-lost");
   if (!began || !ended) return {};
@@ -90,7 +90,7 @@ function tailIn(events: readonly EventLine[]): Partial<TailExtras> {
   return { tailBytes, tailMs: ended.wallMs - began.wallMs };
 }
 
-async function strike(scenario: FaultName, host: RealHost): Promise<void> {
+async function injectFault(scenario: FaultName, host: RealHost): Promise<void> {
   switch (scenario) {
     case "kill-primary":
       await host.kill();
@@ -107,7 +107,7 @@ async function strike(scenario: FaultName, host: RealHost): Promise<void> {
 }
 
 /** Thaws the host while clients write directly to its server, and counts the writes that the server acknowledges. */
-async function thawBeside(direct: DirectWriters, host: RealHost): Promise<{ at: Moment; extras: FreezeExtras }> {
+async function thawWhileWriting(direct: DirectWriters, host: RealHost): Promise<{ at: Moment; extras: FreezeExtras }> {
   await pause(randomInt(THAW_MIN_MS, THAW_MAX_MS));
   // Writes sent now are waiting in the server's socket buffers when it resumes.
   direct.start();
@@ -116,7 +116,7 @@ async function thawBeside(direct: DirectWriters, host: RealHost): Promise<{ at: 
   await pause(DIRECT_MS);
   await direct.stop();
   const lastMs = Math.max(at.atMs, ...direct.acksAtMs);
-  return { at, extras: { directWrites: direct.acksAtMs.length, directMs: tenths(lastMs - at.atMs) } };
+  return { at, extras: { directWrites: direct.acksAtMs.length, directMs: roundToTenths(lastMs - at.atMs) } };
 }
 
 function thawEntry(thaw: Moment, began: Moment): TimelineEntry {

@@ -1,18 +1,18 @@
 /** The operator's `switch` moves the primary while clients write. */
 import type { OperationStatus } from "#shared/protocol/api.ts";
 import {
-  conclude,
+  finishRun,
   firstAckElsewhere,
   movedOutageMs,
   now,
-  untilQuiet,
+  untilSteady,
   untilWritesElsewhere,
   type Actors,
   type Measured,
 } from "./actors.ts";
 import { DATASERVICE, type RealCluster } from "../cluster.ts";
-import { cutsSince, errorsOpened, outageMs, tenths } from "../figures.ts";
-import { timelineOf } from "./timeline.ts";
+import { countErrorsSince, errorsOpened, outageMs, roundToTenths } from "../figures.ts";
+import { buildTimeline } from "./timeline.ts";
 import { notYet, until } from "../until.ts";
 
 export interface SwitchExtras {
@@ -32,27 +32,29 @@ const WAIT_MS = 1_000;
 
 export async function measureSwitch(actors: Actors): Promise<Measured<SwitchExtras>> {
   const { cluster, clients } = actors;
-  const quiet = await untilQuiet(actors);
+  const baseline = await untilSteady(actors);
   const began = now();
   const { op } = await cluster.client.command(DATASERVICE, { command: "switch" });
   await untilSwitched(cluster, op);
   const ended = now();
-  await untilWritesElsewhere(actors, quiet.server);
+  await untilWritesElsewhere(actors, baseline.server);
   const after = await cluster.untilOnline();
-  const { figures, events, errors } = await conclude(actors, quiet, began);
+  const { figures, events, errors } = await finishRun(actors, baseline, began);
   const all = [...clients.perWrite.errors, ...clients.kept.errors];
   return {
     figures: {
-      outageMs: tenths(outageMs([...clients.perWrite.acks, ...clients.kept.acks], quiet.server) ?? Number.NaN),
-      heldMs: movedOutageMs(actors, quiet.server),
+      outageMs: roundToTenths(
+        outageMs([...clients.perWrite.acks, ...clients.kept.acks], baseline.server) ?? Number.NaN,
+      ),
+      heldMs: movedOutageMs(actors, baseline.server),
       ...figures,
       openedErrors: errorsOpened(all, { sinceMs: began.atMs, untilMs: ended.atMs }).length,
-      keptDisconnects: cutsSince(clients.kept.errors, began.atMs),
+      keptDisconnects: countErrorsSince(clients.kept.errors, began.atMs),
     },
-    before: quiet.before,
+    before: baseline.before,
     after,
-    timeline: timelineOf(events, began.wallMs, [
-      firstAckElsewhere(actors, quiet.server, began),
+    timeline: buildTimeline(events, began.wallMs, [
+      firstAckElsewhere(actors, baseline.server, began),
       { afterMs: ended.atMs - began.atMs, text: "the command has ended" },
     ]),
     errors,

@@ -8,16 +8,16 @@ export interface TimelineEntry {
 }
 
 /** Merges the coordinator's events with the entries in `others`, oldest first. */
-export function timelineOf(
+export function buildTimeline(
   events: readonly EventLine[],
   beganWallMs: number,
   others: readonly TimelineEntry[],
 ): TimelineEntry[] {
-  const told = events.map(({ wallMs, kind, data }) => ({
+  const entries = events.map(({ wallMs, kind, data }) => ({
     afterMs: wallMs - beganWallMs,
-    text: `${kind} ${inWords(data)}`.trim(),
+    text: `${kind} ${formatData(data)}`.trim(),
   }));
-  return [...told, ...others].toSorted((a, b) => a.afterMs - b.afterMs);
+  return [...entries, ...others].toSorted((a, b) => a.afterMs - b.afterMs);
 }
 
 /** One line per entry, with aligned numbers. */
@@ -25,7 +25,7 @@ export function renderTimeline(entries: readonly TimelineEntry[]): string {
   return entries.map(({ afterMs, text }) => `${afterMs.toFixed(0).padStart(7)} ms  ${text}\n`).join("");
 }
 
-function inWords(data: Record<string, unknown>): string {
+function formatData(data: Record<string, unknown>): string {
   return Object.entries(data)
     .map(([key, value]) => `${key}=${typeof value === "string" ? value : JSON.stringify(value)}`)
     .join(" ");

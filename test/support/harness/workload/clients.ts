@@ -40,7 +40,7 @@ export function workloadWriter(
   return writer;
 }
 
-export class Crowd {
+export class IdleSessions {
   readonly #cluster: RealCluster;
   readonly #size: number;
   readonly #hasTenants: boolean;

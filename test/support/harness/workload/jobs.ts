@@ -9,7 +9,7 @@ import type { RealCluster } from "../cluster.ts";
 import { POSTGRES, type SqlSession, withClient } from "../database.ts";
 import { REPLICATOR } from "../mariadb.ts";
 import { ROWS, TABLES, TENANTS } from "./schema.ts";
-import { administer } from "./servers.ts";
+import { queryAsAdmin } from "./servers.ts";
 
 const JOB_MS = 600_000;
 /** Half of the table: 1 GB. */
@@ -17,12 +17,12 @@ const HOT_ROWS = ROWS / 2;
 const REPORT_S = 40;
 const CONSUMER_MS = 30_000;
 
-export class Work {
+export class Workload {
   /** How often each job has succeeded. */
   readonly done = new Map<string, number>();
   readonly #cluster: RealCluster;
   readonly #isPostgres: boolean;
-  readonly #open = new Set<SqlSession>();
+  readonly #openSessions = new Set<SqlSession>();
   readonly #stopped = new AbortController();
   readonly #loops: Promise<void>[] = [];
 
@@ -69,7 +69,7 @@ export class Work {
 
   async stop(): Promise<void> {
     this.#stopped.abort();
-    for (const session of this.#open) session.cut("over");
+    for (const session of this.#openSessions) session.cut("over");
     await Promise.all(this.#loops);
   }
 
@@ -83,9 +83,13 @@ export class Work {
   }
 
   #run(statements: string[], port = this.#cluster.connectorPort): Promise<void> {
-    return withClient(this.#cluster.database, { port, deadlineMs: JOB_MS, open: this.#open }, async (client) => {
-      for (const sql of statements) await client.query(sql);
-    });
+    return withClient(
+      this.#cluster.database,
+      { port, deadlineMs: JOB_MS, open: this.#openSessions },
+      async (client) => {
+        for (const sql of statements) await client.query(sql);
+      },
+    );
   }
 
   /** Streams the primary's WAL or binary log for a while, starting at its current end. */
@@ -98,17 +102,17 @@ export class Work {
     if (this.#isPostgres) {
       const drop = "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE slot_name = 'consumer'";
       await Promise.allSettled(
-        this.#cluster.servers.map((each) => administer(database, this.#cluster.member(each.member), drop)),
+        this.#cluster.servers.map((each) => queryAsAdmin(database, this.#cluster.member(each.member), drop)),
       );
-      const words = `-h ${host} -p ${port} -U postgres -d postgres -S consumer --create-slot --start --no-loop -F 0 -f /dev/null`;
-      await promisify(execFile)(join(binDirectory, "pg_recvlogical"), words.split(" "), {
+      const args = `-h ${host} -p ${port} -U postgres -d postgres -S consumer --create-slot --start --no-loop -F 0 -f /dev/null`;
+      await promisify(execFile)(join(binDirectory, "pg_recvlogical"), args.split(" "), {
         signal,
         timeout: CONSUMER_MS,
         killSignal: "SIGINT",
       });
       return;
     }
-    const newest = (await administer(database, member, "SHOW BINARY LOGS")).at(-1);
+    const newest = (await queryAsAdmin(database, member, "SHOW BINARY LOGS")).at(-1);
     const from = {
       file: String(newest?.["Log_name"]),
       position: Number(newest?.["File_size"]),
@@ -118,10 +122,10 @@ export class Work {
     await withConnection(
       { at: { host, port }, user: REPLICATOR, password: () => "", takesKey: true },
       async (connection) => {
-        await connection.ask(
+        await connection.query(
           "SET @source_binlog_checksum = 'CRC32', @master_binlog_checksum = 'CRC32', @mariadb_slave_capability = 4",
         );
-        await connection.requestLog(from, CONSUMER_MS);
+        await connection.requestBinlog(from, CONSUMER_MS);
         await pause(CONSUMER_MS, { signal });
       },
     );

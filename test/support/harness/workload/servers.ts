@@ -8,12 +8,12 @@ import { appendFileSync, existsSync, mkdirSync, readFileSync, renameSync, rmSync
 import { join } from "node:path";
 import { promisify } from "node:util";
 import { withConnection } from "../../../../agent/engine/binlog/connection/connection.ts";
-import { socketPathOf } from "../../../../agent/engine/binlog/options.ts";
+import { getSocketPath } from "../../../../agent/engine/binlog/options.ts";
 import type { RealCluster, StartOptions } from "../cluster.ts";
 import { type Database, POSTGRES, withClient } from "../database.ts";
 import { AGENT, CLIENT } from "../mariadb.ts";
 import type { RealMember } from "../postgres.ts";
-import { anotherMember, makeDirectory } from "../pristine.ts";
+import { createExtraMember, makeDirectory } from "../pristine.ts";
 import { startReadOnly } from "../server.ts";
 import type { Stage } from "../stage.ts";
 import { SCHEMA, sessionSettings, SETTINGS } from "./schema.ts";
@@ -23,26 +23,26 @@ const LOAD_MS = 3_600_000;
 const STEP_MS = 600_000;
 
 /** Runs a statement as the server's administrator. */
-export async function administer(
+export async function queryAsAdmin(
   database: Database,
   member: RealMember,
   sql: string,
 ): Promise<Record<string, unknown>[]> {
   if (database === POSTGRES)
     return (await withClient(database, { port: member.port, deadlineMs: STEP_MS }, (client) => client.query(sql))).rows;
-  const target = { at: { socketPath: socketPathOf(member) }, user: AGENT, password: () => "" };
-  return withConnection(target, (connection) => connection.ask(sql, STEP_MS));
+  const target = { at: { socketPath: getSocketPath(member) }, user: AGENT, password: () => "" };
+  return withConnection(target, (connection) => connection.query(sql, STEP_MS));
 }
 
 /**
  * Starts a dataservice whose connector keeps sessions, and creates the table `direct`. Without `hasData` the servers
  * are otherwise empty.
  */
-export async function clusterForWork(
+export async function startWorkloadCluster(
   stage: Stage,
   { hasData, ...options }: StartOptions & { hasData: boolean },
 ): Promise<RealCluster> {
-  const template = hasData ? await templateFor(stage) : null;
+  const template = hasData ? await ensureTemplate(stage) : null;
   // The clients' account has no password.
   const passwordFile = join(stage.tempdir, "passwords");
   writeFileSync(passwordFile, "*:*:*:*:\n", { mode: 0o600 });
@@ -67,7 +67,7 @@ export async function clusterForWork(
   return cluster;
 }
 
-export async function templateFor(stage: Stage): Promise<string> {
+export async function ensureTemplate(stage: Stage): Promise<string> {
   const pristine = await stage.pristine();
   const { database, binDirectory, account } = pristine;
   const { engine } = database;
@@ -77,7 +77,7 @@ export async function templateFor(stage: Stage): Promise<string> {
   const template = join(TEMPLATES, `${engine}-${digest.slice(0, 8)}`);
   if (existsSync(template)) return template;
   console.error(`making the database in ${template}, once: that takes some minutes`);
-  const member = await anotherMember(makeDirectory(join(stage.tempdir, "template")), "db0", pristine);
+  const member = await createExtraMember(makeDirectory(join(stage.tempdir, "template")), "db0", pristine);
   const signal = join(member.dataDirectory, "standby.signal");
   const loading =
     database === POSTGRES
@@ -86,7 +86,7 @@ export async function templateFor(stage: Stage): Promise<string> {
   appendFileSync(database.configFileOf(member), `${loading.join("\n")}\n`);
   rmSync(signal, { force: true });
   await database.launch(member, pristine);
-  if (database !== POSTGRES) await administer(database, member, `GRANT ALL ON \`tenant%\`.* TO ${CLIENT}@'%'`);
+  if (database !== POSTGRES) await queryAsAdmin(database, member, `GRANT ALL ON \`tenant%\`.* TO ${CLIENT}@'%'`);
   await withClient(database, { port: member.port, deadlineMs: LOAD_MS }, async (client) => {
     for (const sql of SCHEMA[engine]) await client.query(sql);
   });

@@ -1,6 +1,6 @@
 /** Installs a dataservice of any engine by the manual, and starts the application. */
 import type { Machine } from "../../../support/harness/hosts/machine.ts";
-import { administer, installMysql, startMysql } from "../../../support/harness/hosts/mysql.ts";
+import { queryAsRoot, installMysql, startMysql } from "../../../support/harness/hosts/mysql.ts";
 import type { Company } from "../company.ts";
 
 const PAGES = { postgres: "install/postgresql.md", mariadb: "install/mariadb.md" };
@@ -18,10 +18,10 @@ export async function installOnly(company: Company): Promise<void> {
   if (engine === "mysql") {
     await installMysql(company.hosts);
     const setUp = (host: Machine, more: string) =>
-      host.type(`apt-get install ./interrex*.deb ${more} < /dev/null; ${JOIN}`, company.joinLineOf(host.name));
+      host.type(`apt-get install ./interrex*.deb ${more} < /dev/null; ${JOIN}`, company.findJoinLine(host.name));
     await Promise.all([setUp(at.app1, "mariadb-client"), ...[at.db1, at.db2, at.db3].map((host) => setUp(host, ""))]);
     await company.settled();
-    await administer(at.db1, "CREATE DATABASE app; CREATE USER app IDENTIFIED BY 'secret'; GRANT ALL ON app.* TO app");
+    await queryAsRoot(at.db1, "CREATE DATABASE app; CREATE USER app IDENTIFIED BY 'secret'; GRANT ALL ON app.* TO app");
   } else {
     await company.follow(PAGES[engine], "2.");
     await company.settled();

@@ -2,11 +2,11 @@
 import { createConnection } from "mysql2/promise";
 import { expect } from "vitest";
 import type { Machine } from "../../../support/harness/hosts/machine.ts";
-import { blocksOf } from "../../../support/harness/hosts/page.ts";
+import { readSectionBlocks } from "../../../support/harness/hosts/page.ts";
 import { notYet, until } from "../../../support/harness/until.ts";
 import type { Company } from "../company.ts";
 
-const [PREPARE = [], ON_HOSTS = [], ON_COORDINATOR = []] = blocksOf("operate/removing.md", "From a whole").map(
+const [PREPARE = [], ON_HOSTS = [], ON_COORDINATOR = []] = readSectionBlocks("operate/removing.md", "From a whole").map(
   ({ commands }) => commands,
 );
 

@@ -1,10 +1,10 @@
 /** The primary's host is lost, a new one takes its name, and the old one comes back. Spec: HOSTS-3 */
 import { expect } from "vitest";
-import { blocksOf } from "../../../support/harness/hosts/page.ts";
+import { readSectionBlocks } from "../../../support/harness/hosts/page.ts";
 import type { Company } from "../company.ts";
 import { installPackages } from "./install.ts";
 
-const [REPLACE = "", JOIN = ""] = blocksOf("operate/replacing-a-host.md", "Replace").flatMap(
+const [REPLACE = "", JOIN = ""] = readSectionBlocks("operate/replacing-a-host.md", "Replace").flatMap(
   ({ commands }) => commands,
 );
 const KEYS = {

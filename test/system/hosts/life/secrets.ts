@@ -22,7 +22,7 @@ export async function rotateSecrets(company: Company): Promise<void> {
   const stolen = primary === db3 ? company.at.db2 : db3;
   const moves = await company.moves();
   // On a host that has joined with it, a line can be typed again. Elsewhere it is void.
-  expect((await mon1.run(JOIN, company.joinLineOf("app1"))).output).toContain("cannot join");
+  expect((await mon1.run(JOIN, company.findJoinLine("app1"))).output).toContain("cannot join");
 
   const isPostgres = company.engine === "postgres";
   const readPassword = isPostgres

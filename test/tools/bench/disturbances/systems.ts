@@ -1,6 +1,10 @@
 /** The compared systems on test hosts: PostgreSQL on db1 to db3, and the coordinator or etcd on mon1. */
 import { cpSync } from "node:fs";
-import { makeClockShiftable, type Scene, UNITS } from "../../../support/harness/hosts/disturbances/kinds.ts";
+import {
+  makeClockShiftable,
+  type DisturbanceContext,
+  UNITS,
+} from "../../../support/harness/hosts/disturbances/kinds.ts";
 import type { Hosts } from "../../../support/harness/hosts/hosts.ts";
 import { Installation } from "../../../support/harness/hosts/installation.ts";
 import type { Machine } from "../../../support/harness/hosts/machine.ts";
@@ -9,7 +13,7 @@ import { notYet, until } from "../../../support/harness/until.ts";
 import { PATRONI_TIMES } from "../failover/patroni.ts";
 
 export interface System {
-  units: Scene["units"];
+  units: DisturbanceContext["units"];
   hasConnector: boolean;
   /** Within this time after a disturbance it has reacted, and renewed its lease. */
   restMs: number;
@@ -40,7 +44,7 @@ export async function installInterrex(hosts: Hosts, isSync: boolean, sources?: s
     await host.type(`apt-get install interrex ${packages}`);
     if (packages) await host.type(`echo '${RULE}' >> /etc/postgresql/17/main/pg_hba.conf; systemctl reload postgresql`);
     makeClockShiftable(host);
-    await host.type("rex agent setup --join --apply", installation.joinLineOf(host.name));
+    await host.type("rex agent setup --join --apply", installation.findJoinLine(host.name));
   };
   await Promise.all(membersOf(hosts).map((host) => join(host, "postgresql nftables")));
   await join(hosts.at.app1, "");

@@ -4,8 +4,8 @@
  * shutdown, and MySQL, whose shutdown takes seconds, by a kill once the replica has all that it wrote.
  */
 import { join } from "node:path";
-import { ServerConnection, textOf } from "../../../../agent/engine/binlog/connection/connection.ts";
-import { socketPathOf } from "../../../../agent/engine/binlog/options.ts";
+import { ServerConnection, columnText } from "../../../../agent/engine/binlog/connection/connection.ts";
+import { getSocketPath } from "../../../../agent/engine/binlog/options.ts";
 import { serverProcesses, signal } from "../../../../agent/os/processes.ts";
 import type { Database } from "../../../support/harness/database.ts";
 import { AGENT } from "../../../support/harness/mariadb.ts";
@@ -31,7 +31,7 @@ export async function startBareBinlog(plan: Plan, database: Database): Promise<S
     homes: (member) => [join(plan.directory, member)],
     switchOver: async () => {
       if (database.engine === "mysql") await seal(old, next);
-      else await old.ask("SET GLOBAL innodb_fast_shutdown = 2");
+      else await old.query("SET GLOBAL innodb_fast_shutdown = 2");
       signal(pid, database.engine === "mysql" ? "SIGKILL" : "SIGTERM");
       await opened;
     },
@@ -44,21 +44,21 @@ export async function startBareBinlog(plan: Plan, database: Database): Promise<S
 }
 
 function connectionTo(member: RealMember): ServerConnection {
-  return new ServerConnection({ at: { socketPath: socketPathOf(member) }, user: AGENT, password: () => "" });
+  return new ServerConnection({ at: { socketPath: getSocketPath(member) }, user: AGENT, password: () => "" });
 }
 
 async function seal(old: ServerConnection, next: ServerConnection): Promise<void> {
-  await old.ask("SET GLOBAL super_read_only = 1", STEP_MS);
-  const { executed } = await old.askOne("SELECT @@gtid_executed AS executed");
-  await next.ask(`SELECT WAIT_FOR_EXECUTED_GTID_SET('${textOf(executed)}')`, STEP_MS);
+  await old.query("SET GLOBAL super_read_only = 1", STEP_MS);
+  const { executed } = await old.queryOne("SELECT @@gtid_executed AS executed");
+  await next.query(`SELECT WAIT_FOR_EXECUTED_GTID_SET('${columnText(executed)}')`, STEP_MS);
 }
 
 async function promote(connection: ServerConnection, { engine }: Database): Promise<void> {
-  const status = await connection.askOne("SHOW REPLICA STATUS");
+  const status = await connection.queryOne("SHOW REPLICA STATUS");
   const applied =
     engine === "mysql"
-      ? `WAIT_FOR_EXECUTED_GTID_SET('${textOf(status["Retrieved_Gtid_Set"])}')`
-      : `MASTER_GTID_WAIT('${textOf(status["Gtid_IO_Pos"])}')`;
+      ? `WAIT_FOR_EXECUTED_GTID_SET('${columnText(status["Retrieved_Gtid_Set"])}')`
+      : `MASTER_GTID_WAIT('${columnText(status["Gtid_IO_Pos"])}')`;
   for (const sql of [`SELECT ${applied}`, "STOP REPLICA", "SET GLOBAL read_only = 0"])
-    await connection.ask(sql, STEP_MS);
+    await connection.query(sql, STEP_MS);
 }

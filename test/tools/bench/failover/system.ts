@@ -3,7 +3,7 @@ import { execFile } from "node:child_process";
 import { join } from "node:path";
 import { promisify } from "node:util";
 import { type Database, POSTGRES, withClient } from "../../../support/harness/database.ts";
-import { processesIn } from "../../../support/harness/tempdir.ts";
+import { listProcessesInDirectory } from "../../../support/harness/tempdir.ts";
 import type { Account } from "../../../support/harness/postgres.ts";
 import { notYet, until } from "../../../support/harness/until.ts";
 
@@ -40,7 +40,7 @@ export interface Plan {
 export function processesOf(system: System, member: string, { serverOnly }: { serverOnly: boolean }): number[] {
   return system
     .homes(member)
-    .flatMap((home) => processesIn(serverOnly ? join(home, "data") : home))
+    .flatMap((home) => listProcessesInDirectory(serverOnly ? join(home, "data") : home))
     .filter((pid, index, all) => all.indexOf(pid) === index);
 }
 

@@ -2,15 +2,15 @@
 import { setTimeout as pause } from "node:timers/promises";
 import { Command, Option } from "commander";
 import { buildAgent } from "../../../support/harness/build-agent.ts";
-import { chosen, databaseNamed, wholeNumber } from "../../../support/harness/options.ts";
+import { parseSelection, parseEngineOption, parseWholeNumber } from "../../../support/harness/options.ts";
 import { DATASERVICE, MANY_FAILOVERS, type RealCluster } from "../../../support/harness/cluster.ts";
 import { withClient } from "../../../support/harness/database.ts";
 import { runRex } from "../../../support/harness/rex.ts";
 import { Stage } from "../../../support/harness/stage.ts";
 import { notYet, until } from "../../../support/harness/until.ts";
-import { Crowd, workloadWriter } from "../../../support/harness/workload/clients.ts";
-import { Work } from "../../../support/harness/workload/jobs.ts";
-import { administer, clusterForWork } from "../../../support/harness/workload/servers.ts";
+import { IdleSessions, workloadWriter } from "../../../support/harness/workload/clients.ts";
+import { Workload } from "../../../support/harness/workload/jobs.ts";
+import { queryAsAdmin, startWorkloadCluster } from "../../../support/harness/workload/servers.ts";
 import { type Episode, EPISODES } from "./episodes.ts";
 
 /** What takes longer hangs. */
@@ -39,9 +39,11 @@ const options = new Command("npm run chaos:work --")
 
 const delayed = options.delayed && "db3";
 const hasThird = options.members === "3" && !delayed;
-const names = chosen(options.only, Object.keys(EPISODES)).filter((name) => hasThird || !EPISODES[name]?.needsThird);
-const minutes = options.minutes === undefined ? null : wholeNumber("minutes", options.minutes);
-const database = databaseNamed(options.engine);
+const names = parseSelection(options.only, Object.keys(EPISODES)).filter(
+  (name) => hasThird || !EPISODES[name]?.needsThird,
+);
+const minutes = options.minutes === undefined ? null : parseWholeNumber("minutes", options.minutes);
+const database = parseEngineOption(options.engine);
 
 function fail(text: string): void {
   console.log(`FAILED: ${text}`);
@@ -108,8 +110,8 @@ async function checkRows(cluster: RealCluster, acknowledged: number[]): Promise<
 
 async function run(cluster: RealCluster): Promise<void> {
   if (delayed) await rex(cluster, `member set ${delayed} never-primary on`);
-  if (delayed) for (const sql of DELAY[database.engine]) await administer(database, cluster.member(delayed), sql);
-  const [crowd, work] = [new Crowd(cluster, { size: 1_000, hasTenants: true }), new Work(cluster)];
+  if (delayed) for (const sql of DELAY[database.engine]) await queryAsAdmin(database, cluster.member(delayed), sql);
+  const [crowd, work] = [new IdleSessions(cluster, { size: 1_000, hasTenants: true }), new Workload(cluster)];
   await Promise.all([crowd.replenish(), work.dirtyCache()]);
   const writers = [true, false].map((reconnects) => workloadWriter(cluster, { reconnects }));
   work.startRoutine();
@@ -145,7 +147,7 @@ const stage = await Stage.open(console.error, database);
 for (const name of ["SIGINT", "SIGTERM"] as const)
   process.once(name, () => void stage.end().then(() => process.exit(2)));
 console.error(`starting the servers in ${stage.tempdir}`);
-await clusterForWork(stage, {
+await startWorkloadCluster(stage, {
   hasData: true,
   count: Number(options.members),
   create: { durability: "sync", sync: { k: 1, onLoss: "block" }, settings: { ...MANY_FAILOVERS, autoRebuild: true } },

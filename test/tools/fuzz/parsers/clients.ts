@@ -1,19 +1,23 @@
 /** The parsers of what clients send to a connector. */
-import { Activity as MysqlActivity } from "../../../../agent/connector/keep/mysql/activity.ts";
-import { driverIn, helloIn, withoutProof } from "../../../../agent/connector/keep/mysql/handshake.ts";
+import { MysqlActivity } from "../../../../agent/connector/keep/mysql/activity.ts";
+import {
+  readDriverName,
+  parseHandshakeResponse,
+  forceAuthSwitch,
+} from "../../../../agent/connector/keep/mysql/handshake.ts";
 import { Kills } from "../../../../agent/connector/keep/mysql/kills.ts";
-import { Activity } from "../../../../agent/connector/keep/postgres/activity.ts";
+import { PostgresActivity } from "../../../../agent/connector/keep/postgres/activity.ts";
 import { CommitGuard } from "../../../../agent/connector/keep/postgres/commit-guard.ts";
 import { message } from "../../../../agent/connector/keep/postgres/messages.ts";
 import { saslprep } from "../../../../agent/connector/keep/postgres/saslprep.ts";
-import { deniesOffer } from "../../../../agent/connector/keep/postgres/scram.ts";
+import { looksLikeDowngrade } from "../../../../agent/connector/keep/postgres/scram.ts";
 import { hasUnstableLiteral } from "../../../../agent/connector/keep/postgres/texts.ts";
 import { SessionIds } from "../../../../agent/connector/keep/session-ids.ts";
-import { packetOf } from "../../../../agent/connector/protocol/mysql-packets.ts";
+import { buildPacket } from "../../../../agent/connector/protocol/mysql-packets.ts";
 import { MYSQL_PROTOCOL } from "../../../../agent/connector/protocol/mysql.ts";
 import { POSTGRES_PROTOCOL } from "../../../../agent/connector/protocol/postgres.ts";
 import type { ReadOnlyFilter } from "../../../../agent/connector/protocol/wire-protocol.ts";
-import { clientIn, proxyHeader, readProxyHeader } from "../../../../agent/connector/proxy-protocol.ts";
+import { readClientAddress, proxyHeader, readProxyHeader } from "../../../../agent/connector/proxy-protocol.ts";
 import { GREETING, helloOf, MYSQL_OK } from "../../../unit/agent/connector/streams.ts";
 import type { Random } from "../../../sim/simulator/random.ts";
 import { bytesOf, damaged, type Input, repeating, type Target, textOf, wordsOf } from "./inputs.ts";
@@ -40,7 +44,7 @@ const MYSQL_SQL = [
 ];
 
 const pg = (type: string, body = "") => message(type, bytesOf(body)).toString("latin1");
-const my = (payload: string, sequence = 0) => packetOf(sequence, bytesOf(payload)).toString("latin1");
+const my = (payload: string, sequence = 0) => buildPacket(sequence, bytesOf(payload)).toString("latin1");
 const STARTUP = pg(" ", "\0\x03\0\0user\0app\0options\0-c app.a=1\0\0").slice(1);
 const POSTGRES_REQUESTS = [
   ...POSTGRES_SQL.flatMap((sql) => [`Q${sql}\0`, `Ps\0${sql}\0\0\0`]),
@@ -69,7 +73,7 @@ function seated() {
   const ids = new SessionIds();
   const add = (id: number) => ids.add({ shownId: id, user: "app", isReader: false, at: { member: "db1", id } });
   ids.move(add(57), { member: "db1", id: 58 });
-  return { ids, seat: add(1), ends };
+  return { ids, idEntry: add(1), ends };
 }
 
 /** As a flow does: nothing is read while the filter holds bytes back. */
@@ -84,9 +88,9 @@ function converse(filter: ReadOnlyFilter, input: string, answerTo: (sent: Buffer
 }
 
 function postgresSession(input: string): void {
-  const [guard, activity] = [new CommitGuard(seated()), new Activity()];
+  const [guard, activity] = [new CommitGuard(seated()), new PostgresActivity()];
   // More is read after a move.
-  activity.traces.asked = new Set();
+  activity.traces.queriedNames = new Set();
   const filter: ReadOnlyFilter = {
     toServer: (chunk) => (activity.fromClient(guard.toServer(chunk)), chunk),
     toClient: (chunk) => (activity.fromServer(chunk), guard.toClient(chunk)),
@@ -119,7 +123,7 @@ export const CLIENT_TARGETS: Record<string, Target> = {
         random,
         proxyHeader({ remoteAddress: "::1", localAddress: "::1", remotePort: 1, localPort: 2 }).toString("latin1"),
       ),
-    read: (input) => readProxyHeader(bytesOf(input)).kind === "header" && clientIn(bytesOf(input)),
+    read: (input) => readProxyHeader(bytesOf(input)).kind === "header" && readClientAddress(bytesOf(input)),
   },
   "postgres-login": {
     draw: (random) =>
@@ -134,8 +138,8 @@ export const CLIENT_TARGETS: Record<string, Target> = {
     read: (input) => {
       const bytes = bytesOf(input);
       for (const read of [POSTGRES_PROTOCOL.resendable, POSTGRES_PROTOCOL.isCancel, saslprep]) read(bytes);
-      deniesOffer(bytes, ["SCRAM-SHA-256-PLUS"]);
-      new Activity().traces.startedWith(bytes);
+      looksLikeDowngrade(bytes, ["SCRAM-SHA-256-PLUS"]);
+      new PostgresActivity().traces.recordStartup(bytes);
       converse(POSTGRES_PROTOCOL.readOnly(ends), input, () => "");
     },
   },
@@ -149,7 +153,7 @@ export const CLIENT_TARGETS: Record<string, Target> = {
   },
   "mysql-login": {
     draw: (random) => damaged(random, helloOf("pymysql", "1.1.0")),
-    read: (input) => (withoutProof(bytesOf(input)), driverIn(helloIn(bytesOf(input)))),
+    read: (input) => (forceAuthSwitch(bytesOf(input)), readDriverName(parseHandshakeResponse(bytesOf(input)))),
     mayRefuse: true,
   },
   "mysql-reader": {

@@ -1,24 +1,24 @@
 /** The parsers of WAL, binary logs, the servers' messages and the tools' output. */
 import { mkdirSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { withoutPasswords, withoutSecrets } from "#shared/domain/secret-text.ts";
-import { warningsIn } from "#shared/domain/warnings.ts";
+import { redactPasswords, redactSecrets } from "#shared/domain/secret-text.ts";
+import { extractWarnings } from "#shared/domain/warnings.ts";
 import { LogFile } from "../../../../agent/backup/binlog/archive/log-file.ts";
 import { MARIADB_LOG } from "../../../../agent/backup/mariadb/archive.ts";
 import { MYSQL_LOG } from "../../../../agent/backup/mysql/archive.ts";
-import { lastCommitIn } from "../../../../agent/backup/postgres/last-commit.ts";
+import { readLastCommitTime } from "../../../../agent/backup/postgres/last-commit.ts";
 import { changesNoData, withoutValues } from "../../../../agent/engine/binlog/errant/statements.ts";
-import { gtidListBody, walkLog } from "../../../../agent/engine/mariadb/binlog.ts";
-import { damageIn, warningsOf } from "../../../../agent/engine/mariadb/copy-output.ts";
+import { buildGtidListBody, walkLog } from "../../../../agent/engine/mariadb/binlog.ts";
+import { describeDamage, listBackupWarnings } from "../../../../agent/engine/mariadb/copy-output.ts";
 import { parseGtids } from "../../../../agent/engine/mariadb/gtid.ts";
 import { walkBinlog } from "../../../../agent/engine/mysql/binlog.ts";
 import { parseGtidSet } from "../../../../agent/engine/mysql/gtid.ts";
 import { crc32c } from "../../../../agent/engine/postgres/files/crc32c.ts";
-import { damagedFilesIn } from "../../../../agent/engine/postgres/probe/tables.ts";
+import { parseDamagedFiles } from "../../../../agent/engine/postgres/probe/tables.ts";
 import { parseHistory } from "../../../../agent/engine/postgres/wal/history.ts";
 import { LogPages } from "../../../../agent/engine/postgres/wal/pages.ts";
-import { partialBytesBefore, walkFrom, walkOn } from "../../../../agent/engine/postgres/wal/walk.ts";
-import { ownLog, serverLog } from "../../../../agent/tools/diag/logs.ts";
+import { partialBytesBefore, findWalkStart, walkRecords } from "../../../../agent/engine/postgres/wal/walk.ts";
+import { parseOwnLog, parseServerLog } from "../../../../agent/tools/diag/logs.ts";
 import { bytesOf as transactionOf, event } from "../../../unit/agent/engine/binlog/archive/world.ts";
 import { bytesOf, damaged, type Target, textOf, wordsOf } from "./inputs.ts";
 
@@ -57,7 +57,7 @@ function walSample(): string {
 const MARIADB_FILE = Buffer.concat([
   bytesOf("\xfebin"),
   event(15, Buffer.alloc(80, 1)),
-  event(163, gtidListBody([])),
+  event(163, buildGtidListBody([])),
   ...[1, 2].map((number) =>
     transactionOf("mariadb", { gtid: { source: "0-1", number }, wallMs: 0, row: "a", timeline: 1 }),
   ),
@@ -98,11 +98,11 @@ export function logTargets(directory: string): Record<string, Target> {
       read: async (input) => {
         const path = stored(input.padEnd(2 * PAGE_BYTES, "\0"), "pg_wal/000000010000000000000001");
         const pages = LogPages.open(directory, 1);
-        const start = pages && walkFrom(pages, "0/100028");
-        if (start) walkOn(pages, start, Infinity);
+        const start = pages && findWalkStart(pages, "0/100028");
+        if (start) walkRecords(pages, start, Infinity);
         if (pages) partialBytesBefore(pages, SEGMENT_BYTES + PAGE_BYTES);
         pages?.close();
-        await lastCommitIn(path, 1).catch(() => {});
+        await readLastCommitTime(path, 1).catch(() => {});
       },
     },
     "mariadb-binlog": {
@@ -117,16 +117,16 @@ export function logTargets(directory: string): Record<string, Target> {
     "mariadb-gtids": positions("0-1-5,0-2-7,1-1-1", parseGtids),
     "mysql-gtids": positions("3e11fa47-71ca-11e1-9e33-c80aa9429562:1-5:7:tag:1-2,\n", parseGtidSet),
     "logged-statements": messages((text) => [changesNoData(text), withoutValues(text)]),
-    secrets: messages((text) => [withoutPasswords(text), withoutSecrets(text)]),
+    secrets: messages((text) => [redactPasswords(text), redactSecrets(text)]),
     "tool-output": messages((output) => [
-      warningsIn(output),
-      warningsOf({ output }),
-      damageIn({ output }),
-      damagedFilesIn(output),
+      extractWarnings(output),
+      listBackupWarnings({ output }),
+      describeDamage({ output }),
+      parseDamagedFiles(output),
     ]),
     "server-logs": messages((text) => {
       const lines = text.split("\n").map((line) => ({ text: line, time: "" }));
-      return [ownLog(lines), serverLog("postgres", lines), serverLog("mysql", lines)];
+      return [parseOwnLog(lines), parseServerLog("postgres", lines), parseServerLog("mysql", lines)];
     }),
   };
 }

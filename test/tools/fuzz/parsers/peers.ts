@@ -1,5 +1,10 @@
 /** The parsers of what other agents send. Node reads HTTP and TLS; `../peer.gate.test.ts` sends junk to the socket. */
-import { answerPeer, type PeerHandlers, readReader, readRoute } from "../../../../agent/member/peer/requests.ts";
+import {
+  handlePeerRequest,
+  type PeerHandlers,
+  parseReaderResponse,
+  parseRouteResponse,
+} from "../../../../agent/member/peer/requests.ts";
 import { readClaim, sign } from "../../../../agent/member/peer/signature.ts";
 import { type Target, textOf, wordsOf } from "./inputs.ts";
 
@@ -27,9 +32,9 @@ export const PEER_TARGETS: Record<string, Target> = {
   peers: {
     draw: (random) => textOf(random, SAMPLES, WORDS),
     read: async (body) => {
-      for (const read of [readClaim, readReader, readRoute]) read(body);
+      for (const read of [readClaim, parseReaderResponse, parseRouteResponse]) read(body);
       for (const path of ["/promise", "/reader", "/tail"])
-        await answerPeer({ method: "POST", path, from: "db1", body }, handlers);
+        await handlePeerRequest({ method: "POST", path, from: "db1", body }, handlers);
     },
   },
 };

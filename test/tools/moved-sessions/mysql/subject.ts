@@ -1,8 +1,8 @@
 /** MariaDB and MySQL in the comparison. */
 import { appendFileSync } from "node:fs";
-import { socketPathOf } from "../../../../agent/engine/binlog/options.ts";
+import { getSocketPath } from "../../../../agent/engine/binlog/options.ts";
 import type { Database } from "../../../support/harness/database.ts";
-import { AGENT, optionFileOf } from "../../../support/harness/mariadb.ts";
+import { AGENT, optionFilePath } from "../../../support/harness/mariadb.ts";
 import type { Stage } from "../../../support/harness/stage.ts";
 import { until } from "../../../support/harness/until.ts";
 import type { Answer, Run, Subject } from "../history.ts";
@@ -21,9 +21,9 @@ export async function startMysqlSubject(stage: Stage, database: Database): Promi
   const isMariadb = database.engine === "mariadb";
   const options = ["innodb-flush-method = nosync", "innodb-doublewrite = 0", ...(isMariadb ? [] : MYSQL_OPTIONS)];
   const server = await startServer(stage, database, (member) =>
-    appendFileSync(optionFileOf(member), `${options.join("\n")}\n`),
+    appendFileSync(optionFilePath(member), `${options.join("\n")}\n`),
   );
-  const admin = await Client.open({ path: socketPathOf(server) }, AGENT);
+  const admin = await Client.open({ path: getSocketPath(server) }, AGENT);
   const kinds = kindsOf(isMariadb);
   await createSchema(admin, kinds, isMariadb);
   await admin.must("set lock_wait_timeout = 60");

@@ -1,6 +1,12 @@
 /** A client that sends exactly the messages it is given, and tells all that a driver could see of the answer. */
 import { connect, type Socket } from "node:net";
-import { errorIn, int16, int32, message, textAt } from "../../../../agent/connector/keep/postgres/messages.ts";
+import {
+  parseErrorResponse,
+  int16,
+  int32,
+  message,
+  readCString,
+} from "../../../../agent/connector/keep/postgres/messages.ts";
 import type { Answer } from "../history.ts";
 import type { Request } from "./steps.ts";
 
@@ -50,8 +56,8 @@ export class WireClient {
       const said = await this.#next();
       if (!said) return { lost: errors.at(-1) ?? "closed" };
       const { type, body } = said;
-      if (type === "E") errors.push(errorIn(body).sqlState);
-      if (type === "S") this.#parameters.set(textAt(body, 0), textAt(body, body.indexOf(0) + 1));
+      if (type === "E") errors.push(parseErrorResponse(body).sqlState);
+      if (type === "S") this.#parameters.set(readCString(body, 0), readCString(body, body.indexOf(0) + 1));
       if (type === "T") seen.push(columnsIn(body));
       if ("DCVt".includes(type)) seen.push(body.toString("latin1").replaceAll(/[^ -\u00ff]+/g, " "));
       // Without the sender's process.
@@ -99,6 +105,6 @@ function encode(request: Request): Buffer[] {
 function columnsIn(body: Buffer): string {
   const columns: string[] = [];
   for (let at = 2; at < body.length; at = body.indexOf(0, at) + 19)
-    columns.push(`${textAt(body, at)}:${body.readUInt32BE(body.indexOf(0, at) + 7)}`);
+    columns.push(`${readCString(body, at)}:${body.readUInt32BE(body.indexOf(0, at) + 7)}`);
   return columns.join();
 }

@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { chmodSync, mkdirSync, readdirSync, readFileSync, rmSync, statfsSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { dirname, join } from "node:path";
-import { signal, titleOf } from "../../../../agent/os/processes.ts";
+import { signal, readProcessTitle } from "../../../../agent/os/processes.ts";
 import { MARIADB, REPLICATOR } from "../../../support/harness/mariadb.ts";
 import { moveToDisk, run } from "../../../support/servers/disks.ts";
 import { type Case, type Fault, Finding } from "../case.ts";
@@ -70,7 +70,7 @@ class Repair {
     const find = () =>
       readdirSync("/proc")
         .map(Number)
-        .find((pid) => pid > 0 && isTool(titleOf(pid)));
+        .find((pid) => pid > 0 && isTool(readProcessTitle(pid)));
     return this.testbed.waitFor(`a tool ${title}`, find, QUICKLY);
   }
 
@@ -161,7 +161,7 @@ async function dropCloneCommand({ testbed, primary, member }: Repair): Promise<v
   await testbed.sql(primary, `ALTER USER ${REPLICATOR}@'%' IDENTIFIED BY 'secret'`);
   writeFileSync(PASSWORDS, `[${REPLICATOR}]\npassword = secret\n`);
   const { clone_command: _, ...settings } = MARIADB.settings(testbed.cluster.member(member));
-  await testbed.cluster.host(member).serveAnother({ database: { ...MARIADB, settings: () => settings } });
+  await testbed.cluster.host(member).replaceServer({ database: { ...MARIADB, settings: () => settings } });
   await untilProblem(testbed, member, "errant-transactions");
 }
 

@@ -11,7 +11,7 @@ import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
 import { STATE_DIRECTORY } from "../../../support/harness/agent-config.ts";
 import { DATASERVICE, FIRST_PRIMARY } from "../../../support/harness/cluster.ts";
 import { withClient } from "../../../support/harness/database.ts";
-import { optionFileOf } from "../../../support/harness/mariadb.ts";
+import { optionFilePath } from "../../../support/harness/mariadb.ts";
 import type { RealMember } from "../../../support/harness/postgres.ts";
 import type { Pristine } from "../../../support/harness/pristine.ts";
 import { fillDisk, fillHoles, makeRoom, moveToDisk, run } from "../../../support/servers/disks.ts";
@@ -110,7 +110,7 @@ function moveLog(member: RealMember, { account, database }: Pristine): void {
   if (database.engine === "postgres") {
     renameSync(join(member.dataDirectory, "pg_wal"), join(directory, "wal"));
     symlinkSync(join(directory, "wal"), join(member.dataDirectory, "pg_wal"));
-  } else appendFileSync(optionFileOf(member), `log-bin = ${directory}/binlog\nrelay-log = ${directory}/relay\n`);
+  } else appendFileSync(optionFilePath(member), `log-bin = ${directory}/binlog\nrelay-log = ${directory}/relay\n`);
 }
 
 function moveAgentState(member: RealMember): void {

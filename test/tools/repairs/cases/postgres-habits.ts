@@ -1,7 +1,7 @@
 /** What administrators and their scripts type on PostgreSQL, after its manual and public reports. */
 import { appendFileSync, chmodSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
-import { livingPostmaster } from "../../../../agent/engine/postgres/host/postmaster.ts";
-import { titleOf } from "../../../../agent/os/processes.ts";
+import { findRunningPostmaster } from "../../../../agent/engine/postgres/host/postmaster.ts";
+import { readProcessTitle } from "../../../../agent/os/processes.ts";
 import { type Action, casesFor, type Habit, type Terminal } from "../typing.ts";
 
 const RELOAD = "select pg_reload_conf()";
@@ -9,14 +9,14 @@ const STOPPED = /stopp|shut|has failed/i;
 const END_REPLICATION = `select pg_terminate_backend(pid) from pg_stat_activity where backend_type in ('walsender', 'walreceiver')`;
 
 function signalPostmaster(signal: NodeJS.Signals): Action {
-  return (terminal) => terminal.kill(livingPostmaster(terminal.member.dataDirectory)?.pid, signal);
+  return (terminal) => terminal.kill(findRunningPostmaster(terminal.member.dataDirectory)?.pid, signal);
 }
 
 function signalProcess(title: RegExp, signal: NodeJS.Signals): Action {
   return (terminal) => {
     const { servers } = terminal.testbed.cluster.host(terminal.member.name);
     terminal.kill(
-      servers.find((pid) => title.test(titleOf(pid))),
+      servers.find((pid) => title.test(readProcessTitle(pid))),
       signal,
     );
   };

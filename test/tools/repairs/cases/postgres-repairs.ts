@@ -17,10 +17,10 @@ import {
 } from "node:fs";
 import { dirname, join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
-import { isArchiveShut, openArchive } from "../../../../agent/engine/postgres/archive/restore-command.ts";
-import { livingPostmaster } from "../../../../agent/engine/postgres/host/postmaster.ts";
+import { isArchiveBlocked, unblockArchive } from "../../../../agent/engine/postgres/archive/restore-command.ts";
+import { findRunningPostmaster } from "../../../../agent/engine/postgres/host/postmaster.ts";
 import { MIB } from "../../../../agent/os/disks.ts";
-import { serverProcesses, signal, titleOf } from "../../../../agent/os/processes.ts";
+import { serverProcesses, signal, readProcessTitle } from "../../../../agent/os/processes.ts";
 import { FIRST_PRIMARY } from "../../../support/harness/cluster.ts";
 import { moveToDisk, run } from "../../../support/servers/disks.ts";
 import { type Case, type Fault, Finding, type Setup } from "../case.ts";
@@ -133,7 +133,7 @@ function faultOf(scene: Scene, fault: Fault = {}): Fault {
 function findTool({ testbed, member }: Scene, title: RegExp): number | undefined {
   const isTool = (pid: number): boolean => {
     try {
-      if (!title.test(titleOf(pid)) || !readlinkSync(`/proc/${pid}/cwd`).startsWith(dataOf(testbed, member)))
+      if (!title.test(readProcessTitle(pid)) || !readlinkSync(`/proc/${pid}/cwd`).startsWith(dataOf(testbed, member)))
         return false;
       return Number(/^wchar: (\d+)$/m.exec(readFileSync(`/proc/${pid}/io`, "utf8"))?.[1]) > 1_000_000;
     } catch {
@@ -146,7 +146,7 @@ function findTool({ testbed, member }: Scene, title: RegExp): number | undefined
 /** The server's first start in its rebuilt data directory. */
 function findTrial({ testbed, member }: Scene): number | undefined {
   const data = dataOf(testbed, member);
-  return existsSync(join(data, "backup_label")) ? livingPostmaster(data)?.pid : undefined;
+  return existsSync(join(data, "backup_label")) ? findRunningPostmaster(data)?.pid : undefined;
 }
 
 const STEPS = {
@@ -425,7 +425,7 @@ const ARCHIVE: Case[] = [
     async inject(testbed) {
       const { primary, replica: member } = await testbed.roles();
       // A primary that was taken over while it ran has never had its archive shut, so its copies have it open.
-      openArchive(dataOf(testbed, primary));
+      unblockArchive(dataOf(testbed, primary));
       const histories = (): number =>
         readdirSync(testbed.archiveDirectory).filter((name) => name.endsWith(".history")).length;
       const before = histories();
@@ -460,7 +460,7 @@ const ARCHIVE: Case[] = [
       // The upload arrives when the replicas' positions have been taken.
       await testbed.waitFor(
         "the freeze",
-        () => replicas.every((name) => isArchiveShut(dataOf(testbed, name))),
+        () => replicas.every((name) => isArchiveBlocked(dataOf(testbed, name))),
         QUICKLY,
       );
       copyFileSync(join(dataOf(testbed, member), "pg_wal", file), join(testbed.archiveDirectory, file));

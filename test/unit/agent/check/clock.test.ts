@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import { judgeClock } from "../../../../agent/tools/check/clock.ts";
+import { checkClock } from "../../../../agent/tools/check/clock.ts";
 
 test.each([
   [0, "the same within 14 s"],
@@ -7,5 +7,5 @@ test.each([
   [-5_000, "5 s ahead"],
   [17_000, "5 s behind"],
 ])("an answer that takes 12 s, and is dated %i ms after the question: %s", (theirsMs, found) => {
-  expect(judgeClock({ sentMs: 0, theirsMs, receivedMs: 12_000 }).found).toContain(found);
+  expect(checkClock({ sentMs: 0, theirsMs, receivedMs: 12_000 }).found).toContain(found);
 });

@@ -7,13 +7,13 @@ import type { AddressInfo } from "node:net";
 import os, { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterAll, beforeAll, expect, onTestFinished, test, vi } from "vitest";
-import { wayTo } from "#shared/net/way.ts";
+import { createHttpTarget } from "#shared/net/way.ts";
 import { problem, type ErrorCode } from "#shared/protocol/errors.ts";
 import type { HostView } from "#shared/protocol/hosts.ts";
-import { agentChecks, showChecks } from "../../../../agent/tools/check/check.ts";
-import { expiryOf } from "../../../../agent/tools/check/coordinator.ts";
+import { agentChecks, formatChecks } from "../../../../agent/tools/check/check.ts";
+import { fetchCertificateExpiry } from "../../../../agent/tools/check/coordinator.ts";
 import { checkResults } from "../../../../agent/tools/check/results.ts";
-import { type CheckJson, checkToJson, judgeExpiry } from "../../../../agent/engine/requirements.ts";
+import { type CheckJson, checkToJson, checkCertificateExpiry } from "../../../../agent/engine/requirements.ts";
 import { readConfig, type AgentConfig } from "../../../../agent/config/config.ts";
 import { Addresses } from "../../../../agent/member/coordinator/addresses.ts";
 import { EXPIRED, GOOD } from "../certificates.ts";
@@ -176,13 +176,13 @@ test.each([
   secured.listen(0, "127.0.0.1");
   await once(secured, "listening");
   const url = new URL(`https://127.0.0.1:${(secured.address() as AddressInfo).port}/healthz`);
-  const validTo = await expiryOf(wayTo(url));
-  expect(validTo && judgeExpiry(validTo, "harm", "remedy")).toMatchObject({ level });
+  const validTo = await fetchCertificateExpiry(createHttpTarget(url));
+  expect(validTo && checkCertificateExpiry(validTo, "harm", "remedy")).toMatchObject({ level });
   secured.close();
 });
 
 test("the bad lines come first, each with its remedy below", () => {
-  const shown = showChecks([
+  const shown = formatChecks([
     { code: "a", name: "a", level: "ok", ok: true, found: "fine" },
     { code: "b", name: "b", ok: true, level: "warning", found: "slow", remedy: "buy another" },
     { code: "c", name: "c", level: "fail", ok: false, found: "broken: fix it" },

@@ -4,7 +4,7 @@ import { join } from "node:path";
 import { afterAll, expect, test } from "vitest";
 import { PASSWORD_FILES } from "../../../../agent/tools/check/password-files.ts";
 import type { AgentConfig, ServerConfig } from "../../../../agent/config/config.ts";
-import { judge } from "../../../../agent/engine/requirements.ts";
+import { evaluateRequirements } from "../../../../agent/engine/requirements.ts";
 
 const directory = mkdtempSync(join(tmpdir(), "interrex-passwords-"));
 afterAll(() => rmSync(directory, { recursive: true }));
@@ -12,7 +12,9 @@ afterAll(() => rmSync(directory, { recursive: true }));
 async function saidOf(engine: string, text: string): Promise<string> {
   const password_file = join(directory, "passwords");
   writeFileSync(password_file, text, { mode: 0o600 });
-  return JSON.stringify(await judge(PASSWORD_FILES, { server: { engine, password_file } as ServerConfig }));
+  return JSON.stringify(
+    await evaluateRequirements(PASSWORD_FILES, { server: { engine, password_file } as ServerConfig }),
+  );
 }
 
 test.each([
@@ -40,11 +42,13 @@ test.each([
 test("a file that the connector ignores is named, with the remedy", async () => {
   const password_file = join(directory, "applications");
   const connector = { keep_sessions: true, password_file } as NonNullable<AgentConfig["connector"]>;
-  expect(await judge(PASSWORD_FILES, { connector })).toMatchObject([{ found: expect.stringContaining("(ENOENT)") }]);
+  expect(await evaluateRequirements(PASSWORD_FILES, { connector })).toMatchObject([
+    { found: expect.stringContaining("(ENOENT)") },
+  ]);
   writeFileSync(password_file, "*:*:*:app:s3cret\n", { mode: 0o600 });
-  expect(await judge(PASSWORD_FILES, { connector })).toEqual([]);
+  expect(await evaluateRequirements(PASSWORD_FILES, { connector })).toEqual([]);
   chmodSync(password_file, 0o640);
-  expect(await judge(PASSWORD_FILES, { connector })).toMatchObject([
+  expect(await evaluateRequirements(PASSWORD_FILES, { connector })).toMatchObject([
     { level: "warning", remedy: `chmod 600 ${password_file}` },
   ]);
 });

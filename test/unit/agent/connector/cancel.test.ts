@@ -46,7 +46,7 @@ test("reaches a replica that is drained, and the primary that serves readers", a
   const drained = await stage.server(closesAfter(SHORT_KEY));
   const { connector, port } = await stage.readOnlyConnector({ readOnlyFallback: true });
   connector.setRoutes([route(1, primary.port), readers(1, { db2: drained.port })], 1_000);
-  connector.obey({ order: "online", draining: ["db2"] });
+  connector.applyOrders({ order: "online", draining: ["db2"] });
   const client = await stage.client(port);
   client.say(SHORT_KEY);
   await inTime(client.ended, "the end of the request");

@@ -5,11 +5,11 @@ import { readdirSync, readSync } from "node:fs";
 import { setTimeout as pause } from "node:timers/promises";
 import type { Worker } from "node:worker_threads";
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
-import { Carrier, type Thresholds } from "../../../../agent/connector/carrier/carrier.ts";
-import { descriptorOf } from "../../../../agent/connector/socket-io.ts";
+import { Carrier, type CarrierThresholds } from "../../../../agent/connector/carrier/carrier.ts";
+import { getDescriptor } from "../../../../agent/connector/socket-io.ts";
 import { inTime, type Peer, readers, route, Stage } from "./peers.ts";
 
-const AT_ONCE: Thresholds = { chunks: 1, busyMs: 60_000, quietMs: 60_000 };
+const AT_ONCE: CarrierThresholds = { chunks: 1, busyMs: 60_000, quietMs: 60_000 };
 const SOON = { timeout: 10_000, interval: 2 };
 const SHORT_PROOF_MS = 50;
 
@@ -223,7 +223,7 @@ describe("the thread", () => {
 /** Reads what the kernel has for a peer without a turn of the event loop. */
 function readAtOnce({ socket }: Peer, into: Buffer): number {
   try {
-    return readSync(descriptorOf(socket), into);
+    return readSync(getDescriptor(socket), into);
   } catch {
     return 0;
   }

@@ -8,16 +8,16 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterEach, beforeEach, describe, expect, onTestFinished, test, vi } from "vitest";
 import { derivedCertificate, derivedIssuer } from "#shared/x509/derived.ts";
-import { issueServer, newKey, pemOf, publicPartOf } from "#shared/x509/issue.ts";
+import { issueServer, newKey, exportPrivateKeyPem, exportPublicKeyDer } from "#shared/x509/issue.ts";
 import { CONNECTOR_TLS } from "../../../../agent/tools/check/connector-certificate.ts";
-import { judge } from "../../../../agent/engine/requirements.ts";
+import { evaluateRequirements } from "../../../../agent/engine/requirements.ts";
 import { readConfig, type AgentConfig } from "../../../../agent/config/config.ts";
 import { storedFile } from "../../../../agent/member/connector/certificate/identity.ts";
 import {
   ConnectorCertificate,
   type CertificateOptions,
 } from "../../../../agent/member/connector/certificate/renewal.ts";
-import { namesOf } from "../../../../agent/member/connector/certificate/request.ts";
+import { listCertificateNames } from "../../../../agent/member/connector/certificate/request.ts";
 
 const DAY_MS = 86_400_000;
 const ISSUER = derivedIssuer("seed", "Test CA");
@@ -48,8 +48,8 @@ function issued(names: string[], days = 45): { key: string; cert: string } {
   const key = newKey();
   const validity = { fromMs: Date.now() - 7 * DAY_MS, untilMs: Date.now() + days * DAY_MS };
   return {
-    key: pemOf(key),
-    cert: issueServer(ISSUER, { name: "test", publicKey: publicPartOf(key) }, names, validity),
+    key: exportPrivateKeyPem(key),
+    cert: issueServer(ISSUER, { name: "test", publicKey: exportPublicKeyDer(key) }, names, validity),
   };
 }
 
@@ -81,11 +81,11 @@ test("a derived CA signs its own certificate rightly, whatever its numbers' firs
 }, 60_000);
 
 test("a certificate names what the operator has given, and the addresses at which the connector listens", () => {
-  const names = namesOf(configured(['tls_names = "DB.example, 10.0.0.9"', 'host = "10.0.0.7"']));
+  const names = listCertificateNames(configured(['tls_names = "DB.example, 10.0.0.9"', 'host = "10.0.0.7"']));
   expect(names).toEqual(
     expect.arrayContaining(["db.example", "10.0.0.9", "10.0.0.7", "localhost", "127.0.0.1", "app1"]),
   );
-  expect(namesOf(configured(['host = "0.0.0.0"']))).not.toContain("0.0.0.0");
+  expect(listCertificateNames(configured(['host = "0.0.0.0"']))).not.toContain("0.0.0.0");
   expect(() => configured(['tls_names = "*.example"'])).toThrow('connector.tls_names = "*.example": must be');
   expect(() => configured(['tls_names = "db.example"', ...FILES])).toThrow("remove one of them");
 });
@@ -181,13 +181,13 @@ describe("the operator's", () => {
 
 describe("--check", () => {
   const checkServersCa = (config: AgentConfig) =>
-    judge(
+    evaluateRequirements(
       CONNECTOR_TLS.filter(({ code }) => code === "servers-ca"),
       config,
     );
 
   test("judges the operator's files", async () => {
-    const check = () => judge(CONNECTOR_TLS, configured(FILES));
+    const check = () => evaluateRequirements(CONNECTOR_TLS, configured(FILES));
     expect(await check()).toMatchObject([{ level: "fail", remedy: "name a file that this account may read" }]);
     install(issued(["a"], 15));
     expect(await check()).toMatchObject([{ level: "ok" }]);
@@ -214,7 +214,7 @@ describe("--check", () => {
     await once(coordinator.listen(0, "127.0.0.1"), "listening");
     onTestFinished(() => void coordinator.close());
     const config = configured([], `http://127.0.0.1:${(coordinator.address() as AddressInfo).port}`);
-    expect(await judge(CONNECTOR_TLS, config)).toMatchObject([
+    expect(await evaluateRequirements(CONNECTOR_TLS, config)).toMatchObject([
       {
         level: "warning",
         found: expect.stringMatching(/^none is stored/),

@@ -5,11 +5,11 @@ import { connect, createSecureContext } from "node:tls";
 import { afterEach, beforeEach, expect, test } from "vitest";
 import { NOTHING } from "../../../../agent/connector/bytes.ts";
 import type { TlsMode } from "../../../../agent/connector/keep/channel.ts";
-import { Asking } from "../../../../agent/connector/keep/mysql/asking.ts";
+import { PasswordPrompter } from "../../../../agent/connector/keep/mysql/asking.ts";
 import { ChangeOfUser } from "../../../../agent/connector/keep/mysql/change-of-user.ts";
-import { CLIENT_SSL, greetingIn } from "../../../../agent/connector/keep/mysql/handshake.ts";
+import { CLIENT_SSL, parseGreeting } from "../../../../agent/connector/keep/mysql/handshake.ts";
 import { mysqlKeeping } from "../../../../agent/connector/keep/mysql/keeper.ts";
-import { withVoucher } from "../../../../agent/connector/keep/mysql/stored-hashes.ts";
+import { withCertificateProof } from "../../../../agent/connector/keep/mysql/stored-hashes.ts";
 import { MYSQL_PROTOCOL } from "../../../../agent/connector/protocol/mysql.ts";
 import { proxyHeader } from "../../../../agent/connector/proxy-protocol.ts";
 import { fc } from "../../../tools/fuzz/property.ts";
@@ -102,7 +102,7 @@ test.each([
   "server_tls %s, required %s: TLS is offered before a server without it: %s",
   async (mode, isRequired, is) => {
     const { client } = await (await start({ mode, isRequired }))();
-    expect(greetingIn(client.bytes.subarray(4))?.flags).toBe(0x8_82_01 | (is ? CLIENT_SSL : 0));
+    expect(parseGreeting(client.bytes.subarray(4))?.flags).toBe(0x8_82_01 | (is ? CLIENT_SSL : 0));
   },
 );
 
@@ -142,10 +142,10 @@ test("without TLS only a known driver on this host is asked, and not again once 
 test("the server's voucher for its certificate is taken out of the OK packet, and the rest stays", () => {
   const ok = (more: string): Buffer => Buffer.from(MYSQL_OK + more, "latin1");
   const [voucher, changes] = [`\x41\x01${"A".repeat(64)}`, "\x06\x01\x04\x03app"];
-  expect(withVoucher(ok(voucher))).toEqual(ok(""));
-  expect(withVoucher(ok(voucher + changes))).toEqual(ok(`\0${changes}`));
-  expect(withVoucher(ok(`\0${changes}`))).toEqual(ok(`\0${changes}`));
-  expect(withVoucher(ok(voucher + changes), Buffer.from("\x01B"))).toEqual(ok(`\x02\x01B${changes}`));
+  expect(withCertificateProof(ok(voucher))).toEqual(ok(""));
+  expect(withCertificateProof(ok(voucher + changes))).toEqual(ok(`\0${changes}`));
+  expect(withCertificateProof(ok(`\0${changes}`))).toEqual(ok(`\0${changes}`));
+  expect(withCertificateProof(ok(voucher + changes), Buffer.from("\x01B"))).toEqual(ok(`\x02\x01B${changes}`));
 });
 
 test("a damaged change of user throws nothing, and tells the client no password", async () => {
@@ -159,18 +159,18 @@ test("a damaged change of user throws nothing, and tells the client no password"
   ];
   const play = async (chunks: Buffer[]): Promise<string> => {
     const heard: Buffer[] = [];
-    const say = (bytes: Buffer): void => void heard.push(bytes);
+    const writeToClient = (bytes: Buffer): void => void heard.push(bytes);
     const filter: ChangeOfUser = new ChangeOfUser({
       inner: null,
-      ends: { wakeClient: () => void filter.toServer(NOTHING), refuse: say },
-      say,
+      ends: { wakeClient: () => void filter.toServer(NOTHING), refuse: writeToClient },
+      writeToClient,
       isEncrypted: { client: true, server: false },
-      asking: new Asking(),
-      voucherFor: () => undefined,
+      prompter: new PasswordPrompter(),
+      certificateProofFor: () => undefined,
     });
     for (const [turn, chunk] of chunks.entries()) {
       if (turn % 2 === 0) filter.toServer(chunk);
-      else say(filter.toClient(chunk));
+      else writeToClient(filter.toClient(chunk));
       await new Promise(setImmediate);
     }
     return Buffer.concat(heard).toString("latin1");

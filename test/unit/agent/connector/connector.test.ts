@@ -673,13 +673,13 @@ describe("refusing", () => {
     const { connector, port } = await stage.connector();
     connector.setRoute(route(1, serverPort), 1_000);
     const { client, backend } = await session(port, server);
-    connector.obey({ order: "drain", draining: [] });
+    connector.applyOrders({ order: "drain", draining: [] });
     client.say("!");
     await backend.heard(startup().length + 1);
-    connector.obey({ order: "offline", draining: [] });
+    connector.applyOrders({ order: "offline", draining: [] });
     await inTime(client.ended, "the end of the session");
     expect(connector.report().state).toBe("offline");
-    connector.obey({ order: "online", draining: [] });
+    connector.applyOrders({ order: "online", draining: [] });
     await session(port, server);
   });
 

@@ -129,7 +129,7 @@ test("a proof alone does not count as traffic, which would keep idle sessions fr
   source.socket.removeAllListeners("data").pause();
   let passes = 0;
   const ends = { source: source.socket, destination: destination.socket, first: Buffer.alloc(0) };
-  const flow = new Flow({ ...ends, mayForward: () => true, onPassed: () => (passes += 1) });
+  const flow = new Flow({ ...ends, mayForward: () => true, onForwarded: () => (passes += 1) });
   for (let proof = 0; proof < 3; proof += 1) flow.advance();
   const afterProofs = passes;
   sender.say(Buffer.alloc(1));

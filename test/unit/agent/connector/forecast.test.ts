@@ -5,7 +5,7 @@ import type { ConnectorOptions } from "../../../../agent/connector/connector.ts"
 import { Forecast } from "../../../../agent/connector/forecast.ts";
 import { postgresKeeping } from "../../../../agent/connector/keep/postgres/keeper.ts";
 import { int32, message } from "../../../../agent/connector/keep/postgres/messages.ts";
-import { LastWords } from "../../../../agent/connector/last-words.ts";
+import { TerminationDetector } from "../../../../agent/connector/last-words.ts";
 import { errorResponse, holding, inTime, readers, request, route, SSL_REQUEST, Stage, startup } from "./peers.ts";
 
 const POLL = { timeout: 20_000 };
@@ -124,13 +124,13 @@ test.for<[string, boolean, Step[], boolean]>([
   ["the server says something else", false, [100, errorResponse("57014"), "client"], false],
 ])("whose the last words are: %s", ([, isEncrypted, steps, areServers]) => {
   let nowMs = 0;
-  const words = new LastWords(isEncrypted, () => nowMs);
+  const words = new TerminationDetector(isEncrypted, () => nowMs);
   for (const step of steps) {
     if (typeof step === "number") nowMs += step;
     else if (step === "client") words.fromClient();
     else words.fromServer(step);
   }
-  expect(words.areServers).toBe(areServers);
+  expect(words.isTerminatedByServer).toBe(areServers);
 });
 
 test("many sessions are counted in slices, however often the count is read", () => {

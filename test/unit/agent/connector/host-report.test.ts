@@ -1,7 +1,12 @@
 /** Spec: PROC-2, PROC-3 */
 import { expect, test } from "vitest";
 import type { ConnectorReport } from "#shared/domain/messages.ts";
-import { hostReport, NO_TOTALS, type ProcessView, countersOf } from "../../../../agent/member/connector/report.ts";
+import {
+  hostReport,
+  NO_TOTALS,
+  type ProcessView,
+  computeCorrection,
+} from "../../../../agent/member/connector/report.ts";
 
 function processWith(more: Partial<ConnectorReport>, isDraining = false): ProcessView {
   const targets = [{ member: "db1", created: 2, active: 1 }];
@@ -31,7 +36,7 @@ test.each([
 });
 
 test("counters do not fall when a process exits", () => {
-  expect(hostReport([holding], countersOf(old.status!, 1))).toMatchObject({
+  expect(hostReport([holding], computeCorrection(old.status!, 1))).toMatchObject({
     created: 4,
     active: 1,
     targets: [{ member: "db1", created: 4, active: 1 }],
@@ -40,7 +45,7 @@ test("counters do not fall when a process exits", () => {
 
 test("the open sessions of an adopted process count as created", () => {
   const counts = { created: 1, active: 1 };
-  expect(hostReport([holding], countersOf(holding.status!, -1))).toMatchObject({ ...counts, targets: [counts] });
+  expect(hostReport([holding], computeCorrection(holding.status!, -1))).toMatchObject({ ...counts, targets: [counts] });
 });
 
 test("sessions are prepared when those of every process are", () => {

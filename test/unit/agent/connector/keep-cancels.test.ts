@@ -1,14 +1,19 @@
 /** Cancels and ids of kept sessions, in orders of events that real servers do not show on demand. */
 import { describe, expect, test } from "vitest";
 import { NOTHING } from "../../../../agent/connector/bytes.ts";
-import { killsIn, kindOf } from "../../../../agent/connector/keep/mysql/kill-texts.ts";
+import { parseKills, classifyStatement } from "../../../../agent/connector/keep/mysql/kill-texts.ts";
 import { CommitGuard } from "../../../../agent/connector/keep/postgres/commit-guard.ts";
 import { int16, int32, message } from "../../../../agent/connector/keep/postgres/messages.ts";
-import { type Seat, SessionIds } from "../../../../agent/connector/keep/session-ids.ts";
+import { type SessionIdEntry, SessionIds } from "../../../../agent/connector/keep/session-ids.ts";
 import { fc } from "../../../tools/fuzz/property.ts";
 import { damage, damaged, feed, RUNS, sizes, WHOLE } from "./streams.ts";
 
-function seated(ids: SessionIds, member: string, id: number, more: Partial<Pick<Seat, "user" | "isReader">> = {}) {
+function seated(
+  ids: SessionIds,
+  member: string,
+  id: number,
+  more: Partial<Pick<SessionIdEntry, "user" | "isReader">> = {},
+) {
   return ids.add({ shownId: id, user: "app", isReader: false, at: { member, id }, ...more });
 }
 
@@ -30,14 +35,14 @@ describe("PostgreSQL's guard", () => {
 
   function guarded(cuts = WHOLE) {
     const ids = new SessionIds();
-    const seat = seated(ids, "db1", 1);
-    const guard = new CommitGuard({ ids, seat, ends: { wakeClient: () => {}, refuse: () => {} } });
+    const idEntry = seated(ids, "db1", 1);
+    const guard = new CommitGuard({ ids, idEntry, ends: { wakeClient: () => {}, refuse: () => {} } });
     const play = (way: "toServer" | "toClient") => (messages: Buffer[]) => {
       let passed = "";
       feed(Buffer.concat(messages), cuts, (chunk) => (passed += text(guard[way](chunk))));
       return passed;
     };
-    return { ids, seat, guard, up: play("toServer"), down: play("toClient") };
+    return { ids, seat: idEntry, guard, up: play("toServer"), down: play("toClient") };
   }
 
   test("passes no byte of a success that the warning follows, however the stream is split", () => {
@@ -121,13 +126,13 @@ describe("PostgreSQL's guard", () => {
         expect(up([...INSERT, parse("select pg_cancel_backend($1)"), bind(int16(7)), EXECUTE, SYNC])).toContain(
           "'4711'",
         );
-        expect(moved.cancels.isUnderWay).toBe(true);
+        expect(moved.cancels.isInFlight).toBe(true);
         const [before, after] = [
           [...INSERTED, READY, PARSED],
           [BOUND, done("SELECT 1"), READY],
         ];
         expect(down([...before, CLOSED, PARSED, ...after])).toBe(text(...before, ...after));
-        expect(moved.cancels.isUnderWay).toBe(false);
+        expect(moved.cancels.isInFlight).toBe(false);
       }),
       RUNS,
     );
@@ -172,7 +177,7 @@ describe("an id", () => {
   test("means the session that had it, or has it", () => {
     const { ids, asker } = afterSwitch();
     expect([10, 20, 30].map((id) => ids.resolve(id, asker))).toEqual([20, 20, 30].map(session));
-    expect([ids.toShow(10) > 2 ** 30, ids.toShow(20)]).toEqual([true, 20]);
+    expect([ids.chooseShownId(10) > 2 ** 30, ids.chooseShownId(20)]).toEqual([true, 20]);
   });
 
   test.each([{}, { user: "other" }, { user: null }, { isReader: true }])(
@@ -235,7 +240,7 @@ test.each([
   ["kill 5 + 0; kill query id 5; kill @id", [undefined, undefined, undefined]],
   ["kill query ?", ["?"]],
 ])("the ids in %j", (sql, ids) => {
-  expect(killsIn(sql).kills.map(({ named }) => named?.id)).toEqual(ids);
+  expect(parseKills(sql).kills.map(({ named }) => named?.id)).toEqual(ids);
 });
 
 test.each([
@@ -243,5 +248,5 @@ test.each([
   ["/*! commit */ select", "other"],
   ["set autocommit = 1", "other"],
 ])("%j is of the kind %s", (sql, kind) => {
-  expect(kindOf(sql)).toBe(kind);
+  expect(classifyStatement(sql)).toBe(kind);
 });

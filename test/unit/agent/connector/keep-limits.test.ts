@@ -5,7 +5,7 @@ import { runInNewContext } from "node:vm";
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
 import { NOTHING } from "../../../../agent/connector/bytes.ts";
 import { mysqlKeeping } from "../../../../agent/connector/keep/mysql/keeper.ts";
-import { Activity } from "../../../../agent/connector/keep/postgres/activity.ts";
+import { PostgresActivity } from "../../../../agent/connector/keep/postgres/activity.ts";
 import { postgresKeeping } from "../../../../agent/connector/keep/postgres/keeper.ts";
 import { int32, message } from "../../../../agent/connector/keep/postgres/messages.ts";
 import { PacketRelay } from "../../../../agent/connector/protocol/mysql-packets.ts";
@@ -112,7 +112,7 @@ test.each([
   ["fromClient", "P", `#${LONG}\0select set_config($1, '', false)`],
   ["fromServer", "S", `#\0${LONG}`],
 ] as const)("%s: a name does not keep the long message %s in memory", (side, type, text) => {
-  const [activity, before] = [new Activity(), usedBytes()];
+  const [activity, before] = [new PostgresActivity(), usedBytes()];
   for (let number = 0; number < 100; number += 1) activity[side](message(type, text.replace("#", String(number))));
   expect(usedBytes() - before).toBeLessThan(8 * MIB);
   expect(activity.traces.isTooLarge).toBe(false);

@@ -7,20 +7,20 @@ import { NOTHING } from "../../../../agent/connector/bytes.ts";
 import { Channel } from "../../../../agent/connector/keep/channel.ts";
 import {
   CACHING_SHA2,
-  greetingIn,
-  hashOf,
-  helloIn,
-  NATIVE,
-  proofOf,
+  parseGreeting,
+  hashParts,
+  parseHandshakeResponse,
+  NATIVE_PASSWORD,
+  computeAuthResponse,
 } from "../../../../agent/connector/keep/mysql/handshake.ts";
 import { mysqlKeeping } from "../../../../agent/connector/keep/mysql/keeper.ts";
 import { logIn as logInAtMysql } from "../../../../agent/connector/keep/mysql/login.ts";
-import { Wire } from "../../../../agent/connector/keep/mysql/packets.ts";
-import { Questions as MysqlQuestions } from "../../../../agent/connector/keep/mysql/questions.ts";
+import { PacketStream } from "../../../../agent/connector/keep/mysql/packets.ts";
+import { MysqlQueries as MysqlQuestions } from "../../../../agent/connector/keep/mysql/questions.ts";
 import { postgresKeeping } from "../../../../agent/connector/keep/postgres/keeper.ts";
 import { logIn } from "../../../../agent/connector/keep/postgres/login.ts";
 import { int16, int32, message } from "../../../../agent/connector/keep/postgres/messages.ts";
-import { Questions } from "../../../../agent/connector/keep/postgres/questions.ts";
+import { PostgresQueries } from "../../../../agent/connector/keep/postgres/questions.ts";
 import { fc } from "../../../tools/fuzz/property.ts";
 import { GSS_REQUEST, request, SSL_REQUEST, startup, upstream } from "./peers.ts";
 import { damage, damaged, feed, GREETING, HELLO, helloOf, MYSQL_OK, packets, RUNS, sizes, WHOLE } from "./streams.ts";
@@ -34,8 +34,8 @@ const WELCOME = [ask(0), message("S", "a\0b\0"), message("K", "pid-key!"), messa
 const SWITCH = `\xfemysql_native_password\0${"n".repeat(20)}\0`;
 const EOF = "\xfe\0\0\x02\0";
 const proofBy = (plugin: string): string =>
-  proofOf(plugin, { password: Buffer.from(TYPED) }, Buffer.from("abcdefghijklmnopqrst")).toString("latin1");
-const STORED = `'*${hashOf("sha1", hashOf("sha1", Buffer.from(TYPED))).toString("hex")}'`;
+  computeAuthResponse(plugin, { password: Buffer.from(TYPED) }, Buffer.from("abcdefghijklmnopqrst")).toString("latin1");
+const STORED = `'*${hashParts("sha1", hashParts("sha1", Buffer.from(TYPED))).toString("hex")}'`;
 
 /** Of a client on the connector's host, with `client_tls`. */
 function loginWithoutLine(server: Channel, client: Channel): Promise<unknown> {
@@ -82,7 +82,7 @@ const EXCHANGES: Record<string, Exchange> = {
   },
   "a question to PostgreSQL": {
     server: [message("D", int16(2), int32(1), "a", int32(2), "bc"), message("S", "a\0b\0"), message("Z", "I")],
-    run: (server) => new Questions(server).ask([]),
+    run: (server) => new PostgresQueries(server).runBatches([]),
     result: [{ rows: [["a", "bc"]] }],
   },
   "a client's login at MySQL": {
@@ -98,7 +98,7 @@ const EXCHANGES: Record<string, Exchange> = {
     result: null,
   },
   "a login at MariaDB in which the server is asked for the hash": {
-    client: [packets(1, helloOf("any", "1", proofBy(NATIVE), NATIVE))],
+    client: [packets(1, helloOf("any", "1", proofBy(NATIVE_PASSWORD), NATIVE_PASSWORD))],
     server: [
       packets(0, GREETING.replace("8.4.0", "MariaDB")),
       packets(2, MYSQL_OK),
@@ -111,16 +111,21 @@ const EXCHANGES: Record<string, Exchange> = {
   "the connector's login at MySQL": {
     server: [packets(0, GREETING), packets(2, "\x01\x03", SWITCH), packets(5, MYSQL_OK)],
     run: (server) => {
-      const [greeting, hello] = [greetingIn(Buffer.from(GREETING, "latin1")), helloIn(Buffer.from(HELLO, "latin1"))];
+      const [greeting, hello] = [
+        parseGreeting(Buffer.from(GREETING, "latin1")),
+        parseHandshakeResponse(Buffer.from(HELLO, "latin1")),
+      ];
       if (!greeting) throw new Error("the first login cannot be read");
-      return logInAtMysql(new Wire(server), { greeting, hello, secret: { password: Buffer.from(PASSWORD) } });
+      return logInAtMysql(new PacketStream(server), { greeting, hello, secret: { password: Buffer.from(PASSWORD) } });
     },
     result: { connectionId: 7 },
   },
   "a question to MySQL": {
     server: [packets(1, "\x02", "\x03def", "\x03def", EOF, "\x01a\xfb", EOF)],
     run: (server) =>
-      new MysqlQuestions(new Wire(server), { isMariadb: false, hasEof: true, hasAttributes: false }).attempt(["do"]),
+      new MysqlQuestions(new PacketStream(server), { isMariadb: false, hasEof: true, hasAttributes: false }).tryQuery([
+        "do",
+      ]),
     result: [{ rows: [["a", null]] }],
   },
 };

@@ -1,6 +1,6 @@
 /** What many sessions share while they move. Spec: KEEP-2 */
 import { expect, onTestFinished, test, vi } from "vitest";
-import { SharedAnswers } from "../../../../agent/connector/keep/shared-answers.ts";
+import { SharedQueryCache } from "../../../../agent/connector/keep/shared-answers.ts";
 import { Turns } from "../../../../agent/connector/keep/moves.ts";
 
 test("a turn goes to the session that has been idle longest, and none is lost to one that is busy again", () => {
@@ -25,7 +25,7 @@ test("a turn goes to the session that has been idle longest, and none is lost to
 test("when the session that asks for all fails, one other asks, and its answer expires", async () => {
   vi.useFakeTimers();
   onTestFinished(() => void vi.useRealTimers());
-  const answers = new SharedAnswers<number>(1_000);
+  const answers = new SharedQueryCache<number>(1_000);
   let asked = 0;
   const get = (): Promise<number> => answers.get("db1", () => Promise.resolve(++asked));
   const failing = answers.get("db1", () => Promise.reject(new Error("closed")));

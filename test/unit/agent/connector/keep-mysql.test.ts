@@ -1,6 +1,6 @@
 /** The follower of a session of MariaDB or MySQL, on streams that are split and damaged. Spec: KEEP-2, KEEP-5 */
 import { expect, test } from "vitest";
-import { Activity } from "../../../../agent/connector/keep/mysql/activity.ts";
+import { MysqlActivity } from "../../../../agent/connector/keep/mysql/activity.ts";
 import { Kills } from "../../../../agent/connector/keep/mysql/kills.ts";
 import { SessionIds } from "../../../../agent/connector/keep/session-ids.ts";
 import { FULL_PAYLOAD, PacketRelay } from "../../../../agent/connector/protocol/mysql-packets.ts";
@@ -27,16 +27,16 @@ const TURNS = [
   packets(2, ok("\x02")),
 ];
 
-function follow(): Activity {
+function follow(): MysqlActivity {
   const dialect = { isMariadb: true, hasEof: true, hasAttributes: false };
   const ids = new SessionIds();
-  const seat = ids.add({ shownId: 1, user: "app", isReader: false, at: { member: "db1", id: 1 } });
-  const kills = new Kills({ ids, seat, dialect, ends: { wakeClient: () => {}, refuse: () => {} } });
-  return new Activity({ dialect, kills, wakeClient: () => {}, cut: () => {} });
+  const idEntry = ids.add({ shownId: 1, user: "app", isReader: false, at: { member: "db1", id: 1 } });
+  const kills = new Kills({ ids, idEntry, dialect, ends: { wakeClient: () => {}, refuse: () => {} } });
+  return new MysqlActivity({ dialect, kills, wakeClient: () => {}, cut: () => {} });
 }
 
 /** Passes the turns in chunks whose memory is used again, and returns what has come out of each. */
-function play(activity: Activity, turns: Buffer[], cuts = WHOLE): Buffer[] {
+function play(activity: MysqlActivity, turns: Buffer[], cuts = WHOLE): Buffer[] {
   return turns.map((bytes, turn) => {
     const passed: Buffer[] = [];
     feed(bytes, cuts, (chunk) =>
@@ -52,7 +52,7 @@ test("however the streams are split, they pass as they are, and the session is i
       const [activity, turns] = [follow(), TURNS.slice(0, count)];
       expect(play(activity, turns, cuts)).toEqual(turns);
       expect(activity.isIdle).toBe([2, 4, 6, 10].includes(count));
-      expect(activity.obstacle).toBeNull();
+      expect(activity.blocker).toBeNull();
     }),
     RUNS,
   );
@@ -64,7 +64,7 @@ test("damaged streams throw nothing, and mean the same however they are split", 
       const [whole, split] = [WHOLE, cuts].map((each) => {
         const activity = follow();
         const passed = play(activity, damaged(TURNS, changes), each).map((bytes) => bytes.toString("latin1"));
-        return { passed, isIdle: activity.isIdle, obstacle: activity.obstacle };
+        return { passed, isIdle: activity.isIdle, obstacle: activity.blocker };
       });
       expect(split).toEqual(whole);
     }),
@@ -104,5 +104,5 @@ test.each([
 ])("an idle session stays for %s", (reason, turns) => {
   const activity = follow();
   play(activity, [...PREPARE, ...turns]);
-  expect([activity.isIdle, activity.obstacle]).toEqual([true, reason]);
+  expect([activity.isIdle, activity.blocker]).toEqual([true, reason]);
 });

@@ -1,14 +1,14 @@
 /** How a session of PostgreSQL is followed, however its streams are split or damaged. FUZZ_RUNS runs longer. */
 import { expect, test } from "vitest";
 import { NOTHING } from "../../../../agent/connector/bytes.ts";
-import { Activity } from "../../../../agent/connector/keep/postgres/activity.ts";
+import { PostgresActivity } from "../../../../agent/connector/keep/postgres/activity.ts";
 import { int16, int32, MAX_PART_BYTES, message } from "../../../../agent/connector/keep/postgres/messages.ts";
 import {
-  codeIn,
+  stripNonCode,
   dependsOnParsing,
   hasUnstableLiteral,
-  hidesState,
-  mentionsIn,
+  leavesHiddenState,
+  findSettingMentions,
 } from "../../../../agent/connector/keep/postgres/texts.ts";
 import { MAX_NAMES } from "../../../../agent/connector/keep/postgres/traces.ts";
 import { READ_WRITE } from "#shared/core/connector/route-proof.ts";
@@ -46,7 +46,7 @@ const exchanges = fc.array(fc.constantFrom(...EXCHANGES), { minLength: 1, maxLen
 test("a session is idle after the last byte of its last answer, and never before", () => {
   fc.assert(
     fc.property(exchanges, sizes, (all, cuts) => {
-      const activity = new Activity();
+      const activity = new PostgresActivity();
       for (const { up, down } of all) {
         feed(Buffer.concat(up), cuts, (chunk) => {
           activity.fromClient(chunk);
@@ -72,7 +72,7 @@ test("damaged streams throw nothing, and mean the same however they are split", 
         changes,
       );
       const [whole, split] = [WHOLE, cuts].map((each) => {
-        const activity = new Activity();
+        const activity = new PostgresActivity();
         feed(up, each, (chunk) => activity.fromClient(chunk));
         feed(down, each, (chunk) => activity.fromServer(chunk));
         const { isIdle, unnamed, reported, traces } = activity;
@@ -85,7 +85,7 @@ test("damaged streams throw nothing, and mean the same however they are split", 
 });
 
 test("a name is found where a long statement is split, and too many names keep a session where it is", () => {
-  const activity = new Activity();
+  const activity = new PostgresActivity();
   feed(query(`${" ".repeat(MAX_PART_BYTES - 8)}set app.far = 1`), [65_536], (chunk) => activity.fromClient(chunk));
   expect(activity.traces.names).toContain("app.far");
   expect(activity.traces.isTooLarge).toBe(false);
@@ -106,7 +106,7 @@ test.each([
   ["update t set seed = b.c; execute 'update t ' || 'set ' || k; q := q || ' set ' || k", []],
   ["execute format('set search_path to %I', s); insert into t values ('set', 'reset', 'show 5%')", []],
 ])("the settings in %j", (text, mentions) => {
-  expect(mentionsIn(text).map(({ use, name }) => `${use} ${name}`)).toEqual(mentions);
+  expect(findSettingMentions(text).map(({ use, name }) => `${use} ${name}`)).toEqual(mentions);
 });
 
 test.each([
@@ -114,7 +114,7 @@ test.each([
   "insert into t (load, a) values ('load', null, 'heavy load', '{\"a\": null}', now(), 'x') on conflict do nothing",
   "select load, language from t where state = 'new' and at > now() - $1::interval and kind = 'a'",
 ])("an ordinary statement is no obstacle: %s", (text) => {
-  expect([hasUnstableLiteral(text), dependsOnParsing(text), hidesState(text)]).toEqual([false, false, false]);
+  expect([hasUnstableLiteral(text), dependsOnParsing(text), leavesHiddenState(text)]).toEqual([false, false, false]);
 });
 
 test.each([
@@ -123,7 +123,7 @@ test.each([
   ["select $$it's$$, code, 'x'", "select code"],
 ])("only what cannot be run is taken for data in %j", (text, words) => {
   expect(
-    codeIn(text)
+    stripNonCode(text)
       .match(/\w{2,}/g)
       ?.filter((word) => word !== "it"),
   ).toEqual(words.split(" "));

@@ -1,28 +1,28 @@
 /** What the connector reads in the texts of MariaDB's and MySQL's requests. Spec: KEEP-3, KEEP-5 */
 import { expect, test } from "vitest";
-import { codeOf, variablesIn } from "../../../../agent/connector/keep/mysql/sql-text.ts";
+import { stripCommentsAndStrings, findUserVariables } from "../../../../agent/connector/keep/mysql/sql-text.ts";
 import { Tally } from "../../../../agent/connector/keep/mysql/tally.ts";
-import { effectsOf } from "../../../../agent/connector/keep/mysql/texts.ts";
+import { findEffects } from "../../../../agent/connector/keep/mysql/texts.ts";
 
 test("comments and strings are no code, and versioned comments are", () => {
-  expect(codeOf("select 'it''s' /* a */, -- b'\n1 # c\n/*!50000 + 2 */")).toBe("select '' , 1 + 2 ");
+  expect(stripCommentsAndStrings("select 'it''s' /* a */, -- b'\n1 # c\n/*!50000 + 2 */")).toBe("select '' , 1 + 2 ");
 });
 
 test("a backslash hides no variable, whatever it means", () => {
-  const names = (text: string) => variablesIn(text).map(({ name }) => name);
+  const names = (text: string) => findUserVariables(text).map(({ name }) => name);
   expect(names(String.raw`do '\', @a := 1, '\''`)).toContain("a");
   expect(names(String.raw`do '\'', @b := 1`)).toContain("b");
   expect(names("select 'me@example.org', @@version, @`Odd name`")).toEqual(["odd name"]);
 });
 
 test("a variable is assigned only where it is not read", () => {
-  const assigned = variablesIn("set @a = @b = 1, @c := 2; select 1, 2 into @d, @e; insert into t values (@f)");
+  const assigned = findUserVariables("set @a = @b = 1, @c := 2; select 1, 2 into @d, @e; insert into t values (@f)");
   expect(assigned.filter(({ isAssigned }) => isAssigned).map(({ name }) => name)).toEqual(["a", "c", "d", "e"]);
 });
 
 test("a column with the name of a setting changes none", () => {
-  expect(effectsOf("update users set time_zone = 'UTC'", true).settings).toEqual([]);
-  expect(effectsOf("set names utf8mb4, TIME_ZONE = 'sql_mode'", true).settings).toEqual(["names", "time_zone"]);
+  expect(findEffects("update users set time_zone = 'UTC'", true).settings).toEqual([]);
+  expect(findEffects("set names utf8mb4, TIME_ZONE = 'sql_mode'", true).settings).toEqual(["names", "time_zone"]);
 });
 
 test.each([

@@ -7,7 +7,7 @@ import { fc } from "../../../tools/fuzz/property.ts";
 type Arrival = [ReadOnlyRoute, number];
 
 function accept(...routes: Arrival[]): ReadOnlyState {
-  return routes.reduce((state, [next, sentMs]) => READ_ONLY.accept(state, next, sentMs).state, READ_ONLY.unheard);
+  return routes.reduce((state, [next, sentMs]) => READ_ONLY.accept(state, next, sentMs).state, READ_ONLY.initial);
 }
 
 const destination = { epoch: 4, target: upstream("db2", 2) };
@@ -54,8 +54,8 @@ describe("a list of replicas", () => {
   });
 
   test("without numbers is ignored", () => {
-    expect(READ_ONLY.accept(READ_ONLY.unheard, readers(1, both, Number.NaN), 0).change).toBe("ignored");
-    expect(READ_ONLY.accept(READ_ONLY.unheard, readers(1, both), Number.NaN).change).toBe("ignored");
+    expect(READ_ONLY.accept(READ_ONLY.initial, readers(1, both, Number.NaN), 0).change).toBe("ignored");
+    expect(READ_ONLY.accept(READ_ONLY.initial, readers(1, both), Number.NaN).change).toBe("ignored");
   });
 
   test("is news only when it names others", () => {

@@ -1,5 +1,5 @@
 import { describe, expect, test } from "vitest";
-import { LONGEST_STARTUP_BYTES } from "../../../../agent/connector/first-packet.ts";
+import { MAX_STARTUP_BYTES } from "../../../../agent/connector/first-packet.ts";
 import { readOnlyStartup } from "../../../../agent/connector/read-only-startup.ts";
 import { CANCEL_REQUEST, GSS_REQUEST, request, SSL_REQUEST, startup } from "./peers.ts";
 import { fc } from "../../../tools/fuzz/property.ts";
@@ -35,7 +35,7 @@ describe("a client's bytes", () => {
     ["TLS from the first byte on", [HELLO, startup()], [HELLO, startup()]],
     ["a request to cancel", [request(CANCEL_REQUEST, Buffer.alloc(8)), startup()], null],
     ["another protocol", [Buffer.from("GET / HTTP/1.1\r\n\r\n")], null],
-    ["a packet that is as long as one may be", [startup("a".repeat(LONGEST_STARTUP_BYTES - 20)), rest], null],
+    ["a packet that is as long as one may be", [startup("a".repeat(MAX_STARTUP_BYTES - 20)), rest], null],
     ["a packet without its end", [Buffer.concat([startup().subarray(0, -1), Buffer.from("x")]), rest], null],
   ])("with %s are the same in whatever pieces they come", (_name, said, expected) => {
     const bytes = Buffer.concat(said);

@@ -298,7 +298,7 @@ describe("both ports", () => {
     const { connector, port } = await stage.readOnlyConnector();
     connector.setRoute(readers(1, { db2: one.port }), 1_000);
     const { client, backend } = await stage.session(port, one.server);
-    connector.obey({ order: "online", draining: ["db2"] });
+    connector.applyOrders({ order: "online", draining: ["db2"] });
     const waiting = await stage.client(port);
     waiting.say(startup());
     await stage.settled();
@@ -307,7 +307,7 @@ describe("both ports", () => {
     await inTime(two.server.next(), "the reader that waited");
     client.say("!");
     await backend.heard(startup().length + 1);
-    connector.obey({ order: "online", draining: [] });
+    connector.applyOrders({ order: "online", draining: [] });
     // The reader that has just left db3 may use it again.
     connector.setRoute(readers(1, { db2: one.port }), 1_002);
     await inTime(one.server.next(), "the reader that waited, once more");

@@ -1,8 +1,8 @@
 import { describe, expect, test } from "vitest";
 import {
   acceptRoute,
-  covers,
-  dialable,
+  isCoveredByProof,
+  findDialableProof,
   isSuperseded,
   NO_ROUTE,
   READ_WRITE,
@@ -23,14 +23,14 @@ describe("a route", () => {
   // Spec: DOOR-1
   test("covers until its duration, counted from the sending of the request, is over", () => {
     const state = accept([route(4, 1, 500), 1_000]);
-    expect(covers(state, destination, 1_499)).toBe(true);
-    expect(covers(state, destination, 1_500)).toBe(false);
-    expect(dialable(state, 1_500)).toBe(null);
+    expect(isCoveredByProof(state, destination, 1_499)).toBe(true);
+    expect(isCoveredByProof(state, destination, 1_500)).toBe(false);
+    expect(findDialableProof(state, 1_500)).toBe(null);
   });
 
   test("that arrives late never shortens a longer proof of the same reign", () => {
     const state = accept([route(4, 1, 500), 1_000], [route(4, 1, 500), 900]);
-    expect(covers(state, destination, 1_499)).toBe(true);
+    expect(isCoveredByProof(state, destination, 1_499)).toBe(true);
   });
 
   // Spec: DOOR-3
@@ -44,7 +44,7 @@ describe("a route", () => {
     for (const port of [1, 2, null]) {
       const state = accept([route(4, 1), 0], [route(5, port), 10]);
       expect(isSuperseded(state, destination)).toBe(true);
-      expect(covers(state, destination, 11)).toBe(false);
+      expect(isCoveredByProof(state, destination, 11)).toBe(false);
     }
   });
 
@@ -55,8 +55,8 @@ describe("a route", () => {
 
   test("without a primary in the same epoch holds new connections and leaves open ones their proof", () => {
     const state = accept([route(4, 1, 500), 0], [route(4, null), 10]);
-    expect(dialable(state, 20)).toBe(null);
-    expect(covers(state, destination, 499)).toBe(true);
+    expect(findDialableProof(state, 20)).toBe(null);
+    expect(isCoveredByProof(state, destination, 499)).toBe(true);
     expect(isSuperseded(state, destination)).toBe(false);
   });
 
@@ -67,28 +67,30 @@ describe("a route", () => {
         [route(4, 1, 500), 0],
         [word, 10],
       ];
-      expect(dialable(accept(...held, [route(4, 1), 5]), 20)).toBe(null);
-      expect(dialable(accept(...held, [route(4, 1), 15]), 20)).toMatchObject({ epoch: 4 });
+      expect(findDialableProof(accept(...held, [route(4, 1), 5]), 20)).toBe(null);
+      expect(findDialableProof(accept(...held, [route(4, 1), 15]), 20)).toMatchObject({ epoch: 4 });
     }
   });
 
   test("that holds renews the proof of open sessions, and a late one holds nobody", () => {
     const held = acceptRoute(accept([route(4, 1, 500), 0]), holding(route(4, 1, 500)), 10);
     expect(held.change).toBe("changed");
-    expect(covers(held.state, destination, 509)).toBe(true);
+    expect(isCoveredByProof(held.state, destination, 509)).toBe(true);
     expect(isSuperseded(held.state, destination)).toBe(false);
     expect(acceptRoute(held.state, holding(route(4, 1, 500)), 20).change).toBe("renewed");
 
     const late = acceptRoute(accept([route(4, 1, 500), 10]), holding(route(4, 1, 500)), 5);
     expect(late.change).toBe("renewed");
-    expect(dialable(late.state, 20)).toMatchObject({ epoch: 4 });
+    expect(findDialableProof(late.state, 20)).toMatchObject({ epoch: 4 });
   });
 
   test("that holds in a new reign cuts the old one and lets nobody in", () => {
     const state = accept([route(4, 1), 0], [holding(route(5, 2)), 10]);
     expect(isSuperseded(state, destination)).toBe(true);
-    expect(dialable(state, 20)).toBe(null);
-    expect(dialable(accept([route(4, 1), 0], [holding(route(5, 2)), 10], [route(5, 2), 20]), 20)).toMatchObject({
+    expect(findDialableProof(state, 20)).toBe(null);
+    expect(
+      findDialableProof(accept([route(4, 1), 0], [holding(route(5, 2)), 10], [route(5, 2), 20]), 20),
+    ).toMatchObject({
       epoch: 5,
     });
   });
@@ -116,7 +118,7 @@ test("in any order of arrival, a moment is covered only if a proof of the newest
       const isProved = (epoch: number, port: number): boolean =>
         epoch === highest && arrivals.some((a) => a.epoch === epoch && a.port === port && nowMs < a.sentMs + a.validMs);
       const destinations = [1, 2, 3].flatMap((epoch) => [1, 2].map((port) => ({ epoch, target: { ...target, port } })));
-      const covered = destinations.filter((candidate) => covers(state, candidate, nowMs));
+      const covered = destinations.filter((candidate) => isCoveredByProof(state, candidate, nowMs));
       expect(covered.filter(({ epoch, target: { port } }) => !isProved(epoch, port))).toEqual([]);
       expect(covered.length).toBeLessThanOrEqual(1);
     }),

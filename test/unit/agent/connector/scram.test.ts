@@ -7,7 +7,7 @@ import { expect, test } from "vitest";
 import { NOTHING } from "../../../../agent/connector/bytes.ts";
 import { Channel, type Link } from "../../../../agent/connector/keep/channel.ts";
 import { int32, message } from "../../../../agent/connector/keep/postgres/messages.ts";
-import { ASK, readAsk } from "../../../../agent/connector/keep/postgres/requests.ts";
+import { AUTH_CODE, readAuthData } from "../../../../agent/connector/keep/postgres/requests.ts";
 import {
   beginScram,
   challengeClient,
@@ -41,8 +41,8 @@ async function exchange(password: Buffer, edit: (body: Buffer, index: number) =>
   const client: Channel = channel((bytes) => server.link.stream.push(bytes));
   const server = channel((bytes) => client.link.stream.push(message("p", edit(bytes.subarray(5), sent++))));
   const logIn = async (): Promise<void> => {
-    const challenge = await beginScram(server, (await readAsk(server, ASK.sasl)).split("\0"));
-    await challenge.answer(await deriveKeys(password, challenge, server));
+    const challenge = await beginScram(server, (await readAuthData(server, AUTH_CODE.sasl)).split("\0"));
+    await challenge.respond(await deriveKeys(password, challenge, server));
   };
   logIn().catch(() => client.interrupt("the client has given up"));
   await offerScram(client);

@@ -1,11 +1,11 @@
 import { expect, test } from "vitest";
-import { SpacedSignal } from "../../../../agent/os/spaced-signal.ts";
+import { ThrottledSignal } from "../../../../agent/os/spaced-signal.ts";
 import { inTime } from "./peers.ts";
 
 test("the first signal passes at once, those that come too early follow as one", async () => {
   const atMs: number[] = [];
   const second = Promise.withResolvers<void>();
-  const signal = new SpacedSignal(40, () => {
+  const signal = new ThrottledSignal(40, () => {
     if (atMs.push(performance.now()) === 2) second.resolve();
   });
   signal.raise();
@@ -20,7 +20,7 @@ test("the first signal passes at once, those that come too early follow as one",
 
 test("nothing is signalled after the close", async () => {
   let signals = 0;
-  const signal = new SpacedSignal(10, () => {
+  const signal = new ThrottledSignal(10, () => {
     signals += 1;
   });
   signal.raise();

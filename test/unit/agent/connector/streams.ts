@@ -1,5 +1,5 @@
 /** Streams for the keepers' property tests, split and damaged. FUZZ_RUNS runs them longer, and FUZZ_SEED with other cases. */
-import { packetOf } from "../../../../agent/connector/protocol/mysql-packets.ts";
+import { buildPacket } from "../../../../agent/connector/protocol/mysql-packets.ts";
 import { fc } from "../../../tools/fuzz/property.ts";
 
 export const RUNS = { numRuns: Number(process.env["FUZZ_RUNS"] ?? 300) };
@@ -45,7 +45,7 @@ export function feed(bytes: Buffer, cuts: number[], take: (chunk: Buffer, isLast
 
 /** Packets of MySQL, numbered from `first`. */
 export function packets(first: number, ...payloads: string[]): Buffer {
-  return Buffer.concat(payloads.map((text, index) => packetOf(first + index, Buffer.from(text, "latin1"))));
+  return Buffer.concat(payloads.map((text, index) => buildPacket(first + index, Buffer.from(text, "latin1"))));
 }
 
 export const MYSQL_OK = "\0\0\0\x02\0\0\0";

@@ -1,7 +1,7 @@
 import { describe, expect, test } from "vitest";
-import { readFirstAnswer } from "../../../../agent/connector/protocol/wire-protocol.ts";
+import { readFirstResponse } from "../../../../agent/connector/protocol/wire-protocol.ts";
 import { readFirstPacket, resendableBytes } from "../../../../agent/connector/first-packet.ts";
-import { converse, encodeRefusal } from "../../../../agent/connector/refusal.ts";
+import { computeRefusalStep, encodeRefusal } from "../../../../agent/connector/refusal.ts";
 import { CANCEL_REQUEST, errorResponse, GSS_REQUEST, request, SSL_REQUEST, startup } from "./peers.ts";
 import { fc } from "../../../tools/fuzz/property.ts";
 
@@ -43,7 +43,7 @@ describe("the first packet of a client", () => {
 
 describe("the first answer of a server", () => {
   test.each(["57P01", "57P02", "57P03"])("%s means not now", (sqlState) => {
-    expect(readFirstAnswer(errorResponse(sqlState))).toEqual({ kind: "not-now", sqlState });
+    expect(readFirstResponse(errorResponse(sqlState))).toEqual({ kind: "not-now", sqlState });
   });
 
   test.each([
@@ -58,18 +58,19 @@ describe("the first answer of a server", () => {
     ["an error with a length below its own length word", Buffer.from([0x45, 0, 0, 0, 3])],
     ["an error with an unfinished field", Buffer.from([0x45, 0, 0, 0, 7, 0x43, 0x35, 0x37])],
   ])("%s is for the client", (_name, bytes) => {
-    expect(readFirstAnswer(bytes)).toEqual({ kind: "answer" });
+    expect(readFirstResponse(bytes)).toEqual({ kind: "answer" });
   });
 
   test("cut anywhere, an error is waited for", () => {
     const whole = errorResponse("57P03");
-    for (let at = 0; at < whole.length; at += 1) expect(readFirstAnswer(whole.subarray(0, at)).kind).toBe("incomplete");
+    for (let at = 0; at < whole.length; at += 1)
+      expect(readFirstResponse(whole.subarray(0, at)).kind).toBe("incomplete");
   });
 
   test("no bytes break it", () => {
     fc.assert(
       fc.property(fc.uint8Array({ maxLength: 40 }), (tail) => {
-        const { kind } = readFirstAnswer(Buffer.from([0x45, 0, 0, 0, ...tail]));
+        const { kind } = readFirstResponse(Buffer.from([0x45, 0, 0, 0, ...tail]));
         expect(["incomplete", "answer", "not-now"]).toContain(kind);
       }),
     );
@@ -88,16 +89,17 @@ describe("the refusal", () => {
     const wanted = Buffer.concat([Buffer.from("NN"), encodeRefusal(refusal)]);
     const bytes = Buffer.concat([request(GSS_REQUEST), request(SSL_REQUEST), startup()]);
     for (let cut = 0; cut <= bytes.length; cut += 1) {
-      const first = converse(bytes.subarray(0, cut), refusal);
+      const first = computeRefusalStep(bytes.subarray(0, cut), refusal);
       expect(first.next).toBe(cut === bytes.length ? "close" : "listen");
-      const rest = first.next === "close" ? Buffer.alloc(0) : converse(bytes.subarray(first.said), refusal).answer;
-      expect(Buffer.concat([first.answer, rest])).toEqual(wanted);
+      const rest =
+        first.next === "close" ? Buffer.alloc(0) : computeRefusalStep(bytes.subarray(first.consumed), refusal).response;
+      expect(Buffer.concat([first.response, rest])).toEqual(wanted);
     }
   });
 
   test("is not spoken to a cancel request, TLS or another protocol", () => {
     for (const bytes of [cancel, Buffer.from([0x16, 3, 1, 0]), Buffer.from("GET /")]) {
-      expect(converse(bytes, refusal)).toMatchObject({ next: "hang-up", answer: Buffer.alloc(0) });
+      expect(computeRefusalStep(bytes, refusal)).toMatchObject({ next: "hang-up", response: Buffer.alloc(0) });
     }
   });
 });

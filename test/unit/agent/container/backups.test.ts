@@ -1,7 +1,7 @@
 import { existsSync } from "node:fs";
 import { join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
-import { askForBackups } from "../../../../agent/tools/container/backups.ts";
+import { requestDailyBackups } from "../../../../agent/tools/container/backups.ts";
 import { fileHost } from "../setup/fixtures.ts";
 
 test.each([
@@ -18,6 +18,6 @@ test.each([
     if (times.length === 0) ending.abort();
     return Date.parse(`2026-01-01T${times.pop() ?? time}Z`);
   };
-  await askForBackups(host, ending.signal, wallMs);
+  await requestDailyBackups(host, ending.signal, wallMs);
   expect(existsSync(join(host.state, "backup-due"))).toBe(isAsked);
 });

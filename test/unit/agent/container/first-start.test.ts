@@ -4,9 +4,9 @@ import { tmpdir } from "node:os";
 import { dirname, join } from "node:path";
 import { describe, expect, onTestFinished, test } from "vitest";
 import type { HostView } from "#shared/protocol/hosts.ts";
-import { optionsIn, rootPassword } from "../../../../agent/tools/container/binlog.ts";
-import { mustBeNew, sourceOfData } from "../../../../agent/tools/container/join.ts";
-import { postgresImage, settingsIn } from "../../../../agent/tools/container/postgres.ts";
+import { parseCommandOptions, rootPassword } from "../../../../agent/tools/container/binlog.ts";
+import { assertNewMember, chooseDataSource } from "../../../../agent/tools/container/join.ts";
+import { postgresImage, parseCommandSettings } from "../../../../agent/tools/container/postgres.ts";
 import { Volume } from "../../../../agent/tools/container/volume.ts";
 import { operatorArguments } from "../../../../agent/engine/postgres/files/operator-arguments.ts";
 
@@ -33,15 +33,15 @@ function viewOf(host: string, reported: string[] = []): HostView {
 
 const IMAGE = {
   marks: { data: "PG_VERSION", running: "postmaster.pid" },
-  usualData: "/nonexistent",
-  mustBeFit: () => {},
+  defaultDataDirectory: "/nonexistent",
+  assertCompatible: () => {},
 };
 
 describe("a member that has not joined", () => {
   test("initialises only as the first primary of a dataservice without data", () => {
-    expect(sourceOfData(volumeWith(["lost+found/1"]), IMAGE, viewOf("db1"))).toBe("initialise");
-    expect(sourceOfData(volumeWith(), IMAGE, viewOf("db2"))).toBe("copy");
-    expect(() => sourceOfData(volumeWith(), IMAGE, viewOf("db1", ["db2"]))).toThrow("db2 has a database");
+    expect(chooseDataSource(volumeWith(["lost+found/1"]), IMAGE, viewOf("db1"))).toBe("initialise");
+    expect(chooseDataSource(volumeWith(), IMAGE, viewOf("db2"))).toBe("copy");
+    expect(() => chooseDataSource(volumeWith(), IMAGE, viewOf("db1", ["db2"]))).toThrow("db2 has a database");
   });
 
   test("does not take a data directory that it cannot read for an empty one", () => {
@@ -51,26 +51,30 @@ describe("a member that has not joined", () => {
   });
 
   test("is refused under a name that has reported, also as the primary", () => {
-    expect(() => mustBeNew(viewOf("db1", ["db1"]), "line")).toThrow(/has lost its volume[^]*rex member replace db1/);
-    expect(() => mustBeNew(viewOf("db2", ["db1"]), "line")).not.toThrow();
+    expect(() => assertNewMember(viewOf("db1", ["db1"]), "line")).toThrow(
+      /has lost its volume[^]*rex member replace db1/,
+    );
+    expect(() => assertNewMember(viewOf("db2", ["db1"]), "line")).not.toThrow();
   });
 
   test("gives up what an unfinished start has made, and nothing else", () => {
     const volume = volumeWith();
     volume.begin();
     writeFileSync(join(volume.data, "PG_VERSION"), "");
-    expect(sourceOfData(volume, IMAGE, viewOf("db1"))).toBe("initialise");
-    expect(sourceOfData(volume, IMAGE, viewOf("db2"))).toBe("copy");
+    expect(chooseDataSource(volume, IMAGE, viewOf("db1"))).toBe("initialise");
+    expect(chooseDataSource(volume, IMAGE, viewOf("db2"))).toBe("copy");
     volume.finish();
-    expect(sourceOfData(volume, IMAGE, viewOf("db1"))).toBe("own");
-    expect(() => sourceOfData(volume, IMAGE, viewOf("db2"))).toThrow("Give this container an empty volume");
+    expect(chooseDataSource(volume, IMAGE, viewOf("db1"))).toBe("own");
+    expect(() => chooseDataSource(volume, IMAGE, viewOf("db2"))).toThrow("Give this container an empty volume");
     expect(() => volume.begin()).toThrow("holds data");
     expect(readdirSync(volume.data)).toEqual(["PG_VERSION"]);
   });
 
   test("makes no database beside one that is mounted where the base image has it", () => {
-    const usualData = volumeWith(["PG_VERSION"]).path;
-    expect(() => sourceOfData(volumeWith(), { ...IMAGE, usualData }, viewOf("db1"))).toThrow("mount its volume at");
+    const defaultDataDirectory = volumeWith(["PG_VERSION"]).path;
+    expect(() => chooseDataSource(volumeWith(), { ...IMAGE, defaultDataDirectory }, viewOf("db1"))).toThrow(
+      "mount its volume at",
+    );
   });
 });
 
@@ -83,11 +87,11 @@ describe("a volume of the base image", () => {
     ["beside an unfinished database", ["PG_VERSION", "base/1", ".hidden", "server-data.unfinished", "server-data/x"]],
   ])("is taken over with its data %s", (_, files) => {
     const volume = volumeWith([...files, "agent-config/token", "lost+found/1"]);
-    const source = sourceOfData(volume, IMAGE, viewOf("db1"));
+    const source = chooseDataSource(volume, IMAGE, viewOf("db1"));
     if (typeof source === "string") throw new Error(source);
     volume.takeOver(source.former);
     expect(readdirSync(volume.data).toSorted()).toEqual([".hidden", "PG_VERSION", "base"]);
-    expect(sourceOfData(volume, IMAGE, viewOf("db1"))).toBe("own");
+    expect(chooseDataSource(volume, IMAGE, viewOf("db1"))).toBe("own");
   });
 
   test.each([
@@ -95,7 +99,7 @@ describe("a volume of the base image", () => {
     ["db1", ["17/docker/PG_VERSION", "18/docker/PG_VERSION"], "Move all but one"],
     ["db2", ["PG_VERSION"], "Only the first primary"],
   ])("is refused on %s with %j", (host, files, why) => {
-    expect(() => sourceOfData(volumeWith(files), IMAGE, viewOf(host))).toThrow(why);
+    expect(() => chooseDataSource(volumeWith(files), IMAGE, viewOf(host))).toThrow(why);
   });
 });
 
@@ -121,18 +125,18 @@ describe("the container's command", () => {
   test.each([[["-p", "1"]], [["-c", "port=1"]], [["-cport=1"]], [["-p2", "--port=1"]]])(
     "names a port in %j",
     (words) => {
-      expect(settingsIn(words).get("port")).toBe("1");
+      expect(parseCommandSettings(words).get("port")).toBe("1");
     },
   );
 
   test("becomes options of MariaDB and MySQL", () => {
-    expect(optionsIn(["--a=b=c", "--skip-x", "--max-connections", "9"])).toEqual([
+    expect(parseCommandOptions(["--a=b=c", "--skip-x", "--max-connections", "9"])).toEqual([
       ["a", "b=c"],
       ["skip-x", null],
       ["max-connections", "9"],
     ]);
-    expect(() => optionsIn(["--defaults-file=/x"])).toThrow("--defaults-file, which no option file can hold");
-    expect(() => optionsIn(["-psecret"])).toThrow("has -p, which");
+    expect(() => parseCommandOptions(["--defaults-file=/x"])).toThrow("--defaults-file, which no option file can hold");
+    expect(() => parseCommandOptions(["-psecret"])).toThrow("has -p, which");
   });
 });
 

@@ -3,23 +3,23 @@ import { createServer, type RequestListener, type Server } from "node:http";
 import type { AddressInfo } from "node:net";
 import { once } from "node:events";
 import { afterEach, expect, test } from "vitest";
-import { freshDurable, freshLive, UNSEEN } from "#shared/core/member/state.ts";
-import { routerPollOf } from "#shared/core/member/poll.ts";
+import { freshDurable, freshLive, UNOBSERVED_SERVER } from "#shared/core/member/state.ts";
+import { buildRouterPoll } from "#shared/core/member/poll.ts";
 import { USER_AGENT } from "#shared/domain/version.ts";
-import { signedFenceOrder } from "#shared/protocol/reply-signature.ts";
-import { CoordinatorClient, Ways } from "../../../../agent/member/coordinator/client.ts";
+import { buildSignedFenceOrderText } from "#shared/protocol/reply-signature.ts";
+import { CoordinatorClient, ReplyChooser } from "../../../../agent/member/coordinator/client.ts";
 import { answering, EMPTY_REPLY, onPoll, replyTo, signedWith } from "../reply.ts";
 import type { PollOutcome } from "../../../../agent/member/coordinator/failures.ts";
 
 const CLOCKS = { monoMs: 1, bootMs: 1, wallMs: 1 };
-const POLL = routerPollOf(
+const POLL = buildRouterPoll(
   {
     durable: { ...freshDurable({ dataservice: "alpha", host: "app1" }, "i"), startCount: 1 },
     live: freshLive({
       bootId: "b",
       fenceMs: 1_500,
       endpoint: { host: "127.0.0.1", port: 1 },
-      view: UNSEEN,
+      view: UNOBSERVED_SERVER,
       nextPollMs: 1_000,
     }),
   },
@@ -92,7 +92,7 @@ test.each([
   const outcome = await outcomeOf(
     onPoll((poll, response) => {
       const fenceOrder = createHmac("sha256", token)
-        .update(signedFenceOrder(poll + more))
+        .update(buildSignedFenceOrderText(poll + more))
         .digest("base64url");
       return response.writeHead(409).end(JSON.stringify({ code: "second-agent", detail: "", fenceOrder }));
     }),
@@ -112,7 +112,7 @@ test("a near coordinator does not keep a poll from hearing a higher installation
     kind: "reply",
     reply: { ...EMPTY_REPLY, installation: { number, mac: "", decides: false } },
   });
-  const ways = new Ways();
+  const ways = new ReplyChooser();
   const chosen = async (far: PollOutcome) => {
     const late = new Promise<PollOutcome>((resolve) => setImmediate(resolve, far));
     const { index } = await ways.choose([Promise.resolve(replyOf(1)), late]);

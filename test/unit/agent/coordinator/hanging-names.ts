@@ -5,7 +5,7 @@
 import { createSocket } from "node:dgram";
 import { once } from "node:events";
 import { CoordinatorClient } from "../../../../agent/member/coordinator/client.ts";
-import { askSystem, NameService } from "../../../../agent/os/name-service.ts";
+import { resolveWithGetent, NameService } from "../../../../agent/os/name-service.ts";
 import { PeerChannel } from "../../../../agent/member/peer/channel.ts";
 import type { Poll } from "#shared/domain/messages.ts";
 import { KEY, REQUEST } from "../peer/asking.ts";
@@ -15,7 +15,7 @@ const [peer = ""] = process.argv.slice(2);
 
 const nobody = createSocket("udp4").bind(53, "127.0.0.99");
 await once(nobody, "listening");
-const names = new NameService({ ask: askSystem, nowMs: () => performance.now(), onTrouble() {} });
+const names = new NameService({ resolveName: resolveWithGetent, nowMs: () => performance.now(), onFailure() {} });
 const { lookup } = names;
 
 async function open(self: string): Promise<PeerChannel> {

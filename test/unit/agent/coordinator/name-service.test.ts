@@ -3,7 +3,7 @@ import { execFile } from "node:child_process";
 import { connect, createServer } from "node:net";
 import { promisify } from "node:util";
 import { describe, expect, test } from "vitest";
-import { askSystem, NameService, type Address } from "../../../../agent/os/name-service.ts";
+import { resolveWithGetent, NameService, type Address } from "../../../../agent/os/name-service.ts";
 import { listenOn } from "../peer/asking.ts";
 
 const FIRST: Address[] = [{ address: "127.0.0.1", family: 4 }];
@@ -18,9 +18,9 @@ function inOurHands() {
   const troubles: string[] = [];
   let nowMs = 0;
   const names = new NameService({
-    ask: (name) => new Promise((answer, fail) => void questions.push({ name, answer, fail })),
+    resolveName: (name) => new Promise((answer, fail) => void questions.push({ name, answer, fail })),
     nowMs: () => nowMs,
-    onTrouble: (name, address, why) => troubles.push(`${name} ${address} ${why}`),
+    onFailure: (name, address, why) => troubles.push(`${name} ${address} ${why}`),
   });
   const pass = (ms: number) => void (nowMs += ms);
   /** Has the name answered with the first address, and that become old. */
@@ -103,9 +103,9 @@ describe("a name", () => {
 describe("the system", () => {
   test("knows this host, and not a name that nobody has", async () => {
     const { signal } = new AbortController();
-    expect(await askSystem("localhost", signal)).toContainEqual(FIRST[0]);
-    await expect(askSystem("nobody.invalid", signal)).rejects.toMatchObject({ code: "ENOTFOUND" });
-    await expect(askSystem("-s", signal)).rejects.toMatchObject({ code: "ENOTFOUND" });
+    expect(await resolveWithGetent("localhost", signal)).toContainEqual(FIRST[0]);
+    await expect(resolveWithGetent("nobody.invalid", signal)).rejects.toMatchObject({ code: "ENOTFOUND" });
+    await expect(resolveWithGetent("-s", signal)).rejects.toMatchObject({ code: "ENOTFOUND" });
   });
 
   // A name server that takes questions and answers none needs a network and a resolver's configuration of its own.

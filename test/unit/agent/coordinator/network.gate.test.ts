@@ -12,18 +12,18 @@ import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { begin } from "#shared/core/member/step.ts";
 import type { AgentShell } from "#shared/core/shell/shell.ts";
 import { freshLive, type MemberLogEvent } from "#shared/core/member/state.ts";
-import { routerPollOf } from "#shared/core/member/poll.ts";
+import { buildRouterPoll } from "#shared/core/member/poll.ts";
 import type { Lease, Poll, Reply } from "#shared/domain/messages.ts";
 import { ERRORS, problem, type ErrorCode } from "#shared/protocol/errors.ts";
 import { readBootId, readClocks } from "../../../../agent/os/clocks.ts";
 import { CoordinatorClient } from "../../../../agent/member/coordinator/client.ts";
 import { startShell } from "../../../../agent/member/shell.ts";
 import { PeerChannel } from "../../../../agent/member/peer/channel.ts";
-import { destinationOf } from "../../../../agent/member/peer/tunnel.ts";
+import { resolveTunnelDestination } from "../../../../agent/member/peer/tunnel.ts";
 import {
   BadAnswer,
-  causeOf,
-  detailOf,
+  classifyFailure,
+  describeFailure,
   UNREACHABLE,
   type UnreachableCause,
   type PollOutcome,
@@ -274,7 +274,7 @@ async function channelOf(self: string, coordinator?: string): Promise<PeerChanne
     port: 0,
     onNudge: () => {},
     onFailure: () => {},
-    ...(coordinator === undefined ? {} : { coordinator: () => destinationOf(coordinator) }),
+    ...(coordinator === undefined ? {} : { coordinator: () => resolveTunnelDestination(coordinator) }),
   });
   opened.push(channel);
   return channel;
@@ -423,7 +423,7 @@ test("a coordinator at an IPv6 address is known by its certificate through a pee
   one.learn({ peers: [{ host: "db2", endpoint: two.endpoint }], peerKey: PEER_KEY });
   two.learn({ peers: [], peerKey: PEER_KEY });
   const client = clientOf(`https://[::1]:${await deadPort()}`, TIMEOUT_MS.long);
-  const poll = routerPollOf(
+  const poll = buildRouterPoll(
     { durable: closedDurable({ epoch: EPOCH, op: 5 }), live: liveOf(WRITABLE) },
     { seq: 1, clocks: readClocks(), connector: null, peer: null },
   );
@@ -437,7 +437,7 @@ test("a peer that is merely quicker than the direct way is not used again", asyn
   one.learn({ peers: [{ host: "db2", endpoint: two.endpoint }], peerKey: PEER_KEY });
   two.learn({ peers: [], peerKey: PEER_KEY });
   const client = clientOf(slow.url, TIMEOUT_MS.long);
-  const poll = routerPollOf(
+  const poll = buildRouterPoll(
     { durable: closedDurable({ epoch: EPOCH, op: 5 }), live: liveOf(WRITABLE) },
     { seq: 1, clocks: readClocks(), connector: null, peer: null },
   );
@@ -473,16 +473,16 @@ const CODES: [string, UnreachableCause][] = [
 ];
 
 test.each(CODES)("%s is %s", (code, cause) => {
-  expect(causeOf(Object.assign(new Error("words"), { code }))).toBe(cause);
+  expect(classifyFailure(Object.assign(new Error("words"), { code }))).toBe(cause);
 });
 
 test("whatever was thrown has a cause, and words", () => {
   const both = ["ECONNREFUSED ::1", "ECONNREFUSED 127.0.0.1"].map((words) => new Error(words));
-  expect(detailOf(new AggregateError(both))).toBe("ECONNREFUSED ::1; ECONNREFUSED 127.0.0.1");
-  expect(detailOf(new BadAnswer("too-large", "words"))).toBe("words");
+  expect(describeFailure(new AggregateError(both))).toBe("ECONNREFUSED ::1; ECONNREFUSED 127.0.0.1");
+  expect(describeFailure(new BadAnswer("too-large", "words"))).toBe("words");
   for (const odd of [null, undefined, 7, "text", {}, { code: 23 }]) {
-    expect(causeOf(odd)).toBe("other");
-    expect(detailOf(odd)).not.toBe("");
+    expect(classifyFailure(odd)).toBe("other");
+    expect(describeFailure(odd)).not.toBe("");
   }
 });
 

@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import { tellOutcomes, type PollOutcome } from "../../../../agent/member/coordinator/failures.ts";
+import { createOutcomeLogger, type PollOutcome } from "../../../../agent/member/coordinator/failures.ts";
 import { EMPTY_REPLY } from "../reply.ts";
 
 const REPLY: PollOutcome = { kind: "reply", reply: EMPTY_REPLY };
@@ -12,7 +12,7 @@ function heard(outcomes: PollOutcome[]): string[] {
   const note = (level: string) => (data: object | string, message?: string) => {
     lines.push([level, typeof data === "string" ? data : JSON.stringify(data), message].filter(Boolean).join(" "));
   };
-  const tell = tellOutcomes({ info: note("info"), warn: note("warn"), error: note("error") });
+  const tell = createOutcomeLogger({ info: note("info"), warn: note("warn"), error: note("error") });
   for (const outcome of outcomes) tell(outcome);
   return lines;
 }

@@ -4,15 +4,15 @@ import { once } from "node:events";
 import { createServer } from "node:https";
 import type { AddressInfo, LookupFunction } from "node:net";
 import { expect, onTestFinished, test } from "vitest";
-import { fingerprintOf } from "#shared/net/certificates.ts";
+import { getFingerprint } from "#shared/net/certificates.ts";
 import { dial } from "#shared/net/dial.ts";
-import { fetchBy, wayTo } from "#shared/net/way.ts";
+import { fetchFrom, createHttpTarget } from "#shared/net/way.ts";
 import { fetchCa } from "../../../../agent/member/coordinator/fetch-ca.ts";
 import { AUTHORITY, ELSEWHERE, GOOD, STRANGER } from "../certificates.ts";
 import { egressProxy } from "./egress-proxy.ts";
 
 const PROXY = "http://proxy.test:3128";
-const FINGERPRINT = fingerprintOf(new X509Certificate(AUTHORITY));
+const FINGERPRINT = getFingerprint(new X509Certificate(AUTHORITY));
 
 test.each([
   ["https://rex.test", { HTTPS_PROXY: PROXY }, "first"],
@@ -25,7 +25,7 @@ test.each([
   ["https://localhost", { HTTPS_PROXY: PROXY }, null],
   ["https://[::1]", { HTTPS_PROXY: PROXY }, null],
 ])("%s with %j: %s", (url, environment, order) => {
-  expect(wayTo(url, {}, environment).proxy ?? null).toEqual(order && { url: new URL(PROXY), order });
+  expect(createHttpTarget(url, {}, environment).proxy ?? null).toEqual(order && { url: new URL(PROXY), order });
 });
 
 test.each([
@@ -40,16 +40,16 @@ test.each([
   ["[fd00::1]", "fd00::/8", true],
   ["[fd00::1]", "[fd00::1]:443", true],
 ])("%s with NO_PROXY=%s is exempt: %s", (host, NO_PROXY, isExempt) => {
-  expect(wayTo(`https://${host}`, {}, { HTTPS_PROXY: PROXY, NO_PROXY }).proxy === undefined).toBe(isExempt);
+  expect(createHttpTarget(`https://${host}`, {}, { HTTPS_PROXY: PROXY, NO_PROXY }).proxy === undefined).toBe(isExempt);
 });
 
 test("the key `proxy` overrides the environment", () => {
   const environment = { HTTPS_PROXY: "http://other.test", NO_PROXY: "*" };
-  expect(wayTo("https://rex.test", { proxy: PROXY }, environment).proxy).toEqual({
+  expect(createHttpTarget("https://rex.test", { proxy: PROXY }, environment).proxy).toEqual({
     url: new URL(PROXY),
     order: "only",
   });
-  expect(wayTo("https://rex.test", { proxy: "none" }, { HTTPS_PROXY: PROXY }).proxy).toBeUndefined();
+  expect(createHttpTarget("https://rex.test", { proxy: "none" }, { HTTPS_PROXY: PROXY }).proxy).toBeUndefined();
 });
 
 /** Serves TLS with the test CA's certificate in its chain. `paths` lists the requests. */
@@ -90,7 +90,11 @@ test("the environment's proxy and a direct connection stand in for each other, a
 test("a request keeps the prefix, checks the name through a proxy, and follows no redirect", async () => {
   const [{ url, port, paths }, proxy] = await Promise.all([coordinator(GOOD), egressProxy()]);
   const ask = (at: string, path: string) =>
-    fetchBy(wayTo(at, { ca: AUTHORITY, proxy: proxy.url }), path, { headers: {}, redirect: "error", signal: signal() });
+    fetchFrom(createHttpTarget(at, { ca: AUTHORITY, proxy: proxy.url }), path, {
+      headers: {},
+      redirect: "error",
+      signal: signal(),
+    });
   expect(await (await ask(`${url}/interrex`, "/v1/x?y=1")).text()).toBe("hello");
   await expect(ask(url, "moved")).rejects.toThrow("redirect");
   await expect(ask(`https://rex.test:${port}`, "x")).rejects.toMatchObject({ code: "ERR_TLS_CERT_ALTNAME_INVALID" });

@@ -1,7 +1,7 @@
 import { expect, test } from "vitest";
-import { ownLog, serverLog, showLog } from "../../../../agent/tools/diag/logs.ts";
+import { parseOwnLog, parseServerLog, redactLog } from "../../../../agent/tools/diag/logs.ts";
 import { Phrases } from "../../../../agent/tools/diag/phrases.ts";
-import { Sieve } from "../../../../agent/tools/diag/sieve.ts";
+import { Redactor } from "../../../../agent/tools/diag/sieve.ts";
 
 const PROGRAM = [
   "Duplicate entry § for key §",
@@ -15,10 +15,10 @@ const PROGRAM = [
   "tool-failed",
 ];
 
-function sieveFor(text: string): Sieve {
+function sieveFor(text: string): Redactor {
   const phrases = new Phrases(text);
   for (const phrase of PROGRAM) phrases.learn(phrase);
-  return new Sieve(phrases, ["db1", "/var/lib/mysql"]);
+  return new Redactor(phrases, ["db1", "/var/lib/mysql"]);
 }
 
 test.each([
@@ -41,13 +41,13 @@ test("a document keeps its numbers and codes, and no key, however it looks", () 
   expect(sieveFor(JSON.stringify(document)).document(document)).toEqual({ ...document, key: "?", other: "?" });
 });
 
-function shown(read: typeof ownLog, ...texts: string[]): ReturnType<typeof showLog> {
-  return showLog(read(texts.map((text) => ({ time: "", text }))), sieveFor(texts.join(" ")));
+function shown(read: typeof parseOwnLog, ...texts: string[]): ReturnType<typeof redactLog> {
+  return redactLog(read(texts.map((text) => ({ time: "", text }))), sieveFor(texts.join(" ")));
 }
 
 test("the facts of an agent's sentence are sieved one by one", () => {
   const line = `2026-01-02T03:04:05.000Z WARNING: the task db1 has failed (code=tool-failed, epoch=3, detail="Duplicate entry 'Ann'")`;
-  expect(shown(ownLog, line).lines).toEqual([
+  expect(shown(parseOwnLog, line).lines).toEqual([
     `2026-01-02T03:04:05.000Z WARNING the task db1 has failed {"code":"tool-failed","epoch":3,"detail":"Duplicate entry '?'"}`,
   ]);
 });
@@ -55,7 +55,7 @@ test("the facts of an agent's sentence are sieved one by one", () => {
 test("PostgreSQL's report of a crash loses its statement, and the prefix its user", () => {
   const prefix = "2026-01-02 03:04:05.000 UTC [77]";
   const log = shown(
-    (lines) => serverLog("postgres", lines),
+    (lines) => parseServerLog("postgres", lines),
     `${prefix} ann@sales LOG:  server process (PID 78) was terminated`,
     `${prefix} DETAIL:  Failed process was running: redo starts at 730519`,
     "\tLOG:  redo starts at 730519",

@@ -3,14 +3,14 @@ import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
-import { assertAnswers } from "../../../../agent/tools/diag/server.ts";
+import { assertResponsive } from "../../../../agent/tools/diag/server.ts";
 
 test("a data directory whose files do not answer is given up, and one that is missing is not", async () => {
   const directory = mkdtempSync(join(tmpdir(), "interrex-diag-"));
   onTestFinished(() => rmSync(directory, { recursive: true }));
   writeFileSync(join(directory, "postgresql.conf"), "");
-  await expect(assertAnswers(directory)).resolves.toBe(true);
-  await expect(assertAnswers(join(directory, "missing"))).resolves.toBe(true);
+  await expect(assertResponsive(directory)).resolves.toBe(true);
+  await expect(assertResponsive(join(directory, "missing"))).resolves.toBe(true);
   execFileSync("mkfifo", [join(directory, "postgresql.auto.conf")]);
-  await expect(assertAnswers(directory, 200)).rejects.toThrow("does not answer");
+  await expect(assertResponsive(directory, 200)).rejects.toThrow("does not answer");
 });

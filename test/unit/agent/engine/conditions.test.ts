@@ -1,8 +1,14 @@
 /** The comparison of a table of conditions with a server, here a record of values. Real servers are in `test/servers/`. */
 import { setImmediate as settle } from "node:timers/promises";
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
-import { NOTHING_SAID } from "#shared/domain/messages.ts";
-import { checksOf, type Condition, Conditions, type Orders, UNFOUNDED } from "../../../../agent/engine/conditions.ts";
+import { UNKNOWN_HEALTH } from "#shared/domain/messages.ts";
+import {
+  evaluateConditions,
+  type Condition,
+  ConditionMonitor,
+  type DesiredState,
+  BEFORE_BOOTSTRAP,
+} from "../../../../agent/engine/conditions.ts";
 import type { Observation } from "../../../../agent/engine/engine.ts";
 
 interface Values {
@@ -14,26 +20,32 @@ const OWN: Condition<Values, () => Promise<void>> = {
   code: "own",
   guarantees: ["G6"],
   must: "own is on",
-  judge: ({ own }) => (own === "on" ? null : { found: `own is ${own}`, remedy: "set own" }),
+  evaluate: ({ own }) => (own === "on" ? null : { found: `own is ${own}`, remedy: "set own" }),
   restore: (restore) => restore(),
 };
 const THEIRS: Condition<Values, unknown> = {
   code: "theirs",
   guarantees: ["G2"],
   must: "theirs is on",
-  judge: ({ theirs }) =>
+  evaluate: ({ theirs }) =>
     theirs === "on" ? null : { found: `theirs is ${theirs}`, remedy: "set theirs", isLatent: theirs === "later" },
 };
-const PRIMARY: Orders = { ...UNFOUNDED, role: "primary" };
-const RUNNING = { report: { state: "running" }, health: NOTHING_SAID } as Observation;
+const PRIMARY: DesiredState = { ...BEFORE_BOOTSTRAP, role: "primary" };
+const RUNNING = { report: { state: "running" }, health: UNKNOWN_HEALTH } as Observation;
 
 function watched() {
   const values = { own: "on", theirs: "on" };
-  const agent = { orders: PRIMARY as Orders | null, duringProbe: () => {} };
+  const agent = { orders: PRIMARY as DesiredState | null, duringProbe: () => {} };
   const restore = vi.fn<() => Promise<void>>(async () => void (values.own = "on"));
   const survey = vi.fn<() => Promise<Values>>(async () => ({ ...values }));
   const table = { everyProbe: [OWN], periodic: [THEIRS] };
-  const conditions = new Conditions({ table, means: restore, look: () => values, survey, isAtRest: () => true });
+  const conditions = new ConditionMonitor({
+    table,
+    actions: restore,
+    probeFacts: () => values,
+    survey,
+    isIdle: () => true,
+  });
   const probe = async () => {
     agent.duringProbe();
     return RUNNING;
@@ -53,7 +65,7 @@ afterEach(() => void vi.useRealTimers());
 // Spec: WATCH-1
 test("what is the agent's own is a trouble until it is seen restored, and then a repair with its gap", async () => {
   const { values, after } = watched();
-  expect(await after(1_000)).toEqual(NOTHING_SAID);
+  expect(await after(1_000)).toEqual(UNKNOWN_HEALTH);
   values.own = "off";
   expect((await after(500)).troubles).toEqual([
     { code: "own", detail: "own is off", remedy: "set own", breaks: ["G6"] },
@@ -83,7 +95,7 @@ test("a survey is made every few seconds, and what it finds stands until the nex
   values.theirs = "on";
   expect((await after(4_000)).troubles).toMatchObject([{ code: "theirs", breaks: ["G2"] }]);
   await after(1_000);
-  expect(await after(100)).toEqual(NOTHING_SAID);
+  expect(await after(100)).toEqual(UNKNOWN_HEALTH);
   expect(survey).toHaveBeenCalledTimes(2);
 });
 
@@ -91,7 +103,7 @@ test("a survey is made every few seconds, and what it finds stands until the nex
 test("nothing is restored before the bootstrap, in MAINTENANCE, or beside a task", async () => {
   const { values, agent, restore, after } = watched();
   values.own = "off";
-  for (const orders of [UNFOUNDED, null]) {
+  for (const orders of [BEFORE_BOOTSTRAP, null]) {
     agent.orders = orders;
     expect((await after(1_000)).troubles).toEqual([]);
   }
@@ -105,9 +117,9 @@ test("nothing is restored before the bootstrap, in MAINTENANCE, or beside a task
 });
 
 test("--check fails for what breaks G2 only where commits wait", () => {
-  const levels = (orders: Orders) =>
-    checksOf([OWN, THEIRS], { own: "off", theirs: "off" }, orders).map(({ level }) => level);
-  expect(levels(UNFOUNDED)).toEqual(["ok", "warning"]);
+  const levels = (orders: DesiredState) =>
+    evaluateConditions([OWN, THEIRS], { own: "off", theirs: "off" }, orders).map(({ level }) => level);
+  expect(levels(BEFORE_BOOTSTRAP)).toEqual(["ok", "warning"]);
   expect(levels({ ...PRIMARY, sync: { version: 1, k: 1, members: ["db2"] } })).toEqual(["fail", "fail"]);
 });
 
@@ -116,7 +128,7 @@ test("what would hurt only in another role is a warning of --check, and no probl
   values.theirs = "later";
   await after(1_000);
   expect(survey).toHaveBeenCalledOnce();
-  expect(await after(100)).toEqual(NOTHING_SAID);
+  expect(await after(100)).toEqual(UNKNOWN_HEALTH);
   const orders = { ...PRIMARY, sync: { version: 1, k: 1, members: ["db2"] } };
-  expect(checksOf([THEIRS], values, orders)).toMatchObject([{ level: "warning", remedy: "set theirs" }]);
+  expect(evaluateConditions([THEIRS], values, orders)).toMatchObject([{ level: "warning", remedy: "set theirs" }]);
 });

@@ -22,7 +22,7 @@ function verdict(judge: () => void): string {
 
 const changeTo = (content: Partial<ConfigContent>) => ({
   content: { ...NO_CONFIG, ...content },
-  held: NO_CONFIG,
+  previous: NO_CONFIG,
   names: Object.keys(content.settings ?? {}),
 });
 

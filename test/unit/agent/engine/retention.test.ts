@@ -13,7 +13,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { pino } from "pino";
 import { afterEach, beforeEach, expect, test } from "vitest";
-import { partsOfOld } from "../../../../agent/engine/postgres/rebuild/parts.ts";
+import { listRemovableParts } from "../../../../agent/engine/postgres/rebuild/parts.ts";
 import { Retention } from "../../../../agent/engine/retention.ts";
 
 let home: string;
@@ -33,7 +33,7 @@ const started = () =>
     dataDirectory: at("data"),
     keepDirectory: at("kept"),
     count: 2,
-    partsOf: (each) => partsOfOld(each, at("data")),
+    listExternalParts: (each) => listRemovableParts(each, at("data")),
     log: pino({ enabled: false }),
   });
 
@@ -43,9 +43,9 @@ async function rebuild(
   { held = [] as string[], acknowledged = [] as string[], incarnation = `${n}`, path = old(n) } = {},
 ): Promise<Retention> {
   const retention = started();
-  await retention.during({ incarnation, held, acknowledged }, async ({ enter, makeRoom }) => {
-    await makeRoom(at("data"));
-    await enter(path);
+  await retention.wrapRebuild({ incarnation, held, acknowledged }, async ({ register, ensureSpace }) => {
+    await ensureSpace(at("data"));
+    await register(path);
     mkdirSync(path);
     return { ok: true };
   });

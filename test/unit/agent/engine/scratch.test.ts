@@ -16,7 +16,11 @@ test.runIf(process.getuid?.() === 0)(
       vi.unstubAllEnvs();
       rmSync(parent, { recursive: true });
     });
-    const place = { dataDirectory: parent, runAs: null, commandOf: (file: string, args: string[]) => ({ file, args }) };
+    const place = {
+      dataDirectory: parent,
+      runAs: null,
+      buildCommand: (file: string, args: string[]) => ({ file, args }),
+    };
     const trial = () => Scratch.with(place, new AbortController().signal, async ({ directory }) => directory);
     const left = await trial();
     const foreign = `${left}-foreign`;

@@ -3,7 +3,7 @@ import { mkdtempSync, rmSync, statfsSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterEach, beforeEach, describe, expect, test, vi } from "vitest";
-import { UNSEEN } from "#shared/core/member/state.ts";
+import { UNOBSERVED_SERVER } from "#shared/core/member/state.ts";
 import { SpaceWatch } from "../../../../agent/engine/space.ts";
 import { fillDisk, makeRoom, run } from "../../../support/servers/disks.ts";
 
@@ -26,29 +26,29 @@ describe.runIf(process.getuid?.() === 0)("a disk", () => {
     const watch = new SpaceWatch(disk);
     const healthAfter = (ms: number) => {
       vi.advanceTimersByTime(ms);
-      return watch.after(UNSEEN, { essential: [disk], others: [disk] }).health;
+      return watch.annotate(UNOBSERVED_SERVER, { essential: [disk], others: [disk] }).health;
     };
-    expect(healthAfter(0)).toEqual(UNSEEN.health);
+    expect(healthAfter(0)).toEqual(UNOBSERVED_SERVER.health);
     fillDisk(disk);
     expect(healthAfter(0).troubles).toEqual([{ code: "disk-full", detail: `${disk}: 0 of 40 MiB are free` }]);
     expect(healthAfter(5_000)).toMatchObject({ noSpaceMs: 5_000, wasDiskFull: true });
     makeRoom(disk);
-    expect(healthAfter(60_000)).toEqual({ ...UNSEEN.health, wasDiskFull: true });
-    expect(healthAfter(10_000)).toEqual(UNSEEN.health);
+    expect(healthAfter(60_000)).toEqual({ ...UNOBSERVED_SERVER.health, wasDiskFull: true });
+    expect(healthAfter(10_000)).toEqual(UNOBSERVED_SERVER.health);
   });
 
   test("counts against the server only as far as the server needs it", () => {
     fillDisk(disk);
     const troubles = [{ code: "disk-full", detail: expect.stringContaining(disk) }];
-    const ofState = new SpaceWatch(disk).after(UNSEEN, { essential: [], others: [] });
-    expect(ofState.health).toEqual({ ...UNSEEN.health, troubles });
-    const ofWal = new SpaceWatch(undefined).after(UNSEEN, { essential: [], others: [disk] });
-    expect(ofWal.health).toEqual({ ...UNSEEN.health, troubles, wasDiskFull: true });
+    const ofState = new SpaceWatch(disk).annotate(UNOBSERVED_SERVER, { essential: [], others: [] });
+    expect(ofState.health).toEqual({ ...UNOBSERVED_SERVER.health, troubles });
+    const ofWal = new SpaceWatch(undefined).annotate(UNOBSERVED_SERVER, { essential: [], others: [disk] });
+    expect(ofWal.health).toEqual({ ...UNOBSERVED_SERVER.health, troubles, wasDiskFull: true });
   });
 
   test("without a free inode is full", () => {
     for (let left = statfsSync(disk).ffree; left > 0; left -= 1) writeFileSync(join(disk, String(left)), "");
-    const { health } = new SpaceWatch(undefined).after(UNSEEN, { essential: [disk], others: [] });
+    const { health } = new SpaceWatch(undefined).annotate(UNOBSERVED_SERVER, { essential: [disk], others: [] });
     expect(health.troubles).toEqual([{ code: "disk-full", detail: `${disk}: no inode is free` }]);
   });
 });

@@ -65,7 +65,7 @@ test.each([
   await vi.advanceTimersByTimeAsync(3_000);
   ends[0]!();
   await vi.advanceTimersByTimeAsync(10_250);
-  const { health } = watch.after({ health: {} } as Observation);
+  const { health } = watch.annotate({ health: {} } as Observation);
   expect(health.isUpstreamRefused ?? false).toBe(isReported && attempts.at(-1) === refuses);
   expect(health.upstreamWaitMs).toBe(isReported ? 10_000 : undefined);
   watch.close();

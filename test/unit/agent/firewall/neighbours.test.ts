@@ -6,7 +6,7 @@ import { createServer, type AddressInfo, type Server } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
-import { hasNeighbour } from "../../../../agent/member/firewall/find.ts";
+import { isPortShared } from "../../../../agent/member/firewall/find.ts";
 
 async function listening(port: number, host: string): Promise<Server> {
   const server = createServer().listen(port, host);
@@ -21,7 +21,7 @@ test("the server itself is no neighbour, and a program at another address is one
   onTestFinished(() => rmSync(directory, { recursive: true, force: true }));
   const own = await listening(0, "127.0.0.1");
   const { port } = own.address() as AddressInfo;
-  expect(hasNeighbour(port, directory)).toBe(true);
+  expect(isPortShared(port, directory)).toBe(true);
 
   // A process that must be taken for the server, and holds the same socket.
   const program = join(directory, "postgres");
@@ -30,8 +30,8 @@ test("the server itself is no neighbour, and a program at another address is one
   const server = spawn(program, ["60"], { cwd: directory, stdio: ["ignore", "ignore", "ignore", fd] });
   onTestFinished(() => void server.kill("SIGKILL"));
   await once(server, "spawn");
-  expect(hasNeighbour(port, directory)).toBe(false);
+  expect(isPortShared(port, directory)).toBe(false);
 
   await listening(port, "127.0.0.2");
-  expect(hasNeighbour(port, directory)).toBe(true);
+  expect(isPortShared(port, directory)).toBe(true);
 });

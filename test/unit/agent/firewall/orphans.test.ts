@@ -1,6 +1,6 @@
 /** What the kernel's tables say of a dead server's sockets. */
 import { expect, test } from "vitest";
-import { countIn } from "../../../../agent/member/firewall/listeners.ts";
+import { countOrphansInTable } from "../../../../agent/member/firewall/listeners.ts";
 
 const PORT = 5_432;
 const HEAD = "  sl  local_address rem_address   st tx_queue rx_queue tr tm->when retrnsmt   uid  timeout inode";
@@ -12,7 +12,10 @@ function line({ local = "0100007F:1538", state = "04", queue = "00000011", inode
 // Spec: KERNEL-2
 test("are the sockets of the port that no process holds and that have bytes to send", () => {
   expect(
-    countIn([HEAD, line(), line({ local: "00000000000000000000000001000000:1538", state: "09" })].join("\n"), PORT),
+    countOrphansInTable(
+      [HEAD, line(), line({ local: "00000000000000000000000001000000:1538", state: "09" })].join("\n"),
+      PORT,
+    ),
   ).toBe(2);
 });
 
@@ -23,5 +26,5 @@ test.each([
   ["one of another port", { local: "0100007F:1539" }],
   ["the client's end", { local: "0100007F:C350" }],
 ])("%s is none", (_, socket) => {
-  expect(countIn([HEAD, line(socket)].join("\n"), PORT)).toBe(0);
+  expect(countOrphansInTable([HEAD, line(socket)].join("\n"), PORT)).toBe(0);
 });

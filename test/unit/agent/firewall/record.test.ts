@@ -23,8 +23,8 @@ socket_directory = "run"
 port = 5432
 log_file = "server.log"
 `;
-const UNKNOWN = { asked: null, stands: null };
-const NONE = { asked: { kind: "none" }, stands: { kind: "none" } };
+const UNKNOWN = { requested: null, installed: null };
+const NONE = { requested: { kind: "none" }, installed: { kind: "none" } };
 
 // The module reads the path when it is loaded. This program stands for nft, and ends with the status of a file.
 vi.stubEnv("PATH", `${directory}:${process.env["PATH"]}`);
@@ -70,9 +70,9 @@ async function found(lease: HeldLease | null = null): Promise<FirewallState> {
 describe("an agent whose kernel takes no rules", () => {
   test("knows of none where none were made, though somebody has tried", async () => {
     nftWorks(false);
-    expect(await found()).toMatchObject({ isAble: false, ...NONE });
+    expect(await found()).toMatchObject({ isEnabled: false, ...NONE });
     expect(await firewall().set({ kind: "lease", lease: leaseOf() })).toMatchObject({ ok: false, code: "nft-refused" });
-    expect(await found()).toMatchObject({ isAble: false, ...NONE });
+    expect(await found()).toMatchObject({ isEnabled: false, ...NONE });
   });
 
   test("knows that an earlier agent's may stand, until they were removed", async () => {
@@ -80,7 +80,7 @@ describe("an agent whose kernel takes no rules", () => {
     const earlier = firewall();
     expect(await earlier.set({ kind: "lease", lease: leaseOf() })).toMatchObject({ ok: true });
     nftWorks(false);
-    expect(await found()).toMatchObject({ isAble: false, ...UNKNOWN });
+    expect(await found()).toMatchObject({ isEnabled: false, ...UNKNOWN });
     expect(await earlier.set({ kind: "none" })).toMatchObject({ ok: false });
     expect(await found()).toMatchObject(UNKNOWN);
     nftWorks(true);

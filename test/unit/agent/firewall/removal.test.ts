@@ -20,17 +20,17 @@ const PROGRAM = `
   import { connect } from "node:net";
   import { readClocks } from "${AGENT}os/clocks.ts";
   import { LeaseFirewall } from "${AGENT}member/firewall/lease-firewall.ts";
-  import { orphansOf } from "${AGENT}member/firewall/listeners.ts";
+  import { countOrphans } from "${AGENT}member/firewall/listeners.ts";
   const server = spawn(process.execPath, ["-e", ${JSON.stringify(TALKATIVE)}], { stdio: ["ignore", "pipe", "inherit"] });
   const port = Number(String(await once(server.stdout, "data")));
   const client = connect(port, "127.0.0.1").pause().on("error", () => {});
   await once(server.stdout, "data");
   server.kill("SIGKILL");
   await once(server, "exit");
-  const before = orphansOf(port);
+  const before = countOrphans(port);
   setTimeout(() => client.destroy(), 1_000);
   const { ok } = await new LeaseFirewall({ table: "interrex_test", port }, readClocks).set({ kind: "none" });
-  console.log(JSON.stringify({ before, ok, after: orphansOf(port) }));
+  console.log(JSON.stringify({ before, ok, after: countOrphans(port) }));
   process.exit();
 `;
 

@@ -78,11 +78,11 @@ function guardianPid(): number | null {
 }
 
 async function meet({ fenceMs = FENCE_MS } = {}): Promise<GuardianLink> {
-  const onLook = () => (looks += 1);
+  const onLeaseExpired = () => (looks += 1);
   const log = pino({ level: "silent" });
-  const link = new GuardianLink({ stateDirectory, dataDirectory, fenceMs, onLook, log });
+  const link = new GuardianLink({ stateDirectory, dataDirectory, fenceMs, onLeaseExpired, log });
   links.push(link);
-  expect(await link.met(DEADLINE_MS)).toBe(true);
+  expect(await link.waitUntilConnected(DEADLINE_MS)).toBe(true);
   return link;
 }
 
@@ -133,10 +133,10 @@ test("an agent that is gone: the server ends with the lease that was told last, 
   const link = await meet();
   const first = renewable();
   new StateFile(stateDirectory).write(first, true);
-  link.tell({ durable: first, phase: OPEN });
+  link.report({ durable: first, phase: OPEN });
   await pause(TTL_MS / 2);
   const renewed = renewable();
-  link.tell({ durable: renewed, phase: OPEN });
+  link.report({ durable: renewed, phase: OPEN });
   await pause(20);
   link.stop();
   expect(await deathAfter(renewed)).toSatisfy(between(-10, LATENESS_MS));
@@ -145,7 +145,7 @@ test("an agent that is gone: the server ends with the lease that was told last, 
 test("an agent that had no time to tell what it kept: the file counts", async () => {
   const link = await meet();
   const first = renewable();
-  link.tell({ durable: first, phase: OPEN });
+  link.report({ durable: first, phase: OPEN });
   await pause(TTL_MS / 2);
   const renewed = renewable();
   new StateFile(stateDirectory).write(renewed, true);
@@ -157,15 +157,15 @@ test("an agent that had no time to tell what it kept: the file counts", async ()
 test("a longer lease counts although it began before the one that it replaces", async () => {
   const link = await meet();
   const long = renewable();
-  link.tell({ durable: opened(), phase: OPEN });
-  link.tell({ durable: long, phase: OPEN });
+  link.report({ durable: opened(), phase: OPEN });
+  link.report({ durable: long, phase: OPEN });
   expect(await deathAfter(long)).toSatisfy(between(-10, LATENESS_MS));
 });
 
 test("a silent agent is woken at the lease's end, and given no more time than that takes", async () => {
   const link = await meet();
   const durable = opened();
-  link.tell({ durable, phase: OPEN });
+  link.report({ durable, phase: OPEN });
   expect(await deathAfter(durable)).toSatisfy(between(SILENCE_MS - 10, SILENCE_MS + LATENESS_MS));
   expect(looks).toBe(1);
 });
@@ -173,7 +173,7 @@ test("a silent agent is woken at the lease's end, and given no more time than th
 test("an agent that is fencing has a part of its fence bound", async () => {
   const link = await meet();
   const durable = opened();
-  link.tell({ durable, phase: FENCING });
+  link.report({ durable, phase: FENCING });
   expect(await deathAfter(durable)).toSatisfy(between(FENCE_MS * 0.6 - 10, FENCE_MS * 0.6 + LATENESS_MS));
 });
 
@@ -181,7 +181,7 @@ test("an agent that is fencing has a part of its fence bound", async () => {
 test("an agent that ended while it was fencing is waited for no longer", async () => {
   const link = await meet({ fenceMs: LONG_FENCE_MS });
   const durable = opened();
-  link.tell({ durable, phase: FENCING });
+  link.report({ durable, phase: FENCING });
   await pause(20);
   link.stop();
   expect(await deathAfter(durable)).toSatisfy(between(-10, LATENESS_MS));
@@ -189,10 +189,10 @@ test("an agent that ended while it was fencing is waited for no longer", async (
 
 test("what is released, and what has no end, is left alone", async () => {
   const link = await meet();
-  link.tell({ durable: opened(), phase: FENCING });
-  link.tell({ durable: opened({ released: 1 }), phase: { kind: "closed", running: null, queued: null } });
+  link.report({ durable: opened(), phase: FENCING });
+  link.report({ durable: opened({ released: 1 }), phase: { kind: "closed", running: null, queued: null } });
   await pause(TTL_MS * 2);
-  link.tell({ durable: opened({ policy: "maintenance", policyVersion: 1 }), phase: OPEN });
+  link.report({ durable: opened({ policy: "maintenance", policyVersion: 1 }), phase: OPEN });
   await pause(20);
   link.stop();
   await pause(TTL_MS * 2);
@@ -207,10 +207,10 @@ test("the next agent meets the same guardian; one that is killed is replaced, an
   const next = await meet();
   expect(guardianPid()).toBe(first);
   const durable = opened({ lease: { ...opened().lease!, ttlMs: 3_000 } });
-  next.tell({ durable, phase: OPEN });
+  next.report({ durable, phase: OPEN });
   kill(first!);
   const lostMs = performance.now();
-  while (guardianPid() === first || !(await next.met(DEADLINE_MS))) {
+  while (guardianPid() === first || !(await next.waitUntilConnected(DEADLINE_MS))) {
     expect(performance.now() - lostMs).toBeLessThan(DEADLINE_MS);
     await pause(10);
   }
@@ -224,28 +224,28 @@ test("a guardian that hangs is named, and met once it continues", async () => {
   process.kill(pid, "SIGSTOP");
   const named = Promise.withResolvers<string>();
   const log = pino({ level: "error" }, { write: named.resolve });
-  const link = new GuardianLink({ stateDirectory, dataDirectory, fenceMs: FENCE_MS, onLook: () => {}, log });
+  const link = new GuardianLink({ stateDirectory, dataDirectory, fenceMs: FENCE_MS, onLeaseExpired: () => {}, log });
   links.push(link);
   try {
     expect(await named.promise).toContain(`process ${pid} does not answer: kill it`);
   } finally {
     process.kill(pid, "SIGCONT");
   }
-  expect(await link.met(DEADLINE_MS)).toBe(true);
+  expect(await link.waitUntilConnected(DEADLINE_MS)).toBe(true);
   expect(guardianPid()).toBe(pid);
 });
 
 test("an agent that has lost its state does not end a reign; one that begins to count again is guarded like any other", async () => {
   const link = await meet();
   const durable = opened({ attempted: 7, lease: { ...opened().lease!, epoch: 7 } });
-  link.tell({ durable, phase: { ...OPEN, epoch: 7 } });
+  link.report({ durable, phase: { ...OPEN, epoch: 7 } });
   const observing: MemberPhase = { kind: "observing" };
-  link.tell({ durable: opened({ attempted: 0, lease: null }), phase: observing });
+  link.report({ durable: opened({ attempted: 0, lease: null }), phase: observing });
   expect(await deathAfter(durable)).toSatisfy(between(SILENCE_MS - 10, SILENCE_MS + LATENESS_MS));
   await untilDone();
   await startServer();
   const next = opened();
-  link.tell({ durable: next, phase: OPEN });
+  link.report({ durable: next, phase: OPEN });
   expect(await deathAfter(next)).toSatisfy(between(SILENCE_MS - 10, SILENCE_MS + LATENESS_MS));
 });
 
@@ -253,11 +253,11 @@ test("an agent that has lost its state does not end a reign; one that begins to 
 test("an epoch that no lease covers is ended at once, also right after another", async () => {
   const link = await meet();
   const first = opened();
-  link.tell({ durable: first, phase: OPEN });
+  link.report({ durable: first, phase: OPEN });
   await deathAfter(first);
   await untilDone();
   await startServer();
-  link.tell({ durable: opened({ epochSeen: 2, attempted: 2, lease: null }), phase: { ...OPEN, epoch: 2 } });
+  link.report({ durable: opened({ epochSeen: 2, attempted: 2, lease: null }), phase: { ...OPEN, epoch: 2 } });
   await once(server, "exit", { signal: AbortSignal.timeout(DEADLINE_MS) });
   expect(server.signalCode).toBe("SIGKILL");
 });
@@ -325,8 +325,8 @@ test("a look that fails is followed by another", async () => {
     log: (event) => events.push(event),
     onEnd: () => {},
   });
-  guardian.look();
-  guardian.look();
+  guardian.check();
+  guardian.check();
   expect(events).toEqual(["stumbled"]);
   broken.lease = null;
   await once(server, "exit", { signal: AbortSignal.timeout(DEADLINE_MS) });

@@ -6,7 +6,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterEach, beforeEach, expect, test } from "vitest";
 import { isAlive } from "../../../../agent/os/processes.ts";
-import { livingPostmaster } from "../../../../agent/engine/postgres/host/postmaster.ts";
+import { findRunningPostmaster } from "../../../../agent/engine/postgres/host/postmaster.ts";
 import { killAll } from "../../../../agent/guardian/kill.ts";
 
 let directory: string;
@@ -39,7 +39,7 @@ function start(): number {
 
 function isMaster(pid: number): void {
   writeFileSync(join(dataDirectory, "postmaster.pid"), `${pid}\n${dataDirectory}\n`);
-  expect(livingPostmaster(dataDirectory)?.pid).toBe(pid);
+  expect(findRunningPostmaster(dataDirectory)?.pid).toBe(pid);
 }
 
 const living = (pids: number[]): number[] => pids.filter((pid) => isAlive(pid));

@@ -1,7 +1,13 @@
 /** What the guardian concludes from what it knows. */
 import { describe, expect, test } from "vitest";
 import type { Clocks } from "#shared/domain/clocks.ts";
-import { judge, newest, SILENCE_MS, type Attendance, type LeaseView } from "../../../../agent/guardian/lease-view.ts";
+import {
+  decideGuardianAction,
+  mergeLeaseViews,
+  SILENCE_MS,
+  type AgentStatus,
+  type LeaseView,
+} from "../../../../agent/guardian/lease-view.ts";
 import { fc } from "../../../tools/fuzz/property.ts";
 
 const BOOT = "boot";
@@ -19,8 +25,8 @@ function after(ms: number, clock?: keyof Clocks): Clocks {
   return { monoMs: BASE.monoMs + ms, bootMs: BASE.bootMs + ms, wallMs: BASE.wallMs + ms };
 }
 
-function verdict(known: LeaseView, attendance: Attendance, clocks: Clocks) {
-  return judge(known, { attendance, fenceMs: FENCE_MS }, { bootId: BOOT, clocks });
+function verdict(known: LeaseView, agentStatus: AgentStatus, clocks: Clocks) {
+  return decideGuardianAction(known, { agentStatus, fenceMs: FENCE_MS }, { bootId: BOOT, clocks });
 }
 
 describe("the lease's end", () => {
@@ -69,18 +75,18 @@ describe("what is known from two sources", () => {
   const later = { epoch: 3, ttlMs: TTL_MS, base: after(10), bootId: BOOT, hasLeaseDoor: false };
 
   test("the later lease counts, whichever way round; one of another boot never", () => {
-    expect(newest(held(), held({ lease: later }), BOOT).lease).toEqual(later);
-    expect(newest(held({ lease: later }), held(), BOOT).lease).toEqual(later);
+    expect(mergeLeaseViews(held(), held({ lease: later }), BOOT).lease).toEqual(later);
+    expect(mergeLeaseViews(held({ lease: later }), held(), BOOT).lease).toEqual(later);
     const foreign = { ...later, bootId: "another", epoch: 9 };
-    expect(newest(held(), held({ lease: foreign }), BOOT).lease).toEqual(held().lease);
-    expect(newest(held({ lease: foreign }), held(), BOOT).lease).toEqual(held().lease);
-    expect(newest(held(), held({ lease: null }), BOOT).lease).toEqual(held().lease);
+    expect(mergeLeaseViews(held(), held({ lease: foreign }), BOOT).lease).toEqual(held().lease);
+    expect(mergeLeaseViews(held({ lease: foreign }), held(), BOOT).lease).toEqual(held().lease);
+    expect(mergeLeaseViews(held(), held({ lease: null }), BOOT).lease).toEqual(held().lease);
   });
 
   test("news of a lease counts if that ends later, and also if it only began later", () => {
     const long = { ...later, base: BASE, ttlMs: 30_000 };
-    expect(newest(held({ lease: later }), held({ lease: long }), BOOT).lease).toEqual(long);
-    expect(newest(held({ lease: long }), held({ lease: later }), BOOT).lease).toEqual(later);
+    expect(mergeLeaseViews(held({ lease: later }), held({ lease: long }), BOOT).lease).toEqual(long);
+    expect(mergeLeaseViews(held({ lease: long }), held({ lease: later }), BOOT).lease).toEqual(later);
   });
 
   test("the newer policy counts, and numbers only grow", () => {
@@ -89,7 +95,7 @@ describe("what is known from two sources", () => {
     fc.assert(
       fc.property(arbitrary, arbitrary, (a, b) => {
         const [one, other] = [held({ ...a, policy: "manual" }), held({ ...b, policy: "maintenance" })];
-        const joined = newest(one, other, BOOT);
+        const joined = mergeLeaseViews(one, other, BOOT);
         expect(joined.attempted).toBe(Math.max(a.attempted, b.attempted));
         expect(joined.released).toBe(Math.max(a.released, b.released));
         expect(joined.policy).toBe(b.policyVersion > a.policyVersion ? "maintenance" : "manual");

@@ -1,6 +1,10 @@
 /** What agent and guardian say to each other: whole, or not at all. */
 import { describe, expect, test } from "vitest";
-import { LineReader, lineOf, type Line } from "../../../../agent/guardian/lines.ts";
+import {
+  GuardianMessageReader,
+  encodeGuardianMessage,
+  type GuardianMessage,
+} from "../../../../agent/guardian/lines.ts";
 
 const LEASE = {
   epoch: 3,
@@ -10,20 +14,20 @@ const LEASE = {
   hasLeaseDoor: true,
 };
 const HELD = { attempted: 3, released: 2, policy: "maintenance", policyVersion: 4, lease: LEASE } as const;
-const TOLD: Line = { kind: "told", dataDirectory: "/data", fenceMs: 1_500, held: HELD, isFencing: true };
+const TOLD: GuardianMessage = { kind: "told", dataDirectory: "/data", fenceMs: 1_500, held: HELD, isFencing: true };
 
 test("a line comes as it was said, in however many pieces", () => {
-  const lines: Line[] = [
+  const lines: GuardianMessage[] = [
     { kind: "hello", version: 1, pid: 7 },
     TOLD,
     { ...TOLD, held: { ...HELD, lease: null }, isFencing: false },
     { kind: "look" },
     { kind: "yield" },
   ];
-  const text = lines.map(lineOf).join("");
-  const reader = new LineReader();
+  const text = lines.map(encodeGuardianMessage).join("");
+  const reader = new GuardianMessageReader();
   expect(text.split("").flatMap((letter) => reader.push(letter))).toEqual(lines);
-  expect(new LineReader().push(text)).toEqual(lines);
+  expect(new GuardianMessageReader().push(text)).toEqual(lines);
 });
 
 describe("a line is not understood", () => {
@@ -48,11 +52,11 @@ describe("a line is not understood", () => {
 
   // Spec: GUARD-2
   test.each(broken)("with %s", (_, line) => {
-    expect(() => new LineReader().push(`${JSON.stringify(line)}\n`)).toThrow(/^not an? |^no such line/);
+    expect(() => new GuardianMessageReader().push(`${JSON.stringify(line)}\n`)).toThrow(/^not an? |^no such line/);
   });
 
   test("that never ends", () => {
-    const reader = new LineReader();
+    const reader = new GuardianMessageReader();
     expect(() => {
       for (let length = 0; length <= 65_536; length += 1_024) reader.push("x".repeat(1_024));
     }).toThrow("a line is too long");

@@ -4,7 +4,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterEach, beforeEach, expect, test } from "vitest";
 import { freshDurable, type MemberDurable } from "#shared/core/member/state.ts";
-import { readMetadata } from "../../../../agent/guardian/guardian.ts";
+import { readStoredLeaseView } from "../../../../agent/guardian/guardian.ts";
 import { StateFile } from "../../../../agent/member/state/state-file.ts";
 
 const LEASE = {
@@ -44,7 +44,7 @@ function keep(patch: Partial<MemberDurable> = {}): void {
 
 test("what the agent has kept is known", () => {
   keep();
-  expect(readMetadata(directory)).toEqual(HELD);
+  expect(readStoredLeaseView(directory)).toEqual(HELD);
 });
 
 test.each([
@@ -54,13 +54,13 @@ test.each([
 ])("a lease file that is %s holds no lease, and what is released is known all the same", (_, text) => {
   keep({ released: 3 });
   writeFileSync(join(directory, "lease.json"), text);
-  expect(readMetadata(directory)).toEqual({ ...HELD, released: 3, lease: null });
+  expect(readStoredLeaseView(directory)).toEqual({ ...HELD, released: 3, lease: null });
 });
 
 test("without a lease file no lease is held", () => {
   keep();
   rmSync(join(directory, "lease.json"));
-  expect(readMetadata(directory)).toEqual({ ...HELD, lease: null });
+  expect(readStoredLeaseView(directory)).toEqual({ ...HELD, lease: null });
 });
 
 test.each([
@@ -72,5 +72,5 @@ test.each([
   keep();
   if (text === null) rmSync(join(directory, "state.json"));
   else writeFileSync(join(directory, "state.json"), text);
-  expect(readMetadata(directory)).toBeNull();
+  expect(readStoredLeaseView(directory)).toBeNull();
 });

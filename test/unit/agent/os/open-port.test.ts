@@ -33,7 +33,7 @@ async function listen(): Promise<number> {
 function opening(options: Partial<PortOptions>): Promise<void> {
   return openPort({
     open: listen,
-    complaintOf: (error) => `port ${error.port}: ${error.code}`,
+    describeError: (error) => `port ${error.port}: ${error.code}`,
     mayWait: true,
     ending: ending.signal,
     log: pino({ level: "silent" }),

@@ -52,10 +52,10 @@ async function start(script: string): Promise<number | undefined> {
 
 /** What the agent makes of that process. In its own namespace `alias` is a bind mount of the data directory. */
 function judge(pid: number | undefined, name = "our data"): string {
-  const program = `const { isServerOf } = await import("${PROCESSES}");
+  const program = `const { isServerPid } = await import("${PROCESSES}");
     process.setgid(${UID});
     process.setuid(${UID});
-    try { process.stdout.write(String(isServerOf(${pid}, process.argv[1]))); }
+    try { process.stdout.write(String(isServerPid(${pid}, process.argv[1]))); }
     catch (error) { process.stdout.write(error.message); }`;
   const node = [process.execPath, "--no-warnings", "--input-type=module", "-e", program, join(directory, name)];
   const script = `${name === "alias" ? 'mount --bind "our data" alias;' : ""} exec "$@"`;

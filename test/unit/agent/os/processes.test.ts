@@ -16,8 +16,12 @@ import { join } from "node:path";
 import { afterEach, beforeEach, expect, test } from "vitest";
 import { fenceServer } from "../../../../agent/engine/postgres/server/fence.ts";
 import { Probe } from "../../../../agent/engine/postgres/probe/probe.ts";
-import { CannotSeeProcesses, isAlive, isServerOf, serverProcesses } from "../../../../agent/os/processes.ts";
-import { livingPostmaster, postmasterSeen, readLockFile } from "../../../../agent/engine/postgres/host/postmaster.ts";
+import { CannotSeeProcesses, isAlive, isServerPid, serverProcesses } from "../../../../agent/os/processes.ts";
+import {
+  findRunningPostmaster,
+  tryFindPostmaster,
+  readLockFile,
+} from "../../../../agent/engine/postgres/host/postmaster.ts";
 import { killAll } from "../../../../agent/guardian/kill.ts";
 import { notYet, until } from "../../../support/harness/until.ts";
 
@@ -72,10 +76,10 @@ function probe(): Probe {
 test("a lock file that is not there names nobody; one that cannot be read is an error", () => {
   expect(readLockFile(dataDirectory)).toBeNull();
   lock();
-  expect(livingPostmaster(dataDirectory)?.pid).toBe(pid);
+  expect(findRunningPostmaster(dataDirectory)?.pid).toBe(pid);
   spoilLock();
-  expect(() => livingPostmaster(dataDirectory)).toThrow(/EISDIR/);
-  expect(postmasterSeen(dataDirectory)).toBeNull();
+  expect(() => findRunningPostmaster(dataDirectory)).toThrow(/EISDIR/);
+  expect(tryFindPostmaster(dataDirectory)).toBeNull();
 });
 
 // Spec: PROOF-2
@@ -137,7 +141,7 @@ test.each([
       child.kill("SIGKILL");
       while (isAlive(id)) {
         if (existsSync(`/proc/${id}/exe`)) continue;
-        const verdict = isServerOf(id, dataDirectory);
+        const verdict = isServerPid(id, dataDirectory);
         if (existsSync(`/proc/${id}/cwd`)) seen.add(verdict);
       }
       await once(child, "exit");

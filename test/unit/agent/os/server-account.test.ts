@@ -4,8 +4,8 @@ import { mkdirSync, mkdtempSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterEach, beforeEach, expect, test } from "vitest";
-import { accountNamed } from "../../../../agent/os/account.ts";
-import { commandOf } from "../../../../agent/engine/postgres/host/programs.ts";
+import { lookUpAccount } from "../../../../agent/os/account.ts";
+import { buildServerCommand } from "../../../../agent/engine/postgres/host/programs.ts";
 import { serverProcesses } from "../../../../agent/os/processes.ts";
 import { withOomScore } from "../../../../agent/os/priority.ts";
 
@@ -19,21 +19,21 @@ beforeEach(() => {
 afterEach(() => rmSync(directory, { recursive: true, force: true }));
 
 test("an account is known by its name, with its home", () => {
-  expect(accountNamed("root")).toMatchObject({ uid: 0, gid: 0, name: "root", home: "/root" });
-  expect(() => accountNamed("nobody-of-that-name")).toThrow("getent");
+  expect(lookUpAccount("root")).toMatchObject({ uid: 0, gid: 0, name: "root", home: "/root" });
+  expect(() => lookUpAccount("nobody-of-that-name")).toThrow("getent");
 });
 
 test("another account has its own home, and nothing of the agent's that is not named", () => {
   process.env["INTERREX_TEST_TOKEN"] = "secret";
   try {
     const account = { uid: 7, gid: 8, name: "server", home: "/srv/home" };
-    const { file, args, env } = commandOf({ dataDirectory: directory, runAs: account }, "/bin/true", ["-x"]);
+    const { file, args, env } = buildServerCommand({ dataDirectory: directory, runAs: account }, "/bin/true", ["-x"]);
     expect(file).toMatch(/setpriv$/);
     expect(args.slice(0, 4)).toEqual(["--reuid=7", "--regid=8", "--init-groups", "--"]);
     expect(args.slice(-2)).toEqual(["/bin/true", "-x"]);
     expect(env).toMatchObject({ HOME: "/srv/home", USER: "server", LOGNAME: "server" });
     expect(env).not.toHaveProperty("INTERREX_TEST_TOKEN");
-    const own = commandOf({ dataDirectory: directory, runAs: null }, "/bin/true", ["-x"]);
+    const own = buildServerCommand({ dataDirectory: directory, runAs: null }, "/bin/true", ["-x"]);
     expect(own).toMatchObject({ file: "/bin/true", args: ["-x"], env: { HOME: process.env["HOME"] } });
     expect(own.env).not.toHaveProperty("INTERREX_TEST_TOKEN");
   } finally {
@@ -44,7 +44,7 @@ test("another account has its own home, and nothing of the agent's that is not n
 test("a process that takes on the account counts as the server that it is about to be, and no other does", async () => {
   mkdirSync(join(directory, "data"));
   const start = (program: string) => {
-    const { args } = commandOf({ dataDirectory: directory, runAs: { uid: 7, gid: 8 } }, program, []);
+    const { args } = buildServerCommand({ dataDirectory: directory, runAs: { uid: 7, gid: 8 } }, program, []);
     // The shell that would become the program waits instead.
     const words = args.slice(args.indexOf("-c") + 1).map((word) => word.replace(/exec .*/, "read line; :"));
     return spawn("/bin/sh", ["-c", ...words], { cwd: join(directory, "data"), stdio: ["pipe", "ignore", "ignore"] });

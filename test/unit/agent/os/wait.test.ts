@@ -2,7 +2,7 @@
 import { expect, test } from "vitest";
 import { waitFor } from "../../../../agent/engine/refusal.ts";
 import { Deadline } from "../../../../agent/os/deadline.ts";
-import { meanwhile, repeat, retry, until } from "../../../../agent/os/wait.ts";
+import { pollWhilePending, repeat, retry, until } from "../../../../agent/os/wait.ts";
 
 const HOUR_MS = 3_600_000;
 
@@ -36,7 +36,7 @@ test("only a passing error is tried again, and the last one is thrown", async ()
 
 test("work beside a promise ends with it, and the error of either is thrown", async () => {
   const fail = () => Promise.reject(new Error("beside"));
-  expect(await meanwhile(Promise.resolve(1), HOUR_MS, fail)).toBe(1);
-  await expect(meanwhile(Promise.reject(new Error("own")), HOUR_MS, fail)).rejects.toThrow("own");
-  await expect(meanwhile(new Promise(() => {}), 1, fail)).rejects.toThrow("beside");
+  expect(await pollWhilePending(Promise.resolve(1), HOUR_MS, fail)).toBe(1);
+  await expect(pollWhilePending(Promise.reject(new Error("own")), HOUR_MS, fail)).rejects.toThrow("own");
+  await expect(pollWhilePending(new Promise(() => {}), 1, fail)).rejects.toThrow("beside");
 });

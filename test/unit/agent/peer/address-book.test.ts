@@ -7,11 +7,11 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
 import type { Reply } from "#shared/domain/messages.ts";
-import { AddressBook, withNewest, type Acquaintance } from "../../../../agent/member/peer/address-book.ts";
+import { AddressBook, withNewest, type AddressBookData } from "../../../../agent/member/peer/address-book.ts";
 import { PeerChannel, type PeerChannelOptions } from "../../../../agent/member/peer/channel.ts";
 import { KEY, REQUEST, ROUTE } from "./asking.ts";
 
-const KNOWN: Acquaintance = {
+const KNOWN: AddressBookData = {
   key: KEY,
   port: 7_432,
   peers: [{ host: "db2", endpoint: { host: "db2.example", port: 7_432 } }],
@@ -38,24 +38,24 @@ describe("an address book", () => {
   test("holds nothing at first, and then what was kept", () => {
     const { book, complaints } = bookIn(directory);
     expect(book.read()).toBeNull();
-    book.keep(KNOWN);
+    book.write(KNOWN);
     expect(bookIn(directory).book.read()).toEqual(KNOWN);
     expect(complaints).toEqual([]);
   });
 
   test("is readable by its owner only: it holds the key", () => {
-    bookIn(directory).book.keep(KNOWN);
+    bookIn(directory).book.write(KNOWN);
     expect(statSync(path()).mode & 0o077).toBe(0);
   });
 
   test("is written when something has changed, and otherwise not", () => {
-    bookIn(directory).book.keep(KNOWN);
+    bookIn(directory).book.write(KNOWN);
     const { book } = bookIn(directory);
     book.read();
     writeFileSync(path(), "somebody else's");
-    book.keep({ ...KNOWN });
+    book.write({ ...KNOWN });
     expect(readFileSync(path(), "utf8")).toBe("somebody else's");
-    book.keep({ ...KNOWN, writers: "db2" });
+    book.write({ ...KNOWN, writers: "db2" });
     expect(bookIn(directory).book.read()).toEqual({ ...KNOWN, writers: "db2" });
   });
 
@@ -71,14 +71,14 @@ describe("an address book", () => {
     const { book, complaints } = bookIn(directory);
     expect(book.read()).toBeNull();
     expect(complaints).toEqual([expect.stringContaining(`${path()} cannot be read (damaged or of another format)`)]);
-    book.keep(KNOWN);
+    book.write(KNOWN);
     expect(bookIn(directory).book.read()).toEqual(KNOWN);
   });
 
   test("that cannot be written is told once, and breaks nothing", () => {
     const { book, complaints } = bookIn(join(directory, "gone"));
-    book.keep(KNOWN);
-    book.keep(KNOWN);
+    book.write(KNOWN);
+    book.write(KNOWN);
     expect(complaints).toEqual([expect.stringContaining("cannot be written (ENOENT)")]);
   });
 

@@ -7,7 +7,12 @@ import { createServer as createRawServer, type Server, type Socket } from "node:
 import { afterEach, describe, expect, test } from "vitest";
 import { PeerChannel } from "../../../../agent/member/peer/channel.ts";
 import { HELLO } from "../../../../agent/member/peer/requests.ts";
-import { ANSWER_HEADER, readClaim, signAnswer, SIGNATURE_HEADER } from "../../../../agent/member/peer/signature.ts";
+import {
+  RESPONSE_SIGNATURE_HEADER,
+  readClaim,
+  signResponse,
+  SIGNATURE_HEADER,
+} from "../../../../agent/member/peer/signature.ts";
 import { KEY, listenOn, REQUEST, ROUTE } from "./asking.ts";
 
 const opened: { close: () => unknown }[] = [];
@@ -49,7 +54,7 @@ interface Signing {
 
 function answerOf(request: IncomingMessage, { key = KEY, status = 200, body = "", asked }: Signing): string {
   const claim = readClaim(request.headers[SIGNATURE_HEADER]);
-  return signAnswer(key, asked ?? claim?.mac ?? "", { status, body });
+  return signResponse(key, asked ?? claim?.mac ?? "", { status, body });
 }
 
 /** Says one thing, under a signature for another or for the same. */
@@ -58,8 +63,8 @@ function saying(status: number, body: string, signing: Signing | null): RequestL
     request.resume();
     // Like an agent of an earlier version, which is spoken to in plain HTTP.
     if (request.url === HELLO.path)
-      return void response.writeHead(404, { [ANSWER_HEADER]: answerOf(request, { status: 404 }) }).end();
-    const header = signing && { [ANSWER_HEADER]: answerOf(request, { status, body, ...signing }) };
+      return void response.writeHead(404, { [RESPONSE_SIGNATURE_HEADER]: answerOf(request, { status: 404 }) }).end();
+    const header = signing && { [RESPONSE_SIGNATURE_HEADER]: answerOf(request, { status, body, ...signing }) };
     response.writeHead(status, header ?? {}).end(body);
   };
 }

@@ -3,13 +3,13 @@ import { createServer, request, type RequestListener, type Server } from "node:h
 import { once } from "node:events";
 import type { AddressInfo } from "node:net";
 import { afterEach, describe, expect, test } from "vitest";
-import { routerPollOf } from "#shared/core/member/poll.ts";
-import { freshDurable, freshLive, UNSEEN } from "#shared/core/member/state.ts";
-import type { PromiseRequest, ReaderQuestion, Route } from "#shared/domain/messages.ts";
+import { buildRouterPoll } from "#shared/core/member/poll.ts";
+import { freshDurable, freshLive, UNOBSERVED_SERVER } from "#shared/core/member/state.ts";
+import type { PromiseRequest, ReaderRequest, Route } from "#shared/domain/messages.ts";
 import { CoordinatorClient } from "../../../../agent/member/coordinator/client.ts";
 import { PeerChannel, type PeerChannelOptions } from "../../../../agent/member/peer/channel.ts";
 import { sign, SIGNATURE_HEADER } from "../../../../agent/member/peer/signature.ts";
-import { destinationOf } from "../../../../agent/member/peer/tunnel.ts";
+import { resolveTunnelDestination } from "../../../../agent/member/peer/tunnel.ts";
 import { EMPTY_REPLY, onPoll, signedWith } from "../reply.ts";
 import { KEY, REQUEST, ROUTE } from "./asking.ts";
 
@@ -144,9 +144,9 @@ describe("a replica", () => {
 
   // Spec: READ-2
   test("says itself whether it may be read from, under the reign that it is asked about", async () => {
-    const asked: ReaderQuestion[] = [];
+    const asked: ReaderRequest[] = [];
     const one = await open("db1");
-    const readable = (question: ReaderQuestion) => (asked.push(question), question.epoch === 3 ? TARGET : null);
+    const readable = (question: ReaderRequest) => (asked.push(question), question.epoch === 3 ? TARGET : null);
     const two = await open("db2", { handlers: { readable } });
     acquaint(one.channel, two.channel);
     expect(await one.channel.askReader("db2", QUESTION)).toEqual(TARGET);
@@ -163,8 +163,14 @@ describe("a replica", () => {
   });
 });
 
-const TOLD = { bootId: "b", fenceMs: 1_500, endpoint: { host: "127.0.0.1", port: 1 }, view: UNSEEN, nextPollMs: 1_000 };
-const POLL = routerPollOf(
+const TOLD = {
+  bootId: "b",
+  fenceMs: 1_500,
+  endpoint: { host: "127.0.0.1", port: 1 },
+  view: UNOBSERVED_SERVER,
+  nextPollMs: 1_000,
+};
+const POLL = buildRouterPoll(
   { durable: freshDurable({ dataservice: "alpha", host: "db1" }, "i"), live: freshLive(TOLD) },
   { seq: 1, clocks: { monoMs: 1, bootMs: 1, wallMs: 1 }, connector: null, peer: null },
 );
@@ -240,5 +246,5 @@ test.each([
   ["http://interrex.example:8787/base", { host: "interrex.example", port: 8787 }],
   ["http://[::1]", { host: "::1", port: 80 }],
 ])("the coordinator at %s is carried to", (url, destination) => {
-  expect(destinationOf(url)).toEqual(destination);
+  expect(resolveTunnelDestination(url)).toEqual(destination);
 });

@@ -8,7 +8,12 @@ import { once } from "node:events";
 import { afterEach, expect, test, vi } from "vitest";
 import type { Endpoint } from "#shared/domain/messages.ts";
 import { PeerChannel, type PeerChannelOptions } from "../../../../agent/member/peer/channel.ts";
-import { ANSWER_HEADER, readClaim, signAnswer, SIGNATURE_HEADER } from "../../../../agent/member/peer/signature.ts";
+import {
+  RESPONSE_SIGNATURE_HEADER,
+  readClaim,
+  signResponse,
+  SIGNATURE_HEADER,
+} from "../../../../agent/member/peer/signature.ts";
 import type { TailRequest } from "../../../../agent/member/peer/tail.ts";
 import { KEY, listenOn, REQUEST } from "./asking.ts";
 
@@ -68,8 +73,8 @@ function olderAgent(): HttpServer {
     request.resume();
     const answer =
       request.url === "/tail" ? { status: 200, body: PIECE.toString("base64") } : { status: 404, body: "" };
-    const signature = signAnswer(KEY, readClaim(request.headers[SIGNATURE_HEADER])?.mac ?? "", answer);
-    response.writeHead(answer.status, { [ANSWER_HEADER]: signature }).end(answer.body);
+    const signature = signResponse(KEY, readClaim(request.headers[SIGNATURE_HEADER])?.mac ?? "", answer);
+    response.writeHead(answer.status, { [RESPONSE_SIGNATURE_HEADER]: signature }).end(answer.body);
   });
 }
 

@@ -3,7 +3,7 @@ import { setTimeout as pause } from "node:timers/promises";
 import { afterEach, describe, expect, test } from "vitest";
 import { begin } from "#shared/core/member/step.ts";
 import type { AgentShell } from "#shared/core/shell/shell.ts";
-import { freshDurable, freshLive, UNSEEN } from "#shared/core/member/state.ts";
+import { freshDurable, freshLive, UNOBSERVED_SERVER } from "#shared/core/member/state.ts";
 import type { Poll, Reply, Route } from "#shared/domain/messages.ts";
 import { PROTOCOL_VERSION } from "#shared/domain/version.ts";
 import { readBootId, readClocks } from "../../../../agent/os/clocks.ts";
@@ -38,7 +38,7 @@ function run(answer: (poll: Poll) => PollOutcome, words: Partial<PeerPort> = {})
   let nudges = 0;
   let tell = () => {};
   const durable = freshDurable({ dataservice: "alpha", host: "app1" }, "incarnation");
-  const told = { bootId: readBootId(), fenceMs: 1_500, endpoint: ENDPOINT, view: UNSEEN, nextPollMs: 1_000 };
+  const told = { bootId: readBootId(), fenceMs: 1_500, endpoint: ENDPOINT, view: UNOBSERVED_SERVER, nextPollMs: 1_000 };
   const loop = startShell(
     {
       engine: null,

@@ -2,12 +2,12 @@
 import { once } from "node:events";
 import { createServer, connect, type Server, type Socket } from "node:net";
 import { afterEach, beforeEach, describe, expect, test, vi } from "vitest";
-import { Carrier } from "../../../../agent/member/peer/tunnel.ts";
+import { PollRelay } from "../../../../agent/member/peer/tunnel.ts";
 import { listenOn } from "./asking.ts";
 
 const MOST = 16;
 
-let peer: Carrier;
+let peer: PollRelay;
 let coordinator: { port: number; close: () => void };
 /** Connections as the coordinator sees them. */
 let arrived: Socket[];
@@ -19,7 +19,7 @@ beforeEach(async () => {
   arrived = [];
   const server: Server = createServer((socket) => void arrived.push(socket));
   coordinator = await listenOn(server);
-  peer = new Carrier(() => ({ host: "127.0.0.1", port: coordinator.port }));
+  peer = new PollRelay(() => ({ host: "127.0.0.1", port: coordinator.port }));
   doorServer = createServer({ allowHalfOpen: true }, (socket) => peer.carry(socket, Buffer.alloc(0)));
   door = await listenOn(doorServer);
 });

@@ -5,7 +5,7 @@
 import { afterEach, describe, expect, test } from "vitest";
 import { begin } from "#shared/core/member/step.ts";
 import type { AgentShell } from "#shared/core/shell/shell.ts";
-import { freshDurable, freshLive, UNSEEN } from "#shared/core/member/state.ts";
+import { freshDurable, freshLive, UNOBSERVED_SERVER } from "#shared/core/member/state.ts";
 import { readBootId, readClocks } from "../../../../agent/os/clocks.ts";
 import { breakDown } from "../../../../agent/member/break-down.ts";
 import type { EngineOutcome } from "../../../../agent/engine/engine.ts";
@@ -21,7 +21,13 @@ test("a step that breaks a rule changes nothing, is told once, and is the last",
   const broken: unknown[] = [];
   const tell = (what: string) => () => void told.push(what);
   const durable = freshDurable({ dataservice: "alpha", host: "app1" }, "incarnation");
-  const live = { bootId: readBootId(), fenceMs: 1_500, endpoint: ENDPOINT, view: UNSEEN, nextPollMs: 60_000 };
+  const live = {
+    bootId: readBootId(),
+    fenceMs: 1_500,
+    endpoint: ENDPOINT,
+    view: UNOBSERVED_SERVER,
+    nextPollMs: 60_000,
+  };
   const { state } = begin(durable, freshLive(live), readClocks());
   // It has set out to open in an epoch that it has never heard of: no step comes to that, and no file that says so is read.
   const impossible = { ...state, durable: { ...state.durable, attempted: 5 } };
@@ -46,7 +52,7 @@ test("a step that breaks a rule changes nothing, is told once, and is the last",
   const before = loop.state;
   told.length = 0;
   for (let turn = 0; turn < 3; turn += 1) {
-    loop.lookAtTheTime();
+    loop.checkDeadlines();
     loop.pollSoon();
   }
   expect(broken.map(String)).toEqual(["Error: invariant broken: nobody attempts an epoch it has not seen"]);

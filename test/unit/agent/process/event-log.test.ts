@@ -1,6 +1,6 @@
 import { spawnSync } from "node:child_process";
 import { expect, test } from "vitest";
-import { logEvent, withFewRenewals } from "../../../../agent/process/log.ts";
+import { logEvent, throttleRenewals } from "../../../../agent/process/log.ts";
 import type { MemberLogEvent } from "#shared/core/member/state.ts";
 
 function lineOf(reason: MemberLogEvent, format: "json" | "text" = "json"): { level: string; text: string } | undefined {
@@ -35,10 +35,10 @@ function logged(format: string, journal: string): string[] {
   const program = `
     import { fstatSync } from "node:fs";
     import { pino } from "pino";
-    import { formatOptions, LogStream, stderrOut } from "./agent/process/log.ts";
+    import { buildLoggerOptions, LogStream, createStderrStream } from "./agent/process/log.ts";
     const own = fstatSync(2).dev + ":" + fstatSync(2).ino;
     process.env.JOURNAL_STREAM = ${journal};
-    const log = pino(formatOptions("${format}", "db1"), new LogStream(stderrOut(), () => {}));
+    const log = pino(buildLoggerOptions("${format}", "db1"), new LogStream(createStderrStream(), () => {}));
     log.info({ peer: { host: "db2", port: 7 }, connector: null }, "agent started");
     log.warn({ why: "no route\\n<0>to host" }, "two\\nlines");`;
   const cwd = new URL("../../../../", import.meta.url);
@@ -66,7 +66,7 @@ test("JSON is the same in the journal as anywhere", () => {
 test("promises that are renewed every second are logged once a minute, and at once when they change", () => {
   let second = 0;
   const seconds: number[] = [];
-  const tell = withFewRenewals(
+  const tell = throttleRenewals(
     () => seconds.push(second),
     () => second * 1_000,
   );

@@ -17,8 +17,8 @@ const FLUSH_MS = 200;
 function logging(lines: number, stderr: "pipe" | number) {
   const program = `
     import { pino } from ${MODULES[0]};
-    import { LogStream, stderrOut } from ${MODULES[1]};
-    const stream = new LogStream(stderrOut(), (lines) => log.warn({ lines }, "dropped"));
+    import { LogStream, createStderrStream } from ${MODULES[1]};
+    const stream = new LogStream(createStderrStream(), (lines) => log.warn({ lines }, "dropped"));
     const log = pino({}, stream);
     for (let line = 1; line <= ${lines}; line += 1) log.info({ line, text: "x".repeat(10_000) }, "line");
     log.fatal("last words");

@@ -4,8 +4,8 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterAll, expect, test } from "vitest";
 import { zConnector } from "../../../../agent/config/keys.ts";
-import type { Table } from "../../../../agent/tools/setup/config-text.ts";
-import { clientTlsNotes, withKeeping } from "../../../../agent/tools/setup/connector-tls.ts";
+import type { ConfigTable } from "../../../../agent/tools/setup/config-text.ts";
+import { clientTlsNotes, applySessionFlags } from "../../../../agent/tools/setup/connector-tls.ts";
 import { parseSetup } from "../../../../cli/commands/agent-setup.ts";
 import { EXPIRED, GOOD } from "../certificates.ts";
 
@@ -23,9 +23,10 @@ const PASSING = { keep_sessions: true, password_file: "/passwords" };
 const OWN = { ...ENDING, tls_cert_file: FILES.tlsCert, tls_key_file: FILES.tlsKey };
 
 type Typed = Record<string, string | true>;
-const after = (before: Table, options: Typed) => withKeeping(before, parseSetup({ operands: ["setup"], options }));
+const after = (before: ConfigTable, options: Typed) =>
+  applySessionFlags(before, parseSetup({ operands: ["setup"], options }));
 
-test.each<[Table, Typed, Table]>([
+test.each<[ConfigTable, Typed, ConfigTable]>([
   [{}, { keepSessions: true }, ENDING],
   [{}, { keepSessions: "/passwords" }, PASSING],
   [PASSING, { keepSessions: true }, { ...PASSING, ...ENDING }],
@@ -41,7 +42,7 @@ test.each<[Table, Typed, Table]>([
   expect(zConnector.safeParse({ port: 6432, ...wanted }).error).toBeUndefined();
 });
 
-test.each<[Table, Typed, string]>([
+test.each<[ConfigTable, Typed, string]>([
   [{}, { clientTls: "terminate" }, "give --keep-sessions, too"],
   [{}, { clientTls: "on" }, "--client-tls is 'on'"],
   [ENDING, { clientTls: "passthrough" }, "give --keep-sessions FILE"],
@@ -56,7 +57,7 @@ test.each<[Table, Typed, string]>([
 });
 
 test("the plan speaks of clients when they are to see another's certificate, and only then", () => {
-  const notes = (before: Table, next: Table) =>
+  const notes = (before: ConfigTable, next: ConfigTable) =>
     clientTlsNotes({ top: {}, tables: { connector: before } }, { top: {}, tables: { connector: next } }).join(" ");
   expect(notes(ENDING, OWN)).toContain(`the CA of ${FILES.tlsCert}`);
   expect(notes(OWN, ENDING)).toContain("rex router ca");

@@ -2,7 +2,7 @@
 import { existsSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { afterEach, beforeEach, expect, onTestFinished, test, vi } from "vitest";
-import { chooseServed, type CoordinatorSetup } from "../../../../selfhost/setup/choice.ts";
+import { mergeServiceOptions, type CoordinatorSetup } from "../../../../selfhost/setup/choice.ts";
 import { COORDINATOR_STATE, COORDINATOR_UNIT, RENEWAL_PATH } from "../../../../selfhost/setup/unit.ts";
 import { setupCoordinatorMain } from "../../../../selfhost/main.ts";
 import { resolveSettings } from "../../../../cli/settings.ts";
@@ -26,7 +26,7 @@ const unit = () => readFileSync(join(host.units, COORDINATOR_UNIT), "utf8");
 const consoleFile = () => join(host.configuration, "rex.toml");
 
 test("with --tls the address is the host's only one, and a person chooses among several", () => {
-  const choose = (typed: CoordinatorSetup["typed"], own: string[]) => chooseServed({ typed, usual }, null, own);
+  const choose = (typed: CoordinatorSetup["typed"], own: string[]) => mergeServiceOptions({ typed, usual }, null, own);
   expect(choose({}, ["10.0.0.10"])).toEqual(usual);
   expect(choose({ tls: {} }, ["10.0.0.10"])).toMatchObject({ ...OUTER, tls: { servesHttp: false } });
   expect(() => choose({ tls: {} }, ["10.0.0.10", "10.0.1.10"])).toThrow("10.0.0.10, 10.0.1.10: give --host");

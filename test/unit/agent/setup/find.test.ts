@@ -1,13 +1,13 @@
 /** What setup finds on a host, by its packages' files alone. */
 import { afterEach, describe, expect, test } from "vitest";
-import { findAddresses, ownAddresses, parseLinks } from "../../../../agent/tools/setup/address.ts";
-import { chooseServer, findServers, softwareOf } from "../../../../agent/tools/setup/software.ts";
+import { findAddresses, ownAddresses, parseSocketTable } from "../../../../agent/tools/setup/address.ts";
+import { chooseServer, findServers, getSoftware } from "../../../../agent/tools/setup/software.ts";
 import { parseClusters } from "../../../../agent/tools/setup/postgres/find.ts";
 import { replicationTasks } from "../../../../agent/tools/setup/postgres/requirements.ts";
 import type { FoundServer, ServerFacts } from "../../../../agent/tools/setup/server.ts";
 import { fileHost, layOutRedHat, type FileHost } from "./fixtures.ts";
 import { SetupError } from "../../../../agent/os/file-changes.ts";
-import { networkOf } from "../../../../agent/os/networks.ts";
+import { findNetwork } from "../../../../agent/os/networks.ts";
 
 let host: FileHost | null = null;
 afterEach(() => {
@@ -30,7 +30,7 @@ describe("a server of Red Hat's packages that is down", () => {
       binDirectory: "/usr/pgsql-15/bin",
       starter: { kind: "unit", unit: "postgresql-15.service" },
     });
-    const facts = await softwareOf(server!).facts(host, server!);
+    const facts = await getSoftware(server!).facts(host, server!);
     expect(facts).toMatchObject({
       port: 5433,
       configFile: null,
@@ -90,14 +90,14 @@ describe("the address of a host", () => {
 
   test("is where its replicas reach it", () => {
     const primary = { port: 5432, role: "primary", replicas: [{ role: "r", address: "10.0.0.12", port: 40_000 }] };
-    expect(findAddresses(primary as unknown as ServerFacts, parseLinks(LINKS), OWN)).toEqual([
+    expect(findAddresses(primary as unknown as ServerFacts, parseSocketTable(LINKS), OWN)).toEqual([
       { address: "10.0.0.11", from: "where its replicas reach it" },
     ]);
   });
 
   test("is where its primary sees it", () => {
     const replica = { port: 5433, role: "replica", upstream: { host: "10.0.0.12", port: 40_000 }, replicas: [] };
-    const [found] = findAddresses(replica as unknown as ServerFacts, parseLinks(LINKS), OWN);
+    const [found] = findAddresses(replica as unknown as ServerFacts, parseSocketTable(LINKS), OWN);
     expect(found?.from).toBe("where its primary sees it");
   });
 
@@ -107,13 +107,13 @@ describe("the address of a host", () => {
 
   test("is none of containers, and has a network that a rule can name", () => {
     expect(ownAddresses(INTERFACES)).toEqual(["10.0.0.11", "10.0.0.12"]);
-    expect(networkOf("10.0.0.11", INTERFACES)).toBe("10.0.0.0/22");
-    expect(networkOf("2001:db8:1:2ff::11", INTERFACES)).toBe("2001:db8:1:200::/55");
-    expect(networkOf("fd00::1", INTERFACES)).toBe("fd00::/64");
+    expect(findNetwork("10.0.0.11", INTERFACES)).toBe("10.0.0.0/22");
+    expect(findNetwork("2001:db8:1:2ff::11", INTERFACES)).toBe("2001:db8:1:200::/55");
+    expect(findNetwork("fd00::1", INTERFACES)).toBe("fd00::/64");
   });
 
   test.each(["db1.example.com", "10.9.9.9", "10.0.0.12"])("shows no network of other hosts: %s", (address) => {
-    expect(networkOf(address, INTERFACES)).toBeNull();
+    expect(findNetwork(address, INTERFACES)).toBeNull();
   });
 
   test("without a network has a rule for each other host", () => {
@@ -122,7 +122,7 @@ describe("the address of a host", () => {
       replicationUser: { name: "streamer", from: "" },
       listenAddresses: "*",
       rules: { file: "/etc/pg_hba.conf", roles: [], askPassword: false },
-      trouble: null,
+      queryError: null,
     };
     const found = { server: { dataDirectory: "/data" }, facts } as unknown as FoundServer;
     const [task, ...more] = replicationTasks(found, { host: "db1.example.com" }, []);

@@ -2,7 +2,7 @@
 import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { dirname, join } from "node:path";
-import type { Ended, Host } from "../../../../agent/tools/setup/host.ts";
+import type { ProgramResult, Host } from "../../../../agent/tools/setup/host.ts";
 
 export interface FileHost extends Host {
   /** What was run, a line each. */
@@ -18,7 +18,7 @@ export function fileHost(answers: Record<string, string> = {}, more: Partial<Hos
   const root = mkdtempSync(join(tmpdir(), "interrex-host-"));
   const ran: string[] = [];
   const said: string[] = [];
-  const run = async (program: string, args: readonly string[]): Promise<Ended> => {
+  const run = async (program: string, args: readonly string[]): Promise<ProgramResult> => {
     const line = [program, ...args].join(" ");
     ran.push(line);
     const known = Object.entries(answers).find(([beginning]) => line.startsWith(beginning));
@@ -40,11 +40,11 @@ export function fileHost(answers: Record<string, string> = {}, more: Partial<Hos
     rex: "/bin/sh",
     isRoot: true,
     hasSystemd: false,
-    patienceMs: 0,
+    startTimeoutMs: 0,
     run,
     check: async () => [],
     write: (text) => void said.push(text),
-    complain: (text) => void said.push(text),
+    writeError: (text) => void said.push(text),
     ran,
     said,
     put,

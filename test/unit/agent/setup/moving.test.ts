@@ -2,12 +2,12 @@
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect, test } from "vitest";
-import { standbysAwaited } from "#shared/domain/standby-names.ts";
+import { parseSyncStandbyCount } from "#shared/domain/standby-names.ts";
 import { zAgentKeys } from "#shared/protocol/wire.ts";
 import { keysToPassOn } from "../../../../agent/member/inherited-config.ts";
 import { thisHost } from "../../../../agent/tools/setup/host.ts";
 import { inherit } from "../../../../agent/tools/setup/inherit.ts";
-import { movedTo } from "../../../../agent/tools/setup/new-address.ts";
+import { replaceAddress } from "../../../../agent/tools/setup/new-address.ts";
 import { makeTempdir } from "../../../support/harness/tempdir.ts";
 
 const HOST = thisHost("rex");
@@ -24,7 +24,7 @@ test("what listened on the old address moves, and a virtual address stays", () =
     monitoring: { host: "10.0.0.1", port: 9187 },
     connector: { host: "10.0.0.100", tls_names: "10.0.0.1, 10.0.0.11" },
   };
-  expect(movedTo(tables, "10.0.0.2")).toEqual({
+  expect(replaceAddress(tables, "10.0.0.2")).toEqual({
     server: { host: "10.0.0.2" },
     monitoring: { host: "10.0.0.2", port: 9187 },
     connector: { host: "10.0.0.100", tls_names: "10.0.0.2, 10.0.0.11" },
@@ -33,7 +33,7 @@ test("what listened on the old address moves, and a virtual address stays", () =
 
 test("a router's connector on loopback stays there", () => {
   const tables = { connector: { host: "127.0.0.1" }, monitoring: { host: "10.0.0.1" } };
-  expect(movedTo(tables, "10.0.0.2")).toEqual({ ...tables, monitoring: { host: "10.0.0.2" } });
+  expect(replaceAddress(tables, "10.0.0.2")).toEqual({ ...tables, monitoring: { host: "10.0.0.2" } });
 });
 
 test("no token, proxy or command is told to the coordinator", () => {
@@ -71,5 +71,5 @@ test.each([
   ["2(a,b)", 2],
   ["*", 1],
 ])("'%s' waits for %i standbys", (names, count) => {
-  expect(standbysAwaited(names)).toBe(count);
+  expect(parseSyncStandbyCount(names)).toBe(count);
 });

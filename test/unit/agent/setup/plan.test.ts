@@ -17,7 +17,7 @@ import { parse } from "smol-toml";
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
 import { freshDurable } from "#shared/core/member/state.ts";
 import { OTHER_MANAGER } from "../../../../agent/engine/postgres/check/managers.ts";
-import { failing, lineOf } from "../../../../agent/engine/requirements.ts";
+import { failing, toEngineCheck } from "../../../../agent/engine/requirements.ts";
 import { lockState } from "../../../../agent/os/lock.ts";
 import { lockHost } from "../../../../agent/tools/setup/host-lock.ts";
 import { removeMain, setupMain } from "../../../../agent/tools/setup/main.ts";
@@ -41,7 +41,9 @@ beforeEach(() => {
     },
     {
       hasSystemd: true,
-      check: async () => [lineOf({ code: "wal-level", line: "wal_level" }, failing("minimal", "set it to replica"))],
+      check: async () => [
+        toEngineCheck({ code: "wal-level", line: "wal_level" }, failing("minimal", "set it to replica")),
+      ],
     },
   );
   layOutRedHat(host);
@@ -124,7 +126,7 @@ describe("a first setup", () => {
   });
 
   test("is refused while another manager has the server", async () => {
-    host.check = async () => [lineOf(OTHER_MANAGER, failing("Patroni manages this server, and runs", "end it"))];
+    host.check = async () => [toEngineCheck(OTHER_MANAGER, failing("Patroni manages this server, and runs", "end it"))];
     // What will be needed can be seen while the other one still guards the server.
     expect(await setupMain(words(), { ...APPLY, apply: false }, host)).toBe(0);
     expect(said()).toMatch(/To be done:[^]*Left to you:[^]*Patroni/);
@@ -482,7 +484,7 @@ describe("a coordinator's setup", () => {
 
 describe("while another command changes the host", () => {
   test("setup waits for its end, and plans only then", async () => {
-    host.patienceMs = 30_000;
+    host.startTimeoutMs = 30_000;
     host.hasSystemd = false;
     const statuses = await Promise.all([setupMain(words(), APPLY, host), setupMain(words(), APPLY, host)]);
     expect(statuses).toEqual([0, 0]);

@@ -7,7 +7,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
 import { freshDurable } from "#shared/core/member/state.ts";
-import { deleteState, keptIn, mayLeave } from "../../../../agent/tools/setup/purge.ts";
+import { deleteState, listKeptFiles, checkSafeToPurge } from "../../../../agent/tools/setup/purge.ts";
 import { removeCoordinatorMain } from "../../../../selfhost/main.ts";
 import { COORDINATOR_STATE } from "../../../../selfhost/setup/unit.ts";
 import { fileHost } from "./fixtures.ts";
@@ -27,7 +27,7 @@ test("a purge deletes the agent's files, half-written ones too, and nothing else
   const others = ["guardian-notes.txt", "mysqld.pid", "postgres.log", "server-key.pem", "settings.json"];
   for (const name of [...own, ...others]) writeFileSync(join(directory, name), "");
   mkdirSync(join(directory, "diverged"));
-  const kept = keptIn(directory).toSorted();
+  const kept = listKeptFiles(directory).toSorted();
   for (const change of deleteState(directory)) await change.apply();
   expect(readdirSync(directory).toSorted()).toEqual(others);
   expect(kept).toEqual(others);
@@ -52,7 +52,7 @@ test.for([
   const top = `dataservice = "alpha"\nhost = "db2"\ncoordinator = "${url}"\ntoken = "rex_agent_alpha_1_2"`;
   host.put("etc/interrex/agent.toml", `${top}\nstate_directory = "state"\n[connector]\nport = 6432\n`);
   const state = { ...freshDurable({ dataservice: "alpha", host: "db2" }, "incarnation"), founded: true };
-  const outcome = await mayLeave(host, state, { isPrimary: false, isForced: false }).catch(String);
+  const outcome = await checkSafeToPurge(host, state, { isPrimary: false, isForced: false }).catch(String);
   expect(String(outcome)).toMatch(mayProceed ? /^false$/ : /add --force/);
 });
 

@@ -3,10 +3,10 @@ import { execFileSync, spawnSync } from "node:child_process";
 import { mkdirSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
-import { likeDirectory } from "../../../../agent/engine/postgres/rebuild/files.ts";
+import { copyDirectoryAttributes } from "../../../../agent/engine/postgres/rebuild/files.ts";
 import { DROP_IN } from "../../../../agent/member/service/control-groups.ts";
 import type { FoundServer } from "../../../../agent/tools/setup/server.ts";
-import { takeStart } from "../../../../agent/tools/setup/starter.ts";
+import { planStartByAgent } from "../../../../agent/tools/setup/starter.ts";
 import { type FileHost, fileHost } from "./fixtures.ts";
 
 function hostOfFiles(): FileHost {
@@ -21,12 +21,12 @@ async function takenOver(lines: string[]): Promise<{ commands: string[]; isDone:
   const text = ["[Service]", "Type=notify", ...lines, ""].join("\n");
   host.put(`/usr/lib/systemd/system/${unit}`, text);
   const found = { server: { engine: "mysql", starter: { kind: "unit", unit } } } as FoundServer;
-  for (const change of await takeStart(host, found)) await change.apply();
+  for (const change of await planStartByAgent(host, found)) await change.apply();
   const all = text + readFileSync(join(host.units, `${unit}.d`, DROP_IN), "utf8");
   let commands: string[] = [];
   for (const line of all.split("\n").filter((each) => each.startsWith("Exec")))
     commands = line.endsWith("=") ? commands.filter((each) => !each.startsWith(line)) : [...commands, line];
-  return { commands, isDone: (await takeStart(host, found)).length === 0 };
+  return { commands, isDone: (await planStartByAgent(host, found)).length === 0 };
 }
 
 const OURS = ["ExecStart=+/bin/sh /bin/sh agent service start", "ExecStop=+/bin/sh /bin/sh agent service stop"];
@@ -55,7 +55,7 @@ test("the directory of a copy gets the label of the data directory, if that has 
   for (const path of [data, copy]) mkdirSync(path);
   // Only root can, and only on some file systems.
   spawnSync("chcon", ["system_u:object_r:postgresql_db_t:s0", data]);
-  likeDirectory(copy, data);
+  copyDirectoryAttributes(copy, data);
   const labelOf = (path: string) => execFileSync("ls", ["-Zd", path], { encoding: "utf8" }).split(" ")[0];
   expect(labelOf(copy)).toBe(labelOf(data));
 });

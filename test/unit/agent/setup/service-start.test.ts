@@ -6,7 +6,7 @@ import { join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
 import { OrderFiles } from "../../../../agent/member/service/order.ts";
 import { thisHost } from "../../../../agent/tools/setup/host.ts";
-import { serve } from "../../../../agent/tools/setup/service.ts";
+import { runServiceCommand } from "../../../../agent/tools/setup/service.ts";
 
 test("a short process before the server's, as that of `postgres -C`, is no failed start", async () => {
   const directory = mkdtempSync(join(tmpdir(), "interrex-service-"));
@@ -19,5 +19,5 @@ test("a short process before the server's, as that of `postgres -C`, is no faile
   spawn(join(directory, "postgres"), ["0.5"], { cwd: directory });
   // The agent answers at the first line of progress, which comes after a second.
   const host = { ...thisHost(""), configuration: directory, write: () => new OrderFiles(directory).answer("start") };
-  await expect(serve(host, "start")).resolves.toBeUndefined();
+  await expect(runServiceCommand(host, "start")).resolves.toBeUndefined();
 });

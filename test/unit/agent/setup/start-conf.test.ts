@@ -1,5 +1,5 @@
 import { describe, expect, test } from "vitest";
-import { disableStart, enableStart, startWord } from "../../../../agent/tools/setup/starter.ts";
+import { disableStart, enableStart, parseStartMode } from "../../../../agent/tools/setup/starter.ts";
 
 const DEBIANS = "# Automatic startup configuration\n#   auto: automatically start the cluster\n\nauto\n";
 
@@ -10,15 +10,15 @@ describe("who may start a cluster of Debian's", () => {
     ["  manual # by hand\n", "manual"],
     ["# auto\ndisabled\n", "disabled"],
   ])("%j says %s", (text, word) => {
-    expect(startWord(text)).toBe(word);
+    expect(parseStartMode(text)).toBe(word);
   });
 
   test.each([DEBIANS, "manual\n", "# mine\n  manual # by hand\n", "auto"])("%j is the same after all", (text) => {
     const ours = disableStart(text, "pg_ctl start");
-    expect(startWord(ours)).toBe("disabled");
+    expect(parseStartMode(ours)).toBe("disabled");
     expect(ours).toContain("rex agent remove");
     expect(disableStart(ours, "pg_ctl start")).toBe(ours);
-    expect(startWord(enableStart(ours) ?? "")).toBe(startWord(text));
+    expect(parseStartMode(enableStart(ours) ?? "")).toBe(parseStartMode(text));
   });
 
   test("a file of Debian's own is given back to the letter", () => {

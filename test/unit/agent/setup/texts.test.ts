@@ -5,13 +5,22 @@ import { join } from "node:path";
 import { parse } from "smol-toml";
 import { afterEach, describe, expect, test } from "vitest";
 import { readConfig } from "../../../../agent/config/config.ts";
-import { differences, renderConfig, valuesOf, type ConfigValues } from "../../../../agent/tools/setup/config-text.ts";
-import { filesOf, giveSettingsBack, withoutPasswords } from "../../../../agent/tools/setup/postgres/remove.ts";
+import {
+  diffConfig,
+  renderConfig,
+  toConfigValues,
+  type ConfigValues,
+} from "../../../../agent/tools/setup/config-text.ts";
+import {
+  listUnusedAgentFiles,
+  restoreSettings,
+  withoutPasswords,
+} from "../../../../agent/tools/setup/postgres/remove.ts";
 import * as units from "../../../../agent/tools/setup/units.ts";
 import { COORDINATOR_UNIT, coordinatorUnit } from "../../../../selfhost/setup/unit.ts";
-import { settle } from "../../../../agent/engine/postgres/files/configuration.ts";
+import { applyManagedSettings } from "../../../../agent/engine/postgres/files/configuration.ts";
 import { REX } from "../../../support/harness/rex.ts";
-import { isOnlyFor } from "../../../../agent/engine/postgres/files/socket-rules.ts";
+import { rulesAdmitOnly } from "../../../../agent/engine/postgres/files/socket-rules.ts";
 import { withBlock, withoutBlock } from "../../../../agent/os/file-blocks.ts";
 import { fileHost, type FileHost } from "./fixtures.ts";
 
@@ -65,12 +74,12 @@ describe("agent.toml", () => {
 
   test("keeps what somebody has added, and a change is told by its key", () => {
     const files = (host = fileHost());
-    const before = valuesOf(parse(`log_level = "debug"\n${renderConfig(values(files))}member_slots = "off"\n`));
+    const before = toConfigValues(parse(`log_level = "debug"\n${renderConfig(values(files))}member_slots = "off"\n`));
     expect(before.top["log_level"]).toBe("debug");
     expect(before.tables["server"]?.["member_slots"]).toBe("off");
     const after = { ...before, tables: { server: { ...before.tables["server"], port: 5433 } } };
-    expect(differences(before, after)).toEqual(["server.port: 5432 becomes 5433"]);
-    expect(differences(before, before)).toEqual([]);
+    expect(diffConfig(before, after)).toEqual(["server.port: 5432 becomes 5433"]);
+    expect(diffConfig(before, before)).toEqual([]);
   });
 });
 
@@ -123,14 +132,17 @@ describe("a server's settings after the removal", () => {
   const conninfo = { name: "primary_conninfo", value: "host=db2" };
 
   test("are those of before, in whatever order", () => {
-    const ours = settle(own, { kind: "none" });
-    expect(giveSettingsBack(ours, own, true)).toEqual(expect.arrayContaining(own));
-    expect(giveSettingsBack(ours, own, true)).toHaveLength(own.length);
+    const ours = applyManagedSettings(own, { kind: "none" });
+    expect(restoreSettings(ours, own, true)).toEqual(expect.arrayContaining(own));
+    expect(restoreSettings(ours, own, true)).toHaveLength(own.length);
   });
 
   test("of a replica still name its primary, and a frozen one has its archive again", () => {
-    const ours = [...settle(own, { kind: "frozen" }).filter(({ name }) => name !== conninfo.name), conninfo];
-    const after = giveSettingsBack(ours, [], false);
+    const ours = [
+      ...applyManagedSettings(own, { kind: "frozen" }).filter(({ name }) => name !== conninfo.name),
+      conninfo,
+    ];
+    const after = restoreSettings(ours, [], false);
     expect(after).toContainEqual(conninfo);
     expect(after).toContainEqual(own[2]);
     expect(after.filter(({ name }) => name.startsWith("interrex."))).toEqual([]);
@@ -138,8 +150,12 @@ describe("a server's settings after the removal", () => {
 
   test("go without the agent's own files, but for a password file that a replica still needs", () => {
     const needed = { name: "primary_conninfo", value: "host=db2 passfile=/data/interrex.passwords.conf" };
-    expect(filesOf([conninfo])).toEqual(["interrex.upstream.conf", "interrex.slots.conf", "interrex.passwords.conf"]);
-    expect(filesOf([needed])).toEqual(["interrex.upstream.conf", "interrex.slots.conf"]);
+    expect(listUnusedAgentFiles([conninfo])).toEqual([
+      "interrex.upstream.conf",
+      "interrex.slots.conf",
+      "interrex.passwords.conf",
+    ]);
+    expect(listUnusedAgentFiles([needed])).toEqual(["interrex.upstream.conf", "interrex.slots.conf"]);
   });
 });
 
@@ -179,5 +195,5 @@ test.each([
   ["local replication,app all peer", false],
   ["include_dir rules.d\nlocal all all reject", false],
 ])("%j leaves the socket to the administrator: %s", (rules, isSo) => {
-  expect(isOnlyFor(rules, "postgres")).toBe(isSo);
+  expect(rulesAdmitOnly(rules, "postgres")).toBe(isSo);
 });

@@ -6,7 +6,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import type { Readable } from "node:stream";
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
-import { awaitState, lockData, LockError, lockState, runningAgent } from "../../../../agent/os/lock.ts";
+import { waitForStateLock, lockData, LockError, lockState, findRunningAgent } from "../../../../agent/os/lock.ts";
 
 const MODULE = JSON.stringify(new URL("../../../../agent/os/lock.ts", import.meta.url).href);
 const REX = new URL("../../../../cli/rex.mjs", import.meta.url).pathname;
@@ -74,13 +74,13 @@ describe.each(LOCKS)("%s", (_, lock, words) => {
 
 describe("an agent that finds another one on its state", () => {
   const waiting = (onWait: (holder: string) => void = () => {}, signal = new AbortController().signal) =>
-    awaitState(directory, { onWait, signal });
+    waitForStateLock(directory, { onWait, signal });
 
   test("waits for its end, says at once who it is, and is let in then", async () => {
-    expect(runningAgent(directory)).toBe(null);
+    expect(findRunningAgent(directory)).toBe(null);
     expect(await taken(LOCKS[0][2])).toBe("true");
     const holder = `process ${child?.pid}`;
-    expect(runningAgent(directory)).toBe(holder);
+    expect(findRunningAgent(directory)).toBe(holder);
     const heard: string[] = [];
     const isMine = waiting((who) => {
       heard.push(who);
@@ -89,7 +89,7 @@ describe("an agent that finds another one on its state", () => {
     expect(await isMine).toBe(true);
     expect(heard).toEqual([holder]);
     expect(lockState(directory, "agent")).toBe(false);
-    expect(runningAgent(directory)).toBe(`process ${process.pid}`);
+    expect(findRunningAgent(directory)).toBe(`process ${process.pid}`);
   });
 
   test("is told to end while it waits, and does", async () => {

@@ -2,7 +2,7 @@
 import { readFileSync } from "node:fs";
 import { describe, expect, test } from "vitest";
 import type { MemberDurable } from "#shared/core/member/state.ts";
-import { readMetadata } from "../../../../agent/guardian/guardian.ts";
+import { readStoredLeaseView } from "../../../../agent/guardian/guardian.ts";
 import { AddressBook } from "../../../../agent/member/peer/address-book.ts";
 import { StateFile } from "../../../../agent/member/state/state-file.ts";
 import { RELEASED, releasedPath } from "../../../fixtures/released/read.ts";
@@ -35,7 +35,13 @@ describe.each(RELEASED)("version %s", (version) => {
     expect(durable).toEqual({ wroteOutsideReign: false, installation: null, ...state, ...lease });
     expect(durable).toMatchObject(shown);
     const { attempted, released, policy, policyVersion } = state;
-    expect(readMetadata(directory)).toEqual({ attempted, released, policy, policyVersion, lease: lease["lease"] });
+    expect(readStoredLeaseView(directory)).toEqual({
+      attempted,
+      released,
+      policy,
+      policyVersion,
+      lease: lease["lease"],
+    });
   });
 
   test("the primary holds its lease", () => {

@@ -1,9 +1,10 @@
 /** An agent that only watches gives no advice that would undo the other manager's work. */
 import { expect, test } from "vitest";
-import { checkToJson, lineOf, warning } from "../../../../agent/engine/requirements.ts";
-import { whileWatched } from "../../../../agent/engine/watcher.ts";
+import { checkToJson, toEngineCheck, warning } from "../../../../agent/engine/requirements.ts";
+import { adaptCheckForWatchOnly } from "../../../../agent/engine/watcher.ts";
 
-const shown = (code: string) => checkToJson(whileWatched(lineOf({ code }, warning("found", "ALTER SYSTEM ..."))));
+const shown = (code: string) =>
+  checkToJson(adaptCheckForWatchOnly(toEngineCheck({ code }, warning("found", "ALTER SYSTEM ..."))));
 
 test("the manager's synchronous standbys are left alone", () => {
   expect(shown("own-standby-names")).toMatchObject({

@@ -1,15 +1,15 @@
 /** An agent that only watches obeys no coordinator. Spec: FOUND-13 */
 import { expect, onTestFinished, test } from "vitest";
-import { freshDurable, freshLive, UNSEEN, type ServerView } from "#shared/core/member/state.ts";
+import { freshDurable, freshLive, UNOBSERVED_SERVER, type ServerView } from "#shared/core/member/state.ts";
 import { begin } from "#shared/core/member/step.ts";
 import type { Command, Poll, Reply } from "#shared/domain/messages.ts";
 import { PROTOCOL_VERSION } from "#shared/domain/version.ts";
-import { refuse, watcher } from "../../../../agent/engine/watcher.ts";
+import { rejectAsWatchOnly, makeWatchOnlyEngine } from "../../../../agent/engine/watcher.ts";
 import { readBootId, readClocks } from "../../../../agent/os/clocks.ts";
 import { startShell } from "../../../../agent/member/shell.ts";
 
 const endpoint = { host: "127.0.0.1", port: 4_321 };
-const view: ServerView = { ...UNSEEN, report: { state: "running", inRecovery: false, writable: true } };
+const view: ServerView = { ...UNOBSERVED_SERVER, report: { state: "running", inRecovery: false, writable: true } };
 const FENCE: Command = { kind: "fence", id: "1", op: 1, epoch: 1, deadlineMs: 60_000, patienceMs: 0 };
 const nothing = (): void => {};
 
@@ -24,13 +24,13 @@ test.each([
   [false, true],
 ])("with watchesOnly %s, a fence founds the member: %s", async (watchesOnly, isFounded) => {
   const observe = async () => view;
-  const engine = watcher(() => ({
+  const engine = makeWatchOnlyEngine(() => ({
     endpoint,
     observe,
     forget: nothing,
     close: nothing,
-    check: refuse,
-    readProfile: refuse,
+    check: rejectAsWatchOnly,
+    readProfile: rejectAsWatchOnly,
   }));
   const live = freshLive({ bootId: readBootId(), fenceMs: 1_500, endpoint, view, nextPollMs: 10 });
   let polls = 0;

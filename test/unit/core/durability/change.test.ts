@@ -4,10 +4,10 @@
  * Spec: SYNC-9
  */
 import { describe, expect, test } from "vitest";
-import { freshLive, type SyncPolicy } from "#shared/core/cluster/state.ts";
+import { newLiveState, type SyncPolicy } from "#shared/core/cluster/state.ts";
 import { PROTOCOL_VERSION } from "#shared/domain/version.ts";
-import { transcriptOf } from "#shared/protocol/transcript.ts";
-import { statusOf } from "#shared/core/cluster/status.ts";
+import { renderTranscript } from "#shared/protocol/transcript.ts";
+import { buildStatus } from "#shared/core/cluster/status.ts";
 import { isProtected, missingQuorums } from "#shared/core/cluster/durability/sync-sets.ts";
 import {
   ask,
@@ -40,7 +40,7 @@ function running(): Cluster {
 }
 
 function viewOf({ state }: Cluster) {
-  const { durability, operation } = statusOf(state, "rome");
+  const { durability, operation } = buildStatus(state, "rome");
   return { ...durability, step: operation?.step ?? null };
 }
 
@@ -55,7 +55,7 @@ function toldOf({ state }: Cluster): number[] {
 test("a change says what it drops, and its remedy brings that back", () => {
   const cluster = synchronous({ k: 2, onLoss: "degrade" });
   const linesOf = (sync: SyncPolicy | null) =>
-    transcriptOf(
+    renderTranscript(
       set(cluster, sync).events.filter(({ kind }) => kind === "durability-changing"),
       {
         dataservice: "alpha",
@@ -212,7 +212,7 @@ describe("from asynchronous to synchronous", () => {
 
   test("a fresh incarnation continues with it", () => {
     const cluster = armed();
-    cluster.state = { ...cluster.state, live: freshLive(2, cluster.atMs) };
+    cluster.state = { ...cluster.state, live: newLiveState(2, cluster.atMs) };
     cluster.atMs = 0;
     round(cluster);
     expect(viewOf(cluster)).toMatchObject({ mode: "sync", settled: true });
@@ -367,7 +367,7 @@ function report(cluster: Cluster): void {
 
 /** The coordinator's storage becomes what it was in `past`. */
 function restore(cluster: Cluster, past: Cluster): void {
-  cluster.state = { ...past.state, live: freshLive(2, cluster.atMs) };
+  cluster.state = { ...past.state, live: newLiveState(2, cluster.atMs) };
   cluster.atMs = 0;
 }
 

@@ -1,10 +1,10 @@
 /** Durability is claimed only while it is observed, and a gap in it is remembered until replicas hold its commits. */
 import { expect, test } from "vitest";
 import { isProtected } from "#shared/core/cluster/durability/sync-sets.ts";
-import { statusOf } from "#shared/core/cluster/status.ts";
+import { buildStatus } from "#shared/core/cluster/status.ts";
 import { PROTOCOL_VERSION } from "#shared/domain/version.ts";
 import { step } from "#shared/core/cluster/step.ts";
-import { NOTHING_SAID, type Repair, type ServerHealth, type ProblemReport } from "#shared/domain/messages.ts";
+import { UNKNOWN_HEALTH, type Repair, type ServerHealth, type ProblemReport } from "#shared/domain/messages.ts";
 import {
   ask,
   type Cluster,
@@ -37,11 +37,11 @@ function settled(): Cluster {
 }
 
 function report(cluster: Cluster, host: string, health: Partial<ServerHealth>) {
-  return poll(cluster, host, { server: { health: { ...NOTHING_SAID, ...health } } }).events.map(({ kind }) => kind);
+  return poll(cluster, host, { server: { health: { ...UNKNOWN_HEALTH, ...health } } }).events.map(({ kind }) => kind);
 }
 
 function statusNow({ state }: Cluster) {
-  return statusOf(state, "rome");
+  return buildStatus(state, "rome");
 }
 
 // Spec: WATCH-3

@@ -31,7 +31,7 @@ import {
 import { restartCoordinator, live } from "../living.ts";
 import { endStreams, round, setsOf, synchronous, talk } from "../synchronous.ts";
 import { step } from "#shared/core/cluster/step.ts";
-import { freshLive, type ClusterState } from "#shared/core/cluster/state.ts";
+import { newLiveState, type ClusterState } from "#shared/core/cluster/state.ts";
 import { MEDIUM_SETTINGS } from "#shared/domain/timing.ts";
 import { refusalOf, routeOf } from "../listening.ts";
 
@@ -514,7 +514,7 @@ describe("what a restored coordinator assumes of a set", () => {
     poll(cluster, "db1", releasedPatch(1));
     live(cluster, 5_000);
     expect(phaseOf(cluster)).toMatchObject({ kind: "reigning", epoch: 2, primary: "db2", opened: true });
-    cluster.state = { ...past, live: freshLive(2, cluster.atMs) };
+    cluster.state = { ...past, live: newLiveState(2, cluster.atMs) };
     cluster.atMs = 0;
     pass(cluster, WAIT_MS);
     report(cluster, ["db2"]);

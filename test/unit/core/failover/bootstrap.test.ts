@@ -1,6 +1,6 @@
 /** What stands against a bootstrap: each is told once, and nothing is minted while it stands. Spec: FOUND-2 */
 import { describe, expect, test } from "vitest";
-import { NOTHING_SAID, type ServerHealth } from "#shared/domain/messages.ts";
+import { UNKNOWN_HEALTH, type ServerHealth } from "#shared/domain/messages.ts";
 import { MEDIUM_SETTINGS } from "#shared/domain/timing.ts";
 import {
   createdCluster,
@@ -17,19 +17,19 @@ import {
   type PollPatch,
   ask,
 } from "../builders.ts";
-import { statusOf } from "#shared/core/cluster/status.ts";
+import { buildStatus } from "#shared/core/cluster/status.ts";
 import { listen, reasonsOf } from "../listening.ts";
 
 const SERVING = { server: { phase: "observing", report: WRITABLE } } as const;
 const OTHER_SYSTEM = "7399999999999999999";
 
 function withNames(detail: string): ServerHealth {
-  return { ...NOTHING_SAID, troubles: [{ code: "own-standby-names", detail }] };
+  return { ...UNKNOWN_HEALTH, troubles: [{ code: "own-standby-names", detail }] };
 }
 
 const VARIABLE = "rpl_semi_sync_source_enabled";
 const SEMI_SYNC = {
-  ...NOTHING_SAID,
+  ...UNKNOWN_HEALTH,
   troubles: [{ code: "own-semi-sync", detail: `${VARIABLE} is 1`, names: [VARIABLE, "2"] }],
 };
 
@@ -53,7 +53,7 @@ test("a primary's own standby names must hold after a failover too", () => {
   const health = withNames("ANY 1 (db1, db2, db3)");
   const db1 = { server: { ...SERVING.server, health } };
   const cluster = reported({ db1, db2: { server: { health } } });
-  expect(statusOf(cluster.state, "").founding?.detail).toMatch(/names of db1 .*`set durability sync 1`/);
+  expect(buildStatus(cluster.state, "").founding?.detail).toMatch(/names of db1 .*`set durability sync 1`/);
   ask(cluster, { kind: "set-durability", sync: { k: 1, onLoss: "block" } });
   poll(cluster, "db1");
   expect(cluster.state.durable).toMatchObject({ phase: { kind: "reigning" }, durability: "sync" });
@@ -65,7 +65,7 @@ test("a primary's own standby names must hold after a failover too", () => {
 // Spec: FOUND-10
 test("the servers' own durability is named, and the dataservice can be given it", () => {
   const cluster = reported({ db1: { server: { ...SERVING.server, health: SEMI_SYNC } } });
-  expect(statusOf(cluster.state, "").founding?.detail).toMatch(
+  expect(buildStatus(cluster.state, "").founding?.detail).toMatch(
     /`set durability sync 2`.*`SET GLOBAL rpl_semi_sync_source_enabled = 0`/,
   );
   ask(cluster, { kind: "set-durability", sync: { k: 2, onLoss: "block" } });
@@ -78,8 +78,8 @@ test("the servers' own durability is named, and the dataservice can be given it"
 });
 
 test("a member that reports without a position is not called silent", () => {
-  const health = { ...NOTHING_SAID, troubles: [{ code: "several-domains", detail: "it has GTID domains 0 and 7" }] };
-  const [problem] = statusOf(reported({ db2: { server: { position: null, health } } }).state, "").problems;
+  const health = { ...UNKNOWN_HEALTH, troubles: [{ code: "several-domains", detail: "it has GTID domains 0 and 7" }] };
+  const [problem] = buildStatus(reported({ db2: { server: { position: null, health } } }).state, "").problems;
   expect(problem).toMatchObject({ detail: expect.stringContaining("db2 has no position (it has GTID"), remedy: "" });
 });
 
@@ -177,10 +177,10 @@ describe("a dataservice is not bootstrapped", () => {
     const cluster = createdCluster();
     const heard = listen(cluster);
     for (const host of REPLICAS) poll(cluster, host);
-    poll(cluster, "db1", { server: { ...SERVING.server, health: { ...NOTHING_SAID, troubles } } });
+    poll(cluster, "db1", { server: { ...SERVING.server, health: { ...UNKNOWN_HEALTH, troubles } } });
     expect(reasonsOf(heard, "founding-blocked")).toMatchObject([{ why: "server-id-reset", members: ["db1"] }]);
-    expect(statusOf(cluster.state, "test").founding?.detail).toContain("SET GLOBAL read_only = 1");
-    poll(cluster, "db1", { server: { report: IN_RECOVERY, health: NOTHING_SAID } });
+    expect(buildStatus(cluster.state, "test").founding?.detail).toContain("SET GLOBAL read_only = 1");
+    poll(cluster, "db1", { server: { report: IN_RECOVERY, health: UNKNOWN_HEALTH } });
     expect(phaseOf(cluster)).toMatchObject({ kind: "reigning", primary: "db1", how: "promote" });
   });
 
@@ -203,13 +203,13 @@ describe("what an operator may ask before it", () => {
 
   test("is another first primary, which is promoted then", () => {
     const cluster = reported(UNFIT);
-    expect(statusOf(cluster.state, "test").founding).toMatchObject({
+    expect(buildStatus(cluster.state, "test").founding).toMatchObject({
       obstacle: "another-member-is-ahead",
       members: ["db3"],
       detail: expect.stringContaining("failover to MEMBER") as string,
     });
     expect(ask(cluster, { kind: "failover", to: "db3" }).answer.kind).toBe("accepted");
-    expect(statusOf(cluster.state, "test").datasources.map(({ member, role }) => `${member} ${role}`)).toEqual([
+    expect(buildStatus(cluster.state, "test").datasources.map(({ member, role }) => `${member} ${role}`)).toEqual([
       "db1 replica",
       "db2 replica",
       "db3 primary",
@@ -217,7 +217,7 @@ describe("what an operator may ask before it", () => {
     ]);
     poll(cluster, "db3", AHEAD);
     expect(phaseOf(cluster)).toMatchObject({ kind: "reigning", primary: "db3", how: "promote", epoch: 1 });
-    expect(statusOf(cluster.state, "test").founding).toBeNull();
+    expect(buildStatus(cluster.state, "test").founding).toBeNull();
   });
 
   test("is the one that lacks something all the same, by force, and that holds for the one that was named only", () => {
@@ -239,7 +239,7 @@ describe("what an operator may ask before it", () => {
     const request = { kind: "datasource-recover", member: "db3" } as const;
     expect(ask(cluster, request).answer).toMatchObject({ refusal: { code: "not-founded" } });
     expect(ask(cluster, request, { force: true }).answer.kind).toBe("accepted");
-    expect(statusOf(cluster.state, "test").founding?.waitsFor).toContain("db3");
+    expect(buildStatus(cluster.state, "test").founding?.waitsFor).toContain("db3");
     expect(poll(cluster, "db3", forgetful).answer.kind).toBe("reply");
   });
 

@@ -1,6 +1,6 @@
 /** What becomes of a former primary when another member has taken over. Spec: STATE-4 */
 import { describe, expect, test } from "vitest";
-import { hasDiverged, livingPrimary } from "#shared/core/cluster/datasources.ts";
+import { hasDiverged, activePrimary } from "#shared/core/cluster/datasources.ts";
 import type { Command } from "#shared/domain/messages.ts";
 import { ask, IN_RECOVERY, runningCluster, setDurable, STOPPED, type Cluster } from "../builders.ts";
 import { listen, reasonsOf, refusalOf } from "../listening.ts";
@@ -23,7 +23,7 @@ describe("a former primary", () => {
     const cluster = runningCluster();
     stopInOrder(cluster);
     live(cluster, 5_000);
-    expect(livingPrimary(cluster.state)).toBe("db2");
+    expect(activePrimary(cluster.state)).toBe("db2");
     expect(cluster.state.durable.members["db1"]).toMatchObject({ role: "replica", state: "online" });
   });
 
@@ -63,7 +63,7 @@ test("a MariaDB server that somebody wrote on while it was no primary is one aga
   // The replicas are not repointed yet when the new reign is seen open.
   const obey = (host: string, { kind }: Command) => (host !== "db1" && kind === "follow" ? {} : undefined);
   ask(cluster, { kind: "datasource-recover", member: "db1" });
-  liveUntil(cluster, () => livingPrimary(cluster.state) === "db1", { obey });
+  liveUntil(cluster, () => activePrimary(cluster.state) === "db1", { obey });
   live(cluster, 1_000, { obey });
   for (const host of ["db2", "db3", "db4"]) expect(hasDiverged(cluster.state, host)).toBe(false);
 });

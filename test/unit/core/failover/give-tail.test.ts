@@ -1,6 +1,6 @@
 /** Whether a member gives the end of its log away: only of a server that is dead, in an epoch that it has released. */
 import { expect, test } from "vitest";
-import { freshDurable, freshLive, UNSEEN, type MemberState } from "#shared/core/member/state.ts";
+import { freshDurable, freshLive, UNOBSERVED_SERVER, type MemberState } from "#shared/core/member/state.ts";
 import { mayGiveTail } from "#shared/core/member/tail.ts";
 
 const TAIL = { timeline: 2, lsn: "0/3000700" };
@@ -12,7 +12,7 @@ function dead(): MemberState {
   return {
     durable: { ...durable, founded: true, attempted: 3, released: 3 },
     phase: { kind: "closed", running: null, queued: null },
-    live: freshLive({ ...told, view: { ...UNSEEN, tail: TAIL } }),
+    live: freshLive({ ...told, view: { ...UNOBSERVED_SERVER, tail: TAIL } }),
   };
 }
 
@@ -29,7 +29,10 @@ test.each<[string, (state: MemberState) => MemberState]>([
   ["it has not released it", (state) => ({ ...state, durable: { ...state.durable, released: 2 } })],
   ["its directory is being rebuilt", (state) => ({ ...state, durable: { ...state.durable, isDamaged: true } })],
   ["it only observes", (state) => ({ ...state, phase: { kind: "observing" } })],
-  ["its end is not known", (state) => ({ ...state, live: { ...state.live, view: { ...UNSEEN, tail: null } } })],
+  [
+    "its end is not known",
+    (state) => ({ ...state, live: { ...state.live, view: { ...UNOBSERVED_SERVER, tail: null } } }),
+  ],
   [
     "its server lives",
     (state) => {

@@ -1,7 +1,7 @@
 /** What a failover that nobody asked for may cost: bytes of the log, and how often. Spec: CHOOSE-6 */
 import { describe, expect, test } from "vitest";
-import { livingPrimary } from "#shared/core/cluster/datasources.ts";
-import { type Padding, NOTHING_SAID, type Command } from "#shared/domain/messages.ts";
+import { activePrimary } from "#shared/core/cluster/datasources.ts";
+import { type Padding, UNKNOWN_HEALTH, type Command } from "#shared/domain/messages.ts";
 import { MEDIUM_SETTINGS } from "#shared/domain/timing.ts";
 import {
   ask,
@@ -29,7 +29,7 @@ function lacking(
   cluster = runningCluster(),
   padding: Padding = { paddingBytes: 0 },
 ): { cluster: Cluster; told: Told } {
-  const server = { position: position(further(AT, bytes)), health: { ...NOTHING_SAID, ...padding } };
+  const server = { position: position(further(AT, bytes)), health: { ...UNKNOWN_HEALTH, ...padding } };
   poll(cluster, "db1", { ...openPatch(1), server: { ...openPatch(1).server, ...server } });
   const told = listen(cluster);
   poll(cluster, "db1", releasedPatch(1));
@@ -148,8 +148,8 @@ describe("the budget of failovers", () => {
     liveUntil(cluster, () => phaseOf(cluster).kind === "reigning", never);
     expect(phaseOf(cluster)).toMatchObject({ epoch: 3, primary: expect.stringMatching(/db[34]/) as string });
     expect(cluster.atMs - beganMs).toBeGreaterThanOrEqual(900);
-    liveUntil(cluster, () => livingPrimary(cluster.state) !== null, never);
-    killServer(cluster, livingPrimary(cluster.state) ?? "");
+    liveUntil(cluster, () => activePrimary(cluster.state) !== null, never);
+    killServer(cluster, activePrimary(cluster.state) ?? "");
     live(cluster, 100, never);
     expect(reasonsOf(told, "failover-held-back")).toMatchObject([{ forMs: 1_000 }, { forMs: 2_000 }]);
   });
@@ -168,7 +168,7 @@ describe("the budget of failovers", () => {
     const cluster = spent();
     live(cluster, budgetWindowMs + 1_000);
     const told = listen(cluster);
-    killServer(cluster, livingPrimary(cluster.state) ?? "");
+    killServer(cluster, activePrimary(cluster.state) ?? "");
     live(cluster, 500);
     expect(reasonsOf(told, "failover-held-back")).toEqual([]);
     expect(phaseOf(cluster)).toMatchObject({ kind: "reigning" });

@@ -1,6 +1,6 @@
 /** A replica whose WAL continues beyond the new primary's fork. Spec: CHOOSE-9 */
 import { expect, test } from "vitest";
-import { hasDiverged, livingPrimary } from "#shared/core/cluster/datasources.ts";
+import { hasDiverged, activePrimary } from "#shared/core/cluster/datasources.ts";
 import { runningCluster } from "../builders.ts";
 import { further, killServer, live, say, serverOf } from "../living.ts";
 
@@ -12,7 +12,7 @@ test.each([
   const cluster = runningCluster();
   killServer(cluster, "db1");
   live(cluster, 5_000);
-  expect(livingPrimary(cluster.state)).toBe("db2");
+  expect(activePrimary(cluster.state)).toBe("db2");
   const fork = cluster.state.durable.reigns.at(-1)?.fork ?? null;
   const position = fork && { ...fork, lsn: further(fork.lsn, 8_192) };
   say(cluster, "db3", {

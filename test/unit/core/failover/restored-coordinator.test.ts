@@ -1,11 +1,11 @@
 /** A coordinator whose storage was restored to the past, or lost: what it does until everybody has reported, and after. */
 import { describe, expect, test } from "vitest";
 import type { ClusterState, DurableState } from "#shared/core/cluster/state.ts";
-import { bootstrapState, freshLive } from "#shared/core/cluster/state.ts";
-import { voucherOf } from "#shared/core/cluster/voucher.ts";
+import { bootstrapState, newLiveState } from "#shared/core/cluster/state.ts";
+import { buildVoucher } from "#shared/core/cluster/voucher.ts";
 import { DEFAULT_SYNC_POLICY } from "#shared/core/cluster/state.ts";
 import { MEDIUM_SETTINGS } from "#shared/domain/timing.ts";
-import { voucherText } from "#shared/domain/voucher.ts";
+import { serializeVoucher } from "#shared/domain/voucher.ts";
 import {
   ask,
   createdCluster,
@@ -31,7 +31,7 @@ import {
 /** The storage of `then` comes back; the agents have lived on as in `now`. */
 function restored(now: Cluster, then: Pick<ClusterState, "durable" | "lease">): Cluster {
   pass(now, 5_000);
-  now.state = { ...then, live: freshLive(1, now.atMs) };
+  now.state = { ...then, live: newLiveState(1, now.atMs) };
   now.atMs = 0;
   return now;
 }
@@ -258,8 +258,8 @@ describe("a coordinator restored to the past", () => {
 
   test("calls a log astray that is of an epoch with the number of one of ours", () => {
     const cluster = secondReign();
-    const other = { ...voucherOf(cluster.state.durable), mintedWallMs: 1 };
-    const { events } = poll(cluster, "db4", { mac: voucherText(other) });
+    const other = { ...buildVoucher(cluster.state.durable), mintedWallMs: 1 };
+    const { events } = poll(cluster, "db4", { mac: serializeVoucher(other) });
     expect(events).toContainEqual({ kind: "member-strayed", member: "db4", epoch: 2 });
     expect(restoration(cluster)).toBe("reporting");
     expect(cluster.state.durable.identities["db4"]?.isStray).toBe(true);
@@ -328,7 +328,7 @@ describe("a coordinator that lost its storage", () => {
       isRestored: true,
     });
     const cluster = runningCluster();
-    cluster.state = { durable, lease: null, live: freshLive(1, 0) };
+    cluster.state = { durable, lease: null, live: newLiveState(1, 0) };
     const fresh = {
       mac: "",
       version: 0,

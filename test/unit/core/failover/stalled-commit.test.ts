@@ -1,7 +1,7 @@
 /** A primary whose disk hangs: its agent's own commit goes unanswered. Spec: FENCE-2 */
 import { expect, test } from "vitest";
-import { problemsOf } from "#shared/core/cluster/problems.ts";
-import { NOTHING_SAID, type ServerHealth } from "#shared/domain/messages.ts";
+import { listProblems } from "#shared/core/cluster/problems.ts";
+import { UNKNOWN_HEALTH, type ServerHealth } from "#shared/domain/messages.ts";
 import { MEDIUM_SETTINGS, TIMINGS } from "#shared/domain/timing.ts";
 import { ask, phaseOf, runningCluster, type Cluster, setDurable } from "../builders.ts";
 import { listen, reasonsOf } from "../listening.ts";
@@ -11,7 +11,7 @@ import { round, synchronous } from "../synchronous.ts";
 const { stallMs } = MEDIUM_SETTINGS;
 
 function waiting(cluster: Cluster, commitWaitMs: number): void {
-  say(cluster, "db1", { server: { health: { ...NOTHING_SAID, commitWaitMs } } });
+  say(cluster, "db1", { server: { health: { ...UNKNOWN_HEALTH, commitWaitMs } } });
 }
 
 test("is succeeded once that has lasted", () => {
@@ -66,9 +66,9 @@ test("that answers no new connection is a problem at once, and is succeeded once
   const cluster = runningCluster();
   const told = listen(cluster);
   const after = (acceptWaitMs: number) => {
-    say(cluster, "db1", { server: { health: { ...NOTHING_SAID, acceptWaitMs } } });
+    say(cluster, "db1", { server: { health: { ...UNKNOWN_HEALTH, acceptWaitMs } } });
     live(cluster, 2_000);
-    return problemsOf(cluster.state).map(({ code }) => code);
+    return listProblems(cluster.state).map(({ code }) => code);
   };
   expect(after(0)).not.toContain("not-accepting");
   expect(after(1_000)).toContain("not-accepting");
@@ -83,7 +83,7 @@ test("that answers no new connection is a problem at once, and is succeeded once
 function causesAfter(cluster: Cluster, reports: Record<string, Partial<ServerHealth>>): string[] {
   const told = listen(cluster);
   for (const [host, health] of Object.entries(reports)) {
-    say(cluster, host, { server: { health: { ...NOTHING_SAID, ...health } } });
+    say(cluster, host, { server: { health: { ...UNKNOWN_HEALTH, ...health } } });
     live(cluster, 200, { obey: () => ({}) });
   }
   return reasonsOf(told, "primary-fencing").map(({ cause }) => cause);
@@ -124,13 +124,13 @@ test("that nobody can replace is restarted if it keeps out all replicas, and ope
   const cluster = irreplaceable();
   say(cluster, "db1", { server: { report: { state: "unresponsive" } } });
   expect(causesAfter(cluster, { db1: { commitWaitMs: stallMs - 1 } })).toEqual([]);
-  expect(problemsOf(cluster.state)[0]).toMatchObject({
+  expect(listProblems(cluster.state)[0]).toMatchObject({
     code: "commits-wait",
     severity: "critical",
     commands: ["datasource db1 fail", "datasource db1 recover"],
   });
   expect(causesAfter(cluster, { db1 })).toEqual(["commit-stalled"]);
-  say(cluster, "db1", { server: { health: NOTHING_SAID } });
+  say(cluster, "db1", { server: { health: UNKNOWN_HEALTH } });
   const silent = ["db4"];
   liveUntil(cluster, () => serverOf(cluster, "db1").report.state === "running", { silent });
   // Its server takes the sync set that it is told.
@@ -179,7 +179,7 @@ test("has time to try again when all disks have room, and `ls` says so", () => {
   const cluster = runningCluster();
   const db1 = { ...FREED, commitWaitMs: stallMs };
   expect(causesAfter(cluster, { db2: FREED, db3: FREED, db4: FREED, db1 })).toEqual([]);
-  expect(problemsOf(cluster.state)).toMatchObject([{ detail: expect.stringContaining("has room again") }]);
+  expect(listProblems(cluster.state)).toMatchObject([{ detail: expect.stringContaining("has room again") }]);
   expect(causesAfter(cluster, { db2: {} })).toEqual(["disk-full"]);
 });
 
@@ -187,7 +187,7 @@ test("that hangs on a full disk is given a remedy that needs no server, and no r
   const cluster = irreplaceable();
   say(cluster, "db1", { server: { engine: "mysql", report: { state: "unresponsive" } } });
   causesAfter(cluster, { db1: { ...FULL, commitWaitMs: stallMs } });
-  const [full, stalled] = problemsOf(cluster.state);
+  const [full, stalled] = listProblems(cluster.state);
   expect(full).toMatchObject({ code: "disk-full", remedy: expect.not.stringContaining("PURGE") });
   expect(stalled).toMatchObject({ code: "commit-stalled", commands: [] });
 });

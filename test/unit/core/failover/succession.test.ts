@@ -1,7 +1,7 @@
 /** Courses of a failover that were once wrong, each as short as it can be told. */
 import { describe, expect, test } from "vitest";
-import { type MemberServerReport, NOTHING_SAID } from "#shared/domain/messages.ts";
-import { freshLive } from "#shared/core/cluster/state.ts";
+import { type MemberServerReport, UNKNOWN_HEALTH } from "#shared/domain/messages.ts";
+import { newLiveState } from "#shared/core/cluster/state.ts";
 import { MEDIUM_SETTINGS } from "#shared/domain/timing.ts";
 import {
   answerInquiry,
@@ -35,7 +35,7 @@ import {
   type Cluster,
 } from "../builders.ts";
 import { phases } from "../tables/cluster-events.ts";
-import { ineligible, notFinal } from "#shared/core/cluster/failover/candidates.ts";
+import { whyIneligible, whyNotFinal } from "#shared/core/cluster/failover/candidates.ts";
 import { givenTo, listen, reasonsOf } from "../listening.ts";
 import { live, restartCoordinator, say } from "../living.ts";
 import { endStreams, round, synchronous } from "../synchronous.ts";
@@ -84,7 +84,7 @@ describe("a primary that vanishes before its promotion has left", () => {
 describe("a fresh incarnation that inherits a search", () => {
   test("waits for the members it has not heard before it elects the first to speak", () => {
     const cluster = phases["collecting-natural"]();
-    cluster.state = { ...cluster.state, live: freshLive(2, 0) };
+    cluster.state = { ...cluster.state, live: newLiveState(2, 0) };
     cluster.atMs = 0;
     poll(cluster, "db4", { server: { receiver: { state: "ended", upstream: "db2" } } });
     expect(kindOf(cluster.state.durable.phase)).toBe("collecting-natural");
@@ -98,7 +98,7 @@ describe("a fresh incarnation that inherits a search", () => {
     passWithout(cluster, MEDIUM_SETTINGS.silentMs + 1_000, ["db1", "db3"]);
     expect(cluster.state.durable.members["db3"]?.state).toBe("failed");
     poll(cluster, "db2", releasedPatch(2));
-    cluster.state = { ...cluster.state, live: freshLive(2, 0) };
+    cluster.state = { ...cluster.state, live: newLiveState(2, 0) };
     cluster.atMs = 0;
     poll(cluster, "db4", { server: { receiver: { state: "ended", upstream: "db2" } } });
     expect(cluster.state.durable.phase).toMatchObject({ kind: "reigning", epoch: 3, primary: "db4" });
@@ -144,7 +144,7 @@ describe("a member that was elected and has not opened", () => {
       "refuses its agent",
       {
         report: { state: "unresponsive" },
-        health: { ...NOTHING_SAID, troubles: [{ code: "login-refused", detail: "" }] },
+        health: { ...UNKNOWN_HEALTH, troubles: [{ code: "login-refused", detail: "" }] },
       },
     ],
   ])("has time to apply what it has received if its server %s, and after that its usual time to open", (_, seen) => {
@@ -290,9 +290,9 @@ describe("where time has ended a reign", () => {
     const phase = phaseOf(cluster);
     if (phase.kind !== "collecting") throw new Error("nobody is looked for");
     poll(cluster, "db3", { server: { receiver: { state: "frozen", op: phase.op - 1 } } });
-    expect(notFinal(cluster.state, phase, "db3")).toBe("not-frozen");
+    expect(whyNotFinal(cluster.state, phase, "db3")).toBe("not-frozen");
     poll(cluster, "db3", { server: { receiver: { state: "frozen", op: phase.op } } });
-    expect(notFinal(cluster.state, phase, "db3")).toBe(null);
+    expect(whyNotFinal(cluster.state, phase, "db3")).toBe(null);
   });
 });
 
@@ -305,24 +305,24 @@ describe("not eligible is", () => {
     const cluster = secondReign();
     poll(cluster, "db1", { released: 1, attempted: 1, ownEpoch: 1, server: { phase: "closed", report: IN_RECOVERY } });
     expect(cluster.state.durable.members["db1"]).toMatchObject({ state: "shunned" });
-    expect(ineligible(cluster.state, REIGN_2, "db1")).toBe("shunned");
+    expect(whyIneligible(cluster.state, REIGN_2, "db1")).toBe("shunned");
   });
 
   test("whoever holds what is beyond the fork of the reign that is to be succeeded", () => {
     const cluster = secondReign();
-    expect(ineligible(cluster.state, REIGN_2, "db3")).toBe(null);
+    expect(whyIneligible(cluster.state, REIGN_2, "db3")).toBe(null);
     restartCoordinator(cluster);
     poll(cluster, "db3", { server: { position: position("0/3000200", 1) } });
-    expect(ineligible(cluster.state, REIGN_2, "db3")).toBe("not-on-lineage");
+    expect(whyIneligible(cluster.state, REIGN_2, "db3")).toBe("not-on-lineage");
   });
 
   // Spec: SYNC-3
   test("a member whose server does not use the set that it would open with", () => {
     const cluster = synchronous();
     round(cluster);
-    expect(ineligible(cluster.state, { epoch: 1 }, "db3")).toBe(null);
+    expect(whyIneligible(cluster.state, { epoch: 1 }, "db3")).toBe(null);
     poll(cluster, "db3", { server: { sync: null } });
-    expect(ineligible(cluster.state, { epoch: 1 }, "db3")).toBe("sync-unsettled");
+    expect(whyIneligible(cluster.state, { epoch: 1 }, "db3")).toBe("sync-unsettled");
   });
 });
 

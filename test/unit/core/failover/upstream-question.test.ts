@@ -4,7 +4,7 @@
  * itself, says otherwise.
  */
 import { describe, expect, test } from "vitest";
-import { inquiryMs } from "#shared/core/cluster/failover/inquiry.ts";
+import { inquiryTimeoutMs } from "#shared/core/cluster/failover/inquiry.ts";
 import type { Command } from "#shared/domain/messages.ts";
 import {
   answerInquiry,
@@ -140,7 +140,7 @@ describe("the question to the upstream", () => {
           ? { results: [{ id, op, outcome: "refused", code: "busy", value: "", detail: "" }] }
           : undefined,
     };
-    live(cluster, inquiryMs(cluster.state) - 100, refuses);
+    live(cluster, inquiryTimeoutMs(cluster.state) - 100, refuses);
     expect(phaseOf(cluster)).toMatchObject({ kind: "collecting", inquiry: { kind: "asking" } });
     expect(told.commands.some(({ command }) => command.kind === "freeze")).toBe(false);
     live(cluster, 2_000, refuses);

@@ -1,6 +1,6 @@
 /** Who may not speak for a host: refused with a code, and the state after it is the very same. */
 import { describe, expect, test } from "vitest";
-import { problemsOf } from "#shared/core/cluster/problems.ts";
+import { listProblems } from "#shared/core/cluster/problems.ts";
 import type { Poll } from "#shared/domain/messages.ts";
 import { TIMELINE_LEEWAY } from "#shared/domain/reign.ts";
 import {
@@ -67,7 +67,7 @@ describe("a poll", () => {
     const { answer } = send(cluster, { kind: "poll", poll: nextPoll(cluster, "db2", { server }) });
     const detail = expect.stringMatching(/'db2' is configured for MariaDB.*are PostgreSQL/) as string;
     expect(answer).toMatchObject({ refusal: { detail } });
-    expect(problemsOf(cluster.state, []).map((problem) => problem.detail)).toContainEqual(
+    expect(listProblems(cluster.state, []).map((problem) => problem.detail)).toContainEqual(
       expect.stringContaining("not configured for PostgreSQL"),
     );
   });

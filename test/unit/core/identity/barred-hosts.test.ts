@@ -1,7 +1,7 @@
 /** Hosts whose last token was revoked, or that were removed. Spec: TOKEN-5 */
 import { expect, test } from "vitest";
 import type { HostChange } from "#shared/domain/host-change.ts";
-import { problemsOf } from "#shared/core/cluster/problems.ts";
+import { listProblems } from "#shared/core/cluster/problems.ts";
 import {
   ask,
   type Cluster,
@@ -39,7 +39,7 @@ test("a primary is named to its peers, loses its connectors at once, and is repl
   const cluster = changed({ kind: "bar-host", name: "db1" });
   expect(barredAt(cluster, "db2")).toEqual(["db1"]);
   expect(routeOf(cluster, "read-write")).toMatchObject({ target: null, validMs: 0 });
-  expect(problemsOf(cluster.state)).toMatchObject([{ member: "db1", code: "token-revoked", severity: "critical" }]);
+  expect(listProblems(cluster.state)).toMatchObject([{ member: "db1", code: "token-revoked", severity: "critical" }]);
   live(cluster, WAIT_MS + 2_000, { silent: ["db1"] });
   expect(phaseOf(cluster)).toMatchObject({ kind: "reigning", primary: "db2", proof: "expired", opened: true });
 });
@@ -52,7 +52,7 @@ test("a primary whose agent polls with a new token in time goes on", () => {
   const cluster = changed({ kind: "bar-host", name: "db1" });
   expect(barredAt(cluster, "db1")).toBeUndefined();
   expect(routeOf(cluster, "read-write").target?.member).toBe("db1");
-  expect(problemsOf(cluster.state)).toEqual([]);
+  expect(listProblems(cluster.state)).toEqual([]);
 });
 
 test("a replica serves no readers, and is not elected on its last report", () => {
@@ -81,11 +81,11 @@ test("a switch to a replica is refused", () => {
 test("a removed router is named to the primary, and is no problem", () => {
   const cluster = changed({ kind: "remove-router", name: ROUTER });
   expect(barredAt(cluster, "db1")).toEqual([ROUTER]);
-  expect(problemsOf(cluster.state)).toEqual([]);
+  expect(listProblems(cluster.state)).toEqual([]);
 });
 
 test("nobody is told to start the agent of a primary whose token was revoked", () => {
   const cluster = changed({ kind: "bar-host", name: "db1" });
   live(cluster, 3_500, { silent: ["db1"] });
-  expect(problemsOf(cluster.state).map(({ code }) => code)).toEqual(["token-revoked"]);
+  expect(listProblems(cluster.state).map(({ code }) => code)).toEqual(["token-revoked"]);
 });

@@ -1,6 +1,6 @@
 /** What a member does with the number of a coordinator's installation. */
 import { expect, test } from "vitest";
-import { pollOf } from "#shared/core/member/poll.ts";
+import { buildMemberPoll } from "#shared/core/member/poll.ts";
 import { clocksAt } from "../builders.ts";
 import { commandOf, give, leaseOf, memberPhases, replyWith, TTL_MS } from "../member-events.ts";
 
@@ -12,7 +12,7 @@ test("a higher number is synced, and then confirmed at once", () => {
   give(member, replyWith(member, {}));
   const { fsync, effects } = give(member, replyWith(member, installation(7, false)));
   expect({ fsync, effects }).toEqual({ fsync: true, effects: [{ kind: "poll", concernsOthers: expect.any(Boolean) }] });
-  const poll = pollOf(member.state, { seq: 9, clocks: clocksAt(member.atMs), connector: null, peer: null });
+  const poll = buildMemberPoll(member.state, { seq: 9, clocks: clocksAt(member.atMs), connector: null, peer: null });
   expect(poll.installation).toEqual({ number: 7, mac: "of 7", electorate: member.state.durable.electorate.members });
 });
 

@@ -1,6 +1,6 @@
 /** What an agent says of itself that cannot be: it harms nobody else, and no step breaks on it. */
 import { describe, expect, test } from "vitest";
-import { ineligible } from "#shared/core/cluster/failover/candidates.ts";
+import { whyIneligible } from "#shared/core/cluster/failover/candidates.ts";
 import {
   ask,
   begunPatch,
@@ -49,7 +49,7 @@ describe("an agent that vouches for epochs to come", () => {
     const cluster = runningCluster();
     poll(cluster, "db2", { released: 99 });
     expect(cluster.state.durable.identities["db2"]?.released).toBe(1);
-    expect(ineligible(cluster.state, { epoch: 1 }, "db2")).toBe("of-another-life");
+    expect(whyIneligible(cluster.state, { epoch: 1 }, "db2")).toBe("of-another-life");
     failOver(cluster);
     expect(phaseOf(cluster)).toMatchObject({ kind: "reigning", epoch: 2, primary: "db3" });
   });

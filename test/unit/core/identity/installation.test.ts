@@ -1,13 +1,13 @@
 /** Copies of one coordinator, and members that are split between them. */
 import { describe, expect, test } from "vitest";
-import { problemsOf } from "#shared/core/cluster/problems.ts";
-import { readinessOf } from "#shared/core/cluster/readiness.ts";
-import { type ClusterStep, freshLive } from "#shared/core/cluster/state.ts";
-import { statusOf } from "#shared/core/cluster/status.ts";
+import { listProblems } from "#shared/core/cluster/problems.ts";
+import { evaluateReadiness } from "#shared/core/cluster/readiness.ts";
+import { type ClusterStep, newLiveState } from "#shared/core/cluster/state.ts";
+import { buildStatus } from "#shared/core/cluster/status.ts";
 import { nextDeadline } from "#shared/core/cluster/step.ts";
 import { PROTOCOL_VERSION } from "#shared/domain/version.ts";
-import { voucherOfText, voucherText } from "#shared/domain/voucher.ts";
-import { voucherOf } from "#shared/core/cluster/voucher.ts";
+import { parseVoucher, serializeVoucher } from "#shared/domain/voucher.ts";
+import { buildVoucher } from "#shared/core/cluster/voucher.ts";
 import {
   ask,
   type Cluster,
@@ -37,7 +37,7 @@ function original(protocol = PROTOCOL_VERSION): Cluster {
 
 /** Starts the present storage of `from` in a place. The same agents poll either of the two. */
 function startedIn(place: string, from: Cluster, random = 0.5): Cluster {
-  const copy = { state: { ...from.state, live: freshLive(2, from.atMs) }, atMs: from.atMs, polls: from.polls };
+  const copy = { state: { ...from.state, live: newLiveState(2, from.atMs) }, atMs: from.atMs, polls: from.polls };
   send(copy, { kind: "placed", place, random });
   return copy;
 }
@@ -47,7 +47,7 @@ function confirm(cluster: Cluster, hosts: readonly string[]): ClusterStep[] {
   return hosts.flatMap((host) => [poll(cluster, host), poll(cluster, host)]);
 }
 
-const shown = ({ state }: Cluster) => statusOf(state, "c").coordinator;
+const shown = ({ state }: Cluster) => buildStatus(state, "c").coordinator;
 const leaseIn = ({ answer }: ClusterStep) => (answer.kind === "reply" ? answer.reply.lease : undefined);
 const kindsIn = (steps: ClusterStep[]) => steps.flatMap(({ events }) => events.map(({ kind }) => kind));
 
@@ -86,7 +86,7 @@ describe("a coordinator that was moved", () => {
     expect(phaseOf(moved)).toMatchObject({ kind: "reigning", epoch: 1 });
     expect(nextDeadline(moved.state)).toBeNull();
     expect(shown(moved)).toMatchObject({ state: "restoring", standing: "taking-over" });
-    expect(readinessOf(moved.state).findings[0]).toMatchObject({
+    expect(evaluateReadiness(moved.state).findings[0]).toMatchObject({
       code: "coordinator-taking-over",
       detail: expect.stringContaining("a report from db4."),
     });
@@ -106,7 +106,7 @@ describe("a coordinator that was moved", () => {
     confirm(moved, ["db1", "db2", "db3"]);
     passWithout(moved, 3 * WAIT_MS, ["db4"]);
     expect(kindsIn(confirm(moved, ["db4"]))).toContain("coordinator-took-over");
-    expect(statusOf(moved.state, "c")).toMatchObject({ policy: "automatic", coordinator: { state: "online" } });
+    expect(buildStatus(moved.state, "c")).toMatchObject({ policy: "automatic", coordinator: { state: "online" } });
     passWithout(moved, WAIT_MS - 1, ["db1"]);
     expect(nextDeadline(moved.state)).toBe(moved.state.live.at + 1);
     expect(phaseOf(moved).kind).toBe("reigning");
@@ -126,7 +126,7 @@ describe("a coordinator that was moved", () => {
     const other = startedIn("there", { ...first, polls });
     poll(other, "db1", releasedPatch(1));
     confirm(other, ["db1", "db2", "db3"]);
-    expect(problemsOf(other.state)).toMatchObject([{ detail: expect.stringContaining("a report from db4.") }]);
+    expect(listProblems(other.state)).toMatchObject([{ detail: expect.stringContaining("a report from db4.") }]);
   });
 
   test("waits for an elector that was added after the copy", () => {
@@ -138,7 +138,7 @@ describe("a coordinator that was moved", () => {
     const { number } = moved.state.durable.installation;
     poll(moved, "db1", { electorateVersion: 9, installation: { number, mac: "", electorate: [...MEMBERS, "db5"] } });
     confirm(moved, REPLICAS);
-    expect(problemsOf(moved.state)).toMatchObject([{ detail: expect.stringContaining("a report from db5.") }]);
+    expect(listProblems(moved.state)).toMatchObject([{ detail: expect.stringContaining("a report from db5.") }]);
   });
 
   test("refuses agents of an earlier version, so that they ask for promises, until all have been heard", () => {
@@ -164,7 +164,7 @@ describe("the coordinator that was left", () => {
       expect(answer).toMatchObject({ refusal: { code: "coordinator-superseded" } });
     }
     expect(phaseOf(again)).toMatchObject({ kind: "reigning", epoch: 1 });
-    expect(problemsOf(again.state)).toMatchObject([{ code: "coordinator-superseded" }]);
+    expect(listProblems(again.state)).toMatchObject([{ code: "coordinator-superseded" }]);
   });
 
   test("refuses a host whose number has no signature, and continues for the others", () => {
@@ -219,7 +219,7 @@ test("a dataservice that was created again takes over, and `restored` with force
   ask(created, { kind: "set-policy", policy: "automatic" });
   // It returns with a voucher that the others have shown already.
   poll(created, "db4");
-  expect(statusOf(created.state, "c")).toMatchObject({ policy: "automatic", coordinator: { state: "online" } });
+  expect(buildStatus(created.state, "c")).toMatchObject({ policy: "automatic", coordinator: { state: "online" } });
 });
 
 // Spec: ONE-5
@@ -252,7 +252,7 @@ describe("what another installation has decided", () => {
   });
 
   test.each([null, "unknown", { k: 2, onLoss: "block" }] as const)("a voucher keeps its installation (%j)", (sync) => {
-    const voucher = { ...voucherOf(original().state.durable), installation: 7, sync };
-    expect(voucherOfText(voucherText(voucher))).toEqual(voucher);
+    const voucher = { ...buildVoucher(original().state.durable), installation: 7, sync };
+    expect(parseVoucher(serializeVoucher(voucher))).toEqual(voucher);
   });
 });

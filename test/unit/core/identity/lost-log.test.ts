@@ -1,9 +1,9 @@
 /** An older copy of a data directory under an intact agent's state: what it lacks may have been acknowledged (Spec: ID-14). */
 import { describe, expect, test } from "vitest";
-import { ineligible } from "#shared/core/cluster/failover/candidates.ts";
+import { whyIneligible } from "#shared/core/cluster/failover/candidates.ts";
 import { missingQuorums } from "#shared/core/cluster/durability/sync-sets.ts";
 import { begin, step } from "#shared/core/member/step.ts";
-import { pollOf } from "#shared/core/member/poll.ts";
+import { buildMemberPoll } from "#shared/core/member/poll.ts";
 import { positionNumber, type Position } from "#shared/domain/position.ts";
 import { MEDIUM_SETTINGS } from "#shared/domain/timing.ts";
 import {
@@ -50,7 +50,7 @@ describe("a replica whose data directory was put back to an older copy", () => {
   test("is said to have lost log, is read by nobody and is not elected, until it reaches as far again", () => {
     const cluster = written(runningCluster());
     const told = listen(cluster);
-    expect(ineligible(cluster.state, REIGN_1, "db3")).toBe(null);
+    expect(whyIneligible(cluster.state, REIGN_1, "db3")).toBe(null);
     poll(cluster, "db3", {
       server: { report: STOPPED, isWhole: false, receiver: { state: "ended", upstream: "db1" } },
     });
@@ -64,12 +64,12 @@ describe("a replica whose data directory was put back to an older copy", () => {
       },
     ]);
     expect(stateOf(cluster, "db3")).toBe("replica failed(log-lost)");
-    expect(ineligible(cluster.state, REIGN_1, "db3")).toBe("log-lost");
+    expect(whyIneligible(cluster.state, REIGN_1, "db3")).toBe("log-lost");
     poll(cluster, "db3", { server: { receiver: { state: "streaming", upstream: "db1" }, position: NEAR } });
     expect(stateOf(cluster, "db3")).toBe("replica failed(log-lost)");
     poll(cluster, "db3", { server: { position: FAR } });
     expect(stateOf(cluster, "db3")).toBe("replica online(none)");
-    expect(ineligible(cluster.state, REIGN_1, "db3")).toBe(null);
+    expect(whyIneligible(cluster.state, REIGN_1, "db3")).toBe(null);
     expect(reasonsOf(told, "log-lost")).toHaveLength(1);
     expect(reasonsOf(told, "log-regained")).toHaveLength(1);
   });
@@ -78,7 +78,7 @@ describe("a replica whose data directory was put back to an older copy", () => {
     const cluster = written(runningCluster());
     restartCoordinator(cluster);
     poll(cluster, "db3", { server: { position: BACK, furthest: FAR } });
-    expect(ineligible(cluster.state, REIGN_1, "db3")).toBe("log-lost");
+    expect(whyIneligible(cluster.state, REIGN_1, "db3")).toBe("log-lost");
   });
 
   test("stays known to a coordinator that was restarted, whatever its agent says", () => {
@@ -86,7 +86,7 @@ describe("a replica whose data directory was put back to an older copy", () => {
     poll(cluster, "db3", { server: { position: BACK } });
     restartCoordinator(cluster);
     poll(cluster, "db3", { server: { position: NEAR } });
-    expect(ineligible(cluster.state, REIGN_1, "db3")).toBe("log-lost");
+    expect(whyIneligible(cluster.state, REIGN_1, "db3")).toBe("log-lost");
   });
 
   test("is recovered when it reaches as far again, and not before", () => {
@@ -146,7 +146,7 @@ describe("a replica whose data directory was put back to an older copy", () => {
       opSeen: op,
       server: { position: BACK, furthest: null },
     });
-    expect(ineligible(cluster.state, REIGN_1, "db3")).toBe(null);
+    expect(whyIneligible(cluster.state, REIGN_1, "db3")).toBe(null);
     expect(cluster.state.durable.identities["db3"]).toMatchObject({ lost: null, rebuildOp: 0, incarnation: "again" });
   });
 });
@@ -157,10 +157,10 @@ describe("nothing is said of", () => {
     passWithout(cluster, 2_000, []);
     const told = listen(cluster);
     poll(cluster, "db3", { server: { position: BACK, isWhole: false } });
-    expect(ineligible(cluster.state, REIGN_1, "db3")).toBe("log-unread");
+    expect(whyIneligible(cluster.state, REIGN_1, "db3")).toBe("log-unread");
     expect(stateOf(cluster, "db3")).toBe("replica online(none)");
     poll(cluster, "db3", { server: { position: FAR, isWhole: true } });
-    expect(ineligible(cluster.state, REIGN_1, "db3")).toBe(null);
+    expect(whyIneligible(cluster.state, REIGN_1, "db3")).toBe(null);
     expect(reasonsOf(told, "log-lost")).toEqual([]);
   });
 
@@ -171,7 +171,7 @@ describe("nothing is said of", () => {
     poll(cluster, "db3", { server: { report: STOPPED, position: tail, isWhole: true } });
     poll(cluster, "db3", { startCount: 2, seq: 1, nonce: null, server: { report: IN_RECOVERY, position: FAR } });
     expect(reasonsOf(told, "log-lost")).toEqual([]);
-    expect(ineligible(cluster.state, REIGN_1, "db3")).toBe(null);
+    expect(whyIneligible(cluster.state, REIGN_1, "db3")).toBe(null);
   });
 
   test("a replica that was restarted, and has all that it had", () => {
@@ -181,7 +181,7 @@ describe("nothing is said of", () => {
     poll(cluster, "db3", { server: { report: IN_RECOVERY, position: null } });
     poll(cluster, "db3", { server: { position: FAR } });
     expect(reasonsOf(told, "log-lost")).toEqual([]);
-    expect(ineligible(cluster.state, REIGN_1, "db3")).toBe(null);
+    expect(whyIneligible(cluster.state, REIGN_1, "db3")).toBe(null);
   });
 
   test("a record of which only the first pages had come, and which is gone after a restart", () => {
@@ -190,7 +190,7 @@ describe("nothing is said of", () => {
     poll(cluster, "db3", { server: { position: position("0/3004000") } });
     poll(cluster, "db3", { server: { position: position("0/3000A30") } });
     expect(reasonsOf(told, "log-lost")).toEqual([]);
-    expect(ineligible(cluster.state, REIGN_1, "db3")).toBe(null);
+    expect(whyIneligible(cluster.state, REIGN_1, "db3")).toBe(null);
   });
 });
 
@@ -238,7 +238,7 @@ describe("a last primary whose data directory was put back", () => {
     passWithout(cluster, 2 * MEDIUM_SETTINGS.failoverMs, []);
     expect(epochOf(cluster)).toBe(1);
     expect(cluster.state.durable.phase.kind).toBe("vacant");
-    expect(ineligible(cluster.state, REIGN_1, "db1")).toBe("log-lost");
+    expect(whyIneligible(cluster.state, REIGN_1, "db1")).toBe("log-lost");
     expect(stateOf(cluster, "db1")).toBe(
       policy === "maintenance" ? "primary online(none)" : "primary shunned(log-lost)",
     );
@@ -285,7 +285,7 @@ describe("a member", () => {
     expect(member.state.durable.furthest).toEqual(FAR);
     expect(seen(member, BACK).state.durable.furthest).toEqual(FAR);
     expect(seen(member, position("0/3004000")).state.durable.furthest).toEqual(FAR);
-    const { server } = pollOf(member.state, { seq: 1, clocks: clocksAt(0), connector: null, peer: null });
+    const { server } = buildMemberPoll(member.state, { seq: 1, clocks: clocksAt(0), connector: null, peer: null });
     expect(server).toMatchObject({ furthest: FAR, isWhole: true });
   });
 

@@ -3,7 +3,7 @@
  * Spec: ID-3
  */
 import { expect, test } from "vitest";
-import { ineligible } from "#shared/core/cluster/failover/candidates.ts";
+import { whyIneligible } from "#shared/core/cluster/failover/candidates.ts";
 import { MEDIUM_SETTINGS } from "#shared/domain/timing.ts";
 import {
   ask,
@@ -197,21 +197,21 @@ function promisedAndForgotten(): Cluster {
 
 test("may have promised: it is elected by no time before the primary has confirmed a list with it again", () => {
   const cluster = promisedAndForgotten();
-  expect(ineligible(cluster.state, { epoch: 1 }, "db3")).toBe("not-in-electorate");
+  expect(whyIneligible(cluster.state, { epoch: 1 }, "db3")).toBe("not-in-electorate");
   live(cluster, WAIT_MS + 10_000, { silent: ["db1", "db2", "db4"] });
   expect(cluster.state.durable).toMatchObject({ epoch: 1, phase: { kind: "reigning" } });
   poll(cluster, "db2");
   expect(cluster.state.durable).toMatchObject({ epoch: 1, phase: { kind: "collecting", proof: "expired" } });
-  expect(ineligible(cluster.state, { epoch: 1 }, "db3")).toBe("not-in-electorate");
+  expect(whyIneligible(cluster.state, { epoch: 1 }, "db3")).toBe("not-in-electorate");
 });
 
 test("may be elected when the primary has confirmed the list that it is on again", () => {
   const cluster = promisedAndForgotten();
   const { version } = cluster.state.durable.electorate;
   poll(cluster, "db1", { ...openPatch(1), electorateVersion: version - 1 });
-  expect(ineligible(cluster.state, { epoch: 1 }, "db3")).toBe("not-in-electorate");
+  expect(whyIneligible(cluster.state, { epoch: 1 }, "db3")).toBe("not-in-electorate");
   poll(cluster, "db1", { ...openPatch(1), electorateVersion: version });
-  expect(ineligible(cluster.state, { epoch: 1 }, "db3")).toBe(null);
+  expect(whyIneligible(cluster.state, { epoch: 1 }, "db3")).toBe(null);
 });
 
 test("is opened again where it was the last primary, though it is on no list of electors any more", () => {

@@ -1,14 +1,14 @@
 /** A new host takes the name of a lost one. Spec: HOSTS-3 */
 import { expect, test } from "vitest";
-import { isOfReplacedHost } from "#shared/core/cluster/identity/replaced-hosts.ts";
-import { opened, syncFor } from "#shared/core/cluster/durability/sync-sets.ts";
-import { acknowledgerOf } from "#shared/core/cluster/identity/duplicate-agents.ts";
-import { problemsOf } from "#shared/core/cluster/problems.ts";
+import { isFromReplacedHost } from "#shared/core/cluster/identity/replaced-hosts.ts";
+import { toOpenSyncSet, syncSetForReply } from "#shared/core/cluster/durability/sync-sets.ts";
+import { acknowledgerId } from "#shared/core/cluster/identity/duplicate-agents.ts";
+import { listProblems } from "#shared/core/cluster/problems.ts";
 import type { ClusterStep } from "#shared/core/cluster/state.ts";
 import { step } from "#shared/core/cluster/step.ts";
 import type { Poll } from "#shared/domain/messages.ts";
-import { isKnownToFirstAgents, isName } from "#shared/domain/names.ts";
-import { incarnationOfCopy, isStreamOf, streamNameOf } from "#shared/domain/successor.ts";
+import { isProtocol1Name, isValidName } from "#shared/domain/names.ts";
+import { buildCopyIncarnation, isMemberStream, buildStreamName } from "#shared/domain/successor.ts";
 import { ask, healthyPoll, runningCluster, type Cluster } from "../builders.ts";
 import { killServer, live, liveUntil, restartCoordinator, say } from "../living.ts";
 import { round, synchronous, talk } from "../synchronous.ts";
@@ -54,9 +54,9 @@ test("a fresh copy under a former primary's name holds nothing of its own", () =
   const cluster = failedOver();
   expect(replace(cluster, "db1")).toEqual({ kind: "none" });
   expect(cluster.state.durable.members["db1"]).toMatchObject({ role: "replica", state: "offline", endpoint: null });
-  const awaited = problemsOf(cluster.state).filter(({ member, code }) => member === "db1" && code !== "writes-lost");
+  const awaited = listProblems(cluster.state).filter(({ member, code }) => member === "db1" && code !== "writes-lost");
   expect(awaited).toMatchObject([{ code: "offline", severity: "info" }]);
-  reportCopy(cluster, incarnationOfCopy("new"));
+  reportCopy(cluster, buildCopyIncarnation("new"));
   expect(cluster.state.durable.identities["db1"]).toMatchObject({ startCount: 1, isStray: false, assumedEpoch: 0 });
 });
 
@@ -94,7 +94,7 @@ test("the name keeps how its host was set up, and loses its shun, its vote and i
   const agentKeys = { "monitoring.port": 9187 };
   say(cluster, "db3", { agentKeys });
   live(cluster, 2_000);
-  const acknowledger = acknowledgerOf(cluster.state.durable, "db3");
+  const acknowledger = acknowledgerId(cluster.state.durable, "db3");
   ask(cluster, { kind: "datasource-shun", member: "db3" });
   const old = lose(cluster, "db3");
   // The first line was lost.
@@ -103,12 +103,12 @@ test("the name keeps how its host was set up, and loses its shun, its vote and i
   expect(members["db3"]).toMatchObject({ state: "offline", reason: { kind: "none" } });
   expect(identities["db3"]?.legacy).toEqual({ keys: agentKeys, hasTimer: false });
   expect(electorate.members).not.toContain("db3");
-  expect([old, healthyPoll("db2")].map((poll) => isOfReplacedHost(cluster.state, poll))).toEqual([true, false]);
+  expect([old, healthyPoll("db2")].map((poll) => isFromReplacedHost(cluster.state, poll))).toEqual([true, false]);
   // The operator gives the new line to the old host.
   cluster.polls["db3"] = old;
   live(cluster, 2_000);
-  expect(acknowledgerOf(cluster.state.durable, "db3")).toBe(`${acknowledger}#2`);
-  expect(isOfReplacedHost(cluster.state, old)).toBe(false);
+  expect(acknowledgerId(cluster.state.durable, "db3")).toBe(`${acknowledger}#2`);
+  expect(isFromReplacedHost(cluster.state, old)).toBe(false);
 });
 
 test("every server waits for the new host's stream, and no longer for the old one's", () => {
@@ -117,18 +117,18 @@ test("every server waits for the new host's stream, and no longer for the old on
   const before = cluster.state.durable.syncTold["db1"];
   talk(cluster, "db3", { streamTag: "4f07c2" });
   round(cluster);
-  expect(syncFor(cluster.state, "db1")?.members).toEqual(["db2", "db3--4f07c2", "db4"]);
-  expect(syncFor(cluster.state, "db2")?.members).toEqual(["db1", "db3--4f07c2", "db4"]);
+  expect(syncSetForReply(cluster.state, "db1")?.members).toEqual(["db2", "db3--4f07c2", "db4"]);
+  expect(syncSetForReply(cluster.state, "db2")?.members).toEqual(["db1", "db3--4f07c2", "db4"]);
   // A former primary opens again with the set of its last reign.
-  const { members } = opened(cluster.state as never, before!, { epoch: 2, primary: "db1" });
+  const { members } = toOpenSyncSet(cluster.state as never, before!, { epoch: 2, primary: "db1" });
   expect(members.filter(({ incarnation }) => incarnation === "").map(({ name }) => name)).toEqual(["db3"]);
 });
 
 test.each(["db1", "a".repeat(32), `${"a".repeat(54)}.example`])(
   "whoever can read %s can read its stream's name",
   (member) => {
-    const name = streamNameOf(member, "4f07c2");
-    expect([isName(name), isKnownToFirstAgents(name)]).toEqual([true, isKnownToFirstAgents(member)]);
-    expect([member, "db2"].map((each) => isStreamOf(name, each))).toEqual([true, false]);
+    const name = buildStreamName(member, "4f07c2");
+    expect([isValidName(name), isProtocol1Name(name)]).toEqual([true, isProtocol1Name(member)]);
+    expect([member, "db2"].map((each) => isMemberStream(name, each))).toEqual([true, false]);
   },
 );

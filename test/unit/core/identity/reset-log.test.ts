@@ -1,15 +1,15 @@
 /** A server of MariaDB or MySQL whose binary log was reset, or which was opened by hand. Spec: ID-14, FENCE-7 */
 import { describe, expect, test } from "vitest";
-import { hasDiverged, livingPrimary } from "#shared/core/cluster/datasources.ts";
-import { problemsOf } from "#shared/core/cluster/problems.ts";
+import { hasDiverged, activePrimary } from "#shared/core/cluster/datasources.ts";
+import { listProblems } from "#shared/core/cluster/problems.ts";
 import type { ServerView } from "#shared/core/member/state.ts";
-import { NOTHING_SAID } from "#shared/domain/messages.ts";
+import { UNKNOWN_HEALTH } from "#shared/domain/messages.ts";
 import type { Position } from "#shared/domain/position.ts";
 import { ask, clocksAt, type Cluster, IN_RECOVERY, MEMBERS, position, runningCluster, WRITABLE } from "../builders.ts";
 import { killServer, live, liveUntil, say, serverOf } from "../living.ts";
 import { finished, give, type Member, memberPhases, viewOf } from "../member-events.ts";
 
-const RESET = { ...NOTHING_SAID, troubles: [{ code: "log-reset", detail: "it had 0-1-9, and has none" }] };
+const RESET = { ...UNKNOWN_HEALTH, troubles: [{ code: "log-reset", detail: "it had 0-1-9, and has none" }] };
 
 function settle(cluster: Cluster): void {
   liveUntil(cluster, () => cluster.state.durable.operation === null);
@@ -25,7 +25,7 @@ function afterSwitches(): Cluster {
     ask(cluster, { kind: "switch", to });
     settle(cluster);
   }
-  expect(livingPrimary(cluster.state)).toBe("db3");
+  expect(activePrimary(cluster.state)).toBe("db3");
   return cluster;
 }
 
@@ -44,7 +44,7 @@ function recover(cluster: Cluster, name: string): string[] {
   liveUntil(cluster, () => cluster.state.durable.operation === null, {
     obey: (host, { kind }) => {
       if (host === name) commands.push(kind);
-      if (kind === "provision") say(cluster, name, { server: { health: NOTHING_SAID } });
+      if (kind === "provision") say(cluster, name, { server: { health: UNKNOWN_HEALTH } });
       return undefined;
     },
   });
@@ -56,7 +56,7 @@ describe("a log that was reset", () => {
     const cluster = afterSwitches();
     reset(cluster, "db3");
     say(cluster, "db3", { server: { phase: "fencing" } });
-    liveUntil(cluster, () => (livingPrimary(cluster.state) ?? "db3") !== "db3");
+    liveUntil(cluster, () => (activePrimary(cluster.state) ?? "db3") !== "db3");
     settle(cluster);
     expect(MEMBERS.filter((name) => hasDiverged(cluster.state, name))).toEqual(["db3"]);
     expect(cluster.state.durable.members["db3"]?.lostWrites).toMatchObject([{ amount: null }]);
@@ -68,7 +68,7 @@ describe("a log that was reset", () => {
     const cluster = afterSwitches();
     reset(cluster, "db2");
     live(cluster, 2_000);
-    const problems = problemsOf(cluster.state).filter(({ member }) => member === "db2");
+    const problems = listProblems(cluster.state).filter(({ member }) => member === "db2");
     expect(problems.map(({ code, commands }) => [code, commands])).toEqual([
       ["log-reset", []],
       ["log-lost", ["datasource db2 recover"]],
@@ -86,7 +86,7 @@ test.each(["automatic", "manual"] as const)("a primary that was found read-only 
   killServer(cluster, "db1");
   say(cluster, "db1", { releaseCause: "found-in-recovery" });
   live(cluster, 3_000);
-  const details = problemsOf(cluster.state).map(({ detail }) => detail);
+  const details = listProblems(cluster.state).map(({ detail }) => detail);
   expect(details.join(" ")).toContain("The agent of db1 found its server read-only");
 });
 

@@ -1,12 +1,12 @@
 /** A coordinator and its standby. The same agents poll either of the two. */
 import { describe, expect, test } from "vitest";
-import { copyOf, mayCopy, standingOf } from "#shared/core/cluster/identity/standby.ts";
-import { problemsOf } from "#shared/core/cluster/problems.ts";
-import { risksOf } from "#shared/core/cluster/problems/risks.ts";
-import { freshLive } from "#shared/core/cluster/state.ts";
-import { statusOf } from "#shared/core/cluster/status.ts";
+import { toStandbyCopy, mayCopy, describeStanding } from "#shared/core/cluster/identity/standby.ts";
+import { listProblems } from "#shared/core/cluster/problems.ts";
+import { listRisks } from "#shared/core/cluster/problems/risks.ts";
+import { newLiveState } from "#shared/core/cluster/state.ts";
+import { buildStatus } from "#shared/core/cluster/status.ts";
 import { MEDIUM_SETTINGS } from "#shared/domain/timing.ts";
-import { mirrored, type Pair } from "#shared/domain/standby.ts";
+import { mirrorPair, type StandbyPair } from "#shared/domain/standby.ts";
 import {
   ask,
   type Cluster,
@@ -21,7 +21,7 @@ import {
 } from "../builders.ts";
 
 const { takeoverMs, silentMs } = MEDIUM_SETTINGS;
-const PAIR: Pair = {
+const PAIR: StandbyPair = {
   id: 7,
   own: { url: "https://mon1", ca: null },
   other: { url: "https://mon2", ca: "CA" },
@@ -38,8 +38,8 @@ function paired(): Cluster {
 }
 
 function standbyOf({ state, atMs, polls }: Cluster): Cluster {
-  const live = freshLive(1, atMs, 0.5);
-  return { state: { ...state, durable: copyOf(state.durable, "there"), live }, atMs: atMs + takeoverMs, polls };
+  const live = newLiveState(1, atMs, 0.5);
+  return { state: { ...state, durable: toStandbyCopy(state.durable, "there"), live }, atMs: atMs + takeoverMs, polls };
 }
 
 /** Enough polls to begin a takeover, to confirm it, and to report after it. */
@@ -48,12 +48,12 @@ function turnTo(standby: Cluster, hosts: readonly string[], unansweredMs = takeo
 }
 
 const tell = (cluster: Cluster, other: Cluster, pair = PAIR) =>
-  send(cluster, { kind: "paired", pair, other: standingOf(other.state) });
+  send(cluster, { kind: "paired", pair, other: describeStanding(other.state) });
 const shown = ({ state }: Cluster) => {
-  const { coordinator, policy } = statusOf(state, "c");
+  const { coordinator, policy } = buildStatus(state, "c");
   return `${policy}:${coordinator.standing ?? coordinator.state}`;
 };
-const codes = ({ state }: Cluster) => problemsOf(state).map(({ code }) => code);
+const codes = ({ state }: Cluster) => listProblems(state).map(({ code }) => code);
 
 // Spec: STANDBY-2
 describe("the standby", () => {
@@ -72,7 +72,7 @@ describe("the standby", () => {
       standby,
       MEMBERS.filter((name) => name !== missing),
     );
-    expect(problemsOf(standby.state)).toMatchObject([{ code: "standby-waits", facts: { hosts: [missing] } }]);
+    expect(listProblems(standby.state)).toMatchObject([{ code: "standby-waits", facts: { hosts: [missing] } }]);
     ask(standby, { kind: "coordinator-takeover", random: 0 }, { force: true });
     expect(shown(standby)).toBe("automatic:online");
   });
@@ -126,7 +126,7 @@ describe("the standby", () => {
     send(first, SETTING);
     poll(first, "db2");
     turnTo(standby, MEMBERS);
-    expect(problemsOf(standby.state).find(({ code }) => code === "coordinator-restored")).toMatchObject({
+    expect(listProblems(standby.state).find(({ code }) => code === "coordinator-restored")).toMatchObject({
       detail: expect.stringContaining("copy of the state was outdated"),
       remedy: expect.stringContaining("`settings` and `token ls`"),
       commands: ["set policy automatic"],
@@ -138,7 +138,7 @@ describe("the standby", () => {
     turnTo(standby, MEMBERS);
     const risk = () => {
       poll(standby, "db2", { promises: [{ holder: "db1", epoch: 1, remainingMs: 6_000 }] });
-      return risksOf(standby.state).find(({ code }) => code === "promises-in-use");
+      return listRisks(standby.state).find(({ code }) => code === "promises-in-use");
     };
     expect(risk()).toMatchObject({ detail: expect.stringContaining("took over a moment ago"), remedy: "" });
     passWithout(standby, 30_000, []);
@@ -175,14 +175,14 @@ describe("the first coordinator", () => {
     expect(shown(first)).toBe("automatic:standby");
     pass(first, takeoverMs);
     turnTo(first, MEMBERS);
-    expect(standingOf(first.state).number).toBeGreaterThan(standingOf(second.state).number);
+    expect(describeStanding(first.state).number).toBeGreaterThan(describeStanding(second.state).number);
   });
 
   // Spec: ONE-1
   test("that starts in another place supersedes nobody, and takes over only if it is needed", () => {
     const first = paired();
     for (const place of ["here", "another network card"]) send(first, { kind: "placed", place, random: 0 });
-    expect(standingOf(first.state)).toMatchObject({ role: "superseded", number: 0 });
+    expect(describeStanding(first.state)).toMatchObject({ role: "superseded", number: 0 });
     pass(first, takeoverMs);
     turnTo(first, MEMBERS);
     expect(shown(first)).toBe("automatic:online");
@@ -234,7 +234,7 @@ describe("the first coordinator", () => {
     for (let startCount = 2; startCount < 20; startCount += 1) poll(first, "db4", { startCount });
     turnTo(second, MEMBERS);
     expect(shown(second)).toBe(expected);
-    expect(second.polls["db4"]?.mac).toContain(String(standingOf(second.state).number));
+    expect(second.polls["db4"]?.mac).toContain(String(describeStanding(second.state).number));
   });
 
   test("calls the standby missing unless that was seen with the present state, and says so once", () => {
@@ -252,8 +252,8 @@ describe("the first coordinator", () => {
   test("is not replaced by a standby that was removed, whatever an old link says", () => {
     const first = paired();
     const standby = standbyOf(first);
-    tell(standby, first, mirrored({ ...PAIR, id: 8, isEnded: true }));
-    tell(standby, first, mirrored(PAIR));
+    tell(standby, first, mirrorPair({ ...PAIR, id: 8, isEnded: true }));
+    tell(standby, first, mirrorPair(PAIR));
     turnTo(standby, MEMBERS);
     expect(shown(standby)).toBe("automatic:superseded");
   });
@@ -270,5 +270,5 @@ test("an agent is told both addresses until it has them, and an older one is nam
   expect(told({})).toBeUndefined();
   expect(told({ coordinatorsId: undefined, protocol: 2 })).toBeUndefined();
   tell(first, standbyOf(first));
-  expect(problemsOf(first.state)).toMatchObject([{ code: "standby-unknown", facts: { hosts: ["db2"] } }]);
+  expect(listProblems(first.state)).toMatchObject([{ code: "standby-unknown", facts: { hosts: ["db2"] } }]);
 });

@@ -1,9 +1,9 @@
 /** An operator's order to continue without a member and without the coordinator. Spec: ALONE-9 */
 import { describe, expect, test } from "vitest";
 import { isElectable } from "#shared/core/cluster/lease/electorate.ts";
-import { voucherOf } from "#shared/core/cluster/voucher.ts";
+import { buildVoucher } from "#shared/core/cluster/voucher.ts";
 import type { MemberDurable, MemberEvent, MemberStep } from "#shared/core/member/state.ts";
-import { voucherText } from "#shared/domain/voucher.ts";
+import { serializeVoucher } from "#shared/domain/voucher.ts";
 import {
   ask,
   clocksAt,
@@ -126,7 +126,7 @@ describe("a primary that has stopped", () => {
     expect(member.state.phase.kind).toBe("closed");
   });
 
-  const later = voucherText({ ...voucherOf(runningCluster().state.durable), epoch: 5 });
+  const later = serializeVoucher({ ...buildVoucher(runningCluster().state.durable), epoch: 5 });
   test.each<Partial<MemberDurable>>([
     { epochSeen: 5 },
     { mac: `0a1b${later}` },

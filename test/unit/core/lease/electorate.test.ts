@@ -3,7 +3,7 @@
  * Spec: ALONE-6
  */
 import { describe, expect, test } from "vitest";
-import { ineligible } from "#shared/core/cluster/failover/candidates.ts";
+import { whyIneligible } from "#shared/core/cluster/failover/candidates.ts";
 import { MEDIUM_SETTINGS } from "#shared/domain/timing.ts";
 import {
   ask,
@@ -41,7 +41,7 @@ function sentTo(cluster: Cluster) {
 }
 
 function whyNot(cluster: Cluster, name: string) {
-  return ineligible(cluster.state, { epoch: 1 }, name);
+  return whyIneligible(cluster.state, { epoch: 1 }, name);
 }
 
 describe("a member", () => {

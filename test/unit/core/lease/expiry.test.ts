@@ -1,6 +1,6 @@
 /** `expired`: the whole wait has passed by the coordinator's own clock and by that of one agent that has run throughout. */
 import { describe, expect, test } from "vitest";
-import { freshLive } from "#shared/core/cluster/state.ts";
+import { newLiveState } from "#shared/core/cluster/state.ts";
 import {
   clocksAt,
   createdCluster,
@@ -81,7 +81,7 @@ describe("a lease has expired", () => {
 test("two incarnations of a coordinator give out no nonce twice, whatever the wall clock said when they began", () => {
   const nonceOf = (generation: number) => {
     const cluster = createdCluster();
-    cluster.state = { ...cluster.state, live: freshLive(generation, 0) };
+    cluster.state = { ...cluster.state, live: newLiveState(generation, 0) };
     const { answer } = poll(cluster, WITNESS);
     return answer.kind === "reply" ? answer.reply.nonce : null;
   };

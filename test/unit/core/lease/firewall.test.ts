@@ -4,7 +4,7 @@ import { describe, expect, test } from "vitest";
 import { nextDeadline } from "#shared/core/cluster/step.ts";
 import { MEDIUM_SETTINGS } from "#shared/domain/timing.ts";
 import { begin } from "#shared/core/member/step.ts";
-import { pollOf } from "#shared/core/member/poll.ts";
+import { buildMemberPoll } from "#shared/core/member/poll.ts";
 import { freshDurable, type FirewallRule, type FirewallState, type MemberStep } from "#shared/core/member/state.ts";
 import type { ServerReport } from "#shared/domain/messages.ts";
 import {
@@ -41,11 +41,11 @@ import {
 
 /** On a host where an earlier agent may have left a firewall. */
 const ABLE: FirewallState = {
-  isAble: true,
+  isEnabled: true,
   isRequired: false,
-  asked: null,
-  askedId: 0,
-  stands: null,
+  requested: null,
+  requestId: 0,
+  installed: null,
   isPresumed: false,
 };
 const SEEN = { epoch: 3, op: 30 };
@@ -73,7 +73,7 @@ function ruleOf({ effects }: MemberStep): FirewallRule | null {
 /** The kernel's answer to the newest rule. */
 function answered(member: Member, ok = true, code: TaskCode = "nft-refused"): MemberStep {
   const outcome = ok ? ({ ok } as const) : ({ ok, code, detail: "" } as const);
-  const id = member.state.live.leaseFirewall.askedId;
+  const id = member.state.live.leaseFirewall.requestId;
   return give(member, { kind: "firewall-set", clocks: clocksAt(member.atMs), id, outcome });
 }
 
@@ -117,7 +117,8 @@ function reopened(member: Member): MemberStep {
 const NO_DOOR: unknown = expect.objectContaining({ kind: "command-refused", code: "no-door" });
 
 function says(member: Member): boolean {
-  return pollOf(member.state, { seq: 1, clocks: clocksAt(member.atMs), connector: null, peer: null }).hasLeaseDoor;
+  return buildMemberPoll(member.state, { seq: 1, clocks: clocksAt(member.atMs), connector: null, peer: null })
+    .hasLeaseDoor;
 }
 
 function extended(member: Member): MemberStep {
@@ -248,17 +249,17 @@ describe("a member's lease firewall", () => {
 
   test("is what the kernel has said of the newest rule: a late word of an earlier one is none", () => {
     const member = openMember();
-    const earlier = member.state.live.leaseFirewall.askedId;
+    const earlier = member.state.live.leaseFirewall.requestId;
     member.atMs += 2_000;
     extended(member);
-    const { stands } = member.state.live.leaseFirewall;
+    const { installed } = member.state.live.leaseFirewall;
     for (const outcome of [{ ok: true }, { ok: false, code: "nft-late", detail: "" }] as const) {
       give(member, { kind: "firewall-set", clocks: clocksAt(member.atMs), id: earlier, outcome });
-      expect(member.state.live.leaseFirewall).toMatchObject({ askedId: earlier + 1, stands });
-      expect(member.state.live.leaseFirewall.stands).toBe(stands);
+      expect(member.state.live.leaseFirewall).toMatchObject({ requestId: earlier + 1, installed });
+      expect(member.state.live.leaseFirewall.installed).toBe(installed);
     }
     answered(member);
-    expect(member.state.live.leaseFirewall.stands).toMatchObject({ lease: { base: clocksAt(member.atMs) } });
+    expect(member.state.live.leaseFirewall.installed).toMatchObject({ lease: { base: clocksAt(member.atMs) } });
   });
 
   // Spec: KERNEL-4
@@ -356,14 +357,14 @@ describe("a member's lease firewall", () => {
     const member = openMember();
     member.state = {
       ...member.state,
-      live: { ...member.state.live, leaseFirewall: { ...member.state.live.leaseFirewall, isAble: false } },
+      live: { ...member.state.live, leaseFirewall: { ...member.state.live.leaseFirewall, isEnabled: false } },
     };
     const lease = firewallLease(SEEN.epoch + 1, { hasLeaseDoor: false });
     expect(ruleOf(give(member, replyWith(member, { lease })))).toMatchObject({ kind: "lease" });
   });
 
   test.each([
-    ["a lease that counts on a firewall is refused where there is none", { isAble: false }, {}],
+    ["a lease that counts on a firewall is refused where there is none", { isEnabled: false }, {}],
     // Spec: KERNEL-5
     ["a lease that counts on none is refused where one is required", { isRequired: true }, { hasLeaseDoor: false }],
     // Spec: KERNEL-1

@@ -1,7 +1,7 @@
 /** Promises that outlast their giver's pause or reboot, and their return. Spec: ALONE-8 */
 import { describe, expect, test } from "vitest";
-import { MAX_EXTRA_MS, promiseIdOf } from "#shared/core/member/long-promises.ts";
-import { promiseLeftMs, routeOf } from "#shared/core/member/promises.ts";
+import { MAX_EXTRA_MS, getPromiseId } from "#shared/core/member/long-promises.ts";
+import { promiseLeftMs, buildPrimaryRoute } from "#shared/core/member/promises.ts";
 import { begin } from "#shared/core/member/step.ts";
 import type { Lease, PromiseRequest } from "#shared/domain/messages.ts";
 import { clocksAt, IN_RECOVERY, poll, type PollPatch, runningCluster } from "../builders.ts";
@@ -39,14 +39,14 @@ describe("a giver", () => {
     const member = memberPhases["closed-idle"]();
     askAfter(member, 10_000);
     member.atMs += 20_000;
-    give(member, replyWith(member, { promiseReturned: promiseIdOf(member.state) }));
+    give(member, replyWith(member, { promiseReturned: getPromiseId(member.state) }));
     expect(boundForMs(member)).toBe(7_000);
   });
 
   test("stays bound if it has promised again since", () => {
     const member = memberPhases["closed-idle"]();
     askAfter(member, 10_000);
-    const promiseReturned = promiseIdOf(member.state);
+    const promiseReturned = getPromiseId(member.state);
     askAfter(member, 0);
     give(member, replyWith(member, { promiseReturned }));
     expect(boundForMs(member)).toBe(77_000);
@@ -56,7 +56,7 @@ describe("a giver", () => {
     const member = memberPhases["closed-idle"]();
     askAfter(member, 10_000);
     askAfter(member, 1_000, { ...REQUEST, asker: "a copy" });
-    give(member, replyWith(member, { promiseReturned: promiseIdOf(member.state) }));
+    give(member, replyWith(member, { promiseReturned: getPromiseId(member.state) }));
     expect(boundForMs(member)).toBe(76_000);
   });
 
@@ -100,7 +100,7 @@ describe("a holder", () => {
   test("proves no more than a lease to connectors", () => {
     const member = promiseLong(memberPhases.open());
     openForMs(member, 30_000);
-    expect(routeOf(member.state, clocksAt(member.atMs))?.validMs).toBeLessThanOrEqual(TTL_MS);
+    expect(buildPrimaryRoute(member.state, clocksAt(member.atMs))?.validMs).toBeLessThanOrEqual(TTL_MS);
   });
 
   test("keeps it when a coordinator answers that has not heard the giver", () => {

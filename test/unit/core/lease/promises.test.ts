@@ -1,11 +1,11 @@
 /** Writing without the coordinator: who promises what, what it binds against, and who counts how. Spec: ALONE-4 */
 import { describe, expect, test } from "vitest";
-import { provenBy } from "#shared/core/cluster/lease/promises.ts";
-import { pollOf } from "#shared/core/member/poll.ts";
-import { isAlone, promiseLeftMs, routeOf } from "#shared/core/member/promises.ts";
+import { effectiveProof } from "#shared/core/cluster/lease/promises.ts";
+import { buildMemberPoll } from "#shared/core/member/poll.ts";
+import { isCoordinatorOverdue, promiseLeftMs, buildPrimaryRoute } from "#shared/core/member/promises.ts";
 import type { MemberStep } from "#shared/core/member/state.ts";
 import { begin, nextDeadlineMs } from "#shared/core/member/step.ts";
-import { NOTHING_SAID, type Lease, type PromiseRequest } from "#shared/domain/messages.ts";
+import { UNKNOWN_HEALTH, type Lease, type PromiseRequest } from "#shared/domain/messages.ts";
 import type { ProofKind } from "#shared/domain/reign.ts";
 import {
   clocksAt,
@@ -60,16 +60,16 @@ function askedAfter(member: Member, ms: number): string[] {
 }
 
 function leftMs({ state, atMs }: Member): number | null {
-  return nextDeadlineMs({ ...state, live: { ...state.live, answered: null } }, clocksAt(atMs));
+  return nextDeadlineMs({ ...state, live: { ...state.live, lastAnsweredAt: null } }, clocksAt(atMs));
 }
 
 describe("a holder that hears no coordinator", () => {
   test("asks its whole electorate, in time for several tries", () => {
     const member = holder(["db1", "db2", "db3"]);
     expect(askedAfter(member, 1_400)).toEqual([]);
-    expect(isAlone(member.state, clocksAt(member.atMs))).toBe(false);
+    expect(isCoordinatorOverdue(member.state, clocksAt(member.atMs))).toBe(false);
     expect(askedAfter(member, 300)).toEqual(["db2", "db3"]);
-    expect(isAlone(member.state, clocksAt(member.atMs))).toBe(true);
+    expect(isCoordinatorOverdue(member.state, clocksAt(member.atMs))).toBe(true);
     expect(askedAfter(member, 100)).toEqual([]);
     expect(askedAfter(member, 400)).toEqual(["db2", "db3"]);
   });
@@ -162,11 +162,11 @@ describe("a holder that hears no coordinator", () => {
   test("proves its reign to connectors for as long as it may write, and no longer", () => {
     const member = holder(["db1", "db2"]);
     member.atMs += 3_000;
-    const route = routeOf(member.state, clocksAt(member.atMs));
+    const route = buildPrimaryRoute(member.state, clocksAt(member.atMs));
     expect(route).toMatchObject({ service: "read-write", epoch: 4, hold: false, validMs: TTL_MS - 3_000 });
-    expect(routeOf(member.state, clocksAt(member.atMs + 2_000))).toBe(null);
-    expect(routeOf(memberPhases["open-shut"]().state, clocksAt(100))).toMatchObject({ hold: true });
-    expect(routeOf(memberPhases.fencing().state, clocksAt(100))).toBe(null);
+    expect(buildPrimaryRoute(member.state, clocksAt(member.atMs + 2_000))).toBe(null);
+    expect(buildPrimaryRoute(memberPhases["open-shut"]().state, clocksAt(100))).toMatchObject({ hold: true });
+    expect(buildPrimaryRoute(memberPhases.fencing().state, clocksAt(100))).toBe(null);
   });
 });
 
@@ -177,7 +177,7 @@ function missingIn(steps: MemberStep[]) {
 
 function troublesOf({ state, atMs }: Member) {
   const sending = { seq: 1, clocks: clocksAt(atMs), connector: null, peer: null };
-  return pollOf(state, sending).server?.health.troubles;
+  return buildMemberPoll(state, sending).server?.health.troubles;
 }
 
 describe("a promise that is missing", () => {
@@ -280,7 +280,7 @@ describe("a promise", () => {
     expect(fsync).toBe(true);
     expect(effects).toEqual([{ kind: "answer-promise", refusal: null }]);
     const sending = { seq: 1, clocks: clocksAt(1_000), connector: null, peer: null };
-    expect(pollOf(member.state, sending).promises).toEqual([{ holder: "db2", epoch: 3, remainingMs: 6_000 }]);
+    expect(buildMemberPoll(member.state, sending).promises).toEqual([{ holder: "db2", epoch: 3, remainingMs: 6_000 }]);
   });
 
   // Spec: TOKEN-5
@@ -455,13 +455,13 @@ describe("the coordinator", () => {
       { ...durable.reigns[0], epoch: 2, member: "db2", parent: 1, proof: "expired", opened: false },
     ] as typeof durable.reigns;
     const refused = { durable: { ...durable, reigns } };
-    expect(provenBy(refused, 2, "released")).toBe("expired");
-    expect(provenBy(refused, 2, "asserted")).toBe("asserted");
+    expect(effectiveProof(refused, 2, "released")).toBe("expired");
+    expect(effectiveProof(refused, 2, "asserted")).toBe("asserted");
     const identities = {
       ...durable.identities,
       db1: { ...durable.identities["db1"], released: 1 },
     } as typeof durable.identities;
-    expect(provenBy({ durable: { ...durable, reigns, identities } }, 2, "released")).toBe("released");
+    expect(effectiveProof({ durable: { ...durable, reigns, identities } }, 2, "released")).toBe("released");
   });
 
   test("takes it for proof where the reign was seen open", () => {
@@ -500,7 +500,7 @@ test("to somebody who never reigned here elects nobody while it runs: a reign ha
 test("that was missing stands in the event log beside the end of the reign", () => {
   const cluster = runningCluster();
   const told = listen(cluster);
-  const health = { ...NOTHING_SAID, troubles: [{ code: "promise-missing", detail: "db3 has not promised" }] };
+  const health = { ...UNKNOWN_HEALTH, troubles: [{ code: "promise-missing", detail: "db3 has not promised" }] };
   const released = releasedPatch(1);
   poll(cluster, "db1", { ...released, server: { ...released.server, health } });
   expect(reasonsOf(told, "promise-missing")).toMatchObject([

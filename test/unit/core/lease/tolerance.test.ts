@@ -1,7 +1,7 @@
 /** The coordinator is patient with silence, and quick on evidence. Spec: CALM-1 */
 import { describe, expect, test } from "vitest";
-import { isAlone } from "#shared/core/member/promises.ts";
-import { type Lease, NOTHING_SAID } from "#shared/domain/messages.ts";
+import { isCoordinatorOverdue } from "#shared/core/member/promises.ts";
+import { type Lease, UNKNOWN_HEALTH } from "#shared/domain/messages.ts";
 import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
 import {
   ask,
@@ -56,7 +56,7 @@ test.each([
   const member = memberPhases.open();
   give(member, replyWith(member, { lease: { ...(leaseOf(4) as Lease), ttlMs } }));
   const dueMs = member.atMs + 1_000 + lateMs;
-  expect([dueMs - 1, dueMs].map((ms) => isAlone(member.state, clocksAt(ms)))).toEqual([false, true]);
+  expect([dueMs - 1, dueMs].map((ms) => isCoordinatorOverdue(member.state, clocksAt(ms)))).toEqual([false, true]);
 });
 
 // Spec: PROOF-7
@@ -94,7 +94,7 @@ function settled(): Cluster {
 
 // Spec: SYNC-6
 describe("a silent synchronous primary", () => {
-  const refused = { server: { ...endedPatch("db1").server, health: { ...NOTHING_SAID, isUpstreamRefused: true } } };
+  const refused = { server: { ...endedPatch("db1").server, health: { ...UNKNOWN_HEALTH, isUpstreamRefused: true } } };
 
   test.each([
     ["nobody", [], 12_000],
@@ -106,7 +106,7 @@ describe("a silent synchronous primary", () => {
     passWithout(cluster, ms - 1, ["db1"]);
     expect(phaseOf(cluster)).toMatchObject({ isSuspected: false });
     passWithout(cluster, 1, ["db1"]);
-    for (const host of hosts) poll(cluster, host, { server: { health: NOTHING_SAID } });
+    for (const host of hosts) poll(cluster, host, { server: { health: UNKNOWN_HEALTH } });
     expect(phaseOf(cluster)).toMatchObject({ isSuspected: true });
   });
 

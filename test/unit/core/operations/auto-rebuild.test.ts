@@ -1,12 +1,12 @@
 /** Rebuilds without an operator. */
 import { describe, expect, test } from "vitest";
-import { livingPrimary } from "#shared/core/cluster/datasources.ts";
-import { copyOf } from "#shared/core/cluster/identity/standby.ts";
-import { automaticRebuildOf } from "#shared/core/cluster/operations/auto-rebuild.ts";
-import { problemsOf } from "#shared/core/cluster/problems.ts";
+import { activePrimary } from "#shared/core/cluster/datasources.ts";
+import { toStandbyCopy } from "#shared/core/cluster/identity/standby.ts";
+import { buildAutomaticRebuild } from "#shared/core/cluster/operations/auto-rebuild.ts";
+import { listProblems } from "#shared/core/cluster/problems.ts";
 import type { OperatorRequest } from "#shared/core/cluster/state.ts";
-import { MAX_HELD, type RebuildMethod } from "#shared/domain/auto-rebuild.ts";
-import { type Command, NOTHING_SAID, type Repair } from "#shared/domain/messages.ts";
+import { MAX_HELD_LOSSES, type RebuildMethod } from "#shared/domain/auto-rebuild.ts";
+import { type Command, UNKNOWN_HEALTH, type Repair } from "#shared/domain/messages.ts";
 import {
   ask,
   type Cluster,
@@ -46,7 +46,7 @@ function allow(cluster: Cluster, method: RebuildMethod = "clone"): Cluster {
 function diverged(end = (cluster: Cluster): unknown => killServer(cluster, "db1")): Cluster {
   const cluster = runningCluster();
   end(cluster);
-  liveUntil(cluster, () => livingPrimary(cluster.state) === "db2");
+  liveUntil(cluster, () => activePrimary(cluster.state) === "db2");
   const own = serverOf(cluster, "db1").position;
   say(cluster, "db1", { server: { position: own && { ...own, lsn: further(own.lsn, 0x1000) } } });
   live(cluster, 500);
@@ -62,7 +62,7 @@ const ENDLESS: Fault = {
       : undefined,
 };
 const isOnline = (cluster: Cluster, name: string) => () => cluster.state.durable.members[name]?.state === "online";
-const problemOf = (cluster: Cluster, name: string) => problemsOf(cluster.state).find(({ member }) => member === name);
+const problemOf = (cluster: Cluster, name: string) => listProblems(cluster.state).find(({ member }) => member === name);
 
 // Spec: STATE-4
 test("a primary that was replaced for its silence is not recovered until its agent reports", () => {
@@ -125,7 +125,7 @@ describe("a member", () => {
     const cluster = diverged((each) => {
       send(allow(each), { kind: "paired", pair: { id: 1, own: address, other: address, isEnded: false }, other: null });
       ask(each, { kind: "datasource-fail", member: "db1" });
-      copy = { ...each.state, durable: copyOf(each.state.durable, null) };
+      copy = { ...each.state, durable: toStandbyCopy(each.state.durable, null) };
     });
     cluster.state = copy;
     restartCoordinator(cluster);
@@ -155,7 +155,7 @@ describe("a member", () => {
   ])("that stands still with %s is copied: %s", (code, isCopied) => {
     const cluster = allow(runningCluster());
     const told = listen(cluster);
-    const health = { ...NOTHING_SAID, troubles: [{ code, detail: "" }] };
+    const health = { ...UNKNOWN_HEALTH, troubles: [{ code, detail: "" }] };
     say(cluster, "db3", { server: { health, receiver: { state: "none" } } });
     live(cluster, 50_000, { obey: (_, command) => (command.kind === "follow" ? failing(command) : undefined) });
     expect(givenTo(told, "db3").includes("provision")).toBe(isCopied);
@@ -242,11 +242,11 @@ describe("lost writes", () => {
     say(cluster, "db1", { rebuild: { method: "clone", hasData: true, losses } });
     live(cluster, 500);
     expect(problemOf(cluster, "db1")?.remedy).toContain("saved in /kept/1 and /data.old.");
-    expect(automaticRebuildOf(cluster.state, "db1").held).toEqual(["earlier"]);
+    expect(buildAutomaticRebuild(cluster.state, "db1").held).toEqual(["earlier"]);
     ask(cluster, ACKNOWLEDGE);
     live(cluster, 500);
     expect([problemOf(cluster, "db1"), reasonsOf(told, "writes-lost").length]).toEqual([undefined, 1]);
-    expect(automaticRebuildOf(cluster.state, "db1")).toMatchObject({
+    expect(buildAutomaticRebuild(cluster.state, "db1")).toMatchObject({
       held: [],
       acknowledged: [expect.any(String), "earlier"],
     });
@@ -260,20 +260,24 @@ describe("lost writes", () => {
     poll(cluster, "db1", releasedPatch(1));
     poll(cluster, "db1", { server: { position: position("0/3001000") } });
     endStreams(cluster);
-    liveUntil(cluster, () => livingPrimary(cluster.state) === "db2");
+    liveUntil(cluster, () => activePrimary(cluster.state) === "db2");
     expect(reasonsOf(told, "possible-loss")).toMatchObject([{ bytes: 0x1000, isUnacknowledged: true }]);
     const repair: Repair = { seq: 1, code: "standby-names-changed", detail: "", breaks: ["G2"], gapMs: 800 };
-    say(cluster, "db1", { server: { health: { ...NOTHING_SAID, repairs: [repair].slice(0, gaps) } } });
+    say(cluster, "db1", { server: { health: { ...UNKNOWN_HEALTH, repairs: [repair].slice(0, gaps) } } });
     liveUntil(allow(cluster), isOnline(cluster, "db1"));
     expect(givenTo(told, "db1")).toContain("rebuild");
     expect(reasonsOf(told, "commits-unprotected")).toHaveLength(gaps);
-    expect(problemsOf(cluster.state).filter(({ code }) => code === "writes-lost")).toHaveLength(gaps);
+    expect(listProblems(cluster.state).filter(({ code }) => code === "writes-lost")).toHaveLength(gaps);
   });
 
   test("stop further rebuilds when too many are held", () => {
     const cluster = allow(diverged());
     const { members } = cluster.state.durable;
-    const lostWrites = Array.from({ length: MAX_HELD }, (_, n) => ({ incarnation: `${n}`, amount: null, wallMs: 0 }));
+    const lostWrites = Array.from({ length: MAX_HELD_LOSSES }, (_, n) => ({
+      incarnation: `${n}`,
+      amount: null,
+      wallMs: 0,
+    }));
     setDurable(cluster, { members: { ...members, db1: { ...members["db1"]!, lostWrites } } });
     live(cluster, 1_000);
     expect(problemOf(cluster, "db1")?.facts).toMatchObject({ autoRebuild: "unacknowledged" });

@@ -1,9 +1,9 @@
 /** When a step of a recovery cannot work, the next one is taken or named. Spec: RECOVER-5 */
 import { expect, test } from "vitest";
-import { problemsOf } from "#shared/core/cluster/problems.ts";
+import { listProblems } from "#shared/core/cluster/problems.ts";
 import type { RebuildMethod } from "#shared/domain/auto-rebuild.ts";
 import { POSITION_REFUSED } from "#shared/domain/engines.ts";
-import { type Command, NOTHING_SAID, type ProblemReport } from "#shared/domain/messages.ts";
+import { type Command, UNKNOWN_HEALTH, type ProblemReport } from "#shared/domain/messages.ts";
 import { ask, type Cluster, MEMBERS, type PollPatch, position, runningCluster } from "../builders.ts";
 import { failing, live, liveUntil, say, serverOf } from "../living.ts";
 
@@ -13,7 +13,7 @@ const REFUSED = { code: "not-streaming", detail: "1236 Got fatal error", names: 
 function clusterWith(method: RebuildMethod, ...troubles: ProblemReport[]): Cluster {
   const cluster = runningCluster();
   for (const host of MEMBERS) say(cluster, host, { protocol: 6, server: { engine: "mariadb" } });
-  say(cluster, "db2", { rebuild: { method, hasData: true }, server: { health: { ...NOTHING_SAID, troubles } } });
+  say(cluster, "db2", { rebuild: { method, hasData: true }, server: { health: { ...UNKNOWN_HEALTH, troubles } } });
   live(cluster, 500);
   return cluster;
 }
@@ -31,7 +31,7 @@ function recover(cluster: Cluster, obey: (command: Command) => PollPatch | undef
     obey: (host, command) => {
       if (host !== "db2") return undefined;
       commands.add(command.kind);
-      if (command.kind === "provision") say(cluster, "db2", { server: { health: NOTHING_SAID } });
+      if (command.kind === "provision") say(cluster, "db2", { server: { health: UNKNOWN_HEALTH } });
       if (command.kind !== "follow" || commands.has("provision")) return obey(command);
       return { results: [{ id: command.id, op: command.op, outcome: "done", code: "", value: "", detail: "" }] };
     },
@@ -75,7 +75,7 @@ test("after a refused recovery, ls prints the command that works, and the settin
   const cluster = clusterWith("refuse", DUPLICATE);
   recover(cluster);
   const failure = { member: "db2", code: "rebuild-refused", detail: "", agentCode: "needs-clone" } as const;
-  const problems = problemsOf(cluster.state, [{ ...failure, endedWallMs: cluster.state.live.wallMs }]);
+  const problems = listProblems(cluster.state, [{ ...failure, endedWallMs: cluster.state.live.wallMs }]);
   expect(new Set(problems.flatMap(({ commands }) => commands))).toEqual(new Set(["datasource db2 provision"]));
   expect(problems.at(-1)?.remedy).toContain('rebuild = "clone" in /etc/interrex/agent.toml on db2');
 });

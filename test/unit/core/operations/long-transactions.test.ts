@@ -1,7 +1,7 @@
 /** A switch that meets long transactions. Spec: SWITCH-10 */
 import { expect, test } from "vitest";
 import type { Command } from "#shared/domain/messages.ts";
-import { reportOf, transactionLines } from "#shared/domain/transactions.ts";
+import { buildTransactionsReport, formatTransactionLines } from "#shared/domain/transactions.ts";
 import { zCommandResult } from "#shared/protocol/wire.ts";
 import { ask, epochOf, poll, ROUTER, runningCluster } from "../builders.ts";
 import { endOf, listen, reasonsOf, routeOf } from "../listening.ts";
@@ -26,7 +26,7 @@ function switching({ noKill = false, transactionWaitMs = 30_000 } = {}) {
   const wait = (ms: number) => live(cluster, ms, { obey });
   const report = (open: (typeof JOB)[], outcome: "done" | "failed" = "done") => {
     const { id = "", op = 0 } = given.at(-1) ?? {};
-    say(cluster, "db1", { results: [{ id, op, outcome, ...EMPTY, ...reportOf(open) }] });
+    say(cluster, "db1", { results: [{ id, op, outcome, ...EMPTY, ...buildTransactionsReport(open) }] });
   };
   const answer = (...result: Parameters<typeof report>) => {
     report(...result);
@@ -116,8 +116,14 @@ test("a host that stops its server does not wait for longer than it can", () => 
 test("any number of them, with any names, fit into a poll and into one line each", () => {
   const client = `a\n\u001B[2J${"x".repeat(500)}`;
   const all = Array.from({ length: 500 }, (_, session) => ({ ...JOB, session, client, ageMs: session + 0.5 }));
-  const { transactions } = zCommandResult.parse({ id: "1", op: 1, outcome: "done", ...EMPTY, ...reportOf(all) });
-  const lines = transactions ? transactionLines(transactions) : [];
+  const { transactions } = zCommandResult.parse({
+    id: "1",
+    op: 1,
+    outcome: "done",
+    ...EMPTY,
+    ...buildTransactionsReport(all),
+  });
+  const lines = transactions ? formatTransactionLines(transactions) : [];
   expect(lines[0]).toMatch(/^session 499 \(user=app, database=shop, client=a\?\?\[2Jx{74}\), open for 0 s, active$/);
   expect(lines.slice(10)).toEqual(["and 490 more"]);
 });

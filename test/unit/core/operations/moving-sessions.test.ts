@@ -1,6 +1,6 @@
 /** A switch with a connector that keeps sessions. */
 import { expect, test } from "vitest";
-import { paceOf } from "#shared/core/cluster/reply/poll-interval.ts";
+import { computeNextPollMs } from "#shared/core/cluster/reply/poll-interval.ts";
 import type { SessionMoves } from "#shared/domain/kept-sessions.ts";
 import type { Command } from "#shared/domain/messages.ts";
 import { MEDIUM_SETTINGS } from "#shared/domain/timing.ts";
@@ -121,7 +121,7 @@ test.each([
 ])("while %i sessions leave or arrive, the old primary polls every %i ms", (count, expectedMs) => {
   const cluster = switchRows["switch-holding"]();
   const epoch = epochOf(cluster);
-  const paceMs = () => paceOf(cluster.state, cluster.polls["db2"]!);
+  const paceMs = () => computeNextPollMs(cluster.state, cluster.polls["db2"]!);
   report(cluster, { epoch, leaving: count });
   live(cluster, 2_000);
   expect([stepOf(cluster), paceMs()]).toEqual(["settling", expect.closeTo(expectedMs, -1)]);

@@ -5,8 +5,8 @@
 import { describe, expect, test } from "vitest";
 import type { SwitchFailure } from "#shared/core/cluster/events.ts";
 import type { DurableState } from "#shared/core/cluster/state.ts";
-import { type Command, NOTHING_SAID } from "#shared/domain/messages.ts";
-import { lsnBytes, type Position } from "#shared/domain/position.ts";
+import { type Command, UNKNOWN_HEALTH } from "#shared/domain/messages.ts";
+import { parseLsn, type Position } from "#shared/domain/position.ts";
 import { MEDIUM_SETTINGS } from "#shared/domain/timing.ts";
 import {
   answeredPatch,
@@ -312,7 +312,7 @@ describe("the end of a switch that has failed", () => {
   test.each([
     ["does not answer", { report: { state: "unresponsive" } }],
     ["waits for the lost target alone", { sync: { version: 1, k: 1, members: ["db3"] } }],
-    ["is being stopped", { health: { ...NOTHING_SAID, troubles: [{ code: "server-stopping", detail: "" }] } }],
+    ["is being stopped", { health: { ...UNKNOWN_HEALTH, troubles: [{ code: "server-stopping", detail: "" }] } }],
   ] as [string, NonNullable<PollPatch["server"]>][])("does not say that a primary serves that %s", (_, server) => {
     const cluster = switchRows["switch-preparing"]();
     const told = listen(cluster);
@@ -622,7 +622,7 @@ describe("a primary whose successor has confirmed everything", () => {
     const cluster = switchRows["switch-draining"]();
     const told = listen(cluster);
     const { lsn, timeline } = serverOf(cluster, "db2").position as Position;
-    const last = Number(lsnBytes(lsn)) - 8;
+    const last = Number(parseLsn(lsn)) - 8;
     const goOn = stall(cluster, {
       position: position(`0/${last.toString(16).toUpperCase()}`, timeline),
       applied: last,

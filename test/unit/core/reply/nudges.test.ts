@@ -1,6 +1,6 @@
 /** Whom a host is told to nudge: who is waited for, and the connectors whose route changes; nobody else. */
 import { expect, test } from "vitest";
-import { livingPrimary } from "#shared/core/cluster/datasources.ts";
+import { activePrimary } from "#shared/core/cluster/datasources.ts";
 import type { Command } from "#shared/domain/messages.ts";
 import { MEDIUM_SETTINGS } from "#shared/domain/timing.ts";
 import {
@@ -82,7 +82,7 @@ test("with synchronous durability it calls the replicas too: without them nothin
   round(cluster);
   killServer(cluster, "db1");
   const obey = (_: string, { kind }: Command) => (kind === "follow" ? {} : undefined);
-  liveUntil(cluster, () => livingPrimary(cluster.state) === "db2", { obey });
+  liveUntil(cluster, () => activePrimary(cluster.state) === "db2", { obey });
   expect(callsIn(cluster, "db2")).toEqual(expect.arrayContaining(["db3", "db4"]));
   for (const name of ["db3", "db4"]) poll(cluster, name, streamingPatch("db2"));
   expect(callsIn(cluster, "db2").filter((name) => name !== ROUTER)).toEqual([]);

@@ -1,6 +1,6 @@
 /** How soon each host is to poll again: whoever is waited for at the operation's pace, nobody past a deadline. */
 import { describe, expect, test } from "vitest";
-import { paceOf as nextPollMs } from "#shared/core/cluster/reply/poll-interval.ts";
+import { computeNextPollMs as nextPollMs } from "#shared/core/cluster/reply/poll-interval.ts";
 import type { Poll } from "#shared/domain/messages.ts";
 import { MEDIUM_SETTINGS } from "#shared/domain/timing.ts";
 import {

@@ -1,6 +1,6 @@
 /** What carries authority, and who may be given it. */
 import { expect, test } from "vitest";
-import { ineligible } from "#shared/core/cluster/failover/candidates.ts";
+import { whyIneligible } from "#shared/core/cluster/failover/candidates.ts";
 import { MAX_FENCE_MS } from "#shared/domain/settings.ts";
 import { MEDIUM_SETTINGS } from "#shared/domain/timing.ts";
 import {
@@ -45,7 +45,7 @@ test("whoever is not in the electorate is passed over, whatever it holds", () =>
   const { phase } = cluster.state.durable;
   expect(phase.kind).toBe("collecting");
   if (phase.kind !== "collecting") return;
-  expect(ineligible(cluster.state, phase, "db2")).toBe("not-in-electorate");
+  expect(whyIneligible(cluster.state, phase, "db2")).toBe("not-in-electorate");
   answerInquiry(cluster, ["db2", "db3", "db4"], "read-only");
   pass(cluster, 50);
   for (const host of ["db3", "db4"]) poll(cluster, host);

@@ -1,6 +1,6 @@
 /** Commands that succeed only when the hosts have done their part. Spec: COMMAND-2 */
 import { expect, test } from "vitest";
-import { isRunning } from "#shared/core/cluster/confirmations.ts";
+import { isOperationRunning } from "#shared/core/cluster/confirmations.ts";
 import type { Command } from "#shared/domain/messages.ts";
 import { ask, type Cluster, MEMBERS, phaseOf, poll, ROUTER, runningCluster, send } from "../builders.ts";
 import { listen } from "../listening.ts";
@@ -11,7 +11,7 @@ const MAINTENANCE = { kind: "set-policy", policy: "maintenance" } as const;
 function begin(cluster: Cluster, request: Parameters<typeof ask>[1]): () => boolean {
   const { answer } = ask(cluster, request);
   if (answer.kind !== "accepted") throw new Error(JSON.stringify(answer));
-  return () => !isRunning(cluster.state, answer.op);
+  return () => !isOperationRunning(cluster.state, answer.op);
 }
 
 function watched(): { cluster: Cluster; named: () => unknown[] } {

@@ -1,6 +1,6 @@
 /** A host stops or starts its server's service. */
 import { expect, test } from "vitest";
-import { problemsOf } from "#shared/core/cluster/problems.ts";
+import { listProblems } from "#shared/core/cluster/problems.ts";
 import { ask, poll, REPLICAS, runningCluster, STOPPED, type Cluster } from "../builders.ts";
 import { givenTo, listen, reasonsOf } from "../listening.ts";
 import { failing, killServer, live, liveUntil, say, serverOf } from "../living.ts";
@@ -36,7 +36,7 @@ test.each(["automatic", "manual"] as const)(
     live(cluster, 5_000);
     expect(serverOf(cluster, "db1").report).toEqual(STOPPED);
     expect(cluster.state.durable.failoversWallMs).toEqual([]);
-    expect(problemsOf(cluster.state)).toContainEqual(
+    expect(listProblems(cluster.state)).toContainEqual(
       expect.objectContaining({ code: "stopped-by-host", member: "db1" }),
     );
     expect(ask(cluster, { kind: "datasource-recover", member: "db1" }).answer).toMatchObject({

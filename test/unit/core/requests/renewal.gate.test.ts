@@ -1,13 +1,18 @@
 /** Operators rebuild members, restart servers, cancel that, and take a dataservice through `pg_upgrade`. */
 import { describe, expect, test } from "vitest";
-import { copyText, copyProgressValue, copyLeftMs, parseCopyProgress } from "#shared/domain/copy-progress.ts";
+import {
+  formatCopyProgress,
+  encodeCopyProgress,
+  estimateCopyRemainingMs,
+  parseCopyProgress,
+} from "#shared/domain/copy-progress.ts";
 import { PROTOCOL_VERSION } from "#shared/domain/version.ts";
-import { newRun } from "#shared/domain/jobs.ts";
+import { newJobRun } from "#shared/domain/jobs.ts";
 import { backupSummary } from "#shared/core/cluster/problems/backups.ts";
-import { problemsOf } from "#shared/core/cluster/problems.ts";
+import { listProblems } from "#shared/core/cluster/problems.ts";
 import type { ClusterStep, Identity, OperatorRequest } from "#shared/core/cluster/state.ts";
 import { step } from "#shared/core/cluster/step.ts";
-import { statusOf } from "#shared/core/cluster/status.ts";
+import { buildStatus } from "#shared/core/cluster/status.ts";
 import type { Command, CommandResult, MemberServerReport } from "#shared/domain/messages.ts";
 import {
   ask,
@@ -83,7 +88,7 @@ describe("a provision", () => {
     const cluster = healthy();
     say(cluster, "db4", { server: { report: STOPPED, isDamaged: true, position: null, receiver: { state: "none" } } });
     live(cluster, 3_000);
-    expect(problemsOf(cluster.state)).toMatchObject([
+    expect(listProblems(cluster.state)).toMatchObject([
       { member: "db4", code: "needs-provision", remedy: expect.stringContaining("`datasource db4 provision`") },
     ]);
     provision(cluster, "db4", "db2");
@@ -127,16 +132,16 @@ describe("a provision", () => {
     const obey = (_: string, command: Command) => ((copy.command = command), atWork(command));
     live(cluster, 1_000, { obey });
     for (let part = 1; part <= 4; part += 1) {
-      const value = copyProgressValue({ copiedBytes: part * GIB, totalBytes: 8 * GIB, forMs: part * 3_600_000 });
+      const value = encodeCopyProgress({ copiedBytes: part * GIB, totalBytes: 8 * GIB, forMs: part * 3_600_000 });
       if (copy.command) say(cluster, "db4", atWork(copy.command, value));
       live(cluster, 8_000, { obey });
     }
-    expect(statusOf(cluster.state, "rome").operation).toMatchObject({
+    expect(buildStatus(cluster.state, "rome").operation).toMatchObject({
       step: "provisioning",
       copy: { member: "db4", copiedBytes: 4 * GIB, totalBytes: 8 * GIB, leftMs: 4 * 3_600_000 },
     });
     const detail = expect.stringContaining("4.3 of 8.6 GB, about 4.0 h left");
-    expect(problemsOf(cluster.state)).toMatchObject([{ member: "db4", detail }]);
+    expect(listProblems(cluster.state)).toMatchObject([{ member: "db4", detail }]);
     live(cluster, 3_000, { obey });
     expect(operationOf(cluster)).toBeNull();
   });
@@ -150,11 +155,11 @@ describe("a provision", () => {
     const obey = (_: string, command: Command) => ((copy.command = command), atWork(command));
     live(cluster, 1_000, { obey });
     for (let report = 1; report <= 4; report += 1) {
-      const value = copyProgressValue({ copiedBytes: GIB, totalBytes: null, forMs: report * 8_000 });
+      const value = encodeCopyProgress({ copiedBytes: GIB, totalBytes: null, forMs: report * 8_000 });
       if (copy.command) say(cluster, "db4", atWork(copy.command, value));
       live(cluster, 8_000, { obey });
     }
-    expect(statusOf(cluster.state, "rome").operation).toMatchObject({ step: "provisioning" });
+    expect(buildStatus(cluster.state, "rome").operation).toMatchObject({ step: "provisioning" });
     live(cluster, 3_000, { obey });
     expect(operationOf(cluster)).toBeNull();
   });
@@ -200,7 +205,7 @@ function copying(cluster = healthy()): Cluster {
   return cluster;
 }
 
-const COPIED = copyProgressValue({ copiedBytes: GIB, totalBytes: 4 * GIB, forMs: 3_600_000 });
+const COPIED = encodeCopyProgress({ copiedBytes: GIB, totalBytes: 4 * GIB, forMs: 3_600_000 });
 
 /** An agent that copies until it is told to end that, and does nothing else meanwhile. */
 function copies(host: string, command: Command): PollPatch | undefined {
@@ -224,12 +229,12 @@ describe("a copy whose recovery an operator's command has interrupted", () => {
 
   test("continues, and is shown with the command that ends it", () => {
     const cluster = interrupted();
-    expect(problemsOf(cluster.state)).toContainEqual(
+    expect(listProblems(cluster.state)).toContainEqual(
       expect.objectContaining({ ...shown, remedy: "`cancel` stops the rebuild." }),
     );
     ask(cluster, { kind: "switch", to: "db2" });
     const remedy = expect.stringContaining("Once the operation under way is over");
-    expect(problemsOf(cluster.state)).toContainEqual(expect.objectContaining({ ...shown, remedy }));
+    expect(listProblems(cluster.state)).toContainEqual(expect.objectContaining({ ...shown, remedy }));
   });
 
   // Spec: SETTING-4, HOSTS-1
@@ -242,7 +247,7 @@ describe("a copy whose recovery an operator's command has interrupted", () => {
     cluster.state = state;
     expect(answer).toEqual({ kind: "none" });
     expect(operationOf(cluster)).toBeNull();
-    expect(problemsOf(cluster.state)).toContainEqual(
+    expect(listProblems(cluster.state)).toContainEqual(
       expect.objectContaining({ ...shown, remedy: "`cancel` stops the rebuild." }),
     );
   });
@@ -259,7 +264,7 @@ describe("a copy whose recovery an operator's command has interrupted", () => {
         : copies(host, command);
     live(cluster, 60_000, { obey });
     expect(operationOf(cluster)).toBeNull();
-    expect(problemsOf(cluster.state).map(({ code }) => code)).not.toContain("provisioning");
+    expect(listProblems(cluster.state).map(({ code }) => code)).not.toContain("provisioning");
     expect(codeOf(ask(cluster, { kind: "cancel" }).answer)).toBe("wrong-state");
   });
 
@@ -282,7 +287,7 @@ describe("a copy whose recovery an operator's command has interrupted", () => {
     say(cluster, "db4", { protocol: 1 });
     live(cluster, 1_000, { obey: copies });
     expect(codeOf(ask(cluster, { kind: "cancel" }).answer)).toBe("not-supported");
-    expect(problemsOf(cluster.state)).toContainEqual(expect.objectContaining({ ...shown, remedy: "" }));
+    expect(listProblems(cluster.state)).toContainEqual(expect.objectContaining({ ...shown, remedy: "" }));
   });
 });
 
@@ -360,7 +365,7 @@ describe("a restart", () => {
     const troubles = [{ code: "restart-pending", detail: "shared_buffers" }];
     say(cluster, "db3", { server: { health: { ...serverOf(cluster, "db3").health, troubles } } });
     live(cluster, 1_000);
-    expect(problemsOf(cluster.state)).toMatchObject([{ member: "db3", code: "restart-pending" }]);
+    expect(listProblems(cluster.state)).toMatchObject([{ member: "db3", code: "restart-pending" }]);
     ask(cluster, request);
     expect(restartsOf(cluster)).toEqual(["db3"]);
     expect(cluster.state.durable.phase).toMatchObject({ primary: "db1", epoch: 1 });
@@ -474,7 +479,7 @@ describe("an upgraded cluster", () => {
   test("has no good backup, though the old one had", () => {
     const cluster = upgraded();
     const times = { startedWallMs: 1, endedWallMs: 2 };
-    const made = { ...newRun(""), ...times, id: 1, member: "db1", epoch: 1, tool: "pgbackrest", by: "admin" };
+    const made = { ...newJobRun(""), ...times, id: 1, member: "db1", epoch: 1, tool: "pgbackrest", by: "admin" };
     setDurable(cluster, { backups: { records: [{ ...made, state: "done" }], due: {} } });
     send(cluster, { kind: "poll", poll: nextPoll(cluster, "db1") });
     expect(backupSummary(cluster.state)?.backups.ageMs).toBeGreaterThan(0);
@@ -514,8 +519,8 @@ describe("the progress of a copy", () => {
     [{ copiedBytes: 20e9, totalBytes: 80e9, forMs: 60_000 }, "20.0 of 80.0 GB, about 3 min left"],
     [{ copiedBytes: 90e6, totalBytes: 100e6, forMs: 90_000 }, "90.0 of 100.0 MB, about 10 s left"],
   ])("%o is told as %s, and travels whole", (progress, text) => {
-    expect(copyText({ ...progress, leftMs: copyLeftMs(progress) })).toBe(text);
-    expect(parseCopyProgress(copyProgressValue(progress))).toEqual(progress);
+    expect(formatCopyProgress({ ...progress, leftMs: estimateCopyRemainingMs(progress) })).toBe(text);
+    expect(parseCopyProgress(encodeCopyProgress(progress))).toEqual(progress);
   });
 
   test("of another form is none", () => {

@@ -1,13 +1,13 @@
 /** `replicator M offline` and `online`. Spec: REPLICATOR-1, REPLICATOR-2 */
 import { expect, test } from "vitest";
-import { livingPrimary } from "#shared/core/cluster/datasources.ts";
+import { activePrimary } from "#shared/core/cluster/datasources.ts";
 import { isReadable } from "#shared/core/cluster/reply/orders.ts";
 import { member, newContext } from "#shared/core/cluster/context.ts";
-import { freshLive, type OperatorRequest } from "#shared/core/cluster/state.ts";
-import { statusOf } from "#shared/core/cluster/status.ts";
-import { voucherOf } from "#shared/core/cluster/voucher.ts";
+import { newLiveState, type OperatorRequest } from "#shared/core/cluster/state.ts";
+import { buildStatus } from "#shared/core/cluster/status.ts";
+import { buildVoucher } from "#shared/core/cluster/voucher.ts";
 import { PROTOCOL_VERSION } from "#shared/domain/version.ts";
-import { voucherOfText, voucherText } from "#shared/domain/voucher.ts";
+import { parseVoucher, serializeVoucher } from "#shared/domain/voucher.ts";
 import { ask, type Cluster, position, runningCluster, setDurable } from "../builders.ts";
 import { killServer, live, liveUntil, say, serverOf } from "../living.ts";
 import { round, setsOf, synchronous } from "../synchronous.ts";
@@ -15,7 +15,8 @@ import { round, setsOf, synchronous } from "../synchronous.ts";
 const OFFLINE = { kind: "replicator-offline", member: "db2" } as const;
 const ONLINE = { kind: "replicator-online", member: "db2" } as const;
 
-const viewOf = ({ state }: Cluster) => statusOf(state, "coordinator").datasources.find((each) => each.member === "db2");
+const viewOf = ({ state }: Cluster) =>
+  buildStatus(state, "coordinator").datasources.find((each) => each.member === "db2");
 const receiverOf = (cluster: Cluster) => serverOf(cluster, "db2").receiver;
 
 function refusalOf(cluster: Cluster, request: OperatorRequest, force = false): string | null {
@@ -56,7 +57,7 @@ test("AUTOMATIC neither fails nor starts it, no reader gets there, and its data 
   live(cluster, 30_000);
   expect(viewOf(cluster)).toMatchObject({ state: "online", status: "diminished", replicator: { state: "offline" } });
   expect(viewOf(cluster)?.latencyMs).toBeGreaterThan(25_000);
-  expect(statusOf(cluster.state, "coordinator").problems.map(({ code }) => code)).toEqual(["replicator-offline"]);
+  expect(buildStatus(cluster.state, "coordinator").problems.map(({ code }) => code)).toEqual(["replicator-offline"]);
 
   const { events } = ask(cluster, ONLINE);
   expect(events.map(({ kind }) => kind)).not.toContain("datasource-changed");
@@ -80,7 +81,7 @@ test("a failover passes it over and leaves it stopped; `online` has it follow th
   live(cluster, 100);
   expect(refusalOf(cluster, { kind: "restart", onlyPending: false })).toContain("`replicator db2 online` first");
   killServer(cluster, "db1");
-  liveUntil(cluster, () => livingPrimary(cluster.state) === "db3");
+  liveUntil(cluster, () => activePrimary(cluster.state) === "db3");
   live(cluster, 5_000);
   expect(receiverOf(cluster).state).toBe("frozen");
   ask(cluster, ONLINE);
@@ -96,7 +97,7 @@ test("without a primary, `online` lets it be elected", () => {
   expect(refusalOf(cluster, { kind: "failover", to: "db2" })).toContain("an operator has stopped its replication");
   expect(refusalOf(cluster, ONLINE)).toBeNull();
   expect(refusalOf(cluster, { kind: "failover", to: "db2" })).toBeNull();
-  liveUntil(cluster, () => livingPrimary(cluster.state) === "db2");
+  liveUntil(cluster, () => activePrimary(cluster.state) === "db2");
 });
 
 test("a SHUNNED replica is stopped and started, and stays SHUNNED", () => {
@@ -140,10 +141,10 @@ test("the primary and a stopped server are refused, and `online` of what runs ch
 test("a coordinator that is restored to the time before the order keeps it", () => {
   const cluster = runningCluster();
   const { durable, lease } = cluster.state;
-  const voucher = voucherOf(stopped(cluster).state.durable);
-  expect(voucherOfText(voucherText(voucher))).toEqual({ ...voucher, stopped: ["db2"] });
+  const voucher = buildVoucher(stopped(cluster).state.durable);
+  expect(parseVoucher(serializeVoucher(voucher))).toEqual({ ...voucher, stopped: ["db2"] });
   live(cluster, 200);
-  cluster.state = { durable, lease, live: freshLive(1, cluster.atMs) };
+  cluster.state = { durable, lease, live: newLiveState(1, cluster.atMs) };
   cluster.atMs = 0;
   live(cluster, 5_000);
   expect(cluster.state.durable.restoration).toEqual({ kind: "unconfirmed" });

@@ -1,9 +1,9 @@
 /** Every phase of the coordinator's machine, reached through the machine itself, and every kind of thing it may hear. */
 import type { LogEvent } from "#shared/core/cluster/events.ts";
-import { freshLive, type ClusterStep, type RequestRefusal } from "#shared/core/cluster/state.ts";
-import { voucherOf } from "#shared/core/cluster/voucher.ts";
+import { newLiveState, type ClusterStep, type RequestRefusal } from "#shared/core/cluster/state.ts";
+import { buildVoucher } from "#shared/core/cluster/voucher.ts";
 import { MEDIUM_SETTINGS } from "#shared/domain/timing.ts";
-import { voucherText } from "#shared/domain/voucher.ts";
+import { serializeVoucher } from "#shared/domain/voucher.ts";
 import type { Command } from "#shared/domain/messages.ts";
 import {
   answerInquiry,
@@ -99,7 +99,7 @@ export const phases: Record<PhaseKind, () => Cluster> = {
 /** What a member says that remembers more than this coordinator, and brings its word for it. */
 export function laterPast({ state: { durable } }: Cluster): PollPatch {
   const numbers = { version: 300, epoch: 9, op: 30, mintedWallMs: 7, timeline: 9, policyVersion: 4 };
-  const mac = voucherText({ ...voucherOf(durable), ...numbers });
+  const mac = serializeVoucher({ ...buildVoucher(durable), ...numbers });
   return { epochSeen: 9, opSeen: 30, version: 300, mac };
 }
 
@@ -250,7 +250,7 @@ function primaryPatch(cluster: Cluster) {
 }
 
 function begin(cluster: Cluster): void {
-  cluster.state = { ...cluster.state, live: freshLive(cluster.state.live.generation + 1, cluster.atMs) };
+  cluster.state = { ...cluster.state, live: newLiveState(cluster.state.live.generation + 1, cluster.atMs) };
   cluster.atMs = 0;
 }
 

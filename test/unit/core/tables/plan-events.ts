@@ -1,6 +1,6 @@
 /** Every step of a switch and of a recovery, reached through the machine itself, and what may happen in it. */
 import {
-  freshLive,
+  newLiveState,
   type ClusterStep,
   type Plan,
   type RecoverStep,
@@ -363,7 +363,7 @@ function onHold(cluster: Cluster): PollPatch {
 }
 
 function begin(cluster: Cluster): void {
-  cluster.state = { ...cluster.state, live: freshLive(cluster.state.live.generation + 1, cluster.atMs) };
+  cluster.state = { ...cluster.state, live: newLiveState(cluster.state.live.generation + 1, cluster.atMs) };
   cluster.atMs = 0;
 }
 

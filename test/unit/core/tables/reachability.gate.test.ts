@@ -4,8 +4,8 @@
  * that never has a primary again, or as a command that is waited for at the operation's pace for ever.
  */
 import { describe, expect, test } from "vitest";
-import { pollOf } from "#shared/core/member/poll.ts";
-import type { MemberEffect, Running, ServerView, Task } from "#shared/core/member/state.ts";
+import { buildMemberPoll } from "#shared/core/member/poll.ts";
+import type { MemberEffect, RunningTask, ServerView, Task } from "#shared/core/member/state.ts";
 import type { ClusterStep } from "#shared/core/cluster/state.ts";
 import type { Command, Reply } from "#shared/domain/messages.ts";
 import {
@@ -125,7 +125,7 @@ function memberBeside(cluster: Cluster, target: string, kind: MemberPhaseKind): 
 }
 
 /** What the engine is at, of which the machine itself keeps only the kind. */
-function taskOf({ id, kind }: Running): Task {
+function taskOf({ id, kind }: RunningTask): Task {
   const upstream = { member: "db2", host: "db2.example", port: 5432 };
   const deadlineMs = 0;
   switch (kind) {
@@ -182,7 +182,7 @@ function pollTarget(pair: Pair): void {
   const { cluster, member, target } = pair;
   const seq = member.state.live.answeredSeq + 1;
   const clocks = clocksAt(cluster.atMs);
-  const sent = pollOf(member.state, { seq, clocks, connector: null, peer: null });
+  const sent = buildMemberPoll(member.state, { seq, clocks, connector: null, peer: null });
   const { answer } = send(cluster, { kind: "poll", poll: sent });
   if (answer.kind !== "reply") throw new Error(`${target} is refused: ${JSON.stringify(answer)}`);
   pair.asked.push(...answer.reply.commands);

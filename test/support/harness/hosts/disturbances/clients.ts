@@ -6,7 +6,7 @@ import { createInterface } from "node:readline";
 import { setTimeout as pause } from "node:timers/promises";
 import type { EngineName } from "#shared/domain/position.ts";
 import { identify, type Query, withSession } from "../session.ts";
-import type { Seen, SessionSeen } from "./harm.ts";
+import type { SessionsReport, SessionReport } from "./harm.ts";
 
 export interface ClientOptions {
   engine: EngineName;
@@ -20,29 +20,29 @@ const [SERVER_PORT, CONNECTOR_PORT] = engine === "postgres" ? [5432, 6432] : [33
 const IS_REPLICA = `SELECT ${engine === "postgres" ? "pg_is_in_recovery()" : "@@read_only"} AS value`;
 const EVERY_MS = 200;
 /** A session counts as hanging if it gets no response for this long after a report was requested. */
-const ANSWER_TIMEOUT_MS = 20_000;
+const RESPONSE_TIMEOUT_MS = 20_000;
 const PRIMARY_TIMEOUT_MS = 90_000;
 
-const sessions: { seen: SessionSeen; answeredMs: number }[] = [];
+const sessions: { seen: SessionReport; answeredMs: number }[] = [];
 const acknowledged: number[] = [];
 /** Starting from the clock keeps the row numbers above those of an earlier process. */
 let lastRow = Date.now();
 
-const addressOf = (server: string) => ({ host: servers[server] ?? "", port: SERVER_PORT });
-const ask = (server: string, sql: string) => withSession(engine, addressOf(server), (query) => query(sql));
+const getAddress = (server: string) => ({ host: servers[server] ?? "", port: SERVER_PORT });
+const queryServer = (server: string, sql: string) => withSession(engine, getAddress(server), (query) => query(sql));
 
 async function findPrimary(likely: string[] = []): Promise<string | null> {
   for (const dueMs = performance.now() + PRIMARY_TIMEOUT_MS; performance.now() < dueMs; await pause(1_000)) {
     for (const server of new Set([...likely, ...Object.keys(servers)])) {
-      const [row] = await ask(server, IS_REPLICA).catch(() => []);
+      const [row] = await queryServer(server, IS_REPLICA).catch(() => []);
       if (Number(row?.["value"]) === 0) return server;
     }
   }
   return null;
 }
 
-function open(via: SessionSeen["via"], at: { host: string; port: number }, isWriter: boolean): void {
-  const seen: SessionSeen = { via, server: "no server", longestWaitMs: 0, error: null, isHanging: false };
+function open(via: SessionReport["via"], address: { host: string; port: number }, isWriter: boolean): void {
+  const seen: SessionReport = { via, server: "no server", longestWaitMs: 0, error: null, isHanging: false };
   const session = { seen, answeredMs: 0 };
   sessions.push(session);
   const work = async (query: Query): Promise<void> => {
@@ -55,23 +55,23 @@ function open(via: SessionSeen["via"], at: { host: string; port: number }, isWri
       seen.longestWaitMs = Math.max(seen.longestWaitMs, Math.round(session.answeredMs - sentMs));
     }
   };
-  withSession(engine, at, work, 0).catch((error: unknown) => (seen.error = String(error)));
+  withSession(engine, address, work, 0).catch((error: unknown) => (seen.error = String(error)));
 }
 
 async function countLost(server: string, rows: number[]): Promise<number> {
   if (rows.length === 0) return 0;
-  const [found] = await ask(server, `SELECT count(*) AS n FROM calm WHERE n IN (${rows.join()})`);
+  const [found] = await queryServer(server, `SELECT count(*) AS n FROM calm WHERE n IN (${rows.join()})`);
   return rows.length - Number(found?.["n"]);
 }
 
 async function report(before: string): Promise<void> {
-  const askedMs = performance.now();
-  const silent = () => sessions.filter(({ seen, answeredMs }) => seen.error === null && answeredMs < askedMs);
-  while (silent().length > 0 && performance.now() < askedMs + ANSWER_TIMEOUT_MS) await pause(EVERY_MS);
+  const requestedMs = performance.now();
+  const silent = () => sessions.filter(({ seen, answeredMs }) => seen.error === null && answeredMs < requestedMs);
+  while (silent().length > 0 && performance.now() < requestedMs + RESPONSE_TIMEOUT_MS) await pause(EVERY_MS);
   for (const { seen } of silent()) seen.isHanging = true;
   const now = await findPrimary([before]);
   const rows = acknowledged.splice(0);
-  const all: Seen = {
+  const all: SessionsReport = {
     sessions: sessions.map(({ seen }) => seen),
     primary: { before, now },
     acknowledged: rows.length,
@@ -83,9 +83,9 @@ async function report(before: string): Promise<void> {
 
 const primary = await findPrimary();
 if (primary === null) throw new Error("no server accepts writes");
-await ask(primary, "CREATE TABLE IF NOT EXISTS calm (n bigint PRIMARY KEY)");
+await queryServer(primary, "CREATE TABLE IF NOT EXISTS calm (n bigint PRIMARY KEY)");
 for (const server of Object.keys(servers)) {
-  open("direct", addressOf(server), server === primary);
+  open("direct", getAddress(server), server === primary);
   if (!hasConnector) continue;
   if (server === primary) open("connector", { host: "127.0.0.1", port: CONNECTOR_PORT }, true);
   else open("reader", { host: "127.0.0.1", port: CONNECTOR_PORT + 1 }, false);

@@ -1,7 +1,7 @@
 /** Decides whether a disturbance did harm, from what the long-lived sessions saw and from the rows that were lost. */
 
 /** What a disturbance would also cost on servers without a failover system. That does not count as harm. */
-export interface Cost {
+export interface UnavoidableCost {
   /** How long packets were dropped. */
   droppedMs?: number;
   /** The servers whose sessions have to wait for the dropped packets. */
@@ -9,7 +9,7 @@ export interface Cost {
   rebooted?: string;
 }
 
-export interface SessionSeen {
+export interface SessionReport {
   via: "connector" | "reader" | "direct";
   server: string;
   longestWaitMs: number;
@@ -19,8 +19,8 @@ export interface SessionSeen {
 }
 
 /** What the sessions saw since the last report. */
-export interface Seen {
-  sessions: SessionSeen[];
+export interface SessionsReport {
+  sessions: SessionReport[];
   /** The server that accepts writes. */
   primary: { before: string; now: string | null };
   acknowledged: number;
@@ -37,7 +37,7 @@ const RTO_SLACK = 1.1;
  * Returns how long TCP alone makes a session wait. TCP doubles its retransmission timeout, so after 10 s of dropped
  * packets even a plain server responds only in the 13th or 14th second.
  */
-function bareWaitMs(droppedMs: number): number {
+function computeTcpWaitMs(droppedMs: number): number {
   const attempts = Math.ceil(Math.log2(droppedMs / MIN_RTO_MS + 1));
   return Math.round(RTO_SLACK * MIN_RTO_MS * (2 ** attempts - 1));
 }
@@ -46,13 +46,16 @@ function bareWaitMs(droppedMs: number): number {
  * Returns an empty list if the disturbance was harmless. Each server has a direct session, so no server can be stopped
  * unnoticed.
  */
-export function harmsOf({ sessions, primary, lost }: Seen, { droppedMs = 0, waiting = [], rebooted }: Cost): string[] {
+export function listHarms(
+  { sessions, primary, lost }: SessionsReport,
+  { droppedMs = 0, waiting = [], rebooted }: UnavoidableCost,
+): string[] {
   const harms = sessions.flatMap(({ via, server, longestWaitMs, error, isHanging }) => {
     const who = `the ${via} session on ${server}`;
     if (isHanging) return `${who} hangs`;
     if (server === rebooted) return [];
     if (error !== null) return `${who} was cut (${error})`;
-    const allowedMs = MAX_EXTRA_WAIT_MS + (waiting.includes(server) ? bareWaitMs(droppedMs) : 0);
+    const allowedMs = MAX_EXTRA_WAIT_MS + (waiting.includes(server) ? computeTcpWaitMs(droppedMs) : 0);
     return longestWaitMs > allowedMs ? `${who} waited for ${longestWaitMs} ms, of ${allowedMs} allowed` : [];
   });
   if (primary.now !== primary.before) harms.unshift(`${primary.now ?? "nobody"} has replaced ${primary.before}`);

@@ -3,9 +3,9 @@ import { readFileSync, writeFileSync } from "node:fs";
 import { setTimeout as pause } from "node:timers/promises";
 import type { Hosts } from "../hosts.ts";
 import type { Machine } from "../machine.ts";
-import type { Cost } from "./harm.ts";
+import type { UnavoidableCost } from "./harm.ts";
 
-export interface Scene {
+export interface DisturbanceContext {
   hosts: Hosts;
   members: Machine[];
   primary: Machine;
@@ -21,7 +21,7 @@ export interface Scene {
   outageMs: number;
 }
 
-type Disturb = (scene: Scene) => Promise<Cost | void>;
+type Disturb = (context: DisturbanceContext) => Promise<UnavoidableCost | void>;
 
 export const UNITS = { agent: "interrex-agent", coordinator: "interrex-coordinator" };
 
@@ -93,10 +93,10 @@ async function during(ms: number, begin: () => () => void): Promise<number> {
   return Math.round(performance.now() - beganMs);
 }
 
-const namesOf = (hosts: Machine[]): string[] => hosts.map(({ name }) => name);
+const listNames = (hosts: Machine[]): string[] => hosts.map(({ name }) => name);
 
 /** Pauses hosts as a hypervisor would: not even their kernels respond. */
-async function pauseHosts({ hosts, members, ms }: Scene, paused: Machine[]): Promise<Cost> {
+async function pauseHosts({ hosts, members, ms }: DisturbanceContext, paused: Machine[]): Promise<UnavoidableCost> {
   const droppedMs = await during(ms, () => {
     const reconnect = hosts.network.cut(paused, hosts.all);
     for (const host of paused) host.setFrozen(true);
@@ -105,57 +105,57 @@ async function pauseHosts({ hosts, members, ms }: Scene, paused: Machine[]): Pro
       for (const host of paused) host.setFrozen(false);
     };
   });
-  return { droppedMs, waiting: namesOf(paused.includes(hosts.at.app1) ? members : paused) };
+  return { droppedMs, waiting: listNames(paused.includes(hosts.at.app1) ? members : paused) };
 }
 
 /** SIGCONT may fail, because the guardian may have killed the stalled agent meanwhile. */
-async function stallAgent({ units, ms }: Scene, host: Machine): Promise<void> {
+async function stallAgent({ units, ms }: DisturbanceContext, host: Machine): Promise<void> {
   await host.type(
     `pid=$(systemctl show -P MainPID ${units.agent}); [ $pid -gt 1 ]; kill -STOP $pid; sleep ${ms / 1_000}; kill -CONT $pid || true`,
   );
 }
 
-async function restartAgent({ units }: Scene, host: Machine): Promise<void> {
+async function restartAgent({ units }: DisturbanceContext, host: Machine): Promise<void> {
   await host.type(`systemctl restart ${units.agent}`);
 }
 
 /** The agent is killed with SIGKILL, so it cannot prepare for its downtime. */
-async function removeAgent({ units: { agent }, ms }: Scene, host: Machine): Promise<void> {
+async function removeAgent({ units: { agent }, ms }: DisturbanceContext, host: Machine): Promise<void> {
   await host.type(`pid=$(systemctl show -P MainPID ${agent}); [ $pid -gt 1 ]
 kill -STOP $pid; sleep ${Math.max(0, ms - START_MS) / 1_000} &
 systemctl stop --no-block ${agent} & kill -KILL $pid; wait; systemctl start ${agent}`);
 }
 
 function withoutCoordinator(meanwhile?: Disturb): Disturb {
-  return async (scene) => {
-    const { hosts, coordinators, members, outageMs } = scene;
+  return async (context) => {
+    const { hosts, coordinators, members, outageMs } = context;
     const reconnect = hosts.network.cut(coordinators, [...members, hosts.at.app1]);
     await pause(outageMs);
-    const cost = await meanwhile?.(scene);
+    const cost = await meanwhile?.(context);
     if (meanwhile) await pause(REST_MS);
     reconnect();
     return cost;
   };
 }
 
-async function onCoordinators({ coordinators }: Scene, line: string, input?: string): Promise<void> {
-  await Promise.all(coordinators.map((host) => host.type(line, input)));
+async function onCoordinators({ coordinators }: DisturbanceContext, command: string, input?: string): Promise<void> {
+  await Promise.all(coordinators.map((host) => host.type(command, input)));
 }
 
 export const DISTURBANCES = {
-  "pause-primary": (scene) => pauseHosts(scene, [scene.primary]),
-  "pause-replica": (scene) => pauseHosts(scene, [scene.replica]),
-  "pause-router": (scene) => pauseHosts(scene, [scene.hosts.at.app1]),
-  "pause-coordinator": (scene) => pauseHosts(scene, scene.coordinators.slice(0, 1)),
-  "pause-all": (scene) => pauseHosts(scene, scene.hosts.all),
-  "stall-primary-agent": (scene) => stallAgent(scene, scene.primary),
-  "stall-replica-agent": (scene) => stallAgent(scene, scene.replica),
-  "restart-primary-agent": (scene) => restartAgent(scene, scene.primary),
-  "absent-primary-agent": (scene) => removeAgent(scene, scene.primary),
-  "absent-replica-agent": (scene) => removeAgent(scene, scene.replica),
+  "pause-primary": (context) => pauseHosts(context, [context.primary]),
+  "pause-replica": (context) => pauseHosts(context, [context.replica]),
+  "pause-router": (context) => pauseHosts(context, [context.hosts.at.app1]),
+  "pause-coordinator": (context) => pauseHosts(context, context.coordinators.slice(0, 1)),
+  "pause-all": (context) => pauseHosts(context, context.hosts.all),
+  "stall-primary-agent": (context) => stallAgent(context, context.primary),
+  "stall-replica-agent": (context) => stallAgent(context, context.replica),
+  "restart-primary-agent": (context) => restartAgent(context, context.primary),
+  "absent-primary-agent": (context) => removeAgent(context, context.primary),
+  "absent-replica-agent": (context) => removeAgent(context, context.replica),
   "dead-network": async ({ hosts: { network, all }, members, ms }) => ({
     droppedMs: await during(ms, () => network.cut(all, all)),
-    waiting: namesOf(members),
+    waiting: listNames(members),
   }),
   /** The primary's clients can still reach it. */
   "cut-off-primary": async ({ hosts, primary, members, coordinators, isSync, ms }) => ({
@@ -169,25 +169,29 @@ export const DISTURBANCES = {
     await pause(outageMs);
     await repair();
   },
-  "failing-coordinator": (scene) => onCoordinators(scene, `${INSTALLED}/bin/node - ${scene.outageMs}`, FAILING_FRONT),
-  "stopped-coordinator": (scene) => {
-    const unit = scene.units.coordinator;
-    return onCoordinators(scene, `systemctl stop ${unit}; sleep ${scene.outageMs / 1_000}; systemctl start ${unit}`);
+  "failing-coordinator": (context) =>
+    onCoordinators(context, `${INSTALLED}/bin/node - ${context.outageMs}`, FAILING_FRONT),
+  "stopped-coordinator": (context) => {
+    const unit = context.units.coordinator;
+    return onCoordinators(
+      context,
+      `systemctl stop ${unit}; sleep ${context.outageMs / 1_000}; systemctl start ${unit}`,
+    );
   },
   away: withoutCoordinator(),
-  "away:restart-primary-agent": withoutCoordinator((scene) => restartAgent(scene, scene.primary)),
-  "away:restart-replica-agent": withoutCoordinator((scene) => restartAgent(scene, scene.replica)),
-  "away:pause-replica": withoutCoordinator((scene) => pauseHosts(scene, [scene.replica])),
+  "away:restart-primary-agent": withoutCoordinator((context) => restartAgent(context, context.primary)),
+  "away:restart-replica-agent": withoutCoordinator((context) => restartAgent(context, context.replica)),
+  "away:pause-replica": withoutCoordinator((context) => pauseHosts(context, [context.replica])),
   "away:reboot-replica": withoutCoordinator(async ({ replica }) => {
     await replica.reboot();
     return { rebooted: replica.name };
   }),
-  "away:replica-clock-ahead": async (scene) => {
-    shiftClock(scene.replica, CLOCK_OFFSET_MS);
+  "away:replica-clock-ahead": async (context) => {
+    shiftClock(context.replica, CLOCK_OFFSET_MS);
     await pause(REST_MS);
-    await withoutCoordinator()(scene);
+    await withoutCoordinator()(context);
     await pause(REST_MS);
-    shiftClock(scene.replica, 0);
+    shiftClock(context.replica, 0);
   },
 } satisfies Record<string, Disturb>;
 

@@ -5,7 +5,7 @@ import { createInterface } from "node:readline";
 import type { Readable, Writable } from "node:stream";
 import type { Machine } from "../machine.ts";
 import type { ClientOptions } from "./clients.ts";
-import type { Seen } from "./harm.ts";
+import type { SessionsReport } from "./harm.ts";
 
 export class LongSessions {
   #child: ChildProcessByStdio<Writable, Readable, null> | null = null;
@@ -17,8 +17,8 @@ export class LongSessions {
     if (this.#child === null) {
       const servers = Object.fromEntries(members.map(({ name, address }) => [name, address]));
       const program = [process.execPath, ...process.execArgv, join(import.meta.dirname, "clients.ts")];
-      const words = [`--net=/run/netns/${from.namespace}`, ...program, JSON.stringify({ ...options, servers })];
-      this.#child = spawn("nsenter", words, { stdio: ["pipe", "pipe", "inherit"] });
+      const args = [`--net=/run/netns/${from.namespace}`, ...program, JSON.stringify({ ...options, servers })];
+      this.#child = spawn("nsenter", args, { stdio: ["pipe", "pipe", "inherit"] });
       this.#child.stdin.on("error", () => {});
       this.#lines = createInterface({ input: this.#child.stdout })[Symbol.asyncIterator]();
       this.#primary = (await this.#next()).primary.before;
@@ -27,7 +27,7 @@ export class LongSessions {
   }
 
   /** If any session has failed or hangs, this closes them all. */
-  async report(): Promise<Seen> {
+  async report(): Promise<SessionsReport> {
     this.#child?.stdin.write("\n");
     const seen = await this.#next();
     if (seen.sessions.some(({ error, isHanging }) => error !== null || isHanging)) this.close();
@@ -39,9 +39,9 @@ export class LongSessions {
     this.#child = null;
   }
 
-  async #next(): Promise<Seen> {
+  async #next(): Promise<SessionsReport> {
     const line = (await this.#lines?.next())?.value;
     if (line === undefined) throw new Error("the process of the long sessions has exited");
-    return JSON.parse(line) as Seen;
+    return JSON.parse(line) as SessionsReport;
   }
 }

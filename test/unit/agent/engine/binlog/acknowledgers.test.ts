@@ -1,18 +1,23 @@
 /** The accounts with which replicas acknowledge commits. */
 import { expect, test } from "vitest";
-import { acknowledgerOf, commonAccountOf } from "../../../../../agent/engine/binlog/replication/acknowledgers.ts";
+import {
+  acknowledgerAccountName,
+  findCommonAccount,
+} from "../../../../../agent/engine/binlog/replication/acknowledgers.ts";
 import { isLoginRefused } from "../../../../../agent/engine/binlog/replication/login.ts";
 
 test("a member's own account is traced to the common one, and any other is its own", () => {
-  const accounts = ["other", "repl.icator", acknowledgerOf("repl.icator", "db1.example.com"), "repl.icator"];
-  expect(commonAccountOf("repl.icator.db1.example.com", accounts)).toBe("repl.icator");
+  const accounts = ["other", "repl.icator", acknowledgerAccountName("repl.icator", "db1.example.com"), "repl.icator"];
+  expect(findCommonAccount("repl.icator.db1.example.com", accounts)).toBe("repl.icator");
   for (const account of ["other", "repl.icator", "replicator", ""])
-    expect(commonAccountOf(account, accounts)).toBe(account);
+    expect(findCommonAccount(account, accounts)).toBe(account);
 });
 
 test("a name that is too long for an account is shortened, and stays apart from its like", () => {
-  const names = ["west", "east"].map((site) => acknowledgerOf("replicator", `db3.datacenter.example.com.${site}`, 32));
-  expect(names.map((name) => [name.length, commonAccountOf(name, ["replicator"])])).toEqual([
+  const names = ["west", "east"].map((site) =>
+    acknowledgerAccountName("replicator", `db3.datacenter.example.com.${site}`, 32),
+  );
+  expect(names.map((name) => [name.length, findCommonAccount(name, ["replicator"])])).toEqual([
     [32, "replicator"],
     [32, "replicator"],
   ]);

@@ -1,9 +1,10 @@
 import { expect, test } from "vitest";
-import { DATA_FILES, optionsOutside } from "../../../../../agent/engine/binlog/rebuild/outside.ts";
+import { DATA_FILES, listExternalPathOptions } from "../../../../../agent/engine/binlog/rebuild/outside.ts";
 import type { BinlogOptions } from "../../../../../agent/engine/binlog/options.ts";
 import { parseDefaults } from "../../../../../agent/engine/binlog/server/defaults.ts";
 
-const outside = (options: string) => optionsOutside(parseDefaults(`${options} --port=3306 \n`), "/srv/my data");
+const outside = (options: string) =>
+  listExternalPathOptions(parseDefaults(`${options} --port=3306 \n`), "/srv/my data");
 
 // Spec: PROVISION-1
 test.each([
@@ -32,7 +33,7 @@ test.each([
 // Spec: PROVISION-1
 test("the check names a data directory that is a mount point, also where only `provision` could copy", () => {
   const check = (dataDirectory: string) =>
-    DATA_FILES.judge({ options: { dataDirectory, rebuild: null } as BinlogOptions, defaults: new Map() });
+    DATA_FILES.evaluate({ options: { dataDirectory, rebuild: null } as BinlogOptions, defaults: new Map() });
   expect(check("/proc")).toMatchObject({ level: "warning", found: expect.stringContaining("mount point") as string });
   expect(check("/proc/self/fd")).toEqual([]);
 });

@@ -3,7 +3,7 @@ import { mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSyn
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { expect, test } from "vitest";
-import { LogOutside } from "../../../../../agent/engine/binlog/rebuild/outside.ts";
+import { ExternalBinlog } from "../../../../../agent/engine/binlog/rebuild/outside.ts";
 import { updateMetadata } from "../../../../../agent/engine/binlog/server/metadata.ts";
 
 test("is where it was when the rebuild has failed after it was deleted", async () => {
@@ -15,11 +15,11 @@ test("is where it was when the rebuild has failed after it was deleted", async (
   writeFileSync(index, `${files.join("\n")}\n`);
   for (const file of files) writeFileSync(file, file);
   updateMetadata(data, { logIndex: index });
-  const log = await LogOutside.keep(data, kept);
+  const log = await ExternalBinlog.save(data, kept);
   for (const file of files) rmSync(file);
   writeFileSync(files[0] ?? "", "the copy's");
   writeFileSync(index, `${files[0]}\n`);
-  await log?.putBack();
+  await log?.restore();
   expect(files.map((file) => readFileSync(file, "utf8"))).toEqual(files);
   expect(readFileSync(index, "utf8")).toBe(`${files.join("\n")}\n`);
   expect(readdirSync(home)).toEqual(["data", "logs"]);

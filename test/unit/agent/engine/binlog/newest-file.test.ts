@@ -13,17 +13,21 @@ import {
 import { tmpdir } from "node:os";
 import { join, resolve } from "node:path";
 import { afterEach, beforeEach, expect, test } from "vitest";
-import { LogStart, logFiles } from "../../../../../agent/engine/binlog/log/files.ts";
-import { serverIdOf } from "../../../../../agent/engine/binlog/replication/server-id.ts";
-import { NewestFile, type Reading, type Numbered } from "../../../../../agent/engine/binlog/log/newest-file.ts";
-import { LogTail, type Walk } from "../../../../../agent/engine/binlog/log/tail.ts";
+import { LogStart, listLogFiles } from "../../../../../agent/engine/binlog/log/files.ts";
+import { primaryServerId } from "../../../../../agent/engine/binlog/replication/server-id.ts";
+import {
+  NewestFile,
+  type LogScan,
+  type NumberedTransaction,
+} from "../../../../../agent/engine/binlog/log/newest-file.ts";
+import { LogTail, type LogWalker } from "../../../../../agent/engine/binlog/log/tail.ts";
 import { MARIADB } from "../../../../../agent/engine/mariadb/engine.ts";
 import type { DeadServer } from "../../../../../agent/engine/binlog/probe/log-reader.ts";
 import { MYSQL } from "../../../../../agent/engine/mysql/engine.ts";
 
 const RECORDED = join(import.meta.dirname, "../../../../fixtures/mysql/binlog.000002");
 const [FORMAT, LIST, GTID, ROW, COMMIT, STOP, ROTATE] = [15, 163, 162, 30, 16, 3, 4];
-const SERVER = serverIdOf(3);
+const SERVER = primaryServerId(3);
 const noRemote = () => expect.unreachable("a dead server is compared with nobody");
 
 let dataDirectory: string;
@@ -112,7 +116,7 @@ test("a new file of the same name, as after RESET MASTER, is read from its start
   rmSync(file);
   writeFileSync(file, Buffer.concat([START, transaction(6), transaction(7)]));
   expect(await log.readDead(dead)).toMatchObject({ isClosed: false, position: { lsn: "0/7" } });
-  expect(log.newest.placeBefore(5)).toEqual({ file, at: START.length, after: 5 });
+  expect(log.newest.findBookmarkBefore(5)).toEqual({ file, at: START.length, after: 5 });
 });
 
 test.each([
@@ -124,15 +128,15 @@ test.each([
   mkdirSync(join(dataDirectory, "elsewhere"));
   const index = join(dataDirectory, folder, "binlog.index");
   writeFileSync(index, `${line}\n`);
-  expect(await logFiles(index, dataDirectory)).toEqual([resolve(dataDirectory, expected)]);
+  expect(await listLogFiles(index, dataDirectory)).toEqual([resolve(dataDirectory, expected)]);
 });
 
 test("the log is soon read unless much of its newest file is left", async () => {
   const log = MARIADB.logReader("db1", noRemote);
   writeFileSync(file, Buffer.concat([START, ...Array.from({ length: 9 }, (_, index) => transaction(5 + index))]));
-  expect(await log.newest.isSoonRead(dead.logIndex, dataDirectory)).toBe(false);
+  expect(await log.newest.isQuickToRead(dead.logIndex, dataDirectory)).toBe(false);
   await log.newest.readAhead(dead.logIndex, dataDirectory);
-  expect(await log.newest.isSoonRead(dead.logIndex, dataDirectory)).toBe(true);
+  expect(await log.newest.isQuickToRead(dead.logIndex, dataDirectory)).toBe(true);
 });
 
 test("a server that began no next file was not stopped in good order", async () => {
@@ -158,10 +162,10 @@ test.each([
   ["a file that cannot be understood is not read again while its server lives", {}, [null, 10]],
 ])("%s", async (_, error, expected) => {
   const sinces: (number | null)[] = [];
-  const readOn = async (_file: string, since: Reading<null> | null): Promise<Reading<null>> => {
-    sinces.push(since?.wholeTo ?? null);
+  const readOn = async (_file: string, since: LogScan<null> | null): Promise<LogScan<null>> => {
+    sinces.push(since?.completeTo ?? null);
     if (sinces.length === 2) throw Object.assign(new Error("not now"), error);
-    return { held: null, isClosed: false, wholeTo: 10 * sinces.length };
+    return { held: null, isClosed: false, completeTo: 10 * sinces.length };
   };
   const newest = new NewestFile(readOn);
   writeFileSync(file, START);
@@ -174,9 +178,9 @@ test("the end that a replica lacks is found without reading what is before it", 
   const log = MARIADB.logReader("db1", noRemote);
   writeFileSync(file, Buffer.concat([START, transaction(5), transaction(6), transaction(7), transaction(8)]));
   await log.newest.readAhead(dead.logIndex, dataDirectory);
-  const files = await logFiles(dead.logIndex, dataDirectory);
+  const files = await listLogFiles(dead.logIndex, dataDirectory);
   const seen: number[] = [];
-  const walk: Walk = (path, onTransaction, from) =>
+  const walk: LogWalker = (path, onTransaction, from) =>
     MARIADB.walk(dataDirectory)(
       path,
       (one) => {
@@ -185,7 +189,7 @@ test("the end that a replica lacks is found without reading what is before it", 
       },
       from,
     );
-  const tail = await LogTail.find(files, 6, walk, log.newest.placeBefore(6));
+  const tail = await LogTail.find(files, 6, walk, log.newest.findBookmarkBefore(6));
   expect(seen).toEqual([7, 8]);
   const expected = Buffer.concat([HEAD, transaction(7), transaction(8)]);
   expect((await tail.read(0, 2 * expected.length)).equals(expected)).toBe(true);
@@ -195,7 +199,7 @@ test("the end that a replica lacks is found without reading what is before it", 
   appendFileSync(dead.logIndex, "logs/binlog.000003\n");
   await log.newest.readAhead(dead.logIndex, dataDirectory);
   seen.length = 0;
-  await LogTail.find(await logFiles(dead.logIndex, dataDirectory), 7, walk, log.newest.placeBefore(7));
+  await LogTail.find(await listLogFiles(dead.logIndex, dataDirectory), 7, walk, log.newest.findBookmarkBefore(7));
   expect(seen).toEqual([9, 8]);
 });
 
@@ -203,11 +207,11 @@ test("MySQL's transactions have the same numbers from any place on", async () =>
   const bytes = readFileSync(RECORDED);
   const log = MYSQL.logReader("db1", noRemote);
   const walk = MYSQL.walk(dataDirectory);
-  const all: Numbered[] = [];
+  const all: NumberedTransaction[] = [];
   writeFileSync(file, bytes);
   await walk(file, (one) => all.push(one), null);
   for (const { sequence, from } of all) {
-    const found: Numbered[] = [];
+    const found: NumberedTransaction[] = [];
     await walk(file, (one) => found.push(one), { file, at: from, after: sequence - 1 });
     expect(found).toEqual(all.slice(all.findIndex((one) => one.sequence === sequence)));
   }

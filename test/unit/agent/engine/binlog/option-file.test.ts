@@ -5,7 +5,11 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import * as fc from "fast-check";
 import { afterAll, describe, expect, test } from "vitest";
-import { readGroup, literalPasswordOf, passwordOf } from "../../../../../agent/engine/binlog/connection/option-file.ts";
+import {
+  readGroup,
+  readLiteralPassword,
+  readPassword,
+} from "../../../../../agent/engine/binlog/connection/option-file.ts";
 
 const directory = mkdtempSync(join(tmpdir(), "interrex-options-"));
 afterAll(() => rmSync(directory, { recursive: true }));
@@ -27,7 +31,7 @@ const EXAMPLES: [text: string, password: string][] = [
 
 // Spec: LOGIN-2
 test.each(EXAMPLES)("%j has the password %j", (text, password) => {
-  expect(passwordOf(write(text), "replicator")).toBe(password);
+  expect(readPassword(write(text), "replicator")).toBe(password);
 });
 
 test.each([
@@ -36,16 +40,16 @@ test.each([
   "[replicator]\nPASSWORD = secret \n",
   "[replicator]\npassword\u00a0= secret\n",
 ])("%j is read as it is meant", (text) => {
-  expect(passwordOf(write(text), "replicator")).toBe("secret");
+  expect(readPassword(write(text), "replicator")).toBe("secret");
 });
 
 test("a file that includes itself is read to an end", () => {
   const file = write(`[replicator]\npassword = secret\n!include ${join(directory, "passwords")}\n`);
-  expect(passwordOf(file, "replicator")).toBe("secret");
+  expect(readPassword(file, "replicator")).toBe("secret");
 });
 
 test("the password of version 0.2 can still be read", () => {
-  expect(literalPasswordOf(write("[replicator]\npassword = se#c\\\\ret\n"), "replicator")).toBe("se#c\\\\ret");
+  expect(readLiteralPassword(write("[replicator]\npassword = se#c\\\\ret\n"), "replicator")).toBe("se#c\\\\ret");
 });
 
 const blank = fc.constantFrom("", "", " ", "\t", "  ");

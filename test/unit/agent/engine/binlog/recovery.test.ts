@@ -2,10 +2,10 @@
 import { expect, test } from "vitest";
 import type { RecoveryTarget } from "#shared/domain/recovery.ts";
 import type { StoredBackup } from "../../../../../agent/backup/directory.ts";
-import { choose } from "../../../../../agent/backup/binlog/recovery/plan.ts";
-import { optionsIn } from "../../../../../agent/engine/binlog/server/defaults.ts";
-import { neededOf } from "../../../../../agent/engine/binlog/server/needed-options.ts";
-import type { Replay } from "../../../../../agent/backup/binlog/archive/recovery.ts";
+import { chooseBackup } from "../../../../../agent/backup/binlog/recovery/plan.ts";
+import { parsePrintedOptions } from "../../../../../agent/engine/binlog/server/defaults.ts";
+import { selectNeededOptions } from "../../../../../agent/engine/binlog/server/needed-options.ts";
+import type { ReplayPlan } from "../../../../../agent/backup/binlog/archive/recovery.ts";
 
 test("a recovered server gets the backup's format and the host's keys, and none of the member's paths", () => {
   const backups = `--innodb-page-size=8192 --innodb-data-file-path=/disk/ibdata1:12M;/other/ibdata2:1G:autoextend
@@ -13,7 +13,7 @@ test("a recovered server gets the backup's format and the host's keys, and none 
   const hosts = `--innodb_page_size=16k --innodb_undo_directory=/undo --log-bin=/log/bin --init-file=/start.sql
 --plugin-load=rpl_semi_sync_master=semisync_master.so;file_key_management --plugin-load-add=ha_archive
 --loose-file_key_management_filename=keys --server-audit-file-path=/audit`;
-  expect(neededOf(optionsIn(backups), optionsIn(hosts), "/home")).toEqual([
+  expect(selectNeededOptions(parsePrintedOptions(backups), parsePrintedOptions(hosts), "/home")).toEqual([
     ["innodb-page-size", "8192"],
     ["innodb-data-file-path", "ibdata1:12M;ibdata2:1G:autoextend"],
     ["file-key-management-filename", "/home/keys"],
@@ -23,14 +23,14 @@ test("a recovered server gets the backup's format and the host's keys, and none 
 });
 
 /** Each backup is named by its second, and has what the archive says of it. */
-async function chosen(logs: Record<number, Partial<Replay>>, target: RecoveryTarget): Promise<string> {
+async function chosen(logs: Record<number, Partial<ReplayPlan>>, target: RecoveryTarget): Promise<string> {
   const all = Object.keys(logs).map(
     (second) =>
       ({ path: second, gtids: second, systemId: "7", consistentWallMs: Number(second) * 1_000 }) as StoredBackup,
   );
   const whole = { systemId: "7", files: [], completeToWallMs: null, gap: null, endsBefore: false };
   const archive = { plan: async ({ gtids }: { gtids: string }) => ({ ...whole, ...logs[Number(gtids)] }) };
-  return (await choose(all, archive, { target, isScratch: false })).backup.path;
+  return (await chooseBackup(all, archive, { target, isScratch: false })).backup.path;
 }
 
 test("the newest backup is chosen that is older than the time, and that the log continues", async () => {

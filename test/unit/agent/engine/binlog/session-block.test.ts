@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import { leavingAmong } from "../../../../../agent/engine/binlog/server/session-block.ts";
+import { selectLeavingSessions } from "../../../../../agent/engine/binlog/server/session-block.ts";
 
 const session = (transaction: string | null) => [{ id: 7, isExecuting: true, transaction }];
 
@@ -12,5 +12,5 @@ test.each([
   ["has rolled its writes back to a savepoint", "41", "", false],
   ["has begun a transaction", null, "41", false],
 ])("a session that %s", (_, before, now, leaves) => {
-  expect(leavingAmong(session(now), session(before)).has(7)).toBe(leaves);
+  expect(selectLeavingSessions(session(now), session(before)).has(7)).toBe(leaves);
 });

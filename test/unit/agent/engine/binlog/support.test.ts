@@ -1,7 +1,7 @@
 /** Which MariaDB and MySQL are used, by the versions and variables that real builds print. Spec: FOUND-7 */
 import { expect, test } from "vitest";
-import { linesOfReplica } from "../../../../../agent/engine/binlog/replication/tls-clause.ts";
-import { judgeVariables, judgeVersion } from "../../../../../agent/engine/binlog/support.ts";
+import { formatReplicaTlsLines } from "../../../../../agent/engine/binlog/replication/tls-clause.ts";
+import { evaluateVariables, evaluateVersion } from "../../../../../agent/engine/binlog/support.ts";
 import { MARIADB_NEEDS } from "../../../../../agent/engine/mariadb/needs.ts";
 import { MYSQL_NEEDS } from "../../../../../agent/engine/mysql/needs.ts";
 
@@ -15,7 +15,7 @@ test.each([
   ["8.4.2", "fail"],
   ["26.7.0", "fail"],
 ])("as MariaDB, %s: %s", (version, level) => {
-  expect(judgeVersion(MARIADB_NEEDS, version).level).toBe(level);
+  expect(evaluateVersion(MARIADB_NEEDS, version).level).toBe(level);
 });
 
 test.each([
@@ -31,11 +31,11 @@ test.each([
   ["26.10.0", "warning"],
   ["10.11.6-MariaDB", "fail"],
 ])("as MySQL, %s: %s", (version, level) => {
-  expect(judgeVersion(MYSQL_NEEDS, version).level).toBe(level);
+  expect(evaluateVersion(MYSQL_NEEDS, version).level).toBe(level);
 });
 
 test("Percona Server has MySQL's numbers, and is not tried by them", () => {
-  expect(judgeVersion(MYSQL_NEEDS, "8.4.3-3", "Percona Server (GPL), Release '3'")).toMatchObject({
+  expect(evaluateVersion(MYSQL_NEEDS, "8.4.3-3", "Percona Server (GPL), Release '3'")).toMatchObject({
     level: "warning",
     found: expect.stringContaining("Percona Server 8.4.3-3"),
   });
@@ -48,7 +48,7 @@ test.each([
   [MYSQL_NEEDS, { version: "8.4.2", group_replication_group_name: "8a94f357" }, "Group Replication"],
   [MYSQL_NEEDS, { version: "8.4.3-3.1", wsrep_cluster_address: "gcomm://" }, "Galera"],
 ])("what cannot work fails with its reason: %#", (needs, variables, reason) => {
-  expect(judgeVariables(needs, variables)).toMatchObject({ level: "fail", found: expect.stringContaining(reason) });
+  expect(evaluateVariables(needs, variables)).toMatchObject({ level: "fail", found: expect.stringContaining(reason) });
 });
 
 test.each([
@@ -59,5 +59,5 @@ test.each([
   ["26.7.0", "Yes", 2],
 ])("TLS needs no lines where it is the default: %s", (version, verifies, lines) => {
   const replica = { Master_SSL_Allowed: "Yes", Master_SSL_Verify_Server_Cert: verifies };
-  expect(linesOfReplica(replica, version)).toHaveLength(lines);
+  expect(formatReplicaTlsLines(replica, version)).toHaveLength(lines);
 });

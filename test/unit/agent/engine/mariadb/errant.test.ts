@@ -1,10 +1,10 @@
 /** What MariaDB's GTIDs prove about a server's history. Spec: ID-14, FENCE-7 */
 import { expect, test } from "vitest";
-import { followerIdOf, serverIdOf } from "../../../../../agent/engine/binlog/replication/server-id.ts";
-import { isAllOfPrimary, MARIADB_GTIDS } from "../../../../../agent/engine/mariadb/errant.ts";
+import { replicaServerId, primaryServerId } from "../../../../../agent/engine/binlog/replication/server-id.ts";
+import { isAllFromPrimary, MARIADB_GTIDS } from "../../../../../agent/engine/mariadb/errant.ts";
 import { parseGtids } from "../../../../../agent/engine/mariadb/gtid.ts";
 
-const [SECOND, THIRD, FOLLOWER] = [serverIdOf(2), serverIdOf(3), followerIdOf(1, "db2")];
+const [SECOND, THIRD, FOLLOWER] = [primaryServerId(2), primaryServerId(3), replicaServerId(1, "db2")];
 const THREE_REIGNS = `0-1-10,0-${SECOND}-20,0-${THIRD}-30`;
 
 test.each([
@@ -32,5 +32,5 @@ test.each([
   ],
 ])("whether a log with %s is all the primary's", (_, written, replicated, primary, isShared) => {
   const own = { written: parseGtids(written), replicated: parseGtids(replicated) };
-  expect(isAllOfPrimary(own, parseGtids(primary))).toBe(isShared);
+  expect(isAllFromPrimary(own, parseGtids(primary))).toBe(isShared);
 });

@@ -4,7 +4,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { ConfigError, readConfig } from "../../../../../agent/config/config.ts";
-import { passwordOf } from "../../../../../agent/engine/binlog/connection/option-file.ts";
+import { readPassword } from "../../../../../agent/engine/binlog/connection/option-file.ts";
 import { parseDefaults, startsReadOnly } from "../../../../../agent/engine/binlog/server/defaults.ts";
 
 let directory: string;
@@ -22,10 +22,10 @@ function write(name: string, text: string): string {
 
 test("passwords are found by account", () => {
   const file = write("passwords", `[interrex]\npassword = a=b\n[replicator]\n# no\npassword='quoted '\n`);
-  expect(passwordOf(file, "interrex")).toBe("a=b");
-  expect(passwordOf(file, "replicator")).toBe("quoted ");
-  expect(passwordOf(file, "nobody")).toBe("");
-  expect(passwordOf(null, "interrex")).toBe("");
+  expect(readPassword(file, "interrex")).toBe("a=b");
+  expect(readPassword(file, "replicator")).toBe("quoted ");
+  expect(readPassword(file, "nobody")).toBe("");
+  expect(readPassword(null, "interrex")).toBe("");
 });
 
 // Spec: OPEN-4

@@ -1,20 +1,20 @@
 /** Positions from GTIDs: the states that real servers had. */
 import { describe, expect, test } from "vitest";
-import { commonPoint, comparePositions, type Coverage, lsnOf } from "#shared/domain/position.ts";
+import { commonPoint, comparePositions, type Coverage, formatLsn } from "#shared/domain/position.ts";
 import {
-  followerIdOf,
-  markerIdOf,
-  reignOf,
-  serverIdOf,
+  replicaServerId,
+  markerServerId,
+  decodePrimaryTimeline,
+  primaryServerId,
 } from "../../../../../agent/engine/binlog/replication/server-id.ts";
-import { lastOf, parseGtids, positionOf } from "../../../../../agent/engine/mariadb/gtid.ts";
-import { ownWriteOf } from "../../../../../agent/engine/mariadb/own-write.ts";
+import { findLastGtid, parseGtids, computeMariadbPosition } from "../../../../../agent/engine/mariadb/gtid.ts";
+import { detectOwnWrite } from "../../../../../agent/engine/mariadb/own-write.ts";
 
-const [R2, R3, R4] = [2, 3, 4].map(serverIdOf) as [number, number, number];
-const M3 = markerIdOf(3);
+const [R2, R3, R4] = [2, 3, 4].map(primaryServerId) as [number, number, number];
+const M3 = markerServerId(3);
 
 function at(state: string, received = "") {
-  return positionOf({ systemId: "1", written: parseGtids(state), received: parseGtids(received) });
+  return computeMariadbPosition({ systemId: "1", written: parseGtids(state), received: parseGtids(received) });
 }
 
 // Spec: CHOOSE-4
@@ -43,7 +43,7 @@ describe("two logs", () => {
 
   test("part where the last common transaction is", () => {
     const fork = commonPoint(at(`0-${R2}-4`), at(`0-${R2}-2,0-${R3}-5`));
-    expect(fork).toEqual({ timeline: 2, lsn: lsnOf(2n) });
+    expect(fork).toEqual({ timeline: 2, lsn: formatLsn(2n) });
   });
 });
 
@@ -58,7 +58,7 @@ test("what is received counts, with the reigns in between", () => {
 describe("a write that somebody made on a replica", () => {
   test("counts for nothing else", () => {
     const written = parseGtids(`0-${R2}-10,0-3-11`);
-    const position = positionOf({ systemId: "1", written, own: lastOf(written) });
+    const position = computeMariadbPosition({ systemId: "1", written, own: findLastGtid(written) });
     expect(position).toEqual({ ...at(`0-${R2}-10`), own: "0-3-11" });
   });
   const applying = { Slave_SQL_Running: "Yes", Gtid_IO_Pos: "0-7-11" };
@@ -72,9 +72,9 @@ describe("a write that somebody made on a replica", () => {
     ["nor if the first primary has its id", "0-3-11", "0-3-10", { ...applying, Gtid_IO_Pos: "0-3-12" }, "", false],
     ["not on the primary", `0-${R2}-10,0-7-11`, "0-1-5", undefined, "", false],
     ["not on an adopted primary", "0-1-10,0-3-11", "", undefined, "", false],
-  ])("is found: %s", (_, written, replicated, replica, noted, isOwn) => {
-    const own = ownWriteOf({ member: "db2", facts: { written, replicated, server_id: 3 }, replica, noted });
-    expect(own).toEqual(isOwn ? lastOf(parseGtids(written)) : null);
+  ])("is found: %s", (_, written, replicated, replica, recorded, isOwn) => {
+    const own = detectOwnWrite({ member: "db2", facts: { written, replicated, server_id: 3 }, replica, recorded });
+    expect(own).toEqual(isOwn ? findLastGtid(parseGtids(written)) : null);
   });
   test("is part of the reign that follows, which others can still join from before it", () => {
     const successor = at(`0-1-5,0-${R2}-10,0-3-11,0-${R3}-12`);
@@ -85,15 +85,15 @@ describe("a write that somebody made on a replica", () => {
 });
 
 test("a replica follows under an id that is its own and no reign's", () => {
-  const ids = [followerIdOf(1, "db1"), followerIdOf(1, "db2"), followerIdOf(2, "db2")];
+  const ids = [replicaServerId(1, "db1"), replicaServerId(1, "db2"), replicaServerId(2, "db2")];
   expect(new Set(ids).size).toBe(3);
-  expect(ids.map((id) => followerIdOf(id, "db3"))).toEqual(ids);
-  expect(ids.map(reignOf)).toEqual([null, null, null]);
+  expect(ids.map((id) => replicaServerId(id, "db3"))).toEqual(ids);
+  expect(ids.map(decodePrimaryTimeline)).toEqual([null, null, null]);
 });
 
 test("server ids tell reigns from all others", () => {
-  expect(reignOf(R2)).toBe(2);
-  expect([1, 101, serverIdOf(0), 0xffff_ffff].map(reignOf)).toEqual([null, null, null, null]);
-  expect(lastOf([])).toBeNull();
+  expect(decodePrimaryTimeline(R2)).toBe(2);
+  expect([1, 101, primaryServerId(0), 0xffff_ffff].map(decodePrimaryTimeline)).toEqual([null, null, null, null]);
+  expect(findLastGtid([])).toBeNull();
   expect(() => parseGtids("0-1")).toThrow("not a GTID");
 });

@@ -1,7 +1,7 @@
 /** Where a replica has what it received, and whether a start finds that. */
 import { expect, test } from "vitest";
 import { checkRelayLog } from "../../../../../agent/engine/mariadb/check.ts";
-import { relayIndexOf } from "../../../../../agent/engine/binlog/replication/status.ts";
+import { resolveRelayIndex } from "../../../../../agent/engine/binlog/replication/status.ts";
 import { parseDefaults } from "../../../../../agent/engine/binlog/server/defaults.ts";
 
 test.each([
@@ -12,7 +12,7 @@ test.each([
   [null, undefined, null],
 ])("with relay_log_index %j, and applying %j, its index is %j", (named, applied, expected) => {
   const replica = applied === undefined ? undefined : { Relay_Log_File: applied };
-  expect(relayIndexOf(named, replica, "/data")).toBe(expected);
+  expect(resolveRelayIndex(named, replica, "/data")).toBe(expected);
 });
 
 test.each([

@@ -5,7 +5,7 @@ import { join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
 import { Deadline } from "../../../../../agent/os/deadline.ts";
 import { ServerConnection } from "../../../../../agent/engine/binlog/connection/connection.ts";
-import { type BinlogOptions, socketPathOf } from "../../../../../agent/engine/binlog/options.ts";
+import { type BinlogOptions, getSocketPath } from "../../../../../agent/engine/binlog/options.ts";
 import { updateMetadata } from "../../../../../agent/engine/binlog/server/metadata.ts";
 import { startServer } from "../../../../../agent/engine/binlog/server/start.ts";
 import { MARIADBD } from "../../../../../agent/engine/mariadb/start.ts";
@@ -23,7 +23,11 @@ function start(whileReading: string): { started: Promise<void>; logFile: string 
   const started = startServer(
     {
       options,
-      connection: new ServerConnection({ at: { socketPath: socketPathOf(options) }, user: "root", password: () => "" }),
+      connection: new ServerConnection({
+        at: { socketPath: getSocketPath(options) },
+        user: "root",
+        password: () => "",
+      }),
       deadline: new Deadline(25_000),
       signal: {
         get aborted() {

@@ -3,8 +3,8 @@ import { mkdirSync, mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
-import { usualParent } from "../../../../../agent/backup/verify.ts";
-import { detourOf } from "../../../../../agent/engine/mysql/clone.ts";
+import { defaultScratchParent } from "../../../../../agent/backup/verify.ts";
+import { findStagingDirectory } from "../../../../../agent/engine/mysql/clone.ts";
 
 // Spec: PROVISION-1
 test("only a server that AppArmor confines writes it to the directory that its package allows", () => {
@@ -13,14 +13,14 @@ test("only a server that AppArmor confines writes it to the directory that its p
   const data = join(directory, "mysql");
   mkdirSync(data);
   const confined = "/usr/sbin/mysqld (enforce)\n";
-  expect(detourOf(data, confined)).toBeNull();
+  expect(findStagingDirectory(data, confined)).toBeNull();
   mkdirSync(`${data}-files`);
-  expect(detourOf(data, confined)).toBe(join(directory, "mysql-files", "interrex.clone"));
+  expect(findStagingDirectory(data, confined)).toBe(join(directory, "mysql-files", "interrex.clone"));
   for (const label of ["unconfined\n", "/usr/sbin/mysqld (complain)\n", "docker-default (enforce)\n", ""])
-    expect(detourOf(data, label)).toBeNull();
+    expect(findStagingDirectory(data, label)).toBeNull();
 });
 
 test("and only its backups are verified in /var/tmp", () => {
-  expect(usualParent("/var/lib/mysql", "/usr/sbin/mysqld (enforce)\n")).toBe("/var/tmp");
-  expect(usualParent("/var/lib/mysql", "unconfined\n")).toBe("/var/lib");
+  expect(defaultScratchParent("/var/lib/mysql", "/usr/sbin/mysqld (enforce)\n")).toBe("/var/tmp");
+  expect(defaultScratchParent("/var/lib/mysql", "unconfined\n")).toBe("/var/lib");
 });

@@ -1,15 +1,15 @@
 /** Positions from sets of GTIDs, as a real server prints them. */
 import { assert, integer, property, uniqueArray } from "fast-check";
 import { describe, expect, test } from "vitest";
-import { comparePositions, type Coverage, lsnOf } from "#shared/domain/position.ts";
+import { comparePositions, type Coverage, formatLsn } from "#shared/domain/position.ts";
 import {
-  countOf,
-  foreignOf,
-  markerOf,
+  countGtids,
+  findForeignGtids,
+  buildMarkerUuid,
   parseGtidSet,
-  positionOf,
+  computeMysqlPosition,
   union,
-  without,
+  difference,
 } from "../../../../../agent/engine/mysql/gtid.ts";
 
 const SYSTEM_ID = "102223946052534272";
@@ -18,23 +18,25 @@ const [DB1, DB2, DB3] = ["621814af", "6b751a21", "6c86b97d"].map((head) => `${he
   string,
   string,
 ];
-const [R5, R6, R7] = [5, 6, 7].map((timeline) => markerOf(SYSTEM_ID, timeline)) as [string, string, string];
+const [R5, R6, R7] = [5, 6, 7].map((timeline) => buildMarkerUuid(SYSTEM_ID, timeline)) as [string, string, string];
 
 function at(executed: string, received = "") {
   const held = union(parseGtidSet(executed), parseGtidSet(received));
-  return positionOf({ systemId: SYSTEM_ID, held });
+  return computeMysqlPosition({ systemId: SYSTEM_ID, held });
 }
 
 test("the marker of a reign names the dataservice and the timeline", () => {
-  expect(markerOf("7", 5)).toBe("696e7478-0000-0000-0000-000700000005");
+  expect(buildMarkerUuid("7", 5)).toBe("696e7478-0000-0000-0000-000700000005");
   expect(at(`${R5}:8,\n${DB1}:1-12`)).toEqual({
     engine: "mysql",
     systemId: SYSTEM_ID,
     timeline: 5,
-    lsn: lsnOf(13n),
-    history: [{ timeline: 1, endLsn: lsnOf(7n) }],
+    lsn: formatLsn(13n),
+    history: [{ timeline: 1, endLsn: formatLsn(7n) }],
   });
-  expect(positionOf({ systemId: "7", held: parseGtidSet(`${R5}:8,${DB1}:1-12`) })).toMatchObject({ timeline: 1 });
+  expect(computeMysqlPosition({ systemId: "7", held: parseGtidSet(`${R5}:8,${DB1}:1-12`) })).toMatchObject({
+    timeline: 1,
+  });
 });
 
 // Spec: CHOOSE-4
@@ -52,22 +54,22 @@ describe("two logs", () => {
 
 test("what is received counts, with the reigns in between", () => {
   const position = at(`${R5}:8,${DB1}:1-9`, `${DB1}:8-12,${R6}:14,${DB2}:1-2`);
-  expect(position).toMatchObject({ timeline: 6, lsn: lsnOf(16n), history: [{ timeline: 1 }, { timeline: 5 }] });
+  expect(position).toMatchObject({ timeline: 6, lsn: formatLsn(16n), history: [{ timeline: 1 }, { timeline: 5 }] });
 });
 
 test("a write that somebody made on a replica is its own, and counts for nothing else", () => {
   const executed = parseGtidSet(`${R5}:8,${R6}:14,${DB1}:1-12,${DB2}:1-3,${DB3}:1`);
   const reign = { systemId: SYSTEM_ID, timeline: 6, server: DB2, written: parseGtidSet(`${R5}:8,${DB1}:1-12`) };
-  const errant = foreignOf(executed, reign);
-  const position = positionOf({ systemId: SYSTEM_ID, held: executed, errant });
+  const errant = findForeignGtids(executed, reign);
+  const position = computeMysqlPosition({ systemId: SYSTEM_ID, held: executed, errant });
   expect(position).toEqual({ ...at(`${R5}:8,${R6}:14,${DB1}:1-12,${DB2}:1-3`), own: `${DB3}:1` });
-  expect(foreignOf(without(executed, errant), reign).size).toBe(0);
+  expect(findForeignGtids(difference(executed, errant), reign).size).toBe(0);
 });
 
 test("sets have intervals, blanks and tags", () => {
   const set = parseGtidSet(`${DB1.toUpperCase()}:1-3:5:app:1-2,\n${DB2}:7`);
   expect([...set.keys()]).toEqual([DB1, `${DB1}:app`, DB2]);
-  expect(countOf(set)).toBe(7);
+  expect(countGtids(set)).toBe(7);
   expect(() => parseGtidSet("0-1-7")).toThrow("not a set of GTIDs");
 });
 
@@ -80,7 +82,7 @@ describe("the examples of MySQL's manual", () => {
     ["1-5", 5],
     ["1-3:11:47-49", 7],
   ])("%s are %i transactions", (intervals, count) => {
-    expect(countOf(setOf(intervals))).toBe(count);
+    expect(countGtids(setOf(intervals))).toBe(count);
   });
 
   // GTID_SUBSET(), https://dev.mysql.com/doc/refman/8.4/en/gtid-functions.html, as `HELP GTID_SUBSET` has it
@@ -89,7 +91,7 @@ describe("the examples of MySQL's manual", () => {
     ["23-25", true],
     ["20-25", false],
   ])("%s is within 21-57: %s", (intervals, isSubset) => {
-    expect(without(setOf(intervals), setOf("21-57")).size === 0).toBe(isSubset);
+    expect(difference(setOf(intervals), setOf("21-57")).size === 0).toBe(isSubset);
   });
 
   // GTID_SUBTRACT(), on the same page, as `HELP GTID_SUBTRACT` has it
@@ -98,7 +100,7 @@ describe("the examples of MySQL's manual", () => {
     ["20-25", "26-57"],
     ["23-24", "21-22:25-57"],
   ])("21-57 without %s is %s", (intervals, left) => {
-    expect(without(setOf("21-57"), setOf(intervals))).toEqual(setOf(left));
+    expect(difference(setOf("21-57"), setOf(intervals))).toEqual(setOf(left));
   });
 });
 
@@ -108,9 +110,9 @@ test("union and difference are those of sets of numbers", () => {
   assert(
     property(numbers, numbers, (a, b) => {
       const [inBoth, inA] = [new Set([...a, ...b]), a.filter((one) => !b.includes(one))];
-      expect(countOf(union(setOf(a), setOf(b)))).toBe(inBoth.size);
-      expect(countOf(without(setOf(a), setOf(b)))).toBe(inA.length);
-      expect(countOf(without(setOf(a), union(setOf(a), setOf(b))))).toBe(0);
+      expect(countGtids(union(setOf(a), setOf(b)))).toBe(inBoth.size);
+      expect(countGtids(difference(setOf(a), setOf(b)))).toBe(inA.length);
+      expect(countGtids(difference(setOf(a), union(setOf(a), setOf(b))))).toBe(0);
     }),
   );
 });

@@ -3,9 +3,9 @@ import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterAll, beforeAll, expect, test } from "vitest";
-import { countOf } from "../../../../../agent/engine/mysql/gtid.ts";
-import { heldBefore, walkBinlog } from "../../../../../agent/engine/mysql/binlog.ts";
-import type { Numbered } from "../../../../../agent/engine/binlog/log/newest-file.ts";
+import { countGtids } from "../../../../../agent/engine/mysql/gtid.ts";
+import { readPreviousGtids, walkBinlog } from "../../../../../agent/engine/mysql/binlog.ts";
+import type { NumberedTransaction } from "../../../../../agent/engine/binlog/log/newest-file.ts";
 
 const FILE = join(import.meta.dirname, "../../../../fixtures/mysql/binlog.000002");
 
@@ -16,10 +16,10 @@ beforeAll(() => {
 afterAll(() => rmSync(directory, { recursive: true }));
 
 test("each transaction has the number that follows, and all are side by side", async () => {
-  const found: Numbered[] = [];
+  const found: NumberedTransaction[] = [];
   const { before, held, isClosed } = await walkBinlog(FILE, { onTransaction: (one) => found.push(one) });
-  expect([countOf(before), countOf(held), isClosed]).toEqual([7, 19, false]);
-  expect(countOf(await heldBefore(FILE))).toBe(7);
+  expect([countGtids(before), countGtids(held), isClosed]).toEqual([7, 19, false]);
+  expect(countGtids(await readPreviousGtids(FILE))).toBe(7);
   expect(found.map(({ sequence }) => sequence)).toEqual(Array.from({ length: 12 }, (_, index) => 8 + index));
   expect(found.slice(1).map(({ from }) => from)).toEqual(found.slice(0, -1).map(({ to }) => to));
 });
@@ -31,7 +31,7 @@ test("a file that ends inside a transaction has those before it", async () => {
   const cut = join(directory, "binlog.000002");
   for (let length = ends[0] ?? 0; length <= bytes.length; length += 41) {
     writeFileSync(cut, bytes.subarray(0, length));
-    expect(countOf((await walkBinlog(cut)).held)).toBe(7 + ends.filter((end) => end <= length).length);
+    expect(countGtids((await walkBinlog(cut)).held)).toBe(7 + ends.filter((end) => end <= length).length);
   }
 });
 

@@ -3,5 +3,5 @@ import { expect, test } from "vitest";
 import { MYSQL } from "../../../../../agent/engine/mysql/engine.ts";
 
 test("each version is asked for its log in its own words", () => {
-  expect(["8.0.33", "8.4.2"].map(MYSQL.logStatus)).toEqual(["SHOW MASTER STATUS", "SHOW BINARY LOG STATUS"]);
+  expect(["8.0.33", "8.4.2"].map(MYSQL.logStatusSql)).toEqual(["SHOW MASTER STATUS", "SHOW BINARY LOG STATUS"]);
 });

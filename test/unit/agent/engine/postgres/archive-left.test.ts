@@ -4,7 +4,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { pino } from "pino";
 import { expect, onTestFinished, test, vi } from "vitest";
-import { archiveWhatIsLeft, leaveArchiving } from "../../../../../agent/engine/postgres/archive/ready.ts";
+import { archiveLeftoverWal, stopArchivingLeftoverWal } from "../../../../../agent/engine/postgres/archive/ready.ts";
 import type { PostgresOptions } from "../../../../../agent/engine/postgres/options.ts";
 
 test("a data directory that goes while the archive is slow ends no agent", () => {
@@ -17,11 +17,11 @@ test("a data directory that goes while the archive is slow ends no agent", () =>
   const log = pino({ level: "warn" }, { write: (line) => warnings.push(line) });
   vi.useFakeTimers({ toFake: ["setTimeout", "clearTimeout"] });
   onTestFinished(() => {
-    leaveArchiving(dataDirectory);
+    stopArchivingLeftoverWal(dataDirectory);
     vi.useRealTimers();
   });
   const options = { dataDirectory, configFile: null, runAs: null, log } as unknown as PostgresOptions;
-  archiveWhatIsLeft({ options, signal: new AbortController().signal });
+  archiveLeftoverWal({ options, signal: new AbortController().signal });
   rmSync(dataDirectory, { recursive: true, maxRetries: 3 });
   vi.advanceTimersByTime(10_000);
   expect(warnings).toEqual([expect.stringContaining("ENOENT")]);

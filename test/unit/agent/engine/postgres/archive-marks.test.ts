@@ -3,7 +3,7 @@ import { mkdirSync, mkdtempSync, readdirSync, rmSync, writeFileSync } from "node
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
-import { markReceived } from "../../../../../agent/engine/postgres/archive/promotion.ts";
+import { markReceivedAsArchived } from "../../../../../agent/engine/postgres/archive/promotion.ts";
 
 const FILE = (number: number) => `00000001000000000000000${number}`;
 /** The long header of a segment's first page: how large segments are stands in it. */
@@ -27,6 +27,6 @@ test.each([
   mkdirSync(status, { recursive: true });
   for (const number of [2, 3, 4, 5, 6]) writeFileSync(join(data, "pg_wal", FILE(number)), header());
   writeFileSync(join(status, `${FILE(2)}.ready`), "");
-  markReceived(data, { timeline: 1, lsn });
+  markReceivedAsArchived(data, { timeline: 1, lsn });
   expect(readdirSync(status).toSorted()).toEqual([`${FILE(2)}.ready`, ...done.map((number) => `${FILE(number)}.done`)]);
 });

@@ -3,17 +3,22 @@ import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { describe, expect, onTestFinished, test, vi } from "vitest";
-import { fileOn, holesIn, isOn, type Line } from "../../../../../agent/engine/postgres/archive/line.ts";
-import { Listing } from "../../../../../agent/backup/postgres/listing.ts";
 import {
-  type Branch,
-  doubtAbout,
-  lastWrittenTo,
-  noteLastCommits,
+  segmentFileOnLineage,
+  findGaps,
+  isOnLineage,
+  type Lineage,
+} from "../../../../../agent/engine/postgres/archive/line.ts";
+import { WalListing } from "../../../../../agent/backup/postgres/listing.ts";
+import {
+  type TimelineBranch,
+  describeTimelineDoubt,
+  findLastWrittenBranch,
+  recordLastCommits,
 } from "../../../../../agent/backup/postgres/branches.ts";
-import { reachesOn, windowsOf } from "../../../../../agent/backup/postgres/reach.ts";
+import { computeBackupReaches, mergeWindows } from "../../../../../agent/backup/postgres/reach.ts";
 import { ArchiveSamples } from "../../../../../agent/engine/postgres/archive/samples.ts";
-import type { StoredBackup } from "../../../../../agent/backup/postgres/repository.ts";
+import type { PgbackrestBackup } from "../../../../../agent/backup/postgres/repository.ts";
 import { segmentFile } from "../../../../../agent/engine/postgres/wal/pages.ts";
 import { Deadline } from "../../../../../agent/os/deadline.ts";
 import type { Job } from "../../../../../agent/os/job.ts";
@@ -23,19 +28,19 @@ const file = (timeline: number, number: number) => segmentFile(timeline, number,
 const files = (timeline: number, first: number, last: number) =>
   Array.from({ length: last - first + 1 }, (_, at) => file(timeline, first + at));
 /** Timeline 2 was left out, and 3 has left 1 within segment 10. */
-const LINE: Line = { timeline: 3, history: [{ timeline: 1, endLsn: "0/A000100" }], segmentBytes };
+const LINE: Lineage = { timeline: 3, history: [{ timeline: 1, endLsn: "0/A000100" }], segmentBytes };
 
 test("the segment of a fork belongs to the newer timeline, also where the fork is at its beginning", () => {
-  expect([9, 10, 256].map((number) => fileOn(LINE, number))).toEqual([
+  expect([9, 10, 256].map((number) => segmentFileOnLineage(LINE, number))).toEqual([
     file(1, 9),
     file(3, 10),
     "000000030000000100000000",
   ]);
   expect(
-    [file(1, 10), file(2, 10), `${file(1, 9)}.partial`, "00000003.history"].filter((name) => isOn(LINE, name)),
+    [file(1, 10), file(2, 10), `${file(1, 9)}.partial`, "00000003.history"].filter((name) => isOnLineage(LINE, name)),
   ).toEqual([]);
   const atBoundary = { ...LINE, history: [{ timeline: 1, endLsn: "0/A000000" }] };
-  expect([9, 10].map((number) => fileOn(atBoundary, number))).toEqual([file(1, 9), file(3, 10)]);
+  expect([9, 10].map((number) => segmentFileOnLineage(atBoundary, number))).toEqual([file(1, 9), file(3, 10)]);
 });
 
 describe("a listing", () => {
@@ -52,18 +57,18 @@ describe("a listing", () => {
       return JSON.stringify(Object.fromEntries(inside.map((name) => [nameOf(name), { size: 1, time: 1 }])));
     };
     const job = { run, signal: new AbortController().signal, warn: () => {} };
-    const listing = new Listing({ stanza: "alpha", configFile: undefined }, { repo: 1, archiveId: "17-1" });
-    return { listing, listed, look: () => listing.refresh(job, listing.withHoles(LINE, 2)) };
+    const listing = new WalListing({ stanza: "alpha", configFile: undefined }, { repo: 1, archiveId: "17-1" });
+    return { listing, listed, look: () => listing.refresh(job, listing.directoriesWithHoles(LINE, 2)) };
   }
 
   test("takes no WAL from beyond a fork for the missing one, and none without its history", async () => {
     const names = new Set([...files(1, 2, 12), ...files(2, 10, 12), ...files(3, 12, 14)]);
     const { listing, look } = repositoryWith(names);
     await look();
-    expect(listing.held(LINE)).toEqual([{ first: 2, last: 9 }]);
+    expect(listing.segmentsOn(LINE)).toEqual([{ first: 2, last: 9 }]);
     names.add("00000003.history");
     await look();
-    expect(holesIn(listing.held(LINE), { first: 2, last: 15 })).toEqual([
+    expect(findGaps(listing.segmentsOn(LINE), { first: 2, last: 15 })).toEqual([
       { first: 10, last: 11 },
       { first: 15, last: 15 },
     ]);
@@ -78,7 +83,7 @@ describe("a listing", () => {
     await look();
     expect(listed).toHaveLength(3);
     for (let turn = 0; turn < 20; turn += 1) await look();
-    expect(listing.held(LINE)).toEqual([
+    expect(listing.segmentsOn(LINE)).toEqual([
       { first: 2, last: 1_999 },
       { first: 2_001, last: 5_001 },
     ]);
@@ -92,14 +97,14 @@ test("windows end at the last commit before a hole, and leave out backups that l
       stopWallMs: number * 10_000,
       wal: { start: file(timeline, number), stop: file(timeline, number) },
       lsn: { stop: `0/${number.toString(16).toUpperCase()}${offset}` },
-    }) as StoredBackup;
-  const reaches = await reachesOn(LINE, {
+    }) as PgbackrestBackup;
+  const reaches = await computeBackupReaches(LINE, {
     runs: [
       { first: 2, last: 14 },
       { first: 20, last: 21 },
     ],
     backups: [backup(1, 2), backup(1, 10, "000200"), backup(3, 11), backup(3, 16), backup(3, 20)],
-    commitIn: async (number) => (number > 13 ? null : number * 10_000 + 5),
+    readLastCommit: async (number) => (number > 13 ? null : number * 10_000 + 5),
     maxSearched: 8,
   });
   expect(reaches.map(({ backup: { label }, lastSegment, missing }) => [label, lastSegment, missing])).toEqual([
@@ -107,7 +112,7 @@ test("windows end at the last commit before a hole, and leave out backups that l
     ["3-11", file(3, 14), file(3, 15)],
     ["3-20", file(3, 21), null],
   ]);
-  expect(windowsOf(reaches)).toEqual([
+  expect(mergeWindows(reaches)).toEqual([
     { fromWallMs: 21_000, toWallMs: 130_005 },
     { fromWallMs: 200_000, toWallMs: 200_000 },
   ]);
@@ -117,13 +122,13 @@ describe("without a server", () => {
   /** Timeline 3 has left 1 in segment 10, at 100. Times are in seconds. */
   async function choice(old: { last: number; archived: number; committed: number }, archived: number, known = [1]) {
     const tip = { file: file(1, old.last), archivedWallMs: old.archived * 1_000 };
-    const branches: Branch[] = [
+    const branches: TimelineBranch[] = [
       { timeline: 1, history: [], segmentBytes, beganWallMs: 0, tip },
       { ...LINE, beganWallMs: 100_000, tip: { file: file(3, 11), archivedWallMs: archived * 1_000 } },
     ];
-    await noteLastCommits(branches, known, async (_, number) => (number === 10 ? old.committed * 1_000 : null));
-    const chosen = lastWrittenTo(branches);
-    return [chosen?.timeline, chosen && doubtAbout(chosen, branches)];
+    await recordLastCommits(branches, known, async (_, number) => (number === 10 ? old.committed * 1_000 : null));
+    const chosen = findLastWrittenBranch(branches);
+    return [chosen?.timeline, chosen && describeTimelineDoubt(chosen, branches)];
   }
 
   test.each([
@@ -152,7 +157,7 @@ describe("samples of an archive", () => {
   /** The primary has the segments from 8 on, and writes 12. */
   function primaryWith(archived: Set<string>) {
     const dataDirectory = mkdtempSync(join(tmpdir(), "interrex-samples-"));
-    const isOver = vi.spyOn(Deadline.prototype, "isOver", "get").mockReturnValue(true);
+    const isOver = vi.spyOn(Deadline.prototype, "isExpired", "get").mockReturnValue(true);
     onTestFinished(() => {
       isOver.mockRestore();
       rmSync(dataDirectory, { recursive: true });
@@ -162,8 +167,8 @@ describe("samples of an archive", () => {
     const samples = new ArchiveSamples();
     const has = async (name: string) => archived.has(name);
     return async () => {
-      for (let look = 0; look < 4; look += 1) await samples.look(has, dataDirectory, { ...LINE, lsn: "0/C000100" });
-      return samples.trouble?.detail;
+      for (let look = 0; look < 4; look += 1) await samples.check(has, dataDirectory, { ...LINE, lsn: "0/C000100" });
+      return samples.problem?.detail;
     };
   }
   const OWN = ["00000003.history", ...files(1, 8, 9), ...files(3, 10, 11)];

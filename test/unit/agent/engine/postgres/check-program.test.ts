@@ -3,9 +3,9 @@ import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
-import { HOST } from "../../../../../agent/engine/postgres/check/host.ts";
+import { POSTGRES_HOST_REQUIREMENTS } from "../../../../../agent/engine/postgres/check/host.ts";
 import type { PostgresOptions } from "../../../../../agent/engine/postgres/options.ts";
-import { checkToJson, failing, judge } from "../../../../../agent/engine/requirements.ts";
+import { checkToJson, failing, evaluateRequirements } from "../../../../../agent/engine/requirements.ts";
 
 test.each([
   ["fails is a fault", "exit 1", "fail", /set bin_directory/],
@@ -14,8 +14,8 @@ test.each([
   const binDirectory = mkdtempSync(join(tmpdir(), "interrex-program-"));
   onTestFinished(() => rmSync(binDirectory, { recursive: true }));
   writeFileSync(join(binDirectory, "postgres"), `#!/bin/sh\n${script}\n`, { mode: 0o755 });
-  const rows = HOST.filter(({ code }) => code === "server-program");
-  expect((await judge(rows, { binDirectory } as PostgresOptions, failing)).map(checkToJson)).toMatchObject([
-    { level, detail: expect.stringMatching(detail) },
-  ]);
+  const rows = POSTGRES_HOST_REQUIREMENTS.filter(({ code }) => code === "server-program");
+  expect(
+    (await evaluateRequirements(rows, { binDirectory } as PostgresOptions, failing)).map(checkToJson),
+  ).toMatchObject([{ level, detail: expect.stringMatching(detail) }]);
 });

@@ -1,6 +1,6 @@
 /** What a service unit around the server means for a failover. */
 import { expect, test } from "vitest";
-import { judgeUnit } from "../../../../../agent/engine/postgres/check/units.ts";
+import { checkServerUnit } from "../../../../../agent/engine/postgres/check/units.ts";
 
 test.each([
   ["the server's own, which restarts it", { Restart: "on-failure", MainPID: "7" }, "fail", /and Restart=no$/],
@@ -14,6 +14,6 @@ test.each([
   ],
   ["one that nobody tells of", {}, "warning", /systemctl cat/],
 ])("%s", (_, properties, level, detail) => {
-  const verdict = judgeUnit("its.service", 7, properties);
+  const verdict = checkServerUnit("its.service", 7, properties);
   expect([verdict.level, verdict.remedy ?? verdict.found]).toEqual([level, expect.stringMatching(detail)]);
 });

@@ -7,7 +7,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
 import { undoExchange } from "../../../../../agent/engine/exchange.ts";
-import { copiedIn } from "../../../../../agent/engine/postgres/rebuild/clone-command.ts";
+import { parseBasebackupProgress } from "../../../../../agent/engine/postgres/rebuild/clone-command.ts";
 
 const MOMENT = "20260102T030405678Z";
 
@@ -40,10 +40,15 @@ describe("a data directory", () => {
 });
 
 test("the progress of a copy is the last that its command says", () => {
-  expect(copiedIn("waiting for checkpoint\n")).toBeNull();
-  expect(copiedIn("  512/81920 kB (0%), 0/1 tablespace\r 4096/81920 kB (5%), 0/1 tablespace\r")).toEqual({
-    copiedBytes: 4_194_304,
-    totalBytes: 83_886_080,
+  expect(parseBasebackupProgress("waiting for checkpoint\n")).toBeNull();
+  expect(parseBasebackupProgress("  512/81920 kB (0%), 0/1 tablespace\r 4096/81920 kB (5%), 0/1 tablespace\r")).toEqual(
+    {
+      copiedBytes: 4_194_304,
+      totalBytes: 83_886_080,
+    },
+  );
+  expect(parseBasebackupProgress("90/80 kB (100%), 1/1 tablespace")).toEqual({
+    copiedBytes: 92_160,
+    totalBytes: 92_160,
   });
-  expect(copiedIn("90/80 kB (100%), 1/1 tablespace")).toEqual({ copiedBytes: 92_160, totalBytes: 92_160 });
 });

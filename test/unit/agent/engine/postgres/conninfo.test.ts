@@ -4,12 +4,12 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
 import {
-  endpointOfConninfo,
-  keepConninfo,
+  parseConninfoEndpoint,
+  saveOperatorConninfo,
   primaryConninfo,
 } from "../../../../../agent/engine/postgres/connection/conninfo.ts";
 import { parseConninfo, renderConninfo } from "../../../../../agent/engine/postgres/connection/conninfo-params.ts";
-import { tlsOf } from "../../../../../agent/engine/postgres/connection/tls.ts";
+import { buildTls } from "../../../../../agent/engine/postgres/connection/tls.ts";
 
 const NEXT = { host: "10.0.0.3", port: 5433 };
 let directory: string;
@@ -50,14 +50,14 @@ describe("a connection string", () => {
   });
 
   test("leads to the first of several places", () => {
-    expect(endpointOfConninfo("host=a,b port=5433,5434")).toEqual({ host: "a", port: 5433 });
-    expect(endpointOfConninfo("hostaddr=10.0.0.1")).toEqual({ host: "10.0.0.1", port: 5432 });
+    expect(parseConninfoEndpoint("host=a,b port=5433,5434")).toEqual({ host: "a", port: 5433 });
+    expect(parseConninfoEndpoint("hostaddr=10.0.0.1")).toEqual({ host: "10.0.0.1", port: 5432 });
   });
 });
 
 describe("the next upstream", () => {
   test("is told the operator's words, without the last one's place", () => {
-    keepConninfo(
+    saveOperatorConninfo(
       directory,
       "host=a,b hostaddr=10.0.0.1,10.0.0.2 port=1,2 target_session_attrs=read-write user=repl sslmode=require sslcert=/c keepalives_idle=30 options='-c wal_sender_timeout=1min' application_name=x",
     );
@@ -79,18 +79,18 @@ describe("the next upstream", () => {
   test("is let in by the agent's configuration where no operator has said anything, also when that changes", () => {
     const first = composed({ replicationUser: "old", passwordFile: "/old" });
     expect(first.get("user")).toBe("old");
-    keepConninfo(directory, renderConninfo(first));
+    saveOperatorConninfo(directory, renderConninfo(first));
     const second = composed({ replicationUser: "new", passwordFile: "/new" });
     expect([second.get("user"), second.get("passfile")]).toEqual(["new", "/new"]);
   });
 
   test("is told what an operator has added to our own words", () => {
-    keepConninfo(directory, `${renderConninfo(composed())} sslmode=verify-full`);
+    saveOperatorConninfo(directory, `${renderConninfo(composed())} sslmode=verify-full`);
     expect(composed().get("sslmode")).toBe("verify-full");
   });
 
   test("gets the password from a file that only the server's account reads", () => {
-    keepConninfo(directory, String.raw`host=a user=repl password='s:\\cret'`);
+    saveOperatorConninfo(directory, String.raw`host=a user=repl password='s:\\cret'`);
     const path = composed().get("passfile") ?? "";
     expect(readFileSync(path, "utf8")).toBe("*:*:*:*:s\\:\\\\cret\n");
     expect(statSync(path).mode & 0o777).toBe(0o600);
@@ -100,7 +100,7 @@ describe("the next upstream", () => {
   test("gets the role's password for the last one where the file names no other", () => {
     const passfile = join(directory, "pass");
     writeFileSync(passfile, "a:5432:replication:repl:known\n", { mode: 0o600 });
-    keepConninfo(directory, `host=a user=repl passfile=${passfile}`);
+    saveOperatorConninfo(directory, `host=a user=repl passfile=${passfile}`);
     expect(readFileSync(composed().get("passfile") ?? "", "utf8")).toBe("*:*:*:*:known\n");
     writeFileSync(passfile, "*:*:replication:repl:newer\n");
     expect(composed().get("passfile")).toBe(passfile);
@@ -114,7 +114,7 @@ test.each([
   ["sslmode=require", ["tls"], false],
   ["sslmode=verify-ca", ["tls"], true],
 ])("TLS by '%s'", (text, order, verifies) => {
-  const tls = tlsOf(parseConninfo(text), null);
+  const tls = buildTls(parseConninfo(text), null);
   expect(tls.order).toEqual(order);
   expect(tls.options().rejectUnauthorized).toBe(verifies);
 });

@@ -1,6 +1,10 @@
 /** What a standby that was restarted says of its log: all that it holds, or only what it has come to. */
 import { expect, test } from "vitest";
-import { hasReadItsLog, isLogWhole, type LogFacts } from "../../../../../agent/engine/postgres/wal/end-of-log.ts";
+import {
+  hasReplayedLocalWal,
+  isWalEndCertain,
+  type LogFacts,
+} from "../../../../../agent/engine/postgres/wal/end-of-log.ts";
 
 const END = { timeline: 1, lsn: "0/3000A28" };
 const RESTARTED: LogFacts = {
@@ -18,25 +22,25 @@ test.each(["RecoveryRetrieveRetryInterval", "RecoveryWalStream"])(
   "is all there is when it waits for more: %s",
   (at) => {
     const facts = { ...RESTARTED, startupWaitsFor: at };
-    expect(hasReadItsLog(facts)).toBe(true);
-    expect(isLogWhole(facts, END)).toBe(true);
+    expect(hasReplayedLocalWal(facts)).toBe(true);
+    expect(isWalEndCertain(facts, END)).toBe(true);
   },
 );
 
 // Spec: ID-14
 test("is not called all there is while its replay is paused, nor when that continues", () => {
   const paused = { ...RESTARTED, startupWaitsFor: "RecoveryPause" };
-  expect(hasReadItsLog(paused)).toBe(true);
-  expect(isLogWhole(paused, END)).toBe(false);
+  expect(hasReplayedLocalWal(paused)).toBe(true);
+  expect(isWalEndCertain(paused, END)).toBe(false);
   // It has taken up its own log again, whose end it has not seen.
-  expect(isLogWhole({ ...RESTARTED, startupWaitsFor: null }, END)).toBe(false);
+  expect(isWalEndCertain({ ...RESTARTED, startupWaitsFor: null }, END)).toBe(false);
   // It is not always caught waiting.
-  expect(isLogWhole({ ...RESTARTED, startupWaitsFor: null }, END, true)).toBe(true);
-  expect(isLogWhole({ ...RESTARTED, startupWaitsFor: "RecoveryApplyDelay" }, END)).toBe(false);
+  expect(isWalEndCertain({ ...RESTARTED, startupWaitsFor: null }, END, true)).toBe(true);
+  expect(isWalEndCertain({ ...RESTARTED, startupWaitsFor: "RecoveryApplyDelay" }, END)).toBe(false);
 });
 
 test("is all there is once it has received, as far as that is on the timeline that it replays", () => {
-  expect(isLogWhole({ ...RESTARTED, received: "0/3000000" }, END)).toBe(true);
-  expect(isLogWhole({ ...RESTARTED, received: "0/4000000" }, END)).toBe(false);
-  expect(isLogWhole({ ...RESTARTED, received: "0/3000000", identified: null }, END)).toBe(false);
+  expect(isWalEndCertain({ ...RESTARTED, received: "0/3000000" }, END)).toBe(true);
+  expect(isWalEndCertain({ ...RESTARTED, received: "0/4000000" }, END)).toBe(false);
+  expect(isWalEndCertain({ ...RESTARTED, received: "0/3000000", identified: null }, END)).toBe(false);
 });

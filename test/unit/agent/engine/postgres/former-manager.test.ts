@@ -1,6 +1,6 @@
 /** What setup reads in the files of Patroni and repmgr. The rules are those of Patroni 4.0. Spec: FOUND-14 */
 import { expect, test } from "vitest";
-import { type Slot, sortSlots } from "../../../../../agent/tools/setup/postgres/managers-slots.ts";
+import { type Slot, classifySlots } from "../../../../../agent/tools/setup/postgres/managers-slots.ts";
 import { neverPromotedBy } from "../../../../../agent/tools/setup/postgres/inherit.ts";
 
 const physical = (name: string, isActive = false): Slot => ({
@@ -23,12 +23,12 @@ test.each([
   [{ postgresql: { use_slots: "off" } }, [], []],
   [{}, [], []],
 ])("with %j the members' slots are %j, and others' %j", (patroni, members, others) => {
-  expect(sortSlots(SLOTS, patroni, ["db-1", "db-2"])).toEqual({ members, others });
+  expect(classifySlots(SLOTS, patroni, ["db-1", "db-2"])).toEqual({ members, others });
 });
 
 test("repmgr's slots are its members', unless a standby uses one", () => {
   const slots = [physical("repmgr_slot_1"), physical("repmgr_slot_9", true), physical("barman")];
-  expect(sortSlots(slots, {}, [])).toEqual({ members: ["repmgr_slot_1"], others: [] });
+  expect(classifySlots(slots, {}, [])).toEqual({ members: ["repmgr_slot_1"], others: [] });
 });
 
 test.each([

@@ -1,9 +1,9 @@
 /** `pg_hba.conf` judged as the server judges it. */
 import { expect, test } from "vitest";
-import { ruleFor, type Caller, type HbaRule } from "../../../../../agent/engine/postgres/check/hba.ts";
+import { findHbaRule, type HbaClient, type HbaRule } from "../../../../../agent/engine/postgres/check/hba.ts";
 
-const STREAM: Caller = { address: "10.0.0.12", hasTls: true, user: "rep", database: null };
-const SOCKET: Caller = { address: null, hasTls: false, user: "postgres", database: "postgres" };
+const STREAM: HbaClient = { address: "10.0.0.12", hasTls: true, user: "rep", database: null };
+const SOCKET: HbaClient = { address: null, hasTls: false, user: "postgres", database: "postgres" };
 
 /** As people write it: type, database, user, address/mask, method. */
 function rules(...lines: string[]): HbaRule[] {
@@ -46,6 +46,6 @@ test.each([
   ["a database like its user", ["local sameuser all peer"], SOCKET, "hba:1"],
   ["another role", ["local all anna,bert peer"], SOCKET, null],
 ])("%s", (_, lines, caller, expected) => {
-  const found = ruleFor(rules(...lines), caller);
+  const found = findHbaRule(rules(...lines), caller);
   expect(typeof found === "string" ? found : (found?.location ?? null)).toBe(expected);
 });

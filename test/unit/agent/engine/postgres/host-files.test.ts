@@ -18,7 +18,7 @@ import {
   keepConfiguration,
   restoreConfiguration,
 } from "../../../../../agent/engine/postgres/rebuild/files.ts";
-import { mountsFrom } from "../../../../../agent/engine/postgres/rebuild/parts.ts";
+import { listMountsUnder } from "../../../../../agent/engine/postgres/rebuild/parts.ts";
 
 let directory: string;
 beforeEach(() => {
@@ -56,8 +56,8 @@ test("its configuration takes the place of the source's, in directories of its o
 });
 
 test("mounts are known at a directory and below it", () => {
-  expect(mountsFrom("/proc")).toContain("/proc");
-  expect(mountsFrom(directory)).toEqual([]);
+  expect(listMountsUnder("/proc")).toContain("/proc");
+  expect(listMountsUnder(directory)).toEqual([]);
 });
 
 function startedWith(...words: string[]): string[] {

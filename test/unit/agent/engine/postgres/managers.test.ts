@@ -5,17 +5,17 @@ import { chmodSync, copyFileSync, mkdirSync, mkdtempSync, rmSync, writeFileSync 
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterEach, beforeEach, expect, test } from "vitest";
-import { titleOf } from "../../../../../agent/os/processes.ts";
-import { isManagersUnit } from "../../../../../agent/os/managers.ts";
+import { readProcessTitle } from "../../../../../agent/os/processes.ts";
+import { isManagerUnit } from "../../../../../agent/os/managers.ts";
 import { MANAGERS_LIBRARY, OTHER_MANAGER } from "../../../../../agent/engine/postgres/check/managers.ts";
-import type { Verdict } from "../../../../../agent/engine/requirements.ts";
-import { lookForManager } from "../../../../../agent/member/watch/other-manager.ts";
+import type { CheckFinding } from "../../../../../agent/engine/requirements.ts";
+import { detectManager } from "../../../../../agent/member/watch/other-manager.ts";
 
 const checkManagers = (dataDirectory: string, units: string) =>
-  OTHER_MANAGER.judge({ dataDirectory, units }) as Verdict;
+  OTHER_MANAGER.evaluate({ dataDirectory, units }) as CheckFinding;
 const checkManagersLibrary = (libraries: string, units: string) =>
-  MANAGERS_LIBRARY.judge({ settings: { shared_preload_libraries: libraries }, units }) as Verdict;
-const findsManager = ({ level }: Verdict) => level === "fail";
+  MANAGERS_LIBRARY.evaluate({ settings: { shared_preload_libraries: libraries }, units }) as CheckFinding;
+const findsManager = ({ level }: CheckFinding) => level === "fail";
 
 let directory: string;
 beforeEach(() => {
@@ -25,7 +25,7 @@ afterEach(() => rmSync(directory, { recursive: true }));
 
 /** Node reports a start before the kernel has given the process its new name and words. */
 async function untilNamed({ pid }: ChildProcess, name: string): Promise<void> {
-  await expect.poll(() => titleOf(pid ?? 0), { timeout: 5_000, interval: 2 }).toContain(name);
+  await expect.poll(() => readProcessTitle(pid ?? 0), { timeout: 5_000, interval: 2 }).toContain(name);
 }
 
 /** What `look` finds while a program of this name runs, and after it has ended. */
@@ -84,7 +84,7 @@ test("Debian's repmgrd starts with the host by an init script, if its defaults s
     const lines = ["#REPMGRD_ENABLED=yes", `REPMGRD_ENABLED=${enabled}`, `REPMGRD_CONF="${directory}/repmgr.conf"`];
     writeFileSync(join(directory, "default/repmgrd"), lines.join("\n"));
     writeFileSync(join(directory, "rc2.d", link), "");
-    const { present } = lookForManager({ engine: "postgres", data_directory: directory }, units);
+    const { present } = detectManager({ engine: "postgres", data_directory: directory }, units);
     rmSync(join(directory, "rc2.d", link));
     return present;
   };
@@ -101,7 +101,7 @@ test.each([
   ["patroni@15-main.service", true],
   ["postgresql-15.service", false],
 ])("%s starts no server any more when its manager has ended: %s", (unit, isIts) => {
-  expect(isManagersUnit(unit)).toBe(isIts);
+  expect(isManagerUnit(unit)).toBe(isIts);
 });
 
 test("a program in Python is recognised behind its interpreter", async () => {
@@ -116,7 +116,7 @@ test("a program in Python is recognised behind its interpreter", async () => {
   await once(running, "close");
 });
 
-const stateOf = () => lookForManager({ engine: "postgres", data_directory: directory }, directory).manager.state;
+const stateOf = () => detectManager({ engine: "postgres", data_directory: directory }, directory).manager.state;
 
 /** What `look` finds beside a program with this configuration. */
 async function beside<T>(program: string, configuration: string, look: () => T): Promise<T> {
@@ -159,7 +159,7 @@ test("the Patroni of another server, and a unit that would not start, are not th
 
 // Spec: FOUND-13
 test("of a manager that acts from any host, a process proves nothing", async () => {
-  const look = () => lookForManager({ engine: "mysql", data_directory: directory }).manager;
+  const look = () => detectManager({ engine: "mysql", data_directory: directory }).manager;
   expect(look()).toMatchObject({ state: "unknown", name: "" });
   expect(await beside("orchestrator", "", look)).toMatchObject({ state: "unknown", name: "orchestrator" });
 });

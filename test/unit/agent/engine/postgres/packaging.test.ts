@@ -2,8 +2,8 @@ import { mkdirSync, mkdtempSync, rmSync, symlinkSync, writeFileSync } from "node
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
-import { packagedCluster, readEnvironment } from "../../../../../agent/engine/postgres/files/packaging.ts";
-import { settingIn, settingsFiles } from "../../../../../agent/engine/postgres/files/setting-files.ts";
+import { findPackagedCluster, readEnvironment } from "../../../../../agent/engine/postgres/files/packaging.ts";
+import { findSettingValue, readSettingsFiles } from "../../../../../agent/engine/postgres/files/setting-files.ts";
 
 let directory: string;
 
@@ -28,16 +28,16 @@ describe("a cluster of Debian's package", () => {
     write("etc/15/other/postgresql.conf", "data_directory = '/nowhere'");
     const configFile = write("etc/15/main/postgresql.conf", `data_directory = '${join(directory, "link")}'`);
     const found = { version: "15", name: "main", configFile };
-    expect(packagedCluster(join(directory, "data"), places())).toEqual({ ...found, environmentFile: null });
+    expect(findPackagedCluster(join(directory, "data"), places())).toEqual({ ...found, environmentFile: null });
     const common = write("common/environment");
-    expect(packagedCluster(join(directory, "data"), places())).toEqual({ ...found, environmentFile: common });
+    expect(findPackagedCluster(join(directory, "data"), places())).toEqual({ ...found, environmentFile: common });
     const environmentFile = write("etc/15/main/environment");
-    expect(packagedCluster(join(directory, "data"), places())).toEqual({ ...found, environmentFile });
-    expect(packagedCluster(directory, places())).toBeNull();
+    expect(findPackagedCluster(join(directory, "data"), places())).toEqual({ ...found, environmentFile });
+    expect(findPackagedCluster(directory, places())).toBeNull();
   });
 
   test("is none where there is no such package", () => {
-    expect(packagedCluster(directory, places())).toBeNull();
+    expect(findPackagedCluster(directory, places())).toBeNull();
   });
 
   test("has an environment in the words of its file", () => {
@@ -60,18 +60,18 @@ describe("the files of a configuration", () => {
       "include_if_exists 'none'",
       "work_mem = 1",
     );
-    const files = settingsFiles(main);
-    expect(["port", "work_mem", "fsync", "nothing"].map((name) => settingIn(files, name))).toEqual([
+    const files = readSettingsFiles(main);
+    expect(["port", "work_mem", "fsync", "nothing"].map((name) => findSettingValue(files, name))).toEqual([
       "3",
       "1",
       "off",
       null,
     ]);
-    expect(settingsFiles(join(directory, "nowhere.conf"))).toEqual([]);
+    expect(readSettingsFiles(join(directory, "nowhere.conf"))).toEqual([]);
   });
 
   test("end where one includes itself", () => {
     const main = write("postgresql.conf", "include 'postgresql.conf'", "port = 1");
-    expect(settingIn(settingsFiles(main), "port")).toBe("1");
+    expect(findSettingValue(readSettingsFiles(main), "port")).toBe("1");
   });
 });

@@ -3,7 +3,11 @@ import { chmodSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterAll, beforeAll, expect, test } from "vitest";
-import { findPassword, uselessLines, whyIgnored } from "../../../../../agent/engine/postgres/files/password-file.ts";
+import {
+  findPassword,
+  findInvalidPasswordLines,
+  checkPasswordFile,
+} from "../../../../../agent/engine/postgres/files/password-file.ts";
 
 const QUERY = { host: "db1", port: 5432, database: "replication", user: "rep" };
 const OWN_UID = process.getuid?.() ?? 0;
@@ -35,15 +39,15 @@ test.each([
 
 test("names the lines in which libpq finds nothing", () => {
   writeFileSync(path, "\uFEFFdb1:5432:*:rep:one\n# why\n\ndb1:5432:rep:two\r\ndb1:5432:*:rep:\n", { mode: 0o600 });
-  expect(uselessLines(path)).toEqual([1, 4]);
+  expect(findInvalidPasswordLines(path)).toEqual([1, 4]);
 });
 
 test("says why libpq would ignore it", () => {
   writeFileSync(path, "", { mode: 0o600 });
-  expect(whyIgnored(path, OWN_UID)).toBeNull();
-  expect(whyIgnored(path, OWN_UID + 1)?.found).toContain(`belongs to uid ${OWN_UID}`);
+  expect(checkPasswordFile(path, OWN_UID)).toBeNull();
+  expect(checkPasswordFile(path, OWN_UID + 1)?.found).toContain(`belongs to uid ${OWN_UID}`);
   chmodSync(path, 0o644);
-  expect(whyIgnored(path, OWN_UID)?.found).toContain("mode 644");
-  expect(whyIgnored(join(directory, "missing"), OWN_UID)?.found).toContain("ENOENT");
-  expect(whyIgnored(directory, OWN_UID)?.found).toContain("is no file");
+  expect(checkPasswordFile(path, OWN_UID)?.found).toContain("mode 644");
+  expect(checkPasswordFile(join(directory, "missing"), OWN_UID)?.found).toContain("ENOENT");
+  expect(checkPasswordFile(directory, OWN_UID)?.found).toContain("is no file");
 });

@@ -3,7 +3,11 @@ import { mkdirSync, mkdtempSync, renameSync, rmSync, symlinkSync, writeFileSync 
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterEach, beforeEach, expect, test } from "vitest";
-import { markBegun, markEnded, unfinishedRewind } from "../../../../../agent/engine/postgres/rebuild/damage.ts";
+import {
+  markRewindStarted,
+  clearRewindMarker,
+  unfinishedRewind,
+} from "../../../../../agent/engine/postgres/rebuild/damage.ts";
 
 let directory: string;
 beforeEach(() => {
@@ -22,11 +26,11 @@ test("is found beside whatever else is there, also behind a link", () => {
   symlinkSync("nowhere", join(directory, "keep/a-link-that-leads-nowhere"));
   expect(found()).toBeNull();
   const second = join(directory, "keep/second");
-  markBegun(second, join(directory, "data"));
+  markRewindStarted(second, join(directory, "data"));
   expect(found()).toBe(second);
   renameSync(second, join(directory, "elsewhere"));
   symlinkSync("../elsewhere", second);
   expect(found()).toBe(second);
-  markEnded(second);
+  clearRewindMarker(second);
   expect(found()).toBeNull();
 });

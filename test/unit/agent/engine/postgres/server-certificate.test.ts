@@ -14,7 +14,7 @@ test("only if the server shows one, and it can be read", () => {
   writeFileSync(join(directory, "server.crt"), EXPIRED.cert);
   writeFileSync(join(directory, "good.crt"), GOOD.cert);
   const certificate = new ServerCertificate(directory);
-  const told = (ssl: string, file: string) => certificate.trouble({ ssl, ssl_cert_file: file })?.code;
+  const told = (ssl: string, file: string) => certificate.checkExpiry({ ssl, ssl_cert_file: file })?.code;
   expect(told("on", "server.crt")).toBe("certificate-ends");
   expect(told("off", "server.crt")).toBeUndefined();
   expect(told("on", join(directory, "good.crt"))).toBeUndefined();

@@ -5,7 +5,7 @@ import { join } from "node:path";
 import { pino } from "pino";
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
 import { ServerConnection, type Row } from "../../../../../agent/engine/postgres/connection/connection.ts";
-import { SlotKeeper, slotOf } from "../../../../../agent/engine/postgres/replication/slots.ts";
+import { SlotKeeper, memberSlotName } from "../../../../../agent/engine/postgres/replication/slots.ts";
 
 const MORE_THAN_ANY_DISK = 1e18;
 /** No question here needs a replication connection, so none is opened. */
@@ -51,11 +51,11 @@ async function roundWith(
   const keeper = new SlotKeeper({
     options: { dataDirectory: directory, memberSlots: true, log: pino({ level: "silent" }) },
     withServer: async (work) => {
-      const ask = async (sql: string) => {
+      const query = async (sql: string) => {
         asked.push(sql);
         return asked.length === 1 ? [row] : [];
       };
-      await work({ ask, replication: new ServerConnection(NOWHERE) });
+      await work({ query, replication: new ServerConnection(NOWHERE) });
       ended();
     },
   });
@@ -118,7 +118,7 @@ test("a backup's slot on a server that is no primary any more is named with what
 test("each member has a replication slot of its own, and the first names keep theirs", () => {
   const longest = `db1.${"a".repeat(59)}`;
   const names = ["db-1", "db1.example.com", "db1-example-com", "db1-example.com", longest, `${longest.slice(0, -1)}b`];
-  const slots = names.map(slotOf);
+  const slots = names.map(memberSlotName);
   expect(slots[0]).toBe("interrex_db_1");
   expect(slots[2]).toBe("interrex_db1_example_com");
   expect(new Set(slots).size).toBe(names.length);

@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import { instantOf } from "../../../../../agent/engine/postgres/server/recovery-target.ts";
+import { parseTimestamp } from "../../../../../agent/engine/postgres/server/recovery-target.ts";
 
 test.each([
   ["2026-07-01 12:00:00", "GMT", "2026-07-01T12:00:00.000Z"],
@@ -12,9 +12,9 @@ test.each([
   ["2026-07-01 12:00:00 PDT", "Asia/Tokyo", "2026-07-01T19:00:00.000Z"],
   ["2026-07-01 12:00:00.5+02", "Asia/Tokyo", "2026-07-01T10:00:00.500Z"],
 ])("%s on a server in %s is %s", (text, timezone, instant) => {
-  expect(new Date(instantOf(text, timezone)).toISOString()).toBe(instant);
+  expect(new Date(parseTimestamp(text, timezone)).toISOString()).toBe(instant);
 });
 
 test("what is no time is none", () => {
-  expect(instantOf("yesterday", "GMT")).toBeNaN();
+  expect(parseTimestamp("yesterday", "GMT")).toBeNaN();
 });

@@ -1,7 +1,7 @@
 /** The checkpoints before a primary is stopped, by how long each takes. */
 import { expect, test, vi } from "vitest";
 import { Deadline } from "../../../../../agent/os/deadline.ts";
-import { writeAhead } from "../../../../../agent/engine/postgres/server/stop.ts";
+import { checkpointUntilShort } from "../../../../../agent/engine/postgres/server/stop.ts";
 
 /** Counts the checkpoints until the server may be stopped. */
 async function prepare(tookMs: readonly number[]): Promise<number | string> {
@@ -12,7 +12,7 @@ async function prepare(tookMs: readonly number[]): Promise<number | string> {
     count += 1;
     await Promise.resolve();
   };
-  const outcome = writeAhead(checkpoint, new Deadline(30_000)).then(
+  const outcome = checkpointUntilShort(checkpoint, new Deadline(30_000)).then(
     () => count,
     (error: unknown) => (error as { code: string }).code,
   );

@@ -3,9 +3,13 @@ import { appendFileSync, cpSync, readdirSync, readFileSync, rmSync, truncateSync
 import { join } from "node:path";
 import { describe, expect, onTestFinished, test } from "vitest";
 import { Archive } from "../../../../../../agent/backup/binlog/archive/read.ts";
-import { eventOf } from "../../../../../../agent/engine/binlog/log/events.ts";
-import { beginOf, previousGtids, previousGtidsBody } from "../../../../../../agent/engine/mysql/binlog.ts";
-import { textOfSet } from "../../../../../../agent/engine/mysql/gtid.ts";
+import { parseEvent } from "../../../../../../agent/engine/binlog/log/events.ts";
+import {
+  parseBeginEvent,
+  parsePreviousGtids,
+  buildPreviousGtidsBody,
+} from "../../../../../../agent/engine/mysql/binlog.ts";
+import { formatGtidSet } from "../../../../../../agent/engine/mysql/gtid.ts";
 import { bytesOf, type EngineName, type Member, rowsOf, SYSTEM_ID, World } from "./world.ts";
 
 async function begin(engine: EngineName, options = {}) {
@@ -162,11 +166,11 @@ test("MySQL: a backup with an errant transaction gets all of the primary's", asy
 
 test("MySQL: GTIDs with tags are read, and written, as version 8.4 does", () => {
   const eventWith = (type: number, body: string) =>
-    eventOf(Buffer.concat([Buffer.alloc(19, type), Buffer.from(body, "hex")]));
+    parseEvent(Buffer.concat([Buffer.alloc(19, type), Buffer.from(body, "hex")]));
   const tagged =
     "028a00000002a902a902a902a902fd03fd030102fd0300000000000000020403171106087a7a5f3908080a180c7f704862ebcb63060e7f40222018240a061081041293d009";
   const uuid = "aaaaaaaa-ffff-80ff-0000-000000000001";
-  expect(beginOf(eventWith(42, tagged))).toEqual({
+  expect(parseBeginEvent(eventWith(42, tagged))).toEqual({
     uuid: `${uuid}:zz_9`,
     number: 70_000,
     wallMs: 1_700_000_000_123.456,
@@ -174,7 +178,7 @@ test("MySQL: GTIDs with tags are read, and written, as version 8.4 does", () => 
   });
   const before =
     "010200000000000137d51a4403c911f2a0cb02fc0000000100010000000000000001000000000000000400000000000000aaaaaaaaffff80ff0000000000000001087a7a5f39010000000000000070110100000000007111010000000000";
-  const set = previousGtids(eventWith(35, before).bytes);
-  expect(textOfSet(set)).toBe(`37d51a44-03c9-11f2-a0cb-02fc00000001:1-3,${uuid}:zz_9:70000`);
-  expect(previousGtidsBody(set).toString("hex")).toBe(before);
+  const set = parsePreviousGtids(eventWith(35, before).bytes);
+  expect(formatGtidSet(set)).toBe(`37d51a44-03c9-11f2-a0cb-02fc00000001:1-3,${uuid}:zz_9:70000`);
+  expect(buildPreviousGtidsBody(set).toString("hex")).toBe(before);
 });

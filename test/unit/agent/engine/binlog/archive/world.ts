@@ -8,12 +8,12 @@ import {
   type RoundResult,
 } from "../../../../../../agent/backup/binlog/archive/archiver.ts";
 import type { Gtid, GtidState, LogFormat } from "../../../../../../agent/backup/binlog/archive/format.ts";
-import { Recovery } from "../../../../../../agent/backup/binlog/archive/recovery.ts";
+import { ArchiveRecovery } from "../../../../../../agent/backup/binlog/archive/recovery.ts";
 import { crc32 } from "../../../../../../agent/engine/binlog/log/events.ts";
-import { serverIdOf } from "../../../../../../agent/engine/binlog/replication/server-id.ts";
+import { primaryServerId } from "../../../../../../agent/engine/binlog/replication/server-id.ts";
 import { MARIADB_LOG } from "../../../../../../agent/backup/mariadb/archive.ts";
 import { MYSQL_LOG } from "../../../../../../agent/backup/mysql/archive.ts";
-import { markerOf } from "../../../../../../agent/engine/mysql/gtid.ts";
+import { buildMarkerUuid } from "../../../../../../agent/engine/mysql/gtid.ts";
 
 export const SYSTEM_ID = "7";
 export type EngineName = "mariadb" | "mysql";
@@ -137,7 +137,7 @@ export class World {
   readonly engine: EngineName;
   readonly format: LogFormat;
   readonly isCompressed: boolean;
-  readonly recovery: Recovery;
+  readonly recovery: ArchiveRecovery;
   readonly members: Member[] = [];
   #timeline = 1;
   #wallMs = 1_700_000_000_000;
@@ -145,7 +145,7 @@ export class World {
   private constructor(engine: EngineName, isCompressed: boolean) {
     [this.engine, this.isCompressed] = [engine, isCompressed];
     this.format = engine === "mariadb" ? MARIADB_LOG : MYSQL_LOG;
-    this.recovery = new Recovery(this.backupDirectory, this.format);
+    this.recovery = new ArchiveRecovery(this.backupDirectory, this.format);
     mkdirSync(this.backupDirectory);
   }
 
@@ -182,10 +182,10 @@ export class World {
     const number = this.stateOf(log).position + 1;
     const gtid =
       this.engine === "mariadb"
-        ? { source: `0-${serverIdOf(timeline)}`, number }
+        ? { source: `0-${primaryServerId(timeline)}`, number }
         : timeline === own
           ? { source: uuid, number: log.filter((each) => each.gtid.source === uuid).length + 1 }
-          : { source: markerOf(SYSTEM_ID, timeline), number };
+          : { source: buildMarkerUuid(SYSTEM_ID, timeline), number };
     const wallMs = this.tick();
     return { gtid, timeline, wallMs, row: `${timeline}/${number}@${wallMs}` };
   }
