@@ -24,10 +24,10 @@ import { buildLoggerOptions, LogStream, createStderrStream, skipRepeats } from "
 import { keysToPassOn } from "./member/inherited-config.ts";
 import { findFirewall } from "./member/firewall/find.ts";
 import { recordLoaded } from "./member/state/loaded.ts";
-import { readMachine } from "./member/state/machine.ts";
+import { readMachine } from "./member/state/machine-id.ts";
 import { StateFile, StateFileError } from "./member/state/state-file.ts";
 import { undoExchange } from "./engine/exchange.ts";
-import { detectPauses } from "./os/standstill.ts";
+import { detectPauses } from "./os/awake-clock.ts";
 import { crash } from "./process/faults.ts";
 import { managedServer, serve } from "./member/serve.ts";
 

@@ -3,7 +3,7 @@ import type { EventLog } from "#shared/protocol/follow-events.ts";
 import { buildHeaders, errorResponseFailure, noResponseFailure, getConfiguredRoute } from "./client.ts";
 import { Failure } from "./failure.ts";
 import { pause } from "./poll.ts";
-import { fetchFromActive } from "./reach.ts";
+import { fetchFromActive } from "./active-coordinator.ts";
 import { getClient, requireService, type Session } from "./session.ts";
 import { streamText } from "./stream-text.ts";
 

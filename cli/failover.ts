@@ -6,7 +6,7 @@ import type { OperationStatus } from "#shared/protocol/api.ts";
 import type { CommandRequest } from "./client.ts";
 import { Failure, failure } from "./failure.ts";
 import { followOperation } from "./follow.ts";
-import { confirmExpert, isYes } from "./order.ts";
+import { confirmExpert, isYes } from "./submit.ts";
 import { poll } from "./poll.ts";
 import { withProgress } from "./progress.ts";
 import { sanitize } from "./render/text.ts";

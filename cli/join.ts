@@ -1,7 +1,7 @@
 /** The flag `--join`, which prints join lines instead of bare tokens. */
 import { parseCertificates, getFingerprint, inspectCertificates } from "#shared/net/certificates.ts";
 import { isLoopback } from "#shared/net/proxy.ts";
-import { formatBaseUrl, type HttpTarget } from "#shared/net/way.ts";
+import { formatBaseUrl, type HttpTarget } from "#shared/net/http-target.ts";
 import { parseDuration } from "#shared/domain/values.ts";
 import { zTokenExpiry } from "#shared/protocol/rotation.ts";
 import { formatJoinLine, type Join } from "#shared/protocol/join.ts";

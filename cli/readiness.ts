@@ -2,7 +2,7 @@
 import { CHECK_TIMEOUT_MS } from "#shared/domain/host-check.ts";
 import { inspectCertificates } from "#shared/net/certificates.ts";
 import { isLoopback } from "#shared/net/proxy.ts";
-import { createHttpTarget } from "#shared/net/way.ts";
+import { createHttpTarget } from "#shared/net/http-target.ts";
 import type { Readiness } from "#shared/protocol/readiness.ts";
 import { Failure } from "./failure.ts";
 import { poll } from "./poll.ts";

@@ -10,7 +10,7 @@ import { explainTomlError } from "#shared/domain/misprints.ts";
 import { isValidName, NAME_RULE } from "#shared/domain/names.ts";
 import { canBeToken, TOKEN_REMEDY } from "#shared/domain/secret-text.ts";
 import { parseCertificates } from "#shared/net/certificates.ts";
-import { formatBaseUrl } from "#shared/net/way.ts";
+import { formatBaseUrl } from "#shared/net/http-target.ts";
 import { failure } from "./failure.ts";
 import { parseDuration } from "#shared/domain/values.ts";
 

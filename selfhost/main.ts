@@ -1,5 +1,5 @@
 /** `rex coordinator setup` and `remove`. They show the planned changes, and make them with `--apply`. */
-import { runPlan, type RunPlanOptions, ownHost } from "../agent/tools/setup/carry-out.ts";
+import { runPlan, type RunPlanOptions, ownHost } from "../agent/tools/setup/run-plan.ts";
 import type { Host } from "../agent/tools/setup/host.ts";
 import { planCoordinator, type CoordinatorSetup } from "./setup/plan.ts";
 import { planCoordinatorRemoval, type CoordinatorRemoval } from "./setup/remove.ts";

@@ -10,7 +10,7 @@ import type { Job } from "../os/job.ts";
 import type { RestoreDestination } from "../engine/restore.ts";
 import type { EngineCheck } from "../engine/requirements.ts";
 import type { ArchivingMember } from "./messages.ts";
-import type { GapCloser } from "../engine/postgres/archive/old-log.ts";
+import type { GapCloser } from "../engine/postgres/archive/gap-closer.ts";
 
 export interface CompletedBackup {
   label: string;

@@ -5,7 +5,7 @@ import type { ServerConfig } from "../config/config.ts";
 import { readAppArmorProfiles, confinesMysql } from "../os/apparmor.ts";
 import { Deadline } from "../os/deadline.ts";
 import { timeGuard } from "./guards.ts";
-import { RecoveryDirectory } from "./recovery/place.ts";
+import { RecoveryDirectory } from "./recovery/directory.ts";
 import { recoverAndVerify } from "./recovery/recover.ts";
 import { buildMemberSource } from "./recovery/source.ts";
 

@@ -9,7 +9,7 @@ import { BACKUP_TOOLS } from "#shared/domain/backup.ts";
 import { ENGINES } from "#shared/domain/engines.ts";
 import type { EngineName } from "#shared/domain/position.ts";
 import { isUnit, parseBoolean, VALUE_TYPES } from "#shared/domain/values.ts";
-import { STREAM_TAG } from "#shared/domain/successor.ts";
+import { STREAM_TAG } from "#shared/domain/host-replacement.ts";
 import { isProxySetting, PROXY_RULE } from "#shared/net/proxy.ts";
 import { zName } from "#shared/protocol/wire.ts";
 import { CERTIFICATE_NAME_RULE, isCertificateName, MAX_CERTIFICATE_NAMES } from "#shared/protocol/certificates.ts";

@@ -13,7 +13,7 @@ import type { DataserviceName, MemberName } from "#shared/domain/names.ts";
 import type { Carrier } from "./carrier/carrier.ts";
 import type { SendProxy } from "./connection.ts";
 import { type PredictedCut, Forecast } from "./forecast.ts";
-import { createMissingPasswordCheck } from "./keep/filed-passwords.ts";
+import { createMissingPasswordCheck } from "./keep/missing-passwords.ts";
 import { type Keeping, type MoveCounts, Moves } from "./keep/moves.ts";
 import { prepareSessions } from "./keep/preparation.ts";
 import { Listener, type SessionCounts } from "./listener.ts";
@@ -23,7 +23,7 @@ import { POSTGRES_PROTOCOL } from "./protocol/postgres.ts";
 import type { ClientError } from "./refusal.ts";
 import { READ_WRITE, type RouteState } from "#shared/core/connector/route-proof.ts";
 import type { ReadWriteRoute } from "#shared/core/connector/route-rules.ts";
-import { ThrottledSignal } from "../os/spaced-signal.ts";
+import { ThrottledSignal } from "../os/throttled-signal.ts";
 
 export interface ConnectorOptions {
   /** Appears in the error messages for refused clients. */

@@ -10,7 +10,7 @@ import type { MemberName } from "#shared/domain/names.ts";
 import { keepAlive } from "./keepalive.ts";
 import { Connection, type ConnectionContext, type SendProxy } from "./connection.ts";
 import type { PredictedCut } from "./forecast.ts";
-import { createMissingPasswordCheck } from "./keep/filed-passwords.ts";
+import { createMissingPasswordCheck } from "./keep/missing-passwords.ts";
 import { withKeptBuffer, getDescriptor } from "./socket-io.ts";
 import { AdmissionPacer, Spread } from "./spread.ts";
 import type { ConnectorLog, WireProtocol } from "./protocol/wire-protocol.ts";
@@ -22,7 +22,7 @@ import {
   type RouteChange,
   type RouteRules,
 } from "#shared/core/connector/route-rules.ts";
-import { ThrottledSignal } from "../os/spaced-signal.ts";
+import { ThrottledSignal } from "../os/throttled-signal.ts";
 import { type ChooseDestination, Sticky } from "./sticky.ts";
 
 /**

@@ -5,7 +5,7 @@ import { keepAliveSoon } from "./keepalive.ts";
 import { Flow, type FlowOptions } from "./flow.ts";
 import type { Link } from "./keep/channel.ts";
 import { closeNowWith } from "./refusal.ts";
-import type { TerminationDetector } from "./last-words.ts";
+import type { TerminationDetector } from "./termination-detector.ts";
 
 type Direction = Pick<FlowOptions, "first" | "edit" | "isHolding">;
 

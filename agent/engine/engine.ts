@@ -22,7 +22,7 @@ import type { GetDesiredState } from "./conditions.ts";
 import type { ConfigDriver } from "./config-driver.ts";
 import type { ServerProblemCode } from "#shared/domain/problems/servers.ts";
 import type { EngineCheck } from "./requirements.ts";
-import type { RawProfile } from "./reading.ts";
+import type { RawProfile } from "./raw-profile.ts";
 import type { Restore } from "./restore.ts";
 
 /** The state of the server at one moment. It is passed to the member's state machine unchanged. */

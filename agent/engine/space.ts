@@ -5,7 +5,7 @@
 import { realpathSync, statfsSync, statSync } from "node:fs";
 import { MAX_HEALTH_REPORT, type ProblemReport } from "#shared/domain/messages.ts";
 import { FULL_BYTES, computeLowSpaceLimit, MIB } from "../os/disks.ts";
-import { awakeMs } from "../os/standstill.ts";
+import { awakeMs } from "../os/awake-clock.ts";
 import { problemReport, type Observation } from "./engine.ts";
 
 /** MariaDB and MySQL only retry a write that found no space once a minute. */

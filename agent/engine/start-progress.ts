@@ -3,7 +3,7 @@
  * fixed timeout fits.
  */
 import type { Observation } from "./engine.ts";
-import { awakeMs } from "../os/standstill.ts";
+import { awakeMs } from "../os/awake-clock.ts";
 
 /**
  * A start is making progress while it reads and writes this many bytes within this time. Less could be the log messages

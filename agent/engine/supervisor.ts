@@ -33,8 +33,8 @@ import {
 import { prepareSwitch } from "./prepare-switch.ts";
 import { assertNotCancelled, Refusal } from "./refusal.ts";
 import { until } from "../os/wait.ts";
-import type { RawProfile } from "./reading.ts";
-import { countingAllTime } from "../os/standstill.ts";
+import type { RawProfile } from "./raw-profile.ts";
+import { countingAllTime } from "../os/awake-clock.ts";
 import type { EngineCheck } from "./requirements.ts";
 
 /** How long, and how often, the agent checks for the exit of a server whose connection was lost. */

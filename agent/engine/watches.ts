@@ -5,7 +5,7 @@ import type { Endpoint } from "#shared/domain/messages.ts";
 import type { Observation } from "./engine.ts";
 import { Deadline, OutOfTime, withTimeout } from "../os/deadline.ts";
 import { until } from "../os/wait.ts";
-import { awakeMs } from "../os/standstill.ts";
+import { awakeMs } from "../os/awake-clock.ts";
 
 // `AcceptWatch` checks whether a primary still responds to new connections. The agent's own session is long-lived, and
 // keeps working without the process or thread that accepts new ones. So the agent connects periodically, and waits for

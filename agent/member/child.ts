@@ -6,7 +6,7 @@ import { PROCESS_NOUNS, type ProcessName, type ProcessProblem } from "#shared/do
 import { Deadline } from "../os/deadline.ts";
 import { signal } from "../os/processes.ts";
 import { formatLastOutput, startProcess } from "../os/programs.ts";
-import { setAwakeTimeout, awakeMs } from "../os/standstill.ts";
+import { setAwakeTimeout, awakeMs } from "../os/awake-clock.ts";
 import { LOG_LEVELS } from "../process/child-side.ts";
 import { getCompileCacheDirectory } from "../process/compile-cache.ts";
 import { type Message, MessageSocket } from "../process/message-socket.ts";

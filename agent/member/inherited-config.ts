@@ -5,7 +5,7 @@
  */
 import { readFileSync } from "node:fs";
 import { dirname, resolve } from "node:path";
-import { type AgentKeys, MAX_AGENT_KEYS } from "#shared/domain/successor.ts";
+import { type AgentKeys, MAX_AGENT_KEYS } from "#shared/domain/host-replacement.ts";
 import { readOrEmpty } from "#shared/io/read-file.ts";
 import { parseToml } from "../config/keys.ts";
 

@@ -12,7 +12,7 @@ import {
   type ServerProfile,
 } from "#shared/domain/server-profile.ts";
 import { zServerProfile } from "#shared/protocol/server-profile.ts";
-import type { RawProfile } from "../engine/reading.ts";
+import type { RawProfile } from "../engine/raw-profile.ts";
 
 /** Each read costs the server a login and a few milliseconds. */
 const READ_EVERY_MS = 30_000;

@@ -1,7 +1,7 @@
 /** Connects the agent's shell to its peers, guardian, connector and backup process, and runs until a signal ends it. */
 import type { Logger } from "pino";
 import type { begin } from "#shared/core/member/step.ts";
-import type { AgentKeys } from "#shared/domain/successor.ts";
+import type { AgentKeys } from "#shared/domain/host-replacement.ts";
 import type { AgentShell } from "#shared/core/shell/shell.ts";
 import type { MemberState } from "#shared/core/member/state.ts";
 import { mayGiveTail } from "#shared/core/member/tail.ts";

@@ -12,7 +12,7 @@ import type { BackupHost } from "./backup/host.ts";
 import { readClocks } from "../os/clocks.ts";
 import type { OnLate } from "./coordinator/client.ts";
 import type { FirewallPort } from "./firewall/lease-firewall.ts";
-import { runEngineTask, type TaskDeps, type RebuildSettings } from "../engine/carry-out.ts";
+import { runEngineTask, type TaskDeps, type RebuildSettings } from "../engine/run-task.ts";
 import type { Engine, EngineOutcome } from "../engine/engine.ts";
 import type { ConfigDriver } from "../engine/config-driver.ts";
 import { tryServer } from "../engine/reach.ts";

@@ -1,5 +1,5 @@
 /** Deadlines that are immune to steps of the wall clock, and do not count time in which the agent was paused. */
-import { setAwakeTimeout, awakeMs } from "./standstill.ts";
+import { setAwakeTimeout, awakeMs } from "./awake-clock.ts";
 
 /** The time that is left for an operation. */
 export class Deadline {

@@ -1,7 +1,7 @@
 /** Measures free disk space, and the progress of a process by its I/O. */
 import { statfsSync } from "node:fs";
 import { readIfReadable, readOrEmpty } from "#shared/io/read-file.ts";
-import { awakeMs } from "./standstill.ts";
+import { awakeMs } from "./awake-clock.ts";
 
 /**
  * A disk with less free space counts as full. The limit is not zero, because a server that dies of a full disk frees

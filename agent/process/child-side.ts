@@ -3,7 +3,7 @@
  * send it heartbeats.
  */
 import { Socket } from "node:net";
-import { detectPauses } from "../os/standstill.ts";
+import { detectPauses } from "../os/awake-clock.ts";
 import { surviveFaults } from "./faults.ts";
 import { readVitals, type Vitals } from "./vitals.ts";
 

@@ -1,5 +1,5 @@
 /** The health figures that each Interrex process measures about itself. */
-import { longestDelayMs } from "../os/standstill.ts";
+import { longestDelayMs } from "../os/awake-clock.ts";
 import { faultCount } from "./faults.ts";
 
 export interface Vitals {

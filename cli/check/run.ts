@@ -12,15 +12,15 @@ import {
 import { DEFAULT_SETTINGS, expiryWaitMs, type Settings } from "#shared/domain/settings.ts";
 import { type TimingName, findTimingName, TIMINGS, toleranceMs } from "#shared/domain/timing.ts";
 import { PROTOCOL_VERSION } from "#shared/domain/version.ts";
-import { formatBaseUrl } from "#shared/net/way.ts";
+import { formatBaseUrl } from "#shared/net/http-target.ts";
 import { zDataservices } from "#shared/protocol/api.ts";
 import { requestJson, validateResponse, createClient, type CreateRequest, getConfiguredRoute } from "../client.ts";
 import { Failure, failure } from "../failure.ts";
 import { poll } from "../poll.ts";
 import { startProgress } from "../progress.ts";
-import { getLastRoute } from "../reach.ts";
+import { getLastRoute } from "../active-coordinator.ts";
 import { getClient, type Session, writeJson } from "../session.ts";
-import { Scenario, type ScenarioResult } from "./play.ts";
+import { Scenario, type ScenarioResult } from "./scenario.ts";
 import { renderCheck } from "./render.ts";
 import { evaluateCheck, worstVerdict } from "./verdict.ts";
 

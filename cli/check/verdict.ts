@@ -2,7 +2,7 @@
 import type { TimedPoll } from "#shared/domain/coordinator-check.ts";
 import { DEFAULT_SETTINGS, type Settings } from "#shared/domain/settings.ts";
 import { TIMING_NAMES, TIMINGS } from "#shared/domain/timing.ts";
-import { failoverLimitMs, type ScenarioResult, type SimulatedFailover } from "./play.ts";
+import { failoverLimitMs, type ScenarioResult, type SimulatedFailover } from "./scenario.ts";
 
 export type CheckVerdict = "ok" | "warning" | "failed";
 

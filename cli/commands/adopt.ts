@@ -1,4 +1,4 @@
-import { submitAndFollow, parseForce } from "../order.ts";
+import { submitAndFollow, parseForce } from "../submit.ts";
 import { COMMAND_DEFAULTS, type CommandSpec } from "./command.ts";
 import { expectNoOperands } from "./operands.ts";
 

@@ -2,7 +2,7 @@
 import { normalizeConfigName } from "#shared/domain/config-rules.ts";
 import type { Config } from "#shared/protocol/config.ts";
 import { failure, usageFailure } from "../failure.ts";
-import { submitAndFollow } from "../order.ts";
+import { submitAndFollow } from "../submit.ts";
 import { withProgress } from "../progress.ts";
 import { formatTable } from "../render/columns.ts";
 import { renderConfig, renderRules } from "../render/config.ts";

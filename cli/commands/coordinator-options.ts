@@ -1,7 +1,7 @@
 /** The options of `rex coordinator` and of its setup. */
 import { isIP } from "node:net";
 import { resolve } from "node:path";
-import type { TlsOptions } from "#shared/net/served.ts";
+import type { TlsOptions } from "#shared/net/server-tls.ts";
 import { failure } from "../failure.ts";
 import type { CommandCall, OptionSpec } from "./command.ts";
 import { optionText, parseValue } from "./operands.ts";

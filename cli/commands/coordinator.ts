@@ -1,6 +1,6 @@
 /** The commands for a coordinator that was restored or copied: `restored` and `takeover`. */
 import { waitForTakeover } from "../copies/takeover.ts";
-import { submitAndFollow, FORCE, parseForce } from "../order.ts";
+import { submitAndFollow, FORCE, parseForce } from "../submit.ts";
 import { COMMAND_DEFAULTS, type CommandSpec } from "./command.ts";
 import { expectNoOperands } from "./operands.ts";
 

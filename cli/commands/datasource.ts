@@ -1,7 +1,7 @@
 import { LISTED_JOB_KINDS } from "#shared/domain/jobs.ts";
 import { type CommandRow, type DatasourceCommand, OPERATOR_COMMANDS } from "#shared/domain/commands.ts";
 import { failure, usageFailure } from "../failure.ts";
-import { submitAndFollow, FORCE, parseForce } from "../order.ts";
+import { submitAndFollow, FORCE, parseForce } from "../submit.ts";
 import { requireDatasource, fetchStatus, waitForStatus } from "../status.ts";
 import { withProgress } from "../progress.ts";
 import { sanitize } from "../render/text.ts";

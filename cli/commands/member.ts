@@ -3,7 +3,7 @@ import { failure, usageFailure } from "../failure.ts";
 import { EXPIRES, JOIN, prepareJoinLines, showAgentToken } from "../join.ts";
 import { withProgress } from "../progress.ts";
 import { renderConfiguration, renderHostAdded } from "../render/lists.ts";
-import { FORCE, parseForce } from "../order.ts";
+import { FORCE, parseForce } from "../submit.ts";
 import { getClient, requireService, writeJson, type Session } from "../session.ts";
 import { COMMAND_DEFAULTS, formatUsage, type CommandCall, type CommandSpec } from "./command.ts";
 import { optionText, parseValue, parseName, parsePairs } from "./operands.ts";

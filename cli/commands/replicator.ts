@@ -1,6 +1,6 @@
 import type { DatasourceStatus, Status } from "#shared/protocol/api.ts";
 import { failure, usageFailure } from "../failure.ts";
-import { FORCE, parseForce, submitCommand } from "../order.ts";
+import { FORCE, parseForce, submitCommand } from "../submit.ts";
 import { withProgress } from "../progress.ts";
 import { renderReplicator, summarizeReplicator } from "../render/replication.ts";
 import { writeJson, type Session } from "../session.ts";

@@ -1,6 +1,6 @@
 /** The operations on the whole dataservice: switch, failover, recover, restart, cancel. */
 import { LISTED_JOB_KINDS } from "#shared/domain/jobs.ts";
-import { submitAndFollow, FORCE, parseForce } from "../order.ts";
+import { submitAndFollow, FORCE, parseForce } from "../submit.ts";
 import { COMMAND_DEFAULTS, type CommandSpec, formatUsage, type CommandCall } from "./command.ts";
 import { Failure, usageFailure } from "../failure.ts";
 import { parseName, expectNoOperands } from "./operands.ts";

@@ -1,7 +1,7 @@
 import { joinWithAnd } from "#shared/domain/problems/declare.ts";
 import { DATASERVICE_SECRETS, type DataserviceSecret } from "#shared/domain/secrets.ts";
 import { Failure, failure } from "../failure.ts";
-import { confirmExpert } from "../order.ts";
+import { confirmExpert } from "../submit.ts";
 import { waitForConfirmations } from "../rotation/confirmation.ts";
 import { Coordinators, type CoordinatorInfo } from "../rotation/coordinators.ts";
 import { findFileContaining, rotateAdminToken, rotateCa } from "../rotation/own-secrets.ts";

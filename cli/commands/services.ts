@@ -1,6 +1,6 @@
 /** The commands that list, select and delete a coordinator's dataservices, and show their replication topology. */
 import { Failure, usageFailure } from "../failure.ts";
-import { confirmExpert } from "../order.ts";
+import { confirmExpert } from "../submit.ts";
 import { withProgress } from "../progress.ts";
 import { renderService, renderTopology, buildTopology } from "../render/replication.ts";
 import { getClient, writeJson, type Session } from "../session.ts";

@@ -1,7 +1,7 @@
 /** The commands that concern the session itself. */
 import { COMMAND_DEFAULTS, type CommandSpec } from "./command.ts";
 import { expectNoOperands } from "./operands.ts";
-import { confirmExpert } from "../order.ts";
+import { confirmExpert } from "../submit.ts";
 
 /** Ends a session. */
 export const EXIT: CommandSpec = {

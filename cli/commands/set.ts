@@ -12,7 +12,7 @@ import {
 import { parseBoolean, type Value } from "#shared/domain/values.ts";
 import { Failure, failure, usageFailure } from "../failure.ts";
 import type { CommandRequest } from "../client.ts";
-import { submitAndFollow } from "../order.ts";
+import { submitAndFollow } from "../submit.ts";
 import { withProgress } from "../progress.ts";
 import { formatTable } from "../render/columns.ts";
 import { getClient, requireService, writeJson, type Session } from "../session.ts";

@@ -6,7 +6,7 @@ import { renderToken } from "../render/lists.ts";
 import { getClient, requireService, writeJson, type Session } from "../session.ts";
 import { COMMAND_DEFAULTS, formatUsage, type CommandCall, type CommandSpec } from "./command.ts";
 import { optionText, parseId, parseName } from "./operands.ts";
-import { isYes } from "../order.ts";
+import { isYes } from "../submit.ts";
 
 const KINDS = ["operator", "viewer", "agent", "monitor"] as const;
 

@@ -4,7 +4,7 @@
  * automatically, even if this console has exited.
  */
 import type { CoordinatorAddress } from "#shared/domain/standby.ts";
-import { isSafeReferral } from "#shared/net/way.ts";
+import { isSafeReferral } from "#shared/net/http-target.ts";
 import { type ClientSettings, type Client, createClient } from "../client.ts";
 import { failure } from "../failure.ts";
 import type { Session } from "../session.ts";

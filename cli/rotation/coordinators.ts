@@ -1,6 +1,6 @@
 /** Keeps access to the coordinator and its standby during a rotation, while their token and their CA change. */
 import { isPairActive } from "#shared/domain/standby.ts";
-import { formatBaseUrl } from "#shared/net/way.ts";
+import { formatBaseUrl } from "#shared/net/http-target.ts";
 import {
   type OwnSecrets,
   type OwnSecretsChange,

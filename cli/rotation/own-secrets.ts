@@ -7,7 +7,7 @@ import { randomBytes } from "node:crypto";
 import { isPairActive, type CoordinatorAddress } from "#shared/domain/standby.ts";
 import { readIfReadable } from "#shared/io/read-file.ts";
 import { parseCertificates, getFingerprint, inspectCertificates, applyCaRotation } from "#shared/net/certificates.ts";
-import { createHttpTarget } from "#shared/net/way.ts";
+import { createHttpTarget } from "#shared/net/http-target.ts";
 import type { OwnSecretsChange } from "#shared/protocol/rotation.ts";
 import { newAuthority } from "#shared/x509/authority.ts";
 import { nextPairId } from "../copies/exchange.ts";

@@ -10,12 +10,12 @@ import { readOrEmpty } from "#shared/io/read-file.ts";
 import { parseCertificates } from "#shared/net/certificates.ts";
 import { listLocalAddresses, listLocalHostNames } from "#shared/net/own-names.ts";
 import { AUTHORITY_FILE } from "#shared/net/seed.ts";
-import { CA_FILE, type TlsIdentity, isValidNow } from "#shared/net/served.ts";
+import { CA_FILE, type TlsIdentity, isValidNow } from "#shared/net/server-tls.ts";
 import type { OwnSecretsChange } from "#shared/protocol/rotation.ts";
 import { AUTHORITY_TITLE, newAuthority } from "#shared/x509/authority.ts";
 import { createIssuer, issueServer, newKey, exportPrivateKeyPem, exportPublicKeyDer } from "#shared/x509/issue.ts";
 import { CannotStart } from "./config.ts";
-import { writeDataFile } from "./whole-file.ts";
+import { writeDataFile } from "./data-folder.ts";
 
 const DAY_MS = 86_400_000;
 /**

@@ -1,6 +1,6 @@
 /** The certificate that the coordinator presents, and its renewal. A renewal does not affect open connections. */
 import { createSecureContext, type SecureContext } from "node:tls";
-import { isValidNow, readTlsIdentity, type TlsIdentity, type TlsOptions } from "#shared/net/served.ts";
+import { isValidNow, readTlsIdentity, type TlsIdentity, type TlsOptions } from "#shared/net/server-tls.ts";
 import { issueIdentity } from "./authority.ts";
 import { CannotStart } from "./config.ts";
 import type { Log } from "./log.ts";

@@ -1,7 +1,7 @@
 /** Records which clients still use plain http, so that `rex coordinator setup --http off` cuts nobody off. */
 import { join } from "node:path";
 import { writeAtomically } from "#shared/io/write-file.ts";
-import { HTTP_CLIENTS_FILE } from "#shared/net/served.ts";
+import { HTTP_CLIENTS_FILE } from "#shared/net/server-tls.ts";
 
 const WRITE_EVERY_MS = 2_000;
 const MAX_CLIENTS = 200;

@@ -10,7 +10,7 @@ import type { AddressInfo } from "node:net";
 import { join } from "node:path";
 import { json } from "node:stream/consumers";
 import { readOrEmpty } from "#shared/io/read-file.ts";
-import { CA_FILE } from "#shared/net/served.ts";
+import { CA_FILE } from "#shared/net/server-tls.ts";
 import { type OwnSecrets, type OwnSecretsChange, zOwnSecretsChange } from "#shared/protocol/rotation.ts";
 import { replaceAuthority } from "./authority.ts";
 import type { ServedCertificate } from "./certificate.ts";

@@ -12,7 +12,7 @@ import { join } from "node:path";
 import { canBeToken, TOKEN_REMEDY } from "#shared/domain/secret-text.ts";
 import { secretFingerprint, SECRETS_FILE } from "#shared/net/seed.ts";
 import { CannotStart } from "./config.ts";
-import { writeDataFile } from "./whole-file.ts";
+import { writeDataFile } from "./data-folder.ts";
 
 const MIN_LENGTH = 16;
 

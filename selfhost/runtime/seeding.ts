@@ -17,7 +17,7 @@ import {
 } from "#shared/net/seed.ts";
 import { zAddress } from "#shared/protocol/wire.ts";
 import { CannotStart } from "./config.ts";
-import { writeDataFile } from "./whole-file.ts";
+import { writeDataFile } from "./data-folder.ts";
 import { parseCertificates, getFingerprint, applyCaRotation } from "#shared/net/certificates.ts";
 
 const zStandbyFile = z.object({

@@ -2,8 +2,8 @@
 import { join } from "node:path";
 import { rootCertificates } from "node:tls";
 import { parseCertificates } from "#shared/net/certificates.ts";
-import { CA_FILE, type TlsOptions } from "#shared/net/served.ts";
-import { readCertificateChain } from "./choice.ts";
+import { CA_FILE, type TlsOptions } from "#shared/net/server-tls.ts";
+import { readCertificateChain } from "./serve-options.ts";
 import { COORDINATOR_STATE } from "./unit.ts";
 import type { Host } from "../../agent/tools/setup/host.ts";
 import { SetupError, readIfExistsForSetup, writeFile } from "../../agent/os/file-changes.ts";

@@ -6,10 +6,10 @@ import { dirname, join } from "node:path";
 import { hostAndPort } from "#shared/domain/names.ts";
 import { inspectCertificates } from "#shared/net/certificates.ts";
 import { isLoopback } from "#shared/net/proxy.ts";
-import { getDirectly, createHttpTarget } from "#shared/net/way.ts";
+import { getDirectly, createHttpTarget } from "#shared/net/http-target.ts";
 import { ownAddresses } from "../../agent/tools/setup/address.ts";
 import { systemctl, queryUnitState, type Plan } from "../../agent/tools/setup/changes.ts";
-import { mergeServiceOptions, mustNotCutOff, publicUrl, type CoordinatorSetup } from "./choice.ts";
+import { mergeServiceOptions, mustNotCutOff, publicUrl, type CoordinatorSetup } from "./serve-options.ts";
 import { planConsoleFile } from "./console.ts";
 import { planSeedFiles } from "./seed.ts";
 import {

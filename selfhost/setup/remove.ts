@@ -5,7 +5,7 @@
 import { existsSync, lstatSync, readdirSync, realpathSync, rmSync } from "node:fs";
 import { join } from "node:path";
 import { AUTHORITY_FILE, SECRETS_FILE, STANDBY_FILE } from "#shared/net/seed.ts";
-import { CA_FILE, HTTP_CLIENTS_FILE } from "#shared/net/served.ts";
+import { CA_FILE, HTTP_CLIENTS_FILE } from "#shared/net/server-tls.ts";
 import { systemctl, queryUnitState, type Plan } from "../../agent/tools/setup/changes.ts";
 import { isOwnConsoleFile } from "./console.ts";
 import { COORDINATOR_STATE, COORDINATOR_UNIT, RENEWAL_PATH, RENEWAL_UNIT } from "./unit.ts";

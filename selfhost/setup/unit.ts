@@ -1,6 +1,6 @@
 /** The systemd units of a self-hosted coordinator. */
 import { dirname } from "node:path";
-import type { CertificateFiles, TlsOptions } from "#shared/net/served.ts";
+import type { CertificateFiles, TlsOptions } from "#shared/net/server-tls.ts";
 import type { Host } from "../../agent/tools/setup/host.ts";
 import { quoted, text } from "../../agent/tools/setup/unit-syntax.ts";
 import { SANDBOX } from "../../agent/tools/setup/sandbox.ts";

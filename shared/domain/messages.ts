@@ -16,7 +16,7 @@ import type { Errant } from "./errant.ts";
 import type { DataserviceName, HostName, MemberName } from "./names.ts";
 import type { EngineName, Lsn, Position } from "./position.ts";
 import type { Epoch, ProofKind } from "./reign.ts";
-import type { AgentKeys } from "./successor.ts";
+import type { AgentKeys } from "./host-replacement.ts";
 import type { TransactionOrder, Transactions } from "./transactions.ts";
 import type { ReachResult } from "./reach.ts";
 import type { BackupReport } from "./backup.ts";

@@ -4,7 +4,7 @@ import { once } from "node:events";
 import type { DetailedPeerCertificate } from "node:tls";
 import type { TrustedCas } from "../domain/secrets.ts";
 import { dial } from "./dial.ts";
-import { startTlsClient, type HttpTarget } from "./way.ts";
+import { startTlsClient, type HttpTarget } from "./http-target.ts";
 
 /** Parses the certificates in a PEM text. Returns an empty list if any of them is invalid. */
 export function parseCertificates(pem: string): X509Certificate[] {

@@ -2,7 +2,7 @@
 import { createHash } from "node:crypto";
 import type { CoordinatorAddress, StandbyPair } from "../domain/standby.ts";
 import { isLoopback } from "./proxy.ts";
-import { isSafeReferral } from "./way.ts";
+import { isSafeReferral } from "./http-target.ts";
 
 export const SECRETS_FILE = "secrets.json";
 /** The key and the certificate of the coordinator's own CA. */

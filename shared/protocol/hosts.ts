@@ -1,6 +1,6 @@
 /** The HTTP API's schemas for the hosts of a dataservice: members, and hosts that run only a connector. */
 import * as z from "zod";
-import { STREAM_TAG } from "../domain/successor.ts";
+import { STREAM_TAG } from "../domain/host-replacement.ts";
 import { zAgentKeys, zName, zEndpoint } from "./wire.ts";
 
 const zPriority = z.int().min(0).max(1_000);

@@ -5,7 +5,7 @@
  * never compared.
  */
 import * as z from "zod";
-import { MAX_AGENT_KEYS, STREAM_TAG } from "../domain/successor.ts";
+import { MAX_AGENT_KEYS, STREAM_TAG } from "../domain/host-replacement.ts";
 import { MAX_ARCHIVE_REPORT } from "../domain/archive.ts";
 import { MAX_REBUILD_REPORT } from "../domain/auto-rebuild.ts";
 import { MAX_FORECAST_ENTRIES } from "../domain/cut-forecast.ts";

@@ -3,7 +3,7 @@ import { createHash, createPublicKey } from "node:crypto";
 import type { AuthorityCertificate, CertificateRequest } from "#shared/protocol/certificates.ts";
 import { derivedCertificate, derivedIssuer } from "#shared/x509/derived.ts";
 import { issueServer } from "#shared/x509/issue.ts";
-import { refuse, type RpcResult } from "../answer.ts";
+import { refuse, type RpcResult } from "../rpc-result.ts";
 import type { Macs } from "./mac.ts";
 import { type Keyring, getActiveSeed } from "./keyring.ts";
 

@@ -1,6 +1,6 @@
 /** Creates and revokes tokens, and limits how many can be valid at once. */
 import type { TokenCreated, TokenLine, TokenSpec } from "#shared/protocol/api.ts";
-import { refuse, type RpcResult, type Refused, type ChangeContext } from "../answer.ts";
+import { refuse, type RpcResult, type Refused, type ChangeContext } from "../rpc-result.ts";
 import { type TokenEvent, newToken } from "./token.ts";
 import type { Macs } from "./mac.ts";
 import type { StoredToken, TokenTable } from "./token-table.ts";

@@ -3,7 +3,7 @@
  * delay the agents' polls. Agents are never limited, because their polls extend the primary's lease.
  */
 
-import { refuse, type Refused } from "../answer.ts";
+import { refuse, type Refused } from "../rpc-result.ts";
 import type { Caller } from "./token.ts";
 
 /**

@@ -1,5 +1,5 @@
 /** What each kind of token may do with a dataservice, and whether the caller's token is valid here. */
-import { refuse, type Refused } from "../answer.ts";
+import { refuse, type Refused } from "../rpc-result.ts";
 import { type ForbiddenEvent, isSameToken, type Caller, type TokenKind } from "./token.ts";
 import type { StoredToken, TokenTable } from "./token-table.ts";
 

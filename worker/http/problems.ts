@@ -7,7 +7,7 @@ import { HTTPException } from "hono/http-exception";
 import type { ContentfulStatusCode } from "hono/utils/http-status";
 import { ACCOUNT_LIMIT_REMEDY, detectAccountLimit } from "#shared/domain/account-limit.ts";
 import { problem, type ErrorCode, type Problem } from "#shared/protocol/errors.ts";
-import type { RpcResult } from "../answer.ts";
+import type { RpcResult } from "../rpc-result.ts";
 import { RETRY_AFTER_S } from "../auth/request-rate.ts";
 
 /** The fields that some refusals have besides their code and detail. */

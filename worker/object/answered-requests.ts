@@ -7,7 +7,7 @@
  * earlier versions do not have that line.
  */
 import type { ConfirmationWait } from "#shared/core/cluster/confirmations.ts";
-import { refuse, type RpcResult, type Refused } from "../answer.ts";
+import { refuse, type RpcResult, type Refused } from "../rpc-result.ts";
 import type { Seal } from "../auth/mac.ts";
 import type { AppliedChange } from "./dataservice.ts";
 

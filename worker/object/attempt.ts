@@ -1,4 +1,4 @@
-import { type RpcResult, refuse } from "../answer.ts";
+import { type RpcResult, refuse } from "../rpc-result.ts";
 import { StaleInstance } from "./store.ts";
 
 /**

@@ -3,7 +3,7 @@ import { isStandby } from "#shared/core/cluster/identity/installation.ts";
 import { toStandbyCopy, mayCopy, markOperatorChange, describeStanding } from "#shared/core/cluster/identity/standby.ts";
 import type { DurableState } from "#shared/core/cluster/state.ts";
 import type { Copy, Pairing, Side } from "#shared/protocol/copies.ts";
-import { type RpcResult, refuse, type Refused } from "../answer.ts";
+import { type RpcResult, refuse, type Refused } from "../rpc-result.ts";
 import type { Macs } from "../auth/mac.ts";
 import { computeCursor, parseCursorEvent, NEWEST_MIGRATION, readTables, writeTables } from "./copy-tables.ts";
 import type { Dataservice } from "./dataservice.ts";

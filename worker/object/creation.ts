@@ -10,7 +10,7 @@ import {
 import { MEDIUM_SETTINGS, TIMINGS } from "#shared/domain/timing.ts";
 import type { Create, Created, SettingsChange } from "#shared/protocol/api.ts";
 import { settingsAfter } from "#shared/core/cluster/settings.ts";
-import { refuse, type Refused } from "../answer.ts";
+import { refuse, type Refused } from "../rpc-result.ts";
 
 /**
  * Returns why this dataservice cannot be created, or null if it can. Each detail names the field, its value and the

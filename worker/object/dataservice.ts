@@ -18,7 +18,7 @@ import { step } from "#shared/core/cluster/step.ts";
 import type { ClusterState, ClusterStep } from "#shared/core/cluster/state.ts";
 import { type Clock, type ClusterRequest, CoordinatorShell } from "#shared/core/cluster/shell.ts";
 import type { Tolerance } from "#shared/domain/tolerance.ts";
-import type { RpcResult, Refused } from "../answer.ts";
+import type { RpcResult, Refused } from "../rpc-result.ts";
 import { Deliverer } from "../webhooks/deliverer.ts";
 import { disableWebhook } from "../webhooks/manage-webhooks.ts";
 import { Alarm, computeWakeTime, isAtRest } from "./alarm.ts";

@@ -15,7 +15,7 @@ import type { EventLine } from "#shared/protocol/api.ts";
 import { formatRequester, type Topic } from "#shared/protocol/event-filter.ts";
 import type { TokenEvent } from "../auth/token.ts";
 import { HIDDEN } from "../webhooks/url.ts";
-import { SEVERITY_LABELS, type WebhookEvent, describeStateChange } from "../webhooks/news.ts";
+import { SEVERITY_LABELS, type WebhookEvent, describeStateChange } from "../webhooks/notifications.ts";
 import { pickSiteFields } from "#shared/core/cluster/requests/site-failover.ts";
 import { formatDifference } from "#shared/domain/differences.ts";
 import { describeWatchedLoss } from "#shared/domain/watch.ts";

@@ -12,7 +12,7 @@ import type { Hosts, HostView } from "#shared/protocol/hosts.ts";
 import type { Clock } from "#shared/core/cluster/shell.ts";
 import type { Poll, Reply } from "#shared/domain/messages.ts";
 import { KNOWS_OWN_BAR } from "#shared/domain/protocol-history.ts";
-import { type RpcResult, type ChangeContext, refuse, type Refused } from "../answer.ts";
+import { type RpcResult, type ChangeContext, refuse, type Refused } from "../rpc-result.ts";
 import { type Macs, equalInConstantTime } from "../auth/mac.ts";
 import { revokeToken, toTokenLine } from "../auth/manage-tokens.ts";
 import { newToken } from "../auth/token.ts";

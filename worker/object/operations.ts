@@ -11,7 +11,7 @@ import { copyView } from "#shared/core/cluster/operation-view.ts";
 import { getPreparingStage } from "#shared/core/cluster/operations/long-transactions.ts";
 import { renderTranscript } from "#shared/protocol/transcript.ts";
 import type { FailedRecovery } from "#shared/core/cluster/problems/member.ts";
-import { refuse, type Refused } from "../answer.ts";
+import { refuse, type Refused } from "../rpc-result.ts";
 import type { Store } from "./store.ts";
 import { findCommandRow } from "#shared/domain/commands.ts";
 import { unconfirmedHosts } from "#shared/core/cluster/confirmations.ts";

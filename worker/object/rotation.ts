@@ -13,7 +13,7 @@ import { KNOWS_SECRETS } from "#shared/domain/protocol-history.ts";
 import { type PasswordOrder, ROTATION_STAGES, type SecretsOrder } from "#shared/domain/secrets.ts";
 import { isPairActive } from "#shared/domain/standby.ts";
 import { MAX_REPLACED_CAS, type Rotation, type RotationRequest } from "#shared/protocol/rotation.ts";
-import { type RpcResult, refuse } from "../answer.ts";
+import { type RpcResult, refuse } from "../rpc-result.ts";
 import { type Keyring, newSeed, getActiveSeed, withRotation } from "../auth/keyring.ts";
 import type { Macs } from "../auth/mac.ts";
 import type { StoredToken } from "../auth/token-table.ts";

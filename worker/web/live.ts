@@ -3,7 +3,7 @@ import type { EventLine, Sample, Status } from "#shared/protocol/api.ts";
 import { followEvents } from "#shared/protocol/follow-events.ts";
 import { buildSample } from "#shared/protocol/sample.ts";
 import { describeApiError, Refused, type Api } from "./api.ts";
-import { isPrimaryChanging } from "./orders.ts";
+import { isPrimaryChanging } from "./actions.ts";
 
 /** How often the status is polled: normally, and while clients may be waiting. Each event triggers a request too. */
 const IDLE_POLL_MS = 2_000;

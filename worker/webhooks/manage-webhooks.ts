@@ -1,8 +1,8 @@
 /** Creating, disabling, enabling and deleting webhooks, listing their deliveries, and retrying dead ones. */
 import { randomBytes } from "node:crypto";
 import type { Deliveries, Delivery, Retried, WebhookCreated, WebhookLine, WebhookSpec } from "#shared/protocol/api.ts";
-import { refuse, type RpcResult, type Refused, type ChangeContext } from "../answer.ts";
-import type { WebhookEvent } from "./news.ts";
+import { refuse, type RpcResult, type Refused, type ChangeContext } from "../rpc-result.ts";
+import type { WebhookEvent } from "./notifications.ts";
 import type { DeliveriesPage, Outbox } from "./outbox.ts";
 import { refuseTemplate, inferTemplate } from "./templates.ts";
 import { HIDDEN, refuseUrl } from "./url.ts";

@@ -4,7 +4,7 @@
  * between.
  */
 import type { Deliveries, Delivery, WebhookTemplate } from "#shared/protocol/api.ts";
-import { buildPage, type PageRequest } from "../answer.ts";
+import { buildPage, type PageRequest } from "../rpc-result.ts";
 import { composeDelivery, heartbeatBody, type TimedWebhookInput } from "./templates.ts";
 import type { WebhookTable } from "./webhook-table.ts";
 

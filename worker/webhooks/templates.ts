@@ -1,7 +1,7 @@
 /** Composes the body of a delivery in the format of its receiver. */
 import type { WebhookSpec, WebhookTemplate } from "#shared/protocol/api.ts";
-import { refuse, type Refused } from "../answer.ts";
-import { buildNotification, type WebhookInput, type WebhookNotification, type Outage } from "./news.ts";
+import { refuse, type Refused } from "../rpc-result.ts";
+import { buildNotification, type WebhookInput, type WebhookNotification, type Outage } from "./notifications.ts";
 import type { StoredWebhook } from "./webhook-table.ts";
 
 export interface TimedWebhookInput extends WebhookInput {

@@ -1,6 +1,6 @@
 /** The dataservice's webhooks, as rows of the object's database. */
 import type { WebhookTemplate } from "#shared/protocol/api.ts";
-import type { Outage } from "./news.ts";
+import type { Outage } from "./notifications.ts";
 
 export interface StoredWebhook {
   id: string;

@@ -4,7 +4,7 @@
  * while a live dataservice keeps committing.
  */
 import { formatUtcIso } from "#shared/domain/utc.ts";
-import { isOnLineage, type Lineage, parseSegmentNumber } from "../../engine/postgres/archive/line.ts";
+import { isOnLineage, type Lineage, parseSegmentNumber } from "../../engine/postgres/archive/lineage.ts";
 
 /**
  * For this long after a failover, an old primary that clients no longer reach may still commit something, such as an

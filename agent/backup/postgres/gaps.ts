@@ -16,7 +16,7 @@ import {
   type Lineage,
   parseSegmentNumber,
   type SegmentRange,
-} from "../../engine/postgres/archive/line.ts";
+} from "../../engine/postgres/archive/lineage.ts";
 import type { WalListing } from "./listing.ts";
 import { walPath, isReady } from "../../engine/postgres/archive/status.ts";
 

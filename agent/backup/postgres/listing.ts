@@ -12,7 +12,7 @@ import {
   type Lineage,
   type SegmentRange,
   listTimelineRanges,
-} from "../../engine/postgres/archive/line.ts";
+} from "../../engine/postgres/archive/lineage.ts";
 import type { Job } from "../../os/job.ts";
 
 const DIRECTORY = /^[0-9A-F]{16}$/;

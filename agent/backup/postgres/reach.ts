@@ -22,7 +22,7 @@ import {
   getBackupSegmentRange,
   type SegmentRange,
   findContainingRange,
-} from "../../engine/postgres/archive/line.ts";
+} from "../../engine/postgres/archive/lineage.ts";
 import { type TimelineBranch, describeTimelineDoubt, findLastWrittenBranch, recordLastCommits } from "./branches.ts";
 import { type RepositoryFile, WalListing } from "./listing.ts";
 import { inTemporaryDirectory } from "./temporary.ts";

@@ -32,8 +32,8 @@ import {
   getBackupSegmentRange,
   segmentNumberAt,
   type SegmentRange,
-} from "../../engine/postgres/archive/line.ts";
-import type { GapCloser } from "../../engine/postgres/archive/old-log.ts";
+} from "../../engine/postgres/archive/lineage.ts";
+import type { GapCloser } from "../../engine/postgres/archive/gap-closer.ts";
 import { WalListing } from "./listing.ts";
 import { MAX_SEARCHED, computeBackupReaches, mergeWindows } from "./reach.ts";
 import { inTemporaryDirectory } from "./temporary.ts";

@@ -31,7 +31,7 @@ import { measureBytes } from "../directory.ts";
 import { type BackupGuard, runGuarded } from "../guards.ts";
 import { makeJob, runScript, type Job } from "../../os/job.ts";
 import { describeSpaceShortage, readDiskSpace } from "../space.ts";
-import { RecoveryDirectory } from "./place.ts";
+import { RecoveryDirectory } from "./directory.ts";
 
 export interface RecoveryOptions extends Omit<RecoveryRequest, "isScratch" | "onBackup">, RecoveryTask<AbortSignal> {
   source: RecoverySource;

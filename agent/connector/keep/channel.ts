@@ -8,7 +8,7 @@ import { connect, type SecureContext } from "node:tls";
 import type { Upstream } from "#shared/domain/messages.ts";
 import { ByteQueue } from "../bytes.ts";
 import { startServerTls, type ClientTls } from "./client-tls.ts";
-import { queueHandshake } from "./strangers.ts";
+import { queueHandshake } from "./login-limits.ts";
 import { CannotMove } from "./errors.ts";
 
 /** Each read counts at least this much towards `maxBytes`, because a short message also has a memory overhead. */

@@ -5,8 +5,8 @@ import type { Destination } from "#shared/core/connector/route-rules.ts";
 import { Channel, type Link } from "./channel.ts";
 import type { Keeper } from "./keeper.ts";
 import type { Moves } from "./moves.ts";
-import { beginLogin } from "./strangers.ts";
-import { setAwakeTimeout } from "../../os/standstill.ts";
+import { beginLogin } from "./login-limits.ts";
+import { setAwakeTimeout } from "../../os/awake-clock.ts";
 
 /**
  * The timeout for the connector's own exchanges with a server. A client's login is limited by the server's timeout

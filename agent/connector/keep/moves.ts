@@ -1,7 +1,7 @@
 /** The state that all kept sessions of one connector share, and the counts of moved and cut sessions. */
 import type { CutCount, CutReason } from "#shared/domain/kept-sessions.ts";
 import type { ConnectorLog } from "../protocol/wire-protocol.ts";
-import { ThrottledSignal } from "../../os/spaced-signal.ts";
+import { ThrottledSignal } from "../../os/throttled-signal.ts";
 import type { ServerTls } from "./channel.ts";
 import type { ClientTls } from "./client-tls.ts";
 import type { KeepingOptions, KeepingProtocol } from "./keeper.ts";

@@ -4,7 +4,7 @@
  */
 import { Deadline } from "../../os/deadline.ts";
 import { until } from "../../os/wait.ts";
-import type { IsPasswordMissing } from "./filed-passwords.ts";
+import type { IsPasswordMissing } from "./missing-passwords.ts";
 
 /** A session that was used more recently would probably have to be restored again before the switch. */
 const IDLE_MS = 1_000;

@@ -2,7 +2,7 @@
 import { NOTHING } from "../bytes.ts";
 import { Channel, type Link } from "./channel.ts";
 import type { Moves } from "./moves.ts";
-import { beginLogin } from "./strangers.ts";
+import { beginLogin } from "./login-limits.ts";
 
 const NO_SERVER = { member: "", host: "", port: 0 };
 /** This is more than the requests for encryption need. */

@@ -1,7 +1,7 @@
 /**
  * A connector's connection to the current agent. While no agent is connected, log lines are buffered for the next one.
  */
-import { awakeMs } from "../../os/standstill.ts";
+import { awakeMs } from "../../os/awake-clock.ts";
 import type { ChildMessage } from "../../process/child-side.ts";
 import type { MessageSocket } from "../../process/message-socket.ts";
 import type { FromConnector, ToConnector } from "./messages.ts";

@@ -72,7 +72,7 @@ import { withTransactions } from "./server/transactions.ts";
 import { startServer } from "./server/start.ts";
 import { pause, until } from "../../os/wait.ts";
 import { readProfile } from "./probe/profile.ts";
-import type { RawProfile } from "../reading.ts";
+import type { RawProfile } from "../raw-profile.ts";
 import { localTarget, remoteTarget } from "./connection/targets.ts";
 import type { EngineCheck } from "../requirements.ts";
 

@@ -5,7 +5,7 @@
 import { existsSync } from "node:fs";
 import { join } from "node:path";
 import type { Endpoint, SyncSet } from "#shared/domain/messages.ts";
-import { buildStreamName } from "#shared/domain/successor.ts";
+import { buildStreamName } from "#shared/domain/host-replacement.ts";
 import type { Condition, ConditionTable, Deviation, DesiredState } from "../conditions.ts";
 import { suggestRemoval, setWithReload } from "./check/remedies.ts";
 import { parseConninfoEndpoint, saveOperatorConninfo } from "./connection/conninfo.ts";

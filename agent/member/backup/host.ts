@@ -7,7 +7,7 @@ import type { BackupReport } from "#shared/domain/backup.ts";
 import type { ListedJobKind } from "#shared/domain/jobs.ts";
 import { type BackupCapabilities, getBackupCapabilities, DUE_FILE } from "../../config/backup-keys.ts";
 import type { AgentConfig, ServerConfig } from "../../config/config.ts";
-import { registerGapCloser } from "../../engine/postgres/archive/old-log.ts";
+import { registerGapCloser } from "../../engine/postgres/archive/gap-closer.ts";
 import { separateSettings } from "../../engine/postgres/files/configuration.ts";
 import type { Restore } from "../../engine/restore.ts";
 import { bootNowMs } from "../../os/clocks.ts";

@@ -14,7 +14,7 @@ import type { ServerConfig } from "../../config/config.ts";
 import { Refusal } from "../../engine/refusal.ts";
 import { bootNowMs } from "../../os/clocks.ts";
 import { Deadline } from "../../os/deadline.ts";
-import { setAwakeTimeout } from "../../os/standstill.ts";
+import { setAwakeTimeout } from "../../os/awake-clock.ts";
 import { Child, HUNG_MS, ProcessHealth, spawnChild } from "../child.ts";
 
 const IS_SOURCE = import.meta.url.endsWith(".ts");

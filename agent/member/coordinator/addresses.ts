@@ -7,7 +7,7 @@ import { join } from "node:path";
 import * as z from "zod";
 import type { CoordinatorAddress, Coordinators } from "#shared/domain/standby.ts";
 import { readIfExists } from "#shared/io/read-file.ts";
-import { formatBaseUrl, isSafeReferral } from "#shared/net/way.ts";
+import { formatBaseUrl, isSafeReferral } from "#shared/net/http-target.ts";
 import { zAddress, zCoordinators } from "#shared/protocol/wire.ts";
 import type { AgentConfig } from "../../config/config.ts";
 import { writeDurably } from "../../os/files.ts";

@@ -1,6 +1,6 @@
 /** Tells the coordinator what this host is doing, outside its polls. */
 import { USER_AGENT } from "#shared/domain/version.ts";
-import { fetchFrom, createHttpTarget } from "#shared/net/way.ts";
+import { fetchFrom, createHttpTarget } from "#shared/net/http-target.ts";
 import type { AgentConfig } from "../../config/config.ts";
 import { Addresses, configuredFor } from "./addresses.ts";
 import { describeFailure } from "./failures.ts";

@@ -19,7 +19,7 @@ import {
   createHttpTarget,
   type HttpTarget,
   type HttpTargetOptions,
-} from "#shared/net/way.ts";
+} from "#shared/net/http-target.ts";
 import {
   REPLY_SIGNATURE_HEADER,
   buildSignedFenceOrderText,
@@ -27,7 +27,7 @@ import {
 } from "#shared/protocol/reply-signature.ts";
 import { zAddress, zReply } from "#shared/protocol/wire.ts";
 import { Deadline } from "../../os/deadline.ts";
-import { giveUpAfter, rejectOnClose } from "../peer/asking.ts";
+import { giveUpAfter, rejectOnClose } from "../peer/signed-request.ts";
 import type { Detour } from "../peer/channel.ts";
 import { BadAnswer, classifyFailure, describeFailure, type PollOutcome } from "./failures.ts";
 import { readBody } from "../read-body.ts";

@@ -1,6 +1,6 @@
 /** How a joining host comes to trust the coordinator's CA: by the fingerprint in its join line. */
 import { getFingerprint, inspectCertificates } from "#shared/net/certificates.ts";
-import { createHttpTarget, type HttpTargetOptions } from "#shared/net/way.ts";
+import { createHttpTarget, type HttpTargetOptions } from "#shared/net/http-target.ts";
 import { classifyFailure, describeFailure, UNREACHABLE } from "./failures.ts";
 
 const TIMEOUT_MS = 10_000;

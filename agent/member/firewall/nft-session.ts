@@ -6,7 +6,7 @@
 import type { EngineOutcome } from "../../engine/engine.ts";
 import { refusedOutcome, ENVIRONMENT, timeoutOutcome, nft, unref } from "./nft.ts";
 import { startProcess, type ChildProcess } from "../../os/programs.ts";
-import { setAwakeTimeout } from "../../os/standstill.ts";
+import { setAwakeTimeout } from "../../os/awake-clock.ts";
 
 /**
  * `nft` keeps every line in its history, so the process is replaced after this many scripts. A failed process is not

@@ -2,7 +2,7 @@
 import type { Socket } from "node:net";
 import type { EngineOutcome } from "../../engine/engine.ts";
 import { startProcess, type ChildProcess } from "../../os/programs.ts";
-import { setAwakeTimeout } from "../../os/standstill.ts";
+import { setAwakeTimeout } from "../../os/awake-clock.ts";
 
 /** `nft` is in a directory that an unprivileged account's path usually lacks. */
 export const ENVIRONMENT = { PATH: `${process.env["PATH"] ?? ""}:/usr/sbin:/sbin`, LC_ALL: "C" };

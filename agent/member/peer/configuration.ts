@@ -7,7 +7,7 @@ import { TLSSocket } from "node:tls";
 import * as z from "zod";
 import { zConfiguration, type Configuration, type ConfigurationSource } from "../../engine/configuration.ts";
 import { readJson } from "../../os/json.ts";
-import { type PeerTarget, buildSignedHeaders } from "./asking.ts";
+import { type PeerTarget, buildSignedHeaders } from "./signed-request.ts";
 import { connectTo } from "./connect.ts";
 import { isSameProof, computePasswordProof } from "./copy.ts";
 import { readBody } from "../read-body.ts";

@@ -6,7 +6,7 @@ import { randomUUID } from "node:crypto";
 import { once } from "node:events";
 import { Agent, request } from "node:http";
 import { connect, type LookupFunction, type Socket } from "node:net";
-import { type PeerTarget, requestPeer, buildSignedHeaders, rejectOnClose, TUNNEL } from "./asking.ts";
+import { type PeerTarget, requestPeer, buildSignedHeaders, rejectOnClose, TUNNEL } from "./signed-request.ts";
 import { HELLO } from "./requests.ts";
 import { secure } from "./tls.ts";
 

@@ -11,7 +11,7 @@ import { finished } from "node:stream/promises";
 import { TLSSocket } from "node:tls";
 import { hostAndPort } from "#shared/domain/names.ts";
 import type { CopyCheckRequest, CopyRequest, CopySource } from "../../engine/engine.ts";
-import { type PeerTarget, buildSignedHeaders } from "./asking.ts";
+import { type PeerTarget, buildSignedHeaders } from "./signed-request.ts";
 import { connectTo } from "./connect.ts";
 
 export const COPY = { method: "POST", path: "/copy" } as const;

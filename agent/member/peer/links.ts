@@ -6,7 +6,7 @@ import type { LookupFunction, Socket } from "node:net";
 import { TLSSocket } from "node:tls";
 import { callbackify } from "node:util";
 import { Deadline } from "../../os/deadline.ts";
-import { type PeerTarget, requestPeer, type OutgoingPeerRequest, StaleConnection } from "./asking.ts";
+import { type PeerTarget, requestPeer, type OutgoingPeerRequest, StaleConnection } from "./signed-request.ts";
 import { CONNECT_TIMEOUT_MS, connectTo, isTooOld } from "./connect.ts";
 
 /** The timeout is multiplied by this on a new connection, because TCP and TLS add two round trips. */

@@ -1,5 +1,5 @@
 /** Sends nudges. Nothing waits for them, and one that fails is not sent again. */
-import type { PeerTarget } from "./asking.ts";
+import type { PeerTarget } from "./signed-request.ts";
 import type { PeerLinks } from "./links.ts";
 import { NUDGE } from "./requests.ts";
 

@@ -3,7 +3,7 @@ import { createServer, type IncomingMessage, type Server, type ServerResponse } 
 import type { AddressInfo, Socket } from "node:net";
 import { TLSSocket } from "node:tls";
 import type { ConfigurationSource } from "../../engine/configuration.ts";
-import { TUNNEL } from "./asking.ts";
+import { TUNNEL } from "./signed-request.ts";
 import { CONFIGURATION, serveConfiguration } from "./configuration.ts";
 import { COPY, COPY_PRECHECK, type CopyServer } from "./copy.ts";
 import { handlePeerRequest, type PeerHandlers } from "./requests.ts";

@@ -4,7 +4,7 @@
  */
 import type { LookupFunction, Socket } from "node:net";
 import { dial, type Destination } from "#shared/net/dial.ts";
-import { createHttpTarget } from "#shared/net/way.ts";
+import { createHttpTarget } from "#shared/net/http-target.ts";
 
 export type { Destination };
 

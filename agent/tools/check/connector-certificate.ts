@@ -5,7 +5,7 @@
 import { existsSync, readFileSync, statSync } from "node:fs";
 import { readIfExists } from "#shared/io/read-file.ts";
 import { parseCertificates } from "#shared/net/certificates.ts";
-import type { CertificateFiles } from "#shared/net/served.ts";
+import type { CertificateFiles } from "#shared/net/server-tls.ts";
 import type { AgentConfig } from "../../config/config.ts";
 import {
   terminatesTls,

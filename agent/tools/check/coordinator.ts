@@ -3,7 +3,13 @@ import { ACCOUNT_LIMIT_REMEDY, detectAccountLimit } from "#shared/domain/account
 import { USER_AGENT } from "#shared/domain/version.ts";
 import { inspectCertificates } from "#shared/net/certificates.ts";
 import { isLoopback } from "#shared/net/proxy.ts";
-import { fetchFrom, isSafeReferral, resolveApiUrl, createHttpTarget, type HttpTarget } from "#shared/net/way.ts";
+import {
+  fetchFrom,
+  isSafeReferral,
+  resolveApiUrl,
+  createHttpTarget,
+  type HttpTarget,
+} from "#shared/net/http-target.ts";
 import { zHostView, type HostView } from "#shared/protocol/hosts.ts";
 import { STANDBY_CHECK } from "#shared/protocol/readiness.ts";
 import { zAddress } from "#shared/protocol/wire.ts";

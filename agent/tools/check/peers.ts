@@ -6,7 +6,7 @@ import { AGENT_DOWN_CODES } from "#shared/domain/host-check.ts";
 import type { Endpoint } from "#shared/domain/messages.ts";
 import { hostAndPort } from "#shared/domain/names.ts";
 import { USER_AGENT } from "#shared/domain/version.ts";
-import { getDirectly } from "#shared/net/way.ts";
+import { getDirectly } from "#shared/net/http-target.ts";
 import type { HostView } from "#shared/protocol/hosts.ts";
 import { classifyFailure, describeFailure, UNREACHABLE } from "../../member/coordinator/failures.ts";
 import {

@@ -10,7 +10,7 @@ import { readConfigured } from "../setup/config-files.ts";
 import { diffConfig, renderConfig, type ConfigValues } from "../setup/config-text.ts";
 import { readState } from "../setup/guards.ts";
 import { agentFile, type Host } from "../setup/host.ts";
-import { ownHost } from "../setup/carry-out.ts";
+import { ownHost } from "../setup/run-plan.ts";
 import type { SetupOptions } from "../setup/server.ts";
 import { runServiceCommand } from "../setup/service.ts";
 import { findServer } from "../setup/setup.ts";

@@ -4,7 +4,7 @@
  */
 import type { EngineName } from "#shared/domain/position.ts";
 import { runForOutput } from "../../os/programs.ts";
-import { type Redactor, WITHHELD } from "./sieve.ts";
+import { type Redactor, WITHHELD } from "./redactor.ts";
 
 export const READ_TIMEOUT_MS = 10_000;
 const TAIL_BYTES = 1_000_000;

@@ -36,7 +36,7 @@ import {
   readServerSettings,
   redactSettings,
 } from "./server.ts";
-import { collectHostNames, Redactor, WITHHELD } from "./sieve.ts";
+import { collectHostNames, Redactor, WITHHELD } from "./redactor.ts";
 
 const ROOT = fileURLToPath(new URL(import.meta.url.endsWith(".ts") ? "../../.." : "../..", import.meta.url));
 const DEFAULT_CONFIG = "/etc/interrex/agent.toml";

@@ -16,7 +16,7 @@ import { readSettingsFiles } from "../../engine/postgres/files/setting-files.ts"
 import { Deadline } from "../../os/deadline.ts";
 import { runForOutput, run } from "../../os/programs.ts";
 import { READ_TIMEOUT_MS } from "./logs.ts";
-import { type Redactor, WITHHELD } from "./sieve.ts";
+import { type Redactor, WITHHELD } from "./redactor.ts";
 
 export const PROGRAMS = { postgres: "postgres", mariadb: "mariadbd", mysql: "mysqld" } as const;
 

@@ -2,7 +2,7 @@
  * The keys of `[connector]` for keeping sessions and for terminating TLS in the connector, and setup's notes about
  * them.
  */
-import { readTlsIdentity } from "#shared/net/served.ts";
+import { readTlsIdentity } from "#shared/net/server-tls.ts";
 import type { ConfigValues, ConfigTable } from "./config-text.ts";
 import type { SetupOptions } from "./server.ts";
 import { SetupError } from "../../os/file-changes.ts";

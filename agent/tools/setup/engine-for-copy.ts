@@ -6,7 +6,7 @@ import type { HostView } from "#shared/protocol/hosts.ts";
 import type { AgentConfig } from "../../config/config.ts";
 import { type CopyRequest, type Engine, UNWATCHED_COPY } from "../../engine/engine.ts";
 import { makeEngine } from "../../engine/registry.ts";
-import type { PeerTarget } from "../../member/peer/asking.ts";
+import type { PeerTarget } from "../../member/peer/signed-request.ts";
 import { fetchCopy } from "../../member/peer/copy.ts";
 import { unlockData } from "../../os/lock.ts";
 

@@ -5,7 +5,7 @@
 import { randomUUID } from "node:crypto";
 import { existsSync, mkdirSync } from "node:fs";
 import { freshDurable } from "#shared/core/member/state.ts";
-import { type AgentKeys, buildCopyIncarnation, type InheritedConfig } from "#shared/domain/successor.ts";
+import { type AgentKeys, buildCopyIncarnation, type InheritedConfig } from "#shared/domain/host-replacement.ts";
 import type { HostView } from "#shared/protocol/hosts.ts";
 import { BACKUP_TIMER } from "../../config/backup-keys.ts";
 import type { AgentConfig } from "../../config/config.ts";

@@ -1,5 +1,5 @@
 /** The entry points of `rex agent setup` and `rex agent remove`. Both print a plan, and `--apply` runs it. */
-import { runPlan, type RunPlanOptions, ownHost } from "./carry-out.ts";
+import { runPlan, type RunPlanOptions, ownHost } from "./run-plan.ts";
 import { planBackups } from "./backups.ts";
 import type { Host } from "./host.ts";
 import { planJoin } from "./join.ts";

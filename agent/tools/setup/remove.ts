@@ -11,7 +11,7 @@ import { systemctl, queryUnitState, type Plan } from "./changes.ts";
 import { getConfiguredEngine, readConfigured } from "./config-files.ts";
 import type { ConfigValues } from "./config-text.ts";
 import { backupTimerChanges } from "./backup-timer.ts";
-import { planStopAgent, planStopGuardian, planRemoveFirewall, planStopConnectors } from "./end-agent.ts";
+import { planStopAgent, planStopGuardian, planRemoveFirewall, planStopConnectors } from "./stop-agent.ts";
 import { formerManagerFile, formerManagerTasks } from "./former-manager.ts";
 import { isWatching } from "./watch.ts";
 import { readState } from "./guards.ts";

@@ -3,7 +3,7 @@
  * options.
  */
 import type { Endpoint } from "#shared/domain/messages.ts";
-import type { InheritedConfig } from "#shared/domain/successor.ts";
+import type { InheritedConfig } from "#shared/domain/host-replacement.ts";
 import type { HostView } from "#shared/protocol/hosts.ts";
 import type { AgentConfig } from "../../config/config.ts";
 import type { EngineName } from "#shared/domain/position.ts";

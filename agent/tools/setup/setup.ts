@@ -1,5 +1,5 @@
 /** `rex agent setup`: sets up the agent for this host's existing server, without interrupting any session. */
-import { isCopyIncarnation } from "#shared/domain/successor.ts";
+import { isCopyIncarnation } from "#shared/domain/host-replacement.ts";
 import { listEstablishedConnections, findAddresses, ownAddresses, takenPorts, type FoundAddress } from "./address.ts";
 import { checksToTasks, checkTrialConfig } from "./trial.ts";
 import { trustTasks, assertSameServer, assertWillNotFence, readState } from "./guards.ts";
@@ -13,7 +13,7 @@ import { inherit, inheritTimer } from "./inherit.ts";
 import { addressTasks, assertReachable, waitUntilAddressKnown } from "./new-address.ts";
 import type { FoundServer, SetupOptions } from "./server.ts";
 import { planServices } from "./services.ts";
-import { planStartHandover, takeOverAfterBootstrap } from "./takeover.ts";
+import { planStartHandover, takeOverAfterBootstrap } from "./start-handover.ts";
 import { readSystemdUnit } from "../../os/processes.ts";
 import { chooseValues } from "./values.ts";
 import { isManagerUnit } from "../../os/managers.ts";

@@ -3,7 +3,7 @@ import { estimateCopyRemainingMs } from "../../domain/copy-progress.ts";
 import { formatDuration } from "../../domain/durations.ts";
 import type { MemberName } from "../../domain/names.ts";
 import { configOperation } from "./config/view.ts";
-import { startingOldPrimary } from "./failover/at-work.ts";
+import { startingOldPrimary } from "./failover/slow-candidates.ts";
 import { findRunningCopy } from "./operations/copies.ts";
 import { isCancellable } from "./requests/cancel-command.ts";
 import type { ClusterState, DurabilityStep, DurableState, Phase, RecoverPlan, SwitchPlan } from "./state.ts";

@@ -24,7 +24,7 @@ import {
 import { isLossBeyondLimit } from "./failover/no-primary.ts";
 import { whyPolicyForbidsElection } from "./failover/policy.ts";
 import { bootstrapProblem, restorationProblem, installationProblem, isolationProblem } from "./problems/dataservice.ts";
-import { remedyForIneligible } from "./problems/obstacles.ts";
+import { remedyForIneligible } from "./problems/ineligible-remedies.ts";
 import { successionProblem } from "./problems/succession.ts";
 import { hasReceivedAll } from "./replication.ts";
 import type { ClusterState, PhaseOf } from "./state.ts";

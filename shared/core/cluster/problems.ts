@@ -34,7 +34,7 @@ import { syncSiteProblem } from "./problems/sites.ts";
 import { configProblems } from "./config/view.ts";
 import { watchedProblems } from "./problems/watched.ts";
 import { isWatched } from "./watch/observed.ts";
-import { hostBlockers } from "./watch/obstacles.ts";
+import { hostBlockers } from "./watch/blockers.ts";
 
 /**
  * Returns all current problems, the most urgent first: those that keep clients from writing, then those of each member.

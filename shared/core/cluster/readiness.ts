@@ -18,7 +18,7 @@ import { type CoordinatorSite, evaluatePlacement } from "./problems/sites.ts";
 import { differenceProblems, isProfilePending } from "./problems/differences.ts";
 import { withWatchedRemedy } from "./problems/watched.ts";
 import { asIfManaged, isWatched } from "./watch/observed.ts";
-import { adoptionBlockers, unseenManagers } from "./watch/obstacles.ts";
+import { adoptionBlockers, unseenManagers } from "./watch/blockers.ts";
 
 export interface ReadinessView extends Omit<Outlook, "obstacle">, Omit<CheckedView, "failures"> {
   dataservice: string;

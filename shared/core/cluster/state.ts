@@ -19,7 +19,7 @@ import type { EngineName, LogAmount, Position } from "../../domain/position.ts";
 import type { Epoch, ProofKind, Reign } from "../../domain/reign.ts";
 import type { Settings } from "../../domain/settings.ts";
 import type { StandbyPair, PairStatus } from "../../domain/standby.ts";
-import type { InheritedConfig } from "../../domain/successor.ts";
+import type { InheritedConfig } from "../../domain/host-replacement.ts";
 import type { Voucher } from "../../domain/voucher.ts";
 import type { AbortCode, FailoverCause, LogEvent, SwitchFailure } from "./events.ts";
 import type { HostsEvent } from "../../domain/host-change.ts";

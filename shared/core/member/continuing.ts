@@ -13,7 +13,7 @@ import { isInRecovery, MAX_LOCAL_REIGNS, type Reply } from "../../domain/message
 import type { MemberName } from "../../domain/names.ts";
 import { hasReached, withoutLocalWrites } from "../../domain/position.ts";
 import { DEFAULT_SETTINGS, expiryWaitMs } from "../../domain/settings.ts";
-import { isMemberStream } from "../../domain/successor.ts";
+import { isMemberStream } from "../../domain/host-replacement.ts";
 import { parseStoredVoucher } from "../../domain/voucher.ts";
 import { beginOpening } from "./commands.ts";
 import { hasNoUsableData, mayBeCopy, setDurable, type StepContext } from "./context.ts";

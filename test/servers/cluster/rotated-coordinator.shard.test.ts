@@ -3,7 +3,7 @@ import { mkdirSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect, onTestFinished } from "vitest";
 import { inspectCertificates } from "#shared/net/certificates.ts";
-import { createHttpTarget } from "#shared/net/way.ts";
+import { createHttpTarget } from "#shared/net/http-target.ts";
 import { zStatus } from "#shared/protocol/api.ts";
 import { readConfig } from "../../../agent/config/config.ts";
 import { OwnedChild } from "../../support/harness/child.ts";

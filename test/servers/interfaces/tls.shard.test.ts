@@ -10,7 +10,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterAll, afterEach, beforeAll, expect, onTestFinished, test } from "vitest";
 import { getFingerprint, inspectCertificates } from "#shared/net/certificates.ts";
-import { createHttpTarget } from "#shared/net/way.ts";
+import { createHttpTarget } from "#shared/net/http-target.ts";
 import { parseJoin, type Join } from "#shared/protocol/join.ts";
 import { fetchCa } from "../../../agent/member/coordinator/fetch-ca.ts";
 import { AUTHORITY, ELSEWHERE, EXPIRED, GOOD } from "../../unit/agent/certificates.ts";

@@ -2,7 +2,7 @@
 import { createConnection, type Connection } from "mysql2/promise";
 import { afterAll, beforeAll, expect, test } from "vitest";
 import { getSocketPath } from "../../../agent/engine/binlog/options.ts";
-import { fenceLimits } from "../../../agent/engine/carry-out.ts";
+import { fenceLimits } from "../../../agent/engine/run-task.ts";
 import { AGENT } from "../../support/harness/mariadb.ts";
 import { MYSQL } from "../../support/harness/mysql.ts";
 import type { RealMember } from "../../support/harness/postgres.ts";

@@ -8,7 +8,7 @@ import {
   archiveLeftoverWal,
   stopArchivingLeftoverWal,
   saveLeftoverWal,
-} from "../../../agent/engine/postgres/archive/ready.ts";
+} from "../../../agent/engine/postgres/archive/leftover-wal.ts";
 import { drainSpool, listSpooled } from "../../../agent/engine/postgres/archive/spool.ts";
 import { isReady } from "../../../agent/engine/postgres/archive/status.ts";
 import { mustBeOk, Replicated, STEP_MS, type Node } from "./replicated.ts";

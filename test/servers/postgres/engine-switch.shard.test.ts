@@ -8,7 +8,7 @@ import { setTimeout as pause } from "node:timers/promises";
 import { Client } from "pg";
 import { afterAll, afterEach, beforeAll, describe, expect, test } from "vitest";
 import { comparePositions, parseLsn } from "#shared/domain/position.ts";
-import { fenceLimits } from "../../../agent/engine/carry-out.ts";
+import { fenceLimits } from "../../../agent/engine/run-task.ts";
 import { parseControlFile, readControlFile } from "../../../agent/engine/postgres/files/control-file.ts";
 import { findRunningPostmaster } from "../../../agent/engine/postgres/host/postmaster.ts";
 import { serverProcesses, signal, readProcessTitle } from "../../../agent/os/processes.ts";

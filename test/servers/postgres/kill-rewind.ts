@@ -1,6 +1,6 @@
 /** Interrupts a pg_rewind after it has begun to overwrite its target. */
 import { readFileSync } from "node:fs";
-import { findRewindProcesses } from "../../../agent/engine/postgres/rebuild/damage.ts";
+import { findRewindProcesses } from "../../../agent/engine/postgres/rebuild/unfinished-rewind.ts";
 import { readProcessTitle } from "../../../agent/os/processes.ts";
 import { until } from "../../support/harness/until.ts";
 

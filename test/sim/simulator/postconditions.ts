@@ -1,5 +1,5 @@
 /** What each postcondition of a command means for the simulated hosts and connectors. Spec: COMMAND-1 */
-import { buildStreamName } from "#shared/domain/successor.ts";
+import { buildStreamName } from "#shared/domain/host-replacement.ts";
 import type { HostChange } from "#shared/domain/host-change.ts";
 import type { SettingsChange } from "#shared/domain/settings-change.ts";
 import type { DurableState, OperatorRequest } from "#shared/core/cluster/state.ts";

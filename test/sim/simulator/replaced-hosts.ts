@@ -3,7 +3,7 @@
  * memory and its lease if it was running, otherwise from its disk. Spec: HOSTS-3
  */
 import { freshDurable } from "#shared/core/member/state.ts";
-import { buildCopyIncarnation, buildStreamName } from "#shared/domain/successor.ts";
+import { buildCopyIncarnation, buildStreamName } from "#shared/domain/host-replacement.ts";
 import type { FaultPorts } from "./faults.ts";
 import type { Host } from "./host.ts";
 import type { Scenario } from "./scenario.ts";

@@ -14,7 +14,7 @@ const FIRST_PACKET = "agent/connector/first-packet.ts";
 const FIRST_ANSWER = "agent/connector/protocol/wire-protocol.ts";
 const ROUTE_PROOF = "shared/core/connector/route-proof.ts";
 const READ_ONLY_PROOF = "shared/core/connector/read-only.ts";
-const SPACED_SIGNAL = "agent/os/spaced-signal.ts";
+const SPACED_SIGNAL = "agent/os/throttled-signal.ts";
 const RULESET = "agent/member/firewall/ruleset.ts";
 const LEASE_FIREWALL = "agent/member/firewall/lease-firewall.ts";
 const ORPHANS = "agent/member/firewall/listeners.ts";
@@ -32,7 +32,7 @@ const PEER_CHANNEL = "agent/member/peer/channel.ts";
 const PEER_PROMISE = "agent/member/peer/requests.ts";
 const PEER_TAIL = "agent/member/peer/tail.ts";
 const PEER_SENDER = "agent/member/peer/sender.ts";
-const ASKING = "agent/member/peer/asking.ts";
+const ASKING = "agent/member/peer/signed-request.ts";
 const TUNNEL = "agent/member/peer/tunnel.ts";
 const ADDRESS_BOOK = "agent/member/peer/address-book.ts";
 
@@ -1003,7 +1003,7 @@ export const AGENT_FAULTS: readonly Fault[] = [
     id: "standstill-prolongs-fence",
     rule: "FENCE-11",
     what: "a fence does not count the time in which its agent stood still",
-    file: "agent/os/standstill.ts",
+    file: "agent/os/awake-clock.ts",
     search: " && fences === 0",
     replace: "",
     tests: ["test/unit/agent/standstill.test.ts"],

@@ -4,7 +4,7 @@ import type { Fault } from "./fault.ts";
 const MEMBER = "shared/core/member/step.ts";
 const OUTAGE = "shared/core/cluster/failover/outage.ts";
 const STALLED = "shared/core/cluster/failover/stalled-commit.ts";
-const FORMER = "shared/core/cluster/failover/former-primary.ts";
+const FORMER = "shared/core/cluster/failover/retire.ts";
 const REJOIN = "shared/core/cluster/operations/rejoin.ts";
 const NO_PRIMARY = "shared/core/cluster/failover/no-primary.ts";
 

@@ -1,7 +1,7 @@
 /** Faults about hosts that are cut off, barred, slow or silent. */
 import type { Fault } from "./fault.ts";
 
-const AT_WORK = "shared/core/cluster/failover/at-work.ts";
+const AT_WORK = "shared/core/cluster/failover/slow-candidates.ts";
 const BARRED = "shared/core/cluster/identity/barred-hosts.ts";
 const CANDIDATES = "shared/core/cluster/failover/candidates.ts";
 const PLACEMENT = "shared/core/cluster/durability/placement.ts";

@@ -1,6 +1,6 @@
 /** What an agent lets out of its server's configuration, and how often. Spec: ALIKE-1 */
 import { expect, test } from "vitest";
-import type { RawProfile } from "../../../agent/engine/reading.ts";
+import type { RawProfile } from "../../../agent/engine/raw-profile.ts";
 import { buildProfile, ProfileWatch } from "../../../agent/member/profile.ts";
 
 const RULE = { type: "host", databases: ["all"], users: ["all"], address: "all", method: "ldap" };

@@ -5,7 +5,7 @@ import { CommitWatch } from "../../../agent/engine/binlog/probe/watches.ts";
 import type { Observation } from "../../../agent/engine/engine.ts";
 import { AcceptWatch } from "../../../agent/engine/watches.ts";
 import { Deadline, OutOfTime, withTimeout } from "../../../agent/os/deadline.ts";
-import { countingAllTime, detectPauses } from "../../../agent/os/standstill.ts";
+import { countingAllTime, detectPauses } from "../../../agent/os/awake-clock.ts";
 
 const STILL_MS = 1_500;
 const standStill = () => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, STILL_MS);

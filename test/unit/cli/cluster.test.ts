@@ -1,6 +1,6 @@
 /** `cluster heartbeat`, `use`, `cd` and `services`, against a coordinator whose answers the test writes. */
 import { afterEach, expect, test, vi } from "vitest";
-import * as way from "#shared/net/way.ts";
+import * as way from "#shared/net/http-target.ts";
 import type { DatasourceStatus, Status } from "#shared/protocol/api.ts";
 import { problem } from "#shared/protocol/errors.ts";
 import { runScript } from "../../../cli/run.ts";

@@ -13,7 +13,7 @@ import {
   SETTING_KEYS,
   toSettingName,
 } from "#shared/domain/settings.ts";
-import type { ScenarioResult } from "../../../cli/check/play.ts";
+import type { ScenarioResult } from "../../../cli/check/scenario.ts";
 import { evaluateCheck } from "../../../cli/check/verdict.ts";
 
 const opening = (member: string, epoch: number): ObservedOpening => ({ member, epoch, atMs: epoch * 1_000 });

@@ -3,7 +3,7 @@ import { chmodSync, mkdtempSync, rmSync, statSync, writeFileSync } from "node:fs
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterEach, beforeEach, expect, test } from "vitest";
-import { makeFolder, makeLock } from "../../../selfhost/runtime/whole-file.ts";
+import { makeFolder, makeLock } from "../../../selfhost/runtime/data-folder.ts";
 import { isLocked } from "../../../selfhost/runtime/workerd.ts";
 
 let folder: string;

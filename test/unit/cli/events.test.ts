@@ -1,6 +1,6 @@
 import { describe, expect, it, onTestFinished, vi } from "vitest";
 import type { LogEvent } from "#shared/core/cluster/events.ts";
-import * as way from "#shared/net/way.ts";
+import * as way from "#shared/net/http-target.ts";
 import { renderEvent } from "../../../cli/render/events.ts";
 import { formatLogTime, formatStatusTime } from "../../../cli/render/text.ts";
 import { runArgs } from "../../../cli/run.ts";

@@ -3,7 +3,7 @@ import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterEach, expect, onTestFinished, test, vi } from "vitest";
-import * as way from "#shared/net/way.ts";
+import * as way from "#shared/net/http-target.ts";
 import { problem } from "#shared/protocol/errors.ts";
 import { serializeBackup } from "../../../cli/copies/backup-file.ts";
 import { runArgs } from "../../../cli/run.ts";

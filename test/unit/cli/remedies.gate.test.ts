@@ -15,7 +15,7 @@ import { step } from "#shared/core/cluster/step.ts";
 import { UNKNOWN_HEALTH, type Command } from "#shared/domain/messages.ts";
 import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
 import { PROTOCOL_VERSION } from "#shared/domain/version.ts";
-import * as way from "#shared/net/way.ts";
+import * as way from "#shared/net/http-target.ts";
 import { zOperatorCommand } from "#shared/protocol/api.ts";
 import { runArgs } from "../../../cli/run.ts";
 import { createSessionState, type Screen } from "../../../cli/session.ts";

@@ -14,7 +14,7 @@ import {
   findAction,
   POLICIES,
   listServiceActions,
-} from "../../../worker/web/orders.ts";
+} from "../../../worker/web/actions.ts";
 import { ask, type Cluster, REPLICAS, runningCluster } from "../core/builders.ts";
 import { killServer, live, liveUntil } from "../core/living.ts";
 import { phases } from "../core/tables/cluster-events.ts";

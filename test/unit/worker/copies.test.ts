@@ -3,7 +3,7 @@ import { evictDurableObject, runDurableObjectAlarm, runInDurableObject } from "c
 import { env } from "cloudflare:workers";
 import { describe, expect, vi } from "vitest";
 import { type Copy, DECIDING_HEADER, MAX_COPY_BYTES, zCopy } from "#shared/protocol/copies.ts";
-import { parseCopy } from "../../../worker/object/copy-text.ts";
+import { parseCopy } from "../../../worker/object/copy-stream.ts";
 import worker from "../../../worker/index.ts";
 import { it } from "./fixtures.ts";
 import {

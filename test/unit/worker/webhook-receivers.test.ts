@@ -3,7 +3,7 @@ import { runDurableObjectAlarm, runInDurableObject } from "cloudflare:test";
 import { describe, expect, test } from "vitest";
 import { zWebhook, zWebhooks } from "#shared/protocol/api.ts";
 import { retryAfterMs } from "../../../worker/webhooks/delivery.ts";
-import { buildNotification, type Outage } from "../../../worker/webhooks/news.ts";
+import { buildNotification, type Outage } from "../../../worker/webhooks/notifications.ts";
 import { ORDERED_TRIES } from "../../../worker/webhooks/outbox.ts";
 import { composeDelivery, inferTemplate } from "../../../worker/webhooks/templates.ts";
 import type { StoredWebhook } from "../../../worker/webhooks/webhook-table.ts";

@@ -13,7 +13,7 @@ import { createRoute, type OpenAPIHono, type z } from "@hono/zod-openapi";
 import type { App } from "../env.ts";
 import { coordinator, makeChange } from "../objects.ts";
 import { unwrap } from "../problems.ts";
-import { body, json, errorResponses, SECURITY, WAITS_FOR_HOSTS, zPath, zIdempotencyHeader } from "./parts.ts";
+import { body, json, errorResponses, SECURITY, WAITS_FOR_HOSTS, zPath, zIdempotencyHeader } from "./common.ts";
 
 const JOB_DOCS = {
   backup: {

@@ -13,7 +13,7 @@ import type { App } from "../env.ts";
 import { refuseInput } from "../invalid-input.ts";
 import { CONFIRMATION_WAIT_MS, coordinator, makeChange } from "../objects.ts";
 import { HttpProblem, unwrap } from "../problems.ts";
-import { body, json, errorResponses, SECURITY, zPath, zIdempotencyHeader } from "./parts.ts";
+import { body, json, errorResponses, SECURITY, zPath, zIdempotencyHeader } from "./common.ts";
 import { OPERATOR_COMMANDS } from "#shared/domain/commands.ts";
 
 const commandDataservice = createRoute({

@@ -4,7 +4,7 @@ import { zConfig } from "#shared/protocol/config.ts";
 import type { App } from "../env.ts";
 import { coordinator } from "../objects.ts";
 import { unwrap } from "../problems.ts";
-import { json, errorResponses, SECURITY, zPath } from "./parts.ts";
+import { json, errorResponses, SECURITY, zPath } from "./common.ts";
 
 const showConfig = createRoute({
   operationId: "showConfig",

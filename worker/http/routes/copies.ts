@@ -8,7 +8,7 @@ import { zCopy, zPairing, zSecrets, zSide } from "#shared/protocol/copies.ts";
 import type { App } from "../env.ts";
 import { coordinator, registry } from "../objects.ts";
 import { unwrap } from "../problems.ts";
-import { body, json, errorResponses, SECURITY, zPath } from "./parts.ts";
+import { body, json, errorResponses, SECURITY, zPath } from "./common.ts";
 import { getOwnAuthority } from "../own-secrets.ts";
 
 const NEEDS_ADMIN = "Needs the administrator's token.";

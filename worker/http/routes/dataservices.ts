@@ -9,7 +9,7 @@ import type { App } from "../env.ts";
 import { coordinator, makeChange, registry } from "../objects.ts";
 import { adaptStatusToConsole } from "../older-consoles.ts";
 import { HttpProblem, unwrap } from "../problems.ts";
-import { body, json, errorResponses, SECURITY, zPath, zIdempotencyHeader } from "./parts.ts";
+import { body, json, errorResponses, SECURITY, zPath, zIdempotencyHeader } from "./common.ts";
 
 const createDataservice = createRoute({
   operationId: "createDataservice",

@@ -5,7 +5,7 @@ import { toEventLine } from "../../object/events.ts";
 import type { App } from "../env.ts";
 import { coordinator } from "../objects.ts";
 import { unwrap } from "../problems.ts";
-import { json, errorResponses, SECURITY, zNumber, zPage, zPath } from "./parts.ts";
+import { json, errorResponses, SECURITY, zNumber, zPage, zPath } from "./common.ts";
 
 /** Proxies time out on requests that take much longer than this. */
 const MAX_WAIT_MS = 30_000;

@@ -16,7 +16,7 @@ import { zName } from "#shared/protocol/wire.ts";
 import type { App } from "../env.ts";
 import { coordinator, makeChange } from "../objects.ts";
 import { HttpProblem, unwrap } from "../problems.ts";
-import { body, json, errorResponses, SECURITY, WAITS_FOR_HOSTS, zPath, zIdempotencyHeader } from "./parts.ts";
+import { body, json, errorResponses, SECURITY, WAITS_FOR_HOSTS, zPath, zIdempotencyHeader } from "./common.ts";
 
 const members = "/v1/dataservices/{s}/members";
 const routers = "/v1/dataservices/{s}/routers";

@@ -4,7 +4,7 @@ import { zIncident, zIncidents } from "#shared/protocol/incidents.ts";
 import type { App } from "../env.ts";
 import { coordinator } from "../objects.ts";
 import { HttpProblem, unwrap } from "../problems.ts";
-import { json, errorResponses, SECURITY, zNumber, zPath } from "./parts.ts";
+import { json, errorResponses, SECURITY, zNumber, zPath } from "./common.ts";
 
 const listIncidents = createRoute({
   operationId: "listIncidents",

@@ -4,13 +4,13 @@ import type { Context } from "hono";
 import { PROMETHEUS_TYPE, renderMetrics } from "#shared/protocol/prometheus.ts";
 import { zName } from "#shared/protocol/wire.ts";
 import { PROTOCOL_VERSION } from "#shared/domain/version.ts";
-import type { RpcResult } from "../../answer.ts";
+import type { RpcResult } from "../../rpc-result.ts";
 import { authenticateAnyScope } from "../authenticate.ts";
 import { type App, findSecretProblem } from "../env.ts";
 import { type MeasuredDataservice, METRICS } from "../metrics.ts";
 import { coordinator, registry } from "../objects.ts";
 import { HttpProblem, unwrap } from "../problems.ts";
-import { errorResponses, SECURITY, json } from "./parts.ts";
+import { errorResponses, SECURITY, json } from "./common.ts";
 
 /** Prometheus' default scrape timeout. Prometheus sends the actual value in a request header. */
 const SCRAPE_TIMEOUT_S = 10;

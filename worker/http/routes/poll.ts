@@ -13,7 +13,7 @@ import {
 import type { App } from "../env.ts";
 import { coordinator } from "../objects.ts";
 import { HttpProblem, unwrap } from "../problems.ts";
-import { body, json, errorResponses, SECURITY, zPath } from "./parts.ts";
+import { body, json, errorResponses, SECURITY, zPath } from "./common.ts";
 import { parseBearerToken } from "../../auth/token.ts";
 
 /**

@@ -7,7 +7,7 @@ import { zName } from "#shared/protocol/wire.ts";
 import type { App } from "../env.ts";
 import { coordinator } from "../objects.ts";
 import { unwrap } from "../problems.ts";
-import { body, json, errorResponses, SECURITY, zPath } from "./parts.ts";
+import { body, json, errorResponses, SECURITY, zPath } from "./common.ts";
 
 const showReadiness = createRoute({
   operationId: "showReadiness",

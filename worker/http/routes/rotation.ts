@@ -5,7 +5,7 @@ import type { App } from "../env.ts";
 import { coordinator } from "../objects.ts";
 import { changeOwnSecrets } from "../own-secrets.ts";
 import { unwrap } from "../problems.ts";
-import { body, json, errorResponses, SECURITY, zPath } from "./parts.ts";
+import { body, json, errorResponses, SECURITY, zPath } from "./common.ts";
 
 const path = "/v1/dataservices/{s}/rotation";
 

@@ -8,7 +8,7 @@ import { zTolerance } from "#shared/protocol/tolerance.ts";
 import type { App } from "../env.ts";
 import { coordinator, makeChange } from "../objects.ts";
 import { unwrap } from "../problems.ts";
-import { body, json, errorResponses, SECURITY, WAITS_FOR_HOSTS, zPath, zIdempotencyHeader } from "./parts.ts";
+import { body, json, errorResponses, SECURITY, WAITS_FOR_HOSTS, zPath, zIdempotencyHeader } from "./common.ts";
 
 const path = "/v1/dataservices/{s}/settings";
 

@@ -17,7 +17,7 @@ import {
   zPath,
   zPathWithId,
   zIdempotencyHeader,
-} from "./parts.ts";
+} from "./common.ts";
 import { zTokenExpiry } from "#shared/protocol/rotation.ts";
 
 const showHost = createRoute({

@@ -26,7 +26,7 @@ import {
   zPath,
   zPathWithId,
   zIdempotencyHeader,
-} from "./parts.ts";
+} from "./common.ts";
 
 const createWebhook = createRoute({
   operationId: "createWebhook",

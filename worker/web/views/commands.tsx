@@ -1,6 +1,6 @@
 /** The buttons for commands on the whole dataservice. Commands for one member are on that member's card. */
 import type { Status } from "#shared/protocol/api.ts";
-import { findAction, POLICIES, listServiceActions, type PageAction } from "../orders.ts";
+import { findAction, POLICIES, listServiceActions, type PageAction } from "../actions.ts";
 
 export function Commands({ status, onAction }: { status: Status; onAction: (action: PageAction) => void }) {
   const actions = listServiceActions(status);

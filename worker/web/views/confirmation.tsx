@@ -2,7 +2,7 @@
 import { useEffect, useRef, useState } from "hono/jsx/dom";
 import type { OperationStatus } from "#shared/protocol/api.ts";
 import { Refused, type Api } from "../api.ts";
-import type { PageAction } from "../orders.ts";
+import type { PageAction } from "../actions.ts";
 
 const POLL_INTERVAL_MS = 200;
 const UNANSWERED = "The coordinator did not answer. It may still have run the command: check before you repeat it.";

@@ -5,7 +5,7 @@ import type { Incident } from "#shared/protocol/incidents.ts";
 import type { Api } from "../api.ts";
 import { EMPTY_SNAPSHOT, LiveDataservice, type Snapshot } from "../live.ts";
 import { lossLines } from "../losses.ts";
-import { isStillOffered, type PageAction } from "../orders.ts";
+import { isStillOffered, type PageAction } from "../actions.ts";
 import { useResource } from "../resource.ts";
 import { Charts } from "./charts.tsx";
 import { Commands } from "./commands.tsx";

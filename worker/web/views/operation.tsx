@@ -1,7 +1,7 @@
 /** The running operation: what it waits for, and the button that cancels it. */
 import type { Status } from "#shared/protocol/api.ts";
 import { describeOperation } from "#shared/protocol/running-operation.ts";
-import { buildCancelAction, type PageAction } from "../orders.ts";
+import { buildCancelAction, type PageAction } from "../actions.ts";
 
 interface OperationProps {
   status: Status;

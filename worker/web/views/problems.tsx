@@ -2,7 +2,7 @@
 import { SEVERITIES } from "#shared/domain/problems/declare.ts";
 import type { Status } from "#shared/protocol/api.ts";
 import type { ProblemLine } from "../losses.ts";
-import { findAction, type PageAction } from "../orders.ts";
+import { findAction, type PageAction } from "../actions.ts";
 import { OrderButtons } from "./commands.tsx";
 
 const AMOUNT = /(\b\d+ (?:byte|commit|(?:errant )?transaction)s?\b)/;

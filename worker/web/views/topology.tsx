@@ -1,7 +1,7 @@
 /** The diagram of the data flow: connectors lead to the primary, and the other members replicate from it. */
 import type { DatasourceStatus, Status } from "#shared/protocol/api.ts";
 import { listMemberFigures, describeReason, describeMemberState } from "../format.ts";
-import { listMemberActions, type PageAction } from "../orders.ts";
+import { listMemberActions, type PageAction } from "../actions.ts";
 import { OrderButtons } from "./commands.tsx";
 
 interface TopologyProps {

@@ -14,7 +14,7 @@ import {
   segmentNumberAt,
   parseSegmentNumber,
   passesThrough,
-} from "../../../engine/postgres/archive/line.ts";
+} from "../../../engine/postgres/archive/lineage.ts";
 import { historyFile, parseHistory } from "../../../engine/postgres/wal/history.ts";
 import { type WalRequest, WalFetcher } from "./fetch.ts";
 import { writeRecoveryConfig } from "./prepare.ts";

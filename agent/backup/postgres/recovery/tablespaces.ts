@@ -7,7 +7,7 @@
 import { join } from "node:path";
 import { parseLsn } from "#shared/domain/position.ts";
 import { runScript } from "../../../os/job.ts";
-import { parseSegmentNumber } from "../../../engine/postgres/archive/line.ts";
+import { parseSegmentNumber } from "../../../engine/postgres/archive/lineage.ts";
 import { crc32c } from "../../../engine/postgres/files/crc32c.ts";
 import type { WalFetcher } from "./fetch.ts";
 import { TABLESPACES } from "./prepare.ts";

@@ -5,13 +5,13 @@
  */
 import type { CutReason } from "#shared/domain/kept-sessions.ts";
 import { type PacketHead, PacketRelay, type PacketAction } from "../../protocol/mysql-packets.ts";
-import { ResponseTracker, RESPONSE_HEAD_BYTES, STATUS } from "./answer.ts";
+import { ResponseTracker, RESPONSE_HEAD_BYTES, STATUS } from "./response-tracker.ts";
 import { forceAuthSwitch } from "./handshake.ts";
 import type { Kills } from "./kills.ts";
 import { COM, type ProtocolDialect } from "./packets.ts";
 import { type PrepareRequest, PreparedStatements } from "./statements.ts";
-import { findEffects } from "./texts.ts";
-import { SessionHistory } from "./trail.ts";
+import { findEffects } from "./sql-effects.ts";
+import { SessionHistory } from "./session-history.ts";
 import type { SqlRequest } from "./losses.ts";
 
 /** Only this much of a longer request is inspected. Spec: KEEP-5 */

@@ -7,7 +7,7 @@ import { ERROR_PACKET, errorPacket } from "../../protocol/mysql-packets.ts";
 import { WANTS_TLS_OR_COMPRESSION, fallbackRefusal, OPAQUE_CAPABILITIES } from "../../protocol/mysql-read-only.ts";
 import type { ReadOnlyFilter, SessionEnds } from "../../protocol/wire-protocol.ts";
 import { HeldSecrets } from "../held-secrets.ts";
-import { PasswordPrompter } from "./asking.ts";
+import { PasswordPrompter } from "./password-prompter.ts";
 import { ChangeOfUser, type ChangeOfUserOptions } from "./change-of-user.ts";
 import {
   CLIENT_SSL,
@@ -20,11 +20,11 @@ import {
   type LoginSecret,
   buildClientGreeting,
 } from "./handshake.ts";
-import { type SessionCredentials, FILE_CREDENTIALS, type LearnedSecret, learnedCredentials } from "./learned.ts";
+import { type SessionCredentials, FILE_CREDENTIALS, type LearnedSecret, learnedCredentials } from "./credentials.ts";
 import { MAX_LOGIN_BYTES } from "./login.ts";
 import { readInt, type PacketStream } from "./packets.ts";
-import { MysqlQueries } from "./questions.ts";
-import { AuthRelay } from "./relay.ts";
+import { MysqlQueries } from "./queries.ts";
+import { AuthRelay } from "./auth-relay.ts";
 import { queryPublicKey, StoredHashes, createCertificateProver, withCertificateProof } from "./stored-hashes.ts";
 import { LoginRefused } from "../errors.ts";
 

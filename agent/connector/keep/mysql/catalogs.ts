@@ -2,8 +2,8 @@
  * Reads the stored programs that an account can see. They are read once per switch, and again only after DDL that may
  * have changed them. Spec: KEEP-7
  */
-import { SharedQueryCache } from "../shared-answers.ts";
-import { type MysqlQueries, quoteIdentifier, type Row } from "./questions.ts";
+import { SharedQueryCache } from "../shared-query-cache.ts";
+import { type MysqlQueries, quoteIdentifier, type Row } from "./queries.ts";
 import { stripCommentsAndStrings } from "./sql-text.ts";
 import { type StoredProgram, StoredCode } from "./stored-code.ts";
 

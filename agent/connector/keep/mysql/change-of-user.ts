@@ -9,7 +9,7 @@
 import { ByteQueue, NOTHING } from "../../bytes.ts";
 import { ERROR_PACKET, errorPacket, HEADER_BYTES, buildPacket } from "../../protocol/mysql-packets.ts";
 import type { ReadOnlyFilter, SessionEnds } from "../../protocol/wire-protocol.ts";
-import type { PasswordPrompter } from "./asking.ts";
+import type { PasswordPrompter } from "./password-prompter.ts";
 import { CACHING_SHA2, NATIVE_PASSWORD, SHA256 } from "./handshake.ts";
 import { MAX_LOGIN_BYTES, type AuthMethod, parseAuthSwitch, sendPassword, PERFORM_FULL_AUTH } from "./login.ts";
 import { COM, findStringEnd, EOF, OK, type ByteStream, PacketStream } from "./packets.ts";

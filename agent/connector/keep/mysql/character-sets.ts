@@ -3,7 +3,7 @@
  * and only SET NAMES sets them. The results' collation appears in column definitions, and on MariaDB parameters get the
  * client's collation. Spec: KEEP-1
  */
-import { asBytes, assignment, OWN_VARIABLE, type MysqlQueries, quoteIdentifier, type Row } from "./questions.ts";
+import { asBytes, assignment, OWN_VARIABLE, type MysqlQueries, quoteIdentifier, type Row } from "./queries.ts";
 
 /** SET NAMES rejects these character sets, so they always have their default collation. */
 const NOT_FOR_CLIENTS = /^(?:ucs2|utf16|utf16le|utf32)$/;

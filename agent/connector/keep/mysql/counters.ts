@@ -1,6 +1,6 @@
 /** Uses SHOW SESSION STATUS to detect session state that the server cannot list. Spec: KEEP-3 */
 import type { CutReason } from "#shared/domain/kept-sessions.ts";
-import { type MysqlQueries, toValueMap } from "./questions.ts";
+import { type MysqlQueries, toValueMap } from "./queries.ts";
 
 const NO_SUCH_TABLE = 1_146;
 

@@ -4,7 +4,7 @@
  */
 import type { Loss } from "./losses.ts";
 import { COM } from "./packets.ts";
-import { OWN_VARIABLE, type MysqlQueries } from "./questions.ts";
+import { OWN_VARIABLE, type MysqlQueries } from "./queries.ts";
 
 /** To restore FOUND_ROWS(), the server has to generate that many rows, so larger values are given up. */
 const MAX_FOUND_ROWS = 10_000;

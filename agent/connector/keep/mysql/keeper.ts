@@ -19,7 +19,7 @@ import { MysqlActivity } from "./activity.ts";
 import { MysqlAdmission } from "./admission.ts";
 import { negotiateDialect, type Greeting, parseGreeting, type HandshakeResponse } from "./handshake.ts";
 import { Kills } from "./kills.ts";
-import type { SessionCredentials } from "./learned.ts";
+import type { SessionCredentials } from "./credentials.ts";
 import { logIn, readInitialPacket } from "./login.ts";
 import { COM, type ProtocolDialect, PacketStream } from "./packets.ts";
 import { type MysqlSessionState, MysqlStateTransfer } from "./state.ts";

@@ -18,10 +18,10 @@ import {
 import type { SessionEnds } from "../../protocol/wire-protocol.ts";
 import { CANCELLED_COMMIT, type CancelDone, completeCancelLater, UNKNOWN_OUTCOME } from "../cancels.ts";
 import { formatAmbiguousIdError, type SessionIdEntry, type SessionIds } from "../session-ids.ts";
-import { ResponseTracker, RESPONSE_HEAD_BYTES, type ResponsePart, STATUS } from "./answer.ts";
-import { type Kill, parseKills, type StatementKind, classifyStatement } from "./kill-texts.ts";
+import { ResponseTracker, RESPONSE_HEAD_BYTES, type ResponsePart, STATUS } from "./response-tracker.ts";
+import { type Kill, parseKills, type StatementKind, classifyStatement } from "./kill-parser.ts";
 import { COM, type ProtocolDialect, readInt, readLengthEncoded, buildComQuery } from "./packets.ts";
-import { asBytes } from "./questions.ts";
+import { asBytes } from "./queries.ts";
 
 /** Only this much of a statement is inspected. A `KILL` in a longer request is not recognized. */
 const MAX_TEXT_BYTES = 4_096;

@@ -5,7 +5,7 @@
 import { stripCommentsAndStrings } from "./sql-text.ts";
 import type { StoredCode } from "./stored-code.ts";
 import type { StatementOutcome, CounterKind } from "./tally.ts";
-import type { SqlEffects } from "./texts.ts";
+import type { SqlEffects } from "./sql-effects.ts";
 
 /** For each value, a pattern for the SQL that reads it. */
 const READERS = {

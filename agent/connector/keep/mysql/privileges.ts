@@ -3,7 +3,7 @@
  * privileges from when it selected the database. No statement lists them, so the probes prepare statements on objects
  * that do not exist, and never execute them. Spec: KEEP-3
  */
-import { type MysqlQueries, quoteIdentifier, type MysqlQueryResult } from "./questions.ts";
+import { type MysqlQueries, quoteIdentifier, type MysqlQueryResult } from "./queries.ts";
 
 const DENIED = new Set([1_044, 1_045, 1_142, 1_143, 1_227, 1_370]);
 /** With these errors the server has looked for the object, so the privilege check has passed. */

@@ -5,7 +5,7 @@
 import { randomBytes } from "node:crypto";
 import type { CutReason } from "#shared/domain/kept-sessions.ts";
 import type { MysqlActivity } from "./activity.ts";
-import { STATUS } from "./answer.ts";
+import { STATUS } from "./response-tracker.ts";
 import { MysqlCatalogs } from "./catalogs.ts";
 import { queryCharacterSets } from "./character-sets.ts";
 import { queryCounters, type CounterFindings } from "./counters.ts";
@@ -19,11 +19,11 @@ import {
 import type { Loss } from "./losses.ts";
 import { COM, type ProtocolDialect, readInt, type PacketStream } from "./packets.ts";
 import { haveSamePrivileges, probePrivileges, type PrivilegeProbes } from "./privileges.ts";
-import { asBytes, assignment, OWN_VARIABLE, MysqlQueries, quoteIdentifier } from "./questions.ts";
+import { asBytes, assignment, OWN_VARIABLE, MysqlQueries, quoteIdentifier } from "./queries.ts";
 import { stripCommentsAndStrings } from "./sql-text.ts";
 import type { MysqlPreparedStatement } from "./statements.ts";
 import type { StoredCode } from "./stored-code.ts";
-import { FIXED_AT_PREPARATION, NEXT_TRANSACTION, SEED } from "./texts.ts";
+import { FIXED_AT_PREPARATION, NEXT_TRANSACTION, SEED } from "./sql-effects.ts";
 import { queryUserVariables, listUserVariables, unlistedVariablesError } from "./user-variables.ts";
 import { NEUTRAL_SETTINGS, restoreSystemVariables, type SystemVariables, VariableReader } from "./variables.ts";
 import { CannotMove } from "../errors.ts";

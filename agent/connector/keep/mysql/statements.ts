@@ -7,7 +7,7 @@ import { FULL_PAYLOAD, type PacketHead } from "../../protocol/mysql-packets.ts";
 import { COM, type ProtocolDialect, readInt, readLengthEncoded } from "./packets.ts";
 import { ParameterTypes } from "./parameter-types.ts";
 import type { CounterKind } from "./tally.ts";
-import type { SqlEffects } from "./texts.ts";
+import type { SqlEffects } from "./sql-effects.ts";
 
 /** The limit for the texts and parameter types of all statements of a session together. */
 const MAX_BYTES = 8_388_608;

@@ -7,7 +7,7 @@ import type { X509Certificate } from "node:crypto";
 import { NOTHING } from "../../bytes.ts";
 import { hashParts, NATIVE_PASSWORD, type AuthResponse, xor } from "./handshake.ts";
 import { readLengthEncoded } from "./packets.ts";
-import type { MysqlQueries } from "./questions.ts";
+import type { MysqlQueries } from "./queries.ts";
 
 const MAX_ACCOUNTS = 1_000;
 /** The first byte of the info field in an OK packet that carries a certificate proof. */

@@ -1,6 +1,6 @@
 /** Reads a session's user variables. Spec: KEEP-1 */
 import { readInt } from "./packets.ts";
-import { OWN_VARIABLE, type MysqlQueries, quoteIdentifier, type MysqlQueryResult } from "./questions.ts";
+import { OWN_VARIABLE, type MysqlQueries, quoteIdentifier, type MysqlQueryResult } from "./queries.ts";
 import { MAX_USER_VARIABLES } from "./sql-text.ts";
 import { CannotMove } from "../errors.ts";
 

@@ -1,7 +1,7 @@
 /** Reads a session's system variables, and restores them in another session. Spec: KEEP-1 */
-import { SharedQueryCache } from "../shared-answers.ts";
+import { SharedQueryCache } from "../shared-query-cache.ts";
 import { errPacketToError } from "./packets.ts";
-import { literal, type MysqlQueries, quoteIdentifier, toValueMap } from "./questions.ts";
+import { literal, type MysqlQueries, quoteIdentifier, toValueMap } from "./queries.ts";
 
 /**
  * The settings that would distort the connector's queries or their results, with the values that the connector sets

@@ -3,7 +3,7 @@
  * from the server.
  */
 import { MessageScanner, readCString } from "./messages.ts";
-import { stripNonCode, type SettingMention, normalizeSettingName, REPORTED_PARSING_SETTINGS } from "./texts.ts";
+import { stripNonCode, type SettingMention, normalizeSettingName, REPORTED_PARSING_SETTINGS } from "./sql-text.ts";
 import { MAX_NAMES, type ParseConditions, SessionTraces } from "./traces.ts";
 
 const MAX_NAME_BYTES = 256;

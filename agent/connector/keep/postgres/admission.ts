@@ -18,7 +18,7 @@ import {
   readAuthResponse,
   refusal,
   ServerRefused,
-} from "./requests.ts";
+} from "./auth-messages.ts";
 import {
   beginScram,
   type ScramChallenge,

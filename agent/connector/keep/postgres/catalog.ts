@@ -2,7 +2,7 @@
  * Reads from the system catalogs what a database's functions, views, policies and other objects may do to a session
  * that uses them. Spec: KEEP-3
  */
-import { asBytes, type PostgresQueries, statement } from "./questions.ts";
+import { asBytes, type PostgresQueries, statement } from "./queries.ts";
 import {
   HAS_DATE,
   HAS_RELATIVE_TIME,
@@ -12,7 +12,7 @@ import {
   findQuotedNames,
   type SessionEffect,
   classifyMention,
-} from "./texts.ts";
+} from "./sql-text.ts";
 import type { WordFilter } from "./words.ts";
 import { CannotMove } from "../errors.ts";
 

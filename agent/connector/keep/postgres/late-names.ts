@@ -3,7 +3,7 @@
  * lost an earlier value, which should reappear when the SET is undone. So the session may read such a setting only
  * while a SET is certainly in effect. Spec: KEEP-3
  */
-import type { SettingMention } from "./texts.ts";
+import type { SettingMention } from "./sql-text.ts";
 
 const RESETS = /\b(?:reset|discard)\b/i;
 const SETS_DEFAULT = /\b(?:default|null)\b/i;

@@ -2,7 +2,7 @@
 import { createHash } from "node:crypto";
 import type { Channel } from "../channel.ts";
 import { parseErrorResponse, message, type Message, readMessage } from "./messages.ts";
-import { AUTH_CODE, readAuthCode, MAX_LOGIN_BYTES, parseSaslMechanisms, ServerRefused } from "./requests.ts";
+import { AUTH_CODE, readAuthCode, MAX_LOGIN_BYTES, parseSaslMechanisms, ServerRefused } from "./auth-messages.ts";
 import { beginScram, deriveKeys, SCRAM, type ScramKeys } from "./scram.ts";
 import type { Startup } from "./startup.ts";
 import { CannotMove, ServerUnavailable } from "../errors.ts";

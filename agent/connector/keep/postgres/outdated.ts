@@ -4,7 +4,7 @@
  * would otherwise return rows that the client does not expect. So it is prepared there in a transaction that is rolled
  * back, while temporary views with one extra column shadow its tables. Spec: KEEP-1
  */
-import { type BatchResult, type PostgresQueries, statement } from "./questions.ts";
+import { type BatchResult, type PostgresQueries, statement } from "./queries.ts";
 
 const EXTRA_COLUMN = "interrex_outdated";
 

@@ -3,7 +3,7 @@ import { createHash } from "node:crypto";
 import type { Channel } from "../channel.ts";
 import type { Credential } from "./login.ts";
 import { parseErrorResponse, message, readMessage } from "./messages.ts";
-import { MAX_LOGIN_BYTES, ServerRefused } from "./requests.ts";
+import { MAX_LOGIN_BYTES, ServerRefused } from "./auth-messages.ts";
 import { type ScramChallenge, deriveKeys, type SaltParameters, type ScramKeys } from "./scram.ts";
 
 const INVALID_PASSWORD = "28P01";

@@ -9,7 +9,7 @@ import signatures from "pg/lib/crypto/cert-signatures.js";
 import { NOTHING } from "../../bytes.ts";
 import { type Channel, ChannelClosed } from "../channel.ts";
 import { int32, message, readCString } from "./messages.ts";
-import { AUTH_CODE, readAuthResponse, readAuthData, refusal } from "./requests.ts";
+import { AUTH_CODE, readAuthResponse, readAuthData, refusal } from "./auth-messages.ts";
 import { saslprep } from "./saslprep.ts";
 
 export const SCRAM = "SCRAM-SHA-256";

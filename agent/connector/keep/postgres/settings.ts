@@ -2,8 +2,8 @@
  * Saves a session's settings and roles, restores them in another session, and reads them back there to verify them.
  * Spec: KEEP-1
  */
-import { asBytes, asText, type PostgresQueries, statement } from "./questions.ts";
-import { normalizeSettingName } from "./texts.ts";
+import { asBytes, asText, type PostgresQueries, statement } from "./queries.ts";
+import { normalizeSettingName } from "./sql-text.ts";
 
 /**
  * The settings that affect what a statement does or returns. They must match on the next server even if they come from

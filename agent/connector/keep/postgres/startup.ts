@@ -5,7 +5,7 @@ import { readFirstResponse } from "../../protocol/wire-protocol.ts";
 import { readOnlyStartup } from "../../read-only-startup.ts";
 import { type Channel, ChannelClosed } from "../channel.ts";
 import { int32 } from "./messages.ts";
-import { refusal } from "./requests.ts";
+import { refusal } from "./auth-messages.ts";
 import { RestartLogin, ServerUnavailable } from "../errors.ts";
 
 const SSL_REQUEST = Buffer.concat([int32(8), int32(80_877_103)]);

@@ -6,10 +6,10 @@ import type { Channel } from "../channel.ts";
 import type { PostgresActivity } from "./activity.ts";
 import { type Catalog, PostgresCatalogs } from "./catalog.ts";
 import type { Message } from "./messages.ts";
-import { PostgresQueries, statement } from "./questions.ts";
+import { PostgresQueries, statement } from "./queries.ts";
 import { restoreSettings, type SavedSettings, saveSettings } from "./settings.ts";
 import { STATEMENTS_QUERY, checkStatements, prepareAgain, type SavedStatements } from "./statements.ts";
-import { normalizeSettingName, type SessionEffect } from "./texts.ts";
+import { normalizeSettingName, type SessionEffect } from "./sql-text.ts";
 import type { SessionTraces } from "./traces.ts";
 import { CannotMove } from "../errors.ts";
 

@@ -12,8 +12,8 @@ import {
   OWN_STATEMENT_NAME,
   type PostgresQueries,
   statement,
-} from "./questions.ts";
-import { stripNonCode, dependsOnParsing, hasUnstableLiteral } from "./texts.ts";
+} from "./queries.ts";
+import { stripNonCode, dependsOnParsing, hasUnstableLiteral } from "./sql-text.ts";
 import type { ParseConditions, SessionTraces } from "./traces.ts";
 import { CannotMove } from "../errors.ts";
 

@@ -12,7 +12,7 @@ import {
   findQuotedNames,
   type SessionEffect,
   classifyMention,
-} from "./texts.ts";
+} from "./sql-text.ts";
 import { WordFilter } from "./words.ts";
 
 /**

@@ -8,7 +8,7 @@ import { isAcknowledgerSql } from "../replication/acknowledgers.ts";
 import { readSemiSyncStatus, readSemiSyncVariables, type SemiSyncDialect } from "../replication/semi-sync.ts";
 import type { ProbeSample } from "./table.ts";
 import { until } from "../../../os/wait.ts";
-import { awakeMs } from "../../../os/standstill.ts";
+import { awakeMs } from "../../../os/awake-clock.ts";
 
 /** A member that reconnects is counted twice for a moment, so a mismatch must persist over several checks. */
 const CONFIRM = { times: 3, everyMs: 700 };

@@ -2,7 +2,7 @@
 import { isCommonSetting } from "#shared/domain/host-settings.ts";
 import type { EngineName } from "#shared/domain/position.ts";
 import { Deadline } from "../../../os/deadline.ts";
-import type { RawProfile } from "../../reading.ts";
+import type { RawProfile } from "../../raw-profile.ts";
 import { isServerError, type Row, type ServerConnection } from "../connection/connection.ts";
 
 type Pairs = [name: string, value: string][];

@@ -8,7 +8,7 @@ import type { ProblemReport } from "#shared/domain/messages.ts";
 import { AcceptWatch } from "../../watches.ts";
 import type { ConnectionTarget, Row } from "../connection/connection.ts";
 import { problemReport } from "../../engine.ts";
-import { awakeMs } from "../../../os/standstill.ts";
+import { awakeMs } from "../../../os/awake-clock.ts";
 
 /**
  * Checks that the server accepts connections. Only a finished login counts, even a refused one, because a lock on the

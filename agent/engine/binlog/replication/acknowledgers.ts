@@ -6,7 +6,7 @@
  * exactly as long as the member is in its sync set. All other replicas stream with the common replication account, and
  * acknowledge nothing. Spec: SYNC-1
  */
-import { buildStreamName } from "#shared/domain/successor.ts";
+import { buildStreamName } from "#shared/domain/host-replacement.ts";
 import { Refusal } from "../../refusal.ts";
 import { getErrorCode, quoteString, columnText } from "../connection/connection.ts";
 import { runQuery, type Control } from "../control.ts";

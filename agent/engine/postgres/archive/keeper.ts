@@ -11,13 +11,13 @@ import type { PostgresOptions } from "../options.ts";
 import { readSegmentBytes } from "../wal/extent.ts";
 import { archiveReservedTimelines, newestTimeline, TimelineHistories } from "../wal/history.ts";
 import { type Archive, getArchive, removeStaleWorkDirectories } from "./command.ts";
-import { isOnLineage, type Lineage, segmentNumberAt, parseSegmentNumber } from "./line.ts";
+import { isOnLineage, type Lineage, segmentNumberAt, parseSegmentNumber } from "./lineage.ts";
 import {
   archiveLeftoverWal,
   isArchivingLeftoverWal,
   stopArchivingLeftoverWal,
   type SurvivingWalFilter,
-} from "./ready.ts";
+} from "./leftover-wal.ts";
 import { ArchiveSamples } from "./samples.ts";
 import { drainSpool, listSpooled } from "./spool.ts";
 import { walPath, markDone, listReadyFiles, wakeArchiver } from "./status.ts";

@@ -12,7 +12,7 @@
 import { existsSync } from "node:fs";
 import { parseLsn } from "#shared/domain/position.ts";
 import { getArchive, type Archive } from "./command.ts";
-import { findOrSkipConflict } from "./different.ts";
+import { findOrSkipConflict } from "./name-conflict.ts";
 import type { Control } from "../connection/control.ts";
 import { Deadline } from "../../../os/deadline.ts";
 import { historyFile, newestTimeline, TimelineHistories } from "../wal/history.ts";

@@ -9,7 +9,7 @@ import { Deadline } from "../../../os/deadline.ts";
 import { problemReport } from "../../engine.ts";
 import { historyFile } from "../wal/history.ts";
 import type { Archive } from "./command.ts";
-import { segmentFileOnLineage, type Lineage, segmentNumberAt } from "./line.ts";
+import { segmentFileOnLineage, type Lineage, segmentNumberAt } from "./lineage.ts";
 import { walPath, findLastArchivedSegment } from "./status.ts";
 
 /**

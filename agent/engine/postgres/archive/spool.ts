@@ -9,7 +9,7 @@ import { syncDirectory } from "#shared/io/write-file.ts";
 import { computeLowSpaceLimit } from "../../../os/disks.ts";
 import type { PostgresOptions } from "../options.ts";
 import type { Archive } from "./command.ts";
-import { storeEach, storeOnce } from "./different.ts";
+import { storeEach, storeOnce } from "./name-conflict.ts";
 import { readValidSegmentHeader, copyDurably } from "./segment-file.ts";
 import { walPath, isReady } from "./status.ts";
 

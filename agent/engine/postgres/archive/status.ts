@@ -4,7 +4,7 @@ import { join } from "node:path";
 import { writeDurably } from "../../../os/files.ts";
 import { serverProcesses, signal, readProcessTitle } from "../../../os/processes.ts";
 import type { Lsn } from "#shared/domain/position.ts";
-import { isOnLineage, type Lineage, segmentNumberAt, parseSegmentNumber } from "./line.ts";
+import { isOnLineage, type Lineage, segmentNumberAt, parseSegmentNumber } from "./lineage.ts";
 
 const READY = ".ready";
 const DONE = ".done";

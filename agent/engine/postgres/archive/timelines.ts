@@ -9,7 +9,7 @@ import type { TimelineEnd } from "#shared/domain/position.ts";
 import { readIfExists } from "#shared/io/read-file.ts";
 import { historyFile, parseHistory } from "../wal/history.ts";
 import type { Archive } from "./command.ts";
-import type { Lineage } from "./line.ts";
+import type { Lineage } from "./lineage.ts";
 import { walPath, isDone, isReady, markReady, wakeArchiver } from "./status.ts";
 
 const LAST_REIGNS = 4;

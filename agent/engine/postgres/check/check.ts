@@ -18,7 +18,7 @@ import { REBUILD_REQUIREMENTS, REWIND_SOURCE_REQUIREMENTS } from "./rebuild.ts";
 import { SETTING_REQUIREMENTS } from "./settings.ts";
 import { SLOT_COPY_REQUIREMENTS } from "./slot-copies.ts";
 import { SLOT_REQUIREMENTS } from "./slots.ts";
-import { SERVER_ANSWERS, explainConnectionError } from "./unanswered.ts";
+import { SERVER_ANSWERS, explainConnectionError } from "./connection-error.ts";
 import { UNIT_REQUIREMENTS } from "./units.ts";
 import { SERVER_FUNCTIONS } from "./version.ts";
 

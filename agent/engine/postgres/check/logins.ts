@@ -3,7 +3,7 @@
  * connection proves neither, because the rules apply only to new connections.
  */
 import { lookup } from "node:dns/promises";
-import { isMemberStream } from "#shared/domain/successor.ts";
+import { isMemberStream } from "#shared/domain/host-replacement.ts";
 import { withTimeout } from "../../../os/deadline.ts";
 import { withSubject, failing, type Requirement, type CheckFinding, warning, passing } from "../../requirements.ts";
 import { findPassword } from "../files/password-file.ts";

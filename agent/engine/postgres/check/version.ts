@@ -10,7 +10,7 @@ import { missingFeatures, untestedVersion, unusableVersion } from "../../version
 import { readControlFile } from "../files/control-file.ts";
 import type { PostgresOptions } from "../options.ts";
 import { readMajorVersion, UNREADABLE_CONTROL_FILE_REASON } from "../server/version.ts";
-import { WalEndScanner } from "../wal/dead-log.ts";
+import { WalEndScanner } from "../wal/end-scanner.ts";
 
 const PROGRAM_TIMEOUT_MS = 2_000;
 

@@ -1,6 +1,6 @@
 /** Builds the connection string that a standby uses to stream from its upstream. */
 import type { Endpoint } from "#shared/domain/messages.ts";
-import { buildStreamName } from "#shared/domain/successor.ts";
+import { buildStreamName } from "#shared/domain/host-replacement.ts";
 import { parseConninfo, renderConninfo, type ConninfoParams } from "./conninfo-params.ts";
 import {
   saveUpstreamPassword,

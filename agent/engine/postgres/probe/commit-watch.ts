@@ -12,7 +12,7 @@ import { isServerError, ServerConnection, type ConnectionTarget } from "../conne
 import { AcceptWatch } from "../../watches.ts";
 import { processState } from "../../../os/processes.ts";
 import { readLockFile } from "../host/postmaster.ts";
-import { awakeMs } from "../../../os/standstill.ts";
+import { awakeMs } from "../../../os/awake-clock.ts";
 
 const COMMIT_SQL = "SELECT pg_logical_emit_message(false, 'interrex', ''), pg_current_xact_id()";
 /** How long the flush position may stand still, while WAL is waiting, before the agent tries a commit. */

@@ -6,7 +6,7 @@
  * extra acknowledgement per foreign standby, enough acknowledgements come from members.
  */
 import type { LogNeed } from "#shared/domain/messages.ts";
-import { isMemberStream } from "#shared/domain/successor.ts";
+import { isMemberStream } from "#shared/domain/host-replacement.ts";
 import type { Row } from "../connection/connection.ts";
 
 /**

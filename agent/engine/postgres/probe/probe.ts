@@ -16,7 +16,7 @@ import {
 import { parseConninfoEndpoint } from "../connection/conninfo.ts";
 import { isInShutdownCheckpoint, readControlFile, type ControlFile } from "../files/control-file.ts";
 import { unfinishedUpgrade } from "../files/unfinished-upgrade.ts";
-import { WalEndScanner } from "../wal/dead-log.ts";
+import { WalEndScanner } from "../wal/end-scanner.ts";
 import { OutOfTime, withTimeout } from "../../../os/deadline.ts";
 import {
   ArchiveWatch,
@@ -28,7 +28,7 @@ import {
   type LogPoint,
 } from "../wal/end-of-log.ts";
 import { TimelineHistories } from "../wal/history.ts";
-import { ReplayIdleTimer } from "../wal/replay-rest.ts";
+import { ReplayIdleTimer } from "../wal/replay-idle.ts";
 import { LogExtent } from "../wal/extent.ts";
 import {
   parseLogFacts,
@@ -65,7 +65,7 @@ import {
   diagnoseRefusal,
   diagnoseLockFile,
   diagnoseStandbyNames,
-} from "./troubles.ts";
+} from "./problems.ts";
 import { ReplacedProgramWatch } from "../../replaced-program.ts";
 
 /** How long to wait before trying a replication connection again after one was rejected. */

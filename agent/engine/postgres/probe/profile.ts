@@ -6,7 +6,7 @@ import type { LoginRule } from "#shared/domain/login-rules.ts";
 import { parseDuration } from "#shared/domain/values.ts";
 import { Deadline } from "../../../os/deadline.ts";
 import { DEFAULT_REPLICATION_USER } from "../../configuration.ts";
-import type { RawProfile } from "../../reading.ts";
+import type { RawProfile } from "../../raw-profile.ts";
 import { type ConnectionTarget, isServerError, type Row, ServerConnection } from "../connection/connection.ts";
 import { sessionStatements, withoutTimeouts } from "../connection/session-settings.ts";
 import type { PostgresOptions } from "../options.ts";

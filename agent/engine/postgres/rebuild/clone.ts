@@ -38,7 +38,7 @@ import {
 } from "./parts.ts";
 import { readSourceTablespaces } from "./source.ts";
 import { beforeTrial, stopServer, type TrialStart, runTrialStart } from "./trial.ts";
-import { checkPages, CopyOutputScanner, assertUndamaged, assertHasTablespaces } from "./whole.ts";
+import { checkPages, CopyOutputScanner, assertUndamaged, assertHasTablespaces } from "./verify-copy.ts";
 import { assertOk, assertNotCancelled, Refusal } from "../../refusal.ts";
 import { rollBackOrStuck, CLONE_STUCK } from "../../exchange.ts";
 import type { Control } from "../connection/control.ts";

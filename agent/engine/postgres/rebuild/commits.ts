@@ -9,7 +9,7 @@ import { NO_COMMIT } from "#shared/domain/loss.ts";
 import type { LogPoint } from "#shared/domain/messages.ts";
 import { parseLsn } from "#shared/domain/position.ts";
 import type { ServerConnection } from "../connection/connection.ts";
-import { LISTED_RECORDS } from "./log.ts";
+import { LISTED_RECORDS } from "./keep-wal.ts";
 
 const COMMIT = /desc: COMMIT(?:_PREPARED \d+:)? (\d{4}-\d\d-\d\d \d\d:\d\d:\d\d)\S* (\S+?);?(?: |$)/;
 const CHANGE = /^rmgr: Heap2? .* desc: (?:INSERT|MULTI_INSERT|UPDATE|HOT_UPDATE|DELETE)\b.*? rel (\d+)\/(\d+)\/(\d+)/;

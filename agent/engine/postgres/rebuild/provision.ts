@@ -16,9 +16,9 @@ import { findSettingValue, readSettingsFiles } from "../files/setting-files.ts";
 import type { PostgresOptions } from "../options.ts";
 import { clone, isWithoutData, assertCanClone, type Clone } from "./clone.ts";
 import { CLONE_COMMAND } from "./clone-command.ts";
-import { clearRewindMarker, unfinishedRewind } from "./damage.ts";
+import { clearRewindMarker, unfinishedRewind } from "./unfinished-rewind.ts";
 import { carryConfiguration, restoreConfiguration } from "./files.ts";
-import { savedConfigurationPath } from "./log.ts";
+import { savedConfigurationPath } from "./keep-wal.ts";
 import { assertNoWriters } from "./rebuild.ts";
 
 export interface Provisioning extends Control, CopyOptions, Pick<Clone, "onExit"> {

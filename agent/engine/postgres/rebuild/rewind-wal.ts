@@ -8,7 +8,7 @@ import { parseLsn } from "#shared/domain/position.ts";
 import { syncDirectory } from "#shared/io/write-file.ts";
 import { assertNotCancelled, Refusal } from "../../refusal.ts";
 import type { Archive } from "../archive/command.ts";
-import { segmentFileOnLineage, segmentNumberAt } from "../archive/line.ts";
+import { segmentFileOnLineage, segmentNumberAt } from "../archive/lineage.ts";
 import { walPath } from "../archive/status.ts";
 import type { Control } from "../connection/control.ts";
 import { withPages } from "../wal/pages.ts";

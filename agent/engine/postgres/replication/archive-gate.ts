@@ -15,10 +15,10 @@ import { parseConninfoEndpoint } from "../connection/conninfo.ts";
 import { runQuery, type Control } from "../connection/control.ts";
 import { configuredConninfo, revealRestoreCommand } from "../files/configuration.ts";
 import { parseIdentifySystem } from "../probe/query.ts";
-import { isWritable } from "./upstream-question.ts";
+import { isWritable } from "./upstream-writability.ts";
 import { readSegmentBytes } from "../wal/extent.ts";
 import { newestTimeline, TimelineHistories } from "../wal/history.ts";
-import { segmentFileOnLineage, segmentNumberAt } from "../archive/line.ts";
+import { segmentFileOnLineage, segmentNumberAt } from "../archive/lineage.ts";
 import { isArchiveBlocked, unblockArchive } from "../archive/restore-command.ts";
 
 const POLL_EVERY_MS = 500;

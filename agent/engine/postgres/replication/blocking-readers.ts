@@ -4,7 +4,7 @@
  * replay also blocks the commits that wait for this standby. Spec: SYNC-12
  */
 import type { Endpoint } from "#shared/domain/messages.ts";
-import { buildStreamName } from "#shared/domain/successor.ts";
+import { buildStreamName } from "#shared/domain/host-replacement.ts";
 import { Deadline } from "../../../os/deadline.ts";
 import { until } from "../../../os/wait.ts";
 import type { Row } from "../connection/connection.ts";

@@ -11,7 +11,7 @@ import {
 import { operatorRestoreCommand } from "../files/operator-arguments.ts";
 import type { Row } from "../connection/connection.ts";
 import { primaryConninfo } from "../connection/conninfo.ts";
-import { archiveLeftoverWal } from "../archive/ready.ts";
+import { archiveLeftoverWal } from "../archive/leftover-wal.ts";
 import { Refusal, waitFor } from "../../refusal.ts";
 import { runQuery, queryOne, getPollOptions, type Control } from "../connection/control.ts";
 import { isAlive } from "../../../os/processes.ts";

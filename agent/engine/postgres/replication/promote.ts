@@ -5,7 +5,7 @@ import type { Row } from "../connection/connection.ts";
 import { Deadline } from "../../../os/deadline.ts";
 import type { MayOpen } from "../../engine.ts";
 import { markReceivedAsArchived, stopRestoringFromArchive } from "../archive/promotion.ts";
-import { stopArchivingLeftoverWal } from "../archive/ready.ts";
+import { stopArchivingLeftoverWal } from "../archive/leftover-wal.ts";
 import { assertNotCancelled, assertOk, Refusal, waitFor } from "../../refusal.ts";
 import { queryOne, getPollOptions, type Control } from "../connection/control.ts";
 import { repairFork } from "../wal/timeline-fork.ts";

@@ -20,7 +20,7 @@ import { writeDurably } from "../../../os/files.ts";
 import type { PostgresOptions } from "../options.ts";
 import { problemReport } from "../../engine.ts";
 import { readInheritedSlots, writeInheritedSlots } from "./inherited-slots.ts";
-import { SlotXminReleaser } from "./kept-rows.ts";
+import { SlotXminReleaser } from "./slot-xmin.ts";
 import { pause, retry } from "../../../os/wait.ts";
 
 const PREFIX = "interrex_";

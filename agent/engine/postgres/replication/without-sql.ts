@@ -8,7 +8,7 @@ import { join } from "node:path";
 import type { Endpoint, SyncSet } from "#shared/domain/messages.ts";
 import { syncDirectory } from "#shared/io/write-file.ts";
 import { signal, readProcessTitle } from "../../../os/processes.ts";
-import { archiveLeftoverWal } from "../archive/ready.ts";
+import { archiveLeftoverWal } from "../archive/leftover-wal.ts";
 import { blockArchive } from "../archive/restore-command.ts";
 import { primaryConninfo } from "../connection/conninfo.ts";
 import type { Control } from "../connection/control.ts";

@@ -13,7 +13,7 @@ import { readControlFile } from "../files/control-file.ts";
 import { tryFindPostmaster } from "../host/postmaster.ts";
 import { listRecoveryProcesses } from "../host/recovery-progress.ts";
 import { processState, serverProcesses, readProcessTitle } from "../../../os/processes.ts";
-import { WalEndScanner } from "../wal/dead-log.ts";
+import { WalEndScanner } from "../wal/end-scanner.ts";
 import { readSegmentBytes } from "../wal/extent.ts";
 import { parseSegment, segmentAt, segmentStartLsn } from "../wal/segments.ts";
 

@@ -4,7 +4,7 @@
  */
 import { createPrivateKey, X509Certificate } from "node:crypto";
 import { join } from "node:path";
-import { readTlsIdentity, type CertificateFiles } from "#shared/net/served.ts";
+import { readTlsIdentity, type CertificateFiles } from "#shared/net/server-tls.ts";
 import { createIssuer, issueServer, newKey, exportPrivateKeyPem } from "#shared/x509/issue.ts";
 import type { AgentConfig } from "../../../config/config.ts";
 

@@ -4,7 +4,7 @@
  */
 import type { Logger } from "pino";
 import { readIfExists } from "#shared/io/read-file.ts";
-import { isValidNow, type CertificateFiles } from "#shared/net/served.ts";
+import { isValidNow, type CertificateFiles } from "#shared/net/server-tls.ts";
 import { ConfigError, type AgentConfig } from "../../../config/config.ts";
 import { writeDurably, readFileStamp } from "../../../os/files.ts";
 import {

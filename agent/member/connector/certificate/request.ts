@@ -5,7 +5,7 @@ import { request as httpsRequest } from "node:https";
 import type { LookupFunction } from "node:net";
 import { USER_AGENT } from "#shared/domain/version.ts";
 import { listLocalAddresses, listLocalHostNames } from "#shared/net/own-names.ts";
-import { createHttpAgent, resolveApiUrl, createHttpTarget } from "#shared/net/way.ts";
+import { createHttpAgent, resolveApiUrl, createHttpTarget } from "#shared/net/http-target.ts";
 import { isCertificateName, MAX_CERTIFICATE_NAMES, type CertificateRequest } from "#shared/protocol/certificates.ts";
 import { newKey, exportPrivateKeyPem, exportPublicKeyDer } from "#shared/x509/issue.ts";
 import type { AgentConfig } from "../../../config/config.ts";

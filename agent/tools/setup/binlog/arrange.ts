@@ -1,6 +1,6 @@
 /** Plans the changes that a MariaDB or MySQL server needs so that any member can replicate from any other. */
 import { ENGINES } from "#shared/domain/engines.ts";
-import { buildStreamName } from "#shared/domain/successor.ts";
+import { buildStreamName } from "#shared/domain/host-replacement.ts";
 import { putBlock } from "../../../os/file-blocks.ts";
 import { restartOrAsk, timeoutError } from "../changes.ts";
 import { passwordsFile, type Host } from "../host.ts";

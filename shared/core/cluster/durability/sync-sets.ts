@@ -18,7 +18,7 @@
 import type { SyncSet } from "../../../domain/messages.ts";
 import type { MemberName } from "../../../domain/names.ts";
 import { coversPosition, type Position } from "../../../domain/position.ts";
-import { buildStreamName } from "../../../domain/successor.ts";
+import { buildStreamName } from "../../../domain/host-replacement.ts";
 import { TIMINGS } from "../../../domain/timing.ts";
 import { isReporting, isOnline, isPossibleSuccessor, activePrimary, streamsFrom } from "../datasources.ts";
 import { isElectable, hasElectoratePolledSince } from "../lease/electorate.ts";

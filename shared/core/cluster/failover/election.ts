@@ -11,7 +11,7 @@
 import { START_REFUSED } from "../../../domain/engines.ts";
 import type { MemberName } from "../../../domain/names.ts";
 import { abortElection } from "./abort.ts";
-import { collectTimeoutMs, hasUnheardMember, hasSlowCandidate, startingOldPrimary } from "./at-work.ts";
+import { collectTimeoutMs, hasUnheardMember, hasSlowCandidate, startingOldPrimary } from "./slow-candidates.ts";
 import { CONSEQUENCES } from "./causes.ts";
 import {
   buildCandidates,

@@ -7,7 +7,7 @@ import { hasUnappliedLog } from "./candidates.ts";
 import { reachableForMs, isNoMemberReporting, isReporting, isStoppedByHost } from "../datasources.ts";
 import { refusesAgent } from "../replication.ts";
 import { fencePrimary } from "./end-of-reign.ts";
-import { retireOldPrimary } from "./former-primary.ts";
+import { retireOldPrimary } from "./retire.ts";
 import type { PhaseOf, SwitchPlan } from "../state.ts";
 import { isDemoted } from "../operations/demotion.ts";
 import { findCommandResult } from "../operations/switchover.ts";

@@ -14,7 +14,7 @@
  * After it, the only way on is another epoch, with its own proof that this one is over.
  */
 import type { MemberName } from "../../../domain/names.ts";
-import { slowCandidateTimeoutMs, collectTimeoutMs } from "./at-work.ts";
+import { slowCandidateTimeoutMs, collectTimeoutMs } from "./slow-candidates.ts";
 import { budgetDelayMs } from "./budget.ts";
 import { advanceCollecting } from "./election.ts";
 import { firewallClosesAt, inquiryTimeoutMs } from "./inquiry.ts";

@@ -1,6 +1,6 @@
 /** The election in a planned switch. The target wins if it has the stopped primary's whole log; if not, the switch is undone. */
 import { expiryWaitMs } from "../../../domain/settings.ts";
-import { collectTimeoutMs } from "./at-work.ts";
+import { collectTimeoutMs } from "./slow-candidates.ts";
 import { whyIneligible, whyNotFinal } from "./candidates.ts";
 import { reachableForMs, isReporting } from "../datasources.ts";
 import { lastPollAt } from "../silence.ts";

@@ -1,6 +1,6 @@
 /** Handles a host whose name was given to a new host by `member replace`. Spec: HOSTS-3 */
 import type { Poll } from "../../../domain/messages.ts";
-import { isCopyIncarnation } from "../../../domain/successor.ts";
+import { isCopyIncarnation } from "../../../domain/host-replacement.ts";
 import { identity, setIdentity, type StepContext } from "../context.ts";
 import { type ClusterState, type Identity, NEW_IDENTITY } from "../state.ts";
 

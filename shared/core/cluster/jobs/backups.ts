@@ -3,7 +3,7 @@ import type { Poll } from "../../../domain/messages.ts";
 import type { MemberName } from "../../../domain/names.ts";
 import type { StepContext } from "../context.ts";
 import { isReporting, streamsFrom } from "../datasources.ts";
-import { isGapBackupDue, recentGapBackups } from "../schedule.ts";
+import { isGapBackupDue, recentGapBackups } from "../backup-schedule.ts";
 import type { ClusterState } from "../state.ts";
 import {
   getBackups,

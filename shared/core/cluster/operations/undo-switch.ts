@@ -3,7 +3,7 @@
  * about what has happened to the server since. So the undo waits for the results of all commands that were sent, and
  * for a newer probe.
  */
-import { isMemberStream } from "../../../domain/successor.ts";
+import { isMemberStream } from "../../../domain/host-replacement.ts";
 import type { MemberName } from "../../../domain/names.ts";
 import { isOnline, activePrimary } from "../datasources.ts";
 import type { SwitchFailure } from "../events.ts";

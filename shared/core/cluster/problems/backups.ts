@@ -5,7 +5,7 @@ import { BACKUP_WARNINGS } from "../../../domain/problems/disasters.ts";
 import { type Problem, buildProblem } from "../../../domain/problems/declare.ts";
 import { getBackups, lastGoodJob, runningJob } from "../jobs/records.ts";
 import { archiveFailure, archiveGap, archiveSummary } from "../archive.ts";
-import { willGapTriggerBackup, isUnscheduled } from "../schedule.ts";
+import { willGapTriggerBackup, isUnscheduled } from "../backup-schedule.ts";
 import type { ClusterState } from "../state.ts";
 import { verificationSummary, verificationWarnings } from "./verifications.ts";
 

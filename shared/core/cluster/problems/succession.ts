@@ -15,7 +15,7 @@ import { getLossLimit } from "../../../domain/settings.ts";
 import { isReporting } from "../datasources.ts";
 import { listMissingMembers, missingQuorums } from "../durability/sync-sets.ts";
 import { getMemberEngine } from "../engines.ts";
-import { startingOldPrimary } from "../failover/at-work.ts";
+import { startingOldPrimary } from "../failover/slow-candidates.ts";
 import { budgetDelayMs } from "../failover/budget.ts";
 import {
   backlogAgeMs,

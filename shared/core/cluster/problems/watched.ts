@@ -6,7 +6,7 @@ import type { OtherManager } from "../../../domain/watch.ts";
 import { isReporting } from "../datasources.ts";
 import type { ClusterState } from "../state.ts";
 import { asIfManaged, isWatched, writableMembers } from "../watch/observed.ts";
-import { adoptionBlockers, observedProblems, unseenManagers } from "../watch/obstacles.ts";
+import { adoptionBlockers, observedProblems, unseenManagers } from "../watch/blockers.ts";
 import { unreachableProblem } from "./access.ts";
 import { serverProblems } from "./server.ts";
 import { behindProblem } from "./streams.ts";

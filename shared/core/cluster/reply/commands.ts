@@ -16,7 +16,7 @@ import {
 } from "../../../domain/messages.ts";
 import type { MemberName } from "../../../domain/names.ts";
 import type { ProofKind } from "../../../domain/reign.ts";
-import { buildStreamName } from "../../../domain/successor.ts";
+import { buildStreamName } from "../../../domain/host-replacement.ts";
 import type { TransactionOrder } from "../../../domain/transactions.ts";
 import { budgetDelayMs } from "../failover/budget.ts";
 import {

@@ -2,7 +2,7 @@
 import { type ClusterResponse, refuseNoPrimary, refused } from "../responses.ts";
 import { activePrimary } from "../datasources.ts";
 import { abortElection } from "../failover/abort.ts";
-import { startingOldPrimary } from "../failover/at-work.ts";
+import { startingOldPrimary } from "../failover/slow-candidates.ts";
 import { unattendedCopy, AGENT_TOO_OLD, isOldAgent } from "../operations/copies.ts";
 import { cancelRecovery } from "../operations/recovery.ts";
 import { postponeRejoin } from "../operations/rejoin.ts";

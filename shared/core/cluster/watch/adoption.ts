@@ -30,7 +30,7 @@ import {
 import type { ClusterState, PhaseOf, SyncPolicy } from "../state.ts";
 import { trackMembers, setWatch } from "./losses.ts";
 import { isWatched, observedPrimary } from "./observed.ts";
-import { adoptionBlockers, unseenManagers } from "./obstacles.ts";
+import { adoptionBlockers, unseenManagers } from "./blockers.ts";
 
 export function adopt(ctx: StepContext, { force, logRequest }: CommandOptions): ClusterResponse {
   const { dataservice, operation } = ctx.durable;

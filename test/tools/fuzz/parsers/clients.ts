@@ -11,7 +11,7 @@ import { CommitGuard } from "../../../../agent/connector/keep/postgres/commit-gu
 import { message } from "../../../../agent/connector/keep/postgres/messages.ts";
 import { saslprep } from "../../../../agent/connector/keep/postgres/saslprep.ts";
 import { looksLikeDowngrade } from "../../../../agent/connector/keep/postgres/scram.ts";
-import { hasUnstableLiteral } from "../../../../agent/connector/keep/postgres/texts.ts";
+import { hasUnstableLiteral } from "../../../../agent/connector/keep/postgres/sql-text.ts";
 import { SessionIds } from "../../../../agent/connector/keep/session-ids.ts";
 import { buildPacket } from "../../../../agent/connector/protocol/mysql-packets.ts";
 import { MYSQL_PROTOCOL } from "../../../../agent/connector/protocol/mysql.ts";

@@ -7,7 +7,7 @@ import type { AddressInfo } from "node:net";
 import os, { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterAll, beforeAll, expect, onTestFinished, test, vi } from "vitest";
-import { createHttpTarget } from "#shared/net/way.ts";
+import { createHttpTarget } from "#shared/net/http-target.ts";
 import { problem, type ErrorCode } from "#shared/protocol/errors.ts";
 import type { HostView } from "#shared/protocol/hosts.ts";
 import { agentChecks, formatChecks } from "../../../../agent/tools/check/check.ts";

@@ -5,7 +5,7 @@ import { connect, createSecureContext } from "node:tls";
 import { afterEach, beforeEach, expect, test } from "vitest";
 import { NOTHING } from "../../../../agent/connector/bytes.ts";
 import type { TlsMode } from "../../../../agent/connector/keep/channel.ts";
-import { PasswordPrompter } from "../../../../agent/connector/keep/mysql/asking.ts";
+import { PasswordPrompter } from "../../../../agent/connector/keep/mysql/password-prompter.ts";
 import { ChangeOfUser } from "../../../../agent/connector/keep/mysql/change-of-user.ts";
 import { CLIENT_SSL, parseGreeting } from "../../../../agent/connector/keep/mysql/handshake.ts";
 import { mysqlKeeping } from "../../../../agent/connector/keep/mysql/keeper.ts";

@@ -9,7 +9,7 @@ import type { TlsMode } from "../../../../agent/connector/keep/channel.ts";
 import { isFromThisHost } from "../../../../agent/connector/keep/client-tls.ts";
 import { postgresKeeping } from "../../../../agent/connector/keep/postgres/keeper.ts";
 import { int32, message } from "../../../../agent/connector/keep/postgres/messages.ts";
-import { beginLogin, queueHandshake } from "../../../../agent/connector/keep/strangers.ts";
+import { beginLogin, queueHandshake } from "../../../../agent/connector/keep/login-limits.ts";
 import { proxyHeader } from "../../../../agent/connector/proxy-protocol.ts";
 import { fc } from "../../../tools/fuzz/property.ts";
 import { GOOD } from "../certificates.ts";

@@ -5,7 +5,7 @@ import type { ConnectorOptions } from "../../../../agent/connector/connector.ts"
 import { Forecast } from "../../../../agent/connector/forecast.ts";
 import { postgresKeeping } from "../../../../agent/connector/keep/postgres/keeper.ts";
 import { int32, message } from "../../../../agent/connector/keep/postgres/messages.ts";
-import { TerminationDetector } from "../../../../agent/connector/last-words.ts";
+import { TerminationDetector } from "../../../../agent/connector/termination-detector.ts";
 import { errorResponse, holding, inTime, readers, request, route, SSL_REQUEST, Stage, startup } from "./peers.ts";
 
 const POLL = { timeout: 20_000 };

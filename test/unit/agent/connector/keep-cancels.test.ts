@@ -1,7 +1,7 @@
 /** Cancels and ids of kept sessions, in orders of events that real servers do not show on demand. */
 import { describe, expect, test } from "vitest";
 import { NOTHING } from "../../../../agent/connector/bytes.ts";
-import { parseKills, classifyStatement } from "../../../../agent/connector/keep/mysql/kill-texts.ts";
+import { parseKills, classifyStatement } from "../../../../agent/connector/keep/mysql/kill-parser.ts";
 import { CommitGuard } from "../../../../agent/connector/keep/postgres/commit-guard.ts";
 import { int16, int32, message } from "../../../../agent/connector/keep/postgres/messages.ts";
 import { type SessionIdEntry, SessionIds } from "../../../../agent/connector/keep/session-ids.ts";

@@ -16,11 +16,11 @@ import {
 import { mysqlKeeping } from "../../../../agent/connector/keep/mysql/keeper.ts";
 import { logIn as logInAtMysql } from "../../../../agent/connector/keep/mysql/login.ts";
 import { PacketStream } from "../../../../agent/connector/keep/mysql/packets.ts";
-import { MysqlQueries as MysqlQuestions } from "../../../../agent/connector/keep/mysql/questions.ts";
+import { MysqlQueries as MysqlQuestions } from "../../../../agent/connector/keep/mysql/queries.ts";
 import { postgresKeeping } from "../../../../agent/connector/keep/postgres/keeper.ts";
 import { logIn } from "../../../../agent/connector/keep/postgres/login.ts";
 import { int16, int32, message } from "../../../../agent/connector/keep/postgres/messages.ts";
-import { PostgresQueries } from "../../../../agent/connector/keep/postgres/questions.ts";
+import { PostgresQueries } from "../../../../agent/connector/keep/postgres/queries.ts";
 import { fc } from "../../../tools/fuzz/property.ts";
 import { GSS_REQUEST, request, SSL_REQUEST, startup, upstream } from "./peers.ts";
 import { damage, damaged, feed, GREETING, HELLO, helloOf, MYSQL_OK, packets, RUNS, sizes, WHOLE } from "./streams.ts";

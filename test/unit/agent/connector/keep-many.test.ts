@@ -1,10 +1,10 @@
 /** What many sessions share while they move. Spec: KEEP-2 */
 import { expect, onTestFinished, test, vi } from "vitest";
-import { SharedQueryCache } from "../../../../agent/connector/keep/shared-answers.ts";
-import { Turns } from "../../../../agent/connector/keep/moves.ts";
+import { SharedQueryCache } from "../../../../agent/connector/keep/shared-query-cache.ts";
+import { SaveSlots } from "../../../../agent/connector/keep/moves.ts";
 
 test("a turn goes to the session that has been idle longest, and none is lost to one that is busy again", () => {
-  const turns = new Turns(1);
+  const turns = new SaveSlots(1);
   const saved: string[] = [];
   const busy = new Set<string>();
   const session = (name: string): (() => void) => {

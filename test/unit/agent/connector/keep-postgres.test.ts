@@ -9,7 +9,7 @@ import {
   hasUnstableLiteral,
   leavesHiddenState,
   findSettingMentions,
-} from "../../../../agent/connector/keep/postgres/texts.ts";
+} from "../../../../agent/connector/keep/postgres/sql-text.ts";
 import { MAX_NAMES } from "../../../../agent/connector/keep/postgres/traces.ts";
 import { READ_WRITE } from "#shared/core/connector/route-proof.ts";
 import { fc } from "../../../tools/fuzz/property.ts";

@@ -2,7 +2,7 @@
 import { expect, test } from "vitest";
 import { stripCommentsAndStrings, findUserVariables } from "../../../../agent/connector/keep/mysql/sql-text.ts";
 import { Tally } from "../../../../agent/connector/keep/mysql/tally.ts";
-import { findEffects } from "../../../../agent/connector/keep/mysql/texts.ts";
+import { findEffects } from "../../../../agent/connector/keep/mysql/sql-effects.ts";
 
 test("comments and strings are no code, and versioned comments are", () => {
   expect(stripCommentsAndStrings("select 'it''s' /* a */, -- b'\n1 # c\n/*!50000 + 2 */")).toBe("select '' , 1 + 2 ");

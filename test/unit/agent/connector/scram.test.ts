@@ -7,7 +7,7 @@ import { expect, test } from "vitest";
 import { NOTHING } from "../../../../agent/connector/bytes.ts";
 import { Channel, type Link } from "../../../../agent/connector/keep/channel.ts";
 import { int32, message } from "../../../../agent/connector/keep/postgres/messages.ts";
-import { AUTH_CODE, readAuthData } from "../../../../agent/connector/keep/postgres/requests.ts";
+import { AUTH_CODE, readAuthData } from "../../../../agent/connector/keep/postgres/auth-messages.ts";
 import {
   beginScram,
   challengeClient,

@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import { ThrottledSignal } from "../../../../agent/os/spaced-signal.ts";
+import { ThrottledSignal } from "../../../../agent/os/throttled-signal.ts";
 import { inTime } from "./peers.ts";
 
 test("the first signal passes at once, those that come too early follow as one", async () => {

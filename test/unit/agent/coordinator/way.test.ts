@@ -6,7 +6,7 @@ import type { AddressInfo, LookupFunction } from "node:net";
 import { expect, onTestFinished, test } from "vitest";
 import { getFingerprint } from "#shared/net/certificates.ts";
 import { dial } from "#shared/net/dial.ts";
-import { fetchFrom, createHttpTarget } from "#shared/net/way.ts";
+import { fetchFrom, createHttpTarget } from "#shared/net/http-target.ts";
 import { fetchCa } from "../../../../agent/member/coordinator/fetch-ca.ts";
 import { AUTHORITY, ELSEWHERE, GOOD, STRANGER } from "../certificates.ts";
 import { egressProxy } from "./egress-proxy.ts";

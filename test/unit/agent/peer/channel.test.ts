@@ -4,7 +4,7 @@ import { connect } from "node:net";
 import { request } from "node:http";
 import { setTimeout as pause } from "node:timers/promises";
 import { afterEach, describe, expect, test } from "vitest";
-import { TUNNEL } from "../../../../agent/member/peer/asking.ts";
+import { TUNNEL } from "../../../../agent/member/peer/signed-request.ts";
 import { secure } from "../../../../agent/member/peer/tls.ts";
 import { PeerChannel } from "../../../../agent/member/peer/channel.ts";
 import {

@@ -2,7 +2,7 @@
 import { existsSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { afterEach, beforeEach, expect, onTestFinished, test, vi } from "vitest";
-import { mergeServiceOptions, type CoordinatorSetup } from "../../../../selfhost/setup/choice.ts";
+import { mergeServiceOptions, type CoordinatorSetup } from "../../../../selfhost/setup/serve-options.ts";
 import { COORDINATOR_STATE, COORDINATOR_UNIT, RENEWAL_PATH } from "../../../../selfhost/setup/unit.ts";
 import { setupCoordinatorMain } from "../../../../selfhost/main.ts";
 import { resolveSettings } from "../../../../cli/settings.ts";

@@ -8,7 +8,7 @@ import type { ClusterStep } from "#shared/core/cluster/state.ts";
 import { step } from "#shared/core/cluster/step.ts";
 import type { Poll } from "#shared/domain/messages.ts";
 import { isProtocol1Name, isValidName } from "#shared/domain/names.ts";
-import { buildCopyIncarnation, isMemberStream, buildStreamName } from "#shared/domain/successor.ts";
+import { buildCopyIncarnation, isMemberStream, buildStreamName } from "#shared/domain/host-replacement.ts";
 import { ask, healthyPoll, runningCluster, type Cluster } from "../builders.ts";
 import { killServer, live, liveUntil, restartCoordinator, say } from "../living.ts";
 import { round, synchronous, talk } from "../synchronous.ts";

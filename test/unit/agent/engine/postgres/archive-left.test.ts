@@ -4,7 +4,10 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { pino } from "pino";
 import { expect, onTestFinished, test, vi } from "vitest";
-import { archiveLeftoverWal, stopArchivingLeftoverWal } from "../../../../../agent/engine/postgres/archive/ready.ts";
+import {
+  archiveLeftoverWal,
+  stopArchivingLeftoverWal,
+} from "../../../../../agent/engine/postgres/archive/leftover-wal.ts";
 import type { PostgresOptions } from "../../../../../agent/engine/postgres/options.ts";
 
 test("a data directory that goes while the archive is slow ends no agent", () => {

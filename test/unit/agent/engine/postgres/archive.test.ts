@@ -8,7 +8,7 @@ import {
   findGaps,
   isOnLineage,
   type Lineage,
-} from "../../../../../agent/engine/postgres/archive/line.ts";
+} from "../../../../../agent/engine/postgres/archive/lineage.ts";
 import { WalListing } from "../../../../../agent/backup/postgres/listing.ts";
 import {
   type TimelineBranch,

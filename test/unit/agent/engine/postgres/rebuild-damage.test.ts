@@ -7,7 +7,7 @@ import {
   markRewindStarted,
   clearRewindMarker,
   unfinishedRewind,
-} from "../../../../../agent/engine/postgres/rebuild/damage.ts";
+} from "../../../../../agent/engine/postgres/rebuild/unfinished-rewind.ts";
 
 let directory: string;
 beforeEach(() => {

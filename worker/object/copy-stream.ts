@@ -4,7 +4,7 @@
  */
 import { type Copy, MAX_COPY_BYTES, zCopy } from "#shared/protocol/copies.ts";
 import { redactSecrets } from "#shared/domain/secret-text.ts";
-import { type RpcResult, refuse } from "../answer.ts";
+import { type RpcResult, refuse } from "../rpc-result.ts";
 
 const CHUNK_CHARS = 65_536;
 /** The nesting depth of a value in a row, which is the deepest part of a copy. */

@@ -1,6 +1,6 @@
 /** Runs the connector's own queries inside a MariaDB or MySQL session. */
 import { buildPacket } from "../../protocol/mysql-packets.ts";
-import { ResponseTracker } from "./answer.ts";
+import { ResponseTracker } from "./response-tracker.ts";
 import {
   COM,
   type ProtocolDialect,

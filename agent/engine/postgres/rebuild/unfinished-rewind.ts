@@ -15,7 +15,7 @@ import { writeDurably } from "../../../os/files.ts";
 import { isAlive, signal } from "../../../os/processes.ts";
 import { waitFor } from "../../refusal.ts";
 import { restoreConfiguration } from "./files.ts";
-import { savedConfigurationPath } from "./log.ts";
+import { savedConfigurationPath } from "./keep-wal.ts";
 
 const MARKER = "rewind-begun";
 /**

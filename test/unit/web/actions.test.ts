@@ -5,7 +5,7 @@ import { MEMBER_PROBLEMS } from "#shared/domain/problems/members.ts";
 import { zOperatorCommand, type Status } from "#shared/protocol/api.ts";
 import type { IncidentLine } from "#shared/protocol/incidents.ts";
 import { lossLines } from "../../../worker/web/losses.ts";
-import { listMemberActions, findAction, listServiceActions } from "../../../worker/web/orders.ts";
+import { listMemberActions, findAction, listServiceActions } from "../../../worker/web/actions.ts";
 import { summarize, computeWriteVerdict } from "../../../worker/web/verdict.ts";
 import { datasource, FAILOVER_ABORTED, router, status } from "../cli/statuses.ts";
 

@@ -1,7 +1,7 @@
 import { expect, test } from "vitest";
 import { parseOwnLog, parseServerLog, redactLog } from "../../../../agent/tools/diag/logs.ts";
 import { Phrases } from "../../../../agent/tools/diag/phrases.ts";
-import { Redactor } from "../../../../agent/tools/diag/sieve.ts";
+import { Redactor } from "../../../../agent/tools/diag/redactor.ts";
 
 const PROGRAM = [
   "Duplicate entry § for key §",

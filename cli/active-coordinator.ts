@@ -3,7 +3,13 @@
  * referral.
  */
 import { USER_AGENT } from "#shared/domain/version.ts";
-import { type FetchOptions, fetchFrom, isSafeReferral, type HttpTarget, createHttpTarget } from "#shared/net/way.ts";
+import {
+  type FetchOptions,
+  fetchFrom,
+  isSafeReferral,
+  type HttpTarget,
+  createHttpTarget,
+} from "#shared/net/http-target.ts";
 import { DECIDING_HEADER } from "#shared/protocol/copies.ts";
 import { zAddress } from "#shared/protocol/wire.ts";
 import type { ConsoleSettings } from "./settings.ts";

@@ -6,7 +6,7 @@ import { isIP } from "node:net";
 import { join } from "node:path";
 import { hostAndPort } from "#shared/domain/names.ts";
 import type { CoordinatorSeed } from "#shared/net/seed.ts";
-import { HTTP_CLIENTS_FILE, readTlsIdentity, type CertificateFiles, type TlsOptions } from "#shared/net/served.ts";
+import { HTTP_CLIENTS_FILE, readTlsIdentity, type CertificateFiles, type TlsOptions } from "#shared/net/server-tls.ts";
 import { COORDINATOR_STATE, type ServiceOptions } from "./unit.ts";
 import type { Host } from "../../agent/tools/setup/host.ts";
 import { SetupError, readIfExistsForSetup, hostPath } from "../../agent/os/file-changes.ts";

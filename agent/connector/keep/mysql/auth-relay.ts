@@ -5,7 +5,7 @@
  */
 import { NOTHING } from "../../bytes.ts";
 import { ERROR_PACKET } from "../../protocol/mysql-packets.ts";
-import type { PasswordPrompter, ClientPassword, PromptMethod } from "./asking.ts";
+import type { PasswordPrompter, ClientPassword, PromptMethod } from "./password-prompter.ts";
 import {
   UNKNOWN_PLUGIN,
   CACHING_SHA2,
