@@ -1,7 +1,7 @@
 /**
  * Changes settings while the dataservice runs. Agents use some of the settings too, and learn of a change only with
  * their next poll. Until then the coordinator uses whichever value is safe:
- * - An earlier, longer lease may still be running. The coordinator waits for its end (`longestRightMs`,
+ * - An earlier, longer lease may still be running. The coordinator waits for its end (`longestValidity`,
  *   lease/lease.ts).
  * - Agents may still poll at an earlier, longer interval. They do not count as silent before it has passed
  *   (silence.ts).

@@ -52,7 +52,9 @@ const BY_KERNEL = { tests: ["test/servers/firewall/rules.gate.test.ts"] } as con
 const BY_LEASE_VIEW = { tests: ["test/unit/agent/guardian/lease-view.test.ts"] } as const;
 const BY_GUARDIAN = { tests: ["test/unit/agent/guardian/guardian.gate.test.ts"] } as const;
 const BY_PEER = { tests: ["test/unit/agent/peer/channel.test.ts"] } as const;
-const BY_ASKING = { tests: ["test/unit/agent/peer/asking.test.ts", "test/unit/agent/peer/answers.test.ts"] } as const;
+const BY_ASKING = {
+  tests: ["test/unit/agent/peer/signed-request.test.ts", "test/unit/agent/peer/answers.test.ts"],
+} as const;
 const BY_TAIL = { tests: ["test/unit/agent/peer/tail.test.ts"] } as const;
 const BY_BOOK = { tests: ["test/unit/agent/peer/address-book.test.ts"] } as const;
 
