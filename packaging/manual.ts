@@ -25,7 +25,7 @@ export function manualFiles(): string[] {
 }
 
 /** The other pages in the folder of a README.md. */
-export function pagesBeside(readme: string): { title: string; path: string }[] {
+function pagesBeside(readme: string): { title: string; path: string }[] {
   return filesIn(dirname(readme))
     .filter((path) => path !== readme)
     .map((path) => ({ title: /^# (.*)/.exec(textOf(path))?.[1] ?? basename(path), path }));

@@ -1,6 +1,6 @@
 /** docs/reference/ says what the tables of the code say. `npm run docs` rewrites its generated parts. */
 import { globSync, readFileSync } from "node:fs";
-import { basename, join } from "node:path";
+import { join } from "node:path";
 import { expect, test } from "vitest";
 import type * as z from "zod";
 import { type CommandRow, OPERATOR_CHANGES, OPERATOR_COMMANDS, POSTCONDITIONS } from "#shared/domain/commands.ts";
@@ -27,7 +27,6 @@ import { type CommandSpec, formatUsage } from "../../../cli/commands/command.ts"
 import { COMMANDS } from "../../../cli/commands/table.ts";
 import { renderCommandHelp } from "../../../cli/render/help.ts";
 import { reasonText } from "../../../cli/render/reason.ts";
-import { pagesBeside } from "../../../packaging/manual.ts";
 import { EVENTS } from "../../../worker/object/events.ts";
 import { ROOT } from "../../support/runner/suites.ts";
 import { BACKUP_WARNINGS, SITE_PROBLEMS } from "#shared/domain/problems/disasters.ts";
@@ -122,8 +121,6 @@ function byDurability(msOf: typeof toleranceMs, timing: Timing): string {
   return `${formatSeconds(msOf(timing, "async"))} / ${formatSeconds(msOf(timing, "sync"))}`;
 }
 
-const DECISIONS = "docs/internals/decisions/README.md";
-
 const PARTS: Record<string, () => string> = {
   commands: () => commands(COMMANDS.filter(({ name }) => !FOR_SETUP.has(name) && !FOR_RECOVERY.has(name))),
   "commands-recovery": () => commands(COMMANDS.filter(({ name }) => FOR_RECOVERY.has(name))),
@@ -154,10 +151,6 @@ const PARTS: Record<string, () => string> = {
     ),
   settings: () =>
     settings(Object.keys(SETTINGS).filter((key) => ![...COMMON_SETTINGS, ...TIMING_SETTINGS].includes(key))),
-  decisions: () =>
-    pagesBeside(DECISIONS)
-      .map(({ title, path }) => `- [${title}](${basename(path)})`)
-      .join("\n"),
   "agent-toml": () =>
     Object.entries<z.ZodType>(zConfig.shape).reduce(
       (text, [name, { description }]) =>
@@ -220,7 +213,7 @@ const PARTS: Record<string, () => string> = {
 };
 
 const GENERATED = /<!-- generated: ([\w-]+) -->[^]*?<!-- end -->/g;
-const PAGES = globSync(["docs/reference/*.md", DECISIONS, "README.md", "docs/operate/switching.md"], { cwd: ROOT });
+const PAGES = globSync(["docs/reference/*.md", "README.md", "docs/operate/switching.md"], { cwd: ROOT });
 const read = (path: string): string => readFileSync(join(ROOT, path), "utf8");
 
 test.each(PAGES)("%s is current", async (path) => {
