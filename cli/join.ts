@@ -1,4 +1,10 @@
-/** The flag `--join`, which prints join lines instead of bare tokens. */
+/**
+ * The flag `--join`, which prints join lines instead of bare tokens.
+ *
+ * Lines stay in terminals, chats and tickets, so a line printed on a terminal expires. Seven days cover a first clone
+ * and a weekend. The first agent exchanges the line's token for a new one, because whoever has the line could otherwise
+ * still act as that host.
+ */
 import { parseCertificates, getFingerprint, inspectCertificates } from "#shared/net/certificates.ts";
 import { isLoopback } from "#shared/net/proxy.ts";
 import { formatBaseUrl, type HttpTarget } from "#shared/net/http-target.ts";

@@ -1,4 +1,10 @@
-/** What the two packages hold. Each is staged as a prefix: `bin`, `lib` and `share`. */
+/**
+ * What the two packages hold. Each is staged as a prefix: `bin`, `lib` and `share`.
+ *
+ * A single executable would not do, because the agent starts its helpers with `process.execPath`. There is no directory
+ * for each version, because dpkg and rpm would delete the old one under a running agent. So an old agent may start the
+ * new version's helpers, whose protocols have version numbers for that reason.
+ */
 import { chmodSync, copyFileSync, mkdirSync, readdirSync, readFileSync, symlinkSync, writeFileSync } from "node:fs";
 import { basename, dirname, join } from "node:path";
 import { rootCertificates } from "node:tls";

@@ -1,4 +1,12 @@
-/** Makes a deb, an rpm or an archive of what was staged. */
+/**
+ * Makes a deb, an rpm or an archive of what was staged.
+ *
+ * Removal is refused while a unit needs the package, because the server would stay down after the next boot. The
+ * package cannot run `rex agent remove` itself, which decides which server may start writable. An rpm is protected
+ * through /etc/dnf/protected.d instead: if `%preun` failed, dnf would still remove the other packages of the
+ * transaction. The default revision is the time, because a counter must be stored, and a commit does not change when
+ * only Node does.
+ */
 import { createHash } from "node:crypto";
 import { lstatSync, mkdirSync, readdirSync, readFileSync, renameSync, writeFileSync } from "node:fs";
 import { dirname, join } from "node:path";

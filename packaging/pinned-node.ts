@@ -1,4 +1,9 @@
-/** The Node that is packed unless the builder names another: conda-forge's, with the libraries that it loads. */
+/**
+ * The Node that is packed unless the builder names another: conda-forge's, with the libraries that it loads.
+ *
+ * The tests run on this build, and it needs only glibc 2.28. Debian's needs a newer glibc and files at fixed paths, the
+ * copies on npm are not from Node's makers, and the builds of nodejs.org are untested.
+ */
 import { createHash } from "node:crypto";
 import { join } from "node:path";
 import { NotFetched } from "../test/support/harness/fetch/cache.mjs";

@@ -1,4 +1,9 @@
-/** Signs with the builder's key of GnuPG, and checks each signature as a host will: with the public key alone. */
+/**
+ * Signs with the builder's key of GnuPG, and checks each signature as a host will: with the public key alone.
+ *
+ * The build never makes up a key, which would be lost with the checkout. Without a key it makes no repository, because
+ * an unsigned one would teach operators to use `trusted=yes`.
+ */
 import { mkdtempSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { CannotPackage, need, run } from "./run.ts";

@@ -11,6 +11,9 @@
  *
  * All access goes through child programs that run as the server's account, because a network file system may hang, and
  * may refuse root.
+ *
+ * A backup is compressed only after the tool has ended, because a clone cannot be streamed, and `--prepare` needs the
+ * files.
  */
 import { basename, join } from "node:path";
 import { extractWarnings } from "#shared/domain/warnings.ts";

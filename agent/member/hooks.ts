@@ -1,4 +1,11 @@
-/** Runs the operator's hook when the role of this host's server changes. Nothing waits for the hook. */
+/**
+ * Runs the operator's hook when the role of this host's server changes. Nothing waits for the hook.
+ *
+ * A hook only observes, and cannot veto a promotion or fence a server: a script can hang, and on a failed host it does
+ * not run at all. For that reason a virtual IP address is left to keepalived. A hook is not killed when the role
+ * changes again, which would leave its work half done, and is not retried, because the agent cannot know what a failed
+ * run has done.
+ */
 import { PassThrough } from "node:stream";
 import type { Logger } from "pino";
 import { checkPrimary, findStandbyProblem } from "#shared/core/member/health-checks.ts";

@@ -2,6 +2,8 @@
  * Terminates TLS in front of workerd, which could change its certificate only by restarting. The first byte of a
  * connection distinguishes TLS from plain http. So one port serves both while hosts migrate, and a tunnel through a
  * peer works for either.
+ *
+ * The cost is that the coordinator is unreachable if this process is killed, until systemd restarts it.
  */
 import { once } from "node:events";
 import { connect, createServer, type AddressInfo, type Socket } from "node:net";

@@ -1,4 +1,8 @@
-/** What the coordinator and agents know about each engine. The drivers are in `agent/engine/registry.ts`. */
+/**
+ * What the coordinator and agents know about each engine. The drivers are in `agent/engine/registry.ts`.
+ *
+ * This file holds only data, because the guardian needs the programs' names and must stay small.
+ */
 import type { EngineName } from "./position.ts";
 
 export interface EngineFacts {

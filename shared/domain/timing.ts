@@ -1,4 +1,9 @@
-/** Timings: the tested presets for the settings that decide how soon a silent primary is replaced. Spec: SETTING-5 */
+/**
+ * Timings: the tested presets for the settings that decide how soon a silent primary is replaced. Spec: SETTING-5
+ *
+ * A timing is not stored. The console sends its settings in one change and recognizes it by them, so the name cannot
+ * contradict the values.
+ */
 import type { Durability } from "./datasource.ts";
 import { DEFAULT_SETTINGS, expiryWaitMs, type Settings } from "./settings.ts";
 import { isTolerantLease, minLeaseRemainingMs } from "./short-lease.ts";

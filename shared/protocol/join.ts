@@ -1,6 +1,8 @@
 /**
  * A join line is a single string with everything that a host needs to join a dataservice. It contains a token, so it is
  * a secret.
+ *
+ * It has a checksum, because terminals wrap and cut long lines.
  */
 import * as z from "zod";
 import { isValidName } from "../domain/names.ts";

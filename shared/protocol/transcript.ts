@@ -1,6 +1,9 @@
 /**
  * Renders the transcript of an operation, in the wording that operators know from Tungsten's console. It is built from
  * typed events on request, and no decision depends on its text.
+ *
+ * The API renders it rather than the console, so that other clients get the text too, and a change of wording also
+ * applies to old operations.
  */
 import { type CutCount, formatCutCount, findCutRemedy } from "../domain/kept-sessions.ts";
 import type { Durability, Role, State } from "../domain/datasource.ts";

@@ -1,4 +1,9 @@
-/** Creates the CA of a self-hosted coordinator. */
+/**
+ * Creates the CA of a self-hosted coordinator.
+ *
+ * It has no name constraints, because a standby, a move or a new address would then need a new CA. So it should not be
+ * added to a browser's or a system's trust store.
+ */
 import { issueAuthority, createIssuer, newKey, exportPrivateKeyPem } from "./issue.ts";
 
 export const AUTHORITY_TITLE = "Interrex CA";

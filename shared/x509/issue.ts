@@ -1,6 +1,9 @@
 /**
  * Issues CA and server certificates (RFC 5280, ECDSA P-256), on Node and on workerd. Both platforms can parse
  * certificates, but neither can create them.
+ *
+ * The DER is encoded here because two fixed shapes take little code. A library would bring many packages, and not every
+ * host has the `openssl` program.
  */
 import { createHash, createPublicKey, generateKeyPairSync, randomBytes, sign, type KeyObject } from "node:crypto";
 import { isIP } from "node:net";

@@ -1,4 +1,7 @@
-/** The CA of a dataservice, which signs the certificates of its connectors. Its key is not stored (decision 0082). */
+/**
+ * The CA of a dataservice, which signs the certificates of its connectors. Its key is derived, not stored: see
+ * docs/internals/decisions.md#secrets-are-derived-from-the-coordinators-secret.
+ */
 import { createHash, createPublicKey } from "node:crypto";
 import type { AuthorityCertificate, CertificateRequest } from "#shared/protocol/certificates.ts";
 import { derivedCertificate, derivedIssuer } from "#shared/x509/derived.ts";

@@ -1,6 +1,9 @@
 /**
  * Observes the state machine's steps, and records an incident for each period in which clients could not write. No
  * decision depends on these records. Spec: INCIDENT-1
+ *
+ * Incidents cannot be computed from events afterwards. Events do not say when writes stopped or how current each
+ * replica was, and they expire sooner.
  */
 import { lastMemberPollAt } from "#shared/core/cluster/datasources.ts";
 import type { ClusterState, ClusterStep } from "#shared/core/cluster/state.ts";

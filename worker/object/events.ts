@@ -1,4 +1,8 @@
-/** Every kind of event in the event log, with its topic, its text, and whether only developers need it. */
+/**
+ * Every kind of event in the event log, with its topic, its text, and whether only developers need it.
+ *
+ * The coordinator sends the text with each event, so that an older console can show a newer kind.
+ */
 import { formatSecondsToTenths } from "#shared/domain/durations.ts";
 import { formatCutCount } from "#shared/domain/kept-sessions.ts";
 import { formatSessionLines, formatTransactionLines } from "#shared/domain/transactions.ts";

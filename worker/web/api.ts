@@ -1,6 +1,9 @@
 /**
  * The status page's client for the coordinator's HTTP API. URLs are relative to the page's own address, and the token
  * is sent in a header.
+ *
+ * It is separate from the console's client, which validates each response because it may meet another version. The page
+ * always comes from the coordinator that it calls, so the schemas would only make it larger.
  */
 import type { Dataservices, Events, OperationStatus, Samples, Status } from "#shared/protocol/api.ts";
 import type { Problem } from "#shared/protocol/errors.ts";

@@ -1,6 +1,6 @@
 /**
  * The settings that a host refuses even if the coordinator has accepted the document. An operator's token must not give
- * shell access to the host (decision 0065). Spec: APPLY-2
+ * shell access to the host. Spec: APPLY-2
  */
 import { whySettingRefused } from "#shared/domain/config-rules.ts";
 import type { EngineName } from "#shared/domain/position.ts";

@@ -1,6 +1,9 @@
 /**
  * The temporary directory and the processes for testing a configuration on a scratch server. None of the processes
  * listens on a port or outlives the agent.
+ *
+ * A server must really be started, because neither `ALTER SYSTEM` nor `postgres -C` notices a missing library or
+ * certificate.
  */
 import { createHash } from "node:crypto";
 import { chmodSync, chownSync, lstatSync, mkdirSync, mkdtempSync, readdirSync, statSync, writeFileSync } from "node:fs";

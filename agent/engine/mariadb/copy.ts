@@ -1,4 +1,10 @@
-/** Copies the primary with `mariadb-backup`, which the primary's agent runs, or with the operator's clone command. */
+/**
+ * Copies the primary with `mariadb-backup`, which the primary's agent runs, or with the operator's clone command.
+ *
+ * Only a primary is copied. On a replica that applies transactions in parallel, the GTID that `mariadb-backup` records
+ * does not always match the tables. A copy that lacks a transaction would replicate without an error, and could be
+ * promoted.
+ */
 import { existsSync, readFileSync } from "node:fs";
 import { readdir, readFile } from "node:fs/promises";
 import { join } from "node:path";

@@ -8,6 +8,10 @@
  * A session on the primary can write under any other id, and such a write belongs to the current reign. If it is the
  * reign's last write, the next reign begins with a marker transaction, whose server id is never used again. Without the
  * marker, the state would not show where one reign ends and the next begins.
+ *
+ * Two logs that left timeline 1 for the same timeline count as having left it together, because such writes move the
+ * apparent end of timeline 1. A marker at every promotion would make each end exact, but older agents would take it for
+ * a write on the replica during a rolling upgrade.
  */
 import { formatLsn, type Position } from "#shared/domain/position.ts";
 import { decodeMarkerTimeline, decodePrimaryTimeline } from "../binlog/replication/server-id.ts";

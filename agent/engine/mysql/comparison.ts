@@ -4,6 +4,10 @@
  * without logging anything.
  *
  * The findings are stored with the data, because they matter most when the primary is dead.
+ *
+ * Until the primary has answered, a transaction under a third server's UUID counts as replicated. Assuming the opposite
+ * would briefly fail every new clone, and the winner of a failover that fetches such a transaction from the dead
+ * primary.
  */
 import { Deadline } from "../../os/deadline.ts";
 import { isEnabled, type Row, ServerConnection, columnText } from "../binlog/connection/connection.ts";

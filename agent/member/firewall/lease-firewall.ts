@@ -1,6 +1,10 @@
 /**
  * Controls the lease firewall of one server for its agent. The table outlives the agent. The kernel closes the port by
  * itself when the lease ends, whatever has happened to the agent, its guardian and the server.
+ *
+ * If an administrator flushes the table, the next extension restores it. Until then only the agent and the guardian
+ * enforce the lease, while the coordinator allows no time for a fence. A host where that happens regularly should have
+ * `kernel_door = "off"`.
  */
 import { randomBytes } from "node:crypto";
 import { performance } from "node:perf_hooks";

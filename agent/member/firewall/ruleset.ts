@@ -17,6 +17,9 @@
  * socket, and only rules for outgoing packets can hold back the acknowledgement. A closed port resets both ends of a
  * session: the client's, which would otherwise wait forever, and the server's, whose kernel would retransmit the
  * acknowledgement once the rules are gone. Resets always pass, because they can only end a session.
+ *
+ * The end is not rounded up, because a late transaction could then keep the port open for longer than the safety
+ * margin. Clients are not reset with `ss -K`, which needs a running process, another program and a kernel option.
  */
 
 /** The firewall of one server. */

@@ -2,6 +2,10 @@
  * Encrypts the peer channel with TLS 1.3 and a pre-shared key derived from the peer key, so there are no certificates
  * to issue or renew. Each connection also does an ephemeral key exchange, so a peer key that is stolen later cannot
  * decrypt recorded traffic. Spec: PEER-4
+ *
+ * Every agent has the peer key even while the coordinator is down, when a certificate could expire. For the same reason
+ * a peer itself proves that it is too old for TLS, and the coordinator is not asked. Whoever has the peer key and can
+ * intercept traffic can read it, and can test guesses of the replication password against a request for a copy.
  */
 import { createHmac } from "node:crypto";
 import type { Socket } from "node:net";

@@ -1,7 +1,7 @@
 /**
  * Moves the processes that the agent has started out of its own systemd unit: the server into the server's service, and
- * the guardian and the connector into scopes. This happens after they have started, and nothing depends on it.
- * docs/internals/decisions/0033 gives the reasons.
+ * the guardian and the connector into scopes. This happens after they have started, and nothing depends on it. See
+ * docs/internals/decisions.md#the-servers-own-unit-asks-the-agent.
  */
 import { readFileSync } from "node:fs";
 import { join } from "node:path";

@@ -1,4 +1,11 @@
-/** `rex agent container`: the entry point of a member's or router's container. docs/internals/decisions/0102 gives the reasons. */
+/**
+ * `rex agent container`: the entry point of a member's or router's container. See
+ * docs/internals/decisions.md#a-members-container-is-a-host-with-one-volume.
+ *
+ * The base image's own entry point creates the first database, so that its variables and scripts keep working. The
+ * shell that starts this program acts as init, because no base image has one. A new container on the same kernel has
+ * the same boot id and clocks as the old one, so a stored lease is still counted correctly.
+ */
 import { chmodSync, readFileSync } from "node:fs";
 import { hostname } from "node:os";
 import { parseDuration } from "#shared/domain/values.ts";

@@ -1,4 +1,9 @@
-/** Turns an unused server into a replica, by copying the primary with the engine's `provision`. */
+/**
+ * Turns an unused server into a replica, by copying the primary with the engine's `provision`.
+ *
+ * Setup makes a host's first copy, and the coordinator does not order it: to the coordinator, an empty data directory
+ * looks the same as a disk that is not mounted.
+ */
 import { chmodSync, chownSync, mkdirSync, realpathSync, renameSync, statSync } from "node:fs";
 import { dirname } from "node:path";
 import { labelLike } from "../../os/selinux.ts";

@@ -1,4 +1,9 @@
-/** The texts of the service units. docs/internals/decisions/0033 gives the reasons. */
+/**
+ * The texts of the service units. See docs/internals/decisions.md#the-servers-own-unit-asks-the-agent.
+ *
+ * The agent's unit has no `RuntimeDirectory=` for the server's sockets, because systemd would delete it when the agent
+ * stops. The agent creates a missing socket directory itself.
+ */
 import { type Host, agentFile, proxyFile } from "./host.ts";
 import { AGENT_UNIT } from "../../member/service/control-groups.ts";
 import { quoted, text } from "./unit-syntax.ts";

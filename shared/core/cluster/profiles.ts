@@ -1,6 +1,9 @@
 /**
  * Tracks each server's profile, which is its configuration as the running server reports it: when agents are asked for
  * it, and how each member differs from the primary. Times are on the machine's clock. Spec: ALIKE-1
+ *
+ * Host checks are too rare for this. Agents that query each other's servers would need a superuser's login across
+ * hosts. Rules in `pg_hba.conf` count even if no session uses them now, or a nightly job would be missed.
  */
 import {
   type Difference,

@@ -2,6 +2,9 @@
  * The types and helpers with which problems are declared. Each problem is one row of a table in this folder. The row
  * yields the types of its code and facts, its texts in `ls`, the API and the status page, and its entry in
  * docs/reference/. Problems are detected in `shared/core/cluster/problems/`.
+ *
+ * The rows are kept apart from the detection because agents and the manual need them, and must not import the
+ * coordinator's state machine.
  */
 import type { MemberName } from "../names.ts";
 

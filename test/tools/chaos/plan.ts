@@ -1,4 +1,10 @@
-/** Which faults a seed has, and in which order. An episode begins with a dataservice that is well. */
+/**
+ * Which faults a seed has, and in which order. An episode begins with a dataservice that is well.
+ *
+ * Faults overlap only within an episode. With faults at random times nearly every outage would have an excuse, and the
+ * next reboot would hide a member that never came back. Arbitrary overlaps are left to the simulator. Jepsen is not
+ * used, because checking a history of unique inserts takes little code, and the work is in the hosts and faults.
+ */
 import { DEFAULT_SETTINGS } from "#shared/domain/settings.ts";
 import { type Disturbance, DISTURBANCES } from "../../support/harness/hosts/disturbances/kinds.ts";
 import { seededRandom, type Random } from "../../sim/simulator/random.ts";

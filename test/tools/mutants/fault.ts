@@ -1,4 +1,10 @@
-/** A planted fault: one place in the machines, or in what they rest on, made wrong. */
+/**
+ * A planted fault: one place in the machines, or in what they rest on, made wrong.
+ *
+ * A fault is an exact replacement in the source text, so whoever rewrites a rule must look at its fault too. A wrapper
+ * around a machine could change only its input and output, while most rules are one condition in the middle. A tool
+ * that mutates everything would make thousands of mutants, each with minutes of simulation.
+ */
 
 export interface Fault {
   /** Names it for ever; what `--only` takes. */

@@ -1,6 +1,9 @@
 /**
  * Works out the options of a recovered server. That server reads none of the host's option files, because they name the
  * member's own files, port and plugins. Only the options needed to read the data are copied from them.
+ *
+ * They are chosen by an allowlist. An option that is missing from it makes the recovery fail, and the operator can add
+ * it. One that was missing from a denylist could overwrite a member's file.
  */
 import { existsSync } from "node:fs";
 import { join } from "node:path";

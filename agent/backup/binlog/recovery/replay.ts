@@ -1,6 +1,8 @@
 /**
  * Replays the archive with the server's own replication applier, by putting each file in place of a relay log. This
  * needs no client program, keeps the GTIDs, and has no limit on the size of a transaction.
+ *
+ * `START REPLICA UNTIL` takes no time as its target, so the files must be read and cut beforehand anyway.
  */
 import { basename, join } from "node:path";
 import { type LastTransaction, formatRecoveryTime } from "#shared/domain/recovery.ts";

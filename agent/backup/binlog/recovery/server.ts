@@ -1,4 +1,8 @@
-/** The server of a recovery. It has no port and no binary log, and all its files are in the recovery's directory. */
+/**
+ * The server of a recovery. It has no port and no binary log, and all its files are in the recovery's directory.
+ *
+ * It does not use `skip-grant-tables`, with which it could not replay `CREATE USER`.
+ */
 import { randomBytes } from "node:crypto";
 import { join } from "node:path";
 import { runScript, writePrivately } from "../../../os/job.ts";

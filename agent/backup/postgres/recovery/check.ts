@@ -1,4 +1,8 @@
-/** Reads every table and index of a recovered server, with amcheck's functions and those of pg_prewarm. */
+/**
+ * Reads every table and index of a recovered server, with amcheck's functions and those of pg_prewarm.
+ *
+ * `pg_amcheck` is not used, because PostgreSQL 13 lacks it, and it reads only B-tree indexes.
+ */
 import * as z from "zod";
 import { type TableCheckResult, RecoveryFailure } from "../../recovery/driver.ts";
 import type { RecoveryLogin, PostgresRecoveryServer } from "./server.ts";

@@ -1,6 +1,9 @@
 /**
  * Turns a restored data directory into an isolated server. The backup's configuration names the dataservice's archive,
  * ports, logs and standbys, so it is moved aside, and only the settings that the data needs are carried over.
+ *
+ * Overriding settings instead would miss whatever an operator or a later version adds, and one missed `archive_command`
+ * would write into the dataservice's archive.
  */
 import { existsSync } from "node:fs";
 import { join } from "node:path";

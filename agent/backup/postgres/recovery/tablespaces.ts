@@ -3,6 +3,9 @@
  * that it names. On a spare host that directory is missing, and on a member's host it holds the member's own files,
  * which the replay would overwrite. No setting maps it elsewhere, so the path is replaced in the recovery's copy of the
  * record with the name of a symbolic link that is short enough to fit any record.
+ *
+ * A mount namespace would need privileges that containers and the server's account lack, and the recovered server would
+ * keep depending on it.
  */
 import { join } from "node:path";
 import { parseLsn } from "#shared/domain/position.ts";

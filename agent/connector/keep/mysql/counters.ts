@@ -1,4 +1,9 @@
-/** Uses SHOW SESSION STATUS to detect session state that the server cannot list. Spec: KEEP-3 */
+/**
+ * Uses SHOW SESSION STATUS to detect session state that the server cannot list. Spec: KEEP-3
+ *
+ * The servers' session trackers are not used, because clients can see them and turn them off, and they report neither
+ * temporary tables nor user variables.
+ */
 import type { CutReason } from "#shared/domain/kept-sessions.ts";
 import { type MysqlQueries, toValueMap } from "./queries.ts";
 

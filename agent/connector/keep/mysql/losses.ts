@@ -1,6 +1,9 @@
 /**
  * Tracks the values that a move lost because no statement can set them in another session. A request that may read one
  * ends the session instead of getting a wrong result. Spec: KEEP-3
+ *
+ * Nearly every session has such a value, for example `ROW_COUNT()`, and hardly any reads it, so the move itself cuts
+ * none. Returning an error instead of ending the session would let a retry read the wrong value.
  */
 import { stripCommentsAndStrings } from "./sql-text.ts";
 import type { StoredCode } from "./stored-code.ts";

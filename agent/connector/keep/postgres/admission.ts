@@ -1,6 +1,12 @@
 /**
  * Handles a client's login at PostgreSQL. The server decides whether to accept it, by its own `pg_hba.conf`.
  * Spec: TLS-3
+ *
+ * Poolers read verifiers from `pg_authid` instead. That needs an account that can read all of them, and failed guesses
+ * would not reach the server's log. The client cannot always be asked for its password, because
+ * `channel_binding=require` and `require_auth` refuse that. A line of the password file is tried before it is trusted,
+ * or a changed password would lock the account out. But it is not used to log in ahead of every client, or anybody
+ * could open sessions.
  */
 import type { Socket } from "node:net";
 import type { CutReason } from "#shared/domain/kept-sessions.ts";

@@ -1,5 +1,11 @@
 /**
  * Reads the state of an idle PostgreSQL session, and restores it in a session on another server. Spec: KEEP-1, KEEP-3
+ *
+ * What can be read is compared on both servers. The rest is judged by the text of the session's statements and of the
+ * objects that they name. Asking each session for its defaults at login would make every login pay for a rare switch.
+ * Sending the old defaults in the startup packet would override later reloads. Comparing query plans is slow, and
+ * misses literals. Cutting all sessions of a database with a doubtful function would let one unused function disable
+ * moves.
  */
 import type { CutReason } from "#shared/domain/kept-sessions.ts";
 import type { Channel } from "../channel.ts";

@@ -1,6 +1,9 @@
 /**
  * Implements `rex config` for MariaDB and MySQL. Neither reloads its option files, so the agent uses SET GLOBAL to
  * apply the values that a restart would read.
+ *
+ * `SET PERSIST` exists only on MySQL, and would mix these values with the operator's own. `SET GLOBAL name = DEFAULT`
+ * cannot reset a value, because it ignores the host's option files.
  */
 import type { ConfigContent, OverriddenSetting } from "#shared/domain/server-config.ts";
 import { changedNames, type ConfigTask, type Configurer, type ConfigEffect } from "../../config/configurer.ts";

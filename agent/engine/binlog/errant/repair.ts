@@ -1,6 +1,10 @@
 /**
  * Repairs a diverged server without a copy, if its errant transactions changed no data, by removing their GTIDs.
  * Neither engine can remove single GTIDs, so the binary log is reset, as after a copy. The primary is only read.
+ *
+ * The usual fix, empty transactions on the primary, would hide the difference forever and write to the one healthy
+ * server. On MariaDB the primary has also used the sequence number already. The cost of a reset is that if this server
+ * is promoted soon, a replica that is far behind needs a copy.
  */
 import { join } from "node:path";
 import { formatErrant } from "#shared/domain/errant.ts";

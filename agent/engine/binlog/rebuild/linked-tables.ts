@@ -1,6 +1,9 @@
 /**
  * Handles MariaDB tables with a `DATA DIRECTORY` during a rebuild. InnoDB stores the path of such a table in an `.isl`
  * file, and other storage engines use a symbolic link.
+ *
+ * InnoDB's tables get a new directory next to the copy. Inside it, MariaDB crashes when it rebuilds them, and their
+ * original path may be on a disk that this host lacks.
  */
 import { runScript, type Job } from "../../../os/job.ts";
 

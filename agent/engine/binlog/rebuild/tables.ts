@@ -1,4 +1,11 @@
-/** Finds the tables whose rows a copy of a server does not contain. Spec: PROVISION-3 */
+/**
+ * Finds the tables whose rows a copy of a server does not contain. Spec: PROVISION-3
+ *
+ * MySQL's clone copies only InnoDB, and no tool copies MEMORY tables, yet both report success. A warning alone would
+ * leave a member with empty tables that can be promoted. Exceptions are marked in a table's comment, because a list in
+ * agent.toml would have to agree on all hosts. Copying the other engines here would need a lock on the source for as
+ * long as it takes.
+ */
 import { getErrorCode, quoteIdentifier, isServerError, columnText, type QueryFn } from "../connection/connection.ts";
 import type { BinlogEngine } from "../settings.ts";
 

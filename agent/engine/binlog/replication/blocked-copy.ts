@@ -4,6 +4,10 @@
  *
  * The sessions of these commits are terminated, so no client sees a success. Later commits wait as before.
  * Spec: REBUILD-7
+ *
+ * Semi-synchronous replication is never turned off for this, not even briefly: a commit in that moment would be
+ * acknowledged, and so would all later ones if the agent died. The terminated clients do not learn the outcome, as
+ * after a crash.
  */
 import { Deadline } from "../../../os/deadline.ts";
 import { runQuery, type Control } from "../control.ts";

@@ -1,4 +1,10 @@
-/** The files of `rex config`: `interrex.conf`, the line of `postgresql.conf` that includes it, and a block of `pg_hba.conf`. */
+/**
+ * The files of `rex config`: `interrex.conf`, the line of `postgresql.conf` that includes it, and a block of
+ * `pg_hba.conf`.
+ *
+ * The include is not in `postgresql.auto.conf`, where `ALTER SYSTEM` would flatten it. So `ALTER SYSTEM` remains the
+ * way to give one host its own value.
+ */
 import { existsSync, statSync } from "node:fs";
 import { dirname, join, resolve } from "node:path";
 import type { ConfigContent } from "#shared/domain/server-config.ts";

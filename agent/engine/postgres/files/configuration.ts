@@ -5,6 +5,10 @@
  * The settings that make the server a member are in a separate file, which the first line includes and which base
  * backups skip. This module treats both files as one list. `ALTER SYSTEM` also reads both, but writes everything to
  * `postgresql.auto.conf`. No value is lost that way, and the agent separates the settings again later.
+ *
+ * Other places would not work. Settings on the command line cannot be reloaded. A file outside the data directory would
+ * be read by every copy on the host. An include in `postgresql.conf` is lost when configuration management rewrites
+ * that file, and the server would then start without its synchronous standbys.
  */
 import { join } from "node:path";
 import { existsSync, statSync } from "node:fs";

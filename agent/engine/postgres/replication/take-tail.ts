@@ -4,6 +4,9 @@
  * The bytes are written where a WAL receiver would have put them: into the segments in `pg_wal`, after what the standby
  * has received. A standby whose stream has ended checks there on its own, and immediately after a reload. An
  * interruption has the same effect as a broken stream: the WAL ends with a partial record.
+ *
+ * `restore_command` is not used for this. It needs whole segments and a shell for each, and would leave a setting
+ * behind that must be removed even after a crash. A freeze also requires that no such command is set.
  */
 import { closeSync, existsSync, fsyncSync, ftruncateSync, openSync, renameSync } from "node:fs";
 import { join } from "node:path";

@@ -5,6 +5,9 @@
  * This WAL contains everything that a primary acknowledged before it was killed, even if no replica received it.
  * Records that were written but never flushed count too: they were not acknowledged to any client, and keeping them is
  * harmless.
+ *
+ * The agent reads the files itself, because many installations lack `pg_waldump`, and the server must not be started
+ * before the failover. The format is the same from PostgreSQL 13 to 18.
  */
 import { parseLsn, formatLsn, type Lsn } from "#shared/domain/position.ts";
 import { crc32c } from "../files/crc32c.ts";

@@ -1,4 +1,9 @@
-/** Handles a host whose name was given to a new host by `member replace`. Spec: HOSTS-3 */
+/**
+ * Handles a host whose name was given to a new host by `member replace`. Spec: HOSTS-3
+ *
+ * The new host streams under a tagged name, so that the old server cannot acknowledge for it. Changing the replication
+ * password instead would wait for every host, break a clone in progress, and not cover an operator's own login.
+ */
 import type { Poll } from "../../../domain/messages.ts";
 import { isCopyIncarnation } from "../../../domain/host-replacement.ts";
 import { identity, setIdentity, type StepContext } from "../context.ts";

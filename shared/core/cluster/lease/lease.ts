@@ -6,6 +6,10 @@
  * meanwhile. So one clock that jumps or sleeps can delay a failover, but never hurry it.
  *
  * The primary's agent counts the same lease by itself (shared/core/member/lease.ts), and deliberately ends it earlier.
+ *
+ * An extension raises the lease's own serial number and not the state's version, so members need not rewrite their
+ * state for each one. A coordinator that was restored to a moment between two extensions goes unnoticed. That is safe,
+ * because after a restart it waits out a whole lease.
  */
 import { smallestElapsedMs } from "../../../domain/clocks.ts";
 import type { Poll } from "../../../domain/messages.ts";

@@ -4,6 +4,8 @@
  * A poll takes CPU time on both sides, and a new primary needs that time to open. So only the hosts that an operation
  * waits for poll at `pollInOperationMs`. When an agent's poll completes a step, that agent nudges the hosts that are
  * needed next (nudges.ts). All others poll a little faster than at rest, in case a nudge is lost.
+ *
+ * `pollInOperationMs` is 20 ms by default. At 50 ms, waiting for the next poll was the largest idle part of a failover.
  */
 import type { Poll } from "../../../domain/messages.ts";
 import type { HostName } from "../../../domain/names.ts";
