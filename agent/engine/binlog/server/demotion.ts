@@ -44,6 +44,7 @@ export async function predictDemotionBlocker(query: QueryFn, dialect: Dialect): 
 
 /** Finds anything that could change the data without a new client transaction. */
 async function findDemotionBlocker(query: QueryFn, { engine }: Dialect): Promise<string | null> {
+  // MySQL needs XA_RECOVER_ADMIN for this. If the agent's account lacks it, the server is restarted.
   if ((await query("XA RECOVER")).length > 0) return "it has prepared XA transactions";
   const { managed, named } = await readReplicationConnections(query, engine);
   return [...named, ...(managed ? [managed] : [])].some(isConnectionRunning)

@@ -19,7 +19,7 @@ const LOG_TAIL_BYTES = 4_000;
 const DEFAULTS_MS = 2_000;
 const REPORTED_LINES = 3;
 const ROW_EVENT_OPTION = "binlog-row-event-max-size";
-/** The default of both engines is 8 kB. */
+/** The default of both engines is 8 kB, which means 130 syncs of the relay log per MB of one statement instead of 4. */
 const ROW_EVENT_BYTES = 262_144;
 
 /** The server's executable, and the arguments of every start apart from its paths and port. */
