@@ -9,6 +9,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
 import { NotInstalled } from "../../support/harness/binaries.ts";
+import { example } from "../../support/harness/hosts/page.ts";
 import { fixedPorts } from "../../support/harness/ports.ts";
 import { notYet, until } from "../../support/harness/until.ts";
 import { GOOD } from "../../unit/agent/certificates.ts";
@@ -19,7 +20,7 @@ const KEYS = { accessKey: "test-key", secretKey: "test-secret" };
 
 if (!existsSync(WEED)) throw new NotInstalled("SeaweedFS is not installed: `.ci/install --all`");
 
-/** Returns the options of `repo2`. */
+/** Returns the manual's options of `repo2`, with this server's address and keys. */
 async function startS3(): Promise<string[]> {
   const directory = mkdtempSync(join(tmpdir(), "interrex-s3-"));
   const parts = ["master", "volume", "filer", "s3"];
@@ -52,11 +53,13 @@ async function startS3(): Promise<string[]> {
   // A bucket is a directory of the filer.
   expect((await fetch(`http://127.0.0.1:${filer}/buckets/backups/`, { method: "POST" })).ok).toBe(true);
   const options = [
-    `type=s3 path=/pgbackrest bundle=y retention-full=1 storage-port=${s3} storage-verify-tls=n`,
-    "s3-endpoint=127.0.0.1 s3-uri-style=path s3-bucket=backups s3-region=local s3-key-type=shared",
-    `s3-key=${KEYS.accessKey} s3-key-secret=${KEYS.secretKey} cipher-type=aes-256-cbc cipher-pass=test-pass`,
+    `storage-port=${s3} storage-verify-tls=n`,
+    "s3-endpoint=127.0.0.1 s3-uri-style=path s3-region=local s3-key-type=shared",
+    `s3-key=${KEYS.accessKey} s3-key-secret=${KEYS.secretKey}`,
   ].flatMap((line) => line.split(" "));
-  return options.map((option) => `repo2-${option}`);
+  const lines = [...example("s3-repository").commands, ...options.map((option) => `repo2-${option}`)];
+  // The last line of each option counts.
+  return [...new Map(lines.map((line) => [line.split("=")[0], line])).values()];
 }
 
 test("a replica is restored from object storage when the first repository is lost", async () => {

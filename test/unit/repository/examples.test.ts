@@ -22,7 +22,7 @@ const FOLLOWED: Record<string, string> = {
 };
 
 const BLOCKS = listOperatorBlocks();
-const HOST_TESTS = sourceOf("system/hosts/**/*.ts");
+const HOST_TESTS = sourceOf("system/hosts/**/*.ts") + sourceOf("servers/backups/s3.shard.test.ts");
 
 function sourceOf(pattern: string): string {
   return globSync(join(ROOT, "test", pattern))
