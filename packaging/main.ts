@@ -52,7 +52,7 @@ const program = new Command("npm run package --")
   .addOption(
     new Option("--revision <number>", "a higher one is an upgrade").argParser(revision).default(now, "the time in UTC"),
   )
-  .option("--key <key>", "the key of GnuPG that signs: its fingerprint or address")
+  .option("--key <key>", "the key of GnuPG that signs: its fingerprint or address. Red Hat 8 needs an RSA key")
   .option("--url <address>", "where hosts will find the directory of --out (default: its path)", address)
   .option(
     "--node <program>",

@@ -16,7 +16,11 @@ export const PINNED_VERSION = "24.16.0";
 /** That of Red Hat 8. */
 const OLDEST_GLIBC = "2.28";
 
-/** For each processor `NAME=VERSION=BUILD`, and the SHA-256 of conda-forge's file. docs/install/packages.md says how to renew them. */
+/**
+ * For each processor `NAME=VERSION=BUILD`, and the SHA-256 of conda-forge's file. To update Node, change
+ * `PINNED_VERSION`, create a conda environment with that Node, and copy name, version, build and `sha256` from its
+ * `conda-meta/*.json`. Node 24 gets security fixes until April 2028.
+ */
 const PINS: Record<string, Record<string, string> | undefined> = {
   x64: {
     "c-ares=1.34.8=hebe6cf0_2": "9c37cc233238adf366ea75b0e845662a5be07ceadf62e458183516369340274b",

@@ -100,7 +100,7 @@ export const zServer = z.strictObject({
   password_file: zText
     .optional()
     .describe(
-      "the passwords of both roles. For PostgreSQL in libpq's format, by default `~/.pgpass` of the server's account",
+      "the passwords of both roles. For PostgreSQL in libpq's format, by default `~/.pgpass` of the server's account. For MariaDB and MySQL an option file with a group for each account",
     ),
   run_as: zText
     .optional()
@@ -113,7 +113,9 @@ export const zServer = z.strictObject({
   unit: zText.optional().describe("its systemd service, into whose control group the agent moves it"),
   config_file: zText
     .optional()
-    .describe("`postgresql.conf`, if it is outside the data directory; by default the one of the last start"),
+    .describe(
+      "`postgresql.conf`, if it is outside the data directory; by default the one of the last start. For MariaDB and MySQL the server's `--defaults-file`",
+    ),
   config_allow: z
     .preprocess((value) => (Array.isArray(value) ? value.join(", ") : value), z.string())
     .optional()
@@ -144,7 +146,7 @@ export const zServer = z.strictObject({
   clone_command: zText
     .optional()
     .describe(
-      "a command of your own that copies another server; by default `pg_basebackup`, or `mariadb-backup` by the primary's agent",
+      "a command of your own that copies another server; by default `pg_basebackup`, or `mariadb-backup` by the primary's agent. Not for MySQL",
     ),
   keep_directory: zText
     .optional()
@@ -194,7 +196,7 @@ export const zServer = z.strictObject({
   watch_only: zBoolean
     .optional()
     .describe(
-      "the agent only [watches](../install/watching.md) the server, and cannot act on it. `rex agent setup --take-over` removes the key",
+      "the agent only [watches](../install/migrating.md) the server, and cannot act on it. `rex agent setup --take-over` removes the key",
     ),
   kernel_door: choice("auto", "off", "require")
     .default("auto")

@@ -367,7 +367,7 @@ export const SERVER_PROBLEMS = {
       detail: ({ member, said }) => `${member} has a second manager: ${said}. Each can undo what the other decides.`,
       remedy: ({ advice }) => `Run ${advice}. To return to that manager, remove the agents first.`,
       severity: "critical",
-      note: "It may promote, demote or rewind a server that Interrex manages. [Going back](../install/watching.md#3-go-back) has the right order.",
+      note: "It may promote, demote or rewind a server that Interrex manages. [Going back](../install/migrating.md#3-go-back) has the right order.",
     },
     { said: "Patroni runs", advice: "`patronictl pause --wait`, then `systemctl disable --now patroni` on every host" },
   ),

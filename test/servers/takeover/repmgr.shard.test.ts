@@ -1,4 +1,4 @@
-/** The trial of docs/install/watching.md beside Debian's repmgr: Interrex watches a failover by repmgrd, and then takes over. */
+/** The trial of docs/install/migrating.md beside Debian's repmgr: Interrex watches a failover by repmgrd, and then takes over. */
 import { spawnSync } from "node:child_process";
 import { appendFileSync, existsSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";

@@ -1,6 +1,7 @@
 /** The manual's examples for MySQL, beginning with its installation page. */
 import { expect, test } from "vitest";
 import { installMysql, installMysqlClients } from "../../support/harness/hosts/mysql.ts";
+import { readSectionBlocks } from "../../support/harness/hosts/page.ts";
 import { feed, run } from "./examples.ts";
 import { onHosts } from "./story.ts";
 
@@ -27,7 +28,10 @@ onHosts("the examples for MySQL", "mysql", (get) => {
     await run(company, "mysql-kill");
     await company.shows(mon1, "rex operations", /failover automatic succeeded/);
     expect(await run(company, "mysql-login", { input: PASSWORD })).toMatch(/db[23]/);
-    await run(company, "mysql-recover");
+    // The block for mon1 serves both engines, while the one for db1 kills MariaDB.
+    const recovery = readSectionBlocks("install/mysql.md", "4.").filter(({ hosts }) => hosts.includes("mon1"));
+    expect(recovery).toHaveLength(1);
+    for (const command of recovery.flatMap(({ commands }) => commands)) await mon1.type(command);
     expect((await company.settled()).primary.name).toBe("db1");
   }, 900_000);
 

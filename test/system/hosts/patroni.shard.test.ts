@@ -1,10 +1,10 @@
-/** Types the page on watching beside Debian's Patroni, under a writing client: the trial, the takeover, and the way back. */
+/** Types the page on migrating beside Debian's Patroni, under a writing client: the trial, the takeover, and the way back. */
 import { afterAll, beforeAll, expect, test } from "vitest";
 import { whyNoHosts } from "../../support/harness/hosts/hosts.ts";
 import type { Machine } from "../../support/harness/hosts/machine.ts";
 import { PATRONICTL, PatroniCompany, sql, UNIT } from "./patroni.ts";
 
-const PAGE = "install/watching.md";
+const PAGE = "install/migrating.md";
 let company: PatroniCompany;
 
 /** All that watching might change. The files that a running server writes are only listed. */

@@ -11,7 +11,7 @@ import { ROOT } from "../../support/harness/hosts/page.ts";
 const ENGINES = {
   postgres: { page: "install/postgresql.md", service: "postgresql", package: "postgresql-17", program: "postgres" },
   mariadb: {
-    page: "install/mariadb.md",
+    page: "install/mysql.md",
     service: "mariadb",
     package: "mariadb-server mariadb-server-core",
     program: "mariadbd",

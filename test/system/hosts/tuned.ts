@@ -69,7 +69,7 @@ export const TUNED: Record<"postgres" | "mariadb", Tuned> = {
     remedy: (said) => /^ +(echo .*locale-gen)$/m.exec(said)?.[1] ?? "false",
   },
   mariadb: {
-    page: "install/mariadb.md",
+    page: "install/mysql.md",
     packages: "mariadb-server mariadb-backup",
     tune: MARIADB,
     persist: "echo 'sql_mode = ANSI_QUOTES,STRICT_ALL_TABLES' >> /etc/mysql/mariadb.conf.d/60-tuned.cnf",

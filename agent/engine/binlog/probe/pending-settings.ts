@@ -3,7 +3,7 @@
  * simply be compared with the variables, because the server rounds and caps many values.
  *
  * So the option files are compared with their content at the server's start, and only the options that have changed
- * since are compared with the running values.
+ * since are compared with the running values. A change that was made before the agent first saw the server is missed.
  */
 import { createHash } from "node:crypto";
 import { statSync } from "node:fs";

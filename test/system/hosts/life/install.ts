@@ -3,7 +3,7 @@ import type { Machine } from "../../../support/harness/hosts/machine.ts";
 import { queryAsRoot, installMysql, startMysql } from "../../../support/harness/hosts/mysql.ts";
 import type { Company } from "../company.ts";
 
-const PAGES = { postgres: "install/postgresql.md", mariadb: "install/mariadb.md" };
+const PAGES = { postgres: "install/postgresql.md", mariadb: "install/mysql.md" };
 const PACKAGES = { postgres: "postgresql pgbackrest", mariadb: "mariadb-server mariadb-backup", mysql: "" };
 const JOIN = "rex agent setup --join --apply";
 
