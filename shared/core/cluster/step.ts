@@ -59,7 +59,8 @@ type OtherEvent = Exclude<ClusterEvent, PollEvent>;
 
 /** Handles one event. Throws only if an invariant is broken, and the caller then keeps the old state. Spec: POLL-2 */
 export function step(before: ClusterState, given: ClusterEvent): ClusterStep {
-  // The machine's clock starts again at 0 when this coordinator takes over from another, so that all waits start again.
+  // When this coordinator takes over from another, the other may have just extended a lease. So all waits must start
+  // again, which is done by restarting the machine's clock: `originAt` is the events' time at that moment.
   const { originAt } = before.live;
   const event = originAt === 0 ? given : { ...given, at: given.at - originAt };
   return event.kind === "poll" ? handlePoll(before, event) : handleOtherEvent(before, event);
@@ -87,9 +88,11 @@ function processPoll(ctx: StepContext, { poll, voucher = null }: PollEvent): Clu
   recordPoll(ctx, poll, voucher);
   // The end of a takeover clears all reports, so the poll that completes it is recorded again.
   if (confirmTakeover(ctx)) recordPoll(ctx, poll, voucher);
-  // An older primary asks its replicas for promises only while it gets no reply. A reply without a lease would stop it.
+  // During a takeover no lease is granted, so the primary needs its replicas' promises. Agents of earlier versions ask for
+  // those only if their poll fails, so they are refused instead of getting a reply without a lease.
   if (!isDeciding(ctx) && poll.protocol < KNOWS_INSTALLATIONS) return refuseNotDeciding(ctx);
   reconcile(ctx);
+  // If the primary's host is shutting down, a planned switch avoids the failover.
   if (switchBeforeStop(ctx, poll.host)) reconcile(ctx);
   return { kind: "reply", reply: replyTo(ctx, poll) };
 }
@@ -98,6 +101,7 @@ function processPoll(ctx: StepContext, { poll, voucher = null }: PollEvent): Clu
 function reconcile(ctx: StepContext): void {
   if (!isDeciding(ctx)) return;
   reportMissingStandby(ctx);
+  // A change of the servers' configuration that a restored state shows as running may have ended long ago.
   if (isRestoring(ctx)) abandonConfig(ctx);
   // A coordinator whose storage was restored may not know the newest epoch. It decides nothing until all members have
   // reported.
@@ -118,6 +122,7 @@ function handleOtherEvent(state: ClusterState, event: OtherEvent): ClusterStep {
   const ctx = newContext(state);
   advanceClock(ctx, event);
   const response = refuseWhileWatched(ctx, event) ?? dispatch(ctx, event);
+  // `none` means success without an operation. If the state has changed, the hosts may still have to confirm that.
   if (response.kind === "none" && ctx.durable !== state.durable) startWaitingForRequest(ctx, event);
   if (event.kind !== "placed") advanceConfirmations(ctx);
   // `placed` is the first event of every start. If it always had to be stored, a coordinator that cannot write to its
@@ -179,8 +184,8 @@ function advanceClock(ctx: StepContext, event: ClusterEvent): void {
   const at = Math.max(live.at, event.at);
   const { pollMs, pollTimeoutMs, silentMs } = durable.settings;
   const isGap = at - live.at > pollMs + pollTimeoutMs;
-  // Gaps are forgiven only now and then. Otherwise one surviving agent that polls slowly would produce a gap each time,
-  // and the others would never count as silent.
+  // After a gap, the hosts get enough time to count as silent before another gap is accepted. Otherwise one surviving
+  // agent that polls slowly would produce a gap each time, and the dead ones would never count as silent.
   if (isGap && at - live.quietUntil > 2 * silentMs) {
     const silentBeforeQuiet = Object.keys(durable.identities).filter((host) => isSilent(ctx, host));
     ctx.live = { ...live, quietUntil: at, silentBeforeQuiet };
@@ -210,7 +215,7 @@ function withoutEffects(state: ClusterState, answer: ClusterResponse): ClusterSt
   return { state, effects: [], events: [], confirm: false, answer };
 }
 
-/** The time of the events at which a tick can next change something. Returns null if only other events can. */
+/** When the next `tick` is due, on the events' clock. Returns null if the passing of time alone can change nothing. */
 export function nextDeadline(state: ClusterState): number | null {
   return nextDeadlineAt(state);
 }
@@ -310,7 +315,8 @@ function handleRefusedPoll(before: ClusterState, event: PollEvent, refusal: Requ
 
   const ctx = newContext(state);
   advanceClock(ctx, event);
-  // One poll of an agent that has since been restarted may be a late packet. It is evidence only if that agent still runs.
+  // One poll of an agent that has since been restarted may be a late packet. `recordReplacedStart` returns
+  // true only once that earlier agent is known to be still running.
   const evidence = stalePollEvidence(state, poll) ?? (recordReplacedStart(ctx, poll) ? "start" : null);
   return finish(state, ctx, evidence === null ? response : rejectDuplicates(ctx, poll, evidence));
 }

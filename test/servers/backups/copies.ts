@@ -161,7 +161,7 @@ export function withCopies(
       copySource,
     });
     channel.learn({ peers: [], peerKey: KEY });
-    const { host, port } = members[0]!;
+    const { host, port } = members[0];
     const primary = { member: "db1", role: "primary", server: { host, port }, agent: channel.endpoint } as const;
     const view: HostView = {
       host: "db2",

@@ -84,7 +84,7 @@ beforeAll(async () => {
     copySource,
   });
   channel.learn({ peers: [], peerKey: KEY });
-  const server = { host: members[0]!.host, port: members[0]!.port };
+  const server = { host: members[0].host, port: members[0].port };
   const primary = { member: "db1", role: "primary", server, agent: channel.endpoint } as const;
   view = { host: "db2", isMember: true, wallMs: 0, durability: "async", peerKey: KEY, members: [primary] };
   const hosts = configs.map(async (config, index) => {

@@ -1,12 +1,13 @@
 /**
- * The phase `collecting`: the old primary's reign is proved to be over, and its successor is elected.
+ * The phase `collecting`, which is the election of the old primary's successor. The old primary is `phase.deposed`.
  *
  * The ordinary election is short. Each replica stops receiving log and reports its final position, and the one with the
- * most log wins (winner.ts). Everything else in this file is a reason to wait, because an election that is held too
+ * most log wins (winner.ts). Most of this file is about when not to elect yet, because an election that is held too
  * early produces a second primary or loses commits.
  *
  * `advanceCollecting` runs again at every poll and deadline, so to wait is simply to return. A function named
- * `mustWaitFor…` also logs the reason, once. The old primary is `phase.deposed`.
+ * `mustWaitFor…` may also log why it waits. All timeouts count from `live.phaseAt`, and a wait that is making progress
+ * restarts them by moving that time.
  */
 import { START_REFUSED } from "../../../domain/engines.ts";
 import type { MemberName } from "../../../domain/names.ts";
@@ -25,7 +26,7 @@ import {
 import { budgetDelayMs } from "./budget.ts";
 import { isReporting, isStoppedByHost } from "../datasources.ts";
 import { hasReleased } from "../identity/duplicate-agents.ts";
-import { mustWaitForBootingMembers, isOldPrimaryAwaited } from "./outage.ts";
+import { suspendForBootingMembers, isOldPrimaryAwaited } from "./outage.ts";
 import { advanceInquiry } from "./inquiry.ts";
 import { whyPolicyForbidsElection } from "./policy.ts";
 import { mustWaitForTail, beginSalvage, hasLostFetcher, isTailBeingRead } from "./salvage.ts";
@@ -42,67 +43,44 @@ import { chooseCandidate, electBest, mayLoseCommits } from "./winner.ts";
 
 type Collecting = PhaseOf<"collecting">;
 
-/** Spec: CHOOSE-3 */
-export function advanceCollecting(ctx: StepContext, given: Collecting): void {
-  const phase = allowEveryCandidate(ctx, given);
-  if (!isSafeToElect(ctx, phase)) return;
-  // A planned switch has its winner already, and only checks that it has the whole log.
-  if (phase.cause === "switch") return advanceHandover(ctx, phase);
-  if (mustWaitForOldPrimary(ctx, phase)) return;
-  electWhenReady(ctx, phase);
-}
-
 /**
- * Whether any member may be elected at all. If not, this has already taken the next step: it waits, asks the old primary's
- * server, or gives the election up.
+ * Takes the election one step further. After an ordinary crash none of the guards applies, and `electWhenReady` runs at
+ * once. The guards that prevent a second primary come first, and then those that wait for the old one. Spec: CHOOSE-3
  */
-function isSafeToElect(ctx: StepContext, phase: Collecting): boolean {
+export function advanceCollecting(ctx: StepContext, given: Collecting): void {
+  const phase = dropTargetIfAutomatic(ctx, given);
   // An operator who leaves AUTOMATIC during the election wants no more automatic decisions.
-  if (isForbiddenByPolicy(ctx, phase)) {
-    abortElection(ctx, phase, "not-automatic", []);
-    return false;
-  }
-  // An expired lease proves nothing while replicas still promise the old primary not to take over: it may be writing on
-  // those promises. Spec: ALONE-4
-  if (isProofByTimeout(phase.proof) && mustWaitForPromises(ctx, phase.epoch)) {
-    upgradeProofIfReleased(ctx, phase);
-    return false;
-  }
+  if (isForbiddenByPolicy(ctx, phase)) return abortElection(ctx, phase, "not-automatic", []);
+
+  // If the old primary has not itself reported that it has stopped, it may still be writing on the replicas' promises not
+  // to take over. Those must end first, unless its report arrives meanwhile. Spec: ALONE-4
+  if (isProofByTimeout(phase.proof) && mustWaitForPromises(ctx, phase.epoch)) return upgradeProofIfReleased(ctx, phase);
   // A coordinator that was restored from a backup may have forgotten a newer primary, which writes on promises. A
   // successor would be a second writer. Only an operator's assertion overrides that.
-  if (phase.proof !== "asserted" && mustWaitForForgottenReign(ctx, phase.epoch)) return false;
-  // After a power loss, the first replica to boot may lack commits that are on a host that is still booting. The phase
-  // becomes `vacant` until the others are back.
-  if (mustWaitForBootingMembers(ctx, phase)) return false;
-  // If only clocks say that the old primary has stopped, the replicas first ask its server. They are not frozen yet,
-  // because log that still arrives is evidence that it writes.
-  if (phase.inquiry.kind === "asking") {
-    advanceInquiry(ctx, phase);
-    return false;
-  }
-  return true;
-}
+  if (phase.proof !== "asserted" && mustWaitForForgottenReign(ctx, phase.epoch)) return;
+  // After a power loss, the first replica to boot may lack commits that are on a host that is still booting.
+  if (suspendForBootingMembers(ctx, phase)) return;
+  // If only clocks say that the old primary has stopped, the replicas first ask its server. They keep receiving until
+  // then, because log that still arrives is evidence that it writes.
+  if (phase.inquiry.kind === "asking") return advanceInquiry(ctx, phase);
 
-/** Whether the election must first wait for the old primary's server, or for the end of its log, or has just failed. */
-function mustWaitForOldPrimary(ctx: StepContext, phase: Collecting): boolean {
+  // A planned switch has its winner already, and only checks that it has the complete log.
+  if (phase.cause === "switch") return advanceHandover(ctx, phase);
   // A switch that is undone has stopped a healthy primary with every commit. A short silence must not cost it its role.
-  if (phase.cause === "switch-undone" && mustWaitForStoppedPrimary(ctx)) return true;
+  if (phase.cause === "switch-undone" && mustWaitForStoppedPrimary(ctx)) return;
   // Without this, the operator would wait for `failoverMs`, and would not learn why the server does not start.
-  if (abortIfStartRefused(ctx, phase)) return true;
-  // An operator has asked to reopen the old primary, whose crash recovery can take minutes. While that makes progress,
-  // the election's timeouts do not run.
+  if (abortIfStartRefused(ctx, phase)) return;
+  // An operator has asked to reopen the old primary, whose crash recovery can take minutes. That must not time out.
   if (startingOldPrimary(ctx) !== null) {
     ctx.live = { ...ctx.live, phaseAt: ctx.live.at };
-    emitStartProgress(ctx, phase.op, phase.deposed);
-    return true;
+    return emitStartProgress(ctx, phase.op, phase.deposed);
   }
-  // The candidate that was fetching the end of the old primary's log has failed. Resetting lets the next best fetch it.
-  if (hasLostFetcher(ctx, phase)) {
-    setPhase(ctx, { ...phase, salvage: { kind: "none" } });
-    return true;
-  }
-  // A promotion during that fetch would lose the commits that only the old primary's disk holds.
-  return mustWaitForTail(ctx, phase);
+
+  // The likely winner may be fetching the tail: log that only the old primary's disk holds (salvage.ts). If that member
+  // fails, the next best one fetches. A promotion before the fetch has ended would lose those commits.
+  if (hasLostFetcher(ctx, phase)) return setPhase(ctx, { ...phase, salvage: { kind: "none" } });
+  if (mustWaitForTail(ctx, phase)) return;
+  electWhenReady(ctx, phase);
 }
 
 /** The candidates at this moment of the election. */
@@ -133,13 +111,15 @@ function electWhenReady(ctx: StepContext, phase: Collecting): void {
   const isTargetPending =
     phase.target !== null && (!ready.includes(phase.target) || mustWaitForCatchUp(ctx, phase, phase.target));
   // With synchronous replication, an acknowledged commit may be only on replicas that are not ready. It would be lost.
-  const unread = missingQuorums(ctx, ready);
-  if (mayDecide && !isTargetPending && !mustWaitForReadQuorums(ctx, phase, unread)) {
-    // If the old primary's disk holds log that no replica has, the likely winner fetches that before it is elected.
-    if (!beginSalvage(ctx, phase, ready)) electBest(ctx, phase, { eligible, ready, preferred: returning });
+  const unmetQuorums = missingQuorums(ctx, ready);
+  if (!mayDecide || isTargetPending || mustWaitForReadQuorums(ctx, phase, unmetQuorums)) {
+    if (progress.waitedMs >= ctx.durable.settings.failoverMs) abortAfterTimeout(ctx, phase, ready, unmetQuorums);
     return;
   }
-  if (progress.waitedMs >= ctx.durable.settings.failoverMs) abortAfterTimeout(ctx, phase, ready, unread);
+
+  // If there is a tail, the likely winner fetches it first, and a later call elects that member.
+  if (beginSalvage(ctx, phase, ready)) return;
+  electBest(ctx, phase, { eligible, ready, preferred: returning });
 }
 
 /**
@@ -154,9 +134,14 @@ function hasEnoughPositions(ctx: StepContext, phase: Collecting, { eligible, rea
   return !isMoreToCome && (complete || (ready.length > 0 && waitedMs >= collectTimeoutMs(ctx, phase)));
 }
 
-function abortAfterTimeout(ctx: StepContext, phase: Collecting, ready: MemberName[], unread: MissingQuorum[]): void {
-  if (unread.length > 0 && !mayLoseCommits(phase))
-    return abortElection(ctx, phase, "read-quorum-missing", listMissingMembers(unread));
+function abortAfterTimeout(
+  ctx: StepContext,
+  phase: Collecting,
+  ready: MemberName[],
+  unmetQuorums: MissingQuorum[],
+): void {
+  if (unmetQuorums.length > 0 && !mayLoseCommits(phase))
+    return abortElection(ctx, phase, "read-quorum-missing", listMissingMembers(unmetQuorums));
   if (phase.target === null || ready.length === 0) return abortElection(ctx, phase, "no-candidate", []);
   const code = ready.includes(phase.target) ? "target-behind" : "target-not-eligible";
   abortElection(ctx, phase, code, [phase.target]);
@@ -165,7 +150,7 @@ function abortAfterTimeout(ctx: StepContext, phase: Collecting, ready: MemberNam
 /** Whether too many recent failovers delay this one. Spec: CHOOSE-7 */
 function mustWaitForBudget(ctx: StepContext, phase: Collecting, { waitedMs, ready }: Progress): boolean {
   const forMs = budgetDelayMs(ctx, phase);
-  // A fetch of the old primary's log begins only after the delay. It restarts the phase's clock, but not the delay.
+  // A fetch of the tail begins only after the delay, and resets `waitedMs`. That must not start the delay again.
   if (waitedMs >= forMs || phase.salvage.kind !== "none") return false;
   // The delay gives the old primary's server time to restart, so it ends when that server is back.
   const wasOpen = ctx.durable.reigns.some(({ epoch, opened }) => epoch === phase.epoch && opened);
@@ -176,6 +161,7 @@ function mustWaitForBudget(ctx: StepContext, phase: Collecting, { waitedMs, read
 
 /** Returns the old primary if it is expected back, as after a lost lease or an undone switch. It then wins a tie. */
 function findReturningPrimary(ctx: StepContext, phase: Collecting): MemberName | null {
+  // The table in causes.ts says, for each cause of a failover, when the old primary is waited for.
   const { plan } = ctx.durable;
   const { waitsForOldPrimary } = CONSEQUENCES[phase.cause];
   if (waitsForOldPrimary === "of-switch" && plan?.kind === "switch") {
@@ -198,7 +184,7 @@ function mustWaitForReturn(ctx: StepContext, phase: Collecting, returning: Membe
   // After a switch or a power loss, its server must first be started, which is worth a longer wait.
   const returnMs =
     waitsForOldPrimary === "of-switch" || isOldPrimaryAwaited(ctx, phase) ? failoverMs : failsafeReturnMs;
-  // A server that has crashed gets the budget's delay to come back, and no more.
+  // `while-held-back` is a crashed server. `mustWaitForBudget` has waited for it, and it gets no more time than that.
   return (
     waitsForOldPrimary !== "while-held-back" && !progress.ready.includes(returning) && progress.waitedMs < returnMs
   );
@@ -208,15 +194,15 @@ function mustWaitForReturn(ctx: StepContext, phase: Collecting, returning: Membe
  * Whether replicas that may alone hold an acknowledged commit have yet to report. An operator can choose to continue
  * without them. Spec: SYNC-1, SYNC-7
  */
-function mustWaitForReadQuorums(ctx: StepContext, phase: Collecting, unread: MissingQuorum[]): boolean {
-  if (unread.length === 0 || mayLoseCommits(phase)) return false;
+function mustWaitForReadQuorums(ctx: StepContext, phase: Collecting, unmetQuorums: MissingQuorum[]): boolean {
+  if (unmetQuorums.length === 0 || mayLoseCommits(phase)) return false;
   const { op } = phase;
-  const sets = unread.map(({ version }) => version);
-  emitOnce(ctx, { kind: "read-quorum-awaited", op, sets, missing: listMissingMembers(unread) }, op);
+  const sets = unmetQuorums.map(({ version }) => version);
+  emitOnce(ctx, { kind: "read-quorum-awaited", op, sets, missing: listMissingMembers(unmetQuorums) }, op);
   return true;
 }
 
-/** Whether this member must first replicate from the most advanced candidate, as in Slony-I's failover. Spec: CHOOSE-5 */
+/** Whether this member must first replicate from the most advanced candidate. Spec: CHOOSE-5 */
 function mustWaitForCatchUp(ctx: StepContext, phase: Collecting, name: MemberName): boolean {
   const upstream = findCatchUpSource(ctx, phase, name);
   if (upstream === null) return false;
@@ -240,7 +226,7 @@ function waitForWinnerInSite(ctx: StepContext, phase: Collecting): void {
     ({ name, neverPrimary, reason }) =>
       mayWin(ctx, name, phase) && isReporting(ctx, name) && !neverPrimary && !isSetByOperator(reason),
   );
-  // This is called for its log event, which tells the operator who is catching up.
+  // The result does not matter here. The call logs who is catching up.
   for (const { name } of awaited) mustWaitForCatchUp(ctx, phase, name);
   if (awaited.length === 0 || ctx.live.at - ctx.live.phaseAt >= ctx.durable.settings.failoverMs)
     abortElection(ctx, phase, "no-candidate-in-site", []);
@@ -257,8 +243,11 @@ function abortIfStartRefused(ctx: StepContext, phase: Collecting): boolean {
   return true;
 }
 
-/** Outside AUTOMATIC an election may be only for the old primary. A change to AUTOMATIC opens it to every member. */
-function allowEveryCandidate(ctx: StepContext, phase: Collecting): Collecting {
+/**
+ * Outside AUTOMATIC, an election that no operator has asked for has the old primary as its fixed target. If the policy has
+ * become AUTOMATIC since, this removes that target, so that any member can win.
+ */
+function dropTargetIfAutomatic(ctx: StepContext, phase: Collecting): Collecting {
   const { target, byOperator, isForced } = phase;
   if (target === null || byOperator || isForced || ctx.durable.policy !== "automatic") return phase;
   const unrestricted = { ...phase, target: null };
@@ -269,7 +258,7 @@ function allowEveryCandidate(ctx: StepContext, phase: Collecting): Collecting {
 /** Whether the policy has changed since the election began, and no longer allows it. */
 function isForbiddenByPolicy(ctx: StepContext, { cause, target, deposed, byOperator, isForced }: Collecting): boolean {
   if (byOperator || isForced || ctx.durable.policy === "automatic") return false;
-  // Outside AUTOMATIC, some causes allow only the old primary to be reopened, but this election is open to every member.
+  // After some causes, such as a lost lease, MANUAL still allows reopening the old primary, but electing no other member.
   return (
     whyPolicyForbidsElection(ctx, cause) !== null || (CONSEQUENCES[cause].isOnlyForOldPrimary && target !== deposed)
   );
@@ -278,11 +267,12 @@ function isForbiddenByPolicy(ctx: StepContext, { cause, target, deposed, byOpera
 /** If the old primary has reported meanwhile that it has stopped, that is the better proof: promises no longer matter. */
 function upgradeProofIfReleased(ctx: StepContext, phase: Collecting): void {
   if (!hasReleased(ctx, { epoch: phase.epoch, primary: phase.deposed })) return;
+  // If this epoch never opened, its release says nothing about the primary before it, which the promises may be for.
   if (effectiveProof(ctx, phase.epoch, "released") !== "released") return;
   ctx.durable = { ...ctx.durable, phase: { ...phase, proof: "released", inquiry: { kind: "clear" } } };
 }
 
-/** Logs the candidates at the start of an election, and why each other member is none. */
+/** Logs the candidates at the start of an election, and why each of the other members cannot be elected. */
 export function emitCandidates(ctx: StepContext): void {
   const { phase } = ctx.durable;
   if (phase.kind !== "collecting") return;

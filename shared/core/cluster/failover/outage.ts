@@ -47,7 +47,7 @@ export function listAwaitedMembers(state: ClusterState, ended: EndedReign): Memb
  * happens if a router saw the lease expire, or the old primary's agent was back first. Returns true if it gave up.
  * Spec: CHOOSE-11
  */
-export function mustWaitForBootingMembers(ctx: StepContext, phase: PhaseOf<"collecting">): boolean {
+export function suspendForBootingMembers(ctx: StepContext, phase: PhaseOf<"collecting">): boolean {
   const { epoch, deposed, op, proof, cause } = phase;
   const isRequested = phase.byOperator || phase.target !== null || CONSEQUENCES[cause].isPlanned;
   if (isRequested || phase.salvage.kind !== "none" || ctx.durable.plan !== null) return false;

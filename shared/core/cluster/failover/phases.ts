@@ -4,6 +4,8 @@
  *   founding -> reigning -> (deposing ->) collecting -> reigning ...
  *                                             `-> vacant -> collecting ...
  *
+ * If the policy allows no election, `vacant` follows directly on `reigning` or `deposing`.
+ *
  *   founding    The dataservice is new, and waits for the first report of every member (bootstrap.ts).
  *   reigning    One member is the primary, or is being promoted (opening.ts).
  *   deposing    A primary that is still alive was told to stop, and the coordinator waits for proof that it has.
@@ -66,6 +68,7 @@ function advancePhase(ctx: StepContext): void {
     case "deposing":
       return advanceDeposing(ctx, phase);
     case "collecting":
+      // If the old primary never began to open, no commit can be on its sync set, and the election need not read that.
       dropUnattemptedSets(ctx, { epoch: phase.epoch, primary: phase.deposed });
       return advanceCollecting(ctx, phase);
     case "vacant":
@@ -138,7 +141,7 @@ function hasTimedOut(ctx: StepContext, phase: PhaseOf<"reigning">): boolean {
   if (!phase.opened && phase.how === "adopt") return false;
   if (!isExpired(ctx, epoch) || reportsValidLease(ctx, phase)) return false;
   // A primary that cannot reach the coordinator keeps writing if all other electable members promise not to take over.
-  // If there are none, it needs no promise, and may be writing now.
+  // If there is no such member, it keeps writing without any promise, so the expired lease proves nothing.
   emitEmptyElectorate(ctx, phase);
   if (!needsPromises(ctx, phase)) return false;
   // Otherwise it has stopped, provided that no promise is running, and that the members have had a chance to report one.
@@ -151,6 +154,7 @@ function hasTimedOut(ctx: StepContext, phase: PhaseOf<"reigning">): boolean {
  */
 function arePromisesKnown(ctx: StepContext, { primary }: { primary: MemberName }): boolean {
   const { lease, live } = ctx;
+  // Promises do not matter if the primary's host has rebooted, because its server has stopped in any case.
   return !lease || hasRebooted(ctx, lease) || hasElectoratePolledSince(ctx, primary, live.leaseAt + lease.ttlMs);
 }
 
@@ -209,7 +213,8 @@ function advanceDeposing(ctx: StepContext, phase: PhaseOf<"deposing">): void {
   if (wasGranted && isExpired(ctx, phase.epoch)) emitEmptyElectorate(ctx, phase);
   const isTimedOut = !wasGranted || (isExpired(ctx, phase.epoch) && needsPromises(ctx, phase));
   // The primary may be writing on promises, so those must end first. Two agents that report as the primary are the
-  // exception: both are refused, and would renew their promises for ever. The election's freeze ends those promises.
+  // exception: both are refused, and would renew their promises for ever. So the phase moves on to `collecting`. There
+  // the replicas are told to freeze, which ends their promising, while the election waits for the last promise to end.
   const mayEnd =
     hasDuplicateAgent(ctx, phase.primary) || !(mustWaitForPromises(ctx, phase.epoch) || mayHoldPromises(ctx, phase));
   if (isTimedOut && mayEnd) endReign(ctx, phase, "expired", phase.cause);
@@ -247,10 +252,10 @@ function nextPhaseTimeout(state: ClusterState): number | null {
         return lastPollAt(state, phase.primary) + settings.silentMs;
       }
       if (phase.opened) {
-        const before = [suspicionAt(state, phase) ?? 0, firewallClosesAt(state) ?? 0].filter(
+        const earlier = [suspicionAt(state, phase) ?? 0, firewallClosesAt(state) ?? 0].filter(
           (at) => at > state.live.at,
         );
-        return before.length === 0 ? expiry : Math.min(...before, expiry ?? Infinity);
+        return earlier.length === 0 ? expiry : Math.min(...earlier, expiry ?? Infinity);
       }
       const opening = since + settings.promoteMs;
       // An expiry time in the past is only waiting for an agent's clock to confirm it. It must not hide the promotion's

@@ -77,6 +77,8 @@ export function chooseCandidate({ durable }: StepContext, candidates: Candidate[
   if (choice.kind !== "diverged" || !durable.settings.autoRebuild) return choice;
   const onTimeline = (timeline: number) => candidates.filter(({ position }) => includesTimeline(position, timeline));
   const newest = durable.reigns.findLast(({ timeline }) => onTimeline(timeline).length > 0);
+  // The proof `restated` marks a reign that was reconstructed after a restore. Its election is not known, so nothing was
+  // certainly given up.
   return !newest || newest.opened || newest.proof === "restated"
     ? choice
     : chooseMostAdvanced(onTimeline(newest.timeline));
@@ -91,7 +93,8 @@ function electWinner(ctx: StepContext, phase: Collecting, best: Candidate, candi
       ? winnerInSite(ctx, phase, best, candidates)
       : candidates.find((candidate) => candidate.member === phase.target);
   if (!winner) return abortElection(ctx, phase, "target-not-eligible", [phase.target ?? best.member]);
-  // A named target must also have all the log of the best candidate. Otherwise naming it would silently lose commits.
+  // A named target must have all the log of the best candidate, or naming it would silently lose commits. (A forced target
+  // is passed in as `best`, and so always passes.)
   if (!coversPosition(winner.position, best.position)) return abortElection(ctx, phase, "target-behind", [best.member]);
   emitTailOutcome(ctx, phase, winner.member);
   // An operator has accepted the loss that was shown. It may be larger now, if a candidate has gone since. Spec: SITE-3
@@ -115,6 +118,7 @@ function electWinner(ctx: StepContext, phase: Collecting, best: Candidate, candi
 
   emitUnprotected(ctx, op, winner);
   emitUnobserved(ctx, phase, winner);
+  // This must come after `emitUnobserved`, because it checks whether that has logged a doubt.
   recordLoss(ctx, phase, winner, candidates);
   countFailover(ctx, phase);
   const { lsn, timeline } = winner.position;
@@ -129,6 +133,7 @@ export function beginReign(ctx: StepContext, phase: Collecting, winner: MemberNa
   const { deposed } = phase;
   if (mayStillWriteUnmanaged(ctx, phase)) return abortElection(ctx, phase, "upstream-writable", [deposed]);
   if (winner !== deposed && member(ctx, deposed).state === "online") markFailed(ctx, deposed, phase);
+  // A failover to another site means that the active site is lost, so commits must not wait for its replicas.
   if (phase.cause !== "switch" && !isInActiveSite(ctx, winner)) ctx.durable = { ...ctx.durable, isSiteLost: true };
   startEpoch(ctx, {
     member: winner,
@@ -153,12 +158,14 @@ function recordLoss(ctx: StepContext, phase: Collecting, best: Candidate, candid
   const isReopened = best.member === phase.deposed;
   const isFlushed = isReopened && (CONSEQUENCES[phase.cause].isPlanned || phase.cause === "operator-restart");
   const cause = lost === null || isFlushed ? undefined : whyLogIsIncomplete(ctx, phase);
-  if (cause !== undefined || (isReopened ? (lost ?? 0) > 0 : isInDoubt))
+  // A successor's loss is recorded on any doubt. A reopened primary's is recorded only if log is known to be missing.
+  const mayHaveLost = isReopened ? (lost ?? 0) > 0 : isInDoubt;
+  if (cause !== undefined || mayHaveLost)
     recordPossibleLoss(ctx, phase.deposed, isAmountUnknown ? null : toLogAmount(best.position, lost ?? 0), cause);
 }
 
 /**
- * Whether the first primary may still accept writes although its epoch counts as released. That happens after a restore
+ * Whether the dataservice's original primary may still accept writes although its epoch counts as released. That happens after a restore
  * of the coordinator, if the command to adopt the running server never reached its agent: nobody has stopped that
  * server, so a successor would be a second writer. Spec: ID-9
  */
