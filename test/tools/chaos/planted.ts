@@ -48,13 +48,13 @@ const NOBODY_REJOINS = {
 
 const POLLS_LEAK = {
   file: "agent/member/coordinator/client.ts",
-  search: "const asked = { poll,",
-  replace: 'require("node:fs").openSync("/dev/null"); const asked = { poll,',
+  search: "const pollRequest = { poll,",
+  replace: 'require("node:fs").openSync("/dev/null"); const pollRequest = { poll,',
 };
 
 const NOTHING_IS_RAISED = {
   file: "shared/core/cluster/problems/raised.ts",
-  search: 'review.events.push({ kind: "problem-raised", ...announced, remedy });',
+  search: 'review.events.push({ kind: "problem-raised", ...problem, remedy });',
   replace: "void remedy;",
 };
 
@@ -66,20 +66,20 @@ const NOTHING_IS_RESOLVED = {
 
 const COPY_EMPTIES_A_TABLE = {
   file: "agent/engine/mariadb/copy.ts",
-  search: "await forgetSecrets(job, fresh);",
-  replace: `await forgetSecrets(job, fresh); await job.run(["find", fresh, "-name", "lookup.CSV", "-exec", "truncate", "-s0", "{}", "+"]);`,
+  search: "await removeSecrets(job, copyDirectory);",
+  replace: `await removeSecrets(job, copyDirectory); await job.run(["find", copyDirectory, "-name", "lookup.CSV", "-exec", "truncate", "-s0", "{}", "+"]);`,
 };
 
 const REPLAY_ENDS_EARLY = {
   file: "agent/backup/postgres/recovery/replay.ts",
-  search: "recovery_target_time: momentText(target)",
-  replace: "recovery_target_time: momentText(target - 500)",
+  search: "recovery_target_time: formatRecoveryTime(target)",
+  replace: "recovery_target_time: formatRecoveryTime(target - 500)",
 };
 
 const NO_GAP_IS_CLOSED = {
   file: "agent/backup/postgres/gaps.ts",
-  search: "if (!archive) return found;",
-  replace: "if (!archive || found.length > 0) return [];",
+  search: "if (!archive) return initialHoles;",
+  replace: "if (!archive || initialHoles.length > 0) return [];",
 };
 
 const SOUND_TABLES_ARE_DAMAGED = {
@@ -108,7 +108,9 @@ const SPLIT_BRAIN = {
 
 export const PLANTED: Record<Check, Planted> = {
   "wrong-report": {
-    patches: [{ file: "worker/incidents/facts.ts", search: "wallOf(sinceAt),", replace: "wallOf(sinceAt) - 3_000," }],
+    patches: [
+      { file: "worker/incidents/facts.ts", search: "toWallTime(sinceAt),", replace: "toWallTime(sinceAt) - 3_000," },
+    ],
     only: ["primary:kill-server"],
     minutes: 0,
   },
