@@ -58,8 +58,9 @@ export function updateDoubts(record: IncidentRecord, before: ClusterState, { sta
       doubt.foundWallMs = loss.wallMs;
       if (memberBefore?.role === "primary") doubt.amount = loss.amount ?? doubt.amount;
       if (loss.cause !== undefined) doubt.cause = loss.cause;
-      const incarnation = state.durable.identities[doubt.member]?.incarnation;
-      if (loss.foundBy !== "failover" || loss.incarnation !== incarnation) doubt.isDataGone = true;
+      const { incarnation, lostEpoch = 0 } = state.durable.identities[doubt.member] ?? {};
+      const hasLostLog = lostEpoch >= (loss.epoch ?? Infinity);
+      if (loss.foundBy !== "failover" || loss.incarnation !== incarnation || hasLostLog) doubt.isDataGone = true;
       if (loss.report !== undefined) doubt.rebuild ??= withoutStatements(loss.report);
     } else if (findLoss(record, doubt, before)) {
       const isByOperator = events.some(({ kind }) =>

@@ -30,7 +30,7 @@ export interface Doubt {
    */
   end?: "disproved" | "closed";
   endedWallMs?: number;
-  /** The member was rebuilt or replaced, so its return cannot reveal what was lost. */
+  /** The member was rebuilt or replaced, or its log has become shorter. Its return cannot settle the doubt. */
   isDataGone?: boolean;
   acknowledgedBy?: string | undefined;
   /** How the member was rebuilt, and what the rebuild has saved of its data. */

@@ -9,6 +9,7 @@ import { it } from "./fixtures.ts";
 import type { Send } from "./members.ts";
 import {
   ask,
+  eventsOf,
   isWhole,
   killPrimary,
   pass,
@@ -101,6 +102,19 @@ it("a new host is not taken for the old primary's return", async ({ service }) =
   await round(service, { silent: ["db1"] });
   expect((await report(1)).loss.text).toMatch(/corrected when db1 returns\.$/);
   expect((await ask(`${ALPHA}/members/db1/replace`, { body: { force: true } })).ok).toBe(true);
+  expect((await report(1)).loss).toMatchObject({ verdict: "possible", text: expect.stringMatching(/not known\.$/) });
+});
+
+it("an old primary whose log has become shorter cannot correct the report", async ({ service }) => {
+  await rest(service, 2);
+  killPrimary(service);
+  await roundsUntil(service, () => isWhole(2, ["db1"]), { silent: ["db1"], apartMs: 250 });
+  await round(service, { silent: ["db1"] });
+  expect((await report(1)).loss.text).toMatch(/corrected when db1 returns\.$/);
+  const { server } = service.members["db1"]!;
+  server.furthest = { ...server.position!, lsn: formatLsn(parseLsn(server.position!.lsn) + 64n) };
+  await round(service);
+  expect(await eventsOf("log-lost")).toHaveLength(1);
   expect((await report(1)).loss).toMatchObject({ verdict: "possible", text: expect.stringMatching(/not known\.$/) });
 });
 
