@@ -1,5 +1,7 @@
 /**
  * Prepares a switch before any client is held: the connector reads the catalogs and saves the idle sessions.
+ * On small or busy hosts a save takes 10 to 30 ms, and reading MariaDB's catalog 1 ms or more for each trigger. All of
+ * it must fit into `switch_ms`. After a schema change, the next save reads the catalog again within its own timeout.
  * Spec: KEEP-7
  */
 import { Deadline } from "../../os/deadline.ts";

@@ -1,7 +1,8 @@
 /**
  * Probes a session's effective privileges. A session keeps the global privileges from its login, and the database
  * privileges from when it selected the database. No statement lists them, so the probes prepare statements on objects
- * that do not exist, and never execute them. Spec: KEEP-3
+ * that do not exist, and never execute them. A change to a privilege that is not probed takes effect with the move, as
+ * with any new login. Spec: KEEP-3
  */
 import { type MysqlQueries, quoteIdentifier, type MysqlQueryResult } from "./queries.ts";
 

@@ -6,6 +6,9 @@
  * a success arrives after a cancel was forwarded, it is held back while the session is queried to see whether a warning
  * could have been suppressed.
  *
+ * Without the warning, only cancels that pass through this connector are noticed. A `pg_cancel_backend` with a computed
+ * argument is then also missed if the cancelled client pipelines requests, or set the level for one transaction only.
+ *
  * A batch is the group of messages that one ReadyForQuery answers. Spec: COMMIT-1
  */
 import { ByteQueue, NOTHING } from "../../bytes.ts";
