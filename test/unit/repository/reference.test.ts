@@ -121,6 +121,10 @@ function byDurability(msOf: typeof toleranceMs, timing: Timing): string {
   return `${formatSeconds(msOf(timing, "async"))} / ${formatSeconds(msOf(timing, "sync"))}`;
 }
 
+function defaultTimingRow(label: string, msOf: typeof toleranceMs): string[] {
+  return [label, formatSeconds(msOf(TIMINGS.default, "async")), formatSeconds(msOf(TIMINGS.default, "sync"))];
+}
+
 const PARTS: Record<string, () => string> = {
   commands: () => commands(COMMANDS.filter(({ name }) => !FOR_SETUP.has(name) && !FOR_RECOVERY.has(name))),
   "commands-recovery": () => commands(COMMANDS.filter(({ name }) => FOR_RECOVERY.has(name))),
@@ -141,6 +145,18 @@ const PARTS: Record<string, () => string> = {
         byDurability(lostHostWaitMs, timing),
         formatSeconds(timing.ttlMs),
       ]),
+    ),
+  "default-timing": () =>
+    table(
+      ["", "asynchronous", "synchronous"],
+      [
+        defaultTimingRow("A pause of a host or the network causes no failover if it lasts at most", toleranceMs),
+        defaultTimingRow("If the primary's host stays silent, the failover begins after at most", lostHostWaitMs),
+        defaultTimingRow(
+          "A primary that only its clients can reach acknowledges commits, which are then lost, for",
+          ({ ttlMs }, durability) => (durability === "async" ? ttlMs : 0),
+        ),
+      ],
     ),
   "timing-values": () =>
     table(
