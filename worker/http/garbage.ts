@@ -3,7 +3,8 @@ import type { MiddlewareHandler } from "hono";
 
 /**
  * Each request leaves about 15 KB in workerd that only a full collection frees. V8 accounts for only a fraction of
- * that, so without forced collections about 100 MB pile up.
+ * that, so without forced collections about 100 MB pile up. The flags `--optimize-for-size`,
+ * `--max-semi-space-size` and `--heap-growing-percent` do not prevent it.
  */
 const COLLECT_EVERY_MS = 60_000;
 /**

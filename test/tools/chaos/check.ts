@@ -6,6 +6,27 @@ import { wrongReports } from "./check-incidents.ts";
 import { changedSessions, refusedLogins } from "./check-sessions.ts";
 import { clockOf, entriesOf, type Entry, type Write } from "./history.ts";
 
+/**
+ * When each check fails:
+ *
+ * - `lost-write`: in the end an ONLINE member lacks an acknowledged row (G2)
+ * - `two-writers`: a server acknowledges a write that was sent after its successor had acknowledged one (G1)
+ * - `outage`: no write through the connector succeeds within L1's bound for a server that hangs and survives SIGKILL
+ * - `harm`: a passing disturbance was not harmless (G8)
+ * - `not-healed`: an operator was needed, or in the end a member is not ONLINE or has other rows
+ * - `unequal-members`: in the end the checksum of a table or view, or the definition of a routine, differs on a member
+ * - `wrong-recovery`: a recovered server lacks a row that was acknowledged before its target time, or has one that was
+ *   sent later or that no member has
+ * - `unrecoverable`: a recovery fails, or no single window of `backups` covers the run
+ * - `failed-command`: a command fails that no fault disturbs, or a bad configuration is accepted
+ * - `refused-login`: the application's login is refused through the connector, or by a member when all is well
+ * - `changed-session`: a session's settings are neither the first primary's nor those of the last change
+ * - `wrong-report`: `rex incidents` omits or invents an outage, or a lost row lies in no window that it states
+ * - `growth`: the memory, descriptors or state directory of an agent or coordinator grow (resources.ts)
+ * - `silent-outage`: for more than a minute no write succeeds and no critical alarm stands
+ * - `silent-loss`: a row is lost, and no `writes-lost` stands until the end or until an operator has come
+ * - `unresolved-alarm`: an alarm other than `writes-lost` still stands a minute after an episode has healed
+ */
 export type Check =
   | "lost-write"
   | "two-writers"

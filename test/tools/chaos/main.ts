@@ -1,4 +1,4 @@
-/** `npm run chaos`: docs/internals/chaos.md describes it. */
+/** `npm run chaos`: docs/internals/testing.md describes it. */
 import { randomInt } from "node:crypto";
 import { mkdirSync, mkdtempSync, readdirSync } from "node:fs";
 import { constants } from "node:os";

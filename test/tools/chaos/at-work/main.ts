@@ -1,4 +1,4 @@
-/** `npm run chaos:work`: docs/internals/chaos.md describes it. */
+/** `npm run chaos:work`: docs/internals/testing.md describes it. */
 import { setTimeout as pause } from "node:timers/promises";
 import { Command, Option } from "commander";
 import { buildAgent } from "../../../support/harness/build-agent.ts";
