@@ -1,7 +1,8 @@
 /**
  * The values that MariaDB's and MySQL's variables must have. This table is the source of the start arguments, of what
  * setup writes and requires, of the conditions that the agent watches, and of the lines of `rex agent --check` and
- * `validate`.
+ * `validate`. Numeric limits that the settings sweep led to, such as that of `sql_select_limit`, are estimates between
+ * a value that fails and the default.
  */
 import type { Guarantee } from "#shared/domain/messages.ts";
 import { isBelow, type SettingLimit } from "../requirements.ts";
