@@ -18,7 +18,7 @@ export interface CheckFinding {
   hasTimedOut?: true;
 }
 
-/** The static description of a requirement, which docs/reference/requirements.md lists. */
+/** The static description of a requirement. docs/reference/requirements.md lists the codes. */
 export interface RequirementInfo {
   /** A stable identifier. If a problem reports the same thing, this is that problem's code. */
   code: string;
@@ -26,7 +26,7 @@ export interface RequirementInfo {
   line?: string;
   /** A second name that programs rely on. `--json` repeats the line under it. */
   alias?: string;
-  /** What must hold, as a sentence for the manual. */
+  /** What must hold, as a sentence. For a condition, the manual and `rex agent --check` show it. */
   must: string;
   /**
    * `meets`: setup fulfils the requirement itself, so it does not demand it. `stops`: setup refuses to take over a

@@ -158,7 +158,7 @@ export const COORDINATOR_PROBLEMS = {
     remedy: ({ url, ownUrl, hosts }) =>
       advise`Bring ${url} back, or let ${joinWithAnd(hosts)} reach ${ownUrl}: start the host and its agent, or, if they run, fix the connection that \`rex agent --check\` there reports as failing. ${FORCE_TAKEOVER}`,
     severity: "critical",
-    note: "Otherwise the other coordinator could still promote that member. Writes may have stopped.",
+    note: "It waits because the other coordinator could still promote that member. Writes may have stopped.",
   }),
   "standby-removed": standbyRow(
     {
@@ -189,7 +189,7 @@ export const COORDINATOR_PROBLEMS = {
     remedy: () =>
       "Check the network of the coordinator's host first, then whether the members' hosts and agents run. Do not force a failover until you know.",
     severity: "critical",
-    note: "Members that reach each other keep their primary. If it fails, there is no failover. Other problems are shown again when a member reports.",
+    note: "Members that reach each other keep their primary, so do not force a failover until you know their state. Other problems are hidden until a member reports.",
   }),
   "coordinator-restoring": outdatedRow({
     detail: ({ awaited, hasPair }) =>
@@ -278,7 +278,7 @@ export const FAILOVER_FORECASTS = {
       `If ${primary} fails now, ${joinWithAnd(members)} takes over ${heldBackMs / 1_000} s later: primaries have failed too often recently.`,
     remedy: () => advise`Find out why they fail: ${rex("events")}, and their servers' error logs.`,
     severity: "info",
-    note: "A longer outage (CHOOSE-7).",
+    note: "The outage would be longer.",
   }),
 };
 
@@ -306,7 +306,7 @@ const UNCHECKED = {
   remedy: ({ why }: StaleCheckFacts) =>
     why === "silent" || why === "busy" ? "" : advise`Run ${rex("validate")}, which asks for a check.`,
   severity: "info" as const,
-  note: "A warning: what is shown of that host may be out of date.",
+  note: "Advisory. The results for that host may be out of date.",
 };
 
 /** Conditions that do no harm while the primary is up, but would make a failover worse. */
@@ -327,7 +327,7 @@ export const FAILOVER_RISKS = {
     remedy: ({ primary, isAfterTakeover }) =>
       isAfterTakeover ? "" : `If this happens again, check the network between ${primary} and the coordinator.`,
     severity: "info",
-    note: "A failover waits until the members' promises have expired (ALONE-4). It fails `validate` only if they outlast a lease. After a takeover it needs no action.",
+    note: "A failover waits until the members' promises have expired. It fails `validate` only if they outlast a lease. After a takeover it needs no action.",
   }),
   "replay-late": defineRows({ member: "db2", log: "WAL" })({
     detail: ({ member, log }) => `${member} has a large backlog of ${log} to apply, which would delay its promotion.`,
@@ -339,7 +339,7 @@ export const FAILOVER_RISKS = {
     detail: ({ key, value }) => `The setting ${toSettingName(key)} is ${value}, and contradicts others.`,
     remedy: ({ key, advice }) => `Run \`set ${toSettingName(key)} VALUE\`, and ${advice}.`,
     severity: "warning",
-    note: "A healthy member would be marked FAILED between two polls (SETTING-1).",
+    note: "A healthy member would be marked FAILED between two polls.",
   }),
   "clock-differs": defineRows({ member: "db2", aheadMs: 63_000 })({
     detail: ({ member, aheadMs }) =>
@@ -347,7 +347,7 @@ export const FAILOVER_RISKS = {
     remedy: () =>
       "Synchronize it with chronyd or systemd-timesyncd. The age of replicas' data is measured wrongly meanwhile, and a step forward by more than the timing tolerates stops a primary.",
     severity: "warning",
-    note: "No lease depends on a constant offset (LEASE-2, LEASE-4). But agents before 0.5.0 refuse a peer whose clock is a minute off: with one of them, the primary stops when the coordinator is away.",
+    note: "A constant offset does not affect leases, but a large step forward stops a primary.",
   }),
   "host-check": defineRows({
     requirement: "hot-standby",
@@ -373,7 +373,7 @@ export const FAILOVER_RISKS = {
       detail: (facts) => `${describeLastCheck(facts)}: agents before version 0.3 report no checks.`,
       remedy: RUN_CHECK_MANUALLY,
       severity: "info",
-      note: "A warning, during an upgrade.",
+      note: "Advisory. It appears during an upgrade.",
     },
     { age: null },
   ),

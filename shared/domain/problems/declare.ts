@@ -69,7 +69,7 @@ export interface ProblemRow<F extends ProblemFacts = never> {
   detail: (facts: F) => string;
   /** Left out where the problem resolves by itself. */
   remedy?: (facts: F) => Remedy | string;
-  /** For the manual: what is at risk, and what the remedy does not say. */
+  /** For the manual: what is at risk. It is shown beside the detail, without the remedy. */
   note: string;
   /** For the manual: example facts with which to render the texts. */
   example: ProblemFacts;

@@ -72,21 +72,21 @@ export const DIFFERENCE_PROBLEMS = {
       `Queries on ${member} can miss rows: indexes in database ${database} were built with version ${built} of the collation ${locale}, and its host has ${actual || "no version"}.${others.length > 0 ? ` Indexes in ${joinWithAnd(others)} are affected too.` : ""}`,
     remedy: collationRemedy,
     severity: "warning",
-    note: "PostgreSQL, after an upgrade of glibc or ICU. No reader is sent to such a replica, a switch to it needs `--force`, and a failover prefers another (DEFECT-5).",
+    note: "PostgreSQL, after an upgrade of glibc or ICU. No reader is sent to such a replica, a switch to it needs `--force`, and a failover prefers another.",
   }),
   "members-differ": differenceRow({
     detail: (facts) =>
       `${facts.refusesLogins ? `As the primary, ${facts.member} would refuse logins that ${facts.primary} accepts` : `${facts.member} is not configured like the primary, and clients may get other results there`}. ${formatDifferenceList(facts)}`,
     remedy,
     severity: "warning",
-    note: "Clients would notice a failover to this member, so another one is preferred. A switch to it is refused if logins would be rejected (ALIKE-3).",
+    note: "Clients would notice a failover to this member, so another one is preferred. A switch to it is refused if logins would be rejected.",
   }),
   "members-differ-slightly": differenceRow(
     {
       detail: (facts) => `${facts.member} is not configured like the primary. ${formatDifferenceList(facts)}`,
       remedy,
       severity: "info",
-      note: "A warning: sizes, logging, defaults of another version, or any difference of a member that is never the primary.",
+      note: "Advisory. It covers sizes, logging, defaults of another version, or any difference of a member that is never the primary.",
     },
     { shown: ["work_mem: '4MB' on db2, '64MB' on db1"], names: ["work_mem"] },
   ),
@@ -94,6 +94,6 @@ export const DIFFERENCE_PROBLEMS = {
     detail: ({ member, why }) => `The configuration of ${member} could not be read for comparison: ${why}.`,
     remedy: () => "Run `rex agent --check` there.",
     severity: "info",
-    note: "A warning: what is said of its differences is out of date, or missing.",
+    note: "Advisory. Its list of differences is out of date or missing.",
   }),
 };

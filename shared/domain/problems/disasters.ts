@@ -17,7 +17,7 @@ export const SITE_PROBLEMS = {
     detail: ({ site }) => `Site ${site} has only routers, so their readers prefer no replica.`,
     remedy: () => advise`If the name is mistyped, ${rex("site ls")} shows the others.`,
     severity: "info",
-    note: "A warning.",
+    note: "Advisory.",
   }),
   "sync-site-unmet": defineRows({ primary: "db3", syncSite: "remote", members: ["db4"] as readonly string[] })({
     detail: ({ primary, syncSite, members }) =>
@@ -39,7 +39,7 @@ export const SITE_PROBLEMS = {
     remedy: ({ isChosen }) =>
       advise`To have commits wait for another site, run ${rex("set sync_site remote")}.${isChosen ? "" : advise` To accept the risk, run ${rex("set sync_site local")}.`}`,
     severity: "warning",
-    note: "Only a warning with `sync_site local` and `site_failover manual`.",
+    note: "Advisory with `sync_site local` and `site_failover manual`.",
   }),
   "too-few-outside-site": defineRows({ site: "east", k: 1 })({
     detail: ({ site, k }) =>
@@ -47,7 +47,7 @@ export const SITE_PROBLEMS = {
     remedy: ({ site }) =>
       `Add a member outside ${site}, or be ready to run \`set durability async\` after the failover.`,
     severity: "warning",
-    note: "Only a warning with `site_failover manual`.",
+    note: "Advisory with `site_failover manual`.",
   }),
   "coordinator-in-passive-site": siteRow(
     {
@@ -55,7 +55,7 @@ export const SITE_PROBLEMS = {
         `The coordinator is in site ${site}, and the primary is not. If that site or the link to it fails, the primary stops writing.`,
       remedy: () => `${TO_THIRD_PLACE}, or let a standby in the active site take over.`,
       severity: "warning",
-      note: "Only a warning with `site_failover automatic`.",
+      note: "Advisory with `site_failover automatic`.",
     },
     { site: "west" },
   ),
@@ -64,14 +64,14 @@ export const SITE_PROBLEMS = {
       `The coordinator is in the active site, ${site}. If that site is lost, an operator must confirm that it is down before a failover.`,
     remedy: () => `${TO_THIRD_PLACE}, or keep a standby in another site.`,
     severity: "warning",
-    note: "Only a warning with `site_failover manual`.",
+    note: "Advisory with `site_failover manual`.",
   }),
   "coordinator-site-unknown": defineRows({})({
     detail: () => "The coordinator's site is unknown, so its placement was not checked.",
     remedy: () =>
       "Run `rex coordinator setup --site NAME --apply` on its host. For a third place give a name that no member has.",
     severity: "info",
-    note: "A warning, on a self-hosted coordinator.",
+    note: "Advisory, and only for a self-hosted coordinator.",
   }),
 };
 
@@ -84,7 +84,7 @@ export const BACKUP_WARNINGS = {
     remedy: () =>
       "Check that the archive's storage is mounted there, has room, and belongs to the server's account. Its agent keeps trying.",
     severity: "warning",
-    note: "A warning, after 15 s. While the member is the primary, the newest writes may be in no archive.",
+    note: "Reported after 15 s. While the member is the primary, the newest writes may be in no archive.",
   }),
   "archive-gap": defineRows<{ said: string; isAutomatic: boolean }>({
     said: "000000020000000000000007 is missing",
@@ -96,13 +96,13 @@ export const BACKUP_WARNINGS = {
         ? advise`Start any member that is down: it may have what is missing. Otherwise a new backup follows, as ${rex("backups")} shows.`
         : advise`Start any member that is down: it may have what is missing. Otherwise run ${BACKUP}.`,
     severity: "warning",
-    note: "A warning, after 20 s. A new backup ends it, but the moments in the gap stay lost.",
+    note: "Reported after 20 s. A new backup ends it, but the moments in the gap stay lost.",
   }),
   "backup-unscheduled": defineRows({})({
     detail: () => "No backup is scheduled: interrex-backup.timer runs on no member.",
     remedy: () => "Run `systemctl enable --now interrex-backup.timer` on every member.",
     severity: "warning",
-    note: "A warning, unless cron asks for backups, or `backup` is run regularly. `set max_backup_age_ms 0` switches it off.",
+    note: "Reported unless cron asks for backups, or `backup` is run regularly. `set max_backup_age_ms 0` switches it off.",
   }),
   "backup-old": defineRows<{ ageMs: number | null; maxAgeMs: number }>({ ageMs: 180_000_000, maxAgeMs: 93_600_000 })({
     detail: ({ ageMs, maxAgeMs }) =>
@@ -111,27 +111,27 @@ export const BACKUP_WARNINGS = {
         : `The last good backup is ${formatDuration(ageMs)} old, and max_backup_age allows ${formatDuration(maxAgeMs)}.`,
     remedy: () => advise`Run ${BACKUP}, and check that interrex-backup.timer is enabled on the members.`,
     severity: "warning",
-    note: "A warning, once a host names a backup tool. `set max_backup_age_ms 0` switches it off.",
+    note: "Reported once a host names a backup tool. `set max_backup_age_ms 0` switches it off.",
   }),
   "backup-tool-missing": defineRows({ members: ["db2"] as readonly string[] })({
     detail: ({ members }) =>
       `No backup tool is configured on ${joinWithAnd(members)}: while the primary is there, no backup is taken.`,
     remedy: () => "Give every member the same backup keys in agent.toml, and the same archiving.",
     severity: "warning",
-    note: "A warning, where the tool backs up only the primary.",
+    note: "Reported if the tool backs up only the primary.",
   }),
   "backup-failed": defineRows({ member: "db2", said: "No space left on device" })({
     detail: ({ member, said }) => `The last backup, on ${member}, has failed: ${said.replace(/\.$/, "")}.`,
     remedy: () => advise`Fix the cause, and run ${BACKUP}.`,
     severity: "warning",
-    note: "A warning, until a backup succeeds.",
+    note: "It lasts until a backup succeeds.",
   }),
   "coordinator-backup-outdated": defineRows({})({
     detail: () =>
       "Hosts or tokens have changed since the last coordinator backup. A coordinator that is restored from it refuses every agent that has joined, or got a new token, since then.",
     remedy: () => "Run `rex coordinator backup FILE`.",
     severity: "warning",
-    note: "A warning, once a coordinator backup was taken.",
+    note: "Reported once a coordinator backup was taken.",
   }),
   "verification-failed": defineRows<{ member: string; said: string; backup: string | null }>({
     member: "db2",
@@ -147,7 +147,7 @@ export const BACKUP_WARNINGS = {
         ? advise`Fix the cause, and run ${VERIFY}.`
         : advise`Fix the cause, and run ${BACKUP} and ${VERIFY}.`,
     severity: "warning",
-    note: "A warning, until a verification passes.",
+    note: "It lasts until a verification passes.",
   }),
   "verification-overdue": defineRows<{ ageMs: number | null; everyMs: number }>({
     ageMs: 93_600_000,
@@ -157,6 +157,6 @@ export const BACKUP_WARNINGS = {
       `${ageMs === null ? "No backup has been verified yet" : `A backup was last verified ${formatDuration(ageMs)} ago`}, and verify_backup_every is ${formatDuration(everyMs)}.`,
     remedy: () => advise`Run ${VERIFY}: it says why if no member can do it.`,
     severity: "warning",
-    note: "A warning, from an hour after a verification was due, while none is under way.",
+    note: "Reported from an hour after a verification was due, while none is under way.",
   }),
 };

@@ -205,7 +205,7 @@ export const STATE_PROBLEMS = {
         ? `Once there is a primary, run \`datasource ${facts.member} recover\`.`
         : rebuildRemedy(facts),
     severity: "warning",
-    note: "The rebuild saves those writes in a directory first.",
+    note: "`recover` saves those writes in a directory before it rebuilds the member.",
   }),
   "needs-provision": stateRow({
     detail: ({ member }) => `${member} has no usable data: its data directory is empty, or a rebuild of it has failed.`,
@@ -215,7 +215,7 @@ export const STATE_PROBLEMS = {
       return autoRebuildRemedyOr(facts, command, manual);
     },
     severity: "warning",
-    note: "If the disk of an existing member is not mounted, mount it instead.",
+    note: "Before you provision an existing member, check that its disk is mounted.",
   }),
   "identity-forked": stateRow({
     detail: ({ member }) => TWO_AGENTS(member),
@@ -248,7 +248,7 @@ export const STATE_PROBLEMS = {
     detail: ({ member }) => `An operator has shunned ${member}: no client is sent to it.`,
     remedy: recoveryRemedy,
     severity: "info",
-    note: "It keeps replicating. `datasource db2 welcome` ends the shun too.",
+    note: "It keeps replicating. `recover` or `welcome` ends the shun.",
   }),
   "failed-over-to": stateRow(
     {
@@ -404,7 +404,7 @@ export const MEMBER_PROBLEMS = {
         ? ""
         : advise`${cancel === "later" ? "Once the operation under way is over, " : ""}${rex("cancel")} stops the rebuild.`,
     severity: "info",
-    note: "Until then one replica is missing.",
+    note: "One replica is missing until it ends.",
   }),
   "recovery-failed": defineRows<
     Record<"member" | "cause" | "said" | "rebuildSetting", string> & { agentCode: string | null; mayRewind?: boolean }

@@ -159,7 +159,7 @@ export const OUTAGE_PROBLEMS = {
         : advise`To make ${deposed} the primary again, run ${recoverCommand(deposed)}.`;
       return advise`${rex("why")} shows the remedy for each. ${reopen} To make another member the primary with the data it has, run \`datasource MEMBER shun\` unless it is SHUNNED, then \`datasource MEMBER welcome --force\`.`;
     },
-    note: "Bringing back the last primary loses nothing. In AUTOMATIC any member that can replace it ends the outage too. Use force only if all others are gone for good.",
+    note: "Bringing back the last primary loses nothing. In AUTOMATIC, any member that can replace it also ends the outage. Use `welcome --force` only if all other members are gone for good.",
   }),
   "no-candidate-in-site": outageRow({
     detail: ({ deposed, site }) =>
@@ -170,7 +170,7 @@ export const OUTAGE_PROBLEMS = {
   "loss-not-accepted": outageRow({
     detail: () => "The failover to another site would have lost more than was stated.",
     remedy: leaveSiteRemedy,
-    note: "A member has failed or reported meanwhile. The command states the loss again.",
+    note: "A member has failed or reported since you accepted the loss. Repeat `failover` to see the new loss.",
   }),
   "members-awaited": siteOutageRow({
     detail: ({ awaited, bootWaitMs }) =>
@@ -196,7 +196,7 @@ export const OUTAGE_PROBLEMS = {
   "promotion-failed": outageRow({
     detail: () => "The promotion of the chosen member failed: its server's error log says why.",
     remedy: RUN_FAILOVER,
-    note: "Read that log first.",
+    note: "Read that log before you run `failover` again.",
   }),
   "candidates-diverged": outageRow({
     detail: () =>
@@ -217,7 +217,7 @@ export const OUTAGE_PROBLEMS = {
   "failover-budget-spent": outageRow({
     detail: () => "Its primaries have failed too often.",
     remedy: () => advise`Find out why they fail. ${FAILOVER} works at once.`,
-    note: "Stored by a coordinator of version 0.1.0. Newer ones only delay such failovers.",
+    note: "This code only appears in old stored state. Frequent failovers are delayed: see `failover-held-back`.",
   }),
   "target-not-eligible": TARGET_REJECTED,
   "target-behind": TARGET_REJECTED,
@@ -242,7 +242,7 @@ export const OUTAGE_PROBLEMS = {
     detail: () => "The coordinator was restored, and does not know which member had the newest data.",
     remedy: ({ deposed }) =>
       advise`Compare \`progress\` in \`ls\`, then run \`failover to MEMBER\` with the member that has the highest. If that is ${deposed}, run ${recoverCommand(deposed)} instead.`,
-    note: "The wrong choice loses writes.",
+    note: "Promoting any but the most advanced member loses writes.",
   }),
 };
 
@@ -326,7 +326,7 @@ export const PRIMARY_PROBLEMS = {
   "primary-silent": withLostSiteRemedy(
     defineRows(PRIMARY_EXAMPLE)({
       ...LOSING_PRIMARY,
-      note: "Its server may still serve. In AUTOMATIC another member takes over 5 to 9 s after the agent's last report, or 2 to 3 s with synchronous durability. In MAINTENANCE there is no automatic failover.",
+      note: "Its server may still serve. In AUTOMATIC another member takes over after [the wait for a lost host](../operate/switching.md#timing). In MAINTENANCE there is no automatic failover.",
     }),
   ),
   "primary-not-writable": defineRows<{ member: string; isRunning: boolean }>({ member: "db1", isRunning: false })({

@@ -103,7 +103,7 @@ export const SERVER_PROBLEMS = {
     remedy: () =>
       advise`Stop the server that archives it, usually a test restore. Then ${rex("switch")} moves the dataservice to a higher timeline. Run test restores with archive_mode = off.`,
     severity: "warning",
-    note: "No failover or switch takes that number.",
+    note: "The cause is usually a test restore that archives. No failover or switch reuses that timeline.",
   }),
   /**
    * `names` contains "expired" once the certificate has expired, and "not-loaded" if the file holds a different
@@ -279,7 +279,7 @@ export const SERVER_PROBLEMS = {
         return `Run ${joinWithAnd(names.map((name) => `\`${reset} ${name}\``))} on that server. If ${lines}`;
       },
       severity: "warning",
-      note: "The agent then puts the value of `rex config` in force. To keep an override, run `config allow-difference NAME`.",
+      note: "To keep the override, run `config allow-difference NAME`.",
     },
     { names: ["work_mem"] },
   ),
@@ -288,7 +288,7 @@ export const SERVER_PROBLEMS = {
     remedy: () =>
       "Start the agents of the members that are named. While the coordinator is unreachable, the primary may write only if every member that could replace it answers.",
     severity: "critical",
-    note: "Clients cannot write. Start the coordinator too.",
+    note: "Clients cannot write. It reached neither the coordinator nor every member that could replace it.",
   }),
   /** `names`: the standbys in that setting. */
   "own-standby-names": serverRow({
@@ -333,7 +333,7 @@ export const SERVER_PROBLEMS = {
       detail: ({ member, said }) => `An unused replication slot is filling the disk of ${member}: ${said}`,
       remedy: ({ names: [slot] }) => `Run \`SELECT pg_drop_replication_slot('${slot}')\` there.`,
       severity: "warning",
-      note: "Check first that no backup tool or subscriber needs the slot.",
+      note: "Before you drop the slot, check that no backup tool or subscriber needs it.",
     },
     { names: ["backup"] },
   ),
@@ -345,7 +345,7 @@ export const SERVER_PROBLEMS = {
       remedy: ({ names: [slot] }) =>
         `Repair the consumer. Or stop it, and run \`SELECT pg_drop_replication_slot('${slot}')\` there.`,
       severity: "warning",
-      note: "Its slot holds back more WAL than the disk has free. Without the slot, the consumer misses changes.",
+      note: "Its slot holds back more WAL than the disk has free. If you drop the slot, the consumer misses changes.",
     },
     { names: ["cdc"] },
   ),
@@ -417,7 +417,7 @@ export const SERVER_PROBLEMS = {
         `The binary log and GTIDs of ${member} were reset, as by RESET MASTER or RESET BINARY LOGS AND GTIDS: ${said}.`,
       remedy: () => "Do not start replication there by hand: it would apply old transactions a second time.",
       severity: "warning",
-      note: "MariaDB and MySQL. A primary is stopped, and a replica takes over. `recover` clones the member, unless it gets its GTIDs back first.",
+      note: "MariaDB and MySQL. A primary is stopped, and a replica takes over. Do not start replication by hand: it would apply old transactions again. `recover` clones the member, unless it gets its GTIDs back first.",
     },
     { ...MARIADB, said: "it had 0-1-120, and has none" },
   ),
@@ -444,7 +444,7 @@ export const SERVER_PROBLEMS = {
     {
       ...AS_REPORTED,
       severity: "warning",
-      note: "MariaDB and MySQL. While one runs, the replica cannot be elected, and would not follow a new primary. Remove them with the statements that are shown, then `datasource db2 recover`.",
+      note: "MariaDB and MySQL. While one runs, the replica cannot be elected, and would not follow a new primary.",
     },
     { said: "it has named replication connections ..." },
   ),
@@ -472,7 +472,7 @@ export const SERVER_PROBLEMS = {
     remedy: ({ member }) =>
       `Do not fail over. Fix the cause that its error log names, and restart the server in MAINTENANCE, by hand. Then \`datasource MEMBER provision\` for each replica of ${member}: it lacks what was written meanwhile.`,
     severity: criticalOnPrimary,
-    note: "MariaDB. A failover loses what it has written since, and `switch` is refused. With synchronous durability writes wait.",
+    note: "MariaDB. **Do not fail over:** that loses what it has written since. `switch` is refused. With synchronous durability writes wait.",
   }),
   "several-domains": serverRow({
     detail: ({ member, isPrimary, said }) =>
@@ -482,7 +482,7 @@ export const SERVER_PROBLEMS = {
     remedy: () =>
       "Let all sessions write in one domain (gtid_domain_id). Wait until @@gtid_binlog_pos shows the same GTID for the other domain, N, on every member. Then run `FLUSH BINARY LOGS; PURGE BINARY LOGS TO 'NEWEST'; FLUSH BINARY LOGS DELETE_DOMAIN_ID=(N)` on each, with the file that SHOW MASTER STATUS names after the first statement. Repeat the last two if the domain is still in a log.",
     severity: criticalOnPrimary,
-    note: "MariaDB. Writes and replication continue, but there is no failover. A replica must not be behind when the logs are purged. Take a new backup afterwards.",
+    note: "MariaDB. Writes and replication continue, but there is no failover. No replica may be behind when you purge the logs to delete the domain. Take a new backup afterwards.",
   }),
   "server-id-reset": serverRow({
     detail: ({ member, said }) => `${member} does not use the server_id that it was given as the primary: ${said}`,

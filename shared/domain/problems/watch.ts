@@ -66,7 +66,7 @@ export const ADOPTION_PROBLEMS = {
       detail: (facts) => `Whether another manager acts on ${facts.member} cannot be seen from its host.`,
       remedy: () => advise`Stop every other manager, wherever it runs, and confirm that with ${rex("adopt --force")}.`,
       severity: "info",
-      note: "orchestrator, MHA and MaxScale work from other hosts. Agents before 0.4.0 do not look.",
+      note: "orchestrator, MHA and MaxScale work from other hosts.",
     },
     { name: "", said: "" },
   ),

@@ -16,28 +16,27 @@ const TABLES: Record<string, { everyProbe: Rows; periodic: Rows }> = {
 };
 const PAGE = new URL("../../../docs/reference/conditions.md", import.meta.url).pathname;
 
-function linesOf(rows: Rows, compared: string): string[] {
-  return rows.map((row) => {
-    const restored = row.isRestoredInMaintenance === true ? "restored, also in MAINTENANCE" : "restored";
-    const cells = [
-      `\`${row.code}\``,
-      row.must,
-      row.guarantees.join(", "),
-      compared,
-      row.restore ? restored : "reported",
-    ];
-    return `| ${cells.join(" | ")} |\n`;
-  });
+function lineOf(row: Rows[number]): string {
+  const restored = row.isRestoredInMaintenance === true ? "always restores" : "restores";
+  const cells = [`\`${row.code}\``, row.must, row.guarantees.join(", "), row.restore ? restored : "reports"];
+  return `| ${cells.join(" | ")} |\n`;
+}
+
+/** Rows that an earlier table already has are only named. */
+function bodyOf(rows: Rows, shown: Set<string>): string {
+  const repeated = rows.filter((row) => shown.has(lineOf(row))).map(({ code }) => `\`${code}\``);
+  const lines = rows.map(lineOf).filter((line) => !shown.has(line));
+  for (const line of lines) shown.add(line);
+  return lines.join("") + (repeated.length === 0 ? "" : `| ${repeated.join(", ")} | As in the table above. | | |\n`);
 }
 
 test("the page has the rows of the code", async () => {
   let page = readFileSync(PAGE, "utf8");
+  const shown = new Set<string>();
   for (const [title, { everyProbe, periodic }] of Object.entries(TABLES)) {
     const table = new RegExp(String.raw`(?<=^## ${title}\n\n\| code .*\n\|-.*\n)(?:\|.*\n)*`, "m");
     expect(page).toMatch(table);
-    page = page.replace(table, () =>
-      [...linesOf(everyProbe, "each probe"), ...linesOf(periodic, "every 5 s")].join(""),
-    );
+    page = page.replace(table, () => bodyOf([...everyProbe, ...periodic], shown));
   }
   await expect(page).toMatchFileSnapshot(PAGE);
 });

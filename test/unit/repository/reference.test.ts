@@ -23,7 +23,7 @@ import type { DatasourceStatus } from "#shared/protocol/api.ts";
 import { ERRORS } from "#shared/protocol/errors.ts";
 import { TOPICS } from "#shared/protocol/event-filter.ts";
 import { TABLES, zConfig } from "../../../agent/config/keys.ts";
-import { type CommandSpec, formatUsage } from "../../../cli/commands/command.ts";
+import type { CommandSpec } from "../../../cli/commands/command.ts";
 import { COMMANDS } from "../../../cli/commands/table.ts";
 import { renderCommandHelp } from "../../../cli/render/help.ts";
 import { reasonText } from "../../../cli/render/reason.ts";
@@ -40,12 +40,17 @@ function table(head: string[], rows: string[][]): string {
   return [line(head), `|${"---|".repeat(head.length)}`, ...rows.map(line)].join("\n");
 }
 
+/** The start of the messages of a whole table, which its heading already says. */
+const COMMON_START = /^(?:Nobody can write: alpha has no primary\.|alpha is not bootstrapped yet:) /;
+
+/** Leaves the remedies out, because `ls` prints them with the real names. */
 function problems(rows: Record<string, ProblemRow>, nameOf = code): string {
   const lines = Object.entries(rows).map(([name, { note, example, severity: rule }]) => {
     const { severity, detail, remedy } = buildProblem(rows, name, example as never);
-    return [nameOf(name), typeof rule === "string" ? severity : `${severity} here`, `${detail} ${remedy}`.trim(), note];
+    expect(remedy).not.toMatch(/\bundefined\b/);
+    return [nameOf(name), typeof rule === "string" ? severity : "varies", detail.replace(COMMON_START, ""), note];
   });
-  return table(["code", "severity", "what it says, for example", "note"], lines);
+  return table(["code", "severity", "example", "note"], lines);
 }
 
 function stateOnScreen(cause: string): string {
@@ -54,27 +59,29 @@ function stateOnScreen(cause: string): string {
   return `${code(cause)}: ${code(`(${reasonText(datasource, "alpha")})`)}`;
 }
 
-const FOR_SETUP = new Set([
-  "create",
-  "adopt",
-  "delete",
-  "member",
-  "token",
-  "webhook",
-  "agent",
-  "coordinator",
-  "restored",
-  "takeover",
-]);
+function commandRow(spec: CommandSpec): string[] {
+  expect(renderCommandHelp(spec)).not.toMatch(/\bundefined\b/);
+  const aliases = spec.aliases.map((alias) => `; also ${code(alias)}`).join("");
+  return [
+    code(`${spec.name} ${spec.operands}`.trim()),
+    `${spec.summary}${aliases}${spec.isExpert ? " (asks first)" : ""}`,
+    spec.options.map(({ flags }) => code(/--[\w-]+/.exec(flags)?.[0] ?? flags)).join(" "),
+  ];
+}
 
-const FOR_RECOVERY = new Set(["datasource", "replicator", "site", "backup", "backups"]);
+/** Joins the names that have the same text into one row. */
+function rowsByText(entries: [name: string, text: string][]): [names: string, text: string][] {
+  return [...new Set(entries.map(([, text]) => text))].map((text) => [
+    entries.flatMap(([name, other]) => (other === text ? name : [])).join(", "),
+    text,
+  ]);
+}
 
-function commands(specs: CommandSpec[]): string {
-  const sections = specs.map(
-    (spec) =>
-      `## ${spec.name}\n\n\`\`\`\n${renderCommandHelp(spec).replace(`usage: ${formatUsage(spec)}`, formatUsage(spec))}\`\`\``,
+function postconditions(head: string, rows: [name: string, ensures: CommandRow["ensures"]][]): string {
+  return table(
+    [head, "what holds after success"],
+    rowsByText(rows.map(([name, ensures]) => [code(name), ensures.map((each) => POSTCONDITIONS[each]).join(" ")])),
   );
-  return sections.join("\n\n");
 }
 
 function keys(schema: z.ZodObject): string {
@@ -103,15 +110,13 @@ const TIMING_SETTINGS = Object.keys(TIMINGS.fast);
 
 function settings(names: string[]): string {
   return table(
-    ["setting", "type", "default", "at least", "changed", "meaning"],
+    ["setting", "default", "minimum", "meaning"],
     Object.entries(SETTINGS)
       .filter(([key]) => names.includes(key))
       .map(([key, row]) => [
-        code(toSettingName(key)),
-        row.type,
+        code(toSettingName(key)) + (row.anyTime ? "" : "†"),
         JSON.stringify(row.default),
         String(row.min ?? ""),
-        row.anyTime ? "at any time" : "between operations",
         row.meaning,
       ]),
   );
@@ -126,9 +131,13 @@ function defaultTimingRow(label: string, msOf: typeof toleranceMs): string[] {
 }
 
 const PARTS: Record<string, () => string> = {
-  commands: () => commands(COMMANDS.filter(({ name }) => !FOR_SETUP.has(name) && !FOR_RECOVERY.has(name))),
-  "commands-recovery": () => commands(COMMANDS.filter(({ name }) => FOR_RECOVERY.has(name))),
-  "commands-setup": () => commands(COMMANDS.filter(({ name }) => FOR_SETUP.has(name))),
+  commands: () =>
+    [...new Set(COMMANDS.map(({ group }) => group))]
+      .map((group) => {
+        const rows = COMMANDS.filter((spec) => spec.group === group).map(commandRow);
+        return `## ${group}\n\n${table(["command", "what it does", "options"], rows)}`;
+      })
+      .join("\n\n"),
   "settings-common": () => settings(COMMON_SETTINGS),
   "settings-timing": () => settings(TIMING_SETTINGS),
   timings: () =>
@@ -199,32 +208,26 @@ const PARTS: Record<string, () => string> = {
     );
   },
   "operator-commands": () =>
-    table(
-      ["command", "fields", "what it does", "when it has succeeded"],
-      Object.entries<CommandRow>(OPERATOR_COMMANDS).map(([name, { takes, summary, ensures }]) => [
-        code(name),
-        takes.map(code).join(", "),
-        summary,
-        ensures.map((each) => POSTCONDITIONS[each]).join(" "),
-      ]),
+    postconditions(
+      "command",
+      Object.entries<CommandRow>(OPERATOR_COMMANDS).map(([name, { ensures }]) => [name, ensures]),
     ),
   "operator-changes": () =>
-    table(
-      ["in the console", "when it has succeeded"],
-      Object.values(OPERATOR_CHANGES).map(({ typed, ensures }) => [
-        code(typed),
-        ensures.map((each) => POSTCONDITIONS[each]).join(" "),
-      ]),
+    postconditions(
+      "request, as typed in the console",
+      Object.values(OPERATOR_CHANGES).map(({ typed, ensures }) => [typed, ensures]),
     ),
   errors: () =>
     table(
-      ["code", "status", "retryable", "title"],
-      Object.entries(ERRORS).map(([name, { status, retryable, title }]) => [
-        code(name),
-        String(status),
-        retryable ? "yes" : "",
-        title,
-      ]),
+      ["status", "codes"],
+      rowsByText(
+        Object.entries(ERRORS).map(([name, { status, retryable }]) => [
+          code(name),
+          `${status}${retryable ? ", retryable" : ""}`,
+        ]),
+      )
+        .map(([names, status]) => [status, names])
+        .toSorted(([a = ""], [b = ""]) => a.localeCompare(b)),
     ),
 };
 

@@ -1,4 +1,4 @@
-/** docs/reference/requirements.md lists the tables of requirements as the code has them. `npm run docs` rewrites it. */
+/** docs/reference/requirements.md lists the codes of all requirements. `npm run docs` rewrites it. */
 import { readFileSync } from "node:fs";
 import { expect, test } from "vitest";
 import { withCode } from "#shared/protocol/released-checks.ts";
@@ -32,8 +32,10 @@ import {
 
 type Rows = readonly RequirementInfo[];
 
+const CONDITIONS = "The conditions, which the agent also watches";
+
 function watched({ everyProbe, periodic }: Record<"everyProbe" | "periodic", Rows>): Record<string, Rows> {
-  return { "The conditions, which the agent also watches": [...everyProbe, ...periodic] };
+  return { [CONDITIONS]: [...everyProbe, ...periodic] };
 }
 
 function checked(engine: "mariadb" | "mysql", { empty, running }: EngineChecks): Record<string, Rows> {
@@ -44,7 +46,7 @@ function checked(engine: "mariadb" | "mysql", { empty, running }: EngineChecks):
   };
 }
 
-/** By their headings. */
+/** By their row on the page, and by the facts that they are judged from. */
 const TABLES: Record<string, Record<string, Rows>> = {
   "Every host": HOST_REQUIREMENTS,
   PostgreSQL: {
@@ -58,24 +60,20 @@ const TABLES: Record<string, Record<string, Rows>> = {
 };
 const GROUPS = Object.values(TABLES).flatMap((table) => Object.values(table));
 const REFERENCE = new URL("../../../docs/reference/", import.meta.url).pathname;
-const NOTES = { meets: " Setup arranges it.", stops: " Setup refuses to go on without it." };
 
-function rowOf({ code, line = code, must, setup }: RequirementInfo): string {
-  const name = line === code || line === "*" ? "" : `\`${line}\``;
-  return `| \`${code}\` | ${name} | ${must.replace(/^[a-z](?=[a-z]* )/, (first) => first.toUpperCase()).replace(/\.?$/, ".")}${setup ? NOTES[setup] : ""} |\n`;
+/** Lists each code once. Conditions have a page of their own. */
+function rowOf([title, table]: [string, Record<string, Rows>]): string {
+  const rows = Object.entries(table).flatMap(([group, each]) => (group === CONDITIONS ? [] : each));
+  const stopping = new Set(rows.filter(({ setup }) => setup === "stops").map(({ code }) => code));
+  const codes = [...new Set(rows.map(({ code }) => code))];
+  return `| ${title} | ${codes.map((code) => `\`${code}\`${stopping.has(code) ? "†" : ""}`).join(", ")} |\n`;
 }
 
-function groupOf([facts, rows]: [string, Rows]): string {
-  return `\n| ${facts} | line | what must hold |\n|---|---|---|\n${rows.map(rowOf).join("")}`;
-}
-
-test("the page has the rows of the code", async () => {
+test("the page has the codes of all requirements", async () => {
   const page = `${REFERENCE}requirements.md`;
-  const [introduction] = readFileSync(page, "utf8").split("\n## ");
-  const sections = Object.entries(TABLES).map(
-    ([title, table]) => `\n## ${title}\n${Object.entries(table).map(groupOf).join("")}`,
-  );
-  await expect(introduction + sections.join("")).toMatchFileSnapshot(page);
+  const head = "| checked on | codes |\n|---|---|\n";
+  const [introduction] = readFileSync(page, "utf8").split(head);
+  await expect(introduction + head + Object.entries(TABLES).map(rowOf).join("")).toMatchFileSnapshot(page);
 });
 
 test("a code stands for one row of its group", () => {
