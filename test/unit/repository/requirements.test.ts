@@ -92,9 +92,9 @@ test.each(["fail", "warning"] as const)("a %s repeats the same problems as that 
 
 test("a row that cannot be judged says so, and the others count", async () => {
   const rows = [
-    { code: "broken", must: "", judge: () => Promise.reject(new Error("no answer")) },
-    { code: "absent", must: "", judge: () => [] },
-    { code: "each", line: "slot *", must: "", judge: () => ({ ...passing("kept"), subject: "$&" }) },
+    { code: "broken", must: "", evaluate: () => Promise.reject(new Error("no answer")) },
+    { code: "absent", must: "", evaluate: () => [] },
+    { code: "each", line: "slot *", must: "", evaluate: () => ({ ...passing("kept"), subject: "$&" }) },
   ];
   expect(await evaluateRequirements(rows, null, failing)).toEqual([
     { code: "broken", name: "broken", ok: false, level: "fail", found: "could not be checked: no answer" },
