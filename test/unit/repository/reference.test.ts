@@ -217,18 +217,17 @@ const PARTS: Record<string, () => string> = {
       "request, as typed in the console",
       Object.values(OPERATOR_CHANGES).map(({ typed, ensures }) => [typed, ensures]),
     ),
-  errors: () =>
-    table(
+  errors: () => {
+    const statuses = Object.entries(ERRORS).map(([name, { status, retryable }]): [string, string] => [
+      code(name),
+      `${status}${retryable ? ", retryable" : ""}`,
+    ]);
+    statuses.sort(([, a], [, b]) => a.localeCompare(b));
+    return table(
       ["status", "codes"],
-      rowsByText(
-        Object.entries(ERRORS).map(([name, { status, retryable }]) => [
-          code(name),
-          `${status}${retryable ? ", retryable" : ""}`,
-        ]),
-      )
-        .map(([names, status]) => [status, names])
-        .toSorted(([a = ""], [b = ""]) => a.localeCompare(b)),
-    ),
+      rowsByText(statuses).map(([names, status]) => [status, names]),
+    );
+  },
 };
 
 const GENERATED = /<!-- generated: ([\w-]+) -->[^]*?<!-- end -->/g;
