@@ -22,7 +22,7 @@ const LONG_FENCE_MS = 40_000;
 const TTL_MS = 1_500;
 /**
  * On a busy machine what is on time by its own clock is seen much later: that the end comes, and not before its time, is
- * tested here; how many milliseconds an agent is given, by `judge` alone; how late a kill is, by the benchmark.
+ * tested here; how many milliseconds an agent is given, by the pure decision function alone; how late a kill is, by the benchmark.
  */
 const LATENESS_MS = 10_000;
 const DEADLINE_MS = 20_000;
